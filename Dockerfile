@@ -16,6 +16,6 @@ COPY --from=build /millrace /millrace
 USER 65532:65532
 ENTRYPOINT ["/millrace"]
 CMD ["run"]
-# Ready: it relays, and PostgreSQL and Kafka answer. Served on the loopback address only.
+# Ready: it relays, and PostgreSQL and Kafka answer. Set MILLRACE_LISTEN=:8481 to serve other containers too.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=10s \
     CMD ["/bin/wget", "-q", "-O", "/dev/null", "http://127.0.0.1:8481/readyz"]

@@ -144,19 +144,16 @@ func validAddress(address string) bool {
 	return err == nil && n > 0
 }
 
-// loopback accepts only addresses of this machine, because the listener has neither encryption nor a login.
-func loopback(value any) string {
-	host, port, err := net.SplitHostPort(value.(string))
+// listenAddress accepts any interface, because health and metrics show no event's content and change nothing.
+func listenAddress(value any) string {
+	_, port, err := net.SplitHostPort(value.(string))
 	if err != nil {
-		return "use host:port"
+		return "use host:port such as 127.0.0.1:8481, or :8481 for all interfaces"
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return "use a port number; 0 is any free one"
 	}
-	if ip := net.ParseIP(host); host == "localhost" || ip != nil && ip.IsLoopback() {
-		return ""
-	}
-	return "use a loopback address such as 127.0.0.1: there is no login; put a proxy with one in front"
+	return ""
 }
 
 func readable(value any) string {

@@ -95,7 +95,7 @@ var keys = []key{
 
 	{name: "log.level", initial: "info", target: func(c *Config) any { return &c.Log.Level }, word: true, check: oneOf("error", "warn", "info", "debug", "trace")},
 	{name: "log.format", initial: "text", target: func(c *Config) any { return &c.Log.Format }, word: true, check: oneOf("text", "json")},
-	{name: "listen", initial: "127.0.0.1:8481", target: func(c *Config) any { return &c.Listen }, check: loopback},
+	{name: "listen", initial: "127.0.0.1:8481", target: func(c *Config) any { return &c.Listen }, check: listenAddress},
 }
 
 func keyNamed(name string) (key, bool) {

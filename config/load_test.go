@@ -73,7 +73,7 @@ func TestEverythingThatIsWrongIsReportedAtOnce(t *testing.T) {
 	_, _, err := config.Load(config.Sources{
 		File:        file,
 		Environment: environment("MILLRACE_LOG_LEVEL=loud", "MILLRACE_KAFKA_PARTITONER=java", "MILLRACE_DATABASE_URL=mysql://u:s3cret@h/d"),
-		Flags:       map[string]string{"listen": "0.0.0.0:80"}, FlagNames: map[string]string{"listen": "listen"},
+		Flags:       map[string]string{"listen": "0.0.0.0:80000"}, FlagNames: map[string]string{"listen": "listen"},
 	})
 	var problems config.Problems
 	require.ErrorAs(t, err, &problems)
@@ -243,4 +243,12 @@ func TestYAMLAnchorsAndMergesAreRead(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 2*time.Minute, c.Retention.Interval)
 	require.Equal(t, 2*time.Minute, c.Relay.Lease)
+}
+
+func TestHealthAndMetricsMayListenOnAnyAddress(t *testing.T) {
+	for _, address := range []string{":8481", "0.0.0.0:8481", "[::]:8481", "192.0.2.7:8481", "relay.example:8481", "localhost:0"} {
+		c, _, err := config.Load(config.Sources{Environment: []string{"MILLRACE_LISTEN=" + address}})
+		require.NoError(t, err)
+		require.Equal(t, address, c.Listen)
+	}
 }

@@ -51,7 +51,8 @@ PostgreSQL wakes the relay over one extra connection. Behind a pooler in transac
 MILLRACE_RELAY_WAKE_UP=false, so that the relay polls.
 
 --listen serves /livez, /readyz and /metrics. /readyz answers 503 until the relay works, and while PostgreSQL or Kafka
-is unreachable. Give each process on a machine its own --listen address.
+is unreachable. Give each process on a machine its own --listen address. These endpoints have no login, show no payload
+and change nothing. Use --listen :8481 to let other machines probe and scrape them.
 
 Restart relays one at a time: send SIGTERM, start the replacement, and wait for its /readyz. The other relays take over
 meanwhile. For an upgrade, run "millrace migrate up" before that.
