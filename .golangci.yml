@@ -161,6 +161,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/confirmed
+            - github.com/millrace-go/millrace/internal/envelope
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/internal/postgres
@@ -196,6 +197,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/confirmed
+            - github.com/millrace-go/millrace/internal/envelope
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/kafka
             - github.com/millrace-go/millrace/internal/sentinel
@@ -378,6 +380,7 @@ linters:
               desc: errors and fmt.Errorf
           allow:
             - github.com/millrace-go/millrace/internal/confirmed
+            - github.com/millrace-go/millrace/internal/envelope
             - github.com/millrace-go/millrace/internal/coordinator
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/postgres
@@ -385,6 +388,10 @@ linters:
         coordinator:
           list-mode: lax
           files: ["${config-path}/internal/coordinator/**", "!$test"]
+          deny: *module
+        envelope:
+          list-mode: lax
+          files: ["${config-path}/internal/envelope/**", "!$test"]
           deny: *module
         loop:
           list-mode: lax
