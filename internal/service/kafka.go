@@ -30,6 +30,7 @@ func StartKafka(ctx context.Context, config KafkaConfig) (*Kafka, error) {
 	started, err := startProcess(ctx, spec{
 		Kind:      kind,
 		StateDir:  config.StateDir,
+		Version:   config.Version,
 		Settings:  config.Settings,
 		Listeners: config.Listeners,
 		ClusterID: config.ClusterID,
@@ -71,7 +72,10 @@ const (
 	controllerListener = "CONTROLLER"
 )
 
-var listenerName = regexp.MustCompile(`^[A-Z][A-Z0-9]*$`)
+var (
+	listenerName = regexp.MustCompile(`^[A-Z][A-Z0-9]*$`)
+	kafkaRelease = regexp.MustCompile(`^\d+\.\d+\.\d+$`)
+)
 
 // KafkaConfig says which broker to start and where its data lives. The zero value starts the embedded one in
 // DefaultStateDir.
@@ -84,6 +88,9 @@ type KafkaConfig struct {
 	// through Maven. The embedded broker only imitates Kafka, so do not use it to measure throughput or durability. It
 	// loses automatically created topics if it is killed before a clean stop.
 	Real bool
+
+	// Version is the release of the real broker, such as OldestKafka. Default: NewestKafka.
+	Version string
 
 	// Settings override this package's default broker settings, for example "message.max.bytes". The embedded broker
 	// supports only a few settings and ignores the others.
@@ -104,6 +111,9 @@ func (c *KafkaConfig) setDefaults() {
 	if c.StateDir == "" {
 		c.StateDir = DefaultStateDir()
 	}
+	if c.Real && c.Version == "" {
+		c.Version = NewestKafka
+	}
 }
 
 // Validate names every field that can not work.
@@ -113,6 +123,12 @@ func (c KafkaConfig) Validate() error {
 		if name == "" || strings.ContainsAny(name, "=\n") || strings.Contains(value, "\n") {
 			errs = append(errs, fmt.Errorf("Settings: %q is not one property", name))
 		}
+	}
+	if c.Version != "" && !kafkaRelease.MatchString(c.Version) {
+		errs = append(errs, fmt.Errorf("Version: %q is not a release such as %s or %s", c.Version, OldestKafka, NewestKafka))
+	}
+	if c.Version != "" && !c.Real {
+		errs = append(errs, errors.New("Version: the embedded broker has none, set Real"))
 	}
 	if len(c.Listeners) > 0 && !c.Real {
 		errs = append(errs, errors.New("Listeners: the embedded broker has one"))

@@ -12,8 +12,11 @@ import (
 	"time"
 )
 
-// kafkaVersion is the release of Apache Kafka that kafka_pom.xml asks for.
-const kafkaVersion = "4.4.0"
+// These are the oldest and the newest release of Apache Kafka that the tests use.
+const (
+	OldestKafka = "3.9.2"
+	NewestKafka = "4.4.0"
+)
 
 //go:embed kafka_pom.xml
 var kafkaPOM []byte
@@ -21,13 +24,13 @@ var kafkaPOM []byte
 // kafkaJars returns the directory of Kafka's jars, which are fetched through Maven the first time. The directory is
 // renamed into place, so concurrent processes never see an incomplete set.
 func kafkaJars(ctx context.Context, s spec) (string, error) {
-	jars := filepath.Join(s.CacheDir, "kafka-"+kafkaVersion)
+	jars := filepath.Join(s.CacheDir, "kafka-"+s.Version)
 	if exists(jars) {
 		return jars, nil
 	}
 	mvn, err := exec.LookPath("mvn")
 	if err != nil {
-		return "", fmt.Errorf("fetching Kafka %s needs Maven on PATH (on Debian the package maven), or use the embedded Kafka: %w", kafkaVersion, err)
+		return "", fmt.Errorf("fetching Kafka %s needs Maven on PATH (on Debian the package maven), or use the embedded Kafka: %w", s.Version, err)
 	}
 	work, err := os.MkdirTemp(s.CacheDir, "kafka-fetch-")
 	if err != nil {
@@ -40,10 +43,10 @@ func kafkaJars(ctx context.Context, s spec) (string, error) {
 	}
 	fetched := filepath.Join(work, "lib")
 	fetch := exec.CommandContext(ctx, mvn, "-q", "-B", "-f", pom, "dependency:copy-dependencies",
-		"-DincludeScope=runtime", "-DoutputDirectory="+fetched)
+		"-Dkafka.version="+s.Version, "-DincludeScope=runtime", "-DoutputDirectory="+fetched)
 	fetch.WaitDelay = time.Second
 	if output, err := fetch.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("fetch Kafka %s through Maven: %w\n%s", kafkaVersion, err, bytes.TrimSpace(output))
+		return "", fmt.Errorf("fetch Kafka %s through Maven: %w\n%s", s.Version, err, bytes.TrimSpace(output))
 	}
 	if err := os.Rename(fetched, jars); err != nil && !exists(jars) {
 		return "", errors.Join(errors.New("keep the fetched jars"), err)

@@ -90,7 +90,7 @@ func startRealKafka(ctx context.Context, s spec) (report, func() error, error) {
 	return report{
 		Address:   address,
 		Listeners: addresses,
-		Source:    fmt.Sprintf("Apache Kafka %s from %s", kafkaVersion, jars),
+		Source:    fmt.Sprintf("Apache Kafka %s from %s", s.Version, jars),
 		PID:       broker.Process.Pid,
 	}, stop, nil
 }

@@ -8,6 +8,6 @@
 //
 // A service that can not be started fails the test; nothing is ever skipped. The environment chooses other services:
 // MILLRACE_TEST_DATABASE_URL (an existing server), MILLRACE_TEST_POSTGRES_VERSION (a major version),
-// MILLRACE_TEST_KAFKA_BROKERS (existing brokers) and MILLRACE_TEST_KAFKA=real (Apache Kafka instead of the embedded
-// broker). No goroutine is left in the test process.
+// MILLRACE_TEST_KAFKA_BROKERS (existing brokers), MILLRACE_TEST_KAFKA=real (Apache Kafka instead of the embedded
+// broker) and MILLRACE_TEST_KAFKA_VERSION (its release, such as 3.9.2). No goroutine is left in the test process.
 package testkit

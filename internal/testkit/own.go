@@ -56,7 +56,7 @@ func StartKafkaNodes(t testing.TB, nodes int) []*service.Kafka {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	brokers, err := service.StartKafkaNodes(ctx, service.KafkaConfig{StateDir: StateDir(t)}, nodes)
+	brokers, err := service.StartKafkaNodes(ctx, withVersion(service.KafkaConfig{StateDir: StateDir(t), Real: true}), nodes)
 	require.NoError(t, err)
 	for _, broker := range brokers {
 		t.Cleanup(func() { require.NoError(t, broker.Stop()) })
@@ -83,7 +83,7 @@ func startKafka(t testing.TB, config service.KafkaConfig) *service.Kafka {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	broker, err := service.StartKafka(ctx, config)
+	broker, err := service.StartKafka(ctx, withVersion(config))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, broker.Stop()) })
 	return broker

@@ -68,7 +68,7 @@ var brokers = sync.OnceValues(func() ([]string, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	broker, err := service.StartKafka(ctx, service.KafkaConfig{StateDir: dir, Real: real, Temporary: true})
+	broker, err := service.StartKafka(ctx, withVersion(service.KafkaConfig{StateDir: dir, Real: real, Temporary: true}))
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -78,11 +78,21 @@ var brokers = sync.OnceValues(func() ([]string, error) {
 // realKafka says which kind of broker the environment asks for.
 func realKafka() (bool, error) {
 	switch kind := os.Getenv("MILLRACE_TEST_KAFKA"); kind {
-	case "", "embedded":
+	case "":
+		return os.Getenv("MILLRACE_TEST_KAFKA_VERSION") != "", nil
+	case "embedded":
 		return false, nil
 	case "real":
 		return true, nil
 	default:
 		return false, fmt.Errorf("MILLRACE_TEST_KAFKA is %q: neither embedded nor real", kind)
 	}
+}
+
+// withVersion gives a real broker the release that the environment asks for, unless the test has chosen one.
+func withVersion(config service.KafkaConfig) service.KafkaConfig {
+	if config.Real && config.Version == "" {
+		config.Version = os.Getenv("MILLRACE_TEST_KAFKA_VERSION")
+	}
+	return config
 }
