@@ -134,7 +134,7 @@ linters:
 
     # Dependencies point one way:
     #
-    #   cmd/app -> pipeline -> forwarder, middleware, handlers, metrics -> outbox, inbox, kafka -> event
+    #   cmd/app -> pipeline -> router -> forwarder, middleware, handlers, metrics -> outbox, inbox, kafka -> event
     #
     # A package is denied the whole module and allowed itself and what lies below it. The longer path wins.
     depguard:
@@ -218,7 +218,6 @@ linters:
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox
-            - github.com/millrace-go/millrace/kafka
             - github.com/millrace-go/millrace/middleware
             - github.com/millrace-go/millrace/internal/postgres
         handlers:
@@ -257,6 +256,20 @@ linters:
             - github.com/millrace-go/millrace/retention
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/postgres
+        router:
+          list-mode: lax
+          files: ["${config-path}/router/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
+            - github.com/millrace-go/millrace/outbox
+            - github.com/millrace-go/millrace/inbox
+            - github.com/millrace-go/millrace/forwarder
+            - github.com/millrace-go/millrace/middleware
+            - github.com/millrace-go/millrace/handlers
+            - github.com/millrace-go/millrace/router
+            - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/sentinel
         pipeline:
           list-mode: lax
           files: ["${config-path}/pipeline/**", "!$test"]
@@ -269,6 +282,7 @@ linters:
             - github.com/millrace-go/millrace/forwarder
             - github.com/millrace-go/millrace/middleware
             - github.com/millrace-go/millrace/handlers
+            - github.com/millrace-go/millrace/router
             - github.com/millrace-go/millrace/pipeline
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/sentinel
@@ -415,6 +429,8 @@ linters:
             - "${config-path}/forwarder/**"
             - "${config-path}/inbox/**"
             - "${config-path}/handlers/**"
+            - "${config-path}/middleware/**"
+            - "${config-path}/router/**"
             - "${config-path}/retention/**"
             - "!$test"
           deny:

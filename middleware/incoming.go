@@ -10,7 +10,6 @@ import (
 	"maps"
 	"slices"
 
-	watermillkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
@@ -51,19 +50,7 @@ func delivery(ctx context.Context) (event.Delivery, bool) {
 	if d, ok := event.DeliveryFromContext(ctx); ok {
 		return d, true
 	}
-	partition, ok := watermillkafka.MessagePartitionFromCtx(ctx)
-	if !ok {
-		return event.Delivery{}, false
-	}
-	offset, ok := watermillkafka.MessagePartitionOffsetFromCtx(ctx)
-	if !ok {
-		return event.Delivery{}, false
-	}
-	timestamp, _ := watermillkafka.MessageTimestampFromCtx(ctx)
-	key, _ := watermillkafka.MessageKeyFromCtx(ctx)
-	return event.Delivery{
-		Topic: message.SubscribeTopicFromCtx(ctx), Partition: partition, Offset: offset, Key: key, Timestamp: timestamp,
-	}, true
+	return stockKafkaDelivery(ctx)
 }
 
 // identify returns the id of the replayed row, the event_id, or an id derived from the delivery, in that order.

@@ -8,12 +8,12 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/router"
 )
 
 // defaultParallelism is the default of kafka.SubscriberConfig.Parallelism.
@@ -100,8 +100,6 @@ type Config struct {
 
 func (c *Config) setDefaults() {
 	c.Schema = cmp.Or(c.Schema, outbox.DefaultSchema)
-	c.HandlerTimeout = cmp.Or(c.HandlerTimeout, 30*time.Second)
-	c.ReplayInterval = cmp.Or(c.ReplayInterval, time.Second)
 	c.CloseTimeout = cmp.Or(c.CloseTimeout, 30*time.Second)
 	if len(c.Connection.Brokers) == 0 {
 		c.Connection.Brokers = c.Brokers
@@ -115,10 +113,8 @@ func (c *Config) setDefaults() {
 	if c.Batch > 1 && c.Subscriber.MaxInFlight == 0 {
 		c.Subscriber.MaxInFlight = max(4*c.Subscriber.Parallelism, 256)
 	}
-	c.Forwarder.Outbox.Schema = c.Schema
 	c.Publisher.CloseTimeout = cmp.Or(c.Publisher.CloseTimeout, 500*time.Millisecond) // the relay has waited already
 	c.Subscriber.CloseTimeout = cmp.Or(c.Subscriber.CloseTimeout, c.CloseTimeout)
-	c.Forwarder.Outbox.CloseTimeout = cmp.Or(c.Forwarder.Outbox.CloseTimeout, c.CloseTimeout)
 }
 
 // Validate names every bad field.
@@ -136,26 +132,21 @@ func (c Config) Validate() error {
 		field("Publisher", c.Publisher.Validate())
 		field("Subscriber", c.Subscriber.Validate())
 	}
-	field("Forwarder", c.Forwarder.Validate())
-	field("Retry", c.Retry.Validate())
-	field("Park", c.Park.Validate())
-	field("Batch", inbox.BatchConfig{Size: c.Batch}.Validate())
-	errs = append(errs, middleware.DeadLetter{Publisher: &outbox.ContextPublisher{}, MaxCrashes: c.MaxCrashes}.Validate())
-	if c.DeadLetterTopic != "" {
-		field("DeadLetterTopic", event.ValidateTopic(c.DeadLetterTopic))
-	}
 	if c.Subscriber.ConsumerGroup != "" {
 		errs = append(errs, errors.New("Subscriber.ConsumerGroup is set: each consumer has a group of its own name"))
 	}
-	if c.Forwarder.Router != nil {
-		errs = append(errs, errors.New("Forwarder.Router is set: the pipeline has its own"))
+	shared := c.shared()
+	shared.ConsumeOnly = true // the publisher does not exist yet
+	return errors.Join(append(errs, shared.Validate())...)
+}
+
+// shared returns the settings that do not depend on the broker.
+func (c Config) shared() router.Config {
+	return router.Config{
+		Schema: c.Schema, ConsumeOnly: c.ConsumeOnly, Forwarder: c.Forwarder,
+		Retry: c.Retry, Park: c.Park, MaxCrashes: c.MaxCrashes, DeadLetterTopic: c.DeadLetterTopic,
+		NoPrepare: c.NoPrepare, Batch: c.Batch,
+		HandlerTimeout: c.HandlerTimeout, ReplayInterval: c.ReplayInterval, CloseTimeout: c.CloseTimeout,
+		OnApplied: c.OnApplied, OnDuplicate: c.OnDuplicate, OnMismatched: c.OnMismatched, OnRetried: c.OnRetried, OnDisposed: c.OnDisposed,
 	}
-	for name, d := range map[string]time.Duration{
-		"HandlerTimeout": c.HandlerTimeout, "ReplayInterval": c.ReplayInterval, "CloseTimeout": c.CloseTimeout,
-	} {
-		if d <= 0 {
-			errs = append(errs, fmt.Errorf("%s: %s is not positive", name, d))
-		}
-	}
-	return errors.Join(errs...)
 }

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -31,15 +30,12 @@ const (
 // Health finds a standing partition by comparing with earlier calls, so call it at least every 10 s. It returns within 3 s and is
 // safe for concurrent use. Do not use it as a liveness probe, because a restart solves none of these problems.
 func (p *Pipeline) Health(ctx context.Context) error {
-	p.mu.Lock()
-	stopped, consumers := p.stopped, maps.Clone(p.consumers)
-	p.mu.Unlock()
-	switch {
-	case stopped:
-		return fmt.Errorf("pipeline: %w", ErrClosed)
-	case !p.router.IsRunning():
-		return errors.New("pipeline: it is not running yet")
+	if !p.Router().IsRunning() {
+		return prefixed(p.router.Health(ctx))
 	}
+	p.mu.Lock()
+	consumers := maps.Clone(p.consumers)
+	p.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	errs := make([]error, len(consumers))
@@ -50,36 +46,20 @@ func (p *Pipeline) Health(ctx context.Context) error {
 			if err == nil {
 				err = p.standstills.check(name, stats, time.Now())
 			}
-			if err = errors.Join(consumers[name].Health(), err); err != nil {
+			if err != nil {
 				errs[n] = fmt.Errorf("consumer %s: %w", name, err)
 			}
 		})
 	}
-	database := postgres.CheckRows(ctx, p.db, cmp.Or(p.config.Schema, postgres.DefaultSchema))
-	if database != nil {
-		database = fmt.Errorf("database: %w", database)
-	}
+	shared := p.router.Health(ctx)
 	asking.Wait()
-	if err := errors.Join(database, p.relayHealth(), errors.Join(errs...)); err != nil {
+	if isClosed(shared) {
+		return prefixed(shared)
+	}
+	if err := errors.Join(errors.Unwrap(shared), errors.Join(errs...)); err != nil {
 		return fmt.Errorf("pipeline: %w", err)
 	}
 	return nil
-}
-
-func (p *Pipeline) relayHealth() error {
-	if p.forwarder == nil {
-		return nil
-	}
-	var err error
-	switch stats := p.forwarder.Stats(); {
-	case !stats.Registered:
-		err = errors.New("the relay has no lease")
-	case stats.DatabaseFails:
-		err = errors.New("the relay's statements fail")
-	case stats.Held > 0:
-		err = fmt.Errorf("topics that the relay holds: %d", stats.Held)
-	}
-	return errors.Join(err, p.producer.Health())
 }
 
 // standstills remembers since when records have waited at each offset. The age of a record cannot tell, because a consumer that

@@ -1,4 +1,4 @@
-package pipeline
+package router
 
 import (
 	"context"
@@ -45,7 +45,7 @@ func (o *outage) middleware(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// wait blocks during an outage, until it is over, ctx ends, the partition moves or the pipeline closes.
+// wait blocks during an outage, until it is over, ctx ends, the partition moves or the router closes.
 func (o *outage) wait(ctx context.Context) error {
 	o.mu.Lock()
 	over := o.over
@@ -61,7 +61,7 @@ func (o *outage) wait(ctx context.Context) error {
 	case <-event.Stopping(ctx):
 	case <-o.closing:
 	}
-	return fmt.Errorf("pipeline: the database is away: %w", inbox.ErrInfrastructure)
+	return fmt.Errorf("router: the database is away: %w", inbox.ErrInfrastructure)
 }
 
 // notice begins an outage if the error may mean that the database is unavailable.
@@ -91,7 +91,7 @@ func lostRace(err error) bool {
 	return false
 }
 
-// probe ends the outage when the database accepts writes or the pipeline closes.
+// probe ends the outage when the database accepts writes or the router closes.
 func (o *outage) probe() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

@@ -1,0 +1,147 @@
+package router
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+// Config configures a Router. The relay needs Publisher, and consumers need SubscriberConstructor.
+type Config struct {
+	// Publisher sends the relay's events. The router closes it after the relay has stopped, unless New fails.
+	//
+	// Publish must return nil only after the broker has stored the message, or events are lost. If the broker can never accept a
+	// message, mark the error with event.Permanent. The relay then quarantines that event; any other error delays the whole topic.
+	Publisher message.Publisher
+
+	// SubscriberConstructor returns the subscriber of one consumer. Handle calls it once, and the router closes the result,
+	// possibly twice.
+	//
+	// Each consumer needs its own durable subscription, shared by all its processes. The broker must repeat a message until it is
+	// acknowledged. Events of a key take effect in order only if the subscriber delivers them one after the other.
+	SubscriberConstructor func(consumer, topic string) (message.Subscriber, error)
+
+	// MaxMessageBytes is the size of the largest message that the broker takes. Outbox refuses a larger event, and a dead-letter
+	// record is cut to fit. Default: that of outbox.PublisherConfig.MaxRecordBytes.
+	MaxMessageBytes int
+
+	// Schema holds the tables of outbox and inbox. Default "millrace".
+	Schema string
+
+	// ConsumeOnly turns the relay off. Set it when other processes relay the events. Default: false.
+	ConsumeOnly bool
+
+	// Forwarder configures the relay.
+	Forwarder forwarder.Config
+
+	// Retry configures the first retries of a failed event. They run within the same delivery, and later events of its key wait.
+	Retry middleware.Retry
+
+	// Park configures further attempts after Retry gives up. The event waits in the inbox while other events continue.
+	// Default: no parking, the event becomes a dead letter at once.
+	Park middleware.Park
+
+	// MaxCrashes is how many processes may die while they handle one event, before it becomes a dead letter. See
+	// middleware.DeadLetter. Default 7.
+	MaxCrashes int
+
+	// NoPrepare keeps consumers from sending PREPARE and EXECUTE. See inbox.Config. Default: false.
+	NoPrepare bool
+
+	// HandlerTimeout bounds one attempt of a handler. Default 30 s.
+	HandlerTimeout time.Duration
+
+	// Batch is how many events of a consumer may share one transaction, up to inbox.MaxBatchSize. In a batch, your handler may
+	// run again because another event failed: see middleware.Dedup. Default: 0, each event has its own transaction.
+	// Only events that the subscriber delivers at the same time can share a transaction.
+	Batch int
+
+	// DeadLetterTopic receives a record of each dead letter. Default: the event's topic with the suffix ".dlq".
+	DeadLetterTopic string
+
+	// ReplayInterval is the longest wait before a due parked event or a replayed dead letter reaches its handler. After each nack
+	// the event waits longer, up to a minute. Default 1 s.
+	ReplayInterval time.Duration
+
+	// OnApplied is called after an event's effect is committed. OnDuplicate is called when an event is acknowledged because its
+	// effect was committed earlier. These two hooks and the next three run on the message's goroutine. metrics.ConsumerCollector
+	// has a method for each of them.
+	OnApplied   func(consumer string, msg *message.Message)
+	OnDuplicate func(consumer string, msg *message.Message)
+
+	// OnMismatched is called when an event has a known event_id but a different payload.
+	OnMismatched func(consumer string, msg *message.Message)
+
+	// OnRetried is called before each retry within a delivery, with the class of the failure. It runs after Retry.OnRetried.
+	OnRetried func(consumer string, msg *message.Message, class string)
+
+	// OnDisposed is called when an event is stored without taking effect: parked, blocked behind a parked event, or
+	// dead-lettered.
+	OnDisposed func(consumer string, msg *message.Message, d inbox.Disposition)
+
+	// CloseTimeout is how long closing waits for handlers and for events in flight. Unfinished work then has its context
+	// cancelled and is repeated after the next start. A handler that ignores its context gets 4.5 s more. After that, Run and
+	// Close return Watermill's "router close timeout". Default 30 s.
+	// Most of Watermill's subscribers do not wait: they cancel their handlers' contexts as soon as closing begins.
+	CloseTimeout time.Duration
+
+	// SubscriberCloseTimeout is how long your subscribers may take to close, if that is longer than CloseTimeout.
+	SubscriberCloseTimeout time.Duration
+}
+
+func (c *Config) setDefaults() {
+	c.Schema = cmp.Or(c.Schema, outbox.DefaultSchema)
+	c.HandlerTimeout = cmp.Or(c.HandlerTimeout, 30*time.Second)
+	c.ReplayInterval = cmp.Or(c.ReplayInterval, time.Second)
+	c.CloseTimeout = cmp.Or(c.CloseTimeout, 30*time.Second)
+	c.Forwarder.Outbox.Schema = c.Schema
+	c.Forwarder.Outbox.CloseTimeout = cmp.Or(c.Forwarder.Outbox.CloseTimeout, c.CloseTimeout)
+}
+
+// Validate names every bad field.
+func (c Config) Validate() error {
+	c.setDefaults()
+	var errs []error
+	field := func(name string, err error) {
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", name, err))
+		}
+	}
+	if c.Publisher == nil && !c.ConsumeOnly {
+		errs = append(errs, errors.New("Publisher: missing: set it, or set ConsumeOnly if other processes relay the events"))
+	}
+	if c.MaxMessageBytes < 0 {
+		errs = append(errs, fmt.Errorf("MaxMessageBytes: %d is negative", c.MaxMessageBytes))
+	}
+	if c.SubscriberCloseTimeout < 0 {
+		errs = append(errs, fmt.Errorf("SubscriberCloseTimeout: %s is negative", c.SubscriberCloseTimeout))
+	}
+	field("Forwarder", c.Forwarder.Validate())
+	field("Retry", c.Retry.Validate())
+	field("Park", c.Park.Validate())
+	field("Batch", inbox.BatchConfig{Size: c.Batch}.Validate())
+	errs = append(errs, middleware.DeadLetter{Publisher: &outbox.ContextPublisher{}, MaxCrashes: c.MaxCrashes}.Validate())
+	if c.DeadLetterTopic != "" {
+		field("DeadLetterTopic", event.ValidateTopic(c.DeadLetterTopic))
+	}
+	if c.Forwarder.Router != nil {
+		errs = append(errs, errors.New("Forwarder.Router is set: leave it nil, and get the router from the method Router"))
+	}
+	for name, d := range map[string]time.Duration{
+		"HandlerTimeout": c.HandlerTimeout, "ReplayInterval": c.ReplayInterval, "CloseTimeout": c.CloseTimeout,
+	} {
+		if d <= 0 {
+			errs = append(errs, fmt.Errorf("%s: %s is not positive", name, d))
+		}
+	}
+	return errors.Join(errs...)
+}

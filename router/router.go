@@ -1,0 +1,189 @@
+package router
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/sentinel"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+// closeMargin is how much longer than CloseTimeout the router waits, so that its parts can close first.
+const closeMargin = 4500 * time.Millisecond
+
+// ErrClosed is returned by Run, Handle and HandleWithEvents after Close.
+var ErrClosed = sentinel.New(sentinel.Closed, "router is closed")
+
+// Router is a relay and any number of consumers on one Watermill router.
+type Router struct {
+	db     *sql.DB
+	config Config
+	logger watermill.LoggerAdapter
+
+	router    *message.Router
+	forwarder *forwarder.Forwarder // nil with ConsumeOnly
+	outbox    *outbox.ContextPublisher
+	outage    *outage
+
+	mu               sync.Mutex
+	started, stopped bool
+	sources          []io.Closer // the handlers' subscribers
+	subscriptions    []subscription
+	stop             chan struct{} // closed when closing begins
+	ended            chan struct{} // closed when the router has ended or could not start
+	closeOnce        sync.Once
+	closeErr         error
+}
+
+// New returns a router. It starts no work before Run. The logger may be nil.
+//
+// Set db.SetMaxIdleConns to the number of events that are handled at the same time. With the default of two, most events open
+// another connection. With db.SetMaxOpenConns, the handlers' transactions leave two connections free: for the relay, for failed
+// events, and for statements that handlers run on db.
+func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, error) {
+	if err := config.Validate(); err != nil {
+		return nil, prefixed(fmt.Errorf("invalid Config: %w", err))
+	}
+	config.setDefaults()
+	if db == nil {
+		return nil, prefixed(errors.New("db is nil"))
+	}
+	if logger == nil {
+		logger = watermill.NopLogger{}
+	}
+	r := &Router{
+		db: db, config: config, logger: logger,
+		stop: make(chan struct{}), ended: make(chan struct{}),
+	}
+	r.outage = &outage{db: db, logger: logger, closing: r.stop}
+	if err := r.compose(); err != nil {
+		return nil, prefixed(err)
+	}
+	return r, nil
+}
+
+func (r *Router) compose() (err error) {
+	longest := max(r.config.CloseTimeout, r.config.SubscriberCloseTimeout, r.config.Forwarder.Outbox.CloseTimeout)
+	r.router, err = message.NewRouter(message.RouterConfig{CloseTimeout: longest + closeMargin}, r.logger)
+	if err != nil {
+		return err
+	}
+	// The outbox gets the publisher's size limit, so an event that fits its topic also fits the dead-letter topic.
+	r.outbox, err = outbox.NewContextPublisher(
+		outbox.PublisherConfig{Schema: r.config.Schema, MaxRecordBytes: r.config.MaxMessageBytes}, r.logger)
+	if err != nil {
+		return err
+	}
+	if r.config.ConsumeOnly {
+		return nil
+	}
+	r.config.Forwarder.Router = r.router
+	r.forwarder, err = forwarder.NewForwarder(r.db, r.config.Publisher, r.config.Forwarder, r.logger)
+	return err
+}
+
+// Outbox returns the long-lived publisher that writes events in the transaction of their message's context.
+func (r *Router) Outbox() *outbox.ContextPublisher { return r.outbox }
+
+// Router returns Watermill's router. Middleware and plugins that you add to it apply to every handler, including the relay's.
+func (r *Router) Router() *message.Router { return r.router }
+
+// RelayStats returns the relay's counters. With ConsumeOnly they are all zero.
+func (r *Router) RelayStats() outbox.Stats {
+	if r.forwarder == nil {
+		return outbox.Stats{}
+	}
+	return r.forwarder.Stats()
+}
+
+// Run works until ctx ends or you call Close, and returns when everything has stopped. A second call returns an error.
+func (r *Router) Run(ctx context.Context) error {
+	r.mu.Lock()
+	if r.stopped || r.started {
+		defer r.mu.Unlock()
+		if !r.stopped {
+			return prefixed(errors.New("it is running already"))
+		}
+		return prefixed(ErrClosed)
+	}
+	r.started = true
+	r.mu.Unlock()
+
+	// The router does not get ctx, because its end would stop all parts at once instead of in order.
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for _, happened := range []<-chan struct{}{ctx.Done(), r.router.Running()} {
+			select {
+			case <-happened:
+			case <-r.stop:
+				return
+			case <-r.ended:
+				return
+			}
+		}
+		r.close()
+	})
+	err := r.router.Run(context.WithoutCancel(ctx))
+	close(r.ended)
+	watching.Wait()
+	r.close()
+	return prefixed(errors.Join(err, r.closeErr))
+}
+
+// Running returns a channel that is closed once the router has started.
+func (r *Router) Running() chan struct{} { return r.router.Running() }
+
+// Close stops fetching and reading, and waits for handlers and for events in flight. It then releases the shards
+// and closes the publisher. No event counts as failed because of Close. You can call it repeatedly; each call waits until all is
+// closed.
+func (r *Router) Close() error {
+	r.close()
+	return prefixed(r.closeErr)
+}
+
+func (r *Router) close() {
+	r.closeOnce.Do(func() {
+		close(r.stop)
+		r.mu.Lock()
+		r.stopped = true
+		started := r.started
+		r.mu.Unlock()
+		var errs []error
+		if started {
+			select {
+			case <-r.router.Running():
+				errs = append(errs, r.router.Close())
+			case <-r.ended: // it could not start: a router that does not run would wait for its handlers
+			}
+		}
+		for _, source := range r.sources {
+			errs = append(errs, source.Close())
+		}
+		// Watermill's router does not close the forwarder's publisher. It is closed here, after the last receipt.
+		if r.forwarder != nil {
+			errs = append(errs, r.forwarder.Close())
+		}
+		if r.config.Publisher != nil {
+			errs = append(errs, r.config.Publisher.Close())
+		}
+		r.outage.close()
+		r.closeErr = errors.Join(errs...)
+	})
+}
+
+// prefixed wraps each error of a Router exactly once. Package pipeline relies on that to put its own name in front.
+func prefixed(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("router: %w", err)
+}
