@@ -146,6 +146,7 @@ linters:
             - pkg: github.com/millrace-go/millrace
               desc: it does not lie below this package, see the import directions in .golangci.yml
           allow:
+            - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/internal/sentinel
         migrations:
@@ -160,6 +161,7 @@ linters:
           files: ["${config-path}/outbox/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
             - github.com/millrace-go/millrace/event
@@ -181,11 +183,25 @@ linters:
           allow:
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox/internal/stored
+        pgxtx:
+          list-mode: lax
+          files: ["${config-path}/pgxtx/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
+            - github.com/millrace-go/millrace/outbox
+            - github.com/millrace-go/millrace/internal/carried
+            - github.com/millrace-go/millrace/internal/postgres
+        carried:
+          list-mode: lax
+          files: ["${config-path}/internal/carried/**", "!$test"]
+          deny: *module
         inbox:
           list-mode: lax
           files: ["${config-path}/inbox/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/internal/loop
@@ -393,6 +409,7 @@ linters:
             - pkg: github.com/pkg/errors
               desc: errors and fmt.Errorf
           allow:
+            - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
             - github.com/millrace-go/millrace/internal/coordinator

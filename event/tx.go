@@ -7,30 +7,18 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/sentinel"
 )
 
-type txKey struct{}
-
-// transaction is the context value under txKey.
-type transaction struct {
-	tx    *sql.Tx
-	queue func(query string, args []any) error // nil: QueueInsert inserts at once
-}
-
-func txFrom(ctx context.Context) transaction {
-	t, _ := ctx.Value(txKey{}).(transaction)
-	return t
-}
-
 // ContextWithTx returns a context that carries tx. The outbox writes events with this context in tx.
 func ContextWithTx(ctx context.Context, tx *sql.Tx) context.Context {
-	return context.WithValue(ctx, txKey{}, transaction{tx: tx})
+	return carried.With(ctx, carried.Tx{SQL: tx})
 }
 
 // TxFromContext returns the transaction put there by ContextWithTx, InTx, outbox.InTx or middleware.Dedup.
 func TxFromContext(ctx context.Context) (*sql.Tx, bool) {
-	tx := txFrom(ctx).tx
+	tx := carried.From(ctx).SQL
 	return tx, tx != nil
 }
 
@@ -47,7 +35,7 @@ var ErrNoTx = sentinel.New(sentinel.NoTx, "no transaction")
 // ContextWithQueue is for Millrace's own packages. It works like ContextWithTx, and QueueInsert passes its rows to queue. queue
 // must be safe for concurrent use. The owner of the transaction must insert the rows before it commits.
 func ContextWithQueue(ctx context.Context, tx *sql.Tx, queue func(query string, args []any) error) context.Context {
-	return context.WithValue(ctx, txKey{}, transaction{tx, queue})
+	return carried.With(ctx, carried.Tx{SQL: tx, Queue: queue})
 }
 
 // QueueInsert inserts one row in the context's transaction. Use it instead of ExecContext when your handler does not need the
@@ -74,13 +62,16 @@ func ContextWithQueue(ctx context.Context, tx *sql.Tx, queue func(query string, 
 //
 // In any other transaction, QueueInsert runs the query at once, without these checks. Without a transaction it returns ErrNoTx.
 func QueueInsert(ctx context.Context, query string, args ...any) error {
-	t := txFrom(ctx)
+	t := carried.From(ctx)
 	switch {
-	case t.tx == nil:
+	case !t.Exists():
 		return fmt.Errorf("event: queue insert: %w in this context: pass on the handler's", ErrNoTx)
-	case t.queue != nil:
-		return t.queue(query, args)
+	case t.Queue != nil:
+		return t.Queue(query, args)
+	case t.Native != nil:
+		_, err := t.Native.Exec(ctx, query, args...)
+		return err
 	}
-	_, err := t.tx.ExecContext(ctx, query, args...)
+	_, err := t.SQL.ExecContext(ctx, query, args...)
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
@@ -21,7 +22,7 @@ import (
 // It never commits or rolls back. Use it from one goroutine at a time, like the transaction.
 type Publisher struct {
 	writer *writer
-	tx     *sql.Tx
+	tx     carried.Tx
 }
 
 var _ message.Publisher = (*Publisher)(nil)
@@ -35,7 +36,7 @@ func NewPublisher(tx *sql.Tx, config PublisherConfig, logger watermill.LoggerAda
 	if err != nil {
 		return nil, err
 	}
-	return &Publisher{w, tx}, nil
+	return &Publisher{w, carried.Tx{SQL: tx}}, nil
 }
 
 // Publish writes the messages in order, under the context of the first message. Without messages it does nothing. An event's id
@@ -71,7 +72,7 @@ var (
 
 // ContextPublisher writes events to the outbox, in the transaction that each message's context carries. Attach the transaction
 // with event.InTx, or give the message a context from InTx or middleware.Dedup. Without a transaction, publishing returns
-// ErrNoTx.
+// ErrNoTx. Package pgxtx attaches a transaction of pgx.
 //
 // Create one ContextPublisher for the whole process. It can be the publisher of a cqrs.EventBus or of a router's handler. It is
 // safe for concurrent use by different transactions.
@@ -112,17 +113,17 @@ func (p *ContextPublisher) PublishNew(topic string, messages ...*message.Message
 // ends, and the other users of the publisher must be able to continue.
 func (*ContextPublisher) Close() error { return nil }
 
-func txOf(messages []*message.Message) (tx *sql.Tx, err error) {
+func txOf(messages []*message.Message) (tx carried.Tx, err error) {
 	for i, msg := range messages {
 		if msg == nil {
 			continue // newInsertion reports it
 		}
-		own, ok := event.TxFromContext(msg.Context())
+		own := carried.From(msg.Context())
 		switch {
-		case !ok:
-			return nil, fmt.Errorf("outbox: publish: message %d: %w in its context", i, ErrNoTx)
-		case tx != nil && own != tx:
-			return nil, fmt.Errorf("outbox: publish: message %d: %w", i, errManyTx)
+		case !own.Exists():
+			return tx, fmt.Errorf("outbox: publish: message %d: %w in its context", i, ErrNoTx)
+		case tx.Exists() && !tx.Same(own):
+			return tx, fmt.Errorf("outbox: publish: message %d: %w", i, errManyTx)
 		}
 		tx = own
 	}

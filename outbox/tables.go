@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
@@ -61,11 +62,27 @@ func (t Tables) NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggr
 				"%w: aggregate type and id are 1 to %d bytes of UTF-8 without U+0000", event.ErrInvalid, maxColumnLength)))
 		}
 	}
+	if tx == nil {
+		return nextVersionNative(ctx, query, aggregateType, aggregateID)
+	}
 	var version int64
 	if err := tx.QueryRowContext(ctx, query, aggregateType, aggregateID).Scan(&version); err != nil {
 		return 0, fmt.Errorf("outbox: next version: %w", explain(err))
 	}
 	return version, nil
+}
+
+// nextVersionNative serves package pgxtx, which passes its transaction in the context.
+func nextVersionNative(ctx context.Context, query, aggregateType, aggregateID string) (int64, error) {
+	tx := carried.From(ctx).Native
+	if tx == nil {
+		return 0, fmt.Errorf("outbox: next version: %w", ErrNoTx)
+	}
+	versions, err := collectNative[int64](ctx, tx, query, aggregateType, aggregateID)
+	if err != nil || len(versions) == 0 {
+		return 0, fmt.Errorf("outbox: next version: %w", explain(cmp.Or(err, sql.ErrNoRows)))
+	}
+	return versions[0], nil
 }
 
 // Outcome says whether an event was committed, and where it is.

@@ -7,10 +7,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/lib/pq"
-
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
 )
@@ -47,24 +45,10 @@ func InTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.
 		return nil
 	case errors.Is(err, sql.ErrTxDone): // no COMMIT was sent; database/sql also ends a transaction when ctx ends
 		return fmt.Errorf("outbox: commit: %w: %w", cmp.Or(ctx.Err(), ErrTxEnded), err)
-	case rolledBack(err):
+	case postgres.RolledBack(err):
 		return fmt.Errorf("outbox: commit: %w", explain(err))
 	}
 	return fmt.Errorf("outbox: commit: %w: %w", ErrOutcomeUnknown, err)
-}
-
-// rolledBack reports whether an error of COMMIT proves that the transaction had no effect. There are two proofs: the driver found
-// the transaction aborted, or the server refused the transaction itself. A shutdown, a lost connection or an ended context proves
-// nothing.
-func rolledBack(err error) bool {
-	if errors.Is(err, pq.ErrInFailedTransaction) || errors.Is(err, pgx.ErrTxCommitRollback) {
-		return true
-	}
-	switch postgres.Class(err) {
-	case "", postgres.ConnectionClass, postgres.InterventionClass, postgres.SystemClass, postgres.InternalClass:
-		return false
-	}
-	return postgres.State(err) != postgres.CompletionUnknown
 }
 
 // ErrVersionConflict means that the row does not have the version that the update expects, usually because another transaction
@@ -83,7 +67,7 @@ var ErrVersionConflict = errors.New("version conflict")
 // PostgreSQL fails with SQLSTATE 40001 instead. The row stays locked until the transaction ends, so the positions of an
 // aggregate's events follow their versions.
 func UpdateVersioned(ctx context.Context, tx *sql.Tx, query string, args ...any) error {
-	n, err := postgres.Affected(tx.ExecContext(ctx, query, args...))
+	n, err := changeRows(ctx, tx, query, args)
 	switch {
 	case err != nil:
 		return fmt.Errorf("outbox: versioned update: %w", err)
@@ -93,4 +77,15 @@ func UpdateVersioned(ctx context.Context, tx *sql.Tx, query string, args ...any)
 		return fmt.Errorf("outbox: versioned update: %d rows changed instead of one: roll back", n)
 	}
 	return nil
+}
+
+// changeRows returns the number of changed rows. Package pgxtx passes its transaction in the context, and nil for tx.
+func changeRows(ctx context.Context, tx *sql.Tx, query string, args []any) (int64, error) {
+	if tx != nil {
+		return postgres.Affected(tx.ExecContext(ctx, query, args...))
+	}
+	if native := carried.From(ctx).Native; native != nil {
+		return native.Exec(ctx, query, args...)
+	}
+	return 0, ErrNoTx
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
@@ -84,9 +85,12 @@ func newWriter(config PublisherConfig, logger watermill.LoggerAdapter) (*writer,
 }
 
 // publish writes the messages or fails.
-func (w *writer) publish(tx *sql.Tx, topic string, messages []*message.Message) error {
+func (w *writer) publish(tx carried.Tx, topic string, messages []*message.Message) error {
 	return w.each(topic, messages, func(ctx context.Context, part insertion) error {
-		run := executor{Tx: tx, ctx: ctx}
+		if tx.Native != nil {
+			return w.insertNative(ctx, tx.Native, part)
+		}
+		run := executor{Tx: tx.SQL, ctx: ctx}
 		if len(part.rows) == 1 {
 			run.prepared = w.config.Insert
 		}
@@ -105,8 +109,18 @@ func (w *writer) publish(tx *sql.Tx, topic string, messages []*message.Message) 
 	})
 }
 
+// insertNative runs the statement itself, because Watermill's SQL publisher needs the types of database/sql.
+func (w *writer) insertNative(ctx context.Context, tx carried.Native, part insertion) error {
+	query := part.query(w.config.Schema)
+	if _, err := tx.Exec(ctx, query.Query, query.Args...); err != nil {
+		return conflictError(err, part.rows)
+	}
+	w.trace(part.rows)
+	return nil
+}
+
 // publishNew writes the messages that have no conflict and returns the conflicts.
-func (w *writer) publishNew(tx *sql.Tx, topic string, messages []*message.Message) (conflicts []Conflict, err error) {
+func (w *writer) publishNew(tx carried.Tx, topic string, messages []*message.Message) (conflicts []Conflict, err error) {
 	err = w.each(topic, messages, func(ctx context.Context, part insertion) error {
 		refused, err := w.insertNew(ctx, tx, part)
 		if err != nil || len(refused) == 0 {
@@ -143,7 +157,7 @@ func (w *writer) each(topic string, messages []*message.Message, insert func(con
 }
 
 // insertNew writes the rows that have no conflict and returns the others.
-func (w *writer) insertNew(ctx context.Context, tx *sql.Tx, part insertion) (refused []stored.Event, err error) {
+func (w *writer) insertNew(ctx context.Context, tx carried.Tx, part insertion) (refused []stored.Event, err error) {
 	query := part.query(w.config.Schema)
 	ids, err := queryStrings(ctx, tx, query.Query+" on conflict do nothing returning event_id", query.Args...)
 	if err != nil {
@@ -167,7 +181,7 @@ func (w *writer) insertNew(ctx context.Context, tx *sql.Tx, part insertion) (ref
 
 // conflicts finds the stored events that the refused rows conflict with. It needs a separate statement, because the INSERT cannot
 // see rows that were committed while it waited.
-func (w *writer) conflicts(ctx context.Context, tx *sql.Tx, topic string, refused []stored.Event) ([]Conflict, error) {
+func (w *writer) conflicts(ctx context.Context, tx carried.Tx, topic string, refused []stored.Event) ([]Conflict, error) {
 	n := len(refused)
 	eventIDs, types, ids, eventTypes := make([]string, n), make([]string, n), make([]string, n), make([]string, n)
 	versions := make([]int64, n)
@@ -196,8 +210,11 @@ func (w *writer) trace(rows []stored.Event) {
 	}
 }
 
-func queryStrings(ctx context.Context, tx *sql.Tx, query string, args ...any) (values []sql.NullString, err error) {
-	rows, err := tx.QueryContext(ctx, query, args...)
+func queryStrings(ctx context.Context, tx carried.Tx, query string, args ...any) (values []sql.NullString, err error) {
+	if tx.Native != nil {
+		return collectNative[sql.NullString](ctx, tx.Native, query, args...)
+	}
+	rows, err := tx.SQL.QueryContext(ctx, query, args...)
 	if err != nil {
 		return nil, err
 	}
@@ -210,6 +227,15 @@ func queryStrings(ctx context.Context, tx *sql.Tx, query string, args ...any) (v
 		values = append(values, value)
 	}
 	return values, rows.Err()
+}
+
+// collectNative returns the single column of a query.
+func collectNative[T any](ctx context.Context, tx carried.Native, query string, args ...any) (values []T, err error) {
+	err = tx.Each(ctx, query, args, func(scan postgres.Scan) error {
+		values = append(values, *new(T))
+		return scan(&values[len(values)-1])
+	})
+	return values, err
 }
 
 // executor runs the statement of Watermill's publisher under the message's context, because that publisher takes none. An

@@ -3,6 +3,7 @@ package postgres
 import (
 	"errors"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/lib/pq"
 )
@@ -89,4 +90,18 @@ func Message(err error) string {
 		return server.Message
 	}
 	return ""
+}
+
+// RolledBack reports whether an error of COMMIT proves that the transaction had no effect. There are two proofs: the driver found
+// the transaction aborted, or the server refused the transaction itself. A shutdown, a lost connection or an ended context proves
+// nothing.
+func RolledBack(err error) bool {
+	if errors.Is(err, pq.ErrInFailedTransaction) || errors.Is(err, pgx.ErrTxCommitRollback) {
+		return true
+	}
+	switch Class(err) {
+	case "", ConnectionClass, InterventionClass, SystemClass, InternalClass:
+		return false
+	}
+	return State(err) != CompletionUnknown
 }

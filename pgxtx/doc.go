@@ -1,0 +1,12 @@
+// Package pgxtx writes and handles events in transactions of pgx, for programs that use pgxpool or sqlc.
+//
+//	err := pgxtx.Run(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
+//		// ... your statements on tx ...
+//		return publisher.Publish("orders", pgxtx.InTx(ctx, event.New("order.paid", payload), tx))
+//	})
+//
+// The publisher is an outbox.ContextPublisher. [NewPublisher] returns a publisher for one transaction instead.
+//
+// Relay and consumers take a *sql.DB, which [OpenDB] makes from a pool. A handler gets its transaction from [FromContext].
+// The guarantees are the same as with database/sql.
+package pgxtx

@@ -1,0 +1,169 @@
+package pgxtx
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"reflect"
+	"strconv"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+// ErrNotPGX means that the context's transaction can only be used through database/sql.
+var ErrNotPGX = errors.New("the transaction is not one of pgx")
+
+var (
+	errCommit = errors.New("pgxtx: a handler must not call Commit: return nil to commit, or call Begin for a savepoint")
+	// errClosed also matches the error of database/sql, by which the inbox recognises a transaction that a handler has ended.
+	errClosed = fmt.Errorf("%w: %w", pgx.ErrTxClosed, sql.ErrTxDone)
+)
+
+// FromContext returns the transaction that ctx carries: that of Run or ContextWithTx, or a handler's under middleware.Dedup. It
+// returns event.ErrNoTx if there is none. It returns ErrNotPGX if the consumer's *sql.DB uses another driver.
+//
+// A handler's transaction also writes the event's inbox row. You can use it in turns with the *sql.Tx of event.TxFromContext.
+// It differs from other transactions of pgx in these ways:
+//   - Commit returns an error and does nothing. Return nil to commit.
+//   - Rollback fails the event, so do not defer it. Begin makes a savepoint, which you may commit or roll back.
+//   - Rows or batch results that are still open when the handler returns fail the event.
+//   - Conn is only for reading settings and types. Statements on it can outlast the transaction.
+func FromContext(ctx context.Context) (pgx.Tx, error) {
+	c := carried.From(ctx)
+	if own, ok := c.Native.(native); ok {
+		return own.tx, nil
+	}
+	switch {
+	case !c.Exists():
+		return nil, fmt.Errorf("pgxtx: %w in this context: pass on the context of your handler or of pgxtx.Run", event.ErrNoTx)
+	case c.Conn == nil:
+		return nil, fmt.Errorf("pgxtx: %w: give the consumer a *sql.DB from pgxtx.OpenDB, or begin with pgxtx.Run", ErrNotPGX)
+	}
+	t := &handlerTx{inbox: c}
+	if err := t.use(func(conn *pgx.Conn) error { t.conn = conn; return nil }); err != nil {
+		return nil, fmt.Errorf("pgxtx: %w", err)
+	}
+	return t, nil
+}
+
+// handlerTx is the inbox's transaction, or a savepoint in it, as a pgx.Tx.
+type handlerTx struct {
+	inbox carried.Tx
+	conn  *pgx.Conn
+
+	// Only a savepoint has these.
+	parent    *handlerTx
+	savepoint string
+	ended     bool
+}
+
+// use calls do while the transaction is open and nothing else uses the connection. database/sql rolls back from another goroutine
+// when the inbox's time limit ends, and a statement after that would commit by itself.
+func (t *handlerTx) use(do func(*pgx.Conn) error) error {
+	for level := t; level != nil; level = level.parent {
+		if level.ended {
+			return pgx.ErrTxClosed
+		}
+	}
+	err := t.inbox.Conn.Raw(func(driverConn any) error {
+		conn := postgres.PGX(driverConn)
+		if !conn.IsClosed() && conn.PgConn().TxStatus() == 'I' {
+			return errClosed
+		}
+		return do(conn)
+	})
+	if errors.Is(err, sql.ErrConnDone) {
+		return errClosed
+	}
+	return err
+}
+
+// result is use for a call that returns a value.
+func result[T any](t *handlerTx, do func() (T, error)) (value T, err error) {
+	err = t.use(func(*pgx.Conn) (err error) {
+		value, err = do()
+		return err
+	})
+	return value, err
+}
+
+// savepoints numbers the savepoints of the process, because several calls of FromContext can share a transaction.
+var savepoints atomic.Uint64
+
+func (t *handlerTx) Begin(ctx context.Context) (pgx.Tx, error) {
+	name := "pgxtx_" + strconv.FormatUint(savepoints.Add(1), 10)
+	if _, err := t.Exec(ctx, "savepoint "+name); err != nil {
+		return nil, err
+	}
+	return &handlerTx{inbox: t.inbox, conn: t.conn, parent: t, savepoint: name}, nil
+}
+
+func (t *handlerTx) Commit(ctx context.Context) error {
+	if t.parent == nil {
+		return errCommit
+	}
+	return t.end(ctx, "release savepoint ")
+}
+
+func (t *handlerTx) Rollback(ctx context.Context) error {
+	if t.parent != nil {
+		return t.end(ctx, "rollback to savepoint ")
+	}
+	if err := t.use(func(*pgx.Conn) error { return nil }); err != nil { // within a callback of pgx, Rollback would wait for ever
+		return err
+	}
+	return t.inbox.SQL.Rollback()
+}
+
+func (t *handlerTx) end(ctx context.Context, statement string) error {
+	_, err := t.Exec(ctx, statement+t.savepoint)
+	t.ended = true
+	return err
+}
+
+func (t *handlerTx) Conn() *pgx.Conn { return t.conn }
+
+func (t *handlerTx) Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error) {
+	return result(t, func() (pgconn.CommandTag, error) { return t.conn.Exec(ctx, query, args...) })
+}
+
+func (t *handlerTx) Prepare(ctx context.Context, name, query string) (*pgconn.StatementDescription, error) {
+	return result(t, func() (*pgconn.StatementDescription, error) { return t.conn.Prepare(ctx, name, query) })
+}
+
+func (t *handlerTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error) {
+	return result(t, func() (int64, error) { return t.conn.CopyFrom(ctx, table, columns, source) })
+}
+
+func (t *handlerTx) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
+	return t.guardRows(func() (pgx.Rows, error) { return t.conn.Query(ctx, query, args...) })
+}
+
+func (t *handlerTx) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
+	return t.guardRow(func() pgx.Row { return t.conn.QueryRow(ctx, query, args...) })
+}
+
+func (t *handlerTx) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
+	sent, err := result(t, func() (pgx.BatchResults, error) { return t.conn.SendBatch(ctx, batch), nil })
+	if err != nil {
+		return pgx.FailedBatchResults(batch, err)
+	}
+	return batchResults{t, sent}
+}
+
+// LargeObjects sets a field that pgx does not export, because pgx has no constructor for this struct.
+func (t *handlerTx) LargeObjects() (objects pgx.LargeObjects) {
+	for _, field := range reflect.ValueOf(&objects).Elem().Fields() {
+		if field.Type() == reflect.TypeFor[pgx.Tx]() {
+			*(*pgx.Tx)(field.Addr().UnsafePointer()) = t
+		}
+	}
+	return objects
+}

@@ -1,0 +1,129 @@
+package pgxtx
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+// OpenDB returns a *sql.DB that takes its connections from pool, for migrations, relay and consumers. Unlike
+// stdlib.OpenDBFromPool, it passes on the pool's size, so the transactions of handlers leave connections free for others.
+//
+// Call it once for a pool. To shut down, stop relay and consumers, then close the *sql.DB, then close the pool.
+func OpenDB(pool *pgxpool.Pool) *sql.DB {
+	db := stdlib.OpenDBFromPool(pool)
+	db.SetMaxOpenConns(int(pool.Stat().MaxConns()))
+	return db
+}
+
+// Beginner is a *pgxpool.Pool, a *pgxpool.Conn or a *pgx.Conn.
+type Beginner interface {
+	BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error)
+}
+
+// Run is outbox.InTx for pgx. It runs fn in a Read Committed transaction and commits if fn returns nil. The context passed to fn
+// carries the transaction, so you can give it to a cqrs bus whose publisher is an outbox.ContextPublisher.
+//
+// If fn returns an error or panics, Run rolls back and passes the error or panic on unchanged. It also rolls back if ctx has ended.
+//
+// Run returns outbox.ErrOutcomeUnknown if the answer to COMMIT was lost, and outbox.ErrTxEnded if fn ended the transaction. After
+// any other error, Run has committed nothing. It never retries.
+func Run(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.Tx) error) error {
+	tx, err := db.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+	if err != nil {
+		return fmt.Errorf("pgxtx: begin: %w", err)
+	}
+	defer tx.Rollback(ctx) //nolint:errcheck // if it fails, the transaction is over already or pgx closes its connection
+	if err := fn(ContextWithTx(ctx, tx), tx); err != nil {
+		return err
+	}
+	if err := ctx.Err(); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
+		return fmt.Errorf("pgxtx: commit: %w", err)
+	}
+	err = tx.Commit(ctx)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, pgx.ErrTxClosed):
+		return fmt.Errorf("pgxtx: commit: %w: %w", outbox.ErrTxEnded, err)
+	case postgres.Busy(err):
+		return fmt.Errorf("pgxtx: commit: close all rows and batch results before you return: %w", err)
+	case postgres.RolledBack(err):
+		return fmt.Errorf("pgxtx: commit: %w", err)
+	}
+	return fmt.Errorf("pgxtx: commit: %w: %w", outbox.ErrOutcomeUnknown, err)
+}
+
+// ContextWithTx returns a context that carries tx. An outbox.ContextPublisher writes events with this context in tx, and
+// event.QueueInsert inserts in it. With a nil tx, the context carries no transaction.
+func ContextWithTx(ctx context.Context, tx pgx.Tx) context.Context {
+	var c carried.Tx
+	if handler, ok := tx.(*handlerTx); ok {
+		c = handler.inbox
+	}
+	if tx != nil {
+		c.Native = native{tx}
+	}
+	return carried.With(ctx, c)
+}
+
+// InTx is event.InTx for pgx. It sets the message's context to ctx with tx added, and returns the message.
+func InTx(ctx context.Context, msg *message.Message, tx pgx.Tx) *message.Message {
+	msg.SetContext(ContextWithTx(ctx, tx))
+	return msg
+}
+
+// native lets the outbox write in a pgx.Tx.
+type native struct{ tx pgx.Tx }
+
+func (n native) Exec(ctx context.Context, query string, args ...any) (int64, error) {
+	tag, err := n.tx.Exec(ctx, query, args...)
+	return tag.RowsAffected(), explain(err)
+}
+
+func (n native) Each(ctx context.Context, query string, args []any, row func(postgres.Scan) error) error {
+	rows, err := n.tx.Query(ctx, query, args...)
+	if err != nil {
+		return explain(err)
+	}
+	defer rows.Close()
+	for rows.Next() {
+		if err := row(rows.Scan); err != nil {
+			return err
+		}
+	}
+	return explain(rows.Err())
+}
+
+func (n native) Same(other carried.Native) bool {
+	o, ok := other.(native)
+	if !ok {
+		return false
+	}
+	if reflect.ValueOf(n.tx).Comparable() {
+		return n.tx == o.tx
+	}
+	return n.tx.Conn() == o.tx.Conn() // == would panic on a caller's struct that has a slice or a function
+}
+
+// explain adds the remedy to the errors that pgx's statement cache causes behind a pooler.
+func explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	if state := postgres.State(err); state == "26000" || state == "42P05" { // a prepared statement is missing, or exists already
+		return fmt.Errorf("behind a pooler in transaction mode, add default_query_exec_mode=exec to the connection string: %w", err)
+	}
+	return err
+}
