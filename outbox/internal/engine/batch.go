@@ -20,6 +20,7 @@ type Batch struct {
 	Generation uint64
 	Ticket     uint64
 	turns      *turnstile
+	heard      *atomic.Bool // the topic's
 	Items      []*Item
 	Suspect    bool  // record its only event as the shard's suspect before sending it
 	Partitions int32 // the topic's confirmed number; 0 = unknown
@@ -55,6 +56,7 @@ func (b *Batch) Report(i int, receipt event.Receipt, err error) {
 	defer b.mu.Unlock()
 	if !b.ended && !b.Verdicts[i].reported {
 		b.Verdicts[i] = verdict{reported: true, receipt: receipt, Err: err, At: time.Now()}
+		b.heard.Store(true)
 	}
 }
 
@@ -145,9 +147,11 @@ type topicQueue struct {
 	dirty      bool // an event was not sent, so no batch starts until all batches in flight have ended
 	failures   int  // in a row
 	retryAt    time.Time
-	stuckSince time.Time // since when events have been sent without an acknowledgement
-	failure    error     // the last one
-	gone       bool      // the last failure said that the whole topic is unavailable
+	stuckSince time.Time   // since when events have been sent without an acknowledgement
+	heard      atomic.Bool // an event got its verdict since HoldStalled last looked
+	heardAt    time.Time   // when HoldStalled last saw that
+	failure    error       // the last one
+	gone       bool        // the last failure said that the whole topic is unavailable
 	hold       *hold
 	lanes      []*lane // its own lanes, which take turns in this order
 	opened     bool    // it is in holding.open

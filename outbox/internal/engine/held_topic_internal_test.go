@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
 )
 
 // The trial of a hanging topic must leave memory for the other topics.
@@ -90,4 +92,36 @@ func TestWhatWaitedForItsKeyWhileItsTopicWasHeldIsSetAside(t *testing.T) {
 	require.Zero(t, e.queue("orders").rows)
 	e.TryHeld(someTime.Add(time.Hour))
 	require.False(t, e.queue("orders").isHeld(), "it is tried")
+}
+
+func TestASilentTopicThatFillsTheMemoryIsHeldSoonIfOthersAreAnswered(t *testing.T) {
+	for name, c := range map[string]struct {
+		otherAnswered, heard bool
+		held                 int
+	}{
+		"only this topic is silent":    {otherAnswered: true, held: 1},
+		"the broker is silent for all": {},
+		"the topic is only slow":       {otherAnswered: true, heard: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := testEngine(func(c *Config) { c.MaxUnsettled = 8 })
+			adopt(e, Token{}, Frontier{"1:1:", 0}, 0)
+			var items []*Item
+			for n := range int64(8) {
+				items = append(items, testItem(n+1, "a"))
+			}
+			items[7].Topic = "other"
+			reads(t, e, "T1", items...)
+			silent, other := batch(t, e, someTime, "1", "2", "3", "4"), batch(t, e, someTime, "8")
+			if c.otherAnswered {
+				other.Report(0, event.Receipt{}, nil)
+				require.NoError(t, e.BatchEnded(other, someTime.Add(time.Millisecond)))
+			}
+			if c.heard {
+				silent.Report(0, event.Receipt{}, nil)
+			}
+			e.HoldStalled(someTime.Add(time.Second))
+			require.Equal(t, c.held, e.Held())
+		})
+	}
 }

@@ -14,8 +14,11 @@ const (
 	HoldStalled     = "stalled"     // it filled the memory without an acknowledgement
 )
 
-// stallAfter is how long a topic may fill the memory without an acknowledgement.
-const stallAfter = 10 * time.Second
+// How long a topic may fill the memory.
+const (
+	stallAfter     = 10 * time.Second       // without an acknowledged batch
+	overtakenAfter = 500 * time.Millisecond // without any verdict, after the broker has answered for another topic
+)
 
 const (
 	fewHeld     = 16                     // up to this many held topics have a lane in every shard, and are tried as soon as they are due
@@ -29,8 +32,9 @@ type holding struct {
 	held        []*topicQueue // held and not on trial
 	open        []*topicQueue // on trial or catching up; they take turns in this order
 	nextRound   time.Time
-	lanesTurn   bool // in every second read, main lanes wait for the lanes that are about to catch up
-	few, atOnce int  // fewHeld and lanesAtOnce
+	answeredAt  time.Time // when a batch of any topic last made progress
+	lanesTurn   bool      // in every second read, main lanes wait for the lanes that are about to catch up
+	few, atOnce int       // fewHeld and lanesAtOnce
 }
 
 // Held returns the number of held topics, except those on trial.
@@ -314,8 +318,7 @@ func (e *Engine) pauseTopics(now time.Time) {
 	e.TryHeld(now)
 }
 
-// HoldStalled holds a topic that prevents reading. When memory is nearly full, it picks the largest topic that has had no
-// acknowledgement for stallAfter.
+// HoldStalled holds a topic that prevents reading. When memory is nearly full, it picks the largest topic that is stalled.
 //
 // The engine cannot know whether other topics are waiting, or whether the broker is down for all. A needless hold costs only the
 // pause until the next trial.
@@ -325,11 +328,23 @@ func (e *Engine) HoldStalled(now time.Time) {
 	}
 	var most *topicQueue
 	for _, q := range e.order {
-		if !q.isHeld() && !q.stuckSince.IsZero() && now.Sub(q.stuckSince) > stallAfter && (most == nil || q.rows > most.rows) {
+		if !q.isHeld() && e.stalled(q, now) && (most == nil || q.rows > most.rows) {
 			most = q
 		}
 	}
 	if most != nil {
 		e.holdTopic(most, HoldStalled, most.failure, now)
 	}
+}
+
+// stalled looks at single verdicts too, because a publisher that sends one event at a time needs seconds for a batch.
+func (e *Engine) stalled(q *topicQueue, now time.Time) bool {
+	if q.stuckSince.IsZero() {
+		return false
+	}
+	if q.heard.Swap(false) {
+		q.heardAt = now
+	}
+	stuck := now.Sub(q.stuckSince)
+	return stuck > stallAfter || e.answeredAt.After(q.stuckSince) && min(stuck, now.Sub(q.heardAt)) > overtakenAfter
 }

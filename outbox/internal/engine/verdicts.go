@@ -62,7 +62,7 @@ func (e *Engine) judge(q *topicQueue, acked int, failure error, now time.Time) {
 	q.answered = min(q.answered+acked, e.config.MaxUnsettled)
 	q.allowance = max(q.allowance, allowanceFactor*q.answered)
 	if acked > 0 || event.IsPermanent(failure) { // a refusal is about one event, and the topic makes progress by parking it
-		q.stuckSince = now
+		q.stuckSince, e.answeredAt = now, now
 		if q.hold != nil && q.hold.trial {
 			e.letGo(q)
 			e.nextRound = now // other topics may have been held for the same cause
