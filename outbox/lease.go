@@ -14,7 +14,8 @@ import (
 // ErrLeaseLost means that the relay could not renew its lease in time. Another relay may own its shards.
 var ErrLeaseLost = tables.ErrLeaseLost
 
-// keeper renews a relay's lease and claims shards. It has its own goroutine, so that a busy session cannot delay the renewal.
+// keeper renews a relay's lease and claims shards. It has its own goroutine, and waits only until the session has taken its
+// update. So a session that hangs loses its lease, and another relay continues.
 type keeper struct {
 	register *tables.Register
 	once     bool // claim all free shards, not only a fair share
@@ -72,17 +73,17 @@ func (k *keeper) run(ctx context.Context) {
 	defer k.expiry.Stop()
 	interval := k.register.Lease / 3
 	for {
-		pause := interval
+		next := time.Now().Add(interval) // a slow renewal must not also delay the next
 		if err := k.tick(ctx); err != nil {
 			if errors.Is(err, ErrLeaseLost) {
 				k.expire(err)
 				return
 			}
 			k.stats.databaseErrors.Add(1)
-			pause = interval / 4 // the database did not answer: there is still time to ask again
+			next = time.Now().Add(interval / 4) // the database did not answer: there is still time to ask again
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(time.Until(next)):
 		case <-k.freed:
 		case <-k.lease.Done():
 			return

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/event"
@@ -21,7 +20,12 @@ const (
 	settleLimit = 5000 // receipts of one statement
 	tightPoll   = 5 * time.Millisecond
 	storePause  = time.Second
-	finalBound  = 5 * time.Second // for the statements a session ends with
+	finalBound  = 5 * time.Second        // for the statements a session ends with
+	stallLook   = 100 * time.Millisecond // between two looks for a stalled topic, while memory is full
+
+	// stepBatches is the most batches that one step starts. Each takes goroutines, and thousands at once would keep the loop from
+	// the keeper's updates until the lease is lost.
+	stepBatches = 64
 )
 
 // session lasts from a relay's registration until the relay leaves, loses its lease or meets another anchor. One goroutine, loop,
@@ -49,6 +53,7 @@ type session struct {
 	reading, settling, storing, sweeping bool
 	parking                              bool // a statement on parked rows is running; only one may run at a time
 	full                                 bool // nothing can be read: there is no room, or no shard
+	moreBatches                          bool // the last step left batches for the next
 	stopping                             bool
 	once, more, updated, fullSweep       bool
 	pollPause                            time.Duration
@@ -92,7 +97,7 @@ func (s *Subscriber) runSession(closing, wake <-chan struct{}, own *tables.Direc
 		reader: tables.NewReader(s.db, own, s.config.Schema, r.Anchor), settler: tables.NewSettler(s.db, s.config.Schema, r.Anchor),
 		parker: tables.NewParker(s.db, s.config.Schema, s.config.Name, r.Anchor), lanes: tables.NewLaneStore(s.db, s.config.Schema, r.Anchor),
 		sweeper: tables.NewSweeper(s.db, s.config.Schema, s.config.SweepInterval),
-		done:    make(chan func(), 64), abandon: make(chan struct{}), closing: closing, wake: wake,
+		done:    make(chan func(), stepBatches), abandon: make(chan struct{}), closing: closing, wake: wake,
 		once: limit >= 0, more: true, pollPause: tightPoll, sweepAt: entered.Add(s.config.SweepInterval), began: entered, version: -1,
 	}
 	x.statements = statements
@@ -204,9 +209,7 @@ func (x *session) startAll(now time.Time) {
 	x.startParking(now)
 	x.startSweep(now)
 	x.startRead(now)
-	for b := x.engine.NextBatch(now); b != nil; b = x.engine.NextBatch(now) {
-		x.send(b)
-	}
+	x.moreBatches = x.startBatches(now)
 	x.startSettle(now)
 	x.startParking(now)
 	if x.once && x.updated && !x.reading && !x.settling && !x.parking && x.engine.Idle() {
@@ -225,6 +228,8 @@ func (x *session) pause() time.Duration {
 			at = t
 		}
 	}
+	earlier(x.now, x.moreBatches && !x.stopping)
+	earlier(x.now.Add(stallLook), x.full && x.engine.Rows > 0)
 	earlier(x.pollAt, !x.reading && !x.stopping && !x.full)
 	earlier(x.settleAt, !x.settling && len(x.engine.Acked) > 0)
 	wake := x.engine.WakeAt()
@@ -369,24 +374,5 @@ func (x *session) finish() {
 	left := x.engine.GiveBack()
 	if err := errors.Join(x.settler.Release(ctx, left), x.register.Leave(ctx), x.announce(ctx)); err != nil {
 		x.failed(err)
-	}
-}
-
-// carry emits a message and waits for its Ack or Nack. sent is false if no receiver took the message.
-func (x *session) carry(out chan<- *message.Message, msg *message.Message) (sent, acked bool) {
-	select {
-	case out <- msg:
-	case <-x.closing:
-		return false, false
-	case <-x.keeper.lease.Done():
-		return false, false
-	}
-	select {
-	case <-msg.Acked():
-		return true, true
-	case <-msg.Nacked():
-		return true, false
-	case <-x.abandon:
-		return true, false
 	}
 }

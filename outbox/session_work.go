@@ -66,6 +66,18 @@ func (x *session) startRead(now time.Time) {
 	})
 }
 
+// startBatches sends the batches that are ready, and reports whether more may be.
+func (x *session) startBatches(now time.Time) (more bool) {
+	for range stepBatches {
+		b := x.engine.NextBatch(now)
+		if b == nil {
+			return false
+		}
+		x.send(b)
+	}
+	return true
+}
+
 func (x *session) startSettle(now time.Time) {
 	if x.settling || now.Before(x.settleAt) || len(x.engine.Acked) == 0 {
 		x.release()
