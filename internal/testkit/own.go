@@ -93,7 +93,7 @@ func startKafka(t testing.TB, config service.KafkaConfig) *service.Kafka {
 // by the user PostgreSQL runs as when the tests run as root.
 func StateDir(t testing.TB) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "millrace-test-")
+	dir, err := os.MkdirTemp(memoryDir(), "millrace-test-")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	return dir

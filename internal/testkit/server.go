@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/service"
 )
@@ -35,7 +38,7 @@ var serverDSN = sync.OnceValues(func() (string, error) {
 	if existing := os.Getenv("MILLRACE_TEST_DATABASE_URL"); existing != "" {
 		return existing, nil
 	}
-	dir, err := os.MkdirTemp("", "millrace-test-")
+	dir, err := os.MkdirTemp(memoryDir(), "millrace-test-")
 	if err != nil {
 		return "", err
 	}
@@ -50,8 +53,18 @@ var serverDSN = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", errors.Join(err, os.RemoveAll(dir))
 	}
-	return server.DSN(), nil
+	return server.DSN(), cheapenLogin(server.DSN())
 })
+
+// cheapenLogin stores the example password as an MD5 hash. Tests log in thousands of times, and SCRAM is slow by design.
+func cheapenLogin(dsn string) error {
+	address, err := url.Parse(dsn)
+	if err != nil {
+		return err
+	}
+	password, _ := address.User.Password()
+	return execute(dsn, "set password_encryption = md5; alter role current_user password "+pq.QuoteLiteral(password))
+}
 
 // brokers are the addresses of the process's broker, which ends like the PostgreSQL server.
 var brokers = sync.OnceValues(func() ([]string, error) {
