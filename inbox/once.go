@@ -184,8 +184,8 @@ func (s *Store) insert(ctx context.Context, tx *sql.Tx, e Event, limits Limits, 
 	}
 	hash := sha256.Sum256(e.Payload)
 	args := append([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates()...)
-	limit := fmt.Sprintf("set local idle_in_transaction_session_timeout = '%s'; set local lock_timeout = '%s';",
-		postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout))
+	limit := "set local idle_in_transaction_session_timeout = '" + postgres.Milliseconds(limits.IdleTimeout) +
+		"'; set local lock_timeout = '" + postgres.Milliseconds(limits.LockTimeout) + "';"
 	n, err := postgres.Affected(s.mark.begin(ctx, tx, limit, append(args, hash[:], nullable(e.keyHash()), limits.effectLock(due))...))
 	return n == 1, err
 }
@@ -299,9 +299,9 @@ func literal(arg any) (string, error) {
 	case int64:
 		return strconv.FormatInt(v, 10), nil
 	case []byte:
-		return "decode('" + hex.EncodeToString(v) + "', 'hex')", nil
+		return "decode('" + string(hex.AppendEncode(make([]byte, 0, 2*sha256.Size), v)) + "', 'hex')", nil
 	case time.Time:
-		return pq.QuoteLiteral(string(pq.FormatTimestamp(v))), nil
+		return "'" + string(pq.FormatTimestamp(v)) + "'", nil
 	}
 	return "", fmt.Errorf("%T has no literal", arg)
 }

@@ -184,9 +184,16 @@ func consumerMessage(record *kgo.Record) *sarama.ConsumerMessage {
 		Value:     record.Value,
 		Timestamp: record.Timestamp,
 	}
-	consumed.Headers = make([]*sarama.RecordHeader, 0, len(record.Headers))
+	size := 0
 	for _, header := range record.Headers {
-		consumed.Headers = append(consumed.Headers, &sarama.RecordHeader{Key: []byte(header.Key), Value: header.Value})
+		size += len(header.Key)
+	}
+	keys, headers := make([]byte, 0, size), make([]sarama.RecordHeader, len(record.Headers)) // shared by all headers
+	consumed.Headers = make([]*sarama.RecordHeader, len(headers))
+	for n, header := range record.Headers {
+		keys = append(keys[len(keys):], header.Key...)
+		headers[n] = sarama.RecordHeader{Key: keys[:len(keys):len(keys)], Value: header.Value}
+		consumed.Headers[n] = &headers[n]
 	}
 	return consumed
 }

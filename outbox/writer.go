@@ -205,6 +205,9 @@ func (w *writer) conflicts(ctx context.Context, tx carried.Tx, topic string, ref
 }
 
 func (w *writer) trace(rows []stored.Event) {
+	if _, silent := w.logger.(watermill.NopLogger); silent {
+		return
+	}
 	for i := range rows {
 		w.logger.Trace("Event written to the outbox", watermill.LogFields{"event_id": rows[i].EventID, "topic": rows[i].Topic})
 	}

@@ -41,8 +41,11 @@ const (
 
 // State returns the SQLSTATE of an error that the server sent, and "" for every other error.
 func State(err error) string {
-	var server interface{ SQLState() string }
-	if errors.As(err, &server) && len(server.SQLState()) == 5 {
+	type serverError interface {
+		error
+		SQLState() string
+	}
+	if server, ok := errors.AsType[serverError](err); ok && len(server.SQLState()) == 5 {
 		return server.SQLState()
 	}
 	return ""

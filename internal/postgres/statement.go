@@ -38,12 +38,13 @@ const (
 	lockShare = `ceil(date_part('epoch', nullif(current_setting('statement_timeout'), '0')::interval) * 1000 / 3)::bigint`
 )
 
-var fragments = strings.NewReplacer("{{limits}}", limits, "{{overrides}}", overrides, "{{lock_share}}", lockShare)
-
 // Statement fills in a template. {{schema}} becomes the quoted schema. {{limits}} becomes a select list that limits how long the
 // transaction may be idle ($1) and may wait for a lock ($2); pass both through Milliseconds. It includes {{overrides}}, which makes
 // the commit durable and turns transaction_timeout off. {{lock_share}} is the longest lock_timeout, in milliseconds, that ends a wait
 // before statement_timeout does. It is null without a statement_timeout.
 func Statement(template, schema string) string {
-	return strings.ReplaceAll(fragments.Replace(template), "{{schema}}", Quote(schema))
+	template = strings.ReplaceAll(template, "{{limits}}", limits)
+	template = strings.ReplaceAll(template, "{{overrides}}", overrides)
+	template = strings.ReplaceAll(template, "{{lock_share}}", lockShare)
+	return strings.ReplaceAll(template, "{{schema}}", Quote(schema))
 }
