@@ -49,6 +49,7 @@ type sharedTx struct {
 	cancel   context.CancelFunc
 	slot     slot
 	tx       *sql.Tx
+	held     *postgres.Held
 	endTx    func()
 	xid      string
 	queues   []*queue // of effects without a savepoint
@@ -94,7 +95,7 @@ func (t *sharedTx) share(members []*member) (err error) {
 	if t.slot, err = t.store.pool.acquire(t.ctx, t.store.db); err != nil {
 		return err
 	}
-	if t.tx, t.endTx, err = postgres.Begin(t.ctx, t.store.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted}); err != nil {
+	if t.tx, t.held, t.endTx, err = postgres.Hold(t.ctx, t.store.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted}); err != nil {
 		return infrastructure("batch: begin", err)
 	}
 	taken, err := t.take(members)
@@ -107,6 +108,7 @@ func (t *sharedTx) share(members []*member) (err error) {
 	t.lifetime = time.AfterFunc(t.limits.IdleTimeout+postgres.SettleTimeout, t.cancel)
 	defer t.lifetime.Stop()
 	err = t.apply(taken)
+	t.held.Release()
 	if err == nil {
 		err = t.check(len(taken))
 	}
@@ -221,12 +223,12 @@ func (t *sharedTx) effect(m *member) error {
 	allowed := t.limits.handlerTime(m.ctx)
 	waited := allowed < m.due/2
 	t.lifetime.Reset(max(m.due, t.limits.IdleTimeout) + postgres.SettleTimeout)
-	later := &queue{}
-	ctx, done := context.WithTimeout(event.ContextWithQueue(m.ctx, t.tx, later.add), allowed)
+	run, ctx, done := newEffectRun(m.ctx, t.tx, t.held, allowed)
+	later := &run.later
 	defer done()
 	m.begun = true
-	left, err := later.close(m.takeTurn(t.ctx, turn{ctx: ctx, tx: t.tx}))
-	err = t.slot.explain(ctx, err, allowed)
+	left, err := later.close(m.takeTurn(t.ctx, turn{ctx: &run.witness, tx: t.tx}))
+	err = t.slot.explain(&run.witness, err, allowed)
 	waited = waited || t.store.timedOutInSilence(ctx, err)
 	if !t.savepoints {
 		t.queues, m.left = append(t.queues, later), left

@@ -126,7 +126,7 @@ func rolledBack(ctx context.Context, lost, err error, waited bool) error {
 		return infrastructure("out of time after waiting for a connection or a lock, or for a silent database", err)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("inbox: out of time: %w: %w", context.DeadlineExceeded, err)
-	case inUse(lost) || lost == nil && errors.Is(err, driver.ErrBadConn) && !errors.Is(err, ErrInfrastructure):
+	case postgres.Busy(lost) || lost == nil && errors.Is(err, driver.ErrBadConn) && !errors.Is(err, ErrInfrastructure):
 		return rowsOpen(err)
 	case lost == nil:
 		return ofEffect(err)
@@ -202,7 +202,7 @@ func waitedForRow(err error) bool {
 // context ends. The loss is an outage only if the server reported one or does not answer a ping. Otherwise a statement that
 // always times out would cause endless redelivery.
 func (s *Store) failed(ctx context.Context, lost, err error, waited bool) error {
-	gone := lost != nil && !inUse(lost) && !errors.Is(lost, sql.ErrTxDone)
+	gone := lost != nil && !postgres.Busy(lost) && !errors.Is(lost, sql.ErrTxDone)
 	answered := postgres.State(err) != ""
 	told := errors.Is(err, ErrInfrastructure) || answered && IsInfrastructure(err)
 	if gone && !told && ctx.Err() == nil && s.answers(ctx) {
@@ -229,9 +229,6 @@ func (s *Store) answers(ctx context.Context) bool {
 	return postgres.Ping(ctx, s.db) == nil
 }
 
-// inUse reports whether a rollback failed because the effect was still reading rows. pgx exports no error for this case.
-func inUse(lost error) bool { return lost != nil && lost.Error() == "conn busy" }
-
 // rowsOpen does not wrap err, because IsInfrastructure would take it for a lost connection.
 func rowsOpen(err error) error {
 	return fmt.Errorf("inbox: the handler ran a statement while it was reading rows; close the rows first: %v", err) //nolint:errorlint // on purpose
@@ -242,7 +239,7 @@ func rowsOpen(err error) error {
 func notReleased(lost, err error) error {
 	state := postgres.State(err)
 	switch {
-	case inUse(lost), lost == nil && state == "" && !errors.Is(err, context.Canceled):
+	case postgres.Busy(lost), lost == nil && state == "" && !errors.Is(err, context.Canceled):
 		return rowsOpen(err)
 	case state == postgres.InFailedTransaction:
 		return notCommitted(pgx.ErrTxCommitRollback)
@@ -258,6 +255,8 @@ func notCommitted(err error) error {
 		return fmt.Errorf("inbox: the transaction ended before the inbox could commit it: %w", err)
 	case errors.Is(err, pgx.ErrTxCommitRollback), errors.Is(err, pq.ErrInFailedTransaction):
 		return fmt.Errorf("inbox: the handler ignored an error of a statement: %w", err)
+	case postgres.Busy(err): // no COMMIT was sent
+		return fmt.Errorf("inbox: the handler left rows or batch results open; close them before it returns: %w", err)
 	case outcomeUnknown(err):
 		return infrastructure("commit", errors.Join(ErrOutcomeUnknown, err))
 	case IsInfrastructure(err):

@@ -81,7 +81,7 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 		return 0, err
 	}
 	defer slot.release()
-	tx, endTx, err := postgres.Begin(txCtx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	tx, held, endTx, err := postgres.Hold(txCtx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return 0, infrastructure("begin", err)
 	}
@@ -104,15 +104,15 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 	allowed := limits.handlerTime(ctx)
 	limit := time.AfterFunc(max(due, limits.IdleTimeout)+postgres.SettleTimeout, cancel)
 	defer limit.Stop()
-	later := &queue{}
-	effectCtx, done := context.WithTimeout(event.ContextWithQueue(ctx, tx, later.add), allowed)
+	run, effectCtx, done := newEffectRun(ctx, tx, held, allowed)
 	defer done()
-	left, err := later.close(effect(effectCtx, tx))
+	left, err := run.later.close(effect(&run.witness, tx))
+	held.Release()
 	if err == nil && left {
 		var stop context.CancelFunc
 		effectCtx, stop = settling(effectCtx, txCtx, limit)
 		defer stop()
-		err = insertQueued(effectCtx, tx, []*queue{later})
+		err = insertQueued(effectCtx, tx, []*queue{&run.later})
 	}
 	rollsBack := err != nil
 	defer context.AfterFunc(ctx, func() { // a silent database must not delay a shutdown or a retry
@@ -121,7 +121,7 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 		}
 	})()
 	if err != nil {
-		err = attribute(txCtx, tx, slot.explain(effectCtx, err, allowed))
+		err = attribute(txCtx, tx, slot.explain(&run.witness, err, allowed))
 		return 0, s.failed(effectCtx, tx.Rollback(), err, allowed < due/2)
 	}
 	if txCtx.Err() != nil { // here it is certain that no COMMIT was sent; after Commit it is not

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"net/url"
 	"runtime"
 	"sync"
 	"time"
@@ -13,7 +12,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -62,7 +61,7 @@ type slot struct {
 // acquire waits for a slot. ctx is the transaction's context: its end frees the connection, so it also frees the slot.
 func (p *pool) acquire(ctx context.Context, db *sql.DB) (slot, error) {
 	connections := db.Stats().MaxOpenConnections
-	if _, nested := event.TxFromContext(ctx); nested || connections == 0 { // a nested call could wait for its caller's slot
+	if carried.From(ctx).Exists() || connections == 0 { // a nested call could wait for its caller's slot
 		return slot{}, nil
 	}
 	slots := p.size(connections)
@@ -91,21 +90,39 @@ func (s slot) release() {
 	}
 }
 
-// explain names the pool in the error of an effect that timed out while callers waited long for connections. The effect may have been
-// one of them, so the attempt does not count, and the number of slots is halved. With a single slot the attempt counts, or a slow
-// effect would be delivered for ever.
-func (s slot) explain(ctx context.Context, err error, allowed time.Duration) error {
-	if s.pool == nil || err == nil || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+// effectRun is the state of one run of an effect, in one allocation. The effect gets witness as its context.
+type effectRun struct {
+	later   queue
+	witness postgres.Witness
+}
+
+// newEffectRun also returns the context under the witness, for the inbox's own use. It carries tx and ends after allowed.
+func newEffectRun(ctx context.Context, tx *sql.Tx, held *postgres.Held, allowed time.Duration) (*effectRun, context.Context, context.CancelFunc) {
+	run := &effectRun{}
+	own := carried.Tx{SQL: tx, Queue: run.later.add}
+	if held != nil {
+		own.Conn = held
+	}
+	ctx, done := context.WithTimeout(carried.With(ctx, own), allowed)
+	run.witness.Context = ctx
+	return run, ctx, done
+}
+
+// explain names the pool in the error of an effect that timed out while it waited for a connection. The attempt does not count, and
+// the number of slots is halved. With a single slot the attempt counts, or the event could be delivered for ever.
+func (s slot) explain(effect *postgres.Witness, err error, allowed time.Duration) error {
+	if s.pool == nil || err == nil || !errors.Is(effect.Context.Err(), context.DeadlineExceeded) {
 		return err
 	}
-	if errors.As(err, new(*url.Error)) { // the effect waited for an HTTP server, and fewer slots would queue all consumers behind it
+	advice := "the pool had no free connection: use the handler's transaction, or raise "
+	switch stats := s.db.Stats(); {
+	case effect.WaitedForPGX():
+		advice += "MaxConns of the pgxpool.Pool"
+	case effect.WaitedForSQL(err) && stats.WaitDuration-s.waited > allowed/2: // a short wait, or one for another sql.DB, is no excuse
+		advice += fmt.Sprintf("SetMaxOpenConns from %d", stats.MaxOpenConnections)
+	default:
 		return err
 	}
-	stats := s.db.Stats()
-	if stats.WaitDuration-s.waited <= allowed/2 {
-		return err
-	}
-	advice := fmt.Sprintf("the pool had no free connection: use the handler's transaction, or raise SetMaxOpenConns from %d", stats.MaxOpenConnections)
 	if s.of == 1 {
 		return fmt.Errorf("%s: %w", advice, err)
 	}

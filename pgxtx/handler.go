@@ -21,10 +21,23 @@ import (
 var ErrNotPGX = errors.New("the transaction is not one of pgx")
 
 var (
-	errCommit = errors.New("pgxtx: a handler must not call Commit: return nil to commit, or call Begin for a savepoint")
+	errCommit  = errors.New("pgxtx: a handler must not call Commit: return nil to commit, or call Begin for a savepoint")
+	errBatchTx = errors.New("pgxtx: a handler is in a transaction already: remove Batch.BeginTx")
 	// errClosed also matches the error of database/sql, by which the inbox recognises a transaction that a handler has ended.
 	errClosed = fmt.Errorf("%w: %w", pgx.ErrTxClosed, sql.ErrTxDone)
 )
+
+// Handler adapts a function that takes a pgx.Tx to handlers.JSON, handlers.Proto and handlers.Raw. FromContext describes the
+// transaction and the errors.
+func Handler[T any](handle func(ctx context.Context, tx pgx.Tx, e T) error) func(context.Context, *sql.Tx, T) error {
+	return func(ctx context.Context, _ *sql.Tx, e T) error {
+		tx, err := FromContext(ctx)
+		if err != nil {
+			return err
+		}
+		return handle(ctx, tx, e)
+	}
+}
 
 // FromContext returns the transaction that ctx carries: that of Run or ContextWithTx, or a handler's under middleware.Dedup. It
 // returns event.ErrNoTx if there is none. It returns ErrNotPGX if the consumer's *sql.DB uses another driver.
@@ -151,6 +164,9 @@ func (t *handlerTx) QueryRow(ctx context.Context, query string, args ...any) pgx
 }
 
 func (t *handlerTx) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
+	if refused := pgx.FailedBatchResults(batch, errBatchTx); refused.Tx() != nil { // only after Batch.BeginTx
+		return refused
+	}
 	sent, err := result(t, func() (pgx.BatchResults, error) { return t.conn.SendBatch(ctx, batch), nil })
 	if err != nil {
 		return pgx.FailedBatchResults(batch, err)

@@ -201,5 +201,8 @@ func EachIdle(ctx context.Context, db *sql.DB, check func(*sql.Conn) error) {
 
 // Discard closes a connection instead of returning it to its pool.
 func Discard(conn *sql.Conn) {
-	_ = conn.Raw(func(any) error { return driver.ErrBadConn }) // database/sql closes it and returns this same error
+	_ = conn.Raw(func(raw any) error {
+		closePGX(raw)
+		return driver.ErrBadConn // database/sql closes it and returns this same error
+	})
 }

@@ -9,22 +9,31 @@ import (
 // Begin starts a transaction. Its statements, COMMIT included, return at most Grace after ctx has ended. Defer end: it rolls back
 // an open transaction and returns once the pool has the connection again.
 func Begin(ctx context.Context, db *sql.DB, options *sql.TxOptions) (tx *sql.Tx, end func(), err error) {
-	l, err := borrow(ctx, db, func(ctx context.Context, conn *sql.Conn) (err error) {
-		tx, err = conn.BeginTx(ctx, options)
-		if ReadOnly(err) { // the next connection may reach the primary
-			Discard(conn)
-		}
-		return err
-	})
+	tx, l, err := beginOnLoan(ctx, db, options)
 	if err != nil {
 		return nil, nil, err
 	}
 	// The caller may need the pool between COMMIT and end, so the connection must not wait for end.
 	go l.giveBack()
-	return tx, func() {
+	return tx, l.ender(tx), nil
+}
+
+func beginOnLoan(ctx context.Context, db *sql.DB, options *sql.TxOptions) (tx *sql.Tx, l *loan, err error) {
+	l, err = borrow(ctx, db, func(ctx context.Context, conn *sql.Conn) (err error) {
+		tx, err = conn.BeginTx(ctx, options)
+		if ReadOnly(err) { // the next connection may reach the primary
+			Discard(conn)
+		}
+		return lostWhileIdle(ctx, conn, err)
+	})
+	return tx, l, err
+}
+
+func (l *loan) ender(tx *sql.Tx) func() {
+	return func() {
 		_ = tx.Rollback() // if it fails, the transaction is over already or ends with its connection
 		l.giveBack()
-	}, nil
+	}
 }
 
 // Exec is ExecContext. On a pool, it returns at most Grace after ctx has ended.

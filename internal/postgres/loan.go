@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -39,6 +40,9 @@ type loan struct {
 	cancel context.CancelFunc
 	once   sync.Once
 
+	reachable atomic.Bool // through Held.Raw
+	using     sync.Mutex  // locked within Held.Raw
+
 	mu       sync.Mutex
 	timer    *time.Timer
 	age      time.Duration
@@ -57,6 +61,9 @@ func borrow(ctx context.Context, db *sql.DB, start func(context.Context, *sql.Co
 		}
 		if try == 1 { // after a restart of the server, every idle connection is broken
 			tries = max(tries, db.Stats().Idle+2)
+			if PGX(l.raw) != nil { // db does not see the idle connections of a pgxpool.Pool
+				tries = max(tries, db.Stats().MaxOpenConnections+1)
+			}
 		}
 		if err = l.explain(err); l.conn == nil || try == tries || !errors.Is(err, driver.ErrBadConn) {
 			return nil, err
@@ -112,6 +119,7 @@ func (l *loan) look(ctx context.Context) (cut bool) {
 	}
 	if link.cancelled || ctx.Err() != nil {
 		l.overdue++
+		(*Held)(l).Release() // a handler that never returns must not keep the connection
 	}
 	if l.overdue < looks {
 		l.timer.Reset(Grace / looks)

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"context"
 	"database/sql/driver"
 	"errors"
 	"reflect"
@@ -27,4 +28,13 @@ func PGX(conn any) *pgx.Conn {
 		conn = fieldOf[driver.Conn](v)
 	}
 	return nil
+}
+
+// closePGX closes a connection of pgx. database/sql would only return it to its pgxpool.Pool, if it has one.
+func closePGX(raw any) {
+	if conn := PGX(raw); conn != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), Grace)
+		defer cancel()
+		_ = conn.Close(ctx) // pgx closes the socket in any case
+	}
 }

@@ -1,0 +1,76 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"fmt"
+)
+
+// Held is the connection of pgx under a transaction of Hold. It is nil for other drivers.
+type Held loan
+
+// Hold works like Begin, and keeps a connection of pgx reachable until Release or end is called, or soon after ctx ends. Call Release
+// before you use the pool again, because the pool may have no other connection.
+func Hold(ctx context.Context, db *sql.DB, options *sql.TxOptions) (tx *sql.Tx, held *Held, end func(), err error) {
+	tx, l, err := beginOnLoan(ctx, db, options)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	if PGX(l.raw) != nil {
+		held = (*Held)(l)
+		held.reachable.Store(true)
+	} else {
+		go l.giveBack()
+	}
+	return tx, held, l.ender(tx), nil
+}
+
+// Release ends the access through Raw. The pool gets the connection as soon as the transaction is over. h may be nil.
+func (h *Held) Release() {
+	if h != nil && h.reachable.Swap(false) {
+		go (*loan)(h).giveBack()
+	}
+}
+
+// Raw works like sql.Conn.Raw. A call within another call fails, where database/sql would wait for ever.
+func (h *Held) Raw(use func(driverConn any) error) (err error) {
+	if !h.reachable.Load() {
+		return sql.ErrConnDone
+	}
+	if !h.using.TryLock() {
+		return errBusy
+	}
+	defer h.using.Unlock()
+	// After a panic or driver.ErrBadConn, sql.Conn.Raw waits for the transaction to end. So it must see neither.
+	var panicked any
+	if !enter(h.conn, func(driverConn any) {
+		defer func() { panicked = recover() }()
+		err = use(driverConn)
+	}) {
+		return sql.ErrConnDone
+	}
+	if panicked != nil {
+		panic(panicked)
+	}
+	return err
+}
+
+// enter calls use unless conn is closed. If another goroutine closes conn between the check and the lock in sql.Conn.grabConn,
+// Raw dereferences nil. database/sql itself closes conn from another goroutine when the transaction's context ends.
+func enter(conn *sql.Conn, use func(driverConn any)) (open bool) {
+	defer func() { open = recover() == nil && open }()
+	return conn.Raw(func(driverConn any) error { use(driverConn); return nil }) == nil
+}
+
+// lostWhileIdle marks an error of BEGIN as driver.ErrBadConn if pgx has lost the connection, so that borrow takes another. pgx
+// checks a connection only after it was idle for a second.
+func lostWhileIdle(ctx context.Context, conn *sql.Conn, err error) error {
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	if c := PGX(driverConn(conn)); c != nil && c.IsClosed() {
+		return fmt.Errorf("%w: %w", driver.ErrBadConn, err)
+	}
+	return err
+}
