@@ -162,6 +162,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/carried
+            - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
             - github.com/millrace-go/millrace/event
@@ -202,6 +203,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/carried
+            - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/internal/loop
@@ -231,6 +233,7 @@ linters:
           files: ["${config-path}/middleware/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox
@@ -410,6 +413,7 @@ linters:
               desc: errors and fmt.Errorf
           allow:
             - github.com/millrace-go/millrace/internal/carried
+            - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
             - github.com/millrace-go/millrace/internal/coordinator
@@ -424,6 +428,11 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/envelope/**", "!$test"]
           deny: *module
+        logkeys:
+          list-mode: lax
+          files: ["${config-path}/internal/logkeys/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/event]
         loop:
           list-mode: lax
           files: ["${config-path}/internal/loop/**", "!$test"]

@@ -34,7 +34,7 @@ const (
 	OriginalIDKey = "original_event_id"
 	// CorrectsIDKey is set on a correction. It holds the event_id of the replaced event.
 	CorrectsIDKey = "corrects_event_id"
-	// TraceparentKey and TracestateKey hold the W3C trace context. Millrace forwards them unchanged.
+	// TraceparentKey and TracestateKey hold the W3C trace context. The relay forwards them unchanged. A Tracer sets them.
 	TraceparentKey = "traceparent"
 	TracestateKey  = "tracestate"
 )

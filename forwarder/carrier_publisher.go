@@ -22,6 +22,7 @@ type carrierPublisher struct {
 	out      message.Publisher
 	producer Producer // nil if out is not a Producer, or if middlewares need single events
 	wrap     func(message.HandlerFunc) message.HandlerFunc
+	tracer   event.Tracer // may be nil
 
 	mu      sync.Mutex
 	refused map[string]uint64 // by topic, the highest generation in which an event failed
@@ -92,7 +93,9 @@ func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
 	}
 	var results atomic.Int64
 	complete := make(chan struct{})
+	traced := startSends(p.tracer, b.Topic(), msgs...)
 	p.producer.Produce(b.Context(), b.Topic(), b.Generation(), msgs, func(i int, receipt event.Receipt, err error) {
+		traced.end(i, receipt, err)
 		b.Report(i, receipt, err)
 		if results.Add(1) == int64(len(msgs)) {
 			close(complete)
@@ -133,7 +136,9 @@ func (p *carrierPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (ev
 	}
 	receipt, published := event.Receipt{Partition: -1, Offset: -1}, errNotPublished
 	_, err := p.wrap(func(msg *message.Message) ([]*message.Message, error) {
+		traced := startSends(p.tracer, b.Topic(), msg)
 		receipt, published = p.publish(b, msg)
+		traced.end(0, receipt, published)
 		return nil, published
 	})(msg)
 	// Only the broker can acknowledge an event. A failed publish stays failed even if a middleware returns nil.

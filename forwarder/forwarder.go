@@ -31,6 +31,10 @@ type Config struct {
 	// again.
 	Middlewares []message.HandlerMiddleware
 
+	// Tracer records each send. Unlike Middlewares, it keeps the batches. The default is nil: the relay records nothing, and still
+	// forwards each event's trace context.
+	Tracer event.Tracer
+
 	// Router is your own router, which then starts and stops the forwarder. A router can run only one forwarder, because
 	// Watermill gives the handler a fixed name. If Router is nil, the forwarder creates a router.
 	Router *message.Router
@@ -93,6 +97,7 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 		})
 	}
 	carriers := newCarrierPublisher(subscriber, publisher, config.Middlewares)
+	carriers.tracer = config.Tracer
 	component, err := forwarder.NewForwarder(subscriber, carriers, logger, forwarder.Config{
 		ForwarderTopic: config.Topic, Router: config.Router, CloseTimeout: subscriber.CloseBound(),
 	})

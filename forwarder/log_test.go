@@ -82,6 +82,7 @@ func TestLogsNameTheEventAndItsErrorsAndNothingOfItsContent(t *testing.T) {
 
 	refused := event.New("x", []byte(canary), event.WithID("refused"), event.Aggregate("order", "1", 1))
 	refused.Metadata["private"] = canary
+	refused.Metadata[event.TraceparentKey] = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 	behind := event.New("x", []byte(canary), event.WithID("behind"), event.Aggregate("order", "1", 2))
 	publish(t, db, "orders", refused, behind)
 	execute(t, db, `insert into millrace.outbox (event_id, topic, payload, metadata) values ('undecodable', 'orders', $1, $2::text::jsonb)`,
@@ -97,6 +98,7 @@ func TestLogsNameTheEventAndItsErrorsAndNothingOfItsContent(t *testing.T) {
 	require.Len(t, parked, 2)
 	for _, line := range append(parked, logger.about("An event is quarantined", "refused")...) {
 		require.Equal(t, "error", line.level)
+		require.Equal(t, []any{"order/1", "4bf92f3577b34da6a3ce929d0e0e4736"}, []any{line.fields["aggregate"], line.fields["trace_id"]})
 		require.Equal(t, []any{"orders", "publish", "refused the 1th time"},
 			[]any{line.fields["topic"], line.fields["stage"], line.fields["first_error"]})
 	}

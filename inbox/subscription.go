@@ -15,6 +15,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/logkeys"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -53,9 +54,10 @@ type subscription struct {
 
 // claimed is an event that this subscription has claimed.
 type claimed struct {
-	id    string
-	claim int64
-	msg   *message.Message
+	id     string
+	claim  int64
+	msg    *message.Message
+	logged logkeys.Event // taken before a handler can change the metadata
 }
 
 // answer says whether a message was acked, nacked or neither.
@@ -120,6 +122,7 @@ func (s *subscription) untilPoll(shared *lookout) time.Duration {
 // emit sends a message and waits for the answer. After ctx ends, the handler has CloseTimeout before cutOff cancels its context.
 // If the handler does not answer within cutOffTimeout after that, the event stays claimed.
 func (s *subscription) emit(ctx context.Context, cutOff func(), event claimed) answer {
+	event.logged = logkeys.Consumed(s.config.Consumer, s.topic, event.id, event.msg.Metadata)
 	if ctx.Err() != nil {
 		return answer{claimed: event, nacked: true}
 	}
@@ -169,7 +172,7 @@ func (s *subscription) settle(ctx context.Context, a answer) {
 	defer cancel()
 	_, err := postgres.Exec(ctx, s.store.db, s.store.query(unclaimSQL), s.config.Consumer, a.id, a.claim, length.Milliseconds())
 	if err != nil {
-		s.logger.Info("Cannot release a parked event; it waits until its claim expires", watermill.LogFields{"topic": s.topic, "event_id": a.id, "error": err.Error()})
+		s.logger.Info("Cannot release a parked event; it waits until its claim expires", a.logged.Fields().Add(watermill.LogFields{"error": err.Error()}))
 	}
 }
 

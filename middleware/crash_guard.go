@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"golang.org/x/sync/semaphore"
 
@@ -124,9 +123,7 @@ func (g *crashGuard) isolate(h message.HandlerFunc, msg *message.Message, e inbo
 	result := notNoted
 	if enter(ctx, wholeProcess, aloneWait) {
 		if result, _ = g.notes.write(ctx, e, g.config.MaxCrashes); result == noted {
-			g.config.Logger.Info("Event runs alone, because processes died while they handled it", watermill.LogFields{
-				"consumer": e.Consumer, "event_id": e.ID, "topic": e.Delivery.Topic,
-			})
+			g.config.Logger.Info("Event runs alone, because processes died while they handled it", logFields(e, nil))
 			msg.SetContext(context.WithValue(ctx, aloneKey{}, true))
 			defer msg.SetContext(ctx)
 			return g.watch(h, msg, e, wholeProcess)

@@ -200,7 +200,7 @@ func (n *crashNotes) report(e inbox.Event, err error) {
 	if !first {
 		return
 	}
-	fields := watermill.LogFields{"consumer": e.Consumer}
+	fields := logFields(e, nil)
 	switch postgres.State(err) {
 	case postgres.UndefinedTable:
 		n.logger.Error("Crashes are not counted: run `millrace migrate up`", err, fields)

@@ -134,7 +134,10 @@ func (d DeadLetter) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err != nil {
 		return misconfigured("DeadLetter", err)
 	}
-	return newCrashGuard(d, store).middleware(func(msg *message.Message) ([]*message.Message, error) { return d.handle(store, h, msg) })
+	return newCrashGuard(d, store).middleware(func(msg *message.Message) ([]*message.Message, error) {
+		produced, err := d.handle(store, h, msg)
+		return produced, loggable(err)
+	})
 }
 
 func (d DeadLetter) handle(store *inbox.Store, h message.HandlerFunc, msg *message.Message) ([]*message.Message, error) {
@@ -194,7 +197,7 @@ func (d DeadLetter) bury(store *inbox.Store, msg *message.Message, cause error) 
 		err := d.publish(ctx, tx, topic, record, deadLetterID(e.Consumer, uuid.NewString(), deaths))
 		if store != nil && event.IsPermanent(err) && errors.Is(err, event.ErrInvalid) {
 			// The publisher wrote nothing and would refuse the record again. The inbox row still keeps the event.
-			d.Logger.Error("Cannot copy a dead letter to its topic; the inbox still has it", err, watermill.LogFields{"event_id": e.ID, "topic": topic})
+			d.Logger.Error("Cannot copy a dead letter to its topic; the inbox still has it", err, logFields(e, watermill.LogFields{"topic": topic}))
 			return nil
 		}
 		return err
@@ -208,9 +211,9 @@ func (d DeadLetter) bury(store *inbox.Store, msg *message.Message, cause error) 
 		return fmt.Errorf("middleware: dead letter: %w", err)
 	}
 	if outcome == inbox.Applied {
-		d.Logger.Error("Event is given up", errors.New(death.LastError), watermill.LogFields{
-			"consumer": e.Consumer, "event_id": e.ID, "topic": e.Delivery.Topic, "attempts": attempts(ctx, e), "error_class": death.Class,
-		})
+		d.Logger.Error("Event is given up", errors.New(death.LastError), logFields(e, watermill.LogFields{
+			"attempts": attempts(ctx, e), "error_class": death.Class,
+		}))
 		d.disposed(msg, inbox.StateDead, death.Class)
 	}
 	return nil

@@ -158,8 +158,10 @@ func (d Dedup) handle(batch *inbox.Batch, h message.HandlerFunc, msg *message.Me
 	switch {
 	case outcome == inbox.Applied:
 		hook = d.OnApplied
+		traceOutcome(delivery, "applied", "")
 	case outcome == inbox.Duplicate:
 		hook = d.OnDuplicate
+		traceOutcome(delivery, "duplicate", "")
 	case errors.Is(err, inbox.ErrPayloadMismatch):
 		hook = d.OnMismatched
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/postgres"
 )
 
 const (
@@ -32,6 +33,25 @@ func describe(err error) string {
 	}
 	return escape(withoutRowData(err), maxErrorText)
 }
+
+// loggable hides row data in an error that the router will log. Other database errors keep their text, which names the remedy.
+func loggable(err error) error {
+	if err == nil {
+		return nil
+	}
+	for _, e := range chain(err) {
+		switch postgres.Class(e) {
+		case postgres.DataClass, "23", "P0": // a bad value, a violated constraint, RAISE in PL/pgSQL
+			return hiddenError{err}
+		}
+	}
+	return err
+}
+
+type hiddenError struct{ err error }
+
+func (e hiddenError) Error() string { return withoutRowData(e.err) }
+func (e hiddenError) Unwrap() error { return e.err }
 
 func withoutRowData(err error) string {
 	text := err.Error()

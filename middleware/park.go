@@ -108,10 +108,10 @@ func (d DeadLetter) park(store *inbox.Store, msg *message.Message, cause error) 
 	}
 	switch outcome {
 	case inbox.Parked:
-		d.Logger.Info("Event is parked", watermill.LogFields{
-			"consumer": e.Consumer, "event_id": e.ID, "topic": e.Delivery.Topic, "error_class": death.Class, "error": death.LastError,
+		d.Logger.Info("Event is parked", logFields(e, watermill.LogFields{
+			"error_class": death.Class, "error": death.LastError,
 			"rounds": rounds, "delay": delay.String(), "policy": d.Park.Policy.String(),
-		})
+		}))
 		d.disposed(msg, inbox.StateParked, death.Class)
 	case inbox.Blocked: // an event of its key was parked meanwhile, by a replay
 		d.disposed(msg, inbox.StateBlocked, death.Class)
@@ -136,9 +136,7 @@ func (d DeadLetter) parkBehind(store *inbox.Store, msg *message.Message) (bool, 
 		return false, fmt.Errorf("middleware: park behind: %w", err)
 	}
 	if outcome == inbox.Blocked {
-		d.Logger.Debug("Event waits behind others of its key", watermill.LogFields{
-			"consumer": e.Consumer, "event_id": e.ID, "topic": e.Delivery.Topic,
-		})
+		d.Logger.Debug("Event waits behind others of its key", logFields(e, nil))
 		d.disposed(msg, inbox.StateBlocked, "")
 	}
 	return outcome != inbox.NotBlocked, nil
@@ -164,6 +162,7 @@ func (d DeadLetter) death(msg *message.Message, cause error) (inbox.Event, inbox
 }
 
 func (d DeadLetter) disposed(msg *message.Message, state, class string) {
+	traceOutcome(msg.Context(), state, class)
 	if d.OnDisposed != nil {
 		d.OnDisposed(msg, inbox.Disposition{State: state, Class: class})
 	}

@@ -141,7 +141,7 @@ func (r Retry) handle(h message.HandlerFunc, msg *message.Message) ([]*message.M
 		if class != "" && r.OnRetried != nil {
 			r.OnRetried(msg, class)
 		}
-		produced, err := h(msg)
+		produced, err := traceAttempt(h, msg)
 		if err == nil || ctx.Err() != nil || errors.Is(err, inbox.ErrBlocked) {
 			return produced, err
 		}

@@ -160,6 +160,10 @@ type PublisherConfig struct {
 	// Insert is a statement from PrepareInsert. It is used for single events, not for lists. The default is nil, which works
 	// behind every pooler.
 	Insert *sql.Stmt
+
+	// Tracer records each write, and stores the trace of the message's context with the event. That metadata counts towards
+	// MaxRecordBytes. The default is nil: an event has a trace context only if you set it.
+	Tracer event.Tracer
 }
 
 func (c *PublisherConfig) setDefaults() {

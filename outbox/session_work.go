@@ -208,7 +208,7 @@ func (x *session) startSweep(now time.Time) {
 				x.sub.stats.swept.Add(int64(len(found)))
 				x.sub.logger.Error("Events below the frontier had not been sent; sending them now",
 					errors.New("the reader overlooked events: their transaction ids or positions are not this cluster's"),
-					watermill.LogFields{"events": len(found), "first_event_id": found[0].EventID})
+					found[0].LogFields().Add(watermill.LogFields{"events": len(found), "first_event_id": found[0].EventID}))
 			}
 		}
 	})
@@ -290,9 +290,8 @@ func (x *session) park(rows []engine.ParkedAs) {
 
 // count counts and logs a parked row that was written. first is the event's first error, if it was parked before.
 func (x *session) count(r engine.ParkedAs, first string) {
-	fields := watermill.LogFields{
-		"event_id": r.EventID, "topic": r.Topic, "stage": r.Failure.Stage, "error_class": r.Failure.Class, "attempts": r.Attempts,
-	}
+	fields := r.LogFields()
+	fields["stage"], fields["error_class"], fields["attempts"] = r.Failure.Stage, r.Failure.Class, r.Attempts
 	if fields["first_error"] = first; first == "" {
 		fields["first_error"] = r.Failure.Text
 	}

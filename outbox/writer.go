@@ -1,11 +1,14 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -13,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
@@ -85,7 +89,9 @@ func newWriter(config PublisherConfig, logger watermill.LoggerAdapter) (*writer,
 }
 
 // publish writes the messages or fails.
-func (w *writer) publish(tx carried.Tx, topic string, messages []*message.Message) error {
+func (w *writer) publish(tx carried.Tx, topic string, messages []*message.Message) (err error) {
+	messages, steps := w.startSteps(topic, messages)
+	defer func() { endSteps(steps, nil, err) }()
 	return w.each(topic, messages, func(ctx context.Context, part insertion) error {
 		if tx.Native != nil {
 			return w.insertNative(ctx, tx.Native, part)
@@ -121,6 +127,8 @@ func (w *writer) insertNative(ctx context.Context, tx carried.Native, part inser
 
 // publishNew writes the messages that have no conflict and returns the conflicts.
 func (w *writer) publishNew(tx carried.Tx, topic string, messages []*message.Message) (conflicts []Conflict, err error) {
+	messages, steps := w.startSteps(topic, messages)
+	defer func() { endSteps(steps, conflicts, err) }()
 	err = w.each(topic, messages, func(ctx context.Context, part insertion) error {
 		refused, err := w.insertNew(ctx, tx, part)
 		if err != nil || len(refused) == 0 {
@@ -204,12 +212,59 @@ func (w *writer) conflicts(ctx context.Context, tx carried.Tx, topic string, ref
 	return conflicts, nil
 }
 
+// step is a write that the Tracer records.
+type step struct {
+	eventID string
+	end     func(event.StepResult)
+}
+
+// startSteps returns the messages to store. With a Tracer they are copies, because publishing never changes a message.
+func (w *writer) startSteps(topic string, messages []*message.Message) (copies []*message.Message, steps []step) {
+	if w.config.Tracer == nil {
+		return messages, nil
+	}
+	copies = make([]*message.Message, len(messages))
+	for i, msg := range messages {
+		if msg == nil {
+			continue // newInsertion reports it
+		}
+		c := &message.Message{UUID: msg.UUID, Payload: msg.Payload, Metadata: maps.Clone(msg.Metadata)}
+		if c.Metadata == nil {
+			c.Metadata = message.Metadata{}
+		}
+		c.SetContext(msg.Context())
+		if end := w.config.Tracer.StartStep(event.Step{Kind: event.StepWrite, Topic: topic}, c); end != nil {
+			steps = append(steps, step{cmp.Or(c.Metadata[event.IDKey], c.UUID), end})
+		}
+		copies[i] = c
+	}
+	return copies, steps
+}
+
+// endSteps reports only the class of an error, because its text can quote metadata.
+func endSteps(steps []step, conflicts []Conflict, err error) {
+	for _, s := range steps {
+		var result event.StepResult
+		switch {
+		case errors.Is(err, ErrConflict):
+			result.ErrorClass = "conflict"
+		case errors.Is(err, event.ErrInvalid):
+			result.ErrorClass = "invalid"
+		case err != nil:
+			result.ErrorClass = cmp.Or(postgres.State(err), "failed")
+		case slices.ContainsFunc(conflicts, func(c Conflict) bool { return c.EventID == s.eventID }):
+			result.Outcome = "duplicate"
+		}
+		s.end(result)
+	}
+}
+
 func (w *writer) trace(rows []stored.Event) {
 	if _, silent := w.logger.(watermill.NopLogger); silent {
 		return
 	}
 	for i := range rows {
-		w.logger.Trace("Event written to the outbox", watermill.LogFields{"event_id": rows[i].EventID, "topic": rows[i].Topic})
+		w.logger.Trace("Event written to the outbox", rows[i].LogFields())
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/kafka"
@@ -71,6 +72,10 @@ type Config struct {
 	// ReplayInterval is the longest wait before a due parked event or a replayed dead letter reaches its handler. After each nack
 	// the event waits longer, up to a minute. Default 1 s.
 	ReplayInterval time.Duration
+
+	// Tracer records writes through Outbox, sends, deliveries and attempts. It is the default of Forwarder.Tracer. The module
+	// github.com/millrace-go/millrace/otel has one. Default: nil, nothing is recorded.
+	Tracer event.Tracer
 
 	// OnApplied is called after an event's effect is committed. OnDuplicate is called when an event is acknowledged because its
 	// effect was committed earlier. These two hooks and the next three run on the message's goroutine. metrics.ConsumerCollector
@@ -143,7 +148,7 @@ func (c Config) Validate() error {
 // shared returns the settings that do not depend on the broker.
 func (c Config) shared() router.Config {
 	return router.Config{
-		Schema: c.Schema, ConsumeOnly: c.ConsumeOnly, Forwarder: c.Forwarder,
+		Schema: c.Schema, ConsumeOnly: c.ConsumeOnly, Forwarder: c.Forwarder, Tracer: c.Tracer,
 		Retry: c.Retry, Park: c.Park, MaxCrashes: c.MaxCrashes, DeadLetterTopic: c.DeadLetterTopic,
 		NoPrepare: c.NoPrepare, Batch: c.Batch,
 		HandlerTimeout: c.HandlerTimeout, ReplayInterval: c.ReplayInterval, CloseTimeout: c.CloseTimeout,

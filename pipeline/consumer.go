@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/kafka"
@@ -22,7 +23,7 @@ func (p *Pipeline) HandleWithEvents(consumer, topic, publishTopic string, handle
 }
 
 func (p *Pipeline) newSubscriber(consumer, _ string) (message.Subscriber, error) {
-	subscriber, err := kafka.NewSubscriber(p.subscriberConfig(consumer), p.logger)
+	subscriber, err := kafka.NewSubscriber(p.subscriberConfig(consumer), p.logger.With(watermill.LogFields{"consumer": consumer}))
 	if err != nil {
 		return nil, err
 	}

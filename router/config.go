@@ -72,6 +72,10 @@ type Config struct {
 	// the event waits longer, up to a minute. Default 1 s.
 	ReplayInterval time.Duration
 
+	// Tracer records writes through Outbox, sends, deliveries and attempts. It is the default of Forwarder.Tracer. The module
+	// github.com/millrace-go/millrace/otel has one. Default: nil, nothing is recorded.
+	Tracer event.Tracer
+
 	// OnApplied is called after an event's effect is committed. OnDuplicate is called when an event is acknowledged because its
 	// effect was committed earlier. These two hooks and the next three run on the message's goroutine. metrics.ConsumerCollector
 	// has a method for each of them.
@@ -103,6 +107,9 @@ func (c *Config) setDefaults() {
 	c.HandlerTimeout = cmp.Or(c.HandlerTimeout, 30*time.Second)
 	c.ReplayInterval = cmp.Or(c.ReplayInterval, time.Second)
 	c.CloseTimeout = cmp.Or(c.CloseTimeout, 30*time.Second)
+	if c.Forwarder.Tracer == nil {
+		c.Forwarder.Tracer = c.Tracer
+	}
 	c.Forwarder.Outbox.Schema = c.Schema
 	c.Forwarder.Outbox.CloseTimeout = cmp.Or(c.Forwarder.Outbox.CloseTimeout, c.CloseTimeout)
 }

@@ -94,6 +94,8 @@ func (r *Router) add(consumer, topic, publishTopic string, handler message.Handl
 func (r *Router) chain(consumer, publishTopic string, inner []message.HandlerMiddleware) []message.HandlerMiddleware {
 	chain := []message.HandlerMiddleware{
 		middleware.Drain,
+		nameEvent,
+		middleware.Trace{Tracer: r.config.Tracer, Consumer: consumer}.Middleware,
 		middleware.DeadLetter{
 			DB: r.db, Schema: r.config.Schema, Consumer: consumer, Publisher: r.outbox,
 			Topic: r.config.DeadLetterTopic, MaxBytes: r.config.MaxMessageBytes, Logger: r.logger, Park: r.config.Park,

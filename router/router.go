@@ -73,13 +73,13 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 
 func (r *Router) compose() (err error) {
 	longest := max(r.config.CloseTimeout, r.config.SubscriberCloseTimeout, r.config.Forwarder.Outbox.CloseTimeout)
-	r.router, err = message.NewRouter(message.RouterConfig{CloseTimeout: longest + closeMargin}, r.logger)
+	r.router, err = message.NewRouter(message.RouterConfig{CloseTimeout: longest + closeMargin}, eventLogger{r.logger})
 	if err != nil {
 		return err
 	}
 	// The outbox gets the publisher's size limit, so an event that fits its topic also fits the dead-letter topic.
 	r.outbox, err = outbox.NewContextPublisher(
-		outbox.PublisherConfig{Schema: r.config.Schema, MaxRecordBytes: r.config.MaxMessageBytes}, r.logger)
+		outbox.PublisherConfig{Schema: r.config.Schema, MaxRecordBytes: r.config.MaxMessageBytes, Tracer: r.config.Tracer}, r.logger)
 	if err != nil {
 		return err
 	}

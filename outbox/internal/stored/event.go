@@ -2,6 +2,7 @@
 package stored
 
 import (
+	"bytes"
 	"database/sql"
 	"encoding/json"
 	"fmt"
@@ -9,9 +10,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/logkeys"
 )
 
 // nameKey is where Watermill's cqrs marshalers put the name of an event.
@@ -66,7 +69,7 @@ func New(topic string, msg *message.Message, e event.Event) (Event, error) {
 	changes := map[string]*string{}
 	for key, value := range msg.Metadata {
 		if there, ok := spelt[key]; !ok || there != value {
-			changes[key] = &value
+			changes[key] = new(value) // &value would allocate for every key
 		}
 	}
 	for key := range spelt {
@@ -166,6 +169,16 @@ func (s *Event) spell(metadata message.Metadata) {
 	if s.PartitionKey.Valid && s.PartitionKey.String != s.AggregateID {
 		metadata[event.PartitionKeyKey] = s.PartitionKey.String
 	}
+}
+
+// LogFields names the event in a log line. The writer calls it for every event, so it finds the traceparent without decoding
+// the metadata. A valid traceparent needs no escapes in JSON.
+func (s *Event) LogFields() watermill.LogFields {
+	_, rest, _ := bytes.Cut(s.Metadata, []byte(`"`+event.TraceparentKey+`":`))
+	traceparent, _, _ := bytes.Cut(bytes.TrimLeft(rest, ` "`), []byte(`"`))
+	return logkeys.Event{
+		ID: s.EventID, Topic: s.Topic, AggregateType: s.AggregateType, AggregateID: s.AggregateID, Traceparent: string(traceparent),
+	}.Fields()
 }
 
 // MetadataText returns the value of the column metadata for an INSERT.
