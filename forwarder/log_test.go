@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/outbox"
 )
 
 // everything is a logger that stores the lines of all levels.
@@ -84,7 +85,12 @@ func TestLogsNameTheEventAndItsErrorsAndNothingOfItsContent(t *testing.T) {
 	refused.Metadata["private"] = canary
 	refused.Metadata[event.TraceparentKey] = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 	behind := event.New("x", []byte(canary), event.WithID("behind"), event.Aggregate("order", "1", 2))
-	publish(t, db, "orders", refused, behind)
+	tx, err := db.Begin() // publish would not store the metadata
+	require.NoError(t, err)
+	writer, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, logger)
+	require.NoError(t, err)
+	require.NoError(t, writer.Publish("orders", refused, behind))
+	require.NoError(t, tx.Commit())
 	execute(t, db, `insert into millrace.outbox (event_id, topic, payload, metadata) values ('undecodable', 'orders', $1, $2::text::jsonb)`,
 		[]byte(canary), `{"private": {"`+canary+`": ["`+canary+`"]}}`)
 	isParked(t, db, "refused", "quarantined")
