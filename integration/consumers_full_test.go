@@ -109,6 +109,12 @@ func TestRollingRestartsOfAConsumerCountNoAttempt(t *testing.T) {
 		if restart%3 == 2 {
 			broker.cut()
 		}
+		if !killed && restart > 6 { // the broker stays as it is for the whole grace: 30 s with a scale of 300
+			grace := time.AfterFunc(time.Duration(scale(t))*100*time.Millisecond, func() { _ = m.cmd.Process.Kill() }) // it may have ended
+			t.Logf("restart %d ended with: %v", restart, m.cmd.Wait())
+			grace.Stop()
+			killed = true
+		}
 		broker.thaw()
 		if !killed {
 			require.NoError(t, m.cmd.Wait())

@@ -20,6 +20,7 @@ import (
 )
 
 // A slow broker tells its metadata but acknowledges nothing. A broker that is away answers nothing.
+// With a scale of 300, a relay has the default 30 s after SIGTERM.
 func TestRestartsDuringAnOutageBlameNoEvent(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, 3)
@@ -33,7 +34,7 @@ func TestRestartsDuringAnOutageBlameNoEvent(t *testing.T) {
 		}
 		return pass
 	})
-	order := relayOrder{DSN: s.dsn, Brokers: broker.brokers(), CloseTimeout: 100 * time.Millisecond}
+	order := relayOrder{DSN: s.dsn, Brokers: broker.brokers(), CloseTimeout: time.Duration(scale(t)) * 100 * time.Millisecond}
 	for round := range 18 { // six SIGKILLs with a slow broker, six without a broker, then six SIGTERMs with each in turn
 		away.Store(round/6 == 1 || round/6 == 2 && round%2 == 0)
 		before := unanswered.Load()
