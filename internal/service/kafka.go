@@ -6,12 +6,19 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"github.com/millrace-go/millrace/internal/service/supervised"
 )
+
+func init() {
+	supervised.Supervise(supervised.KindEmbeddedKafka, startEmbeddedKafka)
+	supervised.Supervise(supervised.KindRealKafka, startRealKafka)
+}
 
 // Kafka is a running broker of this process. Its methods are safe for concurrent use.
 type Kafka struct {
 	config  KafkaConfig
-	process *process
+	process *supervised.Process
 }
 
 // StartKafka starts a broker and returns once a client can fetch its metadata. Topics are created on first use, with
@@ -23,11 +30,11 @@ func StartKafka(ctx context.Context, config KafkaConfig) (*Kafka, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("service: invalid KafkaConfig: %w", err)
 	}
-	kind := kindEmbeddedKafka
+	kind := supervised.KindEmbeddedKafka
 	if config.Real {
-		kind = kindRealKafka
+		kind = supervised.KindRealKafka
 	}
-	started, err := startProcess(ctx, spec{
+	started, err := supervised.StartProcess(ctx, supervised.Spec{
 		Kind:      kind,
 		StateDir:  config.StateDir,
 		Version:   config.Version,
@@ -43,16 +50,16 @@ func StartKafka(ctx context.Context, config KafkaConfig) (*Kafka, error) {
 }
 
 // Brokers are the addresses to give a client.
-func (k *Kafka) Brokers() []string { return strings.Split(k.process.ready.Address, ",") }
+func (k *Kafka) Brokers() []string { return strings.Split(k.process.Ready.Address, ",") }
 
 // Listener is the address of one of KafkaConfig.Listeners.
-func (k *Kafka) Listener(name string) string { return k.process.ready.Listeners[name] }
+func (k *Kafka) Listener(name string) string { return k.process.Ready.Listeners[name] }
 
 // Source returns a human-readable description of the broker.
-func (k *Kafka) Source() string { return k.process.ready.Source }
+func (k *Kafka) Source() string { return k.process.Ready.Source }
 
 // PID returns the broker's process id, so that a test can kill the broker.
-func (k *Kafka) PID() int { return k.process.ready.PID }
+func (k *Kafka) PID() int { return k.process.Ready.PID }
 
 // Config returns the broker's configuration, including defaults. Pass it to StartKafka to restart the broker.
 func (k *Kafka) Config() KafkaConfig { return k.config }
@@ -60,7 +67,7 @@ func (k *Kafka) Config() KafkaConfig { return k.config }
 // Stop shuts the broker down and waits for it. It may be called again and then returns the same result. A broker that
 // was killed before counts as stopped.
 func (k *Kafka) Stop() error {
-	if err := k.process.stop(); err != nil {
+	if err := k.process.Stop(); err != nil {
 		return fmt.Errorf("service: stop Kafka: %w", err)
 	}
 	return nil

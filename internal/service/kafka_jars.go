@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"time"
+
+	"github.com/millrace-go/millrace/internal/service/supervised"
 )
 
 // These are the oldest and the newest release of Apache Kafka that the tests use.
@@ -23,9 +25,9 @@ var kafkaPOM []byte
 
 // kafkaJars returns the directory of Kafka's jars, which are fetched through Maven the first time. The directory is
 // renamed into place, so concurrent processes never see an incomplete set.
-func kafkaJars(ctx context.Context, s spec) (string, error) {
+func kafkaJars(ctx context.Context, s supervised.Spec) (string, error) {
 	jars := filepath.Join(s.CacheDir, "kafka-"+s.Version)
-	if exists(jars) {
+	if supervised.Exists(jars) {
 		return jars, nil
 	}
 	mvn, err := exec.LookPath("mvn")
@@ -48,7 +50,7 @@ func kafkaJars(ctx context.Context, s spec) (string, error) {
 	if output, err := fetch.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("fetch Kafka %s through Maven: %w\n%s", s.Version, err, bytes.TrimSpace(output))
 	}
-	if err := os.Rename(fetched, jars); err != nil && !exists(jars) {
+	if err := os.Rename(fetched, jars); err != nil && !supervised.Exists(jars) {
 		return "", errors.Join(errors.New("keep the fetched jars"), err)
 	}
 	return jars, nil

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/millrace-go/millrace/internal/service/supervised"
 )
 
 // StartKafkaNodes starts a cluster of real brokers that are also controllers. Each node uses config and its own subdirectory of
@@ -17,7 +19,7 @@ import (
 func StartKafkaNodes(ctx context.Context, config KafkaConfig, nodes int) ([]*Kafka, error) {
 	config.setDefaults()
 	config.Real = true
-	id, err := clusterID(spec{ClusterID: config.ClusterID})
+	id, err := clusterID(supervised.Spec{ClusterID: config.ClusterID})
 	if err != nil {
 		return nil, fmt.Errorf("service: start Kafka: %w", err)
 	}
@@ -27,13 +29,13 @@ func StartKafkaNodes(ctx context.Context, config KafkaConfig, nodes int) ([]*Kaf
 	for n := range nodes {
 		configs[n] = config
 		configs[n].StateDir = filepath.Join(config.StateDir, strconv.Itoa(n+1))
-		s := spec{Kind: kindRealKafka, StateDir: configs[n].StateDir}
-		if _, err := prepare(&s); err != nil {
+		s := supervised.Spec{Kind: supervised.KindRealKafka, StateDir: configs[n].StateDir}
+		if err := s.MakeDirs(); err != nil {
 			return nil, fmt.Errorf("service: start Kafka: %w", err)
 		}
-		port, err := pickPort(s.path("controller-port"))
+		port, err := supervised.PickPort(s.Path("controller-port"))
 		if err == nil {
-			err = keepPort(s.path("controller-port"), port)
+			err = supervised.KeepPort(s.Path("controller-port"), port)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("service: start Kafka: %w", err)

@@ -19,6 +19,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/internal/service/supervised"
 )
 
 const (
@@ -32,40 +34,40 @@ const (
 var log4j2 []byte
 
 // startRealKafka runs Apache Kafka, broker and controller in one JVM, as a child of this process.
-func startRealKafka(ctx context.Context, s spec) (report, func() error, error) {
+func startRealKafka(ctx context.Context, s supervised.Spec) (supervised.Report, func() error, error) {
 	java, err := exec.LookPath("java")
 	if err != nil {
-		return report{}, nil, fmt.Errorf("a real Kafka needs Java 17 or newer on PATH (on Debian the package openjdk-17-jre-headless), or use the embedded Kafka: %w", err)
+		return supervised.Report{}, nil, fmt.Errorf("a real Kafka needs Java 17 or newer on PATH (on Debian the package openjdk-17-jre-headless), or use the embedded Kafka: %w", err)
 	}
 	jars, err := kafkaJars(ctx, s)
 	if err != nil {
-		return report{}, nil, err
+		return supervised.Report{}, nil, err
 	}
 	addresses, err := writeProperties(s)
 	if err != nil {
-		return report{}, nil, err
+		return supervised.Report{}, nil, err
 	}
-	log, err := os.OpenFile(s.path("broker.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	log, err := os.OpenFile(s.Path("broker.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
-		return report{}, nil, err
+		return supervised.Report{}, nil, err
 	}
 	defer log.Close()
-	if !exists(s.path("data/meta.properties")) {
+	if !supervised.Exists(s.Path("data/meta.properties")) {
 		id, err := clusterID(s)
 		if err != nil {
-			return report{}, nil, err
+			return supervised.Report{}, nil, err
 		}
 		format := jvm(exec.CommandContext(ctx, java), s, jars, "-Xmx128m", "kafka.tools.StorageTool",
-			"format", "-t", id, "-c", s.path("server.properties"))
+			"format", "-t", id, "-c", s.Path("server.properties"))
 		if output, err := format.CombinedOutput(); err != nil {
-			return report{}, nil, fmt.Errorf("format Kafka's storage: %w\n%s", err, output)
+			return supervised.Report{}, nil, fmt.Errorf("format Kafka's storage: %w\n%s", err, output)
 		}
 	}
 
-	broker := jvm(exec.Command(java), s, jars, "-Xmx512m", "kafka.Kafka", s.path("server.properties"))
+	broker := jvm(exec.Command(java), s, jars, "-Xmx512m", "kafka.Kafka", s.Path("server.properties"))
 	broker.Stdout, broker.Stderr = log, log
 	if err := broker.Start(); err != nil {
-		return report{}, nil, err
+		return supervised.Report{}, nil, err
 	}
 	ended := make(chan struct{})
 	go func() {
@@ -73,7 +75,7 @@ func startRealKafka(ctx context.Context, s spec) (report, func() error, error) {
 		close(ended)
 	}()
 	stop := func() error {
-		_ = terminate(broker.Process)
+		_ = supervised.Terminate(broker.Process)
 		select {
 		case <-ended:
 			return nil
@@ -85,9 +87,9 @@ func startRealKafka(ctx context.Context, s spec) (report, func() error, error) {
 	}
 	address := addresses[plainListener]
 	if err := awaitBroker(ctx, address, ended); err != nil {
-		return report{}, nil, fmt.Errorf("%w%s", errors.Join(err, stop()), quoteTail(s.path("broker.log")))
+		return supervised.Report{}, nil, fmt.Errorf("%w%s", errors.Join(err, stop()), supervised.QuoteTail(s.Path("broker.log")))
 	}
-	return report{
+	return supervised.Report{
 		Address:   address,
 		Listeners: addresses,
 		Source:    fmt.Sprintf("Apache Kafka %s from %s", s.Version, jars),
@@ -96,7 +98,7 @@ func startRealKafka(ctx context.Context, s spec) (report, func() error, error) {
 }
 
 // clusterID returns the spec's cluster id, or generates an id if the spec has none.
-func clusterID(s spec) (string, error) {
+func clusterID(s supervised.Spec) (string, error) {
 	if s.ClusterID != "" {
 		return s.ClusterID, nil
 	}
@@ -105,19 +107,19 @@ func clusterID(s spec) (string, error) {
 }
 
 // jvm sets up cmd to run a Kafka class and to exit with this process.
-func jvm(cmd *exec.Cmd, s spec, jars string, heap string, args ...string) *exec.Cmd {
+func jvm(cmd *exec.Cmd, s supervised.Spec, jars string, heap string, args ...string) *exec.Cmd {
 	cmd.Args = append(cmd.Args,
 		heap,
 		"-Djava.awt.headless=true",
-		"-Dlog4j2.configurationFile="+s.path("log4j2.xml"),
+		"-Dlog4j2.configurationFile="+s.Path("log4j2.xml"),
 		"-cp", filepath.Join(jars, "*"))
 	cmd.Args = append(cmd.Args, args...)
-	cmd.SysProcAttr = boundToSupervisor()
+	cmd.SysProcAttr = supervised.BoundToSupervisor()
 	return cmd
 }
 
 // writeProperties writes the broker's configuration and returns the addresses of its listeners by name.
-func writeProperties(s spec) (map[string]string, error) {
+func writeProperties(s supervised.Spec) (map[string]string, error) {
 	protocols := map[string]string{plainListener: "PLAINTEXT", controllerListener: "PLAINTEXT"}
 	maps.Copy(protocols, s.Listeners)
 	addresses := map[string]string{}
@@ -127,11 +129,11 @@ func writeProperties(s spec) (map[string]string, error) {
 		if name == plainListener {
 			file = "port"
 		}
-		port, err := pickPort(s.path(file))
+		port, err := supervised.PickPort(s.Path(file))
 		if err != nil {
 			return nil, err
 		}
-		if err := keepPort(s.path(file), port); err != nil {
+		if err := supervised.KeepPort(s.Path(file), port); err != nil {
 			return nil, err
 		}
 		addresses[name] = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
@@ -154,7 +156,7 @@ func writeProperties(s spec) (map[string]string, error) {
 		"advertised.listeners":                             strings.Join(advertised, ","),
 		"inter.broker.listener.name":                       plainListener,
 		"listener.security.protocol.map":                   strings.Join(protocolMap, ","),
-		"log.dirs":                                         s.path("data"),
+		"log.dirs":                                         s.Path("data"),
 		"num.partitions":                                   strconv.Itoa(defaultPartitions),
 		"auto.create.topics.enable":                        "true",
 		"group.initial.rebalance.delay.ms":                 "0",
@@ -173,8 +175,8 @@ func writeProperties(s spec) (map[string]string, error) {
 		fmt.Fprintf(&lines, "%s=%s\n", name, strings.ReplaceAll(properties[name], `\`, `\\`))
 	}
 	return addresses, errors.Join(
-		os.WriteFile(s.path("server.properties"), []byte(lines.String()), 0o600), // it may hold passwords
-		os.WriteFile(s.path("log4j2.xml"), log4j2, 0o644),
+		os.WriteFile(s.Path("server.properties"), []byte(lines.String()), 0o600), // it may hold passwords
+		os.WriteFile(s.Path("log4j2.xml"), log4j2, 0o644),
 	)
 }
 

@@ -1,6 +1,6 @@
 //go:build unix
 
-package service
+package supervised
 
 import (
 	"context"
@@ -80,11 +80,11 @@ func Alive(pid int) bool {
 	}
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
-		return !errors.Is(err, os.ErrNotExist) || !exists("/proc/self/stat")
+		return !errors.Is(err, os.ErrNotExist) || !Exists("/proc/self/stat")
 	}
 	_, rest, _ := strings.Cut(string(stat[strings.LastIndexByte(string(stat), ')')+1:]), " ")
 	return !strings.HasPrefix(rest, "Z") && !strings.HasPrefix(rest, "X")
 }
 
-// terminate asks a process to end.
-func terminate(process *os.Process) error { return process.Signal(syscall.SIGTERM) }
+// Terminate asks a process to end.
+func Terminate(process *os.Process) error { return process.Signal(syscall.SIGTERM) }

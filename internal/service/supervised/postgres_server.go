@@ -1,4 +1,4 @@
-package service
+package supervised
 
 import (
 	"context"
@@ -26,25 +26,25 @@ const (
 const initialized = "initialized"
 
 // startPostgresServer starts the server of a state directory, creating its data first when there is none.
-func startPostgresServer(ctx context.Context, s spec) (report, func() error, error) {
+func startPostgresServer(ctx context.Context, s Spec) (Report, func() error, error) {
 	version, err := dataVersion(s)
 	if err != nil {
-		return report{}, nil, err
+		return Report{}, nil, err
 	}
 	binaries, err := findBinaries(ctx, s, version)
 	if err != nil {
-		return report{}, nil, err
+		return Report{}, nil, err
 	}
 	if err := prepareRuntime(s); err != nil {
-		return report{}, nil, err
+		return Report{}, nil, err
 	}
 	crashed, err := clearCrash(s, binaries)
 	if err != nil {
-		return report{}, nil, err
+		return Report{}, nil, err
 	}
 	unlock, err := binaries.reserve(ctx)
 	if err != nil {
-		return report{}, nil, err
+		return Report{}, nil, err
 	}
 	defer unlock()
 
@@ -55,16 +55,16 @@ func startPostgresServer(ctx context.Context, s spec) (report, func() error, err
 		attempts = 20
 	}
 	for attempt := 1; ; attempt++ {
-		port, err := pickPort(s.path("port"))
+		port, err := PickPort(s.Path("port"))
 		if err != nil {
-			return report{}, nil, err
+			return Report{}, nil, err
 		}
 		err = startOnce(ctx, s, binaries, port)
 		if err == nil {
 			return ready(s, binaries, port)
 		}
 		if attempt == attempts || ctx.Err() != nil {
-			return report{}, nil, fmt.Errorf("%w%s", err, quoteTail(s.path("log/postgresql.log")))
+			return Report{}, nil, fmt.Errorf("%w%s", err, QuoteTail(s.Path("log/postgresql.log")))
 		}
 		select {
 		case <-ctx.Done():
@@ -75,8 +75,8 @@ func startPostgresServer(ctx context.Context, s spec) (report, func() error, err
 
 // startOnce calls the library's start function, which takes no context. If ctx ends during a download, the exit of this
 // process aborts the download. If the server is already starting, startOnce waits for it and stops it.
-func startOnce(ctx context.Context, s spec, binaries binaries, port int) error {
-	log, err := os.OpenFile(s.path("start.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+func startOnce(ctx context.Context, s Spec, binaries binaries, port int) error {
+	log, err := os.OpenFile(s.Path("start.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
 	}
@@ -85,8 +85,8 @@ func startOnce(ctx context.Context, s spec, binaries binaries, port int) error {
 		Version(embedded.PostgresVersion(binaries.version)).
 		BinariesPath(binaries.dir).
 		CachePath(binaries.cache).
-		RuntimePath(s.path("run")).
-		DataPath(s.path("data")).
+		RuntimePath(s.Path("run")).
+		DataPath(s.Path("data")).
 		Username(postgresUser).
 		Password(postgresPassword).
 		Locale("C").
@@ -101,7 +101,7 @@ func startOnce(ctx context.Context, s spec, binaries binaries, port int) error {
 	case err = <-started:
 	case <-ctx.Done():
 		err = ctx.Err()
-		if exists(binaries.tool("pg_ctl")) {
+		if Exists(binaries.tool("pg_ctl")) {
 			err = errors.Join(err, <-started)
 		}
 	}
@@ -114,15 +114,15 @@ func startOnce(ctx context.Context, s spec, binaries binaries, port int) error {
 	return nil
 }
 
-func ready(s spec, binaries binaries, port int) (report, func() error, error) {
+func ready(s Spec, binaries binaries, port int) (Report, func() error, error) {
 	err := errors.Join(
-		keepPort(s.path("port"), port),
-		os.WriteFile(s.path(initialized), nil, 0o644),
+		KeepPort(s.Path("port"), port),
+		os.WriteFile(s.Path(initialized), nil, 0o644),
 		binaries.markComplete(),
 	)
 	stop := func() error { return stopPostgresServer(s, binaries) }
 	if err != nil {
-		return report{}, nil, errors.Join(err, stop())
+		return Report{}, nil, errors.Join(err, stop())
 	}
 	dsn := url.URL{
 		Scheme:   "postgres",
@@ -131,11 +131,11 @@ func ready(s spec, binaries binaries, port int) (report, func() error, error) {
 		Path:     "/postgres",
 		RawQuery: "sslmode=disable",
 	}
-	return report{Address: dsn.String(), Source: binaries.source, PID: serverPID(s)}, stop, nil
+	return Report{Address: dsn.String(), Source: binaries.source, PID: serverPID(s)}, stop, nil
 }
 
 // parameters returns the server's settings. The spec's settings override this package's defaults.
-func parameters(s spec) map[string]string {
+func parameters(s Spec) map[string]string {
 	settings := map[string]string{
 		"listen_addresses":        "127.0.0.1",
 		"unix_socket_directories": "",
@@ -150,11 +150,11 @@ func parameters(s spec) map[string]string {
 }
 
 // dataVersion returns the major version to run. Existing data decides, because no other version can open it.
-func dataVersion(s spec) (string, error) {
-	if !exists(s.path(initialized)) {
-		return s.Version, os.RemoveAll(s.path("data"))
+func dataVersion(s Spec) (string, error) {
+	if !Exists(s.Path(initialized)) {
+		return s.Version, os.RemoveAll(s.Path("data"))
 	}
-	content, err := os.ReadFile(s.path("data/PG_VERSION"))
+	content, err := os.ReadFile(s.Path("data/PG_VERSION"))
 	if err != nil {
 		return "", err
 	}
@@ -166,43 +166,43 @@ func dataVersion(s spec) (string, error) {
 }
 
 // prepareRuntime gives the library an empty directory for its temporary files, which it would leave in /tmp.
-func prepareRuntime(s spec) error {
-	if err := os.RemoveAll(s.path("tmp")); err != nil {
+func prepareRuntime(s Spec) error {
+	if err := os.RemoveAll(s.Path("tmp")); err != nil {
 		return err
 	}
 	return errors.Join(
-		os.Mkdir(s.path("tmp"), 0o700),
-		os.Setenv("TMPDIR", s.path("tmp")),
+		os.Mkdir(s.Path("tmp"), 0o700),
+		os.Setenv("TMPDIR", s.Path("tmp")),
 		os.Setenv("PGCTLTIMEOUT", "60"),
 	)
 }
 
 // clearCrash stops a server that a killed supervisor left running. It reports whether the data still had a pid file.
-func clearCrash(s spec, binaries binaries) (bool, error) {
+func clearCrash(s Spec, binaries binaries) (bool, error) {
 	pid := serverPID(s)
 	if pid == 0 {
 		return false, nil
 	}
-	dataDir, err := filepath.EvalSymlinks(s.path("data"))
+	dataDir, err := filepath.EvalSymlinks(s.Path("data"))
 	if err != nil {
 		return false, err
 	}
 	if cwd, err := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid)); err == nil && cwd != dataDir {
 		// The system reused the id for another process, which PostgreSQL would take for a running server.
-		return true, os.Remove(s.path("data/postmaster.pid"))
+		return true, os.Remove(s.Path("data/postmaster.pid"))
 	}
 	return true, stopPostgresServer(s, binaries)
 }
 
 // stopPostgresServer shuts the server down, and forces it to stop if the shutdown takes too long.
-func stopPostgresServer(s spec, binaries binaries) error {
+func stopPostgresServer(s Spec, binaries binaries) error {
 	var errs []error
 	for _, mode := range []string{"fast", "immediate"} {
 		pid := serverPID(s)
 		if pid == 0 || !Alive(pid) {
 			return nil
 		}
-		output, err := exec.Command(binaries.tool("pg_ctl"), "stop", "-w", "-t", "20", "-m", mode, "-D", s.path("data")).CombinedOutput()
+		output, err := exec.Command(binaries.tool("pg_ctl"), "stop", "-w", "-t", "20", "-m", mode, "-D", s.Path("data")).CombinedOutput()
 		if err == nil {
 			return nil
 		}
@@ -215,8 +215,8 @@ func stopPostgresServer(s spec, binaries binaries) error {
 }
 
 // serverPID is the process id in the server's own pid file, or 0 when there is none.
-func serverPID(s spec) int {
-	content, err := os.ReadFile(s.path("data/postmaster.pid"))
+func serverPID(s Spec) int {
+	content, err := os.ReadFile(s.Path("data/postmaster.pid"))
 	if err != nil {
 		return 0
 	}

@@ -1,4 +1,4 @@
-package service
+package supervised
 
 import (
 	"context"
@@ -45,7 +45,7 @@ type binaries struct {
 func (b binaries) tool(name string) string { return filepath.Join(b.dir, "bin", name) }
 
 // findBinaries chooses the installation for a major version, or the preferred one when the version is empty.
-func findBinaries(ctx context.Context, s spec, version string) (binaries, error) {
+func findBinaries(ctx context.Context, s Spec, version string) (binaries, error) {
 	for _, dir := range candidates() {
 		found, major, err := inspect(ctx, dir)
 		if err != nil {
@@ -119,14 +119,14 @@ func inspect(ctx context.Context, dir string) (binaries, int, error) {
 
 // reserve lets one process at a time fetch the binaries, and removes what an interrupted fetch has left. The library extracts while it starts the server, so the reservation is held until then.
 func (b binaries) reserve(ctx context.Context) (release func(), err error) {
-	if b.cache == "" || exists(b.completeMarker()) {
+	if b.cache == "" || Exists(b.completeMarker()) {
 		return func() {}, nil
 	}
 	unlock, err := lockFile(ctx, b.cache+".lock", downloadTimeout)
 	if err != nil {
 		return nil, fmt.Errorf("fetch PostgreSQL %s: %w", b.version, err)
 	}
-	if exists(b.completeMarker()) {
+	if Exists(b.completeMarker()) {
 		return unlock, nil
 	}
 	if err := os.RemoveAll(b.cache); err != nil {

@@ -1,4 +1,4 @@
-package service
+package supervised
 
 import (
 	"bufio"
@@ -22,20 +22,20 @@ const stopTimeout = time.Minute
 // standard input, and the supervisor would exit.
 var running sync.Map
 
-// process is the parent's handle on a supervisor. It needs no goroutine: the parent never writes to standard input, and
-// startProcess reads standard output.
-type process struct {
+// Process is the parent's handle on a supervisor. It needs no goroutine: the parent never writes to standard input, and
+// StartProcess reads standard output.
+type Process struct {
 	cmd   *exec.Cmd
 	stdin *os.File
 	log   string
-	ready report
+	Ready Report
 
 	stopped sync.Once
 	err     error
 }
 
-// startProcess starts a supervisor and waits for its report.
-func startProcess(ctx context.Context, s spec) (*process, error) {
+// StartProcess starts a supervisor and waits for its report.
+func StartProcess(ctx context.Context, s Spec) (*Process, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -59,25 +59,25 @@ func startProcess(ctx context.Context, s spec) (*process, error) {
 	defer detach()
 	line, err := bufio.NewReader(stdout).ReadBytes('\n')
 	if err == nil {
-		err = json.Unmarshal(line, &p.ready)
+		err = json.Unmarshal(line, &p.Ready)
 	}
 	switch {
-	case err == nil && p.ready.Error == "":
+	case err == nil && p.Ready.Error == "":
 		return p, nil
-	case err == nil && p.ready.InUse:
+	case err == nil && p.Ready.InUse:
 		err = fmt.Errorf("%w: %s", ErrInUse, s.StateDir)
 	case err == nil:
-		err = errors.New(p.ready.Error)
+		err = errors.New(p.Ready.Error)
 	case ctx.Err() != nil:
 		err = ctx.Err()
 	default:
-		err = fmt.Errorf("supervisor ended without a word%s", quoteTail(p.log))
+		err = fmt.Errorf("supervisor ended without a word%s", QuoteTail(p.log))
 	}
-	_ = p.stop() // its exit status repeats the error already at hand
+	_ = p.Stop() // its exit status repeats the error already at hand
 	return nil, err
 }
 
-func launch(s spec, owner *credential) (*process, *os.File, error) {
+func launch(s Spec, owner *credential) (*Process, *os.File, error) {
 	encoded, err := json.Marshal(s)
 	if err != nil {
 		return nil, nil, err
@@ -86,7 +86,7 @@ func launch(s spec, owner *credential) (*process, *os.File, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	p := &process{cmd: exec.Command(executable), log: s.path("supervisor.log")}
+	p := &Process{cmd: exec.Command(executable), log: s.Path("supervisor.log")}
 	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, nil, err
@@ -107,7 +107,7 @@ func launch(s spec, owner *credential) (*process, *os.File, error) {
 	p.stdin = stdin
 	p.cmd.Args = []string{"millrace-" + string(s.Kind)}
 	p.cmd.Dir = "/"
-	p.cmd.Env = append(inherited(), specVariable+"="+string(encoded))
+	p.cmd.Env = append(inherited(), specVariable+"="+string(encoded), kindVariable+"="+string(s.Kind))
 	p.cmd.Stdin, p.cmd.Stdout, p.cmd.Stderr = childIn, childOut, log
 	p.cmd.SysProcAttr = supervisorAttributes(owner)
 	if err := p.cmd.Start(); err != nil {
@@ -129,8 +129,8 @@ func inherited() []string {
 	return kept
 }
 
-// stop closes the supervisor's standard input and waits until it has stopped its service.
-func (p *process) stop() error {
+// Stop closes the supervisor's standard input and waits until it has stopped its service.
+func (p *Process) Stop() error {
 	p.stopped.Do(func() {
 		defer running.Delete(p)
 		_ = p.stdin.Close()
@@ -138,9 +138,9 @@ func (p *process) stop() error {
 		defer overdue.Stop()
 		err := p.cmd.Wait()
 		// The embedded broker runs inside its supervisor, so killing the broker also kills the supervisor.
-		killedWithService := p.ready.PID == p.cmd.Process.Pid && !p.cmd.ProcessState.Exited()
+		killedWithService := p.Ready.PID == p.cmd.Process.Pid && !p.cmd.ProcessState.Exited()
 		if err != nil && !killedWithService {
-			p.err = fmt.Errorf("supervisor: %w%s", err, quoteTail(p.log))
+			p.err = fmt.Errorf("supervisor: %w%s", err, QuoteTail(p.log))
 		}
 	})
 	return p.err

@@ -1,4 +1,4 @@
-package service
+package supervised
 
 import (
 	"fmt"
@@ -29,10 +29,16 @@ func cacheDir(stateDir string, owner *credential) string {
 	return filepath.Join(stateDir, "cache")
 }
 
+// MakeDirs makes the directories of a service ahead of its start.
+func (s Spec) MakeDirs() error {
+	_, err := prepare(&s)
+	return err
+}
+
 // prepare makes the directories of a service and, when it must run as another user, gives them to that user.
-func prepare(s *spec) (*credential, error) {
+func prepare(s *Spec) (*credential, error) {
 	var owner *credential
-	if s.Kind == kindPostgres && os.Geteuid() == 0 {
+	if s.Kind == KindPostgres && os.Geteuid() == 0 {
 		owner = &nobody
 	}
 	if err := os.MkdirAll(s.StateDir, 0o755); err != nil {
@@ -48,7 +54,7 @@ func prepare(s *spec) (*credential, error) {
 	}
 	s.CacheDir = cacheDir(s.StateDir, owner)
 	if err := os.MkdirAll(s.CacheDir, 0o755); err != nil {
-		s.CacheDir = s.path("cache")
+		s.CacheDir = s.Path("cache")
 		if err := os.MkdirAll(s.CacheDir, 0o755); err != nil {
 			return nil, err
 		}
@@ -93,8 +99,8 @@ func (c credential) admit(stateDir string, handOver bool) error {
 		return err
 	}
 	for _, entry := range entries {
-		switch kind(entry.Name()) {
-		case kindPostgres, kindEmbeddedKafka, kindRealKafka:
+		switch Kind(entry.Name()) {
+		case KindPostgres, KindEmbeddedKafka, KindRealKafka:
 		default:
 			return fmt.Errorf("PostgreSQL can not run as root and %s, which has other content, can not be given to user %d: choose another state directory", stateDir, c.uid)
 		}
@@ -102,9 +108,9 @@ func (c credential) admit(stateDir string, handOver bool) error {
 	return os.Lchown(stateDir, c.uid, c.gid)
 }
 
-// pickPort returns the service's previous port, so that its address survives a restart. If that port is unknown or
+// PickPort returns the service's previous port, so that its address survives a restart. If that port is unknown or
 // taken, it returns any free port.
-func pickPort(file string) (int, error) {
+func PickPort(file string) (int, error) {
 	if content, err := os.ReadFile(file); err == nil {
 		if port, err := strconv.Atoi(strings.TrimSpace(string(content))); err == nil {
 			if listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
@@ -120,13 +126,13 @@ func pickPort(file string) (int, error) {
 	return port, listener.Close()
 }
 
-// keepPort writes the port down for pickPort.
-func keepPort(file string, port int) error {
+// KeepPort writes the port down for PickPort.
+func KeepPort(file string, port int) error {
 	return os.WriteFile(file, []byte(strconv.Itoa(port)+"\n"), 0o644)
 }
 
-// quoteTail is the end of a log file, ready to be appended to an error, and empty when there is none.
-func quoteTail(file string) string {
+// QuoteTail is the end of a log file, ready to be appended to an error, and empty when there is none.
+func QuoteTail(file string) string {
 	const lines = 15
 	content, err := os.ReadFile(file)
 	if err != nil || len(content) == 0 {
@@ -137,7 +143,8 @@ func quoteTail(file string) string {
 	return fmt.Sprintf("\nlast lines of %s:\n%s", file, strings.Join(tail, "\n"))
 }
 
-func exists(path string) bool {
+// Exists reports whether a file or directory is there.
+func Exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
 }

@@ -1,6 +1,6 @@
 //go:build unix && !linux
 
-package service
+package supervised
 
 import (
 	"os"
@@ -10,9 +10,9 @@ import (
 // executablePath is the file this process runs from.
 func executablePath() (string, error) { return os.Executable() }
 
-// boundToSupervisor sets no attributes, because only Linux can tie a child to its parent. The supervisor still stops
+// BoundToSupervisor sets no attributes, because only Linux can tie a child to its parent. The supervisor still stops
 // its child when it exits normally.
-func boundToSupervisor() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
+func BoundToSupervisor() *syscall.SysProcAttr { return &syscall.SysProcAttr{} }
 
 // adoptOrphans does nothing. Outside Linux containers, the init process reaps orphans.
 func adoptOrphans() (reap func()) { return func() {} }

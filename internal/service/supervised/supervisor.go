@@ -1,4 +1,4 @@
-package service
+package supervised
 
 import (
 	"context"
@@ -16,6 +16,9 @@ import (
 // specVariable marks a process as a supervisor and describes the service to start.
 const specVariable = "MILLRACE_SERVICE_SPEC"
 
+// kindVariable says which call of Supervise takes over the process.
+const kindVariable = "MILLRACE_SERVICE_KIND"
+
 // lockTimeout bounds the wait for the previous user of a state directory. A supervisor whose parent was just killed may
 // still be stopping its service.
 const lockTimeout = 15 * time.Second
@@ -23,15 +26,21 @@ const lockTimeout = 15 * time.Second
 // errLocked means that the wait for another process's lock timed out.
 var errLocked = errors.New("locked by another process")
 
-func init() {
-	if encoded := os.Getenv(specVariable); encoded != "" {
-		os.Exit(supervise(encoded))
+func init() { Supervise(KindPostgres, startPostgresServer) }
+
+// Starter starts a service in this process or as its child, and returns how to stop it.
+type Starter func(context.Context, Spec) (Report, func() error, error)
+
+// Supervise runs the service and exits, if this process was started as a supervisor of this kind. Call it from an init function.
+func Supervise(of Kind, start Starter) {
+	if encoded := os.Getenv(specVariable); encoded != "" && os.Getenv(kindVariable) == string(of) {
+		os.Exit(supervise(encoded, start))
 	}
 }
 
 // supervise runs one service until standard input ends. It runs on the main thread, which lives as long as the process.
 // So a child can safely ask to be killed when this thread ends.
-func supervise(encoded string) int {
+func supervise(encoded string, start Starter) int {
 	ctx, end := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer end()
 	// If the parent has died, writing the report raises SIGPIPE. That must not kill this process before it stops the
@@ -42,10 +51,10 @@ func supervise(encoded string) int {
 		end()
 	}()
 
-	var s spec
+	var s Spec
 	err := errors.Join(os.Unsetenv(specVariable), json.Unmarshal([]byte(encoded), &s))
 	if err == nil {
-		err = s.serve(ctx)
+		err = s.serve(ctx, start)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -55,20 +64,20 @@ func supervise(encoded string) int {
 }
 
 // serve holds the lock on the state directory while it starts the service, reports it, waits for the end and stops it.
-func (s spec) serve(ctx context.Context) error {
-	unlock, err := lockFile(ctx, s.path("lock"), lockTimeout)
+func (s Spec) serve(ctx context.Context, start Starter) error {
+	unlock, err := lockFile(ctx, s.Path("lock"), lockTimeout)
 	if err != nil {
-		tell(report{Error: err.Error(), InUse: errors.Is(err, errLocked)})
+		tell(Report{Error: err.Error(), InUse: errors.Is(err, errLocked)})
 		return err
 	}
 	defer unlock()
 	defer adoptOrphans()()
-	ready, stop, err := s.start(ctx)
+	ready, stop, err := start(ctx, s)
 	if err != nil {
 		if s.Temporary {
 			err = errors.Join(err, os.RemoveAll(s.StateDir))
 		}
-		tell(report{Error: err.Error()})
+		tell(Report{Error: err.Error()})
 		return err
 	}
 	tell(ready)
@@ -82,20 +91,22 @@ func (s spec) serve(ctx context.Context) error {
 
 // tell prints the report. It ignores errors: if the parent is gone, the supervisor notices that standard input has
 // closed.
-func tell(r report) { _ = json.NewEncoder(os.Stdout).Encode(r) }
+func tell(r Report) { _ = json.NewEncoder(os.Stdout).Encode(r) }
 
-type kind string
+// Kind names a service.
+type Kind string
 
+// The kinds of services.
 const (
-	kindPostgres      kind = "postgres"
-	kindEmbeddedKafka kind = "kafka-embedded"
-	kindRealKafka     kind = "kafka-real"
+	KindPostgres      Kind = "postgres"
+	KindEmbeddedKafka Kind = "kafka-embedded"
+	KindRealKafka     Kind = "kafka-real"
 )
 
-// spec describes the service to start. The parent passes it to the supervisor as JSON in the environment variable
+// Spec describes the service to start. The parent passes it to the supervisor as JSON in the environment variable
 // specVariable.
-type spec struct {
-	Kind      kind
+type Spec struct {
+	Kind      Kind
 	StateDir  string
 	CacheDir  string
 	Version   string            `json:",omitempty"`
@@ -105,8 +116,8 @@ type spec struct {
 	Temporary bool              `json:",omitempty"`
 }
 
-// report is the one line a supervisor prints: where the service listens, or why it does not.
-type report struct {
+// Report is the one line a supervisor prints: where the service listens, or why it does not.
+type Report struct {
 	Address   string            `json:",omitempty"`
 	Listeners map[string]string `json:",omitempty"` // name -> address
 	Source    string            `json:",omitempty"`
@@ -116,20 +127,7 @@ type report struct {
 }
 
 // dir is the service's own part of the state directory.
-func (s spec) dir() string { return filepath.Join(s.StateDir, string(s.Kind)) }
+func (s Spec) dir() string { return filepath.Join(s.StateDir, string(s.Kind)) }
 
-// path is a file in the service's own part of the state directory.
-func (s spec) path(name string) string { return filepath.Join(s.dir(), name) }
-
-// start starts the service in this process or as its child and returns how to stop it.
-func (s spec) start(ctx context.Context) (report, func() error, error) {
-	switch s.Kind {
-	case kindPostgres:
-		return startPostgresServer(ctx, s)
-	case kindEmbeddedKafka:
-		return startEmbeddedKafka(s)
-	case kindRealKafka:
-		return startRealKafka(ctx, s)
-	}
-	return report{}, nil, fmt.Errorf("unknown service %q", s.Kind)
-}
+// Path is a file in the service's own part of the state directory.
+func (s Spec) Path(name string) string { return filepath.Join(s.dir(), name) }

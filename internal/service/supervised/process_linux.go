@@ -1,4 +1,4 @@
-package service
+package supervised
 
 import (
 	"errors"
@@ -15,9 +15,9 @@ const reapTimeout = 5 * time.Second
 // executablePath is the file this process runs from, also after that file was replaced or removed.
 func executablePath() (string, error) { return "/proc/self/exe", nil }
 
-// boundToSupervisor lets the kernel kill a child when its supervisor is killed. The kernel watches the thread that
+// BoundToSupervisor lets the kernel kill a child when its supervisor is killed. The kernel watches the thread that
 // started the child. In a supervisor, that is the main thread.
-func boundToSupervisor() *syscall.SysProcAttr {
+func BoundToSupervisor() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }
 
