@@ -184,6 +184,19 @@ linters:
           allow:
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox/internal/stored
+        millracetest:
+          list-mode: lax
+          files: ["${config-path}/millracetest/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
+            - github.com/millrace-go/millrace/migrations
+            - github.com/millrace-go/millrace/outbox
+            - github.com/millrace-go/millrace/inbox
+            - github.com/millrace-go/millrace/forwarder
+            - github.com/millrace-go/millrace/router
+            - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/service/supervised
         pgxtx:
           list-mode: lax
           files: ["${config-path}/pgxtx/**", "!$test"]
@@ -383,6 +396,7 @@ linters:
             - "!${config-path}/config/**"
             - "!${config-path}/console/**"
             - "!${config-path}/lab/**"
+            - "!${config-path}/millracetest/**"
             - "!${config-path}/examples/**"
             - "!${config-path}/internal/**"
             - "!${config-path}/integration/**"
@@ -454,6 +468,9 @@ linters:
             - "${config-path}/outbox/**"
             - "${config-path}/forwarder/**"
             - "${config-path}/inbox/**"
+            - "${config-path}/pgxtx/**"
+            - "${config-path}/millracetest/**"
+            - "${config-path}/internal/service/supervised/**"
             - "${config-path}/handlers/**"
             - "${config-path}/middleware/**"
             - "${config-path}/router/**"

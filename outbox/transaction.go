@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
@@ -85,7 +86,7 @@ func changeRows(ctx context.Context, tx *sql.Tx, query string, args []any) (int6
 		return postgres.Affected(tx.ExecContext(ctx, query, args...))
 	}
 	if native := carried.From(ctx).Native; native != nil {
-		return native.Exec(ctx, query, args...)
+		return native.Exec(ctx, query, slices.Clone(args)...) // or args would be on the heap for every caller
 	}
 	return 0, ErrNoTx
 }

@@ -1,0 +1,112 @@
+package millracetest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+)
+
+// broker keeps messages in order and delivers them on request. Watermill's GoChannel cannot say when all are handled.
+type broker struct {
+	subscriptions []*subscription
+
+	mu      sync.Mutex // the relay publishes from several goroutines, but never during deliver
+	records []record
+}
+
+type record struct {
+	delivery event.Delivery
+	msg      *message.Message
+}
+
+func (b *broker) Publish(topic string, messages ...*message.Message) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i, msg := range messages {
+		if msg == nil {
+			return fmt.Errorf("message %d is nil", i)
+		}
+		delivery := event.Delivery{Topic: topic, Offset: int64(len(b.records)), Timestamp: time.Now()}
+		if key, ok := event.Key(msg); ok {
+			delivery.Key = []byte(key)
+		}
+		b.records = append(b.records, record{delivery, clone(msg)})
+	}
+	return nil
+}
+
+func (*broker) Close() error { return nil }
+
+// clone also copies the payload, which Message.Copy shares.
+func clone(msg *message.Message) *message.Message {
+	msg = msg.Copy()
+	msg.Payload = bytes.Clone(msg.Payload)
+	return msg
+}
+
+// deliver returns when each consumer has acknowledged all records of its topic.
+func (b *broker) deliver(ctx context.Context) error {
+	for _, s := range b.subscriptions {
+		for ; s.next < len(b.records); s.next++ {
+			if r := b.records[s.next]; r.delivery.Topic == s.topic {
+				if err := s.deliver(ctx, r); err != nil {
+					return fmt.Errorf("consumer %q: %w", s.consumer, err)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func (b *broker) subscriber(consumer, topic string) (message.Subscriber, error) {
+	s := &subscription{consumer: consumer, topic: topic, messages: make(chan *message.Message)}
+	b.subscriptions = append(b.subscriptions, s)
+	return s, nil
+}
+
+// subscription is the message.Subscriber of one consumer.
+type subscription struct {
+	consumer, topic string
+	next            int // the first record that it has not passed
+	messages        chan *message.Message
+	closed          sync.Once
+}
+
+// Subscribe closes the channel when ctx ends, because Watermill's router may stop a handler that way alone.
+func (s *subscription) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
+	context.AfterFunc(ctx, s.end)
+	return s.messages, nil
+}
+
+func (s *subscription) Close() error {
+	s.end()
+	return nil
+}
+
+func (s *subscription) end() { s.closed.Do(func() { close(s.messages) }) }
+
+// deliver repeats a record until it is acknowledged.
+func (s *subscription) deliver(ctx context.Context, r record) error {
+	handling, cancel := context.WithCancel(context.WithoutCancel(ctx)) // the kit's deadline must not shorten the handler's time
+	defer cancel()
+	for {
+		msg := clone(r.msg)
+		msg.SetContext(event.ContextWithDelivery(handling, r.delivery))
+		s.messages <- msg // the router takes it at once
+		select {
+		case <-msg.Acked():
+			return nil
+		case <-msg.Nacked():
+		case <-ctx.Done():
+		}
+		if err := rest(ctx); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,146 @@
+package millracetest
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"database/sql"
+	_ "embed"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/internal/service/supervised"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+const (
+	serverVariable = "MILLRACE_TEST_DATABASE_URL"
+	// startTimeout covers a first start, which may download PostgreSQL.
+	startTimeout = 5 * time.Minute
+)
+
+//go:embed sql/rounds.sql
+var roundsSQL string
+
+// ownServer starts the server of this process. Its supervisor removes it when the process ends.
+var ownServer = sync.OnceValues(func() (string, error) {
+	dir, err := os.MkdirTemp("", "millracetest-")
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	started, err := supervised.StartPostgres(ctx, supervised.PostgresConfig{
+		StateDir: dir, Temporary: true, Settings: map[string]string{"fsync": "off", "max_connections": "500"},
+	})
+	if err != nil {
+		return "", fmt.Errorf("set %s, because no server could be started: %w", serverVariable, errors.Join(err, os.RemoveAll(dir)))
+	}
+	return started.DSN(), nil
+})
+
+// server creates and drops the databases of tests.
+type server struct {
+	address url.URL
+	admin   *sql.DB
+}
+
+func findServer(address string) (s server, err error) {
+	if address = strings.TrimSpace(cmp.Or(address, os.Getenv(serverVariable))); address == "" {
+		if address, err = ownServer(); err != nil {
+			return s, err
+		}
+	}
+	parsed, err := url.Parse(address)
+	if err != nil || parsed.Scheme != "postgres" && parsed.Scheme != "postgresql" { // err would repeat the password
+		return s, fmt.Errorf("ServerURL or %s must be a URL, such as postgres://user:password@localhost:5432/postgres", serverVariable)
+	}
+	s.address = *parsed
+	s.admin, err = sql.Open("pgx/v5", address)
+	return s, err
+}
+
+// urlOf removes the parameters that would override the path, or a test would run in the database that they name.
+func (s server) urlOf(database string) string {
+	address := s.address
+	address.Path = "/" + database
+	address.RawQuery = strings.Join(slices.DeleteFunc(strings.Split(address.RawQuery, "&"), func(parameter string) bool {
+		return strings.HasPrefix(parameter, "dbname=") || strings.HasPrefix(parameter, "database=")
+	}), "&")
+	return address.String()
+}
+
+// create copies a template and returns the name of the copy.
+func (s server) create(ctx context.Context, template string) (string, error) {
+	name := "millracetest_" + strings.ToLower(rand.Text())
+	_, err := postgres.Exec(ctx, s.admin, "create database "+name+" template "+template)
+	if postgres.State(err) == postgres.InsufficientPrivilege {
+		err = fmt.Errorf("give the role the right CREATEDB: %w", err)
+	}
+	return name, err
+}
+
+func (s server) drop(name string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	_, err := postgres.Exec(ctx, s.admin, "drop database if exists "+name+" with (force)")
+	return err
+}
+
+// migrating keeps parallel tests from building the same template.
+var migrating sync.Mutex
+
+// template returns the name of a migrated database, which stays on the server for later runs. It gets that name only when it is
+// complete. If several processes build it, the first to finish wins.
+func (s server) template(ctx context.Context, schema string) (name string, err error) {
+	config := migrations.Config{Schema: schema, Shards: 1} // so events are relayed in the order of their positions
+	script, err := migrations.SQL(config)
+	if err != nil {
+		return "", err
+	}
+	name = fmt.Sprintf("millracetest_template_%.12x", sha256.Sum256([]byte(s.address.User.Username()+script+roundsSQL)))
+	migrating.Lock()
+	defer migrating.Unlock()
+	if found, err := s.has(ctx, name); found || err != nil {
+		return name, err
+	}
+	draft, err := s.create(ctx, "template1")
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, s.drop(draft)) }()
+	if err := migrate(ctx, s.urlOf(draft), config); err != nil {
+		return "", err
+	}
+	_, refused := postgres.Exec(ctx, s.admin, "alter database "+draft+" rename to "+name)
+	if found, err := s.has(ctx, name); !found {
+		return "", errors.Join(refused, err)
+	}
+	return name, nil
+}
+
+func (s server) has(ctx context.Context, database string) (found bool, err error) {
+	err = postgres.QueryRow(ctx, s.admin, "select exists (select from pg_database where datname = $1)", database).Scan(&found)
+	return found, err
+}
+
+func migrate(ctx context.Context, address string, config migrations.Config) error {
+	db, err := sql.Open("pgx/v5", address)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	if err := migrations.Up(ctx, db, config); err != nil {
+		return err
+	}
+	_, err = postgres.Exec(ctx, db, postgres.Statement(roundsSQL, config.Schema))
+	return err
+}

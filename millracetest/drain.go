@@ -1,0 +1,146 @@
+package millracetest
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+//go:embed sql/next_work.sql
+var nextWorkSQL string
+
+// never is the time until the next work if no event waits.
+const never = time.Duration(math.MaxInt64)
+
+// Deliver puts messages on the broker, as another service would, and calls Drain. Pass a message twice to test a duplicate. It
+// fails the test if the topic has no consumer.
+func (k *Kit) Deliver(topic string, messages ...*message.Message) {
+	k.t.Helper()
+	if !slices.ContainsFunc(k.broker.subscriptions, func(s *subscription) bool { return s.topic == topic }) {
+		k.check("Deliver", fmt.Errorf("topic %q has no consumer: call Handle first", topic))
+	}
+	k.check("Deliver", k.broker.Publish(topic, messages...))
+	k.Drain()
+}
+
+// Drain relays and handles events until nothing is due, including the events that handlers write. Retries take no time. Scheduled
+// and parked events wait for their time: see Advance.
+func (k *Kit) Drain() {
+	k.t.Helper()
+	k.check("Drain", k.run(0))
+}
+
+// Advance moves Millrace's clock forward by d. It drains at the start, each time that an event becomes due, and at the end. So one
+// call can take a parked event through all its rounds. The clock also runs by itself. time.Now and SQL's now() do not move.
+func (k *Kit) Advance(d time.Duration) {
+	k.t.Helper()
+	if d < 0 {
+		k.check("Advance", fmt.Errorf("%s is negative: the clock only moves forward", d))
+	}
+	k.check("Advance", k.run(d))
+}
+
+// Now returns the time plus all that Advance has added. Give it to code that computes event.DeliverAt.
+func (k *Kit) Now() time.Time { return time.Now().Add(time.Duration(k.ahead.Load())) }
+
+func (k *Kit) run(d time.Duration) error {
+	ctx, cancel := k.bounded()
+	defer cancel()
+	k.nacked.Store(nil)
+	err := k.advance(ctx, d)
+	if err == nil || ctx.Err() == nil {
+		return err
+	}
+	if nacked := k.nacked.Load(); nacked != nil {
+		err = *nacked
+	}
+	return fmt.Errorf("work is left after Config.Timeout of %s; look for a handler that blocks, always fails or feeds itself: %w", k.config.Timeout, err)
+}
+
+func (k *Kit) advance(ctx context.Context, left time.Duration) error {
+	if err := k.start(); err != nil {
+		return err
+	}
+	for {
+		next, err := k.drain(ctx)
+		if err != nil || left == 0 {
+			return err
+		}
+		step := min(next, left)
+		left -= step
+		ahead := time.Duration(k.ahead.Add(int64(step)))
+		const clock = "create or replace function {{schema}}.clock() returns timestamptz language sql volatile as " +
+			"$$select clock_timestamp() + %d * interval '1 microsecond'$$"
+		if _, err := postgres.Exec(ctx, k.db, k.statement(fmt.Sprintf(clock, ahead.Microseconds()))); err != nil {
+			return err
+		}
+	}
+}
+
+// start runs the router once it has a consumer.
+func (k *Kit) start() error {
+	if k.ended != nil || len(k.broker.subscriptions) == 0 {
+		return nil
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- k.router.Run(context.Background()) }()
+	select {
+	case <-k.router.Running():
+		k.ended = ended
+		return nil
+	case err := <-ended:
+		return err
+	}
+}
+
+// drain returns the time until the next event is due. The relay holds no lease between its runs, so the clock can jump then.
+func (k *Kit) drain(ctx context.Context) (time.Duration, error) {
+	for {
+		if err := k.broker.deliver(ctx); err != nil {
+			return 0, err
+		}
+		var next sql.NullInt64
+		err := postgres.QueryRow(ctx, k.db, k.statement(nextWorkSQL)).Scan(&next)
+		switch {
+		case err != nil, !next.Valid, next.Int64 > never.Microseconds():
+			return never, err
+		case next.Int64 > 0:
+			return time.Duration(next.Int64) * time.Microsecond, nil
+		}
+		sent, err := k.relay.RunOnce(ctx, math.MaxInt32)
+		if err == nil && sent == 0 { // a consumer is at work on a parked event
+			err = rest(ctx)
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+}
+
+func rest(ctx context.Context) error {
+	select {
+	case <-time.After(pause):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// noteNack keeps the reason why a message is delivered again, because the database does not store it.
+func (k *Kit) noteNack(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		produced, err := h(msg)
+		if err != nil {
+			k.nacked.Store(new(fmt.Errorf("consumer %q: %w", message.HandlerNameFromCtx(msg.Context()), err)))
+		}
+		return produced, err
+	}
+}

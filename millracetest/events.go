@@ -1,0 +1,109 @@
+package millracetest
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+// Commits fails the test unless call returns nil and commits events of exactly these types, in this order. It returns the events,
+// so you can check their topics and payloads. An event of a cqrs bus has its name as its type, and any other message without a
+// type has "".
+func (k *Kit) Commits(call func() error, types ...string) []outbox.Record {
+	k.t.Helper()
+	records, err := k.during(call)
+	k.check("Commits: the call failed", err)
+	if got := typesOf(records); !slices.Equal(got, types) {
+		k.check("Commits", fmt.Errorf("the call committed %q, expected %q", got, types))
+	}
+	return records
+}
+
+// RollsBack fails the test unless call returns an error and commits no event. It returns that error.
+func (k *Kit) RollsBack(call func() error) error {
+	k.t.Helper()
+	records, err := k.during(call)
+	if err == nil {
+		k.check("RollsBack", errors.New("the call returned nil, expected an error"))
+	}
+	if len(records) > 0 {
+		k.check("RollsBack", fmt.Errorf("the call committed %q although it failed: %w", typesOf(records), err))
+	}
+	return err
+}
+
+// during returns the events that were committed while call ran, and the error of call.
+func (k *Kit) during(call func() error) ([]outbox.Record, error) {
+	k.t.Helper()
+	before := k.positions()
+	err := call()
+	return k.records(slices.DeleteFunc(k.positions(), func(position int64) bool {
+		_, old := slices.BinarySearch(before, position)
+		return old
+	})), err
+}
+
+func typesOf(records []outbox.Record) []string {
+	types := make([]string, len(records))
+	for i, record := range records {
+		types[i] = cmp.Or(record.Message.Metadata[event.TypeKey], record.Message.Metadata["name"]) // the key of Watermill's cqrs marshalers
+	}
+	return types
+}
+
+// Events returns the committed events of a topic in the order of writing, sent or not. It includes those that handlers wrote.
+func (k *Kit) Events(topic string) []outbox.Record {
+	k.t.Helper()
+	return slices.DeleteFunc(k.records(k.positions()), func(r outbox.Record) bool { return r.Topic != topic })
+}
+
+func (k *Kit) positions() []int64 {
+	k.t.Helper()
+	ctx, cancel := k.bounded()
+	defer cancel()
+	positions, err := postgres.Collect(ctx, k.db, func(p *int64) []any { return []any{p} }, k.statement("select position from {{schema}}.outbox order by 1"))
+	k.check("read the outbox", err)
+	return positions
+}
+
+func (k *Kit) records(positions []int64) []outbox.Record {
+	k.t.Helper()
+	ctx, cancel := k.bounded()
+	defer cancel()
+	records, err := outbox.Tables{Schema: k.config.Router.Schema}.Records(ctx, k.db, 0, positions)
+	k.check("read the outbox", err)
+	return records
+}
+
+// DeadLetters returns the events that consumers have given up, oldest first and without their content. Dead letters that it has
+// returned do not fail the test.
+func (k *Kit) DeadLetters() []inbox.DeadLetter {
+	k.t.Helper()
+	dead := k.list(inbox.StateDead)
+	for _, e := range dead {
+		k.expected[[2]string{e.Consumer, e.EventID}] = true
+	}
+	return dead
+}
+
+func (k *Kit) list(state string) (all []inbox.DeadLetter) {
+	k.t.Helper()
+	ctx, cancel := k.bounded()
+	defer cancel()
+	store, err := inbox.NewStore(k.db, inbox.Config{Schema: k.config.Router.Schema})
+	k.check("read the inbox", err)
+	for filter := (inbox.Filter{State: state}); ; filter.After = all[len(all)-1].Cursor() {
+		page, err := store.List(ctx, filter)
+		k.check("read the inbox", err)
+		if len(page) == 0 {
+			return all
+		}
+		all = append(all, page...)
+	}
+}

@@ -1,0 +1,239 @@
+package millracetest
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5/pgxpool"
+	_ "github.com/jackc/pgx/v5/stdlib" // driver "pgx/v5"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/router"
+)
+
+const (
+	// pause is the time between two looks at the database, and before a message is delivered again.
+	pause = 5 * time.Millisecond
+	// connections is the size of each pool. It is small because parallel tests share a server.
+	connections = 8
+)
+
+// Config configures a Kit. The zero value is ready to use.
+type Config struct {
+	// Setup is SQL that creates your tables. It may have several statements. To use a migration tool instead, give it Kit.URL.
+	Setup string
+
+	// Router has the settings of your consumers, such as Schema, Retry and Park. The kit replaces the broker and shortens the pauses
+	// of Retry. It delivers one event at a time, so Batch has no effect.
+	Router router.Config
+
+	// Driver is the driver of Kit.DB. The default is pgx, with which handlers can use a *sql.Tx or a pgx.Tx. Set "postgres" for lib/pq.
+	Driver string
+
+	// ServerURL is the URL of a PostgreSQL server whose role may create databases. The package's documentation has the default.
+	ServerURL string
+
+	// Timeout limits each method of the kit, so that a handler that never succeeds fails the test. The default is 1 min.
+	Timeout time.Duration
+}
+
+func (c *Config) setDefaults() {
+	c.Driver = cmp.Or(c.Driver, "pgx/v5")
+	c.Timeout = cmp.Or(c.Timeout, time.Minute)
+	r := &c.Router
+	r.Schema = cmp.Or(r.Schema, outbox.DefaultSchema)
+	r.Forwarder.Outbox.Schema = r.Schema
+	r.Publisher, r.ConsumeOnly = nil, true // Drain runs the relay
+	r.Retry.InitialInterval, r.Retry.MaxInterval, r.ReplayInterval = time.Millisecond, time.Millisecond, pause
+}
+
+// Validate returns an error that names every invalid field. New checks ServerURL.
+func (c Config) Validate() error {
+	c.setDefaults()
+	var errs []error
+	if err := c.Router.Validate(); err != nil {
+		errs = append(errs, fmt.Errorf("Router: %w", err))
+	}
+	if !slices.Contains(sql.Drivers(), c.Driver) {
+		errs = append(errs, fmt.Errorf("Driver: %q is none of %q", c.Driver, sql.Drivers()))
+	}
+	if c.Timeout < 0 {
+		errs = append(errs, fmt.Errorf("Timeout: %s is negative", c.Timeout))
+	}
+	return errors.Join(errs...)
+}
+
+// Kit is the database, relay and consumers of one test. A method that fails ends the test, so call the methods from the test's
+// goroutine. DB, Pool, Outbox and Now are also safe in handlers. Tests with separate kits can run in parallel.
+type Kit struct {
+	t      testing.TB
+	config Config
+	url    string
+	db     *sql.DB
+	pool   *pgxpool.Pool
+
+	broker broker
+	relay  *forwarder.Forwarder
+	router *router.Router
+	ended  chan error // gets the result of the router's Run; nil before the start
+
+	ahead    atomic.Int64          // how far Advance has moved the clock, in nanoseconds
+	nacked   atomic.Pointer[error] // why a message was last nacked
+	failures sync.Map              // the error of the last attempt, by consumer and event_id
+	expected map[[2]string]bool    // consumer and event_id of the dead letters that the test has seen
+}
+
+// New creates a database with Millrace's tables and one shard, and drops it when the test ends. The test fails then if an event
+// became a dead letter that DeadLetters has not returned.
+func New(t testing.TB, config Config) *Kit {
+	t.Helper()
+	config.setDefaults()
+	k := &Kit{t: t, config: config, expected: map[[2]string]bool{}}
+	k.check("invalid Config", config.Validate())
+	k.createDatabase()
+
+	var err error
+	config.Router.SubscriberConstructor = k.broker.subscriber
+	k.router, err = router.New(k.db, config.Router, nil)
+	k.check("create the router", err)
+	k.router.Router().AddMiddleware(k.noteNack)
+	k.relay, err = forwarder.NewForwarder(k.db, &k.broker, config.Router.Forwarder, nil)
+	k.check("create the relay", err)
+	t.Cleanup(k.close)
+	return k
+}
+
+func (k *Kit) createDatabase() {
+	k.t.Helper()
+	server, err := findServer(k.config.ServerURL)
+	k.check("find PostgreSQL", err)
+	k.t.Cleanup(func() { k.check("disconnect", server.admin.Close()) })
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	template, err := server.template(ctx, k.config.Router.Schema)
+	k.check("migrate", err)
+	name, err := server.create(ctx, template)
+	k.check("create the database", err)
+	k.t.Cleanup(func() { k.check("drop the database", server.drop(name)) })
+
+	k.url = server.urlOf(name)
+	k.db, err = sql.Open(k.config.Driver, k.url)
+	k.check("connect", err)
+	k.t.Cleanup(func() { k.check("disconnect", k.db.Close()) })
+	k.db.SetMaxOpenConns(connections)
+	k.db.SetMaxIdleConns(connections)
+	poolConfig, err := pgxpool.ParseConfig(k.url)
+	k.check("connect", err)
+	poolConfig.MaxConns = connections
+	k.pool, err = pgxpool.NewWithConfig(ctx, poolConfig) // it connects at its first use
+	k.check("connect", err)
+	k.t.Cleanup(k.closePool)
+	if k.config.Setup != "" {
+		_, err = k.db.ExecContext(ctx, k.config.Setup)
+		k.check("Config.Setup", err)
+	}
+}
+
+// DB returns the test's database. Do not close it.
+func (k *Kit) DB() *sql.DB { return k.db }
+
+// Pool returns the test's database as a pool of pgx.
+func (k *Kit) Pool() *pgxpool.Pool { return k.pool }
+
+// URL returns the address of the test's database.
+func (k *Kit) URL() string { return k.url }
+
+// Outbox returns a publisher for the code under test. A publisher that your code creates works too.
+func (k *Kit) Outbox() *outbox.ContextPublisher { return k.router.Outbox() }
+
+// Router returns the router, for HandleWithEvents or for your function that adds all consumers. The kit runs and closes it.
+func (k *Kit) Router() *router.Router { return k.router }
+
+// Handle adds a consumer, like router.Router.Handle. Add all consumers before the first Drain or Advance.
+func (k *Kit) Handle(consumer, topic string, handler message.NoPublishHandlerFunc, inner ...message.HandlerMiddleware) {
+	k.t.Helper()
+	k.check("Handle", k.router.Handle(consumer, topic, handler, append([]message.HandlerMiddleware{k.noteFailure(consumer)}, inner...)...))
+}
+
+// noteFailure keeps the whole text of a handler's error. The inbox stores it without the parts that may hold data.
+func (k *Kit) noteFailure(consumer string) message.HandlerMiddleware {
+	return func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			key := [2]string{consumer, msg.Metadata[event.IDKey]}
+			k.failures.Delete(key)
+			produced, err := h(msg)
+			if err != nil {
+				k.failures.Store(key, err)
+			}
+			return produced, err
+		}
+	}
+}
+
+func (k *Kit) reason(e inbox.DeadLetter) string {
+	if err, ok := k.failures.Load([2]string{e.Consumer, e.EventID}); ok {
+		return fmt.Sprint(err)
+	}
+	return e.LastError
+}
+
+func (k *Kit) close() {
+	k.t.Helper()
+	k.check("close", errors.Join(k.router.Close(), k.relay.Close()))
+	if k.ended == nil {
+		return
+	}
+	k.check("close", <-k.ended)
+	for _, e := range k.list(inbox.StateParked) {
+		k.t.Logf("millracetest: consumer %q has parked event %q: %s", e.Consumer, e.EventID, k.reason(e))
+	}
+	for _, e := range k.list(inbox.StateDead) {
+		if !k.expected[[2]string{e.Consumer, e.EventID}] {
+			k.t.Errorf("millracetest: consumer %q gave up event %q; call DeadLetters if you expect that: %s", e.Consumer, e.EventID, k.reason(e))
+		}
+	}
+}
+
+// closePool limits the wait, because a pool waits for ever for a connection that the test has not returned.
+func (k *Kit) closePool() {
+	closed := make(chan struct{})
+	go func() {
+		k.pool.Close()
+		close(closed)
+	}()
+	select {
+	case <-closed:
+	case <-time.After(k.config.Timeout):
+		k.t.Errorf("millracetest: a connection of Pool is still in use: end every transaction and close all rows")
+	}
+}
+
+// bounded does not use the test's context, which has ended when cleanups run.
+func (k *Kit) bounded() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), k.config.Timeout)
+}
+
+func (k *Kit) statement(template string) string {
+	return postgres.Statement(template, k.config.Router.Schema)
+}
+
+func (k *Kit) check(doing string, err error) {
+	k.t.Helper()
+	if err != nil {
+		k.t.Errorf("millracetest: %s: %v", doing, err)
+		k.t.FailNow()
+	}
+}
