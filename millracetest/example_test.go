@@ -4,9 +4,11 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
@@ -40,6 +42,16 @@ func invoices(kit *millracetest.Kit) (orders string) {
 		panic(err)
 	}
 	return orders
+}
+
+func TestPayingAnOrderBillsIt(t *testing.T) {
+	kit := millracetest.New(t, millracetest.Config{Setup: "create table invoice (order_id text)"})
+	kit.Handle("billing", "orders", handlers.JSON(bill))
+
+	kit.Commits(func() error { return pay(kit.DB(), kit.Outbox(), "4711") }, "order.paid")
+	kit.Drain()
+
+	require.Equal(t, "4711", invoices(kit))
 }
 
 func ExampleNew() {

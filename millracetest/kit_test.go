@@ -28,16 +28,6 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestPayingAnOrderBillsIt(t *testing.T) {
-	kit := millracetest.New(t, millracetest.Config{Setup: "create table invoice (order_id text)"})
-	kit.Handle("billing", "orders", handlers.JSON(bill))
-
-	kit.Commits(func() error { return pay(kit.DB(), kit.Outbox(), "4711") }, "order.paid")
-	kit.Drain()
-
-	require.Equal(t, "4711", invoices(kit))
-}
-
 func TestAdvanceRunsEveryRoundAndFollowsTheEventsOfHandlers(t *testing.T) {
 	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{Setup: tables, Driver: "postgres", Router: router.Config{
