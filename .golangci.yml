@@ -241,6 +241,7 @@ linters:
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/kafka
             - github.com/millrace-go/millrace/forwarder
+            - github.com/millrace-go/millrace/internal/postgres
         middleware:
           list-mode: lax
           files: ["${config-path}/middleware/**", "!$test"]
@@ -251,6 +252,8 @@ linters:
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/middleware
+            - github.com/millrace-go/millrace/internal/callers
+            - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/postgres
         handlers:
           list-mode: lax
@@ -430,6 +433,7 @@ linters:
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
+            - github.com/millrace-go/millrace/internal/callers
             - github.com/millrace-go/millrace/internal/coordinator
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/postgres
@@ -441,6 +445,11 @@ linters:
         envelope:
           list-mode: lax
           files: ["${config-path}/internal/envelope/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/event, github.com/millrace-go/millrace/internal/callers]
+        callers:
+          list-mode: lax
+          files: ["${config-path}/internal/callers/**", "!$test"]
           deny: *module
         logkeys:
           list-mode: lax

@@ -36,6 +36,7 @@ type Kafka struct {
 	MaxMessageBytes int
 	MaxRequestBytes int // 0 = learnt from the brokers
 	DeliveryTimeout time.Duration
+	AllowMovedKeys  bool
 	CreateTopics    bool
 }
 

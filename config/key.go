@@ -48,6 +48,7 @@ var keys = []key{
 	{name: "kafka.max_message_bytes", initial: 1_048_588, target: func(c *Config) any { return &c.Kafka.MaxMessageBytes }, check: between(1024, 1<<30)},
 	{name: "kafka.max_request_bytes", initial: 0, target: func(c *Config) any { return &c.Kafka.MaxRequestBytes }, check: requestBytes},
 	{name: "kafka.delivery_timeout", initial: time.Minute, target: func(c *Config) any { return &c.Kafka.DeliveryTimeout }, check: wholeMilliseconds(time.Second)},
+	{name: "kafka.allow_moved_keys", initial: false, target: func(c *Config) any { return &c.Kafka.AllowMovedKeys }},
 	{name: "kafka.create_topics", initial: false, target: func(c *Config) any { return &c.Kafka.CreateTopics }},
 
 	{name: "relay.name", initial: "", target: func(c *Config) any { return &c.Relay.Name }},

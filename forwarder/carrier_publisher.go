@@ -23,6 +23,7 @@ type carrierPublisher struct {
 	producer Producer // nil if out is not a Producer, or if middlewares need single events
 	wrap     func(message.HandlerFunc) message.HandlerFunc
 	tracer   event.Tracer // may be nil
+	keys     *keyCheck
 
 	mu      sync.Mutex
 	refused map[string]uint64 // by topic, the highest generation in which an event failed
@@ -72,7 +73,7 @@ func (p *carrierPublisher) forward(b *outbox.Batch) {
 
 func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
 	if p.producer == nil {
-		if b.Wait(b.Context()) == nil && !p.isRefused(b) {
+		if p.awaitTurn(b) {
 			p.forwardEach(b)
 		}
 		return
@@ -88,7 +89,7 @@ func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
 		}
 		msgs[i] = msg
 	}
-	if b.Wait(b.Context()) != nil || p.isRefused(b) {
+	if !p.awaitTurn(b) {
 		return
 	}
 	var results atomic.Int64
@@ -112,6 +113,19 @@ func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
 	case <-complete:
 	case <-b.Ended(): // a silent broker must not keep the router from closing
 	}
+}
+
+// awaitTurn waits for the earlier batches of the topic, and reports whether the batch may be sent.
+func (p *carrierPublisher) awaitTurn(b *outbox.Batch) bool {
+	if b.Wait(b.Context()) != nil || p.isRefused(b) {
+		return false
+	}
+	err := p.keys.check(b)
+	if err != nil {
+		b.Report(0, event.Receipt{}, err)
+		p.refuse(b)
+	}
+	return err == nil
 }
 
 // forwardEach sends one event after the other and stops at the first that fails.

@@ -1,6 +1,7 @@
 package forwarder
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -35,10 +36,17 @@ type Config struct {
 	// forwards each event's trace context.
 	Tracer event.Tracer
 
-	// Router is your own router, which then starts and stops the forwarder. A router can run only one forwarder, because
-	// Watermill gives the handler a fixed name. If Router is nil, the forwarder creates a router.
+	// Router is your own router, which then starts and stops the forwarder. It can run several forwarders, for example one for
+	// each database or schema. Add them from one goroutine, before it runs. If Router is nil, the forwarder creates a router.
 	Router *message.Router
+
+	// HandlerName is the forwarder's name on the router. The default is "events_forwarder", with "_2", "_3" and so on if the name
+	// is taken. Set it if you add Watermill's own forwarder to the router afterwards, because that one needs the default name.
+	HandlerName string
 }
+
+// componentHandler is the name that Watermill's forwarder component always gives its handler.
+const componentHandler = "events_forwarder"
 
 func (c *Config) setDefaults() {
 	if c.Topic == "" {
@@ -63,7 +71,7 @@ func (c Config) Validate() error {
 
 // Forwarder relays the outbox to a publisher.
 type Forwarder struct {
-	component  *forwarder.Forwarder
+	router     *message.Router
 	subscriber *outbox.Subscriber
 	publisher  *carrierPublisher
 	ownRouter  bool
@@ -98,18 +106,51 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 	}
 	carriers := newCarrierPublisher(subscriber, publisher, config.Middlewares)
 	carriers.tracer = config.Tracer
-	component, err := forwarder.NewForwarder(subscriber, carriers, logger, forwarder.Config{
-		ForwarderTopic: config.Topic, Router: config.Router, CloseTimeout: subscriber.CloseBound(),
-	})
+	checker, _ := publisher.(keyChecker)
+	carriers.keys = &keyCheck{broker: checker, db: db, schema: cmp.Or(config.Outbox.Schema, outbox.DefaultSchema), verdicts: map[string]keyVerdict{}}
+	router, err := route(subscriber, carriers, config, logger)
 	if err != nil {
 		return nil, fmt.Errorf("forwarder: %w", err)
 	}
-	return &Forwarder{component: component, subscriber: subscriber, publisher: carriers, ownRouter: config.Router == nil}, nil
+	return &Forwarder{router: router, subscriber: subscriber, publisher: carriers, ownRouter: config.Router == nil}, nil
+}
+
+// route adds the handler of Watermill's forwarder component to a router, and returns that router. The component cannot name its
+// handler, so it is built on a router that never runs, and its handler is taken from there.
+func route(in *outbox.Subscriber, out message.Publisher, config Config, logger watermill.LoggerAdapter) (*message.Router, error) {
+	unused, err := message.NewRouter(message.RouterConfig{}, nil)
+	if err != nil {
+		return nil, err
+	}
+	// Carriers are always JSON, whichever marshaler the user's own envelopes have.
+	_, err = forwarder.NewForwarder(in, out, logger, forwarder.Config{Router: unused, Marshaler: forwarder.DefaultMarshaler{}})
+	if err != nil {
+		return nil, err
+	}
+	router := config.Router
+	if router == nil {
+		if router, err = message.NewRouter(message.RouterConfig{CloseTimeout: in.CloseBound()}, logger); err != nil {
+			return nil, err
+		}
+	}
+	name, taken := cmp.Or(config.HandlerName, componentHandler), router.Handlers()
+	for n := 2; taken[name] != nil; n++ {
+		if config.HandlerName != "" {
+			return nil, fmt.Errorf("HandlerName: the router already has a handler %q: choose another name", name)
+		}
+		name = fmt.Sprintf("%s_%d", componentHandler, n)
+	}
+	forward := unused.Handlers()[componentHandler]
+	router.AddConsumerHandler(name, config.Topic, in, func(carrier *message.Message) error {
+		_, err := forward(carrier)
+		return err
+	})
+	return router, nil
 }
 
 // Run relays until ctx ends or Close is called. If you set Config.Router, do not call Run: run that router instead.
 func (f *Forwarder) Run(ctx context.Context) error {
-	err := f.component.Run(ctx)
+	err := f.router.Run(ctx)
 	if err == nil || f.closed.Load() && errors.Is(err, outbox.ErrClosed) { // Close was called before Run.
 		return nil
 	}
@@ -117,7 +158,7 @@ func (f *Forwarder) Run(ctx context.Context) error {
 }
 
 // Running returns a channel that is closed when the forwarder has started.
-func (f *Forwarder) Running() chan struct{} { return f.component.Running() }
+func (f *Forwarder) Running() chan struct{} { return f.router.Running() }
 
 // RunOnce relays at most limit events that are already committed and pending, and tries each once. It returns the number of
 // events that the broker acknowledged and that have a receipt. See [outbox.Subscriber.RunOnce] for its errors. You can call it
@@ -139,7 +180,7 @@ func (f *Forwarder) Close() error {
 	if f.ownRouter {
 		select {
 		case <-f.Running():
-			err = f.component.Close()
+			err = f.router.Close()
 		default: // Closing a router that never ran would wait for its handlers.
 		}
 	}
@@ -158,7 +199,7 @@ type partitioned interface {
 type Producer interface {
 	message.Publisher
 
-	// Produce accepts the messages in order and returns. It is never called concurrently for one topic.
+	// Produce accepts the messages in order and returns. A forwarder never calls it concurrently for one topic.
 	//
 	// Produce must call onResult once for each message, with the broker's receipt or with an error. An error marked by
 	// event.Permanent means that the broker will never accept the message. event.ErrNotAttempted means that the message was not

@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -25,7 +27,13 @@ const (
 	inspectedRecords      = 1000
 	inspectedPerPartition = 10
 	inspectTimeout        = 30 * time.Second
+	// checkKeysTimeout is shorter, because events wait for the check.
+	checkKeysTimeout = 10 * time.Second
 )
+
+// ErrKeysMove means that the publisher would put keys on other partitions than the topic's earlier producer did. Later events of
+// a key could then be handled before earlier ones.
+var ErrKeysMove = event.Classify(fmt.Errorf("keys would move to other partitions: %w", event.ErrTopicUnavailable), "keys_move")
 
 // TopicFormat describes how the newest records of a topic were written.
 type TopicFormat struct {
@@ -61,6 +69,66 @@ func InspectTopic(ctx context.Context, connection Connection, topic string, logg
 		return TopicFormat{}, fmt.Errorf("kafka: inspect %q: %w", topic, err)
 	}
 	return s.result(partitions), nil
+}
+
+// CheckKeys returns ErrKeysMove, with the setting to change, if msg would be keyed or placed differently from the records that a
+// Watermill producer wrote to the topic. It can also return the errors of Partitions. If it cannot read the topic within 10 s,
+// for example because it may only write, it logs that and returns nil.
+//
+// A relay calls it for its first event of a topic, unless that event has an event_version, as all events of event.New do. It holds
+// the topic on ErrKeysMove, unless the outbox has a sent event of that topic.
+func (p *Publisher) CheckKeys(ctx context.Context, topic string, msg *message.Message) error {
+	if p.config.AllowMovedKeys {
+		return nil
+	}
+	if _, err := p.Partitions(ctx, topic); err != nil {
+		return err
+	}
+	record, err := p.record(topic, msg)
+	if err != nil {
+		return fmt.Errorf("kafka: check keys of %q: %w", topic, err)
+	}
+	fields := watermill.LogFields{"topic": topic}
+	if _, known := event.Key(msg); !known && record.Key != nil {
+		p.logger.Error("The relay may reorder the events of a key",
+			errors.New("only PublisherConfig.Marshaler knows the key: give its key function to outbox.WithKeys where you write events"), fields)
+	}
+	limited, cancel := context.WithTimeout(ctx, checkKeysTimeout)
+	defer cancel()
+	format, err := InspectTopic(limited, p.config.Connection, topic, nil)
+	if err != nil {
+		p.logger.Info("Cannot check that keys stay on their partitions", fields.Add(watermill.LogFields{"reason": err.Error()}))
+		return ctx.Err()
+	}
+	if remedies := format.remedies(p.config.Partitioner, record); len(remedies) > 0 {
+		return fmt.Errorf("kafka: topic %q: %w: %s. Or let consumers finish the topic, then set AllowMovedKeys (kafka.allow_moved_keys)",
+			topic, ErrKeysMove, strings.Join(remedies, "; "))
+	}
+	return nil
+}
+
+// remedies lists what to change so that record is keyed and placed like the topic's records.
+func (f TopicFormat) remedies(partitioner Partitioner, record *kgo.Record) (remedies []string) {
+	if f.WithUUID == 0 || f.Partitions == 1 {
+		return nil
+	}
+	switch {
+	case len(f.Partitioners) == 0:
+		remedies = append(remedies, "no Partitioner explains where its keys are, so keep your own Kafka publisher")
+	case !slices.Contains(f.Partitioners, partitioner):
+		remedies = append(remedies, fmt.Sprintf("set PublisherConfig.Partitioner (kafka.partitioner) to %q", f.Partitioners[0]))
+	}
+	differs := slices.ContainsFunc(record.Headers, func(h kgo.RecordHeader) bool { return h.Key == f.KeyHeader && !bytes.Equal(h.Value, record.Key) })
+	if differs || record.Key == nil && f.Keyed == f.Records {
+		source := "your marshaler"
+		if f.KeyHeader != "" {
+			source = fmt.Sprintf("metadata %q", f.KeyHeader)
+		} else if f.KeyField != "" {
+			source = fmt.Sprintf("payload field %q", f.KeyField)
+		}
+		remedies = append(remedies, "its keys come from "+source+", so write events through outbox.WithKeys, and set PublisherConfig.Marshaler for waiting ones")
+	}
+	return remedies
 }
 
 // readNewest calls visit for the newest records of each partition, and returns the number of partitions.

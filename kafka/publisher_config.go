@@ -25,6 +25,10 @@ type PublisherConfig struct {
 	// Partitioner chooses the partition of a key. Default: PartitionerJava.
 	Partitioner Partitioner
 
+	// AllowMovedKeys turns [Publisher.CheckKeys] off. Set it once the consumers have handled all records of the earlier producer, or
+	// if order does not matter. Default: false.
+	AllowMovedKeys bool
+
 	// Compression is the codec for record batches. Size limits apply before compression. Default: CompressionNone.
 	Compression Compression
 

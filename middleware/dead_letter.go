@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
 
 // maxUnblocked limits the tries of a delivery whose key keeps changing between blocked and free.
@@ -134,8 +135,13 @@ func (d DeadLetter) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err != nil {
 		return misconfigured("DeadLetter", err)
 	}
-	return newCrashGuard(d, store).middleware(func(msg *message.Message) ([]*message.Message, error) {
-		produced, err := d.handle(store, h, msg)
+	handle := newCrashGuard(d, store).middleware(func(msg *message.Message) ([]*message.Message, error) { return d.handle(store, h, msg) })
+	return exceptCarriers(h, func(msg *message.Message) ([]*message.Message, error) {
+		produced, err := handle(msg)
+		if err != nil && stock.DropsNextAttempt(true) {
+			d.Logger.Error("The event is tried again in place", fmt.Errorf("%w: %s", stock.Deduplicator.Misplaced(), describe(err)), nil)
+			return insist(handle, msg, err)
+		}
 		return produced, loggable(err)
 	})
 }

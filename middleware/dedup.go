@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
 
 // Dedup makes each event take effect once for its consumer. One transaction inserts the event's inbox row and runs your handler,
@@ -33,6 +34,11 @@ import (
 //
 // A returned message needs its own event_id. If it has none, or that of the incoming event, Dedup derives one from consumer,
 // incoming event_id and index. Dedup also fills in causation_id, correlation_id and the trace context unless you set them.
+//
+// # Watermill's middleware
+//
+// Add Watermill's Retry and PoisonQueue before Dedup, and remove its Deduplicator and InstantAck. In other orders Dedup intervenes
+// when it sees that an event would be lost or an effect doubled: see [ErrOrder]. The batches of a relay on the same router skip Dedup.
 //
 // # Errors
 //
@@ -121,10 +127,12 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err != nil {
 		return misconfigured("Dedup", err)
 	}
-	return func(msg *message.Message) ([]*message.Message, error) { return nil, d.handle(batch, h, msg) }
+	inner := stock.NewWatch(h)
+	once := func(msg *message.Message) ([]*message.Message, error) { return nil, d.handle(batch, inner, msg) }
+	return exceptCarriers(h, d.lastDelivery(store, once))
 }
 
-func (d Dedup) handle(batch *inbox.Batch, h message.HandlerFunc, msg *message.Message) error {
+func (d Dedup) handle(batch *inbox.Batch, inner *stock.Watch, msg *message.Message) error {
 	delivery := msg.Context()
 	defer msg.SetContext(delivery)
 	e, err := d.identify(msg)
@@ -148,7 +156,7 @@ func (d Dedup) handle(batch *inbox.Batch, h message.HandlerFunc, msg *message.Me
 	outcome, err := batch.Once(delivery, e, func(ctx context.Context, tx *sql.Tx) error {
 		msg.SetContext(ctx)
 		msg.Payload, msg.Metadata = payload, maps.Clone(metadata)
-		produced, err := h(msg)
+		produced, err := inner.Call(msg, e)
 		if err != nil {
 			return err
 		}
@@ -157,8 +165,11 @@ func (d Dedup) handle(batch *inbox.Batch, h message.HandlerFunc, msg *message.Me
 	var hook func(*message.Message)
 	switch {
 	case outcome == inbox.Applied:
+		inner.Applied(e)
 		hook = d.OnApplied
 		traceOutcome(delivery, "applied", "")
+	case errors.Is(err, stock.ErrPoisoned):
+		return nil // the effect is rolled back, and the poison topic has the event
 	case outcome == inbox.Duplicate:
 		hook = d.OnDuplicate
 		traceOutcome(delivery, "duplicate", "")

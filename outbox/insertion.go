@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/envelope"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
@@ -47,7 +48,13 @@ type insertion struct {
 
 // newInsertion checks the events first, because a failure in SQL would abort the caller's transaction. The error lists every
 // problem and is permanent.
-func newInsertion(topic string, messages []*message.Message, maxRecordBytes int) (insertion, error) {
+func newInsertion(topic string, messages []*message.Message, config PublisherConfig) (insertion, error) {
+	if !config.KeepEnvelopes {
+		var err error
+		if topic, messages, err = envelope.OpenAll(topic, messages); err != nil {
+			return insertion{}, event.Permanent(err)
+		}
+	}
 	in := insertion{rows: make([]stored.Event, 0, len(messages)), sizes: make([]int, 0, len(messages))}
 	errs := []error{event.ValidateTopic(topic)}
 	first := make(map[string]int, len(messages))
@@ -56,7 +63,7 @@ func newInsertion(topic string, messages []*message.Message, maxRecordBytes int)
 			errs = append(errs, fmt.Errorf("%w: message %d is nil", event.ErrInvalid, i))
 			continue
 		}
-		row, size, err := check(topic, msg, maxRecordBytes)
+		row, size, err := check(topic, msg, config.MaxRecordBytes)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("message %d (%s %q): %w", i, event.IDKey, clip(row.EventID), err))
 			continue
@@ -205,7 +212,7 @@ const unreadable = `do $$ begin raise exception 'the outbox is read by outbox.Su
 
 // SchemaAdapter makes Watermill's SQL publisher write to the outbox. Use it if you create that publisher yourself, on a
 // transaction and without AutoInitializeSchema. Otherwise use Publisher, which also translates errors and splits long lists. The
-// zero value is ready to use.
+// zero value is ready to use. It fits watermill-sql v3, and package sqlv4 has the adapter for v4.
 //
 // It only writes: read with Subscriber. Watermill's SQL subscriber would move its offset past events that have not committed yet,
 // and it has no leases or receipts.
@@ -215,6 +222,9 @@ type SchemaAdapter struct {
 
 	// MaxRecordBytes is the size limit of an event: see PublisherConfig. The default is DefaultMaxRecordBytes.
 	MaxRecordBytes int
+
+	// KeepEnvelopes leaves the envelopes of Watermill's forwarder closed: see PublisherConfig.
+	KeepEnvelopes bool
 }
 
 var _ wsql.SchemaAdapter = SchemaAdapter{}
@@ -222,12 +232,12 @@ var _ wsql.SchemaAdapter = SchemaAdapter{}
 // InsertQuery checks the messages like Publisher and returns one statement that writes them. The statement has no ON CONFLICT
 // clause, so writing an event twice fails. Without messages the statement does nothing.
 func (a SchemaAdapter) InsertQuery(topic string, messages message.Messages) (wsql.Query, error) {
-	config := PublisherConfig{Schema: a.Schema, MaxRecordBytes: a.MaxRecordBytes}
+	config := PublisherConfig{Schema: a.Schema, MaxRecordBytes: a.MaxRecordBytes, KeepEnvelopes: a.KeepEnvelopes}
 	if err := config.Validate(); err != nil {
 		return wsql.Query{}, fmt.Errorf("outbox: schema adapter: %w", err)
 	}
 	config.setDefaults()
-	in, err := newInsertion(topic, messages, config.MaxRecordBytes)
+	in, err := newInsertion(topic, messages, config)
 	if err != nil {
 		return wsql.Query{}, fmt.Errorf("outbox: %w", err)
 	}

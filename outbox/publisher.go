@@ -6,12 +6,14 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/envelope"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
@@ -164,6 +166,10 @@ type PublisherConfig struct {
 	// Tracer records each write, and stores the trace of the message's context with the event. That metadata counts towards
 	// MaxRecordBytes. The default is nil: an event has a trace context only if you set it.
 	Tracer event.Tracer
+
+	// KeepEnvelopes writes the envelopes of Watermill's forwarder.NewPublisher as they are. Set it only if a forwarder reads them
+	// from the broker. By default, the message in an envelope is written, with its own topic, id and key.
+	KeepEnvelopes bool
 }
 
 func (c *PublisherConfig) setDefaults() {
@@ -205,4 +211,42 @@ func PrepareInsert(ctx context.Context, db *sql.DB, schema string) (*sql.Stmt, e
 		return nil, fmt.Errorf("outbox: prepare insert: %w", err)
 	}
 	return insert, nil
+}
+
+// WithKeys returns a publisher that sets the partition key of each event and passes it to publisher, which writes to the outbox.
+// Give it the function that you gave watermill-kafka's NewWithPartitioningMarshaler. The relay keeps order only for keys that the
+// outbox knows, and a marshaler runs too late for that.
+//
+// An event with the metadata partition_key keeps that key. The messages are not changed. If key fails, nothing is written.
+// Watermill's forwarder.NewPublisher may be on either side: key always gets the event and its real topic. Close closes publisher.
+func WithKeys(publisher message.Publisher, key func(topic string, msg *message.Message) (string, error)) message.Publisher {
+	return &keyedPublisher{publisher, key}
+}
+
+type keyedPublisher struct {
+	message.Publisher
+	key func(topic string, msg *message.Message) (string, error)
+}
+
+func (p *keyedPublisher) Publish(topic string, messages ...*message.Message) error {
+	keyed := slices.Clone(messages)
+	for i, msg := range messages {
+		if msg == nil {
+			continue // newInsertion reports it
+		}
+		destination, content, err := envelope.Open(topic, msg)
+		if err != nil {
+			return fmt.Errorf("outbox: publish: %w", event.Permanent(err))
+		}
+		if _, own := content.Metadata[event.PartitionKeyKey]; own {
+			continue
+		}
+		key, err := p.key(destination, content)
+		if err != nil {
+			return fmt.Errorf("outbox: publish: key of message %d: %w", i, err)
+		}
+		keyed[i] = msg.CopyWithContext()
+		keyed[i].Metadata[event.PartitionKeyKey] = key
+	}
+	return p.Publisher.Publish(topic, keyed...)
 }

@@ -311,7 +311,7 @@ func (s *Subscriber) emitBatch(x *session, b *Batch, out chan<- *message.Message
 	defer close(b.ended)
 	s.batches.Store(name, b)
 	defer s.batches.Delete(name)
-	carrier, err := envelope(b.Topic(), name, nil, map[string]string{BatchTokenKey: name})
+	carrier, err := wrap(b.Topic(), name, nil, map[string]string{BatchTokenKey: name})
 	if err != nil {
 		return
 	}
@@ -333,7 +333,7 @@ func (s *Subscriber) emitEnvelopes(ctx context.Context, x *session, b *Batch, ou
 			for _, n := range events {
 				msg, err := b.Message(n)
 				if err == nil {
-					msg, err = envelope(b.Topic(), msg.UUID, msg.Payload, msg.Metadata)
+					msg, err = wrap(b.Topic(), msg.UUID, msg.Payload, msg.Metadata)
 				}
 				if err != nil {
 					b.Report(n, event.Receipt{}, err)
@@ -359,8 +359,8 @@ func (s *Subscriber) emitEnvelopes(ctx context.Context, x *session, b *Batch, ou
 
 var errNacked = errors.New("the envelope was not acknowledged")
 
-// envelope builds the message that Watermill's forwarder component expects.
-func envelope(topic, id string, payload []byte, metadata map[string]string) (*message.Message, error) {
+// wrap builds the envelope that Watermill's forwarder component expects.
+func wrap(topic, id string, payload []byte, metadata map[string]string) (*message.Message, error) {
 	body, err := json.Marshal(struct {
 		DestinationTopic string            `json:"destination_topic"`
 		UUID             string            `json:"uuid"`

@@ -134,7 +134,7 @@ func (w *writer) publishNew(tx carried.Tx, topic string, messages []*message.Mes
 		if err != nil || len(refused) == 0 {
 			return err
 		}
-		found, err := w.conflicts(ctx, tx, topic, refused)
+		found, err := w.conflicts(ctx, tx, refused[0].Topic, refused)
 		conflicts = append(conflicts, found...)
 		return err
 	})
@@ -149,7 +149,7 @@ func (w *writer) each(topic string, messages []*message.Message, insert func(con
 	if len(messages) == 0 {
 		return nil
 	}
-	rest, err := newInsertion(topic, messages, w.config.MaxRecordBytes)
+	rest, err := newInsertion(topic, messages, w.config)
 	if err != nil {
 		return fmt.Errorf("outbox: publish: %w", err)
 	}

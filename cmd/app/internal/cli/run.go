@@ -216,7 +216,7 @@ func newSender(db *sql.DB, c config.Config, brokers kafka.Connection, logger wat
 func publisherConfig(c config.Config, brokers kafka.Connection) kafka.PublisherConfig {
 	return kafka.PublisherConfig{
 		Connection: brokers, Partitioner: kafka.Partitioner(c.Kafka.Partitioner), Compression: kafka.Compression(c.Kafka.Compression),
-		MaxMessageBytes: c.Kafka.MaxMessageBytes, AllowAutoTopicCreation: c.Kafka.CreateTopics,
+		MaxMessageBytes: c.Kafka.MaxMessageBytes, AllowAutoTopicCreation: c.Kafka.CreateTopics, AllowMovedKeys: c.Kafka.AllowMovedKeys,
 		CloseTimeout:    time.Second, // the relay has waited already
 		MaxRequestBytes: c.Kafka.MaxRequestBytes, DeliveryTimeout: c.Kafka.DeliveryTimeout,
 	}

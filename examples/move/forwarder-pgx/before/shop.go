@@ -1,0 +1,61 @@
+// Package shop publishes a message in the transaction of each order, with pgx. See package move.
+package shop
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
+	"github.com/ThreeDotsLabs/watermill/components/forwarder"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// Run places the orders, and forwards their messages to the topic until ctx ends.
+func Run(ctx context.Context, databaseURL string, brokers []string, topic string, orders []string, logger watermill.LoggerAdapter) (err error) {
+	pool, err := pgxpool.New(ctx, databaseURL)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	producer, err := kafka.NewPublisher(kafka.PublisherConfig{Brokers: brokers, Marshaler: kafka.DefaultMarshaler{}}, logger)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, producer.Close()) }()
+	table, err := wsql.NewSubscriber(wsql.BeginnerFromPgx(pool), wsql.SubscriberConfig{
+		SchemaAdapter: wsql.PostgreSQLQueueSchema{}, OffsetsAdapter: wsql.PostgreSQLQueueOffsetsAdapter{},
+	}, logger)
+	if err != nil {
+		return err
+	}
+	if err := table.SubscribeInitialize("forwarder_topic"); err != nil {
+		return err
+	}
+	forwarding, err := forwarder.NewForwarder(table, producer, logger, forwarder.Config{})
+	if err != nil {
+		return err
+	}
+	for _, order := range orders {
+		if err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return place(ctx, tx, topic, order) }); err != nil {
+			logger.Error("Order refused", err, watermill.LogFields{"order": order})
+		}
+	}
+	return forwarding.Run(ctx)
+}
+
+func place(ctx context.Context, tx pgx.Tx, topic, order string) error {
+	rows, err := wsql.NewPublisher(wsql.TxFromPgx(tx), wsql.PublisherConfig{SchemaAdapter: wsql.PostgreSQLQueueSchema{}}, nil)
+	if err != nil {
+		return err
+	}
+	publisher := forwarder.NewPublisher(rows, forwarder.PublisherConfig{})
+	if err := publisher.Publish(topic, message.NewMessage(watermill.NewUUID(), []byte(order))); err != nil {
+		return err
+	}
+	_, err = tx.Exec(ctx, "insert into orders (id) values ($1)", order)
+	return err
+}

@@ -1,0 +1,72 @@
+// Package shop publishes a message in the transaction of each order, with lib/pq. See package move.
+package shop
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
+	"github.com/ThreeDotsLabs/watermill/components/forwarder"
+	"github.com/ThreeDotsLabs/watermill/message"
+	_ "github.com/lib/pq" // the driver "postgres"
+)
+
+// Run places the orders, and forwards their messages to the topic until ctx ends.
+func Run(ctx context.Context, databaseURL string, brokers []string, topic string, orders []string, logger watermill.LoggerAdapter) (err error) {
+	db, err := sql.Open("postgres", databaseURL)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	producer, err := kafka.NewPublisher(kafka.PublisherConfig{Brokers: brokers, Marshaler: kafka.DefaultMarshaler{}}, logger)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, producer.Close()) }()
+	table, err := wsql.NewSubscriber(db, wsql.SubscriberConfig{
+		SchemaAdapter: wsql.DefaultPostgreSQLSchema{}, OffsetsAdapter: wsql.DefaultPostgreSQLOffsetsAdapter{},
+	}, logger)
+	if err != nil {
+		return err
+	}
+	if err := table.SubscribeInitialize("forwarder_topic"); err != nil {
+		return err
+	}
+	forwarding, err := forwarder.NewForwarder(table, producer, logger, forwarder.Config{})
+	if err != nil {
+		return err
+	}
+	for _, order := range orders {
+		if err := inTx(ctx, db, func(tx *sql.Tx) error { return place(ctx, tx, topic, order) }); err != nil {
+			logger.Error("Order refused", err, watermill.LogFields{"order": order})
+		}
+	}
+	return forwarding.Run(ctx)
+}
+
+func inTx(ctx context.Context, db *sql.DB, fn func(*sql.Tx) error) error {
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	if err := fn(tx); err != nil {
+		return errors.Join(err, tx.Rollback())
+	}
+	return tx.Commit()
+}
+
+func place(ctx context.Context, tx *sql.Tx, topic, order string) error {
+	rows, err := wsql.NewPublisher(tx, wsql.PublisherConfig{SchemaAdapter: wsql.DefaultPostgreSQLSchema{}}, nil)
+	if err != nil {
+		return err
+	}
+	publisher := forwarder.NewPublisher(rows, forwarder.PublisherConfig{})
+	if err := publisher.Publish(topic, message.NewMessage(watermill.NewUUID(), []byte(order))); err != nil {
+		return err
+	}
+	_, err = tx.ExecContext(ctx, "insert into orders (id) values ($1)", order)
+	return err
+}

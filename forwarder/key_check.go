@@ -1,0 +1,99 @@
+package forwarder
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+//go:embed sql/sent_before.sql
+var sentBeforeSQL string
+
+// refusalTime is how long a refusal is repeated without another look, because the relay tries a held topic often.
+const refusalTime = 30 * time.Second
+
+// keyChecker is a publisher that can compare a message with the records of its topic, such as kafka.Publisher.
+type keyChecker interface {
+	CheckKeys(ctx context.Context, topic string, msg *message.Message) error
+}
+
+// keyCheck holds a topic that the relay takes over from another producer, if its keys would move to other partitions.
+type keyCheck struct {
+	broker keyChecker // nil if the publisher cannot tell
+	db     *sql.DB
+	schema string
+
+	mu       sync.Mutex
+	verdicts map[string]keyVerdict // by topic
+}
+
+type keyVerdict struct {
+	refusal error
+	at      time.Time
+}
+
+// check returns the reason why the batch must not be sent. A topic that has passed once is not checked again.
+func (k *keyCheck) check(b *outbox.Batch) error {
+	if k.broker == nil {
+		return nil
+	}
+	k.mu.Lock()
+	verdict, known := k.verdicts[b.Topic()]
+	k.mu.Unlock()
+	if known && (verdict.refusal == nil || time.Since(verdict.at) < refusalTime) {
+		return verdict.refusal
+	}
+	msg, err := b.Message(0)
+	if err != nil {
+		return err
+	}
+	// event.New sets a version. An event without one comes from code that was written for plain Watermill.
+	if _, versioned := msg.Metadata[event.VersionKey]; !versioned {
+		if err = k.compare(b, msg); err != nil && !keysMove(err) {
+			return err
+		}
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.verdicts[b.Topic()] = keyVerdict{err, time.Now()}
+	return err
+}
+
+func (k *keyCheck) compare(b *outbox.Batch, msg *message.Message) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(b.Context())
+	defer cancel()
+	watching.Go(func() {
+		select {
+		case <-b.Ended(): // a silent broker must not keep the router from closing
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	refusal := k.broker.CheckKeys(ctx, b.Topic(), msg)
+	if !keysMove(refusal) {
+		return refusal
+	}
+	// If this outbox already sends to the topic, it shares the topic with the other producer. A change would move its own keys.
+	var sent bool
+	if err := postgres.QueryRow(ctx, k.db, postgres.Statement(sentBeforeSQL, k.schema), b.Topic()).Scan(&sent); err != nil {
+		return fmt.Errorf("look for sent events of the topic: %w", err)
+	}
+	if sent {
+		return nil
+	}
+	return refusal
+}
+
+// keysMove recognises kafka.ErrKeysMove by its class, because this package must not import a Kafka client.
+func keysMove(err error) bool { return event.Class(err) == "keys_move" }

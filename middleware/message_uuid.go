@@ -1,0 +1,42 @@
+package middleware
+
+import (
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+)
+
+var errUUIDTooLate = fmt.Errorf("middleware: %w: %w: move IDFromUUID before DeadLetter and Dedup, to the start of the router's AddMiddleware",
+	inbox.ErrInfrastructure, ErrOrder)
+
+// IDFromUUID makes the message UUID the event_id of each message that has no event_id of its own. Add it before all other
+// middleware of this package if a producer uses plain Watermill. A message that was published twice then takes effect once, and so
+// does an event that both Watermill's forwarder and the relay have sent.
+//
+// The producer must give each event its own UUID. A message whose UUID is empty or not a valid event_id is left as it is.
+//
+// A consumer that ran without IDFromUUID knows its earlier events by derived ids. Add it while that consumer has nothing left to
+// read, and do not read those records again.
+func IDFromUUID(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		ctx := msg.Context()
+		if _, replayed := inbox.ReplayedFromContext(ctx); replayed || msg.UUID == msg.Metadata[event.IDKey] || event.ValidateID(msg.UUID) != nil {
+			return h(msg)
+		}
+		e := inbox.Event{Headers: msg.Metadata, Payload: msg.Payload}
+		if e.Delivery, e.HasDelivery = delivery(ctx); hasOwnID(e) {
+			return h(msg)
+		}
+		if _, afterDedup := event.TxFromContext(ctx); afterDedup {
+			return nil, errUUIDTooLate
+		}
+		if msg.Metadata == nil {
+			msg.Metadata = message.Metadata{}
+		}
+		msg.Metadata[event.IDKey] = msg.UUID
+		return h(msg)
+	}
+}
