@@ -23,7 +23,7 @@ type carrierPublisher struct {
 	producer Producer // nil if out is not a Producer, or if middlewares need single events
 	wrap     func(message.HandlerFunc) message.HandlerFunc
 	tracer   event.Tracer // may be nil
-	keys     *keyCheck
+	move     *moveCheck
 
 	mu      sync.Mutex
 	refused map[string]uint64 // by topic, the highest generation in which an event failed
@@ -120,7 +120,7 @@ func (p *carrierPublisher) awaitTurn(b *outbox.Batch) bool {
 	if b.Wait(b.Context()) != nil || p.isRefused(b) {
 		return false
 	}
-	err := p.keys.check(b)
+	err := p.move.check(b)
 	if err != nil {
 		b.Report(0, event.Receipt{}, err)
 		p.refuse(b)

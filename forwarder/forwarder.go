@@ -107,7 +107,9 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 	carriers := newCarrierPublisher(subscriber, publisher, config.Middlewares)
 	carriers.tracer = config.Tracer
 	checker, _ := publisher.(keyChecker)
-	carriers.keys = &keyCheck{broker: checker, db: db, schema: cmp.Or(config.Outbox.Schema, outbox.DefaultSchema), verdicts: map[string]keyVerdict{}}
+	carriers.move = &moveCheck{
+		broker: checker, db: db, schema: cmp.Or(config.Outbox.Schema, outbox.DefaultSchema), logger: logger, verdicts: map[string]keyVerdict{},
+	}
 	router, err := route(subscriber, carriers, config, logger)
 	if err != nil {
 		return nil, fmt.Errorf("forwarder: %w", err)

@@ -46,15 +46,21 @@ type insertion struct {
 	sizes []int // bytes of each event as a Kafka record
 }
 
+// open takes the events out of the envelopes of Watermill's forwarder, and returns their real topic.
+func (c *PublisherConfig) open(topic string, messages []*message.Message) (string, []*message.Message, error) {
+	if c.KeepEnvelopes {
+		return topic, messages, nil
+	}
+	topic, messages, err := envelope.OpenAll(topic, messages)
+	if err != nil {
+		return "", nil, fmt.Errorf("outbox: publish: %w", event.Permanent(err))
+	}
+	return topic, messages, nil
+}
+
 // newInsertion checks the events first, because a failure in SQL would abort the caller's transaction. The error lists every
 // problem and is permanent.
-func newInsertion(topic string, messages []*message.Message, config PublisherConfig) (insertion, error) {
-	if !config.KeepEnvelopes {
-		var err error
-		if topic, messages, err = envelope.OpenAll(topic, messages); err != nil {
-			return insertion{}, event.Permanent(err)
-		}
-	}
+func newInsertion(topic string, messages []*message.Message, maxRecordBytes int) (insertion, error) {
 	in := insertion{rows: make([]stored.Event, 0, len(messages)), sizes: make([]int, 0, len(messages))}
 	errs := []error{event.ValidateTopic(topic)}
 	first := make(map[string]int, len(messages))
@@ -63,7 +69,7 @@ func newInsertion(topic string, messages []*message.Message, config PublisherCon
 			errs = append(errs, fmt.Errorf("%w: message %d is nil", event.ErrInvalid, i))
 			continue
 		}
-		row, size, err := check(topic, msg, config.MaxRecordBytes)
+		row, size, err := check(topic, msg, maxRecordBytes)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("message %d (%s %q): %w", i, event.IDKey, clip(row.EventID), err))
 			continue
@@ -237,7 +243,11 @@ func (a SchemaAdapter) InsertQuery(topic string, messages message.Messages) (wsq
 		return wsql.Query{}, fmt.Errorf("outbox: schema adapter: %w", err)
 	}
 	config.setDefaults()
-	in, err := newInsertion(topic, messages, config)
+	topic, messages, err := config.open(topic, messages)
+	if err != nil {
+		return wsql.Query{}, err
+	}
+	in, err := newInsertion(topic, messages, config.MaxRecordBytes)
 	if err != nil {
 		return wsql.Query{}, fmt.Errorf("outbox: %w", err)
 	}

@@ -90,6 +90,9 @@ func newWriter(config PublisherConfig, logger watermill.LoggerAdapter) (*writer,
 
 // publish writes the messages or fails.
 func (w *writer) publish(tx carried.Tx, topic string, messages []*message.Message) (err error) {
+	if topic, messages, err = w.config.open(topic, messages); err != nil {
+		return err
+	}
 	messages, steps := w.startSteps(topic, messages)
 	defer func() { endSteps(steps, nil, err) }()
 	return w.each(topic, messages, func(ctx context.Context, part insertion) error {
@@ -127,6 +130,9 @@ func (w *writer) insertNative(ctx context.Context, tx carried.Native, part inser
 
 // publishNew writes the messages that have no conflict and returns the conflicts.
 func (w *writer) publishNew(tx carried.Tx, topic string, messages []*message.Message) (conflicts []Conflict, err error) {
+	if topic, messages, err = w.config.open(topic, messages); err != nil {
+		return nil, err
+	}
 	messages, steps := w.startSteps(topic, messages)
 	defer func() { endSteps(steps, conflicts, err) }()
 	err = w.each(topic, messages, func(ctx context.Context, part insertion) error {
@@ -134,7 +140,7 @@ func (w *writer) publishNew(tx carried.Tx, topic string, messages []*message.Mes
 		if err != nil || len(refused) == 0 {
 			return err
 		}
-		found, err := w.conflicts(ctx, tx, refused[0].Topic, refused)
+		found, err := w.conflicts(ctx, tx, topic, refused)
 		conflicts = append(conflicts, found...)
 		return err
 	})
@@ -149,7 +155,7 @@ func (w *writer) each(topic string, messages []*message.Message, insert func(con
 	if len(messages) == 0 {
 		return nil
 	}
-	rest, err := newInsertion(topic, messages, w.config)
+	rest, err := newInsertion(topic, messages, w.config.MaxRecordBytes)
 	if err != nil {
 		return fmt.Errorf("outbox: publish: %w", err)
 	}

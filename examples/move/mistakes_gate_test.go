@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	wforwarder "github.com/ThreeDotsLabs/watermill/components/forwarder"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -106,7 +108,7 @@ func newProducer(t *testing.T, config kafka.PublisherConfig, logger watermill.Lo
 func relay(t *testing.T, db *sql.DB, config kafka.PublisherConfig, logger watermill.LoggerAdapter) (stop func()) {
 	t.Helper()
 	quick := outbox.SubscriberConfig{PollInterval: tick, MinHold: tick, MaxHold: tick}
-	f, err := forwarder.NewForwarder(db, newProducer(t, config, logger), forwarder.Config{Outbox: quick}, nil)
+	f, err := forwarder.NewForwarder(db, newProducer(t, config, logger), forwarder.Config{Outbox: quick}, logger)
 	require.NoError(t, err)
 	return start(t, f.Run)
 }
@@ -142,10 +144,31 @@ func TestATopicIsHeldUntilItsKeysStayInPlace(t *testing.T) {
 			}
 			require.Len(testkit.Promise(t), places, 20)
 			if !c.keyed {
-				require.ErrorContains(t, logger.Captured()[watermill.ErrorLogLevel][0].Err, "outbox.WithKeys")
+				require.Contains(t, errorsOf(logger), "outbox.WithKeys")
 			}
 		})
 	}
+}
+
+func errorsOf(logger *watermill.CaptureLoggerAdapter) (text string) {
+	for _, line := range logger.Captured()[watermill.ErrorLogLevel] {
+		text += fmt.Sprintln(line.Err)
+	}
+	return text
+}
+
+func TestTheRelayNamesATableWhoseRowsStayBehind(t *testing.T) {
+	t.Parallel()
+	db, topic := testkit.Migrated(t), testkit.Topic(t, 1)
+	old, err := wsql.NewPublisher(db, wsql.PublisherConfig{SchemaAdapter: wsql.DefaultPostgreSQLSchema{}, AutoInitializeSchema: true}, nil)
+	require.NoError(t, err)
+	require.NoError(t, wforwarder.NewPublisher(old, wforwarder.PublisherConfig{}).Publish(topic, twentyOrders()...))
+	writeOrders(t, db, topic, true)
+	logger := watermill.NewCaptureLogger()
+	stop := relay(t, db, kafka.PublisherConfig{}, logger)
+	awaitRecords(t, topic, 20)
+	stop()
+	require.Regexp(t, `tables:watermill_forwarder_topic\][^}]*millrace adopt plan`, fmt.Sprint(logger.Captured()[watermill.InfoLogLevel]))
 }
 
 func TestATopicThatTheOutboxAlreadySendsToIsNotHeld(t *testing.T) {

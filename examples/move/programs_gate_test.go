@@ -4,6 +4,7 @@ package move_test
 
 import (
 	"context"
+	"net/url"
 	"os"
 	"strings"
 	"testing"
@@ -25,6 +26,8 @@ import (
 type program func(ctx context.Context, databaseURL string, brokers []string, topic string, orders []string, logger watermill.LoggerAdapter) error
 
 func TestAProgramMovesWithAtMostTenAddedLines(t *testing.T) {
+	// The subscriber of watermill-sql v3 waits for every open transaction of its server, including those of other tests.
+	quiet := testkit.StartPostgres(t).DSN()
 	plain := []string{"a", "b"}
 	buses := []string{`shop.orderPlaced{"Order":"a"}`, `shop.shipOrder{"Order":"a"}`, `shop.orderPlaced{"Order":"b"}`, `shop.shipOrder{"Order":"b"}`}
 	for _, c := range []struct {
@@ -47,8 +50,14 @@ func TestAProgramMovesWithAtMostTenAddedLines(t *testing.T) {
 			require.Positive(t, added)
 			require.LessOrEqual(t, added, 10)
 
-			require.ElementsMatch(t, c.expected, forwarded(t, c.before, len(c.expected)))
-			require.ElementsMatch(testkit.Promise(t), c.expected, forwarded(t, c.after, len(c.expected)))
+			own, err := url.Parse(quiet)
+			require.NoError(t, err)
+			own.Path = c.folder
+			_, err = testkit.Open(t, "postgres", quiet).Exec(`create database "` + c.folder + `"`)
+			require.NoError(t, err)
+			_, migrated := testkit.MigratedDatabase(t)
+			require.ElementsMatch(t, c.expected, forwarded(t, own.String(), c.before, len(c.expected)))
+			require.ElementsMatch(testkit.Promise(t), c.expected, forwarded(t, migrated, c.after, len(c.expected)))
 		})
 	}
 }
@@ -78,10 +87,9 @@ func addedLines(before, after string) int {
 
 // forwarded runs a program until its topic has n records, and returns their names and values. The second order is rolled back
 // after it has published.
-func forwarded(t *testing.T, run program, n int) (records []string) {
+func forwarded(t *testing.T, dsn string, run program, n int) (records []string) {
 	t.Helper()
-	db, dsn := testkit.MigratedDatabase(t)
-	_, err := db.Exec("create table orders (id text primary key)")
+	_, err := testkit.Open(t, "postgres", dsn).Exec("create table orders (id text primary key)")
 	require.NoError(t, err)
 	brokers, topic := testkit.Kafka(t), testkit.Topic(t, 1)
 	stop := start(t, func(ctx context.Context) error {

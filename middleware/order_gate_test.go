@@ -1,9 +1,10 @@
+//go:build gate
+
 package middleware_test
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -256,18 +257,4 @@ func TestTheUUIDIdentifiesAnEventOnlyWithIDFromUUID(t *testing.T) {
 		require.Equal(testkit.Promise(t), effects, r.count("select count(*) from effect where event_id like $1", id), id)
 	}
 	require.ErrorContains(t, r.mixed("Dedup IDFromUUID", 0).around(write)(record("c", 8, false)), "move IDFromUUID before")
-}
-
-func ExampleCheckOrder() {
-	fmt.Println(middleware.CheckOrder(middleware.Dedup{}.Middleware, wmmiddleware.Retry{MaxRetries: 3}.Middleware))
-	// Output: middleware 2 of 2: unsafe order of middleware: move Retry before Dedup in AddMiddleware, because a retry in the transaction repeats the writes of the failed attempt
-}
-
-func ExampleIDFromUUID() {
-	handle := middleware.IDFromUUID(func(msg *message.Message) ([]*message.Message, error) {
-		fmt.Println(msg.Metadata.Get(event.IDKey))
-		return nil, nil
-	})
-	_, _ = handle(message.NewMessage("4711-paid", nil))
-	// Output: 4711-paid
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
@@ -18,6 +19,9 @@ import (
 //go:embed sql/sent_before.sql
 var sentBeforeSQL string
 
+//go:embed sql/old_tables.sql
+var oldTablesSQL string
+
 // refusalTime is how long a refusal is repeated without another look, because the relay tries a held topic often.
 const refusalTime = 30 * time.Second
 
@@ -26,11 +30,14 @@ type keyChecker interface {
 	CheckKeys(ctx context.Context, topic string, msg *message.Message) error
 }
 
-// keyCheck holds a topic that the relay takes over from another producer, if its keys would move to other partitions.
-type keyCheck struct {
+// moveCheck looks for mistakes in a move from plain Watermill. It holds a topic whose keys would move to other partitions, and logs
+// the tables that may have rows left.
+type moveCheck struct {
 	broker keyChecker // nil if the publisher cannot tell
 	db     *sql.DB
 	schema string
+	logger watermill.LoggerAdapter
+	listed sync.Once
 
 	mu       sync.Mutex
 	verdicts map[string]keyVerdict // by topic
@@ -42,10 +49,7 @@ type keyVerdict struct {
 }
 
 // check returns the reason why the batch must not be sent. A topic that has passed once is not checked again.
-func (k *keyCheck) check(b *outbox.Batch) error {
-	if k.broker == nil {
-		return nil
-	}
+func (k *moveCheck) check(b *outbox.Batch) error {
 	k.mu.Lock()
 	verdict, known := k.verdicts[b.Topic()]
 	k.mu.Unlock()
@@ -68,7 +72,7 @@ func (k *keyCheck) check(b *outbox.Batch) error {
 	return err
 }
 
-func (k *keyCheck) compare(b *outbox.Batch, msg *message.Message) error {
+func (k *moveCheck) compare(b *outbox.Batch, msg *message.Message) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	ctx, cancel := context.WithCancel(b.Context())
@@ -80,6 +84,10 @@ func (k *keyCheck) compare(b *outbox.Batch, msg *message.Message) error {
 		case <-ctx.Done():
 		}
 	})
+	k.listed.Do(func() { k.logOldTables(ctx) })
+	if k.broker == nil {
+		return nil
+	}
 	refusal := k.broker.CheckKeys(ctx, b.Topic(), msg)
 	if !keysMove(refusal) {
 		return refusal
@@ -93,6 +101,19 @@ func (k *keyCheck) compare(b *outbox.Batch, msg *message.Message) error {
 		return nil
 	}
 	return refusal
+}
+
+// logOldTables logs no error, because another subscriber may read these tables.
+func (k *moveCheck) logOldTables(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
+	defer cancel()
+	var tables string
+	if err := postgres.QueryRow(ctx, k.db, oldTablesSQL).Scan(&tables); err != nil {
+		k.logger.Info("Cannot look for tables of watermill-sql", watermill.LogFields{"reason": err.Error()})
+	} else if tables != "" {
+		k.logger.Info("The relay does not send rows in the tables of watermill-sql: count pending rows with millrace adopt plan",
+			watermill.LogFields{"tables": tables})
+	}
 }
 
 // keysMove recognises kafka.ErrKeysMove by its class, because this package must not import a Kafka client.
