@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/crash"
+	"github.com/millrace-go/millrace/cmd/app/internal/top"
 	"github.com/millrace-go/millrace/cmd/app/internal/trials"
 )
 
@@ -38,6 +39,7 @@ func newRoot(a *app) *cobra.Command {
 Where to start:
   millrace demo             try it, with nothing else installed
   millrace doctor           check an installation
+  millrace top              watch events flow
   millrace outbox stats     find out why events are not sent
   millrace lag              find a consumer that is behind
   millrace dlq list         find events that a handler gave up
@@ -57,6 +59,7 @@ PostgreSQL or Kafka unreachable, 130 interrupted.`,
 		newDLQ(a), newInbox(a), newReconcile(a), newRetention(a), newEvent(a), newLag(a), newDoctor(a), newConfig(a), newVersion(a),
 	)
 	root.AddCommand(trials.New(a.App)...)
+	root.AddCommand(top.New(a.App))
 	return root
 }
 

@@ -1,0 +1,106 @@
+package top
+
+import (
+	"fmt"
+	"time"
+)
+
+// oldAfter is the age at which a waiting event is a problem. The alert rules use the same.
+const oldAfter = 5 * time.Minute
+
+// overview is the state of the whole path at one moment. A figure that could not be measured is nil, never 0.
+type overview struct {
+	Time             time.Time           `json:"time"`
+	Schema           string              `json:"schema"`
+	WrittenPerSecond *float64            `json:"written_per_second"`
+	Pending          *float64            `json:"pending"`
+	OldestPendingMS  *int64              `json:"oldest_pending_ms"`
+	SentPerSecond    *float64            `json:"sent_per_second"`
+	Relays           *float64            `json:"relays"`
+	UnownedShards    *float64            `json:"unowned_shards"`
+	Parked           map[string]*float64 `json:"parked"` // by state
+	Held             []heldTopic         `json:"held"`
+	Consumers        []consumer          `json:"consumers"`
+	Problems         []problem           `json:"problems"`
+
+	databaseErr, kafkaErr error
+	incomplete            bool // PostgreSQL answers, but a count failed
+}
+
+type heldTopic struct {
+	Topic  string `json:"topic"`
+	Reason string `json:"reason"`
+	HeldMS int64  `json:"held_ms"`
+}
+
+type consumer struct {
+	Name             string   `json:"consumer"`
+	HandledPerSecond *float64 `json:"handled_per_second"`
+	Lag              *float64 `json:"lag"`
+	OldestMS         *int64   `json:"oldest_unfinished_ms"`
+	Parked           *float64 `json:"parked"`
+	Blocked          *float64 `json:"blocked"`
+	Dead             *float64 `json:"dead"`
+	Stopped          bool     `json:"stopped"` // its group has no member
+	BehindLog        bool     `json:"behind_log"`
+}
+
+type problem struct {
+	Text    string `json:"text"`
+	Command string `json:"command"` // what to run next
+}
+
+// problems lists what needs a person, the most urgent first.
+func (o overview) problems() []problem {
+	all := []problem{}
+	add := func(applies bool, command, format string, args ...any) {
+		if applies {
+			all = append(all, problem{fmt.Sprintf(format, args...), "millrace " + command})
+		}
+	}
+	add(o.databaseErr != nil, "doctor", "PostgreSQL: %v", o.databaseErr)
+	add(o.kafkaErr != nil, "doctor", "Kafka: %v", o.kafkaErr)
+	add(o.incomplete, "doctor", "Some counts failed or took over %s.", timeout)
+	add(o.Relays != nil && *o.Relays == 0, "run", "No relay is running.")
+	add(positive(o.Relays) && positive(o.UnownedShards), "relay status", "Shards without a relay: %s.", number(o.UnownedShards))
+	add(old(o.OldestPendingMS), "outbox stats", "An event has been pending for %s.", age(o.OldestPendingMS))
+	add(positive(o.Parked["quarantined"]), "outbox list", "Quarantined events: %s.", number(o.Parked["quarantined"]))
+	for _, h := range o.Held {
+		add(true, "outbox stats", "Topic %s for %s: %s", h.Reason, age(&h.HeldMS), h.Topic)
+	}
+	for _, c := range o.Consumers {
+		add(c.BehindLog, "lag", "Records were deleted unread: %s", c.Name)
+		add(c.Stopped && positive(c.Lag), "lag", "Consumer is not running: %s", c.Name)
+		add(!c.Stopped && old(c.OldestMS), "lag", "Consumer is %s behind: %s", age(c.OldestMS), c.Name)
+	}
+	dead := o.sum(func(c consumer) *float64 { return c.Dead })
+	add(positive(dead), "dlq groups", "Dead letters: %s.", number(dead))
+	return all
+}
+
+// sum adds up a figure of the consumers that have it. It is nil if none has.
+func (o overview) sum(figure func(consumer) *float64) (total *float64) {
+	var sum float64
+	for _, c := range o.Consumers {
+		if value := figure(c); value != nil {
+			sum, total = sum+*value, &sum
+		}
+	}
+	return total
+}
+
+func (c consumer) urgency() int {
+	switch {
+	case c.BehindLog, c.Stopped && positive(c.Lag), old(c.OldestMS):
+		return 2
+	case positive(c.Dead):
+		return 1
+	}
+	return 0
+}
+
+func positive(figure *float64) bool { return figure != nil && *figure > 0 }
+
+func old(milliseconds *int64) bool {
+	return milliseconds != nil && *milliseconds > oldAfter.Milliseconds()
+}

@@ -1,0 +1,118 @@
+package top
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jedib0t/go-pretty/v6/text"
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+func run(t *testing.T, code int, dsn string, args ...string) (stdout, stderr string) {
+	t.Helper()
+	var out, talk strings.Builder
+	a := &command.App{Stdout: &out, Stderr: &talk}
+	root := &cobra.Command{Use: "millrace", SilenceErrors: true, SilenceUsage: true}
+	root.AddCommand(New(a))
+	require.Equal(t, code, a.Execute(root, append([]string{"top", "--interval", "100ms", "--database-url", dsn}, args...)), &talk)
+	return out.String(), talk.String()
+}
+
+func TestTopShowsAnOperatorWhereEventsWait(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	topic, name := testkit.Topic(t, 1), testkit.Group(t)
+	// Of 13 events, 4 were sent long ago. The receipts of 5 more stay recent however slow the test is.
+	_, err := db.Exec(`
+		insert into millrace.outbox (event_id, topic, created_at) select n, 'orders', now() - interval '1 hour' from generate_series(1, 13) n;
+		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, sent_at)
+		select shard, 0, array[position], '{0}', '{0}', '{1}', 1, now() + interval '1 hour' * (position - 4.5) from millrace.outbox where position <= 9;
+		insert into millrace.retention_consumer (consumer, topic) values ('` + name + `', 'orders'), ('without-group', 'orders')`)
+	require.NoError(t, err)
+	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
+	require.NoError(t, err)
+	defer client.Close()
+	for range 3 {
+		require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Timestamp: time.Now().Add(-time.Hour)}).FirstErr())
+	}
+	var offsets kadm.Offsets
+	offsets.AddOffset(topic, 0, 1, -1)
+	require.NoError(t, kadm.NewClient(client).CommitAllOffsets(t.Context(), name, offsets))
+
+	operator := testkit.As(t, dsn, migrations.Operator)
+	document, _ := run(t, 0, operator, "--json", "--kafka-brokers", strings.Join(testkit.Kafka(t), ","))
+	var o overview
+	require.NoError(t, json.Unmarshal([]byte(document), &o))
+	require.Equal(t, []*float64{new(0.0), new(4.0), new(1.0)}, []*float64{o.WrittenPerSecond, o.Pending, o.SentPerSecond})
+	require.Len(t, o.Consumers, 2)
+	require.Equal(t, new(2.0), o.Consumers[0].Lag)
+	require.True(t, old(o.Consumers[0].OldestMS))
+	require.Nil(t, o.Consumers[1].Lag)
+	require.Contains(t, o.Problems, problem{"Consumer is not running: " + name, "millrace lag"})
+
+	piped, _ := run(t, 0, operator)
+	require.Regexp(t, `(?s)4 pending.*`+name+` +\? +\? +\? +0 +0 +0\n.*No relay is running.*pending for 1h`, piped)
+	require.NotContains(t, piped, "\x1b")
+}
+
+func TestTopNamesAMissingRightAndAWrongInterval(t *testing.T) {
+	_, dsn := testkit.MigratedDatabase(t)
+	_, said := run(t, 1, testkit.As(t, dsn, migrations.Writer))
+	require.Contains(t, said, "lacks a right")
+	_, said = run(t, 2, dsn, "--interval", "0s")
+	require.Contains(t, said, "at least 100ms")
+}
+
+func TestAFailedMeasurementIsNeitherZeroNorHealthy(t *testing.T) {
+	db := testkit.Migrated(t)
+	s, err := newSampler(db, config.Config{Schema: "millrace"})
+	require.NoError(t, err)
+	for _, step := range []struct{ statement, shown string }{
+		{"alter table millrace.outbox_parked rename to away", `(?s)\? pending.*Some counts failed`},
+		{"alter schema millrace rename to away", `(?s)\? sent/s.*! PostgreSQL: `},
+		{"alter schema away rename to millrace; alter table millrace.away rename to outbox_parked", `0 pending`},
+	} {
+		_, err := db.Exec(step.statement)
+		require.NoError(t, err)
+		require.Regexp(t, step.shown, strings.Join(s.sample(t.Context()).lines(page{}), "\n"))
+	}
+}
+
+func TestTheOverviewFitsEveryScreen(t *testing.T) {
+	huge := new(123456789012.0)
+	o := overview{WrittenPerSecond: huge, Pending: new(100000.0), Relays: new(0.0)}
+	for n := range 500 {
+		o.Consumers = append(o.Consumers, consumer{Name: fmt.Sprint(n, "\x1b[31m\n", strings.Repeat("注文", 20)), Lag: huge, Stopped: true})
+	}
+	o.Problems = o.problems()
+	for _, p := range []page{{width: 80, height: 24}, {width: 200, height: 60}, {width: 40, height: 12}, {width: 2, height: 1}} {
+		lines := o.lines(p)
+		require.Len(t, lines, p.height)
+		for _, line := range lines {
+			require.Less(t, text.StringWidth(line), p.width, line)
+			require.NotRegexp(t, "[\x1b\n]", line)
+		}
+	}
+	require.Regexp(t, `(?s)100000\+ pending.*123\.5G.*494 more consumers.*millrace lag\n495 more problems`,
+		strings.Join(o.lines(page{width: 80, height: 24}), "\n"))
+}
+
+func TestARateCoversItsWindowAndSurvivesAReset(t *testing.T) {
+	var m meter
+	for _, step := range []struct {
+		second, total int64
+		rate          *float64
+	}{{0, 0, nil}, {1, 9000, nil}, {2, 9100, new(100.0)}, {3, 9100, new(50.0)}, {7, 9100, new(0.0)}, {8, 5, nil}, {68, 65, new(1.0)}} {
+		require.Equal(t, step.rate, m.rate(time.Unix(step.second, 0), step.total), step.second)
+	}
+}
