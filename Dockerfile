@@ -8,6 +8,17 @@ COPY . .
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
     CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags="-s -w" -o /millrace ./cmd/app
 
+FROM build AS build-example
+RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
+    CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags="-s -w" -o /service ./examples/service
+
+# The example consumer: docker build --target example .
+FROM scratch AS example
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build-example /service /service
+USER 65532:65532
+ENTRYPOINT ["/service"]
+
 # Nothing but the binary, the certificate authorities for TLS, and a static wget for the health check.
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/

@@ -1,6 +1,6 @@
-# PostgreSQL, Apache Kafka and one relay, to try millrace against real services on one machine:
+# PostgreSQL, Apache Kafka, Millrace, an example service, Prometheus and Grafana on one machine:
 #
-#   docker compose up --build
+#   docker compose up --build                # then open http://127.0.0.1:3000
 #   docker compose up --scale relay=3        # relays share the work
 #   docker compose down --volumes            # throw everything away
 #
@@ -10,11 +10,13 @@ name: millrace
 
 x-millrace: &millrace
   build: .
-  image: millrace:local
   environment:
     MILLRACE_DATABASE_URL: postgres://millrace:example-password@postgres:5432/millrace?sslmode=disable
     MILLRACE_KAFKA_BROKERS: kafka:9092
     MILLRACE_KAFKA_CREATE_TOPICS: "true"
+    MILLRACE_LISTEN: ":8481"
+    MILLRACE_RECONCILE_INTERVAL: 1m
+    MILLRACE_RETENTION_INTERVAL: 1m
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -69,7 +71,7 @@ services:
     depends_on:
       postgres: {condition: service_healthy}
 
-  relay:
+  relay: &running
     <<: *millrace
     command: [run, --roles, relay]
     restart: unless-stopped
@@ -77,6 +79,39 @@ services:
     depends_on:
       migrate: {condition: service_completed_successfully}
       kafka: {condition: service_healthy}
+
+  background:
+    <<: *running
+    command: [run, --roles, "replay,reconcile,retention"]
+
+  # examples/service writes orders and bills them. A few fail on purpose.
+  example:
+    <<: *running
+    build: {context: ., target: example}
+    command: [--orders]
+    environment:
+      DATABASE_URL: postgres://millrace:example-password@postgres:5432/millrace?sslmode=disable
+      KAFKA_BROKERS: kafka:9092
+      LISTEN: ":8481"
+
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    ports: ["127.0.0.1:9090:9090"]
+    volumes: ["./deploy/prometheus:/etc/prometheus:ro"]
+
+  grafana:
+    image: grafana/grafana:12.1.0
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true" # as a viewer
+      GF_SECURITY_ADMIN_PASSWORD: example-password
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/millrace/dashboards/overview.json
+    ports: ["127.0.0.1:3000:3000"]
+    volumes:
+      - ./deploy/grafana/provisioning/datasources:/etc/grafana/provisioning/datasources:ro
+      - ./deploy/grafana/provisioning/dashboards:/etc/grafana/provisioning/dashboards:ro
+      - ./deploy/grafana/dashboards:/etc/millrace/dashboards:ro
+    depends_on: [prometheus]
 
 volumes:
   postgres:

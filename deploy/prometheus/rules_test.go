@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/prometheus/promql/promqltest"
 	"github.com/prometheus/prometheus/rules"
 	"github.com/prometheus/prometheus/storage"
+	"github.com/prometheus/prometheus/util/teststorage"
 	"github.com/stretchr/testify/require"
 )
 
@@ -72,27 +73,21 @@ func minutes(n int) int { return n * int(time.Minute/interval) }
 // series with the same name and labels.
 func firing(t *testing.T, within int, series ...string) map[string]int {
 	t.Helper()
-	replaced := map[string]bool{}
-	var load strings.Builder
-	load.WriteString("load 15s\n")
-	for _, line := range series {
-		replaced[strings.SplitN(line, " ", 2)[0]] = true
-		load.WriteString("  " + line + "\n")
-	}
-	for line := range strings.Lines(healthy) {
-		if line = strings.TrimSpace(line); line != "" && !replaced[strings.SplitN(line, " ", 2)[0]] {
-			load.WriteString("  " + line + "\n")
-		}
-	}
-	storage := promqltest.LoadedStorage(t, load.String())
-	query := queryAhead(t, storage, time.Duration(within)*time.Minute)
+	first, _ := evaluate(t, within, 0, series...)
+	return first
+}
+
+// evaluate is firing, followed by some minutes of recovery. It also returns the alerts that are active at the end.
+func evaluate(t *testing.T, within, recovery int, series ...string) (first map[string]int, active []string) {
+	t.Helper()
+	query := queryAhead(t, load(t, within, recovery, series), time.Duration(within+recovery)*time.Minute)
 	manager := rules.NewManager(&rules.ManagerOptions{
-		QueryFunc: query, Queryable: storage, Logger: slog.New(slog.DiscardHandler), Parser: parser.NewParser(parser.Options{}),
+		QueryFunc: query, Logger: slog.New(slog.DiscardHandler), Parser: parser.NewParser(parser.Options{}),
 	})
 	groups, errs := manager.LoadGroups(interval, labels.EmptyLabels(), "", nil, false, "millrace.rules.yml")
 	require.Empty(t, errs)
-	first := map[string]int{}
-	for step := range minutes(within) + 1 {
+	first = map[string]int{}
+	for step := range minutes(within+recovery) + 1 {
 		for _, group := range groups {
 			for _, rule := range group.Rules() {
 				alert := rule.(*rules.AlertingRule)
@@ -100,6 +95,9 @@ func firing(t *testing.T, within int, series ...string) map[string]int {
 				_, err := alert.Eval(context.Background(), 0, at, query, &url.URL{}, 0)
 				require.NoError(t, err)
 				alert.SetEvaluationTimestamp(at)
+				if step == minutes(within+recovery) && alert.State() != rules.StateInactive {
+					active = append(active, alert.Name())
+				}
 				if _, fires := first[alert.Name()]; !fires && alert.State() == rules.StateFiring {
 					first[alert.Name()] = step / minutes(1)
 					for _, active := range alert.ActiveAlerts() {
@@ -111,7 +109,50 @@ func firing(t *testing.T, within int, series ...string) map[string]int {
 			}
 		}
 	}
-	return first
+	return first, active
+}
+
+// load stores the healthy series, replaced by the troubled ones for the first minutes. After that, a gauge has its healthy value
+// and a counter grows at its healthy rate. Counters and timestamps without a healthy series stay, as they do in a process.
+func load(t *testing.T, within, recovery int, troubled []string) storage.Queryable {
+	t.Helper()
+	all := map[string]labels.Labels{}
+	parse := func(lines []string) map[string][]parser.SequenceValue {
+		series := map[string][]parser.SequenceValue{}
+		for _, line := range lines {
+			name, values, err := parser.NewParser(parser.Options{}).ParseSeriesDesc(line)
+			require.NoError(t, err)
+			all[name.String()], series[name.String()] = name, values
+		}
+		return series
+	}
+	well, ill := parse(strings.Split(strings.TrimSpace(healthy), "\n")), parse(troubled)
+	stored := teststorage.New(t)
+	appender := stored.Appender(t.Context())
+	for key, name := range all {
+		counter, value := strings.Contains(key, `_total"`), 0.0
+		for step := range minutes(within+recovery) + 1 {
+			switch {
+			case ill[key] != nil && step <= minutes(within):
+				if step >= len(ill[key]) || ill[key][step].Omitted {
+					continue
+				}
+				value = ill[key][step].Value
+			case well[key] == nil:
+				if !counter && !strings.Contains(key, "_timestamp_") {
+					continue
+				}
+			case counter && step > 0:
+				value += well[key][step].Value - well[key][step-1].Value
+			default:
+				value = well[key][step].Value
+			}
+			_, err := appender.Append(0, name, int64(step)*interval.Milliseconds(), value)
+			require.NoError(t, err)
+		}
+	}
+	require.NoError(t, appender.Commit())
+	return stored
 }
 
 // queryAhead answers instant queries from one range query for each expression, which gives the same samples much faster.
@@ -167,7 +208,7 @@ func TestEachAlertRingsForItsTroubleAndForNothingElse(t *testing.T) {
 		{"MillraceTakeoversFlapping", 11, []string{of("outbox_takeovers_without_progress", "1x39 3x300")}},
 		{"MillraceWritesFenced", 10, []string{of("relay_fenced_total", "0x39 5x300")}},
 		{"MillraceSweepFoundEvents", 10, []string{of("relay_swept_total", "0x39 1x300")}},
-		{"MillraceSweepFoundEvents", 10, []string{of("relay_swept_total", "0x300"), `millrace_relay_swept_total{job="relay",instance="b"} _x39 1x200`}},
+		{"MillraceSweepFoundEvents", 10, []string{of("relay_swept_total", "0x300"), `millrace_relay_swept_total{job="relay",instance="b"} _x39 1x300`}},
 		{"MillraceSweepsMissing", 69, []string{of("relay_sweeps_total", "1+0.25x39 11x400")}},
 		{"MillraceUnknownOutcomes", 15, []string{of("relay_unknown_outcomes_total", "0x39 0+300x300")}},
 		{"MillraceDatabaseUnreachable", 12, []string{of("database_up", "1x39 0x300")}},
@@ -190,17 +231,18 @@ func TestEachAlertRingsForItsTroubleAndForNothingElse(t *testing.T) {
 		{"MillraceConsumerOld", 15, []string{of("consumer_oldest_unfinished_seconds", "20x39 400x300", partition)}},
 		{"MillraceConsumerLagGrowing", 40, []string{of("consumer_lag", "0x39 1500+50x300", partition)}},
 		{"MillraceRecordsLost", 10, []string{of("consumer_lost_records_total", "0x39 5x300", partition)}},
-		{"MillraceRecordsLost", 10, []string{of("consumer_lost_records_total", "_x39 5x200", `,consumer="mails",topic="mails",partition="0"`)}},
+		{"MillraceRecordsLost", 10, []string{of("consumer_lost_records_total", "_x39 5x300", `,consumer="mails",topic="mails",partition="0"`)}},
 		{"MillraceEventCrashesConsumer", 10, []string{of("consumer_crashing_event_timestamp_seconds", "_x40 600x300", `,consumer="mails",event_id="e-1"`)}},
 		{"MillraceDeadLettersGrowing", 10, []string{of("consumer_ended_total", "0x39 1x300", `,consumer="mails",state="dead",error_class="transient"`)}},
-		{"MillraceDeadLettersGrowing", 10, []string{of("consumer_ended_total", "_x39 1x50", `,consumer="mails",state="dead",error_class="panic"`)}},
+		{"MillraceDeadLettersGrowing", 10, []string{of("consumer_ended_total", "_x39 1x300", `,consumer="mails",state="dead",error_class="panic"`)}},
 		{"MillraceParkedOld", 15, []string{of("inbox_oldest_seconds", "0x39 3700x300", `,consumer="mails",state="parked"`)}},
 		{"MillraceParkedOld", 15, []string{of("inbox_oldest_seconds", "0x39 3700x300", `,consumer="mails",state="blocked"`)}},
 		{"MillracePayloadMismatch", 10, []string{of("consumer_payload_mismatches_total", "0x39 1x300", `,consumer="mails"`)}},
-		{"MillracePayloadMismatch", 10, []string{of("consumer_payload_mismatches_total", "_x39 1x200", `,consumer="bills"`)}},
+		{"MillracePayloadMismatch", 10, []string{of("consumer_payload_mismatches_total", "_x39 1x300", `,consumer="bills"`)}},
 	} {
 		tested[c.alert] = true
-		got := firing(t, 75, c.series...)
+		got, active := evaluate(t, 75, 20, c.series...)
+		require.Empty(t, active, "%s has not resolved 20 minutes after its trouble", c.alert)
 		require.Contains(t, got, c.alert)
 		require.InDelta(t, c.minute, got[c.alert], 1, c.alert)
 		require.Len(t, got, 1, c.alert)

@@ -1,0 +1,169 @@
+//go:build full
+
+package deploy_test
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/prometheus/prometheus/model/labels"
+	"github.com/prometheus/prometheus/promql/parser"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+// constant are the metrics that no fault outside the process can move.
+var constant = map[string]string{
+	"millrace_outbox_shards":    "the first migration fixes it",
+	"millrace_objective_target": "it is a setting",
+	"millrace_relay_alive":      "only a bug blocks the relay's loop",
+}
+
+func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {
+	t.Parallel()
+	l := newLive(t)
+	role := testkit.As(t, l.dsn, migrations.Relay)
+	settings := []string{
+		"MILLRACE_DATABASE_URL=" + role, "MILLRACE_RELAY_LEASE=3s", "MILLRACE_RELAY_MAX_ATTEMPTS=1", "MILLRACE_RELAY_MAX_HOLD=1s",
+		"MILLRACE_KAFKA_DELIVERY_TIMEOUT=2s",
+	}
+	relay, _, example := l.ordinaryDay(settings...)
+	l.operate("outbox", "resume", "--topic", "paused")
+
+	t.Log("an event is too large")
+	l.execute("insert into millrace.outbox (event_id, topic, payload) values ('large', 'history', repeat('x', 2000000)::bytea)")
+	l.await(`millrace_outbox_parked{state="quarantined"} > 0`)
+
+	t.Log("the relay loses PostgreSQL")
+	letIn := l.lockOut(role)
+	l.await("millrace_database_up == 0", "millrace_relay_wake_up_connected == 0", "millrace_relay_lease_losses_total > 0")
+	letIn()
+	l.await("millrace_relay_shards > 0")
+
+	t.Log("the handlers wait for a lock")
+	unlock := l.lock("inbox")
+	l.await("millrace_consumer_stalled_seconds > 1", "millrace_consumer_in_flight > 0")
+	unlock()
+
+	t.Log("Kafka freezes, and the shards are claimed anew while events are in flight")
+	thaw := l.freezeKafka()
+	l.await("millrace_kafka_up == 0", "millrace_consumer_measured == 0", "millrace_relay_unknown_outcomes_total > 0")
+	thaw()
+	l.await("millrace_outbox_held_topics == 0 and millrace_outbox_oldest_pending_seconds < 1")
+	unlock = l.lock("outbox_receipt_batch")
+	l.await("millrace_relay_memory_events > 10")
+	l.execute("update millrace.outbox_shard set claim_id = gen_random_uuid(), claim_version = claim_version + 1")
+	unlock()
+	l.await("millrace_relay_fenced_total > 0")
+
+	t.Log("the relay is killed and a receipt is lost; the next relay creates no topics")
+	l.becomesTrue("select frontier_position >= 3 from millrace.outbox_shard join millrace.outbox using (shard) where position = 3")
+	require.NoError(t, relay.cmd.Process.Kill())
+	<-relay.exited
+	l.execute("delete from millrace.outbox_receipt_batch where 3 = any(positions)") // the first order
+	unlock = l.lock("outbox_receipt_batch")
+	l.up("relay", append(settings, "MILLRACE_KAFKA_CREATE_TOPICS=false")...)
+	l.await("millrace_relay_takeovers_total > 0", "millrace_outbox_takeovers_without_progress > 0")
+	unlock()
+	l.write("nowhere", "missing")
+	l.await("millrace_relay_swept_total > 0", "millrace_relay_unavailable_total > 0")
+
+	t.Log("Kafka deletes unread records, and the next event has crashed seven processes")
+	require.Zero(t, example.terminate(patience))
+	l.write("unread", orders)
+	l.becomesTrue("select bool_and(state = 'sent') from millrace.outbox_status where topic = '" + orders + "'")
+	admin := kadm.NewClient(l.client)
+	ends, err := admin.ListEndOffsets(t.Context(), orders)
+	require.NoError(t, err)
+	_, err = admin.DeleteRecords(t.Context(), ends.Offsets())
+	require.NoError(t, err)
+	l.execute("insert into millrace.inbox_suspect (consumer, event_id, crashes, process) values ('billing', 'crashing', 7, gen_random_uuid())")
+	l.write("crashing", orders)
+	l.up("example")
+	l.await("millrace_consumer_lost_records_total > 0", "millrace_consumer_crashing_event_timestamp_seconds",
+		"changes(millrace_objective_level[1h]) > 0")
+
+	end, metrics := l.scrape(), named(t)
+	for name, selector := range metrics {
+		assert.True(t, l.ever(selector), "%s does not exist", name)
+		moved := l.gives("changes("+selector+"[1h]) > 0", end)
+		// These series begin with their first event.
+		if strings.HasSuffix(name, "_total") || name == "millrace_ledger_anomalies" || strings.Contains(name, "_crashing_") {
+			moved = l.ever(selector + " > 0")
+		}
+		assert.True(t, moved || constant[name] != "", "%s does not move", name)
+	}
+	t.Log(len(metrics), "metrics")
+}
+
+// named returns a selector for each metric that a dashboard or a rule names.
+func named(t *testing.T) map[string]string {
+	t.Helper()
+	all, selectors := queries(t), map[string]string{}
+	for _, group := range parse(t, read(t, "prometheus/millrace.rules.yml")).at("groups").items() {
+		for _, rule := range group.at("rules").items() {
+			all = append(all, query{expression: rule.at("expr").String()})
+		}
+	}
+	for _, q := range all {
+		expression, err := parser.NewParser(parser.Options{}).ParseExpr(q.expression)
+		require.NoError(t, err)
+		for _, matchers := range parser.ExtractSelectors(expression) {
+			for _, m := range matchers {
+				if m.Name != "__name__" {
+					continue
+				}
+				for name := range strings.SplitSeq(m.Value, "|") {
+					selectors[name] = "{" + labels.MustNewMatcher(m.Type, m.Name, name).String() + "}"
+				}
+			}
+		}
+	}
+	return selectors
+}
+
+func TestPodsStopWithinTheirGraceWhileTheirWorkHangs(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"relay", "consumer"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := newLive(t)
+			testkit.MakeTopic(t, l.kafka.Brokers(), orders, 1)
+			pods := map[string]pod{"relay": l.pod("Deployment/millrace-relay"), "consumer": l.pod("Deployment/millrace-consumer")}
+			l.processes = []*process{pods["relay"].process, pods["consumer"].process}
+			l.lock("inbox")
+			l.write("in the handler", orders)
+			l.await("millrace_consumer_in_flight > 0")
+			l.freezeKafka()
+			l.write("in the relay", orders)
+			l.await("millrace_relay_memory_events > 0")
+			began := time.Now()
+			code := pods[name].terminate(pods[name].grace)
+			t.Log("exit code", code, "after", time.Since(began))
+		})
+	}
+}
+
+// lock blocks all writes to a table.
+func (s site) lock(table string) (unlock func()) {
+	s.t.Helper()
+	tx, err := s.db.BeginTx(s.t.Context(), nil)
+	require.NoError(s.t, err)
+	_, err = tx.Exec("lock table millrace." + table + " in share mode")
+	require.NoError(s.t, err)
+	return func() { require.NoError(s.t, tx.Rollback()) }
+}
+
+func (s site) freezeKafka() (thaw func()) {
+	s.t.Helper()
+	require.NoError(s.t, syscall.Kill(s.kafka.PID(), syscall.SIGSTOP))
+	thaw = func() { require.NoError(s.t, syscall.Kill(s.kafka.PID(), syscall.SIGCONT)) }
+	s.t.Cleanup(thaw)
+	return thaw
+}
