@@ -31,7 +31,7 @@ func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {
 	role := testkit.As(t, l.dsn, migrations.Relay)
 	settings := []string{
 		"MILLRACE_DATABASE_URL=" + role, "MILLRACE_RELAY_LEASE=3s", "MILLRACE_RELAY_MAX_ATTEMPTS=1", "MILLRACE_RELAY_MAX_HOLD=1s",
-		"MILLRACE_KAFKA_DELIVERY_TIMEOUT=2s",
+		"MILLRACE_KAFKA_DELIVERY_TIMEOUT=2s", "MILLRACE_RELAY_SWEEP_INTERVAL=1s",
 	}
 	relay, _, example := l.ordinaryDay(settings...)
 	l.operate("outbox", "resume", "--topic", "paused")

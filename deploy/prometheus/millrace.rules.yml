@@ -92,7 +92,7 @@ groups:
           summary: A relay of {{ $labels.job }} worked on after its lease was lost; some events were sent twice.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracewritesfenced
 
-      # The first sweep comes with the first claim, and so before the first scrape: then there is a count and no increase.
+      # A sweep can come before the first scrape: then there is a count and no increase.
       - alert: MillraceSweepFoundEvents
         expr: |
           sum by (job) (increase(millrace_relay_swept_total[1h])) > 0
