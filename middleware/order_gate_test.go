@@ -216,6 +216,40 @@ func TestMisplacedMiddlewareIsNoticedAfterManyIgnoredEvents(t *testing.T) {
 	}
 }
 
+// A failure in a batch runs the handlers of its other events again.
+func TestMisplacedMiddlewareLosesNoNeighbourInABatch(t *testing.T) {
+	r := newRig(t)
+	for _, order := range []string{"PoisonQueue", "Retry", "Deduplicator"} {
+		m := r.mixed(order, 0)
+		m.chain = slices.Insert(m.chain, 0, middleware.Dedup{DB: r.db, Consumer: "billing", Batch: 8, BatchWait: 100 * time.Millisecond}.Middleware)
+		var calls atomicCounter
+		deliver := m.around(func(msg *message.Message) error {
+			if err := write(msg); err != nil || calls.add() != 4 {
+				return err
+			}
+			return errFailed
+		})
+		var events [8]*message.Message
+		var results [8]error
+		var deliveries sync.WaitGroup
+		for i := range events {
+			events[i] = event.New("order.paid", nil)
+			deliveries.Go(func() { results[i] = deliver(events[i]) })
+		}
+		deliveries.Wait()
+		for i, msg := range events {
+			if results[i] != nil {
+				require.ErrorIs(t, results[i], middleware.ErrOrder)
+				m.seen.Clear()
+				require.NoError(t, deliver(msg))
+			}
+			effects := r.count("select count(*) from effect where event_id = $1", msg.UUID)
+			poisoned := len(m.poison.messages) > 0 && m.poison.messages[0].UUID == msg.UUID
+			require.True(testkit.Promise(t), effects == 1 || effects == 0 && poisoned, "%s: %d effects", order, effects)
+		}
+	}
+}
+
 func TestAnEventLostToInstantAckIsReported(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // as a subscriber does after the ack
