@@ -56,13 +56,12 @@ func (d Dedup) lastDelivery(store *inbox.Store, once message.HandlerFunc) messag
 				return
 			default:
 			}
-			if !stock.DropsNextAttempt(inbox.IsInfrastructure(err)) {
-				return
+			switch {
+			case returned && stock.DropsNextAttempt(inbox.IsInfrastructure(err)):
+				err = d.settle(store, once, msg, err)
+			case !returned && stock.DropsAfterPanic():
+				err = d.settle(store, once, msg, &PanicError{Value: recover(), Stack: debug.Stack()})
 			}
-			if !returned {
-				err = &PanicError{Value: recover(), Stack: debug.Stack()}
-			}
-			err = d.settle(store, once, msg, err)
 		}()
 		_, err = once(msg)
 		returned = true

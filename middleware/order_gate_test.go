@@ -157,7 +157,8 @@ func TestNoOrderOfWatermillsMiddlewareLosesOrDoublesAnEvent(t *testing.T) {
 }
 
 func TestAPanicOrAnOutageIsNotLostToADeduplicator(t *testing.T) {
-	orders := append(arrangements("Recoverer", "Deduplicator"), "Deduplicator DeadLetter OwnRecoverer Dedup", "DeadLetter Deduplicator Recoverer Dedup")
+	orders := append(arrangements("Recoverer", "PoisonQueue", "Deduplicator"),
+		"Deduplicator DeadLetter OwnRecoverer Dedup", "DeadLetter Deduplicator Recoverer Dedup")
 	tryOrders(t, orders, 0, 1, func() error { panic("once") })
 	tryOrders(t, orders, 0, 1, func() error { return inbox.ErrInfrastructure })
 }

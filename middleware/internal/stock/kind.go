@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -80,12 +81,24 @@ func ofFrame(frame runtime.Frame) Kind {
 
 // DropsNextAttempt reports whether returning an error would lose the message. That is so if the next attempt must pass a
 // Deduplicator, and no middleware stores the message first. DeadLetter stores no message in an outage.
-func DropsNextAttempt(outage bool) bool {
+func DropsNextAttempt(outage bool) bool { return drops(callers.Frames(), outage, false) }
+
+// DropsAfterPanic is DropsNextAttempt for a panic that is leaving Dedup. Call it in a deferred function.
+func DropsAfterPanic() bool {
+	frames := callers.Frames() // the frames inside Dedup are still on the stack
+	dedup := slices.IndexFunc(frames, func(f runtime.Frame) bool { return strings.HasSuffix(f.Function, "/millrace/middleware.Dedup.handle") })
+	return drops(frames[dedup+1:], false, true)
+}
+
+// drops follows a failure outwards through the frames.
+func drops(frames []runtime.Frame, outage, panicking bool) bool {
 	passed := false
-	for _, frame := range callers.Frames() {
+	for _, frame := range frames {
 		switch kind := ofFrame(frame); {
 		case kind == Deduplicator:
 			passed = true
+		case panicking: // other middleware reacts only after a Recoverer has made it an error
+			panicking = !strings.HasSuffix(frame.File, "/message/router/middleware/recoverer.go")
 		case kind == Retry && passed:
 			return true
 		case kind == PoisonQueue, kind == DeadLetter && (!passed || !outage): // a DeadLetter inside the Deduplicator asks for itself
