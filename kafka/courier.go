@@ -37,6 +37,7 @@ type courier struct {
 	route     route
 	broker    *kgo.Broker
 	limit     requestLimit
+	ids       producerIDs
 
 	mu      sync.Mutex
 	queue   []*parcel

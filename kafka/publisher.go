@@ -318,7 +318,7 @@ func (p *Publisher) courier(broker int32, track int) (*courier, error) {
 	if c, ok := p.couriers[r]; ok {
 		return c, nil
 	}
-	c := &courier{publisher: p, route: r, broker: p.client.Broker(int(broker))}
+	c := &courier{publisher: p, route: r, broker: p.client.Broker(int(broker)), ids: producerIDs{turn: make(chan struct{}, 1)}}
 	if r.address != "" { // a client has only one connection to a broker for produce requests
 		connection := p.config.Connection
 		connection.Brokers = []string{r.address}

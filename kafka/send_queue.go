@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"slices"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/event"
 )
@@ -224,8 +221,10 @@ func (q *sendQueue) try(ctx context.Context, b *batch, broker int32, id [16]byte
 	if err != nil {
 		return 0, err
 	}
-	if err := q.producer.identify(ctx, c.broker); err != nil {
-		return 0, fmt.Errorf("producer id from broker %d: %w", broker, err)
+	if !q.producer.known {
+		if q.producer, err = c.ids.take(ctx, c.broker, topicPartition{topic, q.partition}); err != nil {
+			return 0, fmt.Errorf("producer id from broker %d: %w", broker, err)
+		}
 	}
 	if !b.searching {
 		b.fit(c.limit.bytes(p.config.MaxRequestBytes) - p.config.overhead(topic))
@@ -307,49 +306,4 @@ func classify(err error, chunk []item) error {
 		return fmt.Errorf("%w: %w", ErrTopicDenied, err)
 	}
 	return err
-}
-
-// producer is a send queue's identity at the broker. The broker writes one batch for each (id, epoch, sequence), however often
-// the batch arrives. The zero value has no id yet.
-type producer struct {
-	known    bool
-	id       int64
-	epoch    int16
-	sequence int32
-}
-
-// identify requests a producer id if p has none. It asks the leader, so that another broker that is silent causes no delay.
-func (p *producer) identify(ctx context.Context, leader *kgo.Broker) error {
-	if p.known {
-		return nil
-	}
-	response, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, leader)
-	if err != nil {
-		return err
-	}
-	if err := kerr.ErrorForCode(response.ErrorCode); err != nil {
-		return err
-	}
-	*p = producer{known: true, id: response.ProducerID, epoch: response.ProducerEpoch}
-	return nil
-}
-
-// advance moves the sequence past n acknowledged records.
-func (p *producer) advance(n int) {
-	if int(p.sequence) > math.MaxInt32-n {
-		*p = producer{}
-		return
-	}
-	p.sequence += int32(n) //nolint:gosec // checked above
-}
-
-// abandon gives up a batch that may still reach the broker. Once the broker has seen the higher epoch, it refuses that batch, so
-// the batch cannot be written after its successors.
-func (p *producer) abandon() {
-	if p.epoch == math.MaxInt16 {
-		*p = producer{}
-		return
-	}
-	p.epoch++
-	p.sequence = 0
 }
