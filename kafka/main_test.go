@@ -40,7 +40,8 @@ func run(m *testing.M) int {
 	if code == 0 && !fuzzing {
 		// Watermill's suite leaves the goroutines of its own multiplying subscriber behind.
 		const suite = "github.com/ThreeDotsLabs/watermill/internal/subscriber.(*multiplier).Subscribe.func"
-		if err := goleak.Find(goleak.IgnoreAnyFunction(suite+"2"), goleak.IgnoreAnyFunction(suite+"3")); err != nil {
+		saramaMeters := goleak.IgnoreTopFunction("github.com/rcrowley/go-metrics.(*meterArbiter).tick") // it has no way to stop
+		if err := goleak.Find(saramaMeters, goleak.IgnoreAnyFunction(suite+"2"), goleak.IgnoreAnyFunction(suite+"3")); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}

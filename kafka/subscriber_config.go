@@ -30,6 +30,10 @@ type SubscriberConfig struct {
 
 	// ConsumerGroup names the group whose members share the partitions and the committed offsets. Without a group, each
 	// subscription reads every partition and commits nothing. Default: "", no group.
+	//
+	// The group may have members of other clients, such as watermill-kafka. It uses their strategy, range or roundrobin, until
+	// the last of them has left, and cooperative-sticky afterwards. If such a member joins later, it can receive messages that
+	// this subscriber has not committed yet.
 	ConsumerGroup string
 
 	// Unmarshaler converts a record to a message. It must be safe for concurrent use. Default: Marshaler{}.

@@ -98,7 +98,8 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 	if config.ConsumerGroup != "" {
 		options = append(options,
 			kgo.ConsumerGroup(config.ConsumerGroup),
-			kgo.Balancers(kgo.CooperativeStickyBalancer()),
+			// Kafka refuses a member that shares no strategy with the group. sarama offers only range by default.
+			kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer(), kgo.RoundRobinBalancer()),
 			kgo.SessionTimeout(config.SessionTimeout),
 			kgo.RebalanceTimeout(rebalanceTimeout),
 			kgo.BlockRebalanceOnPoll(), // polled records must be in s.partitions before a rebalance callback runs
