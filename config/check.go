@@ -178,22 +178,14 @@ func together(c Config) []Problem {
 	if c.Objective.OverdueAfter < c.Objective.AlertAfter {
 		wrong("objective.overdue_after", fmt.Sprintf("use objective.alert_after, which is %s, or more", c.Objective.AlertAfter))
 	}
-	tls, sasl := c.Kafka.TLS, c.Kafka.SASL
+	tls := c.Kafka.TLS
 	if (tls.CertFile == "") != (tls.KeyFile == "") {
 		wrong("kafka.tls.cert_file", "give kafka.tls.cert_file and kafka.tls.key_file, or neither")
 	}
 	if !tls.Enabled && (tls.CAFile != "" || tls.CertFile != "" || tls.ServerName != "") {
 		wrong("kafka.tls.enabled", "set it to true, or leave the other kafka.tls settings out")
 	}
-	if sasl.Mechanism == "" && (sasl.Username != "" || sasl.Password != "") {
-		wrong("kafka.sasl.mechanism", "name the mechanism, or leave user name and password out")
-	}
-	if sasl.Mechanism != "" && sasl.Username == "" {
-		wrong("kafka.sasl.username", "give the user name")
-	}
-	if sasl.Mechanism != "" && sasl.Password == "" {
-		wrong("kafka.sasl.password", "give it in MILLRACE_KAFKA_SASL_PASSWORD, or name a file in MILLRACE_KAFKA_SASL_PASSWORD_FILE")
-	}
+	checkLogin(c.Kafka.SASL, wrong)
 	if c.Retention.ExternalEffects < c.Inbox.DedupWindow {
 		wrong("retention.external_effects", "make it at least inbox.dedup_window: without them calls would be made again")
 	}

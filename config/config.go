@@ -57,6 +57,11 @@ type SASL struct {
 	Password  string
 
 	PasswordFile string // the file that Password came from, or ""
+
+	Command    string // prints the token of OAUTHBEARER or the credentials of AWS_MSK_IAM
+	TokenURL   string // exchanges Username and Password for tokens
+	Scope      string // of those tokens, separated by spaces
+	Extensions string // of OAUTHBEARER: name=value, separated by commas
 }
 
 // Relay says how the relay reads the outbox. See outbox.SubscriberConfig for the cost of each setting.

@@ -12,8 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/cenkalti/backoff/v5"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/plain"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
+	"github.com/twmb/franz-go/pkg/sasl"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/sentinel"
@@ -52,6 +51,11 @@ type Connection struct {
 	// must be safe for concurrent use. Default: nil, SASL.Password is used.
 	ReadPassword func(ctx context.Context) (string, error)
 
+	// Login logs in with any franz-go mechanism, in place of SASL and ReadPassword. Use it for OAUTHBEARER with extensions, for
+	// Kerberos, or for AWS roles (module kafka/mskiam). Many clients share it, so it must be safe for concurrent use, and none of
+	// them closes it. Default: nil.
+	Login sasl.Mechanism
+
 	// ReadTLS returns the TLS settings for each connection, so you can replace certificates while the process runs. It must be
 	// safe for concurrent use. Default: nil, TLS is used.
 	ReadTLS func(ctx context.Context) (*tls.Config, error)
@@ -78,7 +82,7 @@ func (c Connection) Validate() error {
 			errs = append(errs, fmt.Errorf("Brokers: %q is not host:port", broker))
 		}
 	}
-	return errors.Join(append(errs, c.SASL.validate(c.ReadPassword != nil))...)
+	return errors.Join(append(errs, c.validateLogin())...)
 }
 
 // NewClient returns a plain franz-go client for this connection, with your options added. Use it for work that Publisher and
@@ -113,7 +117,10 @@ func (c Connection) Options(logger watermill.LoggerAdapter) []kgo.Opt {
 	case c.TLS != nil:
 		options = append(options, kgo.DialTLSConfig(c.TLS))
 	}
-	return append(options, c.SASL.options(c.ReadPassword)...)
+	if mechanism := c.mechanism(); mechanism != nil {
+		options = append(options, kgo.SASL(sharedLogin{mechanism}))
+	}
+	return options
 }
 
 // dialTimeout limits opening a connection, with its TLS handshake. It is franz-go's own default.
@@ -151,78 +158,6 @@ func (c Connection) dial(ctx context.Context, network, address string) (net.Conn
 		return nil, errors.Join(err, plain.Close())
 	}
 	return secured, nil
-}
-
-// These are the values of SASL.Mechanism. Use SASLPlain only over TLS, because it sends the password itself.
-const (
-	SASLPlain       = "PLAIN"
-	SASLScramSHA256 = "SCRAM-SHA-256"
-	SASLScramSHA512 = "SCRAM-SHA-512"
-)
-
-// SASL says how to log in to the brokers. The zero value means no login. Printing a SASL never shows the password.
-type SASL struct {
-	Mechanism string
-	Username  string
-	Password  string `json:"-"`
-}
-
-// String returns the fields with the password hidden.
-func (s SASL) String() string {
-	password := ""
-	if s.Password != "" {
-		password = "***"
-	}
-	return fmt.Sprintf("{Mechanism:%s Username:%s Password:%s}", s.Mechanism, s.Username, password)
-}
-
-// GoString hides the password from %#v.
-func (s SASL) GoString() string { return "kafka.SASL" + s.String() }
-
-func (s SASL) validate(passwordIsRead bool) error {
-	if s == (SASL{}) && !passwordIsRead {
-		return nil
-	}
-	var errs []error
-	switch s.Mechanism {
-	case SASLPlain, SASLScramSHA256, SASLScramSHA512:
-	default:
-		errs = append(errs, fmt.Errorf("SASL.Mechanism: %q is none of %s, %s and %s",
-			s.Mechanism, SASLPlain, SASLScramSHA256, SASLScramSHA512))
-	}
-	if s.Username == "" {
-		errs = append(errs, errors.New("SASL.Username: missing"))
-	}
-	if s.Password == "" && !passwordIsRead {
-		errs = append(errs, errors.New("SASL.Password: missing"))
-	}
-	return errors.Join(errs...)
-}
-
-func (s SASL) options(read func(context.Context) (string, error)) []kgo.Opt {
-	login := func(ctx context.Context) (scram.Auth, error) {
-		if read == nil {
-			return scram.Auth{User: s.Username, Pass: s.Password}, nil
-		}
-		password, err := read(ctx)
-		if err != nil {
-			return scram.Auth{}, fmt.Errorf("read the SASL password: %w", err)
-		}
-		return scram.Auth{User: s.Username, Pass: password}, nil
-	}
-	switch s.Mechanism {
-	case SASLPlain:
-		return []kgo.Opt{kgo.SASL(plain.Plain(func(ctx context.Context) (plain.Auth, error) {
-			auth, err := login(ctx)
-			return plain.Auth{User: auth.User, Pass: auth.Pass}, err
-		}))}
-	case SASLScramSHA256:
-		return []kgo.Opt{kgo.SASL(scram.Sha256(login))}
-	case SASLScramSHA512:
-		return []kgo.Opt{kgo.SASL(scram.Sha512(login))}
-	default:
-		return nil
-	}
 }
 
 // clientLogger forwards franz-go's log. Warnings become Debug, because most are about connections that franz-go reopens itself. A

@@ -2,10 +2,12 @@ package kafka_test
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/kafka"
@@ -73,4 +75,27 @@ func ExamplePublisher_Produce() {
 	// false true false
 	// false false true
 	// true false false
+}
+
+func ExampleConnection_oauth() {
+	currentToken := func(context.Context) (string, error) { return "a token from your identity provider", nil }
+	connection := kafka.Connection{
+		Brokers:      []string{"kafka.example:9093"},
+		TLS:          &tls.Config{},
+		SASL:         kafka.SASL{Mechanism: kafka.SASLOAuthBearer},
+		ReadPassword: currentToken,
+	}
+	fmt.Println(connection.Validate())
+	// Output: <nil>
+}
+
+func ExampleConnection_login() {
+	currentToken := func(context.Context) (string, error) { return "a token from your identity provider", nil }
+	connection := kafka.Connection{Brokers: []string{"kafka.example:9093"}, TLS: &tls.Config{}}
+	connection.Login = oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
+		token, err := currentToken(ctx)
+		return oauth.Auth{Token: token, Extensions: map[string]string{"logicalCluster": "lkc-123"}}, err
+	})
+	fmt.Println(connection.Validate())
+	// Output: <nil>
 }

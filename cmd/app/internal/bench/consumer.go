@@ -124,7 +124,7 @@ func (c *consumer) runStock(ctx context.Context) error {
 	if tls := c.stage.Brokers.TLS; tls != nil {
 		config.Net.TLS.Enable, config.Net.TLS.Config = true, tls
 	}
-	if c.stage.Brokers.SASL.Mechanism != "" {
+	if c.stage.Brokers.SASL.Mechanism != "" || c.stage.Brokers.Login != nil {
 		return errors.New("the stock subscriber is only compared on brokers without SASL")
 	}
 	subscriber, err := wkafka.NewSubscriber(wkafka.SubscriberConfig{

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/cmd/app/internal/login"
 	"github.com/millrace-go/millrace/internal/coordinator"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/lab"
@@ -154,8 +155,15 @@ func Refusal(c kafka.Connection, err error) string {
 		network   *net.OpError
 		answered  *kerr.Error
 		closed    *kgo.ErrFirstReadEOF
+		unusable  *login.Error
 	)
+	mechanism, credentials := c.SASL.Mechanism, "kafka.sasl.username and kafka.sasl.password: the broker does not accept them"
+	if own, ok := c.Login.(*login.Mechanism); ok {
+		mechanism, credentials = own.Name(), own.Settings()+": the broker does not accept these credentials"
+	}
 	switch {
+	case errors.As(err, &unusable): // first, because the TLS errors of a token endpoint are not the broker's
+		return unusable.Remedy
 	case errors.As(err, &authority):
 		return "kafka.tls.ca_file: none of its authorities has signed the broker's certificate; name the file of the one that has"
 	case errors.As(err, &host):
@@ -165,14 +173,14 @@ func Refusal(c kafka.Connection, err error) string {
 	case errors.As(err, &plain):
 		return "kafka.tls.enabled: the broker does not speak TLS on this port; name its TLS port in kafka.brokers"
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
-		return "kafka.sasl.username and kafka.sasl.password: the broker does not accept them for " + c.SASL.Mechanism
+		return credentials + " for " + mechanism
 	case errors.Is(err, kerr.UnsupportedSaslMechanism), errors.Is(err, kerr.IllegalSaslState):
-		return fmt.Sprintf("kafka.sasl.mechanism: the broker does not offer %s on this port; name another mechanism or port", c.SASL.Mechanism)
+		return fmt.Sprintf("kafka.sasl.mechanism: the broker does not offer %s on this port; name another mechanism or port", mechanism)
 	case errors.As(err, &network) && network.Op == "remote error": // a TLS alert
 		return "kafka.tls.cert_file: the broker does not accept the certificate, or the lack of one; name one that its authorities have signed"
 	case c.TLS == nil && errors.As(err, &closed), c.TLS == nil && !unreached(err) && !errors.As(err, &answered): // the answer was a TLS alert
 		return "kafka.tls.enabled: the broker may want TLS on this port; set it to true"
-	case c.SASL.Mechanism == "" && errors.As(err, &closed):
+	case mechanism == "" && errors.As(err, &closed):
 		return "kafka.sasl.mechanism: the broker may want a login on this port; name the mechanism it offers, or a port without TLS with kafka.tls.enabled false"
 	}
 	return ""

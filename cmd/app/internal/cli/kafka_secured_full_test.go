@@ -10,15 +10,21 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/base64"
 	"encoding/pem"
+	"fmt"
 	"log/slog"
 	"maps"
 	"math/big"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -58,7 +64,11 @@ func startSecured(t *testing.T) *secured {
 		"ssl.keystore.type": "PEM", "ssl.keystore.location": s.path("broker.pem"),
 		"ssl.truststore.type": "PEM", "ssl.truststore.location": s.path("ca.pem"),
 		"listener.name.mutual.ssl.client.auth": "required",
-		"sasl.enabled.mechanisms":              "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+		"sasl.enabled.mechanisms":              "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER",
+		// Kafka's built-in validator takes unsigned tokens, and checks their lifetime and scope.
+		"listener.name.login.oauthbearer.sasl.jaas.config": `org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required ` +
+			`unsecuredLoginStringClaim_sub="broker" unsecuredValidatorRequiredScope="kafka";`,
+		"listener.name.login.oauthbearer.connections.max.reauth.ms": "3000",
 		"listener.name.login.plain.sasl.jaas.config": `org.apache.kafka.common.security.plain.PlainLoginModule required user_` +
 			saslUser + `="` + saslPassword + `";`,
 	}
@@ -130,6 +140,9 @@ func (s *secured) connection(t *testing.T, settings map[string]string) kafka.Con
 	if settings["SASL_MECHANISM"] != "" {
 		c.SASL = kafka.SASL{Mechanism: settings["SASL_MECHANISM"], Username: saslUser, Password: saslPassword}
 	}
+	if c.SASL.Mechanism == kafka.SASLOAuthBearer {
+		c.SASL.Username, c.SASL.Password = "", bearerToken("kafka", time.Hour)+"\n"
+	}
 	return c
 }
 
@@ -145,6 +158,7 @@ func TestKafkaWithTLSAndLogins(t *testing.T) {
 			t.Run(c.name, func(t *testing.T) { s.letsIn(t, dsn, s.settings(t, c.listener, c.mechanism)) })
 		}
 	})
+	t.Run("tokens", func(t *testing.T) { s.takesTokens(t, dsn) })
 	t.Run("refuses", func(t *testing.T) { s.refuses(t, dsn) })
 	t.Run("a publisher that is refused says so", func(t *testing.T) {
 		connection := s.connection(t, s.settings(t, "LOGIN", kafka.SASLScramSHA512))
@@ -262,10 +276,90 @@ func (s *secured) isRefused(t *testing.T, dsn string, settings map[string]string
 		cancel()
 		require.Equal(t, 2, done.code, "%v\n%s\n%s", args, done.stdout, done.stderr)
 		require.Contains(t, done.stderr, says, "%v", args)
-		for _, secret := range []string{saslPassword, wrongSecret, "PRIVATE KEY"} {
+		for _, secret := range []string{saslPassword, wrongSecret, tokenHeader, "PRIVATE KEY"} {
 			require.NotContains(t, done.stdout+done.stderr, secret, "%v", args)
 		}
 	}
+}
+
+// tokenHeader is {"alg":"none"}, with which every token of these tests begins.
+const tokenHeader = "eyJhbGciOiJub25lIn0"
+
+func bearerToken(scope string, lifetime time.Duration) string {
+	claims := fmt.Appendf(nil, `{"sub":%q,"scope":%q,"exp":%d}`, saslUser, scope, time.Now().Add(lifetime).Unix())
+	return tokenHeader + "." + base64.RawURLEncoding.EncodeToString(claims) + "."
+}
+
+// takesTokens tries each source of an OAUTHBEARER token, with right and wrong values.
+func (s *secured) takesTokens(t *testing.T, dsn string) {
+	t.Helper()
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if user, password, _ := r.BasicAuth(); user != saslUser || password != saslPassword {
+			w.WriteHeader(http.StatusUnauthorized)
+			_, _ = fmt.Fprintf(w, `{"error":"invalid_client","error_description":%q}`, wrongSecret)
+			return
+		}
+		_, _ = fmt.Fprintf(w, `{"access_token":%q,"expires_in":3600}`, bearerToken(r.FormValue("scope"), time.Hour))
+	}))
+	defer provider.Close()
+	with := func(pairs ...string) map[string]string {
+		settings := s.settings(t, "LOGIN", "")
+		settings["SASL_MECHANISM"] = kafka.SASLOAuthBearer
+		for pair := range slices.Chunk(pairs, 2) {
+			settings["SASL_"+pair[0]] = pair[1]
+		}
+		return settings
+	}
+	client := func(secret, scope string) map[string]string {
+		return with("TOKEN_URL", provider.URL, "USERNAME", saslUser, "PASSWORD", secret, "SCOPE", scope)
+	}
+	file := s.write(t, "token", []byte(bearerToken("kafka", time.Hour)+"\n"))
+	s.letsIn(t, dsn, with("PASSWORD_FILE", file, "EXTENSIONS", "logicalCluster=lkc-1"))
+	s.letsIn(t, dsn, with("COMMAND", "cat "+file))
+	s.letsIn(t, dsn, client(saslPassword, "kafka"))
+
+	s.isRefused(t, dsn, with("PASSWORD", bearerToken("kafka", -time.Hour)), "kafka.sasl.password: the broker does not accept these credentials for OAUTHBEARER")
+	s.isRefused(t, dsn, client(saslPassword, "mail"), "kafka.sasl.scope")
+	s.isRefused(t, dsn, client(wrongSecret, "kafka"), "invalid_client")
+	s.isRefused(t, dsn, with("COMMAND", s.path("absent")), "kafka.sasl.command")
+	s.isRefused(t, dsn, with("MECHANISM", kafka.SASLAWSMSKIAM, "USERNAME", "AKIDEXAMPLE", "PASSWORD", wrongSecret), "does not offer AWS_MSK_IAM")
+
+	db, own := testkit.MigratedDatabase(t)
+	topic, environment := testkit.TopicOn(t, s.Brokers(), 1), append(kafkaSettings(client(saslPassword, "kafka")), "MILLRACE_DATABASE_URL="+own)
+	commit(t, db, topic, "a")
+	r := startRelayWith(t, environment)
+	r.says("ok") // readiness and metrics share a client of their own
+	require.Eventually(t, func() bool { return len(testkit.ReadTopicOn(t, s.Brokers(), topic)) == 1 }, time.Minute, 100*time.Millisecond)
+	r.stop(syscall.SIGTERM, 0)
+	done := run(t, command(t, millrace, environment, "reconcile", "run"))
+	require.Zero(t, done.code, "%s\n%s", done.stdout, done.stderr)
+	s.renewsTokens(t, s.connection(t, with()))
+}
+
+// renewsTokens relies on the broker, which demands another login on each connection every three seconds.
+func (s *secured) renewsTokens(t *testing.T, connection kafka.Connection) {
+	t.Helper()
+	var expired atomic.Bool
+	connection.ReadPassword = func(context.Context) (string, error) {
+		if expired.Load() {
+			return bearerToken("kafka", -time.Hour), nil
+		}
+		return bearerToken("kafka", time.Hour), nil
+	}
+	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection, DeliveryTimeout: 10 * time.Second}, nil)
+	require.NoError(t, err)
+	defer publisher.Close()
+	require.NoError(t, publisher.Publish(s.topic, event.New("x", nil)))
+	expired.Store(true)
+	require.Eventually(t, func() bool {
+		err = publisher.Publish(s.topic, event.New("x", nil))
+		return err != nil
+	}, time.Minute, 200*time.Millisecond)
+	require.ErrorContains(t, err, "invalid_token")
+	require.False(t, event.IsPermanent(err), "a relay would quarantine the event")
+	expired.Store(false)
+	require.NoError(t, publisher.Publish(s.topic, event.New("x", nil)))
 }
 
 // authority issues certificates.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/millrace-go/millrace/cmd/app/internal/login"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/typed"
@@ -21,14 +22,14 @@ func DatabaseLogin(c config.Config) postgres.ReadLogin {
 	if c.DatabaseURLFile == "" {
 		return nil
 	}
-	type login struct{ user, password string }
-	read := reread(login{}, func() (login, error) {
+	type account struct{ user, password string }
+	read := reread(account{}, func() (account, error) {
 		address, err := readSecret(c.DatabaseURLFile)
 		if err != nil {
-			return login{}, err
+			return account{}, err
 		}
 		parsed, err := postgres.ParsePQ(address)
-		return login{parsed.User, parsed.Password}, err
+		return account{parsed.User, parsed.Password}, err
 	}, c.DatabaseURLFile)
 	return func(ctx context.Context) (string, string, error) {
 		l, err := read(ctx)
@@ -44,6 +45,9 @@ func Connection(c config.Kafka) (kafka.Connection, error) {
 	}
 	if file := c.SASL.PasswordFile; file != "" && c.SASL.Mechanism != "" {
 		result.ReadPassword = reread(c.SASL.Password, func() (string, error) { return readSecret(file) }, file)
+	}
+	if mechanism := login.New(c.SASL, result.ReadPassword); mechanism != nil {
+		result.Login, result.SASL, result.ReadPassword = mechanism, kafka.SASL{}, nil
 	}
 	if result.TLS != nil {
 		result.ReadTLS = reread(result.TLS, func() (*tls.Config, error) {

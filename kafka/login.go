@@ -1,0 +1,127 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/aws"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+)
+
+// These are the values of SASL.Mechanism. Use SASLPlain only over TLS, because it sends the password itself.
+const (
+	SASLPlain       = "PLAIN"
+	SASLScramSHA256 = "SCRAM-SHA-256"
+	SASLScramSHA512 = "SCRAM-SHA-512"
+
+	// SASLOAuthBearer sends the password as a bearer token, and takes no Username. Use it only over TLS. Tokens expire, so return
+	// the current one from Connection.ReadPassword.
+	SASLOAuthBearer = "OAUTHBEARER"
+
+	// SASLAWSMSKIAM logs in to Amazon MSK. Username is the access key id, and the password is the secret access key. The region
+	// comes from the broker's host name, or else from the variable AWS_REGION. For a role, use the module kafka/mskiam.
+	SASLAWSMSKIAM = "AWS_MSK_IAM"
+)
+
+// SASL says how to log in to the brokers. The zero value means no login. Printing a SASL never shows the password.
+type SASL struct {
+	Mechanism string
+	Username  string
+	Password  string `json:"-"`
+}
+
+// String returns the fields with the password hidden.
+func (s SASL) String() string {
+	password := ""
+	if s.Password != "" {
+		password = "***"
+	}
+	return fmt.Sprintf("{Mechanism:%s Username:%s Password:%s}", s.Mechanism, s.Username, password)
+}
+
+// GoString hides the password from %#v.
+func (s SASL) GoString() string { return "kafka.SASL" + s.String() }
+
+func (c Connection) validateLogin() error {
+	s := c.SASL
+	if s == (SASL{}) && c.ReadPassword == nil {
+		return nil
+	}
+	if c.Login != nil {
+		return errors.New("Login: it replaces SASL and ReadPassword, so leave them out")
+	}
+	var errs []error
+	if c.mechanism() == nil {
+		errs = append(errs, fmt.Errorf("SASL.Mechanism: %q is none of %s, %s, %s, %s and %s; set Login for another mechanism",
+			s.Mechanism, SASLPlain, SASLScramSHA256, SASLScramSHA512, SASLOAuthBearer, SASLAWSMSKIAM))
+	}
+	switch bearer := s.Mechanism == SASLOAuthBearer; {
+	case bearer && s.Username != "":
+		errs = append(errs, errors.New("SASL.Username: leave it out, because the token of OAUTHBEARER names the user"))
+	case !bearer && s.Username == "":
+		errs = append(errs, errors.New("SASL.Username: missing"))
+	}
+	if s.Password == "" && c.ReadPassword == nil {
+		errs = append(errs, errors.New("SASL.Password: missing"))
+	}
+	return errors.Join(errs...)
+}
+
+// mechanism returns nil if the connection names no known mechanism.
+func (c Connection) mechanism() sasl.Mechanism {
+	switch c.SASL.Mechanism {
+	case SASLPlain:
+		return plain.Plain(func(ctx context.Context) (plain.Auth, error) {
+			password, err := c.password(ctx)
+			return plain.Auth{User: c.SASL.Username, Pass: password}, err
+		})
+	case SASLScramSHA256:
+		return scram.Sha256(c.scramAuth)
+	case SASLScramSHA512:
+		return scram.Sha512(c.scramAuth)
+	case SASLOAuthBearer:
+		return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
+			token, err := c.password(ctx)
+			return oauth.Auth{Token: strings.TrimPrefix(strings.TrimSpace(token), "Bearer ")}, err
+		})
+	case SASLAWSMSKIAM:
+		return aws.ManagedStreamingIAM(func(ctx context.Context) (aws.Auth, error) {
+			key, err := c.password(ctx)
+			return aws.Auth{AccessKey: strings.TrimSpace(c.SASL.Username), SecretKey: strings.TrimSpace(key)}, err
+		})
+	}
+	return c.Login
+}
+
+func (c Connection) scramAuth(ctx context.Context) (scram.Auth, error) {
+	password, err := c.password(ctx)
+	return scram.Auth{User: c.SASL.Username, Pass: password}, err
+}
+
+func (c Connection) password(ctx context.Context) (string, error) {
+	if c.ReadPassword == nil {
+		return c.SASL.Password, nil
+	}
+	password, err := c.ReadPassword(ctx)
+	if err != nil {
+		return "", fmt.Errorf("read the SASL password: %w", err)
+	}
+	return password, nil
+}
+
+// sharedLogin hides a mechanism's Close method. franz-go would call it when the first of many clients ends.
+type sharedLogin struct{ sasl.Mechanism }
+
+// Authenticate names the mechanism in its error.
+func (l sharedLogin) Authenticate(ctx context.Context, host string) (sasl.Session, []byte, error) {
+	session, first, err := l.Mechanism.Authenticate(ctx, host)
+	if err != nil {
+		return nil, nil, fmt.Errorf("log in with %s: %w", l.Name(), err)
+	}
+	return session, first, nil
+}
