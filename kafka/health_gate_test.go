@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -41,6 +42,17 @@ func TestHealthNamesAnAdvertisedAddressThatLeadsNowhere(t *testing.T) {
 	require.Equal(t, numbers(0, 1), bodies(t, messages, 1))
 	require.NoError(t, p.Health())
 	require.NoError(t, s.Health())
+	require.NoError(t, s.Close())
+
+	// Above, the failed join reported the error. franz-go repeats a failed fetch without a word, so only its hooks can tell.
+	reader := subscriber(t, connection, kafka.SubscriberConfig{})
+	receive(t, subscribe(t, reader, "t")).Ack()
+	repaired.Store(false)
+	cluster.ControlKey(kmsg.Fetch.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) { return nil, net.ErrClosed, true })
+	require.Eventually(t, func() bool {
+		err := reader.Health()
+		return errors.Is(err, nowhere) && strings.Contains(err.Error(), direct.Brokers[0])
+	}, 30*time.Second, 10*time.Millisecond)
 }
 
 type errorCounter struct {
