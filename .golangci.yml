@@ -333,6 +333,7 @@ linters:
             - github.com/millrace-go/millrace/ledger
             - github.com/millrace-go/millrace/retention
             - github.com/millrace-go/millrace/metrics
+            - github.com/millrace-go/millrace/internal/inspect
             - github.com/millrace-go/millrace/internal/postgres
         service:
           list-mode: lax
@@ -435,6 +436,7 @@ linters:
             - github.com/millrace-go/millrace/internal/envelope
             - github.com/millrace-go/millrace/internal/callers
             - github.com/millrace-go/millrace/internal/coordinator
+            - github.com/millrace-go/millrace/internal/inspect
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/sentinel
@@ -456,6 +458,19 @@ linters:
           files: ["${config-path}/internal/logkeys/**", "!$test"]
           deny: *module
           allow: [github.com/millrace-go/millrace/event]
+        inspect:
+          list-mode: lax
+          files: ["${config-path}/internal/inspect/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
+            - github.com/millrace-go/millrace/inbox
+            - github.com/millrace-go/millrace/outbox
+        progress:
+          list-mode: lax
+          files: ["${config-path}/internal/progress/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/internal/typed]
         loop:
           list-mode: lax
           files: ["${config-path}/internal/loop/**", "!$test"]

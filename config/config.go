@@ -19,6 +19,7 @@ type Config struct {
 	Retention   Retention
 	Reconcile   Reconcile
 	Objective   Objective
+	Console     Console
 	Log         Log
 	Listen      string // host:port of health and metrics
 
@@ -123,6 +124,14 @@ type Objective struct {
 	Window       time.Duration // period over which the share is measured
 	AlertAfter   time.Duration // alert when the oldest waiting event is this old
 	OverdueAfter time.Duration // a person should take over when that event is this old
+}
+
+// Console says where "run --roles console" listens and who may use it.
+type Console struct {
+	Listen         string // host:port; only a loopback address needs no password
+	Password       string // of operators
+	ViewerPassword string
+	HidePayloads   bool // from viewers
 }
 
 // Log sets the level and the format of the log on stderr.

@@ -98,6 +98,11 @@ var keys = []key{
 	{name: "objective.alert_after", initial: 5 * time.Minute, target: func(c *Config) any { return &c.Objective.AlertAfter }, check: wholeMilliseconds(time.Second)},
 	{name: "objective.overdue_after", initial: time.Hour, target: func(c *Config) any { return &c.Objective.OverdueAfter }, check: wholeMilliseconds(time.Second)},
 
+	{name: "console.listen", initial: "127.0.0.1:8480", target: func(c *Config) any { return &c.Console.Listen }, check: listenAddress},
+	{name: "console.password", initial: "", secret: true, target: func(c *Config) any { return &c.Console.Password }, check: consolePassword},
+	{name: "console.viewer_password", initial: "", secret: true, target: func(c *Config) any { return &c.Console.ViewerPassword }, check: consolePassword},
+	{name: "console.hide_payloads", initial: false, target: func(c *Config) any { return &c.Console.HidePayloads }},
+
 	{name: "log.level", initial: "info", target: func(c *Config) any { return &c.Log.Level }, word: true, check: oneOf("error", "warn", "info", "debug", "trace")},
 	{name: "log.format", initial: "text", target: func(c *Config) any { return &c.Log.Format }, word: true, check: oneOf("text", "json")},
 	{name: "listen", initial: "127.0.0.1:8481", target: func(c *Config) any { return &c.Listen }, check: listenAddress},
@@ -161,7 +166,7 @@ func (k key) parse(given any) (any, error) {
 		return word, nil
 	case k.word:
 		return strings.ToUpper(word), nil
-	case strings.HasSuffix(k.name, "_url"), k.name == "schema", k.name == "listen":
+	case strings.HasSuffix(k.name, "_url"), k.name == "schema", strings.HasSuffix(k.name, "listen"):
 		return strings.TrimSpace(text), nil
 	}
 	return text, nil

@@ -60,7 +60,7 @@ func Load(sources Sources) (Config, []Setting, error) {
 		settings = append(settings, Setting{Key: k.name, Value: shown(k, value), Source: l.origin[k.name], Warning: exposed(file)})
 	}
 	if !broken {
-		for _, p := range together(c) {
+		for _, p := range append(together(c), c.Console.problems()...) {
 			l.wrong(p.Key, l.origin[p.Key], l.line(p.Key)+p.Remedy)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/millrace-go/millrace/internal/inspect"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -49,8 +50,6 @@ func (c OutboxConfig) Validate() error {
 }
 
 var (
-	//go:embed sql/waiting.sql
-	waitingSQL string
 	//go:embed sql/waiting_plan.sql
 	waitingPlanSQL string
 	//go:embed sql/parked.sql
@@ -92,7 +91,7 @@ func NewOutboxCollector(db *sql.DB, config OutboxConfig) (*OutboxCollector, erro
 	statement := func(raw string) string { return postgres.Statement(raw, config.Schema) }
 	return &OutboxCollector{
 		db: db, config: config,
-		waiting: statement(waitingSQL), waitingHeld: statement(waitingHeldSQL),
+		waiting: statement(inspect.WaitingSQL), waitingHeld: statement(waitingHeldSQL),
 		parked: statement(parkedSQL), fleet: statement(fleetSQL), top: statement(heldSQL),
 		up:           describe("database_up", "1 if PostgreSQL answered this scrape."),
 		pending:      describe("outbox_pending", "Committed events that are neither sent nor parked, of all relays. A lower bound: at most 100000 are counted, and of a held topic possibly only the first."),

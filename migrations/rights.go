@@ -149,6 +149,9 @@ var rights = map[Purpose][]Right{
 		on("publish_run", "SELECT INSERT DELETE"), on("publish_run", "UPDATE", "head witness complete"), on("publish_number", "SELECT INSERT DELETE"),
 		// A correction is a new event.
 		on("outbox", "INSERT", "event_id topic kind aggregate_type aggregate_id aggregate_version event_type event_version tenant partition_key payload metadata deliver_at"),
+		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
+		// The console lists consumers and counts what retention would delete.
+		on("inbox_topic", "SELECT"), on("retention_control", "SELECT"), on("anchor()", "EXECUTE"),
 		on("inbox", "SELECT"),
 		on("inbox", "UPDATE", "state due_at replays rounds key_hash sequence owner replay_id corrected_by updated_at"),
 		// A refill inserts inbox rows, after it has checked that retention did not delete rows of that time.

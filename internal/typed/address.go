@@ -2,6 +2,7 @@ package typed
 
 import (
 	"errors"
+	"net"
 	"net/url"
 	"regexp"
 	"strings"
@@ -49,4 +50,10 @@ func DatabaseURL(text string) (*url.URL, error) {
 		return nil, errPassword
 	}
 	return nil, errAddress
+}
+
+// Loopback reports whether a host, with or without a port, names this machine without a DNS lookup.
+func Loopback(address string) bool {
+	host := (&url.URL{Host: address}).Hostname()
+	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }

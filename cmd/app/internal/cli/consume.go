@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/progress"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -251,7 +252,7 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 		return err
 	}
 	defer client.Close()
-	groups, err := broker.Groups(ctx, client, f.groups, f.topics)
+	groups, err := progress.Groups(ctx, client, f.groups, f.topics)
 	if err != nil {
 		return err
 	}
@@ -271,7 +272,7 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 	return a.Document(report, report.show)
 }
 
-func (a *app) newGroupLag(g broker.GroupProgress, times map[broker.TopicPartition]time.Time) groupLag {
+func (a *app) newGroupLag(g progress.Group, times map[broker.TopicPartition]time.Time) groupLag {
 	group := groupLag{Group: g.Group, State: g.State, Partitions: []partitionLag{}}
 	for _, p := range g.Partitions {
 		l := partitionLag{Topic: p.Topic, Partition: p.Partition, Start: p.Start, End: p.End, Lag: p.Lag(), BehindLog: p.BehindLog()}

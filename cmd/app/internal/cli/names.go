@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/inspect"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/typed"
 	"github.com/millrace-go/millrace/retention"
@@ -25,8 +26,6 @@ var (
 	topicNamesSQL string
 	//go:embed sql/names_consumer.sql
 	consumerNamesSQL string
-	//go:embed sql/names_aggregate.sql
-	aggregateNamesSQL string
 )
 
 // warnOfUnknownNames checks the topics, the consumer and the aggregate on the command line. It only warns, because a topic may be
@@ -49,7 +48,7 @@ func (a *app) warnIfUnknown(ctx context.Context, db *sql.DB, schema, kind, name 
 		if !whole {
 			return // the command completes or refuses an id without a type
 		}
-		statement, args = aggregateNamesSQL, []any{id}
+		statement, args = inspect.AggregateNamesSQL, []any{id}
 	}
 	known, err := readNames(ctx, db, schema, statement, args...)
 	switch {
@@ -70,7 +69,7 @@ func (d deadLetters) aggregatesOf(ctx context.Context, name string) (types []str
 		aggregateType, id, err := aggregate(name)
 		return []string{aggregateType}, id, err
 	}
-	types, err = readNames(ctx, d.db, d.config.Schema, aggregateNamesSQL, name)
+	types, err = readNames(ctx, d.db, d.config.Schema, inspect.AggregateNamesSQL, name)
 	if err == nil && len(types) == 0 {
 		err = command.Usage(fmt.Errorf("--aggregate %q: no aggregate in the outbox has this id. Check it, or use TYPE/ID", name))
 	}

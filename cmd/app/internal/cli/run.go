@@ -21,7 +21,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/cmd/app/internal/web"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/console"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/kafka"
@@ -46,6 +48,7 @@ Roles:
   replay     runs detached and abandoned replays; needs no Kafka
   reconcile  reconciles every reconcile.interval and watches the oldest event
   retention  deletes old rows every retention.interval; see "retention run"
+  console    serves web pages at --console-listen, and runs replays; Kafka is optional
 
 PostgreSQL wakes the relay over one extra connection. Behind a pooler in transaction mode, set
 MILLRACE_RELAY_WAKE_UP=false, so that the relay polls.
@@ -69,7 +72,7 @@ SIGTERM (exit code 0) and Ctrl-C (130) let sends in progress finish.`,
 				return err
 			}
 			a.Resume = "Events wait in the outbox until a relay runs."
-			c, s, err := a.Prepare(cmd, command.Need{Postgres: true, Kafka: len(roles) > 1 || !slices.Contains(roles, roleReplay)})
+			c, s, err := a.Prepare(cmd, command.Need{Postgres: true, Kafka: a.needsKafka(roles)})
 			if err != nil {
 				return err
 			}
@@ -84,7 +87,8 @@ SIGTERM (exit code 0) and Ctrl-C (130) let sends in progress finish.`,
 			return nil // also while it was starting
 		}),
 	}
-	cmd.Flags().StringSliceVar(&roles, "roles", []string{roleRelay}, "roles to run: relay, replay, reconcile, retention")
+	cmd.Flags().StringSliceVar(&roles, "roles", []string{roleRelay}, "roles to run: relay, replay, reconcile, retention, console")
+	cmd.Flags().String("console-listen", "", "address of the console (MILLRACE_CONSOLE_LISTEN), default 127.0.0.1:8480")
 	cmd.Flags().String("listen", "", "address of health and metrics (MILLRACE_LISTEN), default 127.0.0.1:8481")
 	command.DatabaseFlags(cmd)
 	command.LogFlags(cmd)
@@ -104,7 +108,7 @@ func (a *app) serveRoles(ctx context.Context, c config.Config, roles []string) (
 	defer func() { err = errors.Join(err, db.Close()) }()
 	var more []prometheus.Collector
 	var work []func(context.Context)
-	if slices.Contains(roles, roleReplay) {
+	if slices.Contains(roles, roleReplay) || slices.Contains(roles, roleConsole) {
 		replayer, err := inbox.NewReplayer(db, inbox.ReplayerConfig{Schema: c.Schema}, logger)
 		if err != nil {
 			return err
@@ -133,12 +137,16 @@ func (a *app) serveRoles(ctx context.Context, c config.Config, roles []string) (
 		more = append(more, metrics.NewRetentionCollector(cleaner.Stats))
 		work = append(work, cleaner.Run)
 	}
-	return beside(ctx, work, func(ctx context.Context) error {
+	serving := func(ctx context.Context) error {
 		if slices.Contains(roles, roleRelay) {
 			return a.relayUntil(ctx, db, c, logger, more...)
 		}
 		return a.serveAlone(ctx, db, c, logger, more...)
-	})
+	}
+	if slices.Contains(roles, roleConsole) {
+		serving = withConsole(db, c, logger, serving)
+	}
+	return beside(ctx, work, serving)
 }
 
 // beside runs the work in the background while f runs.
@@ -246,14 +254,14 @@ const roleReplay = "replay"
 
 // checkRoles refuses unknown, missing and repeated roles.
 func checkRoles(roles []string) error {
-	known := []string{roleRelay, roleReplay, roleReconcile, roleRetention}
+	known := []string{roleRelay, roleReplay, roleReconcile, roleRetention, roleConsole}
 	for n, role := range roles {
 		if !slices.Contains(known, role) || slices.Contains(roles[:n], role) {
 			return command.Usage(fmt.Errorf("--roles %v: the roles are %s, each once", roles, strings.Join(known, ", ")))
 		}
 	}
 	if len(roles) == 0 {
-		return command.Usage(errors.New("--roles is empty: use relay, replay, reconcile or retention"))
+		return command.Usage(errors.New("--roles is empty: use relay, replay, reconcile, retention or console"))
 	}
 	return nil
 }
@@ -330,4 +338,31 @@ func newReconciler(db *sql.DB, c config.Config, a *app) (*ledger.Schedule, *ledg
 		return nil, nil, err
 	}
 	return ledger.NewSchedule(l, c.Reconcile.Interval, logger), watch, nil
+}
+
+// roleConsole serves the web console.
+const roleConsole = "console"
+
+// needsKafka reports whether the roles need brokers. The console uses them if they are given, or kept in a state directory.
+func (a *app) needsKafka(roles []string) bool {
+	return slices.ContainsFunc(roles, func(role string) bool { return role != roleReplay && (role != roleConsole || a.StateDir != "") })
+}
+
+// withConsole returns a function that serves the console while f runs.
+func withConsole(db *sql.DB, c config.Config, logger watermill.LoggerAdapter, f func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) (err error) {
+		pages := console.Config{Schema: c.Schema, Retention: retentionConfig(c), MaxReplays: c.Inbox.MaxReplays, Logger: logger}
+		if len(c.Kafka.Brokers) == 0 {
+			return web.Serve(ctx, db, c.Console, pages, operator(), f)
+		}
+		if pages.Connection, err = command.Connection(c.Kafka); err != nil {
+			return err
+		}
+		publisher, err := newSender(db, c, pages.Connection, logger)
+		if err != nil {
+			return command.Usage(err)
+		}
+		pages.Publisher = publisher
+		return errors.Join(web.Serve(ctx, db, c.Console, pages, operator(), f), publisher.Close())
+	}
 }

@@ -63,7 +63,7 @@ func (a *App) Say(format string, args ...any) {
 // configFlags maps the name of a flag to the key of its setting.
 var configFlags = map[string]string{
 	"database-url": "database_url", "schema": "schema", "kafka-brokers": "kafka.brokers",
-	"log-level": "log.level", "log-format": "log.format", "listen": "listen",
+	"log-level": "log.level", "log-format": "log.format", "listen": "listen", "console-listen": "console.listen",
 }
 
 // Load reads the configuration for a command.

@@ -14,10 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/internal/progress"
 	"github.com/millrace-go/millrace/internal/service"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -209,7 +209,7 @@ func exitCode(err error) int {
 		return codeTrouble
 	case is(ErrPartly):
 		return codePartly
-	case is(ErrNotFound, inbox.ErrNotFound, outbox.ErrNotFound, outbox.ErrNotPaused, broker.ErrNoGroup, migrations.ErrNoRole, retention.ErrNoConsumer, ledger.ErrNotFound):
+	case is(ErrNotFound, inbox.ErrNotFound, outbox.ErrNotFound, outbox.ErrNotPaused, progress.ErrNoGroup, migrations.ErrNoRole, retention.ErrNoConsumer, ledger.ErrNotFound):
 		return codeNotFound
 	case is(ErrConflict, inbox.ErrNotDead, inbox.ErrNotOpen, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inbox.ErrNotStopped,
 		inbox.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,

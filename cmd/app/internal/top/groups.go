@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/progress"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -59,19 +60,19 @@ func (g *groups) read(ctx context.Context, consumers []consumer) error {
 	if len(names) == 0 {
 		return nil
 	}
-	all, err := broker.Groups(ctx, g.client, names, nil)
+	all, err := progress.Groups(ctx, g.client, names, nil)
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(all, func(a, b broker.GroupProgress) int { return g.known[a.Group].agedAt.Compare(g.known[b.Group].agedAt) })
+	slices.SortFunc(all, func(a, b progress.Group) int { return g.known[a.Group].agedAt.Compare(g.known[b.Group].agedAt) })
 	now, ages := time.Now(), 0
-	for _, progress := range all {
-		if len(progress.Partitions) == 0 { // nothing is committed, so Kafka does not say what the group reads
+	for _, group := range all {
+		if len(group.Partitions) == 0 { // nothing is committed, so Kafka does not say what the group reads
 			continue
 		}
-		c, known := byName[progress.Group], g.known[progress.Group]
+		c, known := byName[group.Group], g.known[group.Group]
 		var committed, lag int64
-		for _, p := range progress.Partitions {
+		for _, p := range group.Partitions {
 			committed, lag, c.BehindLog = committed+p.Next(), lag+p.Lag(), c.BehindLog || p.BehindLog()
 		}
 		if lag == 0 {
@@ -79,19 +80,19 @@ func (g *groups) read(ctx context.Context, consumers []consumer) error {
 		} else if now.Sub(known.agedAt) >= window && ages < agesPerSample {
 			ages++
 			known.agedAt = now
-			if known.oldestMS, err = g.oldest(ctx, progress); err != nil {
+			if known.oldestMS, err = g.oldest(ctx, group); err != nil {
 				return err
 			}
 		}
 		c.HandledPerSecond, c.Lag, c.OldestMS = known.handled.rate(now, committed), new(float64(lag)), known.oldestMS
-		c.Stopped = progress.State == "Empty"
+		c.Stopped = group.State == "Empty"
 	}
 	return nil
 }
 
 // oldest returns the age of the group's oldest uncommitted record, or nil if no record could be read in time.
-func (g *groups) oldest(ctx context.Context, progress broker.GroupProgress) (milliseconds *int64, err error) {
-	times, err := broker.FirstTimes(ctx, g.connection, progress.Partitions)
+func (g *groups) oldest(ctx context.Context, group progress.Group) (milliseconds *int64, err error) {
+	times, err := broker.FirstTimes(ctx, g.connection, group.Partitions)
 	for _, at := range times {
 		if age := max(0, time.Since(at).Milliseconds()); milliseconds == nil || age > *milliseconds {
 			milliseconds = &age

@@ -1,0 +1,173 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+// action is a change that an operator can make. Its function makes the preview and, once that is confirmed, the change.
+type action struct {
+	title, verb, effect string
+	home                string // the page that lists what it changes
+	run                 func(context.Context, *change) error
+}
+
+func (c *console) actions() map[string]action {
+	return map[string]action{
+		"dlq-replay": {"Replay dead letters", "Replay",
+			"The consumer handles each event again, unchanged. Other consumers are not affected.", "failures", c.replay},
+		"dlq-resume": {"Continue a replay", "Continue", "The replay releases its remaining events.", "replay", c.resumeReplay},
+		"dlq-correct": {"Correct an event", "Publish the correction",
+			"The correction replaces the failed event, so you need no replay. Every consumer of the topic receives it.", "failures", c.correct},
+		"dlq-discard":   {"Discard failed events", "Discard", "The consumer never handles these events. You cannot undo this.", "failures", c.discard},
+		"dlq-assign":    {"Assign failed events", "Assign", "This records who repairs the events.", "failures", c.assign},
+		"outbox-pause":  {"Pause sending", "Pause", "Events wait in the outbox until you resume. Writers continue.", "outbox", c.pause((*outbox.Operator).Pause)},
+		"outbox-resume": {"Resume sending", "Resume", "The waiting events are sent in order.", "outbox", c.pause((*outbox.Operator).Resume)},
+		"outbox-confirm": {"Confirm a number of partitions", "Confirm",
+			"Keys move to other partitions. Wait until the topic's consumers have no lag, or events can be handled out of order.", "outbox", c.confirm},
+		"outbox-retry": {"Retry parked events", "Retry", "The relay tries each event at once. The order of its key is kept.", "outbox", c.parked((*outbox.Operator).Retry)},
+		"outbox-skip": {"Skip parked events", "Skip",
+			"Later events of the same key are sent. The skipped event stays quarantined, and a retry sends it out of order.", "outbox", c.parked((*outbox.Operator).Skip)},
+		"outbox-discard": {"Discard parked events", "Discard", "These events are never sent. You cannot undo this.", "outbox", c.parked((*outbox.Operator).Discard)},
+		"reconcile-repair": {"Send missing events again", "Send",
+			"The events keep their ids, so a consumer that has one skips it. The next reconciliation closes their findings.", "reconciliation", c.repair},
+		"reconcile-explain": {"Explain a finding", "Explain",
+			"The finding stops counting as open, and retention may delete its event.", "reconciliation", c.explainFinding},
+	}
+}
+
+// change is one use of an action, and the data of its page.
+type change struct {
+	Verb, Effect, Back string
+	Fields             []field
+	Summary            string // what would change; "" = there is no preview
+	Count              int
+	Rows               []previewRow
+	Diff               *inbox.PayloadDiff
+	Warnings           []string
+	Override           string // a link that ignores the limits of a replay
+	Command            string
+	CommandOnly        bool
+	Reason, Problem    string
+
+	page   *page
+	schema string
+	apply  bool
+	expect *int // the count that the operator confirmed; nil in a preview
+	by     inbox.By
+}
+
+// field is a value that the operator types before the preview.
+type field struct{ Name, Label, Value string }
+
+type previewRow struct{ Name, Note string }
+
+// previewRows is how many events a preview names.
+const previewRows = 10
+
+func (c *console) act(ctx context.Context, p *page, a action) error {
+	fresh := func() *change {
+		ch := &change{
+			Verb: a.verb, Effect: a.effect, Back: p.Link(a.home, "override", ""), Reason: strings.TrimSpace(p.posted.Get("reason")),
+			page: p, schema: c.config.Schema, by: inbox.By{Actor: p.User.Name, Reason: "preview"},
+		}
+		if id := p.Query.Get("event"); id != "" {
+			ch.Back = link("event", "id", id)
+		}
+		return ch
+	}
+	var failure error
+	if p.posted.Has("confirm") {
+		if failure = c.apply(ctx, fresh(), a); failure == nil {
+			return nil
+		}
+	}
+	// After a failure, the operator gets a current preview and keeps what was typed.
+	ch := fresh()
+	err := a.run(ctx, ch)
+	if err != nil {
+		ch.Summary = ""
+	}
+	if failure == nil {
+		failure = err
+	}
+	if failure != nil {
+		p.status, ch.Problem = http.StatusConflict, failure.Error()
+	}
+	p.Data = ch
+	return nil
+}
+
+func (c *console) apply(ctx context.Context, ch *change, a action) error {
+	confirmed, err := strconv.Atoi(ch.page.posted.Get("confirm"))
+	switch {
+	case err != nil || confirmed < 1:
+		return errors.New("Nothing was changed. Confirm the preview below.")
+	case ch.Reason == "":
+		return errors.New("Nothing was changed. Give a reason for the audit.")
+	}
+	ch.apply, ch.expect, ch.by.Reason = true, &confirmed, ch.Reason
+	defer c.cache.forget()
+	if err := a.run(ctx, ch); errors.Is(err, inbox.ErrUnexpectedCount) {
+		return fmt.Errorf("Nothing was changed, because the events differ from your preview. Check it again (%w).", err)
+	} else if err != nil {
+		return err
+	}
+	ch.page.redirect = ch.Back + "?done=1"
+	if strings.Contains(ch.Back, "?") {
+		ch.page.redirect = ch.Back + "&done=1"
+	}
+	return nil
+}
+
+// ask adds a field and returns its value.
+func (ch *change) ask(name, label, initial string) string {
+	if ch.page.posted.Has(name) {
+		initial = ch.page.posted.Get(name)
+	}
+	ch.Fields = append(ch.Fields, field{name, label, initial})
+	return initial
+}
+
+// answered reports whether the operator has sent the fields.
+func (ch *change) answered() bool { return len(ch.page.posted) > 0 }
+
+// command sets the command that does the same. The flags are pairs of name and value, and empty values are left out.
+func (ch *change) command(name string, args []string, flags ...string) {
+	words := []string{"millrace", name}
+	if ch.schema != inbox.DefaultSchema {
+		flags = append(flags, "schema", ch.schema)
+	}
+	for pair := range slices.Chunk(append(flags, "reason", "REASON"), 2) {
+		if pair[1] != "" {
+			words = append(words, "--"+pair[0], shellWord(pair[1]))
+		}
+	}
+	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
+		words = append(words, "--")
+	}
+	for _, arg := range args {
+		words = append(words, shellWord(arg))
+	}
+	ch.Command = strings.Join(words, " ")
+}
+
+// add counts an event for the preview, unless err says why it cannot be changed.
+func (ch *change) add(eventID, note string, err error) {
+	if err != nil {
+		note = "stays unchanged: " + err.Error()
+	} else {
+		ch.Count++
+	}
+	if len(ch.Rows) < previewRows {
+		ch.Rows = append(ch.Rows, previewRow{eventID, note})
+	}
+}

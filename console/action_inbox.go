@@ -1,0 +1,238 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inspect"
+	"github.com/millrace-go/millrace/internal/typed"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+// driveTime is how long a request drives a replay. Any inbox.Replayer continues it.
+const driveTime = 3 * time.Second
+
+// selection returns the named event, or else all events that match the filters.
+func (ch *change) selection() (inbox.Selection, error) {
+	if query := ch.page.Query; query.Has("event") {
+		return inbox.Selection{Events: []inbox.Ref{{Consumer: query.Get("consumer"), EventID: query.Get("event")}}}, nil
+	}
+	filter, err := failureFilter(ch.page)
+	return inbox.Selection{Filter: filter}, err
+}
+
+// describe sets the summary and the command for a selection.
+func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
+	ch.Summary = count(ch.Count, "event")
+	if s.Events != nil {
+		ch.command(command, []string{s.Events[0].EventID}, append(flags, "consumer", s.Events[0].Consumer)...)
+		return
+	}
+	f := s.Filter
+	ch.command(command, nil, append(flags, "consumer", f.Consumer, "topic", f.Topic, "group", f.Fingerprint, "class", f.ErrorClass,
+		"state", f.State, "owner", f.Owner, "confirm", strconv.Itoa(ch.Count))...)
+}
+
+func (c *console) replay(ctx context.Context, ch *change) error {
+	selection, err := ch.selection()
+	if err != nil {
+		return err
+	}
+	request := inbox.ReplayRequest{Selection: selection, DedupWindow: c.config.Retention.Window().Dedup, MaxReplays: c.config.MaxReplays, Expect: ch.expect}
+	var override string
+	if ch.page.filter("override") != "" {
+		request.Override, override = ch.by.Reason, "REASON"
+		ch.Warnings = append(ch.Warnings, "This ignores the limits on age and number of replays. An event older than the dedup window can repeat an effect.")
+	}
+	if ch.apply {
+		job, err := c.store.BeginReplay(ctx, request, ch.by)
+		if err != nil {
+			return err
+		}
+		if selection.Events == nil {
+			ch.Back = link("replay", "id", job.ID)
+		}
+		c.drive(ctx, ch, job.ID)
+		return nil
+	}
+	plan, err := c.store.PlanReplay(ctx, request)
+	if err != nil {
+		return err
+	}
+	ch.Count = plan.Count
+	ch.describe("dlq replay", selection, "override", override)
+	for _, part := range plan.Parts {
+		note := count(part.Count, "event")
+		if part.Refusal != "" {
+			note += " skipped: " + part.Refusal
+		}
+		if part.Refusal == inbox.RefusedTooOld || part.Refusal == inbox.RefusedQuarantined {
+			ch.Override = ch.page.Link(ch.page.Name, "override", 1)
+		}
+		ch.Rows = append(ch.Rows, previewRow{part.Consumer + " on " + part.Topic, note})
+	}
+	overtaken, total, err := c.store.Overtaken(ctx, request)
+	if total > 0 {
+		ch.Warnings = append(ch.Warnings, fmt.Sprintf("For %s, the consumer has handled a newer version, such as of %s/%s. The replay can overwrite newer data.",
+			count(total, "event"), overtaken[0].AggregateType, overtaken[0].AggregateID))
+	}
+	return err
+}
+
+// drive works on a replay for driveTime. If it is unfinished then, the operator is sent to its page, which says what it needs.
+func (c *console) drive(ctx context.Context, ch *change, id string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), driveTime)
+	defer cancel()
+	job, err := c.replayer.Drive(ctx, id)
+	if err == nil {
+		return
+	}
+	if job.Total != 1 || job.Waiting > 0 {
+		ch.Back = link("replay", "id", id)
+	}
+	if ctx.Err() == nil && !errors.Is(err, inbox.ErrReplayHeld) && !errors.Is(err, inbox.ErrReplayStopped) {
+		c.config.Logger.Error("Replay is interrupted", err, watermill.LogFields{"replay_id": id})
+	}
+}
+
+func (c *console) resumeReplay(ctx context.Context, ch *change) error {
+	job, err := c.store.ReplayJob(ctx, ch.page.filter("id"))
+	if err != nil {
+		return err
+	}
+	if job.State != "stopped" {
+		return fmt.Errorf("The replay is %s. Only a stopped replay can be continued.", job.State)
+	}
+	ch.Count, ch.Summary = 1, count(job.Waiting, "remaining event")
+	ch.command("dlq replay", nil, "resume", job.ID)
+	if ch.apply {
+		if err := c.store.ResumeReplay(ctx, job.ID, nil, ch.by); err != nil {
+			return err
+		}
+		c.drive(ctx, ch, job.ID)
+	}
+	return nil
+}
+
+func (c *console) discard(ctx context.Context, ch *change) error {
+	return ch.operate("dlq discard", func(op inbox.Operation) ([]inbox.Change, error) { return c.store.Discard(ctx, op, ch.by) })
+}
+
+func (c *console) assign(ctx context.Context, ch *change) error {
+	owner := strings.TrimSpace(ch.ask("to", "Owner: a person or a team", ch.by.Actor))
+	switch {
+	case ch.page.Query.Get("owner") != "": // the command has no such filter
+		return errors.New("Remove the filter by owner, and select the events by consumer, topic or group.")
+	case !ch.answered():
+		return nil
+	case owner == "":
+		return errors.New("Name an owner.")
+	}
+	return ch.operate("dlq assign", func(op inbox.Operation) ([]inbox.Change, error) { return c.store.Assign(ctx, owner, op, ch.by) }, "owner", owner)
+}
+
+func (ch *change) operate(command string, do func(inbox.Operation) ([]inbox.Change, error), flags ...string) error {
+	selection, err := ch.selection()
+	if err != nil {
+		return err
+	}
+	changes, err := do(inbox.Operation{Selection: selection, Expect: ch.expect, DryRun: !ch.apply})
+	for _, one := range changes {
+		ch.add(one.EventID, one.State+" in "+one.Consumer, one.Err)
+	}
+	ch.describe(command, selection, flags...)
+	return err
+}
+
+func (c *console) correct(ctx context.Context, ch *change) error {
+	ref := inbox.Ref{Consumer: ch.page.Query.Get("consumer"), EventID: ch.page.Query.Get("event")}
+	original, err := c.store.Show(ctx, ref.Consumer, ref.EventID)
+	if err != nil {
+		return err
+	}
+	if original.State == "done" {
+		return errors.New("The consumer has handled this event, so there is nothing to correct.")
+	}
+	history, err := inspect.ReadHistory(ctx, c.db, c.config.Schema, ref.EventID)
+	if err != nil {
+		return err
+	}
+	for _, row := range history.Rows {
+		if row.State == "done" {
+			ch.Warnings = append(ch.Warnings, row.Consumer+" has handled the original, and will handle the correction too.")
+		}
+		if row.CorrectedBy != "" {
+			ch.Warnings = append(ch.Warnings, "This event was corrected for "+row.Consumer+", and every consumer receives that correction.")
+		}
+	}
+	correction := inbox.Correction{Ref: ref, DryRun: !ch.apply}
+	correction.Payload, err = ch.askPayload(original.Payload)
+	var version string
+	if history.Written != nil && history.Written.AggregateType != "" { // the original's version is taken
+		version = typed.Word(ch.ask("version", `Aggregate version: "next" if you use outbox.NextVersion, or else a free number`, "next"))
+		correction.Version = outbox.Tables{Schema: c.config.Schema}.NextVersion
+		if version != "next" {
+			n, bad := strconv.ParseInt(version, 10, 64)
+			if bad != nil || n < 1 {
+				return fmt.Errorf(`The aggregate version %q must be a positive number or "next".`, version)
+			}
+			correction.Version = func(context.Context, *sql.Tx, string, string) (int64, error) { return n, nil }
+		}
+	}
+	if !ch.answered() {
+		ch.Rows = []previewRow{{"It failed with", original.LastError}}
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Schema: c.config.Schema}, nil)
+	if err != nil {
+		return err
+	}
+	corrected, err := c.store.Correct(ctx, correction, publisher, ch.by)
+	ch.Count, ch.Summary, ch.Diff = 1, "1 event to "+corrected.Topic, &corrected.Diff
+	ch.command("dlq correct", []string{ref.EventID}, "consumer", ref.Consumer, "payload", "FILE", "aggregate-version", version)
+	return errors.Join(err, publisher.Close())
+}
+
+// askPayload lets the operator edit a payload. A browser sends every line break as CRLF and cannot keep other control characters, so
+// a payload that has them is edited as base64.
+func (ch *change) askPayload(original []byte) (payload []byte, err error) {
+	if text := string(indented(original)); visible(text) == text {
+		payload = []byte(strings.ReplaceAll(ch.ask("payload", "Payload", text), "\r\n", "\n"))
+	} else {
+		encoded := ch.ask("payload", "Payload as base64, because it is not plain text", base64.StdEncoding.EncodeToString(original))
+		if payload, err = base64.StdEncoding.DecodeString(strings.Join(strings.Fields(encoded), "")); err != nil {
+			return nil, fmt.Errorf("The payload must be base64: %w.", err)
+		}
+	}
+	if original == nil && len(payload) == 0 {
+		return nil, inbox.ErrUnchanged
+	}
+	if !json.Valid(original) {
+		return payload, nil
+	}
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(payload, new(json.RawMessage))); ok {
+		return nil, fmt.Errorf("The original is JSON, but this payload is not. Mend line %d: %w.", 1+bytes.Count(payload[:syntax.Offset], []byte("\n")), syntax)
+	}
+	var before, after bytes.Buffer
+	if err := errors.Join(json.Compact(&before, original), json.Compact(&after, payload)); err != nil {
+		return nil, err
+	}
+	if before.String() == after.String() {
+		return nil, inbox.ErrUnchanged
+	}
+	return after.Bytes(), nil
+}

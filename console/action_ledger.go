@@ -1,0 +1,55 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/millrace-go/millrace/ledger"
+)
+
+// repairLimit is how many events one repair sends. At the default rate that takes ten seconds, which fits in a request.
+const repairLimit = 500
+
+func (c *console) repair(ctx context.Context, ch *change) error {
+	request := ledger.RepairRequest{RunID: ch.page.filter("run"), Limit: repairLimit, By: ch.by}
+	if ch.apply {
+		if c.config.Publisher == nil {
+			return errors.New("Nothing was sent, because this console has no publisher.")
+		}
+		request.Expect = new(int64(*ch.expect))
+		report, err := c.ledger.Repair(ctx, c.config.Publisher, request)
+		if err == nil && report.Sent < *request.Expect {
+			err = errors.New("the others have left the outbox")
+		}
+		if err != nil {
+			return fmt.Errorf("%s sent: %w", count(report.Sent, "event"), err)
+		}
+		return nil
+	}
+	plan, err := c.ledger.PlanRepair(ctx, request)
+	for _, e := range plan.Events {
+		ch.add(e.EventID, "missing in its topic", nil)
+	}
+	ch.Summary = count(ch.Count, "event")
+	if ch.Count == repairLimit {
+		ch.Warnings = append(ch.Warnings, "One repair sends at most "+ch.Summary+". Repeat it for the rest.")
+	}
+	if ch.CommandOnly = c.config.Publisher == nil; ch.CommandOnly {
+		ch.Warnings = append(ch.Warnings, "This console has no publisher. Run the command below.")
+	}
+	ch.command("reconcile repair", nil, "run", plan.RunID, "limit", strconv.Itoa(repairLimit), "confirm", strconv.Itoa(ch.Count))
+	return err
+}
+
+func (c *console) explainFinding(ctx context.Context, ch *change) error {
+	kind, subject := ch.page.Query.Get("kind"), ch.page.Query.Get("subject")
+	ch.add(subject, kind, nil)
+	ch.Summary, ch.Back = "1 finding", link("reconciliation")
+	ch.command("reconcile explain", []string{kind, subject})
+	if !ch.apply {
+		return nil
+	}
+	return c.ledger.Explain(ctx, kind, subject, ch.by)
+}

@@ -1,0 +1,86 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/millrace-go/millrace/outbox"
+)
+
+func (c *console) operatorFor(ch *change) (*outbox.Operator, error) {
+	return outbox.NewOperator(c.db, outbox.OperatorConfig{Schema: c.config.Schema, Actor: ch.by.Actor})
+}
+
+// outboxCommand returns the command of an outbox action, whose route has the same words.
+func (ch *change) outboxCommand() string { return strings.Replace(ch.page.Name, "-", " ", 1) }
+
+func (c *console) pause(do func(*outbox.Operator, context.Context, outbox.Pause, bool) error) func(context.Context, *change) error {
+	return func(ctx context.Context, ch *change) error {
+		ch.Back = link("outbox")
+		query := ch.page.Query
+		pause := outbox.Pause{Topic: query.Get("topic"), AggregateType: query.Get("type"), AggregateID: query.Get("id"), Reason: ch.by.Reason}
+		if pause.Topic == "" && pause.AggregateType == "" {
+			name := strings.TrimSpace(ch.ask("name", "A topic, or an aggregate as TYPE/ID", ""))
+			if !ch.answered() {
+				return nil
+			}
+			if aggregateType, id, ok := strings.Cut(name, "/"); ok {
+				pause.AggregateType, pause.AggregateID = aggregateType, id
+			} else {
+				pause.Topic = name
+			}
+			ch.Warnings = append(ch.Warnings, "Check the spelling: you can also pause a name that has no events yet.")
+		}
+		operator, err := c.operatorFor(ch)
+		if err != nil {
+			return err
+		}
+		ch.Count, ch.Summary = 1, pause.String()
+		flag, value, _ := strings.Cut(pause.String(), " ")
+		ch.command(ch.outboxCommand(), nil, flag, value)
+		return do(operator, ctx, pause, !ch.apply)
+	}
+}
+
+func (c *console) confirm(ctx context.Context, ch *change) error {
+	ch.Back = link("outbox")
+	topic := ch.page.filter("topic")
+	text := strings.TrimSpace(ch.ask("partitions", "Current number of partitions of "+topic, ""))
+	if !ch.answered() {
+		return nil
+	}
+	partitions, err := strconv.ParseInt(text, 10, 32)
+	if err != nil {
+		return fmt.Errorf("The partitions %q must be a whole number, such as 12.", text)
+	}
+	operator, err := c.operatorFor(ch)
+	if err != nil {
+		return err
+	}
+	ch.Count, ch.Summary = 1, count(partitions, "partition")+" for "+topic
+	ch.command(ch.outboxCommand(), nil, "topic", topic, "partitions", fmt.Sprint(partitions))
+	return operator.ConfirmPartitions(ctx, topic, int32(partitions), ch.by.Reason, !ch.apply)
+}
+
+func (c *console) parked(do func(*outbox.Operator, context.Context, outbox.Operation) ([]outbox.Change, error)) func(context.Context, *change) error {
+	return func(ctx context.Context, ch *change) error {
+		operator, err := c.operatorFor(ch)
+		if err != nil {
+			return err
+		}
+		op := outbox.Operation{EventIDs: ch.page.Query["event"], Matching: parkedFilter(ch.page), Expect: ch.expect, Reason: ch.by.Reason, DryRun: !ch.apply}
+		changes, err := do(operator, ctx, op)
+		for _, one := range changes {
+			ch.add(one.EventID, "will be "+one.State, one.Err)
+		}
+		ch.Summary = count(ch.Count, "event")
+		var flags []string
+		if op.EventIDs == nil {
+			flags = []string{"state", op.Matching.State, "topic", op.Matching.Topic, "confirm", strconv.Itoa(ch.Count)}
+		}
+		ch.command(ch.outboxCommand(), op.EventIDs, flags...)
+		return err
+	}
+}

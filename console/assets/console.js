@@ -1,0 +1,82 @@
+// The pages work without this script. It adds local times, updates, copy buttons and the key "/".
+"use strict";
+const main = document.querySelector("main");
+const stale = document.querySelector("#stale");
+const all = (selector) => [...main.querySelectorAll(selector)];
+let paused = false, edited = false, updating = false;
+
+function enhance() {
+  const now = new Date();
+  for (const element of all("time")) {
+    const time = new Date(element.dateTime);
+    const today = time.toDateString() === now.toDateString();
+    element.title = time.toLocaleString([], { dateStyle: "medium", timeStyle: "long" });
+    if (!element.matches(".ago")) element.textContent = time.toLocaleString([], { dateStyle: today ? undefined : "medium", timeStyle: "medium" });
+  }
+  // Browsers offer the clipboard only on HTTPS and loopback.
+  for (const button of all(navigator.clipboard ? "#pause, .copy" : "#pause")) button.hidden = false;
+}
+
+// An update must not take away what the reader is typing, selecting or pressing.
+function busy() {
+  return paused || edited || document.hidden || !getSelection().isCollapsed || main.querySelector(":is(input, select, pre):focus, :active");
+}
+
+function replace(fresh) {
+  const identity = (element) => element.getAttribute("href") ?? element.dataset.key ?? element.textContent;
+  const controls = (name) => all("a, button, summary").filter((element) => identity(element) === name);
+  const focused = identity(document.activeElement);
+  const place = controls(focused).indexOf(document.activeElement);
+  const open = all("details[open]").map(identity);
+  const scrolled = all("pre").map((pre) => pre.scrollTop);
+  main.replaceChildren(...fresh.childNodes);
+  enhance();
+  for (const details of all("details")) details.open = open.includes(identity(details));
+  all("pre").forEach((pre, n) => (pre.scrollTop = scrolled[n] ?? 0));
+  controls(focused)[place]?.focus({ preventScroll: true });
+}
+
+async function update() {
+  if (updating || busy()) return;
+  updating = true;
+  try {
+    const response = await fetch(location.href, { redirect: "error", signal: AbortSignal.timeout(20000) });
+    const page = new DOMParser().parseFromString(await response.text(), "text/html");
+    const fresh = page.querySelector("main[data-live]");
+    if (!response.ok || !fresh) throw new Error(page.querySelector("main [role=alert]")?.textContent ?? "Reload it to log in again.");
+    if (!busy()) replace(fresh);
+    stale.textContent = "";
+  } catch (error) {
+    const text = "This page is out of date. " + error.message;
+    if (stale.textContent !== text) stale.textContent = text;
+  } finally {
+    updating = false;
+  }
+}
+
+main.addEventListener("input", () => (edited = true));
+main.addEventListener("click", ({ target }) => {
+  if (target.id === "pause") {
+    paused = !paused;
+    target.textContent = paused ? "Resume updates" : "Pause updates";
+  } else if (target.matches(".copy")) {
+    navigator.clipboard.writeText(target.previousElementSibling.textContent)
+      .then(() => (target.textContent = "Copied"), () => (target.textContent = "Not copied"));
+  }
+});
+document.addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.matches("input, textarea, select")) return;
+  event.preventDefault();
+  document.querySelector("[name=q]").select();
+});
+
+enhance();
+if ("live" in main.dataset) {
+  const address = new URL(location.href);
+  if (address.searchParams.has("done")) {
+    address.searchParams.delete("done");
+    history.replaceState(null, "", address.search || address.pathname);
+  }
+  setInterval(update, 5000);
+  document.addEventListener("visibilitychange", update);
+}

@@ -1,0 +1,89 @@
+//go:build full
+
+package browser_test
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+
+	"github.com/go-rod/rod/lib/proto"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/ledger"
+)
+
+var screenshots = flag.String("screenshots", "", "folder that receives a picture of each page")
+
+func TestEveryPageFits(t *testing.T) {
+	brokers := testkit.StartKafkaAs(t, service.KafkaConfig{}).Brokers()
+	testkit.MakeTopic(t, brokers, "orders", 3)
+	s := openShop(t, brokers, "orders", "billing", "shipping")
+	for n := range 300 {
+		s.place(strconv.Itoa(4400+n), "EUR")
+	}
+	s.await(600, "millrace.inbox")
+	// The orders are spread over the last hour, so that the charts have a shape.
+	s.exec(`update millrace.outbox set created_at = now() - interval '11.5 seconds' * greatest(0, 300 - position + 9 * sin(position / 19.0));
+		update millrace.inbox i set updated_at = o.created_at from millrace.outbox o where o.event_id = i.event_id`)
+	s.bankDown.Store(true)
+	id, replayed := s.place("4711", "Euro"), s.place("4712", "EUR")
+	for n := range 3 {
+		s.place(strconv.Itoa(4713+n), "EUR")
+	}
+	s.await(5, "millrace.inbox where state = 'dead'")
+	s.bankDown.Store(false)
+	s.open("/operator/dlq-replay?consumer=billing&event=" + replayed)
+	s.confirm("Try one with the rotated API key")
+	s.open("/operator/outbox-pause?type=order&id=4800")
+	s.confirm("Suspected fraud")
+	s.place("4800", "EUR")
+	s.await(1, "millrace.outbox_parked")
+	s.exec("update millrace.outbox set payload = '{}' where position = 7")
+	l, err := ledger.New(s.db, ledger.Config{Connection: kafka.Connection{Brokers: brokers}}, nil)
+	require.NoError(t, err)
+	_, err = l.Run(t.Context())
+	require.NoError(t, err)
+	s.open("/operator/dlq-assign?consumer=billing&event=" + id)
+	s.press("#preview")
+	s.confirm("I will ask the shop team")
+	var job string
+	require.NoError(t, s.db.QueryRow("select id from millrace.replay").Scan(&job))
+
+	for name, path := range map[string]string{
+		"overview": "", "failures": "failures", "event": "event?id=" + id, "search": "search?q=4711", "outbox": "outbox", "consumers": "consumers",
+		"reconciliation": "reconciliation", "retention": "retention", "audit": "audit", "replay": "replay?id=" + job,
+		"correct": "dlq-correct?consumer=billing&event=" + id,
+	} {
+		s.open("/operator/" + path)
+		if name == "correct" {
+			s.fill("payload", `{"order": "4711", "cents": 12900, "currency": "EUR"}`)
+			s.press("#preview")
+		}
+		require.False(t, s.page.MustHas("main [role=alert]"), name)
+		assert.False(t, s.page.MustHas(":is(input, select, textarea):not(label *, [aria-label], [type=hidden])"), "%s has a field without a label", name)
+		for _, width := range []int{1280, 880, 390} {
+			s.page.MustSetViewport(width, 400, 1, false)
+			assert.LessOrEqual(t, s.page.MustEval("() => document.documentElement.scrollWidth").Int(), width, name)
+			if *screenshots != "" && width != 880 {
+				s.photograph(fmt.Sprintf("%s-%d", name, width))
+			}
+		}
+	}
+}
+
+func (s *shop) photograph(name string) {
+	for _, scheme := range []string{"light", "dark"} {
+		require.NoError(s.t, proto.EmulationSetEmulatedMedia{Features: []*proto.EmulationMediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}.Call(s.page))
+		picture, err := s.page.Screenshot(true, &proto.PageCaptureScreenshot{Format: proto.PageCaptureScreenshotFormatWebp, Quality: new(55)})
+		require.NoError(s.t, err)
+		require.NoError(s.t, os.WriteFile(filepath.Join(*screenshots, name+"-"+scheme+".webp"), picture, 0o644))
+	}
+}

@@ -1,0 +1,139 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lib/pq"
+)
+
+// period is the time that a chart covers: a number of bars of so many seconds.
+type period struct{ bars, seconds int64 }
+
+// periods are keyed by their hours.
+var periods = map[string]period{"1": {30, 120}, "6": {36, 600}, "24": {24, 3600}}
+
+// countingBudget is how long one reading counts older bars. The following readings count the rest.
+const countingBudget = 80 * time.Millisecond
+
+// counted holds the numbers of one bar.
+type counted struct {
+	written, handled int64
+	estimated        bool
+}
+
+// finishedBars keeps the bars whose time is over, by their start, so that each is counted once.
+type finishedBars struct {
+	mu sync.Mutex
+	of map[period]map[int64]counted
+}
+
+// activity is the charts of one period.
+type activity struct {
+	Charts  [3]chart
+	From    time.Time
+	Step    time.Duration
+	Partial bool // some bars are not counted yet
+}
+
+func (a activity) unfinished() bool { return a.Partial }
+
+type chart struct {
+	Name        string
+	Total, Peak int64
+	Estimated   bool
+	Bars        []bar
+}
+
+type bar struct {
+	At      time.Time
+	Events  int64
+	Unknown bool
+}
+
+// Height returns the height of a bar in percent. A single event stays visible.
+func (c chart) Height(b bar) int64 {
+	if b.Events == 0 {
+		return 0
+	}
+	return max(2, 100*b.Events/c.Peak)
+}
+
+func (c *chart) add(start, events int64, known bool) {
+	c.Bars = append(c.Bars, bar{time.Unix(start, 0), events, !known})
+	c.Total, c.Peak = c.Total+events, max(c.Peak, events)
+}
+
+func (c *console) activity(ctx context.Context, of period) (activity, error) {
+	c.bars.mu.Lock()
+	defer c.bars.mu.Unlock()
+	var starts, failed []int64
+	all, finished := map[int64]counted{}, map[int64]counted{}
+	err := c.read(ctx, func(r *reader) {
+		for n := range of.bars {
+			starts = append(starts, (r.now.Unix()/of.seconds-of.bars+1+n)*of.seconds)
+		}
+		failed = rows(ctx, r, r.file("failed"), column[int64], pq.Array(starts), of.seconds)
+		began, progressed := time.Now(), false
+		for _, start := range slices.Backward(starts) {
+			over := start+of.seconds < r.now.Unix()-60 // rows get their time before they commit
+			b, known := c.bars.of[of][start]
+			if !known {
+				if progressed && time.Since(began) > countingBudget {
+					continue
+				}
+				b, progressed = r.count(ctx, start, min(start+of.seconds, r.now.Unix()+1)), over
+			}
+			all[start] = b
+			if over {
+				finished[start] = b
+			}
+		}
+	})
+	if err != nil {
+		return activity{}, err
+	}
+	if c.bars.of == nil {
+		c.bars.of = map[period]map[int64]counted{}
+	}
+	c.bars.of[of] = finished
+
+	written, handled, dead := chart{Name: "written", Estimated: true}, chart{Name: "handled"}, chart{Name: "failed"}
+	for n, start := range starts {
+		b, known := all[start]
+		written.add(start, b.written, known)
+		handled.add(start, b.handled, known)
+		handled.Estimated = handled.Estimated || b.estimated
+		dead.add(start, failed[n], true)
+	}
+	return activity{[3]chart{written, handled, dead}, time.Unix(starts[0], 0), time.Duration(of.seconds) * time.Second, len(all) < len(starts)}, nil
+}
+
+func (r *reader) count(ctx context.Context, from, to int64) counted {
+	b := counted{written: r.written(ctx, from, to)}
+	for _, h := range r.handled(ctx, from, to) {
+		b.handled, b.estimated = b.handled+h.events, b.estimated || h.estimated
+	}
+	return b
+}
+
+// written returns the number of positions used between two times. That includes writes that were rolled back.
+func (r *reader) written(ctx context.Context, from, to int64) int64 {
+	positions := rows(ctx, r, r.file("positions"), column[int64], pq.Array([]int64{from, to}))
+	if r.err != nil {
+		return 0
+	}
+	return max(0, positions[1]-positions[0])
+}
+
+type handledCount struct {
+	consumer, topic string
+	events          int64
+	estimated       bool
+}
+
+func (r *reader) handled(ctx context.Context, from, to int64) []handledCount {
+	return rows(ctx, r, r.file("handled"), func(h *handledCount) []any { return []any{&h.consumer, &h.topic, &h.events, &h.estimated} }, from, to)
+}

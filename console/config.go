@@ -1,0 +1,100 @@
+package console
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/retention"
+)
+
+// Config configures a console. Only Authorize is required.
+type Config struct {
+	// Authorize says who sent a request. The console calls it for every request, concurrently. Return the zero User to refuse
+	// the request with status 403.
+	Authorize func(*http.Request) User
+
+	// Schema holds the tables. The default is inbox.DefaultSchema.
+	Schema string
+	// HidePayloads hides payloads, headers and keys from viewers. They still see ids, aggregates and error texts.
+	HidePayloads bool
+	// FrameAncestors lists the origins that may show the console in a frame, such as "https://admin.example.com". By default
+	// none may.
+	FrameAncestors []string
+
+	// Connection lets the console ask Kafka which consumers are behind or away. Without brokers, it shows only what the
+	// database knows.
+	Connection kafka.Connection
+	// Publisher sends the events again that a reconciliation found missing. Configure it like the relay's publisher. If it is
+	// nil, the console shows the preview and the command for that repair. The console never closes it.
+	Publisher ledger.Publisher
+	// Retention is your cleaner's configuration; its Schema is ignored. The console uses it to count what the next pass deletes,
+	// and refuses to replay events older than its dedup window. The console never deletes rows.
+	Retention retention.Config
+	// MaxReplays is how often an event may be replayed without an override. The default is inbox.DefaultMaxReplays.
+	MaxReplays int
+
+	// Logger receives the errors of failed pages. Nil logs nothing.
+	Logger watermill.LoggerAdapter
+}
+
+// User is the sender of a request.
+type User struct {
+	// Name is written to the audit. A user without a name is refused.
+	Name string
+	Role Role
+}
+
+// Role says what a user may do. Any value other than Viewer and Operator allows nothing.
+type Role string
+
+const (
+	// Viewer may read the pages.
+	Viewer Role = "viewer"
+	// Operator may also preview and make changes.
+	Operator Role = "operator"
+)
+
+// may reports whether the user has the rights of a role. Nobody has the rights of an unknown role.
+func (u User) may(needed Role) bool {
+	return strings.TrimSpace(u.Name) != "" && (needed == Viewer || needed == Operator) && (u.Role == needed || u.Role == Operator)
+}
+
+func (c *Config) setDefaults() {
+	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
+	c.Retention.Schema = c.Schema
+	if c.Logger == nil {
+		c.Logger = watermill.NopLogger{}
+	}
+}
+
+var originPattern = regexp.MustCompile(`^https?://[a-zA-Z0-9.-]+(:\d+)?$`)
+
+// Validate returns an error that names every invalid field.
+func (c Config) Validate() error {
+	c.setDefaults()
+	errs := []error{c.Retention.Validate()} // includes Schema
+	if c.Authorize == nil {
+		errs = append(errs, errors.New("Authorize is missing: give a function that returns the name and role of a request's user"))
+	}
+	if c.MaxReplays < 0 {
+		errs = append(errs, fmt.Errorf("MaxReplays %d is negative", c.MaxReplays))
+	}
+	if len(c.Connection.Brokers) > 0 {
+		errs = append(errs, c.Connection.Validate())
+	}
+	for _, origin := range c.FrameAncestors {
+		if !originPattern.MatchString(origin) {
+			errs = append(errs, fmt.Errorf("FrameAncestors: %q must be an origin without a path, such as https://admin.example.com", origin))
+		}
+	}
+	return errors.Join(errs...)
+}

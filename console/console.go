@@ -1,0 +1,293 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"database/sql"
+	"embed"
+	"errors"
+	"fmt"
+	"html/template"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/retention"
+)
+
+const (
+	readTimeout   = 5 * time.Second
+	changeTimeout = 30 * time.Second
+	maxRequests   = 4 // at work at the same time, because the pool may be the application's
+	maxForm       = 8 << 20
+	pageRows      = 50
+)
+
+//go:embed sql templates assets
+var files embed.FS
+
+// console is the handler that New returns.
+type console struct {
+	db        *sql.DB
+	config    Config
+	store     *inbox.Store
+	replayer  *inbox.Replayer
+	operator  *outbox.Operator // has no actor, so it only reads
+	ledger    *ledger.Ledger
+	cleaner   *retention.Cleaner // only plans
+	templates *template.Template
+	routes    map[string]route
+	origins   http.CrossOriginProtection
+	working   chan struct{}
+	cache     cache
+	bars      finishedBars
+}
+
+// New returns the console's handler. It runs no statement, starts no background work and never closes db. The database role needs
+// the operator's rights, and those of reconcile to use Config.Publisher.
+//
+// The handler uses relative links, so you can mount it at any path with http.StripPrefix. It works on at most four requests at a
+// time. It drives a replay for three seconds: run an inbox.Replayer in any process to finish longer ones.
+func New(db *sql.DB, config Config) (http.Handler, error) {
+	err := config.Validate()
+	if db == nil {
+		err = errors.Join(errors.New("the database is missing"), err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("console: %w", err)
+	}
+	config.setDefaults()
+	c := &console{db: db, config: config, working: make(chan struct{}, maxRequests)}
+	var errs [6]error
+	c.store, errs[0] = inbox.NewStore(db, inbox.Config{Schema: config.Schema})
+	c.replayer, errs[1] = inbox.NewReplayer(db, inbox.ReplayerConfig{Schema: config.Schema}, config.Logger)
+	c.operator, errs[2] = outbox.NewOperator(db, outbox.OperatorConfig{Schema: config.Schema})
+	c.ledger, errs[3] = ledger.New(db, ledger.Config{Schema: config.Schema}, config.Logger)
+	c.cleaner, errs[4] = retention.NewCleaner(db, config.Retention, config.Logger)
+	c.templates, errs[5] = template.New("").Funcs(functions).ParseFS(files, "templates/*.html")
+	if err := errors.Join(errs[:]...); err != nil {
+		return nil, fmt.Errorf("console: %w", err)
+	}
+	c.routes = c.newRoutes()
+	return c, nil
+}
+
+// route is one address. All addresses are in one folder, so a relative link means the same on every page.
+type route struct {
+	needs    Role
+	fill     func(context.Context, *page) error // nil = a file in assets
+	template string
+	title    string
+	live     bool // the page updates by itself
+	changes  bool // it takes POST
+}
+
+func (c *console) newRoutes() map[string]route {
+	routes := map[string]route{
+		"":               {needs: Viewer, fill: c.overview, template: "overview", title: "Overview", live: true},
+		"failures":       {needs: Viewer, fill: c.failures, template: "failures", title: "Failures", live: true},
+		"replay":         {needs: Viewer, fill: c.replayPage, template: "replay", title: "Replay", live: true},
+		"event":          {needs: Viewer, fill: c.event, template: "event", title: "Event", live: true},
+		"search":         {needs: Viewer, fill: c.search, template: "search", title: "Search"},
+		"outbox":         {needs: Viewer, fill: c.outbox, template: "outbox", title: "Outbox and relays", live: true},
+		"consumers":      {needs: Viewer, fill: c.consumers, template: "consumers", title: "Consumers", live: true},
+		"reconciliation": {needs: Viewer, fill: c.reconciliation, template: "reconciliation", title: "Reconciliation and retention", live: true},
+		"retention":      {needs: Viewer, fill: c.retention, template: "retention", title: "Next retention pass"},
+		"audit":          {needs: Viewer, fill: c.audit, template: "audit", title: "Audit", live: true},
+		"console.css":    {needs: Viewer},
+		"console.js":     {needs: Viewer},
+		"icon.svg":       {needs: Viewer},
+	}
+	for name, a := range c.actions() {
+		fill := func(ctx context.Context, p *page) error { return c.act(ctx, p, a) }
+		routes[name] = route{needs: Operator, fill: fill, template: "action", title: a.title, changes: true}
+	}
+	return routes
+}
+
+// page is one request and its answer. The templates get it as their data.
+type page struct {
+	Name, Title string
+	User        User
+	Operator    bool
+	Contents    bool // the user may see payloads, headers and keys
+	Live        bool
+	Query       url.Values
+	ReadAt      time.Time // of the oldest reading that the page shows
+	Data        any
+	Body        template.HTML
+
+	posted   url.Values
+	status   int
+	redirect string
+}
+
+// Link returns the address of a page with this page's filters. The pairs replace filters, and an empty value removes one.
+func (p *page) Link(name string, pairs ...any) string {
+	var kept []any
+	for key := range p.Query {
+		if key != "done" && key != "after" {
+			kept = append(kept, key, p.Query.Get(key))
+		}
+	}
+	return link(name, append(kept, pairs...)...)
+}
+
+// filter returns a value of the query without the spaces that pasting adds.
+func (p *page) filter(key string) string { return strings.TrimSpace(p.Query.Get(key)) }
+
+// after returns the place at which a list continues, or first for its first page.
+func (p *page) after(first int64) (int64, error) {
+	if p.filter("after") == "" {
+		return first, nil
+	}
+	n, err := strconv.ParseInt(p.filter("after"), 10, 64)
+	if err != nil {
+		return 0, errBadPlace
+	}
+	return n, nil
+}
+
+// refusal is an error that the request caused.
+type refusal struct {
+	status int
+	text   string
+}
+
+func (r refusal) Error() string { return r.text }
+
+var errBadPlace = refusal{http.StatusBadRequest, "This link names no place in the list. Start at the first page."}
+
+// ServeHTTP checks the user's rights and answers the request.
+func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	c.protect(w.Header())
+	user := c.config.Authorize(r)
+	if !user.may(Viewer) {
+		http.Error(w, "You have no access to this console. Log in as a viewer or an operator.", http.StatusForbidden)
+		return
+	}
+	name := strings.TrimPrefix(r.URL.Path, "/")
+	to, known := c.routes[name]
+	if !known {
+		http.Error(w, "There is no such page. A console below a path needs http.StripPrefix.", http.StatusNotFound)
+		return
+	}
+	p := &page{
+		Name: name, Title: to.title, User: user, Operator: user.may(Operator), Contents: user.may(Operator) || !c.config.HidePayloads,
+		Live: to.live, Query: r.URL.Query(), ReadAt: time.Now(), status: http.StatusOK,
+	}
+	err := c.admit(w, r, to, p)
+	if err == nil && to.fill == nil {
+		w.Header().Set("Cache-Control", "private, max-age=300")
+		http.ServeFileFS(w, r, files, "assets/"+name) //nolint:gosec // the name is a key of routes
+		return
+	}
+	if err == nil {
+		err = c.fill(r.Context(), to, p)
+	}
+	switch {
+	case err != nil:
+		c.explain(p, err)
+		c.render(w, "problem", p)
+	case p.redirect != "":
+		w.Header().Set("Location", p.redirect) // http.Redirect would resolve it against the stripped path
+		w.WriteHeader(http.StatusSeeOther)
+	default:
+		c.render(w, to.template, p)
+	}
+}
+
+func (c *console) protect(h http.Header) {
+	h.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "+
+		"form-action 'self'; base-uri 'none'; frame-ancestors "+cmp.Or(strings.Join(c.config.FrameAncestors, " "), "'none'"))
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Referrer-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store")
+}
+
+// admit checks a request against its route and reads its form.
+func (c *console) admit(w http.ResponseWriter, r *http.Request, to route, p *page) error {
+	methods := []string{http.MethodGet, http.MethodHead}
+	if to.changes {
+		methods = append(methods, http.MethodPost)
+	}
+	switch {
+	case !p.User.may(to.needs):
+		return refusal{http.StatusForbidden, "You are a viewer. Only an operator can make changes."}
+	case !slices.Contains(methods, r.Method):
+		w.Header().Set("Allow", strings.Join(methods, ", "))
+		return refusal{http.StatusMethodNotAllowed, "This page does not take " + r.Method + "."}
+	case c.origins.Check(r) != nil:
+		return refusal{http.StatusForbidden, "This form came from another site. Open the console and start again."}
+	}
+	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+	if err := r.ParseForm(); err != nil {
+		return refusal{http.StatusBadRequest, "The request cannot be read: " + err.Error()}
+	}
+	for key, values := range r.Form {
+		if text := strings.Join(values, " "); !utf8.ValidString(text) || strings.ContainsRune(text, 0) {
+			return refusal{http.StatusBadRequest, fmt.Sprintf("%q must be UTF-8 text without NUL.", key)}
+		}
+	}
+	p.posted = r.PostForm
+	return nil
+}
+
+func (c *console) fill(ctx context.Context, to route, p *page) error {
+	limit := 2 * readTimeout
+	if to.changes {
+		limit = changeTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	select {
+	case c.working <- struct{}{}:
+		defer func() { <-c.working }()
+		return to.fill(ctx, p)
+	case <-ctx.Done():
+		return fmt.Errorf("earlier requests still wait for the database: %w", ctx.Err())
+	}
+}
+
+// explain turns the page into one that describes the error.
+func (c *console) explain(p *page, err error) {
+	var refused refusal
+	switch {
+	case errors.As(err, &refused):
+		p.status, p.Data, p.Live = refused.status, refused.text, false
+	case errors.Is(err, inbox.ErrNotFound):
+		p.status, p.Data, p.Live = http.StatusNotFound, err.Error()+". Check the id; retention may also have deleted it.", false
+	default:
+		p.status, p.Data = http.StatusServiceUnavailable, "The database could not be read: "+err.Error()+`. Run "millrace doctor" to find the cause.`
+		if !errors.Is(err, context.Canceled) {
+			c.config.Logger.Error("A console page cannot be read", err, watermill.LogFields{"page": p.Title})
+		}
+	}
+}
+
+func (c *console) render(w http.ResponseWriter, name string, p *page) {
+	var body, whole bytes.Buffer
+	err := c.templates.ExecuteTemplate(&body, name+".html", p)
+	if err == nil {
+		p.Body = template.HTML(body.String()) //nolint:gosec // html/template has escaped it
+		err = c.templates.ExecuteTemplate(&whole, "layout.html", p)
+	}
+	if err != nil {
+		c.config.Logger.Error("A console page cannot be rendered", err, watermill.LogFields{"page": name})
+		http.Error(w, "This page cannot be rendered: "+err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(p.status)
+	_, _ = whole.WriteTo(w) // a client that disconnected needs no answer
+}

@@ -1,0 +1,45 @@
+//go:build gate
+
+package console_test
+
+import (
+	"net/http"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/console"
+)
+
+func TestALockedTableEndsThePageWithAnError(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 20)
+	tx, err := s.db.Begin()
+	require.NoError(t, err)
+	_, err = tx.Exec("lock table millrace.inbox")
+	require.NoError(t, err)
+	s.expect(http.StatusServiceUnavailable, "", "")
+	require.NoError(t, tx.Rollback())
+}
+
+func TestAnUnfinishedReplaySaysWhatItNeeds(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 20)
+	s.exec("update millrace.inbox set replays = 5")
+	require.Regexp(t, `(?s)Preview: 0 events.*override=1`, s.get("dlq-replay"))
+	job := s.send(console.Operator, "dlq-replay?override=1", "confirm=2&reason=why").Header().Get("Location")
+	require.Contains(t, s.get(job), "waits for a replayer")
+	s.exec("update millrace.replay set state = 'stopped'; update millrace.inbox set state = 'done', due_at = null; update millrace.replay_event set result = 'done'")
+	s.expect(http.StatusSeeOther, strings.Replace(job, "replay", "dlq-resume", 1), "confirm=1&reason=why")
+	require.NotEqual(t, "stopped", s.value("select state from millrace.replay"))
+}
+
+func TestAShellReadsAQuotedWordUnchanged(t *testing.T) {
+	for _, text := range []string{"", "a b", "it's", `"\`, "$(echo a) `echo b` $HOME", "*", "~", "a\nb\x1b[0m", "\u202eä"} {
+		out, err := exec.Command("bash", "-c", "printf '[%s]' "+console.ShellWord(text)).Output()
+		require.NoError(t, err)
+		require.Equal(t, "["+text+"]", string(out))
+	}
+}

@@ -1,0 +1,299 @@
+package console_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"html"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/console"
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+// site is a console on a day of events. It has only the operator's rights in the database.
+type site struct {
+	t       *testing.T
+	db      *sql.DB
+	dsn     string
+	handler http.Handler
+}
+
+func byHeader(r *http.Request) console.User {
+	return console.User{Name: "ann", Role: console.Role(r.Header.Get("Role"))}
+}
+
+func newSite(t *testing.T, events int) *site {
+	t.Helper()
+	s := &site{t: t}
+	s.db, s.dsn = testkit.MigratedDatabase(t)
+	day, err := os.ReadFile("testdata/day.sql")
+	require.NoError(t, err)
+	s.exec(strings.ReplaceAll(string(day), "EVENTS", strconv.Itoa(events)))
+	s.serve(testkit.Open(t, "postgres", testkit.As(t, s.dsn, migrations.Operator)), console.Config{HidePayloads: true})
+	return s
+}
+
+func (s *site) serve(db *sql.DB, c console.Config) {
+	var err error
+	c.Authorize = byHeader
+	s.handler, err = console.New(db, c)
+	require.NoError(s.t, err)
+}
+
+func (s *site) exec(statement string) {
+	s.t.Helper()
+	_, err := s.db.Exec(statement)
+	require.NoError(s.t, err)
+}
+
+func (s *site) value(statement string) (value string) {
+	s.t.Helper()
+	require.NoError(s.t, s.db.QueryRow(statement).Scan(&value))
+	return value
+}
+
+// send posts the form, or gets the page if the form is empty.
+func (s *site) send(role console.Role, path, form string, header ...string) *httptest.ResponseRecorder {
+	request := httptest.NewRequest(http.MethodGet, "/"+strings.TrimPrefix(path, "./"), strings.NewReader(form))
+	if form != "" {
+		request.Method = http.MethodPost
+	}
+	for pair := range slices.Chunk(append(header, "Role", string(role), "Content-Type", "application/x-www-form-urlencoded"), 2) {
+		request.Header.Set(pair[0], pair[1])
+	}
+	response := httptest.NewRecorder()
+	s.handler.ServeHTTP(response, request)
+	return response
+}
+
+func (s *site) expect(status int, path, form string) string {
+	s.t.Helper()
+	response := s.send(console.Operator, path, form)
+	_, body, _ := strings.Cut(html.UnescapeString(response.Body.String()), "<main")
+	require.Equal(s.t, status, response.Code, "%s: %s", path, cmp.Or(body, response.Body.String()))
+	return body
+}
+
+func (s *site) get(path string) string {
+	s.t.Helper()
+	return s.expect(http.StatusOK, path, "")
+}
+
+var nextLink = regexp.MustCompile(`rel="next" href="([^"]*)"`)
+
+// pages returns a page and all pages after it.
+func (s *site) pages(path string) string {
+	body := s.get(path)
+	for _, next := range nextLink.FindAllStringSubmatch(body, -1) {
+		body += s.pages(next[1])
+	}
+	return body
+}
+
+// counted returns the overview once all its bars are counted.
+func (s *site) counted(path string) string {
+	for {
+		console.Forget(s.handler)
+		if body := s.get(path); !strings.Contains(body, "still being counted") {
+			return body
+		}
+	}
+}
+
+func TestNewNamesEveryMistake(t *testing.T) {
+	_, err := console.New(nil, console.Config{Schema: "A B", FrameAncestors: []string{"*"}})
+	for _, field := range []string{"database", "Authorize", "Schema", "FrameAncestors"} {
+		require.ErrorContains(t, err, field)
+	}
+}
+
+func TestEveryRouteHasARule(t *testing.T) {
+	s := newSite(t, 20)
+	reads := append(strings.Fields("failures replay event search outbox consumers reconciliation retention audit console.css console.js icon.svg"), "")
+	changes := strings.Fields(`dlq-replay dlq-resume dlq-correct dlq-discard dlq-assign outbox-pause outbox-resume outbox-confirm
+		outbox-retry outbox-skip outbox-discard reconcile-repair reconcile-explain`)
+	require.ElementsMatch(t, slices.Concat(reads, changes), console.Routes(s.handler), "decide here who may use each route")
+	const form = "confirm=2&reason=why&to=bob&name=orders"
+	for _, name := range console.Routes(s.handler) {
+		for _, role := range []console.Role{"", "admin"} {
+			require.Equal(t, http.StatusForbidden, s.send(role, name, "").Code, name)
+		}
+	}
+	for _, name := range reads {
+		response := s.send(console.Viewer, name, "")
+		require.Contains(t, []int{http.StatusOK, http.StatusNotFound}, response.Code, "%s: %s", name, response.Body)
+		require.Regexp(t, `^default-src 'none'; script-src 'self';.*frame-ancestors 'none'$`, response.Header().Get("Content-Security-Policy"))
+		s.expect(http.StatusMethodNotAllowed, name, form)
+	}
+	for _, name := range changes {
+		for _, response := range []*httptest.ResponseRecorder{
+			s.send(console.Viewer, name, ""), s.send(console.Viewer, name, form),
+			s.send(console.Operator, name, form, "Sec-Fetch-Site", "same-site"), s.send(console.Operator, name, form, "Origin", "https://other.example"),
+		} {
+			require.Equal(t, http.StatusForbidden, response.Code, name)
+		}
+		require.Contains(t, []int{http.StatusOK, http.StatusConflict}, s.send(console.Operator, name+"?"+form, "").Code, name)
+	}
+	require.Equal(t, "0", s.value("select count(*) from millrace.audit"))
+
+	s.serve(s.db, console.Config{FrameAncestors: []string{"https://admin.example"}})
+	require.Contains(t, s.send(console.Viewer, "audit", "").Header().Get("Content-Security-Policy"), "frame-ancestors https://admin.example")
+}
+
+const quarantine = `delete from millrace.outbox_receipt_batch where 1 = any(positions);
+	insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, state, blocks)
+	select shard, position, event_id, topic, partition_key, 'quarantined', true from millrace.outbox where position = 1`
+
+func TestContentsCanBeHiddenFromViewers(t *testing.T) {
+	s := newSite(t, 20)
+	s.exec(quarantine)
+	const contents = `xxxxx|key-1|00f067aa`
+	for path, secret := range map[string]string{
+		"event?id=e00000010": contents, "event?id=e00000001": contents, "failures": contents, "outbox": contents, "search?q=key-10": "e00000010",
+	} {
+		require.Regexp(t, secret, s.get(path)) // the viewer gets the same shared reading
+		response := s.send(console.Viewer, path, "")
+		require.Equal(t, http.StatusOK, response.Code)
+		require.NotRegexp(t, secret, response.Body.String(), path)
+	}
+}
+
+func TestSearchByIDAggregateKeyAndTrace(t *testing.T) {
+	s := newSite(t, 20)
+	s.serve(testkit.Open(t, "pgx", s.dsn), console.Config{})
+	trace := s.value("select md5('7')")
+	for _, text := range []string{"+00000007+", "order/00000007", "key-7", strings.ToUpper(trace), "00-" + trace + "-00f067aa0ba902b7-01"} {
+		require.Regexp(t, `(?s)1 event for.*e00000007.*done in billing`, s.get("search?q="+text))
+	}
+	require.Equal(t, "./event?id=e00000007", s.send(console.Viewer, "search?q=e00000007%0A", "").Header().Get("Location"))
+	s.exec("delete from millrace.outbox where position = 10")
+	require.Contains(t, s.get("search?q=key-10"), "dead in billing")
+	require.Contains(t, s.get("event?id=e00000010"), "xxxxx")
+	for _, path := range []string{"search?q=%00", "search?q=%ff", "audit?after=x", "failures?after=x", "failures?state=x", "?hours=2"} {
+		s.expect(http.StatusBadRequest, path, "")
+	}
+}
+
+func TestListsContinueWithoutGaps(t *testing.T) {
+	s := newSite(t, 600)
+	s.exec("update millrace.outbox set partition_key = 'hot' where position <= 120")
+	require.Equal(t, 60, strings.Count(s.pages("failures?consumer=billing"), `class="id"`))
+	require.Equal(t, 120, strings.Count(s.pages("search?q=hot"), `class="id"`))
+}
+
+func TestChartsAgreeWithTheTables(t *testing.T) {
+	s := newSite(t, 500)
+	body := s.counted("?hours=24")
+	from := regexp.MustCompile(`class="axis"><small><time datetime="([^"]*)"`).FindStringSubmatch(body)[1]
+	for name, rows := range map[string]string{"written": "outbox where true", "handled": "inbox where state = 'done'", "failed": "inbox where state = 'dead'"} {
+		require.Contains(t, body, `aria-label="`+s.value("select count(*) from millrace."+rows+" and created_at >= '"+from+"'")+" "+name)
+	}
+}
+
+func TestAChangeNeedsAReasonAndThePreviewedCount(t *testing.T) {
+	s := newSite(t, 80)
+	require.Contains(t, s.get("dlq-discard?group=f10"), "millrace dlq discard --group f10 --confirm 2 --reason REASON")
+	require.Contains(t, s.expect(http.StatusConflict, "dlq-discard?group=f10", "confirm=2&reason=+"), "Give a reason")
+	for _, action := range []string{"dlq-discard", "dlq-replay"} {
+		require.Contains(t, s.expect(http.StatusConflict, action+"?group=f10", "confirm=1&reason=why"), "differ from your preview")
+	}
+	require.Equal(t, "0", s.value("select count(*) from millrace.audit"))
+	require.Contains(t, s.get("failures"), "e00000080")
+	s.expect(http.StatusSeeOther, "dlq-discard?group=f10", "confirm=2&reason=why")
+	require.NotContains(t, s.get("failures"), "e00000080")
+	require.Equal(t, "6", s.value("select count(*) from millrace.inbox where state = 'dead'"))
+}
+
+func TestEachChangeIsAuditedUnderTheUser(t *testing.T) {
+	s := newSite(t, 20)
+	s.exec(quarantine + "; insert into millrace.outbox_topic values ('orders', 3)")
+	for n, c := range []struct{ path, form, command, action string }{
+		{"dlq-assign?consumer=billing&event=e00000010", "to=team+a", "dlq assign --owner 'team a' --consumer billing --reason REASON e00000010", "inbox.assign"},
+		{"outbox-pause", "name=order/a+b", "outbox pause --aggregate 'order/a b'", "outbox.pause"},
+		{"outbox-resume?type=order&id=a+b", "", "outbox resume --aggregate 'order/a b'", "outbox.resume"},
+		{"outbox-confirm?topic=orders", "partitions=6", "outbox confirm --topic orders --partitions 6", "outbox.confirm"},
+		{"outbox-retry?state=quarantined", "", "outbox retry --state quarantined --confirm 1", "outbox.retry"},
+		{"outbox-skip?event=e00000001", "", "outbox skip --reason REASON e00000001", "outbox.skip"},
+		{"outbox-discard?event=e00000001", "", "outbox discard --reason REASON e00000001", "outbox.discard"},
+	} {
+		require.Contains(t, s.expect(http.StatusOK, c.path, c.form), "millrace "+c.command)
+		require.Equal(t, strconv.Itoa(n), s.value("select count(*) from millrace.audit"))
+		s.expect(http.StatusSeeOther, c.path, c.form+"&confirm=1&reason=why")
+		require.Equal(t, "ann why "+c.action, s.value("select concat_ws(' ', actor, reason, action) from millrace.audit order by id desc limit 1"))
+	}
+}
+
+func TestACorrectionIsCheckedAndPublishedOnce(t *testing.T) {
+	s := newSite(t, 20)
+	const path, confirmed = "dlq-correct?consumer=billing&event=e00000010", "confirm=1&reason=why&payload="
+	require.Contains(t, s.expect(http.StatusConflict, path, confirmed+"{%0D%0Aoops}"), "Mend line 2")
+	require.Contains(t, s.expect(http.StatusConflict, path, confirmed+`{+"note":+"`+strings.Repeat("x", 100)+`"}`), "replay it instead")
+	s.expect(http.StatusSeeOther, path, confirmed+`{"n":+12345678901234567890}`)
+	s.expect(http.StatusConflict, path, confirmed+`{"n":+12345678901234567890}`)
+	s.exec(`update millrace.inbox set payload = '\x00ff' where event_id = 'e00000020'`)
+	s.expect(http.StatusSeeOther, "dlq-correct?consumer=billing&event=e00000020", confirmed+"AA0K")
+	require.Equal(t, "{\"n\":12345678901234567890} \\000\r\n",
+		s.value("select string_agg(encode(payload, 'escape'), ' ' order by position) from millrace.outbox where position > 20"))
+}
+
+func TestMissingEventsAreExplainedOrSentAgain(t *testing.T) {
+	s := newSite(t, 3)
+	topic, connection := testkit.Topic(t, 1), kafka.Connection{Brokers: testkit.Kafka(t)}
+	s.exec("delete from millrace.inbox; update millrace.outbox set topic = '" + topic + "'")
+	l, err := ledger.New(s.db, ledger.Config{Connection: connection}, nil)
+	require.NoError(t, err)
+	report, err := l.Run(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, s.get(""), "3 open findings")
+	s.expect(http.StatusSeeOther, "reconcile-explain?kind=missing_in_topic&subject="+url.QueryEscape(report.Anomalies[0].Subject), "confirm=1&reason=why")
+	require.Contains(t, s.get("reconciliation"), "2 open findings")
+	require.Contains(t, s.get("reconcile-repair"), "has no publisher")
+	require.Contains(t, s.get("retention"), "can count only the outbox")
+
+	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection}, nil)
+	require.NoError(t, err)
+	defer publisher.Close()
+	s.serve(s.db, console.Config{Publisher: publisher})
+	s.expect(http.StatusSeeOther, "reconcile-repair", "confirm=2&reason=why")
+	require.Len(t, testkit.ReadTopic(t, topic), 2)
+}
+
+func TestRetentionIsCountedAndNothingDeleted(t *testing.T) {
+	s := newSite(t, 20)
+	s.exec("insert into millrace.audit (at, actor, action, subject, reason) values (now() - interval '2 years', '', '', '', '')")
+	s.serve(s.db, console.Config{})
+	require.Contains(t, s.get("retention"), `<td>audit<td class="number">1`)
+	require.Equal(t, "1", s.value("select count(*) from millrace.audit"))
+}
+
+func TestPagesNameWhatIsAway(t *testing.T) {
+	s := newSite(t, 20)
+	s.exec("update millrace.inbox set updated_at = updated_at - interval '1 hour'")
+	connection := kafka.Connection{Brokers: testkit.Kafka(t)}
+	db := testkit.Open(t, "pgx", s.dsn)
+	s.serve(db, console.Config{Connection: connection})
+	require.Regexp(t, `(?s)No relay is running.*Consumer billing: away`, s.get(""))
+
+	connection.Dialer = func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("unplugged") }
+	s.serve(db, console.Config{Connection: connection})
+	require.Regexp(t, `(?s)Kafka cannot be read.*2 dead letters`, s.get(""))
+
+	require.NoError(t, db.Close())
+	require.Contains(t, s.expect(http.StatusServiceUnavailable, "audit", ""), "millrace doctor")
+}

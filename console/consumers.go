@@ -1,0 +1,127 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/progress"
+)
+
+// kafkaTimeout is how long a page waits for Kafka. The console is needed most while Kafka is down.
+const kafkaTimeout = 2 * time.Second
+
+// consumer is one consumer of one topic.
+type consumer struct {
+	Name, Topic, State                  string
+	LastActive                          *time.Time
+	Handled, Parked, Blocked, Dead, Lag int64
+	Partitions                          []progress.Partition
+	forgotten, stuck                    bool
+}
+
+// Capped reports whether consumers.sql stopped counting the waiting events.
+func (c consumer) Capped() bool { return c.Parked+c.Blocked >= 10_000 }
+
+type consumersPage struct {
+	Flow               flow
+	Consumers          []consumer
+	Dead, Lag, Waiting int64
+	OldestDead         time.Time
+	Kafka              bool // it has answered
+	MoreGroups         bool // Dead counts the largest groups only
+
+	// The page is still useful after these errors.
+	KafkaError, GroupsError error
+
+	groups []inbox.Group
+}
+
+func (c *console) consumers(ctx context.Context, p *page) (err error) {
+	p.Data, err = c.readConsumers(ctx, p)
+	return err
+}
+
+func (c *console) readConsumers(ctx context.Context, p *page) (v consumersPage, err error) {
+	if v.Flow, err = c.flow(ctx, p); err != nil {
+		return v, err
+	}
+	v.groups, v.GroupsError = c.groups(ctx, p, inbox.Filter{})
+	v.MoreGroups = len(v.groups) == inbox.MaxPage
+	dead := map[[2]string]int64{}
+	for _, g := range v.groups {
+		dead[[2]string{g.Consumer, g.Topic}] += g.Count
+		v.Dead += g.Count
+		if v.OldestDead.IsZero() || g.Oldest.Before(v.OldestDead) {
+			v.OldestDead = g.Oldest
+		}
+	}
+	var groups []progress.Group
+	if len(c.config.Connection.Brokers) > 0 {
+		groups, v.KafkaError = shared(ctx, c, p, "kafka", briefly, func(ctx context.Context) ([]progress.Group, error) {
+			return c.readKafka(ctx, v.Flow.Consumers)
+		})
+		v.Kafka = v.KafkaError == nil
+	}
+	for _, one := range v.Flow.Consumers {
+		one.Dead, one.State = dead[[2]string{one.Name, one.Topic}], "unknown"
+		if one.forgotten {
+			one.State = "forgotten"
+		} else if v.Kafka {
+			one.compare(groups)
+		}
+		v.Lag, v.Waiting = v.Lag+one.Lag, v.Waiting+one.Parked+one.Blocked
+		v.Consumers = append(v.Consumers, one)
+	}
+	slices.SortStableFunc(v.Consumers, func(a, b consumer) int { return cmp.Compare(b.Lag, a.Lag) })
+	return v, nil
+}
+
+// readKafka uses a client for one reading, because a handler has no Close.
+func (c *console) readKafka(ctx context.Context, consumers []consumer) ([]progress.Group, error) {
+	ctx, cancel := context.WithTimeout(ctx, kafkaTimeout)
+	defer cancel()
+	client, err := c.config.Connection.NewClient(watermill.NopLogger{})
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	if len(consumers) == 0 {
+		return nil, client.Ping(ctx)
+	}
+	var names []string
+	for _, one := range consumers {
+		names = append(names, one.Name)
+	}
+	return progress.Existing(ctx, client, names)
+}
+
+// compare sets the state from the Kafka group that has the consumer's name.
+func (c *consumer) compare(groups []progress.Group) {
+	n := slices.IndexFunc(groups, func(g progress.Group) bool { return g.Group == c.Name })
+	if n < 0 { // Kafka deletes a group that has been away for long. A consumer at work uses a group with another name.
+		if c.Handled == 0 {
+			c.State = "away"
+		}
+		return
+	}
+	for _, p := range groups[n].Partitions {
+		if p.Topic == c.Topic {
+			c.Partitions, c.Lag = append(c.Partitions, p), c.Lag+p.Lag()
+		}
+	}
+	switch {
+	case slices.ContainsFunc(c.Partitions, progress.Partition.BehindLog):
+		c.State = "lost events"
+	case groups[n].State == "Empty" || groups[n].State == "Dead":
+		c.State = "away"
+	case c.Lag > 0:
+		c.State, c.stuck = "behind", c.LastActive == nil || time.Since(*c.LastActive) > standstill
+	case len(c.Partitions) > 0:
+		c.State = "up to date"
+	}
+}

@@ -1,0 +1,137 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inspect"
+)
+
+// maxCorrections is how many corrections in a row an event's line follows.
+const maxCorrections = 5
+
+// eventRest is below the five seconds between two updates of a page, so every update shows the latest step.
+const eventRest = 4 * time.Second
+
+type eventPage struct {
+	inspect.History
+	Line     []step
+	Awaited  []string // what has not happened yet
+	Failures []inbox.DeadLetter
+
+	// The content is the failed consumer's copy if there is one, and otherwise the outbox's.
+	Stored, Tombstone, Cut bool
+	Payload, Key           string
+	Bytes                  int
+	Headers                map[string]string
+}
+
+type step struct {
+	inspect.Step
+	After      time.Duration // since the previous step
+	Correction string        // the event_id, if the step belongs to a correction
+}
+
+func (c *console) event(ctx context.Context, p *page) error {
+	f, err := c.flow(ctx, p)
+	if err != nil {
+		return err
+	}
+	id := p.Query.Get("id")
+	v, err := shared(ctx, c, p, "event "+id, eventRest, func(ctx context.Context) (eventPage, error) { return c.readEvent(ctx, id, f.Consumers) })
+	if v.Written != nil {
+		p.Title = cmp.Or(v.Written.Type, p.Title)
+	}
+	p.Data = v
+	return err
+}
+
+func (c *console) readEvent(ctx context.Context, id string, consumers []consumer) (v eventPage, err error) {
+	if v.History, err = inspect.ReadHistory(ctx, c.db, c.config.Schema, id); err != nil {
+		return v, err
+	}
+	if len(v.Steps) == 0 {
+		return v, fmt.Errorf("event %q: %w in the outbox or the inbox", id, inbox.ErrNotFound)
+	}
+	latest := v.History
+	v.extend(latest.Steps, "")
+	for n := 0; n < maxCorrections && latest.CorrectedBy != ""; n++ {
+		if latest, err = inspect.ReadHistory(ctx, c.db, c.config.Schema, latest.CorrectedBy); err != nil {
+			return v, err
+		}
+		v.extend(latest.Steps, latest.EventID)
+	}
+	v.Awaited = awaited(latest, consumers)
+	for _, row := range v.Rows {
+		if row.State != "done" {
+			v.Failures = append(v.Failures, row)
+		}
+	}
+	err = c.readContent(ctx, &v)
+	return v, err
+}
+
+func (v *eventPage) extend(steps []inspect.Step, correction string) {
+	for _, s := range steps {
+		next := step{Step: s, Correction: correction}
+		if n := len(v.Line); n > 0 {
+			// An event that succeeds at once is received and done in one transaction, so one step says both.
+			if last := v.Line[n-1]; n > 1 && last.What == "received" && s.What == "done" && last.Consumer == s.Consumer {
+				v.Line = v.Line[:n-1]
+			}
+			next.After = s.At.Sub(v.Line[len(v.Line)-1].At)
+		}
+		v.Line = append(v.Line, next)
+	}
+}
+
+// awaited describes the steps that an event still has to take.
+func awaited(h inspect.History, consumers []consumer) (steps []string) {
+	topic := h.Topic
+	switch e := h.Written; {
+	case e == nil || e.State == "discarded":
+		return nil
+	case e.Receipt != nil:
+		topic = e.Receipt.Topic
+	case e.Held != "":
+		steps = append(steps, "Not sent: its topic is "+e.Held)
+	case e.State == "pending":
+		steps = append(steps, "Not sent: no relay owns its shard")
+	default:
+		steps = append(steps, "Not sent yet")
+	}
+	for _, c := range consumers {
+		if c.Topic == topic && !c.forgotten && !slices.ContainsFunc(h.Rows, func(d inbox.DeadLetter) bool { return d.Consumer == c.Name }) {
+			steps = append(steps, "No result from "+c.Name)
+		}
+	}
+	return steps
+}
+
+func (c *console) readContent(ctx context.Context, v *eventPage) error {
+	var payload []byte
+	if len(v.Failures) > 0 {
+		d, err := c.store.Show(ctx, v.Failures[0].Consumer, v.EventID)
+		if err != nil {
+			return err
+		}
+		payload, v.Key, v.Headers, v.Tombstone, v.Stored = d.Payload, string(d.Key), d.Headers, d.Payload == nil, d.State != "done"
+	}
+	if !v.Stored && v.Written != nil {
+		e, err := c.operator.Show(ctx, v.EventID, true)
+		if err != nil {
+			return err
+		}
+		payload, v.Headers, v.Tombstone, v.Stored = e.Payload, e.Metadata, e.PayloadBytes == nil, true
+		if e.PartitionKey != nil {
+			v.Key = *e.PartitionKey
+		}
+	}
+	v.Bytes, v.Cut = len(payload), len(payload) > maxShown
+	v.Payload = visible(string(indented(payload[:min(len(payload), maxShown)])))
+	return nil
+}

@@ -1,0 +1,144 @@
+package console
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"html/template"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/millrace-go/millrace/retention"
+)
+
+var functions = template.FuncMap{
+	"link": link, "number": number, "count": count, "span": span, "tone": tone, "short": short, "visible": visible,
+	"ago":   func(t time.Time) string { return span(max(time.Since(t), time.Second)) + " ago" },
+	"words": func(name any) string { return strings.ReplaceAll(fmt.Sprint(name), "_", " ") },
+	"list":  func(values ...string) []string { return values },
+}
+
+// link returns a relative address. The pairs are keys and values of its query, and an empty value removes its key.
+func link(name string, pairs ...any) string {
+	query := url.Values{}
+	for pair := range slices.Chunk(pairs, 2) {
+		key, value := fmt.Sprint(pair[0]), fmt.Sprint(pair[1])
+		query.Set(key, value)
+		if value == "" {
+			query.Del(key)
+		}
+	}
+	return strings.TrimSuffix("./"+name+"?"+query.Encode(), "?")
+}
+
+// number groups the digits of a count.
+func number(n any) string {
+	text := fmt.Sprint(n)
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+// count returns a number with its noun, such as "2 events".
+func count(n any, noun string) string {
+	if number(n) != "1" {
+		noun += "s"
+	}
+	return number(n) + " " + noun
+}
+
+// span returns a duration in one unit.
+func span(d time.Duration) string {
+	switch {
+	case d == retention.Forever:
+		return "forever"
+	case d < time.Second:
+		return fmt.Sprintf("%d ms", max(d.Milliseconds(), 0))
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%.0f s", d.Seconds())
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%.0f min", d.Minutes())
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%.0f h", d.Hours())
+	}
+	return fmt.Sprintf("%.0f days", d.Hours()/24)
+}
+
+// tone returns the style of a state.
+func tone(state string) string {
+	switch state {
+	case "done", "sent", "live", "up to date", "balanced", "sending":
+		return "good"
+	case "dead", "failed", "quarantined", "unavailable", "stalled", "away", "stopped", "open", "mismatch", "lost events":
+		return "bad"
+	case "parked", "blocked", "retrying", "paused", "pending", "behind", "running", "catching up":
+		return "warn"
+	}
+	return "plain"
+}
+
+// short cuts a text for a list.
+func short(text string) string {
+	if runes := []rune(text); len(runes) > 200 {
+		text = string(runes[:200]) + "…"
+	}
+	return visible(text)
+}
+
+// hidden reports whether a character would be invisible or would reorder its neighbours.
+func hidden(r rune) bool {
+	return r != '\n' && r != '\t' && unicode.In(r, unicode.Cc, unicode.Bidi_Control)
+}
+
+// visible replaces hidden characters and invalid bytes with escapes.
+func visible(text string) string {
+	var b strings.Builder
+	for text != "" {
+		r, size := utf8.DecodeRuneInString(text)
+		if hidden(r) || r == utf8.RuneError && size == 1 {
+			b.WriteString(strings.Trim(strconv.QuoteToASCII(text[:size]), `"`))
+		} else {
+			b.WriteString(text[:size])
+		}
+		text = text[size:]
+	}
+	return b.String()
+}
+
+// maxShown is how many bytes of a payload a page shows.
+const maxShown = 64 << 10
+
+// indented returns JSON with indentation, and any other payload unchanged.
+func indented(payload []byte) []byte {
+	var b bytes.Buffer
+	// Indentation grows with the square of the depth, which is at most the number of brackets.
+	brackets := bytes.Count(payload, []byte("[")) + bytes.Count(payload, []byte("{"))
+	if len(payload) > maxShown || brackets > 500 || json.Indent(&b, payload, "", "  ") != nil || b.Len() > 4*maxShown {
+		return payload
+	}
+	return b.Bytes()
+}
+
+var plainWord = regexp.MustCompile(`^[a-zA-Z0-9_./:@-]+$`)
+
+// shellWord quotes a text so that a shell reads it as one argument.
+func shellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	if visible(text) == text && !strings.ContainsAny(text, "\n\t") {
+		return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+	}
+	var b strings.Builder
+	for _, c := range []byte(text) {
+		fmt.Fprintf(&b, `\%03o`, c)
+	}
+	return "$'" + b.String() + "'"
+}

@@ -1,0 +1,89 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/typed"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+type outboxPage struct {
+	Flow   flow
+	Topics []topic
+	Parked []outbox.ParkedEvent
+	Next   string
+}
+
+type topic struct {
+	Name, State, Why string
+	Partitions       int32
+	Since            time.Time
+}
+
+func parkedFilter(p *page) outbox.ParkedFilter {
+	return outbox.ParkedFilter{State: typed.Word(p.filter("state")), Topic: p.filter("topic")}
+}
+
+func (c *console) outbox(ctx context.Context, p *page) (err error) {
+	filter := parkedFilter(p)
+	filter.Limit = pageRows + 1
+	if err := filter.Validate(); err != nil {
+		return refusal{http.StatusBadRequest, err.Error()}
+	}
+	if filter.After, err = p.after(0); err != nil {
+		return err
+	}
+	v, err := shared(ctx, c, p, fmt.Sprintf("outbox %#v", filter), briefly, func(ctx context.Context) (v outboxPage, err error) {
+		if v.Parked, err = c.operator.List(ctx, filter); err != nil {
+			return v, err
+		}
+		err = c.read(ctx, func(r *reader) {
+			v.Topics = rows(ctx, r, r.file("topics"), func(t *topic) []any { return []any{&t.Name, &t.Partitions} })
+		})
+		return v, err
+	})
+	if err != nil {
+		return err
+	}
+	if v.Flow, err = c.flow(ctx, p); err != nil {
+		return err
+	}
+	var more bool
+	if v.Parked, more = firstPage(v.Parked); more {
+		v.Next = p.Link(p.Name, "after", v.Parked[pageRows-1].Entry)
+	}
+	v.Topics = topicStates(v.Topics, v.Flow)
+	p.Data = v
+	return nil
+}
+
+// topicStates adds holds and pauses to the known topics. Waiting topics come first.
+func topicStates(known []topic, f flow) []topic {
+	topics := map[string]topic{}
+	for _, t := range known {
+		t.State = "sending"
+		if f.LiveRelays == 0 {
+			t.State = "no relay"
+		}
+		topics[t.Name] = t
+	}
+	for _, h := range f.Held {
+		if h.Held && h.Reason != "paused" {
+			topics[h.Topic] = topic{h.Topic, h.Reason, h.LastError, topics[h.Topic].Partitions, h.Since}
+		} else if topics[h.Topic].Since.IsZero() {
+			topics[h.Topic] = topic{h.Topic, "catching up", "", topics[h.Topic].Partitions, h.Since}
+		}
+	}
+	for _, p := range f.Paused {
+		if p.Topic != "" {
+			topics[p.Topic] = topic{p.Topic, "paused", p.Actor + ": " + p.Reason, topics[p.Topic].Partitions, p.PausedAt}
+		}
+	}
+	return slices.SortedFunc(maps.Values(topics), func(a, b topic) int { return cmp.Or(b.Since.Compare(a.Since), cmp.Compare(a.Name, b.Name)) })
+}

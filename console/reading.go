@@ -1,0 +1,131 @@
+package console
+
+import (
+	"context"
+	"database/sql"
+	"sync"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+// A reading is reused for restFactor times as long as it took, so a large database is asked less often. The other durations bound
+// that time.
+const (
+	restFactor   = 1000
+	shortestRest = 2 * time.Second
+	briefly      = 10 * time.Second // for readings whose cost has a bound
+	longer       = time.Minute      // for readings whose cost grows with the rows
+	maxReadings  = 128
+)
+
+// cache holds the readings that all screens share.
+type cache struct {
+	mu       sync.Mutex
+	readings map[string]*reading
+}
+
+// reading is the latest answer to one question. Its lock makes concurrent requests wait for a single answer.
+type reading struct {
+	mu        sync.Mutex
+	value     any
+	err       error
+	at, until time.Time
+}
+
+// shared returns the reading with this key, and calls read if it is too old. Callers must not change the value.
+func shared[T any](ctx context.Context, c *console, p *page, key string, rest time.Duration, read func(context.Context) (T, error)) (T, error) {
+	r := c.cache.get(key)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !time.Now().Before(r.until) {
+		if err := ctx.Err(); err != nil {
+			return *new(T), err
+		}
+		// Other requests get this answer too, so the reading continues if this client disconnects.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
+		defer cancel()
+		r.at = time.Now()
+		r.value, r.err = read(ctx)
+		if r.err != nil {
+			rest = briefly
+		}
+		if partial, ok := r.value.(interface{ unfinished() bool }); ok && partial.unfinished() {
+			rest = shortestRest
+		}
+		r.until = time.Now().Add(min(max(restFactor*time.Since(r.at), shortestRest), rest))
+	}
+	if r.at.Before(p.ReadAt) {
+		p.ReadAt = r.at
+	}
+	value, _ := r.value.(T) // a key always has the same type
+	return value, r.err
+}
+
+func (c *cache) get(key string) *reading {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.readings[key] == nil {
+		if c.readings == nil || len(c.readings) >= maxReadings {
+			c.readings = map[string]*reading{}
+		}
+		c.readings[key] = &reading{}
+	}
+	return c.readings[key]
+}
+
+// forget drops all readings, including those in progress, so that an operator sees a change at once.
+func (c *cache) forget() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.readings = nil
+}
+
+// reader runs the console's own statements in one read-only transaction. After an error it runs no further statement.
+type reader struct {
+	tx     *sql.Tx
+	schema string
+	now    time.Time // by the database's clock
+	err    error
+}
+
+// read calls f with a reader and returns the reader's first error.
+func (c *console) read(ctx context.Context, f func(*reader)) error {
+	tx, end, err := postgres.Begin(ctx, c.db, &sql.TxOptions{ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	defer end()
+	r := &reader{tx: tx, schema: c.config.Schema}
+	r.row(ctx, r.file("limits"), []any{postgres.Milliseconds(readTimeout)}, &r.now)
+	f(r)
+	if r.err != nil {
+		return r.err
+	}
+	return tx.Commit()
+}
+
+// file returns a statement of the folder sql.
+func (r *reader) file(name string) string {
+	text, err := files.ReadFile("sql/" + name + ".sql")
+	if r.err == nil {
+		r.err = err
+	}
+	return string(text)
+}
+
+func (r *reader) row(ctx context.Context, statement string, args []any, places ...any) {
+	if r.err == nil {
+		r.err = postgres.QueryRow(ctx, r.tx, postgres.Statement(statement, r.schema), args...).Scan(places...)
+	}
+}
+
+func rows[T any](ctx context.Context, r *reader, statement string, places func(*T) []any, args ...any) (list []T) {
+	if r.err == nil {
+		list, r.err = postgres.Collect(ctx, r.tx, places, postgres.Statement(statement, r.schema), args...)
+	}
+	return list
+}
+
+// column scans a row that has one column.
+func column[T any](place *T) []any { return []any{place} }

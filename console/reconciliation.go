@@ -1,0 +1,68 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/retention"
+)
+
+type reconciliationPage struct {
+	Flow    flow
+	Report  ledger.Report
+	Missing bool // a finding can be repaired by sending its event again
+	Window  time.Duration
+}
+
+func (c *console) reconciliation(ctx context.Context, p *page) (err error) {
+	v := reconciliationPage{Window: c.config.Retention.Window().Dedup}
+	if v.Flow, err = c.flow(ctx, p); err != nil {
+		return err
+	}
+	if run := v.Flow.lastRun(); run != nil {
+		v.Report, err = shared(ctx, c, p, "report "+run.ID, longer, func(ctx context.Context) (ledger.Report, error) { return c.ledger.Report(ctx, run.ID) })
+	}
+	v.Missing = slices.ContainsFunc(v.Report.Anomalies, func(f ledger.Finding) bool {
+		return f.Kind == ledger.KindMissingInTopic && f.State == ledger.FindingOpen
+	})
+	p.Data = v
+	return err
+}
+
+// keptBecause explains the keys of retention.Result.Kept.
+var keptBecause = map[string]string{
+	retention.KeptTooYoung:     "Not old enough",
+	retention.KeptUnsettled:    "Not sent yet",
+	retention.KeptUnreconciled: "No reconciliation has checked them",
+	retention.KeptFlagged:      "They have an open finding",
+	retention.KeptNotConsumed:  "A consumer has not finished them",
+	retention.KeptNotFinal:     "Dead, parked or blocked",
+	retention.KeptNotCommitted: "Their offsets are not committed",
+	retention.KeptEvent:        "Their events are still in the outbox",
+}
+
+type retentionPage struct {
+	retention.Result
+	Because map[string]string
+}
+
+// retention has a page of its own that does not update, because a plan reads every row that is old enough.
+func (c *console) retention(ctx context.Context, p *page) (err error) {
+	p.Data, err = shared(ctx, c, p, "retention", longer, func(ctx context.Context) (retentionPage, error) {
+		result, err := c.cleaner.Plan(ctx)
+		switch {
+		case err != nil && ctx.Err() != nil && !result.AsOf.IsZero():
+			result.Stopped, err = "the time limit of "+span(readTimeout)+" is reached", nil
+		case postgres.State(err) == "42501": // insufficient_privilege: other tables are counted by the statements that delete
+			result.Stopped, err = "an operator's database role can count only the outbox. Run the command below as the retention role", nil
+		case errors.Is(err, retention.ErrWindow), errors.Is(err, retention.ErrUnlimited):
+			result.Stopped, err = err.Error(), nil
+		}
+		return retentionPage{result, keptBecause}, err
+	})
+	return err
+}

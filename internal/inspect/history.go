@@ -1,0 +1,189 @@
+package inspect
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+// History is the life of one event. The command "event trace" prints it as JSON.
+type History struct {
+	EventID     string `json:"event_id"`
+	Topic       string `json:"topic"`
+	Corrects    string `json:"corrects_event_id,omitempty"`
+	CorrectedBy string `json:"corrected_by,omitempty"`
+	Steps       []Step `json:"steps"`
+
+	Written *outbox.EventDetail `json:"-"` // nil = not in this outbox
+	Rows    []inbox.DeadLetter  `json:"-"` // one for each consumer that has the event
+}
+
+// Step is one step in the history of an event, or its current state.
+type Step struct {
+	At        time.Time `json:"at"`
+	Source    string    `json:"source"` // outbox, kafka, inbox, replay or operator
+	What      string    `json:"what"`
+	Consumer  string    `json:"consumer,omitempty"`
+	Topic     string    `json:"topic,omitempty"`
+	Partition *int32    `json:"partition,omitempty"`
+	Offset    *int64    `json:"offset,omitempty"`
+	Attempts  int       `json:"attempts,omitempty"`
+	Deaths    int       `json:"deaths,omitempty"`
+	Replays   int       `json:"replays,omitempty"`
+	Class     string    `json:"error_class,omitempty"`
+	Error     string    `json:"error,omitempty"`
+	Owner     string    `json:"owner,omitempty"`
+	ReplayID  string    `json:"replay_id,omitempty"`
+	Actor     string    `json:"actor,omitempty"`
+	Reason    string    `json:"reason,omitempty"`
+	Detail    any       `json:"detail,omitempty"`
+
+	why string // why a replay left the event out
+}
+
+// ReadHistory returns the history of an event, without payloads. An unknown event has no steps.
+func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (History, error) {
+	operator, err := outbox.NewOperator(db, outbox.OperatorConfig{Schema: schema})
+	if err != nil {
+		return History{}, err
+	}
+	store, err := inbox.NewStore(db, inbox.Config{Schema: schema})
+	if err != nil {
+		return History{}, err
+	}
+	r := History{EventID: eventID, Steps: []Step{}}
+	written, err := operator.Show(ctx, eventID, false)
+	switch {
+	case err == nil:
+		r.Written = &written
+		r.written(written)
+	case !errors.Is(err, outbox.ErrNotFound):
+		return History{}, err
+	}
+	trace, err := store.Trace(ctx, eventID)
+	if err != nil {
+		return History{}, err
+	}
+	r.Rows = trace.Rows
+	r.consumed(trace)
+	slices.SortStableFunc(r.Steps, func(x, y Step) int { return x.At.Compare(y.At) })
+	return r, nil
+}
+
+// written adds the steps that the outbox has recorded.
+func (r *History) written(e outbox.EventDetail) {
+	r.Topic, r.Corrects = e.Topic, e.Metadata[event.CorrectsIDKey]
+	detail := map[string]any{"event_type": e.Type, "shard": e.Shard, "position": e.Position, "state": e.State}
+	if e.AggregateType != "" {
+		detail["aggregate"] = fmt.Sprintf("%s/%s", e.AggregateType, e.AggregateID)
+		detail["aggregate_version"] = e.AggregateVersion
+	}
+	if e.Held != "" {
+		detail["held"] = e.Held
+	}
+	r.add(Step{At: e.CreatedAt, Source: "outbox", What: "written", Topic: e.Topic, Detail: detail})
+	if p := e.Parked; p != nil {
+		r.add(Step{
+			At: p.ParkedAt, Source: "outbox", What: p.State, Topic: p.Topic, Attempts: p.Attempts, Class: p.ErrorClass, Error: p.LastError, Owner: p.Owner,
+		})
+	}
+	if s := e.Receipt; s != nil {
+		r.add(Step{At: s.SentAt, Source: "kafka", What: "sent", Topic: s.Topic, Partition: s.Partition, Offset: s.Offset, Attempts: s.Attempts})
+	}
+}
+
+// consumed adds the steps of consumers and operators.
+func (r *History) consumed(t inbox.Trace) {
+	for _, d := range t.Rows {
+		if r.Topic == "" {
+			r.Topic, r.Corrects = d.Topic, d.Headers[event.CorrectsIDKey]
+		}
+		if d.CorrectedBy != "" {
+			r.CorrectedBy = d.CorrectedBy
+		}
+		r.add(Step{
+			At: d.CreatedAt.UTC(), Source: "inbox", What: "received", Consumer: d.Consumer, Topic: d.Topic, Partition: d.Partition, Offset: d.Offset,
+		})
+		r.add(Step{
+			At: d.UpdatedAt.UTC(), Source: "inbox", What: d.State, Consumer: d.Consumer, Attempts: d.Attempts, Deaths: d.Deaths, Replays: d.Replays,
+			Class: d.ErrorClass, Error: d.LastError, Owner: d.Owner, ReplayID: d.ReplayID,
+		})
+	}
+	for _, d := range t.Duplicates {
+		r.add(Step{
+			At: d.At.UTC(), Source: "inbox", What: d.Kind, Consumer: d.Consumer, Topic: d.Topic, Partition: d.Partition, Offset: d.Offset,
+		})
+	}
+	for _, p := range t.Replays {
+		step := Step{
+			At: p.BeganAt.UTC(), Source: "replay", What: p.Event.Result, Consumer: p.Event.Consumer, ReplayID: p.ReplayID, Actor: p.By.Actor, Reason: p.By.Reason,
+		}
+		if p.Event.At != nil {
+			step.At = p.Event.At.UTC()
+		}
+		if step.What == "failed" {
+			step.Class = p.Event.Detail
+		} else if p.Event.Detail != "" {
+			step.why = p.Event.Detail
+			step.Detail = map[string]any{"why": p.Event.Detail}
+		}
+		r.add(step)
+	}
+	for _, entry := range t.Audit {
+		step := Step{At: entry.At.UTC(), Source: "operator", What: entry.Action, Actor: entry.Actor, Reason: entry.Reason, Detail: entry.Detail}
+		var of struct{ Consumer string }
+		if json.Unmarshal(entry.Detail, &of) == nil {
+			step.Consumer = of.Consumer
+		}
+		r.add(step)
+	}
+}
+
+func (r *History) add(step Step) { r.Steps = append(r.Steps, step) }
+
+// Details describes the step in one line.
+func (s Step) Details() string {
+	text := ""
+	add := func(format string, args ...any) {
+		if text != "" {
+			text += ", "
+		}
+		text += fmt.Sprintf(format, args...)
+	}
+	if s.Topic != "" {
+		add("%s", s.Topic)
+	}
+	if s.Partition != nil && s.Offset != nil {
+		add("partition %d, offset %d", *s.Partition, *s.Offset)
+	}
+	if s.Attempts > 0 {
+		add("attempts %d", s.Attempts)
+	}
+	if s.Deaths > 0 {
+		add("deaths %d, replays %d", s.Deaths, s.Replays)
+	}
+	switch {
+	case s.Error != "":
+		add("%s: %s", s.Class, s.Error)
+	case s.Class != "":
+		add("%s", s.Class)
+	}
+	if s.why != "" {
+		add("%s", s.why)
+	}
+	switch {
+	case s.Actor != "" && s.Reason != "":
+		add("by %s: %s", s.Actor, s.Reason)
+	case s.Actor != "":
+		add("by %s", s.Actor)
+	}
+	return text
+}
