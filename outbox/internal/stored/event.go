@@ -66,6 +66,10 @@ func New(topic string, msg *message.Message, e event.Event) (Event, error) {
 	}
 	spelt := make(message.Metadata, len(msg.Metadata))
 	s.spell(spelt)
+	if header, ok := onlyTraceparent(msg.Metadata, spelt); ok {
+		s.Metadata = []byte(`{"` + event.TraceparentKey + `":"` + header + `"}`)
+		return s, nil
+	}
 	changes := map[string]*string{}
 	for key, value := range msg.Metadata {
 		if there, ok := spelt[key]; !ok || there != value {
@@ -85,11 +89,27 @@ func New(topic string, msg *message.Message, e event.Event) (Event, error) {
 	return s, err
 }
 
+// onlyTraceparent reports whether the metadata is spelt plus a traceparent that needs no escapes. With a Tracer, most events are
+// like that, and they need no JSON encoder.
+func onlyTraceparent(metadata, spelt message.Metadata) (header string, ok bool) {
+	header, ok = metadata[event.TraceparentKey]
+	if !ok || len(metadata) != len(spelt)+1 || strings.TrimLeft(header, "0123456789abcdef-") != "" {
+		return "", false
+	}
+	for key, value := range spelt {
+		if there, ok := metadata[key]; !ok || there != value {
+			return "", false
+		}
+	}
+	return header, true
+}
+
 // Message rebuilds the published message. Relays call it for every event, so it must be fast.
 func (s *Event) Message() (*message.Message, error) {
 	msg := message.NewMessage(s.EventID, s.Payload)
 	changed := len(s.Metadata) > len("{}")
-	if changed {
+	// A map holds eight keys before it grows: the seven usual ones and one more, such as traceparent.
+	if changed && (bytes.IndexByte(s.Metadata, ',') >= 0 || s.Tenant != "" || s.PartitionKey.String != s.AggregateID) {
 		msg.Metadata = make(message.Metadata, 16) // one allocation instead of growing
 	}
 	s.spell(msg.Metadata)
