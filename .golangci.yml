@@ -453,6 +453,14 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/callers/**", "!$test"]
           deny: *module
+        otel:
+          list-mode: lax
+          files: ["${config-path}/otel/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
+            - github.com/millrace-go/millrace/inbox
+            - github.com/millrace-go/millrace/outbox
         logkeys:
           list-mode: lax
           files: ["${config-path}/internal/logkeys/**", "!$test"]

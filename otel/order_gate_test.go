@@ -1,0 +1,186 @@
+//go:build gate
+
+package otel_test
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/otel"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+var picture = flag.String("picture", "", "draw the order's trace into this SVG file")
+
+func TestMain(m *testing.M) {
+	if dsn := os.Getenv("DOOMED_RELAY_DATABASE"); dsn != "" {
+		doomedRelay(dsn, os.Args[1:])
+		return
+	}
+	m.Run()
+}
+
+// doomedRelay relays until its first span ends. That is after the broker's acknowledgement and before the receipt.
+func doomedRelay(dsn string, brokers []string) {
+	db, err := sql.Open("postgres", dsn)
+	check(err)
+	provider := sdktrace.NewTracerProvider(sdktrace.WithSyncer(lastSpan{}))
+	config := pipeline.Config{Brokers: brokers, Tracer: otel.NewTracer(otel.Config{TracerProvider: provider})}
+	config.Forwarder.Outbox.Lease = 500 * time.Millisecond
+	p, err := pipeline.New(db, config, nil)
+	check(err)
+	go func() { check(p.Run(context.Background())) }()
+	_, err = io.Copy(io.Discard, os.Stdin) // ends with the test's process
+	check(err)
+}
+
+// lastSpan prints the first acknowledged send and then blocks.
+type lastSpan struct{ sdktrace.SpanExporter }
+
+func (lastSpan) ExportSpans(_ context.Context, spans []sdktrace.ReadOnlySpan) error {
+	if s := flatten(spans[0]); s.Attributes["messaging.kafka.offset"] != "" {
+		check(json.NewEncoder(os.Stdout).Encode(s))
+		select {}
+	}
+	return nil
+}
+
+func sendAndKill(t *testing.T, dsn string) (sent span) {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	relay := exec.CommandContext(ctx, os.Args[0], testkit.Kafka(t)...)
+	relay.Env, relay.Stderr = append(os.Environ(), "DOOMED_RELAY_DATABASE="+dsn), os.Stderr
+	_, err := relay.StdinPipe()
+	require.NoError(t, err)
+	out, err := relay.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, relay.Start())
+	require.NoError(t, json.NewDecoder(out).Decode(&sent))
+	require.NoError(t, relay.Process.Kill())
+	require.EqualError(t, relay.Wait(), "signal: killed")
+	sent.Killed = true
+	return sent
+}
+
+// Billing fails until the customer exists, and is replayed. Mail refuses the invoice until its payload is corrected.
+func TestOneOrderIsOneTraceAcrossAKilledRelayARetryADeadLetterAndItsReplay(t *testing.T) {
+	c := newCollector()
+	db, dsn := testkit.MigratedDatabase(t)
+	_, err := db.Exec("create table customer (name text primary key); create table invoice (customer text references customer)")
+	require.NoError(t, err)
+	orders, invoices, dead := testkit.Topic(t, 1), testkit.Topic(t, 1), testkit.Topic(t, 1)
+	billing, mail := testkit.Group(t), testkit.Group(t)
+	p := newPipeline(t, db, pipeline.Config{
+		Tracer: c.tracer, ConsumeOnly: true, DeadLetterTopic: dead, ReplayInterval: 20 * time.Millisecond, Retry: middleware.Retry{MaxRetries: 1},
+	})
+	require.NoError(t, p.HandleWithEvents(billing, orders, invoices, func(msg *message.Message) ([]*message.Message, error) {
+		ctx, effect := c.own.Start(msg.Context(), "INSERT invoice")
+		defer effect.End()
+		tx, _ := event.TxFromContext(ctx)
+		_, err := tx.ExecContext(ctx, "insert into invoice values ($1)", string(msg.Payload))
+		return []*message.Message{event.New("invoice.written", msg.Payload, event.WithID("invoice"))}, err
+	}))
+	require.NoError(t, p.Handle(mail, invoices, func(msg *message.Message) error {
+		tx, _ := event.TxFromContext(msg.Context())
+		_, err := tx.ExecContext(msg.Context(), "select $1::int", string(msg.Payload))
+		return event.Permanent(err)
+	}))
+	stopConsumers := run(t, p)
+
+	order := event.New("order.placed", []byte(canary), event.WithID("order"), event.Aggregate("order", "4711", 1), event.Meta("token", canary))
+	request := c.request(t, db, p.Outbox(), orders, order)
+	killed := sendAndKill(t, dsn)
+	c.await(t, 1, "process "+orders)
+	require.Eventually(t, func() (expired bool) {
+		return db.QueryRow("select lease_until < now() from millrace.outbox_relay").Scan(&expired) == nil && expired
+	}, patience, 10*time.Millisecond)
+	stopRelay := run(t, newPipeline(t, db, pipeline.Config{Tracer: c.tracer}))
+	c.await(t, 2, "process "+orders)
+
+	store, err := inbox.NewStore(db, inbox.Config{})
+	require.NoError(t, err)
+	by := inbox.By{Actor: "ann", Reason: "repaired"}
+	_, err = db.Exec("insert into customer values ($1)", canary)
+	require.NoError(t, err)
+	require.NoError(t, store.Replay(t.Context(), billing, "order", by))
+	c.await(t, 1, "process "+invoices)
+	correction := inbox.Correction{Ref: inbox.Ref{Consumer: mail, EventID: "invoice"}, Payload: []byte("7")}
+	_, err = store.Correct(t.Context(), correction, newOutbox(t, nil), by) // without a Tracer, like the millrace command
+	require.NoError(t, err)
+	c.await(t, 2, "process "+invoices)
+	c.await(t, 2, "send "+dead)
+	stopRelay()
+	stopConsumers()
+
+	spans := append(c.spans(), killed)
+	slices.SortFunc(spans, func(a, b span) int { return a.Start.Compare(b.Start) })
+	names := strings.NewReplacer(orders, "orders", invoices, "invoices", dead, "dead-letters", billing, "billing", mail, "mail")
+	for i, s := range spans {
+		require.Equal(t, request.TraceID().String(), s.Trace)
+		require.NotContains(t, fmt.Sprint(s), canary)
+		spans[i].Name = names.Replace(s.Name)
+	}
+	rows := tree(spans, "", 0)
+	require.Len(t, rows, len(spans), "every span has its parent")
+	outline := "\n"
+	for i, r := range rows {
+		outline += strings.TrimRight(fmt.Sprintf("%2d %s%s  %s", i+1, strings.Repeat(". ", r.depth), r.Name, r.remark(rows)), " ") + "\n"
+	}
+	require.Equal(t, `
+ 1 POST /orders
+ 2 . transaction  committed
+ 3 . . create orders
+ 4 . . . send orders  offset 0, then the relay is killed
+ 5 . . . process orders  dead, transient error
+ 6 . . . . attempt billing  transient error
+ 7 . . . . . INSERT invoice
+ 8 . . . . attempt billing  transient error, links to 6
+ 9 . . . . . INSERT invoice
+10 . . . . create dead-letters
+11 . . . . . send dead-letters  offset 0
+12 . . . . process orders  replay, applied, links to 5
+13 . . . . . attempt billing  applied
+14 . . . . . . INSERT invoice
+15 . . . . . . create invoices
+16 . . . . . . . send invoices  offset 0
+17 . . . . . . . process invoices  dead, permanent error
+18 . . . . . . . . attempt mail  permanent error
+19 . . . . . . . . create dead-letters
+20 . . . . . . . . . send dead-letters  offset 1
+21 . . . . . . . . send invoices  correction, offset 1, links to 17
+22 . . . . . . . . process invoices  correction, applied, links to 17
+23 . . . . . . . . . attempt mail  correction, applied
+24 . . . send orders  offset 1
+25 . . . process orders  duplicate
+26 . . . . attempt billing  duplicate
+`, outline)
+	require.Equal(t, []string{"producer", "client", "consumer"}, []string{rows[2].Kind, rows[3].Kind, rows[4].Kind})
+	require.Contains(t, rows[5].Status, "foreign_key_violation")
+	require.Equal(t, map[string]string{
+		"messaging.system": "kafka", "messaging.operation.name": "process", "messaging.operation.type": "process",
+		"messaging.destination.name": orders, "messaging.destination.partition.id": "0", "messaging.kafka.offset": "0",
+		"messaging.consumer.group.name": billing, "messaging.message.id": "order", "error.type": "transient",
+		"millrace.aggregate": "order/4711", "millrace.event_type": "order.placed", "millrace.outcome": "dead", "millrace.source": "broker",
+	}, rows[4].Attributes)
+	if *picture != "" {
+		require.NoError(t, os.WriteFile(*picture, draw(rows), 0o644))
+	}
+}
