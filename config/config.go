@@ -13,6 +13,7 @@ import (
 type Config struct {
 	DatabaseURL string // "" = none given
 	Schema      string
+	Broker      string // "kafka" or OtherBroker
 	Kafka       Kafka
 	Relay       Relay
 	Inbox       Inbox
@@ -25,6 +26,9 @@ type Config struct {
 
 	DatabaseURLFile string // the file that DatabaseURL came from, or ""
 }
+
+// OtherBroker is the value of Config.Broker if your own program relays the events to a broker other than Kafka.
+const OtherBroker = "other"
 
 // Kafka says how to reach the brokers and how to send records to them.
 type Kafka struct {

@@ -24,8 +24,8 @@ type Event struct {
 	Consumer string
 	// ID is the event's identity within the consumer, usually its event_id.
 	ID string
-	// Delivery says where the event came from. Topic is always used. Partition, Offset and Timestamp are used only if HasDelivery is
-	// set.
+	// Delivery says where the event came from. Topic and Key are always used. Partition, Offset and Timestamp are used only if
+	// HasDelivery is set.
 	Delivery    event.Delivery
 	HasDelivery bool
 

@@ -39,6 +39,11 @@ func incoming(msg *message.Message, consumer string) (inbox.Event, error) {
 		e.Returned = inbox.Returned{RecordID: msg.Metadata[event.IDKey], Own: msg.Metadata[ConsumerPoisonedKey] == e.Consumer}
 		e.Headers = restoreOriginal(msg.Metadata)
 	}
+	if !e.HasDelivery { // other brokers have no record key, but a parked event must block the later events of its key
+		if key, ok := event.Key(&message.Message{Metadata: e.Headers}); ok {
+			e.Delivery.Key = []byte(key)
+		}
+	}
 	if err := inbox.ValidateConsumer(e.Consumer); err != nil {
 		return inbox.Event{}, fmt.Errorf("middleware: %w: set Consumer: %w", inbox.ErrInfrastructure, err)
 	}

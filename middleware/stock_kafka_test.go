@@ -1,6 +1,7 @@
 package middleware_test
 
 import (
+	"context"
 	"testing"
 
 	watermillkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
@@ -8,21 +9,37 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
 
+// merged is a program's own kind of context: it ends with one context and has the values of others.
+type merged struct {
+	context.Context //nolint:containedctx // it is a context
+	values          []context.Context
+}
+
+func (m *merged) Value(key any) any {
+	for _, ctx := range m.values {
+		if value := ctx.Value(key); value != nil {
+			return value
+		}
+	}
+	return nil
+}
+
 // An adopter's router: the stock subscriber, records of a plain producer without any header, and our middleware.
 func TestRecordsOfAPlainProducerThroughTheStockSubscriberAreNotOneEvent(t *testing.T) {
 	r := newRig(t)
-	brokers, topic := testkit.Kafka(t), testkit.Topic(t, 1)
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...))
+	brokers, topic := testkit.Kafka(t), testkit.Topic(t, 2)
+	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	require.NoError(t, err)
 	defer client.Close()
 	require.NoError(t, client.ProduceSync(t.Context(),
-		&kgo.Record{Topic: topic, Value: []byte("first"), Key: []byte("k")},
-		&kgo.Record{Topic: topic, Value: []byte("second")},
-		&kgo.Record{Topic: topic, Value: []byte("dead"), Key: []byte("k")},
+		&kgo.Record{Topic: topic, Partition: 1, Value: []byte("first"), Key: []byte("k")},
+		&kgo.Record{Topic: topic, Partition: 1, Value: []byte("second")},
+		&kgo.Record{Topic: topic, Partition: 1, Value: []byte("dead"), Key: []byte("k")},
 	).FirstErr())
 
 	config := watermillkafka.DefaultSaramaSubscriberConfig()
@@ -33,6 +50,15 @@ func TestRecordsOfAPlainProducerThroughTheStockSubscriberAreNotOneEvent(t *testi
 	require.NoError(t, err)
 	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: patience}, nil)
 	require.NoError(t, err)
+	middleware.ForgetKafkaKeys()
+	router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(msg.Context()), patience)
+			defer cancel()
+			msg.SetContext(&merged{Context: t.Context(), values: []context.Context{ctx}})
+			return h(msg)
+		}
+	})
 	router.AddMiddleware(middleware.DeadLetter{DB: r.db, Publisher: r.outbox}.Middleware, middleware.Retry{MaxRetries: middleware.NoRetries}.Middleware)
 	router.AddMiddleware(middleware.Dedup{DB: r.db}.Middleware)
 	router.AddConsumerHandler("projection", topic, subscriber, func(msg *message.Message) error {
@@ -46,6 +72,10 @@ func TestRecordsOfAPlainProducerThroughTheStockSubscriberAreNotOneEvent(t *testi
 	require.Eventually(t, func() bool { return r.count("select count(*) from millrace.inbox") == 3 }, patience, tick)
 	require.Equal(testkit.Promise(t), 2, r.effects())
 	require.Equal(t, 3, r.count("select count(distinct kafka_offset) from millrace.inbox where event_id like 'derived:%' and topic = $1 and record_time is not null", topic))
+	for _, record := range testkit.ReadTopic(t, topic) {
+		id := event.DeriveID(event.Delivery{Topic: topic, Partition: 1, Offset: record.Offset, Timestamp: record.Timestamp}, record.Value)
+		require.Equal(t, 1, r.count("select count(*) from millrace.inbox where event_id = $1 and kafka_partition = 1 and kafka_offset = $2", id, record.Offset))
+	}
 	dead := r.dead()
 	require.Len(t, dead, 1)
 	require.Equal(t, []byte("k"), dead[0].Key)

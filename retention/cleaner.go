@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -245,6 +246,7 @@ func (c *Cleaner) count(kind passKind, r Result) {
 
 func (c *Cleaner) query(statement string) string {
 	statement = strings.ReplaceAll(statement, "{{returned}}", consumerReturnedSQL)
+	statement = strings.ReplaceAll(statement, "{{other_broker}}", strconv.FormatBool(c.config.OtherBroker))
 	return postgres.Statement(statement, c.config.Schema)
 }
 

@@ -42,6 +42,11 @@ type Config struct {
 	// that is longer. The newest finished reconciliation always stays.
 	Findings time.Duration
 
+	// OtherBroker says that the relay sends to a broker other than Kafka, which a reconciliation cannot read. The broker's
+	// acknowledgement then replaces the reconciliation, and all other rules still apply. An event whose receipt has a Kafka offset
+	// still needs a reconciliation. Without OtherBroker, events that went to another broker are never deleted.
+	OtherBroker bool
+
 	// TopicRetention is the longest retention among your topics. Validate returns ErrWindow if Inbox is shorter than TopicRetention
 	// + ReplayHorizon + RelayLease. Zero means unknown and skips the check.
 	TopicRetention time.Duration

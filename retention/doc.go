@@ -9,5 +9,7 @@
 // stops when replicas fall behind or other transactions wait for locks. It can archive events first, and [Restore] brings them
 // back.
 //
+// A reconciliation needs Kafka. On any other broker, set [Config.OtherBroker].
+//
 // The package works behind a transaction-mode pooler, with lib/pq and pgx.
 package retention

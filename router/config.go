@@ -20,7 +20,8 @@ type Config struct {
 	// Publisher sends the relay's events. The router closes it after the relay has stopped, unless New fails.
 	//
 	// Publish must return nil only after the broker has stored the message, or events are lost. If the broker can never accept a
-	// message, mark the error with event.Permanent. The relay then quarantines that event; any other error delays the whole topic.
+	// message, mark the error with event.Permanent. The relay then quarantines that event. If the topic is missing, wrap
+	// event.ErrTopicUnavailable, and the relay holds the topic. After any other error, it sends the event again.
 	Publisher message.Publisher
 
 	// SubscriberConstructor returns the subscriber of one consumer. Handle calls it once, and the router closes the result,

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -17,7 +19,7 @@ const healthTimeout = 2 * time.Second
 // Health returns nil while events can flow, and otherwise an error that names each problem:
 //   - The router is not running.
 //   - PostgreSQL does not answer, or Millrace's tables were emptied.
-//   - The relay has no lease, its statements fail, or it holds a topic, such as a missing dead-letter topic.
+//   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A subscriber has ended its subscription.
 //   - The publisher or a subscriber has a method "Health() error", and it returns an error. That method must not block.
 //
@@ -59,8 +61,33 @@ func (r *Router) relayHealth() error {
 		err = errors.New("the relay's statements fail")
 	case stats.Held > 0:
 		err = fmt.Errorf("topics that the relay holds: %d", stats.Held)
+	case stats.Events > 0: // otherwise another relay may have sent the event that failed here
+		if watched, ok := r.config.Publisher.(*watchedPublisher); ok {
+			err = watched.lastFailure()
+		}
 	}
 	return errors.Join(err, healthOf(r.config.Publisher))
+}
+
+// watchedPublisher remembers whether the last send failed, because Watermill's publishers do not report their health.
+type watchedPublisher struct {
+	message.Publisher
+	last atomic.Pointer[error]
+}
+
+func (p *watchedPublisher) Publish(topic string, messages ...*message.Message) error {
+	err := p.Publisher.Publish(topic, messages...)
+	p.last.Store(&err)
+	return err
+}
+
+func (p *watchedPublisher) Health() error { return healthOf(p.Publisher) }
+
+func (p *watchedPublisher) lastFailure() error {
+	if last := p.last.Load(); last != nil && *last != nil && !event.IsPermanent(*last) {
+		return fmt.Errorf("the relay's last send failed: %w", *last)
+	}
+	return nil
 }
 
 // subscription is a consumer's connection to the broker.

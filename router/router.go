@@ -87,6 +87,9 @@ func (r *Router) compose() (err error) {
 		return nil
 	}
 	r.config.Forwarder.Router = r.router
+	if _, batches := r.config.Publisher.(forwarder.Producer); !batches {
+		r.config.Publisher = &watchedPublisher{Publisher: r.config.Publisher}
+	}
 	r.forwarder, err = forwarder.NewForwarder(r.db, r.config.Publisher, r.config.Forwarder, r.logger)
 	return err
 }

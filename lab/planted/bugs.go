@@ -186,9 +186,9 @@ var bugs = []bug{
 	{
 		name: "cleaning up unreconciled events", what: "retention deletes what no reconciliation has seen where it belongs",
 		edits: []edit{{"retention/sql/outbox_verdict.sql",
-			"              when pg_visible_in_snapshot(o.xid, proof.snapshot) is not true then 'unreconciled'\n" +
-				"              when pg_visible_in_snapshot(o.xid, c.snapshot) is not true then 'unreconciled'\n" +
-				"              when r.first is not null and pg_visible_in_snapshot(r.first, c.snapshot) is not true then 'unreconciled'\n", ""}},
+			"              when kafka.record and pg_visible_in_snapshot(o.xid, proof.snapshot) is not true then 'unreconciled'\n" +
+				"              when kafka.record and pg_visible_in_snapshot(o.xid, c.snapshot) is not true then 'unreconciled'\n" +
+				"              when kafka.record and r.first is not null and pg_visible_in_snapshot(r.first, c.snapshot) is not true then 'unreconciled'\n", ""}},
 		scenarios: []scenario{in("./retention", "TestWhatIsNotProvenStays", "TestWithoutAProofOfThisDatabaseNothingGoes")},
 	},
 	{

@@ -29,9 +29,9 @@ with proof as materialized (
                    and exists (select from pair join {{schema}}.inbox i on i.consumer = pair.consumer and i.event_id = o.event_id
                                 where pair.topic = coalesce(r.topic, o.topic) and i.updated_at < r.sent_at - interval '1 hour')
                    then 'too_young'
-              when pg_visible_in_snapshot(o.xid, proof.snapshot) is not true then 'unreconciled'
-              when pg_visible_in_snapshot(o.xid, c.snapshot) is not true then 'unreconciled'
-              when r.first is not null and pg_visible_in_snapshot(r.first, c.snapshot) is not true then 'unreconciled'
+              when kafka.record and pg_visible_in_snapshot(o.xid, proof.snapshot) is not true then 'unreconciled'
+              when kafka.record and pg_visible_in_snapshot(o.xid, c.snapshot) is not true then 'unreconciled'
+              when kafka.record and r.first is not null and pg_visible_in_snapshot(r.first, c.snapshot) is not true then 'unreconciled'
               when exists (select from {{schema}}.ledger_finding f
                             where f.run_id = c.id and f.shard = o.shard and f.position = o.position and f.state = 'open'
                               and not exists (select from {{schema}}.ledger_explanation e where e.kind = f.kind and e.subject = f.subject and coalesce(f.event_id = e.event_id, true)))
@@ -53,11 +53,13 @@ with proof as materialized (
          select o.* from {{schema}}.outbox o where o.shard = page.shard and o.position = page.position offset 0) o
     left join proof on true
     left join lateral (
-         select b.xid as first, b.topic, b.sent_at
+         select b.xid as first, b.topic, b.sent_at, {{other_broker}} and 0 <= any(b.kafka_offsets) as has_offset
            from {{schema}}.outbox_receipt_batch b
           where b.shard = o.shard and b.bucket = o.position >> 10 and o.position = any(b.positions)
           order by b.xid
           limit 1) r on o.created_at < $1::timestamptz
+    -- A reconciliation can only look for Kafka's records. The receipts of another broker have the offset -1.
+   cross join lateral (select not {{other_broker}} or r.has_offset is true as record) kafka
     left join {{schema}}.outbox_parked p on p.shard = o.shard and p.position = o.position
     left join lateral (
          select max(e.sent_at) as sent_at from {{schema}}.ledger_resend e

@@ -44,7 +44,7 @@ Exit codes: 0 no check failed, 3 a check failed, 7 PostgreSQL or Kafka is unreac
 			if err := examined.Validate(); err != nil {
 				return command.Usage(err)
 			}
-			c, s, err := a.Prepare(cmd, command.Need{Postgres: true, Kafka: true})
+			c, s, err := a.Prepare(cmd, command.Need{Postgres: true, Kafka: true, AnyBroker: true})
 			if err != nil {
 				return err
 			}
@@ -77,7 +77,9 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 	if reached.DB, reached.DatabaseError = command.OpenDatabase(ctx, c); reached.DB != nil {
 		defer reached.DB.Close()
 	}
-	if reached.KafkaError = command.ReachBrokers(ctx, brokers); reached.KafkaError == nil {
+	if c.Broker == config.OtherBroker {
+		reached.OtherBroker = true
+	} else if reached.KafkaError = command.ReachBrokers(ctx, brokers); reached.KafkaError == nil {
 		if reached.Kafka, err = broker.NewClient(brokers); err != nil {
 			return err
 		}

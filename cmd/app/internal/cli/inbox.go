@@ -154,11 +154,7 @@ func purger(ctx context.Context, d deadLetters, settings retention.Config) (*cle
 	if len(d.config.Kafka.Brokers) > 0 {
 		return newCleaner(ctx, d.db, d.config, settings, nil)
 	}
-	made, err := retention.NewCleaner(d.db, settings, nil)
-	if err != nil {
-		return nil, command.Usage(err)
-	}
-	return &cleaner{Cleaner: made}, nil
+	return cleanerWithoutKafka(d.db, settings, nil)
 }
 
 func (r inboxPurgeReport) show(t table.Writer) {

@@ -49,7 +49,7 @@ is deleted only after a reconciliation has seen it and every consumer has finish
 pass. The result says why other rows stay.
 
 Count the rows with --dry-run, then add its --confirm N and --as-of TIME, or use --yes. In production, use "millrace run
---roles reconcile,retention".
+--roles reconcile,retention". If your broker is not Kafka, set MILLRACE_BROKER=other: no reconciliation is needed then.
 
 To rehearse, run "millrace demo --keep --state-dir DIR", wait a minute, and continue as below. When this command starts
 PostgreSQL in DIR, it reconciles first, even in a dry run.
@@ -70,7 +70,7 @@ differs.`,
 	}
 	cmd.RunE = a.Run(func(cmd *cobra.Command, _ []string) error {
 		a.Resume = "Run the command again to delete the rest."
-		n := command.Need{Postgres: true, Kafka: true, Tables: true}
+		n := command.Need{Postgres: true, Kafka: true, AnyBroker: true, Tables: true}
 		return a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, s *command.Services) error {
 			if archive != "" {
 				c.Retention.Archive = archive
@@ -87,7 +87,7 @@ differs.`,
 			if err := cleaner.checkWindow(ctx); err != nil {
 				return err
 			}
-			if s.OwnPostgres && !s.Shared {
+			if s.OwnPostgres && !s.Shared && !settings.OtherBroker {
 				if err := a.reconcileFirst(ctx, db, c); err != nil {
 					return err
 				}

@@ -79,3 +79,31 @@ func TestRetentionShowsThenDeletesArchivesAndRestores(t *testing.T) {
 	checks := do(3, "doctor", "--topic", topic, "--json").stdout
 	require.Contains(t, checks, "24h0m0s is less than 240h0m10s")
 }
+
+func TestCommandsOnAnotherBroker(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	_, err := db.ExecContext(t.Context(), `
+		insert into millrace.outbox (event_id, topic, created_at) values ('e-1', 'orders', clock_timestamp() - interval '20 days');
+		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+		select shard, position >> 10, array[position], '{-1}', '{-1}', '{1}', 1 from millrace.outbox`)
+	require.NoError(t, err)
+	do := func(broker string, args ...string) result {
+		return run(t, command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn, "MILLRACE_BROKER=" + broker}, args...))
+	}
+	require.Contains(t, do("kafka", "retention", "run", "--yes").stderr, "MILLRACE_BROKER=other")
+	for _, args := range [][]string{{"run"}, {"run", "--roles", "reconcile,retention"}, {"reconcile", "run"}} {
+		refused := do("other", args...)
+		require.Equal(t, 2, refused.code, args)
+		require.Contains(t, refused.stderr, "needs Kafka")
+	}
+
+	examined := do("other", "doctor", "--json")
+	require.Contains(t, examined.stdout, "the broker is not Kafka")
+	require.NotContains(t, examined.stdout+examined.stderr, "unreachable")
+
+	cleaned := do("other", "retention", "run", "--yes")
+	require.Zero(t, cleaned.code, cleaned.stderr)
+	var left int
+	require.NoError(t, db.QueryRowContext(t.Context(), "select count(*) from millrace.outbox").Scan(&left))
+	require.Zero(t, left)
+}

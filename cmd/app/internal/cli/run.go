@@ -72,7 +72,8 @@ SIGTERM (exit code 0) and Ctrl-C (130) let sends in progress finish.`,
 				return err
 			}
 			a.Resume = "Events wait in the outbox until a relay runs."
-			c, s, err := a.Prepare(cmd, command.Need{Postgres: true, Kafka: a.needsKafka(roles)})
+			anyBroker := !slices.Contains(roles, roleRelay) && !slices.Contains(roles, roleReconcile)
+			c, s, err := a.Prepare(cmd, command.Need{Postgres: true, Kafka: a.needsKafka(roles), AnyBroker: anyBroker})
 			if err != nil {
 				return err
 			}

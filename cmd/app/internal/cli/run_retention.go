@@ -31,7 +31,7 @@ func retentionConfig(c config.Config) retention.Config {
 		Audit: r.Audit, Replays: r.Replays, ExternalEffects: r.ExternalEffects, Findings: r.Findings,
 		ReplayHorizon: r.ReplayHorizon, RelayLease: c.Relay.Lease, AcceptUnlimitedTopics: r.AcceptUnlimitedTopics,
 		Interval: r.Interval, BatchSize: r.BatchSize, MaxReplicationLag: r.MaxReplicationLag, MaxLockWaits: r.MaxLockWaits,
-		Archive: r.Archive,
+		Archive: r.Archive, OtherBroker: c.Broker == config.OtherBroker,
 	}
 }
 
@@ -53,6 +53,9 @@ func (c *cleaner) close() {
 func newCleaner(
 	ctx context.Context, db *sql.DB, c config.Config, settings retention.Config, logger watermill.LoggerAdapter,
 ) (_ *cleaner, err error) {
+	if settings.OtherBroker {
+		return cleanerWithoutKafka(db, settings, logger)
+	}
 	brokers, err := command.Connection(c.Kafka)
 	if err != nil {
 		return nil, err
@@ -84,9 +87,20 @@ func newCleaner(
 	return &cleaner{made, client, db, settings}, nil
 }
 
+func cleanerWithoutKafka(db *sql.DB, settings retention.Config, logger watermill.LoggerAdapter) (*cleaner, error) {
+	made, err := retention.NewCleaner(db, settings, logger)
+	if err != nil {
+		return nil, command.Usage(err)
+	}
+	return &cleaner{Cleaner: made}, nil
+}
+
 // checkWindow compares the dedup window with the retention of each topic that consumers read. Every retention pass repeats this
 // check.
 func (c *cleaner) checkWindow(ctx context.Context) error {
+	if c.client == nil {
+		return nil
+	}
 	topics, err := readNames(ctx, c.db, c.settings.Schema, topicsReadSQL)
 	if err != nil {
 		return err

@@ -23,6 +23,7 @@ type Need struct {
 	Postgres, Kafka bool
 	Tables          bool
 	Start           bool
+	AnyBroker       bool // with the setting broker=other, the command works without Kafka
 }
 
 // Services says where a command's PostgreSQL and Kafka come from. Close stops those that the command started.
@@ -41,6 +42,13 @@ func (a *App) services(ctx context.Context, c *config.Config, n Need) (_ *Servic
 			err = errors.Join(err, s.Close())
 		}
 	}()
+	if n.Kafka && !n.Start && c.Broker == config.OtherBroker {
+		if !n.AnyBroker {
+			return nil, Usage(errors.New(`this command needs Kafka, but the setting broker is "other". ` +
+				`Relay and consume in your own program, with package router. With "run", leave out the roles relay and reconcile`))
+		}
+		n.Kafka = false
+	}
 	start := n.Start || a.StateDir != ""
 	if !n.Start && a.StateDir != "" {
 		if err := a.findKept(n, *c); err != nil {
@@ -57,6 +65,9 @@ func (a *App) services(ctx context.Context, c *config.Config, n Need) (_ *Servic
 		}
 		if n.Kafka && len(c.Kafka.Brokers) == 0 {
 			missing = append(missing, errors.New("no Kafka is given: set --kafka-brokers or MILLRACE_KAFKA_BROKERS"))
+			if n.AnyBroker {
+				missing = append(missing, errors.New("If your broker is not Kafka, set MILLRACE_BROKER=other."))
+			}
 		}
 		if len(missing) > 0 {
 			return nil, Usage(errors.Join(append(missing, errors.New(`To use the data of "demo --keep", add --state-dir DIR instead.`))...))

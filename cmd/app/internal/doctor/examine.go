@@ -121,6 +121,7 @@ type Services struct {
 	DatabaseError error
 	Kafka         *kgo.Client
 	KafkaError    error
+	OtherBroker   bool // there is no Kafka to check
 }
 
 // Status is the outcome of a check.
@@ -221,7 +222,7 @@ func (e *examination) examine(ctx context.Context, s subject) []Check {
 	case s.needs == postgresService && e.DB == nil:
 		why = "PostgreSQL is unreachable"
 	case s.needs == kafkaService && e.admin == nil:
-		why = "Kafka is unreachable"
+		why = e.whyNoKafka()
 	default:
 		var err error
 		if found, err = s.look(ctx, e); err != nil {
@@ -235,6 +236,13 @@ func (e *examination) examine(ctx context.Context, s subject) []Check {
 		}
 	}
 	return found
+}
+
+func (e *examination) whyNoKafka() string {
+	if e.OtherBroker {
+		return "the broker is not Kafka"
+	}
+	return "Kafka is unreachable"
 }
 
 // reason says in one line why a check could not run. It leaves out confidential details.
@@ -266,9 +274,13 @@ func (e *examination) schema() string { return postgres.Quote(e.config.Schema) }
 var reachable = subject{
 	names: []string{"postgres.reachable", "kafka.reachable"},
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
-		return []Check{e.reach(ctx, "postgres.reachable", e.DatabaseError, func(ctx context.Context) error {
+		database := e.reach(ctx, "postgres.reachable", e.DatabaseError, func(ctx context.Context) error {
 			return e.DB.PingContext(ctx)
-		}), e.reach(ctx, "kafka.reachable", e.KafkaError, func(ctx context.Context) error {
+		})
+		if e.OtherBroker {
+			return []Check{database, skipped("kafka.reachable", "%s", e.whyNoKafka())}, nil
+		}
+		return []Check{database, e.reach(ctx, "kafka.reachable", e.KafkaError, func(ctx context.Context) error {
 			return e.Kafka.Ping(ctx)
 		})}, nil
 	},

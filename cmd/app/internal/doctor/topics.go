@@ -33,7 +33,7 @@ var topics = subject{
 	names: nil, // of each topic
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		if e.admin == nil {
-			return []Check{skipped("topic", "Kafka is unreachable")}, nil
+			return []Check{skipped("topic", "%s", e.whyNoKafka())}, nil
 		}
 		found := []Check{}
 		names, err := e.topics(ctx)

@@ -1,0 +1,156 @@
+//go:build gate
+
+package brokers_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/examples/brokers/shop"
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/retention"
+	"github.com/millrace-go/millrace/router"
+)
+
+// failures runs the cases that every broker has to pass.
+func failures(t *testing.T, open shop.Open[*router.Router], url string) {
+	t.Helper()
+	for topic, test := range map[string]func(*testing.T, rig){
+		"parking": aParkedEventBlocksOnlyItsKey, "replay": aDeadLetterIsPublishedAndReplayed, "shutdown": anInterruptedEventReturns,
+		"refusal": eventsThatTheBrokerCannotKeepStayInTheOutbox, "retention": retentionEmptiesTheTables,
+	} {
+		t.Run(topic, func(t *testing.T) { test(t, rig{database{t, testkit.Migrated(t)}, open, url, topic}) })
+	}
+}
+
+func aParkedEventBlocksOnlyItsKey(t *testing.T, r rig) {
+	r.write(r.topic, "a1", "a2", "b1")
+	var fixed atomic.Bool
+	r.run(func(msg *message.Message) error {
+		if string(msg.Payload) == "a1" && !fixed.Load() {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	r.await("string_agg(state, ' ' order by event_id) is not distinct from 'parked blocked done' from millrace.inbox")
+	fixed.Store(true)
+	r.await("count(*) = 3 from millrace.inbox where state = 'done'")
+	var order string
+	require.NoError(t, r.db.QueryRow("select string_agg(event_id, ' ' order by updated_at) from millrace.inbox").Scan(&order))
+	require.Equal(testkit.Promise(t), "b1 a1 a2", order)
+}
+
+func aDeadLetterIsPublishedAndReplayed(_ *testing.T, r rig) {
+	r.write(r.topic, "a1")
+	var fixed atomic.Bool
+	r.run(func(*message.Message) error {
+		if !fixed.Load() {
+			return event.Permanent(errors.New("an error\r\nof two lines"))
+		}
+		return nil
+	})
+	r.await("count(*) = 1 from millrace.inbox where consumer = 'archive' and state = 'done'")
+	fixed.Store(true)
+	r.replayTheDeadLetter()
+	r.await("count(*) = 2 from millrace.inbox where state = 'done'")
+}
+
+func anInterruptedEventReturns(t *testing.T, r rig) {
+	r.write(r.topic, "a1")
+	var entered atomic.Bool
+	first := r.run(func(msg *message.Message) error {
+		entered.Store(true)
+		<-msg.Context().Done()
+		return msg.Context().Err()
+	})
+	require.Eventually(t, entered.Load, patience, tick)
+	require.NoError(t, first.Close())
+	require.Zero(t, r.count("millrace.inbox"), "a shutdown is no failure")
+	r.run(succeed)
+	r.await("count(*) = 1 from millrace.inbox where state = 'done'")
+}
+
+func eventsThatTheBrokerCannotKeepStayInTheOutbox(t *testing.T, r rig) {
+	_, err := r.db.Exec(`insert into millrace.outbox (event_id, topic, partition_key, metadata)
+		values ('large', $1, 'large', jsonb_build_object('note', repeat('x', 1100000)))`, r.topic)
+	require.NoError(t, err)
+	r.write("unknown", "a1")
+	r.write(r.topic, "b1")
+	running := r.run(succeed)
+	r.await("count(*) = 1 from millrace.outbox_parked where state = 'quarantined'")
+	r.await("count(*) = 1 from millrace.inbox where event_id = 'b1'")
+	require.Eventually(t, func() bool { return running.RelayStats().Held > 0 }, patience, tick)
+	require.NoError(t, running.Close())
+	require.Equal(testkit.Promise(t), 1, r.count("millrace.outbox_receipt"))
+}
+
+func retentionEmptiesTheTables(t *testing.T, r rig) {
+	r.write(r.topic, "a1", "b1")
+	running := r.run(succeed)
+	r.await("count(*) = 2 from millrace.inbox")
+	require.NoError(t, running.Close())
+	cleaner, err := retention.NewCleaner(r.db, retention.Config{OtherBroker: true, Outbox: time.Millisecond, Inbox: time.Millisecond}, nil)
+	require.NoError(t, err)
+	for range 2 { // the inbox rows follow their events
+		_, err = cleaner.Clean(t.Context())
+		require.NoError(t, err)
+	}
+	for _, table := range []string{"outbox", "outbox_receipt_batch", "inbox"} {
+		require.Zero(t, r.count("millrace."+table), table)
+	}
+}
+
+func succeed(*message.Message) error { return nil }
+
+// rig is a database and a topic for one case.
+type rig struct {
+	database
+	open       shop.Open[*router.Router]
+	url, topic string
+}
+
+// write commits events. The id "a2" means version 2 of aggregate a.
+func (r rig) write(topic string, ids ...string) {
+	r.t.Helper()
+	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
+	require.NoError(r.t, err)
+	for _, id := range ids {
+		require.NoError(r.t, outbox.InTx(r.t.Context(), r.db, func(ctx context.Context, tx *sql.Tx) error {
+			msg := event.New("order.changed", []byte(id), event.WithID(id), event.Aggregate("order", id[:1], int64(id[1]-'0')))
+			return publisher.Publish(topic, event.InTx(ctx, msg, tx))
+		}))
+	}
+}
+
+func (r rig) run(handler message.NoPublishHandlerFunc) *router.Router {
+	r.t.Helper()
+	config := router.Config{
+		Retry: middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond},
+		Park:  middleware.Park{MaxRounds: 10_000, MinDelay: tick, MaxDelay: tick}, ReplayInterval: tick,
+	}
+	config.Forwarder.Outbox = outbox.SubscriberConfig{PollInterval: tick, MaxAttempts: 1}
+	running, err := r.open(r.db, r.url, map[string][]string{r.topic: {"mails"}, r.topic + ".dlq": {"archive"}}, config, watermill.NopLogger{})
+	require.NoError(r.t, err)
+	require.NoError(r.t, running.Handle("mails", r.topic, handler))
+	require.NoError(r.t, running.Handle("archive", r.topic+".dlq", succeed))
+	ended := make(chan error, 1)
+	go func() { ended <- running.Run(r.t.Context()) }()
+	select {
+	case <-running.Running():
+	case err := <-ended:
+		r.t.Fatalf("the router did not start: %v", err)
+	}
+	r.t.Cleanup(func() { require.NoError(r.t, <-ended) })
+	return running
+}

@@ -1,0 +1,130 @@
+// Package jetstream runs a router on NATS JetStream.
+//
+// Each topic has a stream on disk. Each consumer has a durable JetStream consumer, which delivers one message at a time.
+package jetstream
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	watermillnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/nats-io/nats.go"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/router"
+)
+
+const (
+	// MaxAge is how long a stream keeps a message, even an unread one. Use it as retention.Config.TopicRetention.
+	MaxAge = 7 * 24 * time.Hour
+
+	// ackWait is how long a dead process delays its consumer. A slower handler gets duplicates, which the inbox drops.
+	ackWait = 3 * time.Second
+
+	// headerRoom covers the separators of NATS headers, which the outbox does not count.
+	headerRoom = 4 << 10
+)
+
+// NewRouter creates a stream for each key of topics, and returns a router on them. It fails if a stream exists with other settings.
+func NewRouter(db *sql.DB, url string, topics map[string][]string, config router.Config, logger watermill.LoggerAdapter) (_ *router.Router, err error) {
+	conn, err := nats.Connect(url, nats.MaxReconnects(-1)) // by default, the client gives up after 60 attempts
+	if err != nil {
+		return nil, fmt.Errorf("connect to NATS: %w", err)
+	}
+	defer func() {
+		if err != nil {
+			conn.Close()
+		}
+	}()
+	js, err := conn.JetStream()
+	if err != nil {
+		return nil, err
+	}
+	for topic := range topics {
+		_, err = js.AddStream(&nats.StreamConfig{
+			Name: name(topic), Subjects: []string{topic}, Storage: nats.FileStorage, MaxAge: MaxAge, Discard: nats.DiscardNew,
+		})
+		if err != nil {
+			return nil, fmt.Errorf("create the stream of topic %s: %w", topic, err)
+		}
+	}
+	stock, err := watermillnats.NewPublisherWithNatsConn(conn, watermillnats.PublisherPublishConfig{
+		Marshaler: &marshaler{}, SubjectCalculator: watermillnats.DefaultSubjectCalculator,
+	}, logger)
+	if err != nil {
+		return nil, err
+	}
+	config.Publisher = publisher{stock}
+	config.MaxMessageBytes = int(conn.MaxPayload()) - headerRoom
+	config.SubscriberConstructor = func(consumer, topic string) (message.Subscriber, error) {
+		return newSubscriber(js, url, name(consumer), name(topic), logger)
+	}
+	return router.New(db, config, logger)
+}
+
+// name replaces dots, which JetStream does not allow in the names of streams and consumers.
+func name(s string) string { return strings.ReplaceAll(s, ".", "~") }
+
+func newSubscriber(js nats.JetStreamManager, url, durable, stream string, logger watermill.LoggerAdapter) (message.Subscriber, error) {
+	// If the subscription created the durable consumer, the client would delete it at every shutdown.
+	_, err := js.AddConsumer(stream, &nats.ConsumerConfig{
+		Durable: durable, DeliverGroup: durable, DeliverSubject: "deliver." + stream + "." + durable,
+		AckPolicy: nats.AckExplicitPolicy, AckWait: ackWait,
+		MaxAckPending: 1, // with more, later messages overtake a redelivered one
+	})
+	if err != nil {
+		return nil, fmt.Errorf("create its consumer of stream %s: %w", stream, err)
+	}
+	return watermillnats.NewSubscriber(watermillnats.SubscriberConfig{
+		URL: url, NatsOptions: []nats.Option{nats.MaxReconnects(-1)}, Unmarshaler: &marshaler{},
+		QueueGroupPrefix: durable, NakDelay: watermillnats.NewStaticDelay(time.Second),
+		AckWaitTimeout: time.Hour, // it cancels the delivery, so it must outlast all retries
+		JetStream: watermillnats.JetStreamConfig{
+			DurablePrefix: durable,
+			// Without ManualAck, the client also acknowledges a message that Watermill has abandoned.
+			SubscribeOptions: []nats.SubOpt{nats.Bind(stream, durable), nats.ManualAck()},
+		},
+	}, logger)
+}
+
+// publisher tells the relay which errors concern one event, and which a whole topic.
+type publisher struct{ message.Publisher }
+
+func (p publisher) Publish(topic string, messages ...*message.Message) error {
+	err := p.Publisher.Publish(topic, messages...)
+	if errors.Is(err, nats.ErrMaxPayload) || errors.Is(err, nats.ErrBadHeaderMsg) {
+		return event.Permanent(err)
+	}
+	if errors.Is(err, nats.ErrNoStreamResponse) {
+		return fmt.Errorf("%w: check that topic %s has a stream: %w", event.ErrTopicUnavailable, topic, err)
+	}
+	return err
+}
+
+// marshaler sends metadata as NATS headers.
+type marshaler struct{ watermillnats.NATSMarshaler }
+
+func (m *marshaler) Marshal(topic string, msg *message.Message) (*nats.Msg, error) {
+	if id := msg.Metadata[event.IDKey]; id != strings.Trim(id, " ") {
+		return nil, event.Permanent(fmt.Errorf("event_id %q begins or ends with a space, which NATS would remove", id))
+	}
+	for key := range msg.Metadata {
+		if strings.HasPrefix(key, "Nats-") { // for example, a repeated Nats-Msg-Id is acknowledged but not stored
+			return nil, event.Permanent(fmt.Errorf("metadata %q would be an instruction to JetStream: rename it", key))
+		}
+	}
+	return m.NATSMarshaler.Marshal(topic, msg)
+}
+
+// Unmarshal joins the values of a repeated header. Watermill would fail on it, and that message would block its consumer.
+func (m *marshaler) Unmarshal(msg *nats.Msg) (*message.Message, error) {
+	for key, values := range msg.Header {
+		msg.Header[key] = []string{strings.Join(values, ", ")}
+	}
+	return m.NATSMarshaler.Unmarshal(msg)
+}

@@ -1,0 +1,135 @@
+//go:build gate
+
+package brokers_test
+
+import (
+	"bytes"
+	"database/sql"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/examples/orders"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
+)
+
+const (
+	patience = 3 * time.Minute
+	tick     = 50 * time.Millisecond
+)
+
+// shopSurvivesKills kills a relay that has sent events without storing their receipts, and a consumer in the middle of a transaction.
+func shopSurvivesKills(t *testing.T, command, url string) {
+	t.Helper()
+	program := filepath.Join(t.TempDir(), command)
+	output, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s", "-o", program, "./cmd/"+command).CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	db, dsn := testkit.MigratedDatabase(t)
+	d, environment := database{t, db}, []string{"DATABASE_URL=" + dsn, "BROKER_URL=" + url}
+	order := exec.Command(program, "order")
+	order.Env = environment
+	output, err = order.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	require.Equal(t, 1000, d.count("millrace_demo.orders"))
+
+	killAtReceipt := d.trap("millrace.outbox_receipt_batch")
+	killAtReceipt(start(t, environment, program, "relay"))
+	start(t, environment, program, "relay")
+
+	killAtEffect := d.trap("millrace_demo.effect")
+	killAtEffect(start(t, environment, program, "consume"))
+	kill := start(t, environment, program, "consume")
+	d.await("count(*) >= 500 from millrace_demo.effect")
+	kill()
+	start(t, environment, program, "consume")
+	start(t, environment, program, "consume")
+
+	d.await("count(*) = 1 from millrace.inbox where state = 'dead'")
+	require.NoError(t, orders.AcceptCurrency(t.Context(), db, orders.UnknownCurrency))
+	d.replayTheDeadLetter()
+	d.await("count(*) >= (select count(*) from millrace.outbox where topic not like '%.dlq') from millrace.inbox where state = 'done'")
+	d.await("count(*) >= (select count(*) from millrace.outbox) from millrace.outbox_receipt")
+	d.await("count(*) > 0 from millrace.inbox_duplicate")
+
+	promise := testkit.Promise(t)
+	require.Zero(promise, d.count(`(select id, generate_series(1, version) from millrace_demo.orders
+		except select order_id, version from millrace_demo.effect where consumer = 'order-projection') lost`), "lost changes")
+	require.Zero(promise, d.count(`(select event_id from millrace.outbox where topic not like '%.dlq'
+		except select event_id from millrace_demo.effect) lost`), "lost events")
+	require.Zero(promise, d.count("(select from millrace_demo.effect group by consumer, event_id having count(*) > 1) doubled"), "doubled")
+	require.Zero(promise, d.count(`(select version < lag(version) over (partition by consumer, order_id order by id) as late
+		from millrace_demo.effect) e where late`), "out of order")
+	t.Logf("%d effects, %d duplicates dropped", d.count("millrace_demo.effect"), d.count("millrace.inbox_duplicate"))
+}
+
+// start runs a program until the test ends or calls kill, which sends SIGKILL.
+func start(t *testing.T, environment []string, program string, args ...string) (kill func()) {
+	t.Helper()
+	var output bytes.Buffer
+	cmd := exec.Command(program, args...)
+	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = environment, t.TempDir(), &output, &output, endsWithParent
+	require.NoError(t, cmd.Start())
+	kill = sync.OnceFunc(func() {
+		require.NoError(t, cmd.Process.Kill())
+		require.EqualError(t, cmd.Wait(), "signal: killed", "%s ended by itself:\n%s", cmd, &output)
+	})
+	t.Cleanup(func() {
+		kill()
+		if t.Failed() {
+			t.Logf("%s:\n%s", cmd, output.Bytes()[max(0, output.Len()-4000):])
+		}
+	})
+	return kill
+}
+
+type database struct {
+	t  *testing.T
+	db *sql.DB
+}
+
+func (d database) count(from string) (n int) {
+	d.t.Helper()
+	require.NoError(d.t, d.db.QueryRow("select count(*) from "+from).Scan(&n))
+	return n
+}
+
+func (d database) await(condition string) {
+	d.t.Helper()
+	var err error
+	require.Eventually(d.t, func() (met bool) {
+		err = d.db.QueryRow("select " + condition).Scan(&met)
+		return met || err != nil
+	}, patience, tick, condition)
+	require.NoError(d.t, err)
+}
+
+// trap blocks writes to a table. Its result waits for a writer, calls kill, and discards the blocked writes.
+func (d database) trap(table string) func(kill func()) {
+	d.t.Helper()
+	tx, err := d.db.BeginTx(d.t.Context(), nil)
+	require.NoError(d.t, err)
+	_, err = tx.Exec("lock table " + table + " in share mode")
+	require.NoError(d.t, err)
+	blocked := " from pg_locks where not granted and relation = '" + table + "'::regclass" +
+		" and database = (select oid from pg_database where datname = current_database()) and mode = 'RowExclusiveLock'"
+	return func(kill func()) {
+		d.await("count(*) > 0" + blocked)
+		kill()
+		d.await("count(pg_terminate_backend(pid)) = 0" + blocked)
+		require.NoError(d.t, tx.Rollback())
+	}
+}
+
+func (d database) replayTheDeadLetter() {
+	d.t.Helper()
+	var consumer, id string
+	require.NoError(d.t, d.db.QueryRow("select consumer, event_id from millrace.inbox where state = 'dead'").Scan(&consumer, &id))
+	store, err := inbox.NewStore(d.db, inbox.Config{})
+	require.NoError(d.t, err)
+	require.NoError(d.t, store.Replay(d.t.Context(), consumer, id, inbox.By{Actor: "ann", Reason: "the cause is fixed"}))
+}

@@ -1,0 +1,47 @@
+package router_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/router"
+)
+
+// Watermill's GoChannel stands in for the broker. It loses its messages with the process, so use it only in tests.
+func Example() {
+	t := &testkit.Example{}
+	defer t.Done()
+	db, broker := testkit.Migrated(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+
+	r, _ := router.New(db, router.Config{
+		Publisher:             broker,
+		SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return broker, nil },
+	}, nil)
+	type orderPaid struct{ Order string }
+	paid := make(chan string)
+	_ = r.Handle("order-projection", "orders", handlers.JSON(func(_ context.Context, _ *sql.Tx, e orderPaid) error {
+		paid <- e.Order
+		return nil
+	}))
+	_ = outbox.InTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
+		msg := event.New("order.paid", []byte(`{"Order":"4711"}`), event.Aggregate("order", "4711", 1))
+		return r.Outbox().Publish("orders", event.InTx(ctx, msg, tx))
+	})
+
+	ended := make(chan error)
+	go func() { ended <- r.Run(context.Background()) }()
+	fmt.Println("paid:", <-paid)
+	_ = r.Close()
+	fmt.Println(<-ended)
+	// Output:
+	// paid: 4711
+	// <nil>
+}
