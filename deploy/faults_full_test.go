@@ -33,12 +33,13 @@ func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {
 		"MILLRACE_DATABASE_URL=" + role, "MILLRACE_RELAY_LEASE=3s", "MILLRACE_RELAY_MAX_ATTEMPTS=1", "MILLRACE_RELAY_MAX_HOLD=1s",
 		"MILLRACE_KAFKA_DELIVERY_TIMEOUT=2s", "MILLRACE_RELAY_SWEEP_INTERVAL=1s",
 	}
-	relay, _, example := l.ordinaryDay(settings...)
+	relay, example := l.ordinaryDay(settings...)
 	l.operate("outbox", "resume", "--topic", "paused")
 
-	t.Log("an event is too large")
+	t.Log("one event is late, and one is too large")
+	l.execute("insert into millrace.outbox (event_id, topic, created_at) values ('late', 'history', now() - interval '2 minutes')")
 	l.execute("insert into millrace.outbox (event_id, topic, payload) values ('large', 'history', repeat('x', 2000000)::bytea)")
-	l.await(`millrace_outbox_parked{state="quarantined"} > 0`)
+	l.await(`millrace_outbox_parked{state="quarantined"} > 0`, "millrace_objective_ratio < 1")
 
 	t.Log("the relay loses PostgreSQL")
 	letIn := l.lockOut(role)

@@ -134,8 +134,8 @@ func (l *live) await(expressions ...string) {
 	}
 }
 
-// ordinaryDay starts all services and causes what is not there without a cause: a held topic, a duplicate, a finding, old rows.
-func (l *live) ordinaryDay(relaySettings ...string) (relay, background, example *process) {
+// ordinaryDay starts all services and adds a held topic, duplicates, findings and old rows. Their panels are empty otherwise.
+func (l *live) ordinaryDay(relaySettings ...string) (relay, example *process) {
 	l.t.Helper()
 	for _, topic := range []string{"history", "paused"} {
 		l.write(topic, topic)
@@ -145,7 +145,7 @@ func (l *live) ordinaryDay(relaySettings ...string) (relay, background, example 
 	l.operate("outbox", "pause", "--topic", "paused")
 	relay, example = l.up("relay", relaySettings...), l.up("example")
 	l.await("millrace_consumer_applied_total > 20", "millrace_outbox_topic_held_seconds")
-	background = l.up("background")
+	l.up("background")
 	l.await("millrace_ledger_balanced == 1")
 	for _, record := range testkit.ReadTopicOn(l.t, l.kafka.Brokers(), orders)[:3] {
 		same := &kgo.Record{Topic: orders, Key: record.Key, Headers: record.Headers, Value: record.Value}
@@ -155,7 +155,7 @@ func (l *live) ordinaryDay(relaySettings ...string) (relay, background, example 
 	l.await("millrace_ledger_balanced == 0", "rate(millrace_consumer_duplicates_total[1m])", "rate(millrace_consumer_retries_total[1m])",
 		`millrace_inbox_events{state="dead"} > 0`, "rate(millrace_retention_deleted_total[1m])", "millrace_retention_kept",
 		"millrace_retention_last_success_timestamp_seconds > 0")
-	return relay, background, example
+	return relay, example
 }
 
 // query is an expression of a dashboard, with the labels that Grafana reads from its result.
