@@ -11,6 +11,7 @@ import (
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/spf13/cobra"
 
+	"github.com/millrace-go/millrace/cmd/app/internal/adopt"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/crash"
 	"github.com/millrace-go/millrace/cmd/app/internal/top"
@@ -58,6 +59,7 @@ PostgreSQL or Kafka unreachable, 130 interrupted.`,
 		newRun(a), newPublish(a), newConsume(a), newMigrate(a), newOutbox(a), newRelay(a),
 		newDLQ(a), newInbox(a), newReconcile(a), newRetention(a), newEvent(a), newLag(a), newDoctor(a), newConfig(a), newVersion(a),
 	)
+	root.AddCommand(adopt.New(a.App))
 	root.AddCommand(trials.New(a.App)...)
 	root.AddCommand(top.New(a.App))
 	return root

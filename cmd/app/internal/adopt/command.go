@@ -1,0 +1,189 @@
+// Package adopt has the command that moves a running system from Watermill's SQL tables and Kafka consumers to Millrace.
+//
+// A table is handed over in one transaction: its pending rows move to the outbox, and a trigger sends later inserts there too.
+// A consumer is handed over by marking in the inbox every record below its group's offsets. Both steps can be repeated and
+// taken back. The guide is docs/guides/adopt.md.
+package adopt
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"os/user"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/broker"
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+// New returns the command adopt.
+func New(a *command.App) *cobra.Command {
+	return command.Group("adopt", "Move from Watermill's SQL tables and consumers",
+		newStep(a, "plan", "Show what an import would do", `Without flags, examines every table of watermill-sql in the database. It counts
+the pending rows, and looks at the topics to check that no key would move.
+With --consumer, counts the handled records and poison messages of a consumer.
+It changes nothing. The exit code is 3 if a problem prevents the import.`, (*job).planTables, (*job).planConsumer),
+		newStep(a, "import", "Hand a table or a consumer over to Millrace", `With --table, moves the pending rows to the outbox, and adds a trigger that sends
+later inserts there too. Old writers and the old forwarder may continue to run.
+Start a relay first. Deploy code that writes to the outbox afterwards.
+
+With --consumer, marks the records that its group has handled in the inbox, and
+stores its poison messages as dead letters. Run it after the old consumer stops.`, (*job).importTable, (*job).importConsumer),
+		newStep(a, "verify", "Check that an import is complete", `Checks that a table has its trigger and no pending row, and that a relay runs.
+With --consumer, checks that the inbox has every handled record and poison message.
+It changes nothing. The exit code is 3 if it finds a problem.`, (*job).verifyTables, (*job).verifyConsumer),
+		newStep(a, "rollback", "Hand a table or a consumer back", `With --table, removes the trigger and moves unsent events to the old table.
+First stop the relays and all code that writes to the outbox directly.
+
+With --consumer, checks that the old consumer can continue without repeating or
+skipping an event, and deletes the inbox rows of the import. Stop the consumer first.`, (*job).rollBackTable, (*job).rollBackConsumer),
+	)
+}
+
+type flags struct {
+	table                    string
+	rules                    rules
+	topics, poisonTopics     []string
+	consumer, group, handler string
+	lockTimeout, wait        time.Duration
+	actor, reason            string
+	confirmation             command.Confirmation
+}
+
+type step func(*job, context.Context) error
+
+func newStep(a *command.App, name, short, long string, ofTable, ofConsumer step) *cobra.Command {
+	var f flags
+	changes := name == "import" || name == "rollback"
+	cmd := &cobra.Command{
+		Use: name, Short: short, Long: long, Args: command.NoArgs,
+		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
+			a.Resume = "Run the same again: nothing is moved twice."
+			if err := f.check(cmd, changes); err != nil {
+				return command.Usage(err)
+			}
+			if f.consumer != "" {
+				return run(a, cmd, f, ofConsumer)
+			}
+			return run(a, cmd, f, ofTable)
+		}),
+	}
+	set := cmd.Flags()
+	set.StringVar(&f.table, "table", "", "messages table of watermill-sql, as NAME or SCHEMA.NAME")
+	set.StringSliceVar(&f.topics, "topic", nil, "the consumer's topic, or the Kafka topics of the table's events")
+	set.StringVar(&f.consumer, "consumer", "", "name of the consumer in Millrace")
+	set.StringVar(&f.group, "group", "", "Kafka group of the old consumer (default: the consumer's name)")
+	if name != "rollback" {
+		set.StringSliceVar(&f.poisonTopics, "poison-topic", nil, "Kafka topic of the old consumer's PoisonQueue")
+		set.StringVar(&f.handler, "handler", "", "name of the old handler in its router (default: the consumer's name)")
+	}
+	if name == "plan" || name == "import" {
+		set.StringVar(&f.rules.Offsets, "offsets-table", "", "offsets table, if it does not have Watermill's default name")
+		set.StringVar(&f.rules.PlainTopic, "plain-topic", "", "the rows are messages for this Kafka topic, not envelopes of the forwarder")
+		set.StringSliceVar(&f.rules.Keys, "key", nil, "source of the record key: a metadata key, payload:FIELD or fixed:TEXT; the first one present counts")
+		set.BoolVar(&f.rules.AllowKeyChange, "allow-key-change", false, "continue although keys or their partitions may change")
+	}
+	if changes {
+		f.confirmation.Define(cmd, "pending rows")
+		set.DurationVar(&f.lockTimeout, "lock-timeout", 2*time.Second, "how long one attempt to lock the table may block its writers")
+		set.DurationVar(&f.wait, "wait", time.Minute, "how long to repeat attempts to lock the table")
+		set.StringVar(&f.reason, "reason", "move from Watermill", "reason to record in the audit")
+		set.StringVar(&f.actor, "actor", "", "name to record in the audit (default: your user name)")
+	}
+	command.OutputFlags(cmd)
+	command.DatabaseFlags(cmd)
+	command.KafkaFlags(cmd, "embedded")
+	command.StateFlags(cmd)
+	return cmd
+}
+
+// check completes the flags and reports every mistake in them.
+func (f *flags) check(cmd *cobra.Command, changes bool) error {
+	var errs []error
+	for _, list := range [][]string{f.topics, f.poisonTopics, f.rules.Keys} {
+		for i := range list {
+			list[i] = strings.TrimSpace(list[i])
+		}
+	}
+	f.topics, f.poisonTopics = union(f.topics), union(f.poisonTopics)
+	for _, topic := range slices.Concat(f.topics, f.poisonTopics, f.rules.topics()) {
+		errs = append(errs, event.ValidateTopic(topic))
+	}
+	foreign, remedy := []string{"group", "handler", "poison-topic"}, "needs --consumer"
+	if f.consumer != "" {
+		foreign = []string{"table", "offsets-table", "plain-topic", "key", "allow-key-change", "lock-timeout", "wait"}
+		remedy = "does not go with --consumer: adopt a table and a consumer in separate commands"
+		f.group = cmp.Or(f.group, f.consumer)
+		errs = append(errs, inbox.ValidateConsumer(f.consumer))
+		if len(f.topics) != 1 {
+			errs = append(errs, errors.New("--consumer needs exactly one --topic"))
+		}
+	} else if f.table == "" && (changes || f.rules.Offsets != "" || f.rules.PlainTopic != "") {
+		errs = append(errs, errors.New(`add --table or --consumer: "millrace adopt plan" lists the tables`))
+	}
+	for _, name := range foreign {
+		if cmd.Flags().Changed(name) {
+			errs = append(errs, fmt.Errorf("--%s %s", name, remedy))
+		}
+	}
+	if !changes {
+		return errors.Join(errs...)
+	}
+	if f.lockTimeout <= 0 || f.lockTimeout > time.Hour || f.wait < 0 {
+		errs = append(errs, errors.New("--lock-timeout must be between 1ms and 1h, and --wait must not be negative"))
+	}
+	if f.actor == "" {
+		me, err := user.Current()
+		if err != nil {
+			return fmt.Errorf("add --actor with your name, for the audit: %w", err)
+		}
+		f.actor = me.Username
+	}
+	return errors.Join(append(errs, f.confirmation.Check(cmd, false, "changes rows"))...)
+}
+
+func run(a *command.App, cmd *cobra.Command, f flags, do step) error {
+	// A table can be handed back while Kafka is down.
+	need := command.Need{Postgres: true, Tables: true, Kafka: f.consumer != "" || cmd.Name() != "rollback"}
+	return a.WithDatabase(cmd, need, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) (err error) {
+		j := &job{flags: f, app: a, db: db, config: c, report: newReport(f.confirmation.DryRun)}
+		if need.Kafka {
+			if j.connection, err = command.Connection(c.Kafka); err != nil {
+				return err
+			}
+			if err := command.ReachBrokers(ctx, j.connection); err != nil {
+				return err
+			}
+			client, err := broker.NewClient(j.connection)
+			if err != nil {
+				return err
+			}
+			defer client.Close()
+			j.admin = kadm.NewClient(client)
+		}
+		r, err := postgres.Attend(ctx, func(ctx context.Context) (*report, error) { return j.report, do(j, ctx) }, db)
+		if postgres.State(err) == postgres.InsufficientPrivilege {
+			return fmt.Errorf("adopt needs a role that owns the old tables and Millrace's schema: %s", postgres.Message(err))
+		}
+		if err != nil {
+			return err
+		}
+		return r.print(a)
+	})
+}
+
+// union returns the sorted names of all lists, each once.
+func union(lists ...[]string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
+}

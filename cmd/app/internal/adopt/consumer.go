@@ -1,0 +1,212 @@
+package adopt
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/coordinator"
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+//go:embed sql/inbox_state.sql
+var inboxStateSQL string
+
+// importedStack takes the place of a stack trace in an imported dead letter, and identifies it.
+const importedStack = "imported from a poison topic"
+
+// onInbox fills in a statement in which {{imported}} selects the rows that an import wrote and nobody has changed.
+func (j *job) onInbox(template string) string {
+	return strings.ReplaceAll(j.sql(template), "{{imported}}",
+		"(state = 'done' and attempts = 0 or state = 'dead' and replays = 0 and stack is not distinct from '"+importedStack+"')")
+}
+
+// group is a Kafka consumer group, as far as the job's topic is concerned.
+type group struct {
+	name     string
+	next     map[int32]int64 // committed offsets
+	members  bool            // on any topic
+	reading  bool
+	millrace bool // its members use the balancer of package kafka, which is not Sarama's default
+}
+
+func (j *job) readGroup(ctx context.Context, name string) (g group, err error) {
+	err = coordinator.Await(ctx, func() error {
+		g = group{name: name, next: map[int32]int64{}}
+		// The members come first: once they are gone, the offsets are final.
+		described, err := j.admin.DescribeGroups(ctx, name)
+		if err = errors.Join(err, described[name].Err); err != nil {
+			return err
+		}
+		for _, member := range described[name].Members {
+			joined, known := member.Join.AsConsumer() // unknown during a rebalance
+			g.members, g.millrace = true, described[name].Protocol == kgo.CooperativeStickyBalancer().ProtocolName()
+			g.reading = g.reading || !known || len(joined.Topics) == 0 || slices.Contains(joined.Topics, j.topics[0])
+		}
+		committed, err := j.admin.FetchOffsets(ctx, name)
+		for n, o := range committed[j.topics[0]] {
+			if o.At >= 0 {
+				g.next[n] = o.At
+			}
+		}
+		return errors.Join(err, committed.Error())
+	})
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return g, fmt.Errorf("group %s: %w", name, err)
+	}
+	return g, nil
+}
+
+// ahead returns the offsets of from that are higher than those of to.
+func (j *job) ahead(from, to group) (offsets kadm.Offsets) {
+	for n, next := range from.next {
+		if there, ok := to.next[n]; !ok || next > there {
+			offsets.AddOffset(j.topics[0], n, next, -1)
+		}
+	}
+	return offsets
+}
+
+// advance lets one group continue where the other has stopped. Kafka allows that only for a group without members.
+func (j *job) advance(ctx context.Context, from, to group) error {
+	offsets := j.ahead(from, to)
+	if len(offsets) == 0 {
+		return nil
+	}
+	if err := coordinator.Await(ctx, func() error { return j.admin.CommitAllOffsets(ctx, to.name, offsets) }); err != nil {
+		return fmt.Errorf("copy the offsets of group %s to group %s: %w", from.name, to.name, err)
+	}
+	return nil
+}
+
+// groups returns the old consumer's group and the group of Millrace's consumer, which may be the same.
+func (j *job) groups(ctx context.Context) (old, own group, err error) {
+	if old, err = j.readGroup(ctx, j.group); err != nil || j.group == j.consumer {
+		return old, old, err
+	}
+	own, err = j.readGroup(ctx, j.consumer)
+	return old, own, err
+}
+
+// examineConsumer counts the records that lack their inbox row. It tells runningf if the old consumer still runs.
+func (j *job) examineConsumer(ctx context.Context, runningf func(string, ...any)) (old, own group, err error) {
+	if old, own, err = j.groups(ctx); err != nil {
+		return old, own, err
+	}
+	if len(old.next) == 0 {
+		return old, own, fmt.Errorf(`%w: group %q has no offsets on topic %s: check --group with "millrace lag"`, command.ErrNotFound, j.group, j.topics[0])
+	}
+	switch {
+	case old.name != own.name && old.reading && own.reading:
+		j.report.problemf("The groups %q and %q both read the topic, so events take effect twice. Stop the old consumer.", old.name, own.name)
+	case old.reading && (old.name != own.name || !old.millrace):
+		runningf("The old consumer of group %q is running. Stop it, then run the import, then start Millrace's consumer.", old.name)
+	}
+	m := &marking{job: j, next: old.next}
+	if err := m.run(ctx); err != nil {
+		return old, own, err
+	}
+	j.report.Pending, j.report.Importable, j.report.DeadLetters = m.missing+m.dead, m.missing+m.dead, m.dead
+	if m.mismatched > 0 {
+		j.report.notef("%d records have the id of a record with another payload. If they are read again, they become dead letters.", m.mismatched)
+	}
+	return old, own, nil
+}
+
+func (j *job) planConsumer(ctx context.Context) error {
+	_, _, err := j.examineConsumer(ctx, j.report.notef)
+	return err
+}
+
+func (j *job) verifyConsumer(ctx context.Context) error {
+	_, _, err := j.examineConsumer(ctx, j.report.problemf)
+	if j.report.Pending > 0 {
+		j.report.problemf(`The inbox lacks %d handled records or poison messages. Run "millrace adopt import" with the same flags.`, j.report.Pending)
+	}
+	return err
+}
+
+func (j *job) importConsumer(ctx context.Context) error {
+	old, own, err := j.examineConsumer(ctx, j.report.notef)
+	if err != nil {
+		return err
+	}
+	if ok, err := j.proceed(); !ok {
+		return err
+	}
+	if j.report.Pending == 0 {
+		j.report.notef("The inbox already has every handled record.")
+	} else {
+		m := &marking{job: j, next: old.next, write: true}
+		if err := m.run(ctx); err != nil {
+			return fmt.Errorf("%w (run the same again: nothing is written twice)", err)
+		}
+	}
+	if !own.members {
+		if err := j.advance(ctx, old, own); err != nil {
+			return err
+		}
+	}
+	return j.audit(ctx, j.db, actionImport, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": old.next})
+}
+
+// rollBackConsumer requires that the committed offsets tell the whole truth, because the old consumer knows nothing else.
+func (j *job) rollBackConsumer(ctx context.Context) error {
+	old, own, err := j.groups(ctx)
+	if err != nil {
+		return err
+	}
+	next, err := json.Marshal(own.next)
+	if err != nil {
+		return err
+	}
+	var waiting, beyond, dead int64
+	err = postgres.QueryRow(ctx, j.db, j.onInbox(inboxStateSQL), j.consumer, j.topics[0], string(next)).Scan(&j.report.Pending, &waiting, &beyond, &dead)
+	switch {
+	case err != nil:
+		return err
+	case len(own.next) == 0 && j.report.Pending == 0:
+		return fmt.Errorf("%w: consumer %q has neither offsets nor imported rows on topic %s", command.ErrNotFound, j.consumer, j.topics[0])
+	case own.reading && (own.millrace || own.name != old.name):
+		j.report.problemf("Consumer %q is running. Stop it first.", j.consumer)
+	case old.members && len(j.ahead(own, old)) > 0:
+		j.report.problemf("Group %q has members, so Kafka refuses to move its offsets. Stop them first.", old.name)
+	case beyond > 0:
+		j.report.problemf(`The old consumer would repeat %d events beyond the committed offsets. Use "millrace outbox pause", run Millrace's consumer until it has no lag, and stop it.`, beyond)
+	}
+	if waiting > 0 {
+		j.report.problemf("The old consumer would skip %d events that wait in the inbox. Run Millrace's consumer until they are finished.", waiting)
+	}
+	if dead > 0 {
+		j.report.notef(`%d dead letters stay in the inbox and are not in your poison topic: see "millrace dlq list".`, dead)
+	}
+	if ok, err := j.proceed(); !ok {
+		return err
+	}
+	if err := j.advance(ctx, own, old); err != nil {
+		return err
+	}
+	tx, end, err := j.begin(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+	const unmark = "delete from {{schema}}.inbox where consumer = $1 and topic = $2 and {{imported}}"
+	if j.report.Changed, err = postgres.Affected(tx.ExecContext(ctx, j.onInbox(unmark), j.consumer, j.topics[0])); err != nil {
+		return err
+	}
+	if err := j.audit(ctx, tx, actionRollback, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": own.next}); err != nil {
+		return err
+	}
+	j.report.notef("You can start the old consumer in group %q.", old.name)
+	return tx.Commit()
+}

@@ -1,0 +1,79 @@
+package adopt_test
+
+import (
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/coordinator"
+	"github.com/millrace-go/millrace/internal/testkit"
+)
+
+// commitEnds makes a group look as if it had handled the whole topic.
+func (s *shop) commitEnds(group string) {
+	ctx := s.t.Context()
+	ends, err := s.admin.ListEndOffsets(ctx, s.topic)
+	require.NoError(s.t, err)
+	require.NoError(s.t, coordinator.Await(ctx, func() error { return s.admin.CommitAllOffsets(ctx, group, ends.Offsets()) }))
+}
+
+func (s *shop) committed(group string) (sum int64) {
+	offsets, err := s.admin.FetchOffsets(s.t.Context(), group)
+	if err != nil {
+		return -1 // the group does not exist yet
+	}
+	for _, o := range offsets[s.topic] {
+		sum += max(o.At, 0)
+	}
+	return sum
+}
+
+func TestOnlyPoisonMessagesThatNeverSucceededBecomeDeadLetters(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	poison := testkit.Topic(t, 1)
+	failed := func(id, handler string) *message.Message {
+		return entry(id, "topic_poisoned", s.topic, "handler_poisoned", handler, "reason_poisoned", "no stock")
+	}
+	reused := entry("ok")
+	reused.Payload = nil
+	require.NoError(t, s.kafka.Publish(s.topic, entry("ok"), reused, entry("bad"), entry("mended"), entry("waiting"), failed("mended", "book")))
+	s.run(5, s.ofConsumer("plan")...)
+	s.commitEnds(s.group)
+	require.NoError(t, s.kafka.Publish(s.topic, failed("waiting", "book"), entry("unread")))
+	require.NoError(t, s.kafka.Publish(poison,
+		failed("ok", "mail"), failed("bad", "book"), failed("mended", "book"), failed("waiting", "book"), failed("expired", "book")))
+
+	require.Equal(t, 6, s.run(0, s.ofConsumer("import", "--yes")...).Pending, "the poison topic is forgotten at first")
+	require.Contains(t, s.run(3, s.ofConsumer("plan", "--poison-topic", poison)...).text, "--handler")
+	verify := s.ofConsumer("verify", "--poison-topic", poison, "--handler", "book")
+	require.Equal(t, 2, s.run(3, verify...).DeadLetters)
+	s.run(0, s.ofConsumer("import", "--poison-topic", poison, "--handler", "book", "--yes")...)
+	require.Contains(t, s.run(0, verify...).text, "1 records have the id of a record with another payload")
+	require.Equal(t, "bad dead no stock, expired dead no stock, mended done, ok done", s.value(
+		"string_agg(concat_ws(' ', event_id, state, last_error), ', ' order by event_id) from millrace.inbox where event_id not like 'derived:%'"))
+	s.run(0, s.ofConsumer("rollback", "--yes")...)
+	require.Equal(t, "0", s.value("count(*) from millrace.inbox"))
+}
+
+func TestRollbackOfAConsumerRefusesToRepeatOrSkipEvents(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	old := testkit.Group(t)
+	require.NoError(t, s.kafka.Publish(s.topic, entry("a")))
+	s.commitEnds(old)
+	s.run(0, s.ofConsumer("import", "--group", old, "--yes")...)
+	require.EqualValues(t, 1, s.committed(s.group))
+
+	require.NoError(t, s.kafka.Publish(s.topic, entry("b")))
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, payload_hash, headers, due_at)
+		select consumer, 'b', 'parked', topic, kafka_partition, 1, '', '{}', now() from millrace.inbox where event_id = 'a'`)
+	rollback := s.ofConsumer("rollback", "--group", old, "--yes")
+	require.Regexp(t, "(?s)would repeat 1 events.*would skip 1 events", s.run(3, rollback...).text)
+	s.exec("update millrace.inbox set state = 'done', due_at = null")
+	s.commitEnds(s.group)
+	s.run(0, rollback...)
+	require.EqualValues(t, 2, s.committed(old))
+	require.Equal(t, "b", s.value("string_agg(event_id, ' ') from millrace.inbox"))
+}

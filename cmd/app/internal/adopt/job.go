@@ -1,0 +1,155 @@
+package adopt
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jedib0t/go-pretty/v6/table"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/kafka"
+)
+
+// idleLimit is how long a frozen command keeps its locks.
+const idleLimit = 15 * time.Second
+
+// Actions in the audit.
+const (
+	actionImport   = "adopt_import"
+	actionRollback = "adopt_rollback"
+)
+
+// job is one run of a subcommand.
+type job struct {
+	flags
+	app        *command.App
+	db         *sql.DB
+	config     config.Config
+	connection kafka.Connection
+	admin      *kadm.Client
+	report     *report
+}
+
+func (j *job) sql(template string) string { return postgres.Statement(template, j.config.Schema) }
+
+// begin starts a transaction in which each statement sees the latest commits, whatever the role's default is.
+func (j *job) begin(ctx context.Context) (*sql.Tx, func(), error) {
+	tx, end, err := postgres.Begin(ctx, j.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if err != nil {
+		return nil, nil, err
+	}
+	limits := j.sql("select {{limits}}, set_config('statement_timeout', '0', true), set_config('jit', 'off', true)")
+	if _, err := tx.ExecContext(ctx, limits, postgres.Milliseconds(idleLimit), postgres.Milliseconds(max(j.wait, idleLimit))); err != nil {
+		end()
+		return nil, nil, err
+	}
+	return tx, end, nil
+}
+
+// proceed reports whether the change may follow its examination.
+func (j *job) proceed() (bool, error) {
+	if len(j.report.Problems) > 0 || j.confirmation.DryRun {
+		return false, nil
+	}
+	err := j.confirmation.Compare("pending rows", func() (int64, error) { return j.report.Pending, nil })
+	return err == nil, err
+}
+
+func (j *job) audit(ctx context.Context, on postgres.Executor, action, subject string, detail map[string]any) error {
+	detail["changed"] = j.report.Changed
+	text, err := json.Marshal(detail)
+	if err != nil {
+		return err
+	}
+	_, err = postgres.Exec(ctx, on, j.sql("insert into {{schema}}.audit (actor, action, subject, reason, detail) values ($1, $2, $3, $4, $5::text::jsonb)"),
+		j.actor, action, subject, j.reason, string(text))
+	return err
+}
+
+// report is the result of every subcommand. Pending and Importable are counted before the change.
+type report struct {
+	Pending     int64         `json:"pending"`
+	Importable  int64         `json:"importable"`
+	DeadLetters int64         `json:"dead_letters"` // poison messages among the pending records
+	Changed     int64         `json:"changed"`
+	Scheduled   int64         `json:"scheduled"` // events that a rollback leaves in the outbox
+	LockedMS    int64         `json:"locked_ms"`
+	DryRun      bool          `json:"dry_run"`
+	Tables      []tableReport `json:"tables"`
+	Topics      []topicReport `json:"topics"`
+	Problems    []string      `json:"problems"`
+	Notes       []string      `json:"notes"`
+}
+
+type tableReport struct {
+	Table   string `json:"table"`
+	Kind    string `json:"kind"`
+	Adopted bool   `json:"adopted"`
+	Pending int64  `json:"pending"`
+}
+
+type topicReport struct {
+	Topic        string   `json:"topic"`
+	Partitions   int32    `json:"partitions"`
+	Marshaler    string   `json:"marshaler"`
+	Key          string   `json:"key"`
+	Partitioners []string `json:"partitioners"`
+}
+
+func newReport(dryRun bool) *report {
+	return &report{DryRun: dryRun, Tables: []tableReport{}, Topics: []topicReport{}, Problems: []string{}, Notes: []string{}}
+}
+
+func (r *report) problemf(format string, args ...any) {
+	r.Problems = append(r.Problems, fmt.Sprintf(format, args...))
+}
+
+func (r *report) notef(format string, args ...any) {
+	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
+}
+
+// print writes the report and returns the error that decides the exit code.
+func (r *report) print(a *command.App) error {
+	err := a.Document(r, func(t table.Writer) {
+		t.AppendRows([]table.Row{
+			{"pending", r.Pending}, {"importable", r.Importable}, {"dead letters", r.DeadLetters}, {"changed", r.Changed},
+			{"problems", command.Verdict(len(r.Problems))},
+		})
+	}, func(t table.Writer) {
+		t.AppendHeader(table.Row{"table", "kind", "adopted", "pending"})
+		for _, s := range r.Tables {
+			t.AppendRow(table.Row{s.Table, s.Kind, s.Adopted, s.Pending})
+		}
+	}, func(t table.Writer) {
+		t.AppendHeader(table.Row{"topic", "partitions", "marshaler", "--key", "kafka.partitioner"})
+		for _, s := range r.Topics {
+			t.AppendRow(table.Row{s.Topic, s.Partitions, s.Marshaler, s.Key, strings.Join(s.Partitioners, " or ")})
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for _, note := range r.Notes {
+		a.Say("%s", command.Printable(note))
+	}
+	for _, problem := range r.Problems {
+		a.Say("Problem: %s", command.Printable(problem))
+	}
+	switch {
+	case len(r.Problems) > 0:
+		return fmt.Errorf("%w, and nothing was changed", command.ErrTrouble)
+	case r.DryRun:
+		a.Say("This was a dry run, so nothing was changed.")
+	case r.Scheduled > 0:
+		return fmt.Errorf("%w: %d scheduled events stay in the outbox: run a relay for them, or repeat the rollback when they are due",
+			command.ErrPartly, r.Scheduled)
+	}
+	return nil
+}

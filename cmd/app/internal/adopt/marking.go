@@ -1,0 +1,253 @@
+package adopt
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/broker"
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/middleware"
+)
+
+var (
+	//go:embed sql/mark.sql
+	markSQL string
+	//go:embed sql/mark_missing.sql
+	markMissingSQL string
+)
+
+// markBatch is how many marks one statement takes.
+const markBatch = 2000
+
+// marking is one pass over a consumer's topic. It counts the missing inbox rows, or writes them.
+type marking struct {
+	*job
+	next  map[int32]int64 // the old consumer has handled or poisoned every record below these offsets
+	write bool
+
+	marks                     []mark
+	missing, mismatched, dead int64
+}
+
+// mark is the inbox row of a record that the old consumer has handled.
+type mark struct {
+	ID        string `json:"id"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+	Hash      []byte `json:"hash"`
+}
+
+// identity is the same for a record and for its copy in a poison topic.
+type identity struct {
+	id   string
+	hash [sha256.Size]byte
+}
+
+func identityOf(r *kgo.Record) identity {
+	id := cmp.Or(broker.Header(r, event.IDKey), broker.Header(r, wkafka.UUIDHeaderKey))
+	if event.ValidateID(id) != nil {
+		id = ""
+	}
+	return identity{id, sha256.Sum256(r.Value)}
+}
+
+func delivery(r *kgo.Record) event.Delivery {
+	return event.Delivery{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Key: bytes.Clone(r.Key), Timestamp: r.Timestamp}
+}
+
+// marksOf returns a mark for each id that a consumer can give the record. Without an event_id, the consumer takes the message UUID
+// or derives an id, depending on a setting that this command cannot see.
+func marksOf(r *kgo.Record, is identity) (marks []mark) {
+	if is.id != "" {
+		marks = append(marks, mark{is.id, r.Partition, r.Offset, is.hash[:]})
+	}
+	if is.id == "" || broker.Header(r, event.IDKey) == "" {
+		marks = append(marks, mark{event.DeriveID(delivery(r), r.Value), r.Partition, r.Offset, is.hash[:]})
+	}
+	return marks
+}
+
+// poisoned is a message that the old handler has given up at least once.
+type poisoned struct {
+	event    inbox.Event
+	death    inbox.Death
+	mark     mark // of its last record below the offsets
+	requeued int  // records that came back from the poison topic
+	unread   bool // a record of it is still to be delivered
+}
+
+func (m *marking) run(ctx context.Context) error {
+	poison, err := m.readPoison(ctx)
+	if err != nil {
+		return err
+	}
+	err = m.read(ctx, m.topics[0], 0, func(r *kgo.Record) error {
+		is := identityOf(r)
+		p := poison[is]
+		if r.Offset >= m.next[r.Partition] {
+			if p != nil {
+				p.unread = true
+			}
+			return nil
+		}
+		marks := marksOf(r, is)
+		if p != nil {
+			// The first mark waits until the message's fate is known.
+			if p.event.HasDelivery && p.mark.ID != marks[0].ID {
+				marks = append(marks, p.mark)
+			}
+			p.mark, marks = marks[0], marks[1:]
+			p.event.ID, p.event.Delivery, p.event.HasDelivery = p.mark.ID, delivery(r), true
+			if broker.Header(r, middleware.TopicPoisonedKey) == r.Topic {
+				p.requeued++
+			}
+		}
+		if m.marks = append(m.marks, marks...); len(m.marks) < markBatch {
+			return nil
+		}
+		return m.flush(ctx)
+	})
+	if err != nil {
+		return err
+	}
+	store, err := inbox.NewStore(m.db, inbox.Config{Schema: m.config.Schema})
+	if err != nil {
+		return err
+	}
+	// A replay follows the order in which dead letters were stored. Messages whose record has expired are the oldest.
+	for _, p := range slices.SortedFunc(maps.Values(poison), func(a, b *poisoned) int {
+		x, y := a.event.Delivery, b.event.Delivery
+		return cmp.Or(cmp.Compare(a.place(), b.place()), x.Timestamp.Compare(y.Timestamp), cmp.Compare(x.Offset, y.Offset))
+	}) {
+		if err := m.settle(ctx, store, p); err != nil {
+			return err
+		}
+	}
+	return m.flush(ctx)
+}
+
+func (p *poisoned) place() int64 {
+	if !p.event.HasDelivery {
+		return -1
+	}
+	return p.mark.Offset
+}
+
+// readPoison returns the messages that the old handler has given up. Watermill's PoisonQueue publishes before it acknowledges, so
+// the list is complete for offsets that were read earlier.
+func (m *marking) readPoison(ctx context.Context) (map[identity]*poisoned, error) {
+	poison, others := map[identity]*poisoned{}, map[string]bool{}
+	for _, topic := range m.poisonTopics {
+		err := m.read(ctx, topic, 0, func(r *kgo.Record) error {
+			h := headers(r)
+			if h[middleware.TopicPoisonedKey] != m.topics[0] || h[middleware.ConsumerPoisonedKey] != "" { // the second is Millrace's own
+				return nil
+			}
+			if handler := h[middleware.HandlerPoisonedKey]; handler != cmp.Or(m.handler, m.consumer) {
+				others[handler] = true
+				return nil
+			}
+			is, reason := identityOf(r), h[middleware.ReasonPoisonedKey]
+			if poison[is] == nil {
+				for _, name := range []string{
+					wkafka.UUIDHeaderKey, middleware.ReasonPoisonedKey, middleware.TopicPoisonedKey, middleware.HandlerPoisonedKey, middleware.SubscriberPoisonedKey,
+				} {
+					delete(h, name)
+				}
+				e := inbox.Event{Consumer: m.consumer, ID: marksOf(r, is)[0].ID, Delivery: delivery(r), Payload: bytes.Clone(r.Value), Headers: h}
+				e.Delivery.Topic = m.topics[0]
+				poison[is] = &poisoned{event: e, death: inbox.Death{Class: inbox.ClassTransient, FirstError: reason, Stack: importedStack}}
+			}
+			poison[is].death.LastError = reason
+			poison[is].event.Attempts++
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	switch names := slices.Sorted(maps.Keys(others)); {
+	case m.write || len(names) == 0:
+	case m.handler == "" && len(poison) == 0:
+		m.report.problemf("The poison messages of this topic belong to the handlers %q. Name this consumer's old handler with --handler.", names)
+	default:
+		m.report.notef("The poison messages of the handlers %q are left out.", names)
+	}
+	return poison, nil
+}
+
+// settle gives a poison message its inbox row. It replaces the row of an earlier import, which may have run without --poison-topic
+// or before the message was requeued.
+func (m *marking) settle(ctx context.Context, store *inbox.Store, p *poisoned) error {
+	wanted := "dead"
+	switch {
+	case p.unread:
+		wanted = ""
+	case p.requeued >= p.event.Attempts:
+		wanted = "done"
+	}
+	const row = " from {{schema}}.inbox where consumer = $1 and event_id = $2"
+	state, replaceable := "", true
+	err := postgres.QueryRow(ctx, m.db, m.onInbox("select state, {{imported}}"+row), m.consumer, p.event.ID).Scan(&state, &replaceable)
+	switch {
+	case err != nil && !errors.Is(err, sql.ErrNoRows):
+		return err
+	case state == wanted || !replaceable:
+		return nil
+	case wanted == "dead":
+		m.dead++
+	default:
+		m.missing++
+	}
+	if !m.write {
+		return nil
+	}
+	if state != "" {
+		if _, err := postgres.Exec(ctx, m.db, m.onInbox("delete"+row+" and {{imported}}"), m.consumer, p.event.ID); err != nil {
+			return err
+		}
+	}
+	switch wanted {
+	case "done":
+		m.marks = append(m.marks, p.mark)
+	case "dead":
+		p.event.Headers[event.IDKey] = p.event.ID
+		m.report.Changed++
+		_, err := store.Bury(ctx, p.event, p.death, nil)
+		return err
+	}
+	return nil
+}
+
+func (m *marking) flush(ctx context.Context) error {
+	if len(m.marks) == 0 {
+		return nil
+	}
+	marks, err := json.Marshal(m.marks)
+	if err != nil {
+		return err
+	}
+	m.marks = m.marks[:0]
+	if m.write {
+		n, err := postgres.Affected(postgres.Exec(ctx, m.db, m.sql(markSQL), m.consumer, m.topics[0], string(marks)))
+		m.report.Changed += n
+		return err
+	}
+	var missing, mismatched int64
+	err = postgres.QueryRow(ctx, m.db, m.sql(markMissingSQL), m.consumer, string(marks)).Scan(&missing, &mismatched)
+	m.missing, m.mismatched = m.missing+missing, m.mismatched+mismatched
+	return err
+}

@@ -1,0 +1,217 @@
+package adopt
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+var (
+	//go:embed sql/tables.sql
+	tablesSQL string
+	//go:embed sql/holders.sql
+	holdersSQL string
+)
+
+// Kinds of tables, as tables.sql names them.
+const (
+	kindOffset = "offset" // DefaultPostgreSQLSchema of v3 and v4
+	kindQueue  = "queue"  // PostgreSQLQueueSchema of v4
+	kindGroups = "groups" // DefaultPostgreSQLOffsetsAdapter
+)
+
+// lockPause lets the writers catch up between two attempts to lock their table.
+const lockPause = time.Second
+
+// rules say how to read a table. They are the argument of its trigger.
+type rules struct {
+	Offsets        string   `json:"offsets_table,omitempty"`
+	PlainTopic     string   `json:"plain_topic,omitempty"`
+	Keys           []string `json:"keys,omitempty"`
+	AllowKeyChange bool     `json:"allow_key_change,omitempty"`
+}
+
+func (r rules) String() string {
+	text, _ := json.Marshal(r) // strings can be encoded
+	return string(text)
+}
+
+func (r rules) topics() []string {
+	if r.PlainTopic == "" {
+		return nil
+	}
+	return []string{r.PlainTopic}
+}
+
+// source is a table of watermill-sql.
+type source struct {
+	quoted, schema, name string
+	visible              bool
+	kind, payloadType    string
+	argument             string // of the trigger; "" = not adopted
+	fires                bool
+	home                 string // the schema whose outbox the trigger writes to
+	rules                rules
+}
+
+func (s source) adopted() bool { return s.argument != "" }
+
+// catalog lists the tables of watermill-sql in a database.
+type catalog struct{ messages, offsets []source }
+
+func readCatalog(ctx context.Context, on postgres.Querier) (c catalog, err error) {
+	all, err := postgres.Collect(ctx, on, func(s *source) []any {
+		return []any{&s.quoted, &s.schema, &s.name, &s.visible, &s.kind, &s.payloadType, &s.argument, &s.fires, &s.home}
+	}, tablesSQL)
+	for _, s := range all {
+		if s.kind == kindGroups {
+			c.offsets = append(c.offsets, s)
+		} else {
+			c.messages = append(c.messages, s)
+		}
+	}
+	return c, err
+}
+
+// find accepts a name with or without schema and quotes. Watermill's names contain the topic, so they can have dots and capitals.
+func find(tables []source, typed string) (source, error) {
+	var names []string
+	var elsewhere []source
+	typed = strings.TrimSpace(typed)
+	bare := strings.ReplaceAll(typed, `"`, "")
+	for _, s := range tables {
+		named := s.name == typed || s.name == bare
+		if s.quoted == typed || s.schema+"."+s.name == bare || named && s.visible {
+			return s, nil
+		}
+		if named {
+			elsewhere = append(elsewhere, s)
+		}
+		names = append(names, s.quoted)
+	}
+	if len(elsewhere) == 1 {
+		return elsewhere[0], nil
+	}
+	return source{}, fmt.Errorf("%w: %q does not name one of watermill-sql's tables %v", command.ErrNotFound, typed, names)
+}
+
+// errNoOffsets lets a plan continue with the other tables.
+var errNoOffsets = errors.New("name its offsets table with --offsets-table")
+
+// complete gives a table its rules: those of its trigger, or else the given ones.
+func (j *job) complete(c catalog, s source, given rules) (source, error) {
+	s.rules = given
+	if s.adopted() {
+		s.rules = rules{}
+		if err := json.Unmarshal([]byte(s.argument), &s.rules); err != nil {
+			return s, fmt.Errorf("trigger millrace_adopt of table %s: %w", s.quoted, err)
+		}
+		if s.home != j.config.Schema {
+			return s, fmt.Errorf("%w: table %s was imported with --schema %s", command.ErrConflict, s.quoted, s.home)
+		}
+	}
+	if s.kind == kindQueue {
+		if s.rules.Offsets != "" {
+			return s, command.Usage(fmt.Errorf("%s is a queue table: remove --offsets-table", s.quoted))
+		}
+		return s, nil
+	}
+	if s.rules.Offsets == "" {
+		name := "watermill_offsets_" + strings.TrimPrefix(s.name, "watermill_")
+		s.rules.Offsets = s.schema + "." + name[:min(len(name), 63)] // PostgreSQL truncates longer names
+	}
+	offsets, err := find(c.offsets, s.rules.Offsets)
+	if err != nil {
+		return s, fmt.Errorf("table %s: %w: %w", s.quoted, errNoOffsets, err)
+	}
+	s.rules.Offsets = offsets.quoted
+	return s, nil
+}
+
+// on fills in a statement about a table, which the statement calls m.
+func (j *job) on(s source, template string) string {
+	pending, age, state, next := "not m.acked", `m."offset"`, "acked", "false"
+	if s.kind == kindOffset {
+		last := func(column string) string {
+			return "coalesce((select " + column + " from " + s.rules.Offsets + " order by last_processed_transaction_id, offset_acked limit 1), '0')"
+		}
+		// A returned row gets the last forwarded transaction id. With the rollback's own id, it would sort behind the
+		// later rows of a writer whose transaction began earlier.
+		age, state, next = "m.transaction_id", "transaction_id", last("last_processed_transaction_id")
+		pending = `(m.transaction_id, m."offset") > (` + next + ", " + last("offset_acked") + ")"
+	}
+	payload, body := "m.payload", "body"
+	if s.payloadType != "bytea" {
+		payload, body = "convert_to(m.payload::text, 'UTF8')", "convert_from(body, 'UTF8')::"+s.payloadType
+	}
+	return strings.NewReplacer("{{table}}", s.quoted, "{{offsets}}", s.rules.Offsets, "{{pending}}", pending, "{{age}}", age,
+		"{{state}}", state, "{{next}}", next, "{{payload}}", payload, "{{body}}", body).Replace(j.sql(template))
+}
+
+// beginChange starts the transaction of an import or rollback. These run one at a time, because they share functions.
+func (j *job) beginChange(ctx context.Context, s source) (*sql.Tx, func(), error) {
+	tx, end, err := j.begin(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	var adopted bool
+	if _, err = tx.ExecContext(ctx, "select pg_advisory_xact_lock(hashtextextended('millrace adopt', 0))"); err == nil {
+		err = tx.QueryRowContext(ctx, "select exists (select from pg_trigger where tgrelid = $1::text::regclass and tgname = 'millrace_adopt')",
+			s.quoted).Scan(&adopted)
+	}
+	if postgres.State(err) == postgres.LockNotAvailable || err == nil && adopted != s.adopted() {
+		err = fmt.Errorf("%w: another import or rollback ran at the same time: run the same again", command.ErrConflict)
+	}
+	if err != nil {
+		end()
+		return nil, nil, err
+	}
+	return tx, end, nil
+}
+
+// lock waits for open writers and for the old forwarder's batch, and then keeps both out. Watermill's subscriber selects FOR UPDATE,
+// publishes and acknowledges in one transaction. So no row is between Kafka and its acknowledgement under this lock.
+func (j *job) lock(ctx context.Context, tx *sql.Tx, s source, mode string) error {
+	tables, locks := []string{s.quoted}, "lock table {{table}} in "+mode+" mode"
+	if s.kind == kindOffset {
+		// A subscriber that waits for the lock has an older snapshot. The update makes its SELECT fail, so it starts again.
+		tables = append(tables, s.rules.Offsets)
+		locks = "lock table {{offsets}} in exclusive mode; " + locks + "; update {{offsets}} set offset_acked = offset_acked"
+	}
+	if _, err := tx.ExecContext(ctx, "set local lock_timeout = '"+postgres.Milliseconds(j.lockTimeout)+"'; savepoint unlocked"); err != nil { //nolint:gosec // a number
+		return err
+	}
+	for deadline := time.Now().Add(j.wait); ; {
+		_, err := tx.ExecContext(ctx, j.on(s, locks))
+		if state := postgres.State(err); state != postgres.LockNotAvailable && state != postgres.Deadlock {
+			return err
+		}
+		if _, err := tx.ExecContext(ctx, "rollback to unlocked; select pg_stat_clear_snapshot()"); err != nil {
+			return err
+		}
+		var holders string
+		if err := tx.QueryRowContext(ctx, holdersSQL, pq.Array(tables)).Scan(&holders); err != nil {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("%w: table %s is in use by %s, so nothing was changed: end that transaction, stop the old forwarder or raise --lock-timeout",
+				command.ErrConflict, s.quoted, holders)
+		}
+		j.app.Progress().Doing("waiting for " + command.Printable(holders))
+		select {
+		case <-time.After(lockPause):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,239 @@
+package adopt
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/kafka"
+)
+
+var (
+	//go:embed sql/function_read.sql
+	functionReadSQL string
+	//go:embed sql/survey.sql
+	surveySQL string
+)
+
+// maxRowProblems limits how many different problems of rows a report lists.
+const maxRowProblems = 20
+
+const noRelay = `No relay is running, so imported events wait in the outbox. Start one, for example with "millrace run".`
+
+var partitionerNames = map[kafka.Partitioner]string{kafka.PartitionerJava: "java", kafka.PartitionerSarama: "sarama"}
+
+func (j *job) planTables(ctx context.Context) error {
+	c, err := readCatalog(ctx, j.db)
+	if err != nil {
+		return err
+	}
+	chosen := c.messages
+	if j.table != "" {
+		s, err := find(c.messages, j.table)
+		if err != nil {
+			return err
+		}
+		chosen = []source{s}
+	}
+	if len(chosen) == 0 {
+		return fmt.Errorf("%w: this database has no table of watermill-sql v3 or v4: check --database-url", command.ErrNotFound)
+	}
+	for _, s := range chosen {
+		if s, err = j.complete(c, s, j.rules); err == nil {
+			_, err = j.examine(ctx, s)
+		}
+		if errors.Is(err, errNoOffsets) || errors.Is(err, command.ErrConflict) {
+			j.report.problemf("%v", err)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (j *job) verifyTables(ctx context.Context) error {
+	if err := j.planTables(ctx); err != nil {
+		return err
+	}
+	for _, t := range j.report.Tables {
+		switch {
+		case !t.Adopted:
+			j.report.problemf(`Table %s has no active trigger. Run "millrace adopt import".`, t.Table)
+		case t.Pending > 0:
+			j.report.problemf(`Table %s has %d pending rows. Repeat "millrace adopt import".`, t.Table, t.Pending)
+		}
+	}
+	relays, err := j.relays(ctx, j.db)
+	if err == nil && len(relays) == 0 {
+		j.report.problemf(noRelay)
+	}
+	return err
+}
+
+func (j *job) relays(ctx context.Context, on postgres.Querier) ([]string, error) {
+	return texts(ctx, on, j.sql("select name from {{schema}}.outbox_relay where lease_until > {{schema}}.clock() order by 1"))
+}
+
+func texts(ctx context.Context, on postgres.Querier, query string, args ...any) ([]string, error) {
+	return postgres.Collect(ctx, on, func(s *string) []any { return []any{s} }, query, args...)
+}
+
+// imported is the detail of an import in the audit.
+type imported struct {
+	Rules  rules    `json:"rules"`
+	Topics []string `json:"topics"`
+}
+
+func (j *job) lastImport(ctx context.Context, s source) (last imported, found bool, err error) {
+	var detail []byte
+	err = postgres.QueryRow(ctx, j.db, j.sql("select detail::text from {{schema}}.audit where action = $1 and subject = $2 order by id desc limit 1"),
+		actionImport, s.quoted).Scan(&detail)
+	if errors.Is(err, sql.ErrNoRows) {
+		return last, false, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(detail, &last)
+	}
+	return last, true, err
+}
+
+// examine adds a table and its topics to the report, and returns the topics.
+func (j *job) examine(ctx context.Context, s source) ([]string, error) {
+	if s.kind == kindOffset {
+		groups, err := texts(ctx, j.db, j.on(s, "select consumer_group from {{offsets}} order by 1"))
+		if err != nil {
+			return nil, err
+		}
+		if len(groups) > 1 {
+			j.report.problemf("The groups %q read table %s, which gets no rows after the import. Move all but the forwarder to Kafka, and delete their rows from %s.",
+				groups, s.quoted, s.rules.Offsets)
+		}
+	}
+	topics, err := j.survey(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	last, _, err := j.lastImport(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	if topics = union(topics, j.topics, s.rules.topics(), last.Topics); len(topics) == 0 && !s.adopted() {
+		j.report.problemf("Table %s has no row that names a topic. List its Kafka topics with --topic.", s.quoted)
+	}
+	for _, topic := range topics {
+		if err := j.examineTopic(ctx, topic, s.rules); err != nil {
+			return nil, err
+		}
+	}
+	if s.adopted() {
+		return topics, nil
+	}
+	used, err := texts(ctx, j.db, j.sql("select topic from {{schema}}.outbox where topic = any($1::text[]) limit 1"), pq.Array(topics))
+	if len(used) > 0 {
+		j.report.notef("The outbox already has events of topic %s. The pending rows of %s follow them, even if they are older.", used[0], s.quoted)
+	}
+	return topics, err
+}
+
+// survey counts the pending rows and returns the topics that the rows name.
+func (j *job) survey(ctx context.Context, s source) (topics []string, err error) {
+	tx, end, err := j.begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer end() // the rollback removes the function
+	if _, err := tx.ExecContext(ctx, postgres.Statement(functionReadSQL, "pg_temp")); err != nil {
+		return nil, err
+	}
+	t := tableReport{Table: s.quoted, Kind: s.kind, Adopted: s.fires}
+	err = postgres.Each(ctx, tx, j.on(s, surveySQL), []any{s.rules.String()}, func(scan postgres.Scan) error {
+		var topic, problem string
+		var pending, first int64
+		if err := scan(&topic, &problem, &pending, &first); err != nil {
+			return err
+		}
+		t.Pending += pending
+		switch {
+		case problem == "":
+			topics = append(topics, topic)
+			j.report.Importable += pending
+		case pending > 0 && len(j.report.Problems) < maxRowProblems:
+			j.report.problemf("Table %s, offset %d (%d such rows): %s. Repair or delete these rows.", s.quoted, first, pending, problem)
+		case pending == 0 && !s.adopted() && len(j.report.Notes) < maxRowProblems:
+			j.report.notef("Table %s has a forwarded row that the trigger would leave in the table: %s.", s.quoted, problem)
+		}
+		return nil
+	})
+	j.report.Pending += t.Pending
+	j.report.Tables = append(j.report.Tables, t)
+	return topics, err
+}
+
+// examineTopic checks that the relay would give records the keys and partitions that the old publisher gave them.
+func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
+	format, err := kafka.InspectTopic(ctx, j.connection, topic, nil)
+	if errors.Is(err, kafka.ErrUnknownTopic) {
+		j.report.notef("Topic %s does not exist. Create it, or its events wait in the outbox.", topic)
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	t := topicReport{Topic: topic, Partitions: format.Partitions, Marshaler: marshaler(format), Key: format.KeyHeader, Partitioners: []string{}}
+	if t.Key == "" && format.KeyField != "" {
+		t.Key = "payload:" + format.KeyField
+	}
+	for _, p := range format.Partitioners {
+		t.Partitioners = append(t.Partitioners, partitionerNames[p])
+	}
+	j.report.Topics = append(j.report.Topics, t)
+	if t.Marshaler == "custom" {
+		j.report.notef("Topic %s was not written by Watermill's marshaler. Run the relay in your program, with yours as kafka.PublisherConfig.Marshaler.", topic)
+	}
+	complainf := j.report.problemf
+	if r.AllowKeyChange {
+		complainf = j.report.notef
+	}
+	switch {
+	case len(t.Partitioners) == 0:
+		complainf("The keys of topic %s fit neither value of kafka.partitioner, so they would move. To accept that, add --allow-key-change.", topic)
+	case !slices.Contains(t.Partitioners, j.config.Kafka.Partitioner):
+		complainf("The keys of topic %s would move. Set MILLRACE_KAFKA_PARTITIONER=%s here and for every relay (kafka.PublisherConfig.Partitioner).",
+			topic, t.Partitioners[0])
+	}
+	if format.Keyed == 0 {
+		if format.Records > 0 && format.Partitions == 1 && len(r.Keys) == 0 {
+			complainf("Topic %s has one partition and no keys, and Millrace orders only by key. Add --key fixed:all, or --allow-key-change.", topic)
+		}
+		return nil
+	}
+	changed, err := j.keysChange(ctx, topic, append(slices.Clone(r.Keys), event.PartitionKeyKey, event.AggregateIDKey))
+	switch {
+	case changed && t.Key != "":
+		complainf("The records of topic %s would get other keys. Add --key %s, before any other --key.", topic, t.Key)
+	case changed:
+		complainf("The records of topic %s would get other keys. Make the writers set the metadata partition_key first, or add --allow-key-change.", topic)
+	}
+	return err
+}
+
+func marshaler(format kafka.TopicFormat) string {
+	switch {
+	case format.Records == 0:
+		return "unknown"
+	case format.WithUUID == 0:
+		return "custom"
+	case format.Keyed > 0:
+		return "partitioning"
+	}
+	return "default"
+}

@@ -1,0 +1,188 @@
+package adopt_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/testkit"
+)
+
+const offsets = `"watermill_offsets_Shop.events"`
+
+func TestImportWaitsForOpenWritersAndSkipsRowsSentMeanwhile(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	s.write(entry("sent"), entry("in-flight"), entry("a"))
+	s.exec("update " + table + ` set acked = true where "offset" = 1`)
+	open := s.begin()
+	require.NoError(t, s.publish(open, entry("b")))
+	_, err := open.Exec("update " + table + ` set acked = true where "offset" = 2`)
+	require.NoError(t, err)
+
+	require.Equal(t, 2, s.run(0, s.importing("--dry-run")...).Importable)
+	require.Contains(t, s.run(6, s.importing("--wait", "0s", "--lock-timeout", "10ms")...).text, "idle in transaction")
+	require.Empty(t, s.outbox())
+
+	done := make(chan result, 1)
+	go func() { done <- s.try(s.importing()...) }()
+	s.awaitLockWait()
+	require.NoError(t, open.Commit())
+	r := <-done
+	require.Equal(t, 2, r.Changed, r.text)
+	s.write(entry("c"))
+	require.Zero(t, s.run(0, s.importing()...).Changed)
+	require.Equal(testkit.Promise(t), "a b c", s.outbox())
+}
+
+func TestKilledImportOrRollbackChangesNothing(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, offsetV3)
+	s.write(entry("a"), entry("b"))
+	killAt := func(args []string, tables ...string) {
+		const state = "(select count(*) from " + table + ") || ' ' || (select count(*) from pg_trigger where tgname = 'millrace_adopt')"
+		before := s.outbox() + s.value(state)
+		for _, name := range tables {
+			obstacle := s.begin()
+			_, err := obstacle.Exec("lock table " + name + " in share mode")
+			require.NoError(t, err)
+			cmd := exec.CommandContext(t.Context(), os.Args[0], s.arguments(append(args, "--lock-timeout", "1m")...)...)
+			cmd.Env = append(os.Environ(), asCommand+"=1")
+			require.NoError(t, cmd.Start())
+			s.awaitLockWait()
+			require.NoError(t, cmd.Process.Kill())
+			require.ErrorContains(t, cmd.Wait(), "killed")
+			require.NoError(t, obstacle.Rollback())
+			s.await("pg_try_advisory_xact_lock(hashtextextended('millrace adopt', 0))")
+			require.Equal(testkit.Promise(t), before, s.outbox()+s.value(state), name)
+		}
+		require.Equal(t, 2, s.run(0, args...).Changed)
+	}
+	killAt(s.importing(), "millrace.outbox", table, "millrace.audit")
+	killAt(rollingBack(), table, "millrace.outbox", "millrace.audit")
+	require.Zero(t, s.run(0, rollingBack()...).Changed)
+	require.Equal(t, "0", s.value("count(*) from pg_proc where proname like 'adopt%'"))
+}
+
+func TestRollbackKeepsOrderForATransactionThatBeganEarlier(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, offsetV4)
+	s.write(entry("sent"), entry("a"))
+	s.exec("insert into " + offsets + ` select '', "offset", transaction_id from ` + table + ` where "offset" = 1`)
+	s.run(5, rollingBack()...)
+	require.Equal(t, 1, s.run(0, s.importing()...).Changed)
+	early := s.begin()
+	_, err := early.Exec("select pg_current_xact_id()")
+	require.NoError(t, err)
+	s.write(entry("b"))
+
+	s.run(0, "outbox", "pause", "--topic", s.topic, "--reason", "test")
+	require.Contains(t, s.run(3, rollingBack()...).text, "2 events are paused")
+	s.run(0, "outbox", "resume", "--topic", s.topic, "--reason", "test")
+	s.run(0, rollingBack()...)
+	require.NoError(t, s.publish(early, entry("c")))
+	require.NoError(t, early.Commit())
+	require.Equal(testkit.Promise(t), "sent a b c", s.value(`string_agg(payload ->> 'uuid', ' ' order by transaction_id, "offset") from `+table))
+	require.Equal(t, 3, s.run(0, "adopt", "plan").Pending)
+}
+
+func TestOldWritersNeverFailAndTheirMessagesArriveUnchanged(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queueDelete)
+	s.run(0, s.importing()...)
+	versioned := []string{"aggregate_type", "account", "aggregate_id", "ann", "aggregate_version", "1"}
+	messages := []*message.Message{
+		entry("tombstone"), entry("empty"), entry("binary"), entry("named", "name", "Paid", "note", "\"ü\"\n\\"),
+		entry("odd", "event_version", "v2", "event_kind", "other", "aggregate_id", "7"), entry("v", versioned...), entry("same-v", versioned...),
+	}
+	messages[0].Payload, messages[1].Payload, messages[2].Payload = nil, []byte{}, append(make([]byte, 100), 0xff)
+	reused := entry("named")
+	reused.Payload = []byte("another event")
+
+	role := testkit.Role(t, s.dsn) // without any right in Millrace's schema
+	s.exec("grant insert on " + table + " to " + role + "; grant usage on all sequences in schema public to " + role)
+	tx, err := testkit.Open(t, "pgx", testkit.Login(t, s.dsn, role, testkit.RolePassword)).Begin()
+	require.NoError(t, err)
+	require.NoError(t, s.publish(tx, append(messages, entry("named"), reused, reused, entry(""))...))
+	require.NoError(t, tx.Commit())
+	s.run(0, rollingBack()...)
+	s.run(0, s.importing()...)
+	require.Contains(t, s.run(3, "adopt", "verify").text, "No relay")
+	s.relay()
+	s.await("bool_and(state = 'sent') from millrace.outbox_status")
+
+	records := testkit.ReadTopic(t, s.topic)
+	require.Len(t, records, len(messages)+2)
+	for i, msg := range messages {
+		got := message.Metadata{}
+		for _, h := range records[i].Headers {
+			got[h.Key] = string(h.Value)
+		}
+		msg.Metadata["event_id"], msg.Metadata["_watermill_message_uuid"], msg.Metadata["partition_key"] = msg.UUID, msg.UUID, "ann"
+		require.Equal(t, msg.Metadata, got)
+		require.Equal(t, []byte(msg.Payload), records[i].Value)
+	}
+	require.Equal(t, "another event", string(records[len(messages)].Value))
+	s.run(0, "adopt", "verify")
+	require.Contains(t, s.run(3, rollingBack()...).text, "are running")
+	s.write(entry("unreadable", "note", "\x00"))
+	require.Contains(t, s.run(3, "adopt", "verify").text, "1 pending rows")
+}
+
+func TestPlanNamesEachProblemAndItsRemedy(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, offsetV3)
+	require.Contains(t, s.run(3, "adopt", "plan").text, "with --topic")
+	for i := range 20 {
+		require.NoError(t, s.kafka.Publish(s.topic, entry("e", "account", fmt.Sprint(i))))
+	}
+	single := testkit.Topic(t, 1)
+	s.write(entry("a"))
+	s.exec("insert into " + table + " (uuid, payload, transaction_id) values ('x', '{}', pg_current_xact_id())")
+	s.exec("insert into " + offsets + " values ('forwarder', 0, '0'), ('mails', 0, '0')")
+	s.exec("insert into millrace.outbox (event_id, topic) values ('keyless', $1)", single)
+	s.relay()
+	s.await("exists (select from millrace.outbox_receipt)")
+	s.partitioner("java")
+	r := s.run(3, "adopt", "plan", "--topic", single)
+	require.Equal(t, []int{2, 1}, []int{r.Pending, r.Importable})
+	for _, remedy := range []string{"MILLRACE_KAFKA_PARTITIONER=sarama", "Add --key account", "offset 2", `"mails"`, "--key fixed:all"} {
+		require.Contains(t, r.text, remedy)
+	}
+	s.run(3, s.importing()...)
+	require.Equal(t, "keyless", s.outbox())
+
+	s.exec("alter table " + offsets + " rename to positions")
+	require.Contains(t, s.run(3, "adopt", "plan").text, "--offsets-table")
+	require.Equal(t, 2, s.run(3, "adopt", "plan", "--table", table, "--offsets-table", "positions").Pending)
+	require.Contains(t, s.run(5, "adopt", "plan", "--table", "absent").text, table)
+	s.run(2, "adopt", "import", "--yes")
+	s.run(2, "adopt", "import", "--table", table)
+	s.run(2, s.ofConsumer("plan", "--table", table)...)
+}
+
+func TestPlainAndDelayedMessagesOfATableWithAnyName(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	const name = `"my app"."it's ""{{schema}}"""`
+	s.exec(`create schema "my app"; create table ` + name + " (like " + table + " including all)")
+	s.exec("insert into " + name + ` (uuid, payload, metadata) values ('a', '{"it''s":  7}', null),
+		('later', '{}', '{"_watermill_delayed_until": "2999-01-01T00:00:00Z"}')`)
+	importing := []string{"adopt", "import", "--table", name, "--plain-topic", s.topic, "--key", `payload:it's, fixed:\ü`, "--confirm"}
+	s.run(6, append(importing, "1")...)
+	s.run(0, append(importing, "2")...)
+	s.run(0, append(importing, "0")...)
+	require.Equal(t, `7 \ü`, s.value("string_agg(partition_key, ' ' order by position) from millrace.outbox"))
+	s.run(6, "adopt", "import", "--table", name, "--key", "other", "--yes")
+
+	s.run(0, s.importing()...)
+	require.Contains(t, s.run(2, rollingBack()...).text, "--topic")
+	require.Contains(t, s.run(4, "adopt", "rollback", "--table", name, "--yes").text, "1 scheduled")
+	require.Equal(t, `a{"it's":  7}`, s.value("uuid || payload::text from "+name))
+	s.write(entry("b"))
+	require.Equal(t, "later b", s.outbox())
+}
