@@ -36,9 +36,10 @@ func TestLiveSwitch(t *testing.T) {
 }
 
 const (
-	perSecond = 200
-	accounts  = 10
-	book      = "insert into effect (account, version) values ($1, $2)"
+	perSecond  = 200
+	accounts   = 10
+	maxBacklog = 10 * perSecond
+	book       = "insert into effect (account, version) values ($1, $2)"
 )
 
 // live is a shop under load. Its handlers are not idempotent, and its old forwarder never stops.
@@ -47,7 +48,7 @@ type live struct {
 	poison                            string
 	mixed                             atomic.Bool // half of the writes use Millrace's publisher
 	stopLoad, stopRelay, stopConsumer func()
-	duplicates                        atomic.Int64
+	duplicates, backlog               atomic.Int64
 	began                             time.Time
 }
 
@@ -72,11 +73,15 @@ func newLive(t *testing.T, kind string) *live {
 	return l
 }
 
-// load catches up after a delay, so the rate does not depend on how long a write takes.
+// load catches up after a delay, so the rate does not depend on how long a write takes. It slows down only on a machine
+// that cannot handle the rate, where the test would never end.
 func (l *live) load(ctx context.Context) error {
 	var writers errgroup.Group
 	writers.SetLimit(8)
 	for next := time.Now(); ctx.Err() == nil; next = next.Add(time.Second / perSecond) {
+		if l.backlog.Add(1) > maxBacklog {
+			next = time.Now().Add(2 * tick)
+		}
 		<-time.After(time.Until(next))
 		writers.Go(func() error { return outbox.InTx(context.WithoutCancel(ctx), l.db, l.deposit) })
 	}
@@ -125,6 +130,7 @@ func (l *live) oldConsumer() {
 		if msg.UUID == "poison" {
 			return errors.New("no such account")
 		}
+		l.backlog.Add(-1)
 		_, err := l.db.Exec(book, msg.Metadata["account"], msg.Metadata["version"])
 		return err
 	}).AddMiddleware(poisonQueue)
@@ -136,6 +142,7 @@ func (l *live) consumer() {
 	p, err := pipeline.New(l.db, config, nil)
 	require.NoError(l.t, err)
 	require.NoError(l.t, p.Handle(l.group, l.topic, func(msg *message.Message) error {
+		l.backlog.Add(-1)
 		tx, _ := event.TxFromContext(msg.Context())
 		_, err := tx.Exec(book, msg.Metadata["account"], msg.Metadata["version"])
 		return err

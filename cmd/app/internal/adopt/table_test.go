@@ -1,11 +1,13 @@
 package adopt_test
 
 import (
+	"database/sql"
 	"fmt"
 	"os"
 	"os/exec"
 	"testing"
 
+	sql4 "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
@@ -37,6 +39,25 @@ func TestImportWaitsForOpenWritersAndSkipsRowsSentMeanwhile(t *testing.T) {
 	s.write(entry("c"))
 	require.Zero(t, s.run(0, s.importing()...).Changed)
 	require.Equal(testkit.Promise(t), "a b c", s.outbox())
+}
+
+func TestOldForwarderWithAnEarlierSnapshotCannotReadMovedRows(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, offsetV4)
+	s.exec("insert into " + offsets + " values ('', 0, '0')")
+	s.write(entry("a"))
+	s.exec("update " + table + " set transaction_id = '1'") // older than every open transaction of other tests
+	schema, acknowledged := s.adapters()
+	read, err := schema.SelectQuery(sql4.SelectQueryParams{Topic: sqlTopic, OffsetsAdapter: acknowledged})
+	require.NoError(t, err)
+	tx, err := s.db.BeginTx(t.Context(), &sql.TxOptions{Isolation: schema.SubscribeIsolationLevel()})
+	require.NoError(t, err)
+	_, err = tx.Exec("select 1")
+	require.NoError(t, err)
+
+	require.Equal(t, 1, s.run(0, s.importing()...).Changed)
+	_, err = tx.Exec(read.Query, read.Args...)
+	require.ErrorContains(t, err, "could not serialize")
 }
 
 func TestKilledImportOrRollbackChangesNothing(t *testing.T) {
