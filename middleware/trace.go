@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -17,7 +18,7 @@ import (
 // DeadLetter report the outcome.
 //
 // The Tracer replaces the message's traceparent with the delivery's span. DeadLetter stores that value with a failed
-// event, so a replay can link to the delivery that it repeats.
+// event, so a replay can link to the delivery that it repeats. A message with neither an event_id nor an offset stays unchanged.
 type Trace struct {
 	// Tracer records the steps. If it is nil, the middleware does nothing.
 	Tracer event.Tracer
@@ -38,7 +39,12 @@ func (t Trace) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		}
 
 		step := event.Step{Kind: event.StepDeliver, Topic: topicOf(ctx), Consumer: consumerOf(ctx, t.Consumer)}
+		metadata := msg.Metadata
+		if identifiedByHeaders(msg) {
+			msg.Metadata = maps.Clone(metadata) // the Tracer's changes would give each delivery its own dead letter
+		}
 		end := t.Tracer.StartStep(step, msg)
+		msg.Metadata = metadata
 		if end == nil {
 			return h(msg)
 		}
@@ -47,6 +53,15 @@ func (t Trace) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		msg.SetContext(context.WithValue(msg.Context(), recordingKey{}, r))
 		return r.run(h, msg, end)
 	}
+}
+
+// identifiedByHeaders reports whether buryID would hash the message's metadata.
+func identifiedByHeaders(msg *message.Message) bool {
+	if event.ValidateID(msg.Metadata[event.IDKey]) == nil {
+		return false
+	}
+	_, located := delivery(msg.Context())
+	return !located
 }
 
 func consumerOf(ctx context.Context, configured string) string {

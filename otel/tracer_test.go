@@ -171,6 +171,7 @@ func TestACorrectionStaysInItsTraceAndLinksToTheRequest(t *testing.T) {
 func TestARecordWithoutAValidContextBeginsATrace(t *testing.T) {
 	for _, metadata := range []message.Metadata{nil, {event.TraceparentKey: "\xff", event.TracestateKey: "a=b", event.TypeKey: "\xff"}} {
 		c, msg := newCollector(), &message.Message{Metadata: metadata}
+		msg.SetContext(event.ContextWithDelivery(t.Context(), event.Delivery{Topic: "orders"}))
 		handle := middleware.Trace{Tracer: c.tracer}.Middleware(func(*message.Message) ([]*message.Message, error) { panic(canary) })
 		require.Panics(t, func() { _, _ = handle(msg) })
 		s := c.spans()[0]
@@ -180,6 +181,19 @@ func TestARecordWithoutAValidContextBeginsATrace(t *testing.T) {
 		require.NotContains(t, msg.Metadata, event.TracestateKey)
 		require.NotContains(t, fmt.Sprint(s), "\xff")
 	}
+}
+
+func TestAMessageWithoutAnIDBecomesOneDeadLetterHoweverOftenItArrives(t *testing.T) {
+	c, db := newCollector(), testkit.Migrated(t)
+	handle := middleware.Trace{Tracer: c.tracer}.Middleware(middleware.DeadLetter{DB: db, Consumer: "billing"}.Middleware(
+		middleware.Dedup{DB: db, Consumer: "billing"}.Middleware(message.PassthroughHandler)))
+	for range 2 {
+		_, err := handle(message.NewMessage("", []byte("x")))
+		require.NoError(t, err)
+	}
+	var dead int
+	require.NoError(t, db.QueryRow("select count(*) from millrace.inbox where state = 'dead'").Scan(&dead))
+	require.Equal(t, 1, dead)
 }
 
 func TestAParkedEventLinksToTheDeliveryThatStoredIt(t *testing.T) {
