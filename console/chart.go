@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -15,8 +16,13 @@ type period struct{ bars, seconds int64 }
 // periods are keyed by their hours.
 var periods = map[string]period{"1": {30, 120}, "6": {36, 600}, "24": {24, 3600}}
 
-// countingBudget is how long one reading counts older bars. The following readings count the rest.
-const countingBudget = 80 * time.Millisecond
+// A reading stops counting older bars after so many events or so much time, and the following readings count the rest. The first
+// reading counts fewer, because its page also waits for all other readings.
+const (
+	firstEvents  = 40_000
+	laterEvents  = 200_000
+	countingTime = time.Second
+)
 
 // counted holds the numbers of one bar.
 type counted struct {
@@ -76,18 +82,22 @@ func (c *console) activity(ctx context.Context, of period) (activity, error) {
 			starts = append(starts, (r.now.Unix()/of.seconds-of.bars+1+n)*of.seconds)
 		}
 		failed = rows(ctx, r, r.file("failed"), column[int64], pq.Array(starts), of.seconds)
-		began, progressed := time.Now(), false
-		for _, start := range slices.Backward(starts) {
-			over := start+of.seconds < r.now.Unix()-60 // rows get their time before they commit
-			b, known := c.bars.of[of][start]
-			if !known {
-				if progressed && time.Since(began) > countingBudget {
-					continue
-				}
-				b, progressed = r.count(ctx, start, min(start+of.seconds, r.now.Unix()+1)), over
+		var missing []int64
+		for _, start := range starts {
+			if b, known := c.bars.of[of][start]; known {
+				all[start] = b
+			} else {
+				missing = append(missing, start)
 			}
-			all[start] = b
-			if over {
+		}
+		budget := int64(laterEvents)
+		if len(all) == 0 {
+			budget = firstEvents
+		}
+		over := r.now.Unix() - of.seconds - 60 // rows get their time before they commit
+		maps.Copy(all, r.count(ctx, missing, of.seconds, over, budget))
+		for start, b := range all {
+			if start < over {
 				finished[start] = b
 			}
 		}
@@ -111,21 +121,37 @@ func (c *console) activity(ctx context.Context, of period) (activity, error) {
 	return activity{[3]chart{written, handled, dead}, time.Unix(starts[0], 0), time.Duration(of.seconds) * time.Second, len(all) < len(starts)}, nil
 }
 
-func (r *reader) count(ctx context.Context, from, to int64) counted {
-	b := counted{written: r.written(ctx, from, to)}
-	for _, h := range r.handled(ctx, from, to) {
-		b.handled, b.estimated = b.handled+h.events, b.estimated || h.estimated
+// count counts bars, the newest first, until the budget is spent. It always counts one bar that starts before over, so that every
+// reading makes progress.
+func (r *reader) count(ctx context.Context, starts []int64, seconds, over, budget int64) map[int64]counted {
+	bars, written, began := map[int64]counted{}, r.written(ctx, seconds, starts...), time.Now()
+	for _, start := range slices.Backward(starts) {
+		b := counted{written: written[start]}
+		for _, h := range r.handled(ctx, start, min(start+seconds, r.now.Unix()+1)) {
+			b.handled, b.estimated = b.handled+h.events, b.estimated || h.estimated
+		}
+		bars[start], budget = b, budget-b.handled
+		if start < over && (budget <= 0 || time.Since(began) > countingTime) {
+			break
+		}
 	}
-	return b
+	return bars
 }
 
-// written returns the number of positions used between two times. That includes writes that were rolled back.
-func (r *reader) written(ctx context.Context, from, to int64) int64 {
-	positions := rows(ctx, r, r.file("positions"), column[int64], pq.Array([]int64{from, to}))
-	if r.err != nil {
-		return 0
+// written returns the number of positions used in the seconds after each start. That includes writes that were rolled back. The
+// periods must be in order and must not overlap.
+func (r *reader) written(ctx context.Context, seconds int64, starts ...int64) map[int64]int64 {
+	var times []int64
+	for _, start := range starts {
+		times = append(times, start, start+seconds)
 	}
-	return max(0, positions[1]-positions[0])
+	times = slices.Compact(times)
+	positions := rows(ctx, r, r.file("positions"), column[int64], pq.Array(times))
+	written := map[int64]int64{}
+	for n := 1; n < len(positions); n++ {
+		written[times[n-1]] = max(0, positions[n]-positions[n-1])
+	}
+	return written
 }
 
 type handledCount struct {

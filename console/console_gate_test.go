@@ -3,6 +3,9 @@
 package console_test
 
 import (
+	"context"
+	"errors"
+	"net"
 	"net/http"
 	"os/exec"
 	"strings"
@@ -11,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/console"
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/kafka"
 )
 
 func TestALockedTableEndsThePageWithAnError(t *testing.T) {
@@ -42,4 +47,21 @@ func TestAShellReadsAQuotedWordUnchanged(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "["+text+"]", string(out))
 	}
+}
+
+func TestPagesNameWhatIsAway(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 20)
+	s.exec("update millrace.inbox set updated_at = updated_at - interval '1 hour'")
+	connection := kafka.Connection{Brokers: testkit.Kafka(t)}
+	db := testkit.Open(t, "pgx", s.dsn)
+	s.serve(db, console.Config{Connection: connection})
+	require.Regexp(t, `(?s)No relay is running.*Consumer billing: away`, s.get(""))
+
+	connection.Dialer = func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("unplugged") }
+	s.serve(db, console.Config{Connection: connection})
+	require.Regexp(t, `(?s)Kafka cannot be read.*2 dead letters`, s.get(""))
+
+	require.NoError(t, db.Close())
+	require.Contains(t, s.expect(http.StatusServiceUnavailable, "audit", ""), "millrace doctor")
 }

@@ -2,11 +2,8 @@ package console_test
 
 import (
 	"cmp"
-	"context"
 	"database/sql"
-	"errors"
 	"html"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -190,6 +187,12 @@ func TestSearchByIDAggregateKeyAndTrace(t *testing.T) {
 	}
 }
 
+func TestALineEndsInDoneAlthoughTheReceiptCameLater(t *testing.T) {
+	s := newSite(t, 1)
+	s.exec("update millrace.outbox_receipt_batch set sent_at = sent_at + interval '1 second'")
+	require.Regexp(t, `(?s)<b>written.*<b>sent.*<b>done`, s.get("event?id=e00000001"))
+}
+
 func TestListsContinueWithoutGaps(t *testing.T) {
 	s := newSite(t, 600)
 	s.exec("update millrace.outbox set partition_key = 'hot' where position <= 120")
@@ -280,20 +283,4 @@ func TestRetentionIsCountedAndNothingDeleted(t *testing.T) {
 	s.serve(s.db, console.Config{})
 	require.Contains(t, s.get("retention"), `<td>audit<td class="number">1`)
 	require.Equal(t, "1", s.value("select count(*) from millrace.audit"))
-}
-
-func TestPagesNameWhatIsAway(t *testing.T) {
-	s := newSite(t, 20)
-	s.exec("update millrace.inbox set updated_at = updated_at - interval '1 hour'")
-	connection := kafka.Connection{Brokers: testkit.Kafka(t)}
-	db := testkit.Open(t, "pgx", s.dsn)
-	s.serve(db, console.Config{Connection: connection})
-	require.Regexp(t, `(?s)No relay is running.*Consumer billing: away`, s.get(""))
-
-	connection.Dialer = func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("unplugged") }
-	s.serve(db, console.Config{Connection: connection})
-	require.Regexp(t, `(?s)Kafka cannot be read.*2 dead letters`, s.get(""))
-
-	require.NoError(t, db.Close())
-	require.Contains(t, s.expect(http.StatusServiceUnavailable, "audit", ""), "millrace doctor")
 }

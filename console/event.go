@@ -36,6 +36,14 @@ type step struct {
 	Correction string        // the event_id, if the step belongs to a correction
 }
 
+// Name returns the step's heading.
+func (s step) Name() string {
+	return cmp.Or(map[string]string{
+		"inbox.assign": "assigned", "inbox.correct": "corrected", "inbox.replay": "replayed", "inbox.discard": "given up",
+		"outbox.assign": "assigned", "outbox.edit": "edited", "outbox.retry": "retried", "outbox.skip": "skipped", "outbox.discard": "given up",
+	}[s.What], s.What)
+}
+
 func (c *console) event(ctx context.Context, p *page) error {
 	f, err := c.flow(ctx, p)
 	if err != nil {
@@ -76,6 +84,13 @@ func (c *console) readEvent(ctx context.Context, id string, consumers []consumer
 }
 
 func (v *eventPage) extend(steps []inspect.Step, correction string) {
+	// The relay writes its receipt after Kafka has the event, so a fast consumer's step can have an earlier time.
+	first := func(source string) int {
+		return slices.IndexFunc(steps, func(s inspect.Step) bool { return s.Source == source })
+	}
+	if sent, received := first("kafka"), first("inbox"); received >= 0 && sent > received {
+		steps = slices.Concat(steps[:received], steps[sent:sent+1], steps[received:sent], steps[sent+1:])
+	}
 	for _, s := range steps {
 		next := step{Step: s, Correction: correction}
 		if n := len(v.Line); n > 0 {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/lib/pq"
@@ -64,7 +65,7 @@ func (f *flow) read(ctx context.Context, r *reader) {
 	r.row(ctx, r.file("sent"), []any{r.now}, &f.Sent, &f.LastSent)
 	r.row(ctx, r.file("control"), nil, &f.Quarantined, &f.LastCleaned)
 	r.row(ctx, r.file("failed"), []any{pq.Array([]int64{end - 60}), 60}, &f.Failed)
-	f.Written = r.written(ctx, end-60, end)
+	f.Written = r.written(ctx, 60, end-60)[end-60]
 	f.Replays = rows(ctx, r, r.file("replays"), func(j *listedReplay) []any { return []any{&j.ID, &j.State, &j.Actor, &j.Reason, &j.At} })
 	f.Consumers = rows(ctx, r, r.file("consumers"), func(c *consumer) []any {
 		return []any{&c.Name, &c.Topic, &c.LastActive, &c.Parked, &c.Blocked, &c.forgotten}
@@ -110,6 +111,7 @@ func (c *console) overview(ctx context.Context, p *page) (err error) {
 	}
 	v.Activity, err = shared(ctx, c, p, "activity "+v.Hours, longer, func(ctx context.Context) (activity, error) { return c.activity(ctx, period) })
 	v.findConcerns()
+	slices.SortStableFunc(v.Concerns, func(a, b concern) int { return cmp.Compare(a.Tone, b.Tone) }) // "bad" before "warn"
 	p.Data = v
 	return err
 }

@@ -32,6 +32,9 @@ type foundEvent struct {
 	Consumers, States                 pq.StringArray
 }
 
+// DeadLetterRecord reports whether the event is the copy of a failed event for its dead-letter topic.
+func (e foundEvent) DeadLetterRecord() bool { return strings.HasPrefix(e.ID, "dlq:") }
+
 func (c *console) search(ctx context.Context, p *page) error {
 	var v searchPage
 	p.Data = &v

@@ -53,9 +53,7 @@ func TestAMillionEvents(t *testing.T) {
 		scanned, fetched := read()
 		t.Logf("/%s: %d ms, %d ms of PostgreSQL's processor time, %d rows", path, took.Milliseconds(), used.Milliseconds(), fetched-fetchedBefore)
 		assert.Equal(t, scannedBefore, scanned, "/%s scans a table", path)
-		if path != "?hours=24" { // a fast machine counts the whole day within the budget
-			assert.Less(t, fetched-fetchedBefore, 500_000, path)
-		}
+		assert.Less(t, fetched-fetchedBefore, 500_000, path)
 	}
 	began := time.Now()
 	require.Contains(t, s.get("dlq-replay"), "100,000 events")

@@ -32,7 +32,8 @@ func TestEveryPageFits(t *testing.T) {
 	s.await(600, "millrace.inbox")
 	// The orders are spread over the last hour, so that the charts have a shape.
 	s.exec(`update millrace.outbox set created_at = now() - interval '11.5 seconds' * greatest(0, 300 - position + 9 * sin(position / 19.0));
-		update millrace.inbox i set updated_at = o.created_at from millrace.outbox o where o.event_id = i.event_id`)
+		update millrace.inbox i set updated_at = o.created_at from millrace.outbox o where o.event_id = i.event_id;
+		update millrace.outbox_receipt_batch b set sent_at = o.created_at from millrace.outbox o where o.position = b.positions[1]`)
 	s.bankDown.Store(true)
 	id, replayed := s.place("4711", "Euro"), s.place("4712", "EUR")
 	for n := range 3 {
@@ -63,6 +64,9 @@ func TestEveryPageFits(t *testing.T) {
 		"correct": "dlq-correct?consumer=billing&event=" + id,
 	} {
 		s.open("/operator/" + path)
+		if name == "overview" {
+			s.see("p small", "^A bar")
+		}
 		if name == "correct" {
 			s.fill("payload", `{"order": "4711", "cents": 12900, "currency": "EUR"}`)
 			s.press("#preview")

@@ -1,4 +1,4 @@
--- Describes the events that outbox or inbox know, the newest first.
+-- Describes the events that outbox or inbox know: dead letters first, then the newest.
 -- $1 event_ids. Rows: event_id, topic, type, aggregate, version, time, state in the outbox or '', consumers, their states.
 -- Indexes: outbox_pkey, outbox_receipt_batch_pkey, inbox_age_idx, inbox_pkey.
 with known as materialized (select distinct consumer from {{schema}}.inbox_topic)
@@ -12,4 +12,4 @@ select e.id, coalesce(o.topic, i.topic), coalesce(o.event_type, ''), coalesce(o.
          from known k
         cross join lateral (select topic, created_at, state from {{schema}}.inbox where consumer = k.consumer and event_id = e.id limit 1) r) i
  where coalesce(o.topic, i.topic) is not null
- order by 6 desc, 1
+ order by ('dead' = any(i.states)) is not true, 6 desc, 1
