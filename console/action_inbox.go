@@ -40,6 +40,9 @@ func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
 		return
 	}
 	f := s.Filter
+	if f == (inbox.Filter{State: f.State}) { // the command refuses to run without a filter
+		flags = append(flags, "since", "1970-01-01")
+	}
 	ch.command(command, nil, append(flags, "consumer", f.Consumer, "topic", f.Topic, "group", f.Fingerprint, "class", f.ErrorClass,
 		"state", f.State, "owner", f.Owner, "confirm", strconv.Itoa(ch.Count))...)
 }

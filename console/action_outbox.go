@@ -79,6 +79,9 @@ func (c *console) parked(do func(*outbox.Operator, context.Context, outbox.Opera
 		var flags []string
 		if op.EventIDs == nil {
 			flags = []string{"state", op.Matching.State, "topic", op.Matching.Topic, "confirm", strconv.Itoa(ch.Count)}
+			if op.Matching == (outbox.ParkedFilter{}) { // the command refuses to run without a filter
+				flags = append(flags, "older-than", "1ms")
+			}
 		}
 		ch.command(ch.outboxCommand(), op.EventIDs, flags...)
 		return err

@@ -211,6 +211,9 @@ func TestChartsAgreeWithTheTables(t *testing.T) {
 
 func TestAChangeNeedsAReasonAndThePreviewedCount(t *testing.T) {
 	s := newSite(t, 80)
+	require.Contains(t, s.get("failures?group=f10"), "<b>2</b>")
+	require.NotContains(t, s.get("failures?group=f10"), "f20")
+	require.Contains(t, s.get("dlq-discard"), "millrace dlq discard --since 1970-01-01 --confirm 8")
 	require.Contains(t, s.get("dlq-discard?group=f10"), "millrace dlq discard --group f10 --confirm 2 --reason REASON")
 	require.Contains(t, s.expect(http.StatusConflict, "dlq-discard?group=f10", "confirm=2&reason=+"), "Give a reason")
 	for _, action := range []string{"dlq-discard", "dlq-replay"} {

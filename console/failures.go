@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -26,7 +27,15 @@ func failureFilter(p *page) (inbox.Filter, error) {
 	return f, nil
 }
 
+// groups counts dead letters, which reads all of them. So filters that select whole groups share the reading without a filter.
 func (c *console) groups(ctx context.Context, p *page, f inbox.Filter) ([]inbox.Group, error) {
+	if f != (inbox.Filter{}) && f.ErrorClass == "" && f.Owner == "" {
+		if all, err := c.groups(ctx, p, inbox.Filter{}); err != nil || len(all) < inbox.MaxPage {
+			return slices.DeleteFunc(slices.Clone(all), func(g inbox.Group) bool {
+				return g.Consumer != cmp.Or(f.Consumer, g.Consumer) || g.Topic != cmp.Or(f.Topic, g.Topic) || g.Fingerprint != cmp.Or(f.Fingerprint, g.Fingerprint)
+			}), err
+		}
+	}
 	f.Limit = inbox.MaxPage
 	return shared(ctx, c, p, fmt.Sprintf("groups %#v", f), longer, func(ctx context.Context) ([]inbox.Group, error) { return c.store.Groups(ctx, f) })
 }
