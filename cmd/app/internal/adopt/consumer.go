@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -109,7 +110,7 @@ func (j *job) examineConsumer(ctx context.Context, runningf func(string, ...any)
 	case old.name != own.name && old.reading && own.reading:
 		j.report.problemf("The groups %q and %q both read the topic, so events take effect twice. Stop the old consumer.", old.name, own.name)
 	case old.reading && (old.name != own.name || !old.millrace):
-		runningf("The old consumer of group %q is running. Stop it, then run the import, then start Millrace's consumer.", old.name)
+		runningf("A consumer of group %q is running. If it is the old one, stop it and run the import before you start Millrace's.", old.name)
 	}
 	m := &marking{job: j, next: old.next}
 	if err := m.run(ctx); err != nil {
@@ -165,18 +166,23 @@ func (j *job) rollBackConsumer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	next, err := json.Marshal(own.next)
+	// A router that has only added Dedup still commits in the old group.
+	reached := maps.Clone(old.next)
+	for n, next := range own.next {
+		reached[n] = max(reached[n], next)
+	}
+	next, err := json.Marshal(reached)
 	if err != nil {
 		return err
 	}
-	var waiting, beyond, dead int64
-	err = postgres.QueryRow(ctx, j.db, j.onInbox(inboxStateSQL), j.consumer, j.topics[0], string(next)).Scan(&j.report.Pending, &waiting, &beyond, &dead)
+	var waiting, beyond, dead, handled int64
+	err = postgres.QueryRow(ctx, j.db, j.onInbox(inboxStateSQL), j.consumer, j.topics[0], string(next)).Scan(&j.report.Pending, &waiting, &beyond, &dead, &handled)
 	switch {
 	case err != nil:
 		return err
 	case len(own.next) == 0 && j.report.Pending == 0:
 		return fmt.Errorf("%w: consumer %q has neither offsets nor imported rows on topic %s", command.ErrNotFound, j.consumer, j.topics[0])
-	case own.reading && (own.millrace || own.name != old.name):
+	case own.reading && (own.millrace || own.name != old.name), old.reading && handled > 0 && j.report.Pending > 0:
 		j.report.problemf("Consumer %q is running. Stop it first.", j.consumer)
 	case old.members && len(j.ahead(own, old)) > 0:
 		j.report.problemf("Group %q has members, so Kafka refuses to move its offsets. Stop them first.", old.name)
@@ -204,7 +210,7 @@ func (j *job) rollBackConsumer(ctx context.Context) error {
 	if j.report.Changed, err = postgres.Affected(tx.ExecContext(ctx, j.onInbox(unmark), j.consumer, j.topics[0])); err != nil {
 		return err
 	}
-	if err := j.audit(ctx, tx, actionRollback, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": own.next}); err != nil {
+	if err := j.audit(ctx, tx, actionRollback, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": reached}); err != nil {
 		return err
 	}
 	j.report.notef("You can start the old consumer in group %q.", old.name)

@@ -76,4 +76,11 @@ func TestRollbackOfAConsumerRefusesToRepeatOrSkipEvents(t *testing.T) {
 	s.run(0, rollback...)
 	require.EqualValues(t, 2, s.committed(old))
 	require.Equal(t, "b", s.value("string_agg(event_id, ' ') from millrace.inbox"))
+
+	// A router with Dedup commits in the old group.
+	require.NoError(t, s.kafka.Publish(s.topic, entry("c")))
+	s.exec("update millrace.inbox set event_id = 'c', kafka_offset = 2")
+	s.commitEnds(old)
+	s.run(0, rollback...)
+	require.EqualValues(t, 3, s.committed(old))
 }
