@@ -19,7 +19,7 @@ import (
 func TestBigEventsDoNotFillTheMemory(t *testing.T) {
 	db := testkit.Migrated(t)
 	const events, bound = 64, 4
-	bigEvents(t, func(statement string, args ...any) { execute(t, db, statement, args...) }, events)
+	bigEvents(t, func(statement string, args ...any) { testkit.Exec(t, db, statement, args...) }, events)
 	var mu sync.Mutex
 	var given, most int
 	wire := &sendQueues{}
@@ -76,7 +76,7 @@ func TestBigLateEventsDoNotFillTheMemory(t *testing.T) {
 func TestManyFollowersNeitherFillTheMemoryNorAreOvertaken(t *testing.T) {
 	db := testkit.Migrated(t)
 	const followers = 5000
-	execute(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, partition_key)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, partition_key)
 		select format('order-1-%s', n), 'orders', 'order', '1', n, '1' from generate_series(1, $1) n`, followers)
 	wire := &sendQueues{}
 	wire.set(refusing("order-1-1"))
@@ -103,7 +103,7 @@ func TestManyScheduledEventsThatAreDueAtOnceAreSentOnce(t *testing.T) {
 		config := quick()
 		config.MaxUnsettled = 300
 		run(t, db, publisher, config)
-		execute(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at)
+		testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at)
 			select 'e-' || n, 'orders', n % 70, now() + interval '1 s' from generate_series(1, 1000) n`)
 		eventually(t, func() bool { return parkedRows(t, db, "scheduled") > 0 }, "nothing is scheduled")
 		publish(t, db, "orders", versions(1, 1, 5)...)

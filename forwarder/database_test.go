@@ -28,7 +28,7 @@ func TestARunningRelayNamesEmptiedTablesAndContinuesAfterMigrateUp(t *testing.T)
 			publish(t, db, "orders", orderEvent(1, 1))
 			settled(t, db)
 
-			execute(t, db, "truncate millrace."+table)
+			testkit.Exec(t, db, "truncate millrace."+table)
 			publish(t, db, "orders", versions(1, 2, 3)...)
 			remedy := table + `: run "millrace migrate up"`
 			eventually(t, func() bool { return strings.Contains(strings.Join(log.all(), " "), remedy) }, "the log names the table")
@@ -69,7 +69,7 @@ func TestTextThatTheDatabaseCannotStoreIsNoOutage(t *testing.T) {
 	run(t, db, wire, quick())
 	for _, table := range []string{"outbox_parked", "outbox_lane"} {
 		eventually(t, func() bool {
-			return scan[bool](t, db, "select exists (select from millrace."+table+" where last_error like '%u6771%')")
+			return testkit.Scan[bool](t, db, "select exists (select from millrace."+table+" where last_error like '%u6771%')")
 		}, table+" has the escaped error")
 	}
 }

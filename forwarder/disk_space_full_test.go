@@ -56,7 +56,7 @@ func TestAFullDiskUnderTheDatabaseFailsWritersAndLosesNothing(t *testing.T) {
 	}
 	sessions := func() { // those of before have no limit, or still have it
 		db = testkit.Open(t, "postgres", server.DSN()) // a connection that is being ended can look alive
-		execute(t, db, "select pg_terminate_backend(pid) from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()")
+		testkit.Exec(t, db, "select pg_terminate_backend(pid) from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()")
 	}
 
 	testkit.FillDisk(t, server.PID(), segment)
@@ -79,7 +79,7 @@ func TestAFullDiskUnderTheDatabaseFailsWritersAndLosesNothing(t *testing.T) {
 	eventually(t, func() bool { return !service.Alive(server.PID()) }, "the server lives without a log")
 	testkit.RestartPostgres(t, server)
 	back(t, db)
-	if scan[bool](t, db, "select exists (select from millrace.outbox where event_id = $1)", fmt.Sprintf("order-1-%d", version+1)) {
+	if testkit.Scan[bool](t, db, "select exists (select from millrace.outbox where event_id = $1)", fmt.Sprintf("order-1-%d", version+1)) {
 		version++ // the answer to its commit was lost
 	}
 	for range 5 {
@@ -87,7 +87,7 @@ func TestAFullDiskUnderTheDatabaseFailsWritersAndLosesNothing(t *testing.T) {
 	}
 	settled(t, db)
 	require.Equal(testkit.Promise(t), version, inOrder(t, &wire.recorder))
-	require.Zero(t, scan[int](t, db, "select count(*) from millrace.outbox_parked"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_parked"))
 	sent := map[string]bool{}
 	for _, id := range wire.ids() {
 		sent[id] = true

@@ -43,13 +43,13 @@ func TestAPromotedReplicaWithoutThePrimarysEndIsRelayedWhole(t *testing.T) {
 		publish(t, db, "orders", orderEvent(1, version))
 	}
 	settled(t, db)
-	other := scan[int](t, db, `select n from generate_series(3, 5000) n
+	other := testkit.Scan[int](t, db, `select n from generate_series(3, 5000) n
 		where mod(hashtextextended(n::text, 0) & 9223372036854775807, 64) = (select distinct shard from millrace.outbox where aggregate_id = '1') limit 1`)
 	const (
 		position = `select position from millrace.outbox where aggregate_id = $1 and aggregate_version = $2`
 		xid      = `select xid::text::bigint from millrace.outbox where aggregate_id = $1 and aggregate_version = $2`
 	)
-	lostPosition, lostXID := scan[int64](t, db, position, "1", 15), scan[int64](t, db, xid, "1", 15)
+	lostPosition, lostXID := testkit.Scan[int64](t, db, position, "1", 15), testkit.Scan[int64](t, db, xid, "1", 15)
 
 	testkit.Kill(t, server.PID())
 	require.NoError(t, server.Stop())
@@ -58,14 +58,14 @@ func TestAPromotedReplicaWithoutThePrimarysEndIsRelayedWhole(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(primary, "standby.signal"), nil, 0o644))
 	testkit.RestartPostgres(t, server)
 	back(t, db)
-	require.True(t, scan[bool](t, db, `select pg_is_in_recovery()`))
-	require.True(t, scan[bool](t, db, `select pg_promote()`))
+	require.True(t, testkit.Scan[bool](t, db, `select pg_is_in_recovery()`))
+	require.True(t, testkit.Scan[bool](t, db, `select pg_promote()`))
 	for version := 1; version <= 30; version++ {
 		publish(t, db, "orders", orderEvent(other, version))
 	}
 	settled(t, db)
-	require.LessOrEqual(t, scan[int64](t, db, position, fmt.Sprint(other), 1), lostPosition, "positions are given out again")
-	require.LessOrEqual(t, scan[int64](t, db, xid, fmt.Sprint(other), 1), lostXID, "transaction ids are given out again")
+	require.LessOrEqual(t, testkit.Scan[int64](t, db, position, fmt.Sprint(other), 1), lostPosition, "positions are given out again")
+	require.LessOrEqual(t, testkit.Scan[int64](t, db, xid, fmt.Sprint(other), 1), lostXID, "transaction ids are given out again")
 	require.Equal(testkit.Promise(t), 50, receipts(t, db))
 	require.Equal(testkit.Promise(t), 55, inOrder(t, &wire.recorder), "all of both, the end that the replica never had among it")
 }
@@ -121,7 +121,7 @@ func TestRestoredDumpIsRelayedFromWhereItWas(t *testing.T) {
 	out, err = exec.Command(pgTool(t, "pg_restore"), "-d", server.DSN(), dump).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	fresh := testkit.Open(t, "postgres", server.DSN())
-	require.True(t, scan[bool](t, fresh, `select bool_and(xid >= pg_snapshot_xmax(pg_current_snapshot())) from millrace.outbox`))
+	require.True(t, testkit.Scan[bool](t, fresh, `select bool_and(xid >= pg_snapshot_xmax(pg_current_snapshot())) from millrace.outbox`))
 	after := &sendQueues{}
 	config := quick()
 	config.SweepInterval = instant
@@ -149,7 +149,7 @@ func TestRestoredDumpKeepsLanesAndParkedEvents(t *testing.T) {
 	ageBy(t, db, `(select true)`)
 	publish(t, db, "missing", versions(1, 1, 20)...)
 	publish(t, db, "orders", versions(2, 1, 20)...)
-	execute(t, db, `insert into millrace.outbox (event_id, topic, deliver_at) values ('scheduled', 'orders', millrace.clock() + interval '1 h')`)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, deliver_at) values ('scheduled', 'orders', millrace.clock() + interval '1 h')`)
 	refused := func(topic string, msg *message.Message) error {
 		return errors.Join(without("missing")(topic, msg), refusing("order-2-5")(topic, msg))
 	}
@@ -182,7 +182,7 @@ func TestRestoredDumpKeepsLanesAndParkedEvents(t *testing.T) {
 	after.set(nil)
 	changes, err := operator(t, fresh).Retry(t.Context(), of("order-2-5"))
 	done(t, changes, err)
-	execute(t, fresh, `update millrace.outbox_parked set due_at = millrace.clock() where event_id = 'scheduled'`)
+	testkit.Exec(t, fresh, `update millrace.outbox_parked set due_at = millrace.clock() where event_id = 'scheduled'`)
 	settled(t, fresh)
 	require.Equal(t, []string{"order-2-1", "order-2-2", "order-2-3", "order-2-4"}, wireOf(&before.recorder, "2"))
 	want := []string{}

@@ -25,7 +25,7 @@ func TestCrashOfTheDatabaseLosesNothing(t *testing.T) {
 		publish(t, db, "orders", orderEvent(1, version), orderEvent(2, version))
 	}
 	settled(t, db)
-	anchor := scan[string](t, db, `select distinct anchor from millrace.outbox_shard`)
+	anchor := testkit.Scan[string](t, db, `select distinct anchor from millrace.outbox_shard`)
 
 	testkit.Kill(t, server.PID())
 	testkit.RestartPostgres(t, server)
@@ -35,8 +35,8 @@ func TestCrashOfTheDatabaseLosesNothing(t *testing.T) {
 	}
 	settled(t, db)
 	require.Equal(testkit.Promise(t), 40, inOrder(t, &wire.recorder))
-	require.NotEqual(t, anchor, scan[string](t, db, `select distinct anchor from millrace.outbox_shard`))
-	require.Equal(t, 2, scan[int](t, db, `select min(claim_version) from millrace.outbox_shard`), "shards are claimed anew")
+	require.NotEqual(t, anchor, testkit.Scan[string](t, db, `select distinct anchor from millrace.outbox_shard`))
+	require.Equal(t, 2, testkit.Scan[int](t, db, `select min(claim_version) from millrace.outbox_shard`), "shards are claimed anew")
 }
 
 // After a failover the address points to the new primary. The pool still has working connections to the old primary, which
@@ -54,8 +54,8 @@ func TestRelayLeavesAServerThatHasBecomeReadOnly(t *testing.T) {
 	run(t, db, wire, short())
 	settled(t, oldDB)
 
-	execute(t, oldDB, `alter system set default_transaction_read_only = on`)
-	execute(t, oldDB, `select pg_reload_conf()`)
+	testkit.Exec(t, oldDB, `alter system set default_transaction_read_only = on`)
+	testkit.Exec(t, oldDB, `select pg_reload_conf()`)
 	address.Lead(t, promoted.DSN())
 	publish(t, newDB, "orders", orderEvent(1, 2))
 	settled(t, newDB)
@@ -79,7 +79,7 @@ func TestRelayOnAHotStandbySendsNothing(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, standby.Stop()) })
 	db = testkit.Open(t, "postgres", standby.DSN())
-	require.True(t, scan[bool](t, db, `select pg_is_in_recovery()`))
+	require.True(t, testkit.Scan[bool](t, db, `select pg_is_in_recovery()`))
 
 	wire := &recorder{}
 	f := newForwarder(t, db, wire, forwarder.Config{})

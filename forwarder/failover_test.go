@@ -30,13 +30,13 @@ func TestPromotionEndsWhatWasBegunBefore(t *testing.T) {
 	}}
 	f := run(t, db, wire, quick())
 	<-reached
-	execute(t, db, `create or replace function millrace.anchor() returns text language sql volatile as
+	testkit.Exec(t, db, `create or replace function millrace.anchor() returns text language sql volatile as
 		$$ select system_identifier || '/00000002/0' from pg_control_system() $$`)
 	close(proceed)
 
 	settled(t, db)
 	require.Equal(t, []string{"order-1-1", "order-1-1"}, wire.ids(), "sent before the promotion, and again after it")
-	require.Equal(t, 2, scan[int](t, db, `select claim_version from millrace.outbox_receipt`), "no receipt under the old anchor")
+	require.Equal(t, 2, testkit.Scan[int](t, db, `select claim_version from millrace.outbox_receipt`), "no receipt under the old anchor")
 	require.EqualValues(t, 1, f.Stats().Sent)
 	require.EqualValues(t, 1, f.Stats().Fenced)
 	publish(t, db, "orders", orderEvent(1, 2))
@@ -50,7 +50,7 @@ func TestReceiptIsNotWrittenForTheEventThatTookThePosition(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	const insert = `insert into millrace.outbox (position, event_id, topic, partition_key) overriding system value values (7, $1, 'orders', 'key')`
-	execute(t, db, insert, "lost")
+	testkit.Exec(t, db, insert, "lost")
 	reached, proceed := make(chan struct{}), make(chan struct{})
 	first := true
 	wire := &sendQueues{before: func([]*message.Message) {
@@ -62,15 +62,15 @@ func TestReceiptIsNotWrittenForTheEventThatTookThePosition(t *testing.T) {
 	}}
 	config := quick()
 	config.MaxUnsettled = 1 // nothing else is read before the first is settled
-	execute(t, db, `select setval('millrace.outbox_position_seq', 7)`)
+	testkit.Exec(t, db, `select setval('millrace.outbox_position_seq', 7)`)
 	run(t, db, wire, config)
 	<-reached
-	execute(t, db, `delete from millrace.outbox where event_id = 'lost'`)
-	execute(t, db, insert, "new")
+	testkit.Exec(t, db, `delete from millrace.outbox where event_id = 'lost'`)
+	testkit.Exec(t, db, insert, "new")
 	close(proceed)
 	settled(t, db)
 	require.Equal(testkit.Promise(t), []string{"lost", "new"}, wire.ids())
-	require.Equal(t, 1, scan[int](t, db, `select kafka_offset from millrace.outbox_receipt`), "the receipt is the new event's")
+	require.Equal(t, 1, testkit.Scan[int](t, db, `select kafka_offset from millrace.outbox_receipt`), "the receipt is the new event's")
 }
 
 // A data-only restore or a logical-replication upgrade leaves the sequence behind the rows. A new event that got the
@@ -91,7 +91,7 @@ func TestSequenceBehindTheTableIsRefusedAndCanBeMended(t *testing.T) {
 		`select setval('millrace.outbox_position_seq', 1)`,
 		`alter sequence millrace.outbox_position_seq restart`, // never called: it has no last value
 	} {
-		execute(t, db, reset)
+		testkit.Exec(t, db, reset)
 		_, err = f.RunOnce(t.Context(), 10)
 		require.ErrorIs(t, err, outbox.ErrSequenceBehind)
 	}
@@ -100,7 +100,7 @@ func TestSequenceBehindTheTableIsRefusedAndCanBeMended(t *testing.T) {
 	require.NoError(t, refused.Close(), "not a minute's wait for what never ran")
 	_, remedy, found := strings.Cut(err.Error(), "run: ")
 	require.True(t, found, err)
-	execute(t, db, remedy)
+	testkit.Exec(t, db, remedy)
 	publish(t, db, "orders", orderEvent(1, 4))
 	sent, err = f.RunOnce(t.Context(), 10)
 	require.NoError(t, err)

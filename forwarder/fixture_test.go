@@ -127,21 +127,9 @@ func runLogged(t *testing.T, db *sql.DB, publisher message.Publisher, config for
 	return f
 }
 
-func execute(t *testing.T, db *sql.DB, statement string, args ...any) {
-	t.Helper()
-	_, err := db.ExecContext(context.Background(), statement, args...)
-	require.NoError(t, err)
-}
-
-func scan[T any](t *testing.T, db *sql.DB, query string, args ...any) (value T) {
-	t.Helper()
-	require.NoError(t, db.QueryRowContext(context.Background(), query, args...).Scan(&value))
-	return value
-}
-
 func receipts(t *testing.T, db *sql.DB) int {
 	t.Helper()
-	return scan[int](t, db, `select count(*) from millrace.outbox_receipt`)
+	return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_receipt`)
 }
 
 // settled waits until every event has its receipt.
@@ -149,7 +137,7 @@ func settled(t *testing.T, db *sql.DB) {
 	t.Helper()
 	eventually(t, func() bool {
 		// Counting costs little, and this is asked again and again.
-		return receipts(t, db) >= scan[int](t, db, `select count(*) from millrace.outbox`) && pending(t, db) == 0
+		return receipts(t, db) >= testkit.Scan[int](t, db, `select count(*) from millrace.outbox`) && pending(t, db) == 0
 	}, "events without a receipt")
 }
 
@@ -261,7 +249,7 @@ func done(t *testing.T, changes []outbox.Change, err error) {
 // parkedState is the state an event is parked in, "" if it is not.
 func parkedState(t *testing.T, db *sql.DB, id string) string {
 	t.Helper()
-	return scan[string](t, db, `select coalesce((select state from millrace.outbox_parked where event_id = $1), '')`, id)
+	return testkit.Scan[string](t, db, `select coalesce((select state from millrace.outbox_parked where event_id = $1), '')`, id)
 }
 
 func isParked(t *testing.T, db *sql.DB, id, state string) {
@@ -272,7 +260,7 @@ func isParked(t *testing.T, db *sql.DB, id, state string) {
 // parkedRows is how many events are parked in a state.
 func parkedRows(t *testing.T, db *sql.DB, state string) int {
 	t.Helper()
-	return scan[int](t, db, `select count(*) from millrace.outbox_parked where state = $1`, state)
+	return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked where state = $1`, state)
 }
 
 // tooLarge is a verdict that is final.
@@ -346,12 +334,12 @@ func stop(t *testing.T, f *forwarder.Forwarder) {
 // obeyed waits until all running relays have seen the operator's changes. A relay sees them with its next read.
 func obeyed(t *testing.T, db *sql.DB) {
 	t.Helper()
-	n := scan[int](t, db, `select count(*) from millrace.outbox where topic = 'probes'`)
+	n := testkit.Scan[int](t, db, `select count(*) from millrace.outbox where topic = 'probes'`)
 	// Some of every shard, and so of every relay.
-	execute(t, db, `insert into millrace.outbox (event_id, topic)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic)
 		select 'probe-' || n, 'probes' from generate_series($1::int, $1::int + 300) n`, n)
 	eventually(t, func() bool {
-		return scan[int](t, db, `select count(*) from millrace.outbox_status where topic = 'probes' and state <> 'sent'`) == 0
+		return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_status where topic = 'probes' and state <> 'sent'`) == 0
 	}, "probes are not sent")
 }
 
@@ -376,10 +364,10 @@ func (m *mortal) die(t *testing.T, db *sql.DB) {
 	t.Helper()
 	require.NoError(t, m.db.Close())
 	eventually(t, func() bool {
-		return scan[int](t, db, `select count(*) from pg_stat_activity where datname = current_database() and state = 'active' and pid <> pg_backend_pid()
+		return testkit.Scan[int](t, db, `select count(*) from pg_stat_activity where datname = current_database() and state = 'active' and pid <> pg_backend_pid()
 			and query like '%outbox_relay%'`) == 0
 	}, "a renewal is under way")
-	execute(t, db, `update millrace.outbox_relay set lease_until = millrace.clock() - interval '1 s' where name = $1`, m.name)
+	testkit.Exec(t, db, `update millrace.outbox_relay set lease_until = millrace.clock() - interval '1 s' where name = $1`, m.name)
 }
 
 // hooked is a publisher that calls a hook before each event. A slow hook blocks only that event's topic.
@@ -398,14 +386,14 @@ func (h *hooked) Publish(topic string, msgs ...*message.Message) error {
 // lanesHeld counts the shards in which a topic is held for the given reason.
 func lanesHeld(t *testing.T, db *sql.DB, topic, reason string) int {
 	t.Helper()
-	return scan[int](t, db, `select count(*) from millrace.outbox_lane where topic = $1 and held and reason = $2`, topic, reason)
+	return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_lane where topic = $1 and held and reason = $2`, topic, reason)
 }
 
 // cleared waits until nothing is parked or held any longer.
 func cleared(t *testing.T, db *sql.DB) {
 	t.Helper()
 	eventually(t, func() bool {
-		return scan[int](t, db, `select (select count(*) from millrace.outbox_lane) + (select count(*) from millrace.outbox_parked)`) == 0
+		return testkit.Scan[int](t, db, `select (select count(*) from millrace.outbox_lane) + (select count(*) from millrace.outbox_parked)`) == 0
 	}, "something is left")
 }
 

@@ -153,7 +153,7 @@ func TestALimitedRunTriesParkedEventsOnceAndEnds(t *testing.T) {
 		publish(t, db, "orders", versions(1, 1, 3)...)
 		publish(t, db, "orders", versions(2, 1, 2)...)
 		publish(t, db, "paused", versions(3, 1, 2)...)
-		execute(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at) values ('later', 'orders', '4', millrace.clock() + interval '1 h')`)
+		testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at) values ('later', 'orders', '4', millrace.clock() + interval '1 h')`)
 		o := operator(t, db)
 		require.NoError(t, o.Pause(t.Context(), topicPaused("paused"), false))
 		wire.set(refusing("order-1-1"))
@@ -161,7 +161,7 @@ func TestALimitedRunTriesParkedEventsOnceAndEnds(t *testing.T) {
 		sent, err := runsOnce(t, f, 100)
 		require.ErrorIs(t, err, tooLarge)
 		require.Equal(t, 2, sent)
-		require.Equal(t, 1, scan[int](t, db, `select attempts from millrace.outbox_parked where event_id = 'order-1-1'`))
+		require.Equal(t, 1, testkit.Scan[int](t, db, `select attempts from millrace.outbox_parked where event_id = 'order-1-1'`))
 		require.Equal(t, 2, parkedRows(t, db, "blocked"))
 		require.Equal(t, "scheduled", parkedState(t, db, "later"))
 
@@ -169,7 +169,7 @@ func TestALimitedRunTriesParkedEventsOnceAndEnds(t *testing.T) {
 		<-due.C
 		_, err = runsOnce(t, f, 100)
 		require.ErrorIs(t, err, tooLarge)
-		require.Equal(t, 2, scan[int](t, db, `select attempts from millrace.outbox_parked where event_id = 'order-1-1'`))
+		require.Equal(t, 2, testkit.Scan[int](t, db, `select attempts from millrace.outbox_parked where event_id = 'order-1-1'`))
 
 		wire.set(nil)
 		require.NoError(t, o.Resume(t.Context(), topicPaused("paused"), false))
@@ -186,7 +186,7 @@ func TestALimitedRunTriesParkedEventsOnceAndEnds(t *testing.T) {
 // More parked events are ready than the limit allows.
 func TestALimitStopsARunThatWouldGoOnWithParkedEvents(t *testing.T) {
 	db := testkit.Migrated(t)
-	execute(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at)
 		select 'scheduled-' || n, 'orders', n, millrace.clock() + interval '300 ms' from generate_series(1, 5) n`)
 	publish(t, db, "orders", versions(9, 1, 6)...)
 	wire := &sendQueues{}
@@ -246,7 +246,7 @@ func TestARelayThatStopsSettlesWhatIsInFlight(t *testing.T) {
 	<-g.reached
 	closed := make(chan error, 1)
 	go func() { closed <- f.Close() }()
-	require.Never(t, func() bool { return scan[int](t, db, `select count(*) from millrace.outbox_relay`) == 0 }, 20*instant, instant, "it has left")
+	require.Never(t, func() bool { return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_relay`) == 0 }, 20*instant, instant, "it has left")
 	g.open()
 	require.NoError(t, <-closed)
 	require.Equal(testkit.Promise(t), []string{"order-1-1"}, wire.ids())
@@ -258,17 +258,17 @@ func TestARelayThatStopsSettlesWhatIsInFlight(t *testing.T) {
 func TestEmptyPayloadStaysEmptyWhateverTheOutputFormat(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
-	execute(t, db, `do $$ begin execute format('alter database %I set bytea_output = escape', current_database()); end $$`)
+	testkit.Exec(t, db, `do $$ begin execute format('alter database %I set bytea_output = escape', current_database()); end $$`)
 	for name, open := range map[string]func() *sql.DB{
 		"pq":        func() *sql.DB { return testkit.Open(t, "postgres", dsn) },
 		"pq-binary": func() *sql.DB { return testkit.Open(t, "postgres", dsn+"&binary_parameters=yes") },
 		"pgx":       func() *sql.DB { return testkit.Open(t, "pgx", dsn) },
 	} {
 		db := open()
-		require.Equal(t, "escape", scan[string](t, db, `show bytea_output`))
+		require.Equal(t, "escape", testkit.Scan[string](t, db, `show bytea_output`))
 		publish(t, db, "orders", event.New("e", []byte{}, event.WithID("empty-"+name), event.Aggregate("order", name, 1)),
 			event.New("e", []byte{0, 255, '\\'}, event.WithID("bytes-"+name), event.Aggregate("order", name, 2)))
-		execute(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('null-`+name+`', 'orders', '`+name+`')`)
+		testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('null-`+name+`', 'orders', '`+name+`')`)
 		broker := &recorder{}
 		f := newForwarder(t, db, broker, forwarder.Config{})
 		_, err := f.RunOnce(t.Context(), 10)
@@ -350,8 +350,8 @@ func TestForwarderOnTheUsersOwnRouterSettlesBeforeTheRouterHasClosed(t *testing.
 	require.NoError(t, <-ended)
 	require.NoError(t, f.Close())
 	require.Equal(t, wire.count(), receipts(t, db), "what was sent has its receipt")
-	require.Zero(t, scan[int](t, db, `select count(*) from millrace.outbox_relay`), "the relay has left")
-	require.Zero(t, scan[int](t, db, `select count(*) from millrace.outbox_shard where relay_id is not null`), "and given its shards back")
+	require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_relay`), "the relay has left")
+	require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_shard where relay_id is not null`), "and given its shards back")
 }
 
 // A publisher panics on a batch while later batches of the topic wait. They do not overtake it, and nothing is lost.

@@ -89,14 +89,14 @@ func TestAnUnavailableTopicWaitsAloneAndLosesNothing(t *testing.T) {
 		f := run(t, db, publisher, config)
 		publish(t, db, "missing", versions(1, 1, 50)...)
 		publish(t, db, "missing", firstVersions(100, 3000)...)
-		execute(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, partition_key)
+		testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, partition_key)
 			select format('order-%s-1', n), 'orders', 'order', n, 1, n from generate_series(10001, 16000) n`)
 		eventually(t, func() bool { return receipts(t, db) == 6000 }, "others wait")
 		eventually(t, func() bool { return lanesHeld(t, db, "missing", "unavailable") == 64 }, "it is not held")
-		require.Contains(t, scan[string](t, db, `select max(last_error) from millrace.outbox_lane`), "unknown topic")
-		require.Zero(t, scan[int](t, db, `select count(*) from millrace.outbox_parked`))
+		require.Contains(t, testkit.Scan[string](t, db, `select max(last_error) from millrace.outbox_lane`), "unknown topic")
+		require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked`))
 		eventually(t, func() bool {
-			return scan[bool](t, db, `select min(frontier_position) > 7000 from millrace.outbox_shard`)
+			return testkit.Scan[bool](t, db, `select min(frontier_position) > 7000 from millrace.outbox_shard`)
 		}, "the shards' frontiers stay behind")
 		stop(t, f)
 
@@ -132,7 +132,7 @@ func TestLateEventsOfHeldTopicsAndBlockedKeysAreSentOnce(t *testing.T) {
 	require.NoError(t, err)
 	_, err = small.ExecContext(t.Context(), `insert into millrace.outbox (event_id, topic, partition_key) values ('late', 'orders', 'k'), ('late too', 'missing', 'k')`)
 	require.NoError(t, err)
-	execute(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('k-1', 'orders', 'k'), ('k-2', 'orders', 'k')`)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('k-1', 'orders', 'k'), ('k-2', 'orders', 'k')`)
 	publish(t, db, "missing", firstVersions(bulk+1, bulk+300)...)
 	publish(t, db, "others", firstVersions(bulk+301, bulk+600)...)
 	wire := &sendQueues{}
@@ -193,12 +193,12 @@ func TestATopicThatStallsDoesNotStarveOthers(t *testing.T) {
 			publish(t, db, "good", firstVersions(1, 20)...)
 			publish(t, db, "bad", firstVersions(1001, 3000)...)
 			eventually(t, func() bool {
-				order := 10_000 + scan[int](t, db, `select count(*) from millrace.outbox where topic = 'good'`)
+				order := 10_000 + testkit.Scan[int](t, db, `select count(*) from millrace.outbox where topic = 'good'`)
 				publish(t, db, "good", orderEvent(order, 1))
 				return lanesHeld(t, db, "bad", "stalled") == 64
 			}, "it is not set aside")
 			eventually(t, func() bool { return pending(t, db) == 2000 }, "others wait")
-			require.Zero(t, scan[int](t, db, `select count(*) from millrace.outbox_parked`))
+			require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked`))
 			g.open()
 			settled(t, db)
 			inOrder(t, &wire.recorder)

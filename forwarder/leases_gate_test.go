@@ -36,8 +36,8 @@ func TestShardsOfACrashedRelayAreTakenOverWhenItsLeaseHasEnded(t *testing.T) {
 	db := testkit.Migrated(t)
 	wire := &sendQueues{}
 	const crashed = `00000000-0000-0000-0000-000000000001`
-	execute(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values ($1, 'crashed', 2000, millrace.clock() + interval '2 s')`, crashed)
-	execute(t, db, `update millrace.outbox_shard set relay_id = $1, claim_id = $1, claim_version = 1`, crashed)
+	testkit.Exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values ($1, 'crashed', 2000, millrace.clock() + interval '2 s')`, crashed)
+	testkit.Exec(t, db, `update millrace.outbox_shard set relay_id = $1, claim_id = $1, claim_version = 1`, crashed)
 	publish(t, db, "orders", orderEvent(1, 1))
 	f := newForwarder(t, db, wire, newConfig(short()))
 	_, err := f.RunOnce(t.Context(), 10)
@@ -45,10 +45,10 @@ func TestShardsOfACrashedRelayAreTakenOverWhenItsLeaseHasEnded(t *testing.T) {
 	require.Zero(t, f.Stats().Takeovers)
 
 	running := run(t, db, wire, short())
-	eventually(t, func() bool { return scan[int](t, db, `select count(*) from millrace.outbox_relay`) == 2 }, "a relay without shards is visible")
+	eventually(t, func() bool { return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_relay`) == 2 }, "a relay without shards is visible")
 	settled(t, db)
 	eventually(t, func() bool { return running.Stats().Takeovers == 64 }, "takeovers are not counted")
-	require.True(t, scan[bool](t, db, `select millrace.clock() > lease_until from millrace.outbox_relay where name = 'crashed'`))
+	require.True(t, testkit.Scan[bool](t, db, `select millrace.clock() > lease_until from millrace.outbox_relay where name = 'crashed'`))
 }
 
 // A shard that could not be given back must not stay with a relay that no longer reads it.
@@ -58,15 +58,15 @@ func TestAHandOverThatFailsIsMadeUpFor(t *testing.T) {
 	log := &logged{}
 	runLogged(t, db, wire, newConfig(short()), log)
 	sharing(t, db, 64)
-	execute(t, db, `create table refusing as select true as now`)
-	execute(t, db, `create function refuse() returns trigger language plpgsql as $$ begin
+	testkit.Exec(t, db, `create table refusing as select true as now`)
+	testkit.Exec(t, db, `create function refuse() returns trigger language plpgsql as $$ begin
 		if new.relay_id is null and (select now from refusing) then raise exception 'not now'; end if; return new; end $$`)
-	execute(t, db, `create trigger refuse before update on millrace.outbox_shard for each row execute function refuse()`)
+	testkit.Exec(t, db, `create trigger refuse before update on millrace.outbox_shard for each row execute function refuse()`)
 	second := newForwarder(t, db, wire, newConfig(short()))
 	ended := make(chan error, 1)
 	go func() { ended <- second.Run(context.Background()) }()
 	eventually(t, func() bool { return strings.Contains(strings.Join(log.all(), "\n"), "not now") }, "no hand-over was tried")
-	execute(t, db, `update refusing set now = false`)
+	testkit.Exec(t, db, `update refusing set now = false`)
 	sharing(t, db, 32, 32)
 	publish(t, db, "orders", firstVersions(1, 300)...)
 	settled(t, db)
@@ -80,15 +80,15 @@ func TestAClockThatGoesBackCostsLivingRelaysNothing(t *testing.T) {
 	wire := &sendQueues{}
 	first, second := run(t, db, wire, short()), run(t, db, wire, short())
 	sharing(t, db, 32, 32)
-	before := scan[int](t, db, `select sum(claim_version) from millrace.outbox_shard`)
+	before := testkit.Scan[int](t, db, `select sum(claim_version) from millrace.outbox_shard`)
 	shiftClock(t, db, "-1 hour")
 	eventually(t, func() bool {
-		return scan[bool](t, db, `select max(lease_until) < millrace.clock() + interval '2 s' from millrace.outbox_relay`)
+		return testkit.Scan[bool](t, db, `select max(lease_until) < millrace.clock() + interval '2 s' from millrace.outbox_relay`)
 	}, "leases are not rewritten")
 	ends := time.NewTimer(2 * short().Lease)
 	<-ends.C
 	require.Equal(t, []int{32, 32}, shares(t, db))
-	require.Equal(t, before, scan[int](t, db, `select sum(claim_version) from millrace.outbox_shard`))
+	require.Equal(t, before, testkit.Scan[int](t, db, `select sum(claim_version) from millrace.outbox_shard`))
 	require.Zero(t, first.Stats().Takeovers+second.Stats().Takeovers)
 }
 
@@ -111,7 +111,7 @@ func TestASilentPublisherHoldsNoTransactionAndNoLock(t *testing.T) {
 		<-reached
 		began := time.Now()
 		require.Never(t, func() bool {
-			return scan[int](t, db, `select count(*) from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()
+			return testkit.Scan[int](t, db, `select count(*) from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()
 				and (state like 'idle in transaction%' or xact_start < clock_timestamp() - interval '500 ms')`) > 0
 		}, time.Second, 20*time.Millisecond)
 		require.Greater(t, time.Since(began), 500*time.Millisecond)
@@ -128,8 +128,8 @@ func TestASilentPublisherHoldsNoTransactionAndNoLock(t *testing.T) {
 func TestAClockThatGoesBackDoesNotProlongTheLeaseOfADeadRelay(t *testing.T) {
 	db := testkit.Migrated(t)
 	const dead = `00000000-0000-0000-0000-000000000001`
-	execute(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values ($1, 'dead', 1500, millrace.clock() + interval '1500 ms')`, dead)
-	execute(t, db, `update millrace.outbox_shard set relay_id = $1, claim_id = $1, claim_version = 1`, dead)
+	testkit.Exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values ($1, 'dead', 1500, millrace.clock() + interval '1500 ms')`, dead)
+	testkit.Exec(t, db, `update millrace.outbox_shard set relay_id = $1, claim_id = $1, claim_version = 1`, dead)
 	publish(t, db, "orders", orderEvent(1, 1))
 	shiftClock(t, db, "-1 hour")
 
@@ -162,7 +162,7 @@ func TestRelayThatLostItsLeaseWithWorkInFlightSettlesNothing(t *testing.T) {
 	config.BatchSize, config.MaxInFlight = 10, 3
 	first := run(t, db, hanging, config)
 	<-reached
-	execute(t, db, `update millrace.outbox_relay set lease_until = millrace.clock() - interval '1 s'`)
+	testkit.Exec(t, db, `update millrace.outbox_relay set lease_until = millrace.clock() - interval '1 s'`)
 	second := run(t, db, wire, config)
 	settled(t, db)
 	sent := first.Stats().Sent

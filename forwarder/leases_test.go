@@ -73,7 +73,7 @@ func TestShardsOfAClaimWhoseAnswerWasLostAreAdopted(t *testing.T) {
 	settled(t, db)
 	require.Equal(t, 1, cut.cuts(), "the connection was cut when it carried the answer")
 	require.Equal(testkit.Promise(t), 2, inOrder(t, &wire.recorder))
-	require.Equal(t, 1, scan[int](t, db, `select max(claim_version) from millrace.outbox_shard`), "nothing was claimed twice")
+	require.Equal(t, 1, testkit.Scan[int](t, db, `select max(claim_version) from millrace.outbox_shard`), "nothing was claimed twice")
 	require.Zero(t, f.Stats().Takeovers)
 }
 
@@ -174,7 +174,7 @@ func (c *cutter) serve(client net.Conn, address string) {
 // shiftClock moves the database's clock.
 func shiftClock(t *testing.T, db *sql.DB, by string) {
 	t.Helper()
-	execute(t, db, `create or replace function millrace.clock() returns timestamptz language sql volatile as
+	testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language sql volatile as
 		'select clock_timestamp() + interval ''`+by+`'''`)
 }
 
@@ -197,12 +197,14 @@ func TestAClockThatGoesForwardLosesAndReordersNothing(t *testing.T) {
 	run(t, db, wire, config)
 	<-reached
 	shiftClock(t, db, "1 hour")
-	claims := scan[int](t, db, `select sum(claim_version) from millrace.outbox_shard`)
+	claims := testkit.Scan[int](t, db, `select sum(claim_version) from millrace.outbox_shard`)
 	eventually(t, func() bool {
-		return scan[bool](t, db, `select count(*) = 0 from millrace.outbox_relay where lease_until > millrace.clock()`)
+		return testkit.Scan[bool](t, db, `select count(*) = 0 from millrace.outbox_relay where lease_until > millrace.clock()`)
 	}, "the lease has not ended")
 	close(proceed)
 	settled(t, db)
 	require.Equal(testkit.Promise(t), 30, inOrder(t, &wire.recorder))
-	eventually(t, func() bool { return scan[int](t, db, `select sum(claim_version) from millrace.outbox_shard`) > claims }, "not claimed anew")
+	eventually(t, func() bool {
+		return testkit.Scan[int](t, db, `select sum(claim_version) from millrace.outbox_shard`) > claims
+	}, "not claimed anew")
 }

@@ -91,7 +91,7 @@ func TestLogsNameTheEventAndItsErrorsAndNothingOfItsContent(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, writer.Publish("orders", refused, behind))
 	require.NoError(t, tx.Commit())
-	execute(t, db, `insert into millrace.outbox (event_id, topic, payload, metadata) values ('undecodable', 'orders', $1, $2::text::jsonb)`,
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, payload, metadata) values ('undecodable', 'orders', $1, $2::text::jsonb)`,
 		[]byte(canary), `{"private": {"`+canary+`": ["`+canary+`"]}}`)
 	isParked(t, db, "refused", "quarantined")
 	isParked(t, db, "undecodable", "quarantined")
@@ -117,7 +117,7 @@ func TestLogsNameTheEventAndItsErrorsAndNothingOfItsContent(t *testing.T) {
 	for _, line := range logger.lines.lines {
 		require.NotContains(t, fmt.Sprint(line), canary)
 	}
-	require.NotContains(t, scan[string](t, db, `select coalesce(string_agg(p::text, ''), '') from millrace.outbox_parked p`), canary)
+	require.NotContains(t, testkit.Scan[string](t, db, `select coalesce(string_agg(p::text, ''), '') from millrace.outbox_parked p`), canary)
 }
 
 // An outage is logged once, not once for each event.

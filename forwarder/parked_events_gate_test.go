@@ -37,7 +37,7 @@ func TestEventsBehindOneRefusedForNowDoNotPassIt(t *testing.T) {
 		once(t, wire)
 		require.Equal(t, 3, tries)
 		require.EqualValues(t, 3, f.Stats().Failed)
-		require.Equal(t, 4, scan[int](t, db, `select attempts from millrace.outbox_status where event_id = 'order-2-3'`))
+		require.Equal(t, 4, testkit.Scan[int](t, db, `select attempts from millrace.outbox_status where event_id = 'order-2-3'`))
 		if l, ok := publisher.(*sendQueues); ok {
 			require.True(t, slices.IsSorted(l.generations), "results of an old generation let nothing newer pass")
 		}
@@ -80,7 +80,7 @@ func TestAnEventThatCannotBeDecodedHoldsUpItsKeyAlone(t *testing.T) {
 	both(t, func(t *testing.T, publisher message.Publisher, wire *recorder) {
 		db := testkit.Migrated(t)
 		publish(t, db, "orders", orderEvent(1, 1), orderEvent(1, 2), orderEvent(1, 3), orderEvent(2, 1))
-		execute(t, db, `update millrace.outbox set metadata = '{"broken": 7}' where event_id = 'order-1-2'`)
+		testkit.Exec(t, db, `update millrace.outbox set metadata = '{"broken": 7}' where event_id = 'order-1-2'`)
 		runLogged(t, db, publisher, smallBatches(), nil)
 		eventually(t, func() bool { return pending(t, db) == 2 }, "others do not pass")
 		require.ElementsMatch(t, []string{"order-1-1", "order-2-1"}, wire.ids())
@@ -124,10 +124,10 @@ func TestFollowersOfARefusedEventOutliveTheirRelays(t *testing.T) {
 	config.BatchSize, config.MaxInFlight, config.MaxAttempts = 4, 6, 3
 	first := run(t, db, wire, config)
 	isParked(t, db, "order-2-3", "quarantined")
-	require.Equal(t, "3 publish too_large record too large record too large", scan[string](t, db,
+	require.Equal(t, "3 publish too_large record too large record too large", testkit.Scan[string](t, db,
 		`select concat_ws(' ', attempts, stage, error_class, first_error, last_error) from millrace.outbox_parked where event_id = 'order-2-3'`))
 	eventually(t, func() bool { return parkedRows(t, db, "blocked") == refusedVersions-3 }, "followers are not parked")
-	require.True(t, scan[bool](t, db, `select bool_and(entry = n) from (select entry, min(entry) over () - 1 + row_number() over (order by aggregate_version) as n
+	require.True(t, testkit.Scan[bool](t, db, `select bool_and(entry = n) from (select entry, min(entry) over () - 1 + row_number() over (order by aggregate_version) as n
 		from millrace.outbox_parked join millrace.outbox using (shard, position) where state = 'blocked') o`), "in order")
 	stop(t, first)
 
@@ -181,7 +181,7 @@ func TestAnEventThatTakesRelaysDownIsQuarantined(t *testing.T) {
 	config.BatchSize = 4
 	deaths := relayUntil(t, db, dsn, d, config, crashers, func() bool { return pending(t, db) == 3 })
 	require.Greater(t, deaths, 2, "an accident is no reason")
-	require.Equal(t, "relay crash quarantined", scan[string](t, db,
+	require.Equal(t, "relay crash quarantined", testkit.Scan[string](t, db,
 		`select stage || ' ' || error_class || ' ' || state from millrace.outbox_parked where event_id = 'order-2-3'`))
 	require.Equal(t, 2, parkedRows(t, db, "blocked"))
 	require.Equal(testkit.Promise(t), 12, inOrder(t, &d.recorder))
@@ -196,13 +196,13 @@ func TestTakeoversWithProgressDoNotRaiseTheGuard(t *testing.T) {
 		publish(t, db, "orders", firstVersions(round*200+1, round*200+200)...)
 		settled(t, db)
 		eventually(t, func() bool {
-			return scan[bool](t, db, `select bool_and(takeovers <= 1) and bool_and(suspect is null) from millrace.outbox_shard`)
+			return testkit.Scan[bool](t, db, `select bool_and(takeovers <= 1) and bool_and(suspect is null) from millrace.outbox_shard`)
 		}, "progress does not count")
 		m.die(t, db)
 		stop(t, m.Forwarder)
 	}
 	require.Equal(testkit.Promise(t), 1000, inOrder(t, &d.recorder))
-	require.Zero(t, scan[int](t, db, `select count(*) from millrace.outbox_parked`))
+	require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked`))
 }
 
 func TestScheduledEventsAreNotSentBeforeTheirTimeAndHoldUpNothing(t *testing.T) {
@@ -269,7 +269,7 @@ func TestAnEmptyKeyIsBlockedAsAnyOther(t *testing.T) {
 	t.Parallel()
 	both(t, func(t *testing.T, publisher message.Publisher, wire *recorder) {
 		db := testkit.Migrated(t)
-		execute(t, db, `insert into millrace.outbox (event_id, topic, partition_key)
+		testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key)
 			values ('a-1', 'orders', ''), ('a-2', 'orders', ''), ('b-1', 'orders', null), ('b-2', 'orders', null)`)
 		wire.set(refusing("a-1", "b-1"))
 		config := quick()
@@ -291,7 +291,7 @@ func TestAnEmptyKeyIsBlockedAsAnyOther(t *testing.T) {
 // The deadly event may be scheduled or blocked before it is first sent.
 func TestAParkedEventThatTakesRelaysDownIsQuarantined(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
-	execute(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at) values ('deadly', 'orders', 'its own', millrace.clock() + interval '1 s')`)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at) values ('deadly', 'orders', 'its own', millrace.clock() + interval '1 s')`)
 	publish(t, db, "orders", firstVersions(1, 100)...)
 	d := newDeadly("deadly")
 	deaths := relayUntil(t, db, dsn, d, short(), crashers, func() bool { return parkedState(t, db, "deadly") == "quarantined" && receipts(t, db) == 100 })

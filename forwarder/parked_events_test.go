@@ -45,7 +45,7 @@ func TestAnEventWithoutAKeyThatIsRefusedForGoodHoldsUpNothing(t *testing.T) {
 	both(t, func(t *testing.T, publisher message.Publisher, wire *recorder) {
 		db := testkit.Migrated(t)
 		for _, id := range []string{"a", "b", "c"} {
-			execute(t, db, `insert into millrace.outbox (event_id, topic) values ($1, 'orders')`, id)
+			testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic) values ($1, 'orders')`, id)
 		}
 		wire.refuse = func(_ string, msg *message.Message) error {
 			if msg.UUID == "a" {
@@ -74,7 +74,7 @@ func TestAnOutageParksNothing(t *testing.T) {
 		config.MaxAttempts = 2
 		f := run(t, db, publisher, config)
 		eventually(t, func() bool { return f.Stats().Failed > 12 }, "nothing is tried")
-		require.Zero(t, scan[int](t, db, `select (select count(*) from millrace.outbox_lane) + (select count(*) from millrace.outbox_parked)`))
+		require.Zero(t, testkit.Scan[int](t, db, `select (select count(*) from millrace.outbox_lane) + (select count(*) from millrace.outbox_parked)`))
 		wire.set(nil)
 		settled(t, db)
 		require.Equal(testkit.Promise(t), refusedKeys*refusedVersions, inOrder(t, wire))
@@ -95,9 +95,9 @@ func TestPolicySkipLetsFollowersPassOnRecord(t *testing.T) {
 		run(t, db, publisher, config)
 		eventually(t, func() bool { return pending(t, db) == 1 }, "followers do not pass")
 		eventually(t, func() bool {
-			return scan[int](t, db, `select coalesce(max(attempts), 0) from millrace.outbox_parked where event_id = 'order-1-2' and state = 'retrying' and not blocks`) > 2
+			return testkit.Scan[int](t, db, `select coalesce(max(attempts), 0) from millrace.outbox_parked where event_id = 'order-1-2' and state = 'retrying' and not blocks`) > 2
 		}, "it is not tried again")
-		require.Equal(t, 1, scan[int](t, db, `select count(*) from millrace.audit where action = 'outbox.skip' and subject = 'order-1-2'`), "one decision, one line")
+		require.Equal(t, 1, testkit.Scan[int](t, db, `select count(*) from millrace.audit where action = 'outbox.skip' and subject = 'order-1-2'`), "one decision, one line")
 		wire.set(nil)
 		settled(t, db)
 		require.Equal(testkit.Promise(t), []string{"order-1-1", "order-1-3", "order-1-4", "order-1-5", "order-1-2"}, wireOf(wire, "1"))
@@ -111,7 +111,7 @@ func TestAnEditedEventGoesWhereAndAsItWasEdited(t *testing.T) {
 	both(t, func(t *testing.T, publisher message.Publisher, wire *recorder) {
 		db := testkit.Migrated(t)
 		publish(t, db, "orders", versions(1, 1, 3)...)
-		before := scan[string](t, db, `select o::text from millrace.outbox o where event_id = 'order-1-1'`)
+		before := testkit.Scan[string](t, db, `select o::text from millrace.outbox o where event_id = 'order-1-1'`)
 		wire.set(func(topic string, msg *message.Message) error {
 			if topic == "orders" {
 				return refusing("order-1-1")(topic, msg)
@@ -132,9 +132,9 @@ func TestAnEditedEventGoesWhereAndAsItWasEdited(t *testing.T) {
 		require.Equal(t, []string{"oversized", "orders", "orders"}, wire.topics)
 		require.Equal(t, "red", wire.got[0].Metadata["colour"])
 		require.NotContains(t, wire.got[0].Metadata, "event_type")
-		require.Equal(t, "oversized", scan[string](t, db, `select r.topic from millrace.outbox_receipt r join millrace.outbox using (shard, position) where event_id = 'order-1-1'`))
-		require.Equal(t, 1, scan[int](t, db, `select count(*) from millrace.outbox_receipt where topic is not null`))
-		require.Equal(t, before, scan[string](t, db, `select o::text from millrace.outbox o where event_id = 'order-1-1'`))
+		require.Equal(t, "oversized", testkit.Scan[string](t, db, `select r.topic from millrace.outbox_receipt r join millrace.outbox using (shard, position) where event_id = 'order-1-1'`))
+		require.Equal(t, 1, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_receipt where topic is not null`))
+		require.Equal(t, before, testkit.Scan[string](t, db, `select o::text from millrace.outbox o where event_id = 'order-1-1'`))
 	})
 }
 
@@ -249,7 +249,7 @@ const crashers = 12 // more deaths than the guard needs to find one event
 // schedule writes an event of an order for later.
 func schedule(t *testing.T, db *sql.DB, order, version int, in time.Duration) {
 	t.Helper()
-	execute(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, partition_key, deliver_at)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, partition_key, deliver_at)
 		values ($1, 'orders', 'order', $2, $3, $2, millrace.clock() + $4::int * interval '1 ms')`,
 		fmt.Sprintf("order-%d-%d", order, version), fmt.Sprint(order), version, in.Milliseconds())
 }
@@ -258,13 +258,13 @@ func schedule(t *testing.T, db *sql.DB, order, version int, in time.Duration) {
 func makeDue(t *testing.T, db *sql.DB, id string) {
 	t.Helper()
 	isParked(t, db, id, "scheduled")
-	execute(t, db, `update millrace.outbox_parked set due_at = millrace.clock() where event_id = $1`, id)
-	execute(t, db, `update millrace.outbox_control set version = version + 1`)
+	testkit.Exec(t, db, `update millrace.outbox_parked set due_at = millrace.clock() where event_id = $1`, id)
+	testkit.Exec(t, db, `update millrace.outbox_control set version = version + 1`)
 }
 
 func sentEarly(t *testing.T, db *sql.DB) int {
 	t.Helper()
-	return scan[int](t, db, `select count(*) from millrace.outbox join millrace.outbox_receipt using (shard, position) where sent_at < deliver_at`)
+	return testkit.Scan[int](t, db, `select count(*) from millrace.outbox join millrace.outbox_receipt using (shard, position) where sent_at < deliver_at`)
 }
 
 // Schedules use the database's clock. When that clock jumps forward, the events that became due are sent.
@@ -296,13 +296,13 @@ func TestAScheduledEventThatIsPassedByPolicyIsAudited(t *testing.T) {
 	isParked(t, db, "order-1-1", "retrying")
 	publish(t, db, "orders", orderEvent(1, 2))
 	eventually(t, func() bool { return pending(t, db) == 1 }, "followers do not pass")
-	require.Equal(t, 1, scan[int](t, db, `select count(*) from millrace.audit where action = 'outbox.skip' and subject = 'order-1-1'`))
+	require.Equal(t, 1, testkit.Scan[int](t, db, `select count(*) from millrace.audit where action = 'outbox.skip' and subject = 'order-1-1'`))
 }
 
 // PostgreSQL accepts "infinity" as a time but cannot subtract from it.
 func TestAnEventThatIsNeverDueHoldsUpNothing(t *testing.T) {
 	db := testkit.Migrated(t)
-	execute(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at) values ('never', 'orders', '1', 'infinity'), ('soon', 'orders', '2', clock_timestamp() + interval '500 ms')`)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at) values ('never', 'orders', '1', 'infinity'), ('soon', 'orders', '2', clock_timestamp() + interval '500 ms')`)
 	publish(t, db, "orders", orderEvent(3, 1))
 	wire := &sendQueues{}
 	run(t, db, wire, quick())
@@ -335,8 +335,8 @@ func TestAScheduledEventThatIsRefusedHasNotBeenInTheWayBefore(t *testing.T) {
 func TestAnEventWithAVeryLongKeyIsParkedAndReleased(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
-	key := scan[string](t, db, `select string_agg(gen_random_uuid()::text, '') from generate_series(1, 300)`)
-	execute(t, db, `insert into millrace.outbox (event_id, topic, partition_key)
+	key := testkit.Scan[string](t, db, `select string_agg(gen_random_uuid()::text, '') from generate_series(1, 300)`)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key)
 		values ('head', 'orders', $1::text), ('follower', 'orders', $1::text), ('other', 'orders', $1::text || '2')`, key)
 	wire := &recorder{refuse: refusing("head")}
 	config := quick()

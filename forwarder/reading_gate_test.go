@@ -260,20 +260,20 @@ func TestLateCommitsDoNotSetOffTheSweep(t *testing.T) {
 func TestSweepAfterAClaimBeginsAtTheLowestPosition(t *testing.T) {
 	db := testkit.Migrated(t)
 	const other = `00000000-0000-0000-0000-000000000001`
-	execute(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values ($1, 'other', 3600000, millrace.clock() + interval '1 h')`, other)
-	execute(t, db, `update millrace.outbox_shard set relay_id = $1, claim_id = $1, claim_version = 1 where shard < 32`, other)
+	testkit.Exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values ($1, 'other', 3600000, millrace.clock() + interval '1 h')`, other)
+	testkit.Exec(t, db, `update millrace.outbox_shard set relay_id = $1, claim_id = $1, claim_version = 1 where shard < 32`, other)
 	const events = 2500 // more in each half of the shards than one sweep returns
-	execute(t, db, insertFirstVersions, events)
-	execute(t, db, `update millrace.outbox_shard set frontier_position = 10000, frontier_snapshot = pg_current_snapshot(), anchor = millrace.anchor()`)
-	execute(t, db, `select setval('millrace.outbox_position_seq', 10000)`)
+	testkit.Exec(t, db, insertFirstVersions, events)
+	testkit.Exec(t, db, `update millrace.outbox_shard set frontier_position = 10000, frontier_snapshot = pg_current_snapshot(), anchor = millrace.anchor()`)
+	testkit.Exec(t, db, `select setval('millrace.outbox_position_seq', 10000)`)
 	wire := &sendQueues{}
 	config := short()
 	config.SweepInterval = time.Second // without a claim it would be a minute before a sweep begins anew
 	f := run(t, db, wire, config)
-	free := scan[int](t, db, `select count(*) from millrace.outbox where shard >= 32`)
+	free := testkit.Scan[int](t, db, `select count(*) from millrace.outbox where shard >= 32`)
 	eventually(t, func() bool { return receipts(t, db) == free }, "nothing is swept")
 	require.Never(t, func() bool { return receipts(t, db) != free }, 3*config.SweepInterval, 50*time.Millisecond, "the sweep has come to its end")
-	execute(t, db, `update millrace.outbox_relay set lease_until = millrace.clock() where relay_id = $1`, other)
+	testkit.Exec(t, db, `update millrace.outbox_relay set lease_until = millrace.clock() where relay_id = $1`, other)
 	settled(t, db)
 	require.Equal(testkit.Promise(t), events, inOrder(t, &wire.recorder))
 	require.EqualValues(t, events, f.Stats().Swept)

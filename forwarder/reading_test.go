@@ -107,7 +107,7 @@ func TestForgedTransactionIdsAtNewPositionsNeedNoSweep(t *testing.T) {
 	wire := &sendQueues{}
 	f := run(t, db, wire, quick())
 	for _, xid := range []int64{3, 9_000_000_000} {
-		execute(t, db, `insert into millrace.outbox (event_id, topic, xid) values ($1, 'orders', $2::text::xid8)`, fmt.Sprint("e", xid), xid)
+		testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, xid) values ($1, 'orders', $2::text::xid8)`, fmt.Sprint("e", xid), xid)
 	}
 	settled(t, db)
 	require.Len(testkit.Promise(t), wire.ids(), 2)
@@ -125,7 +125,7 @@ func bigEvents(t *testing.T, publish func(statement string, args ...any), n int)
 
 func TestAnEventBeyondTheMemoryBoundGoesAlone(t *testing.T) {
 	db := testkit.Migrated(t)
-	bigEvents(t, func(statement string, args ...any) { execute(t, db, statement, args...) }, 3)
+	bigEvents(t, func(statement string, args ...any) { testkit.Exec(t, db, statement, args...) }, 3)
 	wire := &sendQueues{}
 	config := quick()
 	config.MaxUnsettledBytes = 1000

@@ -20,7 +20,7 @@ func suspected(t *testing.T) *sql.DB {
 	t.Helper()
 	db := testkit.Migrated(t)
 	publish(t, db, "orders", orderEvent(1, 1))
-	execute(t, db, `update millrace.outbox_shard s set takeovers = 4, suspect = o.position, suspect_tries = 1 from millrace.outbox o where o.shard = s.shard`)
+	testkit.Exec(t, db, `update millrace.outbox_shard s set takeovers = 4, suspect = o.position, suspect_tries = 1 from millrace.outbox o where o.shard = s.shard`)
 	return db
 }
 
@@ -38,7 +38,9 @@ func TestAnEventThatItsRelaySurvivesIsNoSuspect(t *testing.T) {
 			if !hangs {
 				g.open()
 			}
-			eventually(t, func() bool { return scan[int](t, db, `select sum(suspect_tries) from millrace.outbox_shard`) == 0 }, "it stays a suspect")
+			eventually(t, func() bool {
+				return testkit.Scan[int](t, db, `select sum(suspect_tries) from millrace.outbox_shard`) == 0
+			}, "it stays a suspect")
 		})
 	}
 }
@@ -53,7 +55,7 @@ func TestAnOrderlyStopWithUnansweredEventsIsNoTakeover(t *testing.T) {
 	<-g.reached
 	closed := make(chan error, 1)
 	go func() { closed <- first.Close() }()
-	eventually(t, func() bool { return scan[int](t, db, `select count(*) from millrace.outbox_relay`) == 0 }, "it does not leave")
+	eventually(t, func() bool { return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_relay`) == 0 }, "it does not leave")
 	g.open()
 	require.NoError(t, <-closed)
 
@@ -73,7 +75,7 @@ func TestReleasedShardsAreTakenBeforeTheNextRenewal(t *testing.T) {
 	config.DirectURL = dsn
 	run(t, db, &recorder{}, config)
 	eventually(t, func() bool {
-		return scan[bool](t, db, `select (select count(*) from millrace.outbox_relay) = 2
+		return testkit.Scan[bool](t, db, `select (select count(*) from millrace.outbox_relay) = 2
 			and exists (select from pg_stat_activity where datname = current_database() and state = 'idle' and query like 'listen %')`)
 	}, "the second relay does not listen")
 	obeyed(t, db)
@@ -87,7 +89,7 @@ func TestManyHeldTopicsDoNotStopOthersAndOutliveTheirRelay(t *testing.T) {
 	const topics, healthy = 1000, 5000
 	db := testkit.Migrated(t)
 	write := func(version int) {
-		execute(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, partition_key)
+		testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, partition_key)
 			select format('order-%s-%s', n, $1::int), case when n <= $2 then 'missing-' || n else 'orders' end, 'order', n, $1, n
 			from generate_series(1, $3::int) n`, version, topics, topics+healthy)
 	}
@@ -102,9 +104,9 @@ func TestManyHeldTopicsDoNotStopOthersAndOutliveTheirRelay(t *testing.T) {
 	write(1)
 	first := run(t, db, wire, quick())
 	eventually(t, func() bool {
-		return scan[int](t, db, `select count(distinct topic) from millrace.outbox_lane where held`) == topics
+		return testkit.Scan[int](t, db, `select count(distinct topic) from millrace.outbox_lane where held`) == topics
 	}, "they are not held")
-	require.Less(t, scan[int](t, db, `select count(*) from millrace.outbox_lane`), 3*topics, "not one for each topic and shard")
+	require.Less(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_lane`), 3*topics, "not one for each topic and shard")
 	stop(t, first)
 
 	config := quick()

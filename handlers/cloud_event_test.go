@@ -287,8 +287,8 @@ func TestACloudEventTakesEffectOnceAndABrokenOneIsADeadLetter(t *testing.T) {
 	deliver(binary(map[string]string{"ce_id": "8"}, []byte(`{"order":"4712"}`)))
 	deliver(structured(`{"specversion":"1.0"}`))
 	require.Equal(t, []string{"4711", "4712"}, got)
-	require.Equal(t, "/orders 7, /orders 8", scan[string](t, db, "select string_agg(event_id, ', ' order by event_id) from millrace.inbox where state = 'done'"))
-	require.JSONEq(t, `{"specversion":"1.0"}`, scan[string](t, db, "select convert_from(payload, 'UTF8') from millrace.inbox where state = 'dead'"))
+	require.Equal(t, "/orders 7, /orders 8", testkit.Scan[string](t, db, "select string_agg(event_id, ', ' order by event_id) from millrace.inbox where state = 'done'"))
+	require.JSONEq(t, `{"specversion":"1.0"}`, testkit.Scan[string](t, db, "select convert_from(payload, 'UTF8') from millrace.inbox where state = 'dead'"))
 }
 
 // A producer's retry can write a CloudEvent twice. Both records are one event, although package kafka gives them different ids.

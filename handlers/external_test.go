@@ -36,7 +36,7 @@ func charge(x handlers.External, call func(ctx context.Context, key string) ([]b
 }
 
 func effects(t *testing.T, db *sql.DB) string {
-	return scan[string](t, db, `select coalesce(string_agg(concat_ws(' ', consumer, event_id, step, state, convert_from(outcome, 'UTF8'),
+	return testkit.Scan[string](t, db, `select coalesce(string_agg(concat_ws(' ', consumer, event_id, step, state, convert_from(outcome, 'UTF8'),
 		done_at is not null), ', ' order by event_id, step), '') from millrace.external_effect`)
 }
 
@@ -49,7 +49,7 @@ func TestAHandlerThatRunsAgainFindsTheOutcomeAndCallsNoMore(t *testing.T) {
 			return []byte("receipt 1"), nil
 		}
 		require.ErrorIs(t, deliver(db, charge(x, call, func([]byte) error { return failed }), paid("e-1", 1)), failed)
-		require.Zero(t, scan[int](t, db, "select count(*) from millrace.inbox"), "what the handler did is rolled back")
+		require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox"), "what the handler did is rolled back")
 		require.Equal(t, consumer+" e-1 charge done receipt 1 t", effects(t, db), "what it called is not")
 		require.NoError(t, deliver(db, charge(x, call, func(outcome []byte) error {
 			require.Equal(t, "receipt 1", string(outcome))
@@ -73,7 +73,7 @@ func TestACallThatFailedIsMadeAgainUnderItsKey(t *testing.T) {
 		}
 		require.Len(t, keys, 3)
 		require.Equal(t, []string{keys[0], keys[0], keys[0]}, keys)
-		require.Equal(t, keys[0], scan[string](t, db, "select idempotency_key from millrace.external_effect"))
+		require.Equal(t, keys[0], testkit.Scan[string](t, db, "select idempotency_key from millrace.external_effect"))
 	})
 }
 
@@ -203,7 +203,7 @@ func replayed(t *testing.T, db *sql.DB, chain message.HandlerFunc) {
 	t.Helper()
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(t, err)
-	id := scan[string](t, db, "select event_id from millrace.inbox where state = 'dead'")
+	id := testkit.Scan[string](t, db, "select event_id from millrace.inbox where state = 'dead'")
 	require.NoError(t, store.Replay(context.Background(), consumer, id, inbox.By{Actor: "ann", Reason: "mended"}))
 	replays, err := inbox.NewSubscriber(db, inbox.SubscriberConfig{Consumer: consumer, PollInterval: 10 * time.Millisecond}, nil)
 	require.NoError(t, err)
@@ -214,7 +214,7 @@ func replayed(t *testing.T, db *sql.DB, chain message.HandlerFunc) {
 	require.NoError(t, err)
 	msg.Ack()
 	require.NoError(t, replays.Close())
-	require.Equal(t, "done", scan[string](t, db, "select state from millrace.inbox where event_id = $1", id))
+	require.Equal(t, "done", testkit.Scan[string](t, db, "select state from millrace.inbox where event_id = $1", id))
 }
 
 // onOrders gives the message coordinates.

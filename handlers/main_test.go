@@ -9,7 +9,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	_ "github.com/jackc/pgx/v5/stdlib"
-	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/millrace-go/millrace/event"
@@ -38,18 +37,6 @@ func drivers(t *testing.T, test func(t *testing.T, db *sql.DB)) {
 			test(t, testkit.Open(t, driver, dsn))
 		})
 	}
-}
-
-func run(t *testing.T, db *sql.DB, statement string, args ...any) {
-	t.Helper()
-	_, err := db.Exec(statement, args...)
-	require.NoError(t, err)
-}
-
-func scan[T any](t *testing.T, db *sql.DB, query string, args ...any) (value T) {
-	t.Helper()
-	require.NoError(t, db.QueryRow(query, args...).Scan(&value))
-	return value
 }
 
 // deliver is one delivery of the message to the handler under Dedup.

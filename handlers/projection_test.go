@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
 )
 
 const createView = `create table order_view (tenant text, order_id text, status text, status_version bigint, note text,
@@ -33,7 +34,7 @@ func setStatus(value string) func(ctx context.Context, tx *sql.Tx) error {
 
 func TestALateVersionNeverOverwritesANewerOneAndItsOtherEffectsStillRun(t *testing.T) {
 	drivers(t, func(t *testing.T, db *sql.DB) {
-		run(t, db, createView)
+		testkit.Exec(t, db, createView)
 		handle := handlers.Raw(func(ctx context.Context, tx *sql.Tx, msg *message.Message) error {
 			e, err := event.Parse(msg)
 			if err != nil {
@@ -48,17 +49,17 @@ func TestALateVersionNeverOverwritesANewerOneAndItsOtherEffectsStillRun(t *testi
 		require.NoError(t, deliver(db, handle, paid("v2", 2)))
 		require.NoError(t, deliver(db, handle, paid("v1", 1)), "late")
 		require.NoError(t, deliver(db, handle, paid("v1", 1)), "late and a duplicate")
-		require.Equal(t, "by v2", scan[string](t, db, "select status from order_view"))
-		require.Equal(t, 2, scan[int](t, db, "select status_version from order_view"))
-		require.Equal(t, 2, scan[int](t, db, "select effects from order_view"))
+		require.Equal(t, "by v2", testkit.Scan[string](t, db, "select status from order_view"))
+		require.Equal(t, 2, testkit.Scan[int](t, db, "select status_version from order_view"))
+		require.Equal(t, 2, testkit.Scan[int](t, db, "select effects from order_view"))
 		require.NoError(t, deliver(db, handle, paid("v3", 3)))
-		require.Equal(t, "by v3", scan[string](t, db, "select status from order_view"))
+		require.Equal(t, "by v3", testkit.Scan[string](t, db, "select status from order_view"))
 	})
 }
 
 func TestGroupsOfFieldsAreConditionalByThemselves(t *testing.T) {
 	drivers(t, func(t *testing.T, db *sql.DB) {
-		run(t, db, createView)
+		testkit.Exec(t, db, createView)
 		apply := func(p handlers.Projection, version int64, statement string) (applied bool) {
 			require.NoError(t, commit(db, func(ctx context.Context, tx *sql.Tx) (err error) {
 				applied, err = p.Apply(ctx, tx, key, version, func(ctx context.Context, tx *sql.Tx) error {
@@ -72,13 +73,13 @@ func TestGroupsOfFieldsAreConditionalByThemselves(t *testing.T) {
 		require.True(t, apply(status, 3, "update order_view set status = 'paid'"))
 		require.True(t, apply(note, 2, "update order_view set note = 'fragile'"), "2 is late for the status alone")
 		require.False(t, apply(status, 3, "update order_view set status = 'again'"), "the same version is no newer one")
-		require.Equal(t, "paid 3 fragile 2", scan[string](t, db, "select concat_ws(' ', status, status_version, note, note_version) from order_view"))
+		require.Equal(t, "paid 3 fragile 2", testkit.Scan[string](t, db, "select concat_ws(' ', status, status_version, note, note_version) from order_view"))
 	})
 }
 
 func TestVersionsAtTheSameTimeEndAsTheNewest(t *testing.T) {
 	drivers(t, func(t *testing.T, db *sql.DB) {
-		run(t, db, createView)
+		testkit.Exec(t, db, createView)
 		for round := int64(0); round < 20; round++ {
 			var both errgroup.Group
 			for _, version := range []int64{2*round + 1, 2*round + 2} {
@@ -93,21 +94,21 @@ func TestVersionsAtTheSameTimeEndAsTheNewest(t *testing.T) {
 				})
 			}
 			require.NoError(t, both.Wait())
-			require.Equal(t, 2*round+2, scan[int64](t, db, "select status::bigint from order_view"))
+			require.Equal(t, 2*round+2, testkit.Scan[int64](t, db, "select status::bigint from order_view"))
 		}
 	})
 }
 
 func TestAnUpdateThatFailsLeavesTheVersionAsItWas(t *testing.T) {
 	drivers(t, func(t *testing.T, db *sql.DB) {
-		run(t, db, createView)
+		testkit.Exec(t, db, createView)
 		failed := errors.New("failed")
 		err := commit(db, func(ctx context.Context, tx *sql.Tx) error {
 			_, err := status.Apply(ctx, tx, key, 1, func(context.Context, *sql.Tx) error { return failed })
 			return err
 		})
 		require.ErrorIs(t, err, failed)
-		require.Zero(t, scan[int](t, db, "select count(*) from order_view"))
+		require.Zero(t, testkit.Scan[int](t, db, "select count(*) from order_view"))
 	})
 }
 

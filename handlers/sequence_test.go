@@ -14,12 +14,13 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
 
 // inSequence applies versions of one order, which appends each to its note.
 func inSequence(t *testing.T, db *sql.DB, s handlers.Sequence) (apply func(version int64) (bool, error)) {
-	run(t, db, createView)
+	testkit.Exec(t, db, createView)
 	s.Projection = status
 	return func(version int64) (applied bool, err error) {
 		err = commit(db, func(ctx context.Context, tx *sql.Tx) error {
@@ -48,7 +49,7 @@ func TestAnEventWaitsForItsPredecessor(t *testing.T) {
 			require.ErrorIs(t, err, handlers.ErrGap)
 			require.False(t, event.IsPermanent(err) || inbox.IsInfrastructure(err), "it is parked, and tried again")
 		}
-		require.Zero(t, scan[int](t, db, "select count(*) from order_view"))
+		require.Zero(t, testkit.Scan[int](t, db, "select count(*) from order_view"))
 		for version := int64(1); version <= 3; version++ {
 			applied, err := apply(version)
 			require.NoError(t, err)
@@ -59,7 +60,7 @@ func TestAnEventWaitsForItsPredecessor(t *testing.T) {
 		applied, err := apply(2)
 		require.NoError(t, err)
 		require.False(t, applied)
-		require.Equal(t, "123", scan[string](t, db, noteOfAll))
+		require.Equal(t, "123", testkit.Scan[string](t, db, noteOfAll))
 		require.Equal(t, []handlers.Gap{{Key: key, Version: 2}, {Key: key, Version: 3}, {Key: key, Last: 3, Version: 5}}, gaps)
 	})
 }
@@ -73,7 +74,7 @@ func TestAConsumerThatStartsInTheMiddleHasNoGapThere(t *testing.T) {
 		require.ErrorIs(t, err, handlers.ErrGap)
 		_, err = apply(8)
 		require.NoError(t, err)
-		require.Equal(t, "78", scan[string](t, db, noteOfAll))
+		require.Equal(t, "78", testkit.Scan[string](t, db, noteOfAll))
 	})
 }
 
@@ -95,7 +96,7 @@ func TestWhatIsMissingIsFetched(t *testing.T) {
 		applied, err := apply(3)
 		require.NoError(t, err)
 		require.True(t, applied)
-		require.Equal(t, "123", scan[string](t, db, noteOfAll))
+		require.Equal(t, "123", testkit.Scan[string](t, db, noteOfAll))
 
 		ahead = 1
 		applied, err = apply(5)
@@ -104,13 +105,13 @@ func TestWhatIsMissingIsFetched(t *testing.T) {
 		applied, err = apply(6)
 		require.NoError(t, err)
 		require.False(t, applied)
-		require.Equal(t, "123456", scan[string](t, db, noteOfAll))
+		require.Equal(t, "123456", testkit.Scan[string](t, db, noteOfAll))
 
 		ahead = -2
 		_, err = apply(9)
 		require.ErrorIs(t, err, handlers.ErrGap, "not fetched far enough")
-		require.Equal(t, "123456", scan[string](t, db, noteOfAll), "and nothing of that stays")
-		require.Equal(t, 6, scan[int](t, db, "select status_version from order_view"))
+		require.Equal(t, "123456", testkit.Scan[string](t, db, noteOfAll), "and nothing of that stays")
+		require.Equal(t, 6, testkit.Scan[int](t, db, "select status_version from order_view"))
 	})
 }
 
@@ -138,7 +139,7 @@ func TestAGapIsCountedAndPassed(t *testing.T) {
 		require.False(t, applied, "what comes late is not applied")
 		_, err = apply(4)
 		require.NoError(t, err)
-		require.Equal(t, "34", scan[string](t, db, noteOfAll))
+		require.Equal(t, "34", testkit.Scan[string](t, db, noteOfAll))
 		require.Equal(t, 1, gaps)
 	})
 }
@@ -153,7 +154,7 @@ func TestASequenceThatCannotWorkIsNamed(t *testing.T) {
 // An event whose predecessor has the same record key is parked, the predecessor passes it, and then its turn comes.
 func TestAnEarlyEventIsParkedUntilItsPredecessorHasCome(t *testing.T) {
 	drivers(t, func(t *testing.T, db *sql.DB) {
-		run(t, db, createView)
+		testkit.Exec(t, db, createView)
 		sequence := handlers.Sequence{Projection: status}
 		source := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 		parked, err := inbox.NewSubscriber(db, inbox.SubscriberConfig{Consumer: consumer, PollInterval: 10 * time.Millisecond}, nil)
@@ -192,9 +193,9 @@ func TestAnEarlyEventIsParkedUntilItsPredecessorHasCome(t *testing.T) {
 
 		require.NoError(t, source.Publish("orders", paid("third", 3)))
 		require.NoError(t, source.Publish("orders", paid("second", 2)))
-		require.Equal(t, 2, scan[int](t, db, "select count(*) from millrace.inbox where state = 'parked'"))
+		require.Equal(t, 2, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state = 'parked'"))
 		require.NoError(t, source.Publish("orders", paid("first", 1)))
-		require.Eventually(t, func() bool { return scan[string](t, db, noteOfAll) == "123" }, patience, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return testkit.Scan[string](t, db, noteOfAll) == "123" }, patience, 10*time.Millisecond)
 		require.NoError(t, router.Close())
 		require.NoError(t, <-ended)
 	})

@@ -72,13 +72,13 @@ func TestUnderConcurrencyNoEventIsStrandedOvertakesOrRepeats(t *testing.T) {
 		require.NoError(t, <-lanes)
 	}
 	require.Eventually(t, func() bool {
-		return count(t, db, "select count(*) from millrace.inbox where state in ('parked', 'blocked')") == 0
+		return testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state in ('parked', 'blocked')") == 0
 	}, patience, 10*time.Millisecond, "an event is stranded")
-	require.Zero(t, count(t, db, "select count(*) from millrace.inbox_key"))
-	require.Equal(t, keys*events, count(t, db, "select count(*) from millrace.inbox where state in ('done', 'dead')"))
-	require.Equal(testkit.Promise(t), count(t, db, "select count(*) from millrace.inbox where state = 'done'"), count(t, db, "select count(*) from effect"))
-	require.Zero(testkit.Promise(t), count(t, db, `select count(*) from (select event_id, lag(event_id) over (partition by key order by n) as before from effect) e
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
+	require.Equal(t, keys*events, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state in ('done', 'dead')"))
+	require.Equal(testkit.Promise(t), testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state = 'done'"), testkit.Scan[int](t, db, "select count(*) from effect"))
+	require.Zero(testkit.Promise(t), testkit.Scan[int](t, db, `select count(*) from (select event_id, lag(event_id) over (partition by key order by n) as before from effect) e
 		where before >= event_id`), "an event overtook another of its key")
-	require.Positive(t, count(t, db, "select count(*) from millrace.inbox where rounds > 0"))
+	require.Positive(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where rounds > 0"))
 	t.Cleanup(working.Wait) // the subscriptions end with the test
 }

@@ -68,12 +68,6 @@ func states(t *testing.T, store *inbox.Store, want map[string]string) {
 	require.Equal(t, want, got)
 }
 
-func count(t *testing.T, db *sql.DB, query string, args ...any) (n int) {
-	t.Helper()
-	require.NoError(t, db.QueryRow(query, args...).Scan(&n))
-	return n
-}
-
 func TestEventsBehindAParkedOneWaitAndGoOnInOrder(t *testing.T) {
 	for _, driver := range []string{"postgres", "pgx"} {
 		t.Run(driver, func(t *testing.T) {
@@ -110,13 +104,13 @@ func TestEventsBehindAParkedOneWaitAndGoOnInOrder(t *testing.T) {
 			bury(t, store, emitted(second))
 			states(t, store, map[string]string{"e-2": "dead", "e-3": "parked"})
 			handle(t, store, emitted(third))
-			require.Zero(t, count(t, db, "select count(*) from millrace.inbox_key"))
+			require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
 			outcome, err = store.ParkBehind(t.Context(), fourth)
 			require.NoError(t, err)
 			require.Equal(t, inbox.NotBlocked, outcome)
 			handle(t, store, fourth)
-			require.Equal(t, 1, count(t, db, "select count(*) from millrace.inbox where event_id = 'e-1' and attempts = 3 and rounds = 1"))
-			require.Equal(t, 1, count(t, db, "select count(*) from millrace.inbox where consumer = 'projection' and event_id = 'e-2' and attempts = 1 and rounds = -1"))
+			require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where event_id = 'e-1' and attempts = 3 and rounds = 1"))
+			require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where consumer = 'projection' and event_id = 'e-2' and attempts = 1 and rounds = -1"))
 		})
 	}
 }
@@ -128,8 +122,8 @@ func TestUnderSkipTheEventsOfAKeyPassTheOneThatFailed(t *testing.T) {
 	require.Equal(t, inbox.Parked, outcome)
 	handle(t, store, keyed("e-2", "a"))
 	states(t, store, map[string]string{"e-1": "parked", "e-2": "done"})
-	require.Zero(t, count(t, db, "select count(*) from millrace.inbox_key"))
-	require.Equal(t, 1, count(t, db, "select count(*) from millrace.inbox where due_at > millrace.clock() + interval '59 minutes'"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where due_at > millrace.clock() + interval '59 minutes'"))
 }
 
 func TestARedeliveryOfWhatWasDisposedOfIsNotHandledAndGoesOnRecord(t *testing.T) {
@@ -152,26 +146,26 @@ func TestARedeliveryOfWhatWasDisposedOfIsNotHandledAndGoesOnRecord(t *testing.T)
 	}
 	for doing, attempt := range attempts {
 		for _, e := range []inbox.Event{done, parked, blocked, dead} {
-			before := count(t, db, "select count(*) from millrace.inbox_duplicate where event_id = $1 and kind = 'duplicate'", e.ID)
+			before := testkit.Scan[int](t, db, "select count(*) from millrace.inbox_duplicate where event_id = $1 and kind = 'duplicate'", e.ID)
 			outcome, err := attempt(e)
 			require.NoError(t, err, doing)
 			require.Equal(t, inbox.Duplicate, outcome, doing)
-			after := count(t, db, `select count(*) from millrace.inbox_duplicate where event_id = $1 and kind = 'duplicate'
+			after := testkit.Scan[int](t, db, `select count(*) from millrace.inbox_duplicate where event_id = $1 and kind = 'duplicate'
 				and consumer = 'projection' and topic = 'orders' and kafka_partition = 1 and kafka_offset = 2`, e.ID)
 			require.Equal(t, before+1, after, doing)
 			states(t, store, map[string]string{"done": "done", "parked": "parked", "blocked": "blocked", "dead": "dead"})
-			require.Equal(t, 1, count(t, db, "select count(*) from millrace.inbox_key"), "no key is left blocked")
+			require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"), "no key is left blocked")
 		}
 	}
 	for _, e := range []inbox.Event{done, parked, blocked, dead} {
 		e.Payload = []byte("another body")
 		_, err := store.Once(t.Context(), e, inbox.Limits{}, unexpected)
 		require.ErrorIs(t, err, inbox.ErrPayloadMismatch)
-		require.Equal(t, 1, count(t, db, "select count(*) from millrace.inbox_duplicate where event_id = $1 and kind = 'mismatch'", e.ID))
+		require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_duplicate where event_id = $1 and kind = 'mismatch'", e.ID))
 		_, err = store.Park(t.Context(), e, failure, 0, inbox.Block)
 		require.ErrorIs(t, err, inbox.ErrPayloadMismatch)
 	}
-	require.Equal(t, 1, count(t, db, "select count(*) from millrace.inbox_key"))
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
 }
 
 func TestAnEventThatFailsWhileItsKeyIsBlockedWaitsBehind(t *testing.T) {
@@ -194,7 +188,7 @@ func TestReplaysOfOneKeyRunInTheOrderTheyFailedAndNewEventsBehindThem(t *testing
 		require.NoError(t, store.Replay(t.Context(), "projection", id, operator))
 		require.ErrorIs(t, store.Replay(t.Context(), "projection", id, operator), inbox.ErrNotDead)
 	}
-	require.Equal(t, 3, count(t, db, "select count(*) from millrace.audit"))
+	require.Equal(t, 3, testkit.Scan[int](t, db, "select count(*) from millrace.audit"))
 	_, err := store.Once(t.Context(), keyed("e-4", "a"), inbox.Limits{}, unexpected)
 	require.ErrorIs(t, err, inbox.ErrBlocked)
 	parkBehind(t, store, keyed("e-4", "a"))
@@ -207,7 +201,7 @@ func TestReplaysOfOneKeyRunInTheOrderTheyFailedAndNewEventsBehindThem(t *testing
 		states(t, store, want)
 		handle(t, store, emitted(keyed(id, "a")))
 	}
-	require.Zero(t, count(t, db, "select count(*) from millrace.inbox_key"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
 }
 
 func TestAHandlerThatIgnoresAFailedStatementIsToldSoWithFollowersToo(t *testing.T) {
@@ -220,7 +214,7 @@ func TestAHandlerThatIgnoresAFailedStatementIsToldSoWithFollowersToo(t *testing.
 	require.ErrorContains(t, err, "ignored an error of a statement")
 	require.False(t, inbox.IsInfrastructure(err), "%v", err)
 	states(t, store, map[string]string{"e-1": "parked"})
-	require.Equal(t, 1, count(t, db, "select count(*) from millrace.inbox_key"))
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
 }
 
 func TestFailuresThatDifferInDataHaveOneFingerprint(t *testing.T) {
@@ -265,7 +259,7 @@ func newGate(t *testing.T, db *sql.DB, when, table, condition string) *gate {
 func (g *gate) waiting(n int) {
 	g.t.Helper()
 	require.Eventually(g.t, func() bool {
-		return count(g.t, g.db, `select count(distinct pid) from pg_locks where not granted and pid in
+		return testkit.Scan[int](g.t, g.db, `select count(distinct pid) from pg_locks where not granted and pid in
 			(select pid from pg_stat_activity where datname = current_database())`) == n
 	}, patience, time.Millisecond)
 }
@@ -318,7 +312,7 @@ func TestTheReleaseWaitsForAFollowerThatIsOnItsWay(t *testing.T) {
 	require.Equal(t, result{outcome: inbox.Blocked, err: nil}, <-follower)
 	require.Equal(t, result{outcome: inbox.Applied, err: nil}, <-head)
 	states(t, store, map[string]string{"e-1": "done", "e-2": "parked"})
-	require.Equal(t, 1, count(t, db, "select count(*) from millrace.inbox_key"))
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
 }
 
 func TestAReplayThatComesWhileItsKeyIsReleasedStartsAfresh(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
 )
 
 func refill(t *testing.T, store *inbox.Store, place int64, want inbox.Outcome, e inbox.Event) {
@@ -53,7 +54,7 @@ func TestRefilledEventsComeInTheirPlaceWhateverWasDeliveredMeanwhile(t *testing.
 	require.NoError(t, err)
 	require.Equal(t, 4, waiting, "at most the limit")
 	require.Equal(t, []string{"e-1", "e-2", "e-3", "e-4", "e-5", "e-9"}, drained(t, store, db, "a"))
-	require.Zero(t, count(t, db, "select count(*) from millrace.inbox_key"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
 }
 
 func TestRefilledEventsComeBehindWhatIsMovedAsideAlready(t *testing.T) {
@@ -70,7 +71,7 @@ func TestARefillOfWhatTookEffectLeavesNothingBehind(t *testing.T) {
 	store, db := newStore(t)
 	handle(t, store, keyed("e-1", "a"))
 	refill(t, store, 1, inbox.Duplicate, keyed("e-1", "a"))
-	require.Zero(t, count(t, db, "select count(*) from millrace.inbox_key"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
 	handle(t, store, keyed("e-2", "a"))
 
 	outcome, err := store.Refill(t.Context(), paid("keyless"), 3, 0)

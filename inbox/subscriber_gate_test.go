@@ -24,9 +24,9 @@ func TestAKilledHolderKeepsAnEventNoLongerThanItsClaim(t *testing.T) {
 	park(t, store, keyed("e-1", "a"))
 	config := inbox.SubscriberConfig{PollInterval: time.Millisecond, ClaimTime: time.Second}
 	_, killed := subscribe(t, db, config)
-	receive(t, killed) // it does nothing more
+	testkit.Receive(t, killed) // it does nothing more
 	_, other := subscribe(t, db, config)
-	handle(t, store, inHand(receive(t, other)))
+	handle(t, store, inHand(testkit.Receive(t, other)))
 }
 
 func TestAHolderFrozenInItsTransactionDoesNotBlockItsKeyForEver(t *testing.T) {
@@ -37,7 +37,7 @@ func TestAHolderFrozenInItsTransactionDoesNotBlockItsKeyForEver(t *testing.T) {
 	config := inbox.SubscriberConfig{PollInterval: time.Millisecond, ClaimTime: time.Second, Parallelism: 1}
 	_, messages := subscribe(t, db, config)
 	thaw, frozen := make(chan struct{}), make(chan error, 1)
-	msg := receive(t, messages)
+	msg := testkit.Receive(t, messages)
 	go func() {
 		_, err := store.Once(t.Context(), inHand(msg), inbox.Limits{IdleTimeout: 500 * time.Millisecond}, func(context.Context, *sql.Tx) error {
 			<-thaw
@@ -46,7 +46,7 @@ func TestAHolderFrozenInItsTransactionDoesNotBlockItsKeyForEver(t *testing.T) {
 		frozen <- err
 	}()
 	_, other := subscribe(t, db, config)
-	handle(t, store, inHand(receive(t, other)))
+	handle(t, store, inHand(testkit.Receive(t, other)))
 	close(thaw)
 	err := <-frozen
 	require.True(t, inbox.IsInfrastructure(err), "%v", err)
@@ -82,7 +82,7 @@ func TestReplicasTogetherMakeOneAttemptEachTimeAnEventIsDue(t *testing.T) {
 				})
 			}
 			require.Eventually(t, func() bool {
-				return count(t, db, "select count(*) from millrace.inbox where rounds = $1", rounds) == events
+				return testkit.Scan[int](t, db, "select count(*) from millrace.inbox where rounds = $1", rounds) == events
 			}, patience, tick)
 			require.EqualValues(t, events*rounds, attempts.Load())
 			t.Cleanup(working.Wait) // the subscriptions end with the test
@@ -96,9 +96,9 @@ func TestAStaleClaimChangesNothing(t *testing.T) {
 	park(t, store, keyed("e-1", "a"))
 	parkBehind(t, store, keyed("e-2", "a"))
 	slow, messages := subscribe(t, db, inbox.SubscriberConfig{ClaimTime: 50 * time.Millisecond, Parallelism: 1, CloseTimeout: patience})
-	stale := receive(t, messages) // not answered before its claim has run out
+	stale := testkit.Receive(t, messages) // not answered before its claim has run out
 	_, messages = subscribe(t, db, inbox.SubscriberConfig{PollInterval: time.Millisecond, ClaimTime: time.Hour})
-	current := receive(t, messages)
+	current := testkit.Receive(t, messages)
 	require.Equal(t, stale.UUID, current.UUID)
 	row := func() (s string) {
 		require.NoError(t, db.QueryRow("select i::text from millrace.inbox i where event_id = 'e-1'").Scan(&s))
@@ -136,16 +136,16 @@ func TestNoMoreEventsAreInHandThanAllowed(t *testing.T) {
 	_, messages := subscribe(t, db, inbox.SubscriberConfig{PollInterval: time.Millisecond})
 	held := make([]*message.Message, 4)
 	for i := range held {
-		held[i] = receive(t, messages)
+		held[i] = testkit.Receive(t, messages)
 	}
 	select {
 	case <-messages:
 		require.Fail(t, "a fifth event is emitted")
 	case <-time.After(100 * time.Millisecond):
 	}
-	require.Equal(t, 4, count(t, db, "select count(*) from millrace.inbox where claim > 0"))
+	require.Equal(t, 4, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where claim > 0"))
 	for range 6 {
 		held[0].Ack()
-		held = append(held[1:], receive(t, messages))
+		held = append(held[1:], testkit.Receive(t, messages))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
 )
 
 func subscribe(t *testing.T, db *sql.DB, config inbox.SubscriberConfig) (*inbox.Subscriber, <-chan *message.Message) {
@@ -175,30 +176,19 @@ func inHand(msg *message.Message) inbox.Event {
 	return e
 }
 
-func receive(t *testing.T, messages <-chan *message.Message) *message.Message {
-	t.Helper()
-	select {
-	case msg := <-messages:
-		return msg
-	case <-time.After(patience):
-		require.FailNow(t, "nothing is emitted")
-		return nil
-	}
-}
-
 func TestAnEventThatIsReturnedByAShutdownIsDueAtOnceForAnother(t *testing.T) {
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
 	park(t, store, keyed("e-2", "b"))
 	subscriber, messages := subscribe(t, db, inbox.SubscriberConfig{CloseTimeout: patience, PollInterval: 10 * time.Second})
-	msg := receive(t, messages) // the other one is claimed, and emitted to nobody
+	msg := testkit.Receive(t, messages) // the other one is claimed, and emitted to nobody
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
 		_ = subscriber.Close()
 	}()
 	due := func() int {
-		return count(t, db, `select count(*) from millrace.inbox
+		return testkit.Scan[int](t, db, `select count(*) from millrace.inbox
 			where state = 'parked' and rounds = 0 and attempts = 1 and due_at <= millrace.clock()`)
 	}
 	require.Eventually(t, func() bool { return due() == 1 }, patience, tick)
@@ -212,7 +202,7 @@ func TestAnEventThatIsCutOffByAShutdownIsDueAtOnceForAnother(t *testing.T) {
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
 	subscriber, messages := subscribe(t, db, inbox.SubscriberConfig{CloseTimeout: 10 * time.Millisecond})
-	msg := receive(t, messages)
+	msg := testkit.Receive(t, messages)
 	handling := make(chan struct{})
 	go func() {
 		defer close(handling)
@@ -221,7 +211,7 @@ func TestAnEventThatIsCutOffByAShutdownIsDueAtOnceForAnother(t *testing.T) {
 	}()
 	require.NoError(t, subscriber.Close())
 	<-handling
-	require.Equal(t, 1, count(t, db, "select count(*) from millrace.inbox where state = 'parked' and rounds = 0 and due_at <= millrace.clock()"))
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state = 'parked' and rounds = 0 and due_at <= millrace.clock()"))
 }
 
 func TestAFollowerIsEmittedAtOnceWhenTheOneBeforeTookEffect(t *testing.T) {
@@ -230,7 +220,7 @@ func TestAFollowerIsEmittedAtOnceWhenTheOneBeforeTookEffect(t *testing.T) {
 	parkBehind(t, store, keyed("e-2", "a"), keyed("e-3", "a"))
 	_, messages := subscribe(t, db, inbox.SubscriberConfig{PollInterval: time.Hour})
 	for _, id := range []string{"e-1", "e-2", "e-3"} {
-		msg := receive(t, messages)
+		msg := testkit.Receive(t, messages)
 		require.Equal(t, id, msg.UUID)
 		handle(t, store, inHand(msg))
 		msg.Ack()
@@ -251,12 +241,12 @@ func TestEventsThatWaitForNoneAreFoundAndReleased(t *testing.T) {
 			require.NoError(t, err)
 			_, messages := subscribe(t, db, inbox.SubscriberConfig{SweepInterval: 10 * time.Millisecond})
 			for _, id := range []string{"e-2", "e-3"} {
-				msg := receive(t, messages)
+				msg := testkit.Receive(t, messages)
 				require.Equal(t, id, msg.UUID)
 				handle(t, store, inHand(msg))
 				msg.Ack()
 			}
-			require.Zero(t, count(t, db, "select count(*) from millrace.inbox_key"))
+			require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
 		})
 	}
 }
@@ -268,7 +258,7 @@ func TestAKeyThatNobodyBlocksIsFoundAndFree(t *testing.T) {
 	_, err := db.Exec("delete from millrace.inbox where event_id = 'e-1'; update millrace.inbox set due_at = due_at + interval '1 day'")
 	require.NoError(t, err)
 	subscribe(t, db, inbox.SubscriberConfig{SweepInterval: 10 * time.Millisecond})
-	require.Eventually(t, func() bool { return count(t, db, "select count(*) from millrace.inbox_key") == 1 }, patience, tick)
+	require.Eventually(t, func() bool { return testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key") == 1 }, patience, tick)
 	handle(t, store, keyed("e-2", "a"))
 	_, err = store.Once(t.Context(), keyed("e-10", "b"), inbox.Limits{}, unexpected)
 	require.ErrorIs(t, err, inbox.ErrBlocked, "a key with a parked event stays as it is")

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
 )
 
 func TestWaitingForAConnectionTakesNothingFromTheHandlersTime(t *testing.T) {
@@ -61,7 +62,7 @@ func TestReplicasThatClaimAtTheSameMomentLeaveNoEventUnhandled(t *testing.T) {
 	}
 	require.Eventually(t, func() bool { return ended.Load() == events }, 5*patience, tick)
 	require.Zero(t, unhandled.Load())
-	require.Zero(t, count(t, db, "select count(*) from millrace.inbox where state = 'parked'"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state = 'parked'"))
 }
 
 func TestOneQueryFetchesNoMoreBytesThanAllowed(t *testing.T) {

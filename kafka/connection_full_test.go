@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -41,7 +42,7 @@ func TestSettledConsumerKeepsTwoConnectionsToABroker(t *testing.T) {
 	}
 	publish(t, topic, keyed("k", 0, 1)...)
 	for range consumers {
-		receive(t, subscribe(t, subscriber(t, connection, kafka.SubscriberConfig{ConsumerGroup: group()}), topic)).Ack()
+		testkit.Receive(t, subscribe(t, subscriber(t, connection, kafka.SubscriberConfig{ConsumerGroup: group()}), topic)).Ack()
 	}
 	t.Log(open.Load(), "connections after the start")
 	defer func() { t.Log(open.Load(), "connections at the end") }()

@@ -27,12 +27,12 @@ func TestRecordsDeletedUnderASlowConsumerAreReported(t *testing.T) {
 		var lost losses
 		s := subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: name, MaxInFlight: 10, MaxInFlightBytes: 1 << 17, OnLost: lost.add})
 		messages := subscribe(t, s, topic)
-		first := receive(t, messages)
+		first := testkit.Receive(t, messages)
 		deleteBefore(t, topic, 90)
 		seen := map[int64]bool{offset(first): true}
 		first.Ack()
 		for last := int64(-1); last < all-1; {
-			msg := receive(t, messages)
+			msg := testkit.Receive(t, messages)
 			last = max(last, offset(msg))
 			require.False(t, seen[offset(msg)])
 			seen[offset(msg)] = true

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -30,7 +31,7 @@ func TestCommitNeverPassesAnUnhandledMessage(t *testing.T) {
 	messages := subscribe(t, first, topic)
 	var held *message.Message
 	for range 100 {
-		msg := receive(t, messages)
+		msg := testkit.Receive(t, messages)
 		if offset(msg) == 40 {
 			held = msg
 			continue
@@ -46,7 +47,7 @@ func TestCommitNeverPassesAnUnhandledMessage(t *testing.T) {
 	again := subscribe(t, subscriber(t, shared, config), topic)
 	seen := map[int64]bool{}
 	for len(seen) < 60 {
-		msg := receive(t, again)
+		msg := testkit.Receive(t, again)
 		require.GreaterOrEqual(t, offset(msg), int64(40))
 		seen[offset(msg)] = true
 		msg.Ack()
@@ -146,7 +147,7 @@ func TestLostPartitionIsNotCommitted(t *testing.T) {
 	require.NoError(t, cluster.CreateTopic("t", 1, nil))
 	produceRaw(t, connection, &kgo.Record{Topic: "t", Value: []byte("x")})
 	messages := subscribe(t, subscriber(t, connection, kafka.SubscriberConfig{ConsumerGroup: "g", CommitInterval: 100 * time.Millisecond}), "t")
-	first := receive(t, messages)
+	first := testkit.Receive(t, messages)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, TopLevel: true, Err: kerr.UnknownMemberID})
 	select {
 	case <-first.Context().Done():
@@ -154,7 +155,7 @@ func TestLostPartitionIsNotCommitted(t *testing.T) {
 		require.FailNow(t, "the handler is not told")
 	}
 	first.Ack() // too late to count
-	second := receive(t, messages)
+	second := testkit.Receive(t, messages)
 	require.Equal(t, first.UUID, second.UUID)
 	require.Never(t, func() bool {
 		offsets, err := admin(t, connection).FetchOffsets(t.Context(), "g")
@@ -169,7 +170,7 @@ func TestCloseWaitsForMessagesInHand(t *testing.T) {
 	publish(t, topic, keyed("k", 0, 2)...)
 	s := subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: name})
 	messages := subscribe(t, s, topic)
-	msg := receive(t, messages)
+	msg := testkit.Receive(t, messages)
 	ended := make(chan error)
 	go func() { ended <- s.Close() }()
 	require.Eventually(t, func() bool {
@@ -193,7 +194,7 @@ func TestDoneContextEndsTheSubscription(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	messages, err := subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: name}).Subscribe(ctx, topic)
 	require.NoError(t, err)
-	msg := receive(t, messages)
+	msg := testkit.Receive(t, messages)
 	cancel()
 	require.NoError(t, msg.Context().Err(), "its handler may finish: Watermill's router ends this context to close")
 	msg.Ack()

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -46,7 +47,7 @@ func TestHealthNamesAnAdvertisedAddressThatLeadsNowhere(t *testing.T) {
 
 	// Above, the failed join reported the error. franz-go repeats a failed fetch without a word, so only its hooks can tell.
 	reader := subscriber(t, connection, kafka.SubscriberConfig{})
-	receive(t, subscribe(t, reader, "t")).Ack()
+	testkit.Receive(t, subscribe(t, reader, "t")).Ack()
 	repaired.Store(false)
 	cluster.ControlKey(kmsg.Fetch.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) { return nil, net.ErrClosed, true })
 	require.Eventually(t, func() bool {

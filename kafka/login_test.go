@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -32,7 +33,7 @@ func TestOwnLoginServesEveryClientAndIsClosedByNone(t *testing.T) {
 	client.Close()
 	require.False(t, login.closed.Load())
 	require.NoError(t, newPublisher(t, kafka.PublisherConfig{Connection: connection}).Publish("t", keyed("k", 0, 1)...))
-	receive(t, subscribe(t, subscriber(t, connection, kafka.SubscriberConfig{}), "t")).Ack()
+	testkit.Receive(t, subscribe(t, subscriber(t, connection, kafka.SubscriberConfig{}), "t")).Ack()
 }
 
 func TestLoginFieldsThatWouldBeIgnoredAreRefused(t *testing.T) {

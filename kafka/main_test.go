@@ -225,18 +225,6 @@ func subscribe(t *testing.T, s *kafka.Subscriber, topic string) <-chan *message.
 	return messages
 }
 
-func receive(t *testing.T, messages <-chan *message.Message) *message.Message {
-	t.Helper()
-	select {
-	case msg, ok := <-messages:
-		require.True(t, ok, "closed")
-		return msg
-	case <-time.After(30 * time.Second):
-		require.FailNow(t, "no message")
-		return nil
-	}
-}
-
 func offset(msg *message.Message) int64 {
 	d, _ := event.DeliveryFromContext(msg.Context())
 	return d.Offset

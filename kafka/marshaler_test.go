@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -29,7 +30,7 @@ func TestNullAndEmptySurviveTheRoundTrip(t *testing.T) {
 	messages, err := closed(t, subscriber, err).Subscribe(t.Context(), topic)
 	require.NoError(t, err)
 	for range len(sent) {
-		msg := receive(t, messages)
+		msg := testkit.Receive(t, messages)
 		original := sent[msg.UUID]
 		require.Equal(t, original.Payload, msg.Payload)
 		require.Equal(t, original.Payload == nil, msg.Payload == nil)

@@ -160,7 +160,7 @@ func TestRebalanceDuringCloseWaitsForMessagesInHand(t *testing.T) {
 	}
 	leaving := subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: name, CloseTimeout: 20 * time.Second})
 	messages := subscribe(t, leaving, topic)
-	first, second := receive(t, messages), receive(t, messages)
+	first, second := testkit.Receive(t, messages), testkit.Receive(t, messages)
 	ended := make(chan error)
 	go func() { ended <- leaving.Close() }()
 	require.Eventually(t, func() bool {
@@ -191,7 +191,7 @@ func TestHandOverWaitsForMessagesInHand(t *testing.T) {
 		produceRaw(t, shared, &kgo.Record{Topic: topic, Partition: partition, Value: []byte{byte(partition)}})
 	}
 	first := subscribe(t, subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: name}), topic)
-	held := []*message.Message{receive(t, first), receive(t, first)}
+	held := []*message.Message{testkit.Receive(t, first), testkit.Receive(t, first)}
 	second := subscribe(t, subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: name}), topic)
 	select {
 	case <-second:
@@ -230,8 +230,8 @@ func TestCloseWaitsNoLongerWhileAPartitionIsHandedOver(t *testing.T) {
 	}
 	s := subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: name, CloseTimeout: time.Second, HandOverTimeout: 50 * time.Second})
 	messages := subscribe(t, s, topic)
-	receive(t, messages) // and never acknowledged
-	receive(t, messages)
+	testkit.Receive(t, messages) // and never acknowledged
+	testkit.Receive(t, messages)
 	subscribe(t, subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: name}), topic)
 	require.Eventually(t, func() bool { return len(stats(t, s)) == 1 }, 40*time.Second, 10*time.Millisecond)
 	began := time.Now()
@@ -344,7 +344,7 @@ func TestCloseCommitsWhileOthersHoldUpARebalance(t *testing.T) {
 	require.NoError(t, err)
 	messages := subscribe(t, closed(t, s, err), topic)
 	produceRaw(t, shared, &kgo.Record{Topic: topic, Value: []byte("x")})
-	msg := receive(t, messages)
+	msg := testkit.Receive(t, messages)
 	joins := func() int { return int(logger.joins.Load()) }
 	before := joins()
 	joinForGood(t, name) // s joins with it
@@ -376,9 +376,9 @@ func TestCloseInARebalanceCommitsNothingForATopicThatWasMadeAnew(t *testing.T) {
 	}, logger)
 	messages := subscribe(t, closed(t, s, err), topic)
 	for range 3 {
-		receive(t, messages).Ack()
+		testkit.Receive(t, messages).Ack()
 	}
-	msg := receive(t, messages)
+	msg := testkit.Receive(t, messages)
 	joins := func() int { return int(logger.joins.Load()) }
 	before := joins()
 	joinForGood(t, name)

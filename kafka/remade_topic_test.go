@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -53,12 +54,12 @@ func TestAnOffsetPastTheEndSkipsNothing(t *testing.T) {
 		topic, name, p := stale(t, broker, epoch)
 		config := kafka.SubscriberConfig{ConsumerGroup: name, CommitInterval: 100 * time.Millisecond}
 		s := subscriber(t, broker, config)
-		first := receive(t, subscribe(t, s, topic))
+		first := testkit.Receive(t, subscribe(t, s, topic))
 		require.Zero(t, offset(first))
 		first.Ack()
 		require.NoError(t, s.Close()) // 1 and 2 are not handled
 		require.NoError(t, p.Publish(topic, keyed("k", 3, 9)...))
-		first = receive(t, subscribe(t, subscriber(t, broker, config), topic))
+		first = testkit.Receive(t, subscribe(t, subscriber(t, broker, config), topic))
 		require.LessOrEqual(t, offset(first), int64(1))
 		first.Ack()
 	}
@@ -117,7 +118,7 @@ func TestAnOffsetPastTheEndSkipsNothingWhereALeaderDoesNotSayWhereTheEndIs(t *te
 	})
 	messages := subscribe(t, subscriber(t, broker, kafka.SubscriberConfig{ConsumerGroup: name}), topic)
 	require.NoError(t, p.Publish(topic, keyed("k", 3, 1)...))
-	first := receive(t, messages)
+	first := testkit.Receive(t, messages)
 	require.Zero(t, offset(first))
 	first.Ack()
 }
@@ -129,12 +130,12 @@ func TestAnOffsetPastTheEndSkipsNothingWhereTheNewStartWasNotRemembered(t *testi
 	refuseCommit(cluster)
 	config := kafka.SubscriberConfig{ConsumerGroup: name}
 	s := subscriber(t, broker, config)
-	first := receive(t, subscribe(t, s, topic))
+	first := testkit.Receive(t, subscribe(t, s, topic))
 	require.Zero(t, offset(first))
 	first.Nack()
 	require.NoError(t, s.Close()) // nothing is handled
 	require.NoError(t, p.Publish(topic, keyed("k", 3, 9)...))
-	first = receive(t, subscribe(t, subscriber(t, broker, config), topic))
+	first = testkit.Receive(t, subscribe(t, subscriber(t, broker, config), topic))
 	require.Zero(t, offset(first))
 	first.Ack()
 }

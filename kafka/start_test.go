@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -25,7 +26,7 @@ func timed(topic string, n int) (records []*kgo.Record, first time.Time) {
 func bodies(t *testing.T, messages <-chan *message.Message, n int) (got []string) {
 	t.Helper()
 	for range n {
-		msg := receive(t, messages)
+		msg := testkit.Receive(t, messages)
 		got = append(got, string(msg.Payload))
 		msg.Ack()
 	}
@@ -223,7 +224,7 @@ func TestGroupThatStartsLateSkipsNothing(t *testing.T) {
 	publish(t, topic, keyed("k", 0, 3)...)
 	oldest := subscribe(t, subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: group()}), topic)
 	for _, expected := range numbers(0, 3) {
-		msg := receive(t, oldest)
+		msg := testkit.Receive(t, oldest)
 		require.Equal(t, expected, string(msg.Payload))
 		msg.Ack()
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -42,7 +43,7 @@ func TestBytesInFlightAreBoundedForEachPartition(t *testing.T) {
 	const over = bound/4 + size // what is fetched at once
 	require.Never(t, func() bool { _, most := inFlight(); return most > bound/2+over+10_000 }, 500*time.Millisecond, 20*time.Millisecond)
 	for len(held[0]) == 0 || len(held[1]) < records {
-		taken(receive(t, messages))
+		taken(testkit.Receive(t, messages))
 		for _, msg := range held[1] {
 			msg.Ack()
 		}
@@ -51,7 +52,7 @@ func TestBytesInFlightAreBoundedForEachPartition(t *testing.T) {
 		for _, msg := range held[0] {
 			msg.Ack()
 		}
-		taken(receive(t, messages))
+		taken(testkit.Receive(t, messages))
 	}
 	for _, msg := range held[0] {
 		msg.Ack()

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -30,7 +31,7 @@ func TestSlowKeyHoldsUpOnlyItself(t *testing.T) {
 	var slow *message.Message
 	next := map[string]int{}
 	for range 1001 {
-		msg := receive(t, messages)
+		msg := testkit.Receive(t, messages)
 		key, _ := event.Key(msg)
 		if key == "slow" {
 			require.Nil(t, slow, "the second of the key before the first was acked")
@@ -42,7 +43,7 @@ func TestSlowKeyHoldsUpOnlyItself(t *testing.T) {
 		msg.Ack()
 	}
 	slow.Ack()
-	second := receive(t, messages)
+	second := testkit.Receive(t, messages)
 	require.Equal(t, "1", string(second.Payload))
 	second.Ack()
 }
@@ -58,7 +59,7 @@ func TestAtMostParallelismMessagesAreInHand(t *testing.T) {
 	messages := subscribe(t, subscriber(t, shared, kafka.SubscriberConfig{Parallelism: 4}), topic)
 	var held []*message.Message
 	for range 4 {
-		held = append(held, receive(t, messages))
+		held = append(held, testkit.Receive(t, messages))
 	}
 	select {
 	case <-messages:
@@ -69,7 +70,7 @@ func TestAtMostParallelismMessagesAreInHand(t *testing.T) {
 		msg.Ack()
 	}
 	for range 46 {
-		receive(t, messages).Ack()
+		testkit.Receive(t, messages).Ack()
 	}
 }
 
@@ -78,12 +79,12 @@ func TestNackComesBackBeforeItsSuccessors(t *testing.T) {
 	topic := newTopic(t, shared, 1, nil)
 	publish(t, topic, keyed("k", 0, 3)...)
 	messages := subscribe(t, subscriber(t, shared, kafka.SubscriberConfig{NackResendDelay: 10 * time.Millisecond}), topic)
-	first := receive(t, messages)
+	first := testkit.Receive(t, messages)
 	require.Equal(t, "0", string(first.Payload))
 	first.Nack()
 	<-first.Context().Done()
 	for _, expected := range numbers(0, 3) {
-		msg := receive(t, messages)
+		msg := testkit.Receive(t, messages)
 		require.Equal(t, expected, string(msg.Payload))
 		msg.Ack()
 	}
@@ -115,7 +116,7 @@ func TestUndecodableRecordIsEmittedAsItIs(t *testing.T) {
 	}), topic)
 	ids := map[string]bool{}
 	for _, expected := range []string{"garbage", "panic", "bad id"} {
-		msg := receive(t, messages)
+		msg := testkit.Receive(t, messages)
 		require.Equal(t, expected, string(msg.Payload))
 		d, _ := event.DeliveryFromContext(msg.Context())
 		require.Error(t, d.Undecodable)
@@ -128,7 +129,7 @@ func TestUndecodableRecordIsEmittedAsItIs(t *testing.T) {
 		msg.Ack()
 	}
 	require.Len(t, ids, 3)
-	good := receive(t, messages)
+	good := testkit.Receive(t, messages)
 	require.Equal(t, "of-the-good-one", good.Metadata[event.IDKey])
 	good.Ack()
 	require.Eventually(t, func() bool { return committedOffset(t, name, topic) == 4 }, 30*time.Second, 10*time.Millisecond)
@@ -142,7 +143,7 @@ func TestWithoutGroupNothingIsCommitted(t *testing.T) {
 		s := subscriber(t, shared, kafka.SubscriberConfig{})
 		messages := subscribe(t, s, topic)
 		for range 3 {
-			receive(t, messages).Ack()
+			testkit.Receive(t, messages).Ack()
 		}
 		require.NoError(t, s.Close())
 	}
@@ -181,7 +182,7 @@ func TestStatsSayHowFarEachPartitionIs(t *testing.T) {
 	messages := subscribe(t, s, topic)
 	var slow *message.Message
 	for range 5 {
-		msg := receive(t, messages)
+		msg := testkit.Receive(t, messages)
 		if offset(msg) == 1 {
 			slow = msg
 			continue

@@ -82,7 +82,7 @@ func TestNobodysOperatorsRunInTheSchemasFunctions(t *testing.T) {
 	}
 	_, err := db.Exec("insert into millrace.outbox (event_id, topic) values ('e', 'orders')")
 	require.NoError(t, err)
-	require.NotEmpty(t, scan[string](t, db, "select millrace.anchor()"))
+	require.NotEmpty(t, testkit.Scan[string](t, db, "select millrace.anchor()"))
 }
 
 // When the tables change, the rights must be updated too.
@@ -94,7 +94,7 @@ func TestGrantsKnowEveryTableSequenceAndFunction(t *testing.T) {
 	for _, o := range catalog(t, db) {
 		require.Contains(t, strings.Fields(revoked), "millrace."+o.name)
 	}
-	require.Equal(t, "anchor, clock, durable, emptied, outbox_valid, outbox_wake_up", scan[string](t, db, `select string_agg(proname, ', ' order by proname) from pg_proc
+	require.Equal(t, "anchor, clock, durable, emptied, outbox_valid, outbox_wake_up", testkit.Scan[string](t, db, `select string_agg(proname, ', ' order by proname) from pg_proc
 		where pronamespace = 'millrace'::regnamespace`), "emptied and outbox_valid are everybody's; durable and outbox_wake_up belong to triggers")
 }
 
@@ -131,7 +131,7 @@ func TestGrantsForRolesThatGrantsDoNotBindAreRefused(t *testing.T) {
 	owner, member := testkit.Role(t, dsn), testkit.Role(t, dsn)
 	_, err := db.Exec(fmt.Sprintf("alter table millrace.outbox owner to %s; grant %[1]s to %s", owner, member))
 	require.NoError(t, err)
-	superuser := scan[string](t, db, "select current_user")
+	superuser := testkit.Scan[string](t, db, "select current_user")
 	for _, name := range []string{owner, member, superuser} {
 		tx, err := db.Begin()
 		require.NoError(t, err)
@@ -153,7 +153,7 @@ func TestGrantsForRolesThatGrantsDoNotBindAreRefused(t *testing.T) {
 func login(t *testing.T, db *sql.DB, dsn string) *sql.DB {
 	t.Helper()
 	role := testkit.Open(t, "postgres", dsn)
-	_, err := db.Exec("create schema authorization " + scan[string](t, role, "select current_user"))
+	_, err := db.Exec("create schema authorization " + testkit.Scan[string](t, role, "select current_user"))
 	require.NoError(t, err)
 	role.SetMaxOpenConns(1)
 	_, err = role.Exec("set lock_timeout = '10s'")

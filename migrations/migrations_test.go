@@ -4,7 +4,6 @@ package migrations_test
 
 import (
 	"context"
-	"database/sql"
 	"flag"
 	"os"
 	"path/filepath"
@@ -24,12 +23,6 @@ const (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-func scan[T any](t *testing.T, db *sql.DB, query string, args ...any) (v T) {
-	t.Helper()
-	require.NoError(t, db.QueryRow(query, args...).Scan(&v), query)
-	return v
-}
-
 // newest is the number of the last migration.
 var newest = func() int {
 	files, err := filepath.Glob("sql/[0-9]*.sql")
@@ -42,10 +35,10 @@ var newest = func() int {
 func TestUpTwiceChangesNothing(t *testing.T) {
 	db, _ := testkit.Database(t)
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: 7}))
-	before := scan[string](t, db, "select string_agg(s::text, ',' order by id) from millrace.schema_version s")
+	before := testkit.Scan[string](t, db, "select string_agg(s::text, ',' order by id) from millrace.schema_version s")
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
-	require.Equal(t, before, scan[string](t, db, "select string_agg(s::text, ',' order by id) from millrace.schema_version s"))
-	require.Equal(t, 7, scan[int](t, db, "select count(*) from millrace.outbox_shard"), "0 accepts what is there")
+	require.Equal(t, before, testkit.Scan[string](t, db, "select string_agg(s::text, ',' order by id) from millrace.schema_version s"))
+	require.Equal(t, 7, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_shard"), "0 accepts what is there")
 }
 
 func TestUpWithOneConnectionDoesNotWaitForItself(t *testing.T) {
@@ -57,7 +50,7 @@ func TestUpWithOneConnectionDoesNotWaitForItself(t *testing.T) {
 		_, err := migrations.Status(t.Context(), db, migrations.Config{})
 		require.NoError(t, err)
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
-		require.Zero(t, scan[int](t, db, "select count(*) from pg_locks join pg_database d on d.oid = database where datname = current_database() and locktype = 'advisory'"), "no lock is left behind")
+		require.Zero(t, testkit.Scan[int](t, db, "select count(*) from pg_locks join pg_database d on d.oid = database where datname = current_database() and locktype = 'advisory'"), "no lock is left behind")
 	}
 }
 
@@ -79,8 +72,8 @@ func TestSchemasAreIndependent(t *testing.T) {
 	for range newest {
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{Schema: "order"}))
 	}
-	require.Equal(t, 4, scan[int](t, db, "select count(*) from order_2.outbox_shard"))
-	require.Empty(t, scan[string](t, db, `select coalesce(to_regclass('"order".outbox')::text, '')`))
+	require.Equal(t, 4, testkit.Scan[int](t, db, "select count(*) from order_2.outbox_shard"))
+	require.Empty(t, testkit.Scan[string](t, db, `select coalesce(to_regclass('"order".outbox')::text, '')`))
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Schema: "order", Shards: 5}), "and up again")
 }
 
@@ -91,7 +84,7 @@ func TestUpLooksAtNoOtherSchemaOfTheSearchPath(t *testing.T) {
 	_, err := db.Exec("create schema other; create table other.schema_version (id int); set search_path = other")
 	require.NoError(t, err)
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
-	require.Zero(t, scan[int](t, db, "select count(*) from other.schema_version"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from other.schema_version"))
 }
 
 func TestStatusOnAnEmptyDatabaseCreatesNothing(t *testing.T) {
@@ -103,9 +96,9 @@ func TestStatusOnAnEmptyDatabaseCreatesNothing(t *testing.T) {
 		require.EqualValues(t, i+1, m.Version)
 		require.False(t, m.Applied)
 	}
-	require.False(t, scan[bool](t, db, "select to_regnamespace('millrace') is not null"))
+	require.False(t, testkit.Scan[bool](t, db, "select to_regnamespace('millrace') is not null"))
 	require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}), "nothing to undo")
-	require.False(t, scan[bool](t, db, "select to_regnamespace('millrace') is not null"))
+	require.False(t, testkit.Scan[bool](t, db, "select to_regnamespace('millrace') is not null"))
 }
 
 func TestStatusAndDownGoStepByStep(t *testing.T) {
@@ -145,10 +138,10 @@ func TestScriptIsWhatUpDoes(t *testing.T) {
 
 	const columns = `select string_agg(concat_ws(' ', table_name, column_name, data_type, column_default, generation_expression, is_nullable),
 		e'\n' order by table_name, ordinal_position) from information_schema.columns where table_schema = 'millrace'`
-	require.Equal(t, scan[string](t, byUp, columns), scan[string](t, byScript, columns))
+	require.Equal(t, testkit.Scan[string](t, byUp, columns), testkit.Scan[string](t, byScript, columns))
 	const constraints = `select string_agg(conrelid::regclass || ' ' || pg_get_constraintdef(oid), e'\n'
 		order by conrelid::regclass::text, pg_get_constraintdef(oid)) from pg_constraint where connamespace = 'millrace'::regnamespace`
-	require.Equal(t, scan[string](t, byUp, constraints), scan[string](t, byScript, constraints))
+	require.Equal(t, testkit.Scan[string](t, byUp, constraints), testkit.Scan[string](t, byScript, constraints))
 
 	status, err := migrations.Status(t.Context(), byScript, migrations.Config{})
 	require.NoError(t, err)
@@ -181,7 +174,7 @@ func TestUpSaysWhenTheServerIsTooOld(t *testing.T) {
 	err = migrations.Up(t.Context(), db, migrations.Config{})
 	require.ErrorIs(t, err, migrations.ErrServerVersion)
 	require.ErrorContains(t, err, "13.12")
-	require.False(t, scan[bool](t, db, "select to_regnamespace('millrace') is not null"))
+	require.False(t, testkit.Scan[bool](t, db, "select to_regnamespace('millrace') is not null"))
 }
 
 func TestUpEndsWithItsContext(t *testing.T) {
@@ -195,7 +188,7 @@ func TestUpEndsWithItsContext(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- migrations.Up(ctx, db, migrations.Config{}) }()
 	require.Eventually(t, func() bool {
-		return scan[int](t, other, "select count(*) from pg_locks join pg_database d on d.oid = database where datname = current_database() and locktype = 'advisory' and not granted") > 0
+		return testkit.Scan[int](t, other, "select count(*) from pg_locks join pg_database d on d.oid = database where datname = current_database() and locktype = 'advisory' and not granted") > 0
 	}, testTimeout, pollInterval)
 	cancel()
 	require.Error(t, <-done)

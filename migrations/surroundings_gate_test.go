@@ -30,8 +30,8 @@ func TestUpFourTimesAtOnceThroughAPoolerLeavesNoLock(t *testing.T) {
 	for range 4 {
 		require.NoError(t, <-done)
 	}
-	require.Equal(t, newest+1, scan[int](t, db, "select count(*) from millrace.schema_version"))
-	require.Zero(t, scan[int](t, db, "select count(*) from pg_locks join pg_database d on d.oid = database where datname = current_database() and locktype = 'advisory'"))
+	require.Equal(t, newest+1, testkit.Scan[int](t, db, "select count(*) from millrace.schema_version"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from pg_locks join pg_database d on d.oid = database where datname = current_database() and locktype = 'advisory'"))
 }
 
 // When one backend dies, the server recovers without a new start time.
@@ -43,22 +43,22 @@ func TestCrashRecoveryChangesTheAnchorAndKeepsCommittedEvents(t *testing.T) {
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
 	execute(t, db, "checkpoint")
 	const startTime = "select pg_postmaster_start_time()::text"
-	started := scan[string](t, db, startTime)
-	seen := []string{scan[string](t, db, "select millrace.anchor()")}
+	started := testkit.Scan[string](t, db, startTime)
+	seen := []string{testkit.Scan[string](t, db, "select millrace.anchor()")}
 	for crash := 1; crash <= 2; crash++ {
 		witness, err := testkit.Open(t, "postgres", server.DSN()).Conn(t.Context())
 		require.NoError(t, err)
 		execute(t, db, "insert into millrace.outbox (event_id, topic) values (gen_random_uuid(), 'orders')")
-		testkit.Kill(t, scan[int](t, db, "select pg_backend_pid()"))
+		testkit.Kill(t, testkit.Scan[int](t, db, "select pg_backend_pid()"))
 		require.Eventually(t, func() bool { return witness.PingContext(t.Context()) != nil }, testTimeout, pollInterval)
 		require.Eventually(t, func() bool { return db.Ping() == nil }, 6*testTimeout, 10*pollInterval)
 
-		require.Equal(t, started, scan[string](t, db, startTime))
-		require.NotContains(t, seen, scan[string](t, db, "set transaction read only; select millrace.anchor()"))
-		anchor := scan[string](t, db, "select millrace.anchor()")
+		require.Equal(t, started, testkit.Scan[string](t, db, startTime))
+		require.NotContains(t, seen, testkit.Scan[string](t, db, "set transaction read only; select millrace.anchor()"))
+		anchor := testkit.Scan[string](t, db, "select millrace.anchor()")
 		require.NotContains(t, seen, anchor)
-		require.Equal(t, anchor, scan[string](t, db, "select millrace.anchor()"))
-		require.Equal(testkit.Promise(t), crash, scan[int](t, db, "select count(*) from millrace.outbox"))
+		require.Equal(t, anchor, testkit.Scan[string](t, db, "select millrace.anchor()"))
+		require.Equal(testkit.Promise(t), crash, testkit.Scan[int](t, db, "select count(*) from millrace.outbox"))
 		seen = append(seen, anchor)
 	}
 }

@@ -17,13 +17,13 @@ func TestEveryTableHasAReplicaIdentity(t *testing.T) {
 	fill(t, db)
 	execute(t, db, "create publication everything for all tables")
 	execute(t, db, "delete from millrace.outbox_pause")
-	require.Empty(t, scan[string](t, db, `select coalesce(string_agg(relname, ', '), '') from pg_class
+	require.Empty(t, testkit.Scan[string](t, db, `select coalesce(string_agg(relname, ', '), '') from pg_class
 		where relnamespace = 'millrace'::regnamespace and relkind = 'r' and relreplident <> 'f' and pg_get_replica_identity_index(oid) is null`))
 }
 
 func TestNoIndexDependsOnTheLocale(t *testing.T) {
 	t.Parallel()
-	require.Empty(t, scan[string](t, testkit.Migrated(t), `select coalesce(string_agg(relname, ', '), '')
+	require.Empty(t, testkit.Scan[string](t, testkit.Migrated(t), `select coalesce(string_agg(relname, ', '), '')
 		 from pg_index join pg_class c on c.oid = indexrelid join pg_collation l on l.oid = any(indcollation)
 		where relnamespace = 'millrace'::regnamespace and collname <> 'C'`))
 }
@@ -33,15 +33,15 @@ func TestAnchorNeedsNoFunctionThatAProviderRefuses(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	relay := testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Relay))
 	const anchor = "select millrace.anchor()"
-	before := scan[string](t, db, anchor)
+	before := testkit.Scan[string](t, db, anchor)
 	testkit.RefuseWALFunctions(t, db)
-	require.Equal(t, before, scan[string](t, relay, anchor))
+	require.Equal(t, before, testkit.Scan[string](t, relay, anchor))
 
 	execute(t, db, "alter function pg_control_system() rename to withdrawn")
 	db.SetMaxIdleConns(0) // a session remembers built-in functions
 	relay.SetMaxIdleConns(0)
-	require.Contains(t, scan[string](t, relay, anchor), "unknown-")
-	require.Equal(t, scan[string](t, db, anchor), scan[string](t, relay, anchor))
+	require.Contains(t, testkit.Scan[string](t, relay, anchor), "unknown-")
+	require.Equal(t, testkit.Scan[string](t, db, anchor), testkit.Scan[string](t, relay, anchor))
 }
 
 func TestCommitsThatOthersActOnAreDurable(t *testing.T) {
@@ -56,8 +56,8 @@ func TestCommitsThatOthersActOnAreDurable(t *testing.T) {
 			"insert into millrace.audit (actor, action, subject, reason) values ('a', 'b', 'c', 'd')",
 			"update millrace.ledger_run set state = 'done'", "update millrace.outbox_topic set partitions = 2",
 		} {
-			require.Equal(t, want, scan[string](t, db, statement+"; show synchronous_commit"), statement)
-			require.Equal(t, setting, scan[string](t, db, "show synchronous_commit"), "the session keeps its setting")
+			require.Equal(t, want, testkit.Scan[string](t, db, statement+"; show synchronous_commit"), statement)
+			require.Equal(t, setting, testkit.Scan[string](t, db, "show synchronous_commit"), "the session keeps its setting")
 		}
 	}
 }
@@ -73,7 +73,7 @@ func TestWritersPassAMigrationThatWaitsForAReader(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- migrations.Up(t.Context(), db, migrations.Config{Logger: logger}) }()
 	waits := func() bool {
-		return scan[bool](t, db, "select exists (select from pg_stat_activity where datname = current_database() and wait_event = 'relation')")
+		return testkit.Scan[bool](t, db, "select exists (select from pg_stat_activity where datname = current_database() and wait_event = 'relation')")
 	}
 	require.Eventually(t, waits, 6*testTimeout, pollInterval)
 

@@ -24,17 +24,17 @@ func TestUpgradeFromEachVersionKeepsEveryRow(t *testing.T) {
 			db, _ := databaseAt(t, version)
 			fill(t, db)
 			// The queries name the columns of this version, so that added columns do not count as a change.
-			queries := strings.Split(scan[string](t, db, `select string_agg(q, ';') from (
+			queries := strings.Split(testkit.Scan[string](t, db, `select string_agg(q, ';') from (
 				select format('select %s from %s', string_agg(quote_ident(attname), ', '), c.oid::regclass) as q
 				  from pg_class c join pg_attribute on attrelid = c.oid and attnum > 0 and not attisdropped
 				 where relnamespace = 'millrace'::regnamespace and relkind = 'r' and relname <> 'schema_version' group by c.oid) tables`), ";")
 			const files = "select concat_ws(' ', pg_relation_filenode('millrace.outbox'), pg_relation_filenode('millrace.inbox'), pg_relation_filenode('millrace.audit'))"
-			before, stored := contents(t, db, queries), scan[string](t, db, files)
+			before, stored := contents(t, db, queries), testkit.Scan[string](t, db, files)
 
 			require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
-			require.Equal(t, newest, scan[int](t, db, "select max(version_id) from millrace.schema_version"))
+			require.Equal(t, newest, testkit.Scan[int](t, db, "select max(version_id) from millrace.schema_version"))
 			require.Equal(t, before, contents(t, db, queries))
-			require.Equal(t, stored, scan[string](t, db, files), "no big table is rewritten")
+			require.Equal(t, stored, testkit.Scan[string](t, db, files), "no big table is rewritten")
 
 			downTo(t, db, version)
 			require.Equal(t, before, contents(t, db, queries))
@@ -57,10 +57,10 @@ func TestDecisionsSurviveDownAndUp(t *testing.T) {
 	downTo(t, db, 2)
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
 	require.Equal(t, before, contents(t, db, queries))
-	require.Zero(t, scan[int](t, db, kept))
+	require.Zero(t, testkit.Scan[int](t, db, kept))
 
 	downTo(t, db, 0)
-	require.Zero(t, scan[int](t, db, kept), "decisions end with their events")
+	require.Zero(t, testkit.Scan[int](t, db, kept), "decisions end with their events")
 }
 
 func TestUpPutsBackTheRowsOfEmptiedTables(t *testing.T) {
@@ -68,23 +68,23 @@ func TestUpPutsBackTheRowsOfEmptiedTables(t *testing.T) {
 	const tables = "select string_agg('millrace.' || tablename, ', ' order by tablename) from pg_tables where schemaname = 'millrace'"
 	db, _ := databaseAt(t, released)
 	for _, spared := range []string{"", "", "schema_version"} { // the first round also upgrades
-		execute(t, db, "truncate "+scan[string](t, db, tables+" and tablename <> $1", spared)+" restart identity")
+		execute(t, db, "truncate "+testkit.Scan[string](t, db, tables+" and tablename <> $1", spared)+" restart identity")
 		require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
 		for table, rows := range map[string]int{"outbox_shard": 4, "outbox_control": 1, "ledger_control": 1, "retention_control": 1, "schema_version": newest + 1} {
-			require.Equal(t, rows, scan[int](t, db, "select count(*) from millrace."+table), table)
+			require.Equal(t, rows, testkit.Scan[int](t, db, "select count(*) from millrace."+table), table)
 		}
 	}
 	const marked = "select consumed_until is not null from millrace.ledger_control"
-	require.False(t, scan[bool](t, db, marked))
+	require.False(t, testkit.Scan[bool](t, db, marked))
 
 	fill(t, db)
-	anchor := scan[string](t, db, "select millrace.anchor()")
+	anchor := testkit.Scan[string](t, db, "select millrace.anchor()")
 	execute(t, db, `update millrace.outbox_shard set frontier_position = 1;
 		delete from millrace.outbox_shard where shard = 3; delete from millrace.ledger_control`)
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: 4}))
-	require.Equal(t, "{1,1,1,0}", scan[string](t, db, "select array_agg(frontier_position order by shard) from millrace.outbox_shard"))
-	require.True(t, scan[bool](t, db, marked), "retention has run, so inbox rows may be gone")
-	require.NotEqual(t, anchor, scan[string](t, db, "select millrace.anchor()"), "running relays start over")
+	require.Equal(t, "{1,1,1,0}", testkit.Scan[string](t, db, "select array_agg(frontier_position order by shard) from millrace.outbox_shard"))
+	require.True(t, testkit.Scan[bool](t, db, marked), "retention has run, so inbox rows may be gone")
+	require.NotEqual(t, anchor, testkit.Scan[string](t, db, "select millrace.anchor()"), "running relays start over")
 }
 
 // databaseAt returns a database with four shards that has never had a later version.
@@ -120,7 +120,7 @@ func contents(t *testing.T, db *sql.DB, queries []string) map[string]string {
 	t.Helper()
 	rows := map[string]string{}
 	for _, query := range queries {
-		rows[query] = scan[string](t, db, "select string_agg(r::text, ' ' order by r::text) from ("+query+") r")
+		rows[query] = testkit.Scan[string](t, db, "select string_agg(r::text, ' ' order by r::text) from ("+query+") r")
 	}
 	return rows
 }

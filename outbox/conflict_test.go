@@ -52,7 +52,7 @@ func TestOneVersionMayMakeSeveralEvents(t *testing.T) {
 		require.NoError(t, p.Publish("orders", event.New("order.paid", nil, version), event.New("order.closed", nil, version)))
 		return p.Publish("billing", event.New("order.paid", nil, version))
 	})
-	require.Equal(t, 3, scanOne[int](t, db, "select count(*) from millrace.outbox"))
+	require.Equal(t, 3, testkit.Scan[int](t, db, "select count(*) from millrace.outbox"))
 }
 
 func TestPublishNewGoesOnAfterConflicts(t *testing.T) {

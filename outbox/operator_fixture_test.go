@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -63,13 +64,13 @@ func receipt(t *testing.T, db *sql.DB, id string) {
 // row is what counts of a parked event.
 func row(t *testing.T, db *sql.DB, id string) string {
 	t.Helper()
-	return scanOne[string](t, db, `select concat_ws(' ', state, case when blocks then 'blocks' end, case when due_at <= millrace.clock() then 'due' when due_at is not null then 'later' end,
+	return testkit.Scan[string](t, db, `select concat_ws(' ', state, case when blocks then 'blocks' end, case when due_at <= millrace.clock() then 'due' when due_at is not null then 'later' end,
 		attempts, 'r' || revision, nullif(owner, ''), topic_override, metadata_override) from millrace.outbox_parked where event_id = $1`, id)
 }
 
 func controlVersion(t *testing.T, db *sql.DB) int {
 	t.Helper()
-	return scanOne[int](t, db, "select version from millrace.outbox_control")
+	return testkit.Scan[int](t, db, "select version from millrace.outbox_control")
 }
 
 // everything is all that operators can change, as text.
@@ -77,7 +78,7 @@ func everything(t *testing.T, db *sql.DB) string {
 	t.Helper()
 	var parts []string
 	for _, table := range []string{"outbox_parked", "outbox_pause", "outbox_control", "audit", "outbox"} {
-		parts = append(parts, scanOne[string](t, db, fmt.Sprintf("select coalesce(string_agg(x::text, ';' order by x::text), '') from millrace.%s x", table)))
+		parts = append(parts, testkit.Scan[string](t, db, fmt.Sprintf("select coalesce(string_agg(x::text, ';' order by x::text), '') from millrace.%s x", table)))
 	}
 	return strings.Join(parts, "\n")
 }
@@ -94,9 +95,3 @@ func oneChange(t *testing.T) func([]outbox.Change, error) outbox.Change {
 }
 
 func events(ids ...string) outbox.Operation { return outbox.Operation{EventIDs: ids, Reason: "mended"} }
-
-func exec(t *testing.T, db *sql.DB, statement string, args ...any) {
-	t.Helper()
-	_, err := db.ExecContext(t.Context(), statement, args...)
-	require.NoError(t, err)
-}

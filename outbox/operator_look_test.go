@@ -36,7 +36,7 @@ func TestOperatorByFilterChangesWhatFitsAndNoOtherNumber(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, changes, 4)
 	require.ErrorIs(t, changes[1].Err, outbox.ErrWrongState)
-	require.Equal(t, 3, scanOne[int](t, db, "select count(*) from millrace.outbox_parked where state = 'retrying' and attempts = 0"))
+	require.Equal(t, 3, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_parked where state = 'retrying' and attempts = 0"))
 
 	limited := outbox.Operation{Matching: outbox.ParkedFilter{Limit: 1, State: "retrying"}}
 	changes, err = o.Skip(t.Context(), limited)
@@ -59,7 +59,7 @@ func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
 		park(t, db, "a3", "blocked", true)
 		park(t, db, "b1", "retrying", true)
 		park(t, db, "m1", "scheduled", false)
-		exec(t, db, "update millrace.outbox_parked set owner = 'bob', error_class = 'permanent', created_at = created_at - interval '1 hour' where event_id = 'b1'")
+		testkit.Exec(t, db, "update millrace.outbox_parked set owner = 'bob', error_class = 'permanent', created_at = created_at - interval '1 hour' where event_id = 'b1'")
 		list := func(filter outbox.ParkedFilter) (ids []string) {
 			page, err := o.List(t.Context(), filter)
 			require.NoError(t, err)
@@ -134,14 +134,14 @@ func TestOperatorShowsOneEventInEveryState(t *testing.T) {
 // live has a living relay own all shards.
 func live(t *testing.T, db *sql.DB) {
 	t.Helper()
-	exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values (gen_random_uuid(), 'r1', 10000, millrace.clock() + interval '10 s')`)
-	exec(t, db, `update millrace.outbox_shard set relay_id = (select relay_id from millrace.outbox_relay), claim_id = gen_random_uuid(), claim_version = 1`)
+	testkit.Exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values (gen_random_uuid(), 'r1', 10000, millrace.clock() + interval '10 s')`)
+	testkit.Exec(t, db, `update millrace.outbox_shard set relay_id = (select relay_id from millrace.outbox_relay), claim_id = gen_random_uuid(), claim_version = 1`)
 }
 
 // settle stores frontiers: everything up to now is handed out.
 func settle(t *testing.T, db *sql.DB) {
 	t.Helper()
-	exec(t, db, `update millrace.outbox_shard s set frontier_snapshot = pg_current_snapshot(), frontier_position = coalesce((select max(position) from millrace.outbox), 0)`)
+	testkit.Exec(t, db, `update millrace.outbox_shard s set frontier_snapshot = pg_current_snapshot(), frontier_position = coalesce((select max(position) from millrace.outbox), 0)`)
 }
 
 // The statistics must count every event without reading the whole table.
@@ -170,7 +170,7 @@ func TestOperatorStatsMissNoEventAndCountNoneTwice(t *testing.T) {
 		require.NoError(t, newPublisher(t, late).Publish("orders", named("late")))
 		require.NoError(t, newPublisher(t, late).Publish("held", named("late held")))
 		receipt(t, db, "h0")
-		exec(t, db, `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason, last_error, failures)
+		testkit.Exec(t, db, `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason, last_error, failures)
 			select shard, 'held', pg_current_snapshot(), (select max(position) from millrace.outbox), true, 'unavailable', 'no such topic', 3 from millrace.outbox_shard`)
 		publish("held", "h1")
 		receipt(t, db, "p1")
@@ -189,7 +189,7 @@ func TestOperatorStatsMissNoEventAndCountNoneTwice(t *testing.T) {
 		park(t, db, "x", "retrying", true)
 		require.Equal(t, [8]int64{3, 2, 2, 1, 1, 1, 2, 1}, totals())
 
-		exec(t, db, `update millrace.outbox_parked set created_at = created_at - interval '1 hour' where state = 'blocked'`)
+		testkit.Exec(t, db, `update millrace.outbox_parked set created_at = created_at - interval '1 hour' where state = 'blocked'`)
 		require.NoError(t, o.Pause(t.Context(), outbox.Pause{Topic: "orders", Reason: "why"}, false))
 		x, err := o.Stats(t.Context())
 		require.NoError(t, err)
@@ -206,12 +206,12 @@ func TestOperatorTellsHowShardsAndRelaysAreDoing(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		o := newOperator(t, db, "ann")
 		live(t, db)
-		exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values (gen_random_uuid(), 'r2', 10000, millrace.clock() - interval '1 s')`)
+		testkit.Exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values (gen_random_uuid(), 'r2', 10000, millrace.clock() - interval '1 s')`)
 		keyed(t, db, "a", "a1", "a2", "a3", "a4")
 		receipt(t, db, "a1")
 		park(t, db, "a2", "quarantined", true)
-		number := scanOne[int](t, db, "select shard from millrace.outbox where event_id = 'a1'")
-		exec(t, db, "update millrace.outbox_shard set takeovers = 2, suspect_tries = 1, suspect = (select position from millrace.outbox where event_id = 'a3') where shard = $1", number)
+		number := testkit.Scan[int](t, db, "select shard from millrace.outbox where event_id = 'a1'")
+		testkit.Exec(t, db, "update millrace.outbox_shard set takeovers = 2, suspect_tries = 1, suspect = (select position from millrace.outbox where event_id = 'a3') where shard = $1", number)
 		relays, err := o.Relays(t.Context())
 		require.NoError(t, err)
 		require.Len(t, relays, 2)
@@ -229,8 +229,8 @@ func TestOperatorTellsHowShardsAndRelaysAreDoing(t *testing.T) {
 		}, s)
 
 		// Many more are not counted one by one, and the rate is that of the time they took.
-		exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) select 'n' || n, 'orders', 'a' from generate_series(1, 3000) n`)
-		exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, sent_at)
+		testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) select 'n' || n, 'orders', 'a' from generate_series(1, 3000) n`)
+		testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, sent_at)
 			select shard, position >> 10, array[position], array[-1], array[-1], array[1], 1, millrace.clock() - (3000 - substr(event_id, 2)::int) * interval '1 ms' from millrace.outbox where event_id ~ '^n'`)
 		shards, err = o.Shards(t.Context())
 		require.NoError(t, err)

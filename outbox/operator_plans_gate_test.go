@@ -18,15 +18,15 @@ import (
 func TestOperatorLooksAtNoMoreThanWhatWaits(t *testing.T) {
 	const sent = 95_000
 	db := testkit.Migrated(t)
-	exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key)
 		select 'event-' || n, case when mod(n, 100) = 0 then 'held' else 'orders' end, mod(n, 1000) from generate_series(1, 100000) n`)
-	exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+	testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		select shard, position >> 10, array[position], array[-1], array[-1], array[1], 1 from millrace.outbox where position <= $1`, sent)
-	exec(t, db, `insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, state, blocks)
+	testkit.Exec(t, db, `insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, state, blocks)
 		select shard, position, event_id, topic, partition_key, 'blocked', true from millrace.outbox where position > $1 + 3000`, sent)
-	exec(t, db, `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason)
+	testkit.Exec(t, db, `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason)
 		select shard, 'held', pg_current_snapshot(), $1, true, 'paused' from millrace.outbox_shard`, sent-5000)
-	exec(t, db, `update millrace.outbox_shard set frontier_snapshot = pg_current_snapshot(), frontier_position = $1`, sent)
+	testkit.Exec(t, db, `update millrace.outbox_shard set frontier_snapshot = pg_current_snapshot(), frontier_position = $1`, sent)
 	plan := func(file string, replacements ...string) string {
 		t.Helper()
 		content, err := os.ReadFile("sql/" + file)
@@ -46,7 +46,7 @@ func TestOperatorLooksAtNoMoreThanWhatWaits(t *testing.T) {
 	}
 	for _, analyzed := range []bool{false, true} {
 		if analyzed {
-			exec(t, db, "analyze millrace.outbox, millrace.outbox_receipt_batch, millrace.outbox_parked")
+			testkit.Exec(t, db, "analyze millrace.outbox, millrace.outbox_receipt_batch, millrace.outbox_parked")
 		}
 		totals, shards := plan("operator_totals.sql"), plan("operator_shards.sql", "$1", "1000")
 		event := plan("operator_event.sql", "$1", pq.QuoteLiteral("{event-7}"), "$2", "true")

@@ -140,7 +140,7 @@ func TestOperatorEditsHowAnEventIsSentAndNeverItsRow(t *testing.T) {
 		keyed(t, db, "a", "head", "follower")
 		park(t, db, "head", "quarantined", true)
 		park(t, db, "follower", "blocked", true)
-		events0 := scanOne[string](t, db, "select string_agg(o::text, ';' order by position) from millrace.outbox o")
+		events0 := testkit.Scan[string](t, db, "select string_agg(o::text, ';' order by position) from millrace.outbox o")
 		blue, odd := "blue", `"\ ü`
 		do := oneChange(t)
 		text := func(s string) *string { return &s }
@@ -171,7 +171,7 @@ func TestOperatorEditsHowAnEventIsSentAndNeverItsRow(t *testing.T) {
 		c = do(o.Edit(t.Context(), outbox.Edit{Topic: "elsewhere"}, events("follower")))
 		require.NoError(t, c.Err)
 		require.Equal(t, "blocked blocks 4 r1 elsewhere", row(t, db, "follower"))
-		require.Equal(t, events0, scanOne[string](t, db, "select string_agg(o::text, ';' order by position) from millrace.outbox o"))
+		require.Equal(t, events0, testkit.Scan[string](t, db, "select string_agg(o::text, ';' order by position) from millrace.outbox o"))
 	})
 }
 
@@ -265,10 +265,10 @@ func TestOperatorWritesAuditAndVersionWithEveryChangeOrNothing(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, operate())
 		require.Equal(t, n+2, controlVersion(t, db))
-		require.Equal(t, n+1, scanOne[int](t, db, "select count(*) from millrace.audit where actor = 'ann' and reason = 'mended'"))
+		require.Equal(t, n+1, testkit.Scan[int](t, db, "select count(*) from millrace.audit where actor = 'ann' and reason = 'mended'"))
 	}
 	require.Equal(t, "outbox.retry outbox.skip outbox.edit outbox.assign outbox.discard outbox.pause outbox.resume",
-		scanOne[string](t, db, "select string_agg(action, ' ' order by id) from millrace.audit"))
+		testkit.Scan[string](t, db, "select string_agg(action, ' ' order by id) from millrace.audit"))
 	d, err := o.Show(t.Context(), "head", false)
 	require.NoError(t, err)
 	require.Len(t, d.Audit, 5)
@@ -297,7 +297,7 @@ func TestOperatorsOnOneEventTakeTurns(t *testing.T) {
 			results <- changes[0]
 		}()
 	}
-	waitForLocks(t, db, operators)
+	testkit.AwaitLocks(t, db, operators)
 	require.NoError(t, tx.Rollback())
 	discarded := 0
 	for range operators {
@@ -309,15 +309,8 @@ func TestOperatorsOnOneEventTakeTurns(t *testing.T) {
 	}
 	require.Equal(t, 1, discarded)
 	require.Equal(t, "discarded 4 r1", row(t, db, "a1"))
-	require.Equal(t, 1, scanOne[int](t, db, "select count(*) from millrace.audit"))
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.audit"))
 	require.Equal(t, 2, controlVersion(t, db))
-}
-
-func waitForLocks(t *testing.T, db *sql.DB, n int) {
-	t.Helper()
-	require.Eventually(t, func() bool {
-		return scanOne[int](t, db, "select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'") == n
-	}, time.Minute, 5*time.Millisecond)
 }
 
 // An operation that waited for a relay must see the relay's changes.
@@ -343,14 +336,14 @@ func TestOperatorThatComesTooLateIsTold(t *testing.T) {
 				changes, _ := o.Discard(context.Background(), op)
 				done <- changes
 			}()
-			waitForLocks(t, db, 1)
+			testkit.AwaitLocks(t, db, 1)
 			require.NoError(t, tx.Commit())
 			changes := <-done
 			require.Len(t, changes, 1)
 			require.ErrorIs(t, changes[0].Err, outbox.ErrNotParked)
 			require.ErrorContains(t, changes[0].Err, "sent")
 			require.Equal(t, 1, controlVersion(t, db))
-			require.Zero(t, scanOne[int](t, db, "select count(*) from millrace.audit"))
+			require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.audit"))
 		})
 	}
 }
@@ -525,9 +518,9 @@ func TestRecordsAreWhatIsSentAlsoOnceTheEditedRowIsGone(t *testing.T) {
 		require.Equal(t, []string{"elsewhere", "green", "blue", ""}, []string{
 			parked.Topic, parked.Message.Metadata["colour"], parked.Message.Metadata["odd"], parked.Message.Metadata[event.TypeKey],
 		})
-		exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, topic, claim_version)
+		testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, topic, claim_version)
 			values ($1, $2 >> 10, array[$2::bigint], '{0}', '{0}', '{1}', 'elsewhere', 1)`, shard, second)
-		exec(t, db, `delete from millrace.outbox_parked`)
+		testkit.Exec(t, db, `delete from millrace.outbox_parked`)
 		unedited, sent := read()
 		require.Equal(t, parked.Topic, sent.Topic)
 		require.Equal(t, parked.Message.Metadata, sent.Message.Metadata)

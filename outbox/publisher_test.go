@@ -37,17 +37,10 @@ func newPublisher(t testing.TB, tx *sql.Tx) *outbox.Publisher {
 	return publisher
 }
 
-// scanOne returns the one value of a query.
-func scanOne[T any](t testing.TB, db *sql.DB, query string, args ...any) (v T) {
-	t.Helper()
-	require.NoError(t, db.QueryRow(query, args...).Scan(&v), query)
-	return v
-}
-
 // writtenIDs are the event_ids in the outbox in position order.
 func writtenIDs(t testing.TB, db *sql.DB) string {
 	t.Helper()
-	return scanOne[string](t, db, "select coalesce(string_agg(event_id, ' ' order by position), '') from millrace.outbox")
+	return testkit.Scan[string](t, db, "select coalesce(string_agg(event_id, ' ' order by position), '') from millrace.outbox")
 }
 
 // eachDriver runs a test through lib/pq and through pgx.
@@ -95,11 +88,11 @@ func TestPayloadBytesAreKept(t *testing.T) {
 			write(t, db, func(p *outbox.Publisher) error { return publish(p, msgs...) })
 			for i, payload := range payloads {
 				id := fmt.Sprint(form, i)
-				isNull := scanOne[bool](t, db, "select payload is null from millrace.outbox where event_id = $1", id)
+				isNull := testkit.Scan[bool](t, db, "select payload is null from millrace.outbox where event_id = $1", id)
 				require.Equal(t, payload == nil, isNull)
 				if !isNull {
 					hash := sha256.Sum256(payload)
-					require.Equal(t, hash[:], scanOne[[]byte](t, db, "select sha256(payload) from millrace.outbox where event_id = $1", id))
+					require.Equal(t, hash[:], testkit.Scan[[]byte](t, db, "select sha256(payload) from millrace.outbox where event_id = $1", id))
 				}
 				msg, err := outbox.ReadBack(t.Context(), db, id)
 				require.NoError(t, err)
@@ -159,7 +152,7 @@ func TestRefusalNamesAllThatIsWrongAndSparesTheTransaction(t *testing.T) {
 				}))
 			})
 		}
-		require.Equal(t, 25, scanOne[int](t, db, "select count(*) from millrace.outbox"), "nothing but what came after a refusal")
+		require.Equal(t, 25, testkit.Scan[int](t, db, "select count(*) from millrace.outbox"), "nothing but what came after a refusal")
 	})
 }
 
@@ -185,7 +178,7 @@ func TestMessageWithoutEventIDIsKnownByItsUUID(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, message.Metadata{"name": "OrderPaid", "event_id": "the-uuid"}, got.Metadata, "and no other key is made up")
 	require.Equal(t, message.Metadata{"name": "OrderPaid"}, msg.Metadata, "the caller's message is not changed")
-	require.Equal(t, "OrderPaid", scanOne[string](t, db, "select event_type from millrace.outbox"))
+	require.Equal(t, "OrderPaid", testkit.Scan[string](t, db, "select event_type from millrace.outbox"))
 }
 
 func TestRollbackLeavesNoEvent(t *testing.T) {
@@ -198,7 +191,7 @@ func TestRollbackLeavesNoEvent(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, newPublisher(t, tx).Publish("a-topic-never-used-before", named("a")))
 		require.NoError(t, tx.Rollback())
-		require.Zero(t, scanOne[int](t, db, "select count(*) from orders"))
+		require.Zero(t, testkit.Scan[int](t, db, "select count(*) from orders"))
 		require.Empty(t, writtenIDs(t, db))
 	})
 }
@@ -215,8 +208,8 @@ func TestMissingTablesAreNamedAndNothingIsCommitted(t *testing.T) {
 		})
 		require.ErrorIs(t, err, outbox.ErrNotMigrated)
 		require.ErrorContains(t, err, "millrace migrate up")
-		require.Zero(t, scanOne[int](t, db, "select count(*) from orders"))
-		require.False(t, scanOne[bool](t, db, "select to_regnamespace('millrace') is not null"), "no tables behind the caller's back")
+		require.Zero(t, testkit.Scan[int](t, db, "select count(*) from orders"))
+		require.False(t, testkit.Scan[bool](t, db, "select to_regnamespace('millrace') is not null"), "no tables behind the caller's back")
 		require.ErrorIs(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
 			_, err := outbox.NextVersion(ctx, tx, "order", "1")
 			return err
@@ -254,7 +247,7 @@ func TestPublishNothingIsNoStatement(t *testing.T) {
 			_, err = tx.Exec("insert into orders values (1)")
 			return err
 		}))
-		require.Equal(t, 1, scanOne[int](t, db, "select count(*) from orders"))
+		require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from orders"))
 	})
 }
 
@@ -267,7 +260,7 @@ func TestTopicsWithSimilarNamesStayApart(t *testing.T) {
 		})
 	}
 	for _, topic := range topics {
-		require.Equal(t, "in "+topic, scanOne[string](t, db, "select string_agg(event_id, ' ') from millrace.outbox where topic = $1", topic))
+		require.Equal(t, "in "+topic, testkit.Scan[string](t, db, "select string_agg(event_id, ' ') from millrace.outbox where topic = $1", topic))
 	}
 }
 
@@ -533,9 +526,9 @@ func TestWatermillsDelaySchedulesAnEvent(t *testing.T) {
 		return publisher.Publish("orders", until, zero, own, event.New("a", nil, event.WithID("for"), event.Meta(delay.DelayedForKey, "1h")))
 	}))
 	for _, id := range []string{"until", "own", "for"} {
-		require.WithinDuration(t, inAnHour, scanOne[time.Time](t, db, "select deliver_at from millrace.outbox where event_id = $1", id), time.Minute, id)
+		require.WithinDuration(t, inAnHour, testkit.Scan[time.Time](t, db, "select deliver_at from millrace.outbox where event_id = $1", id), time.Minute, id)
 	}
-	require.Equal(t, "zero", scanOne[string](t, db, "select event_id from millrace.outbox where deliver_at is null"))
+	require.Equal(t, "zero", testkit.Scan[string](t, db, "select event_id from millrace.outbox where deliver_at is null"))
 }
 
 func TestMaxRowsAtItsDocumentedLimit(t *testing.T) {

@@ -77,11 +77,11 @@ func TestTheTimeARenewalTakesIsNotAddedToTheLease(t *testing.T) {
 	defer gate.Rollback() //nolint:errcheck // the end of the test
 	_, err = gate.ExecContext(t.Context(), `select pg_advisory_xact_lock(7)`)
 	require.NoError(t, err)
-	run(t, db, `create or replace function millrace.clock() returns timestamptz language plpgsql volatile as $$ begin
+	testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language plpgsql volatile as $$ begin
 		perform pg_advisory_xact_lock_shared(7); return clock_timestamp(); end $$`)
 	ended := make(chan error, 1)
 	go func() { ended <- k.tick(context.Background()) }()
-	waiting(t, db, 1)
+	testkit.AwaitLocks(t, db, 1)
 	asked := time.Now() // at the latest
 	require.NoError(t, gate.Rollback())
 	<-k.updates
@@ -135,7 +135,7 @@ func TestALeaseThatHasEndedIsNotRenewed(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, c.Renewed)
 	require.Len(t, c.Mine, 64)
-	run(t, db, `update millrace.outbox_relay set lease_until = millrace.clock() - interval '1 ms'`)
+	testkit.Exec(t, db, `update millrace.outbox_relay set lease_until = millrace.clock() - interval '1 ms'`)
 	c, err = r.Renew(t.Context(), []string{})
 	require.NoError(t, err)
 	require.False(t, c.Renewed)

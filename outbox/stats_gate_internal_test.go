@@ -42,7 +42,7 @@ func TestALoopThatWaitsForTheDatabaseIsAlive(t *testing.T) {
 	_, err = s.Subscribe(context.Background(), "outbox")
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return s.Stats().Registered }, time.Minute, 10*time.Millisecond)
-	run(t, db, `update millrace.outbox_relay set lease_until = millrace.clock()`)
+	testkit.Exec(t, db, `update millrace.outbox_relay set lease_until = millrace.clock()`)
 	require.NoError(t, cut.Close())
 	require.Eventually(t, func() bool { return !s.Stats().Registered && s.Stats().LeaseLosses > 0 }, time.Minute, 10*time.Millisecond)
 	errors := s.Stats().DatabaseErrors

@@ -32,18 +32,6 @@ func subscribe(t *testing.T, s *outbox.Subscriber, err error) <-chan *message.Me
 	return messages
 }
 
-func receive(t *testing.T, messages <-chan *message.Message) *message.Message {
-	t.Helper()
-	select {
-	case msg, open := <-messages:
-		require.True(t, open)
-		return msg
-	case <-time.After(30 * time.Second):
-		require.Fail(t, "nothing is emitted")
-		return nil
-	}
-}
-
 func insertOrders(t *testing.T, db *sql.DB, key string, from, to int) {
 	t.Helper()
 	for n := from; n <= to; n++ {
@@ -94,20 +82,20 @@ func TestAnAcknowledgedCarrierWithoutReportsSettlesNothing(t *testing.T) {
 	s, err := outbox.NewBatchSubscriber(db, quickConfig(), nil)
 	carriers := subscribe(t, s, err)
 	for range 3 {
-		carrier := receive(t, carriers)
+		carrier := testkit.Receive(t, carriers)
 		b, err := s.Resolve(carrier)
 		require.NoError(t, err)
 		require.Equal(t, 3, b.Len())
 		carrier.Ack()
 	}
 	require.Equal(t, 3, unsettled(t, db))
-	carrier := receive(t, carriers)
+	carrier := testkit.Receive(t, carriers)
 	b, err := s.Resolve(carrier)
 	require.NoError(t, err)
 	b.Report(0, event.Receipt{}, nil) // the first of three, and then the carrier is lost
 	carrier.Nack()
 
-	carrier = receive(t, carriers)
+	carrier = testkit.Receive(t, carriers)
 	b, err = s.Resolve(carrier)
 	require.NoError(t, err)
 	require.Equal(t, 2, b.Len())
@@ -124,7 +112,7 @@ func TestACarrierThatNamesNoLiveBatchIsRefused(t *testing.T) {
 	insertOrders(t, db, "a", 1, 1)
 	s, err := outbox.NewBatchSubscriber(db, quickConfig(), nil)
 	carriers := subscribe(t, s, err)
-	carrier := receive(t, carriers)
+	carrier := testkit.Receive(t, carriers)
 	_, err = s.Resolve(message.NewMessage("stranger", nil))
 	require.ErrorIs(t, err, outbox.ErrUnknownBatch)
 	b, err := s.Resolve(carrier.Copy())
@@ -134,12 +122,12 @@ func TestACarrierThatNamesNoLiveBatchIsRefused(t *testing.T) {
 	require.Equal(t, "a-1", msg.UUID)
 	carrier.Nack()
 
-	again := receive(t, carriers)
+	again := testkit.Receive(t, carriers)
 	_, err = s.Resolve(carrier)
 	require.ErrorIs(t, err, outbox.ErrUnknownBatch, "it has ended")
 	b.Report(0, event.Receipt{}, nil)
 	again.Ack()
-	receive(t, carriers).Nack()
+	testkit.Receive(t, carriers).Nack()
 	require.Equal(t, 1, unsettled(t, db), "a report on a batch that has ended counts for nothing")
 }
 
@@ -202,11 +190,11 @@ func TestANackedEnvelopeComesAgainBeforeWhatIsBehindIt(t *testing.T) {
 	for n := 1; n <= 3; n++ {
 		want := fmt.Sprintf("a-%d", n)
 		for range 3 {
-			msg := receive(t, envelopes)
+			msg := testkit.Receive(t, envelopes)
 			require.Contains(t, string(msg.Payload), want)
 			msg.Nack()
 		}
-		msg := receive(t, envelopes)
+		msg := testkit.Receive(t, envelopes)
 		require.Contains(t, string(msg.Payload), want)
 		select {
 		case <-envelopes:

@@ -96,7 +96,7 @@ func TestInTxDoesNotTrustAServerThatIsGoingDown(t *testing.T) {
 			_, err := db.Exec("select pg_terminate_backend($1)", pid)
 			require.NoError(t, err)
 			require.Eventually(t, func() bool {
-				return scanOne[int](t, db, "select count(*) from pg_stat_activity where pid = $1", pid) == 0
+				return testkit.Scan[int](t, db, "select count(*) from pg_stat_activity where pid = $1", pid) == 0
 			}, testTimeout, pollInterval)
 			return nil
 		})
@@ -132,7 +132,7 @@ func TestLostAnswerToCommitMakesNoSecondEvent(t *testing.T) {
 					require.NoError(t, operation())
 				}
 				require.Equal(t, "a", writtenIDs(t, direct))
-				require.Equal(t, 1, scanOne[int](t, direct, "select version from millrace.aggregate_version"))
+				require.Equal(t, 1, testkit.Scan[int](t, direct, "select version from millrace.aggregate_version"))
 			})
 		}
 	}
@@ -230,7 +230,7 @@ func (p *proxy) serve(client net.Conn) {
 func waitForLock(t testing.TB, db *sql.DB) {
 	t.Helper()
 	require.Eventually(t, func() bool {
-		return scanOne[int](t, db, `select count(*) from pg_stat_activity
+		return testkit.Scan[int](t, db, `select count(*) from pg_stat_activity
 			where datname = current_database() and wait_event_type = 'Lock'`) > 0
 	}, testTimeout, pollInterval)
 }
@@ -275,8 +275,8 @@ func TestLookupTellsWhereTheEventIs(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, outcome.Committed)
 		require.Equal(t, "orders", outcome.Topic)
-		require.Equal(t, scanOne[int64](t, db, "select position from millrace.outbox"), outcome.Position)
-		require.Equal(t, scanOne[int](t, db, "select shard from millrace.outbox"), outcome.Shard)
+		require.Equal(t, testkit.Scan[int64](t, db, "select position from millrace.outbox"), outcome.Position)
+		require.Equal(t, testkit.Scan[int](t, db, "select shard from millrace.outbox"), outcome.Shard)
 		require.False(t, outcome.CreatedAt.IsZero())
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -120,7 +121,7 @@ func TestUpdateVersionedLetsOneOfTwoWritersThrough(t *testing.T) {
 		waitForLock(t, db)
 		require.NoError(t, first.Commit())
 		require.ErrorIs(t, <-second, outbox.ErrVersionConflict)
-		require.Equal(t, 2, scanOne[int](t, db, "select version from orders where id = 1"))
+		require.Equal(t, 2, testkit.Scan[int](t, db, "select version from orders where id = 1"))
 
 		require.NoError(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
 			require.ErrorIs(t, update(ctx, tx, 1), outbox.ErrVersionConflict)

@@ -67,5 +67,5 @@ func TestTwoPhaseCommitWorksWithTheWakeUpSwitchedOff(t *testing.T) {
 	_, err = db.Exec(`commit prepared 'a'`)
 	require.NoError(t, err)
 	s, err := outbox.NewSubscriber(db, quickConfig(), nil)
-	receive(t, subscribe(t, s, err)).Ack()
+	testkit.Receive(t, subscribe(t, s, err)).Ack()
 }

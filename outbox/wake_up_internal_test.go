@@ -58,14 +58,14 @@ func insertIn(t *testing.T, tx *sql.Tx, id string) {
 
 func bucketLocks(t *testing.T, db *sql.DB) int {
 	t.Helper()
-	return one[int](t, db, `select count(*) from pg_locks where locktype = 'advisory'
+	return testkit.Scan[int](t, db, `select count(*) from pg_locks where locktype = 'advisory'
 		and database = (select oid from pg_database where datname = current_database())
 		and classid = 'millrace.outbox'::regclass::oid`)
 }
 
 func setClock(t *testing.T, db *sql.DB, time string) {
 	t.Helper()
-	run(t, db, `create or replace function millrace.clock() returns timestamptz language sql volatile as $$ select `+time+` $$`)
+	testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language sql volatile as $$ select `+time+` $$`)
 }
 
 func TestAnEventWakesTheRelayWhenItCommits(t *testing.T) {
@@ -144,7 +144,7 @@ func TestALostConnectionIsReplacedAndSaidOnce(t *testing.T) {
 	l := listen(t, dsn, func(l *listener) { l.logger = logger })
 	insertEvents(t, db, 1)
 	hear(t, l)
-	run(t, db, `select pg_terminate_backend(pid) from pg_stat_activity where datname = current_database() and application_name = 'millrace wake-up'`)
+	testkit.Exec(t, db, `select pg_terminate_backend(pid) from pg_stat_activity where datname = current_database() and application_name = 'millrace wake-up'`)
 	hear(t, l) // it is back, and something may have been missed
 	require.Len(t, logger.Captured()[watermill.ErrorLogLevel], 1)
 	require.Len(t, logger.Captured()[watermill.InfoLogLevel], 1)
@@ -160,7 +160,7 @@ func TestAConnectionThatFallsSilentIsNoticed(t *testing.T) {
 	proxy := newSilentProxy(t, dsn)
 	l := listen(t, proxy.url, func(l *listener) { l.probeInterval, l.answerBound = 20*time.Millisecond, time.Second })
 	require.Eventually(t, func() bool {
-		return one[bool](t, db, `select exists (select from pg_stat_activity where datname = current_database()
+		return testkit.Scan[bool](t, db, `select exists (select from pg_stat_activity where datname = current_database()
 			and application_name = 'millrace wake-up' and query = '')`)
 	}, time.Minute, 5*time.Millisecond, "it is probed, and the probe is answered")
 	proxy.silence()

@@ -59,6 +59,6 @@ func TestARelayWithoutDirectURLPolls(t *testing.T) {
 	s, err := outbox.NewSubscriber(db, quickConfig(), nil)
 	messages := subscribe(t, s, err)
 	insertOrder(t, db, "a", 1)
-	receive(t, messages).Ack()
+	testkit.Receive(t, messages).Ack()
 	require.Zero(t, listeners(t, db))
 }

@@ -28,12 +28,6 @@ func newService(t *testing.T) (*orders.Service, *sql.DB) {
 	return orders.NewService(db, publisher, outbox.Tables{}, "orders"), db
 }
 
-func count(t *testing.T, db *sql.DB, query string) (n int) {
-	t.Helper()
-	require.NoError(t, db.QueryRowContext(t.Context(), query).Scan(&n))
-	return n
-}
-
 func TestRefusals(t *testing.T) {
 	service, _ := newService(t)
 	create := orders.Operation{ID: "1", Kind: orders.Create, OrderID: "a", Customer: "c", SKU: "sku-1", Quantity: 1, AmountCents: 100, Currency: "EUR"}
@@ -72,10 +66,10 @@ func TestAnUnknownCurrencyIsPermanentUntilItIsAccepted(t *testing.T) {
 	err := project()
 	require.ErrorIs(t, err, orders.ErrUnknownCurrency)
 	require.True(t, event.IsPermanent(err))
-	require.Zero(t, count(t, db, "select count(*) from millrace_demo.effect"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace_demo.effect"))
 	require.NoError(t, orders.AcceptCurrency(t.Context(), db, orders.UnknownCurrency))
 	require.NoError(t, project())
-	require.Equal(t, 1, count(t, db, "select count(*) from millrace_demo.effect"))
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace_demo.effect"))
 }
 
 func TestAGeneratedFileReadsBack(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
@@ -44,7 +45,7 @@ func claimAll(t *testing.T, r *Register, dead ...string) map[int16]*engine.Shard
 // insertEvents writes events, id-1 and so on, under keys of their own.
 func insertEvents(t *testing.T, db *sql.DB, n int) {
 	t.Helper()
-	run(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload)
 		select 'id-' || n, 'orders', 'key-' || n, 'payload' from generate_series(1, $1) n`, n)
 }
 
@@ -64,21 +65,9 @@ func items(t *testing.T, db *sql.DB, shards map[int16]*engine.Shard) (items []*e
 	return items
 }
 
-func run(t *testing.T, db *sql.DB, statement string, args ...any) {
-	t.Helper()
-	_, err := db.ExecContext(context.Background(), statement, args...)
-	require.NoError(t, err)
-}
-
-func one[T any](t *testing.T, db *sql.DB, query string, args ...any) (value T) {
-	t.Helper()
-	require.NoError(t, db.QueryRowContext(context.Background(), query, args...).Scan(&value))
-	return value
-}
-
 func receiptCount(t *testing.T, db *sql.DB) int {
 	t.Helper()
-	return one[int](t, db, `select count(*) from millrace.outbox_receipt`)
+	return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_receipt`)
 }
 
 // plan is a read of all the shards.
@@ -102,7 +91,7 @@ func ids(items []*engine.Item) []string {
 
 func promote(t *testing.T, db *sql.DB) {
 	t.Helper()
-	run(t, db, fmt.Sprintf(`create or replace function millrace.anchor() returns text language sql volatile as $$ select '%s' $$`, uuid.NewString()))
+	testkit.Exec(t, db, fmt.Sprintf(`create or replace function millrace.anchor() returns text language sql volatile as $$ select '%s' $$`, uuid.NewString()))
 }
 
 // adopt gives an engine a shard, as a claim does.
@@ -141,7 +130,7 @@ func duringTakeover(t *testing.T, db *sql.DB, owner *Register, write func() (min
 		mine, err := write()
 		answers <- answer{mine, err}
 	}()
-	waiting(t, db, 1)
+	testkit.AwaitLocks(t, db, 1)
 	require.NoError(t, tx.Commit())
 	got := <-answers
 	require.NoError(t, got.err)
@@ -150,14 +139,6 @@ func duringTakeover(t *testing.T, db *sql.DB, owner *Register, write func() (min
 
 func (r Reader) read(ctx context.Context, p engine.ReadPlan) (engine.ReadResult, error) {
 	return r.Plan(p)(ctx)
-}
-
-// waiting waits until n sessions of the database wait for a lock.
-func waiting(t *testing.T, db *sql.DB, n int) {
-	t.Helper()
-	require.Eventually(t, func() bool {
-		return one[int](t, db, `select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`) == n
-	}, time.Minute, 5*time.Millisecond, "nobody waits for a lock")
 }
 
 var someTime = time.Unix(1_000_000, 0)

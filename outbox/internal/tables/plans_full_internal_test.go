@@ -63,23 +63,23 @@ func TestNoHotStatementReadsOrSortsTheWholeTable(t *testing.T) {
 func load(t *testing.T, db *sql.DB, n int, xid string) {
 	t.Helper()
 	restore := dropIndexes(t, db)
-	run(t, db, fmt.Sprintf(`insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, event_type, partition_key, payload, xid)
+	testkit.Exec(t, db, fmt.Sprintf(`insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, event_type, partition_key, payload, xid)
 		select 'event-' || n, 'orders', 'order', mod(n, 10000), n / 10000 + 1, 'order.changed', mod(n, 10000), decode(repeat('00', 100), 'hex'), %s
 		  from generate_series(1, %d) n`, xid, n))
-	run(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+	testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		select shard, position >> 10, array[position], array[-1], array[-1], array[1], 1 from millrace.outbox where position <= $1`, n-backlogRows)
 	restore()
-	run(t, db, `insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, state, blocks, due_at)
+	testkit.Exec(t, db, `insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, state, blocks, due_at)
 		select shard, position, event_id, topic, partition_key, case mod(position, 3) when 0 then 'scheduled' else 'blocked' end,
 		       mod(position, 3) > 0, case mod(position, 3) when 0 then now() end
 		  from millrace.outbox where position between 10001 and 20000`)
-	run(t, db, `delete from millrace.outbox_receipt_batch where positions[1] between 10001 and 20000`)
-	run(t, db, `vacuum analyze millrace.outbox, millrace.outbox_receipt_batch, millrace.outbox_parked`)
-	run(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until)
+	testkit.Exec(t, db, `delete from millrace.outbox_receipt_batch where positions[1] between 10001 and 20000`)
+	testkit.Exec(t, db, `vacuum analyze millrace.outbox, millrace.outbox_receipt_batch, millrace.outbox_parked`)
+	testkit.Exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until)
 		select gen_random_uuid(), 'relay', 10000, millrace.clock() + interval '1 h' from generate_series(1, 3)`)
-	run(t, db, `update millrace.outbox_shard s set relay_id = r.relay_id, claim_id = gen_random_uuid(), claim_version = 1
+	testkit.Exec(t, db, `update millrace.outbox_shard s set relay_id = r.relay_id, claim_id = gen_random_uuid(), claim_version = 1
 		   from (select relay_id, row_number() over () - 1 as n from millrace.outbox_relay) r where mod(s.shard, 3) = r.n`)
-	run(t, db, `analyze millrace.outbox_relay, millrace.outbox_shard`)
+	testkit.Exec(t, db, `analyze millrace.outbox_relay, millrace.outbox_shard`)
 }
 
 // dropIndexes drops the indexes of the big tables to speed up loading. It returns a function that recreates them.
@@ -103,11 +103,11 @@ func dropIndexes(t *testing.T, db *sql.DB) (restore func()) {
 	require.NoError(t, rows.Err())
 	require.Len(t, drops, 5)
 	for _, statement := range drops {
-		run(t, db, statement)
+		testkit.Exec(t, db, statement)
 	}
 	return func() {
 		for _, statement := range makes {
-			run(t, db, statement)
+			testkit.Exec(t, db, statement)
 		}
 	}
 }
@@ -124,18 +124,18 @@ func hotStatements(t *testing.T, db *sql.DB, end int64) []statement {
 		from, open, begin, window = append(from, end-backlogRows), append(open, engine.Unbounded), append(begin, 0), append(window, engine.ResumeWindow)
 		snapshots, versions = append(snapshots, "900:900:"), append(versions, 1)
 		all, none, topics, held, well = append(all, ""), append(none, ""), append(topics, "orders"), append(held, "orders,refunds"), append(well, true)
-		claims = append(claims, one[string](t, db, `select claim_id from millrace.outbox_shard where shard = $1`, n))
+		claims = append(claims, testkit.Scan[string](t, db, `select claim_id from millrace.outbox_shard where shard = $1`, n))
 	}
 	last := make([]int64, len(shards))
 	for n := range last {
 		last[n] = end
 	}
-	relay := one[string](t, db, `select relay_id from millrace.outbox_relay limit 1`)
-	anchor := one[string](t, db, `select millrace.anchor()`)
-	now := one[string](t, db, `select pg_current_snapshot()::text`)
-	xmax := one[string](t, db, `select pg_snapshot_xmax(pg_current_snapshot())::text`)
+	relay := testkit.Scan[string](t, db, `select relay_id from millrace.outbox_relay limit 1`)
+	anchor := testkit.Scan[string](t, db, `select millrace.anchor()`)
+	now := testkit.Scan[string](t, db, `select pg_current_snapshot()::text`)
+	xmax := testkit.Scan[string](t, db, `select pg_snapshot_xmax(pg_current_snapshot())::text`)
 	// A snapshot with transactions in progress, none of which has written events.
-	busy := []string{one[string](t, db, `select format('%s:%s:%s,%s,%s', x - 30, x, x - 30, x - 20, x - 10) from (select $1::bigint as x) x`, xmax)}
+	busy := []string{testkit.Scan[string](t, db, `select format('%s:%s:%s,%s,%s', x - 30, x, x - 30, x - 20, x - 10) from (select $1::bigint as x) x`, xmax)}
 
 	acked := struct {
 		of, positions, unknown, attempts []int64

@@ -19,23 +19,23 @@ import (
 func TestResumingPassesOverWhatHasAReceiptInWindows(t *testing.T) {
 	db := testkit.Migrated(t)
 	const window, events = 5_000, 11_000
-	run(t, db, `insert into millrace.outbox (event_id, topic, partition_key)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key)
 		select 'id-' || n, 'orders', 'key' from generate_series(1, $1) n`, events)
-	run(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+	testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		select shard, position >> 10, array[position], array[-1], array[-1], array[1], 1 from millrace.outbox where position not in (7, 6000, 7000, $1)`, events)
-	run(t, db, `insert into millrace.outbox_parked (shard, position, event_id, topic, state, blocks)
+	testkit.Exec(t, db, `insert into millrace.outbox_parked (shard, position, event_id, topic, state, blocks)
 		select shard, position, event_id, topic, 'discarded', false from millrace.outbox where position = 7000`)
 	shards := claimAll(t, enterRelay(t, db))
-	n := one[int16](t, db, `select min(shard) from millrace.outbox`)
+	n := testkit.Scan[int16](t, db, `select min(shard) from millrace.outbox`)
 	e := testEngine()
 	e.Window = window
 	adopt(e, shards[n].Token, shards[n].Main.Read, shards[n].Main.ResumeTo)
 	require.EqualValues(t, events-1, e.Shards[n].Main.ResumeTo, "up to the highest position that has a receipt")
 	// A receipt that came later, below that: passed over.
-	run(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version) values ($1, 0, '{7}', '{-1}', '{-1}', '{1}', 1)`, n)
-	run(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('new', 'orders', 'key')`)
+	testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version) values ($1, 0, '{7}', '{-1}', '{-1}', '{1}', 1)`, n)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('new', 'orders', 'key')`)
 
-	reader := NewReader(db, nil, postgres.DefaultSchema, one[string](t, db, `select millrace.anchor()`))
+	reader := NewReader(db, nil, postgres.DefaultSchema, testkit.Scan[string](t, db, `select millrace.anchor()`))
 	var sent []string
 	reads := 0
 	for more := true; more; reads++ {
@@ -70,17 +70,17 @@ func settleAll(e *engine.Engine) {
 // The plan is made once, perhaps while the tables are empty and known to be, and has to do when they have grown.
 func TestPlanMadeWhileTheTablesWereEmptyReadsNoWholeTable(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
-	run(t, db, `vacuum analyze millrace.outbox, millrace.outbox_receipt_batch, millrace.outbox_parked`)
+	testkit.Exec(t, db, `vacuum analyze millrace.outbox, millrace.outbox_receipt_batch, millrace.outbox_parked`)
 	own, err := NewDirect(dsn, nil)
 	require.NoError(t, err)
 	defer own.Close()
-	require.Equal(t, "off", one[string](t, own.db, "show jit"), "compiling takes longer than running")
+	require.Equal(t, "off", testkit.Scan[string](t, own.db, "show jit"), "compiling takes longer than running")
 	args := literals(t, []any{[]int64{1}, []int64{0}, []int64{1}, []string{"1:1:"}, []int64{10}, []int64{engine.ResumeWindow}, 1 << 30, engine.LateLimit, rangeLimit,
 		[]string{""}, []string{""}, []int64{0}, 1 << 30})
-	run(t, own.db, "prepare trap as "+loadSQL(readSQL, postgres.DefaultSchema))
-	run(t, own.db, "execute trap("+args+")")
+	testkit.Exec(t, own.db, "prepare trap as "+loadSQL(readSQL, postgres.DefaultSchema))
+	testkit.Exec(t, own.db, "execute trap("+args+")")
 	insertEvents(t, db, 1000)
-	run(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version) select shard, position >> 10, array[position], array[-1], array[-1], array[1], 1 from millrace.outbox`)
+	testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version) select shard, position >> 10, array[position], array[-1], array[-1], array[1], 1 from millrace.outbox`)
 	rows, err := own.db.QueryContext(t.Context(), "explain execute trap("+args+")")
 	require.NoError(t, err)
 	defer rows.Close()

@@ -17,7 +17,7 @@ import (
 // A second statement fetches events that exceed their share of memory. They keep their order and their exact bytes.
 func TestLargeEventsKeepTheirPlacesAmongSmallOnes(t *testing.T) {
 	db := testkit.Migrated(t)
-	run(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload, metadata)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload, metadata)
 		select 'event-' || n, 'orders', 'key', case when n % 7 > 0 then decode(repeat(md5(n::text), case n % 3 when 0 then 5000 else 1 end), 'hex') end,
 		       case n % 5 when 0 then jsonb_build_object('k', (select string_agg(md5(n || '-' || k), '') from generate_series(1, 1500) k)) else '{}' end
 		  from generate_series(1, 60) n`)
@@ -25,7 +25,7 @@ func TestLargeEventsKeepTheirPlacesAmongSmallOnes(t *testing.T) {
 	for n := range int16(64) {
 		shards[n] = shardAt(n, 0)
 	}
-	reader := NewReader(db, nil, postgres.DefaultSchema, one[string](t, db, `select millrace.anchor()`))
+	reader := NewReader(db, nil, postgres.DefaultSchema, testkit.Scan[string](t, db, `select millrace.anchor()`))
 	read := func(bytes int64) engine.ReadResult {
 		p := plan(shards, 100)
 		p.MaxBytes = bytes
@@ -60,7 +60,7 @@ func TestLargeEventsKeepTheirPlacesAmongSmallOnes(t *testing.T) {
 // or late.
 func TestAReadIsNotSentMoreThanThereIsRoomFor(t *testing.T) {
 	db := testkit.Migrated(t)
-	run(t, db, `insert into millrace.outbox (event_id, topic, payload)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, payload)
 		select 'event-' || n, 'orders', decode(repeat(md5(n::text), 5000), 'hex') from generate_series(1, 20) n`)
 	for name, position := range map[string]int64{"new": 0, "late": 1000} {
 		shards := map[int16]*engine.Shard{}
@@ -69,7 +69,7 @@ func TestAReadIsNotSentMoreThanThereIsRoomFor(t *testing.T) {
 		}
 		p := plan(shards, 100)
 		p.MaxBytes = 300_000
-		reader := NewReader(db, nil, postgres.DefaultSchema, one[string](t, db, `select millrace.anchor()`))
+		reader := NewReader(db, nil, postgres.DefaultSchema, testkit.Scan[string](t, db, `select millrace.anchor()`))
 		res, err := reader.read(t.Context(), p)
 		require.NoError(t, err)
 		require.Len(t, res.Items, 4, name)
@@ -82,7 +82,7 @@ func TestAReadIsNotSentMoreThanThereIsRoomFor(t *testing.T) {
 func TestLargeEventsThatAreGoneFailTheRead(t *testing.T) {
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 1)
-	r := NewReader(db, nil, postgres.DefaultSchema, one[string](t, db, `select millrace.anchor()`))
+	r := NewReader(db, nil, postgres.DefaultSchema, testkit.Scan[string](t, db, `select millrace.anchor()`))
 	gone := &engine.Item{Position: 1000}
 	require.ErrorContains(t, r.readLarge(t.Context(), []*engine.Item{gone}), "gone")
 	r.anchor = "another"
@@ -92,13 +92,13 @@ func TestLargeEventsThatAreGoneFailTheRead(t *testing.T) {
 // In another cluster, as after a restore, the stored frontier means nothing.
 func TestStoredFrontierOfAnotherClusterIsNotTrusted(t *testing.T) {
 	db := testkit.Migrated(t)
-	run(t, db, `update millrace.outbox_shard set frontier_position = 1000, frontier_snapshot = '900:900:', anchor = '1/00000001/0'`)
+	testkit.Exec(t, db, `update millrace.outbox_shard set frontier_position = 1000, frontier_snapshot = '900:900:', anchor = '1/00000001/0'`)
 	insertEvents(t, db, 100)
 	for _, s := range claimAll(t, enterRelay(t, db)) {
 		require.Equal(t, engine.Frontier{Snapshot: "1:1:", Position: 0}, s.Main.Read)
 	}
-	run(t, db, `update millrace.outbox_relay set lease_until = millrace.clock()`)
-	run(t, db, `update millrace.outbox_shard set frontier_position = 1000, frontier_snapshot = '900:900:'`)
+	testkit.Exec(t, db, `update millrace.outbox_relay set lease_until = millrace.clock()`)
+	testkit.Exec(t, db, `update millrace.outbox_shard set frontier_position = 1000, frontier_snapshot = '900:900:'`)
 	for _, s := range claimAll(t, enterRelay(t, db)) {
 		require.Equal(t, engine.Frontier{Snapshot: "900:900:", Position: 1000}, s.Main.Read, "but that of this one is, also after a restart")
 	}
@@ -107,16 +107,16 @@ func TestStoredFrontierOfAnotherClusterIsNotTrusted(t *testing.T) {
 // All shards share one sequence of positions. So the gap between two events of a shard can have any size.
 func TestAGapInPositionsEndsNoReadingWhileATopicIsHeld(t *testing.T) {
 	db := testkit.Migrated(t)
-	run(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('before', 'orders', 'key')`)
-	run(t, db, `select setval('millrace.outbox_position_seq', $1)`, 3*engine.ResumeWindow)
-	run(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('held', 'refunds', 'key'), ('behind', 'orders', 'key')`)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('before', 'orders', 'key')`)
+	testkit.Exec(t, db, `select setval('millrace.outbox_position_seq', $1)`, 3*engine.ResumeWindow)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('held', 'refunds', 'key'), ('behind', 'orders', 'key')`)
 	shards := claimAll(t, enterRelay(t, db))
-	n := one[int16](t, db, `select min(shard) from millrace.outbox`)
+	n := testkit.Scan[int16](t, db, `select min(shard) from millrace.outbox`)
 	e := testEngine()
 	adopt(e, shards[n].Token, shards[n].Main.Read, 0)
-	version := one[int64](t, db, `select version from millrace.outbox_control`)
+	version := testkit.Scan[int64](t, db, `select version from millrace.outbox_control`)
 	e.Obey(engine.Control{Version: version, Pauses: engine.Pauses{Topics: map[string]bool{"refunds": true}}}, someTime)
-	reader := NewReader(db, nil, postgres.DefaultSchema, one[string](t, db, `select millrace.anchor()`))
+	reader := NewReader(db, nil, postgres.DefaultSchema, testkit.Scan[string](t, db, `select millrace.anchor()`))
 	var sent []string
 	for range 10 {
 		p, ok := e.PlanRead()
@@ -136,12 +136,12 @@ func TestAGapInPositionsEndsNoReadingWhileATopicIsHeld(t *testing.T) {
 func TestReadsGoThroughThePoolWhenTheDirectConnectionFails(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	insertEvents(t, db, 10)
-	anchor := one[string](t, db, `select millrace.anchor()`)
+	anchor := testkit.Scan[string](t, db, `select millrace.anchor()`)
 	shards := claimAll(t, enterRelay(t, db))
 	other := testkit.Migrated(t) // a server, or a database, that is not the one
-	wrong := one[string](t, other, `select current_database()`)
+	wrong := testkit.Scan[string](t, other, `select current_database()`)
 	for name, address := range map[string]string{
-		"nobody there": "postgres://u@127.0.0.1:1/d?sslmode=disable", "another database": strings.Replace(dsn, one[string](t, db, `select current_database()`), wrong, 1), "all well": dsn,
+		"nobody there": "postgres://u@127.0.0.1:1/d?sslmode=disable", "another database": strings.Replace(dsn, testkit.Scan[string](t, db, `select current_database()`), wrong, 1), "all well": dsn,
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name == "another database" {
@@ -183,13 +183,13 @@ func TestDirectURLIsNotRepeatedInErrors(t *testing.T) {
 // A read returns exactly the written values, and distinguishes null from empty.
 func TestEventComesBackFromItsRecordToTheByte(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
-	run(t, db, `insert into millrace.outbox (event_id, topic, kind, aggregate_type, aggregate_id, aggregate_version, event_type, event_version, tenant, partition_key, payload, metadata, created_at)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, kind, aggregate_type, aggregate_id, aggregate_version, event_type, event_version, tenant, partition_key, payload, metadata, created_at)
 		values ('full', 'orders', 'command', 'order', 'ключ', 9007199254740993, 'order.paid', 7, 'acme', '', '\x00ff', '{"a": "\u00e9", "b": null}', '2026-01-02 03:04:05.000006Z'),
 		       ('bare', 'orders', 'fact', null, null, null, '', 1, null, null, null, '{}', now()), ('empty', 'orders', 'fact', null, null, null, '', 1, 'acme', 'k', '', '{}', now())`)
 	for _, driver := range []string{"postgres", "pgx"} {
 		db := testkit.Open(t, driver, dsn)
 		read := func(id string) *engine.Item {
-			raw := one[[]byte](t, db, loadSQL(`select record_send(row({{event}})) from {{schema}}.outbox where event_id = $1`, postgres.DefaultSchema), id)
+			raw := testkit.Scan[[]byte](t, db, loadSQL(`select record_send(row({{event}})) from {{schema}}.outbox where event_id = $1`, postgres.DefaultSchema), id)
 			r, err := stored.ReadWire(raw)
 			require.NoError(t, err)
 			i := itemOf(&r)
@@ -197,8 +197,8 @@ func TestEventComesBackFromItsRecordToTheByte(t *testing.T) {
 			return i
 		}
 		i := read("full")
-		require.Equal(t, one[int64](t, db, `select position from millrace.outbox where event_id = 'full'`), i.Position)
-		require.Equal(t, one[int16](t, db, `select shard from millrace.outbox where event_id = 'full'`), i.Event.Shard)
+		require.Equal(t, testkit.Scan[int64](t, db, `select position from millrace.outbox where event_id = 'full'`), i.Position)
+		require.Equal(t, testkit.Scan[int16](t, db, `select shard from millrace.outbox where event_id = 'full'`), i.Event.Shard)
 		i.Event.Shard, i.CreatedAt = 0, i.CreatedAt.UTC()
 		require.JSONEq(t, `{"a": "é", "b": null}`, string(i.Metadata))
 		want := stored.Event{EventID: "full", Topic: "orders", Kind: "command", AggregateType: "order", AggregateID: "ключ", AggregateVersion: 9007199254740993,

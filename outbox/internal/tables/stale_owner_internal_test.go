@@ -33,7 +33,7 @@ func TestReceiptsUnderAnOldTokenAreNotWritten(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEmpty(t, mine)
 	require.Equal(t, 20, receiptCount(t, db))
-	require.Equal(t, 2, one[int](t, db, `select min(claim_version) from millrace.outbox_receipt`))
+	require.Equal(t, 2, testkit.Scan[int](t, db, `select min(claim_version) from millrace.outbox_receipt`))
 }
 
 // A stale owner's frontier must neither be stored nor given back: it may lie ahead of what the new owner has settled.
@@ -50,8 +50,8 @@ func TestFrontiersOfAStaleOwnerAreNotStored(t *testing.T) {
 	}
 	require.NoError(t, settler.Store(t.Context(), ahead))
 	require.NoError(t, settler.Release(t.Context(), ahead))
-	require.Zero(t, one[int](t, db, `select max(frontier_position) from millrace.outbox_shard`))
-	require.Equal(t, 64, one[int](t, db, `select count(*) from millrace.outbox_shard where relay_id = $1`, second.RelayID))
+	require.Zero(t, testkit.Scan[int](t, db, `select max(frontier_position) from millrace.outbox_shard`))
+	require.Equal(t, 64, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_shard where relay_id = $1`, second.RelayID))
 }
 
 // The fence: a receipt that meets an uncommitted takeover waits for it, and then writes nothing.
@@ -82,9 +82,9 @@ func TestEventsOfAStaleOwnerAreNotParked(t *testing.T) {
 		return mine
 	}
 	require.Empty(t, park(old))
-	require.Zero(t, one[int](t, db, `select count(*) from millrace.outbox_parked`))
+	require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked`))
 	require.NotEmpty(t, park(now))
-	require.Equal(t, 20, one[int](t, db, `select count(*) from millrace.outbox_parked`))
+	require.Equal(t, 20, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked`))
 }
 
 // The relay must use the token that its claim returned. A token that is read later may belong to a successor, and would let
@@ -111,14 +111,14 @@ func TestAClaimIsHeldUnderItsOwnTokenWhoeverTookOverSince(t *testing.T) {
 func TestALeaseIsWrittenByTheDatabasesClock(t *testing.T) {
 	for _, shift := range []string{"1 hour", "-1 hour"} {
 		db := testkit.Migrated(t)
-		run(t, db, `create or replace function millrace.clock() returns timestamptz language sql volatile as
+		testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language sql volatile as
 			'select clock_timestamp() + interval ''`+shift+`'''`)
 		r := enterRelay(t, db)
 		for range 2 {
 			c, err := r.Renew(t.Context(), []string{})
 			require.NoError(t, err)
 			require.True(t, c.Renewed)
-			require.True(t, one[bool](t, db, `select lease_until between millrace.clock() and millrace.clock() + interval '1 minute' from millrace.outbox_relay`))
+			require.True(t, testkit.Scan[bool](t, db, `select lease_until between millrace.clock() and millrace.clock() + interval '1 minute' from millrace.outbox_relay`))
 		}
 	}
 }
@@ -146,7 +146,7 @@ func TestClaimDoesNotTakeWhatWasClaimedWhileItWasOnItsWay(t *testing.T) {
 		"shards of a dead relay": func(t *testing.T, db *sql.DB) {
 			r := enterRelay(t, db)
 			claimAll(t, r)
-			run(t, db, `update millrace.outbox_relay set lease_until = clock_timestamp() - interval '1 s' where relay_id = $1`, r.RelayID)
+			testkit.Exec(t, db, `update millrace.outbox_relay set lease_until = clock_timestamp() - interval '1 s' where relay_id = $1`, r.RelayID)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -159,7 +159,7 @@ func TestClaimDoesNotTakeWhatWasClaimedWhileItWasOnItsWay(t *testing.T) {
 			defer gate.Close()
 			_, err = gate.ExecContext(t.Context(), `select pg_advisory_lock(7)`)
 			require.NoError(t, err)
-			run(t, db, `create or replace function millrace.clock() returns timestamptz language plpgsql volatile as $$ begin
+			testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language plpgsql volatile as $$ begin
 				if current_setting('application_name') = 'slow' then perform pg_advisory_xact_lock_shared(7); end if;
 				return clock_timestamp(); end $$`)
 			conn, err := db.Conn(t.Context())
@@ -177,12 +177,12 @@ func TestClaimDoesNotTakeWhatWasClaimedWhileItWasOnItsWay(t *testing.T) {
 				n, _ := result.RowsAffected()
 				taken <- n
 			}()
-			waiting(t, db, 1)
+			testkit.AwaitLocks(t, db, 1)
 			require.Len(t, claimAll(t, quick), 64)
 			_, err = gate.ExecContext(t.Context(), `select pg_advisory_unlock(7)`)
 			require.NoError(t, err)
 			require.Zero(t, <-taken)
-			require.Equal(t, 64, one[int](t, db, `select count(*) from millrace.outbox_shard where relay_id = $1`, quick.RelayID))
+			require.Equal(t, 64, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_shard where relay_id = $1`, quick.RelayID))
 		})
 	}
 }
@@ -208,12 +208,12 @@ func TestReceiptIsNotWrittenForAnotherEventAtThePosition(t *testing.T) {
 	insertEvents(t, db, 2)
 	r := enterRelay(t, db)
 	acked := items(t, db, claimAll(t, r))
-	run(t, db, `update millrace.outbox set event_id = 'another' where event_id = 'id-2'`)
+	testkit.Exec(t, db, `update millrace.outbox set event_id = 'another' where event_id = 'id-2'`)
 	mine, err := NewSettler(db, postgres.DefaultSchema, r.Anchor).Receipts(t.Context(), acked)
 	require.NoError(t, err)
 	require.NotEmpty(t, mine)
 	require.Equal(t, 1, receiptCount(t, db))
-	require.Equal(t, "id-1", one[string](t, db, `select event_id from millrace.outbox_receipt join millrace.outbox using (shard, position)`))
+	require.Equal(t, "id-1", testkit.Scan[string](t, db, `select event_id from millrace.outbox_receipt join millrace.outbox using (shard, position)`))
 }
 
 func TestNothingWorksUnderAnotherIncarnation(t *testing.T) {
@@ -234,15 +234,15 @@ func TestNothingWorksUnderAnotherIncarnation(t *testing.T) {
 	mine, err = quarantine(db, r, acked)
 	require.NoError(t, err)
 	require.Empty(t, mine)
-	require.Zero(t, one[int](t, db, `select count(*) from millrace.outbox_parked`))
+	require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked`))
 	held := []engine.LaneRow{{Token: shards[0].Token, Topic: "orders", Frontier: engine.Frontier{Snapshot: "9:9:", Position: 99}, Held: true, Reason: engine.HoldStalled}}
 	require.NoError(t, NewLaneStore(db, postgres.DefaultSchema, r.Anchor).Write(t.Context(), held, nil))
-	require.Zero(t, one[int](t, db, `select count(*) from millrace.outbox_lane`))
+	require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_lane`))
 	ahead := []engine.TokenFrontier{{Token: shards[0].Token, Frontier: engine.Frontier{Snapshot: "9:9:", Position: 99}, Well: true}}
 	require.NoError(t, settler.Store(t.Context(), ahead))
 	require.NoError(t, settler.Release(t.Context(), ahead))
-	require.Zero(t, one[int](t, db, `select max(frontier_position) from millrace.outbox_shard`))
-	require.Equal(t, 64, one[int](t, db, `select count(relay_id) from millrace.outbox_shard`))
+	require.Zero(t, testkit.Scan[int](t, db, `select max(frontier_position) from millrace.outbox_shard`))
+	require.Equal(t, 64, testkit.Scan[int](t, db, `select count(relay_id) from millrace.outbox_shard`))
 	c, err := r.Renew(t.Context(), []string{})
 	require.NoError(t, err)
 	require.False(t, c.Renewed)
@@ -287,12 +287,12 @@ func TestNoRowIsParkedForAnotherEventAtThePosition(t *testing.T) {
 	insertEvents(t, db, 2)
 	r := enterRelay(t, db)
 	refused := items(t, db, claimAll(t, r))
-	run(t, db, `update millrace.outbox set event_id = 'another' where event_id = 'id-2'`)
+	testkit.Exec(t, db, `update millrace.outbox set event_id = 'another' where event_id = 'id-2'`)
 	mine, err := quarantine(db, r, refused)
 	require.NoError(t, err)
 	require.NotEmpty(t, mine)
-	require.Equal(t, 1, one[int](t, db, `select count(*) from millrace.outbox_parked`))
-	require.Equal(t, "id-1", one[string](t, db, `select event_id from millrace.outbox_parked`))
+	require.Equal(t, 1, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked`))
+	require.Equal(t, "id-1", testkit.Scan[string](t, db, `select event_id from millrace.outbox_parked`))
 }
 
 // Whether rows were committed may stay unknown: they are written again.
@@ -306,7 +306,7 @@ func TestRowsParkedTwiceAreHarmless(t *testing.T) {
 		require.NoError(t, err)
 		require.NotEmpty(t, mine)
 	}
-	require.Equal(t, 20, one[int](t, db, `select count(*) from millrace.outbox_parked where attempts = 1`))
+	require.Equal(t, 20, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked where attempts = 1`))
 }
 
 // A replaced owner's parked rows would block its successor's events, and its lanes would cause events to be skipped.
@@ -317,7 +317,7 @@ func TestRowsAndLanesThatMeetATakeoverInProgressAreNotWritten(t *testing.T) {
 		first := enterRelay(t, db)
 		refused := items(t, db, claimAll(t, first))
 		require.Empty(t, duringTakeover(t, db, first, func() (map[int16]bool, error) { return quarantine(db, first, refused) }))
-		require.Zero(t, one[int](t, db, `select count(*) from millrace.outbox_parked`))
+		require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked`))
 	})
 	for _, name := range []string{"lanes saved", "lanes dropped"} {
 		t.Run(name, func(t *testing.T) {
@@ -334,7 +334,7 @@ func TestRowsAndLanesThatMeetATakeoverInProgressAreNotWritten(t *testing.T) {
 				after := []engine.LaneRow{{Token: shards[0].Token, Topic: "orders", Frontier: engine.Frontier{Snapshot: "9:9:", Position: 99}, Reason: engine.HoldStalled}}
 				return nil, lanes.Write(context.Background(), after, nil)
 			})
-			require.Equal(t, 9, one[int](t, db, `select frontier_position from millrace.outbox_lane`))
+			require.Equal(t, 9, testkit.Scan[int](t, db, `select frontier_position from millrace.outbox_lane`))
 		})
 	}
 }
