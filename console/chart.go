@@ -10,7 +10,7 @@ import (
 	"github.com/lib/pq"
 )
 
-// period is the time that a chart covers: a number of bars of so many seconds.
+// period is the time that a chart covers: the number of bars and the seconds of each.
 type period struct{ bars, seconds int64 }
 
 // periods are keyed by their hours.

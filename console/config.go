@@ -33,7 +33,7 @@ type Config struct {
 	// Connection lets the console ask Kafka which consumers are behind or away. Without brokers, it shows only what the
 	// database knows.
 	Connection kafka.Connection
-	// Publisher sends the events again that a reconciliation found missing. Configure it like the relay's publisher. If it is
+	// Publisher resends the events that a reconciliation found missing. Configure it like the relay's publisher. If it is
 	// nil, the console shows the preview and the command for that repair. The console never closes it.
 	Publisher ledger.Publisher
 	// Retention is your cleaner's configuration; its Schema is ignored. The console uses it to count what the next pass deletes,

@@ -1,4 +1,4 @@
-// Package console serves web pages that show what stands still and why, and let an operator repair it.
+// Package console serves web pages that show which events wait or have failed, and let an operator repair them.
 //
 // Mount the handler behind your own login, at a path that ends with a slash:
 //

@@ -90,7 +90,7 @@ func (f *flow) lastRun() *ledger.Summary {
 	return nil
 }
 
-// concern is something that needs a person.
+// concern is a problem that an operator should act on.
 type concern struct{ Tone, Title, Detail, Link string }
 
 type overviewPage struct {

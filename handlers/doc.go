@@ -7,7 +7,7 @@
 //		}))
 //
 // [JSON], [Proto] and [Raw] give your function the payload. [ByType] chooses a handler by event type. [CloudEventData] unwraps
-// CloudEvents of either mode, and [Upcasters] converts old payload versions.
+// CloudEvents of either mode, and [Upcasters] converts old payload versions. For a pgx.Tx, wrap your function in pgxtx.Handler.
 //
 // Inside a handler, [Projection] stops a late version from overwriting a newer one, and [Sequence] detects missing versions.
 // [External] records calls to other systems, so a retry does not repeat them.

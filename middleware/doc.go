@@ -11,7 +11,7 @@
 //	)
 //
 // Add your own middleware before these to see each delivery once. Add it after them to see each attempt, inside the transaction.
-// For spans, add [Trace] after Drain.
+// For spans, add [Trace] after Drain. If you also use Watermill's middleware, call [CheckOrder].
 //
 // [Retry] covers failures that last seconds. For longer failures, set DeadLetter.Park. A parked event blocks only its own record
 // key. An inbox.Subscriber runs it through the same chain again, until it takes effect or becomes a dead letter. Parking needs a

@@ -13,6 +13,8 @@
 // [Subscriber] is the relay, which package forwarder runs for you. It reads events under a lease and writes a receipt for each
 // event that the broker acknowledges. [Operator] shows and repairs the events that could not be sent.
 //
+// For a transaction of pgx, use package pgxtx.
+//
 // Create the tables with package migrations first. An event's row is never updated. With the default settings, everything here
 // works behind a pooler in transaction mode.
 package outbox

@@ -102,7 +102,7 @@ func (w *Watch) remember(e inbox.Event) bool {
 	return repeated
 }
 
-// again returns an error that has the event delivered again without counting an attempt.
+// again returns an error that causes another delivery and counts no attempt.
 func again(k Kind) error {
 	return fmt.Errorf("middleware: %w: %w", inbox.ErrInfrastructure, k.Misplaced())
 }

@@ -160,7 +160,7 @@ func (j *job) importConsumer(ctx context.Context) error {
 	return j.audit(ctx, j.db, actionImport, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": old.next})
 }
 
-// rollBackConsumer requires that the committed offsets tell the whole truth, because the old consumer knows nothing else.
+// rollBackConsumer requires that the committed offsets agree with the inbox, because the old consumer reads only the offsets.
 func (j *job) rollBackConsumer(ctx context.Context) error {
 	old, own, err := j.groups(ctx)
 	if err != nil {

@@ -22,7 +22,7 @@ const (
 	fetchTimeout = 8 * time.Second
 	// fetchPause follows a failed fetch. Without it, each waiting connection would fetch again.
 	fetchPause = 2 * time.Second
-	// assumedLifetime applies when the source tells none.
+	// assumedLifetime applies when the source names no lifetime.
 	assumedLifetime = time.Minute
 	// maxReuse limits how long a revoked token is offered to the brokers.
 	maxReuse = 10 * time.Minute
