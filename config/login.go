@@ -1,10 +1,11 @@
 package config
 
 import (
-	"net"
 	"net/url"
 	"regexp"
 	"strings"
+
+	"github.com/millrace-go/millrace/internal/typed"
 )
 
 // checkLogin reports the kafka.sasl settings that the mechanism lacks or would ignore.
@@ -61,7 +62,7 @@ func tokenURL(value any) string {
 		return "write an address such as https://login.example.com/oauth2/token"
 	case u.User != nil:
 		return "give the client's id and secret as kafka.sasl.username and kafka.sasl.password"
-	case u.Scheme == "https", u.Scheme == "http" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()):
+	case u.Scheme == "https", u.Scheme == "http" && typed.Loopback(u.Host):
 		return ""
 	}
 	return "use https, because the request carries the client's secret"
