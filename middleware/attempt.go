@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
 
 // Drain keeps a shutdown from counting as a failure. Closing a router cancels the contexts of its messages, so running handlers
@@ -19,6 +20,7 @@ import (
 // If a handler fails after the delivery's context has ended, Drain nacks the message and returns nil, whatever the error was.
 // Outer middleware, including Watermill's PoisonQueue, can then neither acknowledge the message nor see a failure. If the handler
 // succeeds despite the shutdown, the message is acknowledged. If the context has ended already, the handler is not called.
+// If the message was acknowledged too early to be nacked, Drain returns ErrOrder.
 //
 // Put Drain outside all middleware that makes dead letters. Outer middleware that commits on a nil error must check the message's
 // context itself. Put Timeout inside Drain, because an outer deadline looks like a shutdown.
@@ -26,16 +28,21 @@ func Drain(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		ctx := msg.Context()
 		if ctx.Err() != nil {
-			msg.Nack()
-			return nil, nil
+			return nil, nack(msg)
 		}
 		produced, err := h(msg)
 		if err != nil && (ctx.Err() != nil || errors.Is(err, errStopping)) {
-			msg.Nack()
-			return nil, nil
+			return nil, nack(msg)
 		}
 		return produced, err
 	}
+}
+
+func nack(msg *message.Message) error {
+	if msg.Nack() {
+		return nil
+	}
+	return fmt.Errorf("middleware: %w", stock.InstantAck.Misplaced())
 }
 
 // ErrTimeout means that an attempt ran out of its time.
@@ -69,7 +76,9 @@ func Timeout(d time.Duration) message.HandlerMiddleware {
 // Recoverer turns a panic or runtime.Goexit into a *PanicError. It runs the handler on a separate goroutine and waits for it. On
 // the router's goroutine, Goexit would leave the message without an ack or nack for ever.
 func Recoverer(h message.HandlerFunc) message.HandlerFunc {
+	var bridge stock.Bridge
 	return func(msg *message.Message) (produced []*message.Message, err error) {
+		bridge.Cross(msg)
 		done := make(chan struct{})
 		go func() {
 			defer close(done)

@@ -138,7 +138,7 @@ func (d DeadLetter) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	handle := newCrashGuard(d, store).middleware(func(msg *message.Message) ([]*message.Message, error) { return d.handle(store, h, msg) })
 	return exceptCarriers(h, func(msg *message.Message) ([]*message.Message, error) {
 		produced, err := handle(msg)
-		if err != nil && stock.DropsNextAttempt(true) {
+		if err != nil && stock.DropsNextAttempt(msg.Context(), true) {
 			d.Logger.Error("The event is tried again in place", fmt.Errorf("%w: %s", stock.Deduplicator.Misplaced(), describe(err)), nil)
 			return insist(handle, msg, err)
 		}

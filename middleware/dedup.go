@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
@@ -37,8 +38,9 @@ import (
 //
 // # Watermill's middleware
 //
-// Add Watermill's Retry and PoisonQueue before Dedup, and remove its Deduplicator and InstantAck. In other orders Dedup intervenes
-// when it sees that an event would be lost or an effect doubled: see [ErrOrder]. The batches of a relay on the same router skip Dedup.
+// Add Watermill's Retry and PoisonQueue before Dedup, and remove its Deduplicator and InstantAck. In other orders Dedup logs
+// [ErrOrder], and intervenes when it sees that an event would be lost or an effect doubled.
+// The batches of a relay on the same router skip Dedup.
 //
 // # Errors
 //
@@ -91,6 +93,10 @@ type Dedup struct {
 	OnMismatched func(msg *message.Message)
 	// OnFallback is called on the message's goroutine when an event falls back from a batch to its own transaction.
 	OnFallback func(e inbox.Event, reason error)
+
+	// Logger gets one ErrOrder for each middleware in an unsafe place, and nothing else. The default writes to standard error,
+	// because such an order loses events or doubles effects.
+	Logger watermill.LoggerAdapter
 }
 
 func (d Dedup) batchConfig() inbox.BatchConfig {
@@ -127,7 +133,7 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err != nil {
 		return misconfigured("Dedup", err)
 	}
-	inner := stock.NewWatch(h)
+	inner := stock.NewWatch(h, d.Logger)
 	once := func(msg *message.Message) ([]*message.Message, error) { return nil, d.handle(batch, inner, msg) }
 	return exceptCarriers(h, d.lastDelivery(store, once))
 }
@@ -162,6 +168,8 @@ func (d Dedup) handle(batch *inbox.Batch, inner *stock.Watch, msg *message.Messa
 		}
 		return d.publish(ctx, e, metadata, produced)
 	})
+	msg.SetContext(delivery)
+	inner.LookAround(msg, e.Consumer)
 	var hook func(*message.Message)
 	switch {
 	case outcome == inbox.Applied:
@@ -177,7 +185,6 @@ func (d Dedup) handle(batch *inbox.Batch, inner *stock.Watch, msg *message.Messa
 		hook = d.OnMismatched
 	}
 	if hook != nil {
-		msg.SetContext(delivery)
 		hook(msg)
 	}
 	return err

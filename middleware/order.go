@@ -14,8 +14,8 @@ import (
 )
 
 // ErrOrder means that middleware is in a place where it loses events or doubles effects. The text names the middleware and says
-// where it belongs. CheckOrder returns it before the router runs. Dedup returns it, or stores it with a dead letter, only after an
-// attempt has failed: see docs/guides/move-from-watermill.md#order-of-middleware.
+// where it belongs. CheckOrder returns it before the router runs. Dedup logs it with a handler's first events. After a failed
+// attempt, Dedup may return it or store it with a dead letter: see docs/guides/move-from-watermill.md#order-of-middleware.
 var ErrOrder = stock.ErrOrder
 
 // CheckOrder returns ErrOrder for each unsafe middleware in a chain, with its place. Pass the chain outermost first, as to
@@ -57,9 +57,9 @@ func (d Dedup) lastDelivery(store *inbox.Store, once message.HandlerFunc) messag
 			default:
 			}
 			switch {
-			case returned && stock.DropsNextAttempt(inbox.IsInfrastructure(err)):
+			case returned && stock.DropsNextAttempt(msg.Context(), inbox.IsInfrastructure(err)):
 				err = d.settle(store, once, msg, err)
-			case !returned && stock.DropsAfterPanic():
+			case !returned && stock.DropsAfterPanic(msg.Context()):
 				err = d.settle(store, once, msg, &PanicError{Value: recover(), Stack: debug.Stack()})
 			}
 		}()

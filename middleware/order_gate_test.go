@@ -4,6 +4,7 @@ package middleware_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	wmmiddleware "github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/sony/gobreaker"
@@ -37,11 +39,12 @@ type mixed struct {
 	chain  []message.HandlerMiddleware
 	poison recorder
 	seen   seenKeys
+	log    *watermill.CaptureLoggerAdapter
 }
 
 // mixed builds the chain from names, outermost first.
 func (r *rig) mixed(order string, batch int) *mixed {
-	m := &mixed{}
+	m := &mixed{log: watermill.NewCaptureLogger()}
 	poison, err := wmmiddleware.PoisonQueue(&m.poison, "poison")
 	require.NoError(r.t, err)
 	poisonOutbox, err := wmmiddleware.PoisonQueue(r.outbox, "poison")
@@ -57,9 +60,10 @@ func (r *rig) mixed(order string, batch int) *mixed {
 		"Deduplicator":   (&wmmiddleware.Deduplicator{Repository: &m.seen, KeyFactory: wmmiddleware.NewMessageHasherFromMetadataField(event.IDKey)}).Middleware,
 		"OwnRetry":       middleware.Retry{InitialInterval: time.Millisecond}.Middleware,
 		"OwnRecoverer":   middleware.Recoverer,
+		"Drain":          middleware.Drain,
 		"IDFromUUID":     middleware.IDFromUUID,
 		"DeadLetter":     middleware.DeadLetter{DB: r.db, Consumer: "billing"}.Middleware,
-		"Dedup":          middleware.Dedup{DB: r.db, Consumer: "billing", Batch: batch}.Middleware,
+		"Dedup":          middleware.Dedup{DB: r.db, Consumer: "billing", Batch: batch, Logger: m.log}.Middleware,
 	}
 	for name := range strings.FieldsSeq(order) {
 		m.chain = append(m.chain, byName[name])
@@ -116,6 +120,14 @@ func arrangements(names ...string) (orders []string) {
 	return orders
 }
 
+func (r *rig) countByID(rows string) (counts map[string]int) {
+	var object []byte
+	query := "select coalesce(json_object_agg(event_id, n), '{}') from (select event_id, count(*) as n from " + rows + " group by 1) c"
+	require.NoError(r.t, r.db.QueryRowContext(r.t.Context(), query).Scan(&object))
+	require.NoError(r.t, json.Unmarshal(object, &counts))
+	return counts
+}
+
 // tryOrders requires that a failing event ends in exactly one place, or stays with the broker while an error names the order.
 func tryOrders(t *testing.T, orders []string, batch, failures int, fail func() error) {
 	t.Helper()
@@ -124,7 +136,7 @@ func tryOrders(t *testing.T, orders []string, batch, failures int, fail func() e
 	r.db.SetMaxIdleConns(6)
 	chains, results := make([]*mixed, len(orders)), make([]error, len(orders))
 	var deliveries errgroup.Group
-	deliveries.SetLimit(64)
+	deliveries.SetLimit(256)
 	for i, order := range orders {
 		chains[i] = r.mixed(order, batch)
 		deliveries.Go(func() error {
@@ -133,9 +145,10 @@ func tryOrders(t *testing.T, orders []string, batch, failures int, fail func() e
 		})
 	}
 	require.NoError(t, deliveries.Wait())
+	applied, dead := r.countByID("effect"), r.countByID("millrace.inbox where state = 'dead'")
 	for i, order := range orders {
-		effects := r.count("select count(*) from effect where event_id = $1", order)
-		places := effects + min(len(chains[i].poison.messages), 1) + r.count("select count(*) from millrace.inbox where event_id = $1 and state = 'dead'", order)
+		effects := applied[order]
+		places := effects + min(len(chains[i].poison.messages), 1) + dead[order]
 		switch {
 		case results[i] == nil:
 			assert.Equal(testkit.Promise(t), 1, places, "%s: %d effects", order, effects)
@@ -151,14 +164,15 @@ func tryOrders(t *testing.T, orders []string, batch, failures int, fail func() e
 
 func TestNoOrderOfWatermillsMiddlewareLosesOrDoublesAnEvent(t *testing.T) {
 	orders := append(arrangements("Retry", "PoisonQueue", "Deduplicator"),
-		"Dedup Timeout Retry", "Dedup Recoverer CircuitBreaker Retry", "Dedup OwnRetry", "DeadLetter OwnRetry Deduplicator Dedup",
+		"Deduplicator OwnRecoverer Dedup", "Dedup Recoverer CircuitBreaker Retry", "Dedup OwnRetry", "DeadLetter OwnRetry Deduplicator Dedup",
 		"DeadLetter OwnRetry OwnRecoverer Dedup Deduplicator", "Deduplicator DeadLetter OwnRetry OwnRecoverer Dedup")
 	tryOrders(t, orders, 0, 1, returnFailure)
 }
 
 func TestAPanicOrAnOutageIsNotLostToADeduplicator(t *testing.T) {
 	orders := append(arrangements("Recoverer", "PoisonQueue", "Deduplicator"),
-		"Deduplicator DeadLetter OwnRecoverer Dedup", "DeadLetter Deduplicator Recoverer Dedup")
+		"Deduplicator DeadLetter OwnRecoverer Dedup", "DeadLetter Deduplicator Recoverer Dedup",
+		"DeadLetter OwnRetry Deduplicator OwnRecoverer Dedup", "Deduplicator OwnRecoverer OwnRecoverer DeadLetter Dedup")
 	tryOrders(t, orders, 0, 1, func() error { panic("once") })
 	tryOrders(t, orders, 0, 1, func() error { return inbox.ErrInfrastructure })
 }
@@ -201,7 +215,7 @@ func TestMisplacedMiddlewareIsLeftAloneWhileItDoesNoHarm(t *testing.T) {
 // A cqrs processor ignores events of other types without using their context.
 func TestMisplacedMiddlewareIsNoticedAfterManyIgnoredEvents(t *testing.T) {
 	r := newRig(t)
-	for order, ignored := range map[string]int{"Dedup PoisonQueue": 101, "Dedup Retry": 101, "Dedup Timeout Retry": 20} {
+	for order, ignored := range map[string]int{"Dedup PoisonQueue": 101, "Dedup Retry": 101} {
 		handler, msg := writeThen(1, returnFailure), event.New("order.paid", []byte("x"))
 		deliver := r.mixed(order, 0).around(func(msg *message.Message) error {
 			if msg.Payload == nil {
@@ -254,9 +268,48 @@ func TestMisplacedMiddlewareLosesNoNeighbourInABatch(t *testing.T) {
 func TestAnEventLostToInstantAckIsReported(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // as a subscriber does after the ack
-	err := newRig(t).mixed("InstantAck Dedup", 0).around(write)(from(ctx, "orders", event.New("order.paid", nil)))
-	require.ErrorContains(t, err, "remove InstantAck")
-	require.NotErrorIs(t, err, context.Canceled, "a router would not log it")
+	r := newRig(t)
+	for _, order := range []string{"InstantAck Dedup", "InstantAck Drain Dedup"} {
+		err := r.mixed(order, 0).around(write)(from(ctx, "orders", event.New("order.paid", nil)))
+		require.ErrorContains(t, err, "remove InstantAck", order)
+		require.NotErrorIs(t, err, context.Canceled, "a router would not log it")
+	}
+}
+
+func TestAnUnsafeOrderIsLoggedOnceBeforeAnEventFails(t *testing.T) {
+	r := newRig(t)
+	for order, remedy := range map[string]string{
+		"InstantAck OwnRecoverer Dedup": "remove InstantAck",
+		"Dedup InstantAck":              "remove InstantAck",
+		"Deduplicator Dedup":            "remove Watermill's Deduplicator",
+		"Dedup Deduplicator":            "remove Watermill's Deduplicator",
+		"Dedup Timeout Retry":           "move Retry",
+		"Dedup PoisonQueue":             "move PoisonQueue",
+		"Dedup DeadLetter":              "move DeadLetter",
+
+		"Deduplicator Drain DeadLetter OwnRetry OwnRecoverer Dedup": "remove Watermill's Deduplicator",
+		"PoisonQueue DeadLetter Retry Dedup Timeout OwnRecoverer":   "",
+	} {
+		m := r.mixed(order, 0)
+		deliver := m.around(write)
+		require.NoError(t, errors.Join(deliver(event.New("order.paid", nil)), deliver(event.New("order.paid", nil))))
+		logged := m.log.Captured()[watermill.ErrorLogLevel]
+		require.Len(t, logged, min(len(remedy), 1), order)
+		for _, line := range logged {
+			require.ErrorContains(t, line.Err, remedy, order)
+		}
+	}
+}
+
+func TestALoopInAHandlerIsNotTakenForARetry(t *testing.T) {
+	r := newRig(t)
+	require.NoError(t, r.mixed("Dedup Timeout Retry", 0).around(func(msg *message.Message) (err error) {
+		for range 3 {
+			err = errors.Join(err, write(msg))
+		}
+		return err
+	})(event.New("order.paid", nil)))
+	require.Equal(testkit.Promise(t), 3, r.effects())
 }
 
 func TestCheckOrderNamesThePlace(t *testing.T) {

@@ -14,6 +14,7 @@ func Frames() (all []runtime.Frame) {
 		counters = make([]uintptr, 4*n)
 		n = runtime.Callers(3, counters)
 	}
+	all = make([]runtime.Frame, 0, n)
 	for frames, more := runtime.CallersFrames(counters[:n]), n > 0; more; {
 		var frame runtime.Frame
 		frame, more = frames.Next()

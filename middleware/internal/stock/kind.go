@@ -6,12 +6,14 @@
 package stock
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"reflect"
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -79,13 +81,51 @@ func ofFrame(frame runtime.Frame) Kind {
 	return 0
 }
 
+func ofFrames(frames []runtime.Frame) (kinds Kind) {
+	for _, frame := range frames {
+		kinds |= ofFrame(frame)
+	}
+	return kinds
+}
+
+const recovererFile = "/message/router/middleware/recoverer.go"
+
+// Bridge shows a Deduplicator to the goroutine that Millrace's Recoverer starts. It reads the stack once, because a handler's
+// middleware never changes.
+type Bridge struct {
+	once  sync.Once
+	outer []runtime.Frame // nil without a Deduplicator
+}
+
+type outerKey struct{}
+
+// Cross adds the callers to the message's context if one of them is a Deduplicator.
+func (b *Bridge) Cross(msg *message.Message) {
+	b.once.Do(func() {
+		if frames := around(msg.Context()); ofFrames(frames)&Deduplicator != 0 {
+			b.outer = slices.Insert(frames, 0, runtime.Frame{File: recovererFile})
+		}
+	})
+	if b.outer != nil {
+		msg.SetContext(context.WithValue(msg.Context(), outerKey{}, b.outer))
+	}
+}
+
+// around returns the callers, innermost first, including those beyond a Bridge.
+func around(ctx context.Context) []runtime.Frame {
+	outer, _ := ctx.Value(outerKey{}).([]runtime.Frame)
+	return append(callers.Frames(), outer...)
+}
+
 // DropsNextAttempt reports whether returning an error would lose the message. That is so if the next attempt must pass a
 // Deduplicator, and no middleware stores the message first. DeadLetter stores no message in an outage.
-func DropsNextAttempt(outage bool) bool { return drops(callers.Frames(), outage, false) }
+func DropsNextAttempt(ctx context.Context, outage bool) bool {
+	return drops(around(ctx), outage, false)
+}
 
 // DropsAfterPanic is DropsNextAttempt for a panic that is leaving Dedup. Call it in a deferred function.
-func DropsAfterPanic() bool {
-	frames := callers.Frames() // the frames inside Dedup are still on the stack
+func DropsAfterPanic(ctx context.Context) bool {
+	frames := around(ctx) // the frames inside Dedup are still on the stack
 	dedup := slices.IndexFunc(frames, func(f runtime.Frame) bool { return strings.HasSuffix(f.Function, "/millrace/middleware.Dedup.handle") })
 	return drops(frames[dedup+1:], false, true)
 }
@@ -98,7 +138,7 @@ func drops(frames []runtime.Frame, outage, panicking bool) bool {
 		case kind == Deduplicator:
 			passed = true
 		case panicking: // other middleware reacts only after a Recoverer has made it an error
-			panicking = !strings.HasSuffix(frame.File, "/message/router/middleware/recoverer.go")
+			panicking = !strings.HasSuffix(frame.File, recovererFile)
 		case kind == Retry && passed:
 			return true
 		case kind == PoisonQueue, kind == DeadLetter && (!passed || !outage): // a DeadLetter inside the Deduplicator asks for itself

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
@@ -37,14 +39,42 @@ type Watch struct {
 	calls atomic.Int32
 	found atomic.Bool
 
+	logger   watermill.LoggerAdapter
+	looked   sync.Once
+	reported atomic.Uint32 // a set of kinds
+
 	mu        sync.Mutex
 	unapplied map[string]bool // ids of events that passed a Deduplicator and have not committed
 	overflow  bool
 }
 
-// NewWatch returns the watch for one handler.
-func NewWatch(inner message.HandlerFunc) *Watch {
-	return &Watch{inner: inner, unapplied: map[string]bool{}}
+// NewWatch returns the watch for one handler. Without a logger, it writes to standard error.
+func NewWatch(inner message.HandlerFunc, logger watermill.LoggerAdapter) *Watch {
+	if logger == nil {
+		logger = watermill.NewStdLogger(false, false)
+	}
+	return &Watch{inner: inner, logger: logger, unapplied: map[string]bool{}}
+}
+
+// LookAround reports a Deduplicator around Dedup, and an acknowledgement that did not wait for Dedup. Only its first call reads the
+// stack.
+func (w *Watch) LookAround(msg *message.Message, consumer string) {
+	w.looked.Do(func() { w.report(ofFrames(around(msg.Context()))&Deduplicator, consumer) })
+	select {
+	case <-msg.Acked():
+		w.report(InstantAck, consumer)
+	default:
+	}
+}
+
+// report logs each misplaced kind once.
+func (w *Watch) report(kinds Kind, consumer string) {
+	kinds &^= Kind(w.reported.Or(uint32(kinds)) & math.MaxUint8)
+	for kind := range remedies {
+		if kinds&kind != 0 {
+			w.logger.Error("Middleware can lose events or double their effects", kind.Misplaced(), watermill.LogFields{"consumer": consumer})
+		}
+	}
 }
 
 // Call calls the handler with its middleware. The context of msg carries the transaction.
@@ -78,7 +108,8 @@ func (w *Watch) watched(msg *message.Message, e inbox.Event) (produced []*messag
 		switch {
 		case p.kinds != 0:
 			w.found.Store(true)
-		case p.firstTx != nil && err == nil:
+			w.report(p.kinds, e.Consumer)
+		case p.hadTx && err == nil:
 			w.calls.Store(idleCalls)
 		case w.calls.Load() < idleCalls:
 			w.calls.Add(1)
@@ -113,8 +144,7 @@ type probe struct {
 
 	mu         sync.Mutex
 	kinds      Kind
-	firstTx    []uintptr // the call stack that first asked for the transaction
-	seesPauses bool      // Retry uses this context, and not one with another Done channel
+	hadTx      bool
 	retried    bool
 	rewrote    bool // an attempt that had the transaction was retried
 	passed     bool // code behind a Deduplicator ran
@@ -125,7 +155,7 @@ type probe struct {
 // verdict returns why a call that returned no error must not commit.
 func (p *probe) verdict(e inbox.Event, repeated bool) error {
 	switch {
-	case p.poisonInTx && p.firstTx == nil: // the transaction holds the poisoned copy and nothing else
+	case p.poisonInTx && !p.hadTx: // the transaction holds the poisoned copy and nothing else
 		return nil
 	case p.poisonInTx, p.poisoned && e.Replayed:
 		return event.Permanent(fmt.Errorf("middleware: the handler failed: %w", PoisonQueue.Misplaced()))
@@ -139,18 +169,15 @@ func (p *probe) verdict(e inbox.Event, repeated bool) error {
 	return nil
 }
 
-// Done is called by Watermill's Retry before each attempt, and by package backoff in each pause between two attempts.
+// Done is called in each pause between two attempts of a Retry. A Timeout between Dedup and Retry hides these calls.
 func (p *probe) Done() <-chan struct{} {
 	frames := inside(callers.Frames())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.note(frames)
-	switch {
-	case len(frames) > 1 && strings.Contains(frames[0].Function, "cenkalti/backoff") && ofFrame(frames[1]) == Retry,
-		len(frames) > 0 && strings.HasSuffix(frames[0].Function, "/millrace/middleware.Retry.handle"):
-		p.retried, p.rewrote = true, p.firstTx != nil
-	case len(frames) > 0 && ofFrame(frames[0]) == Retry:
-		p.seesPauses = true
+	if len(frames) > 1 && strings.Contains(frames[0].Function, "cenkalti/backoff") && ofFrame(frames[1]) == Retry ||
+		len(frames) > 0 && strings.HasSuffix(frames[0].Function, "/millrace/middleware.Retry.handle") {
+		p.retried, p.rewrote = true, p.hadTx
 	}
 	return p.Context.Done()
 }
@@ -161,26 +188,21 @@ func (p *probe) Value(key any) any {
 	frames := inside(callers.Frames())
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	kinds := p.note(frames)
+	p.note(frames)
 	_, isTx := value.(carried.Tx)
 	switch {
 	case runs(frames, ".publishPoisonMessage"):
 		p.poisoned, p.poisonInTx = true, p.poisonInTx || isTx
-	case isTx && p.firstTx == nil:
-		p.firstTx = counters(frames)
-	case isTx && kinds&Retry != 0 && !p.seesPauses && runs(frames, "cenkalti/backoff") && slices.Equal(p.firstTx, counters(frames)):
-		p.rewrote = true // a Timeout hides the pauses, but the handler is back at its first use of the transaction
+	case isTx:
+		p.hadTx = true
 	}
 	return value
 }
 
-func (p *probe) note(frames []runtime.Frame) (kinds Kind) {
-	for _, frame := range frames {
-		kinds |= ofFrame(frame)
-	}
+func (p *probe) note(frames []runtime.Frame) {
+	kinds := ofFrames(frames)
 	p.kinds |= kinds
 	p.passed = p.passed || kinds&Deduplicator != 0 && !runs(frames, "(*Deduplicator).IsDuplicate")
-	return kinds
 }
 
 // inside cuts off the frames of Dedup and of all that surrounds it.
@@ -195,12 +217,4 @@ func inside(frames []runtime.Frame) []runtime.Frame {
 
 func runs(frames []runtime.Frame, function string) bool {
 	return slices.ContainsFunc(frames, func(frame runtime.Frame) bool { return strings.Contains(frame.Function, function) })
-}
-
-func counters(frames []runtime.Frame) []uintptr {
-	all := make([]uintptr, len(frames))
-	for i, frame := range frames {
-		all[i] = frame.PC
-	}
-	return all
 }
