@@ -183,14 +183,10 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 	correction.Payload, err = ch.askPayload(original.Payload)
 	var version string
 	if history.Written != nil && history.Written.AggregateType != "" { // the original's version is taken
-		version = typed.Word(ch.ask("version", `Aggregate version: "next" if you use outbox.NextVersion, or else a free number`, "next"))
-		correction.Version = outbox.Tables{Schema: c.config.Schema}.NextVersion
-		if version != "next" {
-			n, bad := strconv.ParseInt(version, 10, 64)
-			if bad != nil || n < 1 {
-				return fmt.Errorf(`The aggregate version %q must be a positive number or "next".`, version)
-			}
-			correction.Version = func(context.Context, *sql.Tx, string, string) (int64, error) { return n, nil }
+		var bad error
+		version, bad = c.askVersion(ctx, ch, history.Written, &correction)
+		if bad != nil {
+			return bad
 		}
 	}
 	if !ch.answered() {
@@ -208,6 +204,34 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 	ch.Count, ch.Summary, ch.Diff = 1, "1 event to "+corrected.Topic, &corrected.Diff
 	ch.command("dlq correct", []string{ref.EventID}, "consumer", ref.Consumer, "payload", "FILE", "aggregate-version", version)
 	return errors.Join(err, publisher.Close())
+}
+
+// askVersion sets the correction's version. It proposes "next" only if outbox.NextVersion counts the aggregate. Any other writer would
+// use that number again, which the outbox refuses for the same topic and event type.
+func (c *console) askVersion(ctx context.Context, ch *change, e *outbox.EventDetail, correction *inbox.Correction) (string, error) {
+	var counted bool
+	if err := c.read(ctx, func(r *reader) {
+		r.row(ctx, r.file("versioned"), []any{e.AggregateType, e.AggregateID, e.AggregateVersion}, &counted)
+	}); err != nil {
+		return "", err
+	}
+	version := "next"
+	if !counted {
+		version = ""
+		ch.Warnings = append(ch.Warnings, "The writer of "+e.AggregateType+"/"+e.AggregateID+" sets its own versions, and can fail if the correction "+
+			`takes its next one. Raise the version in the writer's table and enter that number. Enter "next" only if no further event follows.`)
+	}
+	version = typed.Word(ch.ask("version", `Aggregate version: a free number, or "next"`, version))
+	correction.Version = outbox.Tables{Schema: c.config.Schema}.NextVersion
+	if version == "next" || !ch.answered() {
+		return version, nil
+	}
+	n, err := strconv.ParseInt(version, 10, 64)
+	if err != nil || n < 1 {
+		return "", fmt.Errorf(`The aggregate version %q must be a positive number or "next".`, version)
+	}
+	correction.Version = func(context.Context, *sql.Tx, string, string) (int64, error) { return n, nil }
+	return version, nil
 }
 
 // askPayload lets the operator edit a payload. A browser sends every line break as CRLF and cannot keep other control characters, so

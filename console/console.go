@@ -11,6 +11,7 @@ import (
 	"html/template"
 	"net/http"
 	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -174,6 +175,12 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	user := c.config.Authorize(r)
 	if !user.may(Viewer) {
 		http.Error(w, "You have no access to this console. Log in as a viewer or an operator.", http.StatusForbidden)
+		return
+	}
+	// Relative links need the final slash of the mount path. http.ServeMux adds it, but other routers do not.
+	if asked, _, _ := strings.Cut(r.RequestURI, "?"); r.URL.Path == "" && asked != "" && !strings.HasSuffix(asked, "/") {
+		w.Header().Set("Location", strings.TrimSuffix("./"+path.Base(asked)+"/?"+r.URL.RawQuery, "?"))
+		w.WriteHeader(http.StatusTemporaryRedirect)
 		return
 	}
 	name := strings.TrimPrefix(r.URL.Path, "/")

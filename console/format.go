@@ -123,7 +123,7 @@ func indented(payload []byte) []byte {
 	if len(payload) > maxShown || brackets > 500 || json.Indent(&b, payload, "", "  ") != nil || b.Len() > 4*maxShown {
 		return payload
 	}
-	return b.Bytes()
+	return bytes.TrimSpace(b.Bytes()) // Indent keeps a final CRLF
 }
 
 var plainWord = regexp.MustCompile(`^[a-zA-Z0-9_./:@-]+$`)

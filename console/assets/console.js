@@ -3,7 +3,7 @@
 const main = document.querySelector("main");
 const stale = document.querySelector("#stale");
 const all = (selector) => [...main.querySelectorAll(selector)];
-let paused = false, edited = false, updating = false;
+let paused = false, edited = false, updating = false, confirmed = false;
 
 function enhance() {
   const now = new Date();
@@ -64,6 +64,13 @@ main.addEventListener("click", ({ target }) => {
       .then(() => (target.textContent = "Copied"), () => (target.textContent = "Not copied"));
   }
 });
+// A second click would drop the answer to the first, and show that nothing was changed.
+main.addEventListener("submit", (event) => {
+  if (event.submitter?.id !== "apply") return;
+  if (confirmed) event.preventDefault();
+  confirmed = true;
+});
+addEventListener("pageshow", () => (confirmed = false));
 document.addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.matches("input, textarea, select")) return;
   event.preventDefault();

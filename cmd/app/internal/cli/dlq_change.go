@@ -168,8 +168,10 @@ must be dead, parked or blocked. You do not need a replay afterwards.
 The new event has its own event_id, and names the original in corrects_event_id. It keeps the aggregate, key and other
 metadata. Every consumer of the topic receives it, even a consumer that handled the original.
 
-If the original is in this outbox, its version is taken, so add --aggregate-version next. Use --dry-run to run all
-checks and see the differences. To get the original payload:
+If the original is in this outbox, its version is taken, so add --aggregate-version next. If your writer sets its own
+versions, raise the version in its table and give that number instead, or its next event can be refused.
+
+Use --dry-run to run all checks and see the differences. To get the original payload:
 
   millrace dlq show EVENT_ID --json | jq .payload > payload.json
 

@@ -1,0 +1,37 @@
+package console_test
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/console"
+)
+
+func TestACorrectionDoesNotTakeTheWritersNextVersionUnasked(t *testing.T) {
+	s := newSite(t, 10)
+	const path = "dlq-correct?consumer=billing&event=e00000010"
+	require.Regexp(t, `(?s)order/00000010 sets its own versions.*name="version" value=""`, s.get(path))
+	s.expect(http.StatusConflict, path, "confirm=1&reason=why&payload={}")
+
+	s.exec("insert into millrace.aggregate_version values ('order', '00000010', 1)")
+	require.Contains(t, s.get(path), `name="version" value="next"`)
+	require.NotContains(t, s.get(path), "its own versions")
+}
+
+func TestJSONWithWindowsLineEndsIsEditedAsText(t *testing.T) {
+	s := newSite(t, 10)
+	s.exec(`update millrace.inbox set payload = convert_to(E'{\r\n"n": 1}\r\n', 'UTF8') where state = 'dead'`)
+	require.Contains(t, s.get("dlq-correct?consumer=billing&event=e00000010"), `"n": 1`)
+}
+
+func TestAMountPathWithoutItsSlashIsRedirected(t *testing.T) {
+	s := newSite(t, 1)
+	handler := s.handler
+	s.handler = http.StripPrefix("/admin/millrace", handler)
+	require.Equal(t, "./millrace/?hours=6", s.send(console.Viewer, "admin/millrace?hours=6", "").Header().Get("Location"))
+	s.get("admin/millrace/")
+	s.handler = http.StripPrefix("/admin/millrace/", handler)
+	s.get("admin/millrace/")
+}
