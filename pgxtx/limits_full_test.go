@@ -31,7 +31,7 @@ func TestRowsReadPastTheTimeLimitEndAndFreeTheConnection(t *testing.T) {
 		rows, err := tx.Query(t.Context(), "select repeat('x', 9000), pg_sleep(0.02) from generate_series(1, 3000)")
 		require.NoError(t, err)
 		_, err = pgx.CollectRows(rows, pgx.RowToMap)
-		require.ErrorIs(t, add("late")(t.Context(), tx), pgx.ErrTxClosed)
+		require.Regexp(t, "(tx is|conn) closed", add("late")(t.Context(), tx)) // pgx closes the connection before database/sql does
 		require.NoError(t, s.handle("b", add("b")), "the handler has not returned yet")
 		return err
 	}))
