@@ -26,6 +26,10 @@ var ErrPartitionsChanged = errors.New("the number of partitions has changed")
 // partitionsTimeout limits the query for the confirmed number, because the topic waits for it.
 const partitionsTimeout = 10 * time.Second
 
+// checksAtOnce limits the connections that Check uses. A relay checks all its topics when it starts, and a pool without a limit
+// would open a connection for each.
+const checksAtOnce = 4
+
 // Partitions keeps the confirmed number of partitions of each topic. Use its Check as kafka.PublisherConfig.CheckPartitions.
 //
 // When a topic gets more partitions, keys move to other partitions. A consumer could then handle a key's later event before an
@@ -36,6 +40,7 @@ const partitionsTimeout = 10 * time.Second
 type Partitions struct {
 	db    *sql.DB
 	query string
+	turns chan struct{} // a token for each running check
 }
 
 // NewPartitions returns the Partitions of a schema. An empty schema means DefaultSchema. It never closes db.
@@ -48,7 +53,7 @@ func NewPartitions(db *sql.DB, schema string) (*Partitions, error) {
 	if err != nil {
 		return nil, fmt.Errorf("outbox: partitions: %w", err)
 	}
-	return &Partitions{db, postgres.Statement(partitionsSQL, schema)}, nil
+	return &Partitions{db, postgres.Statement(partitionsSQL, schema), make(chan struct{}, checksAtOnce)}, nil
 }
 
 // Check returns nil if this number of partitions is confirmed for the topic, and ErrPartitionsChanged if another number is. It
@@ -56,6 +61,12 @@ func NewPartitions(db *sql.DB, schema string) (*Partitions, error) {
 func (p *Partitions) Check(topic string, partitions int32) error {
 	ctx, cancel := context.WithTimeout(context.Background(), partitionsTimeout)
 	defer cancel()
+	select {
+	case p.turns <- struct{}{}:
+		defer func() { <-p.turns }()
+	case <-ctx.Done():
+		return fmt.Errorf("outbox: partitions of %s: %w", topic, ctx.Err())
+	}
 	var confirmed int32
 	err := sql.ErrNoRows
 	for range 2 { // no row means that another relay has just inserted the first number
