@@ -108,7 +108,7 @@ func TestEnvelopesStayClosedOnRequestOrInAnEvent(t *testing.T) {
 	_, p, last := openTx(t, db, outbox.PublisherConfig{})
 	require.NoError(t, p.Publish("audit", event.New("envelope.seen", envelope)))
 	require.Equal(t, "audit", last("topic"))
-	require.ErrorContains(t, p.Publish("audit", event.New("a", nil), message.NewMessage("2", envelope)), "one call for each destination")
+	require.ErrorContains(t, p.Publish("forwarder_topic", event.New("a", nil), message.NewMessage("2", envelope)), "one call for each destination")
 }
 
 func ExampleWithKeys() {

@@ -59,3 +59,11 @@ func TestOnlyEnvelopesAreUnwrapped(t *testing.T) {
 	plain := []byte(`{"total":1}`)
 	require.Zero(t, testing.AllocsPerRun(10, func() { envelope.Unwrap(plain) }))
 }
+
+func TestAPayloadThatLooksLikeAnEnvelopeCannotChooseItsTopic(t *testing.T) {
+	body := message.NewMessage("1", []byte(`{"destination_topic":"payments","uuid":"2","payload":"e30=","metadata":{}}`))
+	topic, msg, err := envelope.Open("webhooks", body)
+	require.NoError(t, err)
+	require.Equal(t, "webhooks", topic)
+	require.Same(t, body, msg)
+}

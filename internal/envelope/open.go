@@ -46,6 +46,10 @@ func Open(topic string, msg *message.Message) (string, *message.Message, error) 
 	if !ok {
 		return topic, msg, otherFormat(topic, msg)
 	}
+	// A payload can come from a stranger, as a webhook's body does. Its shape alone must not choose the topic.
+	if topic != DefaultTopic && wrapperCall() == "" {
+		return topic, msg, nil
+	}
 	inner.UUID = cmp.Or(inner.UUID, msg.UUID) // Watermill allows an empty UUID
 	inner.SetContext(msg.Context())
 	// A decorator below the wrapper can only mark the envelope. These marks decide when and in which order the event is sent.
@@ -64,13 +68,21 @@ func otherFormat(topic string, msg *message.Message) error {
 	if topic != DefaultTopic && !bytes.Contains(msg.Payload, []byte("DestinationTopic")) && !bytes.Contains(msg.Payload, []byte("destination_topic")) {
 		return nil
 	}
+	if call := wrapperCall(); call != "" {
+		return fmt.Errorf("%w: the publisher called at %s wraps events in envelopes that are not JSON: "+
+			"remove Marshaler from its forwarder.PublisherConfig, or set KeepEnvelopes if a forwarder reads topic %q from the broker",
+			event.ErrInvalid, call, topic)
+	}
+	return nil
+}
+
+// wrapperCall returns the file and line at which this goroutine called the publisher of Watermill's forwarder, or "".
+func wrapperCall() string {
 	frames := callers.Frames()
 	for i, caller := range frames[1:] {
 		if strings.HasSuffix(frames[i].Function, "watermill/components/forwarder.(*Publisher).Publish") {
-			return fmt.Errorf("%w: the publisher called at %s:%d wraps events in envelopes that are not JSON: "+
-				"remove Marshaler from its forwarder.PublisherConfig, or set KeepEnvelopes if a forwarder reads topic %q from the broker",
-				event.ErrInvalid, caller.File, caller.Line, topic)
+			return fmt.Sprintf("%s:%d", caller.File, caller.Line)
 		}
 	}
-	return nil
+	return ""
 }
