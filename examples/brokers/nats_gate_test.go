@@ -12,9 +12,9 @@ import (
 	"github.com/millrace-go/millrace/examples/brokers/jetstream"
 )
 
-func TestShopOnNATS(t *testing.T) {
+func TestSmallShopOnNATS(t *testing.T) {
 	t.Parallel()
-	shopSurvivesKills(t, "shop-nats", startNATS(t))
+	shopSurvivesKills(t, "shop-nats", startNATS(t), 100)
 }
 
 func TestFailuresOnNATS(t *testing.T) {

@@ -19,9 +19,15 @@ import (
 // rabbitMQServer comes with Debian's package rabbitmq-server. The program of that name on PATH would change to another user.
 const rabbitMQServer = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 
-func TestShopOnRabbitMQ(t *testing.T) { shopSurvivesKills(t, "shop-rabbitmq", startRabbitMQ(t)) }
+func TestShopOnRabbitMQ(t *testing.T) {
+	t.Parallel()
+	shopSurvivesKills(t, "shop-rabbitmq", startRabbitMQ(t), 1000)
+}
 
-func TestFailuresOnRabbitMQ(t *testing.T) { failures(t, rabbitmq.NewRouter, startRabbitMQ(t)) }
+func TestFailuresOnRabbitMQ(t *testing.T) {
+	t.Parallel()
+	failures(t, rabbitmq.NewRouter, startRabbitMQ(t))
+}
 
 // startRabbitMQ starts a broker and its own Erlang port mapper. Both listen on loopback and end with the test.
 func startRabbitMQ(t *testing.T) (url string) {

@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -24,18 +25,18 @@ const (
 )
 
 // shopSurvivesKills kills a relay that has sent events without storing their receipts, and a consumer in the middle of a transaction.
-func shopSurvivesKills(t *testing.T, command, url string) {
+func shopSurvivesKills(t *testing.T, command, url string, count int) {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), command)
 	output, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s", "-o", program, "./cmd/"+command).CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	db, dsn := testkit.MigratedDatabase(t)
-	d, environment := database{t, db}, []string{"DATABASE_URL=" + dsn, "BROKER_URL=" + url}
+	d, environment := database{t, db}, []string{"DATABASE_URL=" + dsn, "BROKER_URL=" + url, "ORDERS=" + strconv.Itoa(count)}
 	order := exec.Command(program, "order")
 	order.Env = environment
 	output, err = order.CombinedOutput()
 	require.NoError(t, err, "%s", output)
-	require.Equal(t, 1000, d.count("millrace_demo.orders"))
+	require.Equal(t, count, d.count("millrace_demo.orders"))
 
 	killAtReceipt := d.trap("millrace.outbox_receipt_batch")
 	killAtReceipt(start(t, environment, program, "relay"))
@@ -44,7 +45,7 @@ func shopSurvivesKills(t *testing.T, command, url string) {
 	killAtEffect := d.trap("millrace_demo.effect")
 	killAtEffect(start(t, environment, program, "consume"))
 	kill := start(t, environment, program, "consume")
-	d.await("count(*) >= 500 from millrace_demo.effect")
+	d.await("count(*) >= " + strconv.Itoa(count/2) + " from millrace_demo.effect")
 	kill()
 	start(t, environment, program, "consume")
 	start(t, environment, program, "consume")

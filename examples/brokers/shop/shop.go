@@ -4,10 +4,11 @@
 //	shop-nats relay     sends the events, until Ctrl-C
 //	shop-nats consume   handles them, until Ctrl-C
 //
-// The programs read DATABASE_URL and BROKER_URL.
+// The programs read DATABASE_URL and BROKER_URL. ORDERS sets another number of orders.
 package shop
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -100,6 +102,10 @@ func run[R Router](command string, open Open[R]) error {
 
 // order needs no broker, because it only writes to the database.
 func order(ctx context.Context, db *sql.DB) error {
+	count, err := strconv.Atoi(cmp.Or(os.Getenv("ORDERS"), "1000"))
+	if err != nil || count < 1 {
+		return errors.New("set ORDERS to a positive number, such as 100")
+	}
 	if err := orders.CreateTables(ctx, db); err != nil {
 		return err
 	}
@@ -108,11 +114,11 @@ func order(ctx context.Context, db *sql.DB) error {
 		return err
 	}
 	service := orders.NewService(db, publisher, outbox.Tables{}, "orders")
-	for _, operation := range orders.Generate(1000, 1) {
+	for _, operation := range orders.Generate(count, 1) {
 		if _, err := service.Apply(ctx, operation); err != nil && !orders.Refused(err) {
 			return err
 		}
 	}
-	log.Print("placed 1,000 orders")
+	log.Printf("placed %d orders", count)
 	return nil
 }

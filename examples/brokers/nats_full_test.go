@@ -1,0 +1,10 @@
+//go:build full
+
+package brokers_test
+
+import "testing"
+
+func TestShopOnNATS(t *testing.T) {
+	t.Parallel()
+	shopSurvivesKills(t, "shop-nats", startNATS(t), 1000)
+}
