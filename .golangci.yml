@@ -242,6 +242,7 @@ linters:
             - github.com/millrace-go/millrace/kafka
             - github.com/millrace-go/millrace/forwarder
             - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/confirmed
         middleware:
           list-mode: lax
           files: ["${config-path}/middleware/**", "!$test"]

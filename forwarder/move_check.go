@@ -25,6 +25,9 @@ var oldTablesSQL string
 // refusalTime is how long a refusal is repeated without another look, because the relay tries a held topic often.
 const refusalTime = 30 * time.Second
 
+// sentBeforeTimeout allows for a scan of the outbox.
+const sentBeforeTimeout = time.Minute
+
 // keyChecker is a publisher that can compare a message with the records of its topic, such as kafka.Publisher.
 type keyChecker interface {
 	CheckKeys(ctx context.Context, topic string, msg *message.Message) error
@@ -93,8 +96,10 @@ func (k *moveCheck) compare(b *outbox.Batch, msg *message.Message) error {
 		return refusal
 	}
 	// If this outbox already sends to the topic, it shares the topic with the other producer. A change would move its own keys.
+	limited, stop := context.WithTimeout(ctx, sentBeforeTimeout)
+	defer stop()
 	var sent bool
-	if err := postgres.QueryRow(ctx, k.db, postgres.Statement(sentBeforeSQL, k.schema), b.Topic()).Scan(&sent); err != nil {
+	if err := postgres.QueryRow(limited, k.db, postgres.Statement(sentBeforeSQL, k.schema), b.Topic()).Scan(&sent); err != nil {
 		return fmt.Errorf("look for sent events of the topic: %w", err)
 	}
 	if sent {

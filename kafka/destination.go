@@ -186,6 +186,10 @@ func (d *destination) partitions(ctx context.Context) (int32, error) {
 		if count > 0 {
 			return count, nil
 		}
+		if confirmed.IsOnlyLook(ctx) {
+			answer, err := d.metadata(ctx)
+			return int32(len(answer.Partitions)), err //nolint:gosec // Kafka counts in int32
+		}
 		if err := d.load(ctx); err != nil {
 			return 0, err
 		}
@@ -264,16 +268,20 @@ func (d *destination) load(ctx context.Context) error {
 	if fresh {
 		return nil
 	}
-	var answer kmsg.MetadataResponseTopic
-	err := retry(ctx, func() (again bool, err error) {
-		answer, again, err = d.ask(ctx)
-		d.publisher.sends.explain(d, err)
-		return again, err
-	})
+	answer, err := d.metadata(ctx)
 	if err != nil {
 		return err
 	}
 	return d.adopt(answer)
+}
+
+func (d *destination) metadata(ctx context.Context) (answer kmsg.MetadataResponseTopic, err error) {
+	err = retry(ctx, func() (again bool, err error) {
+		answer, again, err = d.ask(ctx)
+		d.publisher.sends.explain(d, err)
+		return again, err
+	})
+	return answer, err
 }
 
 func (d *destination) ask(ctx context.Context) (answer kmsg.MetadataResponseTopic, again bool, err error) {

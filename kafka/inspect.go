@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/confirmed"
 	"github.com/millrace-go/millrace/internal/envelope"
 )
 
@@ -29,6 +30,8 @@ const (
 	inspectTimeout        = 30 * time.Second
 	// checkKeysTimeout is shorter, because events wait for the check.
 	checkKeysTimeout = 10 * time.Second
+	// inspectedAtOnce limits the topics that CheckKeys reads at the same time, because each needs its own connections.
+	inspectedAtOnce = 16
 )
 
 // ErrKeysMove means that the publisher would put keys on other partitions than the topic's earlier producer did. Later events of
@@ -76,22 +79,31 @@ func InspectTopic(ctx context.Context, connection Connection, topic string, logg
 // for example because it may only write, it logs that and returns nil.
 //
 // A relay calls it for its first event of a topic, unless that event has an event_version, as all events of event.New do. It holds
-// the topic on ErrKeysMove, unless the outbox has a sent event of that topic.
+// the topic on ErrKeysMove, unless its partitions are confirmed (see CheckPartitions) or the outbox has a sent event of it.
 func (p *Publisher) CheckKeys(ctx context.Context, topic string, msg *message.Message) error {
 	if p.config.AllowMovedKeys {
 		return nil
 	}
-	if _, err := p.Partitions(ctx, topic); err != nil {
-		return err
-	}
 	record, err := p.record(topic, msg)
-	if err != nil {
-		return fmt.Errorf("kafka: check keys of %q: %w", topic, err)
+	if err != nil { // Sending reports this error, unless a middleware first adds what the marshaler needs.
+		record = nil
 	}
 	fields := watermill.LogFields{"topic": topic}
-	if _, known := event.Key(msg); !known && record.Key != nil {
+	if _, known := event.Key(msg); !known && record != nil && record.Key != nil {
 		p.logger.Error("The relay may reorder the events of a key",
 			errors.New("only PublisherConfig.Marshaler knows the key: give its key function to outbox.WithKeys where you write events"), fields)
+	}
+	if confirmed.Partitions(ctx) != 0 { // relays have sent to the topic, even if retention has deleted those events
+		return nil
+	}
+	if n, err := p.Partitions(confirmed.OnlyLook(ctx), topic); err != nil || n == 1 {
+		return err
+	}
+	select {
+	case p.inspecting <- struct{}{}:
+		defer func() { <-p.inspecting }()
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 	limited, cancel := context.WithTimeout(ctx, checkKeysTimeout)
 	defer cancel()
@@ -100,6 +112,12 @@ func (p *Publisher) CheckKeys(ctx context.Context, topic string, msg *message.Me
 		p.logger.Info("Cannot check that keys stay on their partitions", fields.Add(watermill.LogFields{"reason": err.Error()}))
 		return ctx.Err()
 	}
+	// Without CheckPartitions, only the records can show that a relay has sent to the topic. Its records have an event_id, and
+	// no rule fits them all once partitions were added or another producer writes there too.
+	if p.config.CheckPartitions == nil && format.WithEventID > 0 && len(format.Partitioners) == 0 {
+		p.logger.Info("Cannot check that keys stay on their partitions", fields.Add(watermill.LogFields{"reason": "no Partitioner fits all records"}))
+		return nil
+	}
 	if remedies := format.remedies(p.config.Partitioner, record); len(remedies) > 0 {
 		return fmt.Errorf("kafka: topic %q: %w: %s. Or let consumers finish the topic, then set AllowMovedKeys (kafka.allow_moved_keys)",
 			topic, ErrKeysMove, strings.Join(remedies, "; "))
@@ -107,9 +125,10 @@ func (p *Publisher) CheckKeys(ctx context.Context, topic string, msg *message.Me
 	return nil
 }
 
-// remedies lists what to change so that record is keyed and placed like the topic's records.
+// remedies lists what to change so that record is keyed and placed like the topic's records. If record is nil, it
+// checks only the partitioner.
 func (f TopicFormat) remedies(partitioner Partitioner, record *kgo.Record) (remedies []string) {
-	if f.WithUUID == 0 || f.Partitions == 1 {
+	if f.WithUUID == 0 {
 		return nil
 	}
 	switch {
@@ -117,6 +136,9 @@ func (f TopicFormat) remedies(partitioner Partitioner, record *kgo.Record) (reme
 		remedies = append(remedies, "no Partitioner explains where its keys are, so keep your own Kafka publisher")
 	case !slices.Contains(f.Partitioners, partitioner):
 		remedies = append(remedies, fmt.Sprintf("set PublisherConfig.Partitioner (kafka.partitioner) to %q", f.Partitioners[0]))
+	}
+	if record == nil {
+		return remedies
 	}
 	differs := slices.ContainsFunc(record.Headers, func(h kgo.RecordHeader) bool { return h.Key == f.KeyHeader && !bytes.Equal(h.Value, record.Key) })
 	if differs || record.Key == nil && f.Keyed == f.Records {

@@ -41,8 +41,11 @@ func (p *producer) abandon() {
 
 // producerIDs lets the send queues of one courier share a producer id, so that a start costs one request for each broker.
 //
-// Apache Kafka keeps the epoch and sequence of an id separately for each partition. The embedded broker keeps one epoch for all
-// partitions. After one queue has raised that epoch, the others are refused once and take another id.
+// Apache Kafka (ProducerAppendInfo) and Redpanda (rm_stm) keep the epoch and sequence of an id separately for each partition.
+// Kafka's Java client depends on that too: a partition with batches in flight keeps its epoch while the others use the next.
+//
+// The embedded broker keeps one epoch for all partitions. After one queue has raised that epoch, the others are refused once and
+// take another id.
 type producerIDs struct {
 	turn     chan struct{} // a token that guards the other fields
 	current  producer

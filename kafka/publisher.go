@@ -30,6 +30,7 @@ type Publisher struct {
 	calls      atomic.Uint64
 	lookups    lookups
 	sends      sends
+	inspecting chan struct{} // a token for each topic that CheckKeys is reading
 
 	// start runs a goroutine that Close waits for; cancel ends its context.
 	start  func(run func(context.Context))
@@ -79,6 +80,7 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 		client:       client,
 		compressor:   compressor,
 		sends:        sends{open: map[any]openSend{}},
+		inspecting:   make(chan struct{}, inspectedAtOnce),
 		destinations: map[string]*destination{},
 		couriers:     map[route]*courier{},
 	}

@@ -183,6 +183,73 @@ func TestATopicThatTheOutboxAlreadySendsToIsNotHeld(t *testing.T) {
 	}
 }
 
+func confirming(t *testing.T, db *sql.DB) kafka.PublisherConfig {
+	t.Helper()
+	partitions, err := outbox.NewPartitions(db, "")
+	require.NoError(t, err)
+	return kafka.PublisherConfig{CheckPartitions: partitions.Check}
+}
+
+// relayOrders writes twenty orders, and returns how many events a relay sends after its start.
+func relayOrders(t *testing.T, db *sql.DB, topic string, config kafka.PublisherConfig, middlewares ...message.HandlerMiddleware) (int, error) {
+	t.Helper()
+	writeOrders(t, db, topic, true)
+	f, err := forwarder.NewForwarder(db, newProducer(t, config, nil), forwarder.Config{Middlewares: middlewares}, nil)
+	require.NoError(t, err)
+	sent, err := f.RunOnce(t.Context(), 100)
+	return sent, errors.Join(err, f.Close())
+}
+
+func TestASharedTopicIsNotHeldAfterRetentionEmptiedTheOutbox(t *testing.T) {
+	for _, confirms := range []bool{true, false} {
+		t.Run(fmt.Sprint("CheckPartitions ", confirms), func(t *testing.T) {
+			t.Parallel()
+			db, topic, config := testkit.Migrated(t), testkit.Topic(t, 6), kafka.PublisherConfig{}
+			if confirms {
+				config = confirming(t, db)
+			}
+			for range 2 {
+				sent, err := relayOrders(t, db, topic, config)
+				require.NoError(t, err)
+				require.Equal(t, 20, sent)
+				publishPlain(t, topic, twentyOrders()...)
+				_, err = db.Exec("delete from millrace.outbox")
+				require.NoError(t, err)
+			}
+		})
+	}
+}
+
+func TestATopicWhoseKeysWouldMoveIsNotConfirmed(t *testing.T) {
+	t.Parallel()
+	db, topic := testkit.Migrated(t), testkit.Topic(t, 6)
+	publishPlain(t, topic, twentyOrders()...)
+	_, err := relayOrders(t, db, topic, confirming(t, db))
+	require.ErrorIs(t, err, kafka.ErrKeysMove)
+	var confirmed int
+	require.NoError(t, db.QueryRow("select count(*) from millrace.outbox_topic").Scan(&confirmed))
+	require.Zero(t, confirmed, "the next relay would skip the check")
+}
+
+func TestAMarshalerMayNeedWhatTheRelaysMiddlewareAdds(t *testing.T) {
+	t.Parallel()
+	byRegion := wkafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) {
+		if msg.Metadata["region"] == "" {
+			return "", errors.New("no region")
+		}
+		return msg.Metadata["region"], nil
+	})
+	addRegion := func(next message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			msg.Metadata.Set("region", "north")
+			return next(msg)
+		}
+	}
+	sent, err := relayOrders(t, testkit.Migrated(t), testkit.Topic(t, 2), kafka.PublisherConfig{Marshaler: byRegion}, addRegion)
+	require.NoError(t, err)
+	require.Equal(t, 20, sent)
+}
+
 func TestSeveralForwardersShareARouterWithConsumerMiddleware(t *testing.T) {
 	t.Parallel()
 	dbs, topic := []*sql.DB{testkit.Migrated(t), testkit.Migrated(t)}, testkit.Topic(t, 3)

@@ -16,3 +16,12 @@ func Partitions(ctx context.Context) int32 {
 	n, _ := ctx.Value(key{}).(int32)
 	return n
 }
+
+type lookKey struct{}
+
+// OnlyLook returns a context under which the publisher reports a topic's partitions without confirming them. A confirmed topic
+// counts as one that relays send to, so its keys are not checked.
+func OnlyLook(ctx context.Context) context.Context { return context.WithValue(ctx, lookKey{}, true) }
+
+// IsOnlyLook reports whether the context comes from OnlyLook.
+func IsOnlyLook(ctx context.Context) bool { return ctx.Value(lookKey{}) != nil }
