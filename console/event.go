@@ -106,10 +106,15 @@ func (v *eventPage) extend(steps []inspect.Step, correction string) {
 
 // awaited describes the steps that an event still has to take.
 func awaited(h inspect.History, consumers []consumer) (steps []string) {
+	for _, row := range h.Rows {
+		if row.State == inbox.StateParked && row.DueAt != nil && row.DueAt.Before(time.Now()) {
+			steps = append(steps, "An attempt is due. If this stays, check that "+row.Consumer+" is running")
+		}
+	}
 	topic := h.Topic
 	switch e := h.Written; {
 	case e == nil || e.State == "discarded":
-		return nil
+		return steps
 	case e.Receipt != nil:
 		topic = e.Receipt.Topic
 	case e.Held != "":

@@ -35,3 +35,11 @@ func TestAMountPathWithoutItsSlashIsRedirected(t *testing.T) {
 	s.handler = http.StripPrefix("/admin/millrace/", handler)
 	s.get("admin/millrace/")
 }
+
+func TestAnEventSaysThatItWaitsForItsConsumer(t *testing.T) {
+	s := newSite(t, 20)
+	s.exec(`update millrace.inbox set state = 'parked', due_at = now() + case event_id when 'e00000010' then interval '-1h' else '1h' end
+		where state = 'dead'`)
+	require.Contains(t, s.get("event?id=e00000010"), "check that billing is running")
+	require.NotContains(t, s.get("event?id=e00000020"), "is running")
+}

@@ -50,6 +50,9 @@ func TestAFailedOrderIsFoundCorrectedAndReplayed(t *testing.T) {
 	s.press(".line a")
 	s.press("[href*=dlq-replay]")
 	s.see("pre", "millrace dlq replay")
+	require.Equal(t, "true,false", s.page.MustEval(`() => [1, 2].map(() => apply.form.dispatchEvent(
+		new SubmitEvent("submit", {submitter: apply, bubbles: true, cancelable: true}))).join()`).Str(), "a double click submits once")
+	s.navigate(func() { s.page.MustEval("() => { setTimeout(() => location.reload()) }") })
 	s.confirm("the bank is back")
 	s.see(".line li:last-child b", "^done$")
 	t.Log("from the overview to done:", time.Since(began))

@@ -70,7 +70,7 @@ func (o overview) problems() []problem {
 	}
 	for _, c := range o.Consumers {
 		add(c.BehindLog, "lag", "Records were deleted unread: %s", c.Name)
-		add(c.Stopped && positive(c.Lag), "lag", "Consumer is not running: %s", c.Name)
+		add(c.missed(), "lag", "Consumer is not running: %s", c.Name)
 		add(!c.Stopped && old(c.OldestMS), "lag", "Consumer is %s behind: %s", age(c.OldestMS), c.Name)
 	}
 	dead := o.sum(func(c consumer) *float64 { return c.Dead })
@@ -89,9 +89,12 @@ func (o overview) sum(figure func(consumer) *float64) (total *float64) {
 	return total
 }
 
+// missed reports whether events wait for a consumer that is not running. A replayed event waits as a parked one, without lag.
+func (c consumer) missed() bool { return c.Stopped && (positive(c.Lag) || positive(c.Parked)) }
+
 func (c consumer) urgency() int {
 	switch {
-	case c.BehindLog, c.Stopped && positive(c.Lag), old(c.OldestMS):
+	case c.BehindLog, c.missed(), old(c.OldestMS):
 		return 2
 	case positive(c.Dead):
 		return 1

@@ -84,7 +84,7 @@ func (o overview) lines(p page) (lines []string) {
 	}
 	add(plain, "")
 	for _, problem := range o.Problems[:problems] {
-		add(red, "! %s  %s", p.fit(printable(problem.Text), max(8, width-commandWidth)), problem.Command)
+		add(red, "! %s  %s", p.fitCause(printable(problem.Text), max(8, width-commandWidth)), problem.Command)
 	}
 	if rest := len(o.Problems) - problems; rest > 0 {
 		add(red, "%d more problems: millrace top --once", rest)
@@ -117,6 +117,15 @@ func (p page) fit(s string, columns int) string {
 		}
 	}
 	return text.Pad(s, columns, ' ')
+}
+
+// fitCause is like fit, but first cuts the middle of a chain of errors, because the cause is at its end.
+func (p page) fitCause(s string, columns int) string {
+	parts := strings.Split(s, ": ")
+	for n := 2; n < len(parts) && p.width > 0 && text.StringWidth(s) > columns; n++ {
+		s = parts[0] + ": ~" + strings.Join(parts[n:], ": ")
+	}
+	return p.fit(s, columns)
 }
 
 // printable also escapes the line ends and colours that command.Printable keeps.

@@ -116,3 +116,15 @@ func TestARateCoversItsWindowAndSurvivesAReset(t *testing.T) {
 		require.Equal(t, step.rate, m.rate(time.Unix(step.second, 0), step.total), step.second)
 	}
 }
+
+func TestAScreenKeepsTheCauseOfAnOutage(t *testing.T) {
+	o := overview{Problems: []problem{{
+		"Kafka: request ListGroups has 1 separate shard errors, first: unable to dial: dial tcp 127.0.0.1:1: connect: connection refused", "millrace doctor",
+	}}}
+	require.Regexp(t, `! Kafka: .*connection refused +millrace doctor`, strings.Join(o.lines(page{width: 80, height: 24}), "\n"))
+}
+
+func TestAStoppedConsumerWithParkedEventsIsAProblem(t *testing.T) {
+	o := overview{Consumers: []consumer{{Name: "idle", Stopped: true}, {Name: "billing", Stopped: true, Lag: new(0.0), Parked: new(1.0)}}}
+	require.Equal(t, []problem{{"Consumer is not running: billing", "millrace lag"}}, o.problems())
+}
