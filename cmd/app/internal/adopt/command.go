@@ -6,7 +6,6 @@
 package adopt
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -83,7 +82,7 @@ func newStep(a *command.App, name, short, long string, ofTable, ofConsumer step)
 	set.StringVar(&f.table, "table", "", "messages table of watermill-sql, as NAME or SCHEMA.NAME")
 	set.StringSliceVar(&f.topics, "topic", nil, "the consumer's topic, or the Kafka topics of the table's events")
 	set.StringVar(&f.consumer, "consumer", "", "name of the consumer in Millrace")
-	set.StringVar(&f.group, "group", "", "Kafka group of the old consumer (default: the consumer's name)")
+	set.StringVar(&f.group, "group", "", "Kafka group of the old consumer (default: as imported, or the consumer's name)")
 	if name != "rollback" {
 		set.StringSliceVar(&f.poisonTopics, "poison-topic", nil, "Kafka topic of the old consumer's PoisonQueue")
 		set.StringVar(&f.handler, "handler", "", "name of the old handler in its router (default: the consumer's name)")
@@ -124,7 +123,6 @@ func (f *flags) check(cmd *cobra.Command, changes bool) error {
 	if f.consumer != "" {
 		foreign = []string{"table", "offsets-table", "plain-topic", "key", "allow-key-change", "lock-timeout", "wait"}
 		remedy = "does not go with --consumer: adopt a table and a consumer in separate commands"
-		f.group = cmp.Or(f.group, f.consumer)
 		errs = append(errs, inbox.ValidateConsumer(f.consumer))
 		if len(f.topics) != 1 {
 			errs = append(errs, errors.New("--consumer needs exactly one --topic"))

@@ -1,6 +1,7 @@
 package adopt
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"encoding/json"
@@ -90,7 +91,19 @@ func (j *job) advance(ctx context.Context, from, to group) error {
 }
 
 // groups returns the old consumer's group and the group of Millrace's consumer, which may be the same.
-func (j *job) groups(ctx context.Context) (old, own group, err error) {
+// Without --group, the old group is that of the last import. A rollback accepts no other, because the old consumer would
+// repeat every event since the import.
+func (j *job) groups(ctx context.Context, rollback bool) (old, own group, err error) {
+	const lastGroup = `select coalesce((select detail ->> 'group' from {{schema}}.audit
+		where action = $1 and subject = $2 and detail ->> 'topic' = $3 order by id desc limit 1), '')`
+	var last string
+	if err := postgres.QueryRow(ctx, j.db, j.sql(lastGroup), actionImport, "consumer "+j.consumer, j.topics[0]).Scan(&last); err != nil {
+		return old, own, err
+	}
+	j.group = cmp.Or(j.group, last, j.consumer)
+	if rollback && last != "" && j.group != last {
+		return old, own, fmt.Errorf("%w: consumer %q was imported from group %q, not %q: remove --group", command.ErrConflict, j.consumer, last, j.group)
+	}
 	if old, err = j.readGroup(ctx, j.group); err != nil || j.group == j.consumer {
 		return old, old, err
 	}
@@ -100,7 +113,7 @@ func (j *job) groups(ctx context.Context) (old, own group, err error) {
 
 // examineConsumer counts the records that lack their inbox row. It tells runningf if the old consumer still runs.
 func (j *job) examineConsumer(ctx context.Context, runningf func(string, ...any)) (old, own group, err error) {
-	if old, own, err = j.groups(ctx); err != nil {
+	if old, own, err = j.groups(ctx, false); err != nil {
 		return old, own, err
 	}
 	if len(old.next) == 0 {
@@ -152,17 +165,23 @@ func (j *job) importConsumer(ctx context.Context) error {
 			return fmt.Errorf("%w (run the same again: nothing is written twice)", err)
 		}
 	}
-	if !own.members {
-		if err := j.advance(ctx, old, own); err != nil {
-			return err
-		}
+	if j.report.DeadLetters > 0 {
+		j.report.notef("Before you replay the dead letters in a router of your own, add middleware.DeadLetter and a handler on inbox.NewSubscriber.")
 	}
-	return j.audit(ctx, j.db, actionImport, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": old.next})
+	// The audit comes first, so a rollback knows the old group whenever its offsets were copied.
+	err = j.audit(ctx, j.db, actionImport, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": old.next})
+	if err != nil || own.members {
+		return err
+	}
+	if old.name != own.name {
+		j.report.notef("Start Millrace's consumer in group %q. Retention and reconciliation read the offsets of that group.", own.name)
+	}
+	return j.advance(ctx, old, own)
 }
 
 // rollBackConsumer requires that the committed offsets agree with the inbox, because the old consumer reads only the offsets.
 func (j *job) rollBackConsumer(ctx context.Context) error {
-	old, own, err := j.groups(ctx)
+	old, own, err := j.groups(ctx, true)
 	if err != nil {
 		return err
 	}

@@ -84,3 +84,43 @@ func TestRollbackOfAConsumerRefusesToRepeatOrSkipEvents(t *testing.T) {
 	s.run(0, rollback...)
 	require.EqualValues(t, 3, s.committed(old))
 }
+
+func TestRollbackOfAConsumerMovesTheGroupOfItsImport(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	old := testkit.Group(t)
+	require.NoError(t, s.kafka.Publish(s.topic, entry("a")))
+	s.commitEnds(old)
+	s.run(0, s.ofConsumer("import", "--group", old, "--yes")...)
+	s.run(0, s.ofConsumer("import", "--yes")...)
+	require.NoError(t, s.kafka.Publish(s.topic, entry("b")))
+	s.commitEnds(s.group)
+
+	s.run(0, s.ofConsumer("rollback", "--yes")...)
+	require.EqualValues(t, 2, s.committed(old), "the old consumer would repeat b")
+}
+
+func TestRollbackOfAConsumerRefusesAMistypedGroup(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	require.NoError(t, s.kafka.Publish(s.topic, entry("a")))
+	s.commitEnds(s.group)
+	s.run(0, s.ofConsumer("import", "--yes")...)
+	require.Contains(t, s.run(6, s.ofConsumer("rollback", "--group", testkit.Group(t), "--yes")...).text, s.group)
+}
+
+func TestPoisonMessagesThatShareAnIDEachBecomeADeadLetter(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	poison := testkit.Topic(t, 1)
+	for _, payload := range []string{"placed", "paid"} {
+		original, failed := entry("4711"), entry("4711", "topic_poisoned", s.topic, "handler_poisoned", s.group, "reason_poisoned", payload)
+		original.Payload, failed.Payload = []byte(payload), []byte(payload)
+		require.NoError(t, s.kafka.Publish(s.topic, original))
+		require.NoError(t, s.kafka.Publish(poison, failed))
+	}
+	s.commitEnds(s.group)
+	s.run(0, s.ofConsumer("import", "--poison-topic", poison, "--yes")...)
+	s.run(0, s.ofConsumer("verify", "--poison-topic", poison)...)
+	require.Equal(t, "placed paid", s.value("string_agg(last_error, ' ' order by kafka_offset) from millrace.inbox where state = 'dead'"))
+}

@@ -127,11 +127,21 @@ func (m *marking) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	taken := map[string]bool{}
 	// A replay follows the order in which dead letters were stored. Messages whose record has expired are the oldest.
 	for _, p := range slices.SortedFunc(maps.Values(poison), func(a, b *poisoned) int {
 		x, y := a.event.Delivery, b.event.Delivery
 		return cmp.Or(cmp.Compare(a.place(), b.place()), x.Timestamp.Compare(y.Timestamp), cmp.Compare(x.Offset, y.Offset))
 	}) {
+		// Watermill lets different messages share a UUID, but each dead letter needs a row of its own.
+		if taken[p.event.ID] {
+			if p.unread {
+				continue
+			}
+			p.event.ID = event.DeriveID(p.event.Delivery, p.event.Payload)
+			p.mark.ID = p.event.ID
+		}
+		taken[p.event.ID] = true
 		if err := m.settle(ctx, store, p); err != nil {
 			return err
 		}
