@@ -207,3 +207,16 @@ func TestPlainAndDelayedMessagesOfATableWithAnyName(t *testing.T) {
 	s.write(entry("b"))
 	require.Equal(t, "later b", s.outbox())
 }
+
+func TestAKeyInThePayloadDoesNotDependOnTheRestOfThePayload(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	s.run(0, "adopt", "import", "--table", table, "--topic", s.topic, "--key", "payload:id,account", "--yes")
+	for i, payload := range []string{` {"note": "\u0000", "id": 7}`, "\xff\x00", "", `{"id": "\\u0000"}`, `{"id": "\u0000"}`} {
+		msg := entry(fmt.Sprint(i))
+		msg.Payload = []byte(payload)
+		s.write(msg)
+	}
+	require.Equal(t, `7 ann ann \u0000`, s.value("string_agg(partition_key, ' ' order by position) from millrace.outbox"))
+	require.Equal(t, "4", s.value("payload ->> 'uuid' from "+table), "PostgreSQL cannot store this key")
+}

@@ -35,10 +35,17 @@ begin
     problem := 'its id has a control character or more than 255 bytes';
   end if;
   for source in select jsonb_array_elements_text(rules -> 'keys') loop
-    key := case when starts_with(source, 'payload:') then convert_from(payload, 'UTF8')::json ->> substr(source, 9)
-                when starts_with(source, 'fixed:') then substr(source, 7)
-                when source = '_watermill_message_uuid' then uuid
-                else metadata ->> source end;
+    if not starts_with(source, 'payload:') then
+      key := case when starts_with(source, 'fixed:') then substr(source, 7)
+                  when source = '_watermill_message_uuid' then uuid
+                  else metadata ->> source end;
+    elsif substr(btrim(payload, E' \t\r\n'), 1, 1) = '{' then
+      -- The operator ->> refuses an escaped NUL in any field, so it reads a copy without one, unless that may change the key.
+      key := replace(convert_from(payload, 'UTF8'), E'\\u0000', E'\\u0001')::json ->> substr(source, 9);
+      if key ~ E'\\x01|u0001' then
+        key := convert_from(payload, 'UTF8')::json ->> substr(source, 9);
+      end if;
+    end if;
     if key is not null then
       metadata := metadata || jsonb_build_object('partition_key', key);
       exit;
