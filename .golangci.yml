@@ -70,6 +70,10 @@ linters:
       - path: ^internal/gate/
         linters: [errcheck]
         text: fmt\.Fprint
+      # The comparison with peers is a program of this repository, and starts its own services.
+      - path: ^bench/
+        linters: [depguard]
+        text: internal/service
       # What plants bugs starts the Go command and what it has built.
       - path: ^lab/planted/
         linters: [gosec]
@@ -105,6 +109,9 @@ linters:
           msg: give a slow test the build tag gate or full
     godox:
       keywords: [TODO, FIXME, XXX, HACK]
+    gomoddirectives:
+      replace-allow-list: [github.com/millrace-go/millrace] # the modules below this one are tested against it
+      replace-local: true
     gosec:
       excludes:
         - G104 # errcheck's

@@ -73,10 +73,11 @@ func (d Dedup) lastDelivery(store *inbox.Store, once message.HandlerFunc) messag
 func (d Dedup) settle(store *inbox.Store, once message.HandlerFunc, msg *message.Message, failure error) error {
 	attempts := Retry{}.Middleware(Recoverer(once))
 	explained := func(msg *message.Message) ([]*message.Message, error) {
-		if _, err := attempts(msg); err != nil {
+		produced, err := attempts(msg)
+		if err != nil {
 			return nil, fmt.Errorf("%w: %w", stock.Deduplicator.Misplaced(), err)
 		}
-		return nil, nil
+		return produced, nil
 	}
 	dead := DeadLetter{DB: d.DB, Schema: d.Schema, Consumer: d.Consumer}
 	dead.setDefaults()

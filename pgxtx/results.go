@@ -21,7 +21,7 @@ func (t *handlerTx) guardRows(query func() (pgx.Rows, error)) (pgx.Rows, error) 
 
 // failedRows returns closed rows with an error. Callers of pgx may ignore the error of Query and ask the rows.
 func failedRows(err error) pgx.Rows {
-	closed, _ := pgx.FailedBatchResults(&pgx.Batch{}, err).Query() //nolint:sqlclosecheck // they are closed, and the error is err
+	closed, _ := pgx.FailedBatchResults(&pgx.Batch{}, err).Query() // they are closed, and the error is err
 	return closed
 }
 

@@ -59,6 +59,9 @@ func describeModule(ctx context.Context) (map[string][]string, error) {
 		}
 		if lines := append(describe(pkg), marks...); len(lines) > 0 {
 			name := strings.TrimPrefix(p.ImportPath, p.Module.Path+"/")
+			if p.ImportPath == p.Module.Path {
+				name = p.Name
+			}
 			api[strings.ReplaceAll(name, "/", "_")+".txt"] = lines
 		}
 	}
@@ -110,7 +113,7 @@ func isLibrary(p listed) bool {
 		return false
 	}
 	top, _, _ := strings.Cut(strings.TrimPrefix(p.ImportPath, p.Module.Path+"/"), "/")
-	return !slices.Contains([]string{"cmd", "config", "console", "examples", "integration"}, top)
+	return !slices.Contains([]string{"cmd", "config", "examples", "integration"}, top)
 }
 
 // list compiles the module and returns its packages and all they depend on.

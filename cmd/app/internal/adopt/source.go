@@ -188,7 +188,7 @@ func (j *job) lock(ctx context.Context, tx *sql.Tx, s source, mode string) error
 		tables = append(tables, s.rules.Offsets)
 		locks = "lock table {{offsets}} in exclusive mode; " + locks + "; update {{offsets}} set offset_acked = offset_acked"
 	}
-	if _, err := tx.ExecContext(ctx, "set local lock_timeout = '"+postgres.Milliseconds(j.lockTimeout)+"'; savepoint unlocked"); err != nil { //nolint:gosec // a number
+	if _, err := tx.ExecContext(ctx, "set local lock_timeout = '"+postgres.Milliseconds(j.lockTimeout)+"'; savepoint unlocked"); err != nil {
 		return err
 	}
 	for deadline := time.Now().Add(j.wait); ; {

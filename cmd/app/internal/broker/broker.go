@@ -157,7 +157,7 @@ func Refusal(c kafka.Connection, err error) string {
 		closed    *kgo.ErrFirstReadEOF
 		unusable  *login.Error
 	)
-	mechanism, credentials := c.SASL.Mechanism, "kafka.sasl.username and kafka.sasl.password: the broker does not accept them"
+	mechanism, credentials := c.SASL.Mechanism, "kafka.sasl.username and kafka.sasl.password: the broker does not accept them" //nolint:gosec // names of settings
 	if own, ok := c.Login.(*login.Mechanism); ok {
 		mechanism, credentials = own.Name(), own.Settings()+": the broker does not accept these credentials"
 	}
