@@ -60,7 +60,7 @@ func tokenURL(value any) string {
 	switch {
 	case err != nil || u.Hostname() == "":
 		return "write an address such as https://login.example.com/oauth2/token"
-	case u.User != nil:
+	case u.User != nil, u.Query().Has("client_secret"): // this setting is printed
 		return "give the client's id and secret as kafka.sasl.username and kafka.sasl.password"
 	case u.Scheme == "https", u.Scheme == "http" && typed.Loopback(u.Host):
 		return ""

@@ -30,6 +30,7 @@ func TestLoginSettingsFitTheirMechanism(t *testing.T) {
 		client + "http://login.example":                   "use https",
 		client + "login.example":                          "write an address",
 		client + "https://id:s3cret@login.example":        "kafka.sasl.username",
+		client + "https://a.example?client_secret=s3cret": "kafka.sasl.password",
 	} {
 		variables := environment()
 		for variable := range strings.FieldsSeq("MECHANISM=" + given) {
