@@ -99,6 +99,7 @@ func TestCommandsOnAnotherBroker(t *testing.T) {
 
 	examined := do("other", "doctor", "--json")
 	require.Contains(t, examined.stdout, "the broker is not Kafka")
+	require.NotContains(t, examined.stdout, "acks=all", "the doctor cannot see your publisher")
 	require.NotContains(t, examined.stdout+examined.stderr, "unreachable")
 
 	cleaned := do("other", "retention", "run", "--yes")

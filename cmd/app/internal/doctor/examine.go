@@ -173,6 +173,8 @@ type subject struct {
 	names []string // in order; nil = they depend on what is found
 	needs service
 	look  func(ctx context.Context, e *examination) ([]Check, error)
+
+	kafkaClient bool // it describes Millrace's Kafka client, which another broker does not use
 }
 
 var subjects = []subject{
@@ -221,7 +223,7 @@ func (e *examination) examine(ctx context.Context, s subject) []Check {
 	switch {
 	case s.needs == postgresService && e.DB == nil:
 		why = "PostgreSQL is unreachable"
-	case s.needs == kafkaService && e.admin == nil:
+	case s.needs == kafkaService && e.admin == nil, s.kafkaClient && e.OtherBroker:
 		why = e.whyNoKafka()
 	default:
 		var err error

@@ -82,7 +82,8 @@ func (e *examination) brokerSetting(ctx context.Context, key string) (string, er
 }
 
 var producer = subject{
-	names: []string{"producer.acks", "producer.partitioner", "producer.compression", "producer.max_message_bytes"},
+	kafkaClient: true,
+	names:       []string{"producer.acks", "producer.partitioner", "producer.compression", "producer.max_message_bytes"},
 	look: func(_ context.Context, e *examination) ([]Check, error) {
 		p := e.config.Publisher
 		partitioner := "java: murmur2, as Kafka's own clients place keys"
@@ -121,7 +122,8 @@ var idempotence = subject{
 
 // consumer reports the defaults of kafka.Subscriber. Handlers run in other programs, so the doctor cannot read their configuration.
 var consumer = subject{
-	names: []string{"consumer.start", "consumer.isolation", "consumer.session_timeout"},
+	kafkaClient: true,
+	names:       []string{"consumer.start", "consumer.isolation", "consumer.session_timeout"},
 	look: func(context.Context, *examination) ([]Check, error) {
 		return []Check{
 			ok("consumer.start", "oldest, by default: a group without offsets skips nothing; SubscriberConfig.Start changes it"),
