@@ -21,7 +21,7 @@ const (
 	tightPoll   = 5 * time.Millisecond
 	storePause  = time.Second
 	finalBound  = 5 * time.Second        // for the statements a session ends with
-	stallLook   = 100 * time.Millisecond // between two looks for a stalled topic, while memory is full
+	stallLook   = 200 * time.Millisecond // between two looks for a stalled topic, while memory is full
 
 	// stepBatches is the most batches that one step starts. Each takes goroutines, and thousands at once would keep the loop from
 	// the keeper's updates until the lease is lost.
@@ -229,7 +229,7 @@ func (x *session) pause() time.Duration {
 		}
 	}
 	earlier(x.now, x.moreBatches && !x.stopping)
-	earlier(x.now.Add(stallLook), x.full && x.engine.Rows > 0)
+	earlier(time.Now().Add(stallLook), x.full && x.engine.Rows > 0)
 	earlier(x.pollAt, !x.reading && !x.stopping && !x.full)
 	earlier(x.settleAt, !x.settling && len(x.engine.Acked) > 0)
 	wake := x.engine.WakeAt()
