@@ -39,11 +39,15 @@ func newSite(t *testing.T, events int) *site {
 	t.Helper()
 	s := &site{t: t}
 	s.db, s.dsn = testkit.MigratedDatabase(t)
-	day, err := os.ReadFile("testdata/day.sql")
-	require.NoError(t, err)
-	s.exec(strings.ReplaceAll(string(day), "EVENTS", strconv.Itoa(events)))
+	s.fill(events)
 	s.serve(testkit.Open(t, "postgres", testkit.As(t, s.dsn, migrations.Operator)), console.Config{HidePayloads: true})
 	return s
+}
+
+func (s *site) fill(events int) {
+	day, err := os.ReadFile("testdata/day.sql")
+	require.NoError(s.t, err)
+	s.exec(strings.ReplaceAll(string(day), "EVENTS", strconv.Itoa(events)))
 }
 
 func (s *site) serve(db *sql.DB, c console.Config) {

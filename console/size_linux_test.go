@@ -10,19 +10,23 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lib/pq"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/console"
 	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/migrations"
 )
 
-// The test asserts how many rows the pages read, and reports the times. PostgreSQL has to run on this machine.
+// The test asserts how many rows the pages read, and reports the times. It has a server of its own, whose processes it
+// can see. pg_stat_force_next_flush exists from PostgreSQL 15.
 func TestAMillionEvents(t *testing.T) {
-	s := newSite(t, 1_000_000)
+	t.Setenv("MILLRACE_TEST_POSTGRES_VERSION", "15")
+	s := &site{t: t, dsn: testkit.StartPostgres(t, "fsync=off", "max_parallel_workers_per_gather=0").DSN()}
+	s.db = testkit.Open(t, "postgres", s.dsn)
+	require.NoError(t, migrations.Up(t.Context(), s.db, migrations.Config{}))
+	s.fill(1_000_000)
 	s.exec("vacuum analyze")
-	s.exec("alter database " + pq.QuoteIdentifier(s.value("select current_database()")) + " set max_parallel_workers_per_gather = 0")
 	require.NoError(t, s.db.Close())
 	s.db = testkit.Open(t, "postgres", s.dsn)
 	s.db.SetMaxOpenConns(1) // one server process does all the work
