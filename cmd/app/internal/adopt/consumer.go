@@ -142,11 +142,17 @@ func (j *job) planConsumer(ctx context.Context) error {
 }
 
 func (j *job) verifyConsumer(ctx context.Context) error {
-	_, _, err := j.examineConsumer(ctx, j.report.problemf)
+	_, own, err := j.examineConsumer(ctx, j.report.problemf)
+	if err != nil {
+		return err
+	}
+	if len(own.next) == 0 && !own.members {
+		j.report.problemf(`Group %q has no offsets on the topic. Run "millrace adopt import" with the same flags.`, own.name)
+	}
 	if j.report.Pending > 0 {
 		j.report.problemf(`The inbox lacks %d handled records or poison messages. Run "millrace adopt import" with the same flags.`, j.report.Pending)
 	}
-	return err
+	return nil
 }
 
 func (j *job) importConsumer(ctx context.Context) error {

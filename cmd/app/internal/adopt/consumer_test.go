@@ -5,6 +5,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/coordinator"
 	"github.com/millrace-go/millrace/internal/testkit"
@@ -123,4 +124,86 @@ func TestPoisonMessagesThatShareAnIDEachBecomeADeadLetter(t *testing.T) {
 	s.run(0, s.ofConsumer("import", "--poison-topic", poison, "--yes")...)
 	s.run(0, s.ofConsumer("verify", "--poison-topic", poison)...)
 	require.Equal(t, "placed paid", s.value("string_agg(last_error, ' ' order by kafka_offset) from millrace.inbox where state = 'dead'"))
+}
+
+func TestEqualPoisonMessagesWithoutAnIDEachBecomeADeadLetter(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	poison := testkit.Topic(t, 1)
+	failed := func(account, reason string) *message.Message {
+		return entry("", "account", account, "topic_poisoned", s.topic, "handler_poisoned", s.group, "reason_poisoned", reason)
+	}
+	imports := func(want, when string) {
+		t.Helper()
+		args := s.ofConsumer("import", "--poison-topic", poison, "--yes")
+		s.run(0, args...)
+		require.Zero(t, s.run(0, args...).Pending, when)
+		require.Equal(testkit.Promise(t), want, s.value(
+			"string_agg(last_error, ' ' order by last_error) || ' at ' || count(distinct (kafka_partition, kafka_offset)) from millrace.inbox where state = 'dead'"), when)
+	}
+	require.NoError(t, s.kafka.Publish(s.topic, entry(""), entry(""), entry(""), entry("", "account", "bob")))
+	require.NoError(t, s.kafka.Publish(poison, failed("ann", "a1"), failed("ann", "a2"), failed("bob", "b1")))
+	s.commitEnds(s.group)
+	imports("a1 a2 b1 at 3", "at first")
+
+	require.NoError(t, s.kafka.Publish(s.topic, entry("")))
+	imports("a1 a2 b1 at 3", "an equal record is unread")
+	s.commitEnds(s.group)
+	imports("a1 a2 b1 at 3", "an equal record has succeeded")
+
+	ends, err := s.admin.ListEndOffsets(t.Context(), s.topic)
+	require.NoError(t, err)
+	deleted, err := s.admin.DeleteRecords(t.Context(), ends.Offsets())
+	require.NoError(t, err)
+	require.NoError(t, deleted.Error())
+	imports("a1 a2 b1 at 3", "the originals have expired")
+
+	require.NoError(t, s.kafka.Publish(s.topic, failed("bob", "b1"), failed("ann", "a1")))
+	imports("a2 at 1", "two are requeued")
+	require.NoError(t, s.kafka.Publish(poison, failed("bob", "b2")))
+	s.commitEnds(s.group)
+	imports("a2 b2 at 2", "one of them has failed again")
+}
+
+func TestAPoisonMessageWithoutAnIDGetsNoGuessedKey(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	poison := testkit.Topic(t, 1)
+	client, err := kgo.NewClient(kgo.SeedBrokers(s.brokers...), kgo.DefaultProduceTopic(s.topic))
+	require.NoError(t, err)
+	defer client.Close()
+	require.NoError(t, client.ProduceSync(t.Context(), kgo.KeyStringRecord("ann", "close"), kgo.KeyStringRecord("bob", "close")).FirstErr())
+	failed := message.NewMessage("", []byte("close"))
+	failed.Metadata = message.Metadata{"topic_poisoned": s.topic, "handler_poisoned": s.group}
+	require.NoError(t, s.kafka.Publish(poison, failed))
+	s.commitEnds(s.group)
+	s.run(0, s.ofConsumer("import", "--poison-topic", poison, "--yes")...)
+	require.Equal(t, "1", s.value("count(*) from millrace.inbox where state = 'dead' and kafka_offset is null"))
+}
+
+func TestKilledImportOfAConsumerCanBeRepeated(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	old, poison := testkit.Group(t), testkit.Topic(t, 1)
+	require.NoError(t, s.kafka.Publish(s.topic, entry("a"), entry("b"), entry("c")))
+	for _, id := range []string{"a", "b"} {
+		require.NoError(t, s.kafka.Publish(poison, entry(id, "topic_poisoned", s.topic, "handler_poisoned", s.group)))
+	}
+	s.commitEnds(old)
+	args := s.ofConsumer("import", "--group", old, "--poison-topic", poison, "--yes")
+	verify := s.ofConsumer("verify", "--group", old, "--poison-topic", poison)
+	const rows = "string_agg(event_id || ' ' || state, ', ' order by event_id) from millrace.inbox where event_id not like 'derived:%'"
+
+	s.killBehind("insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('"+s.group+"', 'b', 'done', 't', '')", args)
+	require.Equal(t, "a dead", s.value(rows))
+	s.run(3, verify...)
+
+	s.killBehind("lock table millrace.audit in share mode", args)
+	require.LessOrEqual(t, s.committed(s.group), int64(0), "the offsets are copied last")
+	require.Contains(t, s.run(3, verify...).text, "has no offsets")
+
+	require.Zero(t, s.run(0, args...).Changed)
+	s.run(0, verify...)
+	require.Equal(testkit.Promise(t), "a dead, b dead, c done", s.value(rows))
+	require.EqualValues(t, 3, s.committed(s.group))
 }

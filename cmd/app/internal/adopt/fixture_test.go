@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -212,6 +213,23 @@ func (s *shop) run(code int, args ...string) result {
 	r := s.try(args...)
 	require.Equal(s.t, code, r.code, "%v: %s", args, r.text)
 	return r
+}
+
+// killBehind runs the command in a process, and kills it while it waits for a lock that the statement holds.
+func (s *shop) killBehind(statement string, args []string) {
+	s.t.Helper()
+	obstacle := s.begin()
+	_, err := obstacle.Exec(statement)
+	require.NoError(s.t, err)
+	var pid string
+	require.NoError(s.t, obstacle.QueryRow("select pg_backend_pid()").Scan(&pid))
+	cmd := exec.CommandContext(s.t.Context(), os.Args[0], s.arguments(args...)...)
+	cmd.Env = append(os.Environ(), asCommand+"=1")
+	require.NoError(s.t, cmd.Start())
+	s.await("exists (select from pg_stat_activity where " + pid + " = any(pg_blocking_pids(pid)))")
+	require.NoError(s.t, cmd.Process.Kill())
+	require.ErrorContains(s.t, cmd.Wait(), "killed")
+	require.NoError(s.t, obstacle.Rollback())
 }
 
 func (s *shop) importing(more ...string) []string {

@@ -38,6 +38,7 @@ type marking struct {
 	next  map[int32]int64 // the old consumer has handled or poisoned every record below these offsets
 	write bool
 
+	twins                     map[string]*twins // by likeness
 	marks                     []mark
 	missing, mismatched, dead int64
 }
@@ -68,6 +69,8 @@ func delivery(r *kgo.Record) event.Delivery {
 	return event.Delivery{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Key: bytes.Clone(r.Key), Timestamp: r.Timestamp}
 }
 
+func isRequeued(r *kgo.Record) bool { return broker.Header(r, middleware.TopicPoisonedKey) == r.Topic }
+
 // marksOf returns a mark for each id that a consumer can give the record. Without an event_id, the consumer takes the message UUID
 // or derives an id, depending on a setting that this command cannot see.
 func marksOf(r *kgo.Record, is identity) (marks []mark) {
@@ -82,11 +85,11 @@ func marksOf(r *kgo.Record, is identity) (marks []mark) {
 
 // poisoned is a message that the old handler has given up at least once.
 type poisoned struct {
-	event    inbox.Event
-	death    inbox.Death
-	mark     mark // of its last record below the offsets
-	requeued int  // records that came back from the poison topic
-	unread   bool // a record of it is still to be delivered
+	event      inbox.Event
+	death      inbox.Death
+	mark       mark // of its last record below the offsets
+	requeued   int  // records that came back from the poison topic
+	superseded bool // it needs no row, because an unread or requeued record takes its place
 }
 
 func (m *marking) run(ctx context.Context) error {
@@ -96,22 +99,24 @@ func (m *marking) run(ctx context.Context) error {
 	}
 	err = m.read(ctx, m.topics[0], 0, func(r *kgo.Record) error {
 		is := identityOf(r)
-		p := poison[is]
-		if r.Offset >= m.next[r.Partition] {
+		p, handled := poison[is], r.Offset < m.next[r.Partition]
+		if is.id == "" && len(m.twins) > 0 {
+			if t := m.twins[likeness(r)]; t != nil {
+				t.note(r, handled)
+			}
+		}
+		if !handled {
 			if p != nil {
-				p.unread = true
+				p.superseded = true
 			}
 			return nil
 		}
 		marks := marksOf(r, is)
 		if p != nil {
 			// The first mark waits until the message's fate is known.
-			if p.event.HasDelivery && p.mark.ID != marks[0].ID {
-				marks = append(marks, p.mark)
-			}
 			p.mark, marks = marks[0], marks[1:]
-			p.event.ID, p.event.Delivery, p.event.HasDelivery = p.mark.ID, delivery(r), true
-			if broker.Header(r, middleware.TopicPoisonedKey) == r.Topic {
+			p.event.Delivery, p.event.HasDelivery = delivery(r), true
+			if isRequeued(r) {
 				p.requeued++
 			}
 		}
@@ -123,6 +128,16 @@ func (m *marking) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	for _, t := range m.twins {
+		t.match()
+	}
+	if err := m.settleAll(ctx, poison); err != nil {
+		return err
+	}
+	return m.flush(ctx)
+}
+
+func (m *marking) settleAll(ctx context.Context, poison map[identity]*poisoned) error {
 	store, err := inbox.NewStore(m.db, inbox.Config{Schema: m.config.Schema})
 	if err != nil {
 		return err
@@ -135,7 +150,7 @@ func (m *marking) run(ctx context.Context) error {
 	}) {
 		// Watermill lets different messages share a UUID, but each dead letter needs a row of its own.
 		if taken[p.event.ID] {
-			if p.unread {
+			if p.superseded {
 				continue
 			}
 			p.event.ID = event.DeriveID(p.event.Delivery, p.event.Payload)
@@ -146,20 +161,21 @@ func (m *marking) run(ctx context.Context) error {
 			return err
 		}
 	}
-	return m.flush(ctx)
+	return nil
 }
 
 func (p *poisoned) place() int64 {
 	if !p.event.HasDelivery {
 		return -1
 	}
-	return p.mark.Offset
+	return p.event.Delivery.Offset
 }
 
 // readPoison returns the messages that the old handler has given up. Watermill's PoisonQueue publishes before it acknowledges, so
 // the list is complete for offsets that were read earlier.
 func (m *marking) readPoison(ctx context.Context) (map[identity]*poisoned, error) {
 	poison, others := map[identity]*poisoned{}, map[string]bool{}
+	m.twins = map[string]*twins{}
 	for _, topic := range m.poisonTopics {
 		err := m.read(ctx, topic, 0, func(r *kgo.Record) error {
 			h := headers(r)
@@ -171,18 +187,27 @@ func (m *marking) readPoison(ctx context.Context) (map[identity]*poisoned, error
 				return nil
 			}
 			is, reason := identityOf(r), h[middleware.ReasonPoisonedKey]
+			withoutID := is.id == ""
+			if withoutID {
+				is.id = event.DeriveID(delivery(r), r.Value)
+			}
 			if poison[is] == nil {
 				for _, name := range []string{
 					wkafka.UUIDHeaderKey, middleware.ReasonPoisonedKey, middleware.TopicPoisonedKey, middleware.HandlerPoisonedKey, middleware.SubscriberPoisonedKey,
 				} {
 					delete(h, name)
 				}
-				e := inbox.Event{Consumer: m.consumer, ID: marksOf(r, is)[0].ID, Delivery: delivery(r), Payload: bytes.Clone(r.Value), Headers: h}
+				e := inbox.Event{Consumer: m.consumer, ID: is.id, Delivery: delivery(r), Payload: bytes.Clone(r.Value), Headers: h}
 				e.Delivery.Topic = m.topics[0]
 				poison[is] = &poisoned{event: e, death: inbox.Death{Class: inbox.ClassTransient, FirstError: reason, Stack: importedStack}}
 			}
 			poison[is].death.LastError = reason
 			poison[is].event.Attempts++
+			if withoutID {
+				like := likeness(r)
+				m.twins[like] = cmp.Or(m.twins[like], &twins{})
+				m.twins[like].poison = append(m.twins[like].poison, poison[is])
+			}
 			return nil
 		})
 		if err != nil {
@@ -204,7 +229,7 @@ func (m *marking) readPoison(ctx context.Context) (map[identity]*poisoned, error
 func (m *marking) settle(ctx context.Context, store *inbox.Store, p *poisoned) error {
 	wanted := "dead"
 	switch {
-	case p.unread:
+	case p.superseded:
 		wanted = ""
 	case p.requeued >= p.event.Attempts:
 		wanted = "done"

@@ -83,6 +83,14 @@ func readCatalog(ctx context.Context, on postgres.Querier) (c catalog, err error
 	return c, err
 }
 
+// namedTable returns the catalog and the table that --table names.
+func (j *job) namedTable(ctx context.Context) (c catalog, s source, err error) {
+	if c, err = readCatalog(ctx, j.db); err == nil {
+		s, err = find(c.messages, j.table)
+	}
+	return c, s, err
+}
+
 // find accepts a name with or without schema and quotes. Watermill's names contain the topic, so they can have dots and capitals.
 func find(tables []source, typed string) (source, error) {
 	var names []string

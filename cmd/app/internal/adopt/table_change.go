@@ -38,11 +38,7 @@ var (
 const endsTimeout = 5 * time.Second
 
 func (j *job) importTable(ctx context.Context) error {
-	c, err := readCatalog(ctx, j.db)
-	if err != nil {
-		return err
-	}
-	s, err := find(c.messages, j.table)
+	c, s, err := j.namedTable(ctx)
 	if err != nil {
 		return err
 	}
@@ -165,11 +161,7 @@ func (j *job) noteHistory(ctx context.Context, tx *sql.Tx, topics []string, rais
 }
 
 func (j *job) rollBackTable(ctx context.Context) error {
-	c, err := readCatalog(ctx, j.db)
-	if err != nil {
-		return err
-	}
-	s, err := find(c.messages, j.table)
+	c, s, err := j.namedTable(ctx)
 	if err != nil {
 		return err
 	}

@@ -3,8 +3,6 @@ package adopt_test
 import (
 	"database/sql"
 	"fmt"
-	"os"
-	"os/exec"
 	"testing"
 
 	sql4 "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
@@ -68,16 +66,7 @@ func TestKilledImportOrRollbackChangesNothing(t *testing.T) {
 		const state = "(select count(*) from " + table + ") || ' ' || (select count(*) from pg_trigger where tgname = 'millrace_adopt')"
 		before := s.outbox() + s.value(state)
 		for _, name := range tables {
-			obstacle := s.begin()
-			_, err := obstacle.Exec("lock table " + name + " in share mode")
-			require.NoError(t, err)
-			cmd := exec.CommandContext(t.Context(), os.Args[0], s.arguments(append(args, "--lock-timeout", "1m")...)...)
-			cmd.Env = append(os.Environ(), asCommand+"=1")
-			require.NoError(t, cmd.Start())
-			s.awaitLockWait()
-			require.NoError(t, cmd.Process.Kill())
-			require.ErrorContains(t, cmd.Wait(), "killed")
-			require.NoError(t, obstacle.Rollback())
+			s.killBehind("lock table "+name+" in share mode", append(args, "--lock-timeout", "1m"))
 			s.await("pg_try_advisory_xact_lock(hashtextextended('millrace adopt', 0))")
 			require.Equal(testkit.Promise(t), before, s.outbox()+s.value(state), name)
 		}
