@@ -31,7 +31,7 @@ func TestAReplaySaysThatNewerVersionsTookEffectAndAsksOnATerminal(t *testing.T) 
 
 	replay := func(answer string, args ...string) error {
 		cmd := command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn}, append([]string{"dlq", "replay", "--reason", "r"}, args...)...)
-		terminal := terminalWithInput(t, answer+"\n")
+		terminal, _ := terminalWithInput(t, answer+"\n")
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = terminal, terminal, terminal
 		return cmd.Run()
 	}
@@ -40,8 +40,8 @@ func TestAReplaySaysThatNewerVersionsTookEffectAndAsksOnATerminal(t *testing.T) 
 	require.NoError(t, replay("n", "v3", "--yes"))
 }
 
-// terminalWithInput opens a pseudo-terminal on which a text has been typed.
-func terminalWithInput(t *testing.T, typed string) *os.File {
+// terminalWithInput opens a pseudo-terminal on which a text has been typed. Reading keyboard returns what the terminal shows.
+func terminalWithInput(t *testing.T, typed string) (terminal, keyboard *os.File) {
 	t.Helper()
 	open := func(path string) *os.File {
 		file, err := os.OpenFile(path, os.O_RDWR|unix.O_NOCTTY, 0)
@@ -49,12 +49,12 @@ func terminalWithInput(t *testing.T, typed string) *os.File {
 		t.Cleanup(func() { require.NoError(t, file.Close()) })
 		return file
 	}
-	keyboard := open("/dev/ptmx")
+	keyboard = open("/dev/ptmx")
 	require.NoError(t, unix.IoctlSetPointerInt(int(keyboard.Fd()), unix.TIOCSPTLCK, 0))
 	number, err := unix.IoctlGetInt(int(keyboard.Fd()), unix.TIOCGPTN)
 	require.NoError(t, err)
-	terminal := open("/dev/pts/" + strconv.Itoa(number))
+	terminal = open("/dev/pts/" + strconv.Itoa(number))
 	_, err = keyboard.WriteString(typed)
 	require.NoError(t, err)
-	return terminal
+	return terminal, keyboard
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/metrics"
+	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -348,4 +349,36 @@ func TestAlertsUseExportedMetricsAndHaveARunbook(t *testing.T) {
 		require.Contains(t, runbook, "\n### "+alert[1]+"\n")
 	}
 	require.Len(t, regexp.MustCompile(`(?m)^### Millrace\w+$`).FindAllString(runbook, -1), len(alerts))
+}
+
+func TestRunServesTheConsoleAndAuditsItsActions(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "order-4711")
+	r := startRelayWith(t, []string{"MILLRACE_DATABASE_URL=" + testkit.As(t, dsn, migrations.Operator), "MILLRACE_CONSOLE_PASSWORD=operator-example"},
+		"--roles", "console", "--console-listen", "127.0.0.1:0")
+	r.becomes("/readyz", http.StatusOK)
+	open := regexp.MustCompile(`Console is open.*http://([\d.:]+)/`)
+	require.Eventually(t, func() bool { return open.MatchString(r.text()) }, time.Minute, 10*time.Millisecond)
+	address := open.FindStringSubmatch(r.text())[1]
+	r.base = "http://" + address
+	code, _ := r.get("/failures")
+	require.Equal(t, http.StatusUnauthorized, code)
+
+	r.base = "http://ann:operator-example@" + address
+	_, page := r.get("/failures")
+	require.Contains(t, page, "order-4711")
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, r.base+"/dlq-discard?consumer=billing", strings.NewReader("confirm=1&reason=a+test+order"))
+	require.NoError(t, err)
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	response, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)
+	require.NoError(t, err)
+	require.NoError(t, response.Body.Close())
+	require.Equal(t, http.StatusOK, response.StatusCode)
+	_, page = r.get("/failures")
+	require.Contains(t, page, "No dead event matches")
+	_, page = r.get("/audit")
+	require.Regexp(t, `(?s)<b>ann</b>.*inbox\.discard.*order-4711.*a test order`, page)
+	r.stop(syscall.SIGTERM, 0)
+	require.NotContains(t, r.text(), "operator-example")
 }
