@@ -84,23 +84,21 @@ func (c *console) act(ctx context.Context, p *page, a action) error {
 		}
 		return ch
 	}
-	var failure error
+	var problems []string
 	if p.posted.Has("confirm") {
-		if failure = c.apply(ctx, fresh(), a); failure == nil {
+		err := c.apply(ctx, fresh(), a)
+		if err == nil {
 			return nil
 		}
+		problems = append(problems, err.Error())
 	}
 	// After a failure, the operator gets a current preview and keeps what was typed.
 	ch := fresh()
-	err := a.run(ctx, ch)
-	if err != nil {
-		ch.Summary = ""
+	if err := a.run(ctx, ch); err != nil {
+		ch.Summary, problems = "", append(problems, err.Error())
 	}
-	if failure == nil {
-		failure = err
-	}
-	if failure != nil {
-		p.status, ch.Problem = http.StatusConflict, failure.Error()
+	if len(problems) > 0 {
+		p.status, ch.Problem = http.StatusConflict, strings.Join(slices.Compact(problems), " The preview failed too: ")
 	}
 	p.Data = ch
 	return nil

@@ -179,22 +179,20 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 			ch.Warnings = append(ch.Warnings, "This event was corrected for "+row.Consumer+", and every consumer receives that correction.")
 		}
 	}
-	correction := inbox.Correction{Ref: ref, DryRun: !ch.apply}
-	correction.Payload, err = ch.askPayload(original.Payload)
+	payload, payloadErr := ch.askPayload(original.Payload) // reported once the form has all its fields
+	correction := inbox.Correction{Ref: ref, Payload: payload, DryRun: !ch.apply}
 	var version string
 	if history.Written != nil && history.Written.AggregateType != "" { // the original's version is taken
-		var bad error
-		version, bad = c.askVersion(ctx, ch, history.Written, &correction)
-		if bad != nil {
-			return bad
+		if version, err = c.askVersion(ctx, ch, history.Written, &correction); err != nil {
+			return err
 		}
 	}
 	if !ch.answered() {
 		ch.Rows = []previewRow{{"It failed with", original.LastError}}
 		return nil
 	}
-	if err != nil {
-		return err
+	if payloadErr != nil {
+		return payloadErr
 	}
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Schema: c.config.Schema}, nil)
 	if err != nil {

@@ -43,3 +43,16 @@ func TestAnEventSaysThatItWaitsForItsConsumer(t *testing.T) {
 	require.Contains(t, s.get("event?id=e00000010"), "check that billing is running")
 	require.NotContains(t, s.get("event?id=e00000020"), "is running")
 }
+
+func TestTheListMarksEventsThatWereReplayed(t *testing.T) {
+	s := newSite(t, 20)
+	s.exec("update millrace.inbox set replays = 2 where event_id = 'e00000010'")
+	page := s.get("failures")
+	require.Regexp(t, `customer: 10 <span[^>]*>replayed 2 times`, page)
+	require.NotContains(t, page, "replayed 0")
+}
+
+func TestARefusedChangeAlsoSaysWhyItHasNoPreview(t *testing.T) {
+	s := newSite(t, 10)
+	require.Regexp(t, `Give a reason.*must be a whole number`, s.expect(http.StatusConflict, "outbox-confirm?topic=orders", "confirm=1&partitions=x"))
+}

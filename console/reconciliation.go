@@ -57,7 +57,7 @@ func (c *console) retention(ctx context.Context, p *page) (err error) {
 		switch {
 		case err != nil && ctx.Err() != nil && !result.AsOf.IsZero():
 			result.Stopped, err = "the time limit of "+span(readTimeout)+" is reached", nil
-		case postgres.State(err) == "42501": // insufficient_privilege: other tables are counted by the statements that delete
+		case postgres.State(err) == postgres.InsufficientPrivilege: // other tables are counted by the statements that delete
 			result.Stopped, err = "an operator's database role can count only the outbox. Run the command below as the retention role", nil
 		case errors.Is(err, retention.ErrWindow), errors.Is(err, retention.ErrUnlimited):
 			result.Stopped, err = err.Error(), nil
