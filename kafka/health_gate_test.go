@@ -28,11 +28,17 @@ func TestHealthNamesAnAdvertisedAddressThatLeadsNowhere(t *testing.T) {
 	const seed = "seed.invalid:9092" // never resolved: the Dialer leads it to the cluster
 	nowhere := errors.New("leads nowhere")
 	var repaired atomic.Bool
+	route, cutRoute := context.WithCancel(t.Context())
+	defer cutRoute()
 	connection := kafka.Connection{Brokers: []string{seed}, Dialer: func(ctx context.Context, network, address string) (net.Conn, error) {
 		if address != seed && !repaired.Load() {
 			return nil, nowhere
 		}
-		return new(net.Dialer).DialContext(ctx, network, direct.Brokers[0])
+		conn, err := new(net.Dialer).DialContext(ctx, network, direct.Brokers[0])
+		if err == nil && address != seed {
+			context.AfterFunc(route, func() { _ = conn.Close() })
+		}
+		return conn, err
 	}}
 	p := newPublisher(t, kafka.PublisherConfig{Connection: connection})
 	s := subscriber(t, connection, kafka.SubscriberConfig{ConsumerGroup: group()})
@@ -49,7 +55,7 @@ func TestHealthNamesAnAdvertisedAddressThatLeadsNowhere(t *testing.T) {
 	reader := subscriber(t, connection, kafka.SubscriberConfig{})
 	testkit.Receive(t, subscribe(t, reader, "t")).Ack()
 	repaired.Store(false)
-	cluster.ControlKey(kmsg.Fetch.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) { return nil, net.ErrClosed, true })
+	cutRoute() // an answer on any open connection would show that the broker can be reached
 	require.Eventually(t, func() bool {
 		err := reader.Health()
 		return errors.Is(err, nowhere) && strings.Contains(err.Error(), direct.Brokers[0])
