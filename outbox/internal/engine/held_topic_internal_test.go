@@ -125,3 +125,15 @@ func TestASilentTopicThatFillsTheMemoryIsHeldSoonIfOthersAreAnswered(t *testing.
 		})
 	}
 }
+
+// A relay that stops with thousands of topics in flight must not search all of them after each batch.
+func TestABatchOfALeavingShardTouchesOnlyItsOwnTopic(t *testing.T) {
+	e := testEngine()
+	adopt(e, Token{}, Frontier{"1:1:", 0}, 0)
+	reads(t, e, "T1", testItem(1, "a"))
+	b := batch(t, e, someTime, "1")
+	e.Leave(e.Shards[0])
+	e.order = append(e.order, nil) // any look at this topic panics
+	require.NotPanics(t, func() { end(e, b, errAway) })
+	require.Zero(t, e.Rows)
+}

@@ -40,12 +40,11 @@ func (e *Engine) BatchEnded(b *Batch, now time.Time) (failure error) {
 			i.refused = v.Err
 			q.answered++
 		}
-		q.failed = append(q.failed, i)
-	}
-	for _, s := range e.Shards {
-		if s.leaving {
-			e.Leave(s)
+		if i.Shard.leaving { // the next owner reads it
+			e.uncount(i)
+			continue
 		}
+		q.failed = append(q.failed, i)
 	}
 	e.judge(q, acked, failure, now)
 	if q.inFlight == 0 && q.dirty {
