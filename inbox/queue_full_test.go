@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -20,7 +21,7 @@ func TestManyQueuedRowsAreSeveralStatements(t *testing.T) {
 		r := newQueueRig(t, driver, inbox.BatchConfig{})
 		long := strings.Repeat("x", 1<<20)
 		for id, rows := range map[string]int{"": 40_000, long: 9} { // more rows than go into one, and more bytes
-			outcome, err := r.store.Once(t.Context(), paid(fmt.Sprint("e-", rows)), inbox.Limits{}, func(ctx context.Context, _ *sql.Tx) error {
+			outcome, err := r.store.Once(t.Context(), paid(fmt.Sprint("e-", rows)), inbox.Limits{HandlerTimeout: 5 * time.Minute}, func(ctx context.Context, _ *sql.Tx) error {
 				for n := range rows {
 					if err := event.QueueInsert(ctx, laterSQL, id, n); err != nil {
 						return err

@@ -3,6 +3,7 @@
 package kafka_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -36,6 +37,9 @@ func conformance(t *testing.T, features tests.Features, config kafka.SubscriberC
 		func(t *testing.T) (message.Publisher, message.Subscriber) {
 			config := config
 			config.ConsumerGroup = "test-" + uuid.NewString()
+			if strings.Contains(t.Name(), "ContinueAfterSubscribeClose") { // its subscribers continue where the last one stopped
+				config.ConsumerGroup = t.Name()
+			}
 			return pubSub(t, config)
 		},
 		func(t *testing.T, group string) (message.Publisher, message.Subscriber) {
