@@ -62,7 +62,7 @@ func forgotten(ctx context.Context, db *sql.DB, pid int64) (gone bool) {
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, attendedKey{}, nil), pulse)
 	defer cancel()
 	err := OnConn(ctx, db, func(ctx context.Context, conn *sql.Conn) error {
-		own := linkOf(driverConn(conn), maxWrappers).pid
+		own := linkOf(driverConn(conn)).pid
 		return conn.QueryRowContext(ctx, forgottenSQL, pid, own, maxSilence.Milliseconds()).Scan(&gone)
 	})
 	return err == nil && gone

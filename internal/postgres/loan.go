@@ -105,7 +105,7 @@ func (l *loan) look(ctx context.Context) (cut bool) {
 	if l.returned {
 		return false
 	}
-	link := linkOf(l.raw, maxWrappers)
+	link := linkOf(l.raw)
 	if link.socket == nil {
 		return false
 	}

@@ -2,9 +2,7 @@ package postgres
 
 import (
 	"context"
-	"database/sql/driver"
 	"errors"
-	"reflect"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -15,17 +13,13 @@ var errBusy = errors.New("conn busy")
 // Busy reports whether pgx sent nothing because rows or batch results were still open.
 func Busy(err error) bool { return err != nil && err.Error() == errBusy.Error() }
 
+// pgxConn is a connection of pgx's driver for database/sql.
+type pgxConn interface{ Conn() *pgx.Conn }
+
 // PGX returns the connection of pgx under a driver's connection and its wrappers, or nil for any other driver.
 func PGX(conn any) *pgx.Conn {
-	for range maxWrappers + 1 {
-		if c, ok := conn.(interface{ Conn() *pgx.Conn }); ok {
-			return c.Conn()
-		}
-		v := reflect.Indirect(reflect.ValueOf(conn))
-		if v.Kind() != reflect.Struct || v.Type().PkgPath() == "github.com/lib/pq" {
-			break
-		}
-		conn = fieldOf[driver.Conn](v)
+	if c, ok := unwrap(conn).(pgxConn); ok {
+		return c.Conn()
 	}
 	return nil
 }

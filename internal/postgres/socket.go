@@ -5,15 +5,13 @@ import (
 	"database/sql/driver"
 	"net"
 	"reflect"
-
-	"github.com/jackc/pgx/v5"
 )
 
 // maxWrappers is how many layers, such as tracing, may lie around a driver's connection.
 const maxWrappers = 8
 
 // Socket returns the socket of a connection that Connector has opened.
-func Socket(conn driver.Conn) net.Conn { return linkOf(conn, 0).socket }
+func Socket(conn driver.Conn) net.Conn { return linkOf(conn).socket }
 
 // driverConn returns the driver's connection, or nil if conn is closed.
 func driverConn(conn *sql.Conn) (raw any) {
@@ -35,23 +33,36 @@ type link struct {
 //
 // lib/pq does not export its socket, and its Close first writes to it, which blocks behind a blocked write. So the socket is found
 // by its type among the connection's fields. The driver sets that field only while it connects.
-func linkOf(conn any, wrappers int) link {
-	if c, ok := conn.(interface{ Conn() *pgx.Conn }); ok {
-		return link{socket: c.Conn().PgConn().Conn(), pid: int64(c.Conn().PgConn().PID())}
-	}
-	v := reflect.Indirect(reflect.ValueOf(conn))
-	if v.Kind() != reflect.Struct || wrappers < 0 {
-		return link{}
-	}
-	c, ok := conn.(driver.Validator)
-	if !ok || v.Type().PkgPath() != "github.com/lib/pq" {
-		return linkOf(fieldOf[driver.Conn](v), wrappers-1)
-	}
-	l := link{socket: fieldOf[net.Conn](v), cancelled: !c.IsValid()}
-	if pid := v.FieldByName("pid"); pid.CanInt() {
-		l.pid = pid.Int()
+func linkOf(conn any) (l link) {
+	switch c := unwrap(conn).(type) {
+	case pgxConn:
+		l.socket, l.pid = c.Conn().PgConn().Conn(), int64(c.Conn().PgConn().PID())
+	case driver.Validator: // lib/pq
+		v := reflect.Indirect(reflect.ValueOf(c))
+		l.socket, l.cancelled = fieldOf[net.Conn](v), !c.IsValid()
+		if pid := v.FieldByName("pid"); pid.CanInt() {
+			l.pid = pid.Int()
+		}
 	}
 	return l
+}
+
+// unwrap returns the connection of lib/pq or pgx under any wrappers, or nil for any other driver.
+func unwrap(conn any) any {
+	for range maxWrappers + 1 {
+		if _, ok := conn.(pgxConn); ok {
+			return conn
+		}
+		v := reflect.Indirect(reflect.ValueOf(conn))
+		if v.Kind() != reflect.Struct {
+			return nil
+		}
+		if v.Type().PkgPath() == "github.com/lib/pq" {
+			return conn
+		}
+		conn = fieldOf[driver.Conn](v)
+	}
+	return nil
 }
 
 // fieldOf returns the first field of a struct that implements the interface T, exported or not. It returns nil if there is none.
