@@ -97,12 +97,12 @@ func Recoverer(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// growStack grows the stack once, for a handler that uses a database. A goroutine starts with 2 KiB. Growing later takes several
-// times as long, because each step copies all frames.
+// growStack grows the stack to 16 KiB at once, for a handler that uses a database. A goroutine starts with 2 KiB. Growing later
+// takes several times as long, because each step copies all frames.
 //
 //go:noinline
 func growStack() {
-	var room [6 << 10]byte
+	var room [12 << 10]byte
 	runtime.KeepAlive(&room)
 }
 
