@@ -8,12 +8,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgtype"
@@ -189,7 +191,7 @@ type rowInsert struct {
 
 // newRow copies the arguments, because the caller may change them before the insert.
 func newRow(query string, args []any) (insert rowInsert, row []any, err error) {
-	if insert, err = newRowInsert(query, len(args)); err != nil {
+	if insert, err = rowInsertOf(query, len(args)); err != nil {
 		return rowInsert{}, nil, err
 	}
 	row = make([]any, len(args))
@@ -199,6 +201,25 @@ func newRow(query string, args []any) (insert rowInsert, row []any, err error) {
 		}
 	}
 	return insert, row, nil
+}
+
+// recentInserts keeps split queries by their hash, because splitting costs more than all the rest of queueing a row. A query replaces
+// any other in its place, so programs that generate queries cannot make it grow.
+var (
+	recentInserts [256]atomic.Pointer[rowInsert]
+	recentSeed    = maphash.MakeSeed()
+)
+
+func rowInsertOf(query string, columns int) (rowInsert, error) {
+	place := &recentInserts[maphash.String(recentSeed, query)%uint64(len(recentInserts))]
+	if known := place.Load(); known != nil && known.query == query && known.columns == columns {
+		return *known, nil
+	}
+	insert, err := newRowInsert(query, columns)
+	if err == nil {
+		place.Store(&insert)
+	}
+	return insert, err
 }
 
 // newRowInsert splits a query around its row. It refuses a query whose other parts could depend on the row.
