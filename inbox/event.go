@@ -212,3 +212,5 @@ func decodeHeader(raw json.RawMessage) (string, error) {
 func isText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
 
 func isASCII(s string) bool { return isText(s) && !strings.ContainsFunc(s, beyondASCII) }
+
+func beyondASCII(r rune) bool { return r > unicode.MaxASCII }

@@ -5,15 +5,9 @@ import (
 	"crypto/sha256"
 	"database/sql"
 	_ "embed"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
-	"unicode"
-
-	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/postgres"
@@ -239,69 +233,4 @@ func (s *Store) recordDuplicate(ctx context.Context, tx *sql.Tx, e Event) (same 
 		return false, infrastructure("record duplicate", err) // if retention has just deleted the row, the next delivery inserts it
 	}
 	return same, nil
-}
-
-// prepared is a statement that each database session keeps parsed and planned. Its name is a hash of its text, so clients that
-// share a session through a pooler agree on it.
-//
-// PREPARE and EXECUTE are sent as plain SQL with literal values. Settings, preparation and execution then need one round trip,
-// with every driver and pooler.
-type prepared struct{ prepare, execute string }
-
-// newPrepared needs a statement that casts each parameter to its type.
-func newPrepared(statement string) prepared {
-	sum := sha256.Sum256([]byte(statement))
-	name := "millrace_" + hex.EncodeToString(sum[:16])
-	return prepared{prepare: "prepare " + name + " as " + statement + ";", execute: "execute " + name}
-}
-
-// begin executes settings and then the statement, at the start of a read committed transaction. If the session lacks the
-// statement, begin restarts the transaction and prepares it. The driver does not notice the restart. ROLLBACK AND CHAIN would not
-// work here, because it would use the session's default isolation.
-func (p prepared) begin(ctx context.Context, tx *sql.Tx, settings string, args ...any) (sql.Result, error) {
-	literals := make([]string, len(args))
-	for n, arg := range args {
-		var err error
-		if literals[n], err = literal(arg); err != nil {
-			return nil, fmt.Errorf("$%d: %w", n+1, err)
-		}
-	}
-	execute := p.execute + "(" + strings.Join(literals, ", ") + ")"
-	result, err := tx.ExecContext(ctx, settings+execute)
-	if postgres.State(err) == "26000" { // no such prepared statement
-		begin := "begin isolation level read committed"
-		if errors.As(err, new(*pq.Error)) { // lib/pq asks for READ WRITE; other drivers use the session's default
-			begin += " read write"
-		}
-		result, err = tx.ExecContext(ctx, "rollback; "+begin+";"+settings+p.prepare+execute) // PREPARE needs the lock limit too
-	}
-	return result, err
-}
-
-func beyondASCII(r rune) bool { return r > unicode.MaxASCII }
-
-func literal(arg any) (string, error) {
-	switch v := arg.(type) {
-	case nil:
-		return "null", nil
-	case string:
-		if !isText(v) {
-			return "", fmt.Errorf("%q is not valid UTF-8 without NUL", v)
-		}
-		if strings.ContainsFunc(v, beyondASCII) { // where client_encoding is GBK, say, a backslash may be half of a character
-			return "convert_from(decode('" + hex.EncodeToString([]byte(v)) + "', 'hex'), 'UTF8')", nil
-		}
-		return pq.QuoteLiteral(v), nil
-	case int:
-		return strconv.Itoa(v), nil
-	case int32:
-		return strconv.FormatInt(int64(v), 10), nil
-	case int64:
-		return strconv.FormatInt(v, 10), nil
-	case []byte:
-		return "decode('" + string(hex.AppendEncode(make([]byte, 0, 2*sha256.Size), v)) + "', 'hex')", nil
-	case time.Time:
-		return "'" + string(pq.FormatTimestamp(v)) + "'", nil
-	}
-	return "", fmt.Errorf("%T has no literal", arg)
 }
