@@ -54,7 +54,8 @@ func (p prepared) begin(ctx context.Context, tx *sql.Tx, settings string, args .
 }
 
 // literal quotes numbers and bytes too. The server reads a quoted constant directly as the parameter's type, but has to plan and run
-// a cast or a call of decode. E” means the same whatever standard_conforming_strings is ("Lexical Structure" in the manual).
+// a cast or a call of decode. An escape string (E'...') means the same whatever standard_conforming_strings is ("Lexical Structure"
+// in the manual).
 func literal(arg any) (string, error) {
 	switch v := arg.(type) {
 	case nil:

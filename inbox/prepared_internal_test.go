@@ -3,6 +3,7 @@ package inbox
 import (
 	"database/sql"
 	"fmt"
+	"math"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -24,6 +25,27 @@ func TestNoEncodingOfTheSessionLetsATextOutOfItsLiteral(t *testing.T) {
 			var stored []byte
 			require.NoError(t, db.QueryRow(fmt.Sprintf("select convert_to(%s, 'UTF8')", literals(t, text)...)).Scan(&stored), "%s: %s", encoding, text)
 			require.Equal(t, text, string(stored), encoding)
+		}
+	}
+}
+
+func TestBytesAndExtremeNumbersReachAPreparedStatement(t *testing.T) {
+	_, dsn := testkit.Database(t)
+	keep := newPrepared("select set_config('test.kept', concat_ws(' ', encode($1::bytea, 'hex'), $2::int, $3::int, $4::bigint, $5::bigint), true)")
+	for _, driver := range []string{"postgres", "pgx"} {
+		for _, setting := range []string{"on", "off"} {
+			db := testkit.Open(t, driver, dsn+"&standard_conforming_strings="+setting)
+			for _, blob := range [][]byte{{}, []byte("text"), {0, 255, '\'', '\\'}} {
+				tx, err := db.BeginTx(t.Context(), nil)
+				require.NoError(t, err)
+				_, err = keep.begin(t.Context(), tx, "", blob, int32(math.MinInt32), math.MaxInt32, int64(math.MinInt64), int64(math.MaxInt64))
+				require.NoError(t, err, "%s, %s", driver, setting)
+				var kept string
+				require.NoError(t, tx.QueryRowContext(t.Context(), "show test.kept").Scan(&kept))
+				require.NoError(t, tx.Rollback())
+				want := fmt.Sprintf("%x -2147483648 2147483647 -9223372036854775808 9223372036854775807", blob)
+				require.Equal(t, want, kept, "%s, %s", driver, setting)
+			}
 		}
 	}
 }

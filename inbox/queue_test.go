@@ -321,3 +321,37 @@ func TestAValueIsAskedForWhenItIsQueued(t *testing.T) {
 		require.Equal(t, 3, r.count("select count(distinct event_id) from later"))
 	})
 }
+
+// The queue remembers 256 queries, so some of these share a place.
+func TestEachOfManyDistinctQueriesInsertsItsOwnRow(t *testing.T) {
+	const queries = 300
+	r := newQueueRig(t, "postgres", inbox.BatchConfig{})
+	_, err := r.db.Exec("alter table later add query text default current_query()")
+	require.NoError(t, err)
+	_, err = r.store.Once(t.Context(), paid("e-1"), inbox.Limits{}, func(ctx context.Context, _ *sql.Tx) error {
+		var errs []error
+		for n := range queries {
+			query := fmt.Sprintf("-- query %d.\n%s", n, laterSQL)
+			errs = append(errs, event.QueueInsert(ctx, query, "unknown", n), event.QueueInsert(ctx, query, "known", n))
+		}
+		return firstOf(errs)
+	})
+	require.NoError(t, err)
+	require.Equal(t, 2*queries, r.count("select count(*) from later where starts_with(query, '-- query ' || n || '.')"))
+}
+
+func TestAKnownQueryIsRefusedWithAnotherNumberOfArguments(t *testing.T) {
+	r := newQueueRig(t, "postgres", inbox.BatchConfig{})
+	once := func(id string, args ...any) error {
+		_, err := r.store.Once(t.Context(), paid(id), inbox.Limits{}, func(ctx context.Context, _ *sql.Tx) error {
+			return event.QueueInsert(ctx, laterSQL, args...)
+		})
+		return err
+	}
+	require.NoError(t, once("e-1", "a", 1))
+	for _, args := range [][]any{{}, {"b"}, {"b", 2, 3}} {
+		require.ErrorContains(t, once("e-2", args...), "another number of arguments", "%v", args)
+	}
+	require.NoError(t, once("e-2", "b", 2))
+	require.Equal(t, 2, r.later())
+}
