@@ -59,14 +59,12 @@ func (s *site) serve(db *sql.DB, c console.Config) {
 
 func (s *site) exec(statement string) {
 	s.t.Helper()
-	_, err := s.db.Exec(statement)
-	require.NoError(s.t, err)
+	testkit.Exec(s.t, s.db, statement)
 }
 
-func (s *site) value(statement string) (value string) {
+func (s *site) value(statement string) string {
 	s.t.Helper()
-	require.NoError(s.t, s.db.QueryRow(statement).Scan(&value))
-	return value
+	return testkit.Scan[string](s.t, s.db, statement)
 }
 
 // send posts the form, or gets the page if the form is empty.

@@ -31,7 +31,7 @@ func TestAPromotedReplicaWithoutThePrimarysEndIsRelayedWhole(t *testing.T) {
 	}
 	settled(t, db)
 
-	// As far as this the replica is.
+	// The replica has everything up to here.
 	require.NoError(t, server.Stop())
 	primary := filepath.Join(server.Config().StateDir, "postgres", "data")
 	replica := filepath.Join(server.Config().StateDir, "replica")

@@ -143,7 +143,7 @@ func ExampleNewCloudEvent() {
 	// {"aggregateid":"4711","aggregatetype":"order","aggregateversion":"3","eventid":"e-1","eventkind":"fact","eventversion":"1","id":"e-1","source":"/services/orders","specversion":"1.0","subject":"4711","type":"order.paid","data":{"amount":12}}
 }
 
-// Version 1 comes after version 2: it does not overwrite the status, and is counted all the same.
+// Version 1 comes after version 2: it does not overwrite the status, but is still counted.
 func ExampleProjection() {
 	db, done := exampleDatabase("create table order_view (order_id text primary key, status text, status_version bigint, events int not null default 0)")
 	defer done()

@@ -283,10 +283,9 @@ func (s *system) awaitInbox(consumer, state string, n int) {
 	})
 }
 
-func (s *system) count(query string, args ...any) (n int) {
+func (s *system) count(query string, args ...any) int {
 	s.t.Helper()
-	require.NoError(s.t, s.db.QueryRow(query, args...).Scan(&n))
-	return n
+	return testkit.Scan[int](s.t, s.db, query, args...)
 }
 
 func (s *system) column(query string, args ...any) []string {

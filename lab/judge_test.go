@@ -185,7 +185,7 @@ func TestEachForgeryIsFoundAsWhatItIs(t *testing.T) {
 	}
 }
 
-// What looks wrong and is not.
+// These histories look wrong but are correct.
 func TestWhatIsAllowedIsNoViolation(t *testing.T) {
 	for name, change := range map[string]func(*lab.History){
 		"a quarantined event without record": func(h *lab.History) {

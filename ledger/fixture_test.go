@@ -59,14 +59,12 @@ func newShop(t *testing.T, partitions int) *shop {
 
 func (s *shop) exec(statement string, args ...any) {
 	s.t.Helper()
-	_, err := s.db.ExecContext(s.t.Context(), statement, args...)
-	require.NoError(s.t, err)
+	testkit.Exec(s.t, s.db, statement, args...)
 }
 
-func value[T any](s *shop, statement string, args ...any) (v T) {
+func value[T any](s *shop, statement string, args ...any) T {
 	s.t.Helper()
-	require.NoError(s.t, s.db.QueryRowContext(s.t.Context(), statement, args...).Scan(&v))
-	return v
+	return testkit.Scan[T](s.t, s.db, statement, args...)
 }
 
 func eventID(order string, version int) string { return fmt.Sprintf("%s-v%d", order, version) }

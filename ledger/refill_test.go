@@ -32,7 +32,7 @@ func (s *shop) expire() {
 	require.NoError(s.t, deleted.Error())
 }
 
-// more commits versions from to to of orders 0 to n.
+// more commits a range of versions for orders 0 to n.
 func (s *shop) more(n, from, to int) {
 	s.t.Helper()
 	for v := from; v <= to; v++ {

@@ -52,7 +52,7 @@ func TestWhatAnOperatorHasEditedIsSentAgainAsItWasSent(t *testing.T) {
 	s.change("moved", 1, event.WithID("moved"))
 	s.relay()
 	other := testkit.Topic(t, 1)
-	// What remains of edits once the events were sent: the audit, and the topic on the receipt.
+	// Once the events are sent, only the audit and the topic on the receipt show the edits.
 	for _, after := range []string{`"v1"`, `"v2"`} {
 		s.exec(`insert into millrace.audit (actor, action, subject, reason, detail) values ('o', 'outbox.edit', 'edited', 'r',
 			jsonb_build_object('event_id', 'edited', 'differences', jsonb_build_array(

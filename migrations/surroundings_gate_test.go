@@ -15,7 +15,7 @@ import (
 func TestUpFourTimesAtOnceThroughAPoolerLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.Database(t)
-	execute(t, db, `do $$ begin execute format('alter database %I set default_transaction_isolation = serializable', current_database());
+	testkit.Exec(t, db, `do $$ begin execute format('alter database %I set default_transaction_isolation = serializable', current_database());
 		execute format('alter database %I set lock_timeout = 100', current_database()); end $$`)
 	pooled := testkit.PgBouncer(t, dsn)
 	ctx, cancel := context.WithTimeout(t.Context(), 6*testTimeout)
@@ -41,14 +41,14 @@ func TestCrashRecoveryChangesTheAnchorAndKeepsCommittedEvents(t *testing.T) {
 	db := testkit.Open(t, "postgres", server.DSN())
 	db.SetMaxOpenConns(1)
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
-	execute(t, db, "checkpoint")
+	testkit.Exec(t, db, "checkpoint")
 	const startTime = "select pg_postmaster_start_time()::text"
 	started := testkit.Scan[string](t, db, startTime)
 	seen := []string{testkit.Scan[string](t, db, "select millrace.anchor()")}
 	for crash := 1; crash <= 2; crash++ {
 		witness, err := testkit.Open(t, "postgres", server.DSN()).Conn(t.Context())
 		require.NoError(t, err)
-		execute(t, db, "insert into millrace.outbox (event_id, topic) values (gen_random_uuid(), 'orders')")
+		testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values (gen_random_uuid(), 'orders')")
 		testkit.Kill(t, testkit.Scan[int](t, db, "select pg_backend_pid()"))
 		require.Eventually(t, func() bool { return witness.PingContext(t.Context()) != nil }, testTimeout, pollInterval)
 		require.Eventually(t, func() bool { return db.Ping() == nil }, 6*testTimeout, 10*pollInterval)

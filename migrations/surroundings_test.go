@@ -15,8 +15,8 @@ func TestEveryTableHasAReplicaIdentity(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	fill(t, db)
-	execute(t, db, "create publication everything for all tables")
-	execute(t, db, "delete from millrace.outbox_pause")
+	testkit.Exec(t, db, "create publication everything for all tables")
+	testkit.Exec(t, db, "delete from millrace.outbox_pause")
 	require.Empty(t, testkit.Scan[string](t, db, `select coalesce(string_agg(relname, ', '), '') from pg_class
 		where relnamespace = 'millrace'::regnamespace and relkind = 'r' and relreplident <> 'f' and pg_get_replica_identity_index(oid) is null`))
 }
@@ -37,7 +37,7 @@ func TestAnchorNeedsNoFunctionThatAProviderRefuses(t *testing.T) {
 	testkit.RefuseWALFunctions(t, db)
 	require.Equal(t, before, testkit.Scan[string](t, relay, anchor))
 
-	execute(t, db, "alter function pg_control_system() rename to withdrawn")
+	testkit.Exec(t, db, "alter function pg_control_system() rename to withdrawn")
 	db.SetMaxIdleConns(0) // a session remembers built-in functions
 	relay.SetMaxIdleConns(0)
 	require.Contains(t, testkit.Scan[string](t, relay, anchor), "unknown-")
@@ -48,9 +48,9 @@ func TestCommitsThatOthersActOnAreDurable(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	db.SetMaxOpenConns(1)
-	execute(t, db, "alter table millrace.outbox disable trigger outbox_wake_up")
+	testkit.Exec(t, db, "alter table millrace.outbox disable trigger outbox_wake_up")
 	for setting, want := range map[string]string{"off": "on", "local": "local", "remote_apply": "remote_apply"} {
-		execute(t, db, "set synchronous_commit = "+setting)
+		testkit.Exec(t, db, "set synchronous_commit = "+setting)
 		for _, statement := range []string{
 			"insert into millrace.outbox (event_id, topic) values ('e', 'orders')", "delete from millrace.outbox",
 			"insert into millrace.audit (actor, action, subject, reason) values ('a', 'b', 'c', 'd')",

@@ -68,7 +68,7 @@ func TestUpPutsBackTheRowsOfEmptiedTables(t *testing.T) {
 	const tables = "select string_agg('millrace.' || tablename, ', ' order by tablename) from pg_tables where schemaname = 'millrace'"
 	db, _ := databaseAt(t, released)
 	for _, spared := range []string{"", "", "schema_version"} { // the first round also upgrades
-		execute(t, db, "truncate "+testkit.Scan[string](t, db, tables+" and tablename <> $1", spared)+" restart identity")
+		testkit.Exec(t, db, "truncate "+testkit.Scan[string](t, db, tables+" and tablename <> $1", spared)+" restart identity")
 		require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
 		for table, rows := range map[string]int{"outbox_shard": 4, "outbox_control": 1, "ledger_control": 1, "retention_control": 1, "schema_version": newest + 1} {
 			require.Equal(t, rows, testkit.Scan[int](t, db, "select count(*) from millrace."+table), table)
@@ -79,7 +79,7 @@ func TestUpPutsBackTheRowsOfEmptiedTables(t *testing.T) {
 
 	fill(t, db)
 	anchor := testkit.Scan[string](t, db, "select millrace.anchor()")
-	execute(t, db, `update millrace.outbox_shard set frontier_position = 1;
+	testkit.Exec(t, db, `update millrace.outbox_shard set frontier_position = 1;
 		delete from millrace.outbox_shard where shard = 3; delete from millrace.ledger_control`)
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: 4}))
 	require.Equal(t, "{1,1,1,0}", testkit.Scan[string](t, db, "select array_agg(frontier_position order by shard) from millrace.outbox_shard"))
@@ -96,7 +96,7 @@ func databaseAt(t *testing.T, version int) (*sql.DB, string) {
 	script, _, found := strings.Cut(script, last)
 	require.True(t, found)
 	db, dsn := testkit.Database(t)
-	execute(t, db, script+last)
+	testkit.Exec(t, db, script+last)
 	return db, dsn
 }
 
@@ -112,7 +112,7 @@ func fill(t *testing.T, db *sql.DB) {
 	t.Helper()
 	rows, err := os.ReadFile("testdata/rows.sql")
 	require.NoError(t, err)
-	execute(t, db, string(rows))
+	testkit.Exec(t, db, string(rows))
 }
 
 // contents returns the rows of each query as text. A query without rows fails the test.
@@ -123,10 +123,4 @@ func contents(t *testing.T, db *sql.DB, queries []string) map[string]string {
 		rows[query] = testkit.Scan[string](t, db, "select string_agg(r::text, ' ' order by r::text) from ("+query+") r")
 	}
 	return rows
-}
-
-func execute(t *testing.T, db *sql.DB, statements string) {
-	t.Helper()
-	_, err := db.ExecContext(t.Context(), statements)
-	require.NoError(t, err)
 }

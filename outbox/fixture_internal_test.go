@@ -12,7 +12,7 @@ import (
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
 
-// newRegister enters a relay into the register.
+// enterRelay enters a relay into the register.
 func enterRelay(t *testing.T, db *sql.DB) *tables.Register {
 	t.Helper()
 	r := tables.NewRegister(db, DefaultSchema, uuid.NewString(), time.Minute)

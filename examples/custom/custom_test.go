@@ -86,10 +86,9 @@ func (s *shop) deliver(msg *message.Message) {
 	}
 }
 
-func (s *shop) count(query string) (n int) {
+func (s *shop) count(query string) int {
 	s.t.Helper()
-	require.NoError(s.t, s.db.QueryRow(query).Scan(&n))
-	return n
+	return testkit.Scan[int](s.t, s.db, query)
 }
 
 func paid() *message.Message {
@@ -240,7 +239,7 @@ func TestEventsThatAreReturnedInsideAreInTheOutboxTogetherWithTheEffect(t *testi
 	require.Empty(t, outside, "nothing is left for the router to publish after the commit")
 }
 
-// What an acknowledgement of one's own costs: an outage follows, and nobody delivers the event again.
+// If your own code acknowledges an event and an outage follows, the event is not delivered again.
 func TestAnAcknowledgementOfOnesOwnLosesTheEvent(t *testing.T) {
 	outage := true
 	down := func(h next) next {
@@ -270,7 +269,7 @@ func TestAnAcknowledgementOfOnesOwnLosesTheEvent(t *testing.T) {
 	require.Equal(t, 1, s.count("select count(*) from effect"), "left to the router, it is delivered again")
 }
 
-// What a copy costs, handed on before Drain: Drain nacks it during a shutdown, and the router acknowledges the original.
+// If Drain gets a copy of the message, it nacks the copy during a shutdown, and the router acknowledges the original.
 func TestACopyHandedOnBeforeDrainIsAcknowledgedUnhandled(t *testing.T) {
 	ctx, shutdown := context.WithCancel(context.Background())
 	shutdown()

@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// One that measures and one that gives a context go before all others; those that need the transaction go after Dedup. Where an
+// Middleware that measures or adds to the context goes first. Middleware that needs the transaction goes after Dedup. If an
 // event has failed once, the first two have seen it once, and the others twice.
 func Example() {
 	t := &testkit.Example{}

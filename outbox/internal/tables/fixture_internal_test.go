@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// newRegister enters a relay into the register.
+// enterRelay enters a relay into the register.
 func enterRelay(t *testing.T, db *sql.DB) *Register {
 	t.Helper()
 	r := NewRegister(db, postgres.DefaultSchema, uuid.NewString(), time.Minute)

@@ -10,7 +10,7 @@ import (
 	"github.com/millrace-go/millrace/internal/testkit"
 )
 
-// What every measurement reports.
+// benchFields are the fields that every measurement reports.
 var benchFields = []string{
 	"cpu_seconds", "duplicated", "events", "events_per_second", "idle_queries_per_second", "limit_per_second", "lost", "p50_ms",
 	"p99_ms", "ratio", "reordered", "rss_mb", "seconds", "services", "services.kafka", "services.postgres",

@@ -31,7 +31,7 @@ func (t *trigger) due(s seam, kind statement) Action {
 	return t.now()
 }
 
-// counts counts a visit to a seam and reports whether the fault is due.
+// counts records a visit to a seam and reports whether the fault is due.
 func (t *trigger) counts(s seam, kind statement) bool {
 	if t.fault == nil || t.fault.Seam != s || t.fault.Kind != kind && t.fault.Kind != anyStatement {
 		return false

@@ -1,4 +1,4 @@
--- What the statistics know of the tables. $1 schema. Rows: whether autovacuum runs at all, table, whether it is enabled for it,
+-- Reads the statistics of the tables. $1 schema. Rows: whether autovacuum runs at all, table, whether it is enabled for it,
 -- live rows, dead rows, rows ever updated and deleted, bytes with indexes, whether it is unlogged. Catalog look-ups.
 select current_setting('autovacuum')::boolean and current_setting('track_counts')::boolean, c.relname,
        coalesce((select o.option_value::boolean from pg_options_to_table(c.reloptions) o where o.option_name = 'autovacuum_enabled'), true),
