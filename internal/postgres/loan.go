@@ -25,7 +25,7 @@ const (
 	minTries = 3
 )
 
-// ErrSilent means that a wait for PostgreSQL was given up. A statement may have taken effect all the same. It wraps a
+// ErrSilent means that a wait for PostgreSQL was given up. A statement may still have taken effect. The error wraps a
 // *net.OpError, like the error of any other lost connection.
 var ErrSilent = fmt.Errorf("PostgreSQL does not answer: %w", &net.OpError{Op: "read", Err: os.ErrDeadlineExceeded})
 

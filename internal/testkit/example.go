@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Example stands in for a test, which runnable examples do not have: whoever makes one defers Done.
+// Example stands in for a test, which runnable examples do not have. Defer Done after you create one.
 type Example struct {
 	testing.TB
 	cleanups []func()
