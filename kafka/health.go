@@ -183,6 +183,7 @@ func (f *failures) longest() (lasted time.Duration, err error) {
 // These are the steps of reading.
 type (
 	reaching         int32 // a broker, or anySeed
+	connectingTo     int32 // a broker
 	fetchingFrom     int32 // a broker
 	readingPartition int32
 	joining          struct{}
@@ -208,9 +209,15 @@ func (s *subscription) fetchFailed(topic string, number int32, err error) {
 // readWatcher records a subscription's failed connections and requests. franz-go retries those without returning an error.
 type readWatcher struct{ reads *failures }
 
-// OnBrokerConnect implements kgo.HookBrokerConnect.
+// OnBrokerConnect implements kgo.HookBrokerConnect. franz-go fetches on a separate connection (loadConnection in its broker.go), so
+// a broker can answer heartbeats while no fetch reaches it. Only a successful connection or fetch ends the failure to connect.
 func (w readWatcher) OnBrokerConnect(broker kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
 	w.failed(max(reaching(broker.NodeID), anySeed), broker, err)
+	if err == nil {
+		w.reads.remove(connectingTo(broker.NodeID))
+	} else if broker.NodeID >= 0 { // seeds have negative ids
+		w.failed(connectingTo(broker.NodeID), broker, err)
+	}
 }
 
 // OnBrokerE2E implements kgo.HookBrokerE2E.
@@ -221,6 +228,9 @@ func (w readWatcher) OnBrokerE2E(broker kgo.BrokerMetadata, key int16, result kg
 		return
 	case kmsg.Fetch:
 		step = fetchingFrom(broker.NodeID)
+		if result.Err() == nil {
+			w.reads.remove(connectingTo(broker.NodeID))
+		}
 	}
 	if result.Err() == nil {
 		w.reads.remove(step, reaching(broker.NodeID), anySeed)

@@ -55,11 +55,43 @@ func TestHealthNamesAnAdvertisedAddressThatLeadsNowhere(t *testing.T) {
 	reader := subscriber(t, connection, kafka.SubscriberConfig{})
 	testkit.Receive(t, subscribe(t, reader, "t")).Ack()
 	repaired.Store(false)
-	cutRoute() // an answer on any open connection would show that the broker can be reached
+	cutRoute()
 	require.Eventually(t, func() bool {
 		err := reader.Health()
 		return errors.Is(err, nowhere) && strings.Contains(err.Error(), direct.Brokers[0])
 	}, 30*time.Second, 10*time.Millisecond)
+}
+
+// A firewall rule or an expired certificate refuses further connections and leaves the open ones alone.
+func TestHealthNamesABrokerThatAnswersButRefusesTheConnectionForFetches(t *testing.T) {
+	t.Parallel()
+	cluster, connection := faulty(t)
+	require.NoError(t, cluster.CreateTopic("t", 1, nil))
+	p := newPublisher(t, kafka.PublisherConfig{Connection: connection})
+	require.NoError(t, p.Publish("t", keyed("k", 0, 1)...))
+	refused := errors.New("refused")
+	var refusing atomic.Bool
+	connection.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
+		if refusing.Load() {
+			return nil, refused
+		}
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
+	s := subscriber(t, connection, kafka.SubscriberConfig{MetadataMaxAge: 100 * time.Millisecond}) // keeps an open connection answering
+	messages := subscribe(t, s, "t")
+	testkit.Receive(t, messages).Ack()
+
+	refusing.Store(true)
+	cluster.ControlKey(kmsg.Fetch.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) { return nil, net.ErrClosed, true })
+	require.Eventually(t, func() bool {
+		err := s.Health()
+		return errors.Is(err, refused) && strings.Contains(err.Error(), connection.Brokers[0])
+	}, 30*time.Second, 10*time.Millisecond)
+
+	refusing.Store(false)
+	require.NoError(t, p.Publish("t", keyed("k", 0, 1)...))
+	testkit.Receive(t, messages).Ack()
+	require.NoError(t, s.Health())
 }
 
 type errorCounter struct {
