@@ -20,8 +20,14 @@ import (
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
-//go:embed sql/inbox_state.sql
-var inboxStateSQL string
+var (
+	//go:embed sql/inbox_state.sql
+	inboxStateSQL string
+	//go:embed sql/last_group.sql
+	lastGroupSQL string
+	//go:embed sql/unmark_topic.sql
+	unmarkTopicSQL string
+)
 
 // importedStack takes the place of a stack trace in an imported dead letter, and identifies it.
 const importedStack = "imported from a poison topic"
@@ -94,10 +100,8 @@ func (j *job) advance(ctx context.Context, from, to group) error {
 // Without --group, the old group is that of the last import. A rollback accepts no other, because the old consumer would
 // repeat every event since the import.
 func (j *job) groups(ctx context.Context, rollback bool) (old, own group, err error) {
-	const lastGroup = `select coalesce((select detail ->> 'group' from {{schema}}.audit
-		where action = $1 and subject = $2 and detail ->> 'topic' = $3 order by id desc limit 1), '')`
 	var last string
-	if err := postgres.QueryRow(ctx, j.db, j.sql(lastGroup), actionImport, "consumer "+j.consumer, j.topics[0]).Scan(&last); err != nil {
+	if err := postgres.QueryRow(ctx, j.db, j.sql(lastGroupSQL), actionImport, "consumer "+j.consumer, j.topics[0]).Scan(&last); err != nil {
 		return old, own, err
 	}
 	j.group = cmp.Or(j.group, last, j.consumer)
@@ -231,8 +235,7 @@ func (j *job) rollBackConsumer(ctx context.Context) error {
 		return err
 	}
 	defer end()
-	const unmark = "delete from {{schema}}.inbox where consumer = $1 and topic = $2 and {{imported}}"
-	if j.report.Changed, err = postgres.Affected(tx.ExecContext(ctx, j.onInbox(unmark), j.consumer, j.topics[0])); err != nil {
+	if j.report.Changed, err = postgres.Affected(tx.ExecContext(ctx, j.onInbox(unmarkTopicSQL), j.consumer, j.topics[0])); err != nil {
 		return err
 	}
 	if err := j.audit(ctx, tx, actionRollback, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": reached}); err != nil {

@@ -3,6 +3,7 @@ package adopt
 import (
 	"context"
 	"database/sql"
+	_ "embed"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -16,6 +17,9 @@ import (
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/kafka"
 )
+
+//go:embed sql/audit.sql
+var auditSQL string
 
 // idleLimit is how long a frozen command keeps its locks.
 const idleLimit = 15 * time.Second
@@ -68,8 +72,7 @@ func (j *job) audit(ctx context.Context, on postgres.Executor, action, subject s
 	if err != nil {
 		return err
 	}
-	_, err = postgres.Exec(ctx, on, j.sql("insert into {{schema}}.audit (actor, action, subject, reason, detail) values ($1, $2, $3, $4, $5::text::jsonb)"),
-		j.actor, action, subject, j.reason, string(text))
+	_, err = postgres.Exec(ctx, on, j.sql(auditSQL), j.actor, action, subject, j.reason, string(text))
 	return err
 }
 

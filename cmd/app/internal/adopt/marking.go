@@ -27,6 +27,10 @@ var (
 	markSQL string
 	//go:embed sql/mark_missing.sql
 	markMissingSQL string
+	//go:embed sql/event_state.sql
+	eventStateSQL string
+	//go:embed sql/unmark_event.sql
+	unmarkEventSQL string
 )
 
 // markBatch is how many marks one statement takes.
@@ -234,9 +238,8 @@ func (m *marking) settle(ctx context.Context, store *inbox.Store, p *poisoned) e
 	case p.requeued >= p.event.Attempts:
 		wanted = "done"
 	}
-	const row = " from {{schema}}.inbox where consumer = $1 and event_id = $2"
 	state, replaceable := "", true
-	err := postgres.QueryRow(ctx, m.db, m.onInbox("select state, {{imported}}"+row), m.consumer, p.event.ID).Scan(&state, &replaceable)
+	err := postgres.QueryRow(ctx, m.db, m.onInbox(eventStateSQL), m.consumer, p.event.ID).Scan(&state, &replaceable)
 	switch {
 	case err != nil && !errors.Is(err, sql.ErrNoRows):
 		return err
@@ -251,7 +254,7 @@ func (m *marking) settle(ctx context.Context, store *inbox.Store, p *poisoned) e
 		return nil
 	}
 	if state != "" {
-		if _, err := postgres.Exec(ctx, m.db, m.onInbox("delete"+row+" and {{imported}}"), m.consumer, p.event.ID); err != nil {
+		if _, err := postgres.Exec(ctx, m.db, m.onInbox(unmarkEventSQL), m.consumer, p.event.ID); err != nil {
 			return err
 		}
 	}

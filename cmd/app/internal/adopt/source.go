@@ -19,6 +19,8 @@ import (
 var (
 	//go:embed sql/tables.sql
 	tablesSQL string
+	//go:embed sql/adopted.sql
+	adoptedSQL string
 	//go:embed sql/holders.sql
 	holdersSQL string
 )
@@ -174,8 +176,7 @@ func (j *job) beginChange(ctx context.Context, s source) (*sql.Tx, func(), error
 	}
 	var adopted bool
 	if _, err = tx.ExecContext(ctx, "select pg_advisory_xact_lock(hashtextextended('millrace adopt', 0))"); err == nil {
-		err = tx.QueryRowContext(ctx, "select exists (select from pg_trigger where tgrelid = $1::text::regclass and tgname = 'millrace_adopt')",
-			s.quoted).Scan(&adopted)
+		err = tx.QueryRowContext(ctx, adoptedSQL, s.quoted).Scan(&adopted)
 	}
 	if postgres.State(err) == postgres.LockNotAvailable || err == nil && adopted != s.adopted() {
 		err = fmt.Errorf("%w: another import or rollback ran at the same time: run the same again", command.ErrConflict)

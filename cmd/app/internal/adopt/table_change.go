@@ -20,6 +20,8 @@ import (
 var (
 	//go:embed sql/function_write.sql
 	functionWriteSQL string
+	//go:embed sql/copied_table.sql
+	copiedTableSQL string
 	//go:embed sql/copy.sql
 	copySQL string
 	//go:embed sql/take.sql
@@ -84,8 +86,7 @@ func (j *job) handOver(ctx context.Context, s source, topics []string) error {
 	}
 	defer end()
 	j.app.Progress().Doing("copying pending rows")
-	const copies = `create temporary table adopt_copied ("offset" bigint primary key, topic text, problem text, event_id text collate "C") on commit drop`
-	for _, statement := range []string{functionReadSQL, functionWriteSQL, copies} {
+	for _, statement := range []string{functionReadSQL, functionWriteSQL, copiedTableSQL} {
 		if _, err := tx.ExecContext(ctx, j.sql(statement)); err != nil {
 			return err
 		}

@@ -22,6 +22,8 @@ var (
 	functionReadSQL string
 	//go:embed sql/survey.sql
 	surveySQL string
+	//go:embed sql/last_import.sql
+	lastImportSQL string
 )
 
 // maxRowProblems limits how many different problems of rows a report lists.
@@ -95,8 +97,7 @@ type imported struct {
 
 func (j *job) lastImport(ctx context.Context, s source) (last imported, found bool, err error) {
 	var detail []byte
-	err = postgres.QueryRow(ctx, j.db, j.sql("select detail::text from {{schema}}.audit where action = $1 and subject = $2 order by id desc limit 1"),
-		actionImport, s.quoted).Scan(&detail)
+	err = postgres.QueryRow(ctx, j.db, j.sql(lastImportSQL), actionImport, s.quoted).Scan(&detail)
 	if errors.Is(err, sql.ErrNoRows) {
 		return last, false, nil
 	}
