@@ -5,27 +5,22 @@
 -- $11 SHA-256 of the record keys, empty without one. $12: the later lock limit in milliseconds.
 -- Row: how many were taken, and the transaction's id.
 -- Arrays are parameters of type text: pgx would take the literal of an array apart and put it together again.
--- They are cast in the materialized part, or the planner would parse each a second time to estimate its rows. Calls of unnest in one
--- select list advance together ("SQL Functions Returning Sets" in the manual).
+-- The planner parses each argument of unnest a second time, to count its rows. One short array is enough for that.
 -- Index: inbox_pkey, inbox_key_pkey.
 with batch as materialized (
   select {{limits}},
-         $4::text::text[] as event_ids, $5::text::integer[] as attempts, $6::text::text[] as topics,
-         $7::text::integer[] as partitions, $8::text::bigint[] as offsets, $9::text::timestamptz[] as record_times,
-         $10::text::bytea[] as payload_hashes, $11::text::bytea[] as key_hashes
+         $4::text::text[] as event_ids, $6::text::text[] as topics, $7::text::integer[] as partitions, $8::text::bigint[] as offsets,
+         $9::text::timestamptz[] as record_times, $10::text::bytea[] as payload_hashes, $11::text::bytea[] as key_hashes
 ), taken as (
   insert into {{schema}}.inbox
          (consumer, event_id, state, attempts, topic, kafka_partition, kafka_offset, record_time, payload_hash)
-  select $3::text, event_id, 'done', attempts, topic, nullif(kafka_partition, -1), nullif(kafka_offset, -1),
-         nullif(record_time, '-infinity'), payload_hash
-    from (select unnest(event_ids) as event_id, unnest(attempts) as attempts, unnest(topics) as topic,
-                 unnest(partitions) as kafka_partition, unnest(offsets) as kafka_offset, unnest(record_times) as record_time,
-                 unnest(payload_hashes) as payload_hash, unnest(key_hashes) as key_hash
-            from batch) i
+  select $3::text, event_ids[n], 'done', attempts, topics[n], nullif(partitions[n], -1), nullif(offsets[n], -1),
+         nullif(record_times[n], '-infinity'), payload_hashes[n]
+    from batch, unnest($5::text::integer[]) with ordinality as i(attempts, n)
    where not exists (
            select from {{schema}}.inbox_key k
-            where k.consumer = $3::text and k.topic = i.topic and k.key_hash = i.key_hash)
-   order by event_id collate "C"
+            where k.consumer = $3::text and k.topic = topics[n] and k.key_hash = key_hashes[n])
+   order by event_ids[n] collate "C"
       on conflict do nothing
   returning 1
 )
