@@ -116,10 +116,9 @@ func (r *batchRig) await(ended <-chan result) result {
 	}
 }
 
-func (r *batchRig) count(query string, args ...any) (n int) {
+func (r *batchRig) count(query string, args ...any) int {
 	r.t.Helper()
-	require.NoError(r.t, r.db.QueryRow(query, args...).Scan(&n))
-	return n
+	return testkit.Scan[int](r.t, r.db, query, args...)
 }
 
 func (r *batchRig) effects() int { return r.count("select count(*) from effect") }

@@ -62,14 +62,14 @@ func TestUnderConcurrencyNoEventIsStrandedOvertakesOrRepeats(t *testing.T) {
 			})
 		}
 	}
-	lanes := make(chan error, 2*keys)
+	delivered := make(chan error, 2*keys)
 	for i := range keys {
 		for range 2 { // a stale owner of the partition delivers as well
-			go func() { lanes <- deliverAll(t, store, fmt.Sprintf("key-%d", i), events, effect) }()
+			go func() { delivered <- deliverAll(t, store, fmt.Sprintf("key-%d", i), events, effect) }()
 		}
 	}
 	for range 2 * keys {
-		require.NoError(t, <-lanes)
+		require.NoError(t, <-delivered)
 	}
 	require.Eventually(t, func() bool {
 		return testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state in ('parked', 'blocked')") == 0

@@ -334,7 +334,7 @@ func TestAReplayThatComesWhileItsKeyIsReleasedStartsAfresh(t *testing.T) {
 	states(t, store, map[string]string{"e-0": "parked", "e-1": "done"})
 }
 
-// deliverAll is a lane: one event after the other, each until it is disposed of.
+// deliverAll delivers the events of a key in order. It repeats each until it has an outcome.
 func deliverAll(t *testing.T, store *inbox.Store, key string, n int, effect func(e inbox.Event) func(context.Context, *sql.Tx) error) error {
 	for i := range n {
 		e := keyed(fmt.Sprintf("%s-%03d", key, i), key)

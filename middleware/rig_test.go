@@ -166,10 +166,9 @@ func (r *rig) deliver(messages ...*message.Message) {
 
 func (r *rig) effects() int { return r.count("select count(*) from effect") }
 
-func (r *rig) count(query string, args ...any) (n int) {
+func (r *rig) count(query string, args ...any) int {
 	r.t.Helper()
-	require.NoError(r.t, r.db.QueryRow(query, args...).Scan(&n))
-	return n
+	return testkit.Scan[int](r.t, r.db, query, args...)
 }
 
 func (r *rig) rows(state string) int {

@@ -244,8 +244,7 @@ func (s *shop) ofConsumer(step string, more ...string) []string {
 
 func (s *shop) exec(statement string, args ...any) {
 	s.t.Helper()
-	_, err := s.db.Exec(statement, args...)
-	require.NoError(s.t, err)
+	testkit.Exec(s.t, s.db, statement, args...)
 }
 
 func (s *shop) value(query string) string {

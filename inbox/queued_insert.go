@@ -204,7 +204,7 @@ func newRow(query string, args []any) (insert rowInsert, row []any, err error) {
 }
 
 // recentInserts keeps split queries by their hash, because splitting costs more than all the rest of queueing a row. A query replaces
-// any other in its place, so programs that generate queries cannot make it grow.
+// the one at the same index, so generated queries cannot grow the cache.
 var (
 	recentInserts [256]atomic.Pointer[rowInsert]
 	recentSeed    = maphash.MakeSeed()
