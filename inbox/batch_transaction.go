@@ -313,7 +313,7 @@ func (t *sharedTx) undo(ctx context.Context, on postgres.Executor, taken []*memb
 // inbox row but no effect, and earlier events lack their queued rows.
 func (t *sharedTx) endedByEffect(err error) bool {
 	state := postgres.State(err)
-	return t.ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || state == "25P01") // no active transaction
+	return t.ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || state == postgres.NoActiveTransaction)
 }
 
 // giveBack deletes the inbox rows that an effect committed for unfinished events, so those events can be handled again.

@@ -64,7 +64,7 @@ func speaksOfConnection(err error) bool {
 func malformed(err error, state string) bool {
 	var byPQ *pq.Error
 	var byPGX *pgconn.PgError
-	return state == "08P01" && (errors.As(err, &byPQ) && !byPQ.Fatal() || errors.As(err, &byPGX) && byPGX.Severity != "FATAL")
+	return state == postgres.ProtocolViolation && (errors.As(err, &byPQ) && !byPQ.Fatal() || errors.As(err, &byPGX) && byPGX.Severity != "FATAL")
 }
 
 func infrastructureState(state string) bool {
@@ -75,10 +75,10 @@ func infrastructureState(state string) bool {
 	}
 	switch state {
 	case postgres.ReadOnlyTransaction, // read-only: a standby, or a primary that became one
-		postgres.IdleInTransactionTimeout, "25P04", // transaction cut off by its time limits
+		postgres.IdleInTransactionTimeout, postgres.TransactionTimeout,
 		postgres.SerializationFailure, postgres.Deadlock, // lost a race
 		postgres.LockNotAvailable,
-		"57P01", "57P02", "57P03", "57P05": // shutting down, crashed, starting, idle
+		postgres.AdminShutdown, postgres.CrashShutdown, postgres.CannotConnectNow, postgres.IdleSessionTimeout:
 		return true
 	}
 	return false

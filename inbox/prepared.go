@@ -43,7 +43,7 @@ func (p prepared) begin(ctx context.Context, tx *sql.Tx, settings string, args .
 	}
 	execute := p.execute + "(" + strings.Join(literals, ", ") + ")"
 	result, err := tx.ExecContext(ctx, settings+execute)
-	if postgres.State(err) == "26000" { // no such prepared statement
+	if postgres.State(err) == postgres.UndefinedStatement {
 		begin := "begin isolation level read committed"
 		if errors.As(err, new(*pq.Error)) { // lib/pq asks for READ WRITE; other drivers use the session's default
 			begin += " read write"

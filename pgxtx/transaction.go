@@ -122,7 +122,7 @@ func explain(err error) error {
 	if err == nil {
 		return nil
 	}
-	if state := postgres.State(err); state == "26000" || state == "42P05" { // a prepared statement is missing, or exists already
+	if state := postgres.State(err); state == postgres.UndefinedStatement || state == postgres.DuplicateStatement {
 		return fmt.Errorf("behind a pooler in transaction mode, add default_query_exec_mode=exec to the connection string: %w", err)
 	}
 	return err

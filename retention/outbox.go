@@ -36,9 +36,6 @@ const namedEvents = `select k.shard, k.position from unnest($4::smallint[], $5::
 // same time. Old events restored from another database may come later, and wait until the events before them are old.
 const youngRun = 1000
 
-// programLimitExceeded is the SQLSTATE for a value that is too large for JSON.
-const programLimitExceeded = "54000"
-
 // judged is an event with the reason to keep it. An empty verdict allows deleting it.
 type judged struct {
 	shard    int16
@@ -178,7 +175,7 @@ func (p *pass) beforeDelete(ctx context.Context, shards, positions any) (stay bo
 	}
 	records, err := postgres.Collect(ctx, p.db, func(r *record) []any { return []any{&r.position, &r.line} },
 		p.query(outboxRecordsSQL), shards, positions)
-	if postgres.State(err) == programLimitExceeded { // more than 128 MiB of payload, which the broker did not take, either
+	if postgres.State(err) == postgres.ProgramLimitExceeded { // more than 128 MiB of payload, which the broker did not take, either
 		p.logger.Error("Old events stay: one is too large for the archive", err, watermill.LogFields{"shards": shards, "positions": positions})
 		return true, nil
 	}

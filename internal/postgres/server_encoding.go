@@ -5,9 +5,6 @@ import (
 	"strconv"
 )
 
-// Untranslatable is the SQLSTATE of a character that the database's encoding lacks.
-const Untranslatable = "22P05"
-
 // EscapeRefused reports whether err is about the data, and then replaces each text by an ASCII form that every encoding stores.
 // Use it for error texts, and repeat the statement once.
 func EscapeRefused(err error, texts []string) bool {

@@ -10,11 +10,16 @@ import (
 
 // SQLSTATEs, from appendix A of PostgreSQL's manual. inbox.IsInfrastructure decides which of them a consumer treats as an outage.
 const (
+	ProtocolViolation        = "08P01"
 	FeatureNotSupported      = "0A000"
+	Untranslatable           = "22P05" // the database's encoding lacks a character
 	UniqueViolation          = "23505"
 	ReadOnlyTransaction      = "25006"
+	NoActiveTransaction      = "25P01"
 	InFailedTransaction      = "25P02"
 	IdleInTransactionTimeout = "25P03"
+	TransactionTimeout       = "25P04"
+	UndefinedStatement       = "26000" // the session lacks a prepared statement
 	UndefinedSchema          = "3F000"
 	SerializationFailure     = "40001"
 	CompletionUnknown        = "40003"
@@ -23,9 +28,16 @@ const (
 	UndefinedColumn          = "42703"
 	UndefinedFunction        = "42883"
 	UndefinedTable           = "42P01"
+	DuplicateStatement       = "42P05" // the session has that prepared statement already
+	ProgramLimitExceeded     = "54000" // among others: a value is too large for JSON
 	NotInPrerequisiteState   = "55000" // among others: recovery is in progress
+	FixedSetting             = "55P02"
 	LockNotAvailable         = "55P03"
 	QueryCanceled            = "57014" // by the client or by statement_timeout
+	AdminShutdown            = "57P01"
+	CrashShutdown            = "57P02"
+	CannotConnectNow         = "57P03" // the server is starting or stopping
+	IdleSessionTimeout       = "57P05"
 )
 
 // Classes of SQLSTATEs: their first two characters.

@@ -49,7 +49,7 @@ func unopened(err error) error {
 	message := postgres.Message(err)
 	switch class := postgres.Class(err); {
 	case class == postgres.AuthorizationClass, class == postgres.DataClass,
-		class == "3D", class == "42", postgres.State(err) == "55P02", // no such database; unknown, forbidden or fixed setting
+		class == "3D", class == "42", postgres.State(err) == postgres.FixedSetting, // no such database; unknown, forbidden or fixed setting
 		strings.HasPrefix(message, "unsupported startup parameter"): // PgBouncer has one SQLSTATE for all its errors
 		return Usage(fmt.Errorf("database_url: PostgreSQL says: %s", message))
 	case errors.Is(err, pq.ErrSSLNotSupported):

@@ -226,8 +226,8 @@ func exitCode(err error) int {
 // connectionLost reports whether err means that a server was unreachable.
 func connectionLost(err error) bool {
 	if state := postgres.State(err); state != "" {
-		// The three states mean that the server is shutting down, has crashed or is starting.
-		return postgres.Class(err) == postgres.ConnectionClass || state == "57P01" || state == "57P02" || state == "57P03"
+		return postgres.Class(err) == postgres.ConnectionClass ||
+			state == postgres.AdminShutdown || state == postgres.CrashShutdown || state == postgres.CannotConnectNow
 	}
 	return errors.As(err, new(*net.OpError)) && !errors.Is(err, kafka.ErrClosed)
 }

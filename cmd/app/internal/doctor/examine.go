@@ -256,7 +256,7 @@ func (e *examination) reason(ctx context.Context, err error) string {
 		return "interrupted"
 	case postgres.State(err) != "":
 		switch postgres.State(err) {
-		case postgres.UndefinedTable, postgres.UndefinedSchema, postgres.UndefinedColumn, "42883": // the last is an undefined function
+		case postgres.UndefinedTable, postgres.UndefinedSchema, postgres.UndefinedColumn, postgres.UndefinedFunction:
 			return "the tables are missing or outdated: see schema.version"
 		}
 		return "PostgreSQL says: " + postgres.Message(err)
