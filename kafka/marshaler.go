@@ -3,6 +3,7 @@ package kafka
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/IBM/sarama"
@@ -109,8 +110,13 @@ func encode(encoder sarama.Encoder) ([]byte, error) {
 
 // decode returns the message for a record. A decoding error goes into Delivery.Undecodable.
 func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Message, event.Delivery) {
+	d := event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Key: record.Key, Timestamp: record.Timestamp}
+	if own, ok := unmarshaler.(Marshaler); ok {
+		if msg := own.message(record); identify(msg, d) == nil {
+			return msg, d
+		}
+	}
 	consumed := consumerMessage(record)
-	d := delivery(consumed)
 	msg, err := unmarshal(unmarshaler, consumed)
 	if err == nil {
 		err = identify(msg, d)
@@ -120,6 +126,31 @@ func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Messag
 		msg = undecoded(consumed)
 	}
 	return msg, d
+}
+
+// message returns the same result as consumerMessage followed by watermill-kafka's DefaultMarshaler, but copies all headers into
+// one string. FuzzDecodeAgreesWithUnmarshal compares both results.
+func (Marshaler) message(record *kgo.Record) *message.Message {
+	size := 0
+	for _, header := range record.Headers {
+		size += len(header.Key) + len(header.Value)
+	}
+	var texts strings.Builder
+	texts.Grow(size)
+	msg := message.NewMessage("", record.Value)
+	msg.Metadata = make(message.Metadata, len(record.Headers))
+	for _, header := range record.Headers {
+		from := texts.Len()
+		texts.WriteString(header.Key)
+		texts.Write(header.Value)
+		text := texts.String()[from:]
+		if name, value := text[:len(header.Key)], text[len(header.Key):]; name == wkafka.UUIDHeaderKey {
+			msg.UUID = value
+		} else {
+			msg.Metadata[name] = value
+		}
+	}
+	return msg
 }
 
 // unmarshal turns a panic into an error: a damaged record must not stop its partition.

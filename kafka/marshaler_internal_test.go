@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
@@ -28,5 +29,27 @@ func TestTheShortWayMakesTheSameRecord(t *testing.T) {
 			slices.SortFunc(r.Headers, func(a, b kgo.RecordHeader) int { return cmp.Compare(a.Key, b.Key) })
 		}
 		require.Equal(t, long, short)
+	})
+}
+
+// decode takes a shorter way for a Marshaler than for a type that embeds one.
+func FuzzDecodeAgreesWithUnmarshal(f *testing.F) {
+	f.Add("event_id", "order-1", "_watermill_message_uuid", "another")
+	f.Add("same", "first", "same", "last")
+	f.Add("", "", "\xff", "\x00")
+	f.Add("event_id", "\x00", "name", "")
+	f.Fuzz(func(t *testing.T, name1, value1, name2, value2 string) {
+		headers := []kgo.RecordHeader{{Key: name1, Value: []byte(value1)}, {Key: name2, Value: []byte(value2)}, {Key: "null"}}
+		for n, payload := range [][]byte{nil, {}, []byte(value1), nil} {
+			record := &kgo.Record{
+				Topic: "orders", Partition: 3, Offset: 7, Timestamp: time.UnixMilli(1), Key: payload, Value: payload, Headers: headers[:n],
+			}
+			want, wantDelivery := decode(struct{ Marshaler }{}, record)
+			got, gotDelivery := decode(Marshaler{}, record)
+			require.Equal(t, want.UUID, got.UUID)
+			require.Equal(t, want.Metadata, got.Metadata)
+			require.Equal(t, want.Payload, got.Payload)
+			require.Equal(t, wantDelivery, gotDelivery)
+		}
 	})
 }
