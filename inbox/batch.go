@@ -177,13 +177,16 @@ func (b *Batch) depart() {
 // pick takes the oldest waiting members. It skips members that must not share a transaction with an earlier one.
 func (b *Batch) pick() (picked []*member) {
 	type key struct{ topic, key string }
-	ids, keys := map[string]bool{}, map[key]bool{}
+	ids, keys := make(map[string]bool, b.config.Size), make(map[key]bool, b.config.Size)
 	first := b.waiting[0].event.Consumer
 	b.waiting = slices.DeleteFunc(b.waiting, func(m *member) bool {
-		e := m.event
+		if len(picked) == b.config.Size {
+			return false
+		}
+		e := &m.event
 		k := key{e.Delivery.Topic, string(e.Delivery.Key)}
 		keyed := e.Delivery.Key != nil
-		fits := len(picked) < b.config.Size && e.Consumer == first && !ids[e.ID] && !(keyed && keys[k])
+		fits := e.Consumer == first && !ids[e.ID] && !(keyed && keys[k])
 		if fits {
 			picked = append(picked, m)
 		}

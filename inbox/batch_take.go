@@ -44,22 +44,21 @@ func (t *sharedTx) take(members []*member) (taken []*member, err error) {
 // insertAll inserts the rows of one consumer's events. It returns their number and the transaction's id. Later statements wait for a
 // lock for effectLock milliseconds.
 func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limits Limits, effectLock int64) (count int, xid string, err error) {
-	var ids, topics, times []string
-	var attempts, partitions, offsets []int64
-	var hashes, keys pq.ByteaArray
-	for _, e := range events {
-		partition, offset, at := int64(-1), int64(-1), "-infinity"
+	n := len(events)
+	ids, topics, times := make([]string, n), make([]string, n), make([]string, n)
+	attempts, partitions, offsets := make([]int64, n), make([]int64, n), make([]int64, n)
+	hashes, keys := make(pq.ByteaArray, n), make(pq.ByteaArray, n)
+	for i, e := range events {
+		ids[i], topics[i], attempts[i] = e.ID, e.Delivery.Topic, int64(e.attempts())
+		partitions[i], offsets[i], times[i] = -1, -1, "-infinity"
 		if e.HasDelivery {
-			partition, offset = int64(e.Delivery.Partition), e.Delivery.Offset
+			partitions[i], offsets[i] = int64(e.Delivery.Partition), e.Delivery.Offset
 			if nullTime(e.Delivery.Timestamp) != nil {
-				at = e.Delivery.Timestamp.Format(time.RFC3339Nano)
+				times[i] = e.Delivery.Timestamp.Format(time.RFC3339Nano)
 			}
 		}
-		ids, topics, times = append(ids, e.ID), append(topics, e.Delivery.Topic), append(times, at)
-		attempts, partitions, offsets = append(attempts, int64(e.attempts())), append(partitions, partition), append(offsets, offset)
 		hash := sha256.Sum256(e.Payload)
-		hashes = append(hashes, hash[:])
-		keys = append(keys, append([]byte{}, e.keyHash()...))
+		hashes[i], keys[i] = hash[:], append([]byte{}, e.keyHash()...)
 	}
 	err = tx.QueryRowContext(ctx, s.query(markBatchSQL), postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout),
 		events[0].Consumer, pq.Array(ids), pq.Array(attempts), pq.Array(topics), pq.Array(partitions), pq.Array(offsets),
