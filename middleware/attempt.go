@@ -26,6 +26,7 @@ import (
 // context itself. Put Timeout inside Drain, because an outer deadline looks like a shutdown.
 func Drain(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
+		growStack(false) // the router starts a goroutine for each message
 		ctx := msg.Context()
 		if ctx.Err() != nil {
 			return nil, nack(msg)
@@ -82,7 +83,7 @@ func Recoverer(h message.HandlerFunc) message.HandlerFunc {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			growStack()
+			growStack(false)
 			returned := false
 			defer func() {
 				if !returned {
@@ -97,13 +98,15 @@ func Recoverer(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// growStack grows the stack to 16 KiB at once, for a handler that uses a database. A goroutine starts with 2 KiB. Growing later
-// takes several times as long, because each step copies all frames.
+// growStack grows the stack to 16 KiB at once, for middleware and database calls. A goroutine starts with 2 KiB. Growing later
+// takes several times as long, because each step copies all frames. Pass false: the frame then has its size, but is not zeroed.
 //
 //go:noinline
-func growStack() {
-	var room [12 << 10]byte
-	runtime.KeepAlive(&room)
+func growStack(use bool) {
+	if use {
+		var room [12 << 10]byte
+		runtime.KeepAlive(&room)
+	}
 }
 
 // PanicError is the error that Recoverer returns after a panic or runtime.Goexit. It is a transient failure.

@@ -80,18 +80,19 @@ func newCrashNotes(d DeadLetter) *crashNotes {
 }
 
 // wanted reports whether a delivery needs a note. A parked event returns at any time after a crash, but never under its first claim.
-func (n *crashNotes) wanted(e inbox.Event) bool {
-	if e.Replayed {
-		return e.Claim > 1
+func (n *crashNotes) wanted(ctx context.Context) bool {
+	if replayed, ok := inbox.ReplayedFromContext(ctx); ok {
+		return replayed.Claim > 1
 	}
+	d, _ := delivery(ctx)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.budget(e).left > 0
+	return n.budget(d).left > 0
 }
 
 // budget needs n.mu.
-func (n *crashNotes) budget(e inbox.Event) *budget {
-	key := partition{e.Delivery.Topic, e.Delivery.Partition}
+func (n *crashNotes) budget(d event.Delivery) *budget {
+	key := partition{d.Topic, d.Partition}
 	b := n.budgets[key]
 	if b == nil {
 		b = &budget{left: firstNotes, since: time.Now()}
@@ -104,7 +105,7 @@ func (n *crashNotes) budget(e inbox.Event) *budget {
 func (n *crashNotes) writeIfWanted(ctx context.Context, e inbox.Event, limit int) noteResult {
 	result := notNoted
 	n.inTurn(ctx, func() {
-		if n.wanted(e) {
+		if n.wanted(ctx) {
 			var crashes int
 			result, crashes = n.write(ctx, e, limit)
 			n.spend(e, result, crashes)
@@ -132,7 +133,7 @@ func (n *crashNotes) inTurn(ctx context.Context, f func()) {
 func (n *crashNotes) spend(e inbox.Event, result noteResult, crashes int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	switch b := n.budget(e); {
+	switch b := n.budget(e.Delivery); {
 	case crashes > 0:
 		b.left = notesAfterCrash
 	case result != duplicate || time.Since(b.since) > duplicatesTime:

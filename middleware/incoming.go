@@ -32,9 +32,6 @@ func incoming(msg *message.Message, consumer string) (inbox.Event, error) {
 		e.Consumer, e.ID, e.Replayed, e.Claim = replayed.Consumer, replayed.EventID, true, replayed.Claim
 	}
 	e.Delivery, e.HasDelivery = delivery(ctx)
-	if e.Delivery.Topic == "" {
-		e.Delivery.Topic = message.SubscribeTopicFromCtx(ctx)
-	}
 	if !e.Replayed && isReturned(msg.Metadata, e.Delivery.Topic) {
 		e.Returned = inbox.Returned{RecordID: msg.Metadata[event.IDKey], Own: msg.Metadata[ConsumerPoisonedKey] == e.Consumer}
 		e.Headers = restoreOriginal(msg.Metadata)
@@ -50,12 +47,16 @@ func incoming(msg *message.Message, consumer string) (inbox.Event, error) {
 	return e, nil
 }
 
-// delivery returns where the message came from. It supports Millrace's subscribers and Watermill's Kafka subscriber.
-func delivery(ctx context.Context) (event.Delivery, bool) {
-	if d, ok := event.DeliveryFromContext(ctx); ok {
-		return d, true
+// delivery returns where the message came from. It supports Millrace's subscribers and Watermill's Kafka subscriber. For other
+// subscribers, it returns only the topic, and false.
+func delivery(ctx context.Context) (d event.Delivery, ok bool) {
+	if d, ok = event.DeliveryFromContext(ctx); !ok {
+		d, ok = stockKafkaDelivery(ctx)
 	}
-	return stockKafkaDelivery(ctx)
+	if d.Topic == "" {
+		d.Topic = message.SubscribeTopicFromCtx(ctx)
+	}
+	return d, ok
 }
 
 // identify returns the id of the replayed row, the event_id, or an id derived from the delivery, in that order.
