@@ -64,7 +64,14 @@ func (g *crashGuard) middleware(h message.HandlerFunc) message.HandlerFunc {
 			return nil, errStopping
 		}
 		if g.notes != nil && g.notes.wanted(msg.Context()) {
-			return g.note(h, msg)
+			e, result := g.note(msg)
+			if result == atLimit {
+				running.Release(1)
+				return g.isolate(h, msg, e)
+			}
+			if result == noted {
+				return g.watch(h, msg, e, 1)
+			}
 		}
 		defer running.Release(1)
 		return h(msg)
@@ -99,23 +106,14 @@ func stopping(ctx context.Context) bool {
 	}
 }
 
-// note handles a delivery that needs a note, and releases its weight of running.
-func (g *crashGuard) note(h message.HandlerFunc, msg *message.Message) ([]*message.Message, error) {
-	result := notNoted
+// note writes a note for a delivery that runs together with others.
+func (g *crashGuard) note(msg *message.Message) (inbox.Event, noteResult) {
 	e, err := incoming(msg, g.config.Consumer)
-	if err == nil { // Dedup and bury report the error
-		e.ID = buryID(e, msg.UUID, nil)
-		result = g.notes.writeIfWanted(msg.Context(), e, g.config.MaxCrashes-crashesAlone)
+	if err != nil { // Dedup and bury report the error
+		return e, notNoted
 	}
-	if result == atLimit {
-		running.Release(1)
-		return g.isolate(h, msg, e)
-	}
-	if result == noted {
-		return g.watch(h, msg, e, 1)
-	}
-	defer running.Release(1)
-	return h(msg)
+	e.ID = buryID(e, msg.UUID, nil)
+	return e, g.notes.writeIfWanted(msg.Context(), e, g.config.MaxCrashes-crashesAlone)
 }
 
 // isolate handles a suspect while no other handler runs, or makes it a dead letter if it has reached MaxCrashes.
