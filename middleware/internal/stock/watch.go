@@ -128,7 +128,7 @@ func (w *Watch) remember(e inbox.Event) bool {
 	defer w.mu.Unlock()
 	repeated := w.unapplied[e.ID] || w.overflow || e.Replayed
 	if w.overflow = w.overflow || len(w.unapplied) == maxUnapplied; !w.overflow {
-		w.unapplied[e.ID] = true
+		w.unapplied[strings.Clone(e.ID)] = true // the id may share its memory with all headers of the message
 	}
 	return repeated
 }
