@@ -17,6 +17,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
 )
 
 const laterSQL = "insert into later (event_id, n) values ($1, $2)"
@@ -326,9 +327,8 @@ func TestAValueIsAskedForWhenItIsQueued(t *testing.T) {
 func TestEachOfManyDistinctQueriesInsertsItsOwnRow(t *testing.T) {
 	const queries = 300
 	r := newQueueRig(t, "postgres", inbox.BatchConfig{})
-	_, err := r.db.Exec("alter table later add query text default current_query()")
-	require.NoError(t, err)
-	_, err = r.store.Once(t.Context(), paid("e-1"), inbox.Limits{}, func(ctx context.Context, _ *sql.Tx) error {
+	testkit.Exec(t, r.db, "alter table later add query text default current_query()")
+	_, err := r.store.Once(t.Context(), paid("e-1"), inbox.Limits{}, func(ctx context.Context, _ *sql.Tx) error {
 		var errs []error
 		for n := range queries {
 			query := fmt.Sprintf("-- query %d.\n%s", n, laterSQL)

@@ -50,6 +50,8 @@ func FuzzDecodeAgreesWithUnmarshal(f *testing.F) {
 			require.Equal(t, want.Metadata, got.Metadata)
 			require.Equal(t, want.Payload, got.Payload)
 			require.Equal(t, wantDelivery, gotDelivery)
+			gotDelivery.Undecodable = nil
+			require.Equal(t, delivery(consumerMessage(record)), gotDelivery)
 		}
 	})
 }
