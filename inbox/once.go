@@ -7,6 +7,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/millrace-go/millrace/event"
@@ -23,6 +24,8 @@ var ErrBlocked = errors.New("events of this key are parked")
 var (
 	//go:embed sql/mark.sql
 	markSQL string
+	//go:embed sql/mark_plain.sql
+	markPlainSQL string
 	//go:embed sql/take.sql
 	takeSQL string
 	//go:embed sql/duplicate.sql
@@ -170,17 +173,28 @@ func (s *Store) take(ctx context.Context, tx *sql.Tx, e Event, limits Limits, du
 	return err == nil, key, role, err
 }
 
+// skipsAfterMiss is how many events go straight to mark.sql after mark_plain.sql has inserted nothing. Otherwise every duplicate, and
+// every event in a session with its own settings, would need both statements.
+const skipsAfterMiss = 1000
+
 // insert returns false if the event has a row already or its key is blocked.
 func (s *Store) insert(ctx context.Context, tx *sql.Tx, e Event, limits Limits, due time.Duration) (bool, error) {
+	effectLock := limits.effectLock(due)
 	if s.noPrepare {
-		n, _, err := s.insertAll(ctx, tx, []*Event{new(e)}, limits, limits.effectLock(due))
+		n, _, err := s.insertAll(ctx, tx, []*Event{new(e)}, limits, effectLock)
 		return n == 1, err
 	}
 	hash := sha256.Sum256(e.Payload)
-	args := append([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates()...)
+	args := slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], nullable(e.keyHash())})
 	limit := "set local idle_in_transaction_session_timeout = '" + postgres.Milliseconds(limits.IdleTimeout) +
 		"'; set local lock_timeout = '" + postgres.Milliseconds(limits.LockTimeout) + "';"
-	n, err := postgres.Affected(s.mark.begin(ctx, tx, limit, append(args, hash[:], nullable(e.keyHash()), limits.effectLock(due))...))
+	if effectLock == limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0 {
+		if n, err := postgres.Affected(s.markPlain.begin(ctx, tx, limit, args...)); n == 1 || err != nil {
+			return n == 1, err
+		}
+		s.skipPlain.Store(skipsAfterMiss)
+	}
+	n, err := postgres.Affected(s.mark.begin(ctx, tx, limit, append(args, effectLock)...))
 	return n == 1, err
 }
 

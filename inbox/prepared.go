@@ -30,7 +30,7 @@ func newPrepared(statement string) prepared {
 	return prepared{prepare: "prepare " + name + " as " + statement + ";", execute: "execute " + name}
 }
 
-// begin executes settings and then the statement, at the start of a read committed transaction. If the session lacks the
+// begin executes settings and then the statement, in a read committed transaction that has written nothing. If the session lacks the
 // statement, begin restarts the transaction and prepares it. The driver does not notice the restart. ROLLBACK AND CHAIN would not
 // work here, because it would use the session's default isolation.
 func (p prepared) begin(ctx context.Context, tx *sql.Tx, settings string, args ...any) (sql.Result, error) {

@@ -5,6 +5,7 @@ package inbox_test
 import (
 	"context"
 	"database/sql"
+	"strconv"
 	"testing"
 	"time"
 
@@ -114,4 +115,61 @@ func TestNoPrepareLeavesNoStatementInTheSession(t *testing.T) {
 	park(t, store, keyed("e-2", "a"))
 	_, err = store.Once(t.Context(), keyed("e-3", "a"), inbox.Limits{}, check)
 	require.ErrorIs(t, err, inbox.ErrBlocked)
+}
+
+// oneSession returns a Store and its pool of one connection.
+func oneSession(t *testing.T) (*inbox.Store, *sql.DB) {
+	t.Helper()
+	db := testkit.Migrated(t)
+	db.SetMaxOpenConns(1)
+	store, err := inbox.NewStore(db, inbox.Config{})
+	require.NoError(t, err)
+	return store, db
+}
+
+func TestASettingThatChangesBetweenEventsAppliesToTheNext(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		setting, value string
+		limits         inbox.Limits
+		expected       string
+	}{
+		{"synchronous_commit", "off", inbox.Limits{}, "current_setting('synchronous_commit') = 'on'"},
+		{"transaction_timeout", "1h", inbox.Limits{}, "coalesce(current_setting('transaction_timeout', true), '0') = '0'"},
+		{"statement_timeout", "21s", inbox.Limits{}, "current_setting('lock_timeout') = '7s'"},
+		{"lock_timeout", "1h", inbox.Limits{}, "current_setting('lock_timeout') = '10s'"},
+		{"lock_timeout", "1h", inbox.Limits{HandlerTimeout: 12 * time.Second}, "current_setting('lock_timeout') = '4s'"},
+	} {
+		store, db := oneSession(t)
+		for n := range 10 { // from the sixth execution on, the session may keep its plan
+			_, err := store.Once(t.Context(), paid(strconv.Itoa(n)), inbox.Limits{}, executing())
+			require.NoError(t, err)
+		}
+		testkit.Exec(t, db, "select set_config(name, $2, false) from pg_settings where name = $1", c.setting, c.value)
+		outcome, err := store.Once(t.Context(), paid("next"), c.limits, executing("do $$ begin assert "+c.expected+"; end $$"))
+		require.NoError(t, err, c.expected)
+		require.Equal(t, inbox.Applied, outcome, c.expected)
+	}
+}
+
+func TestOnlyTheFirstOfManyDuplicatesTriesBothInserts(t *testing.T) {
+	t.Parallel()
+	store, db := oneSession(t)
+	const events = 20
+	for _, c := range []struct {
+		outcome          inbox.Outcome
+		plain, returning int
+	}{{inbox.Applied, events, 0}, {inbox.Duplicate, events + 1, events}} {
+		for n := range events {
+			outcome, err := store.Once(t.Context(), paid(strconv.Itoa(n)), inbox.Limits{}, executing())
+			require.NoError(t, err)
+			require.Equal(t, c.outcome, outcome)
+		}
+		for returns, expected := range map[bool]int{false: c.plain, true: c.returning} {
+			var executions int
+			require.NoError(t, db.QueryRow(`select coalesce(sum(generic_plans + custom_plans), 0) from pg_prepared_statements
+				where from_sql and (statement like '%returning%') = $1`, returns).Scan(&executions))
+			require.Equal(t, expected, executions, "with RETURNING: %t", returns)
+		}
+	}
 }

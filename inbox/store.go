@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/postgres"
@@ -17,9 +18,11 @@ type Store struct {
 	db         *sql.DB
 	schema     string
 	statements sync.Map // by template
-	mark       prepared
 	noPrepare  bool
 	pool       *pool
+
+	mark, markPlain prepared
+	skipPlain       atomic.Int64 // how many more events skip markPlain
 }
 
 // NewStore returns a Store that uses db and never closes it. NewStore itself does not contact the database.
@@ -33,7 +36,7 @@ func NewStore(db *sql.DB, config Config) (*Store, error) {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
 	s := &Store{db: db, schema: config.Schema, noPrepare: config.NoPrepare, pool: poolOf(db)}
-	s.mark = newPrepared(s.query(markSQL))
+	s.mark, s.markPlain = newPrepared(s.query(markSQL)), newPrepared(s.query(markPlainSQL))
 	return s, nil
 }
 
