@@ -188,7 +188,7 @@ func (s *Store) insert(ctx context.Context, tx *sql.Tx, e Event, limits Limits, 
 	args := slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], nullable(e.keyHash())})
 	limit := "set local idle_in_transaction_session_timeout = '" + postgres.Milliseconds(limits.IdleTimeout) +
 		"'; set local lock_timeout = '" + postgres.Milliseconds(limits.LockTimeout) + "';"
-	if effectLock == limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0 {
+	if effectLock == limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0 { // only mark.sql gives the effect its own lock limit
 		if n, err := postgres.Affected(s.markPlain.begin(ctx, tx, limit, args...)); n == 1 || err != nil {
 			return n == 1, err
 		}

@@ -30,6 +30,15 @@ func newPrepared(statement string) prepared {
 	return prepared{prepare: "prepare " + name + " as " + statement + ";", execute: "execute " + name}
 }
 
+// newPreparedPair returns two statements that a session prepares together, so that begin restarts only its first transaction. Each
+// prepares itself first. PREPARE survives a rollback, so a session that has only the other one fails once and then has both.
+func newPreparedPair(first, second string) (a, b prepared) {
+	pair := fmt.Sprintf("/* %x */ ", sha256.Sum256([]byte(first+second))) // another version must share both names or neither
+	a, b = newPrepared(pair+first), newPrepared(pair+second)
+	a.prepare, b.prepare = a.prepare+b.prepare, b.prepare+a.prepare
+	return a, b
+}
+
 // begin executes settings and then the statement, in a read committed transaction that has written nothing. If the session lacks the
 // statement, begin restarts the transaction and prepares it. The driver does not notice the restart. ROLLBACK AND CHAIN would not
 // work here, because it would use the session's default isolation.

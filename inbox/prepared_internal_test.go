@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"fmt"
 	"math"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -106,6 +107,26 @@ func TestPreparedStatementsSurviveTheSessionsThatForgetThem(t *testing.T) {
 				" where isolation = 'read committed' and timeout = '7s'").Scan(&kept))
 			require.Equal(t, 5, kept)
 		})
+	}
+}
+
+func TestASessionWithHalfAPairFailsOnlyOnce(t *testing.T) {
+	db := testkit.DB(t)
+	db.SetMaxOpenConns(1)
+	run := func(p prepared) error {
+		tx, err := db.BeginTx(t.Context(), nil)
+		require.NoError(t, err)
+		_, err = p.begin(t.Context(), tx, "", 1)
+		require.NoError(t, tx.Rollback())
+		return err
+	}
+	a, b := newPreparedPair("select $1::int", "select $1::bigint")
+	require.NoError(t, run(a))
+	for _, lost := range []prepared{b, a} {
+		testkit.Exec(t, db, strings.Replace(lost.execute, "execute", "deallocate", 1))
+		require.ErrorContains(t, run(lost), "already exists")
+		require.NoError(t, run(a))
+		require.NoError(t, run(b))
 	}
 }
 

@@ -165,11 +165,11 @@ func TestOnlyTheFirstOfManyDuplicatesTriesBothInserts(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, c.outcome, outcome)
 		}
-		for returns, expected := range map[bool]int{false: c.plain, true: c.returning} {
+		for parameters, expected := range map[int]int{9: c.plain, 10: c.returning} {
 			var executions int
-			require.NoError(t, db.QueryRow(`select coalesce(sum(generic_plans + custom_plans), 0) from pg_prepared_statements
-				where from_sql and (statement like '%returning%') = $1`, returns).Scan(&executions))
-			require.Equal(t, expected, executions, "with RETURNING: %t", returns)
+			require.NoError(t, db.QueryRow(`select generic_plans + custom_plans from pg_prepared_statements
+				where from_sql and cardinality(parameter_types) = $1`, parameters).Scan(&executions))
+			require.Equal(t, expected, executions, "the insert with %d parameters", parameters)
 		}
 	}
 }

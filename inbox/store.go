@@ -36,7 +36,7 @@ func NewStore(db *sql.DB, config Config) (*Store, error) {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
 	s := &Store{db: db, schema: config.Schema, noPrepare: config.NoPrepare, pool: poolOf(db)}
-	s.mark, s.markPlain = newPrepared(s.query(markSQL)), newPrepared(s.query(markPlainSQL))
+	s.mark, s.markPlain = newPreparedPair(s.query(markSQL), s.query(markPlainSQL))
 	return s, nil
 }
 

@@ -99,7 +99,8 @@ func Recoverer(h message.HandlerFunc) message.HandlerFunc {
 }
 
 // growStack grows the stack to 16 KiB at once, for middleware and database calls. A goroutine starts with 2 KiB. Growing later
-// takes several times as long, because each step copies all frames. Pass false: the frame then has its size, but is not zeroed.
+// takes several times as long, because each step copies all frames. The parameter keeps the compiler from removing the array.
+// Pass false, so that it is not zeroed.
 //
 //go:noinline
 func growStack(use bool) {

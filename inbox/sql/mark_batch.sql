@@ -1,11 +1,11 @@
 -- Inserts the rows of a batch, as the first statement of its transaction. Skips known events and blocked keys. Rows go in id
 -- order, so two batches cannot deadlock. The same round trip sets two lock limits: one for this insert, one for the effects.
--- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer. Arrays, an element an event: $4 event_ids,
+-- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer. Arrays, one element per event: $4 event_ids,
 -- $5 attempts, $6 topics, $7 partitions, $8 offsets, $9 record times (-1 and -infinity for none), $10 SHA-256 of the payloads,
 -- $11 SHA-256 of the record keys, empty without one. $12: the later lock limit in milliseconds.
 -- Row: how many were taken, and the transaction's id.
 -- Arrays are parameters of type text: pgx would take the literal of an array apart and put it together again.
--- The planner parses each argument of unnest a second time, to count its rows. One short array is enough for that.
+-- The planner parses each argument of unnest a second time, to count its rows. So only the short $5 goes through unnest.
 -- Index: inbox_pkey, inbox_key_pkey.
 with batch as materialized (
   select {{limits}},
