@@ -130,7 +130,7 @@ func (s *subscription) renew(ctx context.Context, fetches kgo.Fetches) {
 			return
 		}
 		s.mu.Lock()
-		_, begun := s.positions[number]
+		_, begun := s.readOffsets[number]
 		s.mu.Unlock()
 		if !begun {
 			cause = err
@@ -151,7 +151,7 @@ func (s *subscription) renew(ctx context.Context, fetches kgo.Fetches) {
 		s.newest, s.initial = nil, nil // StartNewest must skip nothing of the recreated topic
 		s.began.Store(0)
 	}
-	assigned := map[string][]int32{s.topic: slices.Collect(maps.Keys(s.positions))}
+	assigned := map[string][]int32{s.topic: slices.Collect(maps.Keys(s.readOffsets))}
 	s.mu.Unlock()
 	if s.config.ConsumerGroup == "" {
 		s.client.PurgeTopicsFromConsuming(s.topic)

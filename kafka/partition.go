@@ -39,9 +39,9 @@ type partition struct {
 
 // pending is a record that is not committed.
 type pending struct {
-	position kgo.EpochOffset // the offset after the record
-	record   *kgo.Record     // nil once handled
-	since    time.Time       // its timestamp, or when it was read
+	next   kgo.EpochOffset // the offset after the record
+	record *kgo.Record     // nil once handled
+	since  time.Time       // its timestamp, or when it was read
 }
 
 // size returns the bytes of a record that count towards MaxInFlightBytes.
@@ -74,7 +74,7 @@ func (p *partition) add(records []*kgo.Record) {
 	defer p.mu.Unlock()
 	now := time.Now()
 	for _, record := range records {
-		r := &pending{record: record, position: kgo.EpochOffset{Epoch: record.LeaderEpoch, Offset: record.Offset + 1}, since: record.Timestamp}
+		r := &pending{record: record, next: kgo.EpochOffset{Epoch: record.LeaderEpoch, Offset: record.Offset + 1}, since: record.Timestamp}
 		p.prefix = append(p.prefix, r)
 		if record.Attrs.IsControl() {
 			r.record = nil // nothing to handle
@@ -200,7 +200,7 @@ func (p *partition) advance() {
 		return
 	}
 	p.subscription.client.MarkCommitOffsets(map[string]map[int32]kgo.EpochOffset{
-		p.subscription.topic: {p.number: p.prefix[n-1].position},
+		p.subscription.topic: {p.number: p.prefix[n-1].next},
 	})
 	clear(p.prefix[:n])
 	p.prefix = p.prefix[n:]
@@ -235,7 +235,7 @@ func (p *partition) drop() int {
 	return p.active
 }
 
-// fill adds the records in memory to stats. If there are none, Handled stays at the read position.
+// fill adds the records in memory to stats. If there are none, Handled stays at the read offset.
 func (p *partition) fill(stats *PartitionStats) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -77,12 +77,12 @@ func (s *subscription) assign(now ends) {
 	starts := map[int32]kgo.Offset{}
 	for number := range now.end {
 		s.mu.Lock()
-		_, known := s.positions[number]
+		_, known := s.readOffsets[number]
 		s.mu.Unlock()
 		if !known {
 			begin := s.startOf(number, now)
 			starts[number] = begin.offset
-			s.setPosition(number, begin.at)
+			s.setReadOffset(number, begin.at)
 		}
 	}
 	s.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{s.topic: starts})
@@ -135,14 +135,14 @@ func (s *subscription) adjust(ctx context.Context, assigned map[string]map[int32
 				return nil, err
 			}
 		} else if begin = s.resume(number, begin, now); begin.at == committed {
-			s.setPosition(number, committed)
+			s.setReadOffset(number, committed)
 			s.setCommitted(number, committed)
 			continue
 		} else {
 			moved = true
 		}
 		partitions[number], starts[number] = begin.offset, begin.at
-		s.setPosition(number, begin.at)
+		s.setReadOffset(number, begin.at)
 		if begin.at >= 0 {
 			begun[number] = kgo.EpochOffset{Epoch: -1, Offset: begin.at}
 		}

@@ -53,26 +53,26 @@ type subscription struct {
 	share   atomic.Int64 // bytes a partition may have in flight
 	renewed time.Time    // owned by poll
 
-	mu         sync.Mutex
-	id         [16]byte             // of the topic that was fetched from last
-	newest     map[int32]int64      // end offsets when the subscription began
-	initial    map[int32]int64      // for OffsetStore.LoadOffsets; replaced, never changed
-	partitions map[int32]*partition // assigned partitions that have returned records
-	positions  map[int32]*position  // all assigned partitions
+	mu          sync.Mutex
+	id          [16]byte              // of the topic that was fetched from last
+	newest      map[int32]int64       // end offsets when the subscription began
+	initial     map[int32]int64       // for OffsetStore.LoadOffsets; replaced, never changed
+	partitions  map[int32]*partition  // assigned partitions that have returned records
+	readOffsets map[int32]*readOffset // all assigned partitions
 }
 
 func newSubscription(config SubscriberConfig, topic string, logger watermill.LoggerAdapter) (*subscription, error) {
 	s := &subscription{
-		config:     config,
-		topic:      topic,
-		logger:     logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
-		output:     make(chan *message.Message),
-		ready:      newChainQueue(),
-		drained:    make(chan struct{}, 1),
-		late:       make(chan struct{}),
-		partitions: map[int32]*partition{},
-		stored:     storedOffsets{partitions: map[int32]*storedOffset{}},
-		positions:  map[int32]*position{},
+		config:      config,
+		topic:       topic,
+		logger:      logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
+		output:      make(chan *message.Message),
+		ready:       newChainQueue(),
+		drained:     make(chan struct{}, 1),
+		late:        make(chan struct{}),
+		partitions:  map[int32]*partition{},
+		stored:      storedOffsets{partitions: map[int32]*storedOffset{}},
+		readOffsets: map[int32]*readOffset{},
 	}
 	s.share.Store(config.MaxInFlightBytes)
 	s.began.Store(-1)
@@ -222,7 +222,7 @@ func (s *subscription) full() []*partition {
 func (s *subscription) hasOthers(full []*partition) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(full) != len(s.positions)
+	return len(full) != len(s.readOffsets)
 }
 
 func (s *subscription) dispatch(ctx context.Context, fetches kgo.Fetches) {
@@ -323,7 +323,7 @@ func (s *subscription) take(numbers []int32) []*partition {
 			taken = append(taken, p)
 			delete(s.partitions, number)
 		}
-		delete(s.positions, number)
+		delete(s.readOffsets, number)
 	}
 	s.divide()
 	return taken

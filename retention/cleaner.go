@@ -24,8 +24,8 @@ import (
 const stoppedInterval = time.Minute
 
 var (
-	//go:embed sql/claim.sql
-	claimSQL string
+	//go:embed sql/acquire.sql
+	acquireSQL string
 	//go:embed sql/release.sql
 	releaseSQL string
 	//go:embed sql/consumer_returned.sql
@@ -156,7 +156,7 @@ func (c *Cleaner) pass(ctx context.Context, kind passKind, work func(*pass, cont
 func (c *Cleaner) passAlone(ctx context.Context, kind passKind, work func(*pass, context.Context) error) (Result, error) {
 	p := &pass{Cleaner: c, dry: kind.dry, asOf: kind.asOf, result: newResult(), renewed: time.Now()}
 	if !kind.dry {
-		if err := c.claim(ctx); err != nil {
+		if err := c.acquire(ctx); err != nil {
 			return newResult(), fmt.Errorf("retention: %w", err)
 		}
 	}
@@ -190,9 +190,9 @@ func faults(err error) error {
 	return err
 }
 
-func (c *Cleaner) claim(ctx context.Context) error {
+func (c *Cleaner) acquire(ctx context.Context) error {
 	var succeeded sql.NullTime
-	err := postgres.QueryRow(ctx, c.db, c.query(claimSQL), c.id, c.name, c.config.Lease.Milliseconds()).Scan(&succeeded)
+	err := postgres.QueryRow(ctx, c.db, c.query(acquireSQL), c.id, c.name, c.config.Lease.Milliseconds()).Scan(&succeeded)
 	if err == nil { // a first pass may take long
 		c.mu.Lock()
 		defer c.mu.Unlock()

@@ -21,8 +21,8 @@ var (
 	inboxSQL string
 	//go:embed sql/consumer_note.sql
 	consumerNoteSQL string
-	//go:embed sql/inbox_mark.sql
-	inboxMarkSQL string
+	//go:embed sql/consumed_until.sql
+	consumedUntilSQL string
 	//go:embed sql/duplicates.sql
 	duplicatesSQL string
 	//go:embed sql/audit.sql
@@ -45,7 +45,7 @@ type inboxRules struct {
 	keepUnsent bool // rows stay whose event is in the outbox and was unsent at the cut
 	duplicates bool // also delete the entries about their duplicates
 	window     bool // skip topics whose retention exceeds the window
-	mark       bool // record the deletion for reconciliations
+	record     bool // record the deletion for reconciliations
 }
 
 // readPair is a consumer and a topic it reads.
@@ -58,7 +58,7 @@ func (p *pass) cleanInbox(ctx context.Context) error {
 	}
 	forever := p.config.Outbox == Forever
 	return p.cleanPairs(ctx, inboxRules{
-		before: *p.cuts.inbox, states: []string{"done", "discarded", "superseded"}, keepEvents: !forever, keepUnsent: forever, mark: forever, window: true,
+		before: *p.cuts.inbox, states: []string{"done", "discarded", "superseded"}, keepEvents: !forever, keepUnsent: forever, record: forever, window: true,
 	})
 }
 
@@ -111,10 +111,10 @@ func (p *pass) cleanPair(ctx context.Context, pair readPair, rules inboxRules) e
 				pair.consumer, pair.topic, second, eventID, p.config.BatchSize, rules.before, pq.Array(rules.states),
 				p.config.Committed != nil, pq.Array(partitions), pq.Array(offsets), rules.keepEvents, rules.duplicates, p.dry, rules.keepUnsent,
 			).Scan(&seen, &second, &eventID, &rows, &duplicates, &stay)
-			if err != nil || rows == 0 || p.dry || !rules.mark {
+			if err != nil || rows == 0 || p.dry || !rules.record {
 				return err
 			}
-			_, err = postgres.Exec(ctx, db, p.query(inboxMarkSQL), rules.before)
+			_, err = postgres.Exec(ctx, db, p.query(consumedUntilSQL), rules.before)
 			return err
 		})
 		if err != nil {

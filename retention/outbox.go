@@ -25,8 +25,8 @@ var (
 	outboxDeleteSQL string
 	//go:embed sql/outbox_records.sql
 	outboxRecordsSQL string
-	//go:embed sql/mark.sql
-	markSQL string
+	//go:embed sql/outbox_cleaned.sql
+	outboxCleanedSQL string
 )
 
 // namedEvents is the page of outbox_verdict.sql for deleting. The page for searching is outbox_next.sql.
@@ -145,7 +145,7 @@ func (p *pass) deleteEvents(ctx context.Context, c candidates, parked any) error
 		if err != nil || events == 0 {
 			return err
 		}
-		_, err = tx.ExecContext(ctx, p.query(markSQL), *p.cuts.outbox)
+		_, err = tx.ExecContext(ctx, p.query(outboxCleanedSQL), *p.cuts.outbox)
 		return err
 	})
 	if err != nil {

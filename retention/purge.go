@@ -61,7 +61,7 @@ func (c *Cleaner) PurgeInbox(ctx context.Context, config PurgeConfig, by inbox.B
 		forever := p.config.Outbox == Forever
 		return p.cleanPairs(ctx, inboxRules{
 			before: before, states: []string{"done"}, keepEvents: !forever && !config.Override, keepUnsent: forever && !config.Override,
-			window: !config.Override, duplicates: true, mark: forever || config.Override,
+			window: !config.Override, duplicates: true, record: forever || config.Override,
 		})
 	})
 	return Purged{

@@ -27,8 +27,8 @@ var (
 	restoreSQL string
 	//go:embed sql/restore_guard.sql
 	restoreGuardSQL string
-	//go:embed sql/restore_mark.sql
-	restoreMarkSQL string
+	//go:embed sql/restored_until.sql
+	restoredUntilSQL string
 	//go:embed sql/restore_last.sql
 	restoreLastSQL string
 	//go:embed sql/restore_lock.sql
@@ -273,8 +273,8 @@ func (r *restoring) add(ctx context.Context, tx *sql.Tx, lines [][]byte, records
 		}
 		return 0, fmt.Errorf("insert: %w", err)
 	}
-	// Without this mark, a refill would assume that consumers never had these events.
-	if _, err := tx.ExecContext(ctx, r.query(restoreMarkSQL), latest.Add(time.Millisecond)); err != nil {
+	// Without this time, a refill would assume that consumers never had these events.
+	if _, err := tx.ExecContext(ctx, r.query(restoredUntilSQL), latest.Add(time.Millisecond)); err != nil {
 		return 0, fmt.Errorf("mark: %w", err)
 	}
 	var rows int64

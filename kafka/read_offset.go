@@ -59,23 +59,23 @@ func (l Lost) String() string {
 	return fmt.Sprintf("%s partition %d: offsets %d to %d were deleted before they were read", l.Topic, l.Partition, l.From, l.To-1)
 }
 
-// position is the read position in an assigned partition.
-type position struct {
+// readOffset says how far an assigned partition has been read.
+type readOffset struct {
 	next      int64 // offset to be read next, -1 = the broker decides
 	committed int64 // as it was when the partition was assigned, -1 = nothing
 }
 
-// follow moves a partition's position past the fetched records. A gap in the offsets is normal, because compaction leaves gaps.
+// follow moves a partition's read offset past the fetched records. A gap in the offsets is normal, because compaction leaves gaps.
 // Only the part of a gap before the start of the log is a loss.
 func (s *subscription) follow(fetched kgo.FetchPartition) {
 	first, last := fetched.Records[0].Offset, fetched.Records[len(fetched.Records)-1].Offset
 	s.mu.Lock()
 	next := int64(-1)
-	if at, ok := s.positions[fetched.Partition]; ok {
+	if at, ok := s.readOffsets[fetched.Partition]; ok {
 		next = at.next
 	}
 	s.mu.Unlock()
-	s.setPosition(fetched.Partition, last+1)
+	s.setReadOffset(fetched.Partition, last+1)
 	if to := min(first, fetched.LogStartOffset); next >= 0 && next < to {
 		s.report(Lost{Topic: s.topic, Partition: fetched.Partition, From: next, To: to})
 	}
@@ -89,14 +89,14 @@ func (s *subscription) report(lost Lost) {
 	}
 }
 
-func (s *subscription) setPosition(number int32, next int64) {
+func (s *subscription) setReadOffset(number int32, next int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if at, ok := s.positions[number]; ok {
+	if at, ok := s.readOffsets[number]; ok {
 		at.next = next
 		return
 	}
-	s.positions[number] = &position{next: next, committed: -1}
+	s.readOffsets[number] = &readOffset{next: next, committed: -1}
 	s.divide()
 	select {
 	case s.drained <- struct{}{}: // makeRoom must stop waiting without a limit, because there is another partition to read
@@ -107,14 +107,14 @@ func (s *subscription) setPosition(number int32, next int64) {
 func (s *subscription) setCommitted(number int32, committed int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if at, ok := s.positions[number]; ok {
+	if at, ok := s.readOffsets[number]; ok {
 		at.committed = committed
 	}
 }
 
 // divide gives each partition its share of the bytes in flight.
 func (s *subscription) divide() {
-	s.share.Store(max(1, s.config.MaxInFlightBytes/int64(max(1, len(s.positions)))))
+	s.share.Store(max(1, s.config.MaxInFlightBytes/int64(max(1, len(s.readOffsets)))))
 }
 
 // stats combines the brokers' end offsets with the state in memory.
@@ -133,7 +133,7 @@ func (s *subscription) stats(ctx context.Context) ([]PartitionStats, error) {
 	defer s.mu.Unlock()
 	var all []PartitionStats
 	var errs []error
-	for number, at := range s.positions {
+	for number, at := range s.readOffsets {
 		end, ok := listed[s.topic][number]
 		if !ok || end.Err != nil {
 			errs = append(errs, fmt.Errorf("end of partition %d: %w", number, cmp.Or(end.Err, error(kerr.UnknownTopicOrPartition))))
