@@ -29,9 +29,9 @@ var (
 	//go:embed debezium_log4j2.xml
 	debeziumLog4j2 []byte
 
-	//go:embed debezium_table.sql
+	//go:embed sql/debezium_table.sql
 	debeziumTable string
-	//go:embed debezium_insert.sql
+	//go:embed sql/debezium_insert.sql
 	debeziumInsert string
 )
 
