@@ -23,20 +23,22 @@ import (
 // with every driver and pooler.
 type prepared struct{ prepare, execute string }
 
+// newPreparedPair returns two statements that a session prepares together, so begin restarts only the session's first transaction.
+// If a session has only one of them, begin prepares the missing one and then fails on the other. PREPARE survives the rollback,
+// so the next transaction has both.
+func newPreparedPair(first, second string) (a, b prepared) {
+	// The hash renames both statements when either changes. Otherwise two versions behind one pooler would prepare one name twice.
+	pair := fmt.Sprintf("/* %x */ ", sha256.Sum256([]byte(first+second)))
+	a, b = newPrepared(pair+first), newPrepared(pair+second)
+	a.prepare, b.prepare = a.prepare+b.prepare, b.prepare+a.prepare
+	return a, b
+}
+
 // newPrepared needs a statement that casts each parameter to its type.
 func newPrepared(statement string) prepared {
 	sum := sha256.Sum256([]byte(statement))
 	name := "millrace_" + hex.EncodeToString(sum[:16])
 	return prepared{prepare: "prepare " + name + " as " + statement + ";", execute: "execute " + name}
-}
-
-// newPreparedPair returns two statements that a session prepares together, so that begin restarts only its first transaction. Each
-// prepares itself first. PREPARE survives a rollback, so a session that has only the other one fails once and then has both.
-func newPreparedPair(first, second string) (a, b prepared) {
-	pair := fmt.Sprintf("/* %x */ ", sha256.Sum256([]byte(first+second))) // another version must share both names or neither
-	a, b = newPrepared(pair+first), newPrepared(pair+second)
-	a.prepare, b.prepare = a.prepare+b.prepare, b.prepare+a.prepare
-	return a, b
 }
 
 // begin executes settings and then the statement, in a read committed transaction that has written nothing. If the session lacks the

@@ -21,7 +21,8 @@ import (
 // A nil payload is a null value, and an empty payload is a value of length 0, in both directions. A missing key and an empty key
 // differ in the same way. If several headers have the same name, the last one is used.
 //
-// The UUID and metadata of a message from Subscriber share their memory. Use strings.Clone to keep one value for long.
+// The UUID and metadata of a message from Subscriber are parts of one string. If you keep a value, copy it with strings.Clone.
+// Otherwise all headers stay in memory.
 type Marshaler struct{}
 
 var _ wkafka.MarshalerUnmarshaler = Marshaler{}

@@ -100,7 +100,7 @@ func Recoverer(h message.HandlerFunc) message.HandlerFunc {
 
 // growStack grows the stack to 16 KiB at once, for middleware and database calls. A goroutine starts with 2 KiB. Growing later
 // takes several times as long, because each step copies all frames. The parameter keeps the compiler from removing the array.
-// Pass false, so that it is not zeroed.
+// Always pass false. The frame still has room for the array, but the array is never zeroed.
 //
 //go:noinline
 func growStack(use bool) {
