@@ -44,7 +44,7 @@ type Event struct {
 	ascii bool // headers and error texts are stored in ASCII, because the database's encoding has refused them
 }
 
-// Returned describes a dead-letter record that was put back on the topic of its event.
+// Returned describes a dead-letter record that was put back on the topic of its event, for Millrace's own packages.
 type Returned struct {
 	// RecordID is the record's own event_id. If the inbox has a row under that id, the delivery is a duplicate.
 	RecordID string
