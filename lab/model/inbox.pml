@@ -6,6 +6,10 @@
  * and goes on, but the group takes no offset of it any more. A transaction ends by COMMIT, whose answer may get lost, by an error
  * of the handler, or with its process. A row that a transaction has inserted or locked lets others wait for its end.
  *
+ * With STRICT, handlers run at repeatable read or serializable, and see only the snapshot of their first statement. Their transaction
+ * marks a parked event as done, and a second one releases the key at read committed. After a crash between the two, the sweep
+ * releases the key. Parking and burying run at read committed in both cases.
+ *
  * Compiled with one of these names, a decision is taken the wrong way, and the search has to find out what that costs:
  *   NO_INBOX      nobody looks whether the event has a row
  *   INBOX_FIRST   the row is committed before the effect
@@ -15,13 +19,18 @@
  *   BLIND_PARK    an event is parked although it has been disposed of
  *   BLIND_REPLAY  a parked event is handled although it is not parked any more
  *   KEEP_KEY    the key of a parked event stays blocked when that is done
+ * and with STRICT:
+ *   STALE_RELEASE     the handler's transaction releases the key, and misses followers that came after its snapshot
+ *   UNLOCKED_RELEASE  a release continues although it found no row of the key to lock
+ *   NO_SWEEP          nobody releases the key after a crash
  */
 #define EVENTS 3
 #define LENGTH 4
 #define BIT(e) (1 << (e))
 #define LOW(set) ((set) & -(set))
 
-mtype = { fetched, handling, failed, parking, behind, joining, idle, claimed, running, gone, dying, unlocking };
+mtype = { fetched, handling, failed, parking, behind, joining, idle, claimed, running, gone, dying, unlocking,
+	marking, finished, releasing, unguarded, deleting };
 
 byte topic[LENGTH];
 byte offset;            /* committed */
@@ -56,11 +65,29 @@ inline apply(e) {
 #define MAY_LOCK (shared == 0 && !exclusive)
 #endif
 
+/* release is release.sql, for a statement that sees these followers. Without the key's row, later events would overtake a follower. */
+inline release(followers) {
+	if
+	:: parked != 0
+	:: else ->
+		if
+		:: followers == 0 -> key = false
+		:: else -> parked = LOW(followers); blocked = blocked & ~parked
+		fi
+	fi
+#ifdef STRICT
+	; assert(key || !blocked)
+#endif
+}
+
 #define E topic[at]
 
 proctype consumer() {
 	byte at = 0;
 	mtype step = fetched;
+#ifdef STRICT
+	bool saw_row, saw_key;
+#endif
 
 	if
 	:: atomic { member == 0 -> member = _pid }
@@ -69,6 +96,17 @@ takes_over:	atomic { member = _pid; at = offset }
 	fi;
 end:
 	do
+#ifdef STRICT
+	:: d_step { step == fetched && at < LENGTH -> saw_row = (ROWS & BIT(E)) != 0; saw_key = key && !saw_row; step = marking }
+	:: d_step { step == marking && !(inserting & BIT(E)) ->
+		if
+		:: saw_row -> step = fetched; at++
+		:: saw_key -> step = behind
+		:: !saw_row && !saw_key && (ROWS & BIT(E)) -> step = fetched /* a serialization failure, which is repeated */
+		:: else -> step = handling; inserting = inserting | BIT(E)
+		fi;
+		saw_row = false; saw_key = false }
+#else
 	:: d_step { step == fetched && at < LENGTH && !(inserting & BIT(E)) ->
 		if
 #ifndef NO_INBOX
@@ -96,6 +134,7 @@ end:
 		fi
 #endif
 		}
+#endif
 	:: atomic { step == handling ->
 		if
 		:: d_step { true -> apply(E); done = done | BIT(E); inserting = inserting & ~BIT(E); step = fetched; at++ }
@@ -140,7 +179,7 @@ end:
 	:: d_step { step == joining -> blocked = blocked | BIT(E); inserting = inserting & ~BIT(E); shared--; step = fetched; at++ }
 
 	:: d_step { step == fetched && member == _pid && offset < at -> offset = at }
-	:: d_step { crashes > 0 && (step != fetched || at > offset) -> crashes--;
+	:: d_step { crashes > 0 && step != marking && (step != fetched || at > offset) -> crashes--;
 		if
 		:: step == handling -> inserting = inserting & ~BIT(E)
 		:: step == parking -> inserting = inserting & ~BIT(E); inserting_key = false
@@ -159,6 +198,9 @@ proctype worker() {
 	byte e, number;
 	mtype step = idle;
 	bool ends;      /* as dead */
+#ifdef STALE_RELEASE
+	byte snapshot;  /* the followers that the handler's transaction sees */
+#endif
 
 end:
 	do
@@ -173,10 +215,19 @@ end:
 		:: (parked & BIT(e)) && claim[e] == number -> step = running; inserting = inserting | BIT(e)
 		:: else -> step = idle; e = 0; number = 0
 #endif
-		fi }
+		fi
+#ifdef STALE_RELEASE
+		; snapshot = blocked
+#endif
+		}
 	:: atomic { step == running ->
 		if
+#if defined(STRICT) && !defined(STALE_RELEASE)
+		:: d_step { true -> apply(e); done = done | BIT(e); parked = parked & ~BIT(e); inserting = inserting & ~BIT(e); LET_GO;
+			step = finished; e = 0; number = 0 }
+#else
 		:: step = unlocking
+#endif
 		:: d_step { failures > 0 -> failures--; inserting = inserting & ~BIT(e); LET_GO; step = idle; e = 0; number = 0 }
 		:: failures > 0 -> failures--; ends = true; step = unlocking
 		fi }
@@ -189,30 +240,52 @@ end:
 		:: else -> apply(e); done = done | BIT(e)
 		fi;
 		parked = parked & ~BIT(e); inserting = inserting & ~BIT(e); LET_GO;
-#ifndef KEEP_KEY
-		if
-		:: parked != 0
-		:: else ->
-			if
-			:: blocked == 0 -> key = false
-			:: else -> parked = LOW(blocked); blocked = blocked & ~parked
-			fi
-		fi;
+#if defined(STALE_RELEASE)
+		snapshot = (ends -> blocked : snapshot);
+		release(snapshot);
+#elif !defined(KEEP_KEY)
+		release(blocked);
 #endif
 		exclusive = false; ends = false; step = idle; e = 0; number = 0 }
+
+#ifdef STRICT
+	/* The release in a transaction of its own. The sweep cannot tell a crash from a slow worker, so either may come too late. */
+#ifndef NO_SWEEP
+	:: d_step { step == idle && key && !parked -> step = finished }
+#endif
+	:: d_step { step == finished && MAY_LOCK ->
+		if
+		:: key -> exclusive = true; step = releasing
+#ifdef UNLOCKED_RELEASE
+		:: else -> step = unguarded
+#else
+		:: else -> step = idle
+#endif
+		fi }
+	:: d_step { step == releasing -> release(blocked); exclusive = false; step = idle }
+#ifdef UNLOCKED_RELEASE
+	/* The statement decides by its snapshot, and only its DELETE waits for a follower's lock. */
+	:: d_step { step == unguarded -> step = (key && !parked && !blocked -> deleting : idle) }
+	:: d_step { step == deleting && MAY_LOCK -> key = false; assert(!blocked); step = idle }
+#endif
+#endif
 
 	/* The claim runs out, and its worker does not notice; or the process ends. */
 	:: d_step { expiries > 0 && step == claimed && (held & BIT(e)) -> expiries--; LET_GO }
 	:: d_step { crashes > 0 && step != idle -> crashes--;
 		if
-		:: step == claimed
-		:: else -> inserting = inserting & ~BIT(e)
-		fi;
-		if
-		:: step == gone -> exclusive = false
+		:: step == running || step == unlocking || step == gone -> inserting = inserting & ~BIT(e)
 		:: else
 		fi;
-		LET_GO; ends = false; step = idle; e = 0; number = 0 }
+		if
+		:: step == gone || step == releasing -> exclusive = false
+		:: else
+		fi;
+		if
+		:: number > 0 -> LET_GO
+		:: else
+		fi;
+		ends = false; step = idle; e = 0; number = 0 }
 	od
 }
 
