@@ -71,7 +71,7 @@ var (
 		"ledger_finding", "ledger_part", "ledger_repair", "ledger_resend", "ledger_run", "ledger_seen", "outbox", "outbox_cleaned",
 		"outbox_control", "outbox_lane", "outbox_parked", "outbox_pause", "outbox_receipt", "outbox_receipt_batch", "outbox_relay",
 		"outbox_shard", "outbox_status", "outbox_topic", "replay", "replay_event", "retention_consumer", "retention_control", "schema_version",
-		"incarnation", "publish_number", "publish_run",
+		"incarnation", "publish_number", "publish_run", "inbox_identity", "inbox_purged", "inbox_skip",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "outbox_parked_entry_seq",
@@ -129,7 +129,10 @@ var rights = map[Purpose][]Right{
 		on("inbox", "UPDATE", "state attempts deaths due_at record_key payload headers error_class first_error last_error stack fingerprint updated_at claim rounds"),
 		on("inbox_key", "SELECT DELETE"), on("inbox_key", "INSERT", "consumer topic key_hash"), on("inbox_key", "UPDATE", "since"), // to lock it
 		on("inbox_duplicate", "INSERT", "consumer event_id kind topic kafka_partition kafka_offset"),
-		on("inbox_offset", "SELECT INSERT"), on("inbox_offset", "UPDATE", "topic_id next_offset"),
+		on("inbox_offset", "SELECT INSERT"), on("inbox_offset", "UPDATE", "topic_id next_offset began_at recreated_at"),
+		// It notices a restore or a failover, and records what it skips on purpose.
+		on("inbox_identity", "SELECT"), on("inbox_purged", "SELECT"), on("anchor()", "EXECUTE"),
+		on("inbox_skip", "INSERT", "consumer topic topic_id kafka_partition from_offset to_offset reason"),
 		on("inbox_sequence", "USAGE"),
 		on("inbox_suspect", "SELECT DELETE"), on("inbox_suspect", "INSERT", "consumer event_id crashes process"),
 		on("inbox_suspect", "UPDATE", "crashes process noted_at"),
@@ -152,6 +155,7 @@ var rights = map[Purpose][]Right{
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
 		// The console lists consumers and counts what retention would delete.
 		on("inbox_topic", "SELECT"), on("retention_control", "SELECT"), on("anchor()", "EXECUTE"),
+		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("inbox", "SELECT"),
 		on("inbox", "UPDATE", "state due_at replays rounds key_hash sequence owner replay_id corrected_by updated_at"),
 		// A refill inserts inbox rows, after it has checked that retention did not delete rows of that time.
@@ -195,6 +199,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_shard", "SELECT"), on("outbox_lane", "SELECT"), on("outbox_relay", "SELECT"), on("outbox_pause", "SELECT"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"), on("retention_consumer", "SELECT"), // a repair sends, as a relay does
 		on("aggregate_version", "SELECT"),
+		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("inbox", "SELECT", inboxFacts), on("inbox_duplicate", "SELECT"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"),
 		on("ledger_control", "SELECT"), on("ledger_control", "UPDATE", "one"), // to lock it
 		on("ledger_run", "SELECT INSERT UPDATE"), on("ledger_part", "SELECT INSERT UPDATE"),

@@ -42,6 +42,22 @@ func TestUpgradeFromEachVersionKeepsEveryRow(t *testing.T) {
 	}
 }
 
+func TestUpgradeExplainsPassedOffsetsAndGivesEveryBackupTheSameID(t *testing.T) {
+	t.Parallel()
+	db, _ := databaseAt(t, 18)
+	testkit.Exec(t, db, "insert into millrace.inbox_offset values ('billing', 'orders', 0, 'ab', 7), ('billing', 'orders', 1, 'ab', 0)")
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+	require.Equal(t, "0 0 7 earlier", testkit.Scan[string](t, db,
+		"select string_agg(concat_ws(' ', kafka_partition, from_offset, to_offset, reason), ', ') from millrace.inbox_skip"))
+
+	const identity = "select id from millrace.inbox_identity"
+	id := testkit.Scan[string](t, db, identity)
+	downTo(t, db, released)
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+	require.Equal(t, id, testkit.Scan[string](t, db, identity))
+	require.NotEqual(t, id, testkit.Scan[string](t, testkit.Migrated(t), identity))
+}
+
 func TestDecisionsSurviveDownAndUp(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)

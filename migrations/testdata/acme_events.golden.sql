@@ -868,4 +868,66 @@ drop index "acme_events".outbox_parked_key_idx;
 alter index "acme_events".outbox_parked_key_hash_idx rename to outbox_parked_key_idx;
 
 insert into "acme_events".schema_version (version_id, is_applied) values (18, true);
-comment on table "acme_events".schema_version is 'version 18';
+
+-- What a consumer needs to notice that its database has lost commits, and to read the lost events again.
+
+-- The id that a consumer puts on its commits to Kafka. It comes from the time of the first migration, so every backup has the same
+-- id, even a backup that is older than this view.
+create view "acme_events".inbox_identity as
+select md5(coalesce(extract(epoch from min(tstamp))::text, '')) as id, min(tstamp) as created_at
+  from "acme_events".schema_version where version_id = 0;
+
+alter table "acme_events".inbox_offset
+  add column began_at bigint check (began_at >= 0), -- where marked commits began; null = only older programs have read the partition
+  add column recreated_at timestamptz;              -- when topic_id changed: older inbox rows belong to the deleted topic
+
+-- Offsets that a consumer skipped on purpose, so they need no inbox rows. Ranges may overlap.
+create table "acme_events".inbox_skip (
+  consumer        text collate "C" not null,
+  topic           text collate "C" not null,
+  topic_id        text collate "C" not null, -- as in inbox_offset
+  kafka_partition integer not null,
+  from_offset     bigint not null,
+  to_offset       bigint not null, -- the first offset after the range
+  -- start: a start setting. reset: an unmarked commit ahead of the stored offset. earlier: read before commits were marked.
+  reason          text collate "C" not null check (reason in ('start', 'reset', 'earlier')),
+  at              timestamptz not null default "acme_events".clock(),
+  primary key (consumer, topic, kafka_partition, topic_id, from_offset, to_offset),
+  check (from_offset >= 0 and to_offset > from_offset)
+);
+insert into "acme_events".inbox_skip (consumer, topic, topic_id, kafka_partition, from_offset, to_offset, reason)
+select consumer, topic, topic_id, kafka_partition, 0, next_offset, 'earlier' from "acme_events".inbox_offset where next_offset > 0;
+
+-- How far retention and purges have deleted inbox rows. A record below that offset could take effect a second time.
+create table "acme_events".inbox_purged (
+  consumer        text collate "C" not null,
+  topic           text collate "C" not null,
+  topic_id        text collate "C" not null, -- as in inbox_offset; '' = the consumer had no stored offset
+  kafka_partition integer not null,
+  below           bigint not null,
+  primary key (consumer, topic, kafka_partition, topic_id)
+);
+
+-- A trigger also sees the cleaners of older programs. A cleaner renews its lease in the deleting transaction, which tells its
+-- deletes from all others.
+create function "acme_events".note_purged() returns trigger language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  if exists (select from "acme_events".retention_control where xmin = pg_current_xact_id()::xid) then
+    insert into "acme_events".inbox_purged as p (consumer, topic, topic_id, kafka_partition, below)
+    select g.consumer, g.topic, coalesce(o.topic_id, ''), g.kafka_partition, max(g.kafka_offset) + 1
+      from gone g
+      left join "acme_events".inbox_offset o using (consumer, topic, kafka_partition)
+     where g.kafka_partition is not null and g.kafka_offset is not null and g.created_at >= coalesce(o.recreated_at, '-infinity')
+     group by 1, 2, 3, 4
+        on conflict (consumer, topic, kafka_partition, topic_id) do update set below = excluded.below where p.below < excluded.below;
+  end if;
+  return null;
+end
+$$;
+revoke all on function "acme_events".note_purged() from public;
+create trigger note_purged after delete on "acme_events".inbox referencing old table as gone
+  for each statement execute function "acme_events".note_purged();
+
+insert into "acme_events".schema_version (version_id, is_applied) values (19, true);
+comment on table "acme_events".schema_version is 'version 19';

@@ -27,6 +27,11 @@ insert into millrace.ledger_repair (id, run_id, state, actor, reason, per_second
 insert into millrace.ledger_resend (repair_id, n, event_id, shard, position, found_at) select id, 1, 'e1', 0, 1, now() from millrace.ledger_repair;
 insert into millrace.retention_consumer (consumer, topic, forgotten_at, returned) values ('billing', 'orders', now(), true);
 update millrace.ledger_control set cleaned_until = '2020-01-01', consumed_until = '2020-01-02', restored_until = '2020-01-03';
+do $$ begin
+  if to_regclass('millrace.inbox_skip') is not null then
+    insert into millrace.inbox_skip values ('billing', 'orders', '00', 0, 3, 7, 'reset');
+  end if;
+end $$;
 
 -- Every other table, of any version, gets a row made from its columns' types. If a constraint refuses that row, insert one above.
 do $$
