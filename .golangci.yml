@@ -172,6 +172,7 @@ linters:
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
+            - github.com/millrace-go/millrace/internal/nested
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/internal/postgres
@@ -203,6 +204,7 @@ linters:
             - github.com/millrace-go/millrace/forwarder
             - github.com/millrace-go/millrace/router
             - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/service/supervised
         pgxtx:
           list-mode: lax
@@ -211,6 +213,14 @@ linters:
           allow:
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
+            - github.com/millrace-go/millrace/internal/carried
+            - github.com/millrace-go/millrace/internal/nested
+            - github.com/millrace-go/millrace/internal/postgres
+        nested:
+          list-mode: lax
+          files: ["${config-path}/internal/nested/**", "!$test"]
+          deny: *module
+          allow:
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/postgres
         carried:

@@ -48,8 +48,8 @@ func ContextWithQueue(ctx context.Context, tx *sql.Tx, queue func(query string, 
 // order. The rows of one query keep the order of the handlers. If the insert fails, the event fails as if its handler had
 // returned the error.
 //
-// Statements that handlers run directly on the transaction come first and do not see the row. A handler's savepoint does not undo
-// the row. In a batch, the "set local" settings of the last handler apply to all rows.
+// Statements that handlers run directly on the transaction come first and do not see the row. A failed outbox.JoinTx undoes the
+// row, but a savepoint of your own does not. In a batch, the "set local" settings of the last handler apply to all rows.
 //
 // "On conflict do update" works for rows with different keys. If events of a batch queue the same key, they are handled one by
 // one. An event that queues the same key twice fails.

@@ -223,7 +223,7 @@ func (t *sharedTx) effect(m *member) error {
 	allowed := t.limits.handlerTime(m.ctx)
 	waited := allowed < m.due/2
 	t.lifetime.Reset(max(m.due, t.limits.IdleTimeout) + postgres.SettleTimeout)
-	run, ctx, done := newEffectRun(m.ctx, t.tx, t.held, allowed)
+	run, ctx, done := t.store.newEffectRun(m.ctx, m.event.Consumer, t.tx, t.held, allowed)
 	later := &run.later
 	defer done()
 	m.begun = true

@@ -101,7 +101,7 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 	allowed := limits.handlerTime(ctx)
 	limit := time.AfterFunc(max(due, limits.IdleTimeout)+postgres.SettleTimeout, cancel)
 	defer limit.Stop()
-	run, effectCtx, done := newEffectRun(ctx, tx, held, allowed)
+	run, effectCtx, done := s.newEffectRun(ctx, e.Consumer, tx, held, allowed)
 	defer done()
 	left, err := run.later.close(effect(&run.witness, tx))
 	held.Release()

@@ -93,17 +93,19 @@ func (s slot) release() {
 // effectRun is the state of one run of an effect, in one allocation. The effect gets witness as its context.
 type effectRun struct {
 	later   queue
+	scope   carried.Scope
 	witness postgres.Witness
 }
 
 // newEffectRun also returns the context under the witness, for the inbox's own use. It carries tx and ends after allowed.
-func newEffectRun(ctx context.Context, tx *sql.Tx, held *postgres.Held, allowed time.Duration) (*effectRun, context.Context, context.CancelFunc) {
+func (s *Store) newEffectRun(ctx context.Context, consumer string, tx *sql.Tx, held *postgres.Held, allowed time.Duration) (*effectRun, context.Context, context.CancelFunc) {
 	run := &effectRun{}
 	own := carried.Tx{SQL: tx, Queue: run.later.add}
 	if held != nil {
 		own.Conn = held
 	}
-	ctx, done := context.WithTimeout(carried.With(ctx, own), allowed)
+	run.scope.Pool, run.scope.Rows, run.scope.Handler.Consumer = s.db, &run.later, consumer
+	ctx, done := context.WithTimeout(run.scope.Begin(ctx, own), allowed)
 	run.witness.Context = ctx
 	return run, ctx, done
 }

@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -9,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"maps"
 	"reflect"
 	"regexp"
 	"slices"
@@ -41,6 +43,7 @@ type queue struct {
 	mu     sync.Mutex
 	closed bool
 	failed error // the first call that was refused
+	broken error // from Fail; no savepoint undoes it
 	runs   []run
 	held   map[string]int // the number of runs of each query
 }
@@ -84,9 +87,35 @@ func (q *queue) close(err error) (left bool, failure error) {
 	defer q.mu.Unlock()
 	q.closed = true
 	if err == nil {
-		err = q.failed
+		err = cmp.Or(q.broken, q.failed)
 	}
 	return len(q.runs) > 0, err
+}
+
+// Savepoint, Fail and Closed implement carried.Rows.
+func (q *queue) Savepoint() (rollBack func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	runs, held, failed := slices.Clone(q.runs), maps.Clone(q.held), q.failed // each run keeps its present length
+	return func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if !q.closed {
+			q.runs, q.held, q.failed = runs, held, failed
+		}
+	}
+}
+
+func (q *queue) Fail(err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.broken = fmt.Errorf("inbox: %w", err)
+}
+
+func (q *queue) Closed() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.closed
 }
 
 // take removes the first row.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
@@ -68,6 +69,10 @@ type Dedup struct {
 	// OutboxTopic receives the returned messages. The default is the handler's publish topic on the router.
 	OutboxTopic string
 
+	// JoinTransactions makes outbox.InTx and pgxtx.Run join the handler's transaction, like outbox.JoinTx. By default they begin a
+	// second transaction, which commits again in each attempt, and log an error. They also do so where they cannot join.
+	JoinTransactions bool
+
 	// HandlerTimeout limits the handler. The default is 30 s. An earlier deadline from Timeout also applies, so raise both to give a
 	// handler more time.
 	HandlerTimeout time.Duration
@@ -94,8 +99,8 @@ type Dedup struct {
 	// OnFallback is called on the message's goroutine when an event falls back from a batch to its own transaction.
 	OnFallback func(e inbox.Event, reason error)
 
-	// Logger gets one ErrOrder for each middleware in an unsafe place, and nothing else. The default writes to standard error,
-	// because such an order loses events or doubles effects.
+	// Logger gets one error for each mistake in the program, such as ErrOrder for a middleware in an unsafe place. The default writes
+	// to standard error, because such mistakes lose events or double effects.
 	Logger watermill.LoggerAdapter
 }
 
@@ -160,6 +165,8 @@ func (d Dedup) handle(batch *inbox.Batch, inner *stock.Watch, msg *message.Messa
 	payload, metadata := msg.Payload, msg.Metadata // restored below, so the next attempt starts from the original
 	defer func() { msg.Payload, msg.Metadata = payload, metadata }()
 	outcome, err := batch.Once(delivery, e, func(ctx context.Context, tx *sql.Tx) error {
+		handler := &carried.ScopeOf(ctx).Handler
+		handler.Logger, handler.Join = d.Logger, d.JoinTransactions
 		msg.SetContext(ctx)
 		msg.Payload, msg.Metadata = payload, maps.Clone(metadata)
 		produced, err := inner.Call(msg, e)

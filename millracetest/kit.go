@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/router"
@@ -55,7 +56,6 @@ func (c *Config) setDefaults() {
 	c.Timeout = cmp.Or(c.Timeout, time.Minute)
 	r := &c.Router
 	r.Schema = cmp.Or(r.Schema, outbox.DefaultSchema)
-	r.Forwarder.Outbox.Schema = r.Schema
 	r.Publisher, r.ConsumeOnly = nil, true // Drain runs the relay
 	r.Retry.InitialInterval, r.Retry.MaxInterval, r.ReplayInterval = time.Millisecond, time.Millisecond, pause
 }
@@ -107,9 +107,12 @@ func New(t testing.TB, config Config) *Kit {
 
 	var err error
 	config.Router.SubscriberConstructor = k.broker.subscriber
-	k.router, err = router.New(k.db, config.Router, nil)
+	log := &testLog{t: t}
+	t.Cleanup(log.close)
+	k.router, err = router.New(k.db, config.Router, log)
 	k.check("create the router", err)
 	k.router.Router().AddMiddleware(k.noteNack)
+	config.Router.Forwarder.Outbox.Schema = config.Router.Schema
 	k.relay, err = forwarder.NewForwarder(k.db, &k.broker, config.Router.Forwarder, nil)
 	k.check("create the relay", err)
 	t.Cleanup(k.close)
@@ -141,6 +144,7 @@ func (k *Kit) createDatabase() {
 	k.pool, err = pgxpool.NewWithConfig(ctx, poolConfig) // it connects at its first use
 	k.check("connect", err)
 	k.t.Cleanup(k.closePool)
+	carried.SharePool(k.db, k.pool)
 	if k.config.Setup != "" {
 		_, err = k.db.ExecContext(ctx, k.config.Setup)
 		k.check("Config.Setup", err)
@@ -150,7 +154,7 @@ func (k *Kit) createDatabase() {
 // DB returns the test's database. Do not close it.
 func (k *Kit) DB() *sql.DB { return k.db }
 
-// Pool returns the test's database as a pool of pgx.
+// Pool returns the test's database as a pool of pgx. pgxtx.Join treats it as the pool behind DB.
 func (k *Kit) Pool() *pgxpool.Pool { return k.pool }
 
 // URL returns the address of the test's database.

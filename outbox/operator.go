@@ -110,7 +110,7 @@ func operatorRows[T any](ctx context.Context, db postgres.Querier, statement str
 
 // uncompiled runs f in a transaction without JIT compilation, which takes longer than the operator's large statements themselves.
 func (o *Operator) uncompiled(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
-	return InTx(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
+	return readCommitted(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
 		if _, err := tx.ExecContext(ctx, operatorUncompiledSQL); err != nil {
 			return err
 		}
@@ -146,7 +146,7 @@ func (o *Operator) changeControl(ctx context.Context, action, reason string, dry
 		return fmt.Errorf("outbox: %s: %w", action, errors.New("OperatorConfig.Actor is missing"))
 	}
 	errDryRun := errors.New("dry run")
-	err := InTx(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
+	err := readCommitted(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
 		line, err := change(ctx, tx)
 		switch {
 		case err != nil:

@@ -130,7 +130,7 @@ func (o *Operator) tryOperate(ctx context.Context, action string, op Operation, 
 		_, err := decideAll(o.db)
 		return changes, err
 	}
-	err = InTx(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
+	err = readCommitted(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
 		if _, err := tx.ExecContext(ctx, o.sql(operatorLockSQL), pq.Array(ids)); err != nil {
 			return explain(err)
 		}

@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/nested"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
 )
@@ -19,7 +19,7 @@ import (
 var ErrOutcomeUnknown = sentinel.New(sentinel.OutcomeUnknown, "the answer to COMMIT was lost, the transaction may have committed")
 
 // ErrTxEnded means that the function given to InTx committed or rolled back the transaction itself. InTx cannot tell which.
-var ErrTxEnded = errors.New("the function ended the transaction itself: return nil to commit, or an error to roll back")
+var ErrTxEnded = nested.ErrTxEnded
 
 // InTx runs fn in a Read Committed transaction and commits if fn returns nil. The context passed to fn carries the transaction,
 // so a ContextPublisher writes messages with that context in it. fn must not commit or roll back.
@@ -28,19 +28,46 @@ var ErrTxEnded = errors.New("the function ended the transaction itself: return n
 //
 // InTx returns ErrOutcomeUnknown if the answer to COMMIT was lost, and ErrTxEnded if fn ended the transaction. After any other
 // error, InTx has committed nothing. InTx never retries, because only you know whether fn may run twice.
+//
+// Use JoinTx in code that a handler may call. InTx begins a second transaction there, which commits again in each attempt, and logs
+// an error for each calling line. With the consumer's JoinTransactions, InTx joins like JoinTx wherever that is possible.
 func InTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
+	if handler := nested.HandlerOf(ctx); handler != nil {
+		reason := nested.ErrNotJoined
+		if handler.Handler.Join {
+			var target nested.Target
+			if target, reason = findTx(ctx, db); reason == nil {
+				return join(ctx, target, fn)
+			}
+			if !errors.Is(reason, ErrCannotJoin) {
+				return fmt.Errorf("outbox: join: %w", reason)
+			}
+		}
+		nested.Report(handler, "outbox.InTx", reason)
+	}
+	return readCommitted(ctx, db, fn)
+}
+
+// readCommitted is InTx outside a handler.
+func readCommitted(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
 	tx, endTx, err := postgres.Begin(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return fmt.Errorf("outbox: begin: %w", err)
 	}
 	defer endTx()
-	if err := fn(event.ContextWithTx(ctx, tx), tx); err != nil {
+	return runAndCommit(ctx, db, carried.Tx{SQL: tx}, fn)
+}
+
+func runAndCommit(ctx context.Context, db *sql.DB, tx carried.Tx, fn func(ctx context.Context, tx *sql.Tx) error) error {
+	scope := (&carried.Scope{Pool: db}).Begin(ctx, tx)
+	defer scope.End()
+	if err := fn(scope, tx.SQL); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
 		return fmt.Errorf("outbox: commit: %w", err)
 	}
-	err = tx.Commit()
+	err := tx.SQL.Commit()
 	switch {
 	case err == nil:
 		return nil

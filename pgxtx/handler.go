@@ -49,19 +49,26 @@ func Handler[T any](handle func(ctx context.Context, tx pgx.Tx, e T) error) func
 //   - Rows or batch results that are still open when the handler returns fail the event.
 //   - Conn is only for reading settings and types. Statements on it can outlast the transaction.
 func FromContext(ctx context.Context) (pgx.Tx, error) {
-	c := carried.From(ctx)
+	tx, err := asPGX(carried.From(ctx))
+	if err != nil {
+		return nil, fmt.Errorf("pgxtx: %w", err)
+	}
+	return tx, nil
+}
+
+func asPGX(c carried.Tx) (pgx.Tx, error) {
 	if own, ok := c.Native.(native); ok {
 		return own.tx, nil
 	}
 	switch {
 	case !c.Exists():
-		return nil, fmt.Errorf("pgxtx: %w in this context: pass on the context of your handler or of pgxtx.Run", event.ErrNoTx)
+		return nil, fmt.Errorf("%w in this context: pass on the context of your handler or of pgxtx.Run", event.ErrNoTx)
 	case c.Conn == nil:
-		return nil, fmt.Errorf("pgxtx: %w: give the consumer a *sql.DB from pgxtx.OpenDB, or begin with pgxtx.Run", ErrNotPGX)
+		return nil, fmt.Errorf("%w: give the consumer a *sql.DB from pgxtx.OpenDB, or begin with pgxtx.Run", ErrNotPGX)
 	}
 	t := &handlerTx{inbox: c}
 	if err := t.use(func(conn *pgx.Conn) error { t.conn = conn; return nil }); err != nil {
-		return nil, fmt.Errorf("pgxtx: %w", err)
+		return nil, err
 	}
 	return t, nil
 }

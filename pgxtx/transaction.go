@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/nested"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -24,6 +25,7 @@ import (
 func OpenDB(pool *pgxpool.Pool) *sql.DB {
 	db := stdlib.OpenDBFromPool(pool)
 	db.SetMaxOpenConns(int(pool.Stat().MaxConns()))
+	carried.SharePool(db, pool)
 	return db
 }
 
@@ -39,13 +41,35 @@ type Beginner interface {
 //
 // Run returns outbox.ErrOutcomeUnknown if the answer to COMMIT was lost, and outbox.ErrTxEnded if fn ended the transaction. After
 // any other error, Run has committed nothing. It never retries.
+//
+// Use Join in code that a handler may call. Run begins a second transaction there, which commits again in each attempt, and logs an
+// error for each calling line. With the consumer's JoinTransactions, Run joins like Join wherever that is possible.
 func Run(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.Tx) error) error {
-	tx, err := db.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+	if handler := nested.HandlerOf(ctx); handler != nil {
+		reason := nested.ErrNotJoined
+		if handler.Handler.Join {
+			target, tx, err := findTx(ctx, db)
+			if err == nil {
+				return join(ctx, target, tx, fn)
+			}
+			if reason = err; !errors.Is(err, outbox.ErrCannotJoin) {
+				return fmt.Errorf("pgxtx: join: %w", err)
+			}
+		}
+		nested.Report(handler, "pgxtx.Run", reason)
+	}
+	return run(ctx, db, pgx.ReadCommitted, fn)
+}
+
+func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx context.Context, tx pgx.Tx) error) error {
+	tx, err := db.BeginTx(ctx, pgx.TxOptions{IsoLevel: level})
 	if err != nil {
 		return fmt.Errorf("pgxtx: begin: %w", err)
 	}
 	defer tx.Rollback(ctx) //nolint:errcheck // if it fails, the transaction is over already or pgx closes its connection
-	if err := fn(ContextWithTx(ctx, tx), tx); err != nil {
+	scope := (&carried.Scope{Pool: db}).Begin(ctx, carry(tx))
+	defer scope.End()
+	if err := fn(scope, tx); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
@@ -68,14 +92,20 @@ func Run(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.T
 // ContextWithTx returns a context that carries tx. An outbox.ContextPublisher writes events with this context in tx, and
 // event.QueueInsert inserts in it. With a nil tx, the context carries no transaction.
 func ContextWithTx(ctx context.Context, tx pgx.Tx) context.Context {
-	var c carried.Tx
+	return carried.With(ctx, carry(tx))
+}
+
+func carry(tx pgx.Tx) (c carried.Tx) {
+	if joined, ok := tx.(*joinedTx); ok {
+		tx = joined.Tx
+	}
 	if handler, ok := tx.(*handlerTx); ok {
 		c = handler.inbox
 	}
 	if tx != nil {
 		c.Native = native{tx}
 	}
-	return carried.With(ctx, c)
+	return c
 }
 
 // InTx is event.InTx for pgx. It sets the message's context to ctx with tx added, and returns the message.
@@ -115,6 +145,13 @@ func (n native) Same(other carried.Native) bool {
 		return n.tx == o.tx
 	}
 	return n.tx.Conn() == o.tx.Conn() // == would panic on a caller's struct that has a slice or a function
+}
+
+// Abort closes the connection, because Rollback would end only a savepoint if the caller's pgx.Tx is one.
+func (n native) Abort(ctx context.Context) {
+	if _, err := n.tx.Exec(ctx, ""); !errors.Is(err, pgx.ErrTxClosed) { // otherwise the connection may have another user by now
+		_ = n.tx.Conn().Close(ctx) // pgx closes the socket in any case
+	}
 }
 
 // explain adds the remedy to the errors that pgx's statement cache causes behind a pooler.

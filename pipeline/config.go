@@ -56,6 +56,9 @@ type Config struct {
 	// NoPrepare keeps consumers from sending PREPARE and EXECUTE. See inbox.Config. Default: false.
 	NoPrepare bool
 
+	// JoinTransactions makes outbox.InTx and pgxtx.Run join the transaction of a handler. See middleware.Dedup. Default: false.
+	JoinTransactions bool
+
 	// HandlerTimeout bounds one attempt of a handler. Default 30 s.
 	HandlerTimeout time.Duration
 
@@ -151,7 +154,8 @@ func (c Config) shared() router.Config {
 		Schema: c.Schema, ConsumeOnly: c.ConsumeOnly, Forwarder: c.Forwarder, Tracer: c.Tracer,
 		Retry: c.Retry, Park: c.Park, MaxCrashes: c.MaxCrashes, DeadLetterTopic: c.DeadLetterTopic,
 		NoPrepare: c.NoPrepare, Batch: c.Batch,
-		HandlerTimeout: c.HandlerTimeout, ReplayInterval: c.ReplayInterval, CloseTimeout: c.CloseTimeout,
+		JoinTransactions: c.JoinTransactions,
+		HandlerTimeout:   c.HandlerTimeout, ReplayInterval: c.ReplayInterval, CloseTimeout: c.CloseTimeout,
 		OnApplied: c.OnApplied, OnDuplicate: c.OnDuplicate, OnMismatched: c.OnMismatched, OnRetried: c.OnRetried, OnDisposed: c.OnDisposed,
 	}
 }

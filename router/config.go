@@ -58,6 +58,9 @@ type Config struct {
 	// NoPrepare keeps consumers from sending PREPARE and EXECUTE. See inbox.Config. Default: false.
 	NoPrepare bool
 
+	// JoinTransactions makes outbox.InTx and pgxtx.Run join the transaction of a handler. See middleware.Dedup. Default: false.
+	JoinTransactions bool
+
 	// HandlerTimeout bounds one attempt of a handler. Default 30 s.
 	HandlerTimeout time.Duration
 

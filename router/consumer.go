@@ -109,7 +109,7 @@ func (r *Router) chain(consumer, publishTopic string, inner []message.HandlerMid
 			DB: r.db, Schema: r.config.Schema, Consumer: consumer, Outbox: r.outbox, OutboxTopic: publishTopic,
 			HandlerTimeout: r.config.HandlerTimeout, Batch: r.config.Batch, NoPrepare: r.config.NoPrepare,
 			OnApplied: hook(r.config.OnApplied, consumer), OnDuplicate: hook(r.config.OnDuplicate, consumer),
-			OnMismatched: hook(r.config.OnMismatched, consumer), Logger: r.logger,
+			OnMismatched: hook(r.config.OnMismatched, consumer), Logger: r.logger, JoinTransactions: r.config.JoinTransactions,
 		}.Middleware,
 	}
 	return append(chain, inner...)

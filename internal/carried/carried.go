@@ -14,7 +14,7 @@ type Tx struct {
 	Native Native
 	// Queue takes the rows of event.QueueInsert. If it is nil, they are inserted at once.
 	Queue func(query string, args []any) error
-	// Conn is the connection under SQL. Only the transaction of a handler has it.
+	// Conn is the connection under SQL. Only the transactions of a handler, of outbox.JoinTx and of outbox.IndependentTx have it.
 	Conn Conn
 }
 
@@ -26,6 +26,8 @@ type Native interface {
 	Each(ctx context.Context, query string, args []any, row func(scan func(...any) error) error) error
 	// Same reports whether other is the same transaction. other may be nil.
 	Same(other Native) bool
+	// Abort makes sure that the transaction cannot commit.
+	Abort(ctx context.Context)
 }
 
 // Conn gives exclusive access to a driver's connection, like sql.Conn.

@@ -1,0 +1,65 @@
+package nested
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync"
+	"weak"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/carried"
+)
+
+// HandlerOf returns the scope of the handler that ctx comes from, or nil.
+func HandlerOf(ctx context.Context) *carried.Scope {
+	s := carried.ScopeOf(ctx)
+	for s != nil && s.Handler.Consumer == "" {
+		s = carried.ScopeOf(s.Context)
+	}
+	return s
+}
+
+// ErrNotJoined is the reason for Report when the consumer has not asked to join.
+var ErrNotJoined = errors.New("call outbox.JoinTx or pgxtx.Join instead, or set the consumer's JoinTransactions; " +
+	"if it must commit by itself, call outbox.IndependentTx or pgxtx.Independent")
+
+// reported holds each place that Report has logged.
+var reported sync.Map
+
+type place struct {
+	db             weak.Pointer[sql.DB]
+	consumer, line string
+}
+
+// Report logs that call begins a transaction of its own in a handler, once for each consumer and calling line.
+func Report(handler *carried.Scope, call string, reason error) {
+	db, _ := handler.Pool.(*sql.DB)
+	at := place{weak.Make(db), handler.Handler.Consumer, callingLine()}
+	if _, known := reported.LoadOrStore(at, true); known {
+		return
+	}
+	logger := handler.Handler.Logger
+	if logger == nil {
+		logger = watermill.NewStdLogger(false, false)
+	}
+	logger.Error("A handler begins a transaction of its own, which commits again whenever the event is retried", reason,
+		watermill.LogFields{"consumer": at.consumer, "call": call, "caller": at.line})
+}
+
+// callingLine returns file and line of the application's call.
+func callingLine() string {
+	var counters [12]uintptr
+	frames := runtime.CallersFrames(counters[:runtime.Callers(3, counters[:])])
+	for {
+		frame, more := frames.Next()
+		name, _, _ := strings.Cut(strings.TrimPrefix(frame.Function, "github.com/millrace-go/millrace/"), ".")
+		if !more || name != "outbox" && name != "pgxtx" && name != "otel" {
+			return fmt.Sprintf("%s:%d", frame.File, frame.Line)
+		}
+	}
+}

@@ -1,0 +1,30 @@
+package postgres
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+const (
+	// DefaultAttempts is how often a statement or a transaction runs before its serialization failure is returned.
+	DefaultAttempts = 30
+
+	longestPause = 500 * time.Millisecond
+)
+
+// Repeat calls run until it returns anything but a serialization failure, at most attempts times. The pauses are random, so that
+// two losers do not meet again. If ctx ends in a pause, Repeat returns the failure.
+func Repeat(ctx context.Context, attempts int, run func() error) error {
+	for pause := 2 * time.Millisecond; ; pause = min(2*pause, longestPause) {
+		err := run()
+		if attempts--; err == nil || attempts <= 0 || State(err) != SerializationFailure {
+			return err
+		}
+		select {
+		case <-time.After(rand.N(pause)):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}

@@ -1,0 +1,135 @@
+package pgxtx
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/nested"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+// Join is outbox.JoinTx for pgx, with the same rules and errors. It runs fn in a savepoint of the transaction that ctx carries. If
+// there is none, it works like Independent.
+//
+// Join can use the transaction of a handler or of outbox.JoinTx if their *sql.DB comes from OpenDB for the same pool. A transaction
+// that you began yourself must have the address, database, user and run-time parameters of db.
+func Join(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.Tx) error) error {
+	return TxConfig{}.Join(ctx, db, fn)
+}
+
+// Independent is outbox.IndependentTx for pgx. It runs fn in a transaction of its own, whatever ctx carries. It uses the database's
+// default isolation, and runs fn again after a serialization failure. Errors and panics are as in Run.
+func Independent(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.Tx) error) error {
+	return TxConfig{}.Independent(ctx, db, fn)
+}
+
+// TxConfig is outbox.TxConfig for Join and Independent.
+type TxConfig struct {
+	// Isolation is pgx.ReadCommitted, RepeatableRead or Serializable. Join returns outbox.ErrCannotJoin for a transaction at a weaker
+	// level. By default, a transaction begins at the database's default, and Join accepts any level.
+	Isolation pgx.TxIsoLevel
+
+	// MaxAttempts is how often a transaction runs before its serialization failure is returned. The default is 30.
+	MaxAttempts int
+}
+
+// Validate returns an error that lists every invalid field.
+func (c TxConfig) Validate() error {
+	err := outbox.TxConfig{MaxAttempts: c.MaxAttempts}.Validate()
+	switch c.Isolation {
+	case "", pgx.ReadCommitted, pgx.RepeatableRead, pgx.Serializable:
+		return err
+	}
+	return errors.Join(fmt.Errorf("Isolation is %q: use pgx.ReadCommitted, RepeatableRead or Serializable", c.Isolation), err)
+}
+
+// Join is the function Join with these settings.
+func (c TxConfig) Join(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.Tx) error) error {
+	if !carried.From(ctx).Exists() {
+		return c.Independent(ctx, db, fn)
+	}
+	if err := c.Validate(); err != nil {
+		return fmt.Errorf("pgxtx: invalid TxConfig: %w", err)
+	}
+	target, tx, err := findTx(ctx, db)
+	if err == nil {
+		err = target.Require(ctx, string(c.Isolation))
+	}
+	if err != nil {
+		return fmt.Errorf("pgxtx: join: %w", err)
+	}
+	return join(ctx, target, tx, fn)
+}
+
+// Independent is the function Independent with these settings.
+func (c TxConfig) Independent(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.Tx) error) error {
+	if err := c.Validate(); err != nil {
+		return fmt.Errorf("pgxtx: invalid TxConfig: %w", err)
+	}
+	return postgres.Repeat(ctx, cmp.Or(c.MaxAttempts, postgres.DefaultAttempts), func() error { return run(ctx, db, c.Isolation, fn) })
+}
+
+func findTx(ctx context.Context, db Beginner) (target nested.Target, tx pgx.Tx, err error) {
+	if target, err = nested.Find(ctx, db); err != nil {
+		return target, nil, err
+	}
+	if target.Tx.Native == nil && target.Tx.Conn == nil {
+		return target, nil, fmt.Errorf("%w: %w: begin the outermost transaction with pgxtx.Join, or with outbox.JoinTx on the *sql.DB of pgxtx.OpenDB",
+			outbox.ErrCannotJoin, ErrNotPGX)
+	}
+	if tx, err = asPGX(target.Tx); err != nil {
+		return target, nil, err
+	}
+	if target.Outer == nil && !reaches(db, tx.Conn()) {
+		return target, nil, nested.ErrOtherDatabase
+	}
+	target.Tx.Native = native{tx}
+	return target, tx, nil
+}
+
+// reaches reports whether conn is db's connection, or has the settings of db's pool. A pgx.Tx does not tell its pool.
+func reaches(db Beginner, conn *pgx.Conn) bool {
+	switch db := db.(type) {
+	case *pgx.Conn:
+		return db == conn
+	case *pgxpool.Conn:
+		return db.Conn() == conn
+	case interface{ Config() *pgxpool.Config }:
+		a, b := db.Config().ConnConfig, conn.Config()
+		return a.Host == b.Host && a.Port == b.Port && a.Database == b.Database && a.User == b.User && maps.Equal(a.RuntimeParams, b.RuntimeParams)
+	}
+	return false
+}
+
+func join(ctx context.Context, target nested.Target, tx pgx.Tx, fn func(ctx context.Context, tx pgx.Tx) error) error {
+	return target.Run(ctx, "pgxtx", func(ctx context.Context) error {
+		joined := &joinedTx{Tx: tx}
+		err := fn(ctx, joined)
+		if err == nil && joined.ended.Load() {
+			return fmt.Errorf("pgxtx: join: %w", outbox.ErrTxEnded)
+		}
+		return err
+	})
+}
+
+// joinedTx keeps a joined function from ending its caller's transaction. A function that tries fails.
+type joinedTx struct {
+	pgx.Tx
+	ended atomic.Bool
+}
+
+func (t *joinedTx) Commit(ctx context.Context) error { return t.Rollback(ctx) }
+
+func (t *joinedTx) Rollback(context.Context) error {
+	t.ended.Store(true)
+	return fmt.Errorf("pgxtx: join: %w", outbox.ErrTxEnded)
+}
