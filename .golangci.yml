@@ -153,6 +153,7 @@ linters:
             - pkg: github.com/millrace-go/millrace
               desc: it does not lie below this package, see the import directions in .golangci.yml
           allow:
+            - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/internal/sentinel
@@ -168,6 +169,7 @@ linters:
           files: ["${config-path}/outbox/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/confirmed
@@ -265,6 +267,7 @@ linters:
           files: ["${config-path}/middleware/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
@@ -448,6 +451,7 @@ linters:
             - pkg: github.com/pkg/errors
               desc: errors and fmt.Errorf
           allow:
+            - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/confirmed
@@ -479,6 +483,10 @@ linters:
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/outbox
+        followup:
+          list-mode: lax
+          files: ["${config-path}/internal/followup/**", "!$test"]
+          deny: *module
         logkeys:
           list-mode: lax
           files: ["${config-path}/internal/logkeys/**", "!$test"]

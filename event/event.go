@@ -9,7 +9,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
+
+	"github.com/millrace-go/millrace/internal/followup"
 )
 
 // MaxIDLength is the longest event_id in bytes.
@@ -48,8 +49,8 @@ type Attribute func(*message.Message)
 // New returns an event of kind fact with schema version 1. A generated UUIDv7 is both its event_id and its message UUID. A nil
 // payload is a tombstone; it stays distinct from an empty payload all the way to Kafka.
 func New(eventType string, payload []byte, attributes ...Attribute) *message.Message {
-	id := uuid.Must(uuid.NewV7()).String()
-	msg := message.NewMessage(id, payload)
+	uuid, id := followup.NewID()
+	msg := message.NewMessage(uuid, payload)
 	msg.Metadata[IDKey] = id
 	msg.Metadata[TypeKey] = eventType
 	msg.Metadata[VersionKey] = "1"

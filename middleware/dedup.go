@@ -6,18 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"strconv"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/carried"
-	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/internal/followup"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
 
@@ -36,6 +33,9 @@ import (
 //
 // A returned message needs its own event_id. If it has none, or that of the incoming event, Dedup derives one from consumer,
 // incoming event_id and index. Dedup also fills in causation_id, correlation_id and the trace context unless you set them.
+//
+// A returned message without a key gets the record key of the incoming event. A key that is not text becomes "base64:" and its
+// bytes in standard base64. Dedup never adds an aggregate or a version.
 //
 // # Watermill's middleware
 //
@@ -68,6 +68,16 @@ type Dedup struct {
 	Outbox message.Publisher
 	// OutboxTopic receives the returned messages. The default is the handler's publish topic on the router.
 	OutboxTopic string
+	// DeriveEventIDs gives a follow-up the same event_id each time its cause is handled, for example after a restore of the database.
+	// Follow-ups are the events that your handler returns, or writes in its transaction with a publisher of package outbox or pgxtx.
+	// The default is false.
+	//
+	// It replaces only an id that event.New generated, and not inside an envelope. The new id is derived from consumer, incoming
+	// event_id, topic, event type, and the number of earlier follow-ups with that topic and type. So write them in a fixed order.
+	// Your message keeps the generated id: if your handler stores an id or puts it into a payload, choose it with event.WithID.
+	DeriveEventIDs bool
+	// InheritTenant gives the tenant of the incoming event to each follow-up that has none. The default is false.
+	InheritTenant bool
 
 	// JoinTransactions makes outbox.InTx and pgxtx.Run join the handler's transaction, like outbox.JoinTx. By default they begin a
 	// second transaction, which commits again in each attempt, and log an error. They also do so where they cannot join.
@@ -169,11 +179,16 @@ func (d Dedup) handle(batch *inbox.Batch, inner *stock.Watch, msg *message.Messa
 		handler.Logger, handler.Join = d.Logger, d.JoinTransactions
 		msg.SetContext(ctx)
 		msg.Payload, msg.Metadata = payload, maps.Clone(metadata)
+		f := d.followUps(e)
+		if f != nil {
+			followup.Begin(tx, f.complete)
+			defer followup.End(tx)
+		}
 		produced, err := inner.Call(msg, e)
 		if err != nil {
 			return err
 		}
-		return d.publish(ctx, e, metadata, produced)
+		return d.publish(ctx, e, metadata, produced, f)
 	})
 	msg.SetContext(delivery)
 	inner.LookAround(msg, e.Consumer)
@@ -219,84 +234,4 @@ func (d Dedup) identify(msg *message.Message) (inbox.Event, error) {
 func hasOwnID(e inbox.Event) bool {
 	id := e.Headers[event.IDKey]
 	return id != "" && (!e.HasDelivery || id != event.DeriveID(e.Delivery, e.Payload))
-}
-
-var (
-	// ErrNoOutbox means that a handler returned messages and Dedup has no publisher for them. It is permanent.
-	ErrNoOutbox = errors.New("the handler returned messages: set Dedup.Outbox to publish them in its transaction")
-	// ErrNoOutboxTopic means that a handler returned messages and there is no topic for them. It is permanent.
-	ErrNoOutboxTopic = errors.New("the handler returned messages: set Dedup.OutboxTopic or add the handler with a publish topic")
-)
-
-// producedIDs is the namespace of the event_ids derived for returned messages.
-var producedIDs = uuid.MustParse("5a0fb38c-9d0c-5f1e-8ac5-3d1f0b6ad5f3")
-
-// publish writes copies of the returned messages to the outbox, in the transaction that ctx carries.
-func (d Dedup) publish(ctx context.Context, e inbox.Event, metadata message.Metadata, produced []*message.Message) error {
-	if len(produced) == 0 {
-		return nil
-	}
-	topic := d.OutboxTopic
-	if topic == "" {
-		topic = message.PublishTopicFromCtx(ctx)
-	}
-	switch {
-	case d.Outbox == nil:
-		return event.Permanent(fmt.Errorf("middleware: %w", ErrNoOutbox))
-	case topic == "":
-		return event.Permanent(fmt.Errorf("middleware: %w", ErrNoOutboxTopic))
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), postgres.SettleTimeout)
-	defer cancel()
-	copies := make([]*message.Message, len(produced))
-	for i, msg := range produced {
-		if msg == nil {
-			return event.Permanent(fmt.Errorf("middleware: message %d of those that the handler returned is nil", i+1))
-		}
-		copies[i] = follow(e, metadata, msg, i)
-		copies[i].SetContext(ctx)
-	}
-	if err := d.Outbox.Publish(topic, copies...); err != nil {
-		return fmt.Errorf("middleware: publish returned messages: %w", err)
-	}
-	return nil
-}
-
-// follow returns a copy of msg that is linked to the incoming event.
-func follow(e inbox.Event, incoming message.Metadata, msg *message.Message, index int) *message.Message {
-	msg = msg.Copy()
-	id := msg.Metadata[event.IDKey]
-	if id == "" || id == incoming[event.IDKey] {
-		id = uuid.NewSHA1(producedIDs, []byte(digest(e.Consumer, e.ID, strconv.Itoa(index)))).String()
-		msg.UUID = id
-		msg.Metadata[event.IDKey] = id
-		msg.Metadata[event.CausationIDKey] = e.ID
-	}
-	if at := msg.Metadata[event.DeliverAtKey]; at != "" && at == incoming[event.DeliverAtKey] {
-		delete(msg.Metadata, event.DeliverAtKey) // copied from the incoming message, whose time has passed
-	}
-	if msg.Metadata[delay.DelayedUntilKey] == incoming[delay.DelayedUntilKey] && msg.Metadata[delay.DelayedForKey] == incoming[delay.DelayedForKey] {
-		delete(msg.Metadata, delay.DelayedUntilKey)
-		delete(msg.Metadata, delay.DelayedForKey)
-	}
-	if _, keyed := event.Key(msg); !keyed && len(e.Delivery.Key) > 0 && isText(string(e.Delivery.Key)) {
-		msg.Metadata[event.PartitionKeyKey] = string(e.Delivery.Key) // keeps the messages caused by one key in order
-	}
-	if msg.Metadata[event.CausationIDKey] == "" {
-		msg.Metadata[event.CausationIDKey] = e.ID
-	}
-	if msg.Metadata[event.CorrelationIDKey] == "" {
-		carry(event.CorrelationIDKey, incoming, msg.Metadata)
-	}
-	if msg.Metadata[event.TraceparentKey] == "" { // the two belong together
-		carry(event.TraceparentKey, incoming, msg.Metadata)
-		carry(event.TracestateKey, incoming, msg.Metadata)
-	}
-	return msg
-}
-
-func carry(key string, from, to message.Metadata) {
-	if value := from[key]; value != "" {
-		to[key] = value
-	}
 }

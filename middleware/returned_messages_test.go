@@ -60,7 +60,7 @@ func TestReturnedMessagesWithoutAKeyHaveThatOfTheEventTheyFollowFrom(t *testing.
 				message.NewMessage("", nil), event.New("a", nil, event.PartitionKey("")), event.New("a", nil, event.Aggregate("invoice", "7", 1)),
 			}, nil
 		})
-	for key, want := range map[string][]any{"4711": {"4711", "", "7"}, "\xff": {nil, "", "7"}, "": {nil, "", "7"}} {
+	for key, want := range map[string][]any{"4711": {"4711", "", "7"}, "\xff": {"base64:/w==", "", "7"}, "\x00\x01": {"base64:AAE=", "", "7"}, "": {nil, "", "7"}} {
 		msg := event.New("order.paid", nil)
 		msg.SetContext(event.ContextWithDelivery(t.Context(), event.Delivery{Topic: "orders", Key: []byte(key)}))
 		out.messages = nil

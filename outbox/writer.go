@@ -18,6 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/followup"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
@@ -54,17 +55,18 @@ type ConflictError struct {
 	// Err is the driver's error.
 	Err error
 
-	taken string // describes the conflicting aggregate version, if it is known
+	taken  string // describes the conflicting aggregate version, if it is known
+	advice string
 }
 
 func (e *ConflictError) Error() string {
 	if e.taken != "" {
-		return fmt.Sprintf("another event in the outbox has %s: %v", e.taken, e.Err)
+		return fmt.Sprintf("another event in the outbox has %s%s: %v", e.taken, e.advice, e.Err)
 	}
 	if len(e.EventIDs) == 1 {
 		return fmt.Sprintf("%v: event_id %q: %v", ErrConflict, e.EventIDs[0], e.Err)
 	}
-	return fmt.Sprintf("%v: one of %d events: %v", ErrConflict, len(e.EventIDs), e.Err)
+	return fmt.Sprintf("%v: one of %d events%s: %v", ErrConflict, len(e.EventIDs), e.advice, e.Err)
 }
 
 // Unwrap returns ErrConflict and the driver's error.
@@ -93,7 +95,7 @@ func (w *writer) publish(tx carried.Tx, topic string, messages []*message.Messag
 	if topic, messages, err = w.config.open(topic, messages); err != nil {
 		return err
 	}
-	messages, steps := w.startSteps(topic, messages)
+	messages, steps := w.startSteps(topic, followup.Complete(tx.SQL, topic, messages))
 	defer func() { endSteps(steps, nil, err) }()
 	return w.each(topic, messages, func(ctx context.Context, part insertion) error {
 		if tx.Native != nil {
@@ -133,7 +135,7 @@ func (w *writer) publishNew(tx carried.Tx, topic string, messages []*message.Mes
 	if topic, messages, err = w.config.open(topic, messages); err != nil {
 		return nil, err
 	}
-	messages, steps := w.startSteps(topic, messages)
+	messages, steps := w.startSteps(topic, followup.Complete(tx.SQL, topic, messages))
 	defer func() { endSteps(steps, conflicts, err) }()
 	err = w.each(topic, messages, func(ctx context.Context, part insertion) error {
 		refused, err := w.insertNew(ctx, tx, part)
@@ -339,6 +341,9 @@ func conflictError(err error, rows []stored.Event) error {
 			row := rows[0]
 			conflict.taken = fmt.Sprintf("aggregate %s/%s, aggregate_version %d, event_type %q and topic %q",
 				row.AggregateType, row.AggregateID, row.AggregateVersion, row.EventType, row.Topic)
+		}
+		if constraint == aggregateVersionConstraint && slices.ContainsFunc(rows, func(row stored.Event) bool { return row.Tenant != "" }) {
+			conflict.advice = " (if two tenants can have the same aggregate id, put the tenant into the id)"
 		}
 		return conflict
 	}

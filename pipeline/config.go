@@ -69,6 +69,11 @@ type Config struct {
 	// three are handled. Subscriber.MaxInFlight becomes 4 times Parallelism, at least 256.
 	Batch int
 
+	// DeriveEventIDs gives the events that a handler writes the same ids each time, also after a restore of the database.
+	// InheritTenant gives them the tenant of the handled event. See middleware.Dedup. Default: false.
+	DeriveEventIDs bool
+	InheritTenant  bool
+
 	// DeadLetterTopic receives a record of each dead letter. Default: the event's topic with the suffix ".dlq".
 	DeadLetterTopic string
 
@@ -156,6 +161,7 @@ func (c Config) shared() router.Config {
 		NoPrepare: c.NoPrepare, Batch: c.Batch,
 		JoinTransactions: c.JoinTransactions,
 		HandlerTimeout:   c.HandlerTimeout, ReplayInterval: c.ReplayInterval, CloseTimeout: c.CloseTimeout,
+		DeriveEventIDs: c.DeriveEventIDs, InheritTenant: c.InheritTenant,
 		OnApplied: c.OnApplied, OnDuplicate: c.OnDuplicate, OnMismatched: c.OnMismatched, OnRetried: c.OnRetried, OnDisposed: c.OnDisposed,
 	}
 }

@@ -69,6 +69,11 @@ type Config struct {
 	// Only events that the subscriber delivers at the same time can share a transaction.
 	Batch int
 
+	// DeriveEventIDs gives the events that a handler writes the same ids each time, also after a restore of the database.
+	// InheritTenant gives them the tenant of the handled event. See middleware.Dedup. Default: false.
+	DeriveEventIDs bool
+	InheritTenant  bool
+
 	// DeadLetterTopic receives a record of each dead letter. Default: the event's topic with the suffix ".dlq".
 	DeadLetterTopic string
 

@@ -108,6 +108,7 @@ func (r *Router) chain(consumer, publishTopic string, inner []message.HandlerMid
 		middleware.Dedup{
 			DB: r.db, Schema: r.config.Schema, Consumer: consumer, Outbox: r.outbox, OutboxTopic: publishTopic,
 			HandlerTimeout: r.config.HandlerTimeout, Batch: r.config.Batch, NoPrepare: r.config.NoPrepare,
+			DeriveEventIDs: r.config.DeriveEventIDs, InheritTenant: r.config.InheritTenant,
 			OnApplied: hook(r.config.OnApplied, consumer), OnDuplicate: hook(r.config.OnDuplicate, consumer),
 			OnMismatched: hook(r.config.OnMismatched, consumer), Logger: r.logger, JoinTransactions: r.config.JoinTransactions,
 		}.Middleware,

@@ -1,0 +1,30 @@
+package followup
+
+import (
+	"encoding/hex"
+	"unsafe"
+
+	"github.com/google/uuid"
+)
+
+const idLength = 36
+
+// NewID generates a UUIDv7 for event.New, and returns it twice: as the two halves of one string. That is how Generated recognises it.
+// The value cannot tell, because a user may choose a UUIDv7 too. A mark in the metadata would be stored, and one in the context would
+// be replaced.
+func NewID() (messageUUID, eventID string) {
+	id := uuid.Must(uuid.NewV7())
+	var buffer [2 * idLength]byte
+	text := hex.AppendEncode(buffer[:0], id[:4])
+	for _, part := range [][]byte{id[4:6], id[6:8], id[8:10], id[10:]} {
+		text = hex.AppendEncode(append(text, '-'), part)
+	}
+	both := string(append(text, text...))
+	return both[:idLength], both[idLength:]
+}
+
+// Generated reports whether a message still has the two results of NewID. A copy of the message has them too.
+func Generated(messageUUID, eventID string) bool {
+	return len(eventID) == idLength && messageUUID == eventID &&
+		uintptr(unsafe.Pointer(unsafe.StringData(messageUUID)))+idLength == uintptr(unsafe.Pointer(unsafe.StringData(eventID))) //nolint:gosec // only compared
+}

@@ -1,0 +1,176 @@
+package middleware
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+
+	"github.com/ThreeDotsLabs/watermill/components/delay"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/followup"
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+var (
+	// ErrNoOutbox means that a handler returned messages and Dedup has no publisher for them. It is permanent.
+	ErrNoOutbox = errors.New("the handler returned messages: set Dedup.Outbox to publish them in its transaction")
+	// ErrNoOutboxTopic means that a handler returned messages and there is no topic for them. It is permanent.
+	ErrNoOutboxTopic = errors.New("the handler returned messages: set Dedup.OutboxTopic or add the handler with a publish topic")
+)
+
+// producedIDs is the namespace of the event_ids derived for follow-ups.
+var producedIDs = uuid.MustParse("5a0fb38c-9d0c-5f1e-8ac5-3d1f0b6ad5f3")
+
+// publish writes copies of the returned messages to the outbox, in the transaction that ctx carries.
+func (d Dedup) publish(ctx context.Context, e inbox.Event, metadata message.Metadata, produced []*message.Message, f *followUps) error {
+	if len(produced) == 0 {
+		return nil
+	}
+	topic := d.OutboxTopic
+	if topic == "" {
+		topic = message.PublishTopicFromCtx(ctx)
+	}
+	switch {
+	case d.Outbox == nil:
+		return event.Permanent(fmt.Errorf("middleware: %w", ErrNoOutbox))
+	case topic == "":
+		return event.Permanent(fmt.Errorf("middleware: %w", ErrNoOutboxTopic))
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), postgres.SettleTimeout)
+	defer cancel()
+	copies := make([]*message.Message, len(produced))
+	for i, msg := range produced {
+		if msg == nil {
+			return event.Permanent(fmt.Errorf("middleware: message %d of those that the handler returned is nil", i+1))
+		}
+		copies[i] = follow(e, metadata, msg, i)
+		copies[i].SetContext(ctx)
+		if f != nil { // Outbox may be a publisher that does not ask package followup
+			f.complete(topic, copies[i])
+		}
+	}
+	if err := d.Outbox.Publish(topic, copies...); err != nil {
+		return fmt.Errorf("middleware: publish returned messages: %w", err)
+	}
+	return nil
+}
+
+// follow returns a copy of msg that is linked to the incoming event.
+func follow(e inbox.Event, incoming message.Metadata, msg *message.Message, index int) *message.Message {
+	msg = msg.Copy()
+	id := msg.Metadata[event.IDKey]
+	if id == "" || id == incoming[event.IDKey] {
+		id = producedID(e.Consumer, e.ID, strconv.Itoa(index))
+		msg.UUID = id
+		msg.Metadata[event.IDKey] = id
+		msg.Metadata[event.CausationIDKey] = e.ID
+	}
+	if at := msg.Metadata[event.DeliverAtKey]; at != "" && at == incoming[event.DeliverAtKey] {
+		delete(msg.Metadata, event.DeliverAtKey) // copied from the incoming message, whose time has passed
+	}
+	if msg.Metadata[delay.DelayedUntilKey] == incoming[delay.DelayedUntilKey] && msg.Metadata[delay.DelayedForKey] == incoming[delay.DelayedForKey] {
+		delete(msg.Metadata, delay.DelayedUntilKey)
+		delete(msg.Metadata, delay.DelayedForKey)
+	}
+	if _, keyed := event.Key(msg); !keyed {
+		if key := inheritedKey(e); key != "" {
+			msg.Metadata[event.PartitionKeyKey] = key // keeps the messages caused by one key in order
+		}
+	}
+	if msg.Metadata[event.CausationIDKey] == "" {
+		msg.Metadata[event.CausationIDKey] = e.ID
+	}
+	if msg.Metadata[event.CorrelationIDKey] == "" {
+		carry(event.CorrelationIDKey, incoming, msg.Metadata)
+	}
+	if msg.Metadata[event.TraceparentKey] == "" { // the two belong together
+		carry(event.TraceparentKey, incoming, msg.Metadata)
+		carry(event.TracestateKey, incoming, msg.Metadata)
+	}
+	return msg
+}
+
+func carry(key string, from, to message.Metadata) {
+	if value := from[key]; value != "" {
+		to[key] = value
+	}
+}
+
+// inheritedKey returns the record key of the handled event as text, or "".
+func inheritedKey(e inbox.Event) string {
+	key := e.Delivery.Key
+	if len(key) == 0 && e.Headers[TopicPoisonedKey] == e.Delivery.Topic { // a returned dead-letter record has a binary key only here
+		if decoded, err := base64.StdEncoding.DecodeString(e.Headers[KeyPoisonedKey]); err == nil {
+			key = decoded
+		}
+	}
+	if isText(string(key)) {
+		return string(key)
+	}
+	return "base64:" + base64.StdEncoding.EncodeToString(key)
+}
+
+// followUps applies DeriveEventIDs and InheritTenant to the events of one call of a handler. It is safe for concurrent use.
+type followUps struct {
+	consumer, cause string
+	tenant          string // empty unless it is inherited
+	derive          bool
+
+	mu      sync.Mutex
+	counts  map[[2]string]int // by topic and event type, so that an event of another kind does not shift the ids
+	derived map[string]string // by generated id
+}
+
+// followUps returns nil if there is nothing to apply.
+func (d Dedup) followUps(e inbox.Event) *followUps {
+	var tenant string
+	if d.InheritTenant {
+		tenant = e.Headers[event.TenantKey]
+	}
+	if tenant == "" && !d.DeriveEventIDs {
+		return nil
+	}
+	return &followUps{consumer: e.Consumer, cause: e.ID, tenant: tenant, derive: d.DeriveEventIDs}
+}
+
+// complete changes msg.
+func (f *followUps) complete(topic string, msg *message.Message) {
+	if _, own := msg.Metadata[event.TenantKey]; !own && f.tenant != "" {
+		msg.Metadata[event.TenantKey] = f.tenant
+	}
+	if !f.derive {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if id, ok := f.derived[msg.Metadata[event.CausationIDKey]]; ok { // caused by an earlier follow-up
+		msg.Metadata[event.CausationIDKey] = id
+	}
+	generated := msg.Metadata[event.IDKey]
+	if !followup.Generated(msg.UUID, generated) {
+		return
+	}
+	if f.derived == nil {
+		f.counts, f.derived = map[[2]string]int{}, map[string]string{}
+	}
+	id, again := f.derived[generated] // a message that is published twice stays one event
+	if !again {
+		kind := [2]string{topic, msg.Metadata[event.TypeKey]}
+		id = producedID(f.consumer, f.cause, kind[0], kind[1], strconv.Itoa(f.counts[kind]))
+		f.counts[kind]++
+		f.derived[generated] = id
+	}
+	msg.UUID, msg.Metadata[event.IDKey] = id, id
+}
+
+// producedID derives an event_id. Never change the result, because it must be the same after an upgrade.
+func producedID(parts ...string) string {
+	return uuid.NewSHA1(producedIDs, []byte(digest(parts...))).String()
+}
