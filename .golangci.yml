@@ -246,6 +246,7 @@ linters:
           files: ["${config-path}/kafka/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
             - github.com/millrace-go/millrace/event
@@ -267,6 +268,7 @@ linters:
           files: ["${config-path}/middleware/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/event
@@ -451,6 +453,7 @@ linters:
             - pkg: github.com/pkg/errors
               desc: errors and fmt.Errorf
           allow:
+            - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/logkeys
@@ -486,6 +489,10 @@ linters:
         followup:
           list-mode: lax
           files: ["${config-path}/internal/followup/**", "!$test"]
+          deny: *module
+        otherheaders:
+          list-mode: lax
+          files: ["${config-path}/internal/otherheaders/**", "!$test"]
           deny: *module
         logkeys:
           list-mode: lax

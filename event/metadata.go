@@ -32,6 +32,10 @@ const (
 	DeliverAtKey = "deliver_at"
 	// OriginalIDKey is set on a dead letter. It holds the event_id of the failed event.
 	OriginalIDKey = "original_event_id"
+	// OtherHeadersKey is set on a parked event or a dead letter whose Kafka record had headers that metadata cannot hold: the earlier
+	// ones of a repeated name, and those that an undecodable record lost. It is a JSON array of {"name", "value"} in the record's
+	// order. A name or value that is not text is {"base64": ...}.
+	OtherHeadersKey = "other_headers"
 	// CorrectsIDKey is set on a correction. It holds the event_id of the replaced event.
 	CorrectsIDKey = "corrects_event_id"
 	// TraceparentKey and TracestateKey hold the W3C trace context. The relay forwards them unchanged. A Tracer sets them.

@@ -1,6 +1,9 @@
 package kafka
 
 import (
+	"bytes"
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -12,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/otherheaders"
 )
 
 // Marshaler is the default record format. Like watermill-kafka's DefaultMarshaler, it writes each metadata key as a header of the
@@ -19,7 +23,8 @@ import (
 // has no state and is safe for concurrent use.
 //
 // A nil payload is a null value, and an empty payload is a value of length 0, in both directions. A missing key and an empty key
-// differ in the same way. If several headers have the same name, the last one is used.
+// differ in the same way. If several headers have the same name, the last one is used. A dead letter keeps the
+// others under event.OtherHeadersKey.
 //
 // The UUID and metadata of a message from Subscriber are parts of one string. If you keep a value, copy it with strings.Clone.
 // Otherwise all headers stay in memory.
@@ -197,6 +202,59 @@ func undecoded(record *sarama.ConsumerMessage) *message.Message {
 	delete(msg.Metadata, wkafka.UUIDHeaderKey)
 	msg.Metadata[event.IDKey] = id
 	return msg
+}
+
+// withOtherHeaders adds the headers that msg has lost to its context.
+func withOtherHeaders(ctx context.Context, record *kgo.Record, msg *message.Message, d event.Delivery) context.Context {
+	return otherheaders.With(ctx, otherHeaders(record, msg.Metadata, d.Undecodable != nil))
+}
+
+// otherHeaders returns the value of event.OtherHeadersKey for a record, or "" if the metadata has lost no header.
+func otherHeaders(record *kgo.Record, metadata message.Metadata, undecodable bool) string {
+	if !undecodable && !mayRepeat(record.Headers) {
+		return ""
+	}
+	last := make(map[string]int, len(record.Headers))
+	for i, header := range record.Headers {
+		last[header.Key] = i
+	}
+	var others []map[string]any
+	for i, header := range record.Headers {
+		value, kept := metadata[header.Key] // an Unmarshaler may drop a name on purpose
+		if kept && i != last[header.Key] || undecodable && (!kept || value != string(header.Value)) {
+			others = append(others, map[string]any{"name": textOrBase64([]byte(header.Key)), "value": textOrBase64(header.Value)})
+		}
+	}
+	if others == nil {
+		return ""
+	}
+	if earlier, ok := metadata[event.OtherHeadersKey]; ok { // the result takes its place
+		others = append(others, map[string]any{"name": event.OtherHeadersKey, "value": textOrBase64([]byte(earlier))})
+	}
+	encoded, _ := json.Marshal(others) // strings and bytes always encode
+	return string(encoded)
+}
+
+// mayRepeat compares names without allocating. That would take too long for very many headers.
+func mayRepeat(headers []kgo.RecordHeader) bool {
+	if len(headers) > 128 {
+		return true
+	}
+	for i := range headers {
+		for j := range i {
+			if headers[i].Key == headers[j].Key {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func textOrBase64(b []byte) any {
+	if utf8.Valid(b) && bytes.IndexByte(b, 0) < 0 {
+		return string(b)
+	}
+	return map[string][]byte{"base64": b}
 }
 
 func delivery(record *sarama.ConsumerMessage) event.Delivery {

@@ -276,7 +276,7 @@ const (
 // deliver gives one record to a handler. It waits for the ack or nack, or until the partition is dropped.
 func (s *subscription) deliver(p *partition, record *kgo.Record) outcome {
 	msg, d := decode(s.config.Unmarshaler, record)
-	ctx, cancel := context.WithCancel(event.ContextWithDelivery(p.ctx, d))
+	ctx, cancel := context.WithCancel(event.ContextWithDelivery(withOtherHeaders(p.ctx, record, msg, d), d))
 	defer cancel()
 	msg.SetContext(ctx)
 	select {

@@ -142,6 +142,7 @@ func (g *crashGuard) bury(msg *message.Message, e inbox.Event) error {
 	crashes := g.config.MaxCrashes
 	cause := fmt.Errorf("%w: %d processes died while they handled it, the last %d with no other event running",
 		errCrashes, crashes, crashesAlone)
+	keepOtherHeaders(msg)
 	if err := g.config.bury(g.store, msg, &RetryError{Attempts: crashes, First: cause, Last: cause}); err != nil {
 		return errors.Join(cause, err)
 	}

@@ -151,6 +151,7 @@ func (d DeadLetter) handle(store *inbox.Store, h message.HandlerFunc, msg *messa
 	defer msg.SetContext(ctx)
 	original := message.Message{UUID: msg.UUID, Metadata: maps.Clone(msg.Metadata), Payload: msg.Payload} // handlers may change theirs
 	original.SetContext(ctx)
+	keepOtherHeaders(&original)
 
 	for tries := 1; ; tries++ {
 		produced, err := h(msg)

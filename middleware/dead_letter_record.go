@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/otherheaders"
 )
 
 // These are the metadata keys of a dead-letter record. Watermill's PoisonQueue uses the first four too.
@@ -144,6 +145,13 @@ func describeOriginal(to, original message.Metadata) {
 	if len(binaries) > 0 {
 		encoded, _ := json.Marshal(binaries) // a map of strings to bytes always encodes
 		to[HeadersPoisonedKey] = string(encoded)
+	}
+}
+
+// keepOtherHeaders adds the headers of the Kafka record that are missing from the message's metadata.
+func keepOtherHeaders(msg *message.Message) {
+	if others := otherheaders.From(msg.Context()); others != "" {
+		msg.Metadata[event.OtherHeadersKey] = others
 	}
 }
 

@@ -88,6 +88,9 @@ func TestErrorTextsHoldNoRowData(t *testing.T) {
 		"syntax":      "select '" + canary + "'::int",
 		"raised":      "do $$ begin raise exception 'refused %', '" + canary + "'; end $$",
 		"undefined":   `select "` + canary + `" from secret`,
+		"raised name": "do $$ begin raise undefined_column using message = 'refused " + canary + "'; end $$",
+		"statement":   "select 1 '" + canary + "'",
+		"column":      "select colour from secret",
 		"foreign key": "insert into child values ('" + canary + "')",
 	}
 	for _, driver := range drivers {
@@ -115,6 +118,9 @@ func TestErrorTextsHoldNoRowData(t *testing.T) {
 			d, err := r.store.Show(t.Context(), "projection", "unique")
 			require.NoError(t, err)
 			require.Contains(t, d.LastError, `database error 23505 unique_violation table "secret" constraint "secret_key"`)
+			d, err = r.store.Show(t.Context(), "projection", "column")
+			require.NoError(t, err)
+			require.Equal(t, `apply order: database error 42703 undefined_column: column "colour" does not exist`, d.LastError)
 			for _, row := range r.published() {
 				require.NotContains(t, row.metadata[middleware.ReasonPoisonedKey], canary)
 			}

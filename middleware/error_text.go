@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -23,7 +25,7 @@ const (
 )
 
 // describe returns an error's text, escaped and cut to maxErrorText. Database errors can quote row data, so only their SQLSTATE
-// and the names of schema objects are kept.
+// and the names of schema objects are kept, and a message that has nothing else.
 func describe(err error) string {
 	var panicked *PanicError
 	if errors.As(err, &panicked) {
@@ -58,15 +60,15 @@ func withoutRowData(err error) string {
 	for _, e := range chain(err) {
 		switch e := e.(type) { //nolint:errorlint // chain has unwrapped them all
 		case *pq.Error:
-			text = replace(text, e.Error(), e.Message, string(e.Code), e.Table, e.Column, e.Constraint)
+			text = replace(text, e.Error(), e.Message, e.Routine, string(e.Code), e.Table, e.Column, e.Constraint)
 		case *pgconn.PgError:
-			text = replace(text, e.Error(), e.Message, e.Code, e.TableName, e.ColumnName, e.ConstraintName)
+			text = replace(text, e.Error(), e.Message, e.Routine, e.Code, e.TableName, e.ColumnName, e.ConstraintName)
 		}
 	}
 	return text
 }
 
-func replace(text, whole, message, state, table, column, constraint string) string {
+func replace(text, whole, message, routine, state, table, column, constraint string) string {
 	summary := "database error " + state
 	if name := pqerror.Code(state).Name(); name != "" {
 		summary += " " + name
@@ -76,11 +78,32 @@ func replace(text, whole, message, state, table, column, constraint string) stri
 			summary += fmt.Sprintf(" %s %q", part.kind, part.name)
 		}
 	}
+	if namesOnlySchema(message, routine, state) {
+		return strings.ReplaceAll(text, whole, summary+": "+message)
+	}
 	text = strings.ReplaceAll(text, whole, summary)
 	if message != "" {
 		text = strings.ReplaceAll(text, message, summary)
 	}
 	return text
+}
+
+var (
+	// schemaStates matches the SQLSTATEs whose messages name objects, types or limits: access rules and names (42), a missing schema or
+	// database, dependent objects, a missing prerequisite, a read-only transaction, resources (53), a text that is too long, and a
+	// sequence at its end. A syntax error (42601) is none of them, because it quotes the statement.
+	schemaStates = regexp.MustCompile(`^(42...|3[DF]000|2BP01|55000|25006|53...|22001|2200H)$`)
+	// foreignRoutines matches the server's functions that report a text of a procedure or of another server, under any SQLSTATE.
+	foreignRoutines = regexp.MustCompile(`^(exec_stmt_|PLy|plperl|pltcl|throw_tcl|pgfdw|dblink)`)
+	quoted          = regexp.MustCompile(`"[^"]*"`)
+	plainName       = regexp.MustCompile(`^"[\pL_][\pL\pN_.$]*"$`)
+)
+
+// namesOnlySchema reports whether the message of a database error is free of row data. An unusual name may be a value that a
+// statement has put in double quotes.
+func namesOnlySchema(message, routine, state string) bool {
+	return schemaStates.MatchString(state) && state != "42601" && !foreignRoutines.MatchString(routine) &&
+		!slices.ContainsFunc(quoted.FindAllString(message, -1), func(name string) bool { return !plainName.MatchString(name) })
 }
 
 // chain lists an error and everything it wraps.
