@@ -268,6 +268,7 @@ linters:
           files: ["${config-path}/middleware/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/hiding
             - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/logkeys
@@ -319,6 +320,7 @@ linters:
           files: ["${config-path}/router/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/hiding
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox
@@ -453,6 +455,7 @@ linters:
             - pkg: github.com/pkg/errors
               desc: errors and fmt.Errorf
           allow:
+            - github.com/millrace-go/millrace/internal/hiding
             - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/carried
@@ -494,6 +497,11 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/otherheaders/**", "!$test"]
           deny: *module
+        hiding:
+          list-mode: lax
+          files: ["${config-path}/internal/hiding/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/event]
         logkeys:
           list-mode: lax
           files: ["${config-path}/internal/logkeys/**", "!$test"]

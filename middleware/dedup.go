@@ -15,6 +15,8 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/followup"
+	"github.com/millrace-go/millrace/internal/hiding"
+	"github.com/millrace-go/millrace/internal/logkeys"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
 
@@ -41,6 +43,8 @@ import (
 //
 // Add Watermill's Retry and PoisonQueue before Dedup, and remove its Deduplicator and InstantAck. In other orders Dedup logs
 // [ErrOrder], and intervenes when it sees that an event would be lost or an effect doubled.
+// Add IgnoreErrors and Duplicator before Dedup too, and leave AckCommandHandlingErrors of cqrs off. Otherwise the writes of a failed
+// or repeated handler are committed. Dedup logs the first two if they follow it directly; see also [CheckOrder].
 // The batches of a relay on the same router skip Dedup.
 //
 // # Errors
@@ -147,6 +151,10 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	batch, err := inbox.NewBatch(store, d.batchConfig()) // one for each handler, because consumers never share a transaction
 	if err != nil {
 		return misconfigured("Dedup", err)
+	}
+	d.Logger = orStandardError(d.Logger)
+	if err := hiding.Check(h); err != nil {
+		d.Logger.Error(hiding.Warning, fmt.Errorf("%w: %w", ErrOrder, err), logkeys.Event{Consumer: d.Consumer}.Fields())
 	}
 	inner := stock.NewWatch(h, d.Logger)
 	once := func(msg *message.Message) ([]*message.Message, error) { return nil, d.handle(batch, inner, msg) }

@@ -6,10 +6,12 @@ import (
 	"runtime/debug"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/hiding"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
 
@@ -23,6 +25,8 @@ var ErrOrder = stock.ErrOrder
 //
 // It refuses Watermill's Deduplicator and InstantAck anywhere, and Retry, PoisonQueue and DeadLetter after Dedup. It does not
 // recognise middleware that you wrapped in a function of your own.
+//
+// It accepts IgnoreErrors and Duplicator after Dedup, but logs them to standard error.
 func CheckOrder(chain ...message.HandlerMiddleware) error {
 	var errs []error
 	unsafe := stock.Deduplicator | stock.InstantAck
@@ -32,11 +36,22 @@ func CheckOrder(chain ...message.HandlerMiddleware) error {
 			errs = append(errs, fmt.Errorf("middleware %d of %d is nil", i+1, len(chain)))
 		case kind == stock.Dedup:
 			unsafe |= stock.Retry | stock.PoisonQueue | stock.DeadLetter
+			if err := hiding.Check(chain[i+1:]...); err != nil {
+				orStandardError(nil).Error(hiding.Warning, fmt.Errorf("%w: %w", ErrOrder, err), nil)
+			}
 		case kind&unsafe != 0:
 			errs = append(errs, fmt.Errorf("middleware %d of %d: %w", i+1, len(chain), kind.Misplaced()))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// orStandardError returns a logger for lines that must not be lost.
+func orStandardError(logger watermill.LoggerAdapter) watermill.LoggerAdapter {
+	if logger == nil {
+		return watermill.NewStdLogger(false, false)
+	}
+	return logger
 }
 
 // lastDelivery keeps a failed message from returning to a Deduplicator, which would acknowledge its next delivery unseen.

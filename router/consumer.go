@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/hiding"
 	"github.com/millrace-go/millrace/middleware"
 )
 
@@ -80,6 +82,12 @@ func (r *Router) add(consumer, topic, publishTopic string, handler message.Handl
 		return errors.Join(fmt.Errorf("consumer %s: %w", consumer, err), replays.Close())
 	}
 	r.sources = append(r.sources, subscriber, replays)
+	if err := hiding.Check(inner...); err != nil {
+		r.logger.Error(hiding.Warning, fmt.Errorf("%w: %w", middleware.ErrOrder, err), watermill.LogFields{"consumer": consumer})
+	}
+	inner = hiding.Watch(inner, func(msg *message.Message, finding error) {
+		r.logger.Error(hiding.Warning, finding, middleware.LogFields(msg))
+	})
 	handle := func(name string, source message.Subscriber) *message.Handler {
 		h := r.router.AddHandler(name, topic, source, publishTopic, keepOpen{r.outbox}, handler)
 		h.AddMiddleware(r.chain(consumer, publishTopic, inner)...)

@@ -48,11 +48,8 @@ type Watch struct {
 	overflow  bool
 }
 
-// NewWatch returns the watch for one handler. Without a logger, it writes to standard error.
+// NewWatch returns the watch for one handler.
 func NewWatch(inner message.HandlerFunc, logger watermill.LoggerAdapter) *Watch {
-	if logger == nil {
-		logger = watermill.NewStdLogger(false, false)
-	}
 	return &Watch{inner: inner, logger: logger, unapplied: map[string]bool{}}
 }
 
