@@ -229,11 +229,20 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/carried/**", "!$test"]
           deny: *module
+        failure:
+          list-mode: lax
+          files: ["${config-path}/internal/failure/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
+            - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/sentinel
         inbox:
           list-mode: lax
           files: ["${config-path}/inbox/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/event
@@ -271,6 +280,7 @@ linters:
             - github.com/millrace-go/millrace/internal/hiding
             - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/followup
+            - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
@@ -321,6 +331,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/hiding
+            - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox

@@ -7,7 +7,10 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/millrace-go/millrace/internal/failure"
 )
 
 const (
@@ -17,37 +20,43 @@ const (
 	// cautiousBatches is how many transactions use savepoints after a transaction without them has failed. If one event in a
 	// thousand fails, about one batch in twenty contains a failure.
 	cautiousBatches = 20
+	// calmBatches is how many batches in a row must lose no race before a shrunk batch grows by a quarter.
+	calmBatches = 16
 )
 
 // Batch lets concurrent calls of Once share a transaction. Up to Size events need one begin, one insert of inbox rows and one
 // commit. Up to three such transactions run at the same time. A Batch is safe for concurrent use.
 //
-// Use it for effects of a few statements. A slow effect delays its whole batch, and locks are kept until the batch ends. An
-// effect waits for a lock for one second in a batch. After that it waits alone, for up to Limits.LockTimeout.
+// Use it for effects of a few statements. A slow effect delays its whole batch, and locks are kept until the batch ends.
+//
+// Effects that share a transaction lock rows in an order that nobody wrote. So an effect in a batch waits for a lock for only a
+// twentieth of PostgreSQL's deadlock_timeout, 50 ms by default. After that it waits alone, for up to Limits.LockTimeout. Each
+// lost race halves the size of the next batches, and the size grows again while they lose none.
 //
 // Effects run one after the other in call order, each on the goroutine of its caller. Two events with the same id or key never
 // share a transaction.
 //
 // # Failures
 //
-// An effect may run two or three times, but it commits once. No event becomes a dead letter because of another event.
+// An effect may run two or three times, but it commits once. No event becomes a dead letter because another event failed.
 //
 // If an effect fails, panics or ends its goroutine, the Batch rolls all effects back and repeats them with a savepoint each. The
 // next transactions use savepoints from the start. A savepoint undoes only the failed effect, whose inbox row is then removed.
 //
 // The same call falls back to Store.Once, with a transaction of its own, in these cases:
 //   - The shared transaction did not commit, for example after a lost connection.
-//   - The effect lost a race for a lock.
-//   - The shared transaction did not start the effect within one second.
+//   - The effect or an earlier one lost a race for a lock.
+//   - The shared transaction did not start the effect within half of deadlock_timeout, at most one second.
 //   - The effect failed after another effect had run in the same transaction.
 //
 // # Rules for effects
 //
 // Later effects see the transaction state of earlier ones, such as SET LOCAL and temporary tables. Undo that state, or do not use
-// a Batch.
+// a Batch. Do not use the transaction after the effect has returned, because it belongs to another event by then.
 //
-// An effect must not commit or roll back. If it does, later effects may run outside a transaction. If it commits, earlier events
-// that have queued rows are handled again.
+// An effect must not commit or roll back: see Store.Once. After an effect has committed, or has rolled back in SQL, the Batch shares
+// no more transactions. With lib/pq, the Batch cannot always tell which effect has sent ROLLBACK. Every event that has run in that
+// transaction then becomes a dead letter.
 type Batch struct {
 	store  *Store
 	config BatchConfig
@@ -57,6 +66,10 @@ type Batch struct {
 	awaited *member   // the waiting member for which a timer runs
 	running int
 	caution int // how many more transactions use savepoints
+	size    int // at most config.Size
+	calm    int // batches since the last lost race or the last growth
+
+	unshared atomic.Bool // an effect has ended a shared transaction
 }
 
 // MaxBatchSize is the largest number of events in one transaction. Each event may need a savepoint, and handlers may add a few.
@@ -103,7 +116,7 @@ func NewBatch(store *Store, config BatchConfig) (*Batch, error) {
 		return nil, fmt.Errorf("inbox: batch: %w", err)
 	}
 	config.setDefaults()
-	return &Batch{store: store, config: config}, nil
+	return &Batch{store: store, config: config, size: config.Size}, nil
 }
 
 // Once works like Store.Once, with the same guarantees and errors, but may share the transaction. A replayed or returned event
@@ -112,7 +125,7 @@ func NewBatch(store *Store, config BatchConfig) (*Batch, error) {
 // Once returns ErrBlocked while an earlier event of the key is parked. If ctx ends before effect starts, Once returns
 // ErrInfrastructure, which does not count as an attempt.
 func (b *Batch) Once(ctx context.Context, e Event, effect func(ctx context.Context, tx *sql.Tx) error) (Outcome, error) {
-	if b.config.Size <= 1 || e.Replayed || e.Returned != (Returned{}) {
+	if b.config.Size <= 1 || b.unshared.Load() || e.Replayed || e.Returned != (Returned{}) {
 		return b.store.Once(ctx, e, b.config.Limits, effect)
 	}
 	if err := e.Validate(); err != nil {
@@ -163,7 +176,7 @@ func (b *Batch) wake() {
 // depart starts every batch that is full, or whose first member has waited long enough.
 func (b *Batch) depart() {
 	for b.running < batchesAtOnce && len(b.waiting) > 0 &&
-		(len(b.waiting) >= b.config.Size || time.Since(b.waiting[0].since) >= b.config.Wait) {
+		(len(b.waiting) >= b.size || time.Since(b.waiting[0].since) >= b.config.Wait) {
 		members := b.pick()
 		b.running++
 		go b.handle(members) // its members wait for it
@@ -177,10 +190,10 @@ func (b *Batch) depart() {
 // pick takes the oldest waiting members. It skips members that must not share a transaction with an earlier one.
 func (b *Batch) pick() (picked []*member) {
 	type key struct{ topic, key string }
-	ids, keys := make(map[string]bool, b.config.Size), make(map[key]bool, b.config.Size)
+	ids, keys := make(map[string]bool, b.size), make(map[key]bool, b.size)
 	first := b.waiting[0].event.Consumer
 	b.waiting = slices.DeleteFunc(b.waiting, func(m *member) bool {
-		if len(picked) == b.config.Size {
+		if len(picked) == b.size {
 			return false
 		}
 		e := &m.event
@@ -198,12 +211,15 @@ func (b *Batch) pick() (picked []*member) {
 }
 
 func (b *Batch) handle(members []*member) {
-	if b.share(members, b.cautious()) {
+	spoilt, lostRace := b.share(members, b.cautious())
+	if spoilt {
 		b.beCautious()
-		b.share(slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.err != nil || m.reason != nil }), true)
+		_, lostAgain := b.share(slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.err != nil || m.reason != nil }), true)
+		lostRace = lostRace || lostAgain
 	}
 	b.mu.Lock()
 	b.running--
+	b.resize(len(members), lostRace)
 	b.depart()
 	b.mu.Unlock()
 	for _, m := range members {
@@ -211,22 +227,37 @@ func (b *Batch) handle(members []*member) {
 	}
 }
 
+// resize adapts the size to the result of a batch of n events.
+func (b *Batch) resize(n int, lostRace bool) {
+	b.calm++
+	switch {
+	case lostRace:
+		b.size, b.calm = max(1, min(b.size, n/2)), 0
+	case b.calm >= calmBatches:
+		b.size, b.calm = min(b.config.Size, b.size+1+b.size/4), 0
+	}
+}
+
 // share handles members in one transaction and reports whether an effect spoilt it. The caller then repeats the members that have
 // neither err nor reason.
-func (b *Batch) share(members []*member, savepoints bool) (spoilt bool) {
-	if len(members) <= 1 {
-		return false
+func (b *Batch) share(members []*member, savepoints bool) (spoilt, lostRace bool) {
+	if len(members) <= 1 || b.unshared.Load() {
+		return false, false
 	}
-	reason := (&sharedTx{store: b.store, limits: b.config.Limits, savepoints: savepoints}).handle(members)
+	t := &sharedTx{effectTx: effectTx{store: b.store, limits: b.config.Limits}, savepoints: savepoints}
+	reason := t.handle(members)
+	if t.unsafe {
+		b.unshared.Store(true)
+	}
 	if errors.Is(reason, errSpoilt) {
-		return true
+		return true, t.lostRace
 	}
 	for _, m := range members {
 		if m.reason == nil {
 			m.reason = reason
 		}
 	}
-	return false
+	return false, t.lostRace
 }
 
 func (b *Batch) cautious() bool {
@@ -251,11 +282,13 @@ type member struct {
 	turn    chan turn
 	settled chan struct{}
 
-	begun   bool    // the effect has started, so err is the effect's own error
-	left    bool    // the effect has queued rows in a transaction without savepoints
-	outcome Outcome // with neither outcome nor err, the event falls back to Store.Once
-	err     error
-	reason  error // why the event falls back
+	begun    bool    // the effect has started, so err is the effect's own error
+	wrote    bool    // the effect has run, and no savepoint has undone it
+	later    *queue  // its queued rows, in a transaction without savepoints
+	salvaged bool    // outcome and err hold although the transaction failed
+	outcome  Outcome // with neither outcome nor err, the event falls back to Store.Once
+	err      error
+	reason   error // why the event falls back
 }
 
 // turn is one run of an effect. Each turn has its own result channel, because an effect can outlive its turn and get another.
@@ -291,10 +324,10 @@ func (m *member) handle(effect func(ctx context.Context, tx *sql.Tx) error) (set
 
 // run runs the effect once. A panic continues only after the transaction has ended, as it does in Store.Once.
 func (m *member) run(t turn, effect func(ctx context.Context, tx *sql.Tx) error) {
-	err := errUnwound
+	err := failure.ErrUnwound
 	defer func() {
 		t.ended <- err
-		if err == errUnwound { //nolint:errorlint // only the value set above counts
+		if err == failure.ErrUnwound { //nolint:errorlint // only the value set above counts
 			<-m.settled
 		}
 	}()
@@ -306,6 +339,7 @@ func (m *member) takeTurn(ctx context.Context, t turn) error {
 	t.ended = make(chan error, 1)
 	select {
 	case m.turn <- t:
+		m.wrote = true
 	case <-m.ctx.Done():
 		return infrastructure("batch", context.Cause(m.ctx))
 	}

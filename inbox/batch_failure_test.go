@@ -91,10 +91,8 @@ func (r *batchRig) failsAlone(kind string, position int, fail effect) {
 
 func TestALostRaceIsRunAgainAlone(t *testing.T) {
 	forDrivers(t, func(t *testing.T, driver string) {
-		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 4})
-		for n, state := range []string{"40P01", "40001", "55P03"} {
-			_, err := r.db.Exec("truncate effect, millrace.inbox")
-			require.NoError(t, err)
+		for _, state := range []string{"40P01", "40001", "55P03"} {
+			r := newBatchRig(t, driver, inbox.BatchConfig{Size: 4})
 			var lost atomic.Int32
 			results := r.together(some(4), func(ctx context.Context, tx *sql.Tx, place int) error {
 				if place != 2 || lost.Add(1) > 1 {
@@ -109,7 +107,7 @@ func TestALostRaceIsRunAgainAlone(t *testing.T) {
 			require.Equal(testkit.Promise(t), 4, r.effects())
 			require.Equal(t, 4, r.rows())
 			require.Equal(t, 2, r.transactions())
-			require.EqualValues(t, n+1, r.fallbacks.Load())
+			require.EqualValues(t, 1, r.fallbacks.Load())
 		}
 	})
 }

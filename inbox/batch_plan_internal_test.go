@@ -16,6 +16,6 @@ func TestThePlannerKnowsTheSizeOfABatch(t *testing.T) {
 	array := func(element string) string { return "{" + strings.Repeat(element+",", 46) + element + "}" }
 	ones := array("1")
 	plan := testkit.Scan[string](t, testkit.Migrated(t), "explain (format json) "+postgres.Statement(markBatchSQL, DefaultSchema),
-		"1s", "1s", "billing", ones, ones, ones, ones, ones, array("-infinity"), ones, ones, 1000)
+		"1s", "1s", "billing", ones, ones, ones, ones, ones, array("-infinity"), ones, ones, 1000, true)
 	require.Contains(t, plan, `"Plan Rows": 47,`)
 }

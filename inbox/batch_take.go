@@ -33,21 +33,27 @@ func (t *sharedTx) take(members []*member) (taken []*member, err error) {
 	}
 	limits := t.limits
 	limits.LockTimeout = min(limits.LockTimeout, batchLockTimeout)
-	var count int
-	count, t.xid, err = t.store.insertAll(t.ctx, t.tx, events, limits, effectLock)
-	if err != nil || count == len(members) {
+	rows, err := t.store.insertAll(t.ctx, t.tx, events, limits, effectLock)
+	t.xid, t.startFor = rows.xid, min(batchTime, time.Duration(rows.deadlockMS)*time.Millisecond/2)
+	if err != nil || rows.count == len(members) {
 		return members, err
 	}
 	return t.tell(members, ids)
 }
 
-// insertAll inserts the rows of one consumer's events. It returns their number and the transaction's id. Later statements wait for a
-// lock for effectLock milliseconds.
-func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limits Limits, effectLock int64) (count int, xid string, err error) {
+// inserted is the result of mark_batch.sql.
+type inserted struct {
+	count      int
+	xid        string // of the transaction
+	deadlockMS int64  // the session's deadlock_timeout
+}
+
+// insertAll inserts the rows of one consumer's events. Later statements wait for a lock for at most effectLock milliseconds.
+func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limits Limits, effectLock int64) (rows inserted, err error) {
 	n := len(events)
 	ids, topics, times := make([]string, n), make([]string, n), make([]string, n)
 	attempts, partitions, offsets := make([]int64, n), make([]int64, n), make([]int64, n)
-	hashes, keys := make(pq.ByteaArray, n), make(pq.ByteaArray, n)
+	hashes, keys, sums := make(pq.ByteaArray, n), make(pq.ByteaArray, n), make([][2][sha256.Size]byte, n)
 	for i, e := range events {
 		ids[i], topics[i], attempts[i] = e.ID, e.Delivery.Topic, int64(e.attempts())
 		partitions[i], offsets[i], times[i] = -1, -1, "-infinity"
@@ -57,32 +63,36 @@ func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limi
 				times[i] = e.Delivery.Timestamp.Format(time.RFC3339Nano)
 			}
 		}
-		hash := sha256.Sum256(e.Payload)
-		hashes[i], keys[i] = hash[:], append([]byte{}, e.keyHash()...)
+		sums[i][0] = sha256.Sum256(e.Payload)
+		hashes[i], keys[i] = sums[i][0][:], sums[i][1][:0]
+		if e.Delivery.Key != nil {
+			sums[i][1] = sha256.Sum256(e.Delivery.Key)
+			keys[i] = sums[i][1][:]
+		}
 	}
 	err = tx.QueryRowContext(ctx, s.query(markBatchSQL), postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout),
 		events[0].Consumer, pq.Array(ids), pq.Array(attempts), pq.Array(topics), pq.Array(partitions), pq.Array(offsets),
-		pq.Array(times), hashes, keys, effectLock).Scan(&count, &xid, new(string))
-	return count, xid, err
+		pq.Array(times), hashes, keys, effectLock, n > 1).Scan(&rows.count, &rows.xid, &rows.deadlockMS, new(string))
+	return rows, err
+}
+
+// rowsOf returns the ids that have a row, and for each whether this transaction has inserted it.
+func (t *sharedTx) rowsOf(ctx context.Context, on postgres.Executor, consumer string, ids []string) (map[string]bool, error) {
+	found := map[string]bool{}
+	err := postgres.Each(ctx, on, t.store.query(takenBatchSQL), []any{consumer, pq.Array(ids), t.xid}, func(scan postgres.Scan) error {
+		var id string
+		var mine bool
+		err := scan(&id, &mine)
+		found[id] = mine
+		return err
+	})
+	return found, err
 }
 
 // tell sorts the members into taken, duplicate and blocked, after the insert has skipped some of them.
 func (t *sharedTx) tell(members []*member, ids []string) (taken []*member, err error) {
-	rows, err := t.tx.QueryContext(t.ctx, t.store.query(takenBatchSQL), members[0].event.Consumer, pq.Array(ids), t.xid)
+	found, err := t.rowsOf(t.ctx, t.tx, members[0].event.Consumer, ids)
 	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
-	found := map[string]bool{}
-	for rows.Next() {
-		var id string
-		var mine bool
-		if err := rows.Scan(&id, &mine); err != nil {
-			return nil, err
-		}
-		found[id] = mine
-	}
-	if err := rows.Err(); err != nil {
 		return nil, err
 	}
 	var duplicates []*member

@@ -269,7 +269,7 @@ func TestTheTimeLimitsOfABatchAreThoseOfOneEvent(t *testing.T) {
 		for _, done := range results {
 			require.Equal(t, result{outcome: inbox.Applied}, done)
 		}
-		require.Equal(t, []string{"20s 1s", "20s 1s"}, shown)
+		require.Equal(t, []string{"20s 50ms", "20s 50ms"}, shown)
 		var left string
 		require.NoError(t, r.pool.QueryRow(show).Scan(&left))
 		require.Equal(t, "0 0", left)

@@ -5,18 +5,18 @@ import (
 	"database/sql"
 	_ "embed"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/failure"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
 const (
-	// batchTime is the time after which a shared transaction starts no more effects.
+	// batchTime is the time after which a shared transaction starts no more effects. Half of deadlock_timeout applies if that is
+	// less. A transaction that waits for the batch looks for a deadlock after deadlock_timeout, and would become the victim.
 	batchTime = time.Second
 	// batchLockTimeout limits the wait for another transaction that handles one of the events. It is short because all members wait.
 	batchLockTimeout = 100 * time.Millisecond
@@ -31,36 +31,35 @@ var (
 	//go:embed sql/unmark_batch.sql
 	unmarkBatchSQL string
 
-	errUnwound = errors.New("the effect panicked or ended its goroutine")
 	errEnded   = errors.New("an effect has ended the transaction")
 	errNoTime  = errors.New("the shared transaction was open for too long")
+	errGaveWay = errors.New("another effect of the batch lost a race for a lock")
 	errSpoilt  = errors.New("an effect failed in a transaction without savepoints")
 )
 
 // sharedTx is one transaction of a Batch.
 type sharedTx struct {
-	store      *Store
-	limits     Limits
-	savepoints bool // each effect has a savepoint, so a failure undoes only that effect
-	applied    bool // an effect has succeeded, and later effects see its settings
-	committing bool // until then, ErrOutcomeUnknown can only be about another transaction that an effect ran
+	effectTx
+	savepoints bool          // each effect has a savepoint, so a failure undoes only that effect
+	xid        string        // as it was when the transaction took its events
+	startFor   time.Duration // how long it starts effects
+	queues     []*queue      // of effects without a savepoint
 
-	ctx      context.Context //nolint:containedctx // the transaction's own; ends with it
-	cancel   context.CancelFunc
-	slot     slot
-	tx       *sql.Tx
-	held     *postgres.Held
-	endTx    func()
-	xid      string
-	queues   []*queue // of effects without a savepoint
-	lifetime *time.Timer
+	applied    bool // an effect has succeeded, and later effects see its settings
+	inserting  bool // the queues are being emptied
+	committing bool // until then, ErrOutcomeUnknown can only be about another transaction that an effect ran
+	lostRace   bool
+
+	culprit *member // the effect that has ended the transaction, if that is known
+	escaped bool    // a statement has shown that the session left the transaction
+	unsafe  bool    // an effect has committed, or has rolled back in SQL
 }
 
 // handle runs the transaction and sets each member's outcome or error. A member with neither falls back to Store.Once. The
 // returned error is the reason for that, unless the member has its own reason.
 func (t *sharedTx) handle(members []*member) error {
 	for _, m := range members {
-		m.begun, m.left = false, false
+		m.begun, m.wrote, m.later = false, false, nil
 	}
 	if t.limits.IdleTimeout == 0 {
 		for _, m := range members {
@@ -68,16 +67,16 @@ func (t *sharedTx) handle(members []*member) error {
 		}
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
-	defer t.cancel()
 	err := t.share(members)
-	if t.tx != nil {
-		t.endTx()
-	}
-	t.slot.release()
+	t.end()
 	if err == nil {
 		return nil
 	}
+	t.lostRace = t.lostRace || failure.LostRace(err)
 	for _, m := range members { // only an effect's own failure outlasts the transaction
+		if m.salvaged {
+			continue
+		}
 		m.outcome = 0
 		if !m.begun {
 			m.err = nil
@@ -89,14 +88,11 @@ func (t *sharedTx) handle(members []*member) error {
 	return err
 }
 
-func (t *sharedTx) share(members []*member) (err error) {
+func (t *sharedTx) share(members []*member) error {
 	detach := t.endWithout(members)
 	defer detach()
-	if t.slot, err = t.store.pool.acquire(t.ctx, t.store.db); err != nil {
+	if err := t.begin(); err != nil {
 		return err
-	}
-	if t.tx, t.held, t.endTx, err = postgres.Hold(t.ctx, t.store.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted}); err != nil {
-		return infrastructure("batch: begin", err)
 	}
 	taken, err := t.take(members)
 	if err != nil {
@@ -105,53 +101,58 @@ func (t *sharedTx) share(members []*member) (err error) {
 	if !detach() {
 		return infrastructure("batch: take events", context.Canceled)
 	}
-	t.lifetime = time.AfterFunc(t.limits.IdleTimeout+postgres.SettleTimeout, t.cancel)
-	defer t.lifetime.Stop()
+	t.extend(t.limits.IdleTimeout)
 	err = t.apply(taken)
 	t.held.Release()
 	if err == nil {
-		err = t.check(len(taken))
+		err = t.commit(taken)
 	}
-	if err == nil {
-		err = t.insertQueued()
+	if err != nil && (!t.committing || t.unsafe) {
+		return t.abandon(taken, err)
 	}
-	if err != nil {
-		if t.endedByEffect(err) || errors.Is(err, errEnded) {
-			_ = t.tx.Rollback() // giveBack may need this connection
-			err = errors.Join(err, t.giveBack(taken))
-		}
+	return err
+}
+
+// commit ends a transaction whose effects have all run.
+func (t *sharedTx) commit(taken []*member) error {
+	if err := t.check(taken); err != nil {
 		return err
 	}
-	if err := t.undo(t.ctx, t.tx, taken); err != nil {
+	if err := t.insertQueued(); err != nil {
+		return err
+	}
+	unhandled := func(m *member) bool { return m.outcome != Applied }
+	if err := t.undo(t.ctx, t.tx, taken, unhandled); err != nil {
 		return infrastructure("batch: give events back", err)
 	}
 	if t.ctx.Err() != nil { // here it is certain that no COMMIT was sent; after Commit it is not
 		return infrastructure("batch: commit", context.Canceled)
 	}
 	t.committing = true
-	if err := t.tx.Commit(); err != nil {
-		err = notCommitted(err)
-		if !t.savepoints && !IsInfrastructure(err) {
-			return errSpoilt
-		}
-		return err
+	err := t.tx.Commit()
+	if err == nil || t.unsafe && postgres.NoTransaction(err) {
+		return nil
 	}
-	return nil
+	err = failure.Judge(notCommitted(err)).Explain(commitError(err))
+	if !t.savepoints && !IsInfrastructure(err) {
+		return errSpoilt
+	}
+	return err
 }
 
 // check detects an effect that ended the transaction or ignored an error. With savepoints, releasing the savepoint detects both.
-func (t *sharedTx) check(taken int) error {
-	if t.savepoints || taken == 0 {
+func (t *sharedTx) check(taken []*member) error {
+	if t.savepoints || len(taken) == 0 {
 		return nil
 	}
 	var xid sql.NullString
 	err := t.tx.QueryRowContext(t.ctx, checkSQL).Scan(&xid)
-	switch state := postgres.State(err); {
+	switch {
 	case err == nil && xid.String == t.xid:
 		return nil
 	case err == nil:
-		return infrastructure("batch: check transaction", errEnded)
-	case state == postgres.InFailedTransaction:
+		return t.continueAfterCommit(taken)
+	case failure.IgnoredError(err):
 		return errSpoilt
 	}
 	return infrastructure("batch: check transaction", err)
@@ -162,10 +163,12 @@ func (t *sharedTx) check(taken int) error {
 func (t *sharedTx) insertQueued() error {
 	ctx, cancel := context.WithTimeout(t.ctx, insertTime)
 	defer cancel()
+	t.inserting = true
 	if err := insertQueued(ctx, t.tx, t.queues); err != nil {
+		t.lostRace = failure.LostRace(err)
 		return errSpoilt
 	}
-	t.lifetime.Reset(postgres.SettleTimeout)
+	t.extend(0)
 	return nil
 }
 
@@ -207,8 +210,11 @@ func (t *sharedTx) apply(taken []*member) error {
 		case m.ctx.Err() != nil:
 			m.err = infrastructure("batch", context.Cause(m.ctx))
 			continue
-		case time.Since(start) > batchTime:
+		case time.Since(start) > t.startFor:
 			m.reason = errNoTime
+			continue
+		case t.lostRace: // the rival waits for the locks of the earlier effects
+			m.reason = errGaveWay
 			continue
 		}
 		if err := t.effect(m); err != nil {
@@ -220,85 +226,94 @@ func (t *sharedTx) apply(taken []*member) error {
 
 // effect runs the effect of one member. An error means that the transaction is over.
 func (t *sharedTx) effect(m *member) error {
-	allowed := t.limits.handlerTime(m.ctx)
-	waited := allowed < m.due/2
-	t.lifetime.Reset(max(m.due, t.limits.IdleTimeout) + postgres.SettleTimeout)
-	run, ctx, done := t.store.newEffectRun(m.ctx, m.event.Consumer, t.tx, t.held, allowed)
-	later := &run.later
-	defer done()
+	run := t.newRun(m.ctx, m.event.Consumer, m.due)
+	defer func() { run.done() }()
 	m.begun = true
-	left, err := later.close(m.takeTurn(t.ctx, turn{ctx: &run.witness, tx: t.tx}))
-	err = t.slot.explain(&run.witness, err, allowed)
-	waited = waited || t.store.timedOutInSilence(ctx, err)
-	if !t.savepoints {
-		t.queues, m.left = append(t.queues, later), left
-		return t.unprotected(ctx, m, err, waited)
+	queued, err := t.returned(run, m.takeTurn(t.ctx, turn{ctx: &run.witness, tx: t.tx}))
+	if t.idle || (t.held == nil || t.ctx.Err() != nil) && postgres.Done(t.tx) {
+		t.culprit = m
 	}
-	if err == nil && left {
-		var stop context.CancelFunc
-		ctx, stop = settling(ctx, t.ctx, t.lifetime)
-		defer stop()
-		err = insertQueued(ctx, t.tx, []*queue{later})
+	if t.savepoints {
+		return t.protected(m, run, queued, err)
 	}
+	t.queues, m.later = append(t.queues, &run.later), &run.later
 	if err == nil {
-		_, err = t.tx.ExecContext(t.ctx, nextSavepointSQL)
-		if err == nil {
-			m.outcome, t.applied = Applied, true
-			return nil
-		}
-		if postgres.State(err) != postgres.InFailedTransaction {
-			return infrastructure("batch: release savepoint", err)
-		}
-		err = fmt.Errorf("inbox: the handler ignored an error of a statement: %w", err)
+		m.outcome = Applied
+	} else {
+		t.judge(m, run, err, failure.Unprotected, failure.Usable)
 	}
-	_, lost := t.tx.ExecContext(t.ctx, rollbackToSQL)
-	own := errors.Is(err, errUnwound) || ctx.Err() != nil && !waited
-	if own || lost == nil && !t.applied && !lostRace(err) && !needsAttribution(err) {
-		m.err = rolledBack(ctx, lost, err, waited)
-	} else { // the cause may be the connection, a lock of this batch or a setting of an earlier effect
-		m.reason = err
-	}
-	if lost != nil {
-		return infrastructure("batch: roll back to savepoint", lost)
+	switch {
+	case t.culprit != nil:
+		return infrastructure("batch", errEnded)
+	case err != nil:
+		return errSpoilt
 	}
 	return nil
 }
 
-// unprotected judges the result of an effect that ran without a savepoint. An earlier effect may have caused the error, by
-// ignoring an error or ending the transaction. So even a permanent error only leads to another run. Only a panic or a timeout
-// counts against this effect at once.
-func (t *sharedTx) unprotected(ctx context.Context, m *member, err error, waited bool) error {
+// protected keeps or undoes an effect that ran after a savepoint.
+func (t *sharedTx) protected(m *member, run *effectRun, queued bool, err error) error {
+	if err == nil && queued {
+		err = t.insertRowsOf(run)
+	}
+	if err == nil {
+		if _, err = t.tx.ExecContext(t.ctx, nextSavepointSQL); !failure.IgnoredError(err) {
+			if err == nil || t.culprit != nil || postgres.State(err) == postgres.NoActiveTransaction {
+				m.outcome, t.applied = Applied, true
+			}
+			return t.lostSavepoint(m, "release savepoint", err)
+		}
+		err = failure.Ignored.Explain(err)
+	}
+	company, state := failure.First, failure.Usable
+	if t.applied {
+		company = failure.Behind
+	}
+	_, lost := t.tx.ExecContext(t.ctx, rollbackToSQL)
 	switch {
-	case err == nil:
-		m.outcome = Applied
+	case lost == nil:
+		m.wrote = false
+	case errors.Is(lost, sql.ErrTxDone):
+		state = failure.Ended
+	default:
+		state = failure.Lost
+	}
+	t.judge(m, run, err, company, state)
+	return t.lostSavepoint(m, "roll back to savepoint", lost)
+}
+
+// lostSavepoint takes the result of a statement about m's savepoint. If the savepoint is gone, m has ended the transaction.
+func (t *sharedTx) lostSavepoint(m *member, doing string, err error) error {
+	if err == nil {
 		return nil
-	case errors.Is(err, errUnwound), ctx.Err() != nil && !waited:
-		m.err = rolledBack(ctx, nil, err, waited)
-	case lostRace(err): // the others do not wait for that lock again
+	}
+	if state := postgres.State(err); state == postgres.NoActiveTransaction || state == postgres.InvalidSavepoint {
+		t.culprit, t.escaped = m, true
+	}
+	return infrastructure("batch: "+doing, err)
+}
+
+// judge decides what becomes of a member whose effect has failed.
+func (t *sharedTx) judge(m *member, run *effectRun, err error, company failure.Company, state failure.TxState) {
+	f, err := t.observe(run, err)
+	f.Company, f.Tx = company, state
+	f.Excused = f.Excused || t.store.timedOutInSilence(run.ctx, err)
+	t.lostRace = t.lostRace || failure.LostRace(err)
+	switch verdict := failure.Judge(f); verdict {
+	case failure.Again:
+		m.begun = false
+	case failure.AgainAlone:
 		m.begun, m.reason = false, err
 	default:
-		m.begun = false
+		m.err = verdict.Explain(err)
 	}
-	if t.endedByEffect(err) {
-		return infrastructure("batch", err)
-	}
-	return errSpoilt
 }
 
-// lostRace reports whether err is a conflict with another transaction. Locks of the effect's own batch may have caused it.
-func lostRace(err error) bool {
-	switch postgres.State(err) {
-	case postgres.SerializationFailure, postgres.Deadlock, postgres.LockNotAvailable:
-		return !event.IsPermanent(err)
-	}
-	return false
-}
-
-// undo removes the rows of the taken events that did not take effect.
-func (t *sharedTx) undo(ctx context.Context, on postgres.Executor, taken []*member) error {
+// undo removes the rows of the chosen events.
+func (t *sharedTx) undo(ctx context.Context, on postgres.Executor, taken []*member, chosen func(*member) bool) error {
 	var ids []string
 	for _, m := range taken {
-		if m.outcome != Applied {
+		if chosen(m) {
 			ids = append(ids, m.event.ID)
 		}
 	}
@@ -307,25 +322,4 @@ func (t *sharedTx) undo(ctx context.Context, on postgres.Executor, taken []*memb
 	}
 	_, err := postgres.Exec(ctx, on, t.store.query(unmarkBatchSQL), taken[0].event.Consumer, pq.Array(ids), t.xid)
 	return err
-}
-
-// endedByEffect reports whether an effect committed or rolled back, against the rules. After such a commit, later events have an
-// inbox row but no effect, and earlier events lack their queued rows.
-func (t *sharedTx) endedByEffect(err error) bool {
-	state := postgres.State(err)
-	return t.ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || state == postgres.NoActiveTransaction)
-}
-
-// giveBack deletes the inbox rows that an effect committed for unfinished events, so those events can be handled again.
-func (t *sharedTx) giveBack(taken []*member) error {
-	ctx, cancel := context.WithTimeout(context.Background(), postgres.SettleTimeout)
-	defer cancel()
-	var unhandled []*member
-	for _, m := range taken {
-		if !m.begun || m.left {
-			m.outcome = 0
-			unhandled = append(unhandled, m)
-		}
-	}
-	return t.undo(ctx, t.store.db, unhandled)
 }

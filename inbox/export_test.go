@@ -1,7 +1,11 @@
 package inbox
 
+import "github.com/millrace-go/millrace/internal/failure"
+
 var (
 	EncodeHeaders = encodeHeaders
 	DecodeHeaders = decodeHeaders
-	NotCommitted  = notCommitted
 )
+
+// NotCommitted returns what Once returns after this error of COMMIT.
+func NotCommitted(err error) error { return failure.Judge(notCommitted(err)).Explain(commitError(err)) }

@@ -26,8 +26,6 @@ var (
 	markSQL string
 	//go:embed sql/mark_plain.sql
 	markPlainSQL string
-	//go:embed sql/take.sql
-	takeSQL string
 	//go:embed sql/duplicate.sql
 	duplicateSQL string
 	//go:embed sql/known.sql
@@ -38,9 +36,13 @@ var (
 // despite redeliveries, crashes and takeovers. Once records duplicates and mismatches without running effect. When a parked event
 // takes effect, the same transaction makes the next event of its key due.
 //
-// The effect must neither commit nor roll back. Its context carries the transaction (event.TxFromContext) and ends with ctx or at
-// the time limit. An error, a panic or runtime.Goexit rolls the transaction back. After a successful effect, Once commits even if
-// ctx has ended.
+// The effect's context carries the transaction (event.TxFromContext) and ends with ctx or at the time limit. An error, a panic or
+// runtime.Goexit rolls the transaction back. After a successful effect, Once commits even if ctx has ended. Above read committed,
+// Once runs the effect again after a serialization failure, up to ten times.
+//
+// The effect must neither commit nor roll back. If it commits, the event counts as handled, whatever the effect returns. If it ends
+// the transaction with the statement ROLLBACK, Once stores the event as a dead letter, because later statements commit by
+// themselves. Both cases are logged, and their errors are permanent.
 //
 // Until ctx ends, Once waits for a connection and for any transaction that handles the same event. The effect's time limit starts
 // after that wait. If the pool has a limit (SetMaxOpenConns), the effects of all its Stores leave two connections free, or one in a
@@ -58,33 +60,36 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 		return 0, fmt.Errorf("inbox: %w", err)
 	}
 	limits.setDefaults()
-	due := limits.handlerTime(ctx)
-	if limits.IdleTimeout == 0 {
-		limits.IdleTimeout = due + idleMargin
-	}
 	e, err := s.recognize(ctx, e)
 	if err != nil {
 		return 0, err
 	}
+	due := limits.handlerTime(ctx)
+	for repeats := 0; ; repeats++ {
+		outcome, err := s.attempt(ctx, e, limits, effect)
+		if !s.isolation.repeats(err, repeats) || limits.handlerTime(ctx) < due/2 || !pauseBefore(ctx, repeats) {
+			return outcome, err
+		}
+	}
+}
 
+// attempt handles an event in one transaction of its own.
+func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func(ctx context.Context, tx *sql.Tx) error) (Outcome, error) {
+	due := limits.handlerTime(ctx)
+	if limits.IdleTimeout == 0 {
+		limits.IdleTimeout = due + idleMargin
+	}
 	// The transaction must outlive ctx to commit during a shutdown. Until the event is taken, ctx still cancels it, so a shutdown
 	// never waits for a connection or a lock. After that, the transaction has its own time limit.
-	txCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel()
-	detach := context.AfterFunc(ctx, cancel)
+	t := soleTx{effectTx: effectTx{store: s, limits: limits}, event: &e}
+	t.ctx, t.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	defer t.end()
+	detach := context.AfterFunc(ctx, t.cancel)
 	defer detach()
-	slot, err := s.pool.acquire(txCtx, s.db)
-	if err != nil {
+	if err := t.begin(); err != nil {
 		return 0, err
 	}
-	defer slot.release()
-	tx, held, endTx, err := postgres.Hold(txCtx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return 0, infrastructure("begin", err)
-	}
-	defer endTx()
-
-	taken, key, role, err := s.take(txCtx, tx, e, limits, due)
+	taken, err := t.take(due)
 	if err != nil && e.idRefused(err) {
 		return 0, event.Permanent(fmt.Errorf("inbox: the database's encoding cannot store the event_id: %w", err))
 	}
@@ -92,43 +97,13 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 		return 0, infrastructure("take event", err)
 	}
 	if !taken {
-		return s.disposed(txCtx, tx, e)
+		return s.disposed(t.ctx, t.tx, e)
 	}
 	if !detach() {
 		return 0, infrastructure("take event", context.Cause(ctx))
 	}
-
-	allowed := limits.handlerTime(ctx)
-	limit := time.AfterFunc(max(due, limits.IdleTimeout)+postgres.SettleTimeout, cancel)
-	defer limit.Stop()
-	run, effectCtx, done := s.newEffectRun(ctx, e.Consumer, tx, held, allowed)
-	defer done()
-	left, err := run.later.close(effect(&run.witness, tx))
-	held.Release()
-	if err == nil && left {
-		var stop context.CancelFunc
-		effectCtx, stop = settling(effectCtx, txCtx, limit)
-		defer stop()
-		err = insertQueued(effectCtx, tx, []*queue{&run.later})
-	}
-	rollsBack := err != nil
-	defer context.AfterFunc(ctx, func() { // a silent database must not delay a shutdown or a retry
-		if rollsBack || errors.Is(ctx.Err(), context.Canceled) {
-			time.AfterFunc(postgres.LastWords, cancel)
-		}
-	})()
-	if err != nil {
-		err = attribute(txCtx, tx, slot.explain(&run.witness, err, allowed))
-		return 0, s.failed(effectCtx, tx.Rollback(), err, allowed < due/2)
-	}
-	if txCtx.Err() != nil { // here it is certain that no COMMIT was sent; after Commit it is not
-		return 0, rolledBack(effectCtx, tx.Rollback(), sql.ErrTxDone, allowed < due/2)
-	}
-	if err := s.releaseAs(txCtx, tx, role, key); err != nil {
-		return 0, notReleased(tx.Rollback(), err)
-	}
-	if err := tx.Commit(); err != nil {
-		return 0, notCommitted(err)
+	if err := t.apply(ctx, due, effect); err != nil {
+		return 0, err
 	}
 	return Applied, nil
 }
@@ -149,30 +124,6 @@ const (
 	NotBlocked
 )
 
-// take inserts the event's row, or changes a parked or returned event's row to done. For a parked row it also returns the key to
-// release later, and the database role to release it with. The effect may take due.
-func (s *Store) take(ctx context.Context, tx *sql.Tx, e Event, limits Limits, due time.Duration) (taken bool, key recordKey, role string, err error) {
-	var returned []byte
-	if !e.Replayed {
-		taken, err = s.insert(ctx, tx, e, limits, due)
-		if taken || err != nil || !e.Returned.Own {
-			return taken, recordKey{}, "", err
-		}
-		hash := sha256.Sum256(e.Payload)
-		returned = hash[:]
-	}
-	key.consumer = e.Consumer
-	err = tx.QueryRowContext(ctx, s.query(takeSQL), postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout),
-		e.Consumer, e.ID, e.attempts(), e.Claim, limits.effectLock(due), nullable(returned)).Scan(&key.topic, &key.hash, &role, new(string))
-	if errors.Is(err, sql.ErrNoRows) {
-		return false, recordKey{}, "", nil
-	}
-	if !e.Replayed { // a dead letter blocks no key
-		key = recordKey{}
-	}
-	return err == nil, key, role, err
-}
-
 // skipsAfterMiss is how many events go straight to mark.sql after mark_plain.sql has inserted nothing. Otherwise every duplicate, and
 // every event in a session with its own settings, would need both statements.
 const skipsAfterMiss = 1000
@@ -181,20 +132,20 @@ const skipsAfterMiss = 1000
 func (s *Store) insert(ctx context.Context, tx *sql.Tx, e Event, limits Limits, due time.Duration) (bool, error) {
 	effectLock := limits.effectLock(due)
 	if s.noPrepare {
-		n, _, err := s.insertAll(ctx, tx, []*Event{new(e)}, limits, effectLock)
-		return n == 1, err
+		rows, err := s.insertAll(ctx, tx, []*Event{new(e)}, limits, effectLock)
+		return rows.count == 1, err
 	}
 	hash := sha256.Sum256(e.Payload)
 	args := slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], nullable(e.keyHash())})
 	limit := "set local idle_in_transaction_session_timeout = '" + postgres.Milliseconds(limits.IdleTimeout) +
 		"'; set local lock_timeout = '" + postgres.Milliseconds(limits.LockTimeout) + "';"
 	if effectLock == limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0 { // only mark.sql gives the effect its own lock limit
-		if n, err := postgres.Affected(s.markPlain.begin(ctx, tx, limit, args...)); n == 1 || err != nil {
+		if n, err := postgres.Affected(s.markPlain.begin(ctx, tx, s.isolation, limit, args...)); n == 1 || err != nil {
 			return n == 1, err
 		}
 		s.skipPlain.Store(skipsAfterMiss)
 	}
-	n, err := postgres.Affected(s.mark.begin(ctx, tx, limit, append(args, effectLock)...))
+	n, err := postgres.Affected(s.mark.begin(ctx, tx, s.isolation, limit, append(args, effectLock)...))
 	return n == 1, err
 }
 

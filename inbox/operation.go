@@ -10,6 +10,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/failure"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -252,7 +253,7 @@ const operateTries = 5
 // race for locks, it runs again.
 func (s *Store) operate(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) (err error) {
 	for range operateTries {
-		if err = s.operateOnce(ctx, f); !lostRace(err) {
+		if err = s.operateOnce(ctx, f); !failure.LostRace(err) {
 			break
 		}
 	}

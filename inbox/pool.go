@@ -90,31 +90,11 @@ func (s slot) release() {
 	}
 }
 
-// effectRun is the state of one run of an effect, in one allocation. The effect gets witness as its context.
-type effectRun struct {
-	later   queue
-	scope   carried.Scope
-	witness postgres.Witness
-}
-
-// newEffectRun also returns the context under the witness, for the inbox's own use. It carries tx and ends after allowed.
-func (s *Store) newEffectRun(ctx context.Context, consumer string, tx *sql.Tx, held *postgres.Held, allowed time.Duration) (*effectRun, context.Context, context.CancelFunc) {
-	run := &effectRun{}
-	own := carried.Tx{SQL: tx, Queue: run.later.add}
-	if held != nil {
-		own.Conn = held
-	}
-	run.scope.Pool, run.scope.Rows, run.scope.Handler.Consumer = s.db, &run.later, consumer
-	ctx, done := context.WithTimeout(run.scope.Begin(ctx, own), allowed)
-	run.witness.Context = ctx
-	return run, ctx, done
-}
-
 // explain names the pool in the error of an effect that timed out while it waited for a connection. The attempt does not count, and
 // the number of slots is halved. With a single slot the attempt counts, or the event could be delivered for ever.
-func (s slot) explain(effect *postgres.Witness, err error, allowed time.Duration) error {
-	if s.pool == nil || err == nil || !errors.Is(effect.Context.Err(), context.DeadlineExceeded) {
-		return err
+func (s slot) explain(effect *postgres.Witness, err error, allowed time.Duration) (starved bool, _ error) {
+	if s.pool == nil || !errors.Is(effect.Context.Err(), context.DeadlineExceeded) {
+		return false, err
 	}
 	advice := "the pool had no free connection: use the handler's transaction, or raise "
 	switch stats := s.db.Stats(); {
@@ -123,13 +103,12 @@ func (s slot) explain(effect *postgres.Witness, err error, allowed time.Duration
 	case effect.WaitedForSQL(err) && stats.WaitDuration-s.waited > allowed/2: // a short wait, or one for another sql.DB, is no excuse
 		advice += fmt.Sprintf("SetMaxOpenConns from %d", stats.MaxOpenConnections)
 	default:
-		return err
+		return false, err
 	}
-	if s.of == 1 {
-		return fmt.Errorf("%s: %w", advice, err)
+	if s.of > 1 {
+		s.pool.reduce(s.of/2, time.Now().Add(reducedFor*allowed))
 	}
-	s.pool.reduce(s.of/2, time.Now().Add(reducedFor*allowed))
-	return infrastructure(advice, err)
+	return s.of > 1, fmt.Errorf("%s: %w", advice, err)
 }
 
 // reduce never weakens a reduction that is in force.

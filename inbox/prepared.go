@@ -41,10 +41,10 @@ func newPrepared(statement string) prepared {
 	return prepared{prepare: "prepare " + name + " as " + statement + ";", execute: "execute " + name}
 }
 
-// begin executes settings and then the statement, in a read committed transaction that has written nothing. If the session lacks the
+// begin executes settings and then the statement, in a transaction at level that has written nothing. If the session lacks the
 // statement, begin restarts the transaction and prepares it. The driver does not notice the restart. ROLLBACK AND CHAIN would not
 // work here, because it would use the session's default isolation.
-func (p prepared) begin(ctx context.Context, tx *sql.Tx, settings string, args ...any) (sql.Result, error) {
+func (p prepared) begin(ctx context.Context, tx *sql.Tx, level Isolation, settings string, args ...any) (sql.Result, error) {
 	literals := make([]string, len(args))
 	for n, arg := range args {
 		var err error
@@ -55,7 +55,7 @@ func (p prepared) begin(ctx context.Context, tx *sql.Tx, settings string, args .
 	execute := p.execute + "(" + strings.Join(literals, ", ") + ")"
 	result, err := tx.ExecContext(ctx, settings+execute)
 	if postgres.State(err) == postgres.UndefinedStatement {
-		begin := "begin isolation level read committed"
+		begin := level.begin()
 		if errors.As(err, new(*pq.Error)) { // lib/pq asks for READ WRITE; other drivers use the session's default
 			begin += " read write"
 		}

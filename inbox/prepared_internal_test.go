@@ -39,7 +39,7 @@ func TestBytesAndExtremeNumbersReachAPreparedStatement(t *testing.T) {
 			for _, blob := range [][]byte{{}, []byte("text"), {0, 255, '\'', '\\'}} {
 				tx, err := db.BeginTx(t.Context(), nil)
 				require.NoError(t, err)
-				_, err = keep.begin(t.Context(), tx, "", blob, int32(math.MinInt32), math.MaxInt32, int64(math.MinInt64), int64(math.MaxInt64))
+				_, err = keep.begin(t.Context(), tx, ReadCommitted, "", blob, int32(math.MinInt32), math.MaxInt32, int64(math.MinInt64), int64(math.MaxInt64))
 				require.NoError(t, err, "%s, %s", driver, setting)
 				var kept string
 				require.NoError(t, tx.QueryRowContext(t.Context(), "show test.kept").Scan(&kept))
@@ -94,7 +94,7 @@ func TestPreparedStatementsSurviveTheSessionsThatForgetThem(t *testing.T) {
 				exec("set default_transaction_isolation = 'serializable'")
 				tx, err := db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 				require.NoError(t, err)
-				result, err := insert.begin(t.Context(), tx, "set local lock_timeout = '7s';", n)
+				result, err := insert.begin(t.Context(), tx, ReadCommitted, "set local lock_timeout = '7s';", n)
 				require.NoError(t, err, before)
 				rows, err := result.RowsAffected()
 				require.NoError(t, err)
@@ -116,7 +116,7 @@ func TestASessionWithHalfAPairFailsOnlyOnce(t *testing.T) {
 	run := func(p prepared) error {
 		tx, err := db.BeginTx(t.Context(), nil)
 		require.NoError(t, err)
-		_, err = p.begin(t.Context(), tx, "", 1)
+		_, err = p.begin(t.Context(), tx, ReadCommitted, "", 1)
 		require.NoError(t, tx.Rollback())
 		return err
 	}
@@ -141,7 +141,7 @@ func TestTheFirstTransactionOfASessionMayWriteWhereTheNextMay(t *testing.T) {
 			for n := range 2 {
 				tx, err := db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 				require.NoError(t, err)
-				_, err = nothing.begin(t.Context(), tx, "", n)
+				_, err = nothing.begin(t.Context(), tx, ReadCommitted, "", n)
 				require.NoError(t, err)
 				var readOnly string
 				require.NoError(t, tx.QueryRowContext(t.Context(), "show transaction_read_only").Scan(&readOnly))
@@ -158,11 +158,11 @@ func TestAnErrorOfAPreparedStatementIsItsOwn(t *testing.T) {
 	for range 2 { // without it, and with it
 		tx, err := db.BeginTx(t.Context(), nil)
 		require.NoError(t, err)
-		_, err = divide.begin(t.Context(), tx, "", 0)
+		_, err = divide.begin(t.Context(), tx, ReadCommitted, "", 0)
 		state := postgres.State(err)
 		require.Equal(t, "22012", state)
 		require.NoError(t, tx.Rollback())
-		_, err = divide.begin(t.Context(), tx, "", "no text: \xff")
+		_, err = divide.begin(t.Context(), tx, ReadCommitted, "", "no text: \xff")
 		require.ErrorContains(t, err, "$1")
 	}
 }

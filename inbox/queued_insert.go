@@ -22,6 +22,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/millrace-go/millrace/internal/failure"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -129,17 +130,6 @@ func (q *queue) take() []any {
 	return row
 }
 
-// settling returns the context for inserting a successful effect's queued rows. The context has the effect's remaining time, at
-// least insertTime, and survives a shutdown. settling extends the transaction's lifetime to match.
-func settling(effect, transaction context.Context, lifetime *time.Timer) (context.Context, context.CancelFunc) {
-	limit := insertTime
-	if deadline, ok := effect.Deadline(); ok {
-		limit = max(limit, time.Until(deadline))
-	}
-	lifetime.Reset(limit + postgres.SettleTimeout) // the commit is still to come
-	return context.WithTimeout(transaction, limit)
-}
-
 // insertQueued inserts the rows of closed queues. The rows of one queue keep their order. The rows of one query follow the order
 // of the queues.
 func insertQueued(ctx context.Context, tx *sql.Tx, queues []*queue) error {
@@ -150,7 +140,7 @@ func insertQueued(ctx context.Context, tx *sql.Tx, queues []*queue) error {
 		}
 		_, err := tx.ExecContext(ctx, query, args...)
 		if postgres.State(err) == postgres.InFailedTransaction {
-			return fmt.Errorf("inbox: the handler ignored an error of a statement: %w", err)
+			return failure.Ignored.Explain(err)
 		}
 		if err != nil {
 			return fmt.Errorf("inbox: queued insert: %w", err)

@@ -10,6 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/failure"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -19,6 +22,8 @@ type Store struct {
 	schema     string
 	statements sync.Map // by template
 	noPrepare  bool
+	isolation  Isolation
+	logger     watermill.LoggerAdapter
 	pool       *pool
 
 	mark, markPlain prepared
@@ -35,7 +40,7 @@ func NewStore(db *sql.DB, config Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
-	s := &Store{db: db, schema: config.Schema, noPrepare: config.NoPrepare, pool: poolOf(db)}
+	s := &Store{db: db, schema: config.Schema, noPrepare: config.NoPrepare, isolation: config.Isolation, logger: config.Logger, pool: poolOf(db)}
 	s.mark, s.markPlain = newPreparedPair(s.query(markSQL), s.query(markPlainSQL))
 	return s, nil
 }
@@ -54,7 +59,7 @@ func (s *Store) query(template string) string {
 // DefaultSchema is the schema the tables are in unless Config says otherwise.
 const DefaultSchema = postgres.DefaultSchema
 
-// Config says where the inbox is.
+// Config says where the inbox is, and how a Store uses it.
 type Config struct {
 	// Schema is the schema of the tables: up to 63 lower-case letters, digits and underscores. The default is DefaultSchema.
 	Schema string
@@ -62,18 +67,29 @@ type Config struct {
 	// such as RDS Proxy. The server then plans a statement for each event, unless events share a Batch. Limits are still set for
 	// each transaction, with set_config. The default is false.
 	NoPrepare bool
+	// Isolation is the level of the transactions in which effects run. The default is ReadCommitted.
+	Isolation Isolation
+	// Logger gets an error for each event whose effect has ended its transaction. The default writes to standard error, because a
+	// part of the effect may be missing.
+	Logger watermill.LoggerAdapter
 }
 
 func (c *Config) setDefaults() {
 	if c.Schema == "" {
 		c.Schema = DefaultSchema
 	}
+	if c.Isolation == "" {
+		c.Isolation = ReadCommitted
+	}
+	if c.Logger == nil {
+		c.Logger = watermill.NewStdLogger(false, false)
+	}
 }
 
 // Validate returns an error that names every invalid field.
 func (c Config) Validate() error {
 	c.setDefaults()
-	return postgres.ValidateSchema(c.Schema)
+	return errors.Join(postgres.ValidateSchema(c.Schema), c.Isolation.validate())
 }
 
 // Limits bound one transaction, so that a frozen or lost process cannot hold an event for ever.
@@ -181,7 +197,7 @@ func commit(ctx context.Context, tx *sql.Tx) error {
 		return err
 	}
 	err := tx.Commit()
-	if err != nil && outcomeUnknown(err) {
+	if err != nil && failure.OutcomeUnknown(err) {
 		err = errors.Join(ErrOutcomeUnknown, err)
 	}
 	return err

@@ -64,6 +64,9 @@ type Dedup struct {
 	Schema string
 	// NoPrepare keeps Dedup from sending PREPARE and EXECUTE: see inbox.Config.
 	NoPrepare bool
+	// Isolation is the level of your handler's transaction. The default is read committed, with an error in the log if the
+	// database's default is stricter.
+	Isolation inbox.Isolation
 	// RequireEventID refuses records without an event_id. By default, Dedup derives an id from topic, partition, offset, timestamp
 	// and payload, if the subscriber provides them. A record that was published twice then counts as two events.
 	RequireEventID bool
@@ -125,7 +128,7 @@ func (d Dedup) batchConfig() inbox.BatchConfig {
 
 // Validate returns an error that names every invalid field.
 func (d Dedup) Validate() error {
-	errs := []error{d.batchConfig().Validate(), inbox.Config{Schema: d.Schema}.Validate()}
+	errs := []error{d.batchConfig().Validate(), inbox.Config{Schema: d.Schema, Isolation: d.Isolation}.Validate()}
 	if d.DB == nil {
 		errs = append(errs, errors.New("DB is missing"))
 	}
@@ -144,7 +147,7 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err != nil {
 		return misconfigured("Dedup", err)
 	}
-	store, err := inbox.NewStore(d.DB, inbox.Config{Schema: d.Schema, NoPrepare: d.NoPrepare})
+	store, err := inbox.NewStore(d.DB, inbox.Config{Schema: d.Schema, NoPrepare: d.NoPrepare, Isolation: d.Isolation, Logger: d.Logger})
 	if err != nil {
 		return misconfigured("Dedup", err)
 	}

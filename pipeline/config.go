@@ -59,6 +59,10 @@ type Config struct {
 	// JoinTransactions makes outbox.InTx and pgxtx.Run join the transaction of a handler. See middleware.Dedup. Default: false.
 	JoinTransactions bool
 
+	// Isolation is the level of the handlers' transactions. Default: read committed, with an error in the log if the database's
+	// default is stricter.
+	Isolation inbox.Isolation
+
 	// HandlerTimeout bounds one attempt of a handler. Default 30 s.
 	HandlerTimeout time.Duration
 
@@ -158,7 +162,7 @@ func (c Config) shared() router.Config {
 	return router.Config{
 		Schema: c.Schema, ConsumeOnly: c.ConsumeOnly, Forwarder: c.Forwarder, Tracer: c.Tracer,
 		Retry: c.Retry, Park: c.Park, MaxCrashes: c.MaxCrashes, DeadLetterTopic: c.DeadLetterTopic,
-		NoPrepare: c.NoPrepare, Batch: c.Batch,
+		NoPrepare: c.NoPrepare, Isolation: c.Isolation, Batch: c.Batch,
 		JoinTransactions: c.JoinTransactions,
 		HandlerTimeout:   c.HandlerTimeout, ReplayInterval: c.ReplayInterval, CloseTimeout: c.CloseTimeout,
 		DeriveEventIDs: c.DeriveEventIDs, InheritTenant: c.InheritTenant,

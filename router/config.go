@@ -61,6 +61,10 @@ type Config struct {
 	// JoinTransactions makes outbox.InTx and pgxtx.Run join the transaction of a handler. See middleware.Dedup. Default: false.
 	JoinTransactions bool
 
+	// Isolation is the level of the handlers' transactions. Default: read committed, with an error in the log if the database's
+	// default is stricter.
+	Isolation inbox.Isolation
+
 	// HandlerTimeout bounds one attempt of a handler. Default 30 s.
 	HandlerTimeout time.Duration
 
@@ -144,6 +148,7 @@ func (c Config) Validate() error {
 	field("Forwarder", c.Forwarder.Validate())
 	field("Retry", c.Retry.Validate())
 	field("Park", c.Park.Validate())
+	errs = append(errs, inbox.Config{Isolation: c.Isolation}.Validate())
 	field("Batch", inbox.BatchConfig{Size: c.Batch}.Validate())
 	errs = append(errs, middleware.DeadLetter{Publisher: &outbox.ContextPublisher{}, MaxCrashes: c.MaxCrashes}.Validate())
 	if c.DeadLetterTopic != "" {

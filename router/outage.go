@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/failure"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -66,7 +67,7 @@ func (o *outage) wait(ctx context.Context) error {
 
 // notice begins an outage if the error may mean that the database is unavailable.
 func (o *outage) notice(err error) {
-	if !inbox.IsInfrastructure(err) || errors.Is(err, inbox.ErrBlocked) || lostRace(err) {
+	if !inbox.IsInfrastructure(err) || errors.Is(err, inbox.ErrBlocked) || failure.LostRace(err) {
 		return
 	}
 	o.mu.Lock()
@@ -80,15 +81,6 @@ func (o *outage) notice(err error) {
 		o.over = make(chan struct{})
 		o.working.Go(o.probe)
 	}
-}
-
-// lostRace reports a conflict with another transaction, which proves that the database is available.
-func lostRace(err error) bool {
-	switch postgres.State(err) {
-	case postgres.SerializationFailure, postgres.Deadlock, postgres.LockNotAvailable:
-		return true
-	}
-	return false
 }
 
 // probe ends the outage when the database accepts writes or the router closes.

@@ -8,4 +8,4 @@ insert into {{schema}}.inbox
 select $1::text, $2::text, 'done', $3::integer, $4::text, $5::integer, $6::bigint, $7::timestamptz, $8::bytea
  where not exists (select from {{schema}}.inbox_key where consumer = $1::text and topic = $4::text and key_hash = $9::bytea)
     on conflict do nothing
-returning set_config('lock_timeout', least($10::bigint, {{lock_share}})::text, true), {{overrides}}
+returning set_config('lock_timeout', least($10::bigint, {{lock_share}})::text, true), {{handling}}, {{overrides}}

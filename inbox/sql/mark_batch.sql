@@ -2,8 +2,9 @@
 -- order, so two batches cannot deadlock. The same round trip sets two lock limits: one for this insert, one for the effects.
 -- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer. Arrays, one element per event: $4 event_ids,
 -- $5 attempts, $6 topics, $7 partitions, $8 offsets, $9 record times (-1 and -infinity for none), $10 SHA-256 of the payloads,
--- $11 SHA-256 of the record keys, empty without one. $12: the later lock limit in milliseconds.
--- Row: how many were taken, and the transaction's id.
+-- $11 SHA-256 of the record keys, empty without one. $12: the later lock limit in milliseconds. $13: whether events
+-- share the transaction. They then wait at most a twentieth of deadlock_timeout, so the batch gives way before another is the victim.
+-- Row: how many were taken, the transaction's id, and deadlock_timeout in milliseconds.
 -- Arrays are parameters of type text: pgx would take the literal of an array apart and put it together again.
 -- The planner parses each argument of unnest a second time, to count its rows. So only the short $5 goes through unnest.
 -- Index: inbox_pkey, inbox_key_pkey.
@@ -24,4 +25,6 @@ with batch as materialized (
       on conflict do nothing
   returning 1
 )
-select count(*), pg_current_xact_id()::text, set_config('lock_timeout', least($12::bigint, {{lock_share}})::text, true) from taken
+select taken, pg_current_xact_id()::text, deadlock_ms,
+       {{handling}} || set_config('lock_timeout', least($12::bigint, {{lock_share}}, case when $13::boolean then greatest(deadlock_ms / 20, 1) end)::text, true)
+  from (select (date_part('epoch', current_setting('deadlock_timeout')::interval) * 1000)::bigint as deadlock_ms, count(*) as taken from taken) as inserted

@@ -7,5 +7,5 @@ insert into {{schema}}.inbox
        (consumer, event_id, state, attempts, topic, kafka_partition, kafka_offset, record_time, payload_hash)
 select $1::text, $2::text, 'done', $3::integer, $4::text, $5::integer, $6::bigint, $7::timestamptz, $8::bytea
  where not exists (select from {{schema}}.inbox_key where consumer = $1::text and topic = $4::text and key_hash = $9::bytea)
-   and {{plain_session}}
+   and {{plain_session}} and {{handling}} = 'on'
     on conflict do nothing

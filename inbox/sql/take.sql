@@ -2,7 +2,8 @@
 -- Waits for the row lock and then checks state and claim again. It must wait, because claim.sql can lock a row without claiming it.
 -- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer, $4 event_id, $5 further attempts, $6 claim,
 -- $7 milliseconds that the effect may wait for a lock, $8 SHA-256 of a returned dead letter's payload, null for a parked event.
--- Rows: topic and key hash of the event, and the session's role, or none if it is no longer parked, under another claim or taken.
+-- Rows: topic and key hash of the event, the session's role, and whether the transaction keeps its first snapshot. None if the
+-- event is no longer parked, under another claim or taken.
 -- Index: inbox_pkey.
 with limits as materialized (
   select {{limits}}
@@ -19,4 +20,5 @@ update {{schema}}.inbox i
        payload = null, headers = null, error_class = null, first_error = null, last_error = null, stack = null, fingerprint = null
   from mine
  where i.consumer = mine.consumer and i.event_id = mine.event_id
-returning i.topic, i.key_hash, current_setting('role'), set_config('lock_timeout', least($7::bigint, {{lock_share}})::text, true)
+returning i.topic, i.key_hash, current_setting('role'), current_setting('transaction_isolation') in ('repeatable read', 'serializable'),
+          {{handling}} || set_config('lock_timeout', least($7::bigint, {{lock_share}})::text, true)

@@ -56,6 +56,14 @@ func (h *Held) Raw(use func(driverConn any) error) (err error) {
 	return err
 }
 
+// Idle reports whether the server's last answer said that the session is in no transaction. It sends nothing. h may be nil.
+func (h *Held) Idle() (idle bool) {
+	return h != nil && h.Raw(func(driverConn any) error {
+		idle = PGX(driverConn).PgConn().TxStatus() == 'I'
+		return nil
+	}) == nil && idle
+}
+
 // enter calls use unless conn is closed. If another goroutine closes conn between the check and the lock in sql.Conn.grabConn,
 // Raw dereferences nil. database/sql itself closes conn from another goroutine when the transaction's context ends.
 func enter(conn *sql.Conn, use func(driverConn any)) (open bool) {

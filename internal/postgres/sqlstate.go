@@ -20,6 +20,7 @@ const (
 	IdleInTransactionTimeout = "25P03"
 	TransactionTimeout       = "25P04"
 	UndefinedStatement       = "26000" // the session lacks a prepared statement
+	InvalidSavepoint         = "3B001"
 	UndefinedSchema          = "3F000"
 	SerializationFailure     = "40001"
 	CompletionUnknown        = "40003"

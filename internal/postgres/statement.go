@@ -37,6 +37,9 @@ const (
 	// lockShare is a third of statement_timeout, because a statement waits for two locks to get one contended row.
 	lockShare = `ceil(date_part('epoch', nullif(current_setting('statement_timeout'), '0')::interval) * 1000 / 3)::bigint`
 
+	// handling tells the inbox's transaction from one that a handler has begun after it.
+	handling = `set_config('millrace.handling', 'on', true)`
+
 	// plainSession must test every setting that overrides and lockShare read.
 	plainSession = `current_setting('synchronous_commit') <> 'off' and coalesce(current_setting('transaction_timeout', true), '0') = '0' ` +
 		`and current_setting('statement_timeout') = '0'`
@@ -46,11 +49,12 @@ const (
 // transaction may be idle ($1) and may wait for a lock ($2); pass both through Milliseconds. It includes {{overrides}}, which makes
 // the commit durable and turns transaction_timeout off. {{lock_share}} is the longest lock_timeout, in milliseconds, that ends a wait
 // before statement_timeout does. It is null without a statement_timeout. {{plain_session}} is true if the session needs neither
-// {{overrides}} nor {{lock_share}}.
+// {{overrides}} nor {{lock_share}}. {{handling}} turns the setting millrace.handling on until the transaction ends.
 func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{limits}}", limits)
 	template = strings.ReplaceAll(template, "{{overrides}}", overrides)
 	template = strings.ReplaceAll(template, "{{lock_share}}", lockShare)
+	template = strings.ReplaceAll(template, "{{handling}}", handling)
 	template = strings.ReplaceAll(template, "{{plain_session}}", plainSession)
 	return strings.ReplaceAll(template, "{{schema}}", Quote(schema))
 }

@@ -110,15 +110,16 @@ var bugs = []bug{
 		name: "inbox committed before the effect", what: "an effect that fails is never tried again",
 		sample: true,
 		edits: []edit{{"inbox/once.go",
-			"	allowed := limits.handlerTime(ctx)\n",
-			"	if err := tx.Commit(); err != nil {\n" +
+			"	if err := t.apply(ctx, due, effect); err != nil {\n",
+			"	if err := t.tx.Commit(); err != nil {\n" +
 				"		return 0, infrastructure(\"commit\", err)\n" +
 				"	}\n" +
-				"	if tx, err = s.db.BeginTx(txCtx, nil); err != nil {\n" +
+				"	t.held.Release()\n" +
+				"	if t.tx, err = s.db.BeginTx(t.ctx, nil); err != nil {\n" +
 				"		return 0, infrastructure(\"begin\", err)\n" +
 				"	}\n" +
-				"	defer tx.Rollback()\n" +
-				"	allowed := limits.handlerTime(ctx)\n"}},
+				"	defer t.tx.Rollback()\n" +
+				"	if err := t.apply(ctx, due, effect); err != nil {\n"}},
 		scenarios: []scenario{in("./middleware", "TestAnEventIsNotMarkedAsSeenBeforeItTookEffect"), in("./inbox", "TestRowAndEffectExistTogetherOrNotAtAll")},
 	},
 	{

@@ -1,0 +1,104 @@
+package inbox
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/failure"
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+// effectTx is a transaction in which effects run, for one event or for a batch.
+type effectTx struct {
+	store  *Store
+	limits Limits
+
+	ctx      context.Context //nolint:containedctx // the transaction's own; ends with it
+	cancel   context.CancelFunc
+	slot     slot
+	tx       *sql.Tx
+	held     *postgres.Held
+	endTx    func()
+	lifetime *time.Timer // cancels the transaction; it runs from the first effect on
+	idle     bool        // after an effect, pgx reported that the session is in no transaction
+}
+
+// begin waits for a slot and a connection. Call end in any case.
+func (t *effectTx) begin() (err error) {
+	if t.slot, err = t.store.pool.acquire(t.ctx, t.store.db); err != nil {
+		return err
+	}
+	if t.tx, t.held, t.endTx, err = postgres.Hold(t.ctx, t.store.db, t.store.isolation.options()); err != nil {
+		return infrastructure("begin", err)
+	}
+	return nil
+}
+
+// end rolls back unless the transaction is over, and frees its connection and its slot.
+func (t *effectTx) end() {
+	if t.lifetime != nil {
+		t.lifetime.Stop()
+	}
+	if t.tx != nil {
+		t.endTx()
+	}
+	t.slot.release()
+	t.cancel()
+}
+
+// extend cancels the transaction if it is still open after d and the time for a commit.
+func (t *effectTx) extend(d time.Duration) {
+	if d += postgres.SettleTimeout; t.lifetime == nil {
+		t.lifetime = time.AfterFunc(d, t.cancel)
+	} else {
+		t.lifetime.Reset(d)
+	}
+}
+
+// effectRun is the state of one run of an effect, in one allocation. The effect gets witness as its context.
+type effectRun struct {
+	later   queue
+	scope   carried.Scope
+	witness postgres.Witness
+
+	ctx     context.Context //nolint:containedctx // the context under the witness, or that of the insert of the queued rows
+	done    context.CancelFunc
+	allowed time.Duration
+	late    bool // waiting has left the effect less than half its time
+}
+
+// newRun prepares the run of an effect that could take due before it had to wait. Call done afterwards.
+func (t *effectTx) newRun(ctx context.Context, consumer string, due time.Duration) *effectRun {
+	t.extend(max(due, t.limits.IdleTimeout))
+	run := &effectRun{allowed: t.limits.handlerTime(ctx)}
+	run.late = run.allowed < due/2
+	own := carried.Tx{SQL: t.tx, Queue: run.later.add}
+	if t.held != nil {
+		own.Conn = t.held
+	}
+	run.scope.Pool, run.scope.Rows, run.scope.Handler.Consumer = t.store.db, &run.later, consumer
+	run.ctx, run.done = context.WithTimeout(run.scope.Begin(ctx, own), run.allowed)
+	run.witness.Context = run.ctx
+	return run
+}
+
+// returned takes the result of an effect. It reports whether the effect has queued rows.
+func (t *effectTx) returned(run *effectRun, result error) (queued bool, err error) {
+	t.idle = t.held.Idle()
+	return run.later.close(failure.Safe(result))
+}
+
+// insertRowsOf inserts the queued rows of a successful effect. The insert has the effect's remaining time, at least insertTime, and
+// survives a shutdown.
+func (t *effectTx) insertRowsOf(run *effectRun) error {
+	limit := insertTime
+	if deadline, ok := run.ctx.Deadline(); ok {
+		limit = max(limit, time.Until(deadline))
+	}
+	t.extend(limit)
+	run.done()
+	run.ctx, run.done = context.WithTimeout(t.ctx, limit)
+	return insertQueued(run.ctx, t.tx, []*queue{&run.later})
+}
