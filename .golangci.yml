@@ -256,6 +256,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/otherheaders
+            - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
             - github.com/millrace-go/millrace/event
@@ -346,6 +347,7 @@ linters:
           files: ["${config-path}/pipeline/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox
@@ -362,6 +364,7 @@ linters:
           files: ["${config-path}/metrics/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox

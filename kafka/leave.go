@@ -58,7 +58,7 @@ func (s *subscription) commitNow() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeCommitPatience)
 	defer cancel()
 	request := kmsg.NewPtrOffsetCommitRequest()
-	request.Group = s.config.ConsumerGroup
+	request.Group, request.InstanceID = s.config.ConsumerGroup, s.instanceID()
 	request.MemberID, request.Generation = s.client.GroupMetadata()
 	topic := kmsg.NewOffsetCommitRequestTopic()
 	s.mu.Lock()
@@ -86,6 +86,11 @@ func (s *subscription) leave() {
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
+		if s.config.InstanceID != "" { // the client leaves a static member in the group, and its partitions would stand
+			s.client.AllowRebalance()
+			s.client.LeaveGroup()
+			s.leaveNow()
+		}
 		s.client.CloseAllowingRebalance()
 	}()
 	for _, insist := range []func(){s.leaveNow, s.abandon} {
@@ -109,7 +114,7 @@ func (s *subscription) leaveNow() {
 	request := kmsg.NewPtrLeaveGroupRequest()
 	request.Group, request.MemberID = s.config.ConsumerGroup, id
 	member := kmsg.NewLeaveGroupRequestMember()
-	member.MemberID = id
+	member.MemberID, member.InstanceID = id, s.instanceID() // the member id keeps a fenced member from removing its successor
 	request.Members = append(request.Members, member)
 	if _, err := request.RequestWith(ctx, s.client); err != nil {
 		s.logger.Info("Cannot leave the consumer group; its partitions move after the session timeout", watermill.LogFields{"error": err.Error()})

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/joinwait"
 )
 
 // initializeTimeout bounds SubscribeInitialize, which has no context.
@@ -65,12 +66,15 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("kafka: invalid SubscriberConfig: %w", err)
 	}
+	if config.InstanceID != "" && config.ConsumerGroup == "" { // not in Validate, because a pipeline adds the group later
+		return nil, errors.New("kafka: invalid SubscriberConfig: InstanceID: needs a ConsumerGroup")
+	}
 	return &Subscriber{config: config, logger: logger, closing: make(chan struct{}), live: map[*subscription]struct{}{}}, nil
 }
 
 // Subscribe returns the messages of the topic. Each call joins the consumer group as a separate member. The subscription waits
 // for a missing topic and retries unreachable brokers. Subscribe returns an error for an invalid topic name, and ErrClosed after
-// Close.
+// Close. With an InstanceID, it refuses a topic whose earlier subscription has not ended.
 //
 // When ctx ends or you call Close, the subscription waits up to CloseTimeout for running handlers. It then commits, leaves the
 // group and closes the channel.
@@ -83,12 +87,18 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	if s.closed {
 		return nil, fmt.Errorf("kafka: subscribe to %q: %w", topic, ErrClosed)
 	}
+	for other := range s.live {
+		if s.config.InstanceID != "" && other.topic == topic {
+			return nil, fmt.Errorf("kafka: subscribe to %q: InstanceID %q has a subscription to it already", topic, s.config.InstanceID)
+		}
+	}
 	sub, err := newSubscription(s.config, topic, s.logger)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: subscribe to %q: %w", topic, err)
 	}
 	s.live[sub] = struct{}{}
 	s.subscriptions.Go(func() {
+		defer close(sub.output) // last, so that the receiver can subscribe again
 		sub.run(ctx, s.closing)
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -106,6 +116,10 @@ func (s *Subscriber) Stats(ctx context.Context) ([]PartitionStats, error) {
 	var all []PartitionStats
 	var errs []error
 	for _, sub := range live {
+		if s.config.ConsumerGroup != "" {
+			lasted, cause := sub.member.waited()
+			joinwait.Report(ctx, joinwait.Wait{Topic: sub.topic, Lasted: lasted, Cause: cause})
+		}
 		stats, err := sub.stats(ctx)
 		all = append(all, stats...)
 		if err != nil {

@@ -77,6 +77,13 @@ type SubscriberConfig struct {
 	// brokers require at least 6 s. Default: 45 s.
 	SessionTimeout time.Duration
 
+	// InstanceID names this process in its group, which Kafka calls static membership. After a kill, a process with the same
+	// name continues at once, instead of waiting for SessionTimeout. Close still leaves the group. It needs a ConsumerGroup.
+	//
+	// Give each process its own name, such as its pod's. If two have the same, the older one stops reading and logs an error.
+	// Kafka's group.instance.id is this name, a dot and the topic. Default: "", each start joins as another member.
+	InstanceID string
+
 	// Start says where reading starts in a partition without a committed offset. A partition that is added later is read from its
 	// first record, even with StartNewest. Default: StartOldest.
 	Start StartPosition

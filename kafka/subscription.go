@@ -48,6 +48,7 @@ type subscription struct {
 	reads  failures // for Health
 	logged failures
 	stored storedOffsets
+	member membership
 
 	began   atomic.Int64 // see learnBeginning; -1 = not known
 	share   atomic.Int64 // bytes a partition may have in flight
@@ -107,9 +108,8 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 			kgo.AutoCommitInterval(config.CommitInterval),
 			kgo.AutoCommitCallback(s.committed),
 			kgo.AdjustFetchOffsetsFn(s.adjust),
-			kgo.OnPartitionsRevoked(s.revoked),
-			kgo.OnPartitionsLost(s.lost),
 		)
+		options = append(options, s.groupOptions()...)
 	}
 	var err error
 	if s.client, err = kgo.NewClient(options...); err != nil {
@@ -120,7 +120,6 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 
 // run serves the subscription until ctx is done or closing is closed.
 func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
-	defer close(s.output)
 	s.logger.Info("Subscribed", nil)
 	var workers sync.WaitGroup
 	for range s.config.Parallelism {
@@ -138,6 +137,7 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 		time.AfterFunc(s.config.CloseTimeout+closeOvertime, s.abandon)
 	})
 	stopper.Go(func() { s.logIfMissing(polling) })
+	stopper.Go(func() { s.watchJoining(polling) })
 	stopKeeping := s.keepOffsets(ctx)
 	s.open(polling)
 	if s.config.ConsumerGroup == "" {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/millrace-go/millrace/internal/joinwait"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -63,7 +64,7 @@ type SubscriberCollector struct {
 
 	lost                                     *prometheus.CounterVec
 	lag, oldest, inFlight, bytes, from, upto *prometheus.Desc
-	stalled, measured                        *prometheus.Desc
+	stalled, measured, joining               *prometheus.Desc
 }
 
 // partitionStats is kafka.Subscriber's Stats.
@@ -104,6 +105,7 @@ func NewSubscriberCollector(config SubscriberConfig) (*SubscriberCollector, erro
 		oldest:   name("oldest_unfinished_seconds", "Age of the oldest record in memory that is not handled; 0 without any."),
 		stalled:  name("stalled_seconds", "For how long scrapes have found records waiting at the same offset."),
 		measured: describe("consumer_measured", "1 if the brokers answered this scrape for all partitions of the consumer.", "consumer"),
+		joining:  describe("consumer_joining_seconds", "For how long the consumer has waited to join its group; 0 for a member.", "consumer", "topic"),
 		inFlight: name("in_flight", "Records in the hands of handlers or waiting behind their key."),
 		bytes:    name("in_flight_bytes", "Bytes of the records in flight."),
 		from:     name("lost_from_offset", "First offset of the range that was lost last."),
@@ -143,7 +145,7 @@ func (c *SubscriberCollector) label(partition int32, partitions int) string {
 // Describe implements prometheus.Collector.
 func (c *SubscriberCollector) Describe(out chan<- *prometheus.Desc) {
 	c.lost.Describe(out)
-	for _, d := range []*prometheus.Desc{c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured} {
+	for _, d := range []*prometheus.Desc{c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining} {
 		out <- d
 	}
 }
@@ -182,7 +184,15 @@ func (c *SubscriberCollector) ask(gauge gauge) map[series]progress {
 	sums := map[series]progress{}
 	for consumer, stats := range c.consumers {
 		asking.Go(func() {
-			answer, err := stats(ctx) // a partial answer is exported as it is
+			waits := map[string]time.Duration{}                             // by topic, which may have several subscriptions
+			answer, err := stats(joinwait.With(ctx, func(w joinwait.Wait) { // a partial answer is exported as it is
+				mu.Lock()
+				defer mu.Unlock()
+				waits[w.Topic] = max(waits[w.Topic], w.Lasted)
+			}))
+			for topic, lasted := range waits {
+				gauge(c.joining, lasted.Seconds(), consumer, topic)
+			}
 			gauge(c.measured, truth(err == nil), consumer)
 			stalled := c.stalledFor(consumer, answer, err == nil)
 			mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/joinwait"
 	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/metrics"
@@ -54,6 +55,20 @@ func TestLagIsShownByConsumerTopicAndPartition(t *testing.T) {
 		"consumer_in_flight{consumer=mails,partition=1,topic=orders}": 0, "consumer_in_flight_bytes{consumer=mails,partition=1,topic=orders}": 0,
 		"consumer_lag{consumer=bills,partition=all,topic=clicks}": 12, "consumer_oldest_unfinished_seconds{consumer=bills,partition=all,topic=clicks}": 60,
 		"consumer_in_flight{consumer=bills,partition=all,topic=clicks}": 2, "consumer_in_flight_bytes{consumer=bills,partition=all,topic=clicks}": 20,
+	}, s.values())
+}
+
+func TestTheWaitToJoinAGroupIsShown(t *testing.T) {
+	c, s := subscriberCollector(t, metrics.SubscriberConfig{})
+	require.NoError(t, c.Add("mails", func(ctx context.Context) ([]kafka.PartitionStats, error) {
+		for _, w := range []joinwait.Wait{{Topic: "orders", Lasted: time.Minute}, {Topic: "orders"}, {Topic: "clicks"}} {
+			joinwait.Report(ctx, w)
+		}
+		return nil, nil
+	}))
+	require.Equal(t, map[string]float64{
+		"consumer_measured{consumer=mails}":                     1,
+		"consumer_joining_seconds{consumer=mails,topic=orders}": 60, "consumer_joining_seconds{consumer=mails,topic=clicks}": 0,
 	}, s.values())
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/joinwait"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -26,6 +27,7 @@ const (
 //   - PostgreSQL does not answer, or Millrace's tables were emptied.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s.
+//   - A consumer has waited 15 s to join its group. A member without partitions is healthy, and so is the wait for a missing topic.
 //
 // Health finds a standing partition by comparing with earlier calls, so call it at least every 10 s. It returns within 3 s and is
 // safe for concurrent use. Do not use it as a liveness probe, because a restart solves none of these problems.
@@ -42,11 +44,16 @@ func (p *Pipeline) Health(ctx context.Context) error {
 	var asking sync.WaitGroup
 	for n, name := range slices.Sorted(maps.Keys(consumers)) {
 		asking.Go(func() {
-			stats, err := consumers[name].Stats(ctx)
+			var waiting error
+			stats, err := consumers[name].Stats(joinwait.With(ctx, func(w joinwait.Wait) {
+				if w.Lasted >= joinwait.Limit {
+					waiting = fmt.Errorf("it has waited %s to join its group: %w", w.Lasted.Round(time.Second), w.Cause)
+				}
+			}))
 			if err == nil {
 				err = p.standstills.check(name, stats, time.Now())
 			}
-			if err != nil {
+			if err = errors.Join(waiting, err); err != nil {
 				errs[n] = fmt.Errorf("consumer %s: %w", name, err)
 			}
 		})

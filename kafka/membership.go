@@ -1,0 +1,153 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/internal/joinwait"
+)
+
+// joinLook is the time between two looks at a subscription that waits to join.
+const joinLook = time.Second
+
+var errRebalancing = errors.New("the group waits for a killed or slow member: set SubscriberConfig.InstanceID, or lower SessionTimeout")
+
+// membership tracks how long a subscription has waited to join its group. A member that got no partitions has joined.
+type membership struct {
+	mu      sync.Mutex
+	since   time.Time // zero for a member
+	cause   error     // the last failure of this wait
+	noTopic bool      // the client joins only for a topic that exists, and until then no record waits
+}
+
+// groupOptions returns the options by which the client joins and leaves.
+func (s *subscription) groupOptions() []kgo.Opt {
+	s.member.begin()
+	// The client ends each of its sessions with one of these two, and begins each with OnPartitionsAssigned.
+	leaving := func(f func(context.Context, *kgo.Client, map[string][]int32)) func(context.Context, *kgo.Client, map[string][]int32) {
+		return func(ctx context.Context, client *kgo.Client, partitions map[string][]int32) {
+			f(ctx, client, partitions)
+			s.member.begin()
+		}
+	}
+	options := []kgo.Opt{
+		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { s.member.end() }),
+		kgo.OnPartitionsRevoked(leaving(s.revoked)),
+		kgo.OnPartitionsLost(leaving(s.lost)),
+		kgo.WithHooks(groupWatcher{s}),
+	}
+	if id := s.instanceID(); id != nil {
+		options = append(options, kgo.InstanceID(*id))
+	}
+	return options
+}
+
+// instanceID returns the group.instance.id, or nil. It includes the topic, because each subscription is a member of its own.
+func (s *subscription) instanceID() *string {
+	if s.config.InstanceID == "" {
+		return nil
+	}
+	return new(s.config.InstanceID + "." + s.topic)
+}
+
+// groupWatcher records why the group refuses a subscription.
+type groupWatcher struct{ *subscription }
+
+// OnGroupManageError implements kgo.HookGroupManageError. A fenced client keeps its old member id, so it never fences its successor.
+func (w groupWatcher) OnGroupManageError(err error) {
+	if errors.Is(err, kerr.FencedInstanceID) {
+		err = fmt.Errorf("another process has the InstanceID %q, give each process its own: %w", w.config.InstanceID, err)
+		if fields := (watermill.LogFields{}); w.logged.worthLogging("fenced", fields) {
+			w.logger.Error("Another process has replaced this member of the consumer group", err, fields)
+		}
+	}
+	w.member.mu.Lock()
+	defer w.member.mu.Unlock()
+	w.member.cause = err
+}
+
+// watchJoining logs a long wait for the group, and its end.
+func (s *subscription) watchJoining(ctx context.Context) {
+	look := time.NewTicker(joinLook)
+	defer look.Stop()
+	for logged := false; ; {
+		select {
+		case <-look.C:
+		case <-ctx.Done():
+			return
+		}
+		if !s.member.waits() {
+			if logged {
+				s.logger.Info("Joined the consumer group", nil)
+				s.logged.remove(joining{})
+			}
+			logged = false
+			continue
+		}
+		s.lookForTopic(ctx)
+		if lasted, cause := s.member.waited(); lasted >= joinwait.Limit {
+			if _, due := s.logged.add(joining{}, nil); due {
+				s.logger.Error("Waiting to join the consumer group", cause, watermill.LogFields{"waiting_for": lasted.Round(time.Second).String()})
+				logged = true
+			}
+		}
+	}
+}
+
+// lookForTopic keeps the time without a topic out of the wait. The client answers most looks from its cache.
+func (s *subscription) lookForTopic(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, joinLook)
+	defer cancel()
+	found, err := kadm.NewClient(s.client).ListTopics(ctx, s.topic)
+	err = cmp.Or(err, found[s.topic].Err)
+	m := &s.member
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case m.since.IsZero():
+	case errors.Is(err, kerr.UnknownTopicOrPartition):
+		m.noTopic = true
+	case m.noTopic:
+		m.noTopic, m.since = false, time.Now()
+		s.client.ForceMetadataRefresh() // otherwise the client would join only after MetadataMaxAge
+	case err != nil:
+		m.cause = fmt.Errorf("look for the topic: %w", err)
+	}
+}
+
+func (m *membership) begin() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.since = cmp.Or(m.since, time.Now())
+}
+
+func (m *membership) end() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.since, m.cause, m.noTopic = time.Time{}, nil, false
+}
+
+func (m *membership) waits() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !m.since.IsZero()
+}
+
+// waited returns 0 for a member, and while the topic does not exist.
+func (m *membership) waited() (lasted time.Duration, cause error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.since.IsZero() || m.noTopic {
+		return 0, nil
+	}
+	return time.Since(m.since), cmp.Or(m.cause, errRebalancing)
+}
