@@ -233,7 +233,9 @@ func (x *session) startParking(now time.Time) {
 	case x.version != x.engine.Version:
 		x.readControl()
 	default:
-		if of, limit := x.engine.PlanRelease(); len(of) > 0 {
+		if shards := x.engine.PlanRevive(now); len(shards) > 0 {
+			x.revive(shards)
+		} else if of, limit := x.engine.PlanRelease(); len(of) > 0 {
 			x.readFollowers(of, limit)
 		} else if x.engine.DueIn(now) {
 			if limit, ok := x.engine.PlanDue(); ok {
@@ -298,7 +300,11 @@ func (x *session) count(r engine.ParkedAs, first string) {
 	switch r.State {
 	case engine.StateQuarantined:
 		x.sub.stats.quarantined.Add(1)
-		x.sub.logger.Error("An event is quarantined: a person has to repair, skip or discard it", textError(r.Failure.Text), fields)
+		advice := "a person has to repair, skip or discard it"
+		if r.Failure.Class == engine.ClassCrash && r.Attempts <= engine.MaxRevivals {
+			advice = "it is tried again after a pause, unless a person has skipped or edited it"
+		}
+		x.sub.logger.Error("An event is quarantined: "+advice, textError(r.Failure.Text), fields)
 	case engine.StateRetrying:
 		x.sub.stats.parked.Add(1)
 		fields["retry_in"] = r.Delay.Round(time.Millisecond).String()

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
+
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
@@ -69,4 +71,17 @@ func (x *session) awaitBroker(topic string) error {
 		return fmt.Errorf("%w: %w", event.ErrNotAttempted, err)
 	}
 	return err
+}
+
+// revive gives events that were quarantined for crashes another attempt.
+func (x *session) revive(shards []*engine.Shard) {
+	x.parkWork(x.engine.NotRevived, func(ctx context.Context) (func(), error) {
+		revived, next, err := x.parker.Revive(ctx, shards)
+		return func() {
+			for _, r := range revived {
+				x.sub.logger.Info("An event that was quarantined for crashes is tried again", watermill.LogFields{"event_id": r.EventID, "shard": r.Shard})
+			}
+			x.engine.Revived(revived, next, time.Now())
+		}, err
+	})
 }

@@ -92,7 +92,7 @@ func (w *world) finish() {
 		w.wait(nil)
 		w.check(nil)
 		for _, r := range w.rows {
-			if r.State == StateQuarantined && r.Blocks {
+			if r.State == StateQuarantined && r.Blocks && (!r.revivable() || r.revision > 0) {
 				r.revision++
 				r.State, r.due = StateRetrying, w.now
 				w.control++

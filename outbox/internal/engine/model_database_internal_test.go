@@ -164,6 +164,8 @@ func (w *world) rowsDo(*rapid.T) {
 				e.Obey(c, w.now)
 			}
 		}
+	case !e.reviveAt.IsZero() && !w.now.Before(e.reviveAt):
+		w.revive(e.PlanRevive(w.now))
 	case len(e.releases) > 0:
 		if of, limit := e.PlanRelease(); len(of) > 0 {
 			w.followers(of, limit)
@@ -199,7 +201,7 @@ func (w *world) park(rows []ParkedAs) {
 			w.entries++
 			row.entry = w.entries
 		}
-		row.ParkedAs, row.due = r, time.Time{}
+		row.ParkedAs, row.due, row.updated = r, time.Time{}, w.now
 		if r.Skipped {
 			w.events[r.Position-1].excused = true
 		}
@@ -219,6 +221,38 @@ func (w *world) park(rows []ParkedAs) {
 			w.e.ParkedRows(rows, mine, w.now)
 		}
 	}
+}
+
+// revivable is the condition of parked_revive.sql.
+func (r *modelRow) revivable() bool {
+	return r.State == StateQuarantined && r.Failure.Class == ClassCrash && r.Attempts >= 1 && r.Attempts <= MaxRevivals &&
+		r.override == "" && (r.Blocks || r.revision == 0)
+}
+
+// revive is parked_revive.sql. Only new deaths may quarantine a revived event again.
+func (w *world) revive(shards []*Shard) {
+	var revived []Revival
+	next := time.Duration(-1)
+	for _, r := range w.sortedRows() {
+		n := r.Event.Shard
+		if !r.revivable() || !slices.ContainsFunc(shards, func(s *Shard) bool { return s.Token.Shard == n && s.ClaimVersion == w.version[n] }) {
+			continue
+		}
+		if wait := r.updated.Add(FirstRevival << (r.Attempts - 1)).Sub(w.now); wait > 0 {
+			if next < 0 || wait < next {
+				next = wait
+			}
+			continue
+		}
+		r.State, r.due = StateRetrying, w.now
+		if w.suspects[n].suspect == r.Position {
+			delete(w.suspects, n)
+		}
+		delete(w.deadly, r.Position)
+		revived = append(revived, Revival{Place: r.Item.Place()})
+	}
+	w.moved("retry")
+	w.slot = func() { w.e.Revived(revived, next, w.now) }
 }
 
 func (w *world) load(r *modelRow) *Item {

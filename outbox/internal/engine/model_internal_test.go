@@ -87,6 +87,7 @@ type modelRow struct {
 	entry    int
 	override string
 	due      time.Time
+	updated  time.Time
 	revision int
 }
 

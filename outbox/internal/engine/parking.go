@@ -21,6 +21,7 @@ type parking struct {
 	toPark   []ParkedAs
 	loaded   map[Place]*Item // events in memory that have a row
 	DueAt    time.Time       // when to look for due rows; zero = nothing will be due
+	reviveAt time.Time       // when to look for events to revive; zero = there are none
 	retries  Room            // memory taken by events that were refused before
 	deferred bool            // a search for due rows has skipped topics because of retries
 	paused   Pauses
@@ -79,6 +80,7 @@ func (e *Engine) adoptKeys(s *Shard, rows []KeyRow) {
 		e.unblock(row.OrderKey, k)
 	}
 	e.DueAt = time.Unix(0, 1)
+	e.lookToRevive()
 }
 
 // block makes a key's events wait if their seq is above since.
@@ -231,6 +233,9 @@ func (e *Engine) ParkedRows(rows []ParkedAs, mine map[int16]bool, now time.Time)
 			}
 			if p.Delay > 0 {
 				e.look(now.Add(min(p.Delay, e.config.SweepInterval)))
+			}
+			if p.Failure.Class == ClassCrash {
+				e.lookToRevive()
 			}
 			if p.key == nil {
 				continue

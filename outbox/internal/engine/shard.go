@@ -270,5 +270,5 @@ func (e *Engine) passedGuard(s *Shard) {
 
 // crashed returns the failure of an event that is quarantined for crashing relays.
 func crashed(tries int) failure {
-	return failure{Stage: "relay", Class: "crash", Text: fmt.Sprintf("%d relays ended without progress while sending this event alone", tries)}
+	return failure{Stage: "relay", Class: ClassCrash, Text: fmt.Sprintf("%d relays ended without progress while sending this event alone", tries)}
 }

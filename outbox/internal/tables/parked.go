@@ -32,6 +32,8 @@ var (
 	suspectSQL string
 	//go:embed sql/suspect_clear.sql
 	clearSuspectSQL string
+	//go:embed sql/parked_revive.sql
+	reviveSQL string
 )
 
 // Parker reads and writes parked rows for one session.
@@ -40,7 +42,7 @@ type Parker struct {
 	name                                          string
 	anchor                                        string
 	park, due, followers, control, suspect, first string
-	clearSuspect                                  string
+	clearSuspect, revive                          string
 }
 
 // NewParker returns a Parker that writes only while the database has this anchor. name identifies the relay in the audit.
@@ -49,7 +51,7 @@ func NewParker(db *sql.DB, schema, name, anchor string) Parker {
 		db: db, name: name, anchor: anchor,
 		park: loadSQL(parkSQL, schema), due: loadSQL(dueSQL, schema), followers: loadSQL(followersSQL, schema),
 		control: loadSQL(controlSQL, schema), suspect: loadSQL(suspectSQL, schema), first: loadSQL(firstErrorsSQL, schema),
-		clearSuspect: loadSQL(clearSuspectSQL, schema),
+		clearSuspect: loadSQL(clearSuspectSQL, schema), revive: loadSQL(reviveSQL, schema),
 	}
 }
 
@@ -232,4 +234,26 @@ func (p Parker) ClearRecord(ctx context.Context, t engine.Token, position int64)
 		return fmt.Errorf("clear suspect: %w", err)
 	}
 	return nil
+}
+
+// Revive makes events due that were quarantined for crashes and have had their pause. next is the time until more can be
+// revived, or negative if none can.
+func (p Parker) Revive(ctx context.Context, shards []*engine.Shard) (revived []engine.Revival, next time.Duration, err error) {
+	next = -1
+	args := append(tokensOf(shards), p.anchor, engine.MaxRevivals, engine.FirstRevival.Milliseconds())
+	err = postgres.Each(ctx, p.db, p.revive, args, func(scan postgres.Scan) error {
+		var r engine.Revival
+		var wait sql.NullInt64
+		err := scan(&r.Shard, &r.Position, &r.EventID, &wait)
+		if pause := time.Duration(wait.Int64) * time.Millisecond; !wait.Valid {
+			revived = append(revived, r)
+		} else if next < 0 || pause < next {
+			next = pause
+		}
+		return err
+	})
+	if err != nil {
+		return nil, 0, fmt.Errorf("revive: %w", err)
+	}
+	return revived, next, nil
 }
