@@ -114,7 +114,7 @@ func (s *subscription) leaveNow() {
 	request := kmsg.NewPtrLeaveGroupRequest()
 	request.Group, request.MemberID = s.config.ConsumerGroup, id
 	member := kmsg.NewLeaveGroupRequestMember()
-	member.MemberID, member.InstanceID = id, s.instanceID() // the member id keeps a fenced member from removing its successor
+	member.MemberID = id // without the instance id, by which a fenced member could remove its successor
 	request.Members = append(request.Members, member)
 	if _, err := request.RequestWith(ctx, s.client); err != nil {
 		s.logger.Info("Cannot leave the consumer group; its partitions move after the session timeout", watermill.LogFields{"error": err.Error()})
