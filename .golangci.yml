@@ -169,6 +169,7 @@ linters:
           files: ["${config-path}/outbox/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/logkeys
@@ -242,6 +243,7 @@ linters:
           files: ["${config-path}/inbox/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/logkeys
@@ -255,6 +257,8 @@ linters:
           files: ["${config-path}/kafka/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/logkeys
+            - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/confirmed
@@ -267,6 +271,8 @@ linters:
           files: ["${config-path}/forwarder/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/failure
+            - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/kafka
@@ -278,6 +284,7 @@ linters:
           files: ["${config-path}/middleware/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/hiding
             - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/followup
@@ -295,6 +302,7 @@ linters:
           files: ["${config-path}/handlers/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox
@@ -307,6 +315,8 @@ linters:
           files: ["${config-path}/ledger/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/logkeys
+            - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox
@@ -469,6 +479,8 @@ linters:
             - pkg: github.com/pkg/errors
               desc: errors and fmt.Errorf
           allow:
+            - github.com/millrace-go/millrace/internal/failure
+            - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/hiding
             - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/followup
@@ -516,6 +528,11 @@ linters:
           files: ["${config-path}/internal/hiding/**", "!$test"]
           deny: *module
           allow: [github.com/millrace-go/millrace/event]
+        guard:
+          list-mode: lax
+          files: ["${config-path}/internal/guard/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/event, github.com/millrace-go/millrace/internal/logkeys]
         logkeys:
           list-mode: lax
           files: ["${config-path}/internal/logkeys/**", "!$test"]

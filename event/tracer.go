@@ -10,6 +10,8 @@ type Tracer interface {
 	//
 	// For StepWrite and StepDeliver, StartStep may set the metadata TraceparentKey and TracestateKey. For StepDeliver and
 	// StepAttempt, it may add values to the message's context. It must change nothing else.
+	//
+	// If StartStep panics for a StepAttempt, that attempt fails. Any other panic of a Tracer is logged and changes nothing.
 	StartStep(step Step, msg *message.Message) (end func(StepResult))
 }
 

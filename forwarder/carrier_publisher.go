@@ -6,9 +6,11 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/failure"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -23,6 +25,7 @@ type carrierPublisher struct {
 	producer Producer // nil if out is not a Producer, or if middlewares need single events
 	wrap     func(message.HandlerFunc) message.HandlerFunc
 	tracer   event.Tracer // may be nil
+	logger   watermill.LoggerAdapter
 	move     *moveCheck
 
 	mu      sync.Mutex
@@ -94,8 +97,9 @@ func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
 	}
 	var results atomic.Int64
 	complete := make(chan struct{})
-	traced := startSends(p.tracer, b.Topic(), msgs...)
+	traced := p.startSends(b.Topic(), msgs...)
 	p.producer.Produce(b.Context(), b.Topic(), b.Generation(), msgs, func(i int, receipt event.Receipt, err error) {
+		err = failure.Safe(err)
 		traced.end(i, receipt, err)
 		b.Report(i, receipt, err)
 		if results.Add(1) == int64(len(msgs)) {
@@ -150,8 +154,9 @@ func (p *carrierPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (ev
 	}
 	receipt, published := event.Receipt{Partition: -1, Offset: -1}, errNotPublished
 	_, err := p.wrap(func(msg *message.Message) ([]*message.Message, error) {
-		traced := startSends(p.tracer, b.Topic(), msg)
+		traced := p.startSends(b.Topic(), msg)
 		receipt, published = p.publish(b, msg)
+		published = failure.Safe(published)
 		traced.end(0, receipt, published)
 		return nil, published
 	})(msg)
@@ -159,7 +164,7 @@ func (p *carrierPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (ev
 	if published != nil {
 		return receipt, published
 	}
-	return receipt, err
+	return receipt, failure.Safe(err)
 }
 
 func (p *carrierPublisher) publish(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {

@@ -106,7 +106,7 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 		})
 	}
 	carriers := newCarrierPublisher(subscriber, publisher, config.Middlewares)
-	carriers.tracer = config.Tracer
+	carriers.tracer, carriers.logger = config.Tracer, logger
 	checker, _ := publisher.(keyChecker)
 	carriers.move = &moveCheck{
 		broker: checker, db: db, schema: cmp.Or(config.Outbox.Schema, outbox.DefaultSchema), logger: logger, verdicts: map[string]keyVerdict{},

@@ -7,29 +7,30 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/guard"
 )
 
-// sends holds the end of each recorded send, by the index of its message. It is nil if no send is recorded.
-type sends map[int]func(event.StepResult)
+// sends holds each recorded send, by the index of its message. It is nil if no send is recorded.
+type sends map[int]guard.Step
 
-func startSends(tracer event.Tracer, topic string, msgs ...*message.Message) (s sends) {
-	if tracer == nil {
+func (p *carrierPublisher) startSends(topic string, msgs ...*message.Message) (s sends) {
+	if p.tracer == nil {
 		return nil
 	}
 	for i, msg := range msgs {
-		if end := tracer.StartStep(event.Step{Kind: event.StepSend, Topic: topic}, msg); end != nil {
+		if step := guard.StartStep(p.logger, p.tracer, event.Step{Kind: event.StepSend, Topic: topic}, msg); step.Recorded() {
 			if s == nil {
 				s = sends{}
 			}
-			s[i] = end
+			s[i] = step
 		}
 	}
 	return s
 }
 
 func (s sends) end(i int, receipt event.Receipt, err error) {
-	end := s[i]
-	if end == nil {
+	step := s[i]
+	if !step.Recorded() {
 		return
 	}
 	var result event.StepResult
@@ -41,5 +42,5 @@ func (s sends) end(i int, receipt event.Receipt, err error) {
 	case receipt.Partition >= 0:
 		result.Receipt = new(receipt)
 	}
-	end(result)
+	step.End(result)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/logkeys"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -205,7 +206,7 @@ func (s *subscription) due(handling context.Context, n int) []claimed {
 	}
 	s.interval = max(min(2*s.interval, maxOutagePause), s.config.PollInterval)
 	if s.config.OnUnreadable != nil {
-		s.config.OnUnreadable(err)
+		guard.Hook(s.logger, "OnUnreadable", logkeys.Event{Consumer: s.config.Consumer, Topic: s.topic}, func() { s.config.OnUnreadable(err) })
 	}
 	return due
 }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/confirmed"
+	"github.com/millrace-go/millrace/internal/guard"
+	"github.com/millrace-go/millrace/internal/logkeys"
 )
 
 // destination is the publisher's state for one topic: its partitions, their leaders and their send queues.
@@ -326,7 +328,9 @@ func (d *destination) adopt(answer kmsg.MetadataResponseTopic) error {
 	}
 	var err error
 	if check := d.publisher.config.CheckPartitions; check != nil {
-		if err = check(d.topic, count); err != nil {
+		err = errCheckPanicked // unless check returns
+		guard.Hook(d.publisher.logger, "CheckPartitions", logkeys.Event{Topic: d.topic}, func() { err = check(d.topic, count) })
+		if err != nil {
 			err, count = fmt.Errorf("partition count %d not confirmed: %w: %w", count, event.ErrTopicUnavailable, err), 0
 		}
 	}
@@ -335,6 +339,8 @@ func (d *destination) adopt(answer kmsg.MetadataResponseTopic) error {
 	d.count = count
 	return err
 }
+
+var errCheckPanicked = errors.New("CheckPartitions panicked")
 
 // series identifies messages that must not overtake a refused message among them. It is either one Publish call, or all Produce
 // calls up to a generation.

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/otherheaders"
 )
 
@@ -165,7 +166,7 @@ func (Marshaler) message(record *kgo.Record) *message.Message {
 func unmarshal(unmarshaler wkafka.Unmarshaler, record *sarama.ConsumerMessage) (msg *message.Message, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("unmarshaler panicked: %v", r)
+			err = fmt.Errorf("unmarshaler panicked: %s", guard.Text(r))
 		}
 	}()
 	msg, err = unmarshaler.Unmarshal(record)

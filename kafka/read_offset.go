@@ -11,6 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/internal/guard"
+	"github.com/millrace-go/millrace/internal/logkeys"
 )
 
 // PartitionStats shows the progress of a subscription on one assigned partition.
@@ -85,7 +88,7 @@ func (s *subscription) report(lost Lost) {
 	s.logger.Error("Records were deleted before they were read", errors.New(lost.String()),
 		watermill.LogFields{"partition": lost.Partition, "from": lost.From, "to": lost.To})
 	if s.config.OnLost != nil {
-		s.config.OnLost(lost)
+		guard.Hook(s.logger, "OnLost", logkeys.Event{Topic: lost.Topic}, func() { s.config.OnLost(lost) })
 	}
 }
 

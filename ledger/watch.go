@@ -11,6 +11,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/millrace-go/millrace/internal/guard"
+	"github.com/millrace-go/millrace/internal/logkeys"
 	"github.com/millrace-go/millrace/internal/loop"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox"
@@ -169,7 +171,7 @@ func (w *Watch) judge(ctx context.Context, oldest time.Duration) {
 		w.logger.Error("Events wait for too long to be published", errLate, fields)
 	}
 	if w.config.OnChange != nil {
-		w.config.OnChange(ctx, level, oldest)
+		guard.Hook(w.logger, "OnChange", logkeys.Event{}, func() { w.config.OnChange(ctx, level, oldest) })
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/failure"
+	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
 
@@ -31,7 +33,7 @@ func Drain(h message.HandlerFunc) message.HandlerFunc {
 		if ctx.Err() != nil {
 			return nil, nack(msg)
 		}
-		produced, err := h(msg)
+		produced, err := call(h, msg)
 		if err != nil && (ctx.Err() != nil || errors.Is(err, errStopping)) {
 			return nil, nack(msg)
 		}
@@ -63,7 +65,7 @@ func Timeout(d time.Duration) message.HandlerMiddleware {
 			defer cancel()
 			msg.SetContext(ctx)
 
-			produced, err := h(msg)
+			produced, err := call(h, msg)
 			late := err != nil && delivery.Err() == nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
 			if late && !errors.Is(err, inbox.ErrInfrastructure) {
 				// Keep only the text. The timeout caused this error, so it must not count as permanent or as an outage.
@@ -78,24 +80,34 @@ func Timeout(d time.Duration) message.HandlerMiddleware {
 // the router's goroutine, Goexit would leave the message without an ack or nack for ever.
 func Recoverer(h message.HandlerFunc) message.HandlerFunc {
 	var bridge stock.Bridge
-	return func(msg *message.Message) (produced []*message.Message, err error) {
+	return func(msg *message.Message) ([]*message.Message, error) {
 		bridge.Cross(msg)
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			growStack(false)
-			returned := false
-			defer func() {
-				if !returned {
-					produced, err = nil, &PanicError{Value: recover(), Stack: debug.Stack()}
-				}
-			}()
-			produced, err = h(msg)
-			returned = true
-		}()
-		<-done
-		return produced, err
+		return recovered(h, msg)
 	}
+}
+
+func recovered(h message.HandlerFunc, msg *message.Message) (produced []*message.Message, err error) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		growStack(false)
+		returned := false
+		defer func() {
+			if !returned {
+				produced, err = nil, &PanicError{Value: recover(), Stack: debug.Stack()}
+			}
+		}()
+		produced, err = call(h, msg)
+		returned = true
+	}()
+	<-done
+	return produced, err
+}
+
+// call calls the next link of a chain, and replaces an error whose methods panic. Each middleware works alone, so each must use it.
+func call(h message.HandlerFunc, msg *message.Message) ([]*message.Message, error) {
+	produced, err := h(msg)
+	return produced, failure.Safe(err)
 }
 
 // growStack grows the stack to 16 KiB at once, for middleware and database calls. A goroutine starts with 2 KiB. Growing later
@@ -122,5 +134,5 @@ func (e *PanicError) Error() string {
 	if e.Value == nil {
 		return "handler called runtime.Goexit"
 	}
-	return fmt.Sprintf("handler panicked: %v", e.Value)
+	return "handler panicked: " + guard.Text(e.Value)
 }

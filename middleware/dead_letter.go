@@ -83,7 +83,7 @@ type DeadLetter struct {
 	MaxCrashes int
 	// Logger gets one error line for each dead letter, without the payload. Nil logs nothing.
 	Logger watermill.LoggerAdapter
-	// OnDisposed is called on the message's goroutine after a message was stored as parked, blocked or dead.
+	// OnDisposed is called on the message's goroutine after a message was stored as parked, blocked or dead. Its panic is logged.
 	OnDisposed func(msg *message.Message, d inbox.Disposition)
 }
 
@@ -154,7 +154,7 @@ func (d DeadLetter) handle(store *inbox.Store, h message.HandlerFunc, msg *messa
 	keepOtherHeaders(&original)
 
 	for tries := 1; ; tries++ {
-		produced, err := h(msg)
+		produced, err := call(h, msg)
 		keep := d.bury
 		switch {
 		case err == nil:
@@ -230,12 +230,12 @@ func (d DeadLetter) bury(store *inbox.Store, msg *message.Message, cause error) 
 // this death would have committed with the inbox row, and Bury would have returned Duplicate.
 func (d DeadLetter) publish(ctx context.Context, tx *sql.Tx, topic string, record *message.Message, spareID string) error {
 	if tx == nil {
-		return d.Publisher.Publish(topic, record)
+		return d.send(topic, record)
 	}
 	if _, err := tx.ExecContext(ctx, "savepoint dead_letter_record"); err != nil {
 		return err
 	}
-	err := d.Publisher.Publish(topic, record)
+	err := d.send(topic, record)
 	if postgres.State(err) != postgres.UniqueViolation && !postgres.Unencodable(err) {
 		return err
 	}
@@ -246,7 +246,15 @@ func (d DeadLetter) publish(ctx context.Context, tx *sql.Tx, topic string, recor
 		return event.Permanent(fmt.Errorf("%w: the database's encoding cannot store the record: %s", event.ErrInvalid, describe(err)))
 	}
 	record.UUID, record.Metadata[event.IDKey] = spareID, spareID
-	return d.Publisher.Publish(topic, record)
+	return d.send(topic, record)
+}
+
+// send turns a panic of Publisher into an error.
+func (d DeadLetter) send(topic string, record *message.Message) error {
+	_, err := recovered(func(record *message.Message) ([]*message.Message, error) {
+		return nil, d.Publisher.Publish(topic, record)
+	}, record)
+	return err
 }
 
 const (

@@ -14,7 +14,9 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/failure"
 	"github.com/millrace-go/millrace/internal/followup"
+	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/hiding"
 	"github.com/millrace-go/millrace/internal/logkeys"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
@@ -106,7 +108,8 @@ type Dedup struct {
 	// BatchWait is how long an event waits for its batch to fill. The default is 2 ms.
 	BatchWait time.Duration
 
-	// OnApplied is called on the message's goroutine for each message whose effect has been committed.
+	// OnApplied is called on the message's goroutine for each message whose effect has been committed. A panic of this hook or
+	// the next two is logged and changes nothing.
 	OnApplied func(msg *message.Message)
 	// OnDuplicate is called on the message's goroutine for each message that is acknowledged without being handled.
 	OnDuplicate func(msg *message.Message)
@@ -116,8 +119,8 @@ type Dedup struct {
 	// OnFallback is called on the message's goroutine when an event falls back from a batch to its own transaction.
 	OnFallback func(e inbox.Event, reason error)
 
-	// Logger gets one error for each mistake in the program, such as ErrOrder for a middleware in an unsafe place. The default writes
-	// to standard error, because such mistakes lose events or double effects.
+	// Logger gets one error for each mistake in the program, such as ErrOrder for a middleware in an unsafe place. It also names
+	// events that keep failing. The default writes to standard error, because such mistakes lose events or double effects.
 	Logger watermill.LoggerAdapter
 }
 
@@ -204,21 +207,22 @@ func (d Dedup) handle(batch *inbox.Batch, inner *stock.Watch, msg *message.Messa
 	msg.SetContext(delivery)
 	inner.LookAround(msg, e.Consumer)
 	var hook func(*message.Message)
+	var name string
 	switch {
 	case outcome == inbox.Applied:
 		inner.Applied(e)
-		hook = d.OnApplied
+		hook, name = d.OnApplied, "OnApplied"
 		traceOutcome(delivery, "applied", "")
 	case errors.Is(err, stock.ErrPoisoned):
 		return nil // the effect is rolled back, and the poison topic has the event
 	case outcome == inbox.Duplicate:
-		hook = d.OnDuplicate
+		hook, name = d.OnDuplicate, "OnDuplicate"
 		traceOutcome(delivery, "duplicate", "")
 	case errors.Is(err, inbox.ErrPayloadMismatch):
-		hook = d.OnMismatched
+		hook, name = d.OnMismatched, "OnMismatched"
 	}
 	if hook != nil {
-		hook(msg)
+		guard.Hook(d.Logger, name, logkeys.Consumed(e.Consumer, e.Delivery.Topic, e.ID, e.Headers), func() { hook(msg) })
 	}
 	return err
 }
@@ -229,7 +233,7 @@ func (d Dedup) identify(msg *message.Message) (inbox.Event, error) {
 		return inbox.Event{}, err
 	}
 	if e.Delivery.Undecodable != nil {
-		return inbox.Event{}, event.Permanent(fmt.Errorf("middleware: undecodable record: %w", e.Delivery.Undecodable))
+		return inbox.Event{}, event.Permanent(fmt.Errorf("middleware: undecodable record: %w", failure.Safe(e.Delivery.Undecodable)))
 	}
 	if d.RequireEventID && !e.Replayed && !hasOwnID(e) {
 		return inbox.Event{}, event.Permanent(fmt.Errorf("middleware: %w", ErrMissingEventID))

@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/failure"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -30,7 +31,7 @@ func describe(err error) string {
 	var panicked *PanicError
 	if errors.As(err, &panicked) {
 		if value, ok := panicked.Value.(error); ok {
-			return escape("handler panicked: "+withoutRowData(value), maxErrorText)
+			return escape("handler panicked: "+withoutRowData(failure.Safe(value)), maxErrorText)
 		}
 	}
 	return escape(withoutRowData(err), maxErrorText)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -164,6 +165,6 @@ func (d DeadLetter) death(msg *message.Message, cause error) (inbox.Event, inbox
 func (d DeadLetter) disposed(msg *message.Message, state, class string) {
 	traceOutcome(msg.Context(), state, class)
 	if d.OnDisposed != nil {
-		d.OnDisposed(msg, inbox.Disposition{State: state, Class: class})
+		guard.Hook(d.Logger, "OnDisposed", logKeys(msg, d.Consumer), func() { d.OnDisposed(msg, inbox.Disposition{State: state, Class: class}) })
 	}
 }

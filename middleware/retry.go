@@ -1,9 +1,11 @@
 package middleware
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/guard"
 )
 
 // NoRetries turns Retry.MaxRetries off, and NoJitter turns Retry.Jitter off. Zero would select the default.
@@ -49,6 +52,8 @@ type Retry struct {
 	OnRetryHook func(retryNum int, delay time.Duration)
 	// OnRetried is called on the message's goroutine before each retry. class describes the previous failure, as one of inbox's
 	// Class constants.
+	//
+	// If either hook panics, the retry counts as failed. During an outage the panic is only logged, to standard error.
 	OnRetried func(msg *message.Message, class string)
 }
 
@@ -133,15 +138,19 @@ func (r Retry) handle(h message.HandlerFunc, msg *message.Message) ([]*message.M
 		InitialInterval: r.InitialInterval, MaxInterval: r.MaxInterval, Multiplier: r.Multiplier, RandomizationFactor: max(r.Jitter, 0),
 	}
 	limit := max(r.MaxRetries, 0)
-	var first error
+	var first, hookErr error
 	failures, outages := 0, 0
 	for class := ""; ; {
 		// Each attempt gets a fresh context, because inner middleware may leave a cancelled one on the message.
 		msg.SetContext(context.WithValue(ctx, attemptKey{}, failures+1))
 		if class != "" && r.OnRetried != nil {
-			r.OnRetried(msg, class)
+			hookErr = cmp.Or(hookErr, beforeRetry(msg, class, "OnRetried", func() { r.OnRetried(msg, class) }))
 		}
-		produced, err := traceAttempt(h, msg)
+		var produced []*message.Message
+		err := hookErr
+		if hookErr = nil; err == nil {
+			produced, err = traceAttempt(h, msg)
+		}
 		if err == nil || ctx.Err() != nil || errors.Is(err, inbox.ErrBlocked) {
 			return produced, err
 		}
@@ -164,7 +173,7 @@ func (r Retry) handle(h message.HandlerFunc, msg *message.Message) ([]*message.M
 
 		delay := pause.NextBackOff()
 		if r.OnRetryHook != nil {
-			r.OnRetryHook(failures+outages, delay)
+			hookErr = beforeRetry(msg, class, "OnRetryHook", func() { r.OnRetryHook(failures+outages, delay) })
 		}
 		select {
 		case <-ctx.Done():
@@ -174,6 +183,26 @@ func (r Retry) handle(h message.HandlerFunc, msg *message.Message) ([]*message.M
 		case <-time.After(delay):
 		}
 	}
+}
+
+// beforeRetry calls a hook and returns its panic, except in an outage, which must never make a dead letter.
+func beforeRetry(msg *message.Message, class, name string, hook func()) error {
+	if class == inbox.ClassInfrastructure {
+		guard.Hook(nil, name, logKeys(msg, ""), hook)
+		return nil
+	}
+	return panicOf(name, hook)
+}
+
+// panicOf calls a hook that runs before the commit, and returns its panic as a *PanicError.
+func panicOf(name string, hook func()) (err error) {
+	defer func() {
+		if value := recover(); value != nil {
+			err = &PanicError{Value: name + ": " + guard.Text(value), Stack: debug.Stack()}
+		}
+	}()
+	hook()
+	return nil
 }
 
 // errStopping ends a delivery that was waiting when its subscriber began to stop. It is not a failure of the event.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/logkeys"
 )
 
@@ -24,6 +25,8 @@ type Trace struct {
 	Tracer event.Tracer
 	// Consumer should equal Dedup.Consumer. The default is the name of the router's handler.
 	Consumer string
+	// Logger gets the panics of Tracer. The default writes to standard error.
+	Logger watermill.LoggerAdapter
 }
 
 // Middleware is the router middleware.
@@ -43,15 +46,15 @@ func (t Trace) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		if identifiedByHeaders(msg) {
 			msg.Metadata = maps.Clone(metadata) // the Tracer's changes would give each delivery its own dead letter
 		}
-		end := t.Tracer.StartStep(step, msg)
+		started := guard.StartStep(t.Logger, t.Tracer, step, msg)
 		msg.Metadata = metadata
-		if end == nil {
+		if !started.Recorded() {
 			return h(msg)
 		}
 		step.Kind = event.StepAttempt
-		r := &recording{tracer: t.Tracer, attempt: step}
+		r := &recording{tracer: t.Tracer, attempt: step, delivery: started}
 		msg.SetContext(context.WithValue(msg.Context(), recordingKey{}, r))
-		return r.run(h, msg, end)
+		return r.run(h, msg, started)
 	}
 }
 
@@ -83,16 +86,17 @@ type recordingKey struct{}
 
 // recording is a delivery that a Tracer records. The middlewares of a delivery run one after the other, so it needs no lock.
 type recording struct {
-	tracer  event.Tracer
-	attempt event.Step
-	result  event.StepResult // of a step that returns no error
+	tracer   event.Tracer
+	delivery guard.Step
+	attempt  event.Step
+	result   event.StepResult // of a step that returns no error
 }
 
 // run calls the handler and ends the step, also after a panic.
-func (r *recording) run(h message.HandlerFunc, msg *message.Message, end func(event.StepResult)) ([]*message.Message, error) {
+func (r *recording) run(h message.HandlerFunc, msg *message.Message, step guard.Step) ([]*message.Message, error) {
 	ctx, result := msg.Context(), event.StepResult{ErrorClass: inbox.ClassPanic}
-	defer func() { end(result) }()
-	produced, err := h(msg)
+	defer func() { step.End(result) }()
+	produced, err := call(h, msg)
 	switch {
 	case err == nil:
 		result = r.result
@@ -111,11 +115,15 @@ func (r *recording) run(h message.HandlerFunc, msg *message.Message, end func(ev
 // traceAttempt calls the handler, as a step of its own if the delivery is recorded.
 func traceAttempt(h message.HandlerFunc, msg *message.Message) ([]*message.Message, error) {
 	if r, ok := msg.Context().Value(recordingKey{}).(*recording); ok {
-		if end := r.tracer.StartStep(r.attempt, msg); end != nil {
-			return r.run(h, msg, end)
+		var end func(event.StepResult)
+		if err := panicOf("Tracer", func() { end = r.tracer.StartStep(r.attempt, msg) }); err != nil {
+			return nil, err
+		}
+		if end != nil {
+			return r.run(h, msg, r.delivery.Inner(end))
 		}
 	}
-	return h(msg)
+	return call(h, msg)
 }
 
 // traceOutcome sets the outcome of a recorded delivery. class is empty unless the event failed.
@@ -128,9 +136,11 @@ func traceOutcome(ctx context.Context, outcome, class string) {
 // LogFields returns the keys under which Millrace logs a consumed event: event_id, trace_id, consumer, topic and aggregate. Use
 // them in your handler's log lines. Keys without a value are omitted. The consumer is the name of the router's handler, or the
 // stored name for an event from the inbox.
-func LogFields(msg *message.Message) watermill.LogFields {
+func LogFields(msg *message.Message) watermill.LogFields { return logKeys(msg, "").Fields() }
+
+func logKeys(msg *message.Message, consumer string) logkeys.Event {
 	ctx := msg.Context()
-	return logkeys.Consumed(consumerOf(ctx, ""), topicOf(ctx), msg.Metadata[event.IDKey], msg.Metadata).Fields()
+	return logkeys.Consumed(consumerOf(ctx, consumer), topicOf(ctx), msg.Metadata[event.IDKey], msg.Metadata)
 }
 
 // logFields returns the keys of the event together with more.

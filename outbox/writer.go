@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/followup"
+	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
@@ -223,7 +224,7 @@ func (w *writer) conflicts(ctx context.Context, tx carried.Tx, topic string, ref
 // step is a write that the Tracer records.
 type step struct {
 	eventID string
-	end     func(event.StepResult)
+	guard.Step
 }
 
 // startSteps returns the messages to store. With a Tracer they are copies, because publishing never changes a message.
@@ -241,8 +242,8 @@ func (w *writer) startSteps(topic string, messages []*message.Message) (copies [
 			c.Metadata = message.Metadata{}
 		}
 		c.SetContext(msg.Context())
-		if end := w.config.Tracer.StartStep(event.Step{Kind: event.StepWrite, Topic: topic}, c); end != nil {
-			steps = append(steps, step{cmp.Or(c.Metadata[event.IDKey], c.UUID), end})
+		if started := guard.StartStep(w.logger, w.config.Tracer, event.Step{Kind: event.StepWrite, Topic: topic}, c); started.Recorded() {
+			steps = append(steps, step{cmp.Or(c.Metadata[event.IDKey], c.UUID), started})
 		}
 		copies[i] = c
 	}
@@ -263,7 +264,7 @@ func endSteps(steps []step, conflicts []Conflict, err error) {
 		case slices.ContainsFunc(conflicts, func(c Conflict) bool { return c.EventID == s.eventID }):
 			result.Outcome = "duplicate"
 		}
-		s.end(result)
+		s.End(result)
 	}
 }
 

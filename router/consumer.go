@@ -104,7 +104,7 @@ func (r *Router) chain(consumer, publishTopic string, inner []message.HandlerMid
 	chain := []message.HandlerMiddleware{
 		middleware.Drain,
 		nameEvent,
-		middleware.Trace{Tracer: r.config.Tracer, Consumer: consumer}.Middleware,
+		middleware.Trace{Tracer: r.config.Tracer, Consumer: consumer, Logger: r.logger}.Middleware,
 		middleware.DeadLetter{
 			DB: r.db, Schema: r.config.Schema, Consumer: consumer, Publisher: r.outbox,
 			Topic: r.config.DeadLetterTopic, MaxBytes: r.config.MaxMessageBytes, Logger: r.logger, Park: r.config.Park,

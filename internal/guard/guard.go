@@ -1,0 +1,65 @@
+// Package guard calls a user's hooks and tracers where a panic must change nothing: after a commit, or on a goroutine that has no
+// recover. The panic goes to the log. Without a logger it goes to standard error, because nothing else reports it.
+package guard
+
+import (
+	"fmt"
+	"runtime/debug"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/logkeys"
+)
+
+// Hook calls a hook. name is its field in the configuration, and about names its event, if it has one.
+func Hook(logger watermill.LoggerAdapter, name string, about logkeys.Event, call func()) {
+	defer func() {
+		value := recover()
+		if value == nil {
+			return
+		}
+		if _, silent := logger.(watermill.NopLogger); silent || logger == nil {
+			logger = watermill.NewStdLogger(false, false)
+		}
+		logger.Error("A hook panicked and is ignored", fmt.Errorf("%s panicked: %s", name, Text(value)),
+			about.Fields().Add(watermill.LogFields{"stack": string(debug.Stack())}))
+	}()
+	call()
+}
+
+// Text prints the value of a panic. Package fmt survives a method that panics, but not if printing that second value panics too.
+func Text(value any) (text string) {
+	defer func() {
+		if recover() != nil {
+			text = fmt.Sprintf("a %T that cannot be printed", value)
+		}
+	}()
+	return fmt.Sprint(value)
+}
+
+// Step is a step that a Tracer may record.
+type Step struct {
+	logger watermill.LoggerAdapter
+	about  logkeys.Event
+	end    func(event.StepResult)
+}
+
+// StartStep begins a step. If the tracer panics, the step is not recorded.
+func StartStep(logger watermill.LoggerAdapter, tracer event.Tracer, step event.Step, msg *message.Message) Step {
+	s := Step{logger: logger, about: logkeys.Consumed(step.Consumer, step.Topic, msg.Metadata[event.IDKey], msg.Metadata)}
+	Hook(logger, "Tracer", s.about, func() { s.end = tracer.StartStep(step, msg) })
+	return s
+}
+
+// Recorded reports whether the tracer records the step.
+func (s Step) Recorded() bool { return s.end != nil }
+
+// Inner returns another step of the same event, which the caller has begun.
+func (s Step) Inner(end func(event.StepResult)) Step { return Step{s.logger, s.about, end} }
+
+// End ends a recorded step.
+func (s Step) End(result event.StepResult) {
+	Hook(s.logger, "Tracer", s.about, func() { s.end(result) })
+}
