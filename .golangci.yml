@@ -284,6 +284,7 @@ linters:
           files: ["${config-path}/middleware/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/repeats
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/hiding
             - github.com/millrace-go/millrace/internal/otherheaders
@@ -302,6 +303,7 @@ linters:
           files: ["${config-path}/handlers/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/nested
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
@@ -479,6 +481,7 @@ linters:
             - pkg: github.com/pkg/errors
               desc: errors and fmt.Errorf
           allow:
+            - github.com/millrace-go/millrace/internal/repeats
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/hiding
@@ -533,6 +536,10 @@ linters:
           files: ["${config-path}/internal/guard/**", "!$test"]
           deny: *module
           allow: [github.com/millrace-go/millrace/event, github.com/millrace-go/millrace/internal/logkeys]
+        repeats:
+          list-mode: lax
+          files: ["${config-path}/internal/repeats/**", "!$test"]
+          deny: *module
         logkeys:
           list-mode: lax
           files: ["${config-path}/internal/logkeys/**", "!$test"]

@@ -14,6 +14,8 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/failure"
+	"github.com/millrace-go/millrace/internal/nested"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -41,7 +43,7 @@ type External struct {
 	Schema string
 	// Consumer must equal Dedup's Consumer. In a pipeline, that is the name given to Handle. Required.
 	Consumer string
-	// EventID names the event that causes the call. Default: the event being handled, see MessageFromContext.
+	// EventID names the event that causes the call. Default: the event that the context's handler is handling.
 	EventID string
 }
 
@@ -72,8 +74,8 @@ func (x External) Validate() error {
 // return the outcome that was recorded first.
 func (x External) Do(ctx context.Context, step string, call func(ctx context.Context, key string) (outcome []byte, err error)) ([]byte, error) {
 	x.identify(ctx)
-	if err := errors.Join(x.Validate(), event.ValidateID(x.EventID), validateStep(step)); err != nil {
-		return nil, fmt.Errorf("handlers: external effect: %w: %w", inbox.ErrInfrastructure, err)
+	if err := x.check(step); err != nil {
+		return nil, err
 	}
 	if err := ctx.Err(); err != nil { // the handler timed out, which is not an outage
 		return nil, fmt.Errorf("handlers: external effect %s: %w", step, err)
@@ -81,7 +83,7 @@ func (x External) Do(ctx context.Context, step string, call func(ctx context.Con
 	key := x.key(step)
 	done, outcome, err := x.record(ctx, externalBeginSQL, step, key)
 	if err != nil {
-		return nil, fmt.Errorf("handlers: external effect %s: begin: %w: %w", step, inbox.ErrInfrastructure, err)
+		return nil, notRecorded(step, "begin", err)
 	}
 	if done {
 		return outcome, nil
@@ -92,7 +94,7 @@ func (x External) Do(ctx context.Context, step string, call func(ctx context.Con
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), postgres.SettleTimeout)
 	defer cancel()
 	if _, outcome, err = x.record(ctx, externalEndSQL, step, nullable(outcome)); err != nil {
-		return nil, fmt.Errorf("handlers: external effect %s: record the outcome: %w: %w", step, inbox.ErrInfrastructure, err)
+		return nil, notRecorded(step, "record the outcome", err)
 	}
 	return outcome, nil
 }
@@ -106,7 +108,35 @@ func (x *External) identify(ctx context.Context) {
 		x.EventID = replayed.EventID
 	} else if msg, ok := MessageFromContext(ctx); ok {
 		x.EventID = msg.Metadata[event.IDKey]
+	} else if scope := nested.HandlerOf(ctx); scope != nil {
+		x.EventID = scope.Handler.EventID
 	}
+}
+
+// check refuses a call that cannot be recorded. A bad id or step may concern only this event, so it must not stop the others for ever.
+func (x External) check(step string) error {
+	ofEvent := errors.Join(event.ValidateID(x.EventID), validateStep(step))
+	if x.EventID == "" {
+		ofEvent = fmt.Errorf("the context names no event: pass on the context of a handler under Dedup, or set EventID: %w", ofEvent)
+	}
+	x.EventID = ""
+	err := errors.Join(x.Validate(), ofEvent)
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("handlers: external effect: %w: %w", inbox.ErrInfrastructure, err)
+	if ofEvent != nil {
+		return failure.Doubt.Explain(err)
+	}
+	return err
+}
+
+func notRecorded(step, doing string, err error) error {
+	err = fmt.Errorf("handlers: external effect %s: %s: %w: %w", step, doing, inbox.ErrInfrastructure, err)
+	if postgres.Class(err) == postgres.DataClass || postgres.State(err) == postgres.ProgramLimitExceeded { // the database refuses a value
+		return failure.Doubt.Explain(err)
+	}
+	return err
 }
 
 func validateStep(step string) error {

@@ -285,3 +285,13 @@ func TestAnEffectThatCannotBeRecordedIsNotBegun(t *testing.T) {
 	_, err := handlers.External{DB: closed, Consumer: consumer, EventID: "e-1"}.Do(context.Background(), "", call)
 	require.ErrorContains(t, err, `step "" is not`)
 }
+
+func TestAPlainHandlerCallsUnderTheIDOfItsEvent(t *testing.T) {
+	db := testkit.Migrated(t)
+	require.NoError(t, deliver(db, func(msg *message.Message) error {
+		_, err := handlers.External{DB: db, Consumer: consumer}.Do(msg.Context(), "charge",
+			func(context.Context, string) ([]byte, error) { return []byte("receipt"), nil })
+		return err
+	}, paid("e-1", 1)))
+	require.Equal(t, consumer+" e-1 charge done receipt t", effects(t, db))
+}

@@ -233,7 +233,7 @@ const (
 	ClassPanic          = "panic"          // the handler panicked or called runtime.Goexit
 	ClassTimeout        = "timeout"        // the handler ran out of time
 	ClassCrash          = "crash"          // processes died while they handled the event
-	ClassInfrastructure = "infrastructure" // an outage, which never makes a dead letter
+	ClassInfrastructure = "infrastructure" // an outage, or a database error that usually passes
 )
 
 // Death says why an event was parked or became a dead letter. Keep row data out of the texts, because they are stored unfiltered.

@@ -25,23 +25,28 @@ import (
 // If the message was acknowledged too early to be nacked, Drain returns ErrOrder.
 //
 // Put Drain outside all middleware that makes dead letters. Outer middleware that commits on a nil error must check the message's
-// context itself. Put Timeout inside Drain, because an outer deadline looks like a shutdown.
+// context itself. Put Timeout inside Drain, because an outer deadline looks like a shutdown. If that repeats for 30 s, Drain names the
+// event on standard error.
 func Drain(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		growStack(false) // the router starts a goroutine for each message
 		ctx := msg.Context()
 		if ctx.Err() != nil {
-			return nil, nack(msg)
+			return nil, nack(ctx, msg, ctx.Err())
 		}
 		produced, err := call(h, msg)
 		if err != nil && (ctx.Err() != nil || errors.Is(err, errStopping)) {
-			return nil, nack(msg)
+			return nil, nack(ctx, msg, err)
 		}
 		return produced, err
 	}
 }
 
-func nack(msg *message.Message) error {
+func nack(ctx context.Context, msg *message.Message, err error) error {
+	if ctx.Err() != nil { // a real shutdown is over before this logs
+		logRepeats(orStandardError(nil), nil, "", msg,
+			fmt.Errorf("its context ends before each delivery does: move Timeout after Drain, and look at the subscriber's own limit: %w", err))
+	}
 	if msg.Nack() {
 		return nil
 	}

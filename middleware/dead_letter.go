@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/failure"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
@@ -59,7 +60,14 @@ const maxUnblocked = 3
 //   - The dead letter cannot be written. That error is joined to the handler's error.
 //
 // Publisher may refuse a record with a permanent event.ErrInvalid, for example because it is too large. With DB, DeadLetter logs
-// that and still writes the inbox row.
+// that and still writes the inbox row. It does the same if the record would come back to this consumer.
+//
+// # Errors that never pass
+//
+// A serialization failure, a deadlock or a lack of resources in your handler's own statement uses up no attempts. With DB, an event
+// that keeps failing so for 30 s is parked and blocks its key, even without Park. It gets further rounds with Park's delays, and
+// becomes a dead letter only after Park.MaxRounds, if you set that. Outages, waits for a lock and your own inbox.ErrInfrastructure
+// park nothing. An event whose record Publisher keeps refusing is parked too, unless its own error is permanent.
 type DeadLetter struct {
 	// DB is the database of the inbox.
 	DB *sql.DB
@@ -81,10 +89,12 @@ type DeadLetter struct {
 	// looks like a crash, so keep the number above the kills that one slow event may meet. The first crash is usually not counted.
 	// NoCrashLimit turns the count off.
 	MaxCrashes int
-	// Logger gets one error line for each dead letter, without the payload. Nil logs nothing.
+	// Logger gets one error line for each dead letter, and names events that keep failing, without the payload. Nil logs nothing.
 	Logger watermill.LoggerAdapter
 	// OnDisposed is called on the message's goroutine after a message was stored as parked, blocked or dead. Its panic is logged.
 	OnDisposed func(msg *message.Message, d inbox.Disposition)
+
+	neverParks bool // the chain has no DeadLetter of its own, so no inbox.Subscriber would emit a parked event
 }
 
 func (d *DeadLetter) setDefaults() {
@@ -142,6 +152,9 @@ func (d DeadLetter) Middleware(h message.HandlerFunc) message.HandlerFunc {
 			d.Logger.Error("The event is tried again in place", fmt.Errorf("%w: %s", stock.Deduplicator.Misplaced(), describe(err)), nil)
 			return insist(handle, msg, err)
 		}
+		if _, silent := d.Logger.(watermill.NopLogger); err != nil && !silent { // or the line that Dedup would log is used up
+			logRepeats(d.Logger, d.DB, d.Consumer, msg, err)
+		}
 		return produced, loggable(err)
 	})
 }
@@ -174,16 +187,26 @@ func (d DeadLetter) handle(store *inbox.Store, h message.HandlerFunc, msg *messa
 			msg.SetContext(ctx)
 			continue // the key has become free
 		case inbox.IsInfrastructure(err):
-			return nil, err
+			if errors.Is(err, errStopping) || !d.stuck(&original, err, failure.Doubtful(err)) {
+				return nil, err
+			}
+			keep = d.setAside
 		case d.parkable(&original, err):
 			keep = d.park
 		}
-		if keepErr := keep(store, &original, err); keepErr != nil {
+		keepErr := keep(store, &original, err)
+		// A parked event runs again, so one that must not run cannot be parked.
+		if keepErr != nil && !event.IsPermanent(err) && d.stuck(&original, keepErr, !inbox.IsInfrastructure(keepErr)) {
+			keepErr = d.parkStuck(store, &original, errors.Join(err, keepErr))
+		}
+		if keepErr != nil {
 			return nil, errors.Join(err, keepErr)
 		}
 		return nil, nil
 	}
 }
+
+const notCopied = "Cannot copy a dead letter to its topic; the inbox still has it"
 
 // bury stores the message as a dead letter. It must finish even if a shutdown starts meanwhile.
 func (d DeadLetter) bury(store *inbox.Store, msg *message.Message, cause error) error {
@@ -198,13 +221,17 @@ func (d DeadLetter) bury(store *inbox.Store, msg *message.Message, cause error) 
 		if d.Publisher == nil {
 			return nil
 		}
+		topic := d.topic(e.Delivery.Topic)
+		if store != nil && feedsItself(e, topic) {
+			d.Logger.Error(notCopied, errFeedsItself, logFields(e, watermill.LogFields{"topic": topic}))
+			return nil
+		}
 		record := d.record(msg, e, death, deaths)
 		record.SetContext(ctx)
-		topic := d.topic(e.Delivery.Topic)
 		err := d.publish(ctx, tx, topic, record, deadLetterID(e.Consumer, uuid.NewString(), deaths))
 		if store != nil && event.IsPermanent(err) && errors.Is(err, event.ErrInvalid) {
 			// The publisher wrote nothing and would refuse the record again. The inbox row still keeps the event.
-			d.Logger.Error("Cannot copy a dead letter to its topic; the inbox still has it", err, logFields(e, watermill.LogFields{"topic": topic}))
+			d.Logger.Error(notCopied, err, logFields(e, watermill.LogFields{"topic": topic}))
 			return nil
 		}
 		return err
@@ -217,6 +244,7 @@ func (d DeadLetter) bury(store *inbox.Store, msg *message.Message, cause error) 
 	if err != nil {
 		return fmt.Errorf("middleware: dead letter: %w", err)
 	}
+	d.forget(msg)
 	if outcome == inbox.Applied {
 		d.Logger.Error("Event is given up", errors.New(death.LastError), logFields(e, watermill.LogFields{
 			"attempts": attempts(ctx, e), "error_class": death.Class,

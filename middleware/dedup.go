@@ -163,7 +163,7 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		d.Logger.Error(hiding.Warning, fmt.Errorf("%w: %w", ErrOrder, err), logkeys.Event{Consumer: d.Consumer}.Fields())
 	}
 	inner := stock.NewWatch(h, d.Logger)
-	once := func(msg *message.Message) ([]*message.Message, error) { return nil, d.handle(batch, inner, msg) }
+	once := d.attempts(func(msg *message.Message) error { return d.handle(batch, inner, msg) })
 	return exceptCarriers(h, d.lastDelivery(store, once))
 }
 
@@ -190,7 +190,7 @@ func (d Dedup) handle(batch *inbox.Batch, inner *stock.Watch, msg *message.Messa
 	defer func() { msg.Payload, msg.Metadata = payload, metadata }()
 	outcome, err := batch.Once(delivery, e, func(ctx context.Context, tx *sql.Tx) error {
 		handler := &carried.ScopeOf(ctx).Handler
-		handler.Logger, handler.Join = d.Logger, d.JoinTransactions
+		handler.Logger, handler.Join, handler.EventID = d.Logger, d.JoinTransactions, e.ID
 		msg.SetContext(ctx)
 		msg.Payload, msg.Metadata = payload, maps.Clone(metadata)
 		f := d.followUps(e)

@@ -17,6 +17,6 @@
 // key. An inbox.Subscriber runs it through the same chain again, until it takes effect or becomes a dead letter. Parking needs a
 // database. Without DB, [DeadLetter] works like Watermill's poison queue.
 //
-// An error is permanent (event.Permanent), infrastructure (inbox.IsInfrastructure) or else transient. An infrastructure error
-// never makes a dead letter.
+// An error is permanent (event.Permanent), infrastructure (inbox.IsInfrastructure) or else transient. An outage never
+// makes a dead letter. [DeadLetter] parks an event that keeps causing an infrastructure error itself.
 package middleware

@@ -160,6 +160,8 @@ func classify(err error) string {
 		return inbox.ClassCrash
 	case event.IsPermanent(err):
 		return inbox.ClassPermanent
+	case failure.Doubtful(err):
+		return inbox.ClassInfrastructure
 	case errors.As(err, &panicked):
 		return inbox.ClassPanic
 	case errors.Is(err, context.DeadlineExceeded): // ErrTimeout is one

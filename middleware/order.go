@@ -94,7 +94,7 @@ func (d Dedup) settle(store *inbox.Store, once message.HandlerFunc, msg *message
 		}
 		return produced, nil
 	}
-	dead := DeadLetter{DB: d.DB, Schema: d.Schema, Consumer: d.Consumer}
+	dead := DeadLetter{DB: d.DB, Schema: d.Schema, Consumer: d.Consumer, neverParks: true}
 	dead.setDefaults()
 	_, err := insist(func(msg *message.Message) ([]*message.Message, error) { return dead.handle(store, explained, msg) }, msg, failure)
 	return err

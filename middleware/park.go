@@ -16,7 +16,8 @@ import (
 )
 
 // Park configures further rounds for an event whose retries have failed. The event waits in the inbox while its partition
-// continues. An inbox.Subscriber emits it again after growing delays with jitter. The zero value parks nothing.
+// continues. An inbox.Subscriber emits it again after growing delays with jitter. The zero value parks only an event whose
+// error never passes: see DeadLetter.
 //
 // A permanent error makes a dead letter at once. A replayed dead letter gets only one round.
 type Park struct {
@@ -87,11 +88,30 @@ func (d DeadLetter) parkable(msg *message.Message, cause error) bool {
 
 // park stores a failed message for another round.
 func (d DeadLetter) park(store *inbox.Store, msg *message.Message, cause error) error {
+	_, err := d.schedule(store, msg, cause, d.Park.Policy)
+	if err == nil {
+		d.forget(msg)
+	}
+	return err
+}
+
+// parkStuck parks an event that kept failing without using up attempts. Its key has waited so far, and continues to wait. The event is
+// not forgotten, so that the same failure ends its next round at once.
+func (d DeadLetter) parkStuck(store *inbox.Store, msg *message.Message, cause error) error {
+	outcome, err := d.schedule(store, msg, cause, inbox.Block)
+	if _, e := repeated(d.DB, d.Consumer, msg); outcome == inbox.Parked && !e.Replayed {
+		d.Logger.Error("Event keeps failing and is parked with its key; an inbox.Subscriber retries it, and dlq discard gives it up",
+			errors.New(describe(cause)), logFields(e, nil))
+	}
+	return err
+}
+
+func (d DeadLetter) schedule(store *inbox.Store, msg *message.Message, cause error, policy inbox.Policy) (inbox.Outcome, error) {
 	ctx, cancel := postgres.Settling(msg.Context())
 	defer cancel()
 	e, death, err := d.death(msg, cause)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	var outcome inbox.Outcome
 	rounds := 0
@@ -102,22 +122,22 @@ func (d DeadLetter) park(store *inbox.Store, msg *message.Message, cause error) 
 	if e.Replayed {
 		outcome, err = store.ParkAgain(ctx, e, death, delay)
 	} else {
-		outcome, err = store.Park(ctx, e, death, delay, d.Park.Policy)
+		outcome, err = store.Park(ctx, e, death, delay, policy)
 	}
 	if err != nil {
-		return fmt.Errorf("middleware: park: %w", err)
+		return 0, fmt.Errorf("middleware: park: %w", err)
 	}
 	switch outcome {
 	case inbox.Parked:
 		d.Logger.Info("Event is parked", logFields(e, watermill.LogFields{
 			"error_class": death.Class, "error": death.LastError,
-			"rounds": rounds, "delay": delay.String(), "policy": d.Park.Policy.String(),
+			"rounds": rounds, "delay": delay.String(), "policy": policy.String(),
 		}))
 		d.disposed(msg, inbox.StateParked, death.Class)
 	case inbox.Blocked: // an event of its key was parked meanwhile, by a replay
 		d.disposed(msg, inbox.StateBlocked, death.Class)
 	}
-	return nil
+	return outcome, nil
 }
 
 // parkBehind stores a message whose key is blocked. It returns false if the key has become free.
@@ -137,6 +157,7 @@ func (d DeadLetter) parkBehind(store *inbox.Store, msg *message.Message) (bool, 
 		return false, fmt.Errorf("middleware: park behind: %w", err)
 	}
 	if outcome == inbox.Blocked {
+		d.forget(msg)
 		d.Logger.Debug("Event waits behind others of its key", logFields(e, nil))
 		d.disposed(msg, inbox.StateBlocked, "")
 	}

@@ -35,6 +35,8 @@ type Scope struct {
 // Handler describes the consumer whose handler runs in a Scope.
 type Handler struct {
 	Consumer string
+	// EventID is the id of the inbox row. It is empty without middleware.Dedup.
+	EventID string
 	// Logger may be nil.
 	Logger watermill.LoggerAdapter
 	// Join makes outbox.InTx and pgxtx.Run join the context's transaction.
