@@ -5,11 +5,13 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/millrace-go/millrace/inbox/internal/slots"
 	"github.com/millrace-go/millrace/internal/failure"
 )
 
@@ -58,8 +60,9 @@ const (
 // no more transactions. With lib/pq, the Batch cannot always tell which effect has sent ROLLBACK. Every event that has run in that
 // transaction then becomes a dead letter.
 type Batch struct {
-	store  *Store
-	config BatchConfig
+	store   *Store
+	config  BatchConfig
+	handler *slots.Handler
 
 	mu      sync.Mutex
 	waiting []*member // in the order of their calls
@@ -116,7 +119,12 @@ func NewBatch(store *Store, config BatchConfig) (*Batch, error) {
 		return nil, fmt.Errorf("inbox: batch: %w", err)
 	}
 	config.setDefaults()
-	return &Batch{store: store, config: config, size: config.Size}, nil
+	b := &Batch{store: store, config: config, size: config.Size, handler: &slots.Handler{}}
+	if store != nil { // only Once needs a store
+		b.handler = store.pool.slots.AddHandler()
+		runtime.AddCleanup(b, (*slots.Handler).Remove, b.handler)
+	}
+	return b, nil
 }
 
 // Once works like Store.Once, with the same guarantees and errors, but may share the transaction. A replayed or returned event
@@ -125,6 +133,9 @@ func NewBatch(store *Store, config BatchConfig) (*Batch, error) {
 // Once returns ErrBlocked while an earlier event of the key is parked. If ctx ends before effect starts, Once returns
 // ErrInfrastructure, which does not count as an attempt.
 func (b *Batch) Once(ctx context.Context, e Event, effect func(ctx context.Context, tx *sql.Tx) error) (Outcome, error) {
+	if !e.Replayed {
+		b.handler.Name(e.Consumer)
+	}
 	if b.config.Size <= 1 || b.unshared.Load() || e.Replayed || e.Returned != (Returned{}) {
 		return b.store.Once(ctx, e, b.config.Limits, effect)
 	}

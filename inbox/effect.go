@@ -26,8 +26,8 @@ type effectTx struct {
 }
 
 // begin waits for a slot and a connection. Call end in any case.
-func (t *effectTx) begin() (err error) {
-	if t.slot, err = t.store.pool.acquire(t.ctx, t.store.db); err != nil {
+func (t *effectTx) begin(consumer string) (err error) {
+	if t.slot, err = t.store.pool.acquire(t.ctx, t.store.db, consumer); err != nil {
 		return err
 	}
 	if t.tx, t.held, t.endTx, err = postgres.Hold(t.ctx, t.store.db, t.store.isolation.options()); err != nil {

@@ -46,7 +46,8 @@ var (
 //
 // Until ctx ends, Once waits for a connection and for any transaction that handles the same event. The effect's time limit starts
 // after that wait. If the pool has a limit (SetMaxOpenConns), the effects of all its Stores leave two connections free, or one in a
-// pool of two or three. The commit is durable even if synchronous_commit is off.
+// pool of two or three. A consumer also leaves the last of the others to consumers that have none. The commit is durable even if
+// synchronous_commit is off.
 //
 // The error wraps:
 //   - ErrInfrastructure if the database failed, and also ErrOutcomeUnknown if the answer to COMMIT was lost.
@@ -86,7 +87,7 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 	defer t.end()
 	detach := context.AfterFunc(ctx, t.cancel)
 	defer detach()
-	if err := t.begin(); err != nil {
+	if err := t.begin(e.Consumer); err != nil {
 		return 0, err
 	}
 	taken, err := t.take(due)

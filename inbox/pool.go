@@ -10,18 +10,13 @@ import (
 	"time"
 	"weak"
 
-	"golang.org/x/sync/semaphore"
-
+	"github.com/millrace-go/millrace/inbox/internal/slots"
 	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
-const (
-	// wholePool is the weight of all slots together. A slot weighs its share, so the number of slots can change at any time.
-	wholePool = 1 << 40
-	// reducedFor is how long a pool has fewer slots after an effect starved, in multiples of that effect's time limit.
-	reducedFor = 4
-)
+// reducedFor is how long a pool has fewer slots after an effect starved, in multiples of that effect's time limit.
+const reducedFor = 4
 
 // pools maps a weak pointer to each sql.DB to its *pool.
 var pools sync.Map
@@ -31,17 +26,15 @@ var pools sync.Map
 //
 // A pool must not refer to its sql.DB, or neither is ever freed.
 type pool struct {
-	slots *semaphore.Weighted
+	slots slots.Pool
 
-	mu           sync.Mutex
-	reduced      int // the number of slots until reducedUntil
-	reducedUntil time.Time
-	lookouts     map[string]*lookout // by schema
+	mu       sync.Mutex
+	lookouts map[string]*lookout // by schema
 }
 
 func poolOf(db *sql.DB) *pool {
 	key := weak.Make(db)
-	known, loaded := pools.LoadOrStore(key, &pool{slots: semaphore.NewWeighted(wholePool), lookouts: map[string]*lookout{}})
+	known, loaded := pools.LoadOrStore(key, &pool{lookouts: map[string]*lookout{}})
 	if !loaded {
 		runtime.AddCleanup(db, pools.Delete, any(key))
 	}
@@ -53,40 +46,28 @@ func poolOf(db *sql.DB) *pool {
 type slot struct {
 	pool   *pool
 	db     *sql.DB
-	of     int           // how many slots there were
+	held   slots.Slot
 	waited time.Duration // the pool's WaitDuration at the start
 	detach func() bool
 }
 
 // acquire waits for a slot. ctx is the transaction's context: its end frees the connection, so it also frees the slot.
-func (p *pool) acquire(ctx context.Context, db *sql.DB) (slot, error) {
+func (p *pool) acquire(ctx context.Context, db *sql.DB, consumer string) (slot, error) {
 	connections := db.Stats().MaxOpenConnections
 	if carried.From(ctx).Exists() || connections == 0 { // a nested call could wait for its caller's slot
 		return slot{}, nil
 	}
-	slots := p.size(connections)
-	if err := p.slots.Acquire(ctx, weight(slots)); err != nil {
+	held, err := p.slots.Acquire(ctx, consumer, postgres.HandlerConnections(connections))
+	if err != nil {
 		return slot{}, infrastructure(fmt.Sprintf("wait for a connection of the pool (SetMaxOpenConns is %d)", connections), err)
 	}
-	detach := context.AfterFunc(ctx, func() { p.slots.Release(weight(slots)) })
-	return slot{pool: p, db: db, of: slots, waited: db.Stats().WaitDuration, detach: detach}, nil
-}
-
-func weight(slots int) int64 { return wholePool / int64(slots) }
-
-func (p *pool) size(connections int) int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	slots := postgres.HandlerConnections(connections)
-	if time.Now().Before(p.reducedUntil) {
-		return min(slots, p.reduced)
-	}
-	return slots
+	detach := context.AfterFunc(ctx, held.Release)
+	return slot{pool: p, db: db, held: held, waited: db.Stats().WaitDuration, detach: detach}, nil
 }
 
 func (s slot) release() {
 	if s.pool != nil && s.detach() {
-		s.pool.slots.Release(weight(s.of))
+		s.held.Release()
 	}
 }
 
@@ -105,21 +86,8 @@ func (s slot) explain(effect *postgres.Witness, err error, allowed time.Duration
 	default:
 		return false, err
 	}
-	if s.of > 1 {
-		s.pool.reduce(s.of/2, time.Now().Add(reducedFor*allowed))
+	if s.held.Of > 1 {
+		s.pool.slots.Reduce(s.held.Of/2, time.Now().Add(reducedFor*allowed))
 	}
-	return s.of > 1, fmt.Errorf("%s: %w", advice, err)
-}
-
-// reduce never weakens a reduction that is in force.
-func (p *pool) reduce(slots int, until time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if time.Now().Before(p.reducedUntil) {
-		slots = min(slots, p.reduced)
-	}
-	p.reduced = slots
-	if until.After(p.reducedUntil) {
-		p.reducedUntil = until
-	}
+	return s.held.Of > 1, fmt.Errorf("%s: %w", advice, err)
 }

@@ -45,6 +45,52 @@ func TestEffectsThatAskThePoolDoNotExhaustIt(t *testing.T) {
 	require.NoError(t, calls.Wait())
 }
 
+func TestASlowConsumerLeavesASlotForOneThatHasHadNoEvent(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		idle  bool
+		holds int
+	}{"alone": {false, 4}, "with an idle consumer": {true, 3}} {
+		t.Run(name, func(t *testing.T) {
+			store, db := newStore(t)
+			db.SetMaxOpenConns(6)
+			mail, err := inbox.NewBatch(store, inbox.BatchConfig{})
+			require.NoError(t, err)
+			var view *inbox.Batch
+			if c.idle {
+				view, err = inbox.NewBatch(store, inbox.BatchConfig{})
+				require.NoError(t, err)
+			}
+			entered, leave := make(chan struct{}, 10), make(chan struct{})
+			var calls errgroup.Group
+			defer func() {
+				close(leave)
+				require.NoError(t, calls.Wait())
+			}()
+			for _, e := range some(10) {
+				calls.Go(func() error {
+					_, err := mail.Once(t.Context(), e, func(context.Context, *sql.Tx) error { entered <- struct{}{}; <-leave; return nil })
+					return err
+				})
+			}
+			for range c.holds {
+				testkit.Receive(t, entered)
+			}
+			if !c.idle {
+				return
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), patience/2)
+			defer cancel()
+			for _, e := range some(5) {
+				e.Consumer = "view"
+				_, err := view.Once(ctx, e, func(context.Context, *sql.Tx) error { return nil })
+				require.NoError(t, err)
+			}
+			require.Empty(t, entered)
+		})
+	}
+}
+
 func TestAnEffectThatStarvesNamesThePoolAndCountsOnlyWhenItRanAlone(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)

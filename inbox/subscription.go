@@ -75,6 +75,7 @@ func (s *subscription) run(ctx context.Context) {
 	own := source{s.config.Consumer, s.topic}
 	shared := s.store.pool.watch(s.store.schema, own)
 	defer shared.forget(own)
+	defer s.store.pool.slots.AddReplays(s.config.Consumer)()
 	inHand := 0
 	statements, endStatements := postgres.Outlast(ctx, s.config.CloseTimeout+postgres.LastWords)
 	defer endStatements()

@@ -1,0 +1,224 @@
+// Package slots shares a limited number of transactions fairly among consumers.
+//
+// A free slot goes to the waiting consumer that holds the fewest. The last free slot is kept for the consumers that hold none, so
+// a slow consumer cannot take them all. A lone consumer may.
+package slots
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Pool has the slots of one sql.DB. It never forgets a consumer. The zero value is ready for concurrent use.
+type Pool struct {
+	mu           sync.Mutex
+	consumers    []*consumer
+	unnamed      int // handlers that have not named their consumer
+	replaying    int // running subscriptions to parked events
+	limit, held  int
+	alone        bool   // the held slot was the only one, and stays so even if a reduction ends
+	tickets      uint64 // orders the waiters
+	reduced      int    // the number of slots until reducedUntil
+	reducedUntil time.Time
+}
+
+type consumer struct {
+	name    string
+	held    int
+	waiting []*waiter
+}
+
+type waiter struct {
+	ticket  uint64
+	of      int // set before granted is closed
+	granted chan struct{}
+}
+
+// Slot is the permission to run one transaction.
+type Slot struct {
+	// Of is how many slots there were.
+	Of int
+
+	pool     *Pool
+	consumer *consumer
+}
+
+// Acquire waits for one of limit slots until ctx ends. The latest limit applies to all waiters.
+func (p *Pool) Acquire(ctx context.Context, name string, limit int) (Slot, error) {
+	if err := ctx.Err(); err != nil {
+		return Slot{}, err
+	}
+	p.mu.Lock()
+	c := p.named(name)
+	p.limit = limit
+	p.grant() // after this, no waiter may take a slot, so this call overtakes nobody
+	if size := p.size(); p.admits(c, size) {
+		p.take(c, size)
+		p.mu.Unlock()
+		return Slot{size, p, c}, nil
+	}
+	p.tickets++
+	w := &waiter{ticket: p.tickets, granted: make(chan struct{})}
+	c.waiting = append(c.waiting, w)
+	p.mu.Unlock()
+
+	select {
+	case <-w.granted:
+		return Slot{w.of, p, c}, nil
+	case <-ctx.Done():
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.Index(c.waiting, w); i >= 0 {
+		c.waiting = slices.Delete(c.waiting, i, i+1)
+	} else {
+		p.free(c)
+	}
+	return Slot{}, ctx.Err()
+}
+
+// Release frees the slot. Call it once.
+func (s Slot) Release() {
+	s.pool.mu.Lock()
+	defer s.pool.mu.Unlock()
+	s.pool.free(s.consumer)
+}
+
+// Reduce lowers the number of slots for a while. It never weakens a reduction that is in force.
+func (p *Pool) Reduce(slots int, until time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Now().Before(p.reducedUntil) {
+		slots = min(slots, p.reduced)
+	}
+	p.reduced = slots
+	if until.After(p.reducedUntil) {
+		p.reducedUntil = until
+	}
+}
+
+// Handler counts as an idle consumer until it has a name. Middleware often learns the name only from the first event.
+type Handler struct {
+	pool    *Pool
+	counted atomic.Bool
+}
+
+// AddHandler counts a handler that has had no event.
+func (p *Pool) AddHandler() *Handler {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.unnamed++
+	h := &Handler{pool: p}
+	h.counted.Store(true)
+	return h
+}
+
+// Name says which consumer the handler belongs to. Only the first call counts.
+func (h *Handler) Name(consumer string) {
+	if !h.counted.Load() {
+		return
+	}
+	h.pool.mu.Lock()
+	h.pool.named(consumer) // first, or another consumer could take the last slot in between
+	h.pool.mu.Unlock()
+	h.Remove()
+}
+
+// Remove stops counting a handler that has no name.
+func (h *Handler) Remove() {
+	if !h.counted.Swap(false) {
+		return
+	}
+	h.pool.mu.Lock()
+	defer h.pool.mu.Unlock()
+	h.pool.unnamed--
+	h.pool.grant()
+}
+
+// AddReplays counts the consumer of a subscription to parked events. Until you call remove, one Handler without a name is taken
+// for that subscription's handler, and not for another consumer.
+func (p *Pool) AddReplays(consumer string) (remove func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.named(consumer)
+	p.replaying++
+	p.grant()
+	return func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.replaying--
+	}
+}
+
+func (p *Pool) named(name string) *consumer {
+	for _, c := range p.consumers {
+		if c.name == name {
+			return c
+		}
+	}
+	c := &consumer{name: name}
+	p.consumers = append(p.consumers, c)
+	return c
+}
+
+func (p *Pool) size() int {
+	if time.Now().Before(p.reducedUntil) {
+		return min(p.limit, p.reduced)
+	}
+	return p.limit
+}
+
+// admits reports whether the consumer may take a slot. If it may not, no consumer that holds more may either.
+func (p *Pool) admits(c *consumer, size int) bool {
+	switch free := size - p.held; {
+	case free < 1 || p.alone:
+		return false
+	case free > 1 || c.held == 0:
+		return true
+	}
+	return p.unnamed <= p.replaying && !slices.ContainsFunc(p.consumers, func(other *consumer) bool { return other.held == 0 })
+}
+
+func (p *Pool) take(c *consumer, size int) {
+	c.held++
+	p.held++
+	p.alone = size == 1
+}
+
+func (p *Pool) free(c *consumer) {
+	c.held--
+	p.held--
+	p.alone = false
+	p.grant()
+}
+
+// grant gives free slots to waiters.
+func (p *Pool) grant() {
+	for c := p.next(); c != nil; c = p.next() {
+		size := p.size()
+		if !p.admits(c, size) {
+			return
+		}
+		w := c.waiting[0]
+		c.waiting = slices.Delete(c.waiting, 0, 1)
+		p.take(c, size)
+		w.of = size
+		close(w.granted)
+	}
+}
+
+// next returns the waiting consumer that holds the fewest slots, or nil. Among equals, it is the one that has waited longest.
+func (p *Pool) next() (next *consumer) {
+	for _, c := range p.consumers {
+		if len(c.waiting) == 0 {
+			continue
+		}
+		if next == nil || c.held < next.held || c.held == next.held && c.waiting[0].ticket < next.waiting[0].ticket {
+			next = c
+		}
+	}
+	return next
+}
