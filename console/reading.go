@@ -91,7 +91,7 @@ type reader struct {
 
 // read calls f with a reader and returns the reader's first error.
 func (c *console) read(ctx context.Context, f func(*reader)) error {
-	tx, end, err := postgres.Begin(ctx, c.db, &sql.TxOptions{ReadOnly: true})
+	tx, end, err := postgres.Begin(ctx, c.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,8 @@ import (
 var (
 	//go:embed sql/next_version.sql
 	nextVersionSQL string
+	//go:embed sql/next_version_counter.sql
+	nextVersionCounterSQL string
 	//go:embed sql/lookup.sql
 	lookupSQL string
 	//go:embed sql/lookup_probe.sql
@@ -36,6 +38,10 @@ var ErrNotMigrated = errors.New(`the outbox tables are missing: run "millrace mi
 // Lookup.
 type Tables struct {
 	Schema string
+
+	// CounterOnly keeps NextVersion from reading the outbox. Set it for serializable transactions, where that read makes callers
+	// conflict although their aggregates differ. Every version of your aggregates must then come from NextVersion, from the first.
+	CounterOnly bool
 }
 
 // NextVersion calls Tables.NextVersion for DefaultSchema.
@@ -52,7 +58,11 @@ func NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggregateID str
 // A writer that gets its versions elsewhere does not take this lock. If two transactions use the same version, the later one gets
 // a ConflictError.
 func (t Tables) NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggregateID string) (int64, error) {
-	query, err := t.load(nextVersionSQL)
+	statement := nextVersionSQL
+	if t.CounterOnly {
+		statement = nextVersionCounterSQL
+	}
+	query, err := t.load(statement)
 	if err != nil {
 		return 0, fmt.Errorf("outbox: next version: %w", err)
 	}

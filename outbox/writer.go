@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	_ "embed"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,7 +13,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	wsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
@@ -23,12 +21,6 @@ import (
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
-
-//go:embed sql/insert_conflicts.sql
-var insertConflictsSQL string
-
-// errPosition reports a duplicate (shard, position). Only a sequence that was set back can cause it.
-var errPosition = errors.New("another event already has its position: has the sequence of outbox.position been reset?")
 
 // Conflict describes an event that PublishNew did not write.
 type Conflict struct {
@@ -194,31 +186,6 @@ func (w *writer) insertNew(ctx context.Context, tx carried.Tx, part insertion) (
 	}
 	w.trace(inserted)
 	return refused, nil
-}
-
-// conflicts finds the stored events that the refused rows conflict with. It needs a separate statement, because the INSERT cannot
-// see rows that were committed while it waited.
-func (w *writer) conflicts(ctx context.Context, tx carried.Tx, topic string, refused []stored.Event) ([]Conflict, error) {
-	n := len(refused)
-	eventIDs, types, ids, eventTypes := make([]string, n), make([]string, n), make([]string, n), make([]string, n)
-	versions := make([]int64, n)
-	for i, row := range refused {
-		eventIDs[i], types[i], ids[i], versions[i] = row.EventID, row.AggregateType, row.AggregateID, row.AggregateVersion
-		eventTypes[i] = row.EventType
-	}
-	there, err := queryStrings(ctx, tx, postgres.Statement(insertConflictsSQL, w.config.Schema), pq.Array(eventIDs), topic, pq.Array(types),
-		pq.Array(ids), pq.Array(versions), pq.Array(eventTypes))
-	if err != nil {
-		return nil, err
-	}
-	conflicts := make([]Conflict, n)
-	for i, row := range refused {
-		if !there[i].Valid {
-			return nil, fmt.Errorf("event_id %q: %w", row.EventID, errPosition)
-		}
-		conflicts[i] = Conflict{EventID: row.EventID, StoredID: there[i].String}
-	}
-	return conflicts, nil
 }
 
 // step is a write that the Tracer records.

@@ -11,6 +11,8 @@ import (
 // Tables gives access to the outbox tables of one schema. The zero value uses outbox.DefaultSchema.
 type Tables struct {
 	Schema string
+	// CounterOnly is outbox.Tables.CounterOnly. Set it for serializable transactions.
+	CounterOnly bool
 }
 
 // NextVersion calls Tables.NextVersion for outbox.DefaultSchema.
@@ -21,7 +23,7 @@ func NextVersion(ctx context.Context, tx pgx.Tx, aggregateType, aggregateID stri
 // NextVersion is outbox.Tables.NextVersion for pgx. It returns the next version of an aggregate, starting at 1, and locks the
 // aggregate until the transaction ends.
 func (t Tables) NextVersion(ctx context.Context, tx pgx.Tx, aggregateType, aggregateID string) (int64, error) {
-	return outbox.Tables{Schema: t.Schema}.NextVersion(ContextWithTx(ctx, tx), nil, aggregateType, aggregateID)
+	return outbox.Tables(t).NextVersion(ContextWithTx(ctx, tx), nil, aggregateType, aggregateID)
 }
 
 // UpdateVersioned is outbox.UpdateVersioned for pgx. It runs your UPDATE, which must change exactly one row. If no row changes, it

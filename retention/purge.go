@@ -2,6 +2,7 @@ package retention
 
 import (
 	"context"
+	"database/sql"
 	_ "embed"
 	"errors"
 	"fmt"
@@ -106,7 +107,7 @@ func (c *Cleaner) Forget(ctx context.Context, consumer, topic string, by inbox.B
 	if err := by.Validate(); err != nil {
 		return 0, fmt.Errorf("retention: forget: %w", err)
 	}
-	tx, endTx, err := postgres.Begin(ctx, c.db, nil)
+	tx, endTx, err := postgres.Begin(ctx, c.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return 0, fmt.Errorf("retention: forget: %w", err)
 	}

@@ -36,15 +36,17 @@ func (l *loan) ender(tx *sql.Tx) func() {
 	}
 }
 
-// Exec is ExecContext. On a pool, it returns at most Grace after ctx has ended.
+// Exec is ExecContext. On a pool, it returns at most Grace after ctx has ended, and repeats a serialization failure.
 func Exec(ctx context.Context, on Executor, query string, args ...any) (result sql.Result, err error) {
 	db, ok := on.(*sql.DB)
 	if !ok {
 		return on.ExecContext(ctx, query, args...)
 	}
-	err = OnConn(ctx, db, func(ctx context.Context, conn *sql.Conn) (err error) {
-		result, err = conn.ExecContext(ctx, query, args...)
-		return err
+	err = repeatOnPool(ctx, db, func() error {
+		return OnConn(ctx, db, func(ctx context.Context, conn *sql.Conn) (err error) {
+			result, err = conn.ExecContext(ctx, query, args...)
+			return err
+		})
 	})
 	return result, err
 }
@@ -64,8 +66,17 @@ func OnConn(ctx context.Context, db *sql.DB, use func(context.Context, *sql.Conn
 	return err
 }
 
-// Query is QueryContext. On a pool, the query and its rows return at most Grace after ctx has ended.
-func Query(ctx context.Context, on Querier, query string, args ...any) (*Rows, error) {
+// Query is QueryContext. On a pool, the query and its rows return at most Grace after ctx has ended. A serialization failure
+// before the first row is repeated there.
+func Query(ctx context.Context, on Querier, query string, args ...any) (rows *Rows, err error) {
+	err = repeatOnPool(ctx, on, func() error {
+		rows, err = queryOnce(ctx, on, query, args)
+		return err
+	})
+	return rows, err
+}
+
+func queryOnce(ctx context.Context, on Querier, query string, args []any) (*Rows, error) {
 	r := &Rows{}
 	run := func(ctx context.Context, on Querier) (err error) {
 		r.Rows, err = on.QueryContext(ctx, query, args...) //nolint:rowserrcheck // the caller reads and closes them
@@ -124,29 +135,32 @@ func (r *Rows) Close() error {
 	return err
 }
 
-// QueryRow is QueryRowContext with the bound of Query. The caller must call Scan.
+// QueryRow is QueryRowContext with the bound of Query. Scan runs the query. On a pool, it repeats any serialization failure.
 func QueryRow(ctx context.Context, on Querier, query string, args ...any) Row {
-	rows, err := Query(ctx, on, query, args...)
-	return Row{rows, err}
+	return Row{func(places []any) error {
+		return repeatOnPool(ctx, on, func() error {
+			rows, err := queryOnce(ctx, on, query, args)
+			if err != nil {
+				return err
+			}
+			return rows.first(places)
+		})
+	}}
 }
 
 // Row is the result of QueryRow.
-type Row struct {
-	rows *Rows
-	err  error
-}
+type Row struct{ scan func(places []any) error }
 
 // Scan copies the first row. It returns sql.ErrNoRows if there is none.
-func (r Row) Scan(places ...any) error {
-	if r.err != nil {
-		return r.err
+func (r Row) Scan(places ...any) error { return r.scan(places) }
+
+func (r *Rows) first(places []any) error {
+	defer r.Close()
+	if !r.Next() {
+		return cmp.Or(r.Err(), sql.ErrNoRows)
 	}
-	defer r.rows.Close()
-	if !r.rows.Next() {
-		return cmp.Or(r.rows.Err(), sql.ErrNoRows)
-	}
-	if err := r.rows.Scan(places...); err != nil {
+	if err := r.Scan(places...); err != nil {
 		return err
 	}
-	return r.rows.Close()
+	return r.Close()
 }

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"database/sql"
 	"math/rand/v2"
 	"time"
 )
@@ -27,4 +28,13 @@ func Repeat(ctx context.Context, attempts int, run func() error) error {
 			return err
 		}
 	}
+}
+
+// repeatOnPool repeats a statement that is a transaction of its own. Such a statement runs at the database's default isolation.
+// Above read committed, it fails where it would otherwise wait for a row and look at it again.
+func repeatOnPool(ctx context.Context, on Querier, run func() error) error {
+	if _, ok := on.(*sql.DB); ok {
+		return Repeat(ctx, DefaultAttempts, run)
+	}
+	return run()
 }

@@ -17,14 +17,22 @@ type Executor interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// Collect scans each row of a query into a separate T. Without rows the list is empty, not nil.
+// Collect scans each row of a query into a separate T. Without rows the list is empty, not nil. On a pool, it repeats any
+// serialization failure.
 func Collect[T any](ctx context.Context, db Querier, places func(*T) []any, query string, args ...any) ([]T, error) {
-	list := []T{}
-	err := Each(ctx, db, query, args, func(scan Scan) error {
-		var v T
-		err := scan(places(&v)...)
-		list = append(list, v)
-		return err
+	var list []T
+	err := repeatOnPool(ctx, db, func() error {
+		rows, err := queryOnce(ctx, db, query, args)
+		if err != nil {
+			return err
+		}
+		list = []T{}
+		return rows.each(func(scan Scan) error {
+			var v T
+			err := scan(places(&v)...)
+			list = append(list, v)
+			return err
+		})
 	})
 	if err != nil {
 		return nil, err
@@ -41,14 +49,18 @@ func Each(ctx context.Context, db Querier, query string, args []any, row func(Sc
 	if err != nil {
 		return err
 	}
-	defer rows.Close()
-	scan := rows.Scan
-	for rows.Next() {
+	return rows.each(row)
+}
+
+func (r *Rows) each(row func(Scan) error) error {
+	defer r.Close()
+	scan := r.Scan
+	for r.Next() {
 		if err := row(scan); err != nil {
 			return err
 		}
 	}
-	return rows.Err()
+	return r.Err()
 }
 
 // Affected says how many rows a statement changed: postgres.Affected(tx.ExecContext(ctx, "delete ...")).

@@ -1,6 +1,6 @@
 -- Finds the stored events that conflict with events that were just refused.
 -- $1 event_id text[], $2 topic text, $3 aggregate_type text[] ('' = none), $4 aggregate_id text[], $5 aggregate_version
--- bigint[], $6 event_type text[].
+-- bigint[], $6 event_type text[], $7 whether to read in a serializable transaction too; otherwise it gets no rows.
 -- One row for each event, in the order given: the conflicting event_id, or null. A conflict on event_id takes precedence.
 -- Indexes: outbox_pkey, outbox_aggregate_version_key.
 select c.event_id
@@ -13,4 +13,5 @@ select c.event_id
         where o.aggregate_type = u.aggregate_type and o.aggregate_id = u.aggregate_id
           and o.aggregate_version = u.aggregate_version and o.topic = $2 and o.event_type = u.event_type
        limit 1) c on true
+ where $7::boolean or current_setting('transaction_isolation') <> 'serializable'
  order by u.n

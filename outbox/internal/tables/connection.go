@@ -37,6 +37,8 @@ func NewDirect(address string, login postgres.ReadLogin) (*Direct, error) {
 		"jit":             "off", // compiling takes longer than running
 		// A plan made for an empty table would still scan the whole table when it has millions of rows.
 		"enable_seqscan": "off", "enable_bitmapscan": "off",
+		// A serializable read would lock what it reads, and could fail the application's transactions.
+		"default_transaction_isolation": "read committed",
 	}}}
 	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(1)

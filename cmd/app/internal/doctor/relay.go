@@ -121,7 +121,7 @@ var overlooked = subject{
 }
 
 func (e *examination) countOverlooked(ctx context.Context) (events int, err error) {
-	tx, err := e.DB.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+	tx, err := e.DB.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
 	if err != nil {
 		return 0, err
 	}

@@ -214,7 +214,7 @@ func (m *memory) save(ctx context.Context, db postgres.Executor, complete bool) 
 		head, headErr := binary.Append(nil, binary.BigEndian, m.head)
 		entries, err := binary.Append([]byte{}, binary.BigEndian, m.unsaved[:n])
 		if err = errors.Join(headErr, err); err == nil {
-			_, err = db.ExecContext(ctx, postgres.Statement(rememberSQL, m.Schema), m.run, m.file, m.Topic, head, m.witness, complete, entries)
+			_, err = postgres.Exec(ctx, db, postgres.Statement(rememberSQL, m.Schema), m.run, m.file, m.Topic, head, m.witness, complete, entries)
 		}
 		if err != nil {
 			return fmt.Errorf("remember the run: %w", err)
@@ -240,6 +240,6 @@ func (m *memory) finish(ctx context.Context, db *sql.DB) error {
 	if err := m.save(ctx, db, m.refused == 0); err != nil {
 		return err
 	}
-	_, err := db.ExecContext(ctx, postgres.Statement(forgetSQL, m.Schema))
+	_, err := postgres.Exec(ctx, db, postgres.Statement(forgetSQL, m.Schema))
 	return err
 }
