@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"reflect"
 	"regexp"
 	"strings"
 
@@ -42,7 +43,7 @@ type Config struct {
 	// MaxReplays is how often an event may be replayed without an override. The default is inbox.DefaultMaxReplays.
 	MaxReplays int
 
-	// Logger receives the errors of failed pages. Nil logs nothing.
+	// Logger receives the errors of failed pages, and names ignored settings. Nil logs nothing.
 	Logger watermill.LoggerAdapter
 }
 
@@ -74,6 +75,18 @@ func (c *Config) setDefaults() {
 	if c.Logger == nil {
 		c.Logger = watermill.NopLogger{}
 	}
+}
+
+// ignored returns an error that names each setting without effect, and the field to use instead.
+func (c Config) ignored() error {
+	var errs []error
+	if schema := c.Retention.Schema; schema != "" && schema != cmp.Or(c.Schema, inbox.DefaultSchema) {
+		errs = append(errs, fmt.Errorf("Retention.Schema %q is ignored: set Schema", schema))
+	}
+	if len(c.Connection.Brokers) == 0 && !reflect.ValueOf(c.Connection).IsZero() {
+		errs = append(errs, errors.New("Connection is ignored: set Connection.Brokers"))
+	}
+	return errors.Join(errs...)
 }
 
 var originPattern = regexp.MustCompile(`^https?://[a-zA-Z0-9.-]+(:\d+)?$`)

@@ -67,7 +67,11 @@ func New(db *sql.DB, config Config) (http.Handler, error) {
 	if err != nil {
 		return nil, fmt.Errorf("console: %w", err)
 	}
+	ignored := config.ignored()
 	config.setDefaults()
+	if ignored != nil {
+		config.Logger.Error("A setting is ignored", ignored, nil)
+	}
 	c := &console{db: db, config: config, working: make(chan struct{}, maxRequests)}
 	var errs [6]error
 	c.store, errs[0] = inbox.NewStore(db, inbox.Config{Schema: config.Schema})

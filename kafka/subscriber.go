@@ -62,6 +62,9 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if logger == nil {
 		logger = watermill.NopLogger{}
 	}
+	if err := config.ignored(); err != nil {
+		logger.Error("A setting is ignored", err, nil)
+	}
 	config.setDefaults()
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("kafka: invalid SubscriberConfig: %w", err)

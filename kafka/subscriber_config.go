@@ -137,6 +137,14 @@ func (c *SubscriberConfig) setDefaults() {
 	c.InitializeReplication = cmp.Or(c.InitializeReplication, -1)
 }
 
+// ignored returns an error that names each setting without effect.
+func (c SubscriberConfig) ignored() error {
+	if c.OffsetStore != nil && c.ConsumerGroup == "" {
+		return errors.New("OffsetStore is ignored, because only a group has offsets: set ConsumerGroup")
+	}
+	return nil
+}
+
 // Validate returns an error that names every invalid field. A zero value selects the default and is valid.
 func (c SubscriberConfig) Validate() error {
 	c.setDefaults()

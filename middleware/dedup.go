@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -19,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/hiding"
 	"github.com/millrace-go/millrace/internal/logkeys"
+	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
 
@@ -163,7 +165,11 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		d.Logger.Error(hiding.Warning, fmt.Errorf("%w: %w", ErrOrder, err), logkeys.Event{Consumer: d.Consumer}.Fields())
 	}
 	inner := stock.NewWatch(h, d.Logger)
-	once := d.attempts(func(msg *message.Message) error { return d.handle(batch, inner, msg) })
+	var driver sync.Once
+	once := d.attempts(func(msg *message.Message) error {
+		driver.Do(func() { postgres.ReportDriver(msg.Context(), d.DB, d.Logger) })
+		return d.handle(batch, inner, msg)
+	})
 	return exceptCarriers(h, d.lastDelivery(store, once))
 }
 

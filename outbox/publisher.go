@@ -6,7 +6,10 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
+	"sync"
+	"weak"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -191,6 +194,22 @@ func (c PublisherConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
+// insertSchemas maps a weak pointer to each statement of PrepareInsert to its schema.
+var insertSchemas sync.Map
+
+// Ignored returns an error that names each setting without effect, and what to change. Validate accepts such settings, and a new
+// publisher logs them.
+func (c PublisherConfig) Ignored() error {
+	if c.Insert == nil {
+		return nil
+	}
+	own := cmp.Or(c.Schema, DefaultSchema)
+	if schema, ok := insertSchemas.Load(weak.Make(c.Insert)); ok && schema != own {
+		return fmt.Errorf("Schema %q is ignored for single events, because Insert writes to schema %q: give PrepareInsert the same schema", own, schema)
+	}
+	return nil
+}
+
 // PrepareInsert returns the statement for PublisherConfig.Insert. An empty schema means DefaultSchema. Close the statement after
 // the publishers that use it.
 //
@@ -210,6 +229,8 @@ func PrepareInsert(ctx context.Context, db *sql.DB, schema string) (*sql.Stmt, e
 	if err != nil {
 		return nil, fmt.Errorf("outbox: prepare insert: %w", err)
 	}
+	insertSchemas.Store(weak.Make(insert), config.Schema)
+	runtime.AddCleanup(insert, insertSchemas.Delete, any(weak.Make(insert)))
 	return insert, nil
 }
 

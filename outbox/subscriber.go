@@ -81,6 +81,7 @@ func NewBatchSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.Lo
 }
 
 func newSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerAdapter, byRef bool) (*Subscriber, error) {
+	ignored := config.ignored(byRef)
 	config.setDefaults()
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("outbox: invalid SubscriberConfig: %w", err)
@@ -90,6 +91,9 @@ func newSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerA
 	}
 	if logger == nil {
 		logger = watermill.NopLogger{}
+	}
+	if ignored != nil {
+		logger.Error("A setting is ignored", ignored, nil)
 	}
 	if !byRef {
 		config.MaxInFlight = 1 // the next events of a shard wait for the acknowledgement of those before
@@ -222,6 +226,7 @@ func (s *Subscriber) start(ctx context.Context) (stop <-chan struct{}, over func
 		cancel()
 		s.running.Done()
 	}
+	postgres.ReportDriver(stopping, s.db, s.logger)
 	checking, checked := context.WithCancel(ctx)
 	defer checked()
 	defer context.AfterFunc(s.closed, func() { time.AfterFunc(postgres.LastWords, checked) })()

@@ -153,6 +153,14 @@ func (c SubscriberConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
+// ignored returns an error that names each setting without effect.
+func (c SubscriberConfig) ignored(batches bool) error {
+	if !batches && c.MaxInFlight > 1 {
+		return errors.New("MaxInFlight is ignored, because NewSubscriber emits one event of a shard at a time: use forwarder.NewForwarder")
+	}
+	return nil
+}
+
 func (c SubscriberConfig) forEngine() engine.Config {
 	skip := make(map[string]bool, len(c.Policies))
 	for topic, p := range c.Policies {

@@ -7,13 +7,18 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"hash/maphash"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/outbox/internal/stored"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
 
@@ -44,7 +49,8 @@ type Tables struct {
 	CounterOnly bool
 }
 
-// NextVersion calls Tables.NextVersion for DefaultSchema.
+// NextVersion calls Tables.NextVersion for DefaultSchema, whatever the schema of your pipeline. A publisher of another schema logs
+// an error when it gets such a version.
 func NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggregateID string) (int64, error) {
 	return Tables{}.NextVersion(ctx, tx, aggregateType, aggregateID)
 }
@@ -72,25 +78,28 @@ func (t Tables) NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggr
 				"%w: aggregate type and id are 1 to %d bytes of UTF-8 without U+0000", event.ErrInvalid, maxColumnLength)))
 		}
 	}
-	if tx == nil {
-		return nextVersionNative(ctx, query, aggregateType, aggregateID)
+	version, err := queryVersion(ctx, tx, query, aggregateType, aggregateID)
+	if err != nil {
+		return 0, fmt.Errorf("outbox: next version: %w", t.explain(err))
 	}
-	var version int64
-	if err := tx.QueryRowContext(ctx, query, aggregateType, aggregateID).Scan(&version); err != nil {
-		return 0, fmt.Errorf("outbox: next version: %w", explain(err))
-	}
+	t.noteVersion(aggregateType, aggregateID, version)
 	return version, nil
 }
 
-// nextVersionNative serves package pgxtx, which passes its transaction in the context.
-func nextVersionNative(ctx context.Context, query, aggregateType, aggregateID string) (int64, error) {
-	tx := carried.From(ctx).Native
-	if tx == nil {
-		return 0, fmt.Errorf("outbox: next version: %w", ErrNoTx)
+// queryVersion also serves package pgxtx, which passes its transaction in the context, and nil for tx.
+func queryVersion(ctx context.Context, tx *sql.Tx, query, aggregateType, aggregateID string) (int64, error) {
+	if tx != nil {
+		var version int64
+		err := tx.QueryRowContext(ctx, query, aggregateType, aggregateID).Scan(&version)
+		return version, err
 	}
-	versions, err := collectNative[int64](ctx, tx, query, aggregateType, aggregateID)
+	native := carried.From(ctx).Native
+	if native == nil {
+		return 0, ErrNoTx
+	}
+	versions, err := collectNative[int64](ctx, native, query, aggregateType, aggregateID)
 	if err != nil || len(versions) == 0 {
-		return 0, fmt.Errorf("outbox: next version: %w", explain(cmp.Or(err, sql.ErrNoRows)))
+		return 0, cmp.Or(err, sql.ErrNoRows)
 	}
 	return versions[0], nil
 }
@@ -106,7 +115,7 @@ type Outcome struct {
 	CreatedAt time.Time // by the database's clock
 }
 
-// Lookup calls Tables.Lookup for DefaultSchema.
+// Lookup calls Tables.Lookup for DefaultSchema, whatever the schema of your pipeline. It finds no event of another schema.
 func Lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome, error) {
 	return Tables{}.Lookup(ctx, db, eventID)
 }
@@ -121,7 +130,7 @@ func Lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome, error) {
 func (t Tables) Lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome, error) {
 	outcome, err := t.lookup(ctx, db, eventID)
 	if err != nil {
-		return Outcome{}, fmt.Errorf("outbox: lookup: %w", explain(err))
+		return Outcome{}, fmt.Errorf("outbox: lookup: %w", t.explain(err))
 	}
 	return outcome, nil
 }
@@ -177,7 +186,7 @@ func (t Tables) Records(ctx context.Context, db *sql.DB, shard int16, positions 
 	}
 	items, err := tables.ReadAt(ctx, db, t.schema(), shard, positions)
 	if err != nil {
-		return nil, fmt.Errorf("outbox: records: %w", explain(err))
+		return nil, fmt.Errorf("outbox: records: %w", t.explain(err))
 	}
 	var records []Record
 	for _, i := range items {
@@ -206,6 +215,52 @@ func explain(err error) error {
 		return fmt.Errorf("%w: %w", ErrNotMigrated, err)
 	case postgres.Untranslatable:
 		return event.Permanent(fmt.Errorf("the database's encoding cannot store this text: use ASCII, or a database with ENCODING 'UTF8': %w", err))
+	}
+	return err
+}
+
+// NextVersion gets only a transaction, so it cannot know the schema of the publisher that writes the event. The publisher
+// recognises the version instead. defaultVersions holds the hashes of recent versions from Tables without a Schema; a version replaces
+// the one at the same index.
+var (
+	defaultVersions [256]atomic.Uint64
+	versionSeed     = maphash.MakeSeed()
+	reportedSchemas sync.Map // by schema and aggregate type, because a Publisher lives for one transaction
+)
+
+func versionHash(aggregateType, aggregateID string, version int64) (place *atomic.Uint64, hash uint64) {
+	hash = maphash.String(versionSeed, aggregateType)*31 + maphash.String(versionSeed, aggregateID) + uint64(version) //nolint:gosec // any bits do
+	return &defaultVersions[hash%uint64(len(defaultVersions))], hash
+}
+
+func (t Tables) noteVersion(aggregateType, aggregateID string, version int64) {
+	if t.Schema == "" {
+		place, hash := versionHash(aggregateType, aggregateID, version)
+		place.Store(hash)
+	}
+}
+
+// checkVersions logs an event whose version was counted in another schema than its own.
+func (w *writer) checkVersions(rows []stored.Event) {
+	if _, silent := w.logger.(watermill.NopLogger); silent || w.config.Schema == DefaultSchema {
+		return
+	}
+	for i := range rows {
+		row := &rows[i]
+		if place, hash := versionHash(row.AggregateType, row.AggregateID, row.AggregateVersion); place.Load() != hash {
+			continue
+		}
+		if _, known := reportedSchemas.LoadOrStore([2]string{w.config.Schema, row.AggregateType}, true); !known {
+			w.logger.Error("NextVersion ignores the publisher's schema", fmt.Errorf("it counts in schema %s and misses this outbox's versions: "+
+				"call NextVersion of Tables{Schema: %q}", DefaultSchema, w.config.Schema), watermill.LogFields{"aggregate_type": row.AggregateType})
+		}
+	}
+}
+
+// explain adds a remedy for a caller who has migrated another schema than the default.
+func (t Tables) explain(err error) error {
+	if err = explain(err); t.Schema == "" && errors.Is(err, ErrNotMigrated) {
+		return fmt.Errorf("this call uses schema %s; for another, such as your pipeline's, call the method of Tables{Schema: ...}: %w", DefaultSchema, err)
 	}
 	return err
 }

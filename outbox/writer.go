@@ -80,6 +80,9 @@ func newWriter(config PublisherConfig, logger watermill.LoggerAdapter) (*writer,
 	if logger == nil {
 		logger = watermill.NopLogger{}
 	}
+	if err := config.Ignored(); err != nil {
+		logger.Error("A setting is ignored", err, nil)
+	}
 	return &writer{config: config, logger: logger}, nil
 }
 
@@ -154,6 +157,7 @@ func (w *writer) each(topic string, messages []*message.Message, insert func(con
 	if err != nil {
 		return fmt.Errorf("outbox: publish: %w", err)
 	}
+	w.checkVersions(rest.rows)
 	ctx := messages[0].Context()
 	for len(rest.rows) > 0 {
 		var part insertion

@@ -25,7 +25,7 @@ type Config struct {
 	// Brokers lists Kafka brokers as host:port. It is short for Connection.Brokers.
 	Brokers []string
 
-	// Connection says how to reach the brokers. It replaces Publisher.Connection and Subscriber.Connection.
+	// Connection says how to reach the brokers. Publisher.Connection and Subscriber.Connection are ignored.
 	Connection kafka.Connection
 
 	// Schema holds the tables of outbox and inbox. Default "millrace".

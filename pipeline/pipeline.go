@@ -44,13 +44,16 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("pipeline: invalid Config: %w", err)
 	}
-	config.setDefaults()
 	if db == nil {
 		return nil, errors.New("pipeline: db is nil")
 	}
 	if logger == nil {
 		logger = watermill.NopLogger{}
 	}
+	if err := config.ignoredOfKafka(); err != nil {
+		logger.Error("A setting is ignored", err, nil)
+	}
+	config.setDefaults()
 	p := &Pipeline{db: db, config: config, logger: logger, consumers: map[string]*kafka.Subscriber{}}
 	onKafka, err := p.routerConfig()
 	if err != nil {

@@ -41,7 +41,7 @@ type Config struct {
 	// ConsumeOnly turns the relay off. Set it when other processes relay the events. Default: false.
 	ConsumeOnly bool
 
-	// Forwarder configures the relay.
+	// Forwarder configures the relay. Its Outbox.Schema is ignored: set Schema.
 	Forwarder forwarder.Config
 
 	// Retry configures the first retries of a failed event. They run within the same delivery, and later events of its key wait.
@@ -165,4 +165,13 @@ func (c Config) Validate() error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// Ignored returns an error that names each setting without effect, and the field to use instead. Validate accepts such settings,
+// and New logs them. The relay's settings under ConsumeOnly do not count, so processes can share a Config.
+func (c Config) Ignored() error {
+	if schema := c.Forwarder.Outbox.Schema; schema != "" && schema != cmp.Or(c.Schema, outbox.DefaultSchema) {
+		return fmt.Errorf("Forwarder.Outbox.Schema %q is ignored: set Schema", schema)
+	}
+	return nil
 }

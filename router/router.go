@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -53,13 +54,16 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 	if err := config.Validate(); err != nil {
 		return nil, prefixed(fmt.Errorf("invalid Config: %w", err))
 	}
-	config.setDefaults()
 	if db == nil {
 		return nil, prefixed(errors.New("db is nil"))
 	}
 	if logger == nil {
 		logger = watermill.NopLogger{}
 	}
+	if err := config.Ignored(); err != nil {
+		logger.Error("A setting is ignored", err, nil)
+	}
+	config.setDefaults()
 	r := &Router{
 		db: db, config: config, logger: logger,
 		stop: make(chan struct{}), ended: make(chan struct{}),
@@ -120,6 +124,8 @@ func (r *Router) Run(ctx context.Context) error {
 	}
 	r.started = true
 	r.mu.Unlock()
+
+	postgres.ReportDriver(ctx, r.db, r.logger)
 
 	// The router does not get ctx, because its end would stop all parts at once instead of in order.
 	var watching sync.WaitGroup
