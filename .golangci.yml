@@ -488,6 +488,7 @@ linters:
             - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/carried
+            - github.com/millrace-go/millrace/internal/nested
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope

@@ -175,7 +175,7 @@ func TestAJoinedCallThatCannotBeUndoneFailsTheWholeTransaction(t *testing.T) {
 					return io.EOF
 				}
 				tx, _ := event.TxFromContext(ctx)
-				rows, err := tx.QueryContext(ctx, "select generate_series(1, 10)") //nolint:sqlclosecheck,rowserrcheck // the same
+				rows, err := tx.QueryContext(ctx, "select generate_series(1, 10)") //nolint:rowserrcheck // the same
 				require.NoError(t, err)
 				closeRows = func() { rows.Close() }
 				return io.EOF
