@@ -250,6 +250,7 @@ linters:
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/internal/loop
+            - github.com/millrace-go/millrace/internal/offsets
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/sentinel
         kafka:
@@ -263,6 +264,7 @@ linters:
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
+            - github.com/millrace-go/millrace/internal/offsets$
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/kafka
             - github.com/millrace-go/millrace/internal/sentinel
@@ -559,6 +561,11 @@ linters:
           files: ["${config-path}/internal/progress/**", "!$test"]
           deny: *module
           allow: [github.com/millrace-go/millrace/internal/typed]
+        offsets:
+          list-mode: lax
+          files: ["${config-path}/internal/offsets/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/internal/offsets, github.com/millrace-go/millrace/internal/postgres]
         loop:
           list-mode: lax
           files: ["${config-path}/internal/loop/**", "!$test"]

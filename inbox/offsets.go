@@ -4,9 +4,9 @@ import (
 	"context"
 	_ "embed"
 	"encoding/json"
-	"errors"
-	"fmt"
 
+	"github.com/millrace-go/millrace/internal/offsets"
+	"github.com/millrace-go/millrace/internal/offsets/tables"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -36,7 +36,7 @@ func (s *Store) LoadOffsets(ctx context.Context, consumer, topic, topicID string
 		return err
 	})
 	if err != nil {
-		return nil, offsetsError(err)
+		return nil, tables.Error(err)
 	}
 	return offsets, nil
 }
@@ -44,6 +44,15 @@ func (s *Store) LoadOffsets(ctx context.Context, consumer, topic, topicID string
 // SaveOffsets replaces the consumer's offsets of the given partitions. It returns the same errors as LoadOffsets.
 func (s *Store) SaveOffsets(ctx context.Context, consumer, topic, topicID string, offsets map[int32]int64) error {
 	return s.writeOffsets(ctx, offsetsSaveSQL, consumer, topic, topicID, offsets)
+}
+
+// OffsetTable is for package kafka, which notices a restored database through it. It returns nil unless store is s itself: a type
+// that embeds a Store expects calls of its own LoadOffsets and SaveOffsets.
+func (s *Store) OffsetTable(store any) offsets.Table {
+	if store != any(s) {
+		return nil
+	}
+	return tables.New(s.db, s.schema)
 }
 
 func (s *Store) writeOffsets(ctx context.Context, statement, consumer, topic, topicID string, offsets map[int32]int64) error {
@@ -55,17 +64,7 @@ func (s *Store) writeOffsets(ctx context.Context, statement, consumer, topic, to
 		_, err = postgres.Exec(ctx, s.db, s.query(statement), consumer, topic, topicID, string(encoded))
 	}
 	if err != nil {
-		return offsetsError(err)
+		return tables.Error(err)
 	}
 	return nil
-}
-
-func offsetsError(err error) error {
-	switch postgres.State(err) {
-	case postgres.UndefinedTable, postgres.UndefinedSchema:
-		return fmt.Errorf(`inbox: offsets: %w until you run "millrace migrate up": %w`, errors.ErrUnsupported, err)
-	case postgres.InsufficientPrivilege:
-		return fmt.Errorf(`inbox: offsets: %w until you apply "millrace migrate grants": %w`, errors.ErrUnsupported, err)
-	}
-	return fmt.Errorf("inbox: offsets: %w", err)
 }

@@ -193,7 +193,7 @@ type (
 const anySeed reaching = -1
 
 func (s *subscription) fetchFailed(topic string, number int32, err error) {
-	if errors.Is(err, context.Canceled) {
+	if errors.Is(err, context.Canceled) || errors.Is(err, errForeign) { // a refusal is logged already, and reading has not failed
 		return
 	}
 	var step any = readingPartition(number)

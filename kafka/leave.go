@@ -71,7 +71,7 @@ func (s *subscription) commitNow() error {
 		topic.Partitions = append(topic.Partitions, partition)
 	}
 	request.Topics = append(request.Topics, topic)
-	s.addBeginning(request)
+	s.addMetadata(request, savePatience)
 	response, err := request.RequestWith(ctx, s.client)
 	if err != nil {
 		return err

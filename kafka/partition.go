@@ -18,6 +18,7 @@ const maxUncommitted = 10_000
 type partition struct {
 	subscription *subscription
 	number       int32
+	stored       *storedOffset   // nil without an OffsetStore
 	ctx          context.Context //nolint:containedctx // only used as the parent of the messages' contexts
 	cancel       context.CancelFunc
 	ending       <-chan struct{} // closed: the subscription ends
@@ -57,6 +58,7 @@ func newPartition(ctx context.Context, s *subscription, number int32) *partition
 	p := &partition{
 		subscription: s,
 		number:       number,
+		stored:       s.stored.of(number),
 		stopping:     make(chan struct{}),
 		gone:         make(chan struct{}),
 		idle:         make(chan struct{}),
@@ -198,6 +200,9 @@ func (p *partition) advance() {
 	}
 	if n == 0 {
 		return
+	}
+	if p.stored != nil {
+		p.stored.next.Store(p.prefix[n-1].next.Offset)
 	}
 	p.subscription.client.MarkCommitOffsets(map[string]map[int32]kgo.EpochOffset{
 		p.subscription.topic: {p.number: p.prefix[n-1].next},

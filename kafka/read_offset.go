@@ -44,6 +44,15 @@ type PartitionStats struct {
 	// OldestUnfinished is the age of the first unhandled record in memory. The age counts from the record's timestamp, or from
 	// the time of reading if it has none. It is 0 if no record is in memory; Lag shows whether records wait in Kafka.
 	OldestUnfinished time.Duration
+
+	// Start is the offset at which this member began to read the partition. It is set only with an OffsetStore.
+	Start int64
+
+	// Reread counts the offsets from Start on that are read again because the database was restored or has failed over.
+	Reread int64
+
+	// Foreign says that a consumer of another database had committed Start. See SubscriberConfig.RefuseForeignOffsets.
+	Foreign bool
 }
 
 // Lost is a range of offsets that Kafka deleted before the consumer read them. This happens when a consumer lags or is stopped
@@ -136,6 +145,14 @@ func (s *subscription) stats(ctx context.Context) ([]PartitionStats, error) {
 	defer s.mu.Unlock()
 	var all []PartitionStats
 	var errs []error
+	for number, held := range s.stored.heldBack() {
+		if end, ok := listed[s.topic][number]; ok && s.readOffsets[number] == nil {
+			held.Topic, held.Partition, held.Partitions = s.topic, number, len(listed[s.topic])
+			held.End = max(end.Offset, held.Handled)
+			held.Lag = held.End - held.Handled
+			all = append(all, held)
+		}
+	}
 	for number, at := range s.readOffsets {
 		end, ok := listed[s.topic][number]
 		if !ok || end.Err != nil {
@@ -148,6 +165,9 @@ func (s *subscription) stats(ctx context.Context) ([]PartitionStats, error) {
 		}
 		if c, ok := committed[number]; ok {
 			stats.Committed = max(stats.Committed, c.Offset)
+		}
+		if stored := s.stored.of(number); stored != nil {
+			stats.Start, stats.Reread, stats.Foreign = max(stored.start, 0), stored.reread, stored.foreign
 		}
 		if p, ok := s.partitions[number]; ok {
 			p.fill(&stats)

@@ -11,7 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/millrace-go/millrace/internal/offsets"
 )
 
 // listTimeout limits one request for the offsets of a topic.
@@ -56,7 +57,9 @@ func (s *subscription) open(ctx context.Context) {
 			return
 		}
 	}
-	s.client.AddConsumeTopics(s.topic)
+	if s.awaitOwnCommits(ctx, false) {
+		s.client.AddConsumeTopics(s.topic)
+	}
 }
 
 // logIfMissing logs that the topic is missing or forbidden. Otherwise a waiting subscription would look like an idle one.
@@ -116,7 +119,8 @@ func (s *subscription) adjust(ctx context.Context, assigned map[string]map[int32
 	if err := s.learnBeginning(ctx); err != nil {
 		return nil, err // the client asks again, in its next session with the group
 	}
-	stored, err := s.recall(ctx, partitions)
+	commits := s.commitsOf(partitions)
+	stored, err := s.recall(ctx, commits)
 	if err != nil {
 		return nil, err
 	}
@@ -127,30 +131,40 @@ func (s *subscription) adjust(ctx context.Context, assigned map[string]map[int32
 	begun, moved := map[int32]kgo.EpochOffset{}, false
 	starts := map[int32]int64{}
 	for number, offset := range partitions {
-		committed := offset.EpochOffset().Offset
-		starts[number] = committed
-		begin := start{offset, committed}
-		if committed < 0 {
+		commit := commits[number]
+		begin := start{offset, commit.At}
+		if commit.At < 0 {
 			if begin, err = s.startAgain(number, stored, now); err != nil {
 				return nil, err
 			}
-		} else if begin = s.resume(number, begin, now); begin.at == committed {
-			s.setReadOffset(number, committed)
-			s.setCommitted(number, committed)
-			continue
 		} else {
-			moved = true
+			if at := stored.state.Resume(number, commit); at != commit.At {
+				begin = startAt(at)
+			}
+			begin = s.resume(number, begin, now)
+			moved = moved || begin.at != stored.state.Resume(number, commit)
 		}
 		partitions[number], starts[number] = begin.offset, begin.at
-		s.setReadOffset(number, begin.at)
-		if begin.at >= 0 {
-			begun[number] = kgo.EpochOffset{Epoch: -1, Offset: begin.at}
+		// An unsigned commit is signed at once. Otherwise it would count as a reset again after a restore.
+		if begin.at >= 0 && (begin.at != commit.At || stored.state.Database != "" && !commit.Signed()) {
+			begun[number] = kgo.EpochOffset{Epoch: begin.offset.EpochOffset().Epoch, Offset: begin.at}
+			moved = moved || commit.At < 0 && s.config.Start == StartNewest
 		}
 	}
-	if err := s.commitStarts(ctx, begun); err != nil && (moved || s.config.Start == StartNewest) {
+	tracked, err := s.beginAt(ctx, stored, commits, starts)
+	if err != nil {
+		return nil, err
+	}
+	for number, at := range starts {
+		s.setReadOffset(number, at)
+		if at == commits[number].At {
+			s.setCommitted(number, at)
+		}
+	}
+	s.stored.track(tracked)
+	if err := s.commitStarts(ctx, begun); err != nil && moved {
 		return nil, err // otherwise another member could start at a different offset
 	}
-	s.trackOffsets(stored.topicID, starts)
 	s.reads.remove(joining{})
 	return assigned, nil
 }
@@ -217,30 +231,6 @@ func (s *subscription) resume(number int32, from start, now ends) start {
 		return startAt(first) // the client would continue at the end, and the stale offset would later skip records
 	}
 	return from
-}
-
-// commitStarts commits the start offsets. Another member may take a partition over before any record is handled. That member must
-// start at the same offset, not at a later end.
-func (s *subscription) commitStarts(ctx context.Context, starts map[int32]kgo.EpochOffset) (failed error) {
-	if len(starts) == 0 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(s.withBeginning(ctx), commitTimeout)
-	defer cancel()
-	s.client.CommitOffsetsSync(ctx, map[string]map[int32]kgo.EpochOffset{s.topic: starts},
-		func(client *kgo.Client, request *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, err error) {
-			s.committed(client, request, response, err)
-			if err == nil {
-				err = commitError(response)
-			}
-			if failed = err; err != nil {
-				return
-			}
-			for number, begun := range starts {
-				s.setCommitted(number, begun.Offset)
-			}
-		})
-	return failed
 }
 
 // listEnds asks the brokers for the ends of the topic's partitions. If all is true, an error for one partition fails the call.
@@ -319,28 +309,11 @@ func (s *subscription) learnBeginning(ctx context.Context) error {
 	for number, offset := range committed[s.topic] {
 		if offset.Err == nil && offset.At >= 0 {
 			s.initial[number] = offset.At
+			// A database without offsets has none of the effects behind a signed commit.
+			if commit := offsets.ParseCommit(offset.At, offset.Metadata); commit.Signed() && s.stored.table != nil {
+				s.initial[number] = commit.Began
+			}
 		}
 	}
 	return nil
-}
-
-// withBeginning returns a context whose commits store the metadata that learnBeginning reads.
-func (s *subscription) withBeginning(ctx context.Context) context.Context {
-	return kgo.PreCommitFnContext(ctx, func(request *kmsg.OffsetCommitRequest) error {
-		s.addBeginning(request)
-		return nil
-	})
-}
-
-func (s *subscription) addBeginning(request *kmsg.OffsetCommitRequest) {
-	began := s.began.Load()
-	if began < 0 {
-		return
-	}
-	text := fmt.Sprintf(beganWith, began)
-	for _, topic := range request.Topics {
-		for i := range topic.Partitions {
-			topic.Partitions[i].Metadata = &text
-		}
-	}
 }

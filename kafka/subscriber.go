@@ -72,6 +72,9 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if config.InstanceID != "" && config.ConsumerGroup == "" { // not in Validate, because a pipeline adds the group later
 		return nil, errors.New("kafka: invalid SubscriberConfig: InstanceID: needs a ConsumerGroup")
 	}
+	if config.RefuseForeignOffsets && offsetTable(config) == nil {
+		return nil, errors.New("kafka: invalid SubscriberConfig: RefuseForeignOffsets: needs a ConsumerGroup, and an inbox.Store as OffsetStore")
+	}
 	return &Subscriber{config: config, logger: logger, closing: make(chan struct{}), live: map[*subscription]struct{}{}}, nil
 }
 
@@ -112,6 +115,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 
 // Stats returns the progress on each assigned partition, sorted by topic and partition. It asks the brokers for the end offsets,
 // and ctx limits that request. If some partitions get no answer, Stats returns the other partitions and an error.
+// It also lists the partitions that wait for the OffsetStore, and those whose offsets are refused.
 func (s *Subscriber) Stats(ctx context.Context) ([]PartitionStats, error) {
 	s.mu.Lock()
 	live := slices.Collect(maps.Keys(s.live))

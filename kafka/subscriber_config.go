@@ -100,7 +100,15 @@ type SubscriberConfig struct {
 	// OffsetStore keeps a copy of the group's offsets, with at most one write every CommitInterval. If Kafka has deleted the
 	// group's offsets, StartNewest continues at the copy, and no other start lies after the copy. Records that were deleted
 	// meanwhile are reported to OnLost. Default: nil, such a group starts as if it had never run.
+	//
+	// With an inbox.Store, commits also name its database. After a restore or a failover, the subscriber reads again what the
+	// database has lost. Reading a partition then begins only when the database answers.
 	OffsetStore OffsetStore
+
+	// RefuseForeignOffsets stops reading while a committed offset of the topic comes from a consumer of another database. It
+	// needs an inbox.Store as OffsetStore. To accept such offsets, reset the group. Default: false, the subscriber logs an error
+	// and continues at them, so this database misses the records before them.
+	RefuseForeignOffsets bool
 
 	// OnLost is called when Kafka deleted records before this group or subscription read them. It runs on the subscription's
 	// goroutines and must not block. Default: nil, the loss is only logged.

@@ -11,9 +11,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/event"
 )
@@ -47,7 +45,7 @@ type subscription struct {
 
 	reads  failures // for Health
 	logged failures
-	stored storedOffsets
+	stored *storedOffsets
 	member membership
 
 	began   atomic.Int64 // see learnBeginning; -1 = not known
@@ -72,7 +70,7 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 		drained:     make(chan struct{}, 1),
 		late:        make(chan struct{}),
 		partitions:  map[int32]*partition{},
-		stored:      storedOffsets{partitions: map[int32]*storedOffset{}},
+		stored:      newStoredOffsets(config),
 		readOffsets: map[int32]*readOffset{},
 	}
 	s.share.Store(config.MaxInFlightBytes)
@@ -81,7 +79,7 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 	s.abandon = abandon
 	fetched := int32(min(max(config.MaxInFlightBytes/4, 64<<10), 50<<20))
 	options := append(config.Connection.Options(logger),
-		kgo.WithContext(s.withBeginning(base)),
+		kgo.WithContext(s.withMetadata(base, savePatience)),
 		kgo.WithHooks(readWatcher{&s.reads}),
 		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), // for partitions added later; start.go decides for the others
 		// When an offset becomes invalid, only reading from the start is sure to skip no record.
@@ -107,6 +105,7 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 			kgo.AutoCommitMarks(),
 			kgo.AutoCommitInterval(config.CommitInterval),
 			kgo.AutoCommitCallback(s.committed),
+			kgo.OnOffsetsFetched(s.fetchedCommits),
 			kgo.AdjustFetchOffsetsFn(s.adjust),
 		)
 		options = append(options, s.groupOptions()...)
@@ -152,7 +151,6 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 	s.ready.close()
 	workers.Wait()
 	s.commitLast()
-	s.noteOffsets()
 	workers.Go(stopKeeping) // a slow store must not delay the hand-over
 	s.leave()
 	workers.Wait()
@@ -163,15 +161,24 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 // poll takes records as fast as partitions have room for them. Messages carry the values of ctx.
 func (s *subscription) poll(ctx, polling context.Context) {
 	pause := minFetchPause
+	turn := s.stored.nextTurn(polling)
 	for polling.Err() == nil {
-		s.makeRoom(polling)
-		fetches := s.client.PollRecords(polling, s.config.MaxInFlight)
+		s.makeRoom(turn)
+		fetches := s.client.PollRecords(turn, s.config.MaxInFlight)
+		refuse := false
 		if polling.Err() == nil {
 			s.dispatch(ctx, fetches)
+			if turn.Err() != nil && errors.Is(fetches.Err0(), context.Canceled) { // such a poll blocks rebalances too
+				refuse = s.seek()
+				turn = s.stored.nextTurn(polling)
+			}
 		}
 		s.client.AllowRebalance()
 		if fetches.IsClientClosed() {
 			return
+		}
+		if refuse {
+			s.standBack(polling)
 		}
 		s.renew(polling, fetches)
 		if fetches.Err() == nil || !fetches.Empty() {
@@ -302,7 +309,6 @@ func (s *subscription) revoked(_ context.Context, _ *kgo.Client, revoked map[str
 	if err := s.commit(commitTimeout); err != nil {
 		s.notCommitted(err)
 	}
-	s.noteOffsets()
 }
 
 // lost drops partitions without a commit, because they may already belong to other members.
@@ -326,6 +332,7 @@ func (s *subscription) take(numbers []int32) []*partition {
 		delete(s.readOffsets, number)
 	}
 	s.divide()
+	s.stored.leave(numbers)
 	return taken
 }
 
@@ -354,41 +361,5 @@ func (s *subscription) release(partitions []*partition, timeout time.Duration) {
 	if unfinished > 0 {
 		s.logger.Error("Messages not finished in time, they will be delivered again", context.DeadlineExceeded,
 			watermill.LogFields{"messages": unfinished, "timeout": timeout.String()})
-	}
-}
-
-// commit commits every handled prefix now.
-func (s *subscription) commit(timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(s.withBeginning(context.Background()), timeout)
-	defer cancel()
-	return s.client.CommitMarkedOffsets(ctx)
-}
-
-func (s *subscription) committed(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, err error) {
-	if err == nil {
-		err = commitError(response)
-	}
-	if err != nil {
-		s.notCommitted(err)
-	}
-}
-
-// commitError returns the first partition error in the response, or nil.
-func commitError(response *kmsg.OffsetCommitResponse) error {
-	for _, topic := range response.Topics {
-		for _, partition := range topic.Partitions {
-			if err := kerr.ErrorForCode(partition.ErrorCode); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// notCommitted only logs, because a failed commit loses nothing. The next commit covers it, or the messages are delivered again.
-func (s *subscription) notCommitted(err error) {
-	fields := watermill.LogFields{"error": err.Error()}
-	if !errors.Is(err, context.Canceled) && s.logged.worthLogging("commit: "+err.Error(), fields) {
-		s.logger.Info("Offsets not committed", fields)
 	}
 }

@@ -64,6 +64,7 @@ type SubscriberCollector struct {
 
 	lost                                     *prometheus.CounterVec
 	lag, oldest, inFlight, bytes, from, upto *prometheus.Desc
+	reread, foreign                          *prometheus.Desc
 	stalled, measured, joining               *prometheus.Desc
 }
 
@@ -106,6 +107,8 @@ func NewSubscriberCollector(config SubscriberConfig) (*SubscriberCollector, erro
 		stalled:  name("stalled_seconds", "For how long scrapes have found records waiting at the same offset."),
 		measured: describe("consumer_measured", "1 if the brokers answered this scrape for all partitions of the consumer.", "consumer"),
 		joining:  describe("consumer_joining_seconds", "For how long the consumer has waited to join its group; 0 for a member.", "consumer", "topic"),
+		reread:   name("reread_records", "Records that are read again since the partition was assigned, because the database had lost their effects."),
+		foreign:  name("foreign_offset", "1 if the partition was assigned at an offset that a consumer of another database committed."),
 		inFlight: name("in_flight", "Records in the hands of handlers or waiting behind their key."),
 		bytes:    name("in_flight_bytes", "Bytes of the records in flight."),
 		from:     name("lost_from_offset", "First offset of the range that was lost last."),
@@ -145,7 +148,7 @@ func (c *SubscriberCollector) label(partition int32, partitions int) string {
 // Describe implements prometheus.Collector.
 func (c *SubscriberCollector) Describe(out chan<- *prometheus.Desc) {
 	c.lost.Describe(out)
-	for _, d := range []*prometheus.Desc{c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining} {
+	for _, d := range []*prometheus.Desc{c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining, c.reread, c.foreign} {
 		out <- d
 	}
 }
@@ -171,6 +174,12 @@ func (c *SubscriberCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(c.oldest, sum.OldestUnfinished.Seconds(), key)
 		gauge(c.inFlight, float64(sum.InFlight), key)
 		gauge(c.bytes, float64(sum.InFlightBytes), key)
+		if sum.Reread > 0 {
+			gauge(c.reread, float64(sum.Reread), key)
+		}
+		if sum.Foreign {
+			gauge(c.foreign, 1, key)
+		}
 	}
 }
 
@@ -202,6 +211,8 @@ func (c *SubscriberCollector) ask(gauge gauge) map[series]progress {
 				sum := sums[key]
 				sum.stalled = max(sum.stalled, stalled[i])
 				sum.Lag += p.Lag
+				sum.Reread += p.Reread
+				sum.Foreign = sum.Foreign || p.Foreign
 				sum.OldestUnfinished = max(sum.OldestUnfinished, p.OldestUnfinished)
 				sum.InFlight += p.InFlight
 				sum.InFlightBytes += p.InFlightBytes

@@ -28,6 +28,7 @@ const (
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s.
 //   - A consumer has waited 15 s to join its group. A member without partitions is healthy, and so is the wait for a missing topic.
+//   - A consumer has read again for 15 s after a restore, or has stood for 15 s at an offset that another database committed.
 //
 // Health finds a standing partition by comparing with earlier calls, so call it at least every 10 s. It returns within 3 s and is
 // safe for concurrent use. Do not use it as a liveness probe, because a restart solves none of these problems.
@@ -76,6 +77,9 @@ type standstills struct {
 	since map[string]map[offset]time.Time // by consumer
 }
 
+// rereading stands for all offsets that are read again.
+const rereading = -1
+
 type offset struct {
 	partition int32
 	handled   int64
@@ -87,13 +91,23 @@ func (s *standstills) check(consumer string, stats []kafka.PartitionStats, now t
 	var errs []error
 	waiting := map[offset]time.Time{}
 	for _, p := range stats {
-		if p.Lag <= 0 {
+		if left := p.Start + p.Reread - p.Handled; p.Reread > 0 && left > 0 {
+			at := offset{p.Partition, rereading}
+			waiting[at] = cmp.Or(s.since[consumer][at], now)
+			if now.Sub(waiting[at]) >= maxStandstill {
+				errs = append(errs, fmt.Errorf("partition %d of %s is read again after a restore of the database: %d offsets are left", p.Partition, p.Topic, left))
+			}
+		}
+		foreign, why := p.Foreign && p.Handled == p.Start, ""
+		if foreign {
+			why = ", and a consumer of another database committed that offset"
+		} else if p.Lag <= 0 {
 			continue
 		}
 		at := offset{p.Partition, p.Handled}
 		waiting[at] = cmp.Or(s.since[consumer][at], now)
 		if lasted := now.Sub(waiting[at]); lasted >= maxStandstill {
-			errs = append(errs, fmt.Errorf("partition %d of %s has stood at offset %d for %s", p.Partition, p.Topic, p.Handled, lasted.Round(time.Second)))
+			errs = append(errs, fmt.Errorf("partition %d of %s has stood at offset %d for %s%s", p.Partition, p.Topic, p.Handled, lasted.Round(time.Second), why))
 		}
 	}
 	if s.since == nil {

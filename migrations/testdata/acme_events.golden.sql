@@ -871,14 +871,14 @@ insert into "acme_events".schema_version (version_id, is_applied) values (18, tr
 
 -- What a consumer needs to notice that its database has lost commits, and to read the lost events again.
 
--- The id that a consumer puts on its commits to Kafka. It comes from the time of the first migration, so every backup has the same
+-- The id with which a consumer signs its commits to Kafka. It comes from the time of the first migration, so every backup has the same
 -- id, even a backup that is older than this view.
 create view "acme_events".inbox_identity as
 select md5(coalesce(extract(epoch from min(tstamp))::text, '')) as id, min(tstamp) as created_at
   from "acme_events".schema_version where version_id = 0;
 
 alter table "acme_events".inbox_offset
-  add column began_at bigint check (began_at >= 0), -- where marked commits began; null = only older programs have read the partition
+  add column began_at bigint check (began_at >= 0), -- where signed commits began; null = only older programs have read the partition
   add column recreated_at timestamptz;              -- when topic_id changed: older inbox rows belong to the deleted topic
 
 -- Offsets that a consumer skipped on purpose, so they need no inbox rows. Ranges may overlap.
@@ -889,7 +889,7 @@ create table "acme_events".inbox_skip (
   kafka_partition integer not null,
   from_offset     bigint not null,
   to_offset       bigint not null, -- the first offset after the range
-  -- start: a start setting. reset: an unmarked commit ahead of the stored offset. earlier: read before commits were marked.
+  -- start: a start setting. reset: an unsigned commit ahead of the stored offset. earlier: read before commits were signed.
   reason          text collate "C" not null check (reason in ('start', 'reset', 'earlier')),
   at              timestamptz not null default "acme_events".clock(),
   primary key (consumer, topic, kafka_partition, topic_id, from_offset, to_offset),

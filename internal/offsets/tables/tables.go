@@ -1,0 +1,116 @@
+// Package tables keeps consumers' offsets in PostgreSQL, for package offsets.
+package tables
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/millrace-go/millrace/internal/offsets"
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+var (
+	//go:embed sql/incarnation.sql
+	incarnationSQL string
+	//go:embed sql/load.sql
+	loadSQL string
+	//go:embed sql/begin.sql
+	beginSQL string
+	//go:embed sql/save.sql
+	saveSQL string
+	//go:embed sql/look.sql
+	lookSQL string
+)
+
+// Offsets implements offsets.Table. It is safe for concurrent use.
+type Offsets struct {
+	db                *sql.DB
+	load, begin, save string
+}
+
+// New returns the offsets in a schema. It does not contact the database.
+func New(db *sql.DB, schema string) *Offsets {
+	fill := func(template string) string {
+		return strings.Replace(postgres.Statement(template, schema), "{{incarnation}}", postgres.Statement(incarnationSQL, schema), 1)
+	}
+	return &Offsets{db: db, load: fill(loadSQL), begin: fill(beginSQL), save: fill(saveSQL)}
+}
+
+// Load implements offsets.Table.
+func (o *Offsets) Load(ctx context.Context, topic offsets.Topic) (offsets.State, error) {
+	state := offsets.State{Rows: map[int32]offsets.Row{}}
+	err := postgres.Each(ctx, o.db, o.load, []any{topic.Consumer, topic.Name, topic.ID}, func(scan postgres.Scan) error {
+		var partition int32
+		var row offsets.Row
+		err := scan(&state.Database, &state.Incarnation, &partition, &row.Next, &row.Began, &row.Purged)
+		if partition != offsets.None {
+			state.Rows[partition] = row
+		}
+		return err
+	})
+	return state, Error(err)
+}
+
+// Begin implements offsets.Table.
+func (o *Offsets) Begin(ctx context.Context, topic offsets.Topic, incarnation string, beginnings []offsets.Beginning) error {
+	encoded, err := json.Marshal(beginnings)
+	var same bool
+	if err == nil {
+		err = postgres.QueryRow(ctx, o.db, o.begin, topic.Consumer, topic.Name, topic.ID, string(encoded), incarnation).Scan(&same)
+	}
+	if err == nil && !same {
+		err = errors.New("the database restarted or was replaced after they were read")
+	}
+	return Error(err)
+}
+
+// Save implements offsets.Table.
+func (o *Offsets) Save(ctx context.Context, topic offsets.Topic, steps []offsets.Step) ([]int32, error) {
+	encoded, err := json.Marshal(steps)
+	if err != nil {
+		return nil, Error(err)
+	}
+	doubted, err := postgres.Collect(ctx, o.db, func(n *int32) []any { return []any{n} }, o.save, topic.Consumer, topic.Name, topic.ID, string(encoded))
+	return doubted, Error(err)
+}
+
+// Look returns the database's id, and the stored offsets of every consumer that it knows, by consumer and topic. A topic that is
+// known only from inbox rows has none. Look also works on a standby.
+func Look(ctx context.Context, db *sql.DB, schema string) (database string, known map[offsets.Topic]map[int32]offsets.Row, err error) {
+	known = map[offsets.Topic]map[int32]offsets.Row{}
+	err = postgres.Each(ctx, db, postgres.Statement(lookSQL, schema), nil, func(scan postgres.Scan) error {
+		var topic offsets.Topic
+		var partition int32
+		row := offsets.Row{Began: offsets.None, Purged: offsets.None}
+		if err := scan(&database, &topic.Consumer, &topic.Name, &partition, &row.Next); err != nil || topic.Consumer == "" {
+			return err
+		}
+		if known[topic] == nil {
+			known[topic] = map[int32]offsets.Row{}
+		}
+		if partition != offsets.None {
+			known[topic][partition] = row
+		}
+		return nil
+	})
+	return database, known, err
+}
+
+// Error explains a failed statement about offsets. The result matches errors.ErrUnsupported if a migration or a grant is missing.
+func Error(err error) error {
+	if err == nil {
+		return nil
+	}
+	switch postgres.State(err) {
+	case postgres.UndefinedTable, postgres.UndefinedSchema, postgres.UndefinedColumn, postgres.UndefinedFunction:
+		return fmt.Errorf(`inbox: offsets: %w until you run "millrace migrate up": %w`, errors.ErrUnsupported, err)
+	case postgres.InsufficientPrivilege:
+		return fmt.Errorf(`inbox: offsets: %w until you apply "millrace migrate grants": %w`, errors.ErrUnsupported, err)
+	}
+	return fmt.Errorf("inbox: offsets: %w", err)
+}

@@ -1,0 +1,288 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/internal/offsets"
+)
+
+const repeats = "follow-up events without derived ids and calls to other systems repeat"
+
+var (
+	errForeign  = errors.New("a consumer of another database committed it: give each database its own consumer group, or reset the group's offsets")
+	errRestored = errors.New("the effects in between are lost and are made again; " + repeats + ", and a later reset of the group is forgotten")
+	errPurged   = errors.New("retention or a purge deleted inbox rows there, so effects could repeat: check these records yourself")
+)
+
+// awaitState asks the database what it holds, until it answers. Reading earlier could put new events before lost ones. The state
+// is zero if commits cannot be signed yet. A signed commit is never taken unchecked, because the next commit would replace it.
+func (s *subscription) awaitState(ctx context.Context, topicID string, commits map[int32]offsets.Commit) (state offsets.State, err error) {
+	if s.stored.table == nil {
+		return state, nil
+	}
+	signed := slices.ContainsFunc(slices.Collect(maps.Values(commits)), offsets.Commit.Signed)
+	err = retry(ctx, func() (bool, error) {
+		loaded, err := s.loadState(ctx, topicID)
+		switch {
+		case err == nil:
+			state = loaded
+		case unsupported(err) && !signed:
+			s.logStoreError(err)
+			return false, nil
+		case ctx.Err() == nil:
+			s.stored.hold(commits, false)
+			if fields := (watermill.LogFields{}); s.logged.worthLogging("state", fields) {
+				s.logger.Error("Partitions wait until their offsets can be compared with the database", err, fields)
+			}
+		}
+		return true, err
+	})
+	s.stored.hold(nil, false)
+	if err == nil && s.refuses(state, commits) {
+		s.stored.refuse()
+		return state, errForeign
+	}
+	return state, err
+}
+
+func (s *subscription) loadState(ctx context.Context, topicID string) (offsets.State, error) {
+	return askStore(ctx, func(ctx context.Context) (offsets.State, error) {
+		return s.stored.table.Load(ctx, s.storedTopic(topicID))
+	})
+}
+
+// beginAt stores where the partitions start and what that skips, and tells the log what is unusual.
+func (s *subscription) beginAt(ctx context.Context, r recalled, commits map[int32]offsets.Commit, starts map[int32]int64) (map[int32]*storedOffset, error) {
+	if !s.storesOffsets() {
+		return nil, nil
+	}
+	tracked := map[int32]*storedOffset{}
+	var beginnings []offsets.Beginning
+	for number, at := range starts {
+		p := &storedOffset{topicID: r.topicID, start: at, saved: offsets.None}
+		p.next.Store(at)
+		tracked[number] = p
+		if r.state.Database == "" || at < 0 { // examine signs it later
+			continue
+		}
+		commit := commits[number]
+		beginning, needed := r.state.Begin(number, commit, at)
+		if needed {
+			beginnings = append(beginnings, beginning)
+		}
+		p.database, p.incarnation, p.began, p.saved, p.foreign = r.state.Database, r.state.Incarnation, beginning.Began, at, r.state.Foreign(commit)
+		if r.state.Restored(number, commit) {
+			p.reread = max(0, commit.At-at)
+		}
+	}
+	if len(beginnings) > 0 {
+		_, err := askStore(ctx, func(ctx context.Context) (struct{}, error) {
+			return struct{}{}, s.stored.table.Begin(ctx, s.storedTopic(r.topicID), r.state.Incarnation, beginnings)
+		})
+		if err != nil {
+			return nil, fmt.Errorf("stored offsets: %w", err)
+		}
+	}
+	for _, b := range beginnings {
+		if b.Reason == offsets.Reset {
+			s.logger.Info("The group's offset was moved by a tool or an older program; the records in between are skipped",
+				watermill.LogFields{"partition": b.Partition, "from": b.SkipFrom, "to": b.SkipTo})
+		}
+	}
+	for number, p := range tracked {
+		if p.database != "" {
+			s.logDifference(r.state, number, commits[number])
+		}
+	}
+	return tracked, nil
+}
+
+func (s *subscription) logDifference(state offsets.State, number int32, commit offsets.Commit) {
+	reached, resumed := state.Reached(number, commit), state.Resume(number, commit)
+	if reached < resumed {
+		s.logger.Error("Records that the database may lack are not read again", errPurged, watermill.LogFields{"partition": number, "from": reached, "to": resumed})
+	}
+	fields := watermill.LogFields{"partition": number, "from": resumed, "to": commit.At}
+	switch {
+	case state.Foreign(commit):
+		s.logger.Error("The committed offset is another database's; reading continues there, and this database may miss earlier records",
+			errForeign, watermill.LogFields{"partition": number, "offset": commit.At, "other_database": commit.Database})
+	case resumed == commit.At:
+	case state.Restored(number, commit):
+		s.logger.Error("The database was restored or has failed over; reading again from its stored offset", errRestored, fields)
+	default:
+		s.logger.Info("Reading again from the last stored offset; if the database has lost effects since then, "+repeats, fields)
+	}
+}
+
+// seek asks poll to read a partition from another offset.
+type seek struct{ from, to *storedOffset }
+
+// examine decides where running partitions continue, as if they had just been committed and assigned. They start again even at the
+// same offset, because records after it may have been handled, and their effects lost. After an error the next check returns here.
+func (s *subscription) examine(ctx context.Context, byTopicID map[string]progress) {
+	for topicID, partitions := range byTopicID {
+		state, err := s.loadState(ctx, topicID)
+		if err != nil {
+			s.logStoreError(err)
+			continue
+		}
+		commits, starts := map[int32]offsets.Commit{}, map[int32]int64{}
+		for number, step := range partitions {
+			commits[number], starts[number] = step.commit, state.Resume(number, step.commit)
+		}
+		if s.refuses(state, commits) {
+			s.stored.refuse()
+			continue
+		}
+		tracked, err := s.beginAt(ctx, recalled{topicID: topicID, state: state}, commits, starts)
+		s.logStoreError(err)
+		s.stored.mu.Lock()
+		for number, to := range tracked {
+			s.stored.seeks[number] = seek{partitions[number].storedOffset, to}
+			s.stored.endTurn()
+		}
+		s.stored.mu.Unlock()
+	}
+}
+
+// nextTurn returns a context that ends when poll has to call seek.
+func (o *storedOffsets) nextTurn(ctx context.Context) context.Context {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	ctx, o.endTurn = context.WithCancel(ctx)
+	if len(o.seeks) > 0 || o.refusing {
+		o.endTurn()
+	}
+	return ctx
+}
+
+// seek moves the partitions that examine has chosen, and reports whether the subscription must stand back. No rebalance may run.
+func (s *subscription) seek() (refuse bool) {
+	s.stored.mu.Lock()
+	seeks, moved := maps.Clone(s.stored.seeks), map[int32]*storedOffset{}
+	for number, seek := range seeks {
+		if s.stored.partitions[number] == seek.from && !seek.from.left {
+			moved[number] = seek.to
+		}
+	}
+	refuse, s.stored.refusing = s.stored.refusing, false
+	s.stored.mu.Unlock()
+
+	s.release(s.take(slices.Collect(maps.Keys(moved))), s.config.HandOverTimeout)
+	s.stored.track(moved)
+	starts := map[int32]kgo.EpochOffset{}
+	for number, p := range moved {
+		s.setReadOffset(number, p.start)
+		starts[number] = kgo.EpochOffset{Epoch: -1, Offset: p.start}
+	}
+	s.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{s.topic: starts})
+
+	s.stored.mu.Lock()
+	defer s.stored.mu.Unlock()
+	maps.DeleteFunc(s.stored.seeks, func(number int32, waiting seek) bool { return waiting == seeks[number] })
+	return refuse
+}
+
+// refuses reports whether RefuseForeignOffsets forbids reading, and logs it.
+func (s *subscription) refuses(state offsets.State, commits map[int32]offsets.Commit) bool {
+	if !s.config.RefuseForeignOffsets {
+		return false
+	}
+	foreign := maps.Clone(commits)
+	maps.DeleteFunc(foreign, func(_ int32, commit offsets.Commit) bool { return !state.Foreign(commit) })
+	s.stored.hold(foreign, true)
+	if fields := (watermill.LogFields{"partitions": slices.Sorted(maps.Keys(foreign))}); len(foreign) > 0 && s.logged.worthLogging("refused", fields) {
+		s.logger.Error("The committed offset is another database's; the topic is not read", errForeign, fields)
+	}
+	return len(foreign) > 0
+}
+
+func (o *storedOffsets) refuse() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.refusing = true
+	o.endTurn()
+}
+
+func (o *storedOffsets) hold(commits map[int32]offsets.Commit, foreign bool) {
+	held := map[int32]PartitionStats{}
+	for number, commit := range commits {
+		if commit.At >= 0 {
+			held[number] = PartitionStats{Committed: commit.At, Handled: commit.At, Start: commit.At, Foreign: foreign}
+		}
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.held = held
+}
+
+func (o *storedOffsets) heldBack() map[int32]PartitionStats {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.held
+}
+
+// standBack leaves all partitions to the other database's consumer, until its commits are gone.
+func (s *subscription) standBack(ctx context.Context) {
+	s.mu.Lock()
+	assigned := map[string][]int32{s.topic: slices.Collect(maps.Keys(s.readOffsets))}
+	s.mu.Unlock()
+	s.revoked(ctx, s.client, assigned)
+	s.client.PurgeTopicsFromConsuming(s.topic)
+	if s.awaitOwnCommits(ctx, true) {
+		s.client.AddConsumeTopics(s.topic)
+	}
+}
+
+// awaitOwnCommits waits while RefuseForeignOffsets forbids reading. It needs no membership, so the group is not disturbed and an
+// operator can reset it. It returns false if ctx has ended.
+func (s *subscription) awaitOwnCommits(ctx context.Context, refused bool) bool {
+	for s.config.RefuseForeignOffsets {
+		state, commits, err := s.lookAtCommits(ctx)
+		if err == nil {
+			refused = s.refuses(state, commits)
+		} else {
+			s.logger.Debug("Offsets not compared with the database", watermill.LogFields{"error": err.Error()})
+		}
+		if !refused { // after an error, adjust compares again
+			break
+		}
+		s.member.end() // it does not wait for the group
+		select {
+		case <-time.After(s.config.CommitInterval):
+		case <-ctx.Done():
+			return false
+		}
+	}
+	s.member.begin()
+	s.stored.mu.Lock()
+	defer s.stored.mu.Unlock()
+	s.stored.refusing = false
+	return true
+}
+
+func (s *subscription) lookAtCommits(ctx context.Context) (offsets.State, map[int32]offsets.Commit, error) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	fetched, err := kadm.NewClient(s.client).FetchOffsets(ctx, s.config.ConsumerGroup)
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return offsets.State{}, nil, err
+	}
+	commits := map[int32]offsets.Commit{}
+	for number, offset := range fetched[s.topic] {
+		commits[number] = offsets.ParseCommit(offset.At, offset.Metadata)
+	}
+	state, err := s.loadState(ctx, "") // only the database's id matters
+	return state, commits, err
+}

@@ -1,0 +1,382 @@
+//go:build gate
+
+package pipeline_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/pipeline"
+	"github.com/millrace-go/millrace/retention"
+)
+
+const (
+	restoredLine = "The database was restored"
+	foreignLine  = "The committed offset is another database's"
+)
+
+// books is a consumer that writes the number of each event to the table effect.
+type books struct {
+	t               *testing.T
+	client          *kgo.Client
+	consumer, topic string
+	partitions      int
+	sent            int
+	config          kafka.SubscriberConfig
+	log             *watermill.CaptureLoggerAdapter
+	duplicates      atomic.Int64
+}
+
+func newBooks(t *testing.T, partitions int) (*books, *sql.DB, string) {
+	t.Helper()
+	t.Parallel()
+	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	require.NoError(t, err)
+	t.Cleanup(client.Close)
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, "create table effect (n int); grant insert on effect to public")
+	return &books{
+		t: t, client: client, consumer: testkit.Group(t), topic: testkit.Topic(t, partitions), partitions: partitions,
+		config: kafka.SubscriberConfig{CommitInterval: 100 * time.Millisecond}, log: watermill.NewCaptureLogger(),
+	}, db, dsn
+}
+
+func (b *books) send(n int) {
+	b.t.Helper()
+	var records []*kgo.Record
+	for ; n > 0; n-- {
+		records = append(records, &kgo.Record{Topic: b.topic, Partition: int32(b.sent % b.partitions), Value: []byte(strconv.Itoa(b.sent))})
+		b.sent++
+	}
+	require.NoError(b.t, b.client.ProduceSync(b.t.Context(), records...).FirstErr())
+}
+
+// start runs the consumer with a consumer's rights.
+func (b *books) start(dsn string) (p *pipeline.Pipeline, stop func()) {
+	b.t.Helper()
+	return b.startOn(testkit.Open(b.t, "postgres", testkit.As(b.t, dsn, migrations.Consumer, migrations.Writer)))
+}
+
+func (b *books) startOn(db *sql.DB) (p *pipeline.Pipeline, stop func()) {
+	t := b.t
+	t.Helper()
+	db.SetMaxOpenConns(5)
+	db.SetMaxIdleConns(5)
+	p, err := pipeline.New(db, pipeline.Config{
+		Brokers: testkit.Kafka(t), ConsumeOnly: true, Subscriber: b.config, Batch: 20,
+		OnDuplicate: func(string, *message.Message) { b.duplicates.Add(1) },
+	}, b.log)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, p.Close()) })
+	require.NoError(t, p.Handle(b.consumer, b.topic, handlers.JSON(func(ctx context.Context, tx *sql.Tx, n int) error {
+		_, err := tx.ExecContext(ctx, "insert into effect values ($1)", n)
+		return err
+	})))
+	ended := started(t.Context(), t, p)
+	return p, func() {
+		require.NoError(t, p.Close())
+		require.NoError(t, <-ended)
+		require.NoError(t, db.Close())
+	}
+}
+
+// work runs the consumer until it has committed n more events.
+func (b *books) work(dsn string, n int) {
+	b.t.Helper()
+	p, stop := b.start(dsn)
+	b.await(func() bool { return len(b.stats(p)) == b.partitions })
+	b.send(n)
+	b.awaitCommitted()
+	stop()
+}
+
+func (b *books) await(condition func() bool) {
+	b.t.Helper()
+	require.Eventually(b.t, condition, patience, 20*time.Millisecond)
+}
+
+func (b *books) stats(p *pipeline.Pipeline) []kafka.PartitionStats {
+	stats, _ := p.ConsumerStats()[b.consumer](b.t.Context()) // the callers ask again
+	return stats
+}
+
+func (b *books) commits() kadm.OffsetResponses {
+	commits, _ := kadm.NewClient(b.client).FetchOffsets(b.t.Context(), b.consumer) // the callers ask again, or fail
+	return commits
+}
+
+func (b *books) awaitCommitted() {
+	b.t.Helper()
+	b.await(func() bool {
+		sum := 0
+		b.commits().Each(func(o kadm.OffsetResponse) { sum += int(o.At) })
+		return sum == b.sent
+	})
+}
+
+// commit sets the offset of partition 0, as an operator's tool does.
+func (b *books) commit(at int64, metadata string) {
+	b.t.Helper()
+	var moved kadm.Offsets
+	moved.Add(kadm.Offset{Topic: b.topic, At: at, LeaderEpoch: -1, Metadata: metadata})
+	b.await(func() bool { return kadm.NewClient(b.client).CommitAllOffsets(b.t.Context(), b.consumer, moved) == nil })
+}
+
+// backUp copies the database. It ends the sessions on the original.
+func (b *books) backUp(dsn string) (*sql.DB, string) {
+	b.t.Helper()
+	server := testkit.DB(b.t)
+	empty, copied := testkit.Database(b.t)
+	require.NoError(b.t, empty.Close())
+	from, to := databaseName(b.t, dsn), databaseName(b.t, copied)
+	testkit.Exec(b.t, server, fmt.Sprintf("drop database %q with (force)", to))
+	testkit.Exec(b.t, server, "select pg_terminate_backend(pid) from pg_stat_activity where datname = $1", from)
+	testkit.Exec(b.t, server, fmt.Sprintf("create database %q template %q", to, from))
+	return testkit.Open(b.t, "postgres", copied), copied
+}
+
+func databaseName(t *testing.T, dsn string) string {
+	t.Helper()
+	address, err := url.Parse(dsn)
+	require.NoError(t, err)
+	return address.Path[1:]
+}
+
+// effects returns the numbers that took effect as ranges, and how many effects there are.
+func (b *books) effects(db *sql.DB) (text string) {
+	const query = "select concat(range_agg(int4range(n, n + 1)), ' ', count(*)) from effect"
+	if err := db.QueryRowContext(b.t.Context(), query).Scan(&text); err != nil { // a backup has ended the session
+		return testkit.Scan[string](b.t, db, query)
+	}
+	return text
+}
+
+func (b *books) awaitEffects(db *sql.DB, want string) {
+	b.t.Helper()
+	for late := time.Now().Add(patience); b.effects(db) != want && time.Now().Before(late); {
+		<-time.After(20 * time.Millisecond)
+	}
+	require.Equal(testkit.Promise(b.t), want, b.effects(db))
+}
+
+func (b *books) skips(db *sql.DB) string {
+	return testkit.Scan[string](b.t, db,
+		"select coalesce(string_agg(concat_ws(' ', reason, from_offset, to_offset), ', ' order by from_offset), '') from millrace.inbox_skip")
+}
+
+func (b *books) errors() (text string) {
+	for _, line := range b.log.Captured()[watermill.ErrorLogLevel] {
+		text += fmt.Sprintln(line.Msg, line.Err)
+	}
+	return text
+}
+
+func TestRestoredDatabaseGetsItsLostEffectsOnce(t *testing.T) {
+	b, _, dsn := newBooks(t, 2)
+	b.work(dsn, 100)
+	restored, restoredDSN := b.backUp(dsn)
+	b.work(dsn, 1000)
+	require.Empty(t, b.errors())
+
+	p, _ := b.start(restoredDSN)
+	b.send(20)
+	b.awaitEffects(restored, "{[0,1120)} 1120")
+	require.Contains(t, b.errors(), restoredLine)
+	require.Contains(t, b.errors(), "calls to other systems repeat")
+	b.await(func() bool {
+		stats := b.stats(p)
+		return len(stats) == 2 && stats[0].Reread == 500 && stats[1].Start == 50
+	})
+	require.Zero(t, b.duplicates.Load())
+	require.Empty(t, b.skips(restored))
+}
+
+func TestBackupFromBeforeTheFirstStartIsReadFromWhereTheConsumerBegan(t *testing.T) {
+	b, _, dsn := newBooks(t, 1)
+	b.config.Start = kafka.StartNewest
+	b.send(5)
+	restored, restoredDSN := b.backUp(dsn)
+	require.NoError(t, migrations.Down(t.Context(), restored, migrations.Config{}))
+	b.work(dsn, 10)
+	var began int
+	_, err := fmt.Sscanf(b.commits()[b.topic][0].Metadata, "began with partitions: %d", &began)
+	require.NoError(t, err, "older programs read this")
+
+	_, _ = b.startOn(testkit.Open(t, "postgres", restoredDSN))
+	b.await(func() bool { return strings.Contains(b.errors(), "millrace migrate up") })
+	require.NoError(t, migrations.Up(t.Context(), restored, migrations.Config{}))
+	b.awaitEffects(restored, "{[5,15)} 10")
+	require.Equal(t, "earlier 0 5", b.skips(restored))
+}
+
+func TestRunningConsumerNoticesThatItsDatabaseWentBack(t *testing.T) {
+	const lose = "delete from effect where n >= 10; delete from millrace.inbox where kafka_offset >= 10;"
+	t.Run("while idle", func(t *testing.T) {
+		b, db, dsn := newBooks(t, 1)
+		b.start(dsn)
+		b.send(30)
+		b.awaitCommitted()
+		testkit.Exec(t, db, lose+"update millrace.inbox_offset set next_offset = 10")
+		b.awaitEffects(db, "{[0,30)} 30")
+		require.Contains(t, b.errors(), restoredLine)
+	})
+	t.Run("to its last save", func(t *testing.T) {
+		b, db, dsn := newBooks(t, 1)
+		b.start(dsn)
+		b.send(10)
+		b.awaitCommitted()
+		// No save succeeds until the failover, which gives the database another anchor.
+		testkit.Exec(t, db, "alter table millrace.inbox_offset add constraint stuck check (next_offset <= 10) not valid")
+		b.send(20)
+		b.awaitCommitted()
+		testkit.Exec(t, db, lose+"update millrace.incarnation set id = default; alter table millrace.inbox_offset drop constraint stuck")
+		b.send(5)
+		b.awaitEffects(db, "{[0,35)} 35")
+		b.await(func() bool { return testkit.Scan[int](t, db, "select next_offset from millrace.inbox_offset") == 35 })
+	})
+}
+
+func TestResetSkipsOrRepeatsAndIsRecorded(t *testing.T) {
+	b, db, dsn := newBooks(t, 1)
+	b.work(dsn, 10)
+	restored, restoredDSN := b.backUp(dsn)
+	b.send(10)
+	b.commit(20, b.commits()[b.topic][0].Metadata) // some tools keep the metadata
+	b.work(dsn, 5)
+	b.awaitEffects(db, "{[0,10),[20,25)} 15")
+	require.Equal(t, "reset 10 20", b.skips(db))
+
+	b.commit(15, "")
+	b.work(dsn, 1)
+	b.awaitEffects(db, "{[0,10),[15,26)} 21")
+	require.Empty(t, b.errors())
+
+	b.start(restoredDSN)
+	b.awaitEffects(restored, "{[0,26)} 26")
+}
+
+func TestRestoreReadsNothingAgainWhoseInboxRowWasPurged(t *testing.T) {
+	b, db, dsn := newBooks(t, 1)
+	b.work(dsn, 10)
+	cleaner, err := retention.NewCleaner(db, retention.Config{}, nil)
+	require.NoError(t, err)
+	testkit.Exec(t, db, "update millrace.inbox set updated_at = updated_at - interval '1 hour' where kafka_offset < 6")
+	purged, err := cleaner.PurgeInbox(t.Context(), retention.PurgeConfig{OlderThan: time.Minute, Override: true}, inbox.By{Actor: "ann", Reason: "room"})
+	require.NoError(t, err)
+	require.EqualValues(t, 6, purged.Rows)
+	testkit.Exec(t, db, `delete from effect where n >= 8; delete from millrace.inbox where kafka_offset >= 8;
+		update millrace.inbox_offset set next_offset = 2`)
+
+	b.work(dsn, 1)
+	b.awaitEffects(db, "{[0,11)} 11")
+	require.Contains(t, b.errors(), "are not read again")
+}
+
+func TestMovingPartitionsAndALateSaveRaiseNoAlarm(t *testing.T) {
+	b, db, dsn := newBooks(t, 2)
+	_, stopFirst := b.start(dsn)
+	b.send(20)
+	b.awaitCommitted()
+	second, stopSecond := b.start(dsn)
+	b.await(func() bool { return len(b.stats(second)) == 1 })
+	b.send(20)
+	b.awaitCommitted()
+	stopFirst()
+	b.await(func() bool { return len(b.stats(second)) == 2 })
+	require.Zero(t, b.duplicates.Load())
+
+	testkit.Exec(t, db, "alter table millrace.inbox_offset add constraint stuck check (next_offset <= 20) not valid")
+	b.send(4)
+	b.awaitCommitted()
+	stopSecond()
+	testkit.Exec(t, db, "alter table millrace.inbox_offset drop constraint stuck")
+	b.work(dsn, 2)
+	b.awaitEffects(db, "{[0,46)} 46")
+	require.EqualValues(t, 4, b.duplicates.Load())
+	require.NotContains(t, b.errors(), restoredLine)
+	require.Empty(t, b.skips(db))
+}
+
+func TestAnotherDatabasesOffsetIsLoggedOrRefused(t *testing.T) {
+	b, db, dsn := newBooks(t, 1)
+	other, otherDSN := testkit.Database(t)
+	require.NoError(t, migrations.Up(t.Context(), other, migrations.Config{}))
+	testkit.Exec(t, other, "create table effect (n int); grant insert on effect to public")
+	b.work(dsn, 10)
+	b.work(otherDSN, 5)
+	b.awaitEffects(other, "{[10,15)} 5")
+	require.Contains(t, b.errors(), foreignLine)
+	require.Empty(t, b.skips(other), "nothing explains the first ten")
+
+	b.config.RefuseForeignOffsets = true
+	b.send(5)
+	p, _ := b.start(dsn)
+	b.await(func() bool { stats := b.stats(p); return len(stats) == 1 && stats[0].Foreign && stats[0].Lag == 5 })
+	require.Contains(t, b.errors(), "the topic is not read")
+	b.awaitEffects(db, "{[0,10)} 10")
+	b.commit(10, "") // Kafka allows it, because the consumer has not joined
+	b.awaitEffects(db, "{[0,20)} 20")
+
+	// The running consumer's address now leads to another database.
+	testkit.Exec(t, db, "update millrace.schema_version set tstamp = now(); update millrace.incarnation set id = default")
+	b.await(func() bool { stats := b.stats(p); return len(stats) == 1 && stats[0].Foreign })
+}
+
+func TestRunningConsumerSignsItsCommitsOnceTheMigrationHasRun(t *testing.T) {
+	b, db, dsn := newBooks(t, 1)
+	require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
+	b.startOn(testkit.Open(t, "postgres", dsn))
+	b.send(10)
+	b.awaitCommitted()
+	b.await(func() bool {
+		return testkit.Scan[int](t, db, "select coalesce(max(next_offset), 0) from millrace.inbox_offset") == 10
+	})
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+	b.await(func() bool {
+		return testkit.Scan[bool](t, db, "select began_at is not null from millrace.inbox_offset")
+	})
+	b.send(5)
+	b.awaitEffects(db, "{[0,15)} 15")
+	b.await(func() bool { return strings.Contains(b.commits()[b.topic][0].Metadata, "at 15 stored 15") })
+}
+
+// countingStore is a user's store that embeds the inbox's.
+type countingStore struct {
+	*inbox.Store
+
+	saves atomic.Int64
+}
+
+func (s *countingStore) SaveOffsets(ctx context.Context, group, topic, topicID string, offsets map[int32]int64) error {
+	s.saves.Add(1)
+	return s.Store.SaveOffsets(ctx, group, topic, topicID, offsets)
+}
+
+func TestAUsersOffsetStoreStillGetsItsCalls(t *testing.T) {
+	b, db, dsn := newBooks(t, 1)
+	store, err := inbox.NewStore(db, inbox.Config{})
+	require.NoError(t, err)
+	counting := &countingStore{Store: store}
+	b.config.OffsetStore = counting
+	b.work(dsn, 3)
+	require.Positive(t, counting.saves.Load())
+	require.Equal(t, 3, testkit.Scan[int](t, db, "select next_offset from millrace.inbox_offset"))
+}
