@@ -27,9 +27,13 @@ func (r *rig) writeEachWay(msg *message.Message) ([]*message.Message, error) {
 	}
 	tx, _ := event.TxFromContext(ctx)
 	bound, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
-	assert.NoError(r.t, err)
+	if err != nil {
+		return nil, err
+	}
 	native, err := pgxtx.FromContext(ctx)
-	assert.NoError(r.t, err)
+	if err != nil {
+		return nil, err
+	}
 	first := next("bound")
 	assert.NoError(r.t, bound.Publish("invoices", first))
 	assert.NoError(r.t, r.outbox.Publish("invoices", event.InTx(ctx, next("context"), tx)))
@@ -90,8 +94,11 @@ func TestAChosenIDIsNeverReplaced(t *testing.T) {
 			}, nil
 		})(event.New("order.paid", nil))
 	require.NoError(t, err)
-	out := r.published()
-	require.Equal(t, chosen, []string{out[0].id, out[1].id, out[2].id})
+	var written []string
+	for _, row := range r.published() {
+		written = append(written, row.id)
+	}
+	require.Equal(t, chosen, written)
 }
 
 func TestFollowUpsInheritTheTenantOnRequestAndNeverTheAggregate(t *testing.T) {

@@ -41,7 +41,8 @@ func TestTheRelaySurvivesABrokenErrorAndAPanickingTracer(t *testing.T) {
 	db, publisher := testkit.Migrated(t), &carelessPublisher{}
 	_, err := db.Exec("insert into millrace.outbox (event_id, topic) values ('e-1', 'orders')")
 	require.NoError(t, err)
-	r, err := router.New(db, router.Config{Publisher: publisher, Tracer: panickingTracer{}}, watermill.NewCaptureLogger())
+	logger := watermill.NewCaptureLogger()
+	r, err := router.New(db, router.Config{Publisher: publisher, Tracer: panickingTracer{}}, logger)
 	require.NoError(t, err)
 	ended := make(chan error, 1)
 	go func() { ended <- r.Run(t.Context()) }()
@@ -49,4 +50,11 @@ func TestTheRelaySurvivesABrokenErrorAndAPanickingTracer(t *testing.T) {
 	require.NoError(t, r.Close())
 	require.NoError(t, <-ended)
 	require.EqualValues(t, 2, publisher.calls.Load())
+	var panics []any
+	for _, line := range logger.Captured()[watermill.ErrorLogLevel] {
+		if line.Msg == "A hook panicked and is ignored" {
+			panics = append(panics, line.Fields["event_id"])
+		}
+	}
+	require.Equal(t, []any{"e-1", "e-1"}, panics)
 }

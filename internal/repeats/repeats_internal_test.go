@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// inFakeTime runs a test with an empty memory. Its sleeps only move the clock.
+// inFakeTime runs a test with an empty memory. Its waits only move the clock.
 func inFakeTime(t *testing.T, test func(t *testing.T)) {
 	recent, older, window = nil, nil, time.Time{}
 	synctest.Test(t, test)
@@ -22,10 +22,10 @@ func TestAnEventIsReportedAfter30SecondsAndThenEverMoreRarely(t *testing.T) {
 			if failing := Failed(Event{ID: "e-1"}); failing > 0 {
 				reports = append(reports, failing)
 			}
-			time.Sleep(time.Second)
+			<-time.After(time.Second)
 		}
 		require.Equal(t, []time.Duration{30 * time.Second, time.Minute, 2 * time.Minute, 4 * time.Minute}, reports)
-		time.Sleep(maxGap)
+		<-time.After(maxGap)
 		require.Zero(t, Failed(Event{ID: "e-1"}))
 	})
 }
@@ -41,7 +41,7 @@ func TestManyFailuresFillNeitherLogNorMemoryAndHideNoStuckEvent(t *testing.T) {
 					reports++
 				}
 			}
-			time.Sleep(time.Second)
+			<-time.After(time.Second)
 		}
 		require.Equal(t, maxLines, reports)
 		require.LessOrEqual(t, len(recent)+len(older), 2*maxEvents)
