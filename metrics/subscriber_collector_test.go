@@ -29,6 +29,14 @@ func answering(stats ...kafka.PartitionStats) func(context.Context) ([]kafka.Par
 	return func(context.Context) ([]kafka.PartitionStats, error) { return stats, nil }
 }
 
+func TestARereadAndAForeignOffsetAreShown(t *testing.T) {
+	c, s := subscriberCollector(t, metrics.SubscriberConfig{})
+	require.NoError(t, c.Add("mails", answering(kafka.PartitionStats{Topic: "orders", Reread: 50}, kafka.PartitionStats{Topic: "orders", Partition: 1, Foreign: true})))
+	require.Subset(t, s.values(), map[string]float64{
+		"consumer_reread_records{consumer=mails,partition=0,topic=orders}": 50, "consumer_foreign_offset{consumer=mails,partition=1,topic=orders}": 1,
+	})
+}
+
 func TestLagIsShownByConsumerTopicAndPartition(t *testing.T) {
 	c, s := subscriberCollector(t, metrics.SubscriberConfig{MaxPartitions: 2})
 	require.NoError(t, c.Add("mails", answering(

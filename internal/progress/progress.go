@@ -20,7 +20,8 @@ type Partition struct {
 	Topic      string
 	Partition  int32
 	Start, End int64
-	Committed  int64 // -1 if the group has committed nothing
+	Committed  int64  // -1 if the group has committed nothing
+	Metadata   string // of the commit
 }
 
 // Next returns the offset of the first record that still exists and that the group has not committed.
@@ -136,7 +137,7 @@ func progress(offsets kadm.OffsetResponses, starts, ends kadm.ListedOffsets) []P
 			}
 			p := Partition{Topic: topic, Partition: number, Start: start.Offset, End: end.Offset, Committed: -1}
 			if o, ok := offsets.Lookup(topic, number); ok {
-				p.Committed = o.At
+				p.Committed, p.Metadata = o.At, o.Metadata
 			}
 			all = append(all, p)
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/progress"
 	"github.com/millrace-go/millrace/kafka"
@@ -205,6 +206,8 @@ record comes from its timestamp and this machine's clock. A topic appears once t
 "Behind the log" means that Kafka deleted records before the group read them. They do not count as lag. Recover them
 with "reconcile refill".
 
+With a database, it warns of offsets that are ahead of that database, or that a consumer of another one has committed.
+
 Exit codes: 5 no such group or topic, 7 Kafka is unreachable.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error { return a.lag(cmd, f) }),
@@ -213,7 +216,7 @@ Exit codes: 5 no such group or topic, 7 Kafka is unreachable.`,
 	cmd.Flags().StringSliceVar(&f.topics, "topic", nil, "only this topic (may be repeated), default all")
 	cmd.Flags().DurationVar(&f.timeout, "timeout", 10*time.Second, "time limit for reading a group's oldest records")
 	command.OutputFlags(cmd)
-	command.SettingsFlags(cmd)
+	command.DatabaseFlags(cmd)
 	command.KafkaFlags(cmd, "embedded")
 	command.StateFlags(cmd)
 	return cmd
@@ -256,6 +259,11 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 	if err != nil {
 		return err
 	}
+	if c.DatabaseURL != "" && broker.Signed(groups) {
+		if err := a.warnOfOffsets(ctx, c, groups, f); err != nil { // the lag itself needs no database
+			a.Say("The offsets were not compared with the database: %s", err)
+		}
+	}
 	report := lagReport{Groups: []groupLag{}}
 	for _, g := range groups {
 		reading, cancel := context.WithTimeout(ctx, f.timeout)
@@ -270,6 +278,21 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 		report.Groups = append(report.Groups, a.newGroupLag(g, times))
 	}
 	return a.Document(report, report.show)
+}
+
+func (a *app) warnOfOffsets(ctx context.Context, c config.Config, groups []progress.Group, f lagFlags) error {
+	ctx, cancel := context.WithTimeout(ctx, f.timeout)
+	defer cancel()
+	db, err := command.OpenDatabase(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	found, err := broker.Disagreements(ctx, db, c.Schema, groups, f.groups)
+	for _, warning := range found {
+		a.Say("Warning: %s.", warning)
+	}
+	return err
 }
 
 func (a *app) newGroupLag(g progress.Group, times map[broker.TopicPartition]time.Time) groupLag {

@@ -180,7 +180,7 @@ type subject struct {
 var subjects = []subject{
 	reachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, wakeUp, horizon, prepared, slots,
 	standbys, failover, relays, shards, overlooked, parked, held, retentionWindow, tables,
-	brokerVersion, brokerSettings, producer, idempotence, consumer, topics,
+	brokerVersion, brokerSettings, producer, idempotence, consumer, committedOffsets, topics,
 }
 
 // examination is the state of one call of Examine.

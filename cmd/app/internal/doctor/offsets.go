@@ -1,0 +1,44 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+
+	kafkabroker "github.com/millrace-go/millrace/cmd/app/internal/broker"
+	offsettables "github.com/millrace-go/millrace/internal/offsets/tables"
+	"github.com/millrace-go/millrace/internal/progress"
+)
+
+var committedOffsets = subject{
+	names: []string{"consumer.offsets"},
+	needs: kafkaService,
+	look: func(ctx context.Context, e *examination) ([]Check, error) {
+		const name = "consumer.offsets"
+		if e.DB == nil {
+			return nil, errors.New("PostgreSQL is unreachable")
+		}
+		_, known, err := offsettables.Look(ctx, e.DB, e.config.Schema)
+		if err != nil {
+			return nil, err
+		}
+		if len(known) == 0 {
+			return []Check{ok(name, "the database knows no consumer yet")}, nil
+		}
+		var consumers []string
+		for topic := range known {
+			consumers = append(consumers, topic.Consumer)
+		}
+		groups, err := progress.Existing(ctx, e.Kafka, consumers)
+		if err != nil {
+			return nil, err
+		}
+		found, err := kafkabroker.Disagreements(ctx, e.DB, e.config.Schema, groups, nil)
+		switch {
+		case err != nil:
+			return nil, err
+		case len(found) > 0:
+			return []Check{warning(name, `%s. Such partitions: %d, see "millrace lag"`, found[0], len(found))}, nil
+		}
+		return []Check{ok(name, "no committed offset is ahead of this database or comes from another")}, nil
+	},
+}
