@@ -483,6 +483,8 @@ linters:
             - pkg: github.com/pkg/errors
               desc: errors and fmt.Errorf
           allow:
+            - github.com/millrace-go/millrace/internal/joinwait
+            - github.com/millrace-go/millrace/internal/offsets
             - github.com/millrace-go/millrace/internal/repeats
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/guard
