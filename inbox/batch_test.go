@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
@@ -24,6 +25,7 @@ type batchRig struct {
 	pool  *sql.DB
 	batch *inbox.Batch
 	store *inbox.Store
+	log   *watermill.CaptureLoggerAdapter
 
 	fallbacks atomic.Int32
 }
@@ -35,18 +37,26 @@ func newBatchRig(t *testing.T, driver string, config inbox.BatchConfig) *batchRi
 	_, err := db.Exec("create table effect (event_id text, xid text default pg_current_xact_id()::text, position serial)")
 	require.NoError(t, err)
 	r := &batchRig{t: t, db: db, pool: testkit.Open(t, driver, dsn)}
-	r.store, err = inbox.NewStore(r.pool, inbox.Config{})
-	require.NoError(t, err)
+	r.rebuild(inbox.Config{}, config)
+	return r
+}
+
+// rebuild replaces store, batch and log, as a restart would.
+func (r *batchRig) rebuild(store inbox.Config, config inbox.BatchConfig) {
+	var err error
+	r.log = watermill.NewCaptureLogger()
+	store.Logger = r.log
+	r.store, err = inbox.NewStore(r.pool, store)
+	require.NoError(r.t, err)
 	if config.Wait == 0 {
 		config.Wait = time.Hour
 	}
 	config.OnFallback = func(_ inbox.Event, reason error) {
-		require.Error(t, reason)
+		require.Error(r.t, reason)
 		r.fallbacks.Add(1)
 	}
 	r.batch, err = inbox.NewBatch(r.store, config)
-	require.NoError(t, err)
-	return r
+	require.NoError(r.t, err)
 }
 
 type result struct {

@@ -205,10 +205,10 @@ func TestIdleSubscribersShareOneQuery(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.Eventually(t, func() bool {
-		return counter.all.Load()-counter.claims.Load() >= 10 || counter.claims.Load() > 5*consumers
+		return counter.all.Load()-counter.claims.Load() >= consumers+10 || counter.claims.Load() > 5*consumers
 	}, patience, tick)
 	require.LessOrEqual(t, int(counter.claims.Load()), 3*consumers)
-	require.LessOrEqual(t, int(counter.all.Load()-counter.claims.Load()), int(time.Since(began)/interval)+1)
+	require.LessOrEqual(t, int(counter.all.Load()-counter.claims.Load()), consumers+int(time.Since(began)/interval)+1, "each sweeps once at its start")
 
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(t, err)

@@ -140,8 +140,8 @@ type SubscriberConfig struct {
 	// Keep it above the time your middleware chain needs for one message, or another claim can take the event and waste that work.
 	// The events of a killed or frozen process wait this long.
 	ClaimTime time.Duration
-	// SweepInterval is how often the Subscriber releases blocked events whose key has no parked event. Only manual changes to the
-	// tables cause that state. The default is 1 min.
+	// SweepInterval is how often the Subscriber releases blocked events whose key has no parked event. It also does so at its
+	// start. Manual changes cause that state, and above read committed a crash can too. The default is 1 min.
 	SweepInterval time.Duration
 	// BatchBytes limits the payload bytes that one query fetches. The first event is fetched even if it is larger. The default is 4
 	// MiB.

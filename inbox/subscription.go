@@ -88,6 +88,7 @@ func (s *subscription) run(ctx context.Context) {
 	poll, sweep := time.NewTimer(s.config.PollInterval), time.NewTicker(s.config.SweepInterval)
 	defer poll.Stop()
 	defer sweep.Stop()
+	s.sweep(ctx) // the process before this one may have died between a commit and its release
 	for look := true; ; {
 		if look && ctx.Err() == nil && inHand < s.config.Parallelism {
 			for _, event := range s.due(handling, s.config.Parallelism-inHand) {

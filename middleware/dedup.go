@@ -165,9 +165,13 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		d.Logger.Error(hiding.Warning, fmt.Errorf("%w: %w", ErrOrder, err), logkeys.Event{Consumer: d.Consumer}.Fields())
 	}
 	inner := stock.NewWatch(h, d.Logger)
+	defaultLevel := postgres.DefaultLevelOf(d.DB)
 	var driver sync.Once
 	once := d.attempts(func(msg *message.Message) error {
 		driver.Do(func() { postgres.ReportDriver(msg.Context(), d.DB, d.Logger) })
+		if d.Isolation == "" {
+			defaultLevel.Report(msg.Context(), d.DB, d.Logger)
+		}
 		return d.handle(batch, inner, msg)
 	})
 	return exceptCarriers(h, d.lastDelivery(store, once))

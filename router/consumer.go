@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -118,7 +117,7 @@ func (r *Router) chain(consumer, publishTopic string, inner []message.HandlerMid
 			DB: r.db, Schema: r.config.Schema, Consumer: consumer, Outbox: r.outbox, OutboxTopic: publishTopic,
 			HandlerTimeout: r.config.HandlerTimeout, Batch: r.config.Batch, NoPrepare: r.config.NoPrepare,
 			DeriveEventIDs: r.config.DeriveEventIDs, InheritTenant: r.config.InheritTenant,
-			Isolation: cmp.Or(r.config.Isolation, inbox.ReadCommitted), // the router checks the database's default for all consumers
+			Isolation: r.config.Isolation,
 			OnApplied: hook(r.config.OnApplied, consumer), OnDuplicate: hook(r.config.OnDuplicate, consumer),
 			OnMismatched: hook(r.config.OnMismatched, consumer), Logger: r.logger, JoinTransactions: r.config.JoinTransactions,
 		}.Middleware,

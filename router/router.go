@@ -141,7 +141,12 @@ func (r *Router) Run(ctx context.Context) error {
 		}
 		r.close()
 	})
+	asking, stopAsking := context.WithCancel(ctx)
+	if r.config.Isolation == "" && len(r.subscriptions) > 0 { // Dedup would ask only at the first event
+		watching.Go(func() { postgres.DefaultLevelOf(r.db).Report(asking, r.db, r.logger) })
+	}
 	err := r.router.Run(context.WithoutCancel(ctx))
+	stopAsking()
 	close(r.ended)
 	watching.Wait()
 	r.close()

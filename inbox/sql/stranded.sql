@@ -1,4 +1,5 @@
--- Finds keys that have a key row or blocked events, but no parked event. Only manual changes cause that state.
+-- Finds keys that have a key row or blocked events, but no parked event. Manual changes cause that state, and so can a
+-- crash before soleTx.releaseAfterwards.
 -- $1 consumer, $2 topic, $3 most rows. Index: inbox_key_pkey, inbox_key_idx.
 select key_hash
   from (select key_hash from {{schema}}.inbox_key where consumer = $1::text and topic = $2::text

@@ -15,7 +15,7 @@ func NoTransaction(err error) bool { return err != nil && err.Error() == pqIdle 
 // Done reports whether Commit or Rollback was called on tx. It sends nothing: Tx.Stmt reports an ended transaction before it
 // refuses a statement of another database.
 func Done(tx *sql.Tx) bool {
-	return errors.Is(tx.Stmt(&foreign).Close(), sql.ErrTxDone) //nolint:noctx // no I/O
+	return errors.Is(tx.Stmt(&foreign).Close(), sql.ErrTxDone) //nolint:noctx,sqlclosecheck // nothing is prepared
 }
 
 var foreign sql.Stmt

@@ -1,0 +1,78 @@
+package inbox_test
+
+import (
+	"context"
+	"database/sql"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
+)
+
+func TestEffectsRunAtTheChosenLevel(t *testing.T) {
+	forDrivers(t, func(t *testing.T, driver string) {
+		r := newBatchRig(t, driver, inbox.BatchConfig{})
+		testkit.Exec(t, r.db, "alter database "+testkit.Scan[string](t, r.db, "select quote_ident(current_database())")+
+			" set default_transaction_isolation = 'repeatable read'")
+		r.pool.SetMaxIdleConns(0) // so each transaction has to prepare its statements, and begins twice
+		for chosen, want := range map[inbox.Isolation]string{
+			"": "read committed", inbox.Serializable: "serializable", inbox.RepeatableRead: "repeatable read", inbox.DatabaseDefault: "repeatable read",
+		} {
+			for _, size := range []int{1, 2} {
+				testkit.Exec(t, r.db, "truncate millrace.inbox")
+				r.rebuild(inbox.Config{Isolation: chosen}, inbox.BatchConfig{Size: size})
+				levels := make(chan string, size)
+				for _, done := range r.together(some(size), func(ctx context.Context, tx *sql.Tx, _ int) error {
+					var level string
+					err := tx.QueryRowContext(ctx, "show transaction_isolation").Scan(&level)
+					levels <- level
+					return err
+				}) {
+					require.NoError(t, done.err)
+					require.Equal(t, want, <-levels)
+				}
+			}
+		}
+	})
+	require.ErrorContains(t, inbox.Config{Isolation: "snapshot"}.Validate(), `Isolation: "snapshot"`)
+}
+
+func TestASerializationFailureRunsTheEffectAgain(t *testing.T) {
+	forDrivers(t, func(t *testing.T, driver string) {
+		r := newBatchRig(t, driver, inbox.BatchConfig{})
+		r.rebuild(inbox.Config{Isolation: inbox.Serializable}, inbox.BatchConfig{})
+		testkit.Exec(t, r.db, "create table account as select 0 as cents")
+		calls := 0
+		done := r.await(r.once(t.Context(), paid("e-1"), func(ctx context.Context, tx *sql.Tx) error {
+			var cents int
+			if err := tx.QueryRowContext(ctx, "select cents from account").Scan(&cents); err != nil {
+				return err
+			}
+			if calls++; calls < 3 {
+				testkit.Exec(t, r.db, "update account set cents = cents + 10")
+			}
+			_, err := tx.ExecContext(ctx, "update account set cents = $1", cents+1)
+			return err
+		}))
+		require.Equal(t, result{outcome: inbox.Applied}, done)
+		require.Equal(testkit.Promise(t), 21, r.count("select cents from account"))
+	})
+}
+
+func TestAFollowerThatIsBlockedDuringTheEffectIsReleasedAtEachLevel(t *testing.T) {
+	for _, level := range []inbox.Isolation{inbox.ReadCommitted, inbox.RepeatableRead, inbox.Serializable} {
+		store, err := inbox.NewStore(testkit.Migrated(t), inbox.Config{Isolation: level})
+		require.NoError(t, err)
+		park(t, store, keyed("e-1", "a"))
+		_, err = store.Once(t.Context(), emitted(keyed("e-1", "a")), inbox.Limits{}, func(context.Context, *sql.Tx) error {
+			parkBehind(t, store, keyed("e-2", "a"))
+			return nil
+		})
+		require.NoError(t, err)
+		states(t, store, map[string]string{"e-1": "done", "e-2": "parked"})
+		_, err = store.Once(t.Context(), keyed("e-3", "a"), inbox.Limits{}, unexpected)
+		require.ErrorIs(testkit.Promise(t), err, inbox.ErrBlocked, level)
+	}
+}
