@@ -140,6 +140,9 @@ func (w *world) adopt(n int16) {
 	c.Takeovers, c.Suspect, c.SuspectTries = w.takeovers[n], w.suspects[n].suspect, w.suspects[n].tries
 	if c.SuspectTries >= crashTries {
 		w.deadly[c.Suspect] = true
+		if e := w.events[c.Suspect-1]; w.e.config.Skip[e.topic] {
+			e.excused = true // its followers may pass before its row is written
+		}
 	}
 	for _, e := range w.events {
 		if e.shard == n && w.committed[e.tx] && (w.away(e.position) || c.Takeovers >= GuardAfter) {
