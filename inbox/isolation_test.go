@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -75,4 +76,19 @@ func TestAFollowerThatIsBlockedDuringTheEffectIsReleasedAtEachLevel(t *testing.T
 		_, err = store.Once(t.Context(), keyed("e-3", "a"), inbox.Limits{}, unexpected)
 		require.ErrorIs(testkit.Promise(t), err, inbox.ErrBlocked, level)
 	}
+}
+
+func TestAKeyThatACrashLeftBlockedIsReleasedAtTheNextStart(t *testing.T) {
+	store, db := newStore(t)
+	park(t, store, keyed("e-1", "a"))
+	parkBehind(t, store, keyed("e-2", "a"))
+	testkit.Exec(t, db, "delete from millrace.inbox where event_id = 'e-1'") // it has ended, and its release has not happened
+	subscriber, err := inbox.NewSubscriber(db, inbox.SubscriberConfig{Consumer: "projection", SweepInterval: time.Hour}, nil)
+	require.NoError(t, err)
+	defer subscriber.Close()
+	messages, err := subscriber.Subscribe(t.Context(), "orders")
+	require.NoError(t, err)
+	msg := testkit.Receive(t, messages)
+	msg.Ack()
+	require.Equal(t, "body of e-2", string(msg.Payload))
 }

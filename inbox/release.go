@@ -56,7 +56,8 @@ func (s *Store) releaseNext(ctx context.Context, tx *sql.Tx, key recordKey) (cha
 	if key.hash == nil {
 		return false, nil
 	}
-	if _, err := tx.ExecContext(ctx, s.query(lockKeySQL), key.consumer, key.topic, key.hash); err != nil {
+	// Without a row there is no lock. The key could then be parked and finished anew, and its new row deleted under a follower.
+	if locked, err := postgres.Affected(tx.ExecContext(ctx, s.query(lockKeySQL), key.consumer, key.topic, key.hash)); locked == 0 || err != nil {
 		return false, err
 	}
 	var released, deleted bool

@@ -33,10 +33,7 @@ const cutOffTimeout = time.Second
 // maxOutagePause is the longest pause between two queries during an outage.
 const maxOutagePause = 8 * time.Second
 
-var (
-	errStranded = errors.New("events wait for a parked event of their key that does not exist")
-	errRaw      = errors.New("only the record's raw bytes are stored, because it could not be decoded: correct the payload")
-)
+var errRaw = errors.New("only the record's raw bytes are stored, because it could not be decoded: correct the payload")
 
 // subscription emits the parked events of one consumer that came from one topic.
 type subscription struct {
@@ -181,8 +178,8 @@ func (s *subscription) settle(ctx context.Context, a answer) {
 
 func (s *subscription) sweep(ctx context.Context) {
 	stranded, err := s.store.sweep(ctx, s.config.Consumer, s.topic)
-	if stranded > 0 {
-		s.logger.Error("Blocked events are released", errStranded, watermill.LogFields{"topic": s.topic, "keys": stranded})
+	if stranded > 0 { // no error, because the sweep may only have come between a commit and its release
+		s.logger.Info("Blocked events are released, because their key has no parked event", watermill.LogFields{"topic": s.topic, "keys": stranded})
 	}
 	if err != nil && ctx.Err() == nil {
 		s.logger.Error("Cannot search for events that are blocked without a cause; trying again", err, watermill.LogFields{"topic": s.topic})
