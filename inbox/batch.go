@@ -31,7 +31,7 @@ const (
 //
 // Use it for effects of a few statements. A slow effect delays its whole batch, and locks are kept until the batch ends.
 //
-// Effects that share a transaction lock rows in an order that nobody wrote. So an effect in a batch waits for a lock for only a
+// Effects that share a transaction can lock rows in any order and deadlock. So an effect in a batch waits for a lock for only a
 // twentieth of PostgreSQL's deadlock_timeout, 50 ms by default. After that it waits alone, for up to Limits.LockTimeout. Each
 // lost race halves the size of the next batches, and the size grows again while they lose none.
 //
@@ -57,8 +57,8 @@ const (
 // a Batch. Do not use the transaction after the effect has returned, because it belongs to another event by then.
 //
 // An effect must not commit or roll back: see Store.Once. After an effect has committed, or has rolled back in SQL, the Batch shares
-// no more transactions. With lib/pq, the Batch cannot always tell which effect has sent ROLLBACK. Every event that has run in that
-// transaction then becomes a dead letter.
+// no more transactions. With lib/pq, the Batch cannot always tell which effect has ended the transaction. Other events that have
+// run in that transaction can then become dead letters.
 type Batch struct {
 	store   *Store
 	config  BatchConfig
@@ -249,8 +249,8 @@ func (b *Batch) resize(n int, lostRace bool) {
 	}
 }
 
-// share handles members in one transaction and reports whether an effect spoilt it. The caller then repeats the members that have
-// neither err nor reason.
+// share handles members in one transaction. It reports whether an effect spoilt it, and whether it lost a race for a lock. If it is
+// spoilt, the caller repeats the members that have neither err nor reason.
 func (b *Batch) share(members []*member, savepoints bool) (spoilt, lostRace bool) {
 	if len(members) <= 1 || b.unshared.Load() {
 		return false, false

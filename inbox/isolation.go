@@ -11,7 +11,7 @@ import (
 )
 
 // Isolation is the isolation level of a handler's transaction. The zero value is read committed, whatever the database's default
-// is. middleware.Dedup and the routers then log an error at the start if that default is stricter.
+// is. If that default is stricter, the routers log an error at the start, and middleware.Dedup with its first event.
 //
 // Above read committed, a handler runs again after a serialization failure, which counts as no attempt.
 type Isolation string

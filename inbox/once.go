@@ -46,7 +46,7 @@ var (
 //
 // Until ctx ends, Once waits for a connection and for any transaction that handles the same event. The effect's time limit starts
 // after that wait. If the pool has a limit (SetMaxOpenConns), the effects of all its Stores leave two connections free, or one in a
-// pool of two or three. A consumer also leaves the last of the others to consumers that have none. The commit is durable even if
+// pool of two or three. One more connection is kept for consumers that hold none. The commit is durable even if
 // synchronous_commit is off.
 //
 // The error wraps:

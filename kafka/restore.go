@@ -61,7 +61,7 @@ func (s *subscription) loadState(ctx context.Context, topicID string) (offsets.S
 	})
 }
 
-// beginAt stores where the partitions start and what that skips, and tells the log what is unusual.
+// beginAt stores where the partitions start and which offsets they skip. It logs resets, restores and foreign commits.
 func (s *subscription) beginAt(ctx context.Context, r recalled, commits map[int32]offsets.Commit, starts map[int32]int64) (map[int32]*storedOffset, error) {
 	if !s.storesOffsets() {
 		return nil, nil
@@ -233,7 +233,7 @@ func (o *storedOffsets) heldBack() map[int32]PartitionStats {
 	return o.held
 }
 
-// standBack leaves all partitions to the other database's consumer, until its commits are gone.
+// standBack gives up all partitions until the other database's commits are gone.
 func (s *subscription) standBack(ctx context.Context) {
 	s.mu.Lock()
 	assigned := map[string][]int32{s.topic: slices.Collect(maps.Keys(s.readOffsets))}

@@ -101,8 +101,8 @@ type SubscriberConfig struct {
 	// group's offsets, StartNewest continues at the copy, and no other start lies after the copy. Records that were deleted
 	// meanwhile are reported to OnLost. Default: nil, such a group starts as if it had never run.
 	//
-	// With an inbox.Store, commits also name its database. After a restore or a failover, the subscriber reads again what the
-	// database has lost. Reading a partition then begins only when the database answers.
+	// With an inbox.Store, commits also name its database. After a restore or a failover, the subscriber reads the lost
+	// events again. To find them, it starts every partition only when the database answers.
 	OffsetStore OffsetStore
 
 	// RefuseForeignOffsets stops reading while a committed offset of the topic comes from a consumer of another database. It

@@ -55,7 +55,7 @@ const maxUnblocked = 3
 // # Errors
 //
 // DeadLetter returns an error, so that the message is delivered again, in these cases:
-//   - The handler's error is an infrastructure error.
+//   - The handler's error is an infrastructure error, and the event is not parked for it: see below.
 //   - The delivery's context has ended. The error then also wraps event.ErrNotAttempted.
 //   - The dead letter cannot be written. That error is joined to the handler's error.
 //
@@ -65,7 +65,7 @@ const maxUnblocked = 3
 // # Errors that never pass
 //
 // A serialization failure, a deadlock or a lack of resources in your handler's own statement uses up no attempts. With DB, an event
-// that keeps failing so for 30 s is parked and blocks its key, even without Park. It gets further rounds with Park's delays, and
+// that has such errors for 30 s is parked and blocks its key, even without Park. It gets further rounds with Park's delays, and
 // becomes a dead letter only after Park.MaxRounds, if you set that. Outages, waits for a lock and your own inbox.ErrInfrastructure
 // park nothing. An event whose record Publisher keeps refusing is parked too, unless its own error is permanent.
 type DeadLetter struct {

@@ -91,7 +91,7 @@ type Dedup struct {
 	InheritTenant bool
 
 	// JoinTransactions makes outbox.InTx and pgxtx.Run join the handler's transaction, like outbox.JoinTx. By default they begin a
-	// second transaction, which commits again in each attempt, and log an error. They also do so where they cannot join.
+	// second transaction, which commits again in each attempt, and log an error. See outbox.InTx for the exceptions.
 	JoinTransactions bool
 
 	// HandlerTimeout limits the handler. The default is 30 s. An earlier deadline from Timeout also applies, so raise both to give a

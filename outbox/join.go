@@ -27,13 +27,14 @@ var ErrCannotJoin = nested.ErrCannotJoin
 // the whole transaction fails. Pass a serialization failure on: the outermost call or the consumer repeats the transaction.
 //
 // Each joined call that writes is a subtransaction. More than 64 in a transaction slow the whole server down, so do not join in a
-// long loop, and keep a consumer's Batch times one more than its joined calls below 64.
+// long loop. For a consumer, keep Batch * (1 + the joined calls of one event) below 64.
 //
 // JoinTx returns ErrCannotJoin without calling fn if the transaction:
 //   - belongs to another pool. A transaction that you began yourself must have the database, role and search_path of db.
 //   - was begun with pgx, and so has no *sql.Tx.
-//   - is in use by another joined call that did not pass its context on, for example on another goroutine.
-//   - is that of a handler or function that has returned.
+//   - is in use by another joined call, for example on another goroutine. JoinTx cannot see that for a transaction that you
+//     began yourself.
+//   - belongs to a handler or function that has returned.
 func JoinTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
 	return TxConfig{}.JoinTx(ctx, db, fn)
 }

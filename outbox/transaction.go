@@ -30,7 +30,8 @@ var ErrTxEnded = nested.ErrTxEnded
 // error, InTx has committed nothing. InTx never retries, because only you know whether fn may run twice.
 //
 // Use JoinTx in code that a handler may call. InTx begins a second transaction there, which commits again in each attempt, and logs
-// an error for each calling line. With the consumer's JoinTransactions, InTx joins like JoinTx wherever that is possible.
+// an error for each calling line. With the consumer's JoinTransactions, InTx joins like JoinTx. It still begins its own
+// transaction on another pool, or after the handler has returned. It returns ErrCannotJoin while another goroutine has joined.
 func InTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
 	if handler := nested.HandlerOf(ctx); handler != nil {
 		reason := nested.ErrNotJoined

@@ -43,7 +43,7 @@ type Beginner interface {
 // any other error, Run has committed nothing. It never retries.
 //
 // Use Join in code that a handler may call. Run begins a second transaction there, which commits again in each attempt, and logs an
-// error for each calling line. With the consumer's JoinTransactions, Run joins like Join wherever that is possible.
+// error for each calling line. With the consumer's JoinTransactions, Run joins like Join, with the exceptions of outbox.InTx.
 func Run(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.Tx) error) error {
 	if handler := nested.HandlerOf(ctx); handler != nil {
 		reason := nested.ErrNotJoined

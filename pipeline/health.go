@@ -27,8 +27,8 @@ const (
 //   - PostgreSQL does not answer, or Millrace's tables were emptied.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s.
-//   - A consumer has waited 15 s to join its group. A member without partitions is healthy, and so is the wait for a missing topic.
-//   - A consumer has read again for 15 s after a restore, or has stood for 15 s at an offset that another database committed.
+//   - A consumer has waited 15 s to join its group. A member without partitions and a wait for a missing topic are healthy.
+//   - A consumer has been reading lost events again for 15 s, or has stood for 15 s at an offset that another database committed.
 //
 // Health finds a standing partition by comparing with earlier calls, so call it at least every 10 s. It returns within 3 s and is
 // safe for concurrent use. Do not use it as a liveness probe, because a restart solves none of these problems.

@@ -40,7 +40,7 @@ func ReportDriver(ctx context.Context, db *sql.DB, logger watermill.LoggerAdapte
 // checkDriver returns an error if db's driver is proven to hide the SQLSTATE of errors. Millrace needs it to prepare statements, and
 // to tell conflicts and outages from failures. A database that does not answer proves nothing, and its other users report it.
 //
-// The test leaves an error in the server's log, so it is spared for lib/pq and pgx, and for wrappers that show them.
+// The test leaves an error in the server's log, so it is skipped for lib/pq and pgx, also behind a wrapper that can be unwrapped.
 func checkDriver(ctx context.Context, db *sql.DB) error {
 	switch db.Driver().(type) {
 	case *pq.Driver, pq.Driver, *stdlib.Driver:
