@@ -154,6 +154,7 @@ linters:
               desc: it does not lie below this package, see the import directions in .golangci.yml
           allow:
             - github.com/millrace-go/millrace/internal/followup
+            - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/internal/sentinel
@@ -171,6 +172,7 @@ linters:
           allow:
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/followup
+            - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/confirmed
@@ -207,6 +209,7 @@ linters:
             - github.com/millrace-go/millrace/forwarder
             - github.com/millrace-go/millrace/router
             - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/service/supervised
         pgxtx:
@@ -216,6 +219,7 @@ linters:
           allow:
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
+            - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/nested
             - github.com/millrace-go/millrace/internal/postgres
@@ -224,12 +228,14 @@ linters:
           files: ["${config-path}/internal/nested/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/postgres
         carried:
           list-mode: lax
           files: ["${config-path}/internal/carried/**", "!$test"]
           deny: *module
+          allow: [github.com/millrace-go/millrace/internal/attached]
         failure:
           list-mode: lax
           files: ["${config-path}/internal/failure/**", "!$test"]
@@ -245,6 +251,7 @@ linters:
           allow:
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/failure
+            - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/event
@@ -298,6 +305,7 @@ linters:
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/middleware
             - github.com/millrace-go/millrace/internal/callers
+            - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/postgres
         handlers:
@@ -491,6 +499,7 @@ linters:
             - github.com/millrace-go/millrace/internal/hiding
             - github.com/millrace-go/millrace/internal/otherheaders
             - github.com/millrace-go/millrace/internal/followup
+            - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/nested
             - github.com/millrace-go/millrace/internal/logkeys

@@ -5,12 +5,11 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"runtime"
 	"sync"
 	"time"
-	"weak"
 
 	"github.com/millrace-go/millrace/inbox/internal/slots"
+	"github.com/millrace-go/millrace/internal/attached"
 	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -18,8 +17,7 @@ import (
 // reducedFor is how long a pool has fewer slots after an effect starved, in multiples of that effect's time limit.
 const reducedFor = 4
 
-// pools maps a weak pointer to each sql.DB to its *pool.
-var pools sync.Map
+var pools attached.Map[sql.DB, *pool]
 
 // pool is the state that all Stores of one sql.DB share. It limits the transactions of effects. If they held every connection, an
 // effect that asks for a second one would wait until it times out, and the relay would wait too.
@@ -33,12 +31,7 @@ type pool struct {
 }
 
 func poolOf(db *sql.DB) *pool {
-	key := weak.Make(db)
-	known, loaded := pools.LoadOrStore(key, &pool{lookouts: map[string]*lookout{}})
-	if !loaded {
-		runtime.AddCleanup(db, pools.Delete, any(key))
-	}
-	p, _ := known.(*pool)
+	p, _ := pools.LoadOrStore(db, &pool{lookouts: map[string]*lookout{}})
 	return p
 }
 

@@ -6,15 +6,13 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
-	"sync"
-	"weak"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/attached"
 	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/envelope"
 	"github.com/millrace-go/millrace/internal/postgres"
@@ -194,17 +192,17 @@ func (c PublisherConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// insertSchemas maps a weak pointer to each statement of PrepareInsert to its schema.
-var insertSchemas sync.Map
+// insertSchemas maps each statement of PrepareInsert to its schema.
+var insertSchemas attached.Map[sql.Stmt, string]
 
-// Ignored returns an error that names each setting without effect, and what to change. Validate accepts such settings, and a new
+// ignored returns an error that names each setting without effect, and what to change. Validate accepts such settings, and a new
 // publisher logs them.
-func (c PublisherConfig) Ignored() error {
+func (c PublisherConfig) ignored() error {
 	if c.Insert == nil {
 		return nil
 	}
 	own := cmp.Or(c.Schema, DefaultSchema)
-	if schema, ok := insertSchemas.Load(weak.Make(c.Insert)); ok && schema != own {
+	if schema, ok := insertSchemas.Load(c.Insert); ok && schema != own {
 		return fmt.Errorf("Schema %q is ignored for single events, because Insert writes to schema %q: give PrepareInsert the same schema", own, schema)
 	}
 	return nil
@@ -229,8 +227,7 @@ func PrepareInsert(ctx context.Context, db *sql.DB, schema string) (*sql.Stmt, e
 	if err != nil {
 		return nil, fmt.Errorf("outbox: prepare insert: %w", err)
 	}
-	insertSchemas.Store(weak.Make(insert), config.Schema)
-	runtime.AddCleanup(insert, insertSchemas.Delete, any(weak.Make(insert)))
+	insertSchemas.Store(insert, config.Schema)
 	return insert, nil
 }
 

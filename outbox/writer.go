@@ -80,7 +80,7 @@ func newWriter(config PublisherConfig, logger watermill.LoggerAdapter) (*writer,
 	if logger == nil {
 		logger = watermill.NopLogger{}
 	}
-	if err := config.Ignored(); err != nil {
+	if err := config.ignored(); err != nil {
 		logger.Error("A setting is ignored", err, nil)
 	}
 	return &writer{config: config, logger: logger}, nil

@@ -4,12 +4,11 @@ import (
 	"context"
 	"database/sql"
 	"reflect"
-	"runtime"
-	"sync"
 	"sync/atomic"
-	"weak"
 
 	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/attached"
 )
 
 // Scope is the context of a function that Millrace runs in a transaction or in a savepoint. It tells a nested call where the
@@ -87,13 +86,12 @@ func (s *Scope) Ended() bool {
 	return s.ended.Load() || s.Rows != nil && s.Rows.Closed() || s.Outer != nil && s.Outer.Ended()
 }
 
-// sources maps a weak pointer to a sql.DB to the pool of pgx that stands behind it.
-var sources sync.Map
+// sources has the pool of pgx that stands behind a sql.DB.
+var sources attached.Map[sql.DB, any]
 
 // SharePool makes SamePool treat db and pool as one. pool must not refer to db, or neither is ever freed.
 func SharePool(db *sql.DB, pool any) {
-	sources.Store(weak.Make(db), pool)
-	runtime.AddCleanup(db, sources.Delete, any(weak.Make(db)))
+	sources.Store(db, pool)
 }
 
 // SamePool reports whether two values of Scope.Pool are the same pool.
@@ -103,7 +101,7 @@ func SamePool(a, b any) bool {
 
 func source(pool any) any {
 	if db, ok := pool.(*sql.DB); ok {
-		if shared, ok := sources.Load(weak.Make(db)); ok {
+		if shared, ok := sources.Load(db); ok {
 			return shared
 		}
 	}

@@ -4,15 +4,14 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"runtime"
 	"strings"
-	"sync"
 	"time"
-	"weak"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/attached"
 )
 
 const (
@@ -22,8 +21,8 @@ const (
 	driverTimeout = 2 * time.Second
 )
 
-// reportedDrivers holds a weak pointer to each sql.DB that ReportDriver has logged.
-var reportedDrivers sync.Map
+// reportedDrivers has each sql.DB that ReportDriver has logged.
+var reportedDrivers attached.Map[sql.DB, bool]
 
 // ReportDriver logs the error of checkDriver, once for each pool.
 func ReportDriver(ctx context.Context, db *sql.DB, logger watermill.LoggerAdapter) {
@@ -31,8 +30,7 @@ func ReportDriver(ctx context.Context, db *sql.DB, logger watermill.LoggerAdapte
 	if err == nil {
 		return
 	}
-	if _, known := reportedDrivers.LoadOrStore(weak.Make(db), true); !known {
-		runtime.AddCleanup(db, reportedDrivers.Delete, any(weak.Make(db)))
+	if _, known := reportedDrivers.LoadOrStore(db, true); !known {
 		logger.Error("The database driver is not supported, so events may never be handled", err, nil)
 	}
 }

@@ -4,31 +4,25 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"runtime"
-	"sync"
 	"sync/atomic"
 	"time"
-	"weak"
 
 	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/attached"
 )
 
 // isolationTimeout limits how long the question may delay an event.
 const isolationTimeout = 2 * time.Second
 
-// defaultLevels maps a weak pointer to each sql.DB to its *DefaultLevel.
-var defaultLevels sync.Map
+var defaultLevels attached.Map[sql.DB, *DefaultLevel]
 
 // DefaultLevel finds out whether a pool's sessions default to a stricter isolation level than read committed.
 type DefaultLevel struct{ asked atomic.Bool }
 
 // DefaultLevelOf returns the same DefaultLevel for all users of db.
 func DefaultLevelOf(db *sql.DB) *DefaultLevel {
-	known, loaded := defaultLevels.LoadOrStore(weak.Make(db), &DefaultLevel{})
-	if !loaded {
-		runtime.AddCleanup(db, defaultLevels.Delete, any(weak.Make(db)))
-	}
-	level, _ := known.(*DefaultLevel)
+	level, _ := defaultLevels.LoadOrStore(db, &DefaultLevel{})
 	return level
 }
 
