@@ -5,7 +5,7 @@
 -- The id with which a consumer signs its commits to Kafka. It comes from the time of the first migration, so every backup has the same
 -- id, even a backup that is older than this view.
 create view {{schema}}.inbox_identity as
-select md5(coalesce(extract(epoch from min(tstamp))::text, '')) as id, min(tstamp) as created_at
+select left(encode(sha256(coalesce(extract(epoch from min(tstamp))::text, '')::bytea), 'hex'), 32) as id, min(tstamp) as created_at
   from {{schema}}.schema_version where version_id = 0;
 
 alter table {{schema}}.inbox_offset

@@ -11,7 +11,8 @@ with here as materialized (
     from {{schema}}.inbox_purged p
     left join stored o using (kafka_partition)
    where p.consumer = $1::text and p.topic = $2::text
-     and (p.topic_id = $3::text or p.topic_id = '' and o.recreated_at is null and coalesce(o.topic_id, $3::text) = $3::text)
+     -- A move to another cluster can keep the commits and change the topic's id. The purges under the stored id still count then.
+     and (p.topic_id in ($3::text, o.topic_id) or p.topic_id = '' and o.recreated_at is null)
    group by 1
 )
 select i.id, here.incarnation, coalesce(kafka_partition, -1), coalesce(o.next_offset, -1), coalesce(o.began_at, -1), coalesce(p.below, -1)
