@@ -222,7 +222,7 @@ func (d DeadLetter) bury(store *inbox.Store, msg *message.Message, cause error) 
 			return nil
 		}
 		topic := d.topic(e.Delivery.Topic)
-		if store != nil && feedsItself(e, topic) {
+		if store != nil && d.feedsItself(e) {
 			d.Logger.Error(notCopied, errFeedsItself, logFields(e, watermill.LogFields{"topic": topic}))
 			return nil
 		}

@@ -73,8 +73,9 @@ func (d DeadLetter) forget(msg *message.Message) {
 }
 
 // feedsItself reports whether the record of a dead letter would come back to the consumer, which would then write another.
-func feedsItself(e inbox.Event, topic string) bool {
-	return topic == e.Delivery.Topic || strings.Contains(e.ID, "dlq:"+e.Consumer+":")
+// Default topics only grow longer, so each circle has a consumer with a Topic of its own.
+func (d DeadLetter) feedsItself(e inbox.Event) bool {
+	return d.Topic != "" && (d.Topic == e.Delivery.Topic || strings.Contains(e.ID, "dlq:"+e.Consumer+":"))
 }
 
 var errFeedsItself = errors.New("the consumer would read its own record: choose a dead-letter topic that does not lead back to it")
