@@ -96,6 +96,16 @@ func TestAFailureInATransactionThatTheEffectBeganIsNamed(t *testing.T) {
 	})
 }
 
+func TestAFailureAfterResetAllIsAnOrdinaryOne(t *testing.T) {
+	r := newBatchRig(t, "pgx", inbox.BatchConfig{})
+	done := r.await(r.once(t.Context(), paid("e-1"), func(ctx context.Context, tx *sql.Tx) error {
+		require.NoError(t, statement("reset all")(ctx, tx))
+		return errEffect
+	}))
+	require.Equal(t, errEffect, done.err)
+	require.Zero(t, r.rows())
+}
+
 // Each of the others writes one row directly and queues another. Both must exist once, or the event must be a dead letter.
 func TestAnEffectThatEndsItsBatchDoublesNoOtherEvent(t *testing.T) {
 	forDrivers(t, func(t *testing.T, driver string) {

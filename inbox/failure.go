@@ -53,14 +53,18 @@ func (t *effectTx) observe(run *effectRun, err error) (failure.Facts, error) {
 
 // probe asks the server for the state of a transaction in which an effect has failed. It does not ask a server that may be silent,
 // and it does not ask whether an error of a statement has aborted the transaction unless the verdict depends on that.
-func (t *effectTx) probe(f failure.Facts, err error) failure.TxState {
+func (t *soleTx) probe(f failure.Facts, err error) failure.TxState {
 	if !f.Error.DependsOnSource() && (f.TimedOut || f.Stopped || postgres.State(err) != "") {
 		return failure.Usable
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, postgres.SettleTimeout)
 	defer cancel()
 	var same bool
-	switch err := t.tx.QueryRowContext(ctx, sameTxSQL).Scan(&same); {
+	err = t.tx.QueryRowContext(ctx, sameTxSQL).Scan(&same)
+	if err == nil && !same { // RESET ALL removes the setting too
+		err = t.tx.QueryRowContext(ctx, t.store.query(ownRowSQL), t.event.Consumer, t.event.ID).Scan(&same)
+	}
+	switch {
 	case err != nil:
 		return failure.Aborted
 	case !same:

@@ -21,6 +21,8 @@ var (
 	takeSQL string
 	//go:embed sql/done.sql
 	doneSQL string
+	//go:embed sql/own_row.sql
+	ownRowSQL string
 )
 
 // soleTx is the transaction of one event.
