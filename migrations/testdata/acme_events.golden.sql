@@ -905,6 +905,8 @@ create table "acme_events".inbox_purged (
   topic_id        text collate "C" not null, -- as in inbox_offset; '' = the consumer had no stored offset
   kafka_partition integer not null,
   below           bigint not null,
+  -- The same for inbox_duplicate. A duplicate lies after the offset in its event's row, and must not look like a skipped record.
+  duplicates_below bigint not null default 0,
   primary key (consumer, topic, kafka_partition, topic_id)
 );
 
@@ -921,6 +923,15 @@ begin
      where g.kafka_partition is not null and g.kafka_offset is not null and g.created_at >= coalesce(o.recreated_at, '-infinity')
      group by 1, 2, 3, 4
         on conflict (consumer, topic, kafka_partition, topic_id) do update set below = excluded.below where p.below < excluded.below;
+    -- A skip has nothing left to explain once purges have passed it, or its topic was deleted.
+    delete from "acme_events".inbox_skip s
+     where (s.consumer, s.topic) in (select consumer, topic from gone)
+       and (exists (select from "acme_events".inbox_purged p
+                     where (p.consumer, p.topic, p.kafka_partition, p.topic_id) = (s.consumer, s.topic, s.kafka_partition, s.topic_id)
+                       and p.below >= s.to_offset)
+            or exists (select from "acme_events".inbox_offset o
+                        where (o.consumer, o.topic, o.kafka_partition) = (s.consumer, s.topic, s.kafka_partition)
+                          and o.topic_id <> s.topic_id and o.recreated_at > s.at));
   end if;
   return null;
 end
@@ -928,6 +939,24 @@ $$;
 revoke all on function "acme_events".note_purged() from public;
 create trigger note_purged after delete on "acme_events".inbox referencing old table as gone
   for each statement execute function "acme_events".note_purged();
+
+create function "acme_events".note_purged_duplicates() returns trigger language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  insert into "acme_events".inbox_purged as p (consumer, topic, topic_id, kafka_partition, below, duplicates_below)
+  select g.consumer, g.topic, coalesce(o.topic_id, ''), g.kafka_partition, 0, max(g.kafka_offset) + 1
+    from gone g
+    left join "acme_events".inbox_offset o using (consumer, topic, kafka_partition)
+   where g.kafka_partition is not null and g.kafka_offset is not null and g.at >= coalesce(o.recreated_at, '-infinity')
+   group by 1, 2, 3, 4
+      on conflict (consumer, topic, kafka_partition, topic_id) do update set duplicates_below = excluded.duplicates_below
+   where p.duplicates_below < excluded.duplicates_below;
+  return null;
+end
+$$;
+revoke all on function "acme_events".note_purged_duplicates() from public;
+create trigger note_purged after delete on "acme_events".inbox_duplicate referencing old table as gone
+  for each statement execute function "acme_events".note_purged_duplicates();
 
 insert into "acme_events".schema_version (version_id, is_applied) values (19, true);
 comment on table "acme_events".schema_version is 'version 19';
