@@ -336,6 +336,7 @@ linters:
             - github.com/millrace-go/millrace/ledger
             - github.com/millrace-go/millrace/internal/coordinator
             - github.com/millrace-go/millrace/internal/loop
+            - github.com/millrace-go/millrace/internal/offsets
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/sentinel
         retention:

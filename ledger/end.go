@@ -156,7 +156,7 @@ const fillRounds = 3
 // kinds is in order of priority: of several findings about one fault, the first kind stays open.
 var kinds = []string{
 	KindNoIntent, KindPayloadMismatch, KindMissingInTopic, KindReceiptWithoutRow, KindSecondID, KindExtraInTopic, KindEffectWithoutEvent,
-	KindProjectionBehind, KindProjectionAhead, KindVersionGap, KindBehindLog, KindDuplicateOperation,
+	KindProjectionBehind, KindProjectionAhead, KindVersionGap, KindBehindLog, KindDuplicateOperation, KindSkipped,
 }
 
 // merge leaves one open finding for each fault, and applies the explanations and first-found times of earlier runs.

@@ -27,6 +27,7 @@ const (
 	KindVersionGap         = "version_gap"          // a version missing between others of its aggregate
 	KindBehindLog          = "behind_log"           // records that a topic deleted before a consumer had read them: Ledger.Refill
 	KindDuplicateOperation = "duplicate_operation"  // a Source lists an id twice, or more operations for a version than it has events
+	KindSkipped            = "skipped"              // records below a group's offset that have no inbox row: reset the group, or Ledger.Refill
 )
 
 // The states of findings.

@@ -111,7 +111,7 @@ type Config struct {
 	Targets []Target
 	// Consumers must have an inbox row for every event of their topics. The default is every consumer with inbox rows, for the
 	// topics of those rows. If a consumer started in the middle of a topic, earlier events count as awaiting or expired.
-	// KindBehindLog uses the offsets of the group that has the consumer's name.
+	// KindBehindLog and KindSkipped use the offsets of the group that has the consumer's name.
 	Consumers []Consumer
 
 	// Replica takes the reads of a run off the primary. Each pass first waits for it to catch up. By default there is none.

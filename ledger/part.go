@@ -207,6 +207,7 @@ const (
 	PassOperation = "operation" // the operations of a Source, each with its events
 	PassReceipt   = "receipt"   // receipts, each looked up in the outbox
 	PassInbox     = "inbox"     // rows of the inbox, each looked up in the outbox
+	PassSkipped   = "skipped"   // the offsets that each consumer has passed, compared with its inbox
 	PassVersion   = "version"   // the versions of each aggregate
 	PassTarget    = "target"    // a Target
 	PassCount     = "count"     // an independent count, to check the sum

@@ -195,24 +195,30 @@ func (r *run) storePlan(ctx context.Context) error {
 // classifyArguments returns $1 to $9 of classify.sql: the watermark, the run, the partitions and the consumers.
 func (r *run) classifyArguments() []any {
 	var (
-		topics, consumers, read []string
-		partitions, starts      []int64
-		ends                    []int64
-		compact                 []bool
+		topics             []string
+		partitions, starts []int64
+		ends               []int64
+		compact            []bool
 	)
 	for _, p := range r.plan.Topics {
 		topics, partitions = append(topics, p.Topic), append(partitions, int64(p.Partition))
 		starts, ends, compact = append(starts, p.Start), append(ends, p.End), append(compact, p.Compacted)
 	}
-	for _, c := range r.plan.Consumers {
-		for _, topic := range c.Topics {
-			consumers, read = append(consumers, c.Name), append(read, topic)
-		}
-	}
+	consumers, read := r.plan.pairs()
 	return []any{
 		r.watermark.Snapshot, r.id, pq.Array(topics), pq.Array(partitions), pq.Array(starts), pq.Array(ends), pq.Array(compact),
 		pq.Array(consumers), pq.Array(read),
 	}
+}
+
+// pairs lists each consumer once for each of its topics.
+func (p plan) pairs() (consumers, topics []string) {
+	for _, c := range p.Consumers {
+		for _, topic := range c.Topics {
+			consumers, topics = append(consumers, c.Name), append(topics, topic)
+		}
+	}
+	return consumers, topics
 }
 
 // behindLog is the offset from which a consumer may lack records that the topic has deleted.
@@ -254,13 +260,9 @@ func (r *run) behind(ctx context.Context) ([]behindLog, error) {
 	defer client.Close()
 	admin := kadm.NewClient(client)
 	for _, consumer := range r.plan.Consumers {
-		var committed kadm.OffsetResponses
-		err := coordinator.Await(ctx, func() (err error) {
-			committed, err = admin.FetchOffsets(ctx, consumer.Name)
-			return err
-		})
-		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-			return nil, fmt.Errorf("offsets of consumer %s: %w", consumer.Name, err)
+		committed, err := groupOffsets(ctx, admin, consumer.Name)
+		if err != nil {
+			return nil, err
 		}
 		for _, p := range r.plan.Topics {
 			at, ok := committed.Lookup(p.Topic, p.Partition)
@@ -287,6 +289,18 @@ func (r *run) behind(ctx context.Context) ([]behindLog, error) {
 		}
 	}
 	return list, nil
+}
+
+// groupOffsets returns the offsets of the group that has the consumer's name. A group that does not exist has none.
+func groupOffsets(ctx context.Context, admin *kadm.Client, consumer string) (committed kadm.OffsetResponses, err error) {
+	err = coordinator.Await(ctx, func() (err error) {
+		committed, err = admin.FetchOffsets(ctx, consumer)
+		return err
+	})
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return nil, fmt.Errorf("offsets of consumer %s: %w", consumer, err)
+	}
+	return committed, nil
 }
 
 // lostArguments returns $18 to $22 of event_counts.sql.

@@ -199,6 +199,7 @@ func (r *run) drive(ctx context.Context) (Report, error) {
 		{PassOperation, r.passOperation},
 		{PassReceipt, r.passReceipt},
 		{PassInbox, r.passInbox},
+		{PassSkipped, r.passSkipped},
 		{PassVersion, r.passVersion},
 		{PassTarget, r.passTarget},
 		{PassCount, r.passCount},

@@ -193,9 +193,11 @@ func duplicate(source string, o Operation, detail string) Finding {
 	}
 }
 
-// positions has one bit for each event that an operation accounts for. It stays in memory: a source with random ids would rewrite
-// all of a stored copy with every page.
+// positions is a set of outbox positions or of offsets, with one bit each. It stays in memory: a source with random ids would
+// rewrite all of a stored copy with every page.
 type positions map[int64]uint64
+
+func (p positions) has(n int64) bool { return p[n>>6]&(1<<(n&63)) != 0 }
 
 // takeOne sets the bit of the first candidate that is free. It returns false if none is.
 func (p positions) takeOne(candidates []int64) bool {

@@ -1,0 +1,156 @@
+package ledger
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/event"
+)
+
+// maxGaps limits the findings of one consumer in one partition. The last finding covers all further gaps.
+const maxGaps = 100
+
+// trail compares one partition with the inbox of one consumer. A hole is an offset that the consumer has passed, and that neither
+// an inbox row nor a deliberate skip accounts for. A gap is a series of records in holes whose events have no row either.
+type trail struct {
+	TopicReport
+	consumer string
+	below    int64 // the consumer has passed all offsets before it
+
+	received positions     // offsets of inbox rows and of noted duplicates
+	excused  []OffsetRange // skipped on purpose, purged, or covered by a finding that stays
+	reported []OffsetRange // earlier findings: a later purge or reset does not excuse them
+
+	previous int64      // the offset of the record that was read last
+	doubtful []doubtful // records in holes, until their ids are looked up
+	gaps     []gap
+}
+
+type doubtful struct {
+	offset, previous int64
+	ids              []string
+}
+
+type gap struct{ from, to, records int64 }
+
+// keeps takes in a finding of the previous run. It returns true if the finding must be copied, because Kafka has deleted its first
+// record. Otherwise this run checks its records again.
+func (t *trail) keeps(f Finding) bool {
+	earlier := OffsetRange{From: *f.Offset, To: *f.Offset}
+	if to, err := strconv.ParseInt(f.Subject[strings.LastIndex(f.Subject, "-")+1:], 10, 64); err == nil {
+		earlier.To = to
+	}
+	if earlier.From >= t.Start || t.received.has(earlier.From) {
+		t.reported = append(t.reported, earlier)
+		return false
+	}
+	t.excused = append(t.excused, earlier)
+	return f.State == FindingOpen || earlier.To >= t.Start
+}
+
+// holes returns offsets between which all holes lie.
+func (t *trail) holes() (first, last int64, some bool) {
+	first, last = t.Start, t.below-1
+	for first <= last {
+		if excused, ok := covering(t.excused, first); ok {
+			first = excused.To
+		} else if !t.received.has(first) {
+			break
+		}
+		first++
+	}
+	for last >= first {
+		if excused, ok := covering(t.excused, last); ok {
+			last = excused.From
+		} else if !t.received.has(last) {
+			break
+		}
+		last--
+	}
+	if first > last {
+		first, last = t.below, -1
+	}
+	for _, earlier := range t.reported {
+		for offset := max(earlier.From, t.Start); offset <= min(earlier.To, t.below-1); offset++ {
+			if !t.received.has(offset) {
+				first, last = min(first, offset), max(last, offset)
+			}
+		}
+	}
+	return first, last, first <= last
+}
+
+func covering(ranges []OffsetRange, offset int64) (OffsetRange, bool) {
+	at := slices.IndexFunc(ranges, func(r OffsetRange) bool { return r.From <= offset && offset <= r.To })
+	if at < 0 {
+		return OffsetRange{}, false
+	}
+	return ranges[at], true
+}
+
+// note takes the partition's records in their order, and keeps those in holes.
+func (t *trail) note(k *kgo.Record) {
+	previous := t.previous
+	t.previous = k.Offset
+	if k.Offset >= t.below || t.received.has(k.Offset) {
+		return
+	}
+	_, excused := covering(t.excused, k.Offset)
+	if _, reported := covering(t.reported, k.Offset); reported || !excused {
+		t.doubtful = append(t.doubtful, doubtful{k.Offset, previous, idsOf(k)})
+	}
+}
+
+// idsOf returns the ids under which an inbox can know the record's event. They depend on the consumer's middleware.
+func idsOf(k *kgo.Record) []string {
+	own := header(k, event.IDKey)
+	ids := []string{cmp.Or(own, header(k, wkafka.UUIDHeaderKey)), header(k, event.OriginalIDKey)}
+	if own == "" {
+		ids = append(ids, event.DeriveID(event.Delivery{Topic: k.Topic, Partition: k.Partition, Offset: k.Offset, Timestamp: k.Timestamp}, k.Value))
+	}
+	return slices.DeleteFunc(ids, func(id string) bool { return event.ValidateID(id) != nil })
+}
+
+func (t *trail) doubtfulIDs() []string {
+	ids := []string{}
+	for _, d := range t.doubtful {
+		ids = append(ids, d.ids...)
+	}
+	return ids
+}
+
+// judge adds the doubtful records to the gaps, except those with a known id.
+func (t *trail) judge(known []string) {
+	slices.Sort(known)
+	for _, d := range t.doubtful {
+		n := len(t.gaps)
+		switch {
+		case slices.ContainsFunc(d.ids, func(id string) bool { _, found := slices.BinarySearch(known, id); return found }):
+		case n == maxGaps || n > 0 && t.gaps[n-1].to == d.previous:
+			t.gaps[n-1].to = d.offset
+			t.gaps[n-1].records++
+		default:
+			t.gaps = append(t.gaps, gap{d.offset, d.offset, 1})
+		}
+	}
+	t.doubtful = t.doubtful[:0]
+}
+
+func (t *trail) findings() []Finding {
+	var list []Finding
+	for _, g := range t.gaps {
+		list = append(list, Finding{
+			Kind: KindSkipped, Subject: fmt.Sprintf("%s/%s/%d/%d-%d", t.consumer, t.Topic, t.Partition, g.from, g.to),
+			Consumer: t.consumer, Topic: t.Topic, Partition: &t.Partition, Offset: &g.from,
+			Detail: fmt.Sprintf("the group is past offsets %d to %d, and the inbox lacks %d of their records: "+
+				"let only this database use the group, stop the consumer, and reset the partition's offset to %d", g.from, g.to, g.records, g.from),
+		})
+	}
+	return list
+}
