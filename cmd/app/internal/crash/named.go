@@ -25,6 +25,9 @@ func named() []Case {
 		plain("mark-before-send", "the wrong order, as a counter-example", "marked as sent, 0 deliveries, and the checker reports the loss", markBeforeSend),
 		plain("stale-claim", "an owner wakes up after a takeover", "its receipts change 0 rows; 2 deliveries of one event_id, 1 effect", staleClaim),
 		plain("batch", "of a batch part is accepted, one refused, one unknown", "receipts for what is confirmed only; the rest is recovered", mixedBatch),
+		plain("restored", "the consumer's database is restored from a backup", "each effect once, with no command from an operator", restored),
+		plain("two-databases", "two databases consume in one group",
+			"a refusal skips nothing; otherwise an error is logged, and checker and ledger find the gap", twoDatabases),
 	}
 }
 

@@ -23,8 +23,8 @@ type process struct {
 	cmd   *exec.Cmd
 	input io.Closer
 
-	running, reached, fenced, exited chan struct{}
-	err                              error // of the exit
+	running, reached, fenced, foreign, exited chan struct{}
+	err                                       error // of the exit
 
 	killed, told bool // the parent killed it; its failure is already reported
 
@@ -44,7 +44,8 @@ func start(o order, log io.Writer, hear func(word)) (*process, error) {
 	}
 	p := &process{
 		order: o, cmd: exec.Command(executable), //nolint:noctx,gosec // itself; stop and kill end it
-		running: make(chan struct{}), reached: make(chan struct{}), fenced: make(chan struct{}), exited: make(chan struct{}),
+		running: make(chan struct{}), reached: make(chan struct{}), fenced: make(chan struct{}), foreign: make(chan struct{}),
+		exited: make(chan struct{}),
 	}
 	p.cmd.Args[0] = os.Args[0]
 	p.cmd.Env = append(os.Environ(), Variable+"="+string(encoded))
@@ -70,7 +71,7 @@ func start(o order, log io.Writer, hear func(word)) (*process, error) {
 
 func (p *process) listen(output io.Reader, hear func(word)) {
 	once := map[chan struct{}]func(){}
-	for _, c := range []chan struct{}{p.running, p.reached, p.fenced} {
+	for _, c := range []chan struct{}{p.running, p.reached, p.fenced, p.foreign} {
 		once[c] = sync.OnceFunc(func() { close(c) })
 	}
 	for lines := bufio.NewScanner(output); lines.Scan(); {
@@ -82,7 +83,7 @@ func (p *process) listen(output io.Reader, hear func(word)) {
 		p.mu.Lock()
 		p.crossed = max(p.crossed, said.Crossed)
 		p.mu.Unlock()
-		for c, happened := range map[chan struct{}]bool{p.running: said.Running, p.reached: said.Reached, p.fenced: said.Fenced} {
+		for c, happened := range map[chan struct{}]bool{p.running: said.Running, p.reached: said.Reached, p.fenced: said.Fenced, p.foreign: said.Foreign} {
 			if happened {
 				once[c]()
 			}
@@ -119,14 +120,7 @@ func (p *process) stop() error {
 }
 
 // ended says whether the process has ended.
-func (p *process) ended() bool {
-	select {
-	case <-p.exited:
-		return true
-	default:
-		return false
-	}
-}
+func (p *process) ended() bool { return isClosed(p.exited) }
 
 // unwell returns an error if the process failed and no injected fault explains the failure.
 func (p *process) unwell() error {
@@ -143,9 +137,14 @@ func (p *process) unwell() error {
 }
 
 // isReached says whether the worker has come to its crash point.
-func (p *process) isReached() bool {
+func (p *process) isReached() bool { return isClosed(p.reached) }
+
+// sawForeign says whether the consumer has logged that the group's offsets belong to another database.
+func (p *process) sawForeign() bool { return isClosed(p.foreign) }
+
+func isClosed(event <-chan struct{}) bool {
 	select {
-	case <-p.reached:
+	case <-event:
 		return true
 	default:
 		return false

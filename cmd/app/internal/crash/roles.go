@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/lib/pq"
 
@@ -177,8 +179,8 @@ func (w *worker) consume(ctx context.Context) error {
 		Connection: w.brokers(), Schema: w.Schema, ConsumeOnly: true, HandlerTimeout: timeout,
 		Batch: w.Batch, ReplayInterval: 50 * time.Millisecond, CloseTimeout: 5 * time.Second, Park: park,
 		Retry:      middleware.Retry{MaxRetries: 1, InitialInterval: 10 * time.Millisecond},
-		Subscriber: kafka.SubscriberConfig{SessionTimeout: sessionTimeout, CommitInterval: 100 * time.Millisecond},
-	}, w.logger)
+		Subscriber: kafka.SubscriberConfig{SessionTimeout: sessionTimeout, CommitInterval: 100 * time.Millisecond, RefuseForeignOffsets: w.Refuse},
+	}, listener{w.logger, w})
 	if err != nil {
 		return err
 	}
@@ -199,6 +201,23 @@ func (w *worker) consume(ctx context.Context) error {
 		}
 	}()
 	return p.Run(ctx)
+}
+
+// listener is a logger that tells the parent of an error about another database.
+type listener struct {
+	watermill.LoggerAdapter
+	worker *worker
+}
+
+func (l listener) Error(msg string, err error, fields watermill.LogFields) {
+	l.LoggerAdapter.Error(msg, err, fields)
+	if strings.Contains(msg, "another database") {
+		l.worker.say(word{Foreign: true})
+	}
+}
+
+func (l listener) With(fields watermill.LogFields) watermill.LoggerAdapter {
+	return listener{l.LoggerAdapter.With(fields), l.worker}
 }
 
 // outermost injects faults after a delivery was handled and before its offset is committed.

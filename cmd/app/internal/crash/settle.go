@@ -140,13 +140,18 @@ func (w *worker) reconcile(ctx context.Context) error {
 	})
 }
 
-// balance runs the ledger and returns errUnbalanced if it does not balance.
-func (s *stage) balance(ctx context.Context) error {
+// reconciliation runs the ledger.
+func (s *stage) reconciliation(ctx context.Context) (ledger.Report, error) {
 	book, err := ledger.New(s.db, ledger.Config{Schema: s.name, Connection: s.brokers, Margin: time.Millisecond}, nil)
 	if err != nil {
-		return err
+		return ledger.Report{}, err
 	}
-	report, err := book.Run(ctx)
+	return book.Run(ctx)
+}
+
+// balance runs the ledger and returns errUnbalanced if it does not balance.
+func (s *stage) balance(ctx context.Context) error {
+	report, err := s.reconciliation(ctx)
 	if err != nil {
 		return err
 	}
@@ -156,7 +161,7 @@ func (s *stage) balance(ctx context.Context) error {
 	}
 	findings := ""
 	for _, f := range report.Anomalies {
-		findings += fmt.Sprintf("; %s %s", f.Kind, f.EventID)
+		findings += fmt.Sprintf("; %s %s", f.Kind, f.Subject)
 	}
 	return fmt.Errorf("%w: %d operations%s", errUnbalanced, report.Operations, findings)
 }

@@ -1,6 +1,7 @@
 package crash
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -106,7 +107,8 @@ func (s *stage) clear(ctx context.Context) error {
 	for _, p := range s.processes {
 		p.kill()
 	}
-	_, err := s.db.ExecContext(ctx, "drop schema if exists "+s.schema+" cascade")
+	schemas := []string{s.schema, pq.QuoteIdentifier(s.name + otherSuffix), pq.QuoteIdentifier(s.name + otherSuffix + journalSuffix)}
+	_, err := s.db.ExecContext(ctx, "drop schema if exists "+strings.Join(schemas, ", ")+" cascade")
 	err = errors.Join(err, s.journal.Drop(ctx, s.db))
 	// Killed members stay in their group for some time. Such a group is harmless without topics and expires by itself.
 	groups := []string{s.name}
@@ -118,7 +120,7 @@ func (s *stage) clear(ctx context.Context) error {
 
 // start starts a worker on this stage.
 func (s *stage) start(o order) (*process, error) {
-	o.DSN, o.Schema, o.Brokers, o.Topic, o.Group = s.dsn, s.name, s.brokers.Brokers, s.name, s.name
+	o.DSN, o.Schema, o.Brokers, o.Topic, o.Group = s.dsn, cmp.Or(o.Schema, s.name), s.brokers.Brokers, s.name, s.name
 	o.Lease, o.Batch = lease, s.batch
 	if o.Role == consumerRole {
 		o.Fail = s.fail

@@ -109,7 +109,9 @@ type word struct {
 	Operations []int       `json:"operations,omitempty"`
 	Outcome    lab.Outcome `json:"outcome,omitempty"`
 	// Fenced says that the relay's receipts were refused, because others own its shards.
-	Fenced  bool  `json:"fenced,omitempty"`
+	Fenced bool `json:"fenced,omitempty"`
+	// Foreign says that the consumer has logged an error about the offsets of another database.
+	Foreign bool  `json:"foreign,omitempty"`
 	Crossed int64 `json:"crossed,omitempty"` // how many reads and writes began or ended
 }
 
@@ -153,7 +155,8 @@ type order struct {
 	Unsent   bool // acknowledges events before it sends them: the wrong order
 	Mixed    bool // of a batch, one part is accepted, one refused, and of one the answer is lost
 
-	Fail string // how a consumer fails poisoned events: "", failOnce or failAlways
+	Fail   string // how a consumer fails poisoned events: "", failOnce or failAlways
+	Refuse bool   // a consumer refuses the offsets of another database
 }
 
 // padded says whether some events are larger than others.

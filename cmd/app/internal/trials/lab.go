@@ -43,7 +43,7 @@ func newLab(a *app) *cobra.Command {
 		Long: `Runs writers, relays and consumers as processes, and crashes one at a named point. It then compares commits, topics,
 effects, balances and order with its own journals. It trusts no log or counter of Millrace.
 
---case all runs the six named cases and each crash point once. --seed chooses the actions, relays and batches, and
+--case all runs the eight named cases and each crash point once. --seed chooses the actions, relays and batches, and
 --matrix runs every combination. --case kills runs only the random --kills. --case boundaries kills before and after
 each read and write.
 
