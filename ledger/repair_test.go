@@ -88,7 +88,11 @@ func TestARepairWhoseDriverDiesIsTakenUpAndSendsNothingElseTwice(t *testing.T) {
 		_, err := s.ledger(config).Repair(context.WithoutCancel(t.Context()), frozen, ledger.RepairRequest{By: operator, PerSecond: 1e6})
 		died <- err
 	}()
-	<-frozen.reached
+	select {
+	case <-frozen.reached:
+	case err := <-died:
+		t.Fatalf("the repair ended before its seventh event: %v", err)
+	}
 	_, err := s.ledger(config).Repair(t.Context(), s.publisher(), ledger.RepairRequest{By: operator})
 	require.ErrorIs(t, err, ledger.ErrRepairHeld)
 	var report ledger.RepairReport
