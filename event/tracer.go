@@ -35,6 +35,8 @@ type Step struct {
 	Topic string
 	// Consumer is set for StepDeliver and StepAttempt.
 	Consumer string
+	// System is "kafka" if Millrace knows that the step concerns Kafka, and otherwise empty.
+	System string
 }
 
 // StepResult describes how a step ended.

@@ -25,6 +25,7 @@ type carrierPublisher struct {
 	producer Producer // nil if out is not a Producer, or if middlewares need single events
 	wrap     func(message.HandlerFunc) message.HandlerFunc
 	tracer   event.Tracer // may be nil
+	system   string       // for the tracer
 	logger   watermill.LoggerAdapter
 	move     *moveCheck
 

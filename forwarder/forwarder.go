@@ -107,7 +107,10 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 	}
 	carriers := newCarrierPublisher(subscriber, publisher, config.Middlewares)
 	carriers.tracer, carriers.logger = config.Tracer, logger
-	checker, _ := publisher.(keyChecker)
+	checker, isKafka := publisher.(keyChecker)
+	if isKafka {
+		carriers.system = "kafka"
+	}
 	carriers.move = &moveCheck{
 		broker: checker, db: db, schema: cmp.Or(config.Outbox.Schema, outbox.DefaultSchema), logger: logger, verdicts: map[string]keyVerdict{},
 	}

@@ -18,7 +18,7 @@ func (p *carrierPublisher) startSends(topic string, msgs ...*message.Message) (s
 		return nil
 	}
 	for i, msg := range msgs {
-		if step := guard.StartStep(p.logger, p.tracer, event.Step{Kind: event.StepSend, Topic: topic}, msg); step.Recorded() {
+		if step := guard.StartStep(p.logger, p.tracer, event.Step{Kind: event.StepSend, Topic: topic, System: p.system}, msg); step.Recorded() {
 			if s == nil {
 				s = sends{}
 			}

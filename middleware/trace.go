@@ -42,6 +42,9 @@ func (t Trace) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		}
 
 		step := event.Step{Kind: event.StepDeliver, Topic: topicOf(ctx), Consumer: consumerOf(ctx, t.Consumer)}
+		if message.SubscriberNameFromCtx(ctx) == "kafka.Subscriber" { // Millrace's or Watermill's
+			step.System = "kafka"
+		}
 		metadata := msg.Metadata
 		if identifiedByHeaders(msg) {
 			msg.Metadata = maps.Clone(metadata) // the Tracer's changes would give each delivery its own dead letter

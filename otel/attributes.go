@@ -31,7 +31,7 @@ const (
 )
 
 // describe names the event on a span that is recorded.
-func (t *Tracer) describe(span trace.Span, step event.Step, msg *message.Message) {
+func describe(span trace.Span, step event.Step, msg *message.Message) {
 	all := make([]attribute.KeyValue, 0, 10)
 	add := func(key attribute.Key, value string) {
 		if value != "" {
@@ -47,13 +47,13 @@ func (t *Tracer) describe(span trace.Span, step event.Step, msg *message.Message
 	if id := m[event.AggregateIDKey]; id != "" {
 		add(aggregateKey, m[event.AggregateTypeKey]+"/"+id)
 	}
-	if msg.Payload == nil && t.system == kafkaSystem {
+	if msg.Payload == nil && step.System == kafkaSystem {
 		all = append(all, semconv.MessagingKafkaMessageTombstone(true))
 	}
 	if step.Kind == event.StepDeliver {
 		add(sourceKey, source(msg))
 		if d, ok := event.DeliveryFromContext(msg.Context()); ok {
-			all = append(all, t.place(d.Partition, d.Offset)...)
+			all = append(all, place(step.System, d.Partition, d.Offset)...)
 		}
 	}
 	span.SetAttributes(all...)
@@ -69,8 +69,8 @@ func source(msg *message.Message) string {
 	return "parked"
 }
 
-func (t *Tracer) place(partition int32, offset int64) []attribute.KeyValue {
-	if t.system != kafkaSystem || partition < 0 {
+func place(system string, partition int32, offset int64) []attribute.KeyValue {
+	if system != kafkaSystem || partition < 0 {
 		return nil
 	}
 	return []attribute.KeyValue{
@@ -79,13 +79,13 @@ func (t *Tracer) place(partition int32, offset int64) []attribute.KeyValue {
 }
 
 // ending returns the function that ends the span with a result.
-func (t *Tracer) ending(span trace.Span) func(event.StepResult) {
+func ending(span trace.Span, system string) func(event.StepResult) {
 	return func(result event.StepResult) {
 		if result.Outcome != "" {
 			span.SetAttributes(outcomeKey.String(result.Outcome))
 		}
 		if r := result.Receipt; r != nil {
-			span.SetAttributes(t.place(r.Partition, r.Offset)...)
+			span.SetAttributes(place(system, r.Partition, r.Offset)...)
 		}
 		if result.ErrorClass != "" {
 			span.SetAttributes(semconv.ErrorTypeKey.String(text(result.ErrorClass)))

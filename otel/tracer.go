@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/propagation"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
@@ -20,7 +21,8 @@ type Config struct {
 	// because a synchronous exporter makes the relay wait.
 	TracerProvider trace.TracerProvider
 
-	// System is the attribute messaging.system, such as "rabbitmq". The default is "kafka".
+	// System is the attribute messaging.system, such as "rabbitmq". By default, a span says "kafka" if Millrace knows that, as in a
+	// pipeline, and otherwise has no such attribute.
 	System string
 }
 
@@ -42,12 +44,13 @@ func NewTracer(config Config) *Tracer {
 	}
 	return &Tracer{
 		tracer: config.TracerProvider.Tracer("github.com/millrace-go/millrace/otel", trace.WithSchemaURL(semconv.SchemaURL)),
-		system: cmp.Or(config.System, kafkaSystem),
+		system: config.System,
 	}
 }
 
 // StartStep implements event.Tracer. Millrace calls it.
 func (t *Tracer) StartStep(step event.Step, msg *message.Message) func(event.StepResult) {
+	step.System = cmp.Or(t.system, step.System)
 	var span trace.Span
 	switch step.Kind {
 	case event.StepWrite:
@@ -62,8 +65,8 @@ func (t *Tracer) StartStep(step event.Step, msg *message.Message) func(event.Ste
 	if span == nil || !span.IsRecording() {
 		return nil
 	}
-	t.describe(span, step, msg)
-	return t.ending(span)
+	describe(span, step, msg)
+	return ending(span, step.System)
 }
 
 // write starts the span whose context the event carries. An event that has a trace already stays in it. So a correction belongs
@@ -136,10 +139,14 @@ func (t *Tracer) attempt(step event.Step, msg *message.Message) trace.Span {
 // start starts a messaging span with the attributes that a sampler may need.
 func (t *Tracer) start(ctx context.Context, operation string, kind trace.SpanKind, step event.Step, links []trace.Link) (context.Context, trace.Span) {
 	topic := text(step.Topic)
-	return t.tracer.Start(ctx, operation+" "+topic, trace.WithSpanKind(kind), trace.WithLinks(links...), trace.WithAttributes(
-		semconv.MessagingSystemKey.String(t.system), semconv.MessagingDestinationName(topic),
+	attributes := []attribute.KeyValue{
+		semconv.MessagingSystemKey.String(step.System), semconv.MessagingDestinationName(topic),
 		semconv.MessagingOperationName(operation), semconv.MessagingOperationTypeKey.String(operation),
-	))
+	}
+	if step.System == "" {
+		attributes = attributes[1:]
+	}
+	return t.tracer.Start(ctx, operation+" "+topic, trace.WithSpanKind(kind), trace.WithLinks(links...), trace.WithAttributes(attributes...))
 }
 
 func unsampled(ctx context.Context) bool {

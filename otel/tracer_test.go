@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -26,6 +27,7 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
 	"github.com/millrace-go/millrace/pipeline"
+	"github.com/millrace-go/millrace/router"
 )
 
 func newOutbox(t testing.TB, tracer event.Tracer) *outbox.ContextPublisher {
@@ -63,6 +65,9 @@ func TestEventsOfOneBatchKeepTheirOwnTracesWithPGX(t *testing.T) {
 	for _, name := range []string{"create " + topic, "send " + topic, "process " + topic, "attempt " + consumer} {
 		for _, s := range c.await(t, events, name) {
 			require.Equal(t, s.Trace, s.Attributes["messaging.message.id"])
+			if name != "attempt "+consumer {
+				require.Equal(t, "kafka", s.Attributes["messaging.system"], name)
+			}
 		}
 	}
 	for _, s := range c.await(t, events, "attempt "+consumer) {
@@ -91,6 +96,22 @@ func TestATraceThatIsNotSampledReachesTheHandlerWithoutSpans(t *testing.T) {
 	stop()
 	require.Equal(t, []any{id, id}, <-seen)
 	require.Empty(t, c.spans())
+}
+
+func TestSpansOnAnUnknownBrokerNameNoSystem(t *testing.T) {
+	c, db, channel := newCollector(), testkit.Migrated(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+	r, err := router.New(db, router.Config{
+		Publisher: channel, Tracer: c.tracer, SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return channel, nil },
+	}, nil)
+	require.NoError(t, err)
+	require.NoError(t, r.Handle("billing", "orders", nothing))
+	c.request(t, db, r.Outbox(), "orders", event.New("x", nil))
+	run(t, r)
+	for _, name := range []string{"create orders", "send orders", "process orders"} {
+		attributes := c.await(t, 1, name)[0].Attributes
+		require.NotContains(t, attributes, "messaging.system", name)
+		require.NotContains(t, attributes, "messaging.kafka.message.tombstone", name)
+	}
 }
 
 // broker records the size of each batch, and answers with err.

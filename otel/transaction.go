@@ -24,7 +24,7 @@ func (t *Tracer) Transaction(ctx context.Context, fn func(ctx context.Context) e
 	}
 	ctx, span := t.tracer.Start(ctx, "transaction")
 	result := event.StepResult{ErrorClass: inbox.ClassPanic}
-	defer func() { t.ending(span)(result) }()
+	defer func() { ending(span, "")(result) }()
 	err := fn(ctx)
 	switch {
 	case err == nil:

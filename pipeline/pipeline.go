@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
@@ -75,6 +76,9 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 // routerConfig adds Kafka's publisher and subscribers to the shared settings.
 func (p *Pipeline) routerConfig() (config router.Config, err error) {
 	config = p.config.shared()
+	if config.Tracer != nil {
+		config.Tracer = kafkaTracer{config.Tracer}
+	}
 	config.SubscriberConstructor, config.SubscriberCloseTimeout = p.newSubscriber, p.config.Subscriber.CloseTimeout
 	config.MaxMessageBytes = p.config.Publisher.MaxMessageBytes
 	if p.config.Subscriber.OffsetStore == nil {
@@ -94,6 +98,14 @@ func (p *Pipeline) routerConfig() (config router.Config, err error) {
 	}
 	config.Publisher, err = kafka.NewPublisher(p.config.Publisher, p.logger)
 	return config, err
+}
+
+// kafkaTracer names the broker in every step, also in writes and replays, which cannot know it.
+type kafkaTracer struct{ event.Tracer }
+
+func (t kafkaTracer) StartStep(step event.Step, msg *message.Message) func(event.StepResult) {
+	step.System = "kafka"
+	return t.Tracer.StartStep(step, msg)
 }
 
 // Outbox returns the long-lived publisher that writes events in the transaction of their message's context.
