@@ -280,6 +280,7 @@ linters:
           files: ["${config-path}/forwarder/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/packed
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/event
@@ -293,6 +294,7 @@ linters:
           files: ["${config-path}/middleware/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/packed
             - github.com/millrace-go/millrace/internal/repeats
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/hiding
@@ -494,6 +496,7 @@ linters:
           allow:
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/offsets
+            - github.com/millrace-go/millrace/internal/packed
             - github.com/millrace-go/millrace/internal/repeats
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/guard
@@ -537,6 +540,12 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/followup/**", "!$test"]
           deny: *module
+        packed:
+          list-mode: lax
+          files: ["${config-path}/internal/packed/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
         otherheaders:
           list-mode: lax
           files: ["${config-path}/internal/otherheaders/**", "!$test"]

@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/failure"
+	"github.com/millrace-go/millrace/internal/packed"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -28,6 +29,7 @@ type carrierPublisher struct {
 	system   string       // for the tracer
 	logger   watermill.LoggerAdapter
 	move     *moveCheck
+	pack     bool
 
 	mu      sync.Mutex
 	refused map[string]uint64 // by topic, the highest generation in which an event failed
@@ -84,14 +86,20 @@ func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
 	}
 	// Decoding is most of the work, so batches decode at the same time, before they wait for their turn.
 	msgs := make([]*message.Message, b.Len())
+	outgoing := msgs
+	if p.pack {
+		outgoing = make([]*message.Message, b.Len())
+	}
 	for i := range msgs {
-		msg, err := b.Message(i)
+		var err error
+		if msgs[i], err = b.Message(i); err == nil {
+			outgoing[i], err = p.outgoing(msgs[i])
+		}
 		if err != nil {
 			b.Report(i, event.Receipt{}, err)
-			msgs = msgs[:i]
+			msgs, outgoing = msgs[:i], outgoing[:i]
 			break
 		}
-		msgs[i] = msg
 	}
 	if !p.awaitTurn(b) {
 		return
@@ -99,7 +107,7 @@ func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
 	var results atomic.Int64
 	complete := make(chan struct{})
 	traced := p.startSends(b.Topic(), msgs...)
-	p.producer.Produce(b.Context(), b.Topic(), b.Generation(), msgs, func(i int, receipt event.Receipt, err error) {
+	p.producer.Produce(b.Context(), b.Topic(), b.Generation(), outgoing, func(i int, receipt event.Receipt, err error) {
 		err = failure.Safe(err)
 		traced.end(i, receipt, err)
 		b.Report(i, receipt, err)
@@ -169,6 +177,10 @@ func (p *carrierPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (ev
 }
 
 func (p *carrierPublisher) publish(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {
+	msg, err := p.outgoing(msg)
+	if err != nil {
+		return event.Receipt{}, err
+	}
 	producer, ok := p.out.(Producer)
 	if !ok {
 		return event.Receipt{Partition: -1, Offset: -1}, p.out.Publish(b.Topic(), msg)
@@ -186,6 +198,14 @@ func (p *carrierPublisher) publish(b *outbox.Batch, msg *message.Message) (event
 	case <-b.Ended():
 		return event.Receipt{}, context.Canceled
 	}
+}
+
+// outgoing returns the message as the publisher gets it.
+func (p *carrierPublisher) outgoing(msg *message.Message) (*message.Message, error) {
+	if p.pack {
+		return packed.Pack(msg)
+	}
+	return msg, nil
 }
 
 func (p *carrierPublisher) isRefused(b *outbox.Batch) bool {

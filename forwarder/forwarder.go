@@ -37,6 +37,13 @@ type Config struct {
 	// forwards each event's trace context.
 	Tracer event.Tracer
 
+	// PackMetadata sends all metadata as a JSON object in the key "millrace_metadata", for brokers that allow few attributes, such
+	// as SNS and SQS. The publisher then sees at most three more keys: event_id, event_type, and partition_key or else aggregate_id.
+	// Middlewares and Tracer see the event unpacked. Default: false.
+	//
+	// Consumers need no setting, because middleware.Trace, DeadLetter and Dedup unpack. Upgrade them before you set this.
+	PackMetadata bool
+
 	// Router is your own router, which then starts and stops the forwarder. It can run several forwarders, for example one for
 	// each database or schema. Add them from one goroutine, before it runs. If Router is nil, the forwarder creates a router.
 	Router *message.Router
@@ -106,7 +113,7 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 		})
 	}
 	carriers := newCarrierPublisher(subscriber, publisher, config.Middlewares)
-	carriers.tracer, carriers.logger = config.Tracer, logger
+	carriers.tracer, carriers.logger, carriers.pack = config.Tracer, logger, config.PackMetadata
 	checker, isKafka := publisher.(keyChecker)
 	if isKafka {
 		carriers.system = "kafka"

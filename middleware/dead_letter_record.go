@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/otherheaders"
+	"github.com/millrace-go/millrace/internal/packed"
 )
 
 // These are the metadata keys of a dead-letter record. Watermill's PoisonQueue uses the first four too.
@@ -127,7 +128,7 @@ func describeOriginal(to, original message.Metadata) {
 	for name, value := range original {
 		switch name {
 		case event.VersionKey, event.KindKey, event.AggregateTypeKey, event.AggregateIDKey, event.AggregateVersionKey, event.DeliverAtKey,
-			delay.DelayedUntilKey, delay.DelayedForKey:
+			delay.DelayedUntilKey, delay.DelayedForKey, packed.Key:
 			name = originalPrefix + name
 		case event.TypeKey, event.TenantKey:
 			if len(value) > maxColumn {

@@ -20,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/hiding"
 	"github.com/millrace-go/millrace/internal/logkeys"
+	"github.com/millrace-go/millrace/internal/packed"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
@@ -244,6 +245,9 @@ func (d Dedup) identify(msg *message.Message) (inbox.Event, error) {
 	}
 	if e.Delivery.Undecodable != nil {
 		return inbox.Event{}, event.Permanent(fmt.Errorf("middleware: undecodable record: %w", failure.Safe(e.Delivery.Undecodable)))
+	}
+	if _, left := msg.Metadata[packed.Key]; left {
+		return inbox.Event{}, event.Permanent(fmt.Errorf("middleware: undecodable record: %w", packed.ErrMalformed))
 	}
 	if d.RequireEventID && !e.Replayed && !hasOwnID(e) {
 		return inbox.Event{}, event.Permanent(fmt.Errorf("middleware: %w", ErrMissingEventID))

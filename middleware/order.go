@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/hiding"
+	"github.com/millrace-go/millrace/internal/packed"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
 )
 
@@ -118,12 +119,14 @@ func insist(h message.HandlerFunc, msg *message.Message, err error) (produced []
 
 // exceptCarriers gives the batches of a relay to plain and all other messages to wrapped. A router applies its middleware to the
 // relay's handler too, and a batch is not an event.
+// Any other message reaches wrapped with its metadata unpacked.
 func exceptCarriers(plain, wrapped message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		// The key is outbox.BatchTokenKey. Any producer can set that, but only the router sets the subscriber's name.
 		if msg.Metadata["millrace_batch"] != "" && message.SubscriberNameFromCtx(msg.Context()) == "outbox.Subscriber" {
 			return plain(msg)
 		}
+		packed.Unpack(msg)
 		return wrapped(msg)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/logkeys"
+	"github.com/millrace-go/millrace/internal/packed"
 )
 
 // Trace reports each delivery to a Tracer. Put it between Drain and DeadLetter. Retry then reports each attempt, and Dedup and
@@ -40,6 +41,7 @@ func (t Trace) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		if msg.Metadata == nil {
 			msg.Metadata = message.Metadata{}
 		}
+		packed.Unpack(msg)
 
 		step := event.Step{Kind: event.StepDeliver, Topic: topicOf(ctx), Consumer: consumerOf(ctx, t.Consumer)}
 		if message.SubscriberNameFromCtx(ctx) == "kafka.Subscriber" { // Millrace's or Watermill's

@@ -1,0 +1,36 @@
+package packed_test
+
+import (
+	"testing"
+	"unicode/utf8"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/packed"
+)
+
+func FuzzUnpackReversesPack(f *testing.F) {
+	f.Add("tenant", "a\n\"<b>")
+	f.Add(event.PartitionKeyKey, "")
+	f.Add(packed.Key, `{"a":1}`)
+	f.Add("binary", "\xff")
+	f.Fuzz(func(t *testing.T, name, value string) {
+		packed.Unpack(&message.Message{Metadata: message.Metadata{packed.Key: value}})
+		msg := event.New("order.paid", nil, event.Aggregate("order", "1", 1))
+		msg.Metadata[name] = value
+		sent, err := packed.Pack(msg)
+		if !utf8.ValidString(name) || !utf8.ValidString(value) {
+			require.True(t, event.IsPermanent(err))
+			return
+		}
+		require.NoError(t, err)
+		require.Len(t, sent.Metadata, 4)
+		want, _ := event.Key(msg)
+		key, _ := event.Key(sent)
+		require.Equal(t, want, key)
+		packed.Unpack(sent)
+		require.Equal(t, msg.Metadata, sent.Metadata)
+	})
+}
