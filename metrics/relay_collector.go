@@ -63,6 +63,7 @@ func NewRelayCollector(stats func() outbox.Stats) *RelayCollector {
 	gauge("held_topics", "Topics this relay sends nothing to at the moment.", func(s outbox.Stats) float64 { return float64(s.Held) })
 	gauge("memory_events", "Events in memory: read, and neither receipted nor parked.", func(s outbox.Stats) float64 { return float64(s.Events) })
 	gauge("memory_bytes", "Size of the events in memory.", func(s outbox.Stats) float64 { return float64(s.Bytes) })
+	gauge("unanswered_seconds", "How long a topic has waited for any answer of the publisher.", func(s outbox.Stats) float64 { return s.Unanswered.Seconds() })
 	gauge("clock_offset_seconds", "By how much the database's clock is ahead of this process's.", func(s outbox.Stats) float64 { return s.ClockOffset.Seconds() })
 	gauge("registered", "1 while this relay has a lease.", func(s outbox.Stats) float64 { return truth(s.Registered) })
 	gauge("alive", "0 if the relay's loop does not move any longer.", func(s outbox.Stats) float64 { return truth(s.Alive) })

@@ -3,14 +3,12 @@ package outbox
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/confirmed"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
@@ -55,6 +53,7 @@ type session struct {
 	full                                 bool // nothing can be read: there is no room, or no shard
 	moreBatches                          bool // the last step left batches for the next
 	stopping                             bool
+	silent                               bool // the publisher's silence has been logged
 	once, more, updated, fullSweep       bool
 	pollPause                            time.Duration
 	pollAt, storeAt, sweepAt, settleAt   time.Time
@@ -152,16 +151,6 @@ func (x *session) loop() {
 			bound = time.After(x.sub.config.CloseTimeout)
 		}
 	}
-}
-
-// show updates the gauges in Stats.
-func (x *session) show() {
-	if !x.once {
-		x.sub.stats.moved()
-	}
-	now := gauges{events: int64(x.engine.Rows), bytes: x.engine.Bytes, shards: int64(len(x.engine.Shards)), held: int64(x.engine.Held())}
-	x.sub.stats.show(x.shown, now)
-	x.shown = now
 }
 
 // woken makes the session read soon, and often for a while, because a transaction that commits a moment later may not notify.
@@ -310,51 +299,6 @@ func (x *session) send(b *engine.Batch) {
 			x.report(b.Topic, failing, failure)
 		})
 	})
-}
-
-// report logs and counts the result of a batch. An outage is logged only when it begins and when it ends.
-func (x *session) report(topic string, failing bool, failure error) {
-	fields := watermill.LogFields{"topic": topic}
-	switch {
-	case failure == nil && failing && !x.engine.Failing(topic):
-		x.sub.logger.Info("Events are being sent again", fields)
-	case failure == nil:
-		return
-	case event.IsPermanent(failure): // logged when the event is parked
-	case errors.Is(failure, event.ErrTopicUnavailable):
-		if x.engine.AnnounceHold(topic) {
-			x.sub.logger.Error("A topic is held; trying again until it takes events", failure, fields)
-		}
-	case !failing:
-		x.sub.logger.Error("Events could not be sent; trying again until they can", failure, fields)
-	}
-	if failure != nil {
-		x.sub.stats.failed.Add(1)
-		if x.once {
-			x.err = errors.Join(x.err, fmt.Errorf("topic %s: %w", topic, failure))
-		}
-	}
-}
-
-// failed reports whether err is not nil, and counts it as a database error. An outage is logged only when it begins and when it
-// ends.
-func (x *session) failed(err error) bool {
-	if err != nil {
-		x.sub.stats.databaseErrors.Add(1)
-	}
-	switch {
-	case err == nil:
-		if x.sub.databaseDown.CompareAndSwap(true, false) {
-			x.sub.logger.Info("The database answers again", nil)
-		}
-		return false
-	case errors.Is(err, tables.ErrAnchor):
-		x.stop(err)
-	case x.sub.noteEmptied(err):
-	case x.sub.databaseDown.CompareAndSwap(false, true):
-		x.sub.logger.Error("The database does not answer; trying again until it does", err, nil)
-	}
-	return true
 }
 
 // finish abandons unfinished work, releases the shards and leaves the register.

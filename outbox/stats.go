@@ -52,6 +52,10 @@ type Stats struct {
 	Shards int64 // shards that the relay owns
 	Held   int64 // topics that are held at the moment
 
+	// Unanswered is the longest time for which a topic has had events at the publisher without an answer to any of them. It grows
+	// while a Publish hangs, and is updated at least once a second. The relay logs an error at 15 s.
+	Unanswered time.Duration
+
 	Registered bool // the relay has a lease
 	Listens    bool // DirectURL is set, so the relay listens for wake-ups
 	Connected  bool // the connection for wake-ups is open
@@ -93,6 +97,7 @@ func (s *Subscriber) Stats() Stats {
 		LeaseLosses: c.leaseLosses.Load(), DatabaseErrors: c.databaseErrors.Load(), Sweeps: c.sweeps.Load(), WakeUps: c.wakeUps.Load(),
 		BatchSizes: c.batchSizes.snapshot(), Latency: c.latency.snapshot(), ClockOffset: time.Duration(c.clockOffset.Load()),
 		Events: c.events.Load(), Bytes: c.bytes.Load(), Shards: c.shards.Load(), Held: c.held.Load(),
+		Unanswered: time.Duration(c.unanswered.Load()),
 		Registered: c.registered.Load() > 0, Listens: s.config.DirectURL != "", Connected: c.connected.Load() > 0,
 		DatabaseFails: s.databaseDown.Load(),
 		Alive:         moved == 0 || time.Since(c.made)-time.Duration(moved) < s.stillFor,
@@ -108,6 +113,7 @@ type counters struct {
 	events, bytes, shards, held, registered, connected    atomic.Int64
 
 	clockOffset atomic.Int64 // nanoseconds
+	unanswered  atomic.Int64 // nanoseconds
 	movedAt     atomic.Int64 // when the loop last moved, in nanoseconds since made; 0 = there is none
 	made        time.Time
 
@@ -160,7 +166,7 @@ func (c *counters) tally(b *engine.Batch) {
 }
 
 // gauges has the state of one session at one moment.
-type gauges struct{ events, bytes, shards, held int64 }
+type gauges struct{ events, bytes, shards, held, unanswered int64 }
 
 // show adds the change of one session's gauges to the totals.
 func (c *counters) show(was, now gauges) {
@@ -168,6 +174,7 @@ func (c *counters) show(was, now gauges) {
 	c.bytes.Add(now.bytes - was.bytes)
 	c.shards.Add(now.shards - was.shards)
 	c.held.Add(now.held - was.held)
+	c.unanswered.Add(now.unanswered - was.unanswered)
 }
 
 // Upper bounds of the buckets in Stats, ascending. One more bucket counts the observations above the last bound.

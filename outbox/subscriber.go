@@ -128,6 +128,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, _ string) (<-chan *message.M
 // tests and scheduled jobs, with or without Subscribe.
 //
 // It calls handle, from several goroutines, with each message that Subscribe would emit. An error from handle nacks the message.
+// After ctx has ended, it waits little longer than CloseTimeout for a call that hangs.
 //
 // It returns ErrLeaseHeld if other relays own all shards. Otherwise it joins the errors of the database and of handle. sent is
 // valid even if err is not nil.
@@ -160,7 +161,17 @@ func (s *Subscriber) RunOnce(ctx context.Context, limit int, handle func(*messag
 	})
 	sent, err = s.runSession(stop, nil, nil, limit, s.emitter(ctx, out))
 	close(out)
-	handling.Wait()
+	handled := make(chan struct{})
+	go func() {
+		handling.Wait()
+		close(handled)
+	}()
+	select {
+	case <-handled:
+	case <-time.After(postgres.LastWords): // the session has given up a call of handle that hangs
+	}
+	mu.Lock()
+	defer mu.Unlock()
 	if emptied := s.emptied.Load(); emptied != nil && !errors.Is(err, emptied) {
 		if errors.Is(err, ErrLeaseHeld) { // no shard was free because rows are missing
 			err = nil

@@ -18,7 +18,7 @@ const (
 	// healthTimeout limits the questions that Health asks PostgreSQL and Kafka.
 	healthTimeout = 2 * time.Second
 
-	// maxStandstill is how long a partition may have records waiting at one offset.
+	// maxStandstill is how long a partition may have records waiting at one offset, and how long a send may be open.
 	maxStandstill = 15 * time.Second
 )
 
@@ -26,6 +26,7 @@ const (
 //   - The pipeline is not running.
 //   - PostgreSQL does not answer, or Millrace's tables were emptied.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
+//   - A send of the relay has had no answer for 15 s.
 //   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s.
 //   - A consumer has waited 15 s to join its group. A member without partitions and a wait for a missing topic are healthy.
 //   - A consumer has been reading lost events again for 15 s, or has stood for 15 s at an offset that another database committed.
@@ -63,6 +64,9 @@ func (p *Pipeline) Health(ctx context.Context) error {
 	asking.Wait()
 	if isClosed(shared) {
 		return prefixed(shared)
+	}
+	if open := p.RelayStats().Unanswered; open >= maxStandstill {
+		errs = append(errs, fmt.Errorf("a send of the relay has had no answer for %s", open.Round(time.Second)))
 	}
 	if err := errors.Join(errors.Unwrap(shared), errors.Join(errs...)); err != nil {
 		return fmt.Errorf("pipeline: %w", err)

@@ -107,7 +107,8 @@ type Config struct {
 
 	// CloseTimeout is how long closing waits for handlers and for events in flight. Unfinished work then has its context
 	// cancelled and is repeated after the next start. A handler that ignores its context gets 4.5 s more. After that, Run and
-	// Close return Watermill's "router close timeout". Default 30 s.
+	// Close return Watermill's "router close timeout". They also return an error if a publisher or subscriber has not closed by
+	// then. Default 30 s.
 	// Most of Watermill's subscribers do not wait: they cancel their handlers' contexts as soon as closing begins.
 	CloseTimeout time.Duration
 
@@ -174,4 +175,9 @@ func (c Config) Ignored() error {
 		return fmt.Errorf("Forwarder.Outbox.Schema %q is ignored: set Schema", schema)
 	}
 	return nil
+}
+
+// closeBound is how long closing waits for all parts together.
+func (c Config) closeBound() time.Duration {
+	return max(c.CloseTimeout, c.SubscriberCloseTimeout, c.Forwarder.Outbox.CloseTimeout) + closeMargin
 }

@@ -18,8 +18,13 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-// closeMargin is how much longer than CloseTimeout the router waits, so that its parts can close first.
-const closeMargin = 4500 * time.Millisecond
+const (
+	// closeMargin is how much longer than CloseTimeout the router waits, so that its parts can close first.
+	closeMargin = 4500 * time.Millisecond
+
+	// lastChance is how long the subscribers, and then the publisher, may take to close when the time for closing is used up.
+	lastChance = 200 * time.Millisecond
+)
 
 // ErrClosed is returned by Run, Handle and HandleWithEvents after Close.
 var ErrClosed = sentinel.New(sentinel.Closed, "router is closed")
@@ -76,8 +81,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 }
 
 func (r *Router) compose() (err error) {
-	longest := max(r.config.CloseTimeout, r.config.SubscriberCloseTimeout, r.config.Forwarder.Outbox.CloseTimeout)
-	r.router, err = message.NewRouter(message.RouterConfig{CloseTimeout: longest + closeMargin}, eventLogger{r.logger})
+	r.router, err = message.NewRouter(message.RouterConfig{CloseTimeout: r.config.closeBound()}, eventLogger{r.logger})
 	if err != nil {
 		return err
 	}
@@ -166,6 +170,7 @@ func (r *Router) Close() error {
 
 func (r *Router) close() {
 	r.closeOnce.Do(func() {
+		deadline := time.Now().Add(r.config.closeBound())
 		close(r.stop)
 		r.mu.Lock()
 		r.stopped = true
@@ -179,19 +184,39 @@ func (r *Router) close() {
 			case <-r.ended: // it could not start: a router that does not run would wait for its handlers
 			}
 		}
-		for _, source := range r.sources {
-			errs = append(errs, source.Close())
-		}
+		errs = append(errs, closeBy(deadline, "a subscriber", r.sources...))
 		// Watermill's router does not close the forwarder's publisher. It is closed here, after the last receipt.
 		if r.forwarder != nil {
 			errs = append(errs, r.forwarder.Close())
 		}
 		if r.config.Publisher != nil {
-			errs = append(errs, r.config.Publisher.Close())
+			errs = append(errs, closeBy(deadline, "the publisher", r.config.Publisher))
 		}
 		r.outage.close()
 		r.closeErr = errors.Join(errs...)
 	})
+}
+
+// closeBy closes the parts, and abandons those that are still closing at the deadline. Close of some publishers waits for a Publish
+// that hangs.
+func closeBy(deadline time.Time, what string, parts ...io.Closer) error {
+	results := make(chan error, len(parts))
+	go func() {
+		for _, part := range parts {
+			results <- part.Close()
+		}
+	}()
+	late := time.After(max(time.Until(deadline), lastChance))
+	var errs []error
+	for range parts {
+		select {
+		case err := <-results:
+			errs = append(errs, err)
+		case <-late:
+			return errors.Join(append(errs, fmt.Errorf("%s did not close in time: check whether the broker blocks it", what))...)
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // prefixed wraps each error of a Router exactly once. Package pipeline relies on that to put its own name in front.

@@ -148,8 +148,9 @@ type topicQueue struct {
 	failures   int  // in a row
 	retryAt    time.Time
 	stuckSince time.Time   // since when events have been sent without an acknowledgement
-	heard      atomic.Bool // an event got its verdict since HoldStalled last looked
-	heardAt    time.Time   // when HoldStalled last saw that
+	heard      atomic.Bool // an event got its verdict since lastHeard last looked
+	heardAt    time.Time   // when lastHeard last saw that
+	busySince  time.Time   // since when it has had batches in flight
 	failure    error       // the last one
 	gone       bool        // the last failure said that the whole topic is unavailable
 	hold       *hold
@@ -176,6 +177,14 @@ func (q *topicQueue) next(now time.Time, n int) []*Item {
 	batch := q.ready[:n:n]
 	q.ready = q.ready[n:]
 	return batch
+}
+
+// lastHeard returns when the topic last got a verdict.
+func (q *topicQueue) lastHeard(now time.Time) time.Time {
+	if q.heard.Swap(false) {
+		q.heardAt = now
+	}
+	return q.heardAt
 }
 
 // hasBefore reports whether an earlier event of the same key waits to be sent.

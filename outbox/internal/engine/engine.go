@@ -274,6 +274,9 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 		if q.stuckSince.IsZero() {
 			q.stuckSince = now
 		}
+		if q.inFlight == 0 {
+			q.busySince = now
+		}
 		q.inFlight++
 		q.sending += len(items)
 		e.inFlight++
@@ -312,6 +315,20 @@ func (e *Engine) unpaused(q *topicQueue, n int) int {
 		return 1 // it could not be parked: send it despite the pause, or the topic would stop for ever
 	}
 	return e.unpaused(q, n)
+}
+
+// Unanswered returns the topic whose events in flight have waited longest for any verdict, and that time. The time is 0 if nothing
+// is in flight.
+func (e *Engine) Unanswered(now time.Time) (topic string, longest time.Duration) {
+	for _, q := range e.order {
+		if q.inFlight == 0 {
+			continue
+		}
+		if wait := min(now.Sub(q.busySince), now.Sub(q.lastHeard(now))); wait > longest {
+			topic, longest = q.topic, wait
+		}
+	}
+	return topic, longest
 }
 
 // Idle reports whether every event that was read is settled or waits for an attempt.

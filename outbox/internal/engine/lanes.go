@@ -342,9 +342,6 @@ func (e *Engine) stalled(q *topicQueue, now time.Time) bool {
 	if q.stuckSince.IsZero() {
 		return false
 	}
-	if q.heard.Swap(false) {
-		q.heardAt = now
-	}
-	stuck := now.Sub(q.stuckSince)
-	return stuck > stallAfter || e.answeredAt.After(q.stuckSince) && min(stuck, now.Sub(q.heardAt)) > overtakenAfter
+	stuck, silent := now.Sub(q.stuckSince), now.Sub(q.lastHeard(now))
+	return stuck > stallAfter || e.answeredAt.After(q.stuckSince) && min(stuck, silent) > overtakenAfter
 }

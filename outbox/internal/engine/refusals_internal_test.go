@@ -3,6 +3,7 @@ package engine
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -60,4 +61,21 @@ func TestEventsThatAreTriedAgainLeaveRoomAndGoLast(t *testing.T) {
 	reads(t, e, "T1", testItem(4, "d"))
 	end(e, batch(t, e, someTime, "1", "2", "3", "4"), errRefused)
 	batch(t, e, someTime, "4", "2", "3")
+}
+
+func TestOnlyATopicWithoutAnyVerdictCountsAsUnanswered(t *testing.T) {
+	e := testEngine()
+	adopt(e, Token{}, Frontier{"1:1:", 0}, 0)
+	reads(t, e, "T1", testItem(1, "a"), testItem(2, "b"))
+	silence := func(after time.Duration) time.Duration {
+		_, d := e.Unanswered(someTime.Add(after))
+		return d
+	}
+	b := batch(t, e, someTime, "1", "2")
+	require.Equal(t, time.Minute, silence(time.Minute))
+	b.Report(0, event.Receipt{}, nil)
+	require.Zero(t, silence(2*time.Minute))
+	require.Equal(t, time.Minute, silence(3*time.Minute))
+	end(e, b, nil, nil)
+	require.Zero(t, silence(time.Hour))
 }
