@@ -170,6 +170,7 @@ linters:
           files: ["${config-path}/outbox/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/unexplained
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/attached
@@ -195,6 +196,7 @@ linters:
             - {pkg: net, desc: the engine does no I/O}
             - {pkg: os, desc: the engine does no I/O}
           allow:
+            - github.com/millrace-go/millrace/internal/unexplained
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox/internal/stored
         millracetest:
@@ -280,6 +282,7 @@ linters:
           files: ["${config-path}/forwarder/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/unexplained
             - github.com/millrace-go/millrace/internal/packed
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/guard
@@ -496,6 +499,7 @@ linters:
           allow:
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/offsets
+            - github.com/millrace-go/millrace/internal/unexplained
             - github.com/millrace-go/millrace/internal/packed
             - github.com/millrace-go/millrace/internal/repeats
             - github.com/millrace-go/millrace/internal/failure
@@ -543,6 +547,12 @@ linters:
         packed:
           list-mode: lax
           files: ["${config-path}/internal/packed/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
+        unexplained:
+          list-mode: lax
+          files: ["${config-path}/internal/unexplained/**", "!$test"]
           deny: *module
           allow:
             - github.com/millrace-go/millrace/event

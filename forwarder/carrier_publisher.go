@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/failure"
 	"github.com/millrace-go/millrace/internal/packed"
+	"github.com/millrace-go/millrace/internal/unexplained"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -171,6 +172,9 @@ func (p *carrierPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (ev
 	})(msg)
 	// Only the broker can acknowledge an event. A failed publish stays failed even if a middleware returns nil.
 	if published != nil {
+		if _, explains := p.out.(Producer); !explains || errors.Is(published, errNotPublished) {
+			published = unexplained.Mark(published)
+		}
 		return receipt, published
 	}
 	return receipt, failure.Safe(err)

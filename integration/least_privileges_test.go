@@ -238,6 +238,17 @@ func TestOutboxOperatorsNeedNoMoreThanTheirRights(t *testing.T) {
 	} {
 		require.NoError(t, look(), name)
 	}
+
+	requested, err := o.Discard(t.Context(), on("c-v1"))
+	require.NoError(t, err)
+	require.ErrorIs(t, requested[0].Err, outbox.ErrDiscardRequested)
+	relay, err := outbox.NewSubscriber(s.as(migrations.Relay).db, outbox.SubscriberConfig{}, s.logs)
+	require.NoError(t, err)
+	_, err = relay.RunOnce(t.Context(), 10, func(*message.Message) error { return nil })
+	require.NoError(t, err)
+	detail, err := o.Show(t.Context(), "c-v1", false)
+	require.NoError(t, err)
+	require.Equal(t, "discarded", detail.State)
 	s.nothingDenied()
 }
 

@@ -71,7 +71,7 @@ var (
 		"ledger_finding", "ledger_part", "ledger_repair", "ledger_resend", "ledger_run", "ledger_seen", "outbox", "outbox_cleaned",
 		"outbox_control", "outbox_lane", "outbox_parked", "outbox_pause", "outbox_receipt", "outbox_receipt_batch", "outbox_relay",
 		"outbox_shard", "outbox_status", "outbox_topic", "replay", "replay_event", "retention_consumer", "retention_control", "schema_version",
-		"incarnation", "publish_number", "publish_run", "inbox_identity", "inbox_purged", "inbox_skip",
+		"incarnation", "publish_number", "publish_run", "outbox_discard", "inbox_identity", "inbox_purged", "inbox_skip",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "outbox_parked_entry_seq",
@@ -109,7 +109,8 @@ var rights = map[Purpose][]Right{
 		on("outbox_shard", "UPDATE", "relay_id claim_id claim_version frontier_snapshot frontier_position anchor takeovers suspect suspect_tries"),
 		on("outbox_parked", "SELECT DELETE"),
 		on("outbox_parked", "INSERT", "shard position event_id topic partition_key aggregate_type aggregate_id state blocks attempts due_at stage error_class first_error last_error"),
-		on("outbox_parked", "UPDATE", "state blocks attempts due_at stage error_class first_error last_error entry updated_at"),
+		on("outbox_parked", "UPDATE", "state blocks attempts due_at stage error_class first_error last_error entry revision updated_at"),
+		on("outbox_discard", "SELECT DELETE"),
 		on("outbox_parked_entry_seq", "USAGE"),
 		on("outbox_lane", "SELECT DELETE"),
 		on("outbox_lane", "INSERT", "shard topic frontier_snapshot frontier_position held reason last_error failures"),
@@ -145,6 +146,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_relay", "SELECT"), on("outbox_shard", "SELECT"), on("outbox_lane", "SELECT"),
 		on("outbox_parked", "SELECT"),
 		on("outbox_parked", "UPDATE", "state blocks attempts due_at topic_override metadata_override owner revision updated_at"),
+		on("outbox_discard", "INSERT"),
 		on("outbox_pause", "SELECT DELETE"), on("outbox_pause", "INSERT", "topic aggregate_type aggregate_id reason actor"),
 		on("outbox_control", "SELECT"), on("outbox_control", "UPDATE", "version"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "UPDATE", "partitions confirmed_at"),

@@ -67,7 +67,7 @@ type Change struct {
 	// Differences lists the changed fields. It is empty if the event had these values already.
 	Differences []Difference
 
-	// Err says why nothing was done to this event: ErrNotFound, ErrNotParked or ErrWrongState.
+	// Err says why nothing was done to this event: ErrNotFound, ErrNotParked, ErrWrongState or ErrDiscardRequested.
 	Err error
 }
 
@@ -86,6 +86,7 @@ type operatorTarget struct {
 	event         storedEvent
 	before, after ParkedEvent
 	dueNow        bool
+	pending       bool // it has no parked row, so only its relay can change it
 }
 
 // operate applies decide to each event of the operation, in one transaction.
@@ -113,7 +114,7 @@ func (o *Operator) tryOperate(ctx context.Context, action string, op Operation, 
 		}
 	}
 	decideAll := func(db postgres.Querier) ([]operatorTarget, error) {
-		targets, found, err := o.decide(ctx, db, ids, filter, decide)
+		targets, found, err := o.decide(ctx, db, ids, filter, action == actionDiscard && op.EventIDs != nil, decide)
 		if err != nil {
 			return nil, err
 		}
@@ -156,10 +157,10 @@ func (o *Operator) matching(ctx context.Context, filter ParkedFilter) ([]string,
 	return ids, err
 }
 
-// decide reads the events and passes each parked one to the callback. It returns the events to change, and a Change for every
-// event found.
+// decide reads the events and passes each parked one to the callback, and with pending also the other unsent ones. It returns the
+// events to change, and a Change for every event found.
 func (o *Operator) decide(
-	ctx context.Context, db postgres.Querier, ids []string, filter ParkedFilter, decide func(*operatorTarget) error,
+	ctx context.Context, db postgres.Querier, ids []string, filter ParkedFilter, pending bool, decide func(*operatorTarget) error,
 ) (targets []operatorTarget, changes []Change, err error) {
 	parked, err := o.parked(ctx, db, ids, filter)
 	if err != nil {
@@ -169,8 +170,12 @@ func (o *Operator) decide(
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, p := range parked {
-		t := operatorTarget{event: events[p.EventID], before: p, after: p}
+	rows := len(parked)
+	if pending {
+		parked = append(parked, withoutRow(parked, events)...)
+	}
+	for n, p := range parked {
+		t := operatorTarget{event: events[p.EventID], before: p, after: p, pending: n >= rows}
 		t.after.MetadataOverride = maps.Clone(p.MetadataOverride)
 		delete(events, p.EventID)
 		change := Change{EventID: p.EventID, State: p.State}
@@ -184,9 +189,27 @@ func (o *Operator) decide(
 		changes = append(changes, change)
 	}
 	for id, e := range events { // those that are not parked
-		changes = append(changes, Change{EventID: id, State: e.state(), Err: fmt.Errorf("%w: it is %s", ErrNotParked, e.state())})
+		change := Change{EventID: id, State: e.state(), Err: fmt.Errorf("%w: it is %s", ErrNotParked, e.state())}
+		if pending {
+			change.Err = errTooLate
+		}
+		changes = append(changes, change)
 	}
 	return targets, changes, nil
+}
+
+// withoutRow describes the events that are neither parked nor sent.
+func withoutRow(parked []ParkedEvent, events map[string]storedEvent) (list []ParkedEvent) {
+	others := maps.Clone(events)
+	for _, p := range parked {
+		delete(others, p.EventID)
+	}
+	for id, e := range others {
+		if e.receipt == nil {
+			list = append(list, ParkedEvent{EventID: id, Topic: e.Topic, State: e.state()})
+		}
+	}
+	return list
 }
 
 // operatorChange is a row for operator_change.sql.
@@ -203,19 +226,27 @@ type operatorChange struct {
 }
 
 func (o *Operator) change(ctx context.Context, tx *sql.Tx, action, reason string, targets []operatorTarget) error {
-	rows, lines := make([]operatorChange, len(targets)), make([]audited, len(targets))
+	rows, lines := make([]operatorChange, 0, len(targets)), make([]audited, len(targets))
+	var pending []string
 	for n, t := range targets {
 		differences, err := t.differences()
 		if err != nil {
 			return err
 		}
-		rows[n] = operatorChange{
-			t.after.Shard, t.after.Position, t.after.State, t.after.Blocks, t.after.Attempts, t.dueNow,
-			t.after.TopicOverride, t.after.MetadataOverride, t.after.Owner,
-		}
 		lines[n] = audited{t.after.EventID, map[string]any{
 			"event_id": t.after.EventID, "topic": t.after.Topic, "state": t.before.State, "differences": differences,
 		}}
+		if t.pending {
+			pending = append(pending, t.after.EventID)
+			continue
+		}
+		rows = append(rows, operatorChange{
+			t.after.Shard, t.after.Position, t.after.State, t.after.Blocks, t.after.Attempts, t.dueNow,
+			t.after.TopicOverride, t.after.MetadataOverride, t.after.Owner,
+		})
+	}
+	if err := o.requestDiscards(ctx, tx, pending); err != nil {
+		return err
 	}
 	list, err := json.Marshal(rows)
 	if err != nil {
@@ -225,8 +256,8 @@ func (o *Operator) change(ctx context.Context, tx *sql.Tx, action, reason string
 	if err != nil {
 		return explain(err)
 	}
-	if changed, err := result.RowsAffected(); err != nil || changed != int64(len(targets)) {
-		return errors.Join(err, fmt.Errorf("%d of %d locked events changed", changed, len(targets)))
+	if changed, err := result.RowsAffected(); err != nil || changed != int64(len(rows)) {
+		return errors.Join(err, fmt.Errorf("%d of %d locked events changed", changed, len(rows)))
 	}
 	return o.audit(ctx, tx, action, reason, lines)
 }

@@ -128,18 +128,6 @@ func (o *Operator) Skip(ctx context.Context, op Operation) ([]Change, error) {
 	})
 }
 
-// Discard gives up parked events: they are never sent and stop blocking their key. You cannot undo this. It works in every state
-// except discarded.
-func (o *Operator) Discard(ctx context.Context, op Operation) ([]Change, error) {
-	return o.operate(ctx, "discard", op, func(t *operatorTarget) error {
-		if t.before.State == engine.StateDiscarded {
-			return fmt.Errorf("%w: it is discarded already", ErrWrongState)
-		}
-		t.after.State, t.after.Blocks, t.after.DueAt = engine.StateDiscarded, false, nil
-		return nil
-	})
-}
-
 // Assign records who repairs the parked events. It works in every state. An empty owner removes the assignment.
 func (o *Operator) Assign(ctx context.Context, owner string, op Operation) ([]Change, error) {
 	if !storable(owner) || len(owner) > maxColumnLength {

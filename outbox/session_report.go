@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
 
@@ -20,6 +21,9 @@ func (x *session) show() {
 		x.sub.stats.moved()
 	}
 	now := gauges{events: int64(x.engine.Rows), bytes: x.engine.Bytes, shards: int64(len(x.engine.Shards)), held: int64(x.engine.Held())}
+	if x.engine.SendsFail() {
+		now.failing = 1
+	}
 	now.unanswered = int64(x.watchSends())
 	x.sub.stats.show(x.shown, now)
 	x.shown = now
@@ -50,7 +54,7 @@ func (x *session) report(topic string, failing bool, failure error) {
 		x.sub.logger.Info("Events are being sent again", fields)
 	case failure == nil:
 		return
-	case event.IsPermanent(failure): // logged when the event is parked
+	case engine.IsRefusal(failure): // logged when the event is parked
 	case errors.Is(failure, event.ErrTopicUnavailable):
 		if x.engine.AnnounceHold(topic) {
 			x.sub.logger.Error("A topic is held; trying again until it takes events", failure, fields)

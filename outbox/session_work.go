@@ -233,7 +233,9 @@ func (x *session) startParking(now time.Time) {
 	case x.version != x.engine.Version:
 		x.readControl()
 	default:
-		if shards := x.engine.PlanRevive(now); len(shards) > 0 {
+		if plan := x.engine.PlanDiscard(); len(plan) > 0 {
+			x.discard(plan)
+		} else if shards := x.engine.PlanRevive(now); len(shards) > 0 {
 			x.revive(shards)
 		} else if of, limit := x.engine.PlanRelease(); len(of) > 0 {
 			x.readFollowers(of, limit)
@@ -285,6 +287,17 @@ func (x *session) park(rows []engine.ParkedAs) {
 			}
 			if lost := x.engine.ParkedRows(rows, mine, time.Now()); len(lost) > 0 {
 				x.fenced(lost, "Parking refused: another relay has taken the shards over", len(rows))
+			}
+		}, err
+	})
+}
+
+func (x *session) discard(plan []*engine.Discard) {
+	x.parkWork(func() {}, func(ctx context.Context) (func(), error) {
+		mine, err := x.parker.Discard(ctx, plan)
+		return func() {
+			if lost := x.engine.Discarded(plan, mine); len(lost) > 0 {
+				x.fenced(lost, "Discarding refused: another relay has taken the shards over", len(plan))
 			}
 		}, err
 	})

@@ -63,6 +63,9 @@ type Stats struct {
 	// DatabaseFails is true from a failed statement of the relay until the next successful one.
 	DatabaseFails bool
 
+	// SendsFail is true while events in memory wait because a send to their topic has failed. Parked events do not count.
+	SendsFail bool
+
 	// Alive is false if the relay's loop is stuck, and then only a restart helps. The loop is stuck after three times Lease or
 	// three times MaxBackoff without a step, whichever is longer, and at least 15 s. An outage of the database or the broker does
 	// not stop the loop. Alive is true before Subscribe and after the relay has ended.
@@ -99,8 +102,8 @@ func (s *Subscriber) Stats() Stats {
 		Events: c.events.Load(), Bytes: c.bytes.Load(), Shards: c.shards.Load(), Held: c.held.Load(),
 		Unanswered: time.Duration(c.unanswered.Load()),
 		Registered: c.registered.Load() > 0, Listens: s.config.DirectURL != "", Connected: c.connected.Load() > 0,
-		DatabaseFails: s.databaseDown.Load(),
-		Alive:         moved == 0 || time.Since(c.made)-time.Duration(moved) < s.stillFor,
+		DatabaseFails: s.databaseDown.Load(), SendsFail: c.failing.Load() > 0,
+		Alive: moved == 0 || time.Since(c.made)-time.Duration(moved) < s.stillFor,
 	}
 }
 
@@ -114,6 +117,7 @@ type counters struct {
 
 	clockOffset atomic.Int64 // nanoseconds
 	unanswered  atomic.Int64 // nanoseconds
+	failing     atomic.Int64 // sessions
 	movedAt     atomic.Int64 // when the loop last moved, in nanoseconds since made; 0 = there is none
 	made        time.Time
 
@@ -166,7 +170,7 @@ func (c *counters) tally(b *engine.Batch) {
 }
 
 // gauges has the state of one session at one moment.
-type gauges struct{ events, bytes, shards, held, unanswered int64 }
+type gauges struct{ events, bytes, shards, held, unanswered, failing int64 }
 
 // show adds the change of one session's gauges to the totals.
 func (c *counters) show(was, now gauges) {
@@ -174,6 +178,7 @@ func (c *counters) show(was, now gauges) {
 	c.bytes.Add(now.bytes - was.bytes)
 	c.shards.Add(now.shards - was.shards)
 	c.held.Add(now.held - was.held)
+	c.failing.Add(now.failing - was.failing)
 	c.unanswered.Add(now.unanswered - was.unanswered)
 }
 

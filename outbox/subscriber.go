@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
+	"github.com/millrace-go/millrace/internal/unexplained"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
@@ -373,7 +374,7 @@ func (s *Subscriber) emitEnvelopes(ctx context.Context, x *session, b *Batch, ou
 	shards.Wait()
 }
 
-var errNacked = errors.New("the envelope was not acknowledged")
+var errNacked = unexplained.Mark(errors.New("the envelope was not acknowledged"))
 
 // wrap builds the envelope that Watermill's forwarder component expects.
 func wrap(topic, id string, payload []byte, metadata map[string]string) (*message.Message, error) {

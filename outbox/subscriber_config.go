@@ -65,7 +65,8 @@ type SubscriberConfig struct {
 	MaxBackoff time.Duration
 
 	// MaxAttempts is how often the relay tries an event that the broker refuses permanently. After that the event is quarantined
-	// and waits for an operator. Temporary failures, such as an outage of the broker, do not count. The default is 10.
+	// and waits for an operator. Temporary failures, such as an outage of the broker, do not count. An event
+	// whose errors are not marked by event.Permanent is never quarantined. The default is 10.
 	//
 	// With 1, the event is not tried again even if you raise the topic's limit. With a very high value, the events blocked behind
 	// it wait for hours before the quarantine alerts anyone.

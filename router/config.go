@@ -21,7 +21,8 @@ type Config struct {
 	//
 	// Publish must return nil only after the broker has stored the message, or events are lost. If the broker can never accept a
 	// message, mark the error with event.Permanent. The relay then quarantines that event. If the topic is missing, wrap
-	// event.ErrTopicUnavailable, and the relay holds the topic. After any other error, it sends the event again.
+	// event.ErrTopicUnavailable, and the relay holds the topic. After any other error, it sends the event again. If that keeps
+	// failing while other events are accepted, the relay parks the event, and only its key waits.
 	Publisher message.Publisher
 
 	// SubscriberConstructor returns the subscriber of one consumer. Handle calls it once, and the router closes the result,

@@ -61,7 +61,7 @@ func (r *Router) relayHealth() error {
 		err = errors.New("the relay's statements fail")
 	case stats.Held > 0:
 		err = fmt.Errorf("topics that the relay holds: %d", stats.Held)
-	case stats.Events > 0: // otherwise another relay may have sent the event that failed here
+	case stats.SendsFail: // otherwise the event that failed is parked, or another relay has it
 		if watched, ok := r.config.Publisher.(*watchedPublisher); ok {
 			err = watched.lastFailure()
 		}

@@ -1,4 +1,5 @@
 -- What a consumer needs to notice that its database has lost commits, and to read the lost events again.
+-- Also the requests to discard pending events.
 
 -- +goose Up
 
@@ -93,7 +94,17 @@ revoke all on function {{schema}}.note_purged_duplicates() from public;
 create trigger note_purged after delete on {{schema}}.inbox_duplicate referencing old table as gone
   for each statement execute function {{schema}}.note_purged_duplicates();
 
+-- Requests of operators to discard an event that has no parked row. The shard's owner carries a request out and deletes it.
+create table {{schema}}.outbox_discard (
+  shard    smallint not null,
+  position bigint not null,
+  event_id text collate "C" not null,
+  topic    text collate "C" not null,
+  primary key (shard, position)
+);
+
 -- +goose Down
+drop table {{schema}}.outbox_discard;
 drop function {{schema}}.note_purged(), {{schema}}.note_purged_duplicates() cascade;
 drop table {{schema}}.inbox_purged, {{schema}}.inbox_skip;
 alter table {{schema}}.inbox_offset drop column began_at, drop column recreated_at;

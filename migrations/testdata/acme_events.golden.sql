@@ -870,6 +870,7 @@ alter index "acme_events".outbox_parked_key_hash_idx rename to outbox_parked_key
 insert into "acme_events".schema_version (version_id, is_applied) values (18, true);
 
 -- What a consumer needs to notice that its database has lost commits, and to read the lost events again.
+-- Also the requests to discard pending events.
 
 -- The id with which a consumer signs its commits to Kafka. It comes from the time of the first migration, so every backup has the same
 -- id, even a backup that is older than this view.
@@ -957,6 +958,15 @@ $$;
 revoke all on function "acme_events".note_purged_duplicates() from public;
 create trigger note_purged after delete on "acme_events".inbox_duplicate referencing old table as gone
   for each statement execute function "acme_events".note_purged_duplicates();
+
+-- Requests of operators to discard an event that has no parked row. The shard's owner carries a request out and deletes it.
+create table "acme_events".outbox_discard (
+  shard    smallint not null,
+  position bigint not null,
+  event_id text collate "C" not null,
+  topic    text collate "C" not null,
+  primary key (shard, position)
+);
 
 insert into "acme_events".schema_version (version_id, is_applied) values (19, true);
 comment on table "acme_events".schema_version is 'version 19';

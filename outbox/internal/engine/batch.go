@@ -141,6 +141,11 @@ type topicQueue struct {
 	unsent    bool // a whole batch of this generation was not attempted
 	delayed   bool // a failure in this generation has set retryAt
 
+	doubt       doubt
+	acks        uint64
+	blamedAlone bool // an event was parked on the evidence of other topics; only one may be, because the whole topic may be failing
+	discards    int  // requests of operators; no batch starts until they are carried out
+
 	generation uint64
 	ticket     uint64
 	turns      *turnstile
@@ -170,13 +175,18 @@ func newTopicQueue(topic string) *topicQueue {
 
 // next takes the events of the next batch, at most n, or none if the topic has to wait.
 func (q *topicQueue) next(now time.Time, n int) []*Item {
-	if q.dirty || q.isHeld() || now.Before(q.retryAt) {
+	if q.waits(now) {
 		return nil
 	}
 	n = min(n, len(q.ready))
 	batch := q.ready[:n:n]
 	q.ready = q.ready[n:]
 	return batch
+}
+
+// waits reports whether the topic may not start a batch now.
+func (q *topicQueue) waits(now time.Time) bool {
+	return q.dirty || q.isHeld() || q.discards > 0 || now.Before(q.retryAt)
 }
 
 // lastHeard returns when the topic last got a verdict.
@@ -195,7 +205,7 @@ func (q *topicQueue) hasBefore(i *Item) bool {
 
 // wakeAt returns when the topic's backoff ends, or the zero time if the topic is not waiting for that.
 func (q *topicQueue) wakeAt() time.Time {
-	if q.dirty || q.isHeld() || len(q.ready) == 0 {
+	if q.dirty || q.isHeld() || q.discards > 0 || len(q.ready) == 0 {
 		return time.Time{}
 	}
 	return q.retryAt

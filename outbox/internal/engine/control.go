@@ -17,12 +17,14 @@ type Control struct {
 	Pauses
 	Keys       []KeyRow         // of all shards of this relay
 	Partitions map[string]int32 // confirmed numbers, by topic
+	Discards   []Discard
 }
 
 // Obey applies the changes of operators. Parked events that wait in memory are read again. Events in flight continue.
 func (e *Engine) Obey(c Control, now time.Time) {
 	e.Version, e.paused, e.partitions = c.Version, c.Pauses, c.Partitions
 	e.look(now)
+	e.request(c.Discards)
 	e.reread()
 	known, underWay := map[OrderKey]bool{}, map[OrderKey]bool{}
 	for _, i := range e.loaded {

@@ -6,6 +6,7 @@
 //	NextBatch   -> BatchEnded            send them
 //	PlanSettle  -> Settled, Unsettle     write receipts
 //	PlanPark    -> ParkedRows, Unpark    park events
+//	PlanDiscard -> Discarded             discard pending events for an operator
 //	PlanRelease -> Released              read the followers of unblocked keys
 //	PlanDue     -> TakeDue               read parked events that are due
 //	BeginStore  -> EndStore              store frontiers and lanes

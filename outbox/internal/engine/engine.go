@@ -24,7 +24,9 @@ type Engine struct {
 	sweeping Room
 	seq      uint64
 	inFlight int // batches
+	acks     uint64
 	Acked    []*Item
+	settling []*Item          // their receipts are being written
 	swept    map[Place]*Shard // found by the sweep and not settled yet
 	drain    *drain
 	limit    int   // events still to be read; -1 = no limit
@@ -224,6 +226,9 @@ func (e *Engine) loadRoom() Room {
 
 // place decides where an event waits: parked until it is due, parked behind its key, or queued for its topic's next batch.
 func (e *Engine) place(i *Item) {
+	if e.dropDiscarded(i) {
+		return
+	}
 	if s := i.Shard; s.guard != nil && s.guard.tries >= crashTries && s.guard.suspect == i.Position {
 		e.convict(i)
 		return
@@ -258,6 +263,9 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 	for n, q := range e.order {
 		if len(q.ready) == 0 || q.inFlight >= e.config.MaxInFlight {
 			continue
+		}
+		if q.doubt.ask && q.inFlight == 0 && !q.waits(now) {
+			e.callWitness(q)
 		}
 		// Events that a stuck publisher holds cannot be freed, so a topic sends at most half of the memory.
 		items := q.next(now, e.unpaused(q, min(size, min(q.allowance, max(e.config.MaxUnsettled/2, 1))-q.sending)))
@@ -329,6 +337,11 @@ func (e *Engine) Unanswered(now time.Time) (topic string, longest time.Duration)
 		}
 	}
 	return topic, longest
+}
+
+// SendsFail reports whether a topic with events in memory waits after a failure, or is held or on trial.
+func (e *Engine) SendsFail() bool {
+	return slices.ContainsFunc(e.order, func(q *topicQueue) bool { return q.rows > 0 && (q.failures > 0 || q.hold != nil) })
 }
 
 // Idle reports whether every event that was read is settled or waits for an attempt.

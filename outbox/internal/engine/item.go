@@ -27,7 +27,7 @@ type Item struct {
 	mark     *mark // nil for an event that no read brought
 	seq      uint64
 	Attempts int
-	refused  error         // a permanent refusal, handled when the topic's batches have ended
+	refused  error         // a refusal, handled when the topic's batches have ended
 	Receipt  event.Receipt // partition -1 = the publisher does not tell
 	Doubtful bool          // it may have a receipt already, because the answer to a write was lost
 }
@@ -42,6 +42,8 @@ type Parked struct {
 	Topic    string // override; "" = none
 	Metadata []byte // override; nil = none
 	version  int64  // of the control row when it came into memory
+
+	Unexplained bool // its error class is ClassUnexplained
 }
 
 // States of parked rows.
@@ -109,6 +111,9 @@ func failureOf(err error) failure {
 	f := failure{Stage: "publish", Class: event.Class(err), Text: shorten(err.Error())}
 	if errors.Is(err, errDecode) {
 		f.Stage, f.Class = "decode", "undecodable"
+	}
+	if isLasting(err) {
+		f.Class = ClassUnexplained
 	}
 	if f.Class == "" {
 		f.Class = "refused"

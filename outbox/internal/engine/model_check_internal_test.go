@@ -107,6 +107,9 @@ func (w *world) finish() {
 
 // unfinished describes the remaining work, if any.
 func (w *world) unfinished() string {
+	if len(w.requests) > 0 {
+		return fmt.Sprintf("discards were never carried out: %v", w.requests)
+	}
 	for _, e := range w.events {
 		if w.committed[e.tx] && !w.receipts[e.position] && !(e.excused && w.rows[e.position] != nil && !w.rows[e.position].Blocks && w.rows[e.position].due.IsZero()) {
 			return fmt.Sprintf("event %d was never settled: %+v", e.position, w.rows[e.position])

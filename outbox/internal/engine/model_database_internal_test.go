@@ -31,6 +31,7 @@ func (w *world) write(*rapid.T) {
 	}
 	e.aggregate = fmt.Sprint(key, "/", w.pick(w.aggregates-1, "aggregate"))
 	e.broken = w.faults && w.pick(9, "broken") == 0
+	e.stubborn = w.faults && w.pick(9, "stubborn") == 0
 	w.events = append(w.events, e)
 }
 
@@ -157,6 +158,10 @@ func (w *world) rowsDo(*rapid.T) {
 		for n := range w.shards {
 			c.Keys = append(c.Keys, w.keys(n)...)
 		}
+		for position := range w.requests {
+			asked := w.events[position-1]
+			c.Discards = append(c.Discards, Discard{Place: Place{asked.shard, position}, Topic: asked.topic})
+		}
 		claims := w.claims
 		w.slot = func() {
 			if claims == w.claims { // or the keys of the new shards are missing
@@ -164,6 +169,8 @@ func (w *world) rowsDo(*rapid.T) {
 				e.Obey(c, w.now)
 			}
 		}
+	case len(e.PlanDiscard()) > 0:
+		w.discard(e.PlanDiscard())
 	case !e.reviveAt.IsZero() && !w.now.Before(e.reviveAt):
 		w.revive(e.PlanRevive(w.now))
 	case len(e.releases) > 0:
@@ -188,6 +195,9 @@ func (w *world) park(rows []ParkedAs) {
 		}
 		if r.Failure.Class == "crash" && !w.deadly[r.Position] {
 			w.Fatalf("event %d is blamed for crashes that did not happen while it was sent alone", r.Position)
+		}
+		if r.State == StateQuarantined && r.Failure.Class == ClassUnexplained {
+			w.Fatalf("event %d is quarantined without a permanent error", r.Position)
 		}
 		row := w.rows[r.Position]
 		switch {
@@ -259,6 +269,7 @@ func (w *world) load(r *modelRow) *Item {
 	i := w.item(w.events[r.Position-1])
 	i.Delay = 0
 	i.Parked = &Parked{State: r.State, Blocks: r.Blocks, Attempts: r.Attempts, Revision: r.revision, Entry: int64(r.entry), Topic: r.override}
+	i.Parked.Unexplained = r.Failure.Class == ClassUnexplained
 	return i
 }
 

@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/unexplained"
 )
 
 // world is a model of everything around an engine: transactions that commit in any order, the statements, a broker with a lane a
@@ -37,6 +38,8 @@ type world struct {
 	entries   int
 	pauses    Pauses
 	control   int64
+	requests  map[int64]bool // outbox_discard
+	dropped   map[int64]bool // discarded on request
 
 	version map[int16]int64
 	stored  map[int16]Frontier
@@ -80,6 +83,7 @@ type modelEvent struct {
 	due       time.Time // scheduled; zero = not
 	excused   bool      // it was scheduled, or an operator took it out of the order
 	broken    bool      // it cannot be decoded, until everything is well
+	stubborn  bool      // it fails without a reason, until everything is well
 }
 
 type modelRow struct {
@@ -102,6 +106,7 @@ func newWorld(t *rapid.T, faults bool, seen transitions) *world {
 		keyCount: rapid.SampledFrom([]int{1, 2, 4}).Draw(t, "keys"), rate: rapid.SampledFrom([]int{3, 11}).Draw(t, "rate"), aggregates: rapid.IntRange(1, 2).Draw(t, "aggregates"),
 		T: t, transitions: seen, exact: !faults, shards: int16(rapid.IntRange(1, 3).Draw(t, "shards")), faults: faults, e: New(config, -1), now: time.Unix(1, 0),
 		open: map[int]bool{}, committed: map[int]bool{}, locked: map[string]int{}, snapshots: map[string]map[int]bool{"1:1:": {}},
+		requests: map[int64]bool{}, dropped: map[int64]bool{},
 		receipts: map[int64]bool{}, rows: map[int64]*modelRow{}, control: 1, version: map[int16]int64{}, stored: map[int16]Frontier{},
 		lanes: map[int16]map[string]LaneRow{}, settled: map[*Shard]int64{}, missing: map[string]bool{},
 		verdicts: map[*Batch][]error{}, shut: map[string]uint64{}, wire: map[int64]bool{},
@@ -188,7 +193,14 @@ func (w *world) keys(n int16) []KeyRow {
 func (w *world) operate(*rapid.T) {
 	key := fmt.Sprint("key-", w.pick(w.keyCount-1, "key"), "/", w.pick(w.aggregates-1, "aggregate"))
 	topic := fmt.Sprint("topic-", w.pick(1, "topic"))
-	switch w.pick(6, "action") {
+	switch w.pick(7, "action") {
+	case 7:
+		if len(w.events) == 0 {
+			return
+		}
+		if e := w.events[w.pick(len(w.events)-1, "event")]; w.committed[e.tx] && !w.away(e.position) {
+			w.requests[e.position] = true
+		}
 	case 6:
 		w.partitions[topic]++
 	case 0:
@@ -251,6 +263,12 @@ func (w *world) send(*rapid.T) {
 		}
 		lane := b.Topic + i.orderKey().Key
 		err := w.broker(b.Topic)
+		if w.faults && w.events[i.Position-1].stubborn {
+			err = errUnexplained
+		}
+		if w.dropped[i.Position] && i.Destination() == i.Topic && i.Shard.ClaimVersion == w.version[i.Event.Shard] {
+			w.Fatalf("event %d is sent by the owner after it was discarded", i.Position)
+		}
 		switch {
 		case w.shut[b.Topic] >= b.Generation:
 			err = event.ErrNotAttempted
@@ -295,6 +313,8 @@ func (w *world) suspect(b *Batch) (died bool) {
 	return true
 }
 
+var errUnexplained = unexplained.Mark(errors.New("no"))
+
 func (w *world) broker(topic string) error {
 	if !w.faults {
 		return nil
@@ -304,6 +324,9 @@ func (w *world) broker(topic string) error {
 	}
 	switch w.pick(w.rate, "broker") {
 	case 0:
+		if w.pick(1, "explained") == 0 {
+			return errUnexplained
+		}
 		return errors.New("not now")
 	case 1:
 		return event.Permanent(errors.New("never"))

@@ -25,6 +25,7 @@ type parking struct {
 	retries  Room            // memory taken by events that were refused before
 	deferred bool            // a search for due rows has skipped topics because of retries
 	paused   Pauses
+	discards map[Place]*Discard
 	Version  int64 // of the control row; 0 = to be read
 }
 
@@ -69,7 +70,7 @@ type KeyRow struct {
 }
 
 func newParking() parking {
-	return parking{keys: map[OrderKey]*blockedKey{}, releases: map[OrderKey]bool{}, loaded: map[Place]*Item{}}
+	return parking{keys: map[OrderKey]*blockedKey{}, releases: map[OrderKey]bool{}, loaded: map[Place]*Item{}, discards: map[Place]*Discard{}}
 }
 
 func (e *Engine) adoptKeys(s *Shard, rows []KeyRow) {
@@ -164,9 +165,9 @@ func (e *Engine) park(i *Item, as ParkedAs) {
 	e.toPark = append(e.toPark, as)
 }
 
-// refuse parks an event that the broker has refused permanently.
+// refuse parks an event that the broker has refused. Only a permanent error quarantines it.
 func (e *Engine) refuse(i *Item) {
-	f := failureOf(i.refused)
+	f, lasting := failureOf(i.refused), isLasting(i.refused)
 	i.refused = nil
 	attempts := 1
 	if i.Parked != nil {
@@ -174,7 +175,7 @@ func (e *Engine) refuse(i *Item) {
 	}
 	as := ParkedAs{State: StateRetrying, Attempts: 1, Failure: f}
 	as.Delay = Backoff(attempts-1, e.config.MinHold, e.config.MaxHold)
-	if attempts >= e.config.MaxAttempts {
+	if attempts >= e.config.MaxAttempts && !lasting {
 		as.State, as.Delay = StateQuarantined, 0
 	}
 	e.parkHead(i, as)
@@ -193,7 +194,7 @@ func (e *Engine) parkHead(i *Item, as ParkedAs) {
 		as.Blocks = i.Parked.Blocks
 	case i.Destination() != i.Topic: // redirected by an operator, so it has no order with its original topic
 	default:
-		as.Blocks = !e.config.Skip[i.Topic]
+		as.Blocks = !e.config.Skip[i.Topic] || as.Failure.Class == ClassUnexplained // the policy is about permanent errors
 		as.Skipped = !as.Blocks
 	}
 	if as.Blocks {
@@ -277,6 +278,7 @@ func (e *Engine) discardParking(s *Shard, drop func(*Item) bool) {
 		delete(e.releases, key)
 	}
 	e.toPark = slices.DeleteFunc(e.toPark, func(p ParkedAs) bool { return drop(p.Item) })
+	e.endDiscards(func(d *Discard) bool { return d.Owner == s })
 }
 
 func (e *Engine) passMarks() {

@@ -60,7 +60,8 @@ type Shard struct {
 	bytes    int64
 	inFlight int // events with the publisher, in a statement, or waiting for their receipt
 
-	guard *guard
+	guard     *guard
+	discarded map[int64]bool // positions of the pending events that this owner has discarded
 }
 
 // lane is a read position in a shard. A held topic gets its own lane, so that the shard's main lane can continue with the other
@@ -96,7 +97,7 @@ const (
 )
 
 func newShard(t Token, stored Frontier, resumeTo int64) *Shard {
-	s := &Shard{Token: t, lanes: map[string]*lane{}, moving: map[*lane]bool{}, changed: map[*lane]bool{}}
+	s := &Shard{Token: t, lanes: map[string]*lane{}, moving: map[*lane]bool{}, changed: map[*lane]bool{}, discarded: map[int64]bool{}}
 	s.Main = s.newLane("", stored, resumeTo)
 	return s
 }

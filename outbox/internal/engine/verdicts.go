@@ -19,6 +19,7 @@ func (e *Engine) BatchEnded(b *Batch, now time.Time) (failure error) {
 	for n, v := range b.end() {
 		i := b.Items[n]
 		i.Shard.inFlight--
+		v.Err = e.weigh(q, i, v.Err)
 		if !errors.Is(v.Err, event.ErrNotAttempted) {
 			i.Attempts++
 			if failure == nil {
@@ -36,7 +37,7 @@ func (e *Engine) BatchEnded(b *Batch, now time.Time) (failure error) {
 			acked++
 			continue
 		}
-		if event.IsPermanent(v.Err) {
+		if IsRefusal(v.Err) {
 			i.refused = v.Err
 			q.answered++
 		}
@@ -60,7 +61,7 @@ func (e *Engine) Failing(topic string) bool { return e.topics[topic].failures > 
 func (e *Engine) judge(q *topicQueue, acked int, failure error, now time.Time) {
 	q.answered = min(q.answered+acked, e.config.MaxUnsettled)
 	q.allowance = max(q.allowance, allowanceFactor*q.answered)
-	if acked > 0 || event.IsPermanent(failure) { // a refusal is about one event, and the topic makes progress by parking it
+	if acked > 0 || IsRefusal(failure) { // a refusal is about one event, and the topic makes progress by parking it
 		q.stuckSince, e.answeredAt = now, now
 		if q.hold != nil && q.hold.trial {
 			e.letGo(q)
@@ -76,7 +77,7 @@ func (e *Engine) judge(q *topicQueue, acked int, failure error, now time.Time) {
 	switch {
 	case errors.Is(failure, event.ErrTopicUnavailable):
 		q.gone = true
-	case failure != nil && !event.IsPermanent(failure):
+	case failure != nil && !IsRefusal(failure):
 		e.delay(q, now)
 	case failure == nil && acked == 0:
 		q.unsent = true // restart decides, because the batch with the cause may end later
@@ -155,7 +156,7 @@ func (e *Engine) parkPaused(q *topicQueue) {
 	}
 }
 
-// parkRefused parks permanently refused events. A refusal counts only if all earlier events of the key were sent. Otherwise a
+// parkRefused parks refused events. A refusal counts only if all earlier events of the key were sent. Otherwise a
 // later event would be parked in front of an earlier one. It reports whether a refusal counted.
 func (e *Engine) parkRefused(q *topicQueue) (parked bool) {
 	left := 0
@@ -209,12 +210,13 @@ func (e *Engine) PlanSettle(n int) []*Item {
 		}
 	}
 	items := e.Acked[:n:n]
-	e.Acked = e.Acked[n:]
+	e.Acked, e.settling = e.Acked[n:], items
 	return items
 }
 
 // Settled records that receipts were written in the shards in mine. It forgets the events' other shards and returns them.
 func (e *Engine) Settled(items []*Item, mine map[int16]bool) (lost []*Shard) {
+	e.settling = nil
 	for _, i := range items {
 		s := i.Shard
 		s.inFlight--
@@ -239,6 +241,7 @@ func (e *Engine) Settled(items []*Item, mine map[int16]bool) (lost []*Shard) {
 
 // Unsettle schedules receipts again after their write has failed or its answer was lost.
 func (e *Engine) Unsettle(items []*Item) {
+	e.settling = nil
 	for _, i := range items {
 		i.Doubtful = true
 	}

@@ -34,6 +34,10 @@ var (
 	clearSuspectSQL string
 	//go:embed sql/parked_revive.sql
 	reviveSQL string
+	//go:embed sql/discards.sql
+	discardsSQL string
+	//go:embed sql/discard.sql
+	discardSQL string
 )
 
 // Parker reads and writes parked rows for one session.
@@ -42,7 +46,7 @@ type Parker struct {
 	name                                          string
 	anchor                                        string
 	park, due, followers, control, suspect, first string
-	clearSuspect, revive                          string
+	clearSuspect, revive, discards, discard       string
 }
 
 // NewParker returns a Parker that writes only while the database has this anchor. name identifies the relay in the audit.
@@ -52,6 +56,7 @@ func NewParker(db *sql.DB, schema, name, anchor string) Parker {
 		park: loadSQL(parkSQL, schema), due: loadSQL(dueSQL, schema), followers: loadSQL(followersSQL, schema),
 		control: loadSQL(controlSQL, schema), suspect: loadSQL(suspectSQL, schema), first: loadSQL(firstErrorsSQL, schema),
 		clearSuspect: loadSQL(clearSuspectSQL, schema), revive: loadSQL(reviveSQL, schema),
+		discards: loadSQL(discardsSQL, schema), discard: loadSQL(discardSQL, schema),
 	}
 }
 
@@ -174,12 +179,14 @@ func scanParked(scan postgres.Scan, others ...any) (*engine.Item, error) {
 	p.Blocks, p.Attempts, p.Revision, p.Entry = row.Num() == 1, int(row.Num()), int(row.Num()), row.Num()
 	p.Topic, _ = row.Str()
 	p.Metadata = row.JSONB()
+	p.Unexplained = row.Num() == 1
 	i := itemOf(&row)
 	i.Parked = p
 	return i, row.End()
 }
 
-// ReadControl reads the control version, the pauses, the confirmed partitions, and the blocked keys of these shards.
+// ReadControl reads the control version, the pauses, the confirmed partitions, and the blocked keys and requested
+// discards of these shards.
 func (p Parker) ReadControl(ctx context.Context, schema string, shards []int64) (c engine.Control, err error) {
 	var topics, kinds, ids, confirmed pq.StringArray
 	var partitions pq.Int32Array
@@ -203,7 +210,28 @@ func (p Parker) ReadControl(ctx context.Context, schema string, shards []int64) 
 	if c.Keys, err = readKeys(ctx, p.db, schema, shards); err != nil {
 		return engine.Control{}, fmt.Errorf("read control: %w", err)
 	}
+	err = postgres.Each(ctx, p.db, p.discards, []any{pq.Array(shards)}, func(scan postgres.Scan) error {
+		var d engine.Discard
+		err := scan(&d.Shard, &d.Position, &d.Topic)
+		c.Discards = append(c.Discards, d)
+		return err
+	})
+	if err != nil {
+		return engine.Control{}, fmt.Errorf("read control: %w", err)
+	}
 	return c, nil
+}
+
+// Discard carries out the requests of operators, and returns the shards that the relay still owns.
+func (p Parker) Discard(ctx context.Context, plan []*engine.Discard) (mine map[int16]bool, err error) {
+	owners, shards, positions := make([]*engine.Shard, len(plan)), make([]int64, len(plan)), make([]int64, len(plan))
+	for n, d := range plan {
+		owners[n], shards[n], positions[n] = d.Owner, int64(d.Shard), d.Position
+	}
+	if mine, err = shardSet(ctx, p.db, p.discard, append(tokensOf(owners), p.anchor, pq.Array(shards), pq.Array(positions))...); err != nil {
+		return nil, fmt.Errorf("discard: %w", err)
+	}
+	return mine, nil
 }
 
 func readKeys(ctx context.Context, db *sql.DB, schema string, shards []int64) (keys []engine.KeyRow, err error) {

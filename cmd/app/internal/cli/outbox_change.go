@@ -252,8 +252,11 @@ sent out of order.`,
 
 func newOutboxDiscard(a *app) *cobra.Command {
 	c := &outboxChange{
-		action: "discard", done: "discarded", short: "Discard parked events permanently",
-		long: `Discards parked events. They are never sent, and the events that they blocked continue. You cannot undo this.`,
+		action: "discard", done: "discarded", short: "Discard unsent events permanently",
+		long: `Discards events. They are never sent, and the events that they blocked continue. You cannot undo this.
+
+Filters select only parked events, but you can name a pending one. Its relay discards it, and the command waits up to
+15 s for that. It says if the event was sent first. If no relay answers, the request stays until one does.`,
 		change: func(ctx context.Context, o *outbox.Operator, op outbox.Operation) ([]outbox.Change, error) {
 			return o.Discard(ctx, op)
 		},

@@ -17,6 +17,7 @@ with k as materialized (
           limit $4::int + 1) p
 ), sized as (
   select p.number, p.place, p.entry, p.state, p.blocks, p.attempts, p.revision, p.topic_override, p.metadata_override,
+         p.error_class is not distinct from 'unexplained' as unexplained,
          sum(200 + coalesce(octet_length(o.payload), 0) + pg_column_size(o.metadata)) over (order by p.place, p.number rows between unbounded preceding and 1 preceding) as before,
          o.shard, o.position, o.event_id, o.topic, o.kind, o.aggregate_type, o.aggregate_id, o.aggregate_version,
          o.event_type, o.event_version, o.tenant, o.partition_key, o.payload, o.metadata, o.created_at
@@ -28,6 +29,6 @@ with k as materialized (
 select k.number, (select count(*) from taken t where t.number = k.number) < (select count(*) from p where p.number = k.number),
        taken.record
   from k left join (
-    select number, place, record_send(row(state, blocks, attempts, revision, entry, topic_override, metadata_override, {{event}})) as record from taken) taken
+    select number, place, record_send(row(state, blocks, attempts, revision, entry, topic_override, metadata_override, unexplained, {{event}})) as record from taken) taken
     on taken.number = k.number
  order by k.number, taken.place

@@ -2,7 +2,7 @@
 -- when the event is sent. After that the audit supplies the edits, and the last value of each key wins.
 -- $1 shard, $2 positions. Rows: as a record the columns of parked_due.sql, made up where there is no parked row.
 -- Indexes: outbox_shard_position_key, outbox_receipt_batch_pkey, outbox_parked_pkey, audit_event_id_idx.
-select record_send(row(state, blocks, attempts, revision, entry, topic_override, metadata_override, {{event}}))
+select record_send(row(state, blocks, attempts, revision, entry, topic_override, metadata_override, false, {{event}}))
   from (
     select coalesce(p.state, 'sent') as state, coalesce(p.blocks, false) as blocks, coalesce(p.attempts, 0) as attempts,
            coalesce(p.revision, 0) as revision, coalesce(p.entry, 0) as entry,

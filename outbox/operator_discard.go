@@ -1,0 +1,117 @@
+package outbox
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"fmt"
+	"time"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/outbox/internal/engine"
+)
+
+//go:embed sql/operator_discard.sql
+var operatorDiscardSQL string
+
+// ErrDiscardRequested means that no relay has discarded a pending event yet. The request stays, and the owner of the event's shard
+// carries it out unless it has sent the event. The error also matches ErrNotParked.
+var ErrDiscardRequested = fmt.Errorf("%w: the discard is requested, but no relay has carried it out yet", ErrNotParked)
+
+const (
+	actionDiscard = "discard"
+
+	ownerWait   = 15 * time.Second // for a relay to carry out a discard
+	noOwnerWait = 2 * time.Second  // for a relay to claim the shard
+	ownerPoll   = 100 * time.Millisecond
+)
+
+// Discard gives up events: they are never sent again and stop blocking their key. You cannot undo this. It works in every state
+// except sent and discarded. An earlier attempt whose answer was lost may have reached the broker.
+//
+// Operation.EventIDs may name events that are not parked. The relay that owns the shard discards these, and Discard waits up to 15 s
+// for that. Change.Err is ErrNotParked if the event was sent first, and ErrDiscardRequested if the wait or ctx ended first.
+func (o *Operator) Discard(ctx context.Context, op Operation) ([]Change, error) {
+	pending := map[string]bool{}
+	changes, err := o.operate(ctx, actionDiscard, op, func(t *operatorTarget) error {
+		if t.before.State == engine.StateDiscarded {
+			return fmt.Errorf("%w: it is discarded already", ErrWrongState)
+		}
+		if t.pending {
+			pending[t.before.EventID] = true
+		}
+		t.after.State, t.after.Blocks, t.after.DueAt = engine.StateDiscarded, false, nil
+		return nil
+	})
+	if err != nil || op.DryRun || len(pending) == 0 {
+		return changes, err
+	}
+	open := map[string]*Change{}
+	for n, c := range changes {
+		if pending[c.EventID] {
+			open[c.EventID] = &changes[n]
+		}
+	}
+	err = o.awaitOwners(ctx, open)
+	for _, c := range open {
+		c.State, c.Differences, c.Err = "pending", nil, fmt.Errorf("%w: check that a relay runs, and look at the event again", ErrDiscardRequested)
+		if err != nil {
+			c.Err = fmt.Errorf("%w: %w", ErrDiscardRequested, err)
+		}
+	}
+	return changes, nil
+}
+
+// requestDiscards stores the requests for the pending targets.
+func (o *Operator) requestDiscards(ctx context.Context, tx *sql.Tx, ids []string) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	_, err := tx.ExecContext(ctx, o.sql(operatorDiscardSQL), pq.Array(ids))
+	return explain(err)
+}
+
+// awaitOwners removes each event from open when it is discarded or sent.
+func (o *Operator) awaitOwners(ctx context.Context, open map[string]*Change) error {
+	for began := time.Now(); ; {
+		owned, err := o.lookAtDiscards(ctx, open)
+		if waited := time.Since(began); err != nil || len(open) == 0 || waited > ownerWait || !owned && waited > noOwnerWait {
+			return err
+		}
+		select {
+		case <-time.After(ownerPoll):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// lookAtDiscards is one look of awaitOwners. It reports whether a live relay owns the shard of an open event.
+func (o *Operator) lookAtDiscards(ctx context.Context, open map[string]*Change) (owned bool, err error) {
+	ids := make([]string, 0, len(open))
+	for id := range open {
+		ids = append(ids, id)
+	}
+	discarded, err := o.parked(ctx, o.db, ids, ParkedFilter{State: engine.StateDiscarded, Limit: MaxParked})
+	if err != nil {
+		return false, err
+	}
+	for _, p := range discarded {
+		delete(open, p.EventID)
+	}
+	events, err := o.events(ctx, o.db, ids, false)
+	for id, e := range events {
+		switch c := open[id]; {
+		case c == nil:
+		case e.receipt != nil:
+			c.State, c.Differences, c.Err = e.state(), nil, errTooLate
+			delete(open, id)
+		case e.live:
+			owned = true
+		}
+	}
+	return owned, err
+}
+
+var errTooLate = fmt.Errorf("%w: it is sent: the discard came too late", ErrNotParked)
