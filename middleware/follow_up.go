@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/followup"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -64,6 +65,7 @@ func (d Dedup) publish(ctx context.Context, e inbox.Event, metadata message.Meta
 
 // follow returns a copy of msg that is linked to the incoming event.
 func follow(e inbox.Event, incoming message.Metadata, msg *message.Message, index int) *message.Message {
+	wait, delayed := carried.Delay(msg.Context()) // the copy gets the transaction's context
 	msg = msg.Copy()
 	id := msg.Metadata[event.IDKey]
 	if id == "" || id == incoming[event.IDKey] {
@@ -78,6 +80,9 @@ func follow(e inbox.Event, incoming message.Metadata, msg *message.Message, inde
 	if msg.Metadata[delay.DelayedUntilKey] == incoming[delay.DelayedUntilKey] && msg.Metadata[delay.DelayedForKey] == incoming[delay.DelayedForKey] {
 		delete(msg.Metadata, delay.DelayedUntilKey)
 		delete(msg.Metadata, delay.DelayedForKey)
+	}
+	if delayed && msg.Metadata[delay.DelayedForKey] == "" && msg.Metadata[delay.DelayedUntilKey] == "" {
+		delay.Message(msg, wait)
 	}
 	if _, keyed := event.Key(msg); !keyed {
 		if key := inheritedKey(e); key != "" {

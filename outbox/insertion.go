@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/envelope"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
@@ -85,6 +86,10 @@ func newInsertion(topic string, messages []*message.Message, maxRecordBytes int)
 }
 
 func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event, int, error) {
+	if d, ok := carried.Delay(msg.Context()); ok && msg.Metadata[delay.DelayedForKey] == "" && msg.Metadata[delay.DelayedUntilKey] == "" {
+		msg = msg.Copy()
+		delay.Message(msg, d)
+	}
 	if _, ok := msg.Metadata[event.IDKey]; !ok {
 		identified := message.NewMessage(msg.UUID, msg.Payload)
 		for key, value := range msg.Metadata {

@@ -523,9 +523,15 @@ func TestWatermillsDelaySchedulesAnEvent(t *testing.T) {
 		for _, key := range []string{delay.DelayedUntilKey, delay.DelayedForKey} {
 			require.ErrorIs(t, publisher.Publish("orders", event.New("a", nil, event.Meta(key, "soon"))), event.ErrInvalid)
 		}
-		return publisher.Publish("orders", until, zero, own, event.New("a", nil, event.WithID("for"), event.Meta(delay.DelayedForKey, "1h")))
+		inContext := named("context")
+		inContext.SetContext(delay.WithContext(t.Context(), delay.For(time.Hour)))
+		for _, msg := range []*message.Message{until, zero, own} {
+			msg.SetContext(delay.WithContext(t.Context(), delay.For(5*time.Hour)))
+		}
+		defer func() { require.NotContains(t, inContext.Metadata, delay.DelayedUntilKey) }()
+		return publisher.Publish("orders", inContext, until, zero, own, event.New("a", nil, event.WithID("for"), event.Meta(delay.DelayedForKey, "1h")))
 	}))
-	for _, id := range []string{"until", "own", "for"} {
+	for _, id := range []string{"context", "until", "own", "for"} {
 		require.WithinDuration(t, inAnHour, testkit.Scan[time.Time](t, db, "select deliver_at from millrace.outbox where event_id = $1", id), time.Minute, id)
 	}
 	require.Equal(t, "zero", testkit.Scan[string](t, db, "select event_id from millrace.outbox where deliver_at is null"))
