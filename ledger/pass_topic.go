@@ -34,6 +34,7 @@ type record struct {
 	aggregateType, id string
 	version           int64
 	eventType         string
+	adoptedRow        string // the outbox row of a poison message or requeued copy, which has the event_id of its original
 }
 
 // passTopic reads all partitions at the same time, each up to its end offset in the plan.
@@ -99,7 +100,7 @@ func newRecord(k *kgo.Record) record {
 	if version, err := strconv.ParseInt(header(k, event.AggregateVersionKey), 10, 64); err == nil && version > 0 {
 		rec.aggregateType, rec.id, rec.version = header(k, event.AggregateTypeKey), header(k, event.AggregateIDKey), version
 	}
-	rec.eventType = header(k, event.TypeKey)
+	rec.eventType, rec.adoptedRow = header(k, event.TypeKey), header(k, "adopted_row")
 	return rec
 }
 
@@ -152,21 +153,21 @@ func (r *run) compare(ctx context.Context, records []record) (positions []int64,
 		return nil, nil, nil
 	}
 	var (
-		topics, types, ids, eventTypes []string
-		partitions, offsets, versions  []int64
-		eventIDs, keys, hashes         []*string
+		topics, types, ids, eventTypes, rows []string
+		partitions, offsets, versions        []int64
+		eventIDs, keys, hashes               []*string
 	)
 	for _, rec := range records {
 		topics, partitions, offsets = append(topics, rec.topic), append(partitions, int64(rec.partition)), append(offsets, rec.offset)
 		eventIDs, keys, hashes = append(eventIDs, rec.eventID), append(keys, rec.key), append(hashes, rec.hash)
 		types, ids, versions = append(types, rec.aggregateType), append(ids, rec.id), append(versions, rec.version)
-		eventTypes = append(eventTypes, rec.eventType)
+		eventTypes, rows = append(eventTypes, rec.eventType), append(rows, rec.adoptedRow)
 	}
 	var found struct {
 		Positions []int64   `json:"positions"`
 		Findings  []Finding `json:"findings"`
 	}
 	err = r.evidence(ctx, &found, topicSQL, r.watermark.Snapshot, pq.Array(topics), pq.Array(partitions), pq.Array(offsets), pq.Array(eventIDs),
-		pq.Array(keys), pq.Array(hashes), pq.Array(types), pq.Array(ids), pq.Array(versions), pq.Array(eventTypes))
+		pq.Array(keys), pq.Array(hashes), pq.Array(types), pq.Array(ids), pq.Array(versions), pq.Array(eventTypes), pq.Array(rows))
 	return found.Positions, found.Findings, err
 }

@@ -35,12 +35,17 @@
     left join places p on p.topic = w.topic and p.partition = w.partition
 ), read as materialized (
   -- The event's state at each consumer of its topic.
-  select e.n, c.consumer, coalesce(i.state, '') as state
+  select e.n, c.consumer, coalesce(i.state, original.state, '') as state
     from s, relayed e
     join readers c on c.topic = e.sent_topic
     left join lateral (
          select i.state from {{schema}}.inbox i
           where i.consumer = c.consumer and i.event_id = e.event_id and pg_visible_in_snapshot(i.xid, s.snapshot) offset 0) i on true
+    -- Consumers know a copy that adopt wrote by the event_id in its metadata.
+    left join lateral (
+         select k.state from {{schema}}.inbox k
+          where i.state is null and k.consumer = c.consumer and pg_visible_in_snapshot(k.xid, s.snapshot)
+            and k.event_id = (select o.metadata ->> 'event_id' from {{schema}}.outbox o where o.event_id = e.event_id) offset 0) original on true
 ), summed as (
   select n, bool_and(state = 'done') as done, bool_and(state in ('done', 'discarded', 'superseded')) as final, bool_or(state <> '') as begun,
          bool_or(state = 'discarded') as discarded, bool_or(state = 'dead') as dead, bool_or(state = 'parked') as parked, bool_or(state = 'blocked') as blocked

@@ -1,7 +1,7 @@
 -- Looks records up in the outbox. The statement's snapshot is newer than the records, so an absent event cannot be a late commit.
 -- $1 snapshot. Of the records $2 topics, $3 partitions, $4 offsets, $5 event_ids (null = none that is valid), $6 keys (null = none
 -- that is text), $7 SHA-256 of the payloads as hexadecimal text (null = a tombstone), $8 aggregate types ('' = no aggregate), $9
--- aggregate ids, $10 versions, $11 event types.
+-- aggregate ids, $10 versions, $11 event types, $12 the rows of copies that adopt wrote ('' = none).
 -- One row: JSON {positions, findings}. Indexes: outbox_pkey, outbox_aggregate_version_key, outbox_receipt_batch_pkey,
 -- ledger_resend_position_idx, outbox_parked_pkey, outbox_cleaned_pkey, each one probe a record, most of them only for records that
 -- do not belong.
@@ -9,8 +9,13 @@ with s as materialized (
   select $1::text::pg_snapshot as snapshot, (select count(*) from {{schema}}.outbox_shard) as shards,
          (select id from {{schema}}.ledger_run where state = 'done' order by watermark desc limit 1) as before
 ), u as materialized (
-  select * from unnest($2::text[], $3::integer[], $4::bigint[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::bigint[], $11::text[])
-         u(topic, partition, "offset", event_id, key, hash, aggregate_type, aggregate_id, aggregate_version, event_type)
+  -- Other messages can inherit the header of a copy, so the row must confirm it.
+  select u.topic, u.partition, u."offset", u.key, u.hash, u.aggregate_type, u.aggregate_id, u.aggregate_version, u.event_type,
+         case when u.adopted_row <> '' and (select o.topic = u.topic and o.metadata ->> 'event_id' = u.event_id
+                                              from {{schema}}.outbox o where o.event_id = u.adopted_row)
+              then u.adopted_row else u.event_id end as event_id
+    from unnest($2::text[], $3::integer[], $4::bigint[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::bigint[], $11::text[], $12::text[])
+         u(topic, partition, "offset", event_id, key, hash, aggregate_type, aggregate_id, aggregate_version, event_type, adopted_row)
 ), known as materialized (
   select u.topic, u.partition, u."offset", o.event_id, o.shard, o.position, o.aggregate_type, o.aggregate_id, o.aggregate_version,
          o.hash is not distinct from u.hash as same,

@@ -26,7 +26,7 @@ with proof as materialized (
               when p.updated_at >= $2::timestamptz or s.sent_at >= $3::timestamptz then 'too_young'
               -- An event handled long before its receipt has two copies. The old inbox row must stay to recognise the second.
               when r.sent_at >= $3::timestamptz
-                   and exists (select from pair join {{schema}}.inbox i on i.consumer = pair.consumer and i.event_id = o.event_id
+                   and exists (select from pair join {{schema}}.inbox i on i.consumer = pair.consumer and i.event_id = o.known_as
                                 where pair.topic = coalesce(r.topic, o.topic) and i.updated_at < r.sent_at - interval '1 hour')
                    then 'too_young'
               when kafka.record and pg_visible_in_snapshot(o.xid, proof.snapshot) is not true then 'unreconciled'
@@ -40,17 +40,19 @@ with proof as materialized (
                    and exists (select from pair
                                 where pair.topic = coalesce(r.topic, o.topic) and coalesce(r.sent_at > pair.forgotten_at, true)
                                   and not exists (select from {{schema}}.inbox i
-                                                   where i.consumer = pair.consumer and i.event_id = o.event_id
+                                                   where i.consumer = pair.consumer and i.event_id = o.known_as
                                                      and i.state in ('done', 'discarded', 'superseded'))
                                   -- A restored event shares its transaction with its receipt. It was consumed, but its inbox rows
                                   -- may be gone.
                                   and (o.xid <> r.first or (select o.created_at < k.restored_until from {{schema}}.ledger_control k) is not true
-                                       or exists (select from {{schema}}.inbox i where i.consumer = pair.consumer and i.event_id = o.event_id)))
+                                       or exists (select from {{schema}}.inbox i where i.consumer = pair.consumer and i.event_id = o.known_as)))
                    then 'not_consumed'
               else '' end as verdict
     from page
    cross join lateral (
-         select o.* from {{schema}}.outbox o where o.shard = page.shard and o.position = page.position offset 0) o
+         -- Consumers know a copy that adopt wrote by the event_id in its metadata.
+         select o.*, coalesce(o.metadata ->> 'event_id', o.event_id) as known_as
+           from {{schema}}.outbox o where o.shard = page.shard and o.position = page.position offset 0) o
     left join proof on true
     left join lateral (
          select b.xid as first, b.topic, b.sent_at, {{other_broker}} and 0 <= any(b.kafka_offsets) as has_offset

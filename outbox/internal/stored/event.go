@@ -17,8 +17,13 @@ import (
 	"github.com/millrace-go/millrace/internal/logkeys"
 )
 
-// nameKey is where Watermill's cqrs marshalers put the name of an event.
-const nameKey = "name"
+const (
+	// nameKey is where Watermill's cqrs marshalers put the name of an event.
+	nameKey = "name"
+	// adoptedRowKey marks a poison message or requeued copy that the command adopt has written. Its metadata has the id of the
+	// original.
+	adoptedRowKey = "adopted_row"
+)
 
 // Event is one row of the outbox.
 //
@@ -116,7 +121,11 @@ func (s *Event) Message() (*message.Message, error) {
 	if !changed {
 		return msg, nil
 	}
-	return msg, change(msg.Metadata, string(s.Metadata))
+	err := change(msg.Metadata, string(s.Metadata))
+	if msg.Metadata[adoptedRowKey] == s.EventID {
+		msg.UUID = msg.Metadata[event.IDKey]
+	}
+	return msg, err
 }
 
 // change applies the JSON object from the column metadata.

@@ -46,7 +46,8 @@ func TestOnlyPoisonMessagesThatNeverSucceededBecomeDeadLetters(t *testing.T) {
 	require.NoError(t, s.kafka.Publish(poison,
 		failed("ok", "mail"), failed("bad", "book"), failed("mended", "book"), failed("waiting", "book"), failed("expired", "book")))
 
-	require.Equal(t, 6, s.run(0, s.ofConsumer("import", "--yes")...).Pending, "the poison topic is forgotten at first")
+	require.Contains(t, s.run(3, s.ofConsumer("import", "--yes")...).text, "--handler", "an unread copy may be this consumer's")
+	require.Equal(t, 6, s.run(0, s.ofConsumer("import", "--handler", "book", "--yes")...).Pending, "the poison topic is forgotten at first")
 	require.Contains(t, s.run(3, s.ofConsumer("plan", "--poison-topic", poison)...).text, "--handler")
 	verify := s.ofConsumer("verify", "--poison-topic", poison, "--handler", "book")
 	require.Equal(t, 2, s.run(3, verify...).DeadLetters)

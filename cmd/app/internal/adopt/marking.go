@@ -43,6 +43,8 @@ type marking struct {
 	write bool
 
 	twins                     map[string]*twins // by likeness
+	others                    map[string]bool   // handlers with poison messages; true if one is in a poison topic
+	own                       bool              // the old handler has a poison message
 	marks                     []mark
 	missing, mismatched, dead int64
 }
@@ -93,21 +95,33 @@ type poisoned struct {
 	death      inbox.Death
 	mark       mark // of its last record below the offsets
 	requeued   int  // records that came back from the poison topic
-	superseded bool // it needs no row, because an unread or requeued record takes its place
+	superseded bool // it needs no row, because an unread, requeued or waiting copy takes its place
+	rounds     rounds
 }
 
 func (m *marking) run(ctx context.Context) error {
-	poison, err := m.readPoison(ctx)
-	if err != nil {
+	poison := map[identity]*poisoned{}
+	m.twins, m.others = map[string]*twins{}, map[string]bool{}
+	// A message is published to its next place before it leaves the last. So reading the places in that order misses none.
+	for _, read := range []func(context.Context, map[identity]*poisoned) error{m.readTables, m.readPoison, m.readReturned} {
+		if err := read(ctx, poison); err != nil {
+			return err
+		}
+	}
+	if err := m.reportOthers(ctx); err != nil {
 		return err
 	}
-	err = m.read(ctx, m.topics[0], 0, func(r *kgo.Record) error {
+	err := m.read(ctx, m.topics[0], nil, func(r *kgo.Record) error {
 		is := identityOf(r)
 		p, handled := poison[is], r.Offset < m.next[r.Partition]
 		if is.id == "" && len(m.twins) > 0 {
 			if t := m.twins[likeness(r)]; t != nil {
 				t.note(r, handled)
 			}
+		}
+		if p != nil {
+			h := headers(r)
+			p.rounds.noteRecord(h, handled, isRequeued(r) && h[middleware.HandlerPoisonedKey] == m.oldHandler())
 		}
 		if !handled {
 			if p != nil {
@@ -175,19 +189,13 @@ func (p *poisoned) place() int64 {
 	return p.event.Delivery.Offset
 }
 
-// readPoison returns the messages that the old handler has given up. Watermill's PoisonQueue publishes before it acknowledges, so
+// readPoison adds the messages that the old handler has given up. Watermill's PoisonQueue publishes before it acknowledges, so
 // the list is complete for offsets that were read earlier.
-func (m *marking) readPoison(ctx context.Context) (map[identity]*poisoned, error) {
-	poison, others := map[identity]*poisoned{}, map[string]bool{}
-	m.twins = map[string]*twins{}
+func (m *marking) readPoison(ctx context.Context, poison map[identity]*poisoned) error {
 	for _, topic := range m.poisonTopics {
-		err := m.read(ctx, topic, 0, func(r *kgo.Record) error {
+		err := m.read(ctx, topic, nil, func(r *kgo.Record) error {
 			h := headers(r)
-			if h[middleware.TopicPoisonedKey] != m.topics[0] || h[middleware.ConsumerPoisonedKey] != "" { // the second is Millrace's own
-				return nil
-			}
-			if handler := h[middleware.HandlerPoisonedKey]; handler != cmp.Or(m.handler, m.consumer) {
-				others[handler] = true
+			if !m.failedHere(h, true) {
 				return nil
 			}
 			is, reason := identityOf(r), h[middleware.ReasonPoisonedKey]
@@ -195,7 +203,9 @@ func (m *marking) readPoison(ctx context.Context) (map[identity]*poisoned, error
 			if withoutID {
 				is.id = event.DeriveID(delivery(r), r.Value)
 			}
-			if poison[is] == nil {
+			p := entryOf(poison, is)
+			p.rounds.of(retries(h)).poisoned++
+			if p.event.Attempts == 0 {
 				for _, name := range []string{
 					wkafka.UUIDHeaderKey, middleware.ReasonPoisonedKey, middleware.TopicPoisonedKey, middleware.HandlerPoisonedKey, middleware.SubscriberPoisonedKey,
 				} {
@@ -203,39 +213,84 @@ func (m *marking) readPoison(ctx context.Context) (map[identity]*poisoned, error
 				}
 				e := inbox.Event{Consumer: m.consumer, ID: is.id, Delivery: delivery(r), Payload: bytes.Clone(r.Value), Headers: h}
 				e.Delivery.Topic = m.topics[0]
-				poison[is] = &poisoned{event: e, death: inbox.Death{Class: inbox.ClassTransient, FirstError: reason, Stack: importedStack}}
+				p.event, p.death = e, inbox.Death{Class: inbox.ClassTransient, FirstError: reason, Stack: importedStack}
 			}
-			poison[is].death.LastError = reason
-			poison[is].event.Attempts++
+			p.death.LastError = reason
+			p.event.Attempts++
 			if withoutID {
 				like := likeness(r)
 				m.twins[like] = cmp.Or(m.twins[like], &twins{})
-				m.twins[like].poison = append(m.twins[like].poison, poison[is])
+				m.twins[like].poison = append(m.twins[like].poison, p)
 			}
 			return nil
 		})
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	switch names := slices.Sorted(maps.Keys(others)); {
-	case m.write || len(names) == 0:
-	case m.handler == "" && len(poison) == 0:
-		m.report.problemf("The poison messages of this topic belong to the handlers %q. Name this consumer's old handler with --handler.", names)
-	default:
-		m.report.notef("The poison messages of the handlers %q are left out.", names)
+	return nil
+}
+
+func entryOf(poison map[identity]*poisoned, is identity) *poisoned {
+	if poison[is] == nil {
+		poison[is] = &poisoned{event: inbox.Event{ID: is.id}, rounds: rounds{}}
 	}
-	return poison, nil
+	return poison[is]
+}
+
+func (m *marking) oldHandler() string { return cmp.Or(m.handler, m.consumer) }
+
+// failedHere reports whether the metadata is that of a message which the old handler has given up.
+func (m *marking) failedHere(metadata map[string]string, inPoisonTopic bool) bool {
+	if metadata[middleware.TopicPoisonedKey] != m.topics[0] || metadata[middleware.ConsumerPoisonedKey] != "" { // the second is Millrace's own
+		return false
+	}
+	handler := metadata[middleware.HandlerPoisonedKey]
+	if handler != m.oldHandler() {
+		m.others[handler] = m.others[handler] || inPoisonTopic
+		return false
+	}
+	m.own = true
+	return true
+}
+
+// reportOthers refuses to guess if the poison messages of another handler may be this consumer's. A waiting message is another
+// consumer's if its handler is named like a group that reads the topic.
+func (m *marking) reportOthers(ctx context.Context) error {
+	names := slices.Sorted(maps.Keys(m.others))
+	if m.write || len(names) == 0 {
+		return nil
+	}
+	for _, name := range names {
+		if m.handler != "" || m.own {
+			break
+		}
+		var g group
+		if !m.others[name] && name != "" && name != m.group {
+			var err error
+			if g, err = m.readGroup(ctx, name); err != nil {
+				return err
+			}
+		}
+		if len(g.next) == 0 {
+			m.report.problemf("The poison messages of this topic belong to the handlers %q. Name this consumer's old handler with --handler.", names)
+			return nil
+		}
+	}
+	m.report.notef("The poison messages of the handlers %q are left out.", names)
+	return nil
 }
 
 // settle gives a poison message its inbox row. It replaces the row of an earlier import, which may have run without --poison-topic
 // or before the message was requeued.
 func (m *marking) settle(ctx context.Context, store *inbox.Store, p *poisoned) error {
 	wanted := "dead"
-	switch {
+	switch counted := p.rounds.counted(); {
+	case counted && p.rounds.succeeded():
+		wanted = "done"
 	case p.superseded:
 		wanted = ""
-	case p.requeued >= p.event.Attempts:
+	case !counted && p.requeued >= p.event.Attempts:
 		wanted = "done"
 	}
 	state, replaceable := "", true

@@ -27,7 +27,7 @@ var (
 
 // Kinds of tables, as tables.sql names them.
 const (
-	kindOffset = "offset" // DefaultPostgreSQLSchema of v3 and v4
+	kindOffset = "offset" // DefaultPostgreSQLSchema of v2, v3 and v4
 	kindQueue  = "queue"  // PostgreSQLQueueSchema of v4
 	kindGroups = "groups" // DefaultPostgreSQLOffsetsAdapter
 )
@@ -151,7 +151,11 @@ func (j *job) complete(c catalog, s source, given rules) (source, error) {
 // on fills in a statement about a table, which the statement calls m.
 func (j *job) on(s source, template string) string {
 	pending, age, state, next := "not m.acked", `m."offset"`, "acked", "false"
-	if s.kind == kindOffset {
+	switch {
+	case s.kind == kindOffset && s.rules.Offsets == "":
+		// Only a search for poison messages continues without the offsets. It counts each plain one as waiting.
+		pending = `strpos(m.metadata::text, '"topic_poisoned"') > 0`
+	case s.kind == kindOffset:
 		last := func(column string) string {
 			return "coalesce((select " + column + " from " + s.rules.Offsets + " order by last_processed_transaction_id, offset_acked limit 1), '0')"
 		}
@@ -188,14 +192,15 @@ func (j *job) beginChange(ctx context.Context, s source) (*sql.Tx, func(), error
 	return tx, end, nil
 }
 
-// lock waits for open writers and for the old forwarder's batch, and then keeps both out. Watermill's subscriber selects FOR UPDATE,
+// lock waits for open writers and for the old forwarder's batch, and then keeps both out. Watermill's subscriber selects,
 // publishes and acknowledges in one transaction. So no row is between Kafka and its acknowledgement under this lock.
 func (j *job) lock(ctx context.Context, tx *sql.Tx, s source, mode string) error {
 	tables, locks := []string{s.quoted}, "lock table {{table}} in "+mode+" mode"
 	if s.kind == kindOffset {
-		// A subscriber that waits for the lock has an older snapshot. The update makes its SELECT fail, so it starts again.
+		// The subscriber of v2 locks no row, so only the strongest lock waits for it.
+		// A subscriber that waits for the lock has an older snapshot. The update makes its SELECT FOR UPDATE fail, so it starts again.
 		tables = append(tables, s.rules.Offsets)
-		locks = "lock table {{offsets}} in exclusive mode; " + locks + "; update {{offsets}} set offset_acked = offset_acked"
+		locks = "lock table {{offsets}} in access exclusive mode; " + locks + "; update {{offsets}} set offset_acked = offset_acked"
 	}
 	if _, err := tx.ExecContext(ctx, "set local lock_timeout = '"+postgres.Milliseconds(j.lockTimeout)+"'; savepoint unlocked"); err != nil {
 		return err

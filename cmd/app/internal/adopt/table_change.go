@@ -97,7 +97,11 @@ func (j *job) handOver(ctx context.Context, s source, topics []string) error {
 	if _, err := tx.ExecContext(ctx, "analyze pg_temp.adopt_copied"); err != nil {
 		return err
 	}
-	if err := j.lock(ctx, tx, s, "exclusive"); err != nil {
+	mode, err := j.importMode(ctx, tx, s)
+	if err != nil {
+		return err
+	}
+	if err := j.lock(ctx, tx, s, mode); err != nil {
 		return err
 	}
 	locked := time.Now()
@@ -111,6 +115,9 @@ func (j *job) handOver(ctx context.Context, s source, topics []string) error {
 	}
 	if problem != "" {
 		return fmt.Errorf("%w, and nothing was changed: table %s, %s", command.ErrTrouble, s.quoted, problem)
+	}
+	if err := j.fence(ctx, tx, s); err != nil {
+		return err
 	}
 	if _, err := tx.ExecContext(ctx, j.trigger(s)); err != nil {
 		return err

@@ -22,12 +22,20 @@ var (
 	functionReadSQL string
 	//go:embed sql/survey.sql
 	surveySQL string
+	//go:embed sql/poison_counts.sql
+	poisonCountsSQL string
 	//go:embed sql/last_import.sql
 	lastImportSQL string
 )
 
 // maxRowProblems limits how many different problems of rows a report lists.
 const maxRowProblems = 20
+
+// poisonRow is how function_read.sql describes a row that Watermill's PoisonQueue has written.
+const poisonRow = "it is a poison message"
+
+// requeueTable is the default table of watermill-sql's DelayedRequeuer.
+const requeueTable = "watermill_requeue"
 
 const noRelay = `No relay is running, so imported events wait in the outbox. Start one, for example with "millrace run".`
 
@@ -47,10 +55,14 @@ func (j *job) planTables(ctx context.Context) error {
 		chosen = []source{s}
 	}
 	if len(chosen) == 0 {
-		return fmt.Errorf("%w: this database has no table of watermill-sql v3 or v4: check --database-url", command.ErrNotFound)
+		return fmt.Errorf("%w: this database has no table of watermill-sql v2, v3 or v4: check --database-url", command.ErrNotFound)
 	}
 	for _, s := range chosen {
+		var stays bool
 		if s, err = j.complete(c, s, j.rules); err == nil {
+			stays, err = j.staysWithRequeuer(ctx, s)
+		}
+		if err == nil && !stays {
 			_, err = j.examine(ctx, s)
 		}
 		if errors.Is(err, errNoOffsets) || errors.Is(err, command.ErrConflict) {
@@ -60,6 +72,22 @@ func (j *job) planTables(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// staysWithRequeuer reports whether a table has only poison messages. Such a table needs no import.
+func (j *job) staysWithRequeuer(ctx context.Context, s source) (bool, error) {
+	if s.adopted() || s.rules.PlainTopic != "" {
+		return false, nil
+	}
+	var pending, poison int64
+	if err := postgres.QueryRow(ctx, j.db, j.on(s, poisonCountsSQL)).Scan(&pending, &poison); err != nil {
+		return false, err
+	}
+	if poison < pending || poison == 0 && s.name != requeueTable {
+		return false, nil
+	}
+	j.report.notef("Table %s belongs to a poison queue or requeuer and needs no import. %d messages wait there. "+keepRequeuer, s.quoted, poison)
+	return true, nil
 }
 
 func (j *job) verifyTables(ctx context.Context) error {
@@ -119,6 +147,11 @@ func (j *job) examine(ctx context.Context, s source) ([]string, error) {
 				groups, s.quoted, s.rules.Offsets)
 		}
 	}
+	if !s.adopted() {
+		if err := j.examineFence(ctx, s); err != nil {
+			return nil, err
+		}
+	}
 	topics, err := j.survey(ctx, s)
 	if err != nil {
 		return nil, err
@@ -167,6 +200,8 @@ func (j *job) survey(ctx context.Context, s source) (topics []string, err error)
 		case problem == "":
 			topics = append(topics, topic)
 			j.report.Importable += pending
+		case problem == poisonRow && pending > 0:
+			j.report.problemf("Table %s has %d poison messages, which are not for the forwarder. "+keepRequeuer, s.quoted, pending)
 		case pending > 0 && len(j.report.Problems) < maxRowProblems:
 			j.report.problemf("Table %s, offset %d (%d such rows): %s. Repair or delete these rows.", s.quoted, first, pending, problem)
 		case pending == 0 && !s.adopted() && len(j.report.Notes) < maxRowProblems:

@@ -26,8 +26,8 @@ const (
 	fetchBytes = 2 << 20
 )
 
-// read visits the records of a topic up to its present end: all of them, or only the newest of each partition if newest is not 0.
-func (j *job) read(ctx context.Context, topic string, newest int64, visit func(*kgo.Record) error) error {
+// read visits the records of a topic up to its present end. If first is not nil, it returns the offset at which to start.
+func (j *job) read(ctx context.Context, topic string, first func(partition int32, end int64) int64, visit func(*kgo.Record) error) error {
 	starts, startsErr := j.admin.ListStartOffsets(ctx, topic)
 	ends, err := j.admin.ListEndOffsets(ctx, topic)
 	if err = errors.Join(startsErr, err, starts.Error(), ends.Error()); errors.Is(err, kerr.UnknownTopicOrPartition) {
@@ -38,8 +38,8 @@ func (j *job) read(ctx context.Context, topic string, newest int64, visit func(*
 	open, done, total := map[int32]kgo.Offset{}, 0, 0
 	for n, end := range ends[topic] {
 		from := starts[topic][n].Offset
-		if newest > 0 {
-			from = max(from, end.Offset-newest)
+		if first != nil {
+			from = max(from, first(n, end.Offset))
 		}
 		if from < end.Offset {
 			open[n] = kgo.NewOffset().At(from)
@@ -83,7 +83,7 @@ func (j *job) read(ctx context.Context, topic string, newest int64, visit func(*
 
 // keysChange reports whether the sources would give a recent record another key than it has.
 func (j *job) keysChange(ctx context.Context, topic string, sources []string) (changed bool, err error) {
-	err = j.read(ctx, topic, keySample, func(r *kgo.Record) error {
+	err = j.read(ctx, topic, func(_ int32, end int64) int64 { return end - keySample }, func(r *kgo.Record) error {
 		key, found := keyOf(r, sources)
 		changed = changed || r.Key != nil && (!found || key != string(r.Key))
 		return nil

@@ -13,6 +13,9 @@ begin
     topic := rules ->> 'plain_topic';
     payload := body;
     metadata := wrapper::jsonb;
+  elsif strpos(wrapper, '"topic_poisoned"') > 0 and position('"destination_topic"'::bytea in coalesce(body, '')) = 0 then
+    problem := 'it is a poison message'; -- table_plan.go knows this text
+    return;
   else
     envelope := convert_from(body, 'UTF8')::jsonb;
     topic := envelope ->> 'destination_topic';

@@ -4,12 +4,12 @@
   delete from {{schema}}.outbox_parked p using unsent u where (p.shard, p.position) = (u.shard, u.position) and not u.scheduled
 ), moved as (
   delete from {{schema}}.outbox o using unsent u where o.event_id = u.event_id and not u.scheduled
-  returning o.position, o.event_id, u.topic, o.payload, o.created_at,
+  returning o.position, coalesce(o.metadata ->> 'event_id', o.event_id) as event_id, u.topic, o.payload, o.created_at,
             jsonb_strip_nulls(jsonb_build_object(
               'event_id', o.event_id, 'event_kind', o.kind, 'event_version', o.event_version::text, 'event_type', nullif(o.event_type, ''),
               'aggregate_type', o.aggregate_type, 'aggregate_id', o.aggregate_id, 'aggregate_version', o.aggregate_version::text,
               'tenant', o.tenant, 'partition_key', nullif(o.partition_key, coalesce(o.aggregate_id, '')))
-              || o.metadata || coalesce(u.metadata_override, '{}')) as metadata
+              || (o.metadata - 'adopted_row') || coalesce(u.metadata_override, '{}')) as metadata
 ), wrapped as (
   select position, case when $3::boolean and length(event_id) <= 36 then event_id else gen_random_uuid()::text end as uuid,
          case when $3::boolean then payload
