@@ -605,6 +605,7 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/postgres/**", "!$test"]
           deny: *module
+          allow: [github.com/millrace-go/millrace/internal/attached]
         sentinel:
           list-mode: lax
           files: ["${config-path}/internal/sentinel/**", "!$test"]

@@ -55,10 +55,10 @@ func (p *prober) ends(err error, depth int) bool {
 	if len(wrapped) == 0 {
 		_ = err.Error()
 	}
-	if e, ok := err.(interface{ SQLState() string }); ok { //nolint:errorlint // each error of the chain is probed
+	if e, ok := err.(interface{ SQLState() string }); ok {
 		e.SQLState()
 	}
-	if e, ok := err.(interface{ Timeout() bool }); ok { //nolint:errorlint // each error of the chain is probed
+	if e, ok := err.(interface{ Timeout() bool }); ok {
 		e.Timeout()
 	}
 	return true
