@@ -62,6 +62,19 @@ func TestSkippedEventsOfTheOwnOutboxAreNamedUntilTheyAreRefilled(t *testing.T) {
 	require.Empty(t, g.findings())
 }
 
+func TestEventsFromAnArchiveNeedNoInboxRows(t *testing.T) {
+	t.Parallel()
+	g := newGroup(t)
+	g.changes("archived", 1, 2)
+	g.exec(`update millrace.ledger_control set restored_until = clock_timestamp()`)
+	g.relay()
+	g.changes("o", 1, 2)
+	g.relay()
+	g.drain(g.db)
+	g.exec(`delete from millrace.inbox where kafka_offset < 3`)
+	require.Equal(t, []string{g.gap(2, 2)}, g.findings())
+}
+
 func TestASkippedRecordStaysAFindingAfterAPurgeAndAfterItExpires(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t)

@@ -47,6 +47,13 @@ func restored(ctx context.Context, t *turn) error {
 	if t.result.Observed["effects_in_backup"] = left; left != aggregates {
 		t.result.add(fmt.Sprintf("%d effects after the restore", left))
 	}
+	report, err := t.reconciliation(ctx)
+	if err != nil {
+		return err
+	}
+	if t.result.Observed["findings_before_start"] = report.AnomaliesTotal; report.Balanced {
+		t.result.add("the ledger balances although the restore has lost effects")
+	}
 	if _, err := t.round(ctx, 2, order{}); err != nil {
 		return err
 	}
@@ -69,7 +76,7 @@ func (s *stage) backUp(ctx context.Context) (restore string, err error) {
 		return "", fmt.Errorf("back up: %w", err)
 	}
 	backup := pq.QuoteIdentifier(s.name + otherSuffix)
-	copying := "create schema " + backup + ";"
+	copying := "create schema " + backup + ";" //nolint:gosec // the name is quoted
 	restore = "truncate " + strings.Join(tables, ", ") + ";"
 	for n, table := range tables {
 		copying += fmt.Sprintf("create table %s.table_%d as table %s;", backup, n, table)
