@@ -102,9 +102,7 @@ func (t *sharedTx) complete(ctx context.Context, m *member) {
 	if m.outcome != Applied || err != nil {
 		m.outcome, m.err = 0, failure.SelfCommit.Explain(err)
 	}
-	if m.err != nil || m == t.culprit || t.culprit == nil {
-		t.store.reportCommit(&m.event)
-	}
+	t.store.reportCommit(&m.event) // the culprit may have rolled back what followed another effect's commit
 }
 
 func (t *sharedTx) giveUp(m *member) {

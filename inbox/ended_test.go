@@ -106,6 +106,43 @@ func TestAFailureAfterResetAllIsAnOrdinaryOne(t *testing.T) {
 	require.Zero(t, r.rows())
 }
 
+// The state of the session does not show these commits, and the next attempt is a duplicate.
+func TestAFailureThatHidesTheEffectsCommitIsNamed(t *testing.T) {
+	forDrivers(t, func(t *testing.T, driver string) {
+		r := newBatchRig(t, driver, inbox.BatchConfig{})
+		for _, end := range []string{"commit", "commit and chain", "select"} {
+			for _, fail := range []string{"select 1/0", "select pg_terminate_backend(pg_backend_pid())"} {
+				id := end + ", " + fail
+				done := r.await(r.once(t.Context(), paid(id), func(ctx context.Context, tx *sql.Tx) error {
+					require.NoError(t, statement(end)(ctx, tx))
+					return statement(fail)(ctx, tx)
+				}))
+				require.Error(t, done.err)
+				require.Equal(t, end != "select", r.named(id), id)
+			}
+		}
+	})
+}
+
+// The first effect commits and continues in another transaction, which the third one rolls back.
+func TestAnEffectBetweenTwoEndsOfItsBatchIsNamed(t *testing.T) {
+	forDrivers(t, func(t *testing.T, driver string) {
+		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 3})
+		results := r.together(some(3), func(ctx context.Context, tx *sql.Tx, place int) error {
+			switch place {
+			case 1:
+				return statement("commit and chain")(ctx, tx)
+			case 3:
+				return tx.Rollback()
+			}
+			return nil
+		})
+		for id := range results {
+			require.True(t, r.named(id) || r.count("select count(*) from effect where event_id = $1", id) == 1, id)
+		}
+	})
+}
+
 // Each of the others writes one row directly and queues another. Both must exist once, or the event must be a dead letter.
 func TestAnEffectThatEndsItsBatchDoublesNoOtherEvent(t *testing.T) {
 	forDrivers(t, func(t *testing.T, driver string) {

@@ -70,6 +70,7 @@ func (t *soleTx) probe(f failure.Facts, err error) failure.TxState {
 	case !same:
 		return failure.Escaped
 	}
+	t.intact = true
 	return failure.Usable
 }
 

@@ -30,6 +30,9 @@ type soleTx struct {
 	effectTx
 	event *Event
 
+	intact bool // after the effect, the server confirmed that the session is still in this transaction
+	silent bool // the database did not answer, so nothing more is asked
+
 	// Only a parked event has these.
 	key   recordKey // to be released
 	role  string    // the database role to release it with
@@ -109,7 +112,8 @@ func (t *soleTx) failed(run *effectRun, err error) error {
 	f, err := t.observe(run, err)
 	f.Tx = t.rollBack(t.probe(f, err))
 	if f.Tx == failure.Lost && f.Error != failure.Permanent {
-		f.Excused = f.Excused || t.store.timedOutInSilence(run.ctx, err)
+		t.silent = t.store.timedOutInSilence(run.ctx, err)
+		f.Excused = f.Excused || t.silent
 		f.Answers = f.Error != failure.Declared && t.store.answers(run.ctx)
 	}
 	return t.judge(f, err)
@@ -182,11 +186,15 @@ func (t *soleTx) releaseAfterwards() {
 
 // judge returns the error of a transaction that is over. It returns nil if a successful effect has committed by itself.
 func (t *soleTx) judge(f failure.Facts, err error) error {
-	if f.Tx == failure.Ended && t.ctx.Err() == nil || f.Tx == failure.Escaped {
-		t.endTx()
+	t.endTx()
+	switch {
+	case f.Tx == failure.Ended && t.ctx.Err() == nil, f.Tx == failure.Escaped:
 		if t.hasRow() {
 			f.Tx = failure.Committed
 		}
+	case t.intact, t.silent, f.Step == failure.Commit, f.Stopped && f.Tx == failure.Lost: // nothing to find, or no time to look
+	default:
+		t.reportUnseenCommit()
 	}
 	verdict := failure.Judge(f)
 	switch verdict {
@@ -204,14 +212,33 @@ func (t *soleTx) judge(f failure.Facts, err error) error {
 
 // hasRow reports whether the event's row has committed. If that stays unknown, the error is logged, because the next delivery
 // would take the row for an ordinary duplicate.
-func (t *soleTx) hasRow() (done bool) {
+func (t *soleTx) hasRow() bool {
 	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()
-	if err := postgres.QueryRow(ctx, t.store.db, t.store.query(doneSQL), t.event.Consumer, t.event.ID).Scan(&done); err != nil {
+	done, err := t.done(ctx)
+	if err != nil {
 		t.store.logger.Error("A handler ended its transaction, and may have committed a part of its effect",
 			fmt.Errorf("%w: %w", failure.ErrEndedByHandler, err), t.event.logFields())
 	}
 	return done
+}
+
+// reportUnseenCommit logs an event that has its row although its attempt failed. The effect may have committed, and then begun
+// another transaction or lost the connection. The next attempt would take the row for an ordinary duplicate. The verdict stays,
+// because another delivery may have written the row since the rollback.
+func (t *soleTx) reportUnseenCommit() {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), answerTimeout)
+	defer cancel()
+	if done, err := t.done(ctx); err == nil && done { // an outage shows in the next attempt
+		t.store.logger.Error("A handler committed before it failed, unless another process has just handled the event",
+			failure.SelfCommit.Explain(nil), t.event.logFields())
+		t.releaseAfterwards()
+	}
+}
+
+func (t *soleTx) done(ctx context.Context) (done bool, err error) {
+	err = postgres.QueryRow(ctx, t.store.db, t.store.query(doneSQL), t.event.Consumer, t.event.ID).Scan(&done)
+	return done, err
 }
 
 // reportCommit logs an event whose inbox row a handler has committed.
