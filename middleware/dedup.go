@@ -211,7 +211,7 @@ func (d Dedup) handle(batch *inbox.Batch, inner *stock.Watch, msg *message.Messa
 		}
 		produced, err := inner.Call(msg, e)
 		if err != nil {
-			return err
+			return withoutVerdict(failure.Safe(err))
 		}
 		return d.publish(ctx, e, metadata, produced, f)
 	})
@@ -236,6 +236,20 @@ func (d Dedup) handle(batch *inbox.Batch, inner *stock.Watch, msg *message.Messa
 		guard.Hook(d.Logger, name, logkeys.Consumed(e.Consumer, e.Delivery.Topic, e.ID, e.Headers), func() { hook(msg) })
 	}
 	return err
+}
+
+// withoutVerdict keeps only the text and the class of a handler's error that carries an inbox's verdict on another event. DeadLetter
+// would otherwise take this event for blocked, or store it under the id of a mismatch.
+func withoutVerdict(err error) error {
+	switch {
+	case !errors.Is(err, inbox.ErrBlocked) && !errors.Is(err, inbox.ErrPayloadMismatch):
+		return err
+	case event.IsPermanent(err):
+		return event.Permanent(errors.New(describe(err)))
+	case inbox.IsInfrastructure(err):
+		return fmt.Errorf("middleware: %w: %s", inbox.ErrInfrastructure, describe(err))
+	}
+	return errors.New(describe(err))
 }
 
 func (d Dedup) identify(msg *message.Message) (inbox.Event, error) {

@@ -45,6 +45,18 @@ func TestABrokenErrorIsAFailedAttemptInEveryChain(t *testing.T) {
 	}
 }
 
+// A handler gets these errors if it calls an inbox itself. They say nothing about the event that it handles.
+func TestAnotherEventsVerdictIsAFailureOfTheHandler(t *testing.T) {
+	r := newRig(t)
+	for _, verdict := range []error{inbox.ErrBlocked, event.Permanent(inbox.ErrPayloadMismatch)} {
+		handler := middleware.Dedup{DB: r.db, Consumer: "billing"}.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, verdict })
+		msg := event.New("x", nil)
+		_, err := middleware.DeadLetter{DB: r.db, Consumer: "billing"}.Middleware(handler)(msg)
+		require.NoError(t, err)
+		require.Equal(t, 1, r.count("select count(*) from millrace.inbox where state = 'dead' and event_id = $1", msg.UUID), verdict)
+	}
+}
+
 // panickingTracer panics at the start of one kind of step, and at the end of another.
 type panickingTracer struct{ start, end event.StepKind }
 
