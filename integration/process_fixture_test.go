@@ -25,6 +25,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
@@ -222,6 +223,12 @@ type consumerOrder struct {
 	Steady time.Duration
 	// CrashOn is the event_id at which a steady handler ends the process.
 	CrashOn string
+	// Deposit replaces the handler with one that reads the consumer's only balance and writes it back.
+	Deposit bool
+	// Isolation, Parallelism, InstanceID: see pipeline.Config and kafka.SubscriberConfig.
+	Isolation   inbox.Isolation
+	Parallelism int
+	InstanceID  string
 }
 
 // run runs the consumer, and prints "running" once it has started.
@@ -232,16 +239,24 @@ func (o *consumerOrder) run() error {
 	}
 	defer db.Close()
 	db.SetMaxOpenConns(20)
+	db.SetMaxIdleConns(20)
 	p, err := pipeline.New(db, pipeline.Config{
 		ConsumeOnly: true, Brokers: o.Brokers, HandlerTimeout: time.Second + 100*o.Steady, ReplayInterval: 20 * time.Millisecond,
-		Retry:      middleware.Retry{MaxRetries: 2, InitialInterval: time.Millisecond},
-		Park:       middleware.Park{MaxRounds: 1, MinDelay: 20 * time.Millisecond, MaxDelay: 100 * time.Millisecond},
-		Subscriber: kafka.SubscriberConfig{SessionTimeout: sessionTimeout, CommitInterval: 100 * time.Millisecond},
+		Retry:     middleware.Retry{MaxRetries: 2, InitialInterval: time.Millisecond},
+		Park:      middleware.Park{MaxRounds: 1, MinDelay: 20 * time.Millisecond, MaxDelay: 100 * time.Millisecond},
+		Isolation: o.Isolation,
+		Subscriber: kafka.SubscriberConfig{
+			SessionTimeout: sessionTimeout, CommitInterval: 100 * time.Millisecond, Parallelism: o.Parallelism, InstanceID: o.InstanceID,
+		},
 	}, nil)
 	if err != nil {
 		return err
 	}
-	if err := p.Handle(o.Consumer, o.Topic, handlers.Raw(o.handle), o.kill); err != nil {
+	handle := o.handle
+	if o.Deposit {
+		handle = o.deposit
+	}
+	if err := p.Handle(o.Consumer, o.Topic, handlers.Raw(handle), o.kill); err != nil {
 		return err
 	}
 	ctx, cancel := untilInputEnds()
@@ -278,6 +293,19 @@ func (o *consumerOrder) handle(ctx context.Context, tx *sql.Tx, msg *message.Mes
 		return errFailed
 	}
 	return nil
+}
+
+// deposit counts its calls in the sequence calls, which no rollback undoes.
+func (o *consumerOrder) deposit(ctx context.Context, tx *sql.Tx, msg *message.Message) error {
+	var amount int
+	if err := tx.QueryRowContext(ctx, "select amount, nextval('calls') from balance").Scan(&amount, new(int)); err != nil {
+		return err
+	}
+	if _, err := tx.ExecContext(ctx, "update balance set amount = $1", amount+1); err != nil {
+		return err
+	}
+	_, err := tx.ExecContext(ctx, "insert into effect (consumer, event_id) values ($1, $2)", o.Consumer, msg.Metadata[event.IDKey])
+	return err
 }
 
 // kill is between the handler and the commit.
