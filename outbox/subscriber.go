@@ -389,22 +389,3 @@ func wrap(topic, id string, payload []byte, metadata map[string]string) (*messag
 	}
 	return message.NewMessage(uuid.NewString(), body), nil
 }
-
-// carry emits a message and waits for its Ack or Nack. sent is false if no receiver took the message.
-func (x *session) carry(out chan<- *message.Message, msg *message.Message) (sent, acked bool) {
-	select {
-	case out <- msg:
-	case <-x.closing:
-		return false, false
-	case <-x.keeper.lease.Done():
-		return false, false
-	}
-	select {
-	case <-msg.Acked():
-		return true, true
-	case <-msg.Nacked():
-		return true, false
-	case <-x.abandon:
-		return true, false
-	}
-}
