@@ -23,6 +23,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/cli"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/joinwait"
 	"github.com/millrace-go/millrace/internal/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -283,8 +284,9 @@ func exported(t *testing.T) (rows []string) {
 	subscribers, err := metrics.NewSubscriberCollector(metrics.SubscriberConfig{})
 	require.NoError(t, err)
 	subscribers.Lost("c", kafka.Lost{Topic: "orders", To: 1})
-	require.NoError(t, subscribers.Add("c", func(context.Context) ([]kafka.PartitionStats, error) {
-		return []kafka.PartitionStats{{Topic: "orders"}}, nil
+	require.NoError(t, subscribers.Add("c", func(ctx context.Context) ([]kafka.PartitionStats, error) {
+		joinwait.Report(ctx, joinwait.Wait{Topic: "orders"})
+		return []kafka.PartitionStats{{Topic: "orders", Reread: 1, Foreign: true}}, nil
 	}))
 	reconciled := metrics.NewLedgerCollector(func() ledger.ScheduleStats {
 		return ledger.ScheduleStats{Last: ledger.Report{
