@@ -46,8 +46,11 @@ func (t *sharedTx) abandon(taken []*member, cause error) error {
 		return cause
 	}
 	escaped := t.escaped || state == failure.Escaped
+	ordinary := !escaped && !t.unsafe && (t.culprit == nil || t.ctx.Err() != nil) // probably an ordinary failure, or an outage
+	stopped := func(m *member) bool { return errors.Is(m.ctx.Err(), context.Canceled) }
 	limit := postgres.SettleTimeout
-	if !escaped && !t.unsafe && (t.culprit == nil || t.ctx.Err() != nil) { // probably an ordinary failure, or an outage
+	// A database that is only slow gets its time: after an unseen commit, the events that have not run would be lost.
+	if ordinary && (t.silent || t.ctx.Err() != nil || state == failure.Lost && slices.ContainsFunc(taken, stopped)) {
 		limit = answerTimeout
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -62,7 +65,7 @@ func (t *sharedTx) abandon(taken []*member, cause error) error {
 				t.giveUp(m)
 			}
 		}
-	case err == nil || limit == answerTimeout:
+	case err == nil || ordinary:
 		return cause
 	}
 	if err != nil {

@@ -297,7 +297,9 @@ func (t *sharedTx) lostSavepoint(m *member, doing string, err error) error {
 func (t *sharedTx) judge(m *member, run *effectRun, err error, company failure.Company, state failure.TxState) {
 	f, err := t.observe(run, err)
 	f.Company, f.Tx = company, state
-	f.Excused = f.Excused || t.store.timedOutInSilence(run.ctx, err)
+	if !f.Excused && t.store.timedOutInSilence(run.ctx, err) {
+		f.Excused, t.silent = true, true
+	}
 	t.lostRace = t.lostRace || failure.LostRace(err)
 	switch verdict := failure.Judge(f); verdict {
 	case failure.Again:

@@ -23,6 +23,7 @@ type effectTx struct {
 	endTx    func()
 	lifetime *time.Timer // cancels the transaction; it runs from the first effect on
 	idle     bool        // after an effect, pgx reported that the session is in no transaction
+	silent   bool        // an effect ran out of time while the database did not answer
 }
 
 // begin waits for a slot and a connection. Call end in any case.

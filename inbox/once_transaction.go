@@ -31,7 +31,6 @@ type soleTx struct {
 	event *Event
 
 	intact bool // after the effect, the server confirmed that the session is still in this transaction
-	silent bool // the database did not answer, so nothing more is asked
 
 	// Only a parked event has these.
 	key   recordKey // to be released
@@ -227,7 +226,7 @@ func (t *soleTx) hasRow() bool {
 // another transaction or lost the connection. The next attempt would take the row for an ordinary duplicate. The verdict stays,
 // because another delivery may have written the row since the rollback.
 func (t *soleTx) reportUnseenCommit() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), answerTimeout)
+	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()
 	if done, err := t.done(ctx); err == nil && done { // an outage shows in the next attempt
 		t.store.logger.Error("A handler committed before it failed, unless another process has just handled the event",
