@@ -158,15 +158,19 @@ func (s *subscription) keep(ctx context.Context, last <-chan struct{}) {
 		select {
 		case saved := <-s.stored.saves:
 			idle = 0
-			doubted := s.saveSigned(ctx)
+			doubted, _ := s.saveSigned(ctx)
 			close(saved)
 			s.examine(ctx, doubted)
 		case <-tick.C:
 			if time.Since(failed) >= storeTimeout && !s.saveUnsigned(ctx) {
 				failed = time.Now()
 			}
-			if idle++; idle%idleCheck == 0 {
-				s.examine(ctx, s.saveSigned(ctx))
+			if idle++; idle%idleCheck == 0 && time.Since(failed) >= storeTimeout { // a database that is away is left in peace
+				doubted, answered := s.saveSigned(ctx)
+				if !answered {
+					failed = time.Now()
+				}
+				s.examine(ctx, doubted)
 			}
 			if ticks++; ticks%upgradeCheck == 0 && s.stored.table != nil {
 				s.examine(ctx, s.stored.unsigned())
@@ -237,10 +241,10 @@ func (s *subscription) saveUnsigned(ctx context.Context) bool {
 }
 
 // saveSigned returns the assigned partitions whose effects the database may have lost. It asks about unchanged ones too.
-func (s *subscription) saveSigned(ctx context.Context) map[string]progress {
+func (s *subscription) saveSigned(ctx context.Context) (inDoubt map[string]progress, answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	inDoubt := map[string]progress{}
+	inDoubt, answered = map[string]progress{}, true
 	signed := s.stored.byTopicID(func(p *storedOffset, next int64) bool { return p.database != "" && (!p.left || next > p.saved) })
 	for topicID, partitions := range signed {
 		var steps []offsets.Step
@@ -250,6 +254,7 @@ func (s *subscription) saveSigned(ctx context.Context) map[string]progress {
 		doubted, err := s.stored.table.Save(ctx, s.storedTopic(topicID), steps)
 		if err != nil {
 			s.logStoreError(err)
+			answered = false
 			continue
 		}
 		for _, number := range doubted {
@@ -263,7 +268,7 @@ func (s *subscription) saveSigned(ctx context.Context) map[string]progress {
 		}
 		s.stored.noteSaved(partitions)
 	}
-	return inDoubt
+	return inDoubt, answered
 }
 
 // doubt reports whether the member still reads the partition. If not, it gives up the progress that was not saved.
