@@ -99,15 +99,22 @@ func (s *subscription) beginAt(ctx context.Context, r recalled, commits map[int3
 				watermill.LogFields{"partition": b.Partition, "from": b.SkipFrom, "to": b.SkipTo})
 		}
 	}
+	var unsaved []int32
 	for number, p := range tracked {
-		if p.database != "" {
-			s.logDifference(r.state, number, commits[number])
+		if p.database != "" && s.logDifference(r.state, number, commits[number]) {
+			unsaved = append(unsaved, number)
 		}
+	}
+	if len(unsaved) > 0 {
+		slices.Sort(unsaved)
+		s.logger.Info("Reading again from the last stored offset; if the database has lost effects since then, "+repeats,
+			watermill.LogFields{"partitions": unsaved})
 	}
 	return tracked, nil
 }
 
-func (s *subscription) logDifference(state offsets.State, number int32, commit offsets.Commit) {
+// logDifference logs the errors of one partition. It reports whether the partition only goes back because its offset was not saved.
+func (s *subscription) logDifference(state offsets.State, number int32, commit offsets.Commit) (unsaved bool) {
 	reached, resumed := state.Reached(number, commit), state.Resume(number, commit)
 	if reached < resumed {
 		s.logger.Error("Records that the database may lack are not read again", errPurged, watermill.LogFields{"partition": number, "from": reached, "to": resumed})
@@ -121,8 +128,9 @@ func (s *subscription) logDifference(state offsets.State, number int32, commit o
 	case state.Restored(number, commit):
 		s.logger.Error("The database was restored or has failed over; reading again from its stored offset", errRestored, fields)
 	default:
-		s.logger.Info("Reading again from the last stored offset; if the database has lost effects since then, "+repeats, fields)
+		return true
 	}
+	return false
 }
 
 // seek asks poll to read a partition from another offset.
