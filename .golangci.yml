@@ -258,6 +258,7 @@ linters:
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/inbox
+            - github.com/millrace-go/millrace/internal/lease
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/offsets
             - github.com/millrace-go/millrace/internal/postgres
@@ -340,6 +341,7 @@ linters:
             - github.com/millrace-go/millrace/kafka
             - github.com/millrace-go/millrace/ledger
             - github.com/millrace-go/millrace/internal/coordinator
+            - github.com/millrace-go/millrace/internal/lease
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/offsets
             - github.com/millrace-go/millrace/internal/postgres
@@ -352,6 +354,7 @@ linters:
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/retention
+            - github.com/millrace-go/millrace/internal/lease
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/postgres
         router:
@@ -601,6 +604,11 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/loop/**", "!$test"]
           deny: *module
+        lease:
+          list-mode: lax
+          files: ["${config-path}/internal/lease/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/internal/postgres]
         postgres:
           list-mode: lax
           files: ["${config-path}/internal/postgres/**", "!$test"]

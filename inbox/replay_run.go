@@ -10,6 +10,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -41,9 +42,7 @@ type replayRun struct {
 	store  *Store
 	config ReplayerConfig
 	id     string
-
-	lease   time.Time // the lease's end by the database's clock, which also identifies the holder
-	claimed time.Time // when the lease was last requested, by this process's clock
+	lease  *lease.Row
 
 	by           By
 	perSecond    float64
@@ -79,7 +78,7 @@ func (r *replayRun) run(ctx context.Context) (state, reason string, err error) {
 			return running, "", ctx.Err()
 		case <-timer.C:
 		}
-		if err := r.renew(ctx); err != nil {
+		if err := r.lease.Keep(ctx); err != nil {
 			return running, "", err
 		}
 		if err := r.collect(ctx); err != nil {
@@ -114,20 +113,6 @@ func (r *replayRun) start(ctx context.Context) error {
 	for _, n := range released {
 		r.inFlight[n] = true
 	}
-	return err
-}
-
-// renew extends the lease once a third of it has passed.
-func (r *replayRun) renew(ctx context.Context) error {
-	now := time.Now()
-	if now.Sub(r.claimed) < r.config.Lease/3 {
-		return nil
-	}
-	err := postgres.QueryRow(ctx, r.store.db, r.store.query(replayRenewSQL), r.id, r.lease, r.config.Lease.Milliseconds()).Scan(&r.lease)
-	if errors.Is(err, sql.ErrNoRows) {
-		return ErrReplayHeld
-	}
-	r.claimed = now
 	return err
 }
 
@@ -172,7 +157,7 @@ func (r *replayRun) tooManyFailed() string {
 func (r *replayRun) releaseSome(ctx context.Context) error {
 	for len(r.inFlight) < r.config.MaxInFlight {
 		now := time.Now()
-		if now.Before(r.next) || now.Sub(r.claimed) > r.config.Lease/2 {
+		if now.Before(r.next) || r.lease.Age() > r.config.Lease/2 {
 			return nil
 		}
 		if len(r.inFlight) > 0 && now.Sub(r.collected) > 2*r.config.PollInterval {
@@ -234,7 +219,7 @@ func (r *replayRun) release(ctx context.Context, item replayItem) (bool, error) 
 		if !replayed {
 			return errNotSelected
 		}
-		n, err := postgres.Affected(tx.ExecContext(ctx, r.store.query(replayReleasedSQL), r.id, item.n, item.Consumer, item.EventID, item.deaths, r.lease))
+		n, err := postgres.Affected(tx.ExecContext(ctx, r.store.query(replayReleasedSQL), r.id, item.n, item.Consumer, item.EventID, item.deaths, r.lease.Until))
 		if err == nil && n == 0 {
 			err = errNotSelected
 		}
@@ -244,7 +229,7 @@ func (r *replayRun) release(ctx context.Context, item replayItem) (bool, error) 
 		return err == nil, err
 	}
 	var why string
-	err = postgres.QueryRow(ctx, r.store.db, r.store.query(replaySkipSQL), r.id, item.n, r.lease).Scan(&why)
+	err = postgres.QueryRow(ctx, r.store.db, r.store.query(replaySkipSQL), r.id, item.n, r.lease.Until).Scan(&why)
 	if errors.Is(err, sql.ErrNoRows) {
 		err = ErrReplayHeld
 	}

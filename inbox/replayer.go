@@ -11,6 +11,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/loop"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -175,8 +176,10 @@ func (r *Replayer) driveAndRead(ctx context.Context, id string) (ReplayJob, erro
 
 // drive takes the lease, drives the replay and gives the lease back.
 func (r *Replayer) drive(ctx context.Context, id string) error {
-	run := &replayRun{store: r.store, config: r.config, id: id, claimed: time.Now()}
-	err := postgres.QueryRow(ctx, r.store.db, r.store.query(replayClaimSQL), id, r.config.Lease.Milliseconds()).Scan(&run.lease)
+	run := &replayRun{store: r.store, config: r.config, id: id}
+	run.lease = lease.OnRow(r.store.db, r.store.query(replayRenewSQL), r.config.Lease, ErrReplayHeld)
+	run.lease.ID = id
+	err := postgres.QueryRow(ctx, r.store.db, r.store.query(replayClaimSQL), id, r.config.Lease.Milliseconds()).Scan(&run.lease.Until)
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return ErrReplayHeld
@@ -186,7 +189,7 @@ func (r *Replayer) drive(ctx context.Context, id string) error {
 	state, reason, err := run.run(ctx)
 	settling, cancel := postgres.Settling(ctx)
 	defer cancel()
-	n, endErr := postgres.Affected(postgres.Exec(settling, r.store.db, r.store.query(replayEndSQL), id, run.lease, state, reason))
+	n, endErr := postgres.Affected(postgres.Exec(settling, r.store.db, r.store.query(replayEndSQL), id, run.lease.Until, state, reason))
 	if endErr == nil && n == 0 && err == nil {
 		endErr = ErrReplayHeld
 	}

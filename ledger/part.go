@@ -128,7 +128,7 @@ func walk[P any](ctx context.Context, r *run, pass, name string, step func(ctx c
 		}
 	}
 	for !p.finished {
-		if err := r.renew(ctx); err != nil {
+		if err := r.lease.Keep(ctx); err != nil {
 			return err
 		}
 		found, err := step(ctx, place)
@@ -187,7 +187,7 @@ func (r *run) fenced(ctx context.Context, f func(tx *sql.Tx) error) error {
 	}
 	defer endTx()
 	limit := postgres.Milliseconds(postgres.SettleTimeout)
-	err = tx.QueryRowContext(ctx, r.query(fenceSQL), limit, r.id, r.lease, r.anchor).Scan(new(string))
+	err = tx.QueryRowContext(ctx, r.query(fenceSQL), limit, r.id, r.lease.Until, r.anchor).Scan(new(string))
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return ErrLost

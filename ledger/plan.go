@@ -185,7 +185,7 @@ func (r *run) storePlan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n, err := postgres.Affected(postgres.Exec(ctx, r.db, r.query(planStoreSQL), r.id, r.lease, string(p)))
+	n, err := postgres.Affected(postgres.Exec(ctx, r.db, r.query(planStoreSQL), r.id, r.lease.Until, string(p)))
 	if err == nil && n == 0 {
 		err = ErrLost
 	}

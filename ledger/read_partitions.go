@@ -49,7 +49,7 @@ func (r *run) readPartitions(
 	defer client.Close()
 	heard, looked := time.Now(), time.Now()
 	for len(open) > 0 {
-		if err := r.renew(ctx); err != nil {
+		if err := r.lease.Keep(ctx); err != nil {
 			return err
 		}
 		touched, err := r.poll(ctx, client, open, keep)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -25,13 +26,15 @@ type refillRun struct {
 	store   *inbox.Store
 	request RefillRequest
 	report  *RefillReport
-	room    int // events that may be added before the waiting ones are counted again
-	renewed time.Time
+	room    int          // events that may be added before the waiting ones are counted again
+	lease   *lease.Lease // the hold on the keys
 }
 
 // hold adds the first event of each key to the inbox, which blocks later records of that key.
 func (r *refillRun) hold(ctx context.Context, keys []*lostKey) error {
-	r.renewed = time.Now()
+	r.lease = lease.New(r.request.Hold, func(ctx context.Context) error {
+		return r.store.HoldRefilled(ctx, r.request.Consumer, r.request.Topic, r.request.Hold)
+	})
 	fields := watermill.LogFields{"consumer": r.request.Consumer, "topic": r.request.Topic, "events": r.report.Found, "keys": r.report.Keys}
 	r.logger.Info("Refill begins", fields)
 	held := int64(0)
@@ -44,7 +47,7 @@ func (r *refillRun) hold(ctx context.Context, keys []*lostKey) error {
 			if placed, err = r.put(ctx, k.events[:1]); err != nil {
 				return err
 			}
-			if err := r.renew(ctx); err != nil {
+			if err := r.lease.Keep(ctx); err != nil {
 				return err
 			}
 		}
@@ -67,7 +70,7 @@ func (r *refillRun) fill(ctx context.Context, keys []*lostKey) error {
 			if err != nil {
 				return err
 			}
-			if err := r.renew(ctx); err != nil {
+			if err := r.lease.Keep(ctx); err != nil {
 				return err
 			}
 			r.room -= placed
@@ -138,28 +141,11 @@ func (r *refillRun) wait(ctx context.Context) error {
 		if r.room = r.request.MaxWaiting - waiting; r.room > 0 {
 			break
 		}
-		if err := r.renew(ctx); err != nil {
+		if err := r.lease.Wait(ctx, refillPoll); err != nil {
 			return err
-		}
-		timer := time.NewTimer(refillPoll)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return ctx.Err()
-		case <-timer.C:
 		}
 	}
 	return ctx.Err()
-}
-
-// renew extends the hold on the keys once a third of it has passed.
-func (r *refillRun) renew(ctx context.Context) error {
-	now := time.Now()
-	if now.Sub(r.renewed) < r.request.Hold/3 {
-		return nil
-	}
-	r.renewed = now
-	return r.store.HoldRefilled(ctx, r.request.Consumer, r.request.Topic, r.request.Hold)
 }
 
 func (r *refillRun) tell(pass string, done, total int64) {

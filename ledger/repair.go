@@ -9,13 +9,13 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -233,7 +233,8 @@ func (l *Ledger) repair(ctx context.Context, publisher Publisher, request Repair
 		return report, err
 	}
 	report = RepairReport{RunID: plan.RunID, Found: plan.Found, Skipped: plan.Skipped, Events: []RepairEvent{}}
-	r := &repairRun{Ledger: l, publisher: publisher, perSecond: request.PerSecond, report: &report, claimed: time.Now()}
+	r := &repairRun{Ledger: l, publisher: publisher, perSecond: request.PerSecond, report: &report}
+	r.lease = lease.OnRow(l.db, l.query(repairRenewSQL), l.config.Lease, ErrRepairLost)
 	if err := l.beginRepair(ctx, request, r); err != nil || r.id == "" {
 		return report, err
 	}
@@ -242,7 +243,7 @@ func (l *Ledger) repair(ctx context.Context, publisher Publisher, request Repair
 	settling, cancel := context.WithTimeout(context.WithoutCancel(ctx), postgres.SettleTimeout)
 	defer cancel()
 	ended := err == nil || errors.Is(err, ErrRefused)
-	n, endErr := postgres.Affected(postgres.Exec(settling, l.db, l.query(repairEndSQL), r.id, r.lease, ended))
+	n, endErr := postgres.Affected(postgres.Exec(settling, l.db, l.query(repairEndSQL), r.id, r.lease.Until, ended))
 	if endErr == nil && n == 0 && ended {
 		endErr = ErrRepairLost
 	}
@@ -282,10 +283,10 @@ func (l *Ledger) beginRepair(ctx context.Context, request RepairRequest, r *repa
 		}
 	}
 	id := uuid.Must(uuid.NewV7()).String()
-	var lease sql.NullTime
+	var until sql.NullTime
 	var found, count int64
 	err = tx.QueryRowContext(ctx, l.query(repairPickSQL+repairBeginSQL), append(request.arguments(), request.limit(), id, request.By.Actor,
-		request.By.Reason, request.PerSecond, l.config.Lease.Milliseconds())...).Scan(&found, &count, &lease)
+		request.By.Reason, request.PerSecond, l.config.Lease.Milliseconds())...).Scan(&found, &count, &until)
 	switch {
 	case err != nil:
 		return err
@@ -296,8 +297,9 @@ func (l *Ledger) beginRepair(ctx context.Context, request RepairRequest, r *repa
 		return err
 	}
 	r.report.Waiting = count
-	if lease.Valid {
-		r.id, r.lease, r.total = id, lease.Time, count
+	if until.Valid {
+		r.id, r.total = id, count
+		r.lease.ID, r.lease.Until = id, until.Time
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"context"
-	"database/sql"
 	_ "embed"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
@@ -42,9 +42,8 @@ type repairRun struct {
 	total     int64
 	report    *RepairReport
 
-	lease   time.Time // the lease's end by the database's clock; it identifies the holder
-	claimed time.Time // the last renewal, by this process's clock
-	next    time.Time // when the next event may be sent
+	lease *lease.Row
+	next  time.Time // when the next event may be sent
 }
 
 func (r *repairRun) drive(ctx context.Context) error {
@@ -75,30 +74,9 @@ func (r *repairRun) drive(ctx context.Context) error {
 
 // wait keeps the lease until the next event may be sent.
 func (r *repairRun) wait(ctx context.Context) error {
-	for {
-		now := time.Now()
-		if now.Sub(r.claimed) >= r.config.Lease/3 {
-			err := postgres.QueryRow(ctx, r.db, r.query(repairRenewSQL), r.id, r.lease, r.config.Lease.Milliseconds()).Scan(&r.lease)
-			if errors.Is(err, sql.ErrNoRows) {
-				return ErrRepairLost
-			}
-			if err != nil {
-				return err
-			}
-			r.claimed = now
-		}
-		if !now.Before(r.next) {
-			r.next = now.Add(time.Duration(float64(time.Second) / r.perSecond))
-			return ctx.Err()
-		}
-		timer := time.NewTimer(min(r.next.Sub(now), r.config.Lease/3))
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return ctx.Err()
-		case <-timer.C:
-		}
-	}
+	err := r.lease.Wait(ctx, time.Until(r.next))
+	r.next = time.Now().Add(time.Duration(float64(time.Second) / r.perSecond))
+	return err
 }
 
 // resend sends one event and records the result.
@@ -177,7 +155,7 @@ func (r *repairRun) note(ctx context.Context, e RepairEvent) error {
 	if e.Result == ResendSent {
 		topic = e.Topic
 	}
-	n, err := postgres.Affected(postgres.Exec(ctx, r.db, r.query(repairResultSQL), r.id, r.lease, e.N, e.Result, e.Detail, topic, e.Partition, e.Offset))
+	n, err := postgres.Affected(postgres.Exec(ctx, r.db, r.query(repairResultSQL), r.id, r.lease.Until, e.N, e.Result, e.Detail, topic, e.Partition, e.Offset))
 	switch {
 	case err != nil:
 		return fmt.Errorf("record its result: %w", err)

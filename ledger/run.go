@@ -5,13 +5,13 @@ import (
 	"database/sql"
 	_ "embed"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -56,9 +56,7 @@ type run struct {
 	eventsSince *time.Time // older events are skipped, because their inbox rows may be deleted
 	anchor      string
 	plan        plan
-
-	lease   time.Time // the lease's end by the database's clock; it identifies the holder
-	claimed time.Time // the last renewal, by this process's clock
+	lease       *lease.Row
 }
 
 // begin returns a run under this process's lease: a new one, or one that was interrupted.
@@ -73,7 +71,7 @@ func (l *Ledger) begin(ctx context.Context) (*run, error) {
 	if err != nil {
 		return nil, err
 	}
-	claimed := time.Now()
+	held := lease.OnRow(l.db, l.query(renewSQL), l.config.Lease, ErrLost)
 	tx, endTx, err := postgres.Begin(ctx, l.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return nil, err
@@ -92,10 +90,11 @@ func (l *Ledger) begin(ctx context.Context) (*run, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &run{Ledger: l, id: id, claimed: claimed}
+	r := &run{Ledger: l, id: id, lease: held}
+	held.ID = id
 	var plan string
 	// Read the lease before the commit. Afterwards it could belong to a process that took the run over.
-	err = tx.QueryRowContext(ctx, l.query(runSQL), id).Scan(&r.watermark.Snapshot, &r.watermark.LSN, &r.anchor, &r.watermark.Time, &r.since, &r.eventsSince, &plan, &r.lease)
+	err = tx.QueryRowContext(ctx, l.query(runSQL), id).Scan(&r.watermark.Snapshot, &r.watermark.LSN, &r.anchor, &r.watermark.Time, &r.since, &r.eventsSince, &plan, &r.lease.Until)
 	if err == nil {
 		err = json.Unmarshal([]byte(plan), &r.plan)
 	}
@@ -236,7 +235,7 @@ func (r *run) caughtUp(ctx context.Context) error {
 		if there {
 			return nil
 		}
-		if err := r.renew(ctx); err != nil {
+		if err := r.lease.Keep(ctx); err != nil {
 			return err
 		}
 		select {
@@ -251,24 +250,9 @@ func (r *run) caughtUp(ctx context.Context) error {
 
 // survey runs a statement that may scan whole tables, and renews the lease meanwhile. The statement returns one JSON document.
 func (r *run) survey(ctx context.Context, into any, statement string, args ...any) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	read := make(chan error, 1)
-	go func() { read <- r.read(ctx, r.evidenceDB(), untimedSQL, into, statement, args...) }()
-	tick := time.NewTicker(r.config.Lease / 6) // renew does nothing before a third has passed
-	defer tick.Stop()
-	for {
-		select {
-		case err := <-read:
-			return err
-		case <-tick.C:
-			if err := r.renew(ctx); err != nil {
-				cancel()
-				<-read //nolint:errcheck // it was cancelled
-				return err
-			}
-		}
-	}
+	return r.lease.While(ctx, func(ctx context.Context) error {
+		return r.read(ctx, r.evidenceDB(), untimedSQL, into, statement, args...)
+	})
 }
 
 // evidence reads a page as one JSON document, from the replica if there is one.
@@ -314,24 +298,10 @@ func document(row interface{ Scan(...any) error }, into any) error {
 	return nil
 }
 
-// renew extends the lease once a third of it has passed.
-func (r *run) renew(ctx context.Context) error {
-	now := time.Now()
-	if now.Sub(r.claimed) < r.config.Lease/3 {
-		return nil
-	}
-	err := postgres.QueryRow(ctx, r.db, r.query(renewSQL), r.id, r.lease, r.config.Lease.Milliseconds()).Scan(&r.lease)
-	if errors.Is(err, sql.ErrNoRows) {
-		return ErrLost
-	}
-	r.claimed = now
-	return err
-}
-
 // release gives the lease back, so another Run can continue at once.
 func (r *run) release(ctx context.Context) error {
 	ctx, cancel := postgres.Settling(ctx)
 	defer cancel()
-	_, err := postgres.Exec(ctx, r.db, r.query(releaseSQL), r.id, r.lease)
+	_, err := postgres.Exec(ctx, r.db, r.query(releaseSQL), r.id, r.lease.Until)
 	return err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
 
+	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/loop"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -154,7 +155,7 @@ func (c *Cleaner) pass(ctx context.Context, kind passKind, work func(*pass, cont
 }
 
 func (c *Cleaner) passAlone(ctx context.Context, kind passKind, work func(*pass, context.Context) error) (Result, error) {
-	p := &pass{Cleaner: c, dry: kind.dry, asOf: kind.asOf, result: newResult(), renewed: time.Now()}
+	p := &pass{Cleaner: c, dry: kind.dry, asOf: kind.asOf, result: newResult(), lease: lease.New(c.config.Lease, c.renewal(c.db))}
 	if !kind.dry {
 		if err := c.acquire(ctx); err != nil {
 			return newResult(), fmt.Errorf("retention: %w", err)

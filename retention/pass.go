@@ -10,6 +10,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -42,14 +43,14 @@ func (s stopped) Error() string { return s.why }
 type pass struct {
 	*Cleaner
 
-	dry     bool
-	asOf    time.Time // zero = now
-	cuts    cuts
-	result  Result
-	renewed time.Time     // when the lease was last renewed, by this process's clock
-	looked  time.Time     // the last check of the pressure
-	pause   time.Duration // before the next statement, at least; none before the first
-	took    time.Duration // the last statement
+	dry    bool
+	asOf   time.Time // zero = now
+	cuts   cuts
+	result Result
+	lease  *lease.Lease
+	looked time.Time     // the last check of the pressure
+	pause  time.Duration // before the next statement, at least; none before the first
+	took   time.Duration // the last statement
 }
 
 // cuts are the times before which rows are old. A cut is nil if the rows are kept forever.
@@ -135,10 +136,8 @@ func (p *pass) step(ctx context.Context) error {
 	if p.dry {
 		return nil
 	}
-	if time.Since(p.renewed) > p.config.Lease/3 {
-		if err := p.renew(ctx, p.db); err != nil {
-			return err
-		}
+	if err := p.lease.Keep(ctx); err != nil {
+		return err
 	}
 	if time.Since(p.looked) < pressureInterval {
 		return nil
@@ -166,15 +165,15 @@ func (p *pass) timed(f func() error) error {
 	return err
 }
 
-func (p *pass) renew(ctx context.Context, db postgres.Executor) error {
-	now := time.Now()
-	var kept bool
-	err := postgres.QueryRow(ctx, db, p.query(renewSQL), p.id, p.config.Lease.Milliseconds()).Scan(&kept)
-	if errors.Is(err, sql.ErrNoRows) {
-		return ErrHeld
+// renewal returns the function that renews the cleaner's lease on db.
+func (c *Cleaner) renewal(db postgres.Executor) func(context.Context) error {
+	return func(ctx context.Context) error {
+		err := postgres.QueryRow(ctx, db, c.query(renewSQL), c.id, c.config.Lease.Milliseconds()).Scan(new(bool))
+		if errors.Is(err, sql.ErrNoRows) {
+			return ErrHeld
+		}
+		return err
 	}
-	p.renewed = now
-	return err
 }
 
 // page runs f as a batch or, in a dry run, without lease and locks.
@@ -214,7 +213,7 @@ func (p *pass) batchOnce(ctx context.Context, f func(tx *sql.Tx) error) error {
 	if err := postgres.OnlyRow(ctx, tx, controlLockSQL, p.config.Schema, "ledger_control"); err != nil {
 		return fmt.Errorf("lock: %w", err)
 	}
-	if err := p.renew(ctx, tx); err != nil {
+	if err := p.lease.Renew(ctx, p.renewal(tx)); err != nil {
 		return err
 	}
 	var running int64
