@@ -252,6 +252,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/guard
+            - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
@@ -299,6 +300,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/packed
+            - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/internal/repeats
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/hiding
@@ -379,6 +381,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/joinwait
+            - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox
@@ -501,6 +504,7 @@ linters:
               desc: errors and fmt.Errorf
           allow:
             - github.com/millrace-go/millrace/internal/joinwait
+            - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/internal/offsets
             - github.com/millrace-go/millrace/internal/unexplained
             - github.com/millrace-go/millrace/internal/packed
@@ -547,6 +551,11 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/followup/**", "!$test"]
           deny: *module
+        pause:
+          list-mode: lax
+          files: ["${config-path}/internal/pause/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/internal/attached, github.com/millrace-go/millrace/internal/postgres]
         packed:
           list-mode: lax
           files: ["${config-path}/internal/packed/**", "!$test"]

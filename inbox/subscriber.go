@@ -69,7 +69,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		return nil, fmt.Errorf("inbox: %w", ErrClosed)
 	}
 	sub := &subscription{
-		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), pauses: pauses{},
+		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), delays: delays{},
 		answers: make(chan answer), interval: s.config.PollInterval,
 	}
 	s.running.Go(func() {

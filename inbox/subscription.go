@@ -6,17 +6,15 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/logkeys"
+	"github.com/millrace-go/millrace/internal/pause"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -45,7 +43,8 @@ type subscription struct {
 	topic    string
 	messages chan *message.Message
 	answers  chan answer // one for each claimed event
-	pauses   pauses
+	delays   delays
+	paused   bool // as last logged
 	failing  bool
 	interval time.Duration // the time between two queries; it grows while they fail
 }
@@ -99,6 +98,7 @@ func (s *subscription) run(ctx context.Context) {
 			return
 		case <-poll.C:
 			look = s.failing || !shared.idle(ctx, s.store, own, s.interval)
+			s.logPause()
 			poll.Reset(s.untilPoll(shared))
 		case <-sweep.C:
 			s.sweep(ctx)
@@ -108,6 +108,18 @@ func (s *subscription) run(ctx context.Context) {
 			s.settle(ctx, a)
 			look = a.acked // the key's next event may be due, or an event that exceeded Parallelism
 		}
+	}
+}
+
+// logPause logs when an operator has paused or resumed the consumer.
+func (s *subscription) logPause() {
+	was := s.paused
+	s.paused = pause.Of(s.store.db, s.store.schema).Has(s.config.Consumer)
+	switch {
+	case s.paused && !was:
+		s.logger.Info("Consumer is paused; its events wait", watermill.LogFields{"topic": s.topic})
+	case was && !s.paused:
+		s.logger.Info("Consumer is resumed", watermill.LogFields{"topic": s.topic})
 	}
 }
 
@@ -161,12 +173,12 @@ func (c claimed) answered(until <-chan struct{}) (answer, bool) {
 // settle ends the claim of a nacked message. During a shutdown it sets no pause, so another replica can take the event at once.
 func (s *subscription) settle(ctx context.Context, a answer) {
 	if !a.nacked {
-		delete(s.pauses, a.id)
+		delete(s.delays, a.id)
 		return
 	}
 	var length time.Duration
 	if ctx.Err() == nil {
-		length = s.pauses.extend(a.id, s.config.PollInterval, time.Now())
+		length = s.delays.extend(a.id, s.config.PollInterval, time.Now())
 	}
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
@@ -267,122 +279,27 @@ func (s *subscription) scan(ctx context.Context, rows *postgres.Rows) (claimed, 
 	return claimed{id: mark.EventID, claim: mark.Claim, msg: msg}, nil
 }
 
-// maxPause is the longest pause of an event that is nacked again and again.
-const maxPause = time.Minute
+// maxDelay is the longest delay of an event that is nacked again and again.
+const maxDelay = time.Minute
 
-// pause is the latest delay of a nacked event.
-type pause struct {
+// nackDelay is the latest wait of a nacked event.
+type nackDelay struct {
 	length time.Duration
 	until  time.Time
 }
 
-// pauses has the pause of each nacked event by id. Replicas do not share it.
-type pauses map[string]pause
+// delays has the delay of each nacked event by id. Replicas do not share it.
+type delays map[string]nackDelay
 
-// extend doubles an event's pause and returns it. It forgets events whose pause ended long ago, because another replica has
+// extend doubles an event's delay and returns it. It forgets events whose delay ended long ago, because another replica has
 // handled them.
-func (p pauses) extend(id string, first time.Duration, now time.Time) time.Duration {
-	length := min(max(2*p[id].length, first), maxPause)
-	p[id] = pause{length: length, until: now.Add(length)}
-	for id, paused := range p {
-		if now.Sub(paused.until) > 2*maxPause {
+func (p delays) extend(id string, first time.Duration, now time.Time) time.Duration {
+	length := min(max(2*p[id].length, first), maxDelay)
+	p[id] = nackDelay{length: length, until: now.Add(length)}
+	for id, delayed := range p {
+		if now.Sub(delayed.until) > 2*maxDelay {
 			delete(p, id)
 		}
 	}
 	return length
-}
-
-//go:embed sql/idle.sql
-var idleSQL string
-
-// lookout lets the idle subscriptions of one pool and schema share a query. They poll at the same moments, and the first asks for all.
-// Its answer is only a hint: in doubt, a subscription runs its own claim.
-type lookout struct {
-	epoch time.Time
-
-	mu      sync.Mutex
-	sources []source
-	latest  *look
-}
-
-// source names the events of a subscription.
-type source struct{ consumer, topic string }
-
-// look is one query of a lookout.
-type look struct {
-	began time.Time
-	done  chan struct{}
-	idle  []source // set before done is closed
-}
-
-// watch adds a source to the schema's lookout, until forget is called.
-func (p *pool) watch(schema string, s source) *lookout {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	l := p.lookouts[schema]
-	if l == nil {
-		l = &lookout{epoch: time.Now()}
-		p.lookouts[schema] = l
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.sources = append(l.sources, s)
-	return l
-}
-
-func (l *lookout) forget(s source) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	i := slices.Index(l.sources, s)
-	l.sources = slices.Delete(l.sources, i, i+1)
-}
-
-// lastPoll returns the latest moment at which subscriptions with this interval poll.
-func (l *lookout) lastPoll(interval time.Duration) time.Time {
-	return l.epoch.Add(time.Since(l.epoch).Truncate(interval))
-}
-
-// idle reports whether a query since the last poll found no due event of the source.
-func (l *lookout) idle(ctx context.Context, store *Store, s source, interval time.Duration) bool {
-	current, sources := l.join(interval)
-	if current == nil {
-		return false
-	}
-	if sources != nil {
-		// After an error no source is idle, so each subscription meets and reports the error in its own claim.
-		current.idle, _ = store.idle(ctx, sources)
-		close(current.done)
-	}
-	select {
-	case <-current.done:
-		return slices.Contains(current.idle, s)
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// join returns the shared query for this poll, or nil if there is only one source. If the caller has to run the query, join also
-// returns the sources.
-func (l *lookout) join(interval time.Duration) (*look, []source) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	switch {
-	case len(l.sources) == 1:
-		return nil, nil
-	case l.latest != nil && !l.latest.began.Before(l.lastPoll(interval)):
-		return l.latest, nil
-	}
-	l.latest = &look{began: time.Now(), done: make(chan struct{})}
-	return l.latest, slices.Clone(l.sources)
-}
-
-func (s *Store) idle(ctx context.Context, sources []source) ([]source, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
-	defer cancel()
-	var consumers, topics []string
-	for _, one := range sources {
-		consumers, topics = append(consumers, one.consumer), append(topics, one.topic)
-	}
-	return postgres.Collect(ctx, s.db, func(one *source) []any { return []any{&one.consumer, &one.topic} },
-		s.query(idleSQL), pq.Array(consumers), pq.Array(topics))
 }

@@ -30,7 +30,8 @@ const maxUnblocked = 3
 // row is written. If another delivery has dealt with the event meanwhile, the message is only acknowledged.
 //
 // With DB, run an inbox.Subscriber for each consumer. It emits parked and replayed events. Even without Park, a replay blocks its
-// record key, and DeadLetter stores later messages of that key unchanged behind it.
+// record key, and DeadLetter stores later messages of that key unchanged behind it. With DB, deliveries also wait here while
+// their consumer is paused: see inbox.Store.Pause.
 //
 // # The record
 //
@@ -146,7 +147,7 @@ func (d DeadLetter) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		return misconfigured("DeadLetter", err)
 	}
 	handle := newCrashGuard(d, store).middleware(func(msg *message.Message) ([]*message.Message, error) { return d.handle(store, h, msg) })
-	return exceptCarriers(h, func(msg *message.Message) ([]*message.Message, error) {
+	return exceptCarriers(h, d.unlessPaused(func(msg *message.Message) ([]*message.Message, error) {
 		produced, err := handle(msg)
 		if err != nil && stock.DropsNextAttempt(msg.Context(), true) {
 			d.Logger.Error("The event is tried again in place", fmt.Errorf("%w: %s", stock.Deduplicator.Misplaced(), describe(err)), nil)
@@ -156,7 +157,7 @@ func (d DeadLetter) Middleware(h message.HandlerFunc) message.HandlerFunc {
 			logRepeats(d.Logger, d.DB, d.Consumer, msg, err)
 		}
 		return produced, loggable(err)
-	})
+	}))
 }
 
 func (d DeadLetter) handle(store *inbox.Store, h message.HandlerFunc, msg *message.Message) ([]*message.Message, error) {

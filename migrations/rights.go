@@ -72,6 +72,7 @@ var (
 		"outbox_control", "outbox_lane", "outbox_parked", "outbox_pause", "outbox_receipt", "outbox_receipt_batch", "outbox_relay",
 		"outbox_shard", "outbox_status", "outbox_topic", "replay", "replay_event", "retention_consumer", "retention_control", "schema_version",
 		"incarnation", "publish_number", "publish_run", "outbox_discard", "inbox_identity", "inbox_purged", "inbox_skip",
+		"inbox_pause", "job_halt", "ledger_refill",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "outbox_parked_entry_seq",
@@ -120,6 +121,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_position_seq", "SELECT"), // it compares it with the positions when it starts
 		on("audit", "INSERT", auditEntry),   // what it skips because of a policy
 		on("inbox", "SELECT", inboxFacts),   // for the metrics of consumers and replays
+		on("inbox_pause", "SELECT"),
 		on("replay", "SELECT", "id state"),
 		on("replay_event", "SELECT", "replay_id result"),
 		on("clock()", "EXECUTE"), on("anchor()", "EXECUTE"),
@@ -135,6 +137,7 @@ var rights = map[Purpose][]Right{
 		on("inbox_identity", "SELECT"), on("inbox_purged", "SELECT"), on("anchor()", "EXECUTE"),
 		on("inbox_skip", "INSERT", "consumer topic topic_id kafka_partition from_offset to_offset reason"),
 		on("inbox_sequence", "USAGE"),
+		on("inbox_pause", "SELECT"),
 		on("inbox_suspect", "SELECT DELETE"), on("inbox_suspect", "INSERT", "consumer event_id crashes process"),
 		on("inbox_suspect", "UPDATE", "crashes process noted_at"),
 		on("external_effect", "SELECT"), on("external_effect", "INSERT", "consumer event_id step idempotency_key state"),
@@ -169,6 +172,8 @@ var rights = map[Purpose][]Right{
 		on("replay", "UPDATE", "state max_error_ratio stop_reason lease_until updated_at"),
 		on("replay_event", "SELECT"), on("replay_event", "INSERT", "replay_id n consumer event_id deaths result detail at"),
 		on("replay_event", "UPDATE", "result detail at"),
+		on("inbox_pause", "SELECT DELETE"), on("inbox_pause", "INSERT", "consumer actor reason"),
+		on("job_halt", "SELECT INSERT UPDATE"), on("ledger_refill", "SELECT INSERT"), on("ledger_refill", "UPDATE", "done ended lease_until"),
 		on("ledger_run", "SELECT"), on("ledger_part", "SELECT"), on("ledger_finding", "SELECT"), on("ledger_repair", "SELECT"),
 		on("ledger_resend", "SELECT"), on("outbox_cleaned", "SELECT"),
 		on("ledger_explanation", "SELECT DELETE"), on("ledger_explanation", "INSERT", "kind subject event_id reason actor"),
@@ -207,6 +212,7 @@ var rights = map[Purpose][]Right{
 		on("ledger_run", "SELECT INSERT UPDATE"), on("ledger_part", "SELECT INSERT UPDATE"),
 		on("ledger_seen", "SELECT INSERT UPDATE DELETE"), on("ledger_finding", "SELECT INSERT UPDATE DELETE"),
 		on("ledger_explanation", "SELECT"),
+		on("inbox_pause", "SELECT"), on("job_halt", "SELECT INSERT UPDATE"), // an interrupt stops its repair
 		on("ledger_repair", "SELECT INSERT UPDATE"), on("ledger_resend", "SELECT INSERT UPDATE"),
 		on("outbox_cleaned", "SELECT"), on("outbox_cleaned", "UPDATE", "judged_below judged_ever xid"), on("inbox_topic", "SELECT"),
 		on("audit", "SELECT"), on("audit", "INSERT", auditEntry),

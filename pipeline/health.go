@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/joinwait"
+	"github.com/millrace-go/millrace/internal/pause"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -27,7 +28,8 @@ const (
 //   - PostgreSQL does not answer, or Millrace's tables were emptied.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A send of the relay has had no answer for 15 s.
-//   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s.
+//   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s. A paused consumer
+//     is healthy.
 //   - A consumer has waited 15 s to join its group. A member without partitions and a wait for a missing topic are healthy.
 //   - A consumer has been reading lost events again for 15 s, or has stood for 15 s at an offset that another database committed.
 //
@@ -52,6 +54,9 @@ func (p *Pipeline) Health(ctx context.Context) error {
 					waiting = fmt.Errorf("it has waited %s to join its group: %w", w.Lasted.Round(time.Second), w.Cause)
 				}
 			}))
+			if pause.Of(p.db, p.config.Schema).Has(name) {
+				stats = nil // its partitions stand on purpose
+			}
 			if err == nil {
 				err = p.standstills.check(name, stats, time.Now())
 			}

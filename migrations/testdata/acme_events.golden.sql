@@ -969,4 +969,39 @@ create table "acme_events".outbox_discard (
 );
 
 insert into "acme_events".schema_version (version_id, is_applied) values (19, true);
-comment on table "acme_events".schema_version is 'version 19';
+
+-- What lets an operator pause a consumer, and stop or cancel a long job. This migration locks no existing table.
+
+create table "acme_events".inbox_pause (
+  consumer text collate "C" primary key check (octet_length(consumer) between 1 and 100),
+  actor    text not null,
+  reason   text not null,
+  since    timestamptz not null default "acme_events".clock()
+);
+
+-- One row for each refill or rebuild. The progress that matters is in the inbox.
+create table "acme_events".ledger_refill (
+  id          uuid primary key,
+  consumer    text collate "C" not null,
+  topic       text collate "C" not null,
+  request     jsonb not null, -- what another process needs to find the same events
+  actor       text not null,
+  reason      text not null,
+  total       bigint not null,
+  done        bigint not null default 0,
+  ended       boolean not null default false,
+  lease_until timestamptz,    -- of the process that drives it
+  created_at  timestamptz not null default "acme_events".clock()
+);
+
+-- An operator's latest order to halt a replay, a repair or a refill.
+create table "acme_events".job_halt (
+  job_id uuid primary key,
+  cancel boolean not null, -- false = the job may be continued
+  actor  text not null,
+  reason text not null,
+  at     timestamptz not null default "acme_events".clock()
+);
+
+insert into "acme_events".schema_version (version_id, is_applied) values (20, true);
+comment on table "acme_events".schema_version is 'version 20';
