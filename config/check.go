@@ -156,27 +156,6 @@ func listenAddress(value any) string {
 	return ""
 }
 
-// consolePassword asks for a long password, because the console does not limit attempts.
-func consolePassword(value any) string {
-	if n := len(value.(string)); n > 0 && n < 12 {
-		return "use at least 12 random characters"
-	}
-	return ""
-}
-
-// problems checks the console's settings against each other.
-func (c Console) problems() []Problem {
-	switch {
-	case c.Password == "" && c.ViewerPassword == "" && !typed.Loopback(c.Listen):
-		return []Problem{{Key: "console.listen", Remedy: "other machines can reach this address: set MILLRACE_CONSOLE_PASSWORD, or use 127.0.0.1"}}
-	case c.Password != "" && c.Password == c.ViewerPassword:
-		return []Problem{{Key: "console.viewer_password", Remedy: "use another password than console.password, or viewers are operators"}}
-	case c.HidePayloads && c.ViewerPassword == "":
-		return []Problem{{Key: "console.hide_payloads", Remedy: "it applies to viewers only: set MILLRACE_CONSOLE_VIEWER_PASSWORD"}}
-	}
-	return nil
-}
-
 func readable(value any) string {
 	name := value.(string)
 	if name == "" {

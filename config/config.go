@@ -136,6 +136,14 @@ type Console struct {
 	Password       string // of operators
 	ViewerPassword string
 	HidePayloads   bool // from viewers
+
+	Environment     string // the name on every page; "" = the database's name
+	ReadOnly        bool   // every user is a viewer, so no password is needed
+	RefuseForwarded bool   // without a password, refuse requests that have a proxy's headers
+
+	// UserHeader is the header in which a proxy names the user. Only TrustedProxies may then connect.
+	UserHeader     string
+	TrustedProxies []string // addresses or networks
 }
 
 // Log sets the level and the format of the log on stderr.

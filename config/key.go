@@ -103,6 +103,11 @@ var keys = []key{
 	{name: "console.password", initial: "", secret: true, target: func(c *Config) any { return &c.Console.Password }, check: consolePassword},
 	{name: "console.viewer_password", initial: "", secret: true, target: func(c *Config) any { return &c.Console.ViewerPassword }, check: consolePassword},
 	{name: "console.hide_payloads", initial: false, target: func(c *Config) any { return &c.Console.HidePayloads }},
+	{name: "console.environment", initial: "", target: func(c *Config) any { return &c.Console.Environment }},
+	{name: "console.read_only", initial: false, target: func(c *Config) any { return &c.Console.ReadOnly }},
+	{name: "console.refuse_forwarded", initial: false, target: func(c *Config) any { return &c.Console.RefuseForwarded }},
+	{name: "console.user_header", initial: "", target: func(c *Config) any { return &c.Console.UserHeader }, check: headerName},
+	{name: "console.trusted_proxies", initial: []string(nil), target: func(c *Config) any { return &c.Console.TrustedProxies }, check: networks},
 
 	{name: "log.level", initial: "info", target: func(c *Config) any { return &c.Log.Level }, word: true, check: oneOf("error", "warn", "info", "debug", "trace")},
 	{name: "log.format", initial: "text", target: func(c *Config) any { return &c.Log.Format }, word: true, check: oneOf("text", "json")},

@@ -123,6 +123,7 @@ func (c *console) newRoutes() map[string]route {
 // page is one request and its answer. The templates get it as their data.
 type page struct {
 	Name, Title string
+	Environment string
 	User        User
 	Operator    bool
 	Contents    bool // the user may see payloads, headers and keys
@@ -195,7 +196,7 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	p := &page{
 		Name: name, Title: to.title, User: user, Operator: user.may(Operator), Contents: user.may(Operator) || !c.config.HidePayloads,
-		Live: to.live, Query: r.URL.Query(), ReadAt: time.Now(), status: http.StatusOK,
+		Live: to.live, Query: r.URL.Query(), ReadAt: time.Now(), status: http.StatusOK, Environment: c.config.Environment,
 	}
 	err := c.admit(w, r, to, p)
 	if err == nil && to.fill == nil {

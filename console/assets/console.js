@@ -3,7 +3,7 @@
 const main = document.querySelector("main");
 const stale = document.querySelector("#stale");
 const all = (selector) => [...main.querySelectorAll(selector)];
-let paused = false, edited = false, updating = false, confirmed = false;
+let paused = false, updating = false, confirmed = false;
 
 function enhance() {
   const now = new Date();
@@ -17,21 +17,40 @@ function enhance() {
   for (const button of all(navigator.clipboard ? "#pause, .copy" : "#pause")) button.hidden = false;
 }
 
-// An update must not take away what the reader is typing, selecting or pressing.
-function busy() {
-  return paused || edited || document.hidden || !getSelection().isCollapsed || main.querySelector(":is(input, select, pre):focus, :active");
+// An update must not take away what the reader is typing or selecting. Filters and ticks survive it, so they stop nothing.
+function held() {
+  const selecting = !getSelection().isCollapsed && !document.activeElement.closest(".filters");
+  return paused || selecting || !!main.querySelector(":is(input:not([type=checkbox]), select, textarea, pre):focus:not(.filters *)");
+}
+
+const busy = () => held() || document.hidden || main.querySelector(":active:not(.filters, .filters *)");
+
+function showHold() {
+  const button = main.querySelector("#pause"), text = held() ? "Resume updates" : "Pause updates";
+  if (button && button.textContent !== text) button.textContent = text;
 }
 
 function replace(fresh) {
-  const identity = (element) => element.getAttribute("href") ?? element.dataset.key ?? element.textContent;
-  const controls = (name) => all("a, button, summary").filter((element) => identity(element) === name);
+  const identity = (element) => element.getAttribute("href") ?? element.dataset.key ?? (element.name ? element.name + "=" + element.value : element.textContent);
+  const controls = (name) => all("a, button, summary, [type=checkbox]").filter((element) => identity(element) === name);
   const focused = identity(document.activeElement);
   const place = controls(focused).indexOf(document.activeElement);
   const open = all("details[open]").map(identity);
+  const ticked = all("[type=checkbox]:checked").map(identity);
   const scrolled = all("pre").map((pre) => pre.scrollTop);
-  main.replaceChildren(...fresh.childNodes);
+  // Filters in use stay in the document. Moving them would close an open list and lose the caret.
+  const filters = main.querySelector(":scope > .filters:is([data-edited], :focus-within)"), nodes = [...fresh.childNodes];
+  const at = nodes.indexOf(fresh.querySelector(":scope > .filters"));
+  if (filters && at >= 0) {
+    for (const node of [...main.childNodes]) if (node !== filters) node.remove();
+    filters.before(...nodes.slice(0, at));
+    filters.after(...nodes.slice(at + 1));
+  } else {
+    main.replaceChildren(...nodes);
+  }
   enhance();
   for (const details of all("details")) details.open = open.includes(identity(details));
+  for (const box of all("[type=checkbox]")) box.checked = ticked.includes(identity(box));
   all("pre").forEach((pre, n) => (pre.scrollTop = scrolled[n] ?? 0));
   controls(focused)[place]?.focus({ preventScroll: true });
 }
@@ -54,11 +73,21 @@ async function update() {
   }
 }
 
-main.addEventListener("input", () => (edited = true));
+main.addEventListener("input", ({ target }) => {
+  const filters = target.closest(".filters");
+  if (filters) filters.dataset.edited = "";
+  else if (target.type !== "checkbox") paused = true;
+  showHold();
+});
+for (const type of ["selectionchange", "focusin", "focusout"]) document.addEventListener(type, showHold);
+// Pressing the button must not move the focus, or the button would change its meaning before the click.
+main.addEventListener("mousedown", (event) => { if (event.target.id === "pause") event.preventDefault(); });
 main.addEventListener("click", ({ target }) => {
   if (target.id === "pause") {
-    paused = !paused;
-    target.textContent = paused ? "Resume updates" : "Pause updates";
+    paused = !held();
+    getSelection().removeAllRanges();
+    target.focus();
+    showHold();
   } else if (target.matches(".copy")) {
     navigator.clipboard.writeText(target.previousElementSibling.textContent)
       .then(() => (target.textContent = "Copied"), () => (target.textContent = "Not copied"));
@@ -78,6 +107,7 @@ document.addEventListener("keydown", (event) => {
 });
 
 enhance();
+document.querySelector("#zone").textContent = "Times in " + Intl.DateTimeFormat().resolvedOptions().timeZone;
 if ("live" in main.dataset) {
   const address = new URL(location.href);
   if (address.searchParams.has("done")) {

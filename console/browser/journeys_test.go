@@ -77,6 +77,7 @@ func TestAPausedTopicPilesUpAndIsLetGo(t *testing.T) {
 	require.NoError(t, proto.EmulationSetTimezoneOverride{TimezoneID: "Asia/Kolkata"}.Call(s.page))
 	s.open("/operator/outbox")
 	s.see("time[title*='5:30'], time[title*=IST]", "")
+	s.see("#zone", "Times in Asia.(Kolkata|Calcutta)")
 	for n := range 7 {
 		s.place(strconv.Itoa(n+2), "EUR")
 	}
@@ -86,4 +87,22 @@ func TestAPausedTopicPilesUpAndIsLetGo(t *testing.T) {
 	s.confirm("maintenance is over")
 	s.await(8, "invoice")
 	s.see("#pending", "^0")
+}
+
+func TestUpdatesContinueUnderAFilterAndSayWhenTheyWait(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.open("/operator/failures")
+	s.see(".environment", "^staging$")
+	s.fill("owner", "bo")
+	s.place("1", "Euro")
+	s.see("main", "unknown currency")
+	s.see("#pause", "Pause updates")
+	s.page.MustInsertText("b")
+	require.Equal(t, "bob", s.page.MustEval("() => document.querySelector('[name=owner]').value").Str(), "the text and the caret have stayed")
+
+	s.page.MustEval("() => { document.activeElement.blur(); getSelection().selectAllChildren(document.querySelector('h1')) }")
+	s.see("#pause", "Resume updates")
+	s.page.MustElement("#pause").MustClick()
+	s.see("#pause", "Pause updates")
 }

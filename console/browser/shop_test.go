@@ -73,7 +73,7 @@ func openShop(t *testing.T, brokers []string, topic, billing string, others ...s
 	for _, role := range []console.Role{console.Operator, console.Viewer} {
 		handler, err := console.New(s.db, console.Config{
 			Authorize:  func(*http.Request) console.User { return console.User{Name: "ann", Role: role} },
-			Connection: kafka.Connection{Brokers: brokers},
+			Connection: kafka.Connection{Brokers: brokers}, Environment: "staging",
 		})
 		require.NoError(t, err)
 		mux.Handle("/"+string(role)+"/", http.StripPrefix("/"+string(role), handler))

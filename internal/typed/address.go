@@ -3,6 +3,7 @@ package typed
 import (
 	"errors"
 	"net"
+	"net/netip"
 	"net/url"
 	"regexp"
 	"strings"
@@ -50,6 +51,14 @@ func DatabaseURL(text string) (*url.URL, error) {
 		return nil, errPassword
 	}
 	return nil, errAddress
+}
+
+// Network reads an IP address, or a network such as 10.0.0.0/8.
+func Network(text string) (netip.Prefix, error) {
+	if address, err := netip.ParseAddr(text); err == nil {
+		return address.Unmap().Prefix(address.Unmap().BitLen())
+	}
+	return netip.ParsePrefix(text)
 }
 
 // Loopback reports whether a host, with or without a port, names this machine without a DNS lookup.

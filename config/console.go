@@ -1,0 +1,53 @@
+package config
+
+import (
+	"fmt"
+	"regexp"
+
+	"github.com/millrace-go/millrace/internal/typed"
+)
+
+// consolePassword asks for a long password, because the console slows guessing and locks nobody out.
+func consolePassword(value any) string {
+	if n := len(value.(string)); n > 0 && n < 12 {
+		return "use at least 12 random characters"
+	}
+	return ""
+}
+
+var headerPattern = regexp.MustCompile(`^[A-Za-z0-9_-]*$`)
+
+func headerName(value any) string {
+	if !headerPattern.MatchString(value.(string)) {
+		return "use the name of a header, such as X-Forwarded-User"
+	}
+	return ""
+}
+
+func networks(value any) string {
+	for _, text := range value.([]string) {
+		if _, err := typed.Network(text); err != nil {
+			return fmt.Sprintf("%q must be an IP address or a network, such as 127.0.0.1 or 10.0.0.0/8", text)
+		}
+	}
+	return ""
+}
+
+// problems checks the console's settings against each other.
+func (c Console) problems() []Problem {
+	switch {
+	case c.Password == "" && c.ViewerPassword == "" && c.UserHeader == "" && !c.ReadOnly && !typed.Loopback(c.Listen):
+		return []Problem{{Key: "console.listen", Remedy: "other machines can reach this address: set MILLRACE_CONSOLE_PASSWORD, or use 127.0.0.1"}}
+	case c.Password != "" && c.Password == c.ViewerPassword:
+		return []Problem{{Key: "console.viewer_password", Remedy: "use another password than console.password, or viewers are operators"}}
+	case c.HidePayloads && c.ViewerPassword == "" && !c.ReadOnly:
+		return []Problem{{Key: "console.hide_payloads", Remedy: "it applies to viewers only: set MILLRACE_CONSOLE_VIEWER_PASSWORD"}}
+	case c.UserHeader != "" && len(c.TrustedProxies) == 0:
+		return []Problem{{Key: "console.user_header", Remedy: "any client can send a header: set console.trusted_proxies to the proxy's address"}}
+	case c.UserHeader == "" && len(c.TrustedProxies) > 0:
+		return []Problem{{Key: "console.trusted_proxies", Remedy: "they are trusted only to name the user: set console.user_header"}}
+	case c.UserHeader != "" && c.RefuseForwarded:
+		return []Problem{{Key: "console.refuse_forwarded", Remedy: "console.user_header needs a proxy: remove one of the two"}}
+	}
+	return nil
+}
