@@ -66,7 +66,7 @@ func asPGX(c carried.Tx) (pgx.Tx, error) {
 	case c.Conn == nil:
 		return nil, fmt.Errorf("%w: give the consumer a *sql.DB from pgxtx.OpenDB, or begin with pgxtx.Run", ErrNotPGX)
 	}
-	t := &handlerTx{inbox: c}
+	t := &handlerTx{Tx: closedTx, inbox: c}
 	if err := t.use(func(conn *pgx.Conn) error { t.conn = conn; return nil }); err != nil {
 		return nil, err
 	}
@@ -75,6 +75,8 @@ func asPGX(c carried.Tx) (pgx.Tx, error) {
 
 // handlerTx is the inbox's transaction, or a savepoint in it, as a pgx.Tx.
 type handlerTx struct {
+	pgx.Tx // closedTx, for methods that a later pgx adds
+
 	inbox carried.Tx
 	conn  *pgx.Conn
 
@@ -83,6 +85,13 @@ type handlerTx struct {
 	savepoint string
 	ended     bool
 }
+
+// closedTx answers with pgx.ErrTxClosed. A method that handlerTx does not know therefore fails, and never passes by the guard of use.
+var closedTx = func() pgx.Tx {
+	var begin pgx.Batch
+	begin.BeginTx(pgx.TxOptions{})
+	return pgx.FailedBatchResults(&begin, pgx.ErrTxClosed).Tx()
+}()
 
 // use calls do while the transaction is open and nothing else uses the connection. database/sql rolls back from another goroutine
 // when the inbox's time limit ends, and a statement after that would commit by itself.
@@ -122,7 +131,7 @@ func (t *handlerTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	if _, err := t.Exec(ctx, "savepoint "+name); err != nil {
 		return nil, err
 	}
-	return &handlerTx{inbox: t.inbox, conn: t.conn, parent: t, savepoint: name}, nil
+	return &handlerTx{Tx: closedTx, inbox: t.inbox, conn: t.conn, parent: t, savepoint: name}, nil
 }
 
 func (t *handlerTx) Commit(ctx context.Context) error {
@@ -178,7 +187,7 @@ func (t *handlerTx) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchRe
 	if err != nil {
 		return pgx.FailedBatchResults(batch, err)
 	}
-	return batchResults{t, sent}
+	return batchResults{sent, t}
 }
 
 // LargeObjects sets a field that pgx does not export, because pgx has no constructor for this struct.

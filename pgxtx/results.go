@@ -70,36 +70,35 @@ func (r *rows) Values() (values []any, err error) {
 
 // row is a pgx.Row that reads within handlerTx.use.
 type row struct {
-	tx   *handlerTx
-	open pgx.Row
-	err  error
+	pgx.Row
+	tx  *handlerTx
+	err error
 }
 
 func (t *handlerTx) guardRow(query func() pgx.Row) pgx.Row {
 	open, err := result(t, func() (pgx.Row, error) { return query(), nil })
-	return row{t, open, err}
+	return row{open, t, err}
 }
 
 func (r row) Scan(places ...any) error {
 	if r.err != nil {
 		return r.err
 	}
-	return r.tx.use(func(*pgx.Conn) error { return r.open.Scan(places...) })
+	return r.tx.use(func(*pgx.Conn) error { return r.Row.Scan(places...) })
 }
 
 // batchResults reads the results of a pgx.Batch within handlerTx.use.
 type batchResults struct {
-	tx   *handlerTx
-	open pgx.BatchResults
+	pgx.BatchResults
+	tx *handlerTx
 }
 
-func (b batchResults) Exec() (pgconn.CommandTag, error) { return result(b.tx, b.open.Exec) }
+func (b batchResults) Exec() (pgconn.CommandTag, error) { return result(b.tx, b.BatchResults.Exec) }
 
-func (b batchResults) Query() (pgx.Rows, error) { return b.tx.guardRows(b.open.Query) }
+func (b batchResults) Query() (pgx.Rows, error) { return b.tx.guardRows(b.BatchResults.Query) }
 
-func (b batchResults) QueryRow() pgx.Row { return b.tx.guardRow(b.open.QueryRow) }
+func (b batchResults) QueryRow() pgx.Row { return b.tx.guardRow(b.BatchResults.QueryRow) }
 
-func (b batchResults) Close() error { return b.tx.use(func(*pgx.Conn) error { return b.open.Close() }) }
-
-// Tx returns nil, because a batch within a transaction begins none.
-func (batchResults) Tx() pgx.Tx { return nil }
+func (b batchResults) Close() error {
+	return b.tx.use(func(*pgx.Conn) error { return b.BatchResults.Close() })
+}
