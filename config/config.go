@@ -66,7 +66,7 @@ type SASL struct {
 	Command    string // prints the token of OAUTHBEARER or the credentials of AWS_MSK_IAM
 	TokenURL   string // exchanges Username and Password for tokens
 	Scope      string // of those tokens, separated by spaces
-	Extensions string // of OAUTHBEARER: name=value, separated by commas
+	Extensions string // of OAUTHBEARER: name=value, separated by commas; \, is a comma in a value
 }
 
 // Relay says how the relay reads the outbox. See outbox.SubscriberConfig for the cost of each setting.

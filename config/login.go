@@ -2,7 +2,6 @@ package config
 
 import (
 	"net/url"
-	"regexp"
 	"strings"
 
 	"github.com/millrace-go/millrace/internal/typed"
@@ -68,20 +67,9 @@ func tokenURL(value any) string {
 	return "use https, because the request carries the client's secret"
 }
 
-// extension follows section 3.1 of RFC 7628, which also reserves the name auth.
-var extension = regexp.MustCompile(`^\s*([A-Za-z]+)\s*=\s*[!-~]+\s*$`)
-
 func extensions(value any) string {
-	seen := map[string]bool{"auth": true}
-	for pair := range strings.SplitSeq(value.(string), ",") {
-		if strings.TrimSpace(pair) == "" {
-			continue
-		}
-		match := extension.FindStringSubmatch(pair)
-		if match == nil || seen[match[1]] {
-			return "write pairs such as logicalCluster=lkc-1,identityPoolId=pool-2; use each name once, and not the name auth"
-		}
-		seen[match[1]] = true
+	if _, err := typed.Extensions(value.(string)); err != nil {
+		return err.Error()
 	}
 	return ""
 }

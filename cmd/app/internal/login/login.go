@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/typed"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -82,13 +83,11 @@ func (m *Mechanism) sendToken(ctx context.Context, host, token string) (sasl.Ses
 	if !bearerToken.MatchString(token) {
 		return nil, nil, &Error{m.source + ": supply the token alone, without quotes or JSON", errors.New("the value is no bearer token")}
 	}
-	auth := oauth.Auth{Token: token, Extensions: map[string]string{}}
-	for pair := range strings.SplitSeq(m.config.Extensions, ",") {
-		if name, value, found := strings.Cut(pair, "="); found {
-			auth.Extensions[strings.TrimSpace(name)] = strings.TrimSpace(value)
-		}
+	extensions, err := typed.Extensions(m.config.Extensions)
+	if err != nil {
+		return nil, nil, &Error{"kafka.sasl.extensions", err}
 	}
-	return auth.AsMechanism().Authenticate(ctx, host)
+	return oauth.Auth{Token: token, Extensions: extensions}.AsMechanism().Authenticate(ctx, host)
 }
 
 // sign takes a secret access key. Without a user name it takes JSON, in the format of AWS's credential_process setting.

@@ -3,18 +3,9 @@ package login
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
-	"errors"
 	"fmt"
-	"net/http"
 	"os/exec"
-	"strings"
 	"time"
-
-	"golang.org/x/oauth2"
-	"golang.org/x/oauth2/clientcredentials"
-
-	"github.com/millrace-go/millrace/config"
 )
 
 const (
@@ -66,47 +57,6 @@ func cached(fetch source) func(context.Context) (string, error) {
 		}
 		return secret, nil
 	}
-}
-
-// fromEndpoint uses OAuth's client credentials grant.
-func fromEndpoint(c config.SASL, readPassword func(context.Context) (string, error)) source {
-	client := &http.Client{
-		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
-		// A redirect could carry the client's secret to another host.
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-	return func(ctx context.Context) (string, time.Duration, error) {
-		password, err := readPassword(ctx)
-		if err != nil {
-			return "", 0, err
-		}
-		grant := clientcredentials.Config{ClientID: c.Username, ClientSecret: password, TokenURL: c.TokenURL, Scopes: strings.Fields(c.Scope)}
-		token, err := grant.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
-		switch {
-		case err != nil:
-			return "", 0, endpointError(err)
-		case token.Expiry.IsZero():
-			return token.AccessToken, assumedLifetime, nil
-		}
-		return token.AccessToken, time.Until(token.Expiry), nil
-	}
-}
-
-// endpointError leaves out the answer's text, which may repeat the client's secret.
-func endpointError(err error) error {
-	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return &Error{"kafka.sasl.token_url: check the host name, or name the endpoint's certificate authority in SSL_CERT_FILE", err}
-	}
-	answer, ok := errors.AsType[*oauth2.RetrieveError](err)
-	if !ok {
-		return &Error{cause: err}
-	}
-	status := answer.Response.StatusCode
-	err = fmt.Errorf("the token endpoint answers with status %d and error %.40q", status, answer.ErrorCode)
-	if status >= http.StatusInternalServerError || status == http.StatusTooManyRequests {
-		return &Error{cause: err}
-	}
-	return &Error{"check kafka.sasl.token_url, kafka.sasl.username, kafka.sasl.password and kafka.sasl.scope", err}
 }
 
 // fromCommand runs a program without a shell. Its errors quote no output, which may hold secrets.
