@@ -463,6 +463,7 @@ linters:
           allow:
             - github.com/millrace-go/millrace/cmd/app/internal/broker
             - github.com/millrace-go/millrace/cmd/app/internal/crash
+            - github.com/millrace-go/millrace/internal/postgres
         # Whatever is not part of the application or of the tests is a library for other people's programs.
         library:
           list-mode: lax

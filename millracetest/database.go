@@ -64,7 +64,7 @@ func findServer(address string) (s server, err error) {
 		return s, fmt.Errorf("ServerURL or %s must be a URL, such as postgres://user:password@localhost:5432/postgres", serverVariable)
 	}
 	s.address = *parsed
-	s.admin, err = sql.Open("pgx/v5", address)
+	s.admin, err = postgres.OpenDB("pgx/v5", address)
 	return s, err
 }
 
@@ -133,7 +133,7 @@ func (s server) has(ctx context.Context, database string) (found bool, err error
 }
 
 func migrate(ctx context.Context, address string, config migrations.Config) error {
-	db, err := sql.Open("pgx/v5", address)
+	db, err := postgres.OpenDB("pgx/v5", address)
 	if err != nil {
 		return err
 	}

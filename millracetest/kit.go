@@ -133,14 +133,14 @@ func (k *Kit) createDatabase() {
 	k.t.Cleanup(func() { k.check("drop the database", server.drop(name)) })
 
 	k.url = server.urlOf(name)
-	k.db, err = sql.Open(k.config.Driver, k.url)
+	k.db, err = postgres.OpenDB(k.config.Driver, k.url)
 	k.check("connect", err)
 	k.t.Cleanup(func() { k.check("disconnect", k.db.Close()) })
 	k.db.SetMaxOpenConns(connections)
 	k.db.SetMaxIdleConns(connections)
-	poolConfig, err := pgxpool.ParseConfig(k.url)
+	poolConfig, err := postgres.ParsePool(k.url)
 	k.check("connect", err)
-	poolConfig.MaxConns = connections
+	poolConfig.MaxConns, poolConfig.MinConns, poolConfig.MinIdleConns = connections, 0, 0
 	k.pool, err = pgxpool.NewWithConfig(ctx, poolConfig) // it connects at its first use
 	k.check("connect", err)
 	k.t.Cleanup(k.closePool)

@@ -2,15 +2,20 @@ package postgres
 
 import (
 	"cmp"
+	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/lib/pq"
 )
 
@@ -20,17 +25,72 @@ const connectTimeout = 10 * time.Second
 // ErrAddress means that a connection string cannot be used. Its message never repeats the string, which may hold a password.
 var ErrAddress = errors.New("the connection string can not be used")
 
-// ParsePQ parses a connection string for lib/pq.
+var errUnparsed = fmt.Errorf("%w: it can not be parsed, or names a file that can not be read", ErrAddress)
+
+// ParsePQ parses a connection string for lib/pq. It leaves out the parameters that tune pgx and its pool.
 func ParsePQ(address string) (pq.Config, error) {
 	config, err := pq.NewConfig(splitHosts(address))
 	switch {
 	case err == nil:
-		return config.Clone(), nil
+		config = config.Clone()
+		// These modes are chosen for a pooler. Behind one, lib/pq too must send a statement together with its arguments.
+		if mode := config.Runtime["default_query_exec_mode"]; mode == "exec" || mode == "simple_protocol" {
+			config.BinaryParameters = true
+		}
+		maps.DeleteFunc(config.Runtime, ofADriver)
+		return config, nil
 	case strings.HasPrefix(err.Error(), "pq: "): // the first clause names the parameter, and later ones may quote its value
 		clause, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "pq: "), ": ")
 		return pq.Config{}, fmt.Errorf("%w: %s", ErrAddress, clause)
 	}
 	return pq.Config{}, fmt.Errorf("%w: it can not be parsed", ErrAddress)
+}
+
+// ofADriver reports whether a parameter only tunes lib/pq, pgx or pgxpool. The others would send it to the server, which refuses it.
+func ofADriver(name, _ string) bool {
+	switch name {
+	case "binary_parameters", "disable_prepared_binary_result", "fallback_application_name", "load_balance_hosts",
+		"default_query_exec_mode", "statement_cache_capacity", "description_cache_capacity":
+		return true
+	}
+	return strings.HasPrefix(name, "pool_") && !strings.Contains(name, ".") // an application's own setting has a dot
+}
+
+// needsPGX reports whether the address asks for a protection or a file that only pgx knows.
+func needsPGX(config pq.Config) bool {
+	return config.Runtime["channel_binding"] == "require" || slices.ContainsFunc(
+		[]string{"require_auth", "sslcertmode", "sslpassword", "servicefile"}, func(name string) bool { return config.Runtime[name] != "" })
+}
+
+// PlainPQ returns lib/pq's own connector, for a caller that sets the dialer. It ignores the parameters that describe a dialer.
+func PlainPQ(address string) (*pq.Connector, error) {
+	config, err := ParsePQ(address)
+	if err == nil {
+		_, err = takeClientParameters(config.Runtime)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return pq.NewConnectorConfig(config)
+}
+
+// OpenDB is sql.Open for an address that may have parameters of another driver.
+func OpenDB(driver, address string) (*sql.DB, error) {
+	switch driver {
+	case "postgres":
+		connector, err := PlainPQ(address)
+		if err != nil {
+			return nil, err
+		}
+		return sql.OpenDB(connector), nil
+	case "pgx", "pgx/v5":
+		config, err := ParsePGX(address)
+		if err != nil {
+			return nil, err
+		}
+		return stdlib.OpenDB(*config), nil
+	}
+	return sql.Open(driver, address)
 }
 
 // splitHosts moves a URL's list of hosts into the parameters host and port. lib/pq takes "a:1,b:2" for one name.
@@ -55,17 +115,30 @@ func splitHosts(address string) string {
 func ParsePGX(address string) (*pgx.ConnConfig, error) {
 	config, err := pgx.ParseConfig(address)
 	if err != nil {
-		return nil, fmt.Errorf("%w: it can not be parsed, or names a file that can not be read", ErrAddress)
+		return nil, errUnparsed
 	}
-	for _, ofPQ := range []string{"binary_parameters", "disable_prepared_binary_result", "fallback_application_name", "load_balance_hosts"} {
-		delete(config.RuntimeParams, ofPQ)
+	return config, adapt(config)
+}
+
+// ParsePool is ParsePGX for a pool, whose size and time limits the address may set.
+func ParsePool(address string) (*pgxpool.Config, error) {
+	config, err := pgxpool.ParseConfig(address)
+	if err != nil {
+		return nil, errUnparsed
+	}
+	return config, adapt(config.ConnConfig)
+}
+
+// adapt makes pgx understand an address that was written for libpq or lib/pq.
+func adapt(config *pgx.ConnConfig) error {
+	maps.DeleteFunc(config.RuntimeParams, ofADriver)
+	// Go's url.Values writes a space as a plus. lib/pq reads it so, and pgx does not.
+	if options := config.RuntimeParams["options"]; strings.HasPrefix(options, "-c+") {
+		config.RuntimeParams["options"] = strings.ReplaceAll(options, "+", " ")
 	}
 	dialer, err := takeClientParameters(config.RuntimeParams)
-	if err != nil {
-		return nil, err
-	}
 	config.DialFunc, config.ConnectTimeout = dialer.DialContext, cmp.Or(config.ConnectTimeout, connectTimeout)
-	return config, nil
+	return err
 }
 
 // takeClientParameters removes libpq's own parameters, which both drivers would send to the server as settings. It returns the

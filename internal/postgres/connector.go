@@ -9,9 +9,11 @@ import (
 	"io"
 	"maps"
 	"net"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/lib/pq"
 )
@@ -32,8 +34,8 @@ func (read ReadLogin) Into(ctx context.Context, user, password *string) error {
 	return nil
 }
 
-// Connector opens connections whose logins and statements end with their context. It uses lib/pq, or pgx if the address has
-// channel_binding=require, which lib/pq lacks. It reads password files and certificates for each connection.
+// Connector opens connections whose logins and statements end with their context. It uses lib/pq, or pgx if the address asks
+// for something that lib/pq lacks, such as channel_binding=require. It reads password files and certificates for each connection.
 type Connector struct {
 	Address  string
 	Login    ReadLogin
@@ -50,8 +52,8 @@ func (c Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if config.Runtime["channel_binding"] == "require" {
-		return c.connectPGX(ctx)
+	if needsPGX(config) {
+		return c.connectPGX(ctx, config.SSLMode == "")
 	}
 	d := &dialer{bulk: c.Bulk}
 	if d.plain, err = takeClientParameters(config.Runtime); err != nil {
@@ -83,10 +85,14 @@ func (c Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	return conn, nil
 }
 
-func (c Connector) connectPGX(ctx context.Context) (driver.Conn, error) {
+// connectPGX can require TLS. Without sslmode, lib/pq does so and pgx does not.
+func (c Connector) connectPGX(ctx context.Context, requireTLS bool) (driver.Conn, error) {
 	config, err := ParsePGX(c.Address)
 	if err != nil {
 		return nil, err
+	}
+	if requireTLS {
+		config.Fallbacks = slices.DeleteFunc(config.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.TLSConfig == nil })
 	}
 	if err := c.Login.Into(ctx, &config.User, &config.Password); err != nil {
 		return nil, err

@@ -8,9 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
-	"github.com/lib/pq"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/internal/postgres"
@@ -41,14 +39,14 @@ func (r *roundTrips) open(driver, url string, connections int) (*sql.DB, error) 
 
 func (r *roundTrips) connect(driver, url string) (*sql.DB, error) {
 	if driver == DriverPGX {
-		config, err := pgx.ParseConfig(url)
+		config, err := postgres.ParsePGX(url)
 		if err != nil {
 			return nil, err
 		}
 		config.DialFunc = r.DialContext
 		return stdlib.OpenDB(*config), nil
 	}
-	connector, err := pq.NewConnector(url)
+	connector, err := postgres.PlainPQ(url)
 	if err != nil {
 		return nil, err
 	}

@@ -106,7 +106,7 @@ func (b *stage) set(ctx context.Context) (err error) {
 	if _, err := b.DB.ExecContext(ctx, "create database "+postgres.Quote(b.name)); err != nil {
 		return fmt.Errorf("make a database to measure in: %w", err)
 	}
-	if b.db, err = sql.Open("postgres", b.url); err != nil {
+	if b.db, err = postgres.OpenDB("postgres", b.url); err != nil {
 		return err
 	}
 	b.db.SetMaxIdleConns(2*Writers + 1) // a consumer may work beside the writers

@@ -52,13 +52,13 @@ func unopened(err error) error {
 		class == "3D", class == "42", postgres.State(err) == postgres.FixedSetting, // no such database; unknown, forbidden or fixed setting
 		strings.HasPrefix(message, "unsupported startup parameter"): // PgBouncer has one SQLSTATE for all its errors
 		return Usage(fmt.Errorf("database_url: PostgreSQL says: %s", message))
-	case errors.Is(err, pq.ErrSSLNotSupported):
+	case errors.Is(err, pq.ErrSSLNotSupported), strings.Contains(err.Error(), "server refused TLS connection"): // pgx exports no error for it
 		return Usage(fmt.Errorf("database_url: %w: turn TLS on there, or add sslmode=disable", err))
 	case errors.As(err, new(*tls.CertificateVerificationError)), errors.As(err, new(x509.UnknownAuthorityError)):
 		return Usage(fmt.Errorf("database_url: check sslmode and sslrootcert: %w", err))
 	case strings.Contains(err.Error(), "channel binding"): // pgx exports no error for it
 		return Usage(errors.New("database_url: channel_binding=require needs TLS and a SCRAM login, and this connection lacks one of them"))
-	case errors.Is(err, postgres.ErrAddress):
+	case strings.Contains(err.Error(), "require_auth"), strings.Contains(err.Error(), "sslcertmode"), errors.Is(err, postgres.ErrAddress):
 		return Usage(fmt.Errorf("database_url: %w", err))
 	}
 	return fmt.Errorf("PostgreSQL is %w: %w", errUnreachable, err)
@@ -80,8 +80,7 @@ func WithParameters(address string) string {
 			query.Set(name, value)
 		}
 	}
-	parsed.RawQuery = query.Encode()
-	return parsed.String()
+	return withQuery(parsed, query)
 }
 
 // ListenURL returns the address for the relay's wake-up connection. pgx opens that connection and by default accepts one without
@@ -95,8 +94,13 @@ func ListenURL(address string) string {
 	if !query.Has("sslmode") && query.Get("sslrootcert") != "system" && os.Getenv("PGSSLMODE") == "" {
 		query.Set("sslmode", "require")
 	}
-	parsed.RawQuery = query.Encode()
-	return parsed.String()
+	return withQuery(parsed, query)
+}
+
+// withQuery writes a space as %20, because pgx reads a plus as a plus.
+func withQuery(address *url.URL, query url.Values) string {
+	address.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
+	return address.String()
 }
 
 // OpenMigrated is like OpenDatabase, but also fails if a migration is pending or rows that relays need are missing.

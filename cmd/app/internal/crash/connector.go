@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/postgres"
 )
 
 // connector opens connections of lib/pq whose statements the trigger sees.
@@ -23,7 +25,7 @@ type connector struct {
 func (c *connector) Driver() driver.Driver { return &pq.Driver{} }
 
 func (c *connector) Connect(ctx context.Context) (driver.Conn, error) {
-	inner, err := pq.NewConnector(c.dsn)
+	inner, err := postgres.PlainPQ(c.dsn)
 	if err != nil {
 		return nil, err
 	}

@@ -2,10 +2,10 @@ package crash
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"math/rand/v2"
 
+	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/lab"
 )
 
@@ -53,7 +53,7 @@ func committed(ctx context.Context, t *turn) error {
 	if err := t.write(ctx); err != nil { // its process has ended, and so have its connections
 		return err
 	}
-	reopened, err := sql.Open("postgres", t.dsn)
+	reopened, err := postgres.OpenDB("postgres", t.dsn)
 	if err != nil {
 		return err
 	}

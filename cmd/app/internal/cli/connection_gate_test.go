@@ -1,0 +1,27 @@
+//go:build gate
+
+package cli_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/testkit"
+)
+
+func TestCommandsTakeTheURLOfAPgxPool(t *testing.T) {
+	t.Parallel()
+	dsn := testkit.DSN(t) + "&pool_max_conns=5&default_query_exec_mode=exec&keepalives_idle=30&options=-c%20jit%3Doff%20-c%20geqo%3Doff"
+	succeeds := func(line string) string {
+		got := run(t, command(t, millrace, append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL="+dsn), strings.Fields(line)...))
+		require.Zero(t, got.code, "%s: %s%s", line, got.stdout, got.stderr)
+		return got.stdout
+	}
+	succeeds("migrate up")
+	succeeds("lab --case committed --state-dir " + t.TempDir())
+	succeeds("bench write --events 100 --state-dir " + t.TempDir())
+	got := run(t, command(t, millrace, append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL="+dsn), "doctor"))
+	require.Contains(t, got.stdout, "a notification arrives", got.stderr)
+}

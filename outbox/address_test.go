@@ -1,0 +1,39 @@
+package outbox_test
+
+import (
+	"database/sql"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+func TestOneURLServesTheConnectorAndTheListener(t *testing.T) {
+	t.Parallel()
+	for name, parameters := range map[string]string{
+		"pgxpool":         "pool_max_conns=5&pool_min_conns=1&pool_max_conn_lifetime=1h&pool_ping_timeout=1s&options=-c%20pool_shop.name%3Da",
+		"pgx":             "default_query_exec_mode=exec&statement_cache_capacity=0&description_cache_capacity=0&pool_shop.name=a",
+		"pgx's own login": "require_auth=!gss&sslcertmode=disable&pool_max_conns=5&pool_shop.name=a",
+		"lib/pq":          "binary_parameters=yes&options=-c+pool_shop.name%3Da",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, dsn := testkit.MigratedDatabase(t)
+			dsn += "&" + parameters
+			connector, err := outbox.NewConnector(outbox.ConnectorConfig{URL: dsn})
+			require.NoError(t, err)
+			db := sql.OpenDB(connector)
+			t.Cleanup(func() { require.NoError(t, db.Close()) })
+			var setting string
+			require.NoError(t, db.QueryRow("select current_setting($1)", "pool_shop.name").Scan(&setting))
+			require.Equal(t, "a", setting)
+
+			s, err := outbox.NewSubscriber(db, outbox.SubscriberConfig{DirectURL: dsn}, nil)
+			subscribe(t, s, err)
+			require.Eventually(t, func() bool { return listeners(t, db) == 1 }, 30*time.Second, 10*time.Millisecond)
+		})
+	}
+}
