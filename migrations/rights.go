@@ -51,7 +51,7 @@ func Rights(purpose Purpose) []Right {
 func on(object, privileges string, columns ...string) []Right {
 	kind := Table
 	switch {
-	case strings.HasSuffix(object, "()"):
+	case strings.HasSuffix(object, ")"):
 		kind = Function
 	case slices.Contains(sequences, object):
 		kind = Sequence
@@ -70,21 +70,23 @@ var (
 		"inbox_topic", "ledger_control", "ledger_explanation",
 		"ledger_finding", "ledger_part", "ledger_repair", "ledger_resend", "ledger_run", "ledger_seen", "outbox", "outbox_cleaned",
 		"outbox_control", "outbox_lane", "outbox_parked", "outbox_pause", "outbox_receipt", "outbox_receipt_batch", "outbox_relay",
-		"outbox_shard", "outbox_status", "outbox_topic", "replay", "replay_event", "retention_consumer", "retention_control", "schema_version",
+		"outbox_shard", "outbox_status", "outbox_timer", "outbox_topic", "replay", "replay_event", "retention_consumer", "retention_control", "schema_version",
 		"incarnation", "publish_number", "publish_run", "outbox_discard", "inbox_identity", "inbox_purged", "inbox_skip",
 		"inbox_pause", "job_halt", "ledger_refill",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "outbox_parked_entry_seq",
-		"outbox_position_seq", "outbox_receipt_batch_id_seq", "schema_version_id_seq",
+		"outbox_position_seq", "outbox_receipt_batch_id_seq", "outbox_timer_id_seq", "schema_version_id_seq",
 	}
-	functions = []string{"anchor()", "clock()"}
+	functions = []string{"anchor()", "clock()", "fire_timers(bigint[], bigint)"}
 )
 
 // Columns that several purposes share.
 const (
 	// inboxFacts leaves out an event's content: key, payload, headers and errors.
 	inboxFacts = "consumer event_id state topic kafka_partition kafka_offset record_time payload_hash attempts deaths replays due_at created_at updated_at xid"
+	// timerContent is what replacing a timer changes.
+	timerContent = "due_at event_id kind aggregate_type aggregate_id event_version tenant partition_key payload metadata"
 	// auditEntry leaves out the time and the transaction id, so an author cannot set them.
 	auditEntry = "actor action subject reason detail"
 )
@@ -99,9 +101,12 @@ var rights = map[Purpose][]Right{
 		// A writer reads these columns to name a conflict, and to check a commit whose answer was lost.
 		on("outbox", "SELECT", "position event_id topic aggregate_type aggregate_id aggregate_version event_type shard created_at"),
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
+		on("outbox_timer", "SELECT", "topic event_type key"), on("outbox_timer", "DELETE"),
+		on("outbox_timer", "INSERT", "topic event_type key", timerContent), on("outbox_timer", "UPDATE", "id failures retry_at last_error", timerContent),
 		on("schema_version", "SELECT"), on("clock()", "EXECUTE"),
 	),
 	Relay: slices.Concat(
+		on("outbox_timer", "SELECT", "id due_at retry_at"), on("outbox_timer_id_seq", "SELECT"), on("fire_timers(bigint[], bigint)", "EXECUTE"),
 		on("outbox", "SELECT"),
 		on("outbox_receipt_batch", "SELECT"),
 		on("outbox_receipt_batch", "INSERT", "shard bucket positions kafka_partitions kafka_offsets attempts topic claim_version"),
@@ -150,6 +155,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_parked", "SELECT"),
 		on("outbox_parked", "UPDATE", "state blocks attempts due_at topic_override metadata_override owner revision updated_at"),
 		on("outbox_discard", "INSERT"),
+		on("outbox_timer", "SELECT"),
 		on("outbox_pause", "SELECT DELETE"), on("outbox_pause", "INSERT", "topic aggregate_type aggregate_id reason actor"),
 		on("outbox_control", "SELECT"), on("outbox_control", "UPDATE", "version"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "UPDATE", "partitions confirmed_at"),

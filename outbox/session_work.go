@@ -41,6 +41,7 @@ func (x *session) startRead(now time.Time) {
 			if x.stopping {
 				return
 			}
+			x.sub.timers.Notice(res.LastTimer)
 			x.controlAt = time.Now().Add(max(x.sub.config.PollInterval, storePause))
 			if x.version = res.Version; x.version != x.engine.Version {
 				return // read again after the changes of operators are applied

@@ -22,6 +22,7 @@ import (
 	"github.com/millrace-go/millrace/internal/unexplained"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
+	"github.com/millrace-go/millrace/outbox/internal/timers"
 )
 
 //go:embed sql/sequence.sql
@@ -52,6 +53,7 @@ type Subscriber struct {
 	config SubscriberConfig
 	logger watermill.LoggerAdapter
 	byRef  bool
+	timers *timers.Firer
 
 	brokerCheck func(ctx context.Context, topic string) error // nil = none
 	freed       chan struct{}                                 // the listener tells the keeper that shards are free
@@ -103,6 +105,7 @@ func newSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerA
 		db: db, config: config, byRef: byRef, logger: logger.With(watermill.LogFields{"relay": config.Name}),
 		freed: make(chan struct{}, 1), stats: newCounters(), stillFor: 3 * max(config.Lease, config.MaxBackoff, finalBound),
 	}
+	s.timers = timers.NewFirer(db, config.Schema, timerPoll, s.logger)
 	s.closed, s.close = context.WithCancel(context.Background())
 	return s, nil
 }
@@ -120,13 +123,14 @@ func (s *Subscriber) Subscribe(ctx context.Context, _ string) (<-chan *message.M
 	go func() {
 		defer over()
 		defer close(out)
+		defer s.fireTimers(ctx)()
 		s.relay(stop, s.emitter(ctx, out))
 	}()
 	return out, nil
 }
 
 // RunOnce tries to send each pending event once, at most limit events, and returns the number of receipts written. Use it in
-// tests and scheduled jobs, with or without Subscribe.
+// tests and scheduled jobs, with or without Subscribe. It fires the due timers first.
 //
 // It calls handle, from several goroutines, with each message that Subscribe would emit. An error from handle nacks the message.
 // After ctx has ended, it waits little longer than CloseTimeout for a call that hangs.
@@ -142,6 +146,7 @@ func (s *Subscriber) RunOnce(ctx context.Context, limit int, handle func(*messag
 		return 0, err
 	}
 	defer over()
+	unfired := s.fireDueTimers(ctx)
 	out := make(chan *message.Message)
 	var handling sync.WaitGroup
 	var mu sync.Mutex
@@ -179,7 +184,7 @@ func (s *Subscriber) RunOnce(ctx context.Context, limit int, handle func(*messag
 		}
 		err = errors.Join(err, fmt.Errorf("outbox: %w", emptied))
 	}
-	if err = errors.Join(append(refusals, err)...); err == nil {
+	if err = errors.Join(append(refusals, err, unfired)...); err == nil {
 		err = ctx.Err()
 	}
 	return sent, err

@@ -5,6 +5,8 @@ select ceil(extract(epoch from min(at) - {{schema}}.clock()) * 1e6)::bigint
           from {{schema}}.outbox_status
          where state in ('pending', 'claimed', 'scheduled', 'retrying')
         union all
+        select coalesce(retry_at, due_at) from {{schema}}.outbox_timer
+        union all
         select coalesce(r.updated_at, i.due_at)
           from {{schema}}.inbox i
           left join millracetest.round r using (consumer, event_id, updated_at)

@@ -31,6 +31,8 @@ type ReadResult struct {
 	Late     int     // number of late events that exist, at most MaxLate
 	Cut      bool    // events were dropped because memory was short
 	Items    []*Item
+
+	LastTimer int64 // the last id that a timer has taken; 0 if unknown
 }
 
 // Visible returns the highest visible position in the n-th lane's shard, up to the lane's window.

@@ -186,7 +186,7 @@ func readItem(raw []byte) (i *engine.Item, err error) {
 func readHead(r *engine.ReadResult, head, anchor string) error {
 	var h struct {
 		Snapshot, Anchor string
-		Version          int64
+		Version, Timer   int64
 		Claims, Highest  []int64
 		Late             int
 	}
@@ -197,6 +197,7 @@ func readHead(r *engine.ReadResult, head, anchor string) error {
 		return ErrAnchor
 	}
 	r.Snapshot, r.Version, r.Claims, r.Highest, r.Late = h.Snapshot, h.Version, h.Claims, h.Highest, h.Late
+	r.LastTimer = h.Timer
 	return nil
 }
 

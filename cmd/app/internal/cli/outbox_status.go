@@ -2,6 +2,8 @@ package cli
 
 import (
 	"context"
+	"database/sql"
+	_ "embed"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,6 +16,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -32,9 +36,21 @@ type outboxStatsReport struct {
 	OldestMS        map[string]*int64  `json:"oldest_ms"`         // null = there is none
 	Paused          []outbox.Pause     `json:"paused"`
 	Held            []outbox.HeldTopic `json:"held"`
+	Timers          *timerTotals       `json:"timers"` // null = the role may not read them
 
 	unrelayed bool
 }
+
+type timerTotals struct {
+	Waiting         int64  `json:"waiting"`
+	Overdue         int64  `json:"overdue"`
+	Failing         int64  `json:"failing"` // of the overdue
+	OldestOverdueMS int64  `json:"oldest_overdue_ms"`
+	LastError       string `json:"last_error"`
+}
+
+//go:embed sql/outbox_timers.sql
+var outboxTimersSQL string
 
 func newOutboxStats(a *app) *cobra.Command {
 	cmd := &cobra.Command{
@@ -51,27 +67,59 @@ func newOutboxStats(a *app) *cobra.Command {
   discarded    an operator has given up
   sent         the broker acknowledged the event
 
+Timers are counted apart. A timer is overdue if no relay runs, a transaction holds its aggregate, or the outbox refuses its event.
+
 The counts are exact, so the command reads all receipts. For a dashboard, use /metrics of "millrace run".`,
 		Args: command.NoArgs,
-		RunE: a.operate(func(ctx context.Context, o *outbox.Operator, _ []string) error {
-			totals, err := o.Stats(ctx)
-			if err != nil {
-				return err
-			}
-			relays, err := o.Relays(ctx)
-			if err != nil {
-				return err
-			}
-			report := newOutboxStatsReport(totals)
-			report.unrelayed = !slices.ContainsFunc(relays, func(r outbox.RelayStatus) bool { return r.Live })
-			if report.unrelayed && a.Output != command.OutputTable {
-				a.Say(noRelay)
-			}
-			return a.Document(report, report.show, showHeld(report.Held), showPaused(report.Paused))
+		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
+			a.Resume = "Run the command again."
+			return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, a.outboxStats)
 		}),
 	}
 	storeFlags(cmd)
 	return cmd
+}
+
+func (a *app) outboxStats(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
+	o, err := outbox.NewOperator(db, outbox.OperatorConfig{Schema: c.Schema})
+	if err != nil {
+		return command.Usage(err)
+	}
+	totals, err := o.Stats(ctx)
+	if err != nil {
+		return err
+	}
+	relays, err := o.Relays(ctx)
+	if err != nil {
+		return err
+	}
+	report := newOutboxStatsReport(totals)
+	report.unrelayed = !slices.ContainsFunc(relays, func(r outbox.RelayStatus) bool { return r.Live })
+	if report.unrelayed && a.Output != command.OutputTable {
+		a.Say(noRelay)
+	}
+	var t timerTotals
+	err = postgres.QueryRow(ctx, db, postgres.Statement(outboxTimersSQL, c.Schema)).Scan(&t.Waiting, &t.Overdue, &t.Failing, &t.OldestOverdueMS, &t.LastError)
+	switch {
+	case err == nil:
+		report.Timers = &t
+	case postgres.State(err) == postgres.InsufficientPrivilege:
+		a.Say("warning: this role may not count timers. See: millrace migrate grants --help")
+	default:
+		return fmt.Errorf("count timers: %w", err)
+	}
+	return a.Document(report, report.show, t.show, showHeld(report.Held), showPaused(report.Paused))
+}
+
+func (r timerTotals) show(t table.Writer) {
+	if r.Waiting+r.Overdue == 0 {
+		return
+	}
+	t.AppendHeader(table.Row{"waiting timers", "overdue", "overdue for", "failing"})
+	t.AppendRow(table.Row{r.Waiting, r.Overdue, age(r.OldestOverdueMS), r.Failing})
+	if r.LastError != "" {
+		t.SetCaption("The outbox refuses the timer of %s", r.LastError)
+	}
 }
 
 func newOutboxStatsReport(t outbox.Totals) outboxStatsReport {

@@ -75,6 +75,25 @@ var parkedFields = []string{
 	"last_error", "owner", "parked_at", "partition_key", "paused", "position", "revision", "shard", "stage", "state", "topic", "updated_at",
 }
 
+func TestOutboxStatsCountsWaitingAndOverdueTimers(t *testing.T) {
+	t.Parallel()
+	db, do := outboxFixture(t)
+	require.NotContains(t, do(0, "outbox", "stats").stdout, "timers")
+	testkit.Exec(t, db, `insert into millrace.outbox_timer (topic, event_type, key, event_id, due_at, failures, last_error)
+		values ('orders', 'timeout', 'a', 'a', now() + interval '1 h', 0, null), ('orders', 'timeout', 'b', 'b', now() - interval '1 h', 0, null),
+		       ('orders', 'timeout', 'c', 'c', now() - interval '1 min', 3, 'duplicate key')`)
+	var report struct {
+		Timers struct {
+			Waiting, Overdue, Failing int
+			Oldest                    int64 `json:"oldest_overdue_ms"`
+		}
+	}
+	do(0, "outbox", "stats", "--json").document(t, &report)
+	require.Equal(t, []int{1, 2, 1}, []int{report.Timers.Waiting, report.Timers.Overdue, report.Timers.Failing})
+	require.GreaterOrEqual(t, report.Timers.Oldest, int64(3_600_000))
+	require.Contains(t, do(0, "outbox", "stats").stdout, "key c: duplicate key")
+}
+
 func TestOutboxStatsAndRelayStatusKeepTheirFields(t *testing.T) {
 	t.Parallel()
 	db, do := outboxFixture(t)
@@ -91,6 +110,7 @@ func TestOutboxStatsAndRelayStatusKeepTheirFields(t *testing.T) {
 	stats := do(0, "outbox", "stats", "--json")
 	require.ElementsMatch(t, slices.Concat(heldPaused, []string{
 		"blocked", "claimed", "discarded", "oldest_pending_ms", "pending", "quarantined", "retrying", "scheduled", "sent",
+		"timers.waiting", "timers.overdue", "timers.failing", "timers.oldest_overdue_ms", "timers.last_error",
 	}, under("oldest_ms.", "blocked", "claimed", "discarded", "pending", "quarantined", "retrying", "scheduled")), stats.names(t))
 	var counts struct {
 		Pending, Claimed, Retrying, Blocked, Quarantined, Scheduled, Sent, Discarded int

@@ -17,6 +17,7 @@
 --
 -- If a limit cuts late events, the caller must ignore the new ones and use read_late.sql. If $9 cuts, the late events found are
 -- not the lowest. Then none is returned, and the number of late rows is $8.
+-- The JSON also has the last id of a timer, which spares an idle relay a second poll. It is null for a role without that right.
 -- Indexes: outbox_xid_position_idx for late events, outbox_shard_position_key for new ones, outbox_receipt_batch_pkey.
 --
 -- Statistics can mislead the planner: after a bulk import every row has the same xid. Four things prevent a whole-table scan:
@@ -62,6 +63,7 @@ with t as materialized (
 )
 select json_build_object(
          'snapshot', t.now::text, 'anchor', t.anchor, 'version', (select version from {{schema}}.outbox_control),
+         'timer', (select pg_sequence_last_value(s) from to_regclass('{{schema}}.outbox_timer_id_seq') s where has_sequence_privilege(s, 'select')),
          'claims', (select json_agg((select s.claim_version from {{schema}}.outbox_shard s where s.shard = f.shard) order by lane) from f),
          'highest', (select json_agg((select coalesce(max(o.position), 0) from {{schema}}.outbox o where o.shard = f.shard) order by lane)
                        from f where exists (select from f where excluded <> '{}')),
