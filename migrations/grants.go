@@ -26,8 +26,8 @@ type Roles map[Purpose][]string
 func (r Roles) Validate() error {
 	var errs []error
 	for _, purpose := range slices.Sorted(maps.Keys(r)) {
-		if !slices.Contains(Purposes, purpose) {
-			errs = append(errs, fmt.Errorf("Roles: %q is none of %v", purpose, Purposes))
+		if !slices.Contains(allPurposes(), purpose) {
+			errs = append(errs, fmt.Errorf("Roles: %q is none of %v", purpose, allPurposes()))
 		}
 		for _, role := range r[purpose] {
 			// pg_, none and public are PostgreSQL's own.
@@ -45,7 +45,7 @@ func (r Roles) Validate() error {
 // names are all roles, each once.
 func (r Roles) names() []string {
 	var names []string
-	for _, purpose := range Purposes {
+	for _, purpose := range allPurposes() {
 		names = append(names, r[purpose]...)
 	}
 	slices.Sort(names)
@@ -88,10 +88,10 @@ func Grants(config Config, roles Roles) (string, error) {
 		fmt.Fprintf(&b, "revoke all on function %s from %s;\n", config.qualified(functions...), quoted)
 		fmt.Fprintf(&b, "revoke all on schema %s from %s;\ngrant usage on schema %[1]s to %[2]s;\n", config.quotedSchema(), quoted)
 	}
-	for _, purpose := range Purposes {
+	for _, purpose := range allPurposes() {
 		for _, role := range roles[purpose] {
 			fmt.Fprintf(&b, "\n-- %s\n", purpose)
-			for _, r := range rights[purpose] {
+			for _, r := range Rights(purpose) {
 				columns := ""
 				if len(r.Columns) > 0 {
 					columns = " (" + strings.Join(r.Columns, ", ") + ")"

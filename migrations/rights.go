@@ -22,10 +22,14 @@ const (
 	Retention Purpose = "retention"
 	// Reconcile compares outbox, topics and inboxes, keeps the ledger, and resends events that are missing in topics.
 	Reconcile Purpose = "reconcile"
+	// Erasure is an Operator that also erases events. No other purpose may change an event or the audit.
+	Erasure Purpose = "erasure"
 )
 
-// Purposes lists every Purpose.
+// Purposes lists every Purpose except Erasure, so a role that has all of them still cannot change an event.
 var Purposes = []Purpose{Writer, Relay, Consumer, Operator, Retention, Reconcile}
+
+func allPurposes() []Purpose { return append(slices.Clone(Purposes), Erasure) }
 
 // The values of Right.Kind.
 const (
@@ -44,6 +48,9 @@ type Right struct {
 
 // Rights returns the rights that a purpose needs. Grants gives exactly these, plus usage of the schema.
 func Rights(purpose Purpose) []Right {
+	if purpose == Erasure {
+		return slices.Concat(rights[Operator], rights[Erasure])
+	}
 	return slices.Clone(rights[purpose])
 }
 
@@ -66,7 +73,7 @@ func on(object, privileges string, columns ...string) []Right {
 // The objects of the schema that rights apply to.
 var (
 	tables = []string{
-		"aggregate_version", "audit", "external_effect", "inbox", "inbox_duplicate", "inbox_key", "inbox_offset", "inbox_suspect",
+		"aggregate_version", "audit", "erased_event", "external_effect", "inbox", "inbox_duplicate", "inbox_key", "inbox_offset", "inbox_suspect",
 		"inbox_topic", "ledger_control", "ledger_explanation",
 		"ledger_finding", "ledger_part", "ledger_repair", "ledger_resend", "ledger_run", "ledger_seen", "outbox", "outbox_cleaned",
 		"outbox_control", "outbox_lane", "outbox_parked", "outbox_pause", "outbox_receipt", "outbox_receipt_batch", "outbox_relay",
@@ -187,6 +194,15 @@ var rights = map[Purpose][]Right{
 		on("ledger_run", "UPDATE", "anomalies balanced"), on("ledger_finding", "UPDATE", "state"), // what is explained no longer counts
 		on("audit", "SELECT"), on("audit", "INSERT", auditEntry),
 		on("schema_version", "SELECT"), on("clock()", "EXECUTE"),
+	),
+	Erasure: slices.Concat( // in addition to the rights of Operator
+		on("erased_event", "SELECT"), on("erased_event", "INSERT", "event_id topic kafka_partition kafka_offset payload_hash"),
+		on("outbox", "UPDATE", "payload metadata"), on("outbox_discard", "SELECT"), on("outbox_timer", "DELETE"),
+		on("outbox_parked", "INSERT", "shard position event_id topic partition_key aggregate_type aggregate_id state blocks"),
+		on("outbox_parked", "UPDATE", "first_error last_error"), on("outbox_pause", "UPDATE", "reason"),
+		on("inbox", "UPDATE", "payload headers first_error last_error stack"), on("external_effect", "SELECT UPDATE", "outcome"),
+		on("audit", "UPDATE", "reason detail"), on("replay", "UPDATE", "filter reason override"),
+		on("ledger_repair", "UPDATE", "reason"), on("ledger_resend", "UPDATE", "detail"),
 	),
 	Retention: slices.Concat(
 		on("outbox", "SELECT DELETE"), on("outbox", "UPDATE", "shard"), // to lock it

@@ -28,7 +28,7 @@ with s as materialized (
     from s, u
    cross join lateral (
          select o.event_id, o.shard, o.position, o.topic, o.aggregate_type, o.aggregate_id, o.aggregate_version, o.xid,
-                encode(sha256(o.payload), 'hex') as hash
+                coalesce(encode(sha256(o.payload), 'hex'), o.metadata #>> '{millrace_erased,sha256}') as hash
            from {{schema}}.outbox o where o.event_id = u.event_id offset 0) o
 ), stray as materialized (
   select u.*, coalesce(o.shard, mod(hashtextextended(coalesce(u.key, u.event_id), 0) & 9223372036854775807, s.shards)::smallint) as shard,

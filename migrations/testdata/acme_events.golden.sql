@@ -1101,4 +1101,69 @@ $$;
 revoke all on function "acme_events".fire_timers(bigint[], bigint) from public;
 
 insert into "acme_events".schema_version (version_id, is_applied) values (21, true);
-comment on table "acme_events".schema_version is 'version 21';
+
+-- Erasure: the mark of erased events, and what keeps consumers from storing or handling them later.
+
+-- This reads the inbox once, and consumers wait meanwhile. To avoid that, create the index CONCURRENTLY beforehand.
+create index if not exists inbox_closed_idx on "acme_events".inbox (consumer) where state in ('discarded', 'superseded');
+
+-- The mark outlives its event, because the topic and copies of an archive may still have the content.
+create table "acme_events".erased_event (
+  event_id        text collate "C" primary key,
+  topic           text collate "C", -- null = only an archive or an external call knew the event
+  kafka_partition integer,
+  kafka_offset    bigint,
+  payload_hash    bytea,            -- as in inbox
+  erased_at       timestamptz not null default "acme_events".clock()
+);
+create index erased_event_place_idx on "acme_events".erased_event (topic, kafka_partition, kafka_offset);
+
+-- Returns those of the events that are erased. An erasure takes this lock exclusively, so the answer stays true until the caller's
+-- transaction ends, and an erasure sees what that transaction wrote. Every role may ask.
+create function "acme_events".erased(event_ids text[]) returns setof text language plpgsql volatile
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  perform pg_advisory_xact_lock_shared('"acme_events".erased_event'::regclass::oid::integer, 0);
+  return query select e.event_id from "acme_events".erased_event e where e.event_id = any(event_ids);
+end
+$$;
+grant execute on function "acme_events".erased(text[]) to public;
+
+-- A record that is still in its topic can fail after the erasure. It is stored as discarded, without content. The consumer sees a
+-- duplicate and writes no dead-letter record. A trigger also binds older programs, and it does not run for an event that succeeds.
+create function "acme_events".keep_erased() returns trigger language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  if not exists (select from "acme_events".erased(array[new.event_id, new.headers ->> 'event_id', new.headers ->> 'original_event_id'])) then
+    return new;
+  end if;
+  insert into "acme_events".inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, record_time, payload_hash, attempts, headers)
+  values (new.consumer, new.event_id, 'discarded', new.topic, new.kafka_partition, new.kafka_offset, new.record_time, new.payload_hash,
+          new.attempts, '{"millrace_erased": "true"}')
+      on conflict do nothing;
+  return null;
+end
+$$;
+revoke all on function "acme_events".keep_erased() from public;
+create trigger keep_erased before insert on "acme_events".inbox
+  for each row when (new.state in ('parked', 'blocked', 'dead')) execute function "acme_events".keep_erased();
+
+-- A new consumer stores its offset before it reads. It gets a row for each erased event ahead, so it takes those for duplicates.
+create function "acme_events".withhold_erased() returns trigger language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  perform from "acme_events".erased('{}'); -- waits for an erasure that has not seen this consumer
+  insert into "acme_events".inbox (consumer, event_id, state, topic, payload_hash, attempts, headers)
+  select new.consumer, e.event_id, 'discarded', e.topic, e.payload_hash, 0, '{"millrace_erased": "true"}'
+    from "acme_events".erased_event e
+   where e.topic = new.topic and (e.kafka_partition = new.kafka_partition and e.kafka_offset >= new.next_offset or e.kafka_partition is null)
+   order by e.event_id
+      on conflict do nothing;
+  return null;
+end
+$$;
+revoke all on function "acme_events".withhold_erased() from public;
+create trigger withhold_erased after insert on "acme_events".inbox_offset for each row execute function "acme_events".withhold_erased();
+
+insert into "acme_events".schema_version (version_id, is_applied) values (22, true);
+comment on table "acme_events".schema_version is 'version 22';

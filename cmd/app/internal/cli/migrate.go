@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/jedib0t/go-pretty/v6/table"
@@ -206,7 +207,7 @@ Exit codes: 5 no such role, 6 the role is a superuser or has the owner's rights,
 			return a.grants(cmd, apply, report)
 		}),
 	}
-	for _, purpose := range migrations.Purposes {
+	for _, purpose := range purposes {
 		roles[purpose] = cmd.Flags().StringArray(string(purpose), nil, fmt.Sprintf("role for the purpose %s; may be repeated", purpose))
 	}
 	cmd.Flags().BoolVar(&apply, "apply", false, "run the statements, in one transaction")
@@ -214,6 +215,9 @@ Exit codes: 5 no such role, 6 the role is a superuser or has the owner's rights,
 	storeFlags(cmd)
 	return cmd
 }
+
+// purposes are those that "migrate grants" has a flag for.
+var purposes = append(slices.Clone(migrations.Purposes), migrations.Erasure)
 
 func (a *app) grants(cmd *cobra.Command, apply bool, report grantsReport) error {
 	c, _, err := a.Load(cmd)
@@ -254,7 +258,7 @@ func (a *app) grants(cmd *cobra.Command, apply bool, report grantsReport) error 
 
 func (r grantsReport) show(t table.Writer) {
 	t.AppendHeader(table.Row{"role", "purpose"})
-	for _, purpose := range migrations.Purposes {
+	for _, purpose := range purposes {
 		for _, role := range r.Roles[purpose] {
 			t.AppendRow(table.Row{role, purpose})
 		}
