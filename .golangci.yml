@@ -204,6 +204,9 @@ linters:
           files: ["${config-path}/millracetest/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/handlers
+            - github.com/millrace-go/millrace/middleware
+            - github.com/millrace-go/millrace/internal/nested
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/migrations
             - github.com/millrace-go/millrace/outbox
@@ -299,6 +302,7 @@ linters:
           files: ["${config-path}/middleware/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/cause
             - github.com/millrace-go/millrace/internal/packed
             - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/internal/repeats
@@ -321,6 +325,10 @@ linters:
           files: ["${config-path}/handlers/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/middleware
+            - github.com/millrace-go/millrace/internal/carried
+            - github.com/millrace-go/millrace/internal/cause
+            - github.com/millrace-go/millrace/internal/followup
             - github.com/millrace-go/millrace/internal/nested
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/event
@@ -380,6 +388,9 @@ linters:
           files: ["${config-path}/pipeline/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/metrics
+            - github.com/millrace-go/millrace/migrations
+            - github.com/millrace-go/millrace/pgxtx
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/event
@@ -504,6 +515,7 @@ linters:
             - pkg: github.com/pkg/errors
               desc: errors and fmt.Errorf
           allow:
+            - github.com/millrace-go/millrace/internal/cause
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/internal/offsets
@@ -557,6 +569,11 @@ linters:
           files: ["${config-path}/internal/pause/**", "!$test"]
           deny: *module
           allow: [github.com/millrace-go/millrace/internal/attached, github.com/millrace-go/millrace/internal/postgres]
+        cause:
+          list-mode: lax
+          files: ["${config-path}/internal/cause/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/event, github.com/millrace-go/millrace/internal/carried]
         packed:
           list-mode: lax
           files: ["${config-path}/internal/packed/**", "!$test"]

@@ -41,6 +41,9 @@ type Event struct {
 
 	// DeliverAt is the earliest time to send the event. The zero time means at once.
 	DeliverAt time.Time
+
+	// Time is when the event was written. It is zero unless TimeKey holds a time in RFC 3339.
+	Time time.Time
 }
 
 // Attribute sets one property of a new event.
@@ -153,6 +156,9 @@ func Parse(msg *message.Message) (Event, error) {
 		if e.DeliverAt, err = time.Parse(time.RFC3339, at); err != nil || e.DeliverAt.Year() < 1 || e.DeliverAt.Year() > 9999 {
 			errs = append(errs, fmt.Errorf("%w: %s %q is not a time in RFC 3339, such as 2030-01-31T12:00:00Z", ErrInvalid, DeliverAtKey, at))
 		}
+	}
+	if at, ok := m[TimeKey]; ok {
+		e.Time, _ = time.Parse(time.RFC3339, at) // other producers may use this key in their own way
 	}
 	e.PartitionKey, e.HasPartitionKey = Key(msg)
 	return e, errors.Join(errs...)

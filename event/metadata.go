@@ -30,6 +30,8 @@ const (
 	// for it.
 	// Without this key, the outbox takes the time from the metadata of Watermill's delay component.
 	DeliverAtKey = "deliver_at"
+	// TimeKey holds the time when the event was written, in RFC 3339 and by the writer's clock. handlers.Event sets it.
+	TimeKey = "event_time"
 	// OriginalIDKey is set on a dead letter. It holds the event_id of the failed event.
 	OriginalIDKey = "original_event_id"
 	// OtherHeadersKey is set on a parked event or a dead letter whose Kafka record had headers that metadata cannot hold: the earlier

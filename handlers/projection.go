@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -26,6 +27,8 @@ var advanceSQL string
 //		return err
 //	})
 //	// The event's other effects follow here, whether or not update ran.
+//
+// With pgx, call pgxtx.Apply.
 //
 // A row can have several independent version columns, one for each group of fields that one kind of event sets. Columns other
 // than key and version must have a default or allow null, because Apply inserts the row before your update fills it.
@@ -79,7 +82,7 @@ func (p Projection) Apply(
 	if err := p.check(p.Validate(), key, version); err != nil {
 		return false, fmt.Errorf("handlers: projection: %w", err)
 	}
-	n, err := postgres.Affected(tx.ExecContext(ctx, p.query(advanceSQL), append([]any{version}, key...)...))
+	n, err := changeRows(ctx, tx, p.query(advanceSQL), append([]any{version}, key...))
 	if err != nil {
 		return false, fmt.Errorf("handlers: projection %s: %w", p.Table, err)
 	}
@@ -87,6 +90,17 @@ func (p Projection) Apply(
 		return false, nil
 	}
 	return true, update(ctx, tx)
+}
+
+// changeRows returns the number of changed rows. pgxtx.Apply passes its transaction in the context, and nil for tx.
+func changeRows(ctx context.Context, tx *sql.Tx, query string, args []any) (int64, error) {
+	if tx != nil {
+		return postgres.Affected(tx.ExecContext(ctx, query, args...))
+	}
+	if native := carried.From(ctx).Native; native != nil {
+		return native.Exec(ctx, query, args...)
+	}
+	return 0, ErrNoTx
 }
 
 // check returns an infrastructure error for a mistake in the program, and a permanent error for a bad event.

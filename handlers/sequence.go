@@ -6,6 +6,8 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+
+	"github.com/millrace-go/millrace/internal/carried"
 )
 
 // ErrGap says that an event came before its predecessor. It is transient.
@@ -26,7 +28,7 @@ type Sequence struct {
 	StartAnywhere bool
 	// Fetch updates the projection through tx, from the missing events or from a newer state. It returns the version reached,
 	// which must be at least gap.Version-1. If it reaches gap.Version or more, the event itself is not applied. GapFetch requires
-	// Fetch.
+	// Fetch. With pgx, wrap your function in pgxtx.Fetch.
 	Fetch func(ctx context.Context, tx *sql.Tx, gap Gap) (reached int64, err error)
 	// OnGap is called for each gap, before the policy applies. Use it for a metric or a log line. It runs on the message's
 	// goroutine, in every attempt.
@@ -61,8 +63,7 @@ func (s Sequence) Apply(
 	if err := s.Projection.check(s.Validate(), key, version); err != nil {
 		return false, fmt.Errorf("handlers: sequence: %w", err)
 	}
-	var last int64
-	err = tx.QueryRowContext(ctx, s.Projection.query(lockVersionSQL), append([]any{int64(0)}, key...)...).Scan(&last)
+	last, err := queryVersion(ctx, tx, s.Projection.query(lockVersionSQL), append([]any{int64(0)}, key...))
 	if err != nil {
 		return false, fmt.Errorf("handlers: sequence %s: %w", s.Projection.Table, err)
 	}
@@ -76,6 +77,19 @@ func (s Sequence) Apply(
 		}
 	}
 	return s.Projection.Apply(ctx, tx, key, version, update)
+}
+
+// queryVersion finds its transaction like changeRows.
+func queryVersion(ctx context.Context, tx *sql.Tx, query string, args []any) (version int64, err error) {
+	switch native := carried.From(ctx).Native; {
+	case tx != nil:
+		err = tx.QueryRowContext(ctx, query, args...).Scan(&version)
+	case native != nil:
+		err = native.Each(ctx, query, args, func(scan func(...any) error) error { return scan(&version) })
+	default:
+		err = ErrNoTx
+	}
+	return version, err
 }
 
 // bridge applies the policy and returns the projection's resulting version.

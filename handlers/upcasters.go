@@ -120,17 +120,28 @@ func (u *Upcasters) Upcast(eventType string, version int, payload []byte) (upcas
 	if version > current {
 		return nil, 0, event.Permanent(fmt.Errorf("handlers: %w: %q has version %d, known up to %d: deploy a newer handler and replay the event, or call Upcasters.Current", ErrNewerVersion, eventType, version, current))
 	}
-	for from := version; from < current; from++ {
-		upcaster := u.steps[upcast{eventType, from}]
-		if upcaster == nil {
-			return nil, 0, event.Permanent(fmt.Errorf("handlers: %w: %q from version %d to %d, on the way from %d to %d",
-				ErrNoUpcaster, eventType, from, from+1, version, current))
-		}
-		if payload, err = upcaster(payload); err != nil {
-			return nil, 0, event.Permanent(fmt.Errorf("handlers: %w: %q from version %d to %d: %w", ErrUpcast, eventType, from, from+1, withoutContent(err)))
-		}
+	payload, err = convert(eventType, version, current, payload, func(from int) upcaster { return u.steps[upcast{eventType, from}] })
+	if err != nil {
+		return nil, 0, err
 	}
 	return payload, current, nil
+}
+
+type upcaster = func(payload []byte) ([]byte, error)
+
+// convert takes a payload from its version to the current one. stepFrom returns nil for a missing upcaster.
+func convert(eventType string, version, current int, payload []byte, stepFrom func(version int) upcaster) (_ []byte, err error) {
+	for from := version; from < current; from++ {
+		step := stepFrom(from)
+		if step == nil {
+			return nil, event.Permanent(fmt.Errorf("handlers: %w: %q from version %d to %d, on the way from %d to %d",
+				ErrNoUpcaster, eventType, from, from+1, version, current))
+		}
+		if payload, err = step(payload); err != nil {
+			return nil, event.Permanent(fmt.Errorf("handlers: %w: %q from version %d to %d: %w", ErrUpcast, eventType, from, from+1, withoutContent(err)))
+		}
+	}
+	return payload, nil
 }
 
 func versionOf(msg *message.Message) (int, error) {

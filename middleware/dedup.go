@@ -90,6 +90,9 @@ type Dedup struct {
 	DeriveEventIDs bool
 	// InheritTenant gives the tenant of the incoming event to each follow-up that has none. The default is false.
 	InheritTenant bool
+	// InheritCause links the events that your handler writes to the outbox like the messages that it returns: they get cause,
+	// correlation id, trace context and key. The default is false.
+	InheritCause bool
 
 	// JoinTransactions makes outbox.InTx and pgxtx.Run join the handler's transaction, like outbox.JoinTx. By default they begin a
 	// second transaction, which commits again in each attempt, and log an error. See outbox.InTx for the exceptions.
@@ -201,10 +204,10 @@ func (d Dedup) handle(batch *inbox.Batch, inner *stock.Watch, msg *message.Messa
 	defer func() { msg.Payload, msg.Metadata = payload, metadata }()
 	outcome, err := batch.Once(delivery, e, func(ctx context.Context, tx *sql.Tx) error {
 		handler := &carried.ScopeOf(ctx).Handler
-		handler.Logger, handler.Join, handler.EventID = d.Logger, d.JoinTransactions, e.ID
+		handler.Logger, handler.Join, handler.Handled = d.Logger, d.JoinTransactions, handled(e, metadata)
 		msg.SetContext(ctx)
 		msg.Payload, msg.Metadata = payload, maps.Clone(metadata)
-		f := d.followUps(e)
+		f := d.followUps(e.Consumer, handler.Handled)
 		if f != nil {
 			followup.Begin(tx, f.complete)
 			defer followup.End(tx)

@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/cause"
 	"github.com/millrace-go/millrace/internal/followup"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -84,49 +85,26 @@ func follow(e inbox.Event, incoming message.Metadata, msg *message.Message, inde
 	if delayed && msg.Metadata[delay.DelayedForKey] == "" && msg.Metadata[delay.DelayedUntilKey] == "" {
 		delay.Message(msg, wait)
 	}
-	if _, keyed := event.Key(msg); !keyed {
-		if key := inheritedKey(e); key != "" {
-			msg.Metadata[event.PartitionKeyKey] = key // keeps the messages caused by one key in order
-		}
-	}
-	if msg.Metadata[event.CausationIDKey] == "" {
-		msg.Metadata[event.CausationIDKey] = e.ID
-	}
-	if msg.Metadata[event.CorrelationIDKey] == "" {
-		carry(event.CorrelationIDKey, incoming, msg.Metadata)
-	}
-	if msg.Metadata[event.TraceparentKey] == "" { // the two belong together
-		carry(event.TraceparentKey, incoming, msg.Metadata)
-		carry(event.TracestateKey, incoming, msg.Metadata)
-	}
+	cause.Link(msg, handled(e, incoming))
 	return msg
 }
 
-func carry(key string, from, to message.Metadata) {
-	if value := from[key]; value != "" {
-		to[key] = value
-	}
-}
-
-// inheritedKey returns the record key of the handled event as text, or "".
-func inheritedKey(e inbox.Event) string {
+// handled returns what the follow-ups of an event inherit.
+func handled(e inbox.Event, metadata message.Metadata) carried.Handled {
 	key := e.Delivery.Key
 	if len(key) == 0 && e.Headers[TopicPoisonedKey] == e.Delivery.Topic { // a returned dead-letter record has a binary key only here
 		if decoded, err := base64.StdEncoding.DecodeString(e.Headers[KeyPoisonedKey]); err == nil {
 			key = decoded
 		}
 	}
-	if isText(string(key)) {
-		return string(key)
-	}
-	return "base64:" + base64.StdEncoding.EncodeToString(key)
+	return carried.Handled{EventID: e.ID, Metadata: metadata, Key: key}
 }
 
-// followUps applies DeriveEventIDs and InheritTenant to the events of one call of a handler. It is safe for concurrent use.
+// followUps applies DeriveEventIDs, InheritTenant and InheritCause to the events of one call of a handler. It is safe for concurrent use.
 type followUps struct {
-	consumer, cause string
-	tenant          string // empty unless it is inherited
-	derive          bool
+	consumer             string
+	cause                carried.Handled
+	derive, tenant, link bool
 
 	mu      sync.Mutex
 	counts  map[[2]string]int // by topic and event type, so that an event of another kind does not shift the ids
@@ -134,21 +112,21 @@ type followUps struct {
 }
 
 // followUps returns nil if there is nothing to apply.
-func (d Dedup) followUps(e inbox.Event) *followUps {
-	var tenant string
-	if d.InheritTenant {
-		tenant = e.Headers[event.TenantKey]
-	}
-	if tenant == "" && !d.DeriveEventIDs {
+func (d Dedup) followUps(consumer string, cause carried.Handled) *followUps {
+	tenant := d.InheritTenant && cause.Metadata[event.TenantKey] != ""
+	if !tenant && !d.DeriveEventIDs && !d.InheritCause {
 		return nil
 	}
-	return &followUps{consumer: e.Consumer, cause: e.ID, tenant: tenant, derive: d.DeriveEventIDs}
+	return &followUps{consumer: consumer, cause: cause, derive: d.DeriveEventIDs, tenant: tenant, link: d.InheritCause}
 }
 
 // complete changes msg.
 func (f *followUps) complete(topic string, msg *message.Message) {
-	if _, own := msg.Metadata[event.TenantKey]; !own && f.tenant != "" {
-		msg.Metadata[event.TenantKey] = f.tenant
+	if f.link {
+		cause.Link(msg, f.cause)
+	}
+	if f.tenant {
+		cause.InheritTenant(msg, f.cause)
 	}
 	if !f.derive {
 		return
@@ -168,7 +146,7 @@ func (f *followUps) complete(topic string, msg *message.Message) {
 	id, again := f.derived[generated] // a message that is published twice stays one event
 	if !again {
 		kind := [2]string{topic, msg.Metadata[event.TypeKey]}
-		id = producedID(f.consumer, f.cause, kind[0], kind[1], strconv.Itoa(f.counts[kind]))
+		id = producedID(f.consumer, f.cause.EventID, kind[0], kind[1], strconv.Itoa(f.counts[kind]))
 		f.counts[kind]++
 		f.derived[generated] = id
 	}

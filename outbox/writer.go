@@ -93,6 +93,9 @@ func (w *writer) publish(tx carried.Tx, topic string, messages []*message.Messag
 	}
 	messages, steps := w.startSteps(topic, followup.Complete(tx.SQL, topic, messages))
 	defer func() { endSteps(steps, nil, err) }()
+	if messages, err = w.number(tx, topic, messages); err != nil {
+		return fmt.Errorf("outbox: publish: %w", err)
+	}
 	return w.each(topic, messages, func(ctx context.Context, part insertion) error {
 		if tx.Native != nil {
 			return w.insertNative(ctx, tx.Native, part)

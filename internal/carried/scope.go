@@ -34,12 +34,21 @@ type Scope struct {
 // Handler describes the consumer whose handler runs in a Scope.
 type Handler struct {
 	Consumer string
-	// EventID is the id of the inbox row. It is empty without middleware.Dedup.
-	EventID string
+	// Handled is the zero value without middleware.Dedup.
+	Handled
 	// Logger may be nil.
 	Logger watermill.LoggerAdapter
 	// Join makes outbox.InTx and pgxtx.Run join the context's transaction.
 	Join bool
+}
+
+// Handled is what a follow-up can inherit from the event that a handler is handling.
+type Handled struct {
+	// EventID is the id of the inbox row.
+	EventID  string
+	Metadata map[string]string
+	// Key is the record key.
+	Key []byte
 }
 
 // Rows holds what a handler has queued with event.QueueInsert.

@@ -10,6 +10,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
+// NextVersion is the aggregate_version of an event that a declaration has made. The outbox replaces it by the aggregate's next version.
+const NextVersion = "next"
+
 // completers has a func(topic string, msg *message.Message) for each *sql.Tx in which such a handler is running. The handlers of a
 // batch run one after the other.
 var completers sync.Map
