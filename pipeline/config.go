@@ -56,11 +56,12 @@ type Config struct {
 	// NoPrepare keeps consumers from sending PREPARE and EXECUTE. See inbox.Config. Default: false.
 	NoPrepare bool
 
-	// JoinTransactions makes outbox.InTx and pgxtx.Run join the transaction of a handler. See middleware.Dedup. Default: false.
+	// JoinTransactions makes outbox.InTx and pgxtx.Run join the transaction of a handler. See middleware.Dedup. Default: false;
+	// Consume always sets it.
 	JoinTransactions bool
 
-	// Isolation is the level of the handlers' transactions. Default: read committed, with an error in the log if the database's
-	// default is stricter.
+	// Isolation is the level of the handlers' transactions. Default for Consume: the database's default. Default for Handle: read
+	// committed, with an error in the log if the database's default is stricter.
 	Isolation inbox.Isolation
 
 	// HandlerTimeout bounds one attempt of a handler. Default 30 s.
@@ -74,9 +75,12 @@ type Config struct {
 	Batch int
 
 	// DeriveEventIDs gives the events that a handler writes the same ids each time, also after a restore of the database.
-	// InheritTenant gives them the tenant of the handled event. See middleware.Dedup. Default: false.
+	// InheritTenant gives them the tenant of the handled event. See middleware.Dedup. Default: false; Consume always sets both.
 	DeriveEventIDs bool
 	InheritTenant  bool
+
+	// Middleware wraps the handler of every consumer in each attempt, inside the transaction and outside the consumer's own.
+	Middleware []message.HandlerMiddleware
 
 	// DeadLetterTopic receives a record of each dead letter. Default: the event's topic with the suffix ".dlq".
 	DeadLetterTopic string
@@ -124,12 +128,6 @@ func (c *Config) setDefaults() {
 	c.Publisher.Connection = c.Connection
 	c.Publisher.MaxMessageBytes = cmp.Or(c.Publisher.MaxMessageBytes, kafka.DefaultMaxMessageBytes)
 	c.Subscriber.Connection = c.Connection
-	if c.Batch > 1 && c.Subscriber.Parallelism == 0 {
-		c.Subscriber.Parallelism = max(4*c.Batch, defaultParallelism)
-	}
-	if c.Batch > 1 && c.Subscriber.MaxInFlight == 0 {
-		c.Subscriber.MaxInFlight = max(4*c.Subscriber.Parallelism, 256)
-	}
 	c.Publisher.CloseTimeout = cmp.Or(c.Publisher.CloseTimeout, 500*time.Millisecond) // the relay has waited already
 	c.Subscriber.CloseTimeout = cmp.Or(c.Subscriber.CloseTimeout, c.CloseTimeout)
 }
@@ -147,7 +145,7 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("Brokers: missing"))
 	} else {
 		field("Publisher", c.Publisher.Validate())
-		field("Subscriber", c.Subscriber.Validate())
+		field("Subscriber", sizedFor(c.Subscriber, c.Batch).Validate())
 	}
 	if c.Subscriber.ConsumerGroup != "" {
 		errs = append(errs, errors.New("Subscriber.ConsumerGroup is set: each consumer has a group of its own name"))
@@ -163,8 +161,8 @@ func (c Config) shared() router.Config {
 		Schema: c.Schema, ConsumeOnly: c.ConsumeOnly, Forwarder: c.Forwarder, Tracer: c.Tracer,
 		Retry: c.Retry, Park: c.Park, MaxCrashes: c.MaxCrashes, DeadLetterTopic: c.DeadLetterTopic,
 		NoPrepare: c.NoPrepare, Isolation: c.Isolation, Batch: c.Batch,
-		JoinTransactions: c.JoinTransactions,
-		HandlerTimeout:   c.HandlerTimeout, ReplayInterval: c.ReplayInterval, CloseTimeout: c.CloseTimeout,
+		JoinTransactions: c.JoinTransactions, Middleware: c.Middleware,
+		HandlerTimeout: c.HandlerTimeout, ReplayInterval: c.ReplayInterval, CloseTimeout: c.CloseTimeout,
 		DeriveEventIDs: c.DeriveEventIDs, InheritTenant: c.InheritTenant,
 		OnApplied: c.OnApplied, OnDuplicate: c.OnDuplicate, OnMismatched: c.OnMismatched, OnRetried: c.OnRetried, OnDisposed: c.OnDisposed,
 	}

@@ -1,48 +1,106 @@
 package pipeline
 
 import (
+	"cmp"
+	"maps"
+
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/kafka"
 )
 
-// Handle adds a consumer whose handler takes effect once for each event of the topic. The handler must write through the
-// transaction in the message's context. Call Handle before Run.
+var _ handlers.Registrar = (*Pipeline)(nil)
+
+// Consume adds a consumer with its routes and its own settings, as handlers.Registrar describes. Call it before Run.
+//
+//	err := p.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(book), withdrawn.On(debit))
+//
+// The consumer stops at offsets that a consumer of another database committed: see kafka.SubscriberConfig.RefuseForeignOffsets.
+func (p *Pipeline) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
+	subscriber := p.config.Subscriber
+	if config.Parallelism > 0 {
+		subscriber.Parallelism = config.Parallelism
+	}
+	if _, inInbox := subscriber.OffsetStore.(*inbox.Store); inInbox {
+		subscriber.RefuseForeignOffsets = true
+	}
+	return p.add(subscriber, cmp.Or(config.Batch, p.config.Batch), func() error { return p.router.Consume(name, config, routes...) })
+}
+
+// Handle adds a consumer whose handler gets every event of the topic, and takes effect once for each. The handler must write through
+// the transaction in the message's context. Call Handle before Run.
 //
 // Never rename a consumer: its name is the consumer group and part of the inbox key. The inner middleware wraps the handler in
 // each attempt. It runs inside Dedup, and therefore in the transaction.
 func (p *Pipeline) Handle(consumer, topic string, handler message.NoPublishHandlerFunc, inner ...message.HandlerMiddleware) error {
-	return prefixed(p.router.Handle(consumer, topic, handler, inner...))
+	return p.add(p.config.Subscriber, p.config.Batch, func() error { return p.router.Handle(consumer, topic, handler, inner...) })
 }
 
 // HandleWithEvents works like Handle, for a handler that returns events. They are written to the outbox for publishTopic, in the
 // handler's transaction. A returned event without a partition key or an aggregate gets the key of the handled event.
 func (p *Pipeline) HandleWithEvents(consumer, topic, publishTopic string, handler message.HandlerFunc, inner ...message.HandlerMiddleware) error {
-	return prefixed(p.router.HandleWithEvents(consumer, topic, publishTopic, handler, inner...))
+	return p.add(p.config.Subscriber, p.config.Batch, func() error {
+		return p.router.HandleWithEvents(consumer, topic, publishTopic, handler, inner...)
+	})
 }
 
+// add calls the router, which calls newSubscriber for each of the consumer's topics.
+func (p *Pipeline) add(subscriber kafka.SubscriberConfig, batch int, toRouter func() error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.adding = sizedFor(subscriber, batch)
+	if err := toRouter(); err != nil {
+		return prefixed(err)
+	}
+	p.transactions += cmp.Or(p.adding.Parallelism, defaultParallelism) / max(batch, 1)
+	return nil
+}
+
+// newSubscriber returns the same subscriber for all topics of a consumer. The caller holds mu.
 func (p *Pipeline) newSubscriber(consumer, _ string) (message.Subscriber, error) {
-	subscriber, err := kafka.NewSubscriber(p.subscriberConfig(consumer), p.logger.With(watermill.LogFields{"consumer": consumer}))
+	if subscriber, ok := p.consumers[consumer]; ok {
+		return subscriber, nil
+	}
+	config, before := p.adding, p.adding.OnLost
+	config.ConsumerGroup = consumer
+	config.OnLost = func(lost kafka.Lost) {
+		if before != nil {
+			before(lost)
+		}
+		if p.config.OnLost != nil {
+			p.config.OnLost(consumer, lost)
+		}
+		if collector := p.subscriberMetrics.Load(); collector != nil {
+			collector.Lost(consumer, lost)
+		}
+	}
+	subscriber, err := kafka.NewSubscriber(config, p.logger.With(watermill.LogFields{"consumer": consumer}))
 	if err != nil {
 		return nil, err
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	if collector := p.subscriberMetrics.Load(); collector != nil {
+		if err := collector.Add(consumer, subscriber.Stats); err != nil {
+			return nil, err
+		}
+	}
 	p.consumers[consumer] = subscriber
 	return subscriber, nil
 }
 
-func (p *Pipeline) subscriberConfig(consumer string) kafka.SubscriberConfig {
-	config, before := p.config.Subscriber, p.config.Subscriber.OnLost
-	config.ConsumerGroup = consumer
-	if p.config.OnLost != nil {
-		config.OnLost = func(lost kafka.Lost) {
-			if before != nil {
-				before(lost)
-			}
-			p.config.OnLost(consumer, lost)
-		}
+func (p *Pipeline) subscribers() map[string]*kafka.Subscriber {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return maps.Clone(p.consumers)
+}
+
+// sizedFor lets a subscriber deliver enough events to fill batches. See Config.Batch.
+func sizedFor(config kafka.SubscriberConfig, batch int) kafka.SubscriberConfig {
+	if batch > 1 {
+		config.Parallelism = cmp.Or(config.Parallelism, max(4*batch, defaultParallelism))
+		config.MaxInFlight = cmp.Or(config.MaxInFlight, max(4*config.Parallelism, 256))
 	}
 	return config
 }

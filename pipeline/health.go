@@ -39,9 +39,7 @@ func (p *Pipeline) Health(ctx context.Context) error {
 	if !p.Router().IsRunning() {
 		return prefixed(p.router.Health(ctx))
 	}
-	p.mu.Lock()
-	consumers := maps.Clone(p.consumers)
-	p.mu.Unlock()
+	consumers := p.subscribers()
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	errs := make([]error, len(consumers))
@@ -90,6 +88,7 @@ type standstills struct {
 const rereading = -1
 
 type offset struct {
+	topic     string
 	partition int32
 	handled   int64
 }
@@ -101,7 +100,7 @@ func (s *standstills) check(consumer string, stats []kafka.PartitionStats, now t
 	waiting := map[offset]time.Time{}
 	for _, p := range stats {
 		if left := p.Start + p.Reread - p.Handled; p.Reread > 0 && left > 0 {
-			at := offset{p.Partition, rereading}
+			at := offset{p.Topic, p.Partition, rereading}
 			waiting[at] = cmp.Or(s.since[consumer][at], now)
 			if now.Sub(waiting[at]) >= maxStandstill {
 				errs = append(errs, fmt.Errorf("partition %d of %s is read again after a restore of the database: %d offsets are left", p.Partition, p.Topic, left))
@@ -113,7 +112,7 @@ func (s *standstills) check(consumer string, stats []kafka.PartitionStats, now t
 		} else if p.Lag <= 0 {
 			continue
 		}
-		at := offset{p.Partition, p.Handled}
+		at := offset{p.Topic, p.Partition, p.Handled}
 		waiting[at] = cmp.Or(s.since[consumer][at], now)
 		if lasted := now.Sub(waiting[at]); lasted >= maxStandstill {
 			errs = append(errs, fmt.Errorf("partition %d of %s has stood at offset %d for %s%s", p.Partition, p.Topic, p.Handled, lasted.Round(time.Second), why))

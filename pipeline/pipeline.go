@@ -1,39 +1,45 @@
 package pipeline
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
 	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/router"
 )
 
-// ErrClosed is returned by Run, Handle and HandleWithEvents after Close.
+// ErrClosed is returned by Run, Consume, Handle and HandleWithEvents after Close.
 var ErrClosed = sentinel.New(sentinel.Closed, "pipeline is closed")
 
 // Pipeline is a relay and any number of consumers on one router.
 type Pipeline struct {
 	db     *sql.DB
+	pool   *pgxpool.Pool // nil unless Open made it
 	config Config
 	logger watermill.LoggerAdapter
 
-	router      *router.Router
-	standstills standstills
+	router            *router.Router
+	standstills       standstills
+	subscriberMetrics atomic.Pointer[metrics.SubscriberCollector] // nil before Endpoints
 
-	mu        sync.Mutex
-	consumers map[string]*kafka.Subscriber
+	mu           sync.Mutex
+	consumers    map[string]*kafka.Subscriber
+	adding       kafka.SubscriberConfig // of the consumer that is being added
+	transactions int                    // how many the consumers could have open at once
 }
 
 // New returns a pipeline. It starts no work and contacts no broker before Run.
@@ -120,10 +126,8 @@ func (p *Pipeline) RelayStats() outbox.Stats { return p.router.RelayStats() }
 // ConsumerStats returns each consumer's kafka.Subscriber.Stats function, which reports the progress on the partitions of this
 // process. Call it after Handle, and pass the functions to metrics.SubscriberCollector.Add.
 func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka.PartitionStats, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	stats := make(map[string]func(context.Context) ([]kafka.PartitionStats, error), len(p.consumers))
-	for consumer, subscriber := range p.consumers {
+	stats := map[string]func(context.Context) ([]kafka.PartitionStats, error){}
+	for consumer, subscriber := range p.subscribers() {
 		stats[consumer] = subscriber.Stats
 	}
 	return stats
@@ -136,10 +140,9 @@ func (p *Pipeline) Run(ctx context.Context) error { return prefixed(p.router.Run
 func (p *Pipeline) logPool() {
 	connections := p.db.Stats().MaxOpenConnections
 	allowed := postgres.HandlerConnections(connections)
-	parallelism := cmp.Or(p.config.Subscriber.Parallelism, defaultParallelism)
-	if wanted := len(p.consumers) * parallelism / max(p.config.Batch, 1); connections > 0 && wanted > allowed {
+	if connections > 0 && p.transactions > allowed {
 		p.logger.Info("The pool limits how many handlers run at the same time; raise SetMaxOpenConns for more", watermill.LogFields{
-			"max_open_connections": connections, "transactions": allowed, "transactions_wanted": wanted,
+			"max_open_connections": connections, "transactions": allowed, "transactions_wanted": p.transactions,
 		})
 	}
 }
@@ -149,8 +152,14 @@ func (p *Pipeline) Running() chan struct{} { return p.router.Running() }
 
 // Close stops fetching and reading, and waits for handlers and for events in flight. It then commits offsets, releases the shards
 // and closes the publisher. No event counts as failed because of Close. You can call it repeatedly; each call waits until all is
-// closed.
-func (p *Pipeline) Close() error { return prefixed(p.router.Close()) }
+// closed. After Open, it also closes the pool.
+func (p *Pipeline) Close() error {
+	err := prefixed(p.router.Close())
+	if p.pool != nil {
+		err = errors.Join(err, closePool(p.db, p.pool))
+	}
+	return err
+}
 
 // prefixed replaces the prefix of a router's error.
 func prefixed(err error) error {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -25,8 +26,8 @@ type Config struct {
 	// failing while other events are accepted, the relay parks the event, and only its key waits.
 	Publisher message.Publisher
 
-	// SubscriberConstructor returns the subscriber of one consumer. Handle calls it once, and the router closes the result,
-	// possibly twice.
+	// SubscriberConstructor returns the subscriber of one consumer and topic. It is called once for each, and the router closes
+	// the result, possibly twice.
 	//
 	// Each consumer needs its own durable subscription, shared by all its processes. The broker must repeat a message until it is
 	// acknowledged. Events of a key take effect in order only if the subscriber delivers them one after the other.
@@ -59,11 +60,12 @@ type Config struct {
 	// NoPrepare keeps consumers from sending PREPARE and EXECUTE. See inbox.Config. Default: false.
 	NoPrepare bool
 
-	// JoinTransactions makes outbox.InTx and pgxtx.Run join the transaction of a handler. See middleware.Dedup. Default: false.
+	// JoinTransactions makes outbox.InTx and pgxtx.Run join the transaction of a handler. See middleware.Dedup. Default: false;
+	// Consume always sets it.
 	JoinTransactions bool
 
-	// Isolation is the level of the handlers' transactions. Default: read committed, with an error in the log if the database's
-	// default is stricter.
+	// Isolation is the level of the handlers' transactions. Default for Consume: the database's default. Default for Handle: read
+	// committed, with an error in the log if the database's default is stricter.
 	Isolation inbox.Isolation
 
 	// HandlerTimeout bounds one attempt of a handler. Default 30 s.
@@ -75,9 +77,12 @@ type Config struct {
 	Batch int
 
 	// DeriveEventIDs gives the events that a handler writes the same ids each time, also after a restore of the database.
-	// InheritTenant gives them the tenant of the handled event. See middleware.Dedup. Default: false.
+	// InheritTenant gives them the tenant of the handled event. See middleware.Dedup. Default: false; Consume always sets both.
 	DeriveEventIDs bool
 	InheritTenant  bool
+
+	// Middleware wraps the handler of every consumer in each attempt, inside the transaction and outside the consumer's own.
+	Middleware []message.HandlerMiddleware
 
 	// DeadLetterTopic receives a record of each dead letter. Default: the event's topic with the suffix ".dlq".
 	DeadLetterTopic string
@@ -148,10 +153,10 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("SubscriberCloseTimeout: %s is negative", c.SubscriberCloseTimeout))
 	}
 	field("Forwarder", c.Forwarder.Validate())
-	field("Retry", c.Retry.Validate())
-	field("Park", c.Park.Validate())
-	errs = append(errs, inbox.Config{Isolation: c.Isolation}.Validate())
-	field("Batch", inbox.BatchConfig{Size: c.Batch}.Validate())
+	errs = append(errs, c.validateConsumer())
+	if slices.ContainsFunc(c.Middleware, func(m message.HandlerMiddleware) bool { return m == nil }) {
+		errs = append(errs, errors.New("Middleware: one is nil"))
+	}
 	errs = append(errs, middleware.DeadLetter{Publisher: &outbox.ContextPublisher{}, MaxCrashes: c.MaxCrashes}.Validate())
 	if c.DeadLetterTopic != "" {
 		field("DeadLetterTopic", event.ValidateTopic(c.DeadLetterTopic))
@@ -160,11 +165,28 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("Forwarder.Router is set: leave it nil, and get the router from the method Router"))
 	}
 	for name, d := range map[string]time.Duration{
-		"HandlerTimeout": c.HandlerTimeout, "ReplayInterval": c.ReplayInterval, "CloseTimeout": c.CloseTimeout,
+		"ReplayInterval": c.ReplayInterval, "CloseTimeout": c.CloseTimeout,
 	} {
 		if d <= 0 {
 			errs = append(errs, fmt.Errorf("%s: %s is not positive", name, d))
 		}
+	}
+	return errors.Join(errs...)
+}
+
+// validateConsumer names every bad field of those that a consumer can set for itself.
+func (c Config) validateConsumer() error {
+	errs := []error{inbox.Config{Isolation: c.Isolation}.Validate()}
+	field := func(name string, err error) {
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", name, err))
+		}
+	}
+	field("Retry", c.Retry.Validate())
+	field("Park", c.Park.Validate())
+	field("Batch", inbox.BatchConfig{Size: c.Batch}.Validate())
+	if c.HandlerTimeout <= 0 {
+		errs = append(errs, fmt.Errorf("HandlerTimeout: %s is not positive", c.HandlerTimeout))
 	}
 	return errors.Join(errs...)
 }

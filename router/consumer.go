@@ -1,14 +1,18 @@
 package router
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/hiding"
 	"github.com/millrace-go/millrace/middleware"
@@ -17,17 +21,64 @@ import (
 // claimMargin is how long the claim on a parked event outlasts the longest possible run of its handler.
 const claimMargin = 30 * time.Second
 
-// Handle adds a consumer whose handler takes effect once for each event of the topic. The handler must write through the
-// transaction in the message's context. Call Handle before Run.
+var _ handlers.Registrar = (*Router)(nil)
+
+// consumer is a name with its handlers and its settings.
+type consumer struct {
+	name         string
+	handlers     map[string]message.HandlerFunc // by topic
+	publishTopic string
+	inner        []message.HandlerMiddleware
+	config       Config
+	turns        turns
+	inheritCause bool
+}
+
+// Consume adds a consumer with its routes and its own settings, as handlers.Registrar describes. Call it before Run.
+//
+// Its Watermill handlers are called name and name.replay. With several topics, they are called name/topic and name/topic.replay.
+func (r *Router) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
+	byTopic, invalid := handlers.ByRoute(routes, r.logger.With(watermill.LogFields{"consumer": name}))
+	settings, err := r.config.of(config)
+	if err := errors.Join(invalid, err); err != nil {
+		return prefixed(fmt.Errorf("consumer %q: %w", name, err))
+	}
+	c := &consumer{name: name, handlers: map[string]message.HandlerFunc{}, inner: config.Middleware, config: settings, inheritCause: true}
+	for topic, handler := range byTopic {
+		c.handlers[topic] = withoutEvents(handler)
+	}
+	if config.Parallelism > 0 {
+		c.turns = make(turns, config.Parallelism)
+	}
+	return prefixed(r.add(c))
+}
+
+// of returns the settings of a consumer that Consume adds.
+func (c Config) of(own handlers.ConsumerConfig) (Config, error) {
+	c.JoinTransactions, c.DeriveEventIDs, c.InheritTenant = true, true, true
+	c.Retry, c.Park = *cmp.Or(own.Retry, &c.Retry), *cmp.Or(own.Park, &c.Park)
+	c.HandlerTimeout = cmp.Or(own.HandlerTimeout, c.HandlerTimeout)
+	c.Isolation = cmp.Or(own.Isolation, c.Isolation, inbox.DatabaseDefault)
+	c.Batch = cmp.Or(own.Batch, c.Batch)
+	var err error
+	switch {
+	case own.Parallelism < 0:
+		err = fmt.Errorf("Parallelism: %d is negative", own.Parallelism)
+	case own.Parallelism > 0 && own.Batch > own.Parallelism:
+		err = fmt.Errorf("Batch: %d would never fill, because Parallelism is %d", own.Batch, own.Parallelism)
+	case own.Parallelism > 0:
+		c.Batch = min(c.Batch, own.Parallelism)
+	}
+	return c, errors.Join(err, c.validateConsumer())
+}
+
+// Handle adds a consumer whose handler gets every event of the topic, and takes effect once for each. The handler must write through
+// the transaction in the message's context. Call Handle before Run.
 //
 // Never rename a consumer: its name identifies its subscription and is part of the inbox key. The inner middleware wraps the handler in
 // each attempt. It runs inside Dedup, and therefore in the transaction.
 func (r *Router) Handle(consumer, topic string, handler message.NoPublishHandlerFunc, inner ...message.HandlerMiddleware) error {
-	var withEvents message.HandlerFunc
-	if handler != nil {
-		withEvents = func(msg *message.Message) ([]*message.Message, error) { return nil, handler(msg) }
-	}
-	return prefixed(r.add(consumer, topic, "", withEvents, inner))
+	return prefixed(r.handle(consumer, topic, "", withoutEvents(handler), inner))
 }
 
 // HandleWithEvents works like Handle, for a handler that returns events. They are written to the outbox for publishTopic, in the
@@ -36,121 +87,143 @@ func (r *Router) HandleWithEvents(consumer, topic, publishTopic string, handler 
 	if err := event.ValidateTopic(publishTopic); err != nil {
 		return prefixed(fmt.Errorf("consumer %s: publish topic: %w", consumer, err))
 	}
-	return prefixed(r.add(consumer, topic, publishTopic, handler, inner))
+	return prefixed(r.handle(consumer, topic, publishTopic, handler, inner))
 }
 
-func (r *Router) add(consumer, topic, publishTopic string, handler message.HandlerFunc, inner []message.HandlerMiddleware) error {
-	if err := errors.Join(inbox.ValidateConsumer(consumer), event.ValidateTopic(topic)); err != nil {
-		return err
-	}
+func withoutEvents(handler message.NoPublishHandlerFunc) message.HandlerFunc {
 	if handler == nil {
-		return fmt.Errorf("consumer %q: the handler is nil", consumer)
+		return nil
 	}
-	for i, m := range inner {
-		if m == nil {
-			return fmt.Errorf("consumer %q: middleware %d of its own is nil", consumer, i+1)
-		}
+	return func(msg *message.Message) ([]*message.Message, error) { return nil, handler(msg) }
+}
+
+func (r *Router) handle(name, topic, publishTopic string, handler message.HandlerFunc, inner []message.HandlerMiddleware) error {
+	return r.add(&consumer{
+		name: name, handlers: map[string]message.HandlerFunc{topic: handler}, publishTopic: publishTopic, inner: inner, config: r.config,
+	})
+}
+
+func (r *Router) add(c *consumer) error {
+	if err := c.validate(); err != nil {
+		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if err := r.admit(c); err != nil {
+		return err
+	}
+	replays, err := inbox.NewSubscriber(r.db, inbox.SubscriberConfig{
+		Schema: c.config.Schema, Consumer: c.name, PollInterval: c.config.ReplayInterval, CloseTimeout: c.config.CloseTimeout,
+		ClaimTime: c.config.Retry.MaxTime(c.config.HandlerTimeout) + claimMargin, OnUnreadable: r.outage.notice,
+	}, r.logger)
+	if err != nil {
+		return fmt.Errorf("consumer %s: %w", c.name, err)
+	}
+	subscribers, err := r.subscribe(c)
+	if err != nil {
+		return errors.Join(fmt.Errorf("consumer %s: %w", c.name, err), replays.Close())
+	}
+	c.inner = r.watch(c.name, slices.Concat(c.config.Middleware, c.inner))
+	for i, topic := range c.topics() {
+		handle := func(name string, source message.Subscriber) *message.Handler {
+			h := r.router.AddHandler(name, topic, source, c.publishTopic, keepOpen{r.outbox}, c.handlers[topic])
+			h.AddMiddleware(r.chain(c))
+			return h
+		}
+		name := c.handlerName(topic)
+		r.sources = append(r.sources, subscribers[i])
+		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, subscribers[i])})
+		handle(name+replaySuffix, replays)
+	}
+	r.sources = append(r.sources, replays)
+	r.asksLevel = r.asksLevel || c.config.Isolation == ""
+	return nil
+}
+
+func (c *consumer) validate() error {
+	errs := []error{inbox.ValidateConsumer(c.name)}
+	for _, topic := range c.topics() {
+		errs = append(errs, event.ValidateTopic(topic))
+		if c.handlers[topic] == nil {
+			errs = append(errs, fmt.Errorf("consumer %q: the handler is nil", c.name))
+		}
+	}
+	for i, m := range c.inner {
+		if m == nil {
+			errs = append(errs, fmt.Errorf("consumer %q: middleware %d of its own is nil", c.name, i+1))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (c *consumer) topics() []string { return slices.Sorted(maps.Keys(c.handlers)) }
+
+const replaySuffix = ".replay"
+
+func (c *consumer) handlerName(topic string) string {
+	if len(c.handlers) == 1 {
+		return c.name
+	}
+	return c.name + "/" + topic
+}
+
+// admit returns why the router cannot take the consumer. The caller holds mu.
+func (r *Router) admit(c *consumer) error {
 	switch {
 	case r.stopped:
 		return ErrClosed
 	case r.started:
-		return fmt.Errorf("consumer %q was added after Run: add consumers first", consumer)
+		return fmt.Errorf("consumer %q was added after Run: add consumers first", c.name)
 	case r.config.SubscriberConstructor == nil:
-		return fmt.Errorf("consumer %q has no subscriber: set Config.SubscriberConstructor", consumer)
+		return fmt.Errorf("consumer %q has no subscriber: set Config.SubscriberConstructor", c.name)
 	}
-	replay := consumer + ".replay"
-	for _, name := range []string{consumer, replay} {
-		if _, taken := r.router.Handlers()[name]; taken {
-			return fmt.Errorf("consumer %q: a handler %q is there already, and inbox rows would be shared: give each topic a consumer of its own", consumer, name)
+	taken := map[string]bool{}
+	for name := range r.router.Handlers() {
+		taken[name] = true
+	}
+	for _, s := range r.subscriptions {
+		taken[s.consumer] = true
+	}
+	names := []string{c.name}
+	for _, topic := range c.topics() {
+		names = append(names, c.handlerName(topic), c.handlerName(topic)+replaySuffix)
+	}
+	for _, name := range slices.Compact(names) {
+		if taken[name] {
+			return fmt.Errorf("consumer %q: a handler %q is there already, and inbox rows would be shared: "+
+				"give each topic a consumer of its own, or pass all routes to one call of Consume", c.name, name)
 		}
+		taken[name] = true
 	}
-	replays, err := inbox.NewSubscriber(r.db, inbox.SubscriberConfig{
-		Schema: r.config.Schema, Consumer: consumer, PollInterval: r.config.ReplayInterval, CloseTimeout: r.config.CloseTimeout,
-		ClaimTime: r.config.Retry.MaxTime(r.config.HandlerTimeout) + claimMargin, OnUnreadable: r.outage.notice,
-	}, r.logger)
-	if err != nil {
-		return fmt.Errorf("consumer %s: %w", consumer, err)
-	}
-	subscriber, err := r.config.SubscriberConstructor(consumer, topic)
-	if err == nil && subscriber == nil {
-		err = errors.New("SubscriberConstructor returned nil")
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("consumer %s: %w", consumer, err), replays.Close())
-	}
-	r.sources = append(r.sources, subscriber, replays)
-	if err := hiding.Check(inner...); err != nil {
-		r.logger.Error(hiding.Warning, fmt.Errorf("%w: %w", middleware.ErrOrder, err), watermill.LogFields{"consumer": consumer})
-	}
-	inner = hiding.Watch(inner, func(msg *message.Message, finding error) {
-		r.logger.Error(hiding.Warning, finding, middleware.LogFields(msg))
-	})
-	handle := func(name string, source message.Subscriber) *message.Handler {
-		h := r.router.AddHandler(name, topic, source, publishTopic, keepOpen{r.outbox}, handler)
-		h.AddMiddleware(r.chain(consumer, publishTopic, inner)...)
-		return h
-	}
-	r.subscriptions = append(r.subscriptions, subscription{consumer, subscriber, handle(consumer, subscriber)})
-	handle(replay, replays)
 	return nil
 }
 
-// chain returns the middleware of a consumer. Package middleware explains the order.
-func (r *Router) chain(consumer, publishTopic string, inner []message.HandlerMiddleware) []message.HandlerMiddleware {
-	chain := []message.HandlerMiddleware{
-		middleware.Drain,
-		nameEvent,
-		middleware.Trace{Tracer: r.config.Tracer, Consumer: consumer, Logger: r.logger}.Middleware,
-		middleware.DeadLetter{
-			DB: r.db, Schema: r.config.Schema, Consumer: consumer, Publisher: r.outbox,
-			Topic: r.config.DeadLetterTopic, MaxBytes: r.config.MaxMessageBytes, Logger: r.logger, Park: r.config.Park,
-			MaxCrashes: r.config.MaxCrashes, OnDisposed: r.onDisposed(consumer),
-		}.Middleware,
-		r.retry(consumer).Middleware,
-		r.outage.middleware,
-		middleware.Timeout(r.config.HandlerTimeout),
-		middleware.Recoverer,
-		middleware.Dedup{
-			DB: r.db, Schema: r.config.Schema, Consumer: consumer, Outbox: r.outbox, OutboxTopic: publishTopic,
-			HandlerTimeout: r.config.HandlerTimeout, Batch: r.config.Batch, NoPrepare: r.config.NoPrepare,
-			DeriveEventIDs: r.config.DeriveEventIDs, InheritTenant: r.config.InheritTenant,
-			Isolation: r.config.Isolation,
-			OnApplied: hook(r.config.OnApplied, consumer), OnDuplicate: hook(r.config.OnDuplicate, consumer),
-			OnMismatched: hook(r.config.OnMismatched, consumer), Logger: r.logger, JoinTransactions: r.config.JoinTransactions,
-		}.Middleware,
-	}
-	return append(chain, inner...)
-}
-
-// hook binds a hook of Config to one consumer.
-func hook(hook func(string, *message.Message), consumer string) func(*message.Message) {
-	if hook == nil {
-		return nil
-	}
-	return func(msg *message.Message) { hook(consumer, msg) }
-}
-
-func (r *Router) onDisposed(consumer string) func(*message.Message, inbox.Disposition) {
-	if r.config.OnDisposed == nil {
-		return nil
-	}
-	return func(msg *message.Message, d inbox.Disposition) { r.config.OnDisposed(consumer, msg, d) }
-}
-
-func (r *Router) retry(consumer string) middleware.Retry {
-	retry, before := r.config.Retry, r.config.Retry.OnRetried
-	if r.config.OnRetried != nil {
-		retry.OnRetried = func(msg *message.Message, class string) {
-			if before != nil {
-				before(msg, class)
-			}
-			r.config.OnRetried(consumer, msg, class)
+// subscribe returns a subscriber for each of the consumer's topics, or none.
+func (r *Router) subscribe(c *consumer) (subscribers []message.Subscriber, err error) {
+	for _, topic := range c.topics() {
+		subscriber, err := r.config.SubscriberConstructor(c.name, topic)
+		if err == nil && subscriber == nil {
+			err = errors.New("SubscriberConstructor returned nil")
 		}
+		if err != nil {
+			for _, made := range subscribers {
+				err = errors.Join(err, made.Close())
+			}
+			return nil, err
+		}
+		subscribers = append(subscribers, subscriber)
 	}
-	return retry
+	return subscribers, nil
+}
+
+// watch makes the log name inner middleware that hides a failure from the transaction.
+func (r *Router) watch(consumer string, inner []message.HandlerMiddleware) []message.HandlerMiddleware {
+	if err := hiding.Check(inner...); err != nil {
+		r.logger.Error(hiding.Warning, fmt.Errorf("%w: %w", middleware.ErrOrder, err), watermill.LogFields{"consumer": consumer})
+	}
+	return hiding.Watch(inner, func(msg *message.Message, finding error) {
+		r.logger.Error(hiding.Warning, finding, middleware.LogFields(msg))
+	})
 }
 
 // keepOpen ignores Close. The router closes a handler's publisher when the handler ends, but all handlers share this one.

@@ -26,7 +26,7 @@ const (
 	lastChance = 200 * time.Millisecond
 )
 
-// ErrClosed is returned by Run, Handle and HandleWithEvents after Close.
+// ErrClosed is returned by Run, Consume, Handle and HandleWithEvents after Close.
 var ErrClosed = sentinel.New(sentinel.Closed, "router is closed")
 
 // Router is a relay and any number of consumers on one Watermill router.
@@ -39,11 +39,14 @@ type Router struct {
 	forwarder *forwarder.Forwarder // nil with ConsumeOnly
 	outbox    *outbox.ContextPublisher
 	outage    *outage
+	mounted   bool // on a router that the user runs
 
 	mu               sync.Mutex
 	started, stopped bool
 	sources          []io.Closer // the handlers' subscribers
 	subscriptions    []subscription
+	observers        []Observer
+	asksLevel        bool          // a consumer has no Isolation
 	stop             chan struct{} // closed when closing begins
 	ended            chan struct{} // closed when the router has ended or could not start
 	closeOnce        sync.Once
@@ -105,6 +108,9 @@ func (r *Router) compose() (err error) {
 // Outbox returns the long-lived publisher that writes events in the transaction of their message's context.
 func (r *Router) Outbox() *outbox.ContextPublisher { return r.outbox }
 
+// DB returns the pool that New was given.
+func (r *Router) DB() *sql.DB { return r.db }
+
 // Router returns Watermill's router. Middleware and plugins that you add to it apply to every handler, including the relay's.
 func (r *Router) Router() *message.Router { return r.router }
 
@@ -146,7 +152,7 @@ func (r *Router) Run(ctx context.Context) error {
 		r.close()
 	})
 	asking, stopAsking := context.WithCancel(ctx)
-	if r.config.Isolation == "" && len(r.subscriptions) > 0 { // Dedup would ask only at the first event
+	if r.asksLevel { // Dedup would ask only at the first event
 		watching.Go(func() { postgres.DefaultLevelOf(r.db).Report(asking, r.db, r.logger) })
 	}
 	err := r.router.Run(context.WithoutCancel(ctx))

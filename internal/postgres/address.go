@@ -93,6 +93,18 @@ func OpenDB(driver, address string) (*sql.DB, error) {
 	return sql.Open(driver, address)
 }
 
+// WithDefault adds a parameter to a connection string of either form, unless the string has it. The value must need no quotes.
+func WithDefault(address, name, value string) string {
+	if !strings.HasPrefix(address, "postgres://") && !strings.HasPrefix(address, "postgresql://") {
+		return name + "=" + value + " " + address // the last value counts
+	}
+	base, query, _ := strings.Cut(address, "?")
+	if strings.Contains("&"+query, "&"+name+"=") {
+		return address
+	}
+	return base + "?" + strings.TrimSuffix(name+"="+value+"&"+query, "&")
+}
+
 // splitHosts moves a URL's list of hosts into the parameters host and port. lib/pq takes "a:1,b:2" for one name.
 func splitHosts(address string) string {
 	parsed, err := url.Parse(address)

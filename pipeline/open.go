@@ -1,0 +1,155 @@
+package pipeline
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pgxtx"
+)
+
+const (
+	// defaultConnections serves one consumer at its default parallelism, the relay, upkeep and a few requests.
+	defaultConnections = 24
+
+	// developVariable is set to 1 by "millrace dev".
+	developVariable = "MILLRACE_DEVELOP"
+
+	// releaseTimeout is how long Close waits for connections that your code still holds.
+	releaseTimeout = 5 * time.Second
+)
+
+// Open connects to PostgreSQL and returns a pipeline with the settings that a service should have. Add consumers with Consume, then
+// call Run, and Close at the end. ctx limits only this call. With a nil logger, the pipeline logs through slog's default.
+//
+// Open fails if the database does not answer or lacks a migration. It differs from New in these defaults:
+//   - It opens a pool of pgx with 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
+//   - A commit wakes the relay at once, because the URL is also its DirectURL.
+//   - Upkeep is on: the process reconciles, and deletes old events and inbox rows.
+//   - Handle and HandleWithEvents get JoinTransactions, DeriveEventIDs, InheritTenant and the database's isolation, like Consume.
+//
+// Behind a pooler, Open keeps no prepared statements in sessions, and the relay polls unless you set Forwarder.Outbox.DirectURL.
+// Under "millrace dev", which sets MILLRACE_DEVELOP=1, the relay creates missing topics.
+func Open(ctx context.Context, databaseURL string, config Config, logger watermill.LoggerAdapter) (*Pipeline, error) {
+	if logger == nil {
+		logger = watermill.NewSlogLogger(nil)
+	}
+	if err := config.Validate(); err != nil {
+		return nil, fmt.Errorf("pipeline: invalid Config: %w", err)
+	}
+	pool, pooled, err := openPool(ctx, databaseURL)
+	if err != nil {
+		return nil, fmt.Errorf("pipeline: open: %w", err)
+	}
+	config.setServiceDefaults(databaseURL, pooled)
+	if !config.ConsumeOnly && config.Forwarder.Outbox.DirectURL == "" {
+		logger.Info("The database is behind a pooler, so the relay polls; for wake-ups, set Forwarder.Outbox.DirectURL to the server itself", nil)
+	}
+	db := pgxtx.OpenDB(pool)
+	p, err := New(db, config, logger)
+	if err != nil {
+		return nil, errors.Join(err, closePool(db, pool))
+	}
+	p.pool = pool
+	if err := checkMigrated(ctx, db, p.config.Schema); err != nil {
+		return nil, errors.Join(fmt.Errorf("pipeline: open: %w", err), p.Close())
+	}
+	return p, nil
+}
+
+func (c *Config) setServiceDefaults(databaseURL string, pooled bool) {
+	c.JoinTransactions, c.DeriveEventIDs, c.InheritTenant = true, true, true
+	c.Isolation = cmp.Or(c.Isolation, inbox.DatabaseDefault)
+	if pooled {
+		c.NoPrepare = true
+	} else if c.Forwarder.Outbox.DirectURL == "" {
+		// The relay reads with lib/pq, which would otherwise insist on TLS where the pool does not.
+		c.Forwarder.Outbox.DirectURL = postgres.WithDefault(databaseURL, "sslmode", cmp.Or(os.Getenv("PGSSLMODE"), "prefer"))
+	}
+	if os.Getenv(developVariable) == "1" {
+		c.Publisher.AllowAutoTopicCreation = true
+		c.Subscriber.MetadataMaxAge = cmp.Or(c.Subscriber.MetadataMaxAge, time.Second) // to find a created topic soon
+	}
+}
+
+// openPool also reports whether a pooler is in between.
+func openPool(ctx context.Context, databaseURL string) (pool *pgxpool.Pool, pooled bool, err error) {
+	if databaseURL == "" {
+		return nil, false, errors.New("the database's URL is empty")
+	}
+	config, err := postgres.ParsePool(postgres.WithDefault(databaseURL, "pool_max_conns", fmt.Sprint(defaultConnections)))
+	if err != nil {
+		return nil, false, err
+	}
+	if pooled, err = behindPooler(ctx, config.ConnConfig); err != nil {
+		return nil, false, err
+	}
+	if pooled && config.ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
+		config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // it encodes arguments in the same way
+	}
+	pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config)
+	return pool, pooled, err
+}
+
+// behindPooler compares the server's process id with the one that the login gave, which a pooler makes up.
+func behindPooler(ctx context.Context, config *pgx.ConnConfig) (bool, error) {
+	conn, err := pgx.ConnectConfig(ctx, config)
+	if err != nil {
+		return false, err
+	}
+	var process uint32
+	err = conn.QueryRow(ctx, "select pg_backend_pid()", pgx.QueryExecModeExec).Scan(&process)
+	return process != conn.PgConn().PID(), errors.Join(err, conn.Close(ctx))
+}
+
+func checkMigrated(ctx context.Context, db *sql.DB, schema string) error {
+	all, err := migrations.Status(ctx, db, migrations.Config{Schema: schema})
+	if postgres.State(err) == postgres.InsufficientPrivilege {
+		return nil // a role that may only write or consume cannot tell
+	}
+	for _, m := range all {
+		if !m.Applied {
+			return fmt.Errorf("schema %s lacks migration %d: %w", schema, m.Version, outbox.ErrNotMigrated)
+		}
+	}
+	return err
+}
+
+// DB returns the pipeline's pool. After Open, Close closes it.
+func (p *Pipeline) DB() *sql.DB { return p.db }
+
+// Pool returns the pool of pgx behind DB, for pgxtx.Join and sqlc. It is nil unless the pipeline comes from Open.
+func (p *Pipeline) Pool() *pgxpool.Pool { return p.pool }
+
+// JoinTx is outbox.JoinTx on DB. It runs fn in the transaction that ctx carries, or in one of its own, which commits if fn returns nil.
+func (p *Pipeline) JoinTx(ctx context.Context, fn func(ctx context.Context, tx *sql.Tx) error) error {
+	return outbox.JoinTx(ctx, p.db, fn)
+}
+
+// closePool limits the wait, because a pool waits for ever for a connection that is not returned.
+func closePool(db *sql.DB, pool *pgxpool.Pool) error {
+	closed := make(chan error, 1)
+	go func() {
+		err := db.Close()
+		pool.Close()
+		closed <- err
+	}()
+	select {
+	case err := <-closed:
+		return err
+	case <-time.After(releaseTimeout):
+		return errors.New("pipeline: a connection of the pool is still in use: end every transaction and close all rows before Close")
+	}
+}
