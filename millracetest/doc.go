@@ -2,7 +2,7 @@
 // Only the broker is in memory. It needs no TestMain.
 //
 //	kit := millracetest.New(t, millracetest.Config{Setup: "create table invoice (order_id text)"})
-//	kit.Handle("billing", "orders", handlers.JSON(bill))
+//	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(bill)))
 //	kit.Commits(func() error { return pay(ctx, kit.DB(), kit.Outbox(), "4711") }, "order.paid")
 //	kit.Drain()
 //

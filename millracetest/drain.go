@@ -25,7 +25,7 @@ const never = time.Duration(math.MaxInt64)
 func (k *Kit) Deliver(topic string, messages ...*message.Message) {
 	k.t.Helper()
 	if !slices.ContainsFunc(k.broker.subscriptions, func(s *subscription) bool { return s.topic == topic }) {
-		k.check("Deliver", fmt.Errorf("topic %q has no consumer: call Handle first", topic))
+		k.check("Deliver", fmt.Errorf("topic %q has no consumer: call Consume or Handle first", topic))
 	}
 	k.check("Deliver", k.broker.Publish(topic, messages...))
 	k.Drain()
@@ -82,22 +82,6 @@ func (k *Kit) advance(ctx context.Context, left time.Duration) error {
 		if _, err := postgres.Exec(ctx, k.db, k.statement(fmt.Sprintf(clock, ahead.Microseconds()))); err != nil {
 			return err
 		}
-	}
-}
-
-// start runs the router once it has a consumer.
-func (k *Kit) start() error {
-	if k.ended != nil || len(k.broker.subscriptions) == 0 {
-		return nil
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- k.router.Run(context.Background()) }()
-	select {
-	case <-k.router.Running():
-		k.ended = ended
-		return nil
-	case err := <-ended:
-		return err
 	}
 }
 

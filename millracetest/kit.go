@@ -12,11 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5/pgxpool"
 	_ "github.com/jackc/pgx/v5/stdlib" // driver "pgx/v5"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/carried"
@@ -41,6 +39,10 @@ type Config struct {
 	// of Retry. It delivers one event at a time, so Batch has no effect.
 	Router router.Config
 
+	// RollBackFirst rolls back the first successful attempt of each event, and handles the event again. A write outside the handler's
+	// transaction then happens twice, and your assertions show it. The repeat uses up no retry.
+	RollBackFirst bool
+
 	// Driver is the driver of Kit.DB. The default is pgx, with which handlers can use a *sql.Tx or a pgx.Tx. Set "postgres" for lib/pq.
 	Driver string
 
@@ -57,7 +59,7 @@ func (c *Config) setDefaults() {
 	r := &c.Router
 	r.Schema = cmp.Or(r.Schema, outbox.DefaultSchema)
 	r.Publisher, r.ConsumeOnly = nil, true // Drain runs the relay
-	r.Retry.InitialInterval, r.Retry.MaxInterval, r.ReplayInterval = time.Millisecond, time.Millisecond, pause
+	r.Retry, r.ReplayInterval = hurried(r.Retry), pause
 }
 
 // Validate returns an error that names every invalid field. New checks ServerURL.
@@ -85,15 +87,17 @@ type Kit struct {
 	db     *sql.DB
 	pool   *pgxpool.Pool
 
-	broker broker
-	relay  *forwarder.Forwarder
-	router *router.Router
-	ended  chan error // gets the result of the router's Run; nil before the start
+	broker    broker
+	relay     *forwarder.Forwarder
+	log       *testLog
+	first     *router.Router
+	processes []*process // a consumer that is added late gets another
 
-	ahead    atomic.Int64          // how far Advance has moved the clock, in nanoseconds
-	nacked   atomic.Pointer[error] // why a message was last nacked
-	failures sync.Map              // the error of the last attempt, by consumer and event_id
-	expected map[[2]string]bool    // consumer and event_id of the dead letters that the test has seen
+	ahead      atomic.Int64          // how far Advance has moved the clock, in nanoseconds
+	nacked     atomic.Pointer[error] // why a message was last nacked
+	failures   sync.Map              // the error of the last attempt, by consumed
+	rolledBack sync.Map              // by consumed
+	expected   map[[2]string]bool    // consumer and event_id of the dead letters that the test has seen
 }
 
 // New creates a database with Millrace's tables and one shard, and drops it when the test ends. The test fails then if an event
@@ -105,13 +109,10 @@ func New(t testing.TB, config Config) *Kit {
 	k.check("invalid Config", config.Validate())
 	k.createDatabase()
 
+	k.log = &testLog{t: t}
+	t.Cleanup(k.log.close)
+	k.first = k.unstarted()
 	var err error
-	config.Router.SubscriberConstructor = k.broker.subscriber
-	log := &testLog{t: t}
-	t.Cleanup(log.close)
-	k.router, err = router.New(k.db, config.Router, log)
-	k.check("create the router", err)
-	k.router.Router().AddMiddleware(k.noteNack)
 	config.Router.Forwarder.Outbox.Schema = config.Router.Schema
 	k.relay, err = forwarder.NewForwarder(k.db, &k.broker, config.Router.Forwarder, nil)
 	k.check("create the relay", err)
@@ -161,46 +162,21 @@ func (k *Kit) Pool() *pgxpool.Pool { return k.pool }
 func (k *Kit) URL() string { return k.url }
 
 // Outbox returns a publisher for the code under test. A publisher that your code creates works too.
-func (k *Kit) Outbox() *outbox.ContextPublisher { return k.router.Outbox() }
-
-// Router returns the router, for HandleWithEvents or for your function that adds all consumers. The kit runs and closes it.
-func (k *Kit) Router() *router.Router { return k.router }
-
-// Handle adds a consumer, like router.Router.Handle. Add all consumers before the first Drain or Advance.
-func (k *Kit) Handle(consumer, topic string, handler message.NoPublishHandlerFunc, inner ...message.HandlerMiddleware) {
-	k.t.Helper()
-	k.check("Handle", k.router.Handle(consumer, topic, handler, append([]message.HandlerMiddleware{k.noteFailure(consumer)}, inner...)...))
-}
-
-// noteFailure keeps the whole text of a handler's error. The inbox stores it without the parts that may hold data.
-func (k *Kit) noteFailure(consumer string) message.HandlerMiddleware {
-	return func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			key := [2]string{consumer, msg.Metadata[event.IDKey]}
-			k.failures.Delete(key)
-			produced, err := h(msg)
-			if err != nil {
-				k.failures.Store(key, err)
-			}
-			return produced, err
-		}
-	}
-}
-
-func (k *Kit) reason(e inbox.DeadLetter) string {
-	if err, ok := k.failures.Load([2]string{e.Consumer, e.EventID}); ok {
-		return fmt.Sprint(err)
-	}
-	return e.LastError
-}
+func (k *Kit) Outbox() *outbox.ContextPublisher { return k.first.Outbox() }
 
 func (k *Kit) close() {
 	k.t.Helper()
-	k.check("close", errors.Join(k.router.Close(), k.relay.Close()))
-	if k.ended == nil {
+	errs := []error{k.relay.Close()}
+	for _, p := range k.processes {
+		errs = append(errs, p.router.Close())
+		if p.ended != nil {
+			errs = append(errs, <-p.ended)
+		}
+	}
+	k.check("close", errors.Join(errs...))
+	if k.processes[0].ended == nil {
 		return
 	}
-	k.check("close", <-k.ended)
 	for _, e := range k.list(inbox.StateParked) {
 		k.t.Logf("millracetest: consumer %q has parked event %q: %s", e.Consumer, e.EventID, k.reason(e))
 	}

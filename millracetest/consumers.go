@@ -1,0 +1,114 @@
+package millracetest
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/nested"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/router"
+)
+
+var _ handlers.Registrar = (*Kit)(nil)
+
+// consumed names an event of a consumer.
+type consumed struct{ consumer, eventID string }
+
+// process is a router, as one process of a service would run it.
+type process struct {
+	router *router.Router
+	ended  chan error // gets the result of Run; nil before the start
+}
+
+// Consume adds a consumer, like Consume of a pipeline. So your function that adds consumers to a handlers.Registrar takes a Kit too.
+// A consumer that you add after a Drain reads its topics from their beginning.
+func (k *Kit) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
+	k.t.Helper()
+	if config.Retry != nil {
+		config.Retry = new(hurried(*config.Retry))
+	}
+	return k.unstarted().Consume(name, config, routes...)
+}
+
+// Handle adds a consumer, like router.Router.Handle.
+func (k *Kit) Handle(consumer, topic string, handler message.NoPublishHandlerFunc, inner ...message.HandlerMiddleware) {
+	k.t.Helper()
+	k.check("Handle", k.unstarted().Handle(consumer, topic, handler, inner...))
+}
+
+// Router returns the router, for HandleWithEvents. Add to it before the first Drain or Advance. The kit runs and closes it.
+func (k *Kit) Router() *router.Router { return k.first }
+
+func hurried(retry middleware.Retry) middleware.Retry {
+	retry.InitialInterval, retry.MaxInterval = time.Millisecond, time.Millisecond
+	return retry
+}
+
+// unstarted returns a router that still takes consumers.
+func (k *Kit) unstarted() *router.Router {
+	k.t.Helper()
+	if n := len(k.processes); n > 0 && k.processes[n-1].ended == nil {
+		return k.processes[n-1].router
+	}
+	config := k.config.Router
+	config.SubscriberConstructor = k.broker.subscriber
+	config.Middleware = append([]message.HandlerMiddleware{k.watch}, config.Middleware...)
+	r, err := router.New(k.db, config, k.log)
+	k.check("create the router", err)
+	r.Router().AddMiddleware(k.noteNack)
+	k.processes = append(k.processes, &process{router: r})
+	return r
+}
+
+// start runs the newest router once it has a consumer.
+func (k *Kit) start() error {
+	p := k.processes[len(k.processes)-1]
+	if p.ended != nil || len(p.router.Router().Handlers()) == 0 {
+		return nil
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- p.router.Run(context.Background()) }()
+	select {
+	case <-p.router.Running():
+		p.ended = ended
+		return nil
+	case err := <-ended:
+		return err
+	}
+}
+
+// errRolledBack is a serialization failure, because that uses up none of the event's attempts.
+var errRolledBack = &pgconn.PgError{Severity: "ERROR", Code: postgres.SerializationFailure, Message: "millracetest: Config.RollBackFirst"}
+
+// watch applies RollBackFirst. It also keeps the whole text of a handler's error, which the inbox stores without the parts that may
+// hold data.
+func (k *Kit) watch(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		key := consumed{nested.HandlerOf(msg.Context()).Handler.Consumer, msg.Metadata[event.IDKey]}
+		k.failures.Delete(key)
+		produced, err := h(msg)
+		if err != nil {
+			k.failures.Store(key, err)
+		} else if k.config.RollBackFirst {
+			if _, again := k.rolledBack.LoadOrStore(key, true); !again {
+				return nil, errRolledBack
+			}
+		}
+		return produced, err
+	}
+}
+
+func (k *Kit) reason(e inbox.DeadLetter) string {
+	if err, ok := k.failures.Load(consumed{e.Consumer, e.EventID}); ok {
+		return fmt.Sprint(err)
+	}
+	return e.LastError
+}
