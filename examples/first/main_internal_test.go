@@ -3,7 +3,8 @@
 package main
 
 import (
-	"context"
+	"os"
+	"syscall"
 	"testing"
 	"time"
 
@@ -14,17 +15,22 @@ import (
 )
 
 func TestTheFirstProgramBooksItsDeposit(t *testing.T) {
-	db, dsn := testkit.Database(t)
-	broker := testkit.Kafka(t)[0]
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- run(ctx, dsn, broker) }()
+	db, dsn := testkit.MigratedDatabase(t)
+	t.Setenv("DATABASE_URL", dsn)
+	t.Setenv("KAFKA_BROKER", testkit.Kafka(t)[0])
+	t.Setenv("MILLRACE_DEVELOP", "1")
+	ended := make(chan bool, 1)
+	go func() {
+		main()
+		ended <- true
+	}()
 
+	ctx := t.Context()
 	assert.EventuallyWithT(t, func(t *assert.CollectT) {
 		var cents int
 		require.NoError(t, db.QueryRowContext(ctx, "select cents from entry").Scan(&cents))
 		require.Equal(t, 500, cents)
 	}, time.Minute, 20*time.Millisecond)
-	stop()
-	require.NoError(t, <-ended)
+	require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGINT))
+	testkit.Receive(t, ended)
 }
