@@ -206,7 +206,7 @@ func isSection(name string) bool {
 
 // These variables are not settings. Other code reads them, or Kubernetes sets them for a service named millrace.
 var (
-	reserved        = []string{Prefix + "CONFIG", Prefix + "SERVICE_SPEC"}
+	reserved        = []string{Prefix + "CONFIG", Prefix + "DEVELOP", Prefix + "SERVICE_SPEC"}
 	reservedPrefix  = Prefix + "TEST_"
 	kubernetesLinks = regexp.MustCompile(`_SERVICE_(HOST|PORT)(_|$)|_PORT(_\d+_(TCP|UDP|SCTP)(_|$)|$)`)
 )

@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/adopt"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/crash"
+	"github.com/millrace-go/millrace/cmd/app/internal/dev"
 	"github.com/millrace-go/millrace/cmd/app/internal/top"
 	"github.com/millrace-go/millrace/cmd/app/internal/trials"
 )
@@ -39,6 +40,7 @@ func newRoot(a *app) *cobra.Command {
 
 Where to start:
   millrace demo             try it, with nothing else installed
+  millrace dev -- COMMAND   run your program with a local PostgreSQL and Kafka
   millrace doctor           check an installation
   millrace top              watch events flow
   millrace outbox stats     find out why events are not sent
@@ -61,7 +63,7 @@ PostgreSQL or Kafka unreachable, 130 interrupted.`,
 	)
 	root.AddCommand(adopt.New(a.App))
 	root.AddCommand(trials.New(a.App)...)
-	root.AddCommand(top.New(a.App))
+	root.AddCommand(top.New(a.App), dev.New(a.App, a.serveConsole))
 	return root
 }
 

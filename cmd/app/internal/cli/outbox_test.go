@@ -110,7 +110,7 @@ func TestOutboxStatsAndRelayStatusKeepTheirFields(t *testing.T) {
 	stats := do(0, "outbox", "stats", "--json")
 	require.ElementsMatch(t, slices.Concat(heldPaused, []string{
 		"blocked", "claimed", "discarded", "oldest_pending_ms", "pending", "quarantined", "retrying", "scheduled", "sent",
-		"timers.waiting", "timers.overdue", "timers.failing", "timers.oldest_overdue_ms", "timers.last_error",
+		"timers", "timers.waiting", "timers.overdue", "timers.failing", "timers.oldest_overdue_ms", "timers.last_error",
 	}, under("oldest_ms.", "blocked", "claimed", "discarded", "pending", "quarantined", "retrying", "scheduled")), stats.names(t))
 	var counts struct {
 		Pending, Claimed, Retrying, Blocked, Quarantined, Scheduled, Sent, Discarded int

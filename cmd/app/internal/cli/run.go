@@ -349,6 +349,16 @@ func (a *app) needsKafka(roles []string) bool {
 	return slices.ContainsFunc(roles, func(role string) bool { return role != roleReplay && (role != roleConsole || a.StateDir != "") })
 }
 
+// serveConsole serves the console and drives its replays while f runs.
+func (a *app) serveConsole(ctx context.Context, db *sql.DB, c config.Config, f func(context.Context) error) error {
+	logger := a.Logger(c.Log)
+	replayer, err := inbox.NewReplayer(db, inbox.ReplayerConfig{Schema: c.Schema}, logger)
+	if err != nil {
+		return err
+	}
+	return beside(ctx, []func(context.Context){replayer.Run}, withConsole(db, c, logger, f))
+}
+
 // withConsole returns a function that serves the console while f runs.
 func withConsole(db *sql.DB, c config.Config, logger watermill.LoggerAdapter, f func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) (err error) {

@@ -54,6 +54,12 @@ func (a *App) Execute(root *cobra.Command, args []string) int {
 		// Nothing ran: the command line itself is wrong.
 		err = Usage(fmt.Errorf("%w\nSee %q.", err, command.CommandPath()+" --help"))
 	}
+	if passed, ok := errors.AsType[Exit](err); ok {
+		if passed.Err != nil {
+			a.Say("%s: %s", root.Name(), passed.Err)
+		}
+		return passed.Code
+	}
 	var others []error
 	if errors.As(context.Cause(ctx), new(Interrupted)) && err != nil && !a.Serves {
 		others, err = Besides(err), context.Cause(ctx)
@@ -177,6 +183,14 @@ func Usage(err error) error {
 
 // Unwrap returns the marked error.
 func (u UsageError) Unwrap() error { return u.error }
+
+// Exit passes on the exit code of another program, which has said why it failed. Err is this program's own error, or nil.
+type Exit struct {
+	Code int
+	Err  error
+}
+
+func (e Exit) Error() string { return "exit status " + strconv.Itoa(e.Code) }
 
 // Interrupted is the cause of a context that a signal has cancelled.
 type Interrupted struct{ Signal os.Signal }

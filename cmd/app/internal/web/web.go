@@ -49,11 +49,12 @@ func Serve(ctx context.Context, db *sql.DB, settings config.Console, pages conso
 		ended <- server.Serve(listener)
 		stop()
 	}()
-	pages.Logger.Info("Console is open", watermill.LogFields{"url": "http://" + listener.Addr().String() + "/"})
+	url := "http://" + listener.Addr().String() + "/"
+	pages.Logger.Info("Console is open", watermill.LogFields{"url": url})
 	if l.unguarded() {
 		pages.Logger.Info("The console has no password. Put no proxy in front of it: the proxy's clients would all be operators", nil)
 	}
-	err = work(working)
+	err = work(context.WithValue(working, urlKey{}, url))
 
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
@@ -64,4 +65,12 @@ func Serve(ctx context.Context, db *sql.DB, settings config.Console, pages conso
 		err = errors.Join(err, fmt.Errorf("the console stopped unexpectedly: %w", why))
 	}
 	return err
+}
+
+type urlKey struct{}
+
+// URL returns the console's address to the work of Serve.
+func URL(ctx context.Context) string {
+	url, _ := ctx.Value(urlKey{}).(string)
+	return url
 }

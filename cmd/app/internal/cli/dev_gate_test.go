@@ -1,0 +1,100 @@
+//go:build gate
+
+package cli_test
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/testkit"
+)
+
+func startDev(t *testing.T, environment []string, args ...string) (*exec.Cmd, *bufio.Reader) {
+	t.Helper()
+	cmd := command(t, millrace, environment, append([]string{"dev", "--state-dir", testkit.StateDir(t)}, args...)...)
+	stdout, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	cmd.Stderr = t.Output()
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() { _ = cmd.Wait() })
+	return cmd, bufio.NewReader(stdout)
+}
+
+func devServices(t *testing.T) []string {
+	return []string{"MILLRACE_DATABASE_URL=" + testkit.DSN(t), "MILLRACE_KAFKA_BROKERS=" + testkit.Kafka(t)[0]}
+}
+
+func TestDevAloneServesAMigratedDatabaseAndCreatesTopicsUntilItIsStopped(t *testing.T) {
+	t.Parallel()
+	cmd, stdout := startDev(t, nil, "--json")
+	var addresses struct {
+		DatabaseURL  string   `json:"database_url"`
+		KafkaBrokers []string `json:"kafka_brokers"`
+		Console      string   `json:"console"`
+	}
+	require.NoError(t, json.NewDecoder(stdout).Decode(&addresses))
+	page, err := http.Get(addresses.Console)
+	require.NoError(t, err)
+	require.NoError(t, page.Body.Close())
+	require.Equal(t, http.StatusOK, page.StatusCode)
+
+	db := testkit.Open(t, "pgx", addresses.DatabaseURL)
+	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e', 'deposits')")
+	client, err := kgo.NewClient(kgo.SeedBrokers(addresses.KafkaBrokers...), kgo.MetadataMinAge(10*time.Millisecond))
+	require.NoError(t, err)
+	defer client.Close()
+	require.Eventually(t, func() bool {
+		topics, err := kadm.NewClient(client).ListTopics(t.Context())
+		return err == nil && topics.Has("deposits") && topics.Has("deposits.dlq")
+	}, time.Minute, 20*time.Millisecond)
+
+	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
+	require.NoError(t, cmd.Wait())
+	require.Error(t, db.Ping(), "PostgreSQL has stopped")
+}
+
+func TestDevGivesItsCommandTheAddressesAndExitsWithItsCode(t *testing.T) {
+	t.Parallel()
+	const script = `test "$DATABASE_URL $KAFKA_BROKER $MILLRACE_DEVELOP" = "$MILLRACE_DATABASE_URL $MILLRACE_KAFKA_BROKERS 1" &&
+		millrace outbox stats >&2 && { sleep 600 & echo $!; exit 42; }`
+	cmd, stdout := startDev(t, devServices(t), "sh", "-c", script)
+	var left int
+	_, err := fmt.Fscan(stdout, &left)
+	require.NoError(t, err)
+	require.EqualError(t, cmd.Wait(), "exit status 42")
+	require.False(t, service.Alive(left), "the command's background process")
+}
+
+func TestDevPassesASignalToAllProcessesOfItsCommand(t *testing.T) {
+	t.Parallel()
+	// Like "go run", the outer shell passes no signal on. The inner one needs the database while it shuts down.
+	const script = `sh -c 'trap "millrace outbox stats >&2 && echo clean; exit" TERM INT; echo $$; while :; do sleep 0.1; done'; exit 1`
+	for signal, want := range map[syscall.Signal]string{syscall.SIGTERM: "exit status 143", syscall.SIGKILL: "signal: killed"} {
+		t.Run(signal.String(), func(t *testing.T) {
+			t.Parallel()
+			cmd, stdout := startDev(t, devServices(t), "--", "sh", "-c", script)
+			var inner int
+			_, err := fmt.Fscanln(stdout, &inner)
+			require.NoError(t, err)
+			require.NoError(t, cmd.Process.Signal(signal))
+			if signal == syscall.SIGTERM {
+				line, err := stdout.ReadString('\n')
+				require.NoError(t, err)
+				require.Equal(t, "clean\n", line)
+			}
+			require.EqualError(t, cmd.Wait(), want)
+			require.Eventually(t, func() bool { return !service.Alive(inner) }, time.Minute, 10*time.Millisecond)
+		})
+	}
+}

@@ -1,0 +1,219 @@
+// Package dev has the command dev, which gives a program under development its PostgreSQL and Kafka. The tests are in package cli,
+// because they run the whole program.
+package dev
+
+import (
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/jedib0t/go-pretty/v6/table"
+	"github.com/spf13/cobra"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/cmd/app/internal/web"
+	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/typed"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+// usualConsole is the default of the setting console.listen. Another project's dev may be there already.
+const usualConsole = "127.0.0.1:8480"
+
+// Console serves the web console while work runs.
+type Console func(ctx context.Context, db *sql.DB, c config.Config, work func(context.Context) error) error
+
+type dev struct {
+	*command.App
+	console Console
+}
+
+// New returns the command dev.
+func New(a *command.App, console Console) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "dev [-- COMMAND...]",
+		Short: "Run your program with a local PostgreSQL and Kafka",
+		Long: `Starts PostgreSQL and a broker, migrates, serves the console, and runs your command. Without a command, it prints the
+addresses and waits. Your program runs the relay. Each topic that it writes to is created, with its .dlq topic.
+
+The command gets DATABASE_URL, KAFKA_BROKER, MILLRACE_DATABASE_URL, MILLRACE_KAFKA_BROKERS and MILLRACE_DEVELOP=1. Signals
+are passed on to it. When it exits, its remaining processes and the services stop, and dev exits with the command's code.
+
+Each working directory has a --state-dir of its own. The data stays there for the next run: delete it to start afresh.
+The built-in broker only imitates Kafka. --kafka real needs a JDK and Maven.`,
+		Example: `  millrace dev -- go run ./examples/first
+  millrace dev --json`,
+		Args: cobra.ArbitraryArgs,
+		RunE: a.Run(dev{a, console}.run),
+	}
+	cmd.Flags().SetInterspersed(false) // the flags after a command are that command's
+	cmd.Flags().String("state-dir", "", "directory for the data of PostgreSQL and Kafka")
+	cmd.Flags().String("console-listen", "", "address of the console (MILLRACE_CONSOLE_LISTEN), default 127.0.0.1:8480 or a free port")
+	command.DatabaseFlags(cmd)
+	command.KafkaFlags(cmd, "embedded")
+	command.OutputFlags(cmd)
+	command.LogFlags(cmd)
+	return cmd
+}
+
+func (d dev) run(cmd *cobra.Command, args []string) error {
+	d.Resume = "The data stays in the state directory."
+	if len(args) > 0 {
+		if _, err := exec.LookPath(args[0]); err != nil {
+			return command.Usage(err)
+		}
+	}
+	if d.StateDir == "" {
+		here, err := os.Getwd()
+		if err != nil {
+			return err
+		}
+		d.StateDir = fmt.Sprintf("%s-dev-%.4x", service.DefaultStateDir(), sha256.Sum256([]byte(here)))
+	}
+	c, s, err := d.Prepare(cmd, command.Need{Postgres: true, Kafka: true, Start: true})
+	if err != nil {
+		return err
+	}
+	code := 0
+	if err = checkLocal(cmd, c); err == nil {
+		code, err = d.serve(cmd.Context(), c, s, args)
+	}
+	if err = errors.Join(err, s.Close()); code != 0 {
+		return command.Exit{Code: code, Err: err}
+	}
+	return err
+}
+
+// checkLocal keeps a variable that was left in the shell from leading a migration and an unfinished program to production.
+func checkLocal(cmd *cobra.Command, c config.Config) error {
+	server, err := postgres.ParsePGX(c.DatabaseURL)
+	if err != nil {
+		return command.Usage(err)
+	}
+	const remedy = "is not on this machine: unset %s, or name it with --%s if you mean it"
+	if !cmd.Flags().Changed("database-url") && !typed.Loopback(net.JoinHostPort(server.Host, "0")) && !strings.HasPrefix(server.Host, "/") {
+		return command.Usage(fmt.Errorf("PostgreSQL at %s "+remedy, server.Host, "MILLRACE_DATABASE_URL", "database-url"))
+	}
+	for _, broker := range c.Kafka.Brokers {
+		if !cmd.Flags().Changed("kafka-brokers") && !typed.Loopback(broker) {
+			return command.Usage(fmt.Errorf("Kafka at %s "+remedy, broker, "MILLRACE_KAFKA_BROKERS", "kafka-brokers"))
+		}
+	}
+	return nil
+}
+
+// serve returns the exit code of the user's command.
+func (d dev) serve(ctx context.Context, c config.Config, s *command.Services, args []string) (code int, err error) {
+	db, err := command.OpenDatabase(ctx, c)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, db.Close()) }()
+	if err := migrations.Up(ctx, db, migrations.Config{Schema: c.Schema}); err != nil {
+		return 0, err
+	}
+	brokers, err := command.Connection(c.Kafka)
+	if err != nil {
+		return 0, err
+	}
+	if err := command.ReachBrokers(ctx, brokers); err != nil {
+		return 0, err
+	}
+	topics, err := newTopics(db, c.Schema, brokers, d.Logger(c.Log))
+	if err != nil {
+		return 0, err
+	}
+	defer topics.client.Close()
+	// The user's command needs all of this while it shuts down, so a signal does not end it.
+	lasting, stop := context.WithCancel(context.WithoutCancel(ctx))
+	var creating sync.WaitGroup
+	defer creating.Wait()
+	defer stop()
+	creating.Go(func() { topics.run(lasting) })
+
+	work := func(serving context.Context) (err error) {
+		if err := d.announce(c, s, web.URL(serving), len(args) == 0); err != nil {
+			return err
+		}
+		if len(args) == 0 {
+			return d.wait(ctx, serving)
+		}
+		code, err = d.runProgram(ctx, args, environment(c))
+		return err
+	}
+	err = d.console(lasting, db, c, work)
+	if errors.Is(err, syscall.EADDRINUSE) && c.Console.Listen == usualConsole {
+		c.Console.Listen = "127.0.0.1:0"
+		err = d.console(lasting, db, c, work)
+	}
+	return code, err
+}
+
+type addresses struct {
+	DatabaseURL  string   `json:"database_url"`
+	KafkaBrokers []string `json:"kafka_brokers"`
+	Console      string   `json:"console"`
+	StateDir     string   `json:"state_dir"`
+}
+
+// announce leaves stdout to the user's command, unless JSON was asked for.
+func (d dev) announce(c config.Config, s *command.Services, console string, alone bool) error {
+	d.Progress().Finish()
+	if !alone && d.Output == command.OutputTable {
+		return nil // the console has logged its address
+	}
+	a := addresses{c.DatabaseURL, c.Kafka.Brokers, console, d.StateDir}
+	if !s.OwnPostgres {
+		a.DatabaseURL = withoutSecrets(c.DatabaseURL)
+	}
+	return d.Document(a, func(t table.Writer) {
+		t.AppendRows([]table.Row{{"DATABASE_URL", a.DatabaseURL}, {"KAFKA_BROKER", a.KafkaBrokers[0]}, {"console", a.Console}})
+	})
+}
+
+func withoutSecrets(address string) string {
+	u, err := url.Parse(address)
+	if err != nil || u.Scheme == "" {
+		return "as given"
+	}
+	query := u.Query()
+	query.Del("password")
+	query.Del("sslpassword")
+	u.RawQuery = query.Encode()
+	return u.Redacted()
+}
+
+// wait returns after a signal, like the command run, or when the console has failed.
+func (d dev) wait(ctx, serving context.Context) error {
+	d.Serves = true
+	d.Say("Stop with Ctrl-C.")
+	select {
+	case <-ctx.Done():
+	case <-serving.Done():
+	}
+	if stopped, ok := errors.AsType[command.Interrupted](context.Cause(ctx)); ok && stopped.Signal != syscall.SIGTERM {
+		return stopped
+	}
+	return nil
+}
+
+// environment returns the variables of the user's command. Of two with one name, the later counts.
+func environment(c config.Config) []string {
+	inherited := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, config.Prefix+"DATABASE_URL_FILE=") })
+	return append(inherited,
+		"DATABASE_URL="+c.DatabaseURL, config.Prefix+"DATABASE_URL="+c.DatabaseURL,
+		"KAFKA_BROKER="+c.Kafka.Brokers[0], config.Prefix+"KAFKA_BROKERS="+strings.Join(c.Kafka.Brokers, ","),
+		config.Prefix+"SCHEMA="+c.Schema, config.Prefix+"DEVELOP=1")
+}

@@ -1,0 +1,85 @@
+package dev
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/lib/pq"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/broker"
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/loop"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/kafka"
+)
+
+//go:embed sql/topics.sql
+var topicsSQL string
+
+const (
+	topicsPause = 200 * time.Millisecond
+	deadLetters = ".dlq"
+)
+
+// topics creates the topics that appear in the outbox. So a program needs no setting for development that it must not have in production.
+type topics struct {
+	db     *sql.DB
+	query  string
+	client *kgo.Client
+	logger watermill.LoggerAdapter
+
+	since string // older transactions have been seen
+	known map[string]bool
+}
+
+func newTopics(db *sql.DB, schema string, brokers kafka.Connection, logger watermill.LoggerAdapter) (*topics, error) {
+	client, err := broker.NewClient(brokers)
+	return &topics{db: db, query: postgres.Statement(topicsSQL, schema), client: client, logger: logger, since: "0", known: map[string]bool{}}, err
+}
+
+func (t *topics) run(ctx context.Context) {
+	loop.Repeat(ctx, func(ctx context.Context) (time.Duration, error) { return topicsPause, t.createNew(ctx) },
+		func(err error) { t.logger.Error("Cannot create topics; trying again", err, nil) })
+}
+
+func (t *topics) createNew(ctx context.Context) error {
+	var open string
+	var names pq.StringArray
+	if err := postgres.QueryRow(ctx, t.db, t.query, t.since).Scan(&open, &names); err != nil {
+		return err
+	}
+	var errs []error
+	for _, name := range names {
+		errs = append(errs, t.create(ctx, name))
+		if !strings.HasSuffix(name, deadLetters) && len(name+deadLetters) <= event.MaxTopicLength {
+			errs = append(errs, t.create(ctx, name+deadLetters))
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	t.since = open
+	return nil
+}
+
+func (t *topics) create(ctx context.Context, name string) error {
+	if t.known[name] {
+		return nil
+	}
+	const brokersDefault = -1
+	_, err := kadm.NewClient(t.client).CreateTopic(ctx, brokersDefault, brokersDefault, nil, name)
+	if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
+		return fmt.Errorf("topic %s: %w", name, err)
+	}
+	t.known[name] = true
+	return nil
+}
