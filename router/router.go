@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -217,12 +219,20 @@ func closeBy(deadline time.Time, what string, parts ...io.Closer) error {
 	for range parts {
 		select {
 		case err := <-results:
-			errs = append(errs, err)
+			if !closedBefore(err) {
+				errs = append(errs, err)
+			}
 		case <-late:
 			return errors.Join(append(errs, fmt.Errorf("%s did not close in time: check whether the broker blocks it", what))...)
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// closedBefore reports whether Close found its work done. Publisher and subscribers may share a client, which each of them closes.
+// go-redis then returns an error that only its own package or its text can tell.
+func closedBefore(err error) bool {
+	return errors.Is(err, net.ErrClosed) || err != nil && strings.HasSuffix(err.Error(), "client is closed")
 }
 
 // prefixed wraps each error of a Router exactly once. Package pipeline relies on that to put its own name in front.
