@@ -36,6 +36,8 @@ type system struct {
 	router    *message.Router
 	broker    *gochannel.GoChannel
 	events    *outbox.ContextPublisher
+	returned  message.Publisher // Dedup.Outbox
+	applied   chan struct{}
 	marshaler cqrs.CommandEventMarshaler
 	entry     message.Publisher // with source, where the message is published
 	source    string
@@ -128,6 +130,9 @@ var features = map[string]func(s *system){
 	"delay of a returned message": func(s *system) {
 		s.returning(func(msg *message.Message) { msg.SetContext(delay.WithContext(msg.Context(), delay.For(time.Hour))) }, inAnHour)
 	},
+	"delay.Message": func(s *system) {
+		s.returning(func(msg *message.Message) { delay.Message(msg, delay.Until(time.Now().Add(time.Hour))) }, inAnHour)
+	},
 	"delay of a command": func(s *system) {
 		bus, err := cqrs.NewCommandBusWithConfig(s.events, cqrs.CommandBusConfig{
 			GeneratePublishTopic: func(cqrs.CommandBusGeneratePublishTopicParams) (string, error) { return "mail", nil }, Marshaler: s.marshaler,
@@ -183,6 +188,43 @@ var features = map[string]func(s *system){
 			assert.NotEmpty(s, families)
 		})
 	},
+	"decorators and the handler's name": func(s *system) {
+		mark := func(key string) func(*message.Message) {
+			return func(msg *message.Message) { msg.Metadata.Set(key, "yes") }
+		}
+		s.router.AddSubscriberDecorators(message.MessageTransformSubscriberDecorator(mark("read")))
+		s.router.AddPublisherDecorators(message.MessageTransformPublisherDecorator(mark("of_router")))
+		var err error
+		s.returned, err = message.MessageTransformPublisherDecorator(mark("of_dedup"))(s.events)
+		require.NoError(s, err)
+		s.router.AddHandler("named", "in", s.broker, "decorated", s.events, func(msg *message.Message) ([]*message.Message, error) {
+			next := message.NewMessage("decorated", []byte(message.HandlerNameFromCtx(msg.Context())+" "+msg.Metadata.Get("read")))
+			return []*message.Message{next}, s.work(msg.Context())
+		})
+		s.expect("decorated", "payload = 'named yes' and metadata ? 'of_dedup' and not metadata ? 'of_router'")
+	},
+	"hooks and AckOnUnknownEvent": func(s *system) {
+		bus, err := cqrs.NewEventBusWithConfig(s.events, cqrs.EventBusConfig{
+			GeneratePublishTopic: func(cqrs.GenerateEventPublishTopicParams) (string, error) { return "hooked", nil }, Marshaler: s.marshaler,
+			OnPublish: func(p cqrs.OnEventSendParams) error { p.Message.Metadata.Set("hooked", "yes"); return nil },
+		})
+		require.NoError(s, err)
+		p, err := cqrs.NewEventProcessorWithConfig(s.router, cqrs.EventProcessorConfig{
+			GenerateSubscribeTopic: func(cqrs.EventProcessorGenerateSubscribeTopicParams) (string, error) { return "in", nil },
+			SubscriberConstructor:  func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) { return s.broker, nil },
+			Marshaler:              s.marshaler, AckOnUnknownEvent: true,
+			OnHandle: func(p cqrs.EventProcessorOnHandleParams) error {
+				return errors.Join(bus.Publish(p.Message.Context(), p.Event), p.Handler.Handle(p.Message.Context(), p.Event))
+			},
+		})
+		require.NoError(s, err)
+		require.NoError(s, p.AddHandlers(cqrs.NewEventHandler("hooked", s.typed)))
+		s.started = func() {
+			require.NoError(s, s.broker.Publish("in", message.NewMessage("unknown", nil)))
+			testkit.Receive(s.T, s.applied)
+		}
+		s.expect("hooked", "metadata ? 'hooked'")
+	},
 	"EventProcessor": (*system).eventProcessor,
 	"protobuf and a marshaler's decorator": func(s *system) {
 		s.marshaler = cqrs.CommandEventMarshalerDecorator{
@@ -236,13 +278,13 @@ func TestAMessageThatFailsAndComesTwiceTakesEffectOnceWithEachFeatureOfWatermill
 			broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 			s := &system{
 				T: t, db: db, router: message.NewDefaultRouter(nil), broker: broker, entry: broker, events: events,
-				marshaler: cqrs.JSONMarshaler{}, source: "in", started: func() {},
+				marshaler: cqrs.JSONMarshaler{}, source: "in", started: func() {}, returned: events, applied: make(chan struct{}, 2),
 			}
 			s.router.AddMiddleware(middleware.IDFromUUID)
 			use(s)
-			applied, duplicate := make(chan struct{}, 2), make(chan struct{}, 2)
+			applied, duplicate := s.applied, make(chan struct{}, 2)
 			s.router.AddMiddleware(middleware.Dedup{
-				DB: db, Outbox: events,
+				DB: db, Outbox: s.returned,
 				OnApplied: func(*message.Message) { applied <- struct{}{} }, OnDuplicate: func(*message.Message) { duplicate <- struct{}{} },
 			}.Middleware)
 			s.run(s.router.Run, s.router.Running())
