@@ -1,4 +1,5 @@
 // Package router runs the relay and your consumers on any broker that has a Watermill publisher and subscriber.
+// docs/guides/other-brokers.md says which brokers are tested, and what to set.
 //
 //	r, err := router.New(db, router.Config{Publisher: publisher, SubscriberConstructor: subscribe}, logger)
 //	err = r.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))

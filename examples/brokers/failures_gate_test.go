@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -23,14 +24,16 @@ import (
 	"github.com/millrace-go/millrace/router"
 )
 
-// failures runs the cases that every broker has to pass.
-func failures(t *testing.T, open shop.Open[*router.Router], url string) {
+// failures runs the cases that every broker has to pass, except those that cannot happen on this one.
+func failures(t *testing.T, open shop.Open[*router.Router], url string, except ...string) {
 	t.Helper()
 	for topic, test := range map[string]func(*testing.T, rig){
 		"parking": aParkedEventBlocksOnlyItsKey, "replay": aDeadLetterIsPublishedAndReplayed, "shutdown": anInterruptedEventReturns,
 		"refusal": eventsThatTheBrokerCannotKeepStayInTheOutbox, "retention": retentionEmptiesTheTables,
 	} {
-		t.Run(topic, func(t *testing.T) { test(t, rig{database{t, testkit.Migrated(t)}, open, url, topic}) })
+		if !slices.Contains(except, topic) {
+			t.Run(topic, func(t *testing.T) { test(t, rig{database{t, testkit.Migrated(t)}, open, url, topic}) })
+		}
 	}
 }
 

@@ -29,7 +29,7 @@ func TestProgramsOnOtherBrokersBuildNoKafkaClient(t *testing.T) {
 		require.NoError(t, err)
 		return string(listed)
 	}
-	require.NotRegexp(t, client, dependencies("./cmd/shop-nats", "./cmd/shop-rabbitmq", "github.com/millrace-go/millrace/retention"))
+	require.NotRegexp(t, client, dependencies("./cmd/shop-nats", "./cmd/shop-rabbitmq", "./cmd/shop-redis", "github.com/millrace-go/millrace/retention"))
 	require.Regexp(t, client, dependencies("github.com/millrace-go/millrace/pipeline"))
 }
 

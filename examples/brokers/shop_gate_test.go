@@ -25,7 +25,8 @@ const (
 )
 
 // shopSurvivesKills kills a relay that has sent events without storing their receipts, and a consumer in the middle of a transaction.
-func shopSurvivesKills(t *testing.T, command, url string, count int) {
+// The further faults happen while the next consumer works.
+func shopSurvivesKills(t *testing.T, command, url string, count int, faults ...func()) {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), command)
 	output, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s", "-o", program, "./cmd/"+command).CombinedOutput()
@@ -45,6 +46,10 @@ func shopSurvivesKills(t *testing.T, command, url string, count int) {
 	killAtEffect := d.trap("millrace_demo.effect")
 	killAtEffect(start(t, environment, program, "consume"))
 	kill := start(t, environment, program, "consume")
+	for _, fault := range faults {
+		d.await("count(*) >= " + strconv.Itoa(count/4) + " from millrace_demo.effect")
+		fault()
+	}
 	d.await("count(*) >= " + strconv.Itoa(count/2) + " from millrace_demo.effect")
 	kill()
 	start(t, environment, program, "consume")
