@@ -361,6 +361,7 @@ linters:
           files: ["${config-path}/retention/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/sentinel
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/retention
@@ -372,6 +373,8 @@ linters:
           files: ["${config-path}/router/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/retention
+            - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/hiding
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/event
@@ -391,6 +394,10 @@ linters:
             - github.com/millrace-go/millrace/metrics
             - github.com/millrace-go/millrace/migrations
             - github.com/millrace-go/millrace/pgxtx
+            - github.com/millrace-go/millrace/ledger
+            - github.com/millrace-go/millrace/retention
+            - github.com/millrace-go/millrace/internal/loop
+            - github.com/millrace-go/millrace/internal/topicinfo
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/event
@@ -516,6 +523,7 @@ linters:
               desc: errors and fmt.Errorf
           allow:
             - github.com/millrace-go/millrace/internal/cause
+            - github.com/millrace-go/millrace/internal/topicinfo
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/internal/offsets
@@ -627,6 +635,11 @@ linters:
           files: ["${config-path}/internal/offsets/**", "!$test"]
           deny: *module
           allow: [github.com/millrace-go/millrace/internal/offsets, github.com/millrace-go/millrace/internal/postgres]
+        topicinfo:
+          list-mode: lax
+          files: ["${config-path}/internal/topicinfo/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/internal/coordinator, github.com/millrace-go/millrace/retention]
         loop:
           list-mode: lax
           files: ["${config-path}/internal/loop/**", "!$test"]

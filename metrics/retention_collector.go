@@ -10,7 +10,7 @@ import (
 type RetentionCollector struct {
 	stats func() retention.Stats
 
-	deleted, kept, stopped, succeeded *prometheus.Desc
+	deleted, kept, stopped, succeeded, rate, delay *prometheus.Desc
 }
 
 // NewRetentionCollector makes a collector of a cleaner's Stats.
@@ -24,12 +24,14 @@ func NewRetentionCollector(stats func() retention.Stats) *RetentionCollector {
 		kept:      name("kept", "Rows this process looked at in its last pass and kept, by reason.", "reason"),
 		stopped:   name("stopped", "1 if the last pass of this process ended early, for others' sake."),
 		succeeded: name("last_success_timestamp_seconds", "When a pass of any process last came to its end; 0 = never."),
+		rate:      describe("upkeep_events_per_second", "Events of all processes over about six hours, by stage: writing, proving, deleting.", "stage"),
+		delay:     describe("upkeep_delay_seconds", "How long an event has waited for proving, and how far the oldest are past their age for deleting.", "stage"),
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (c *RetentionCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.deleted, c.kept, c.stopped, c.succeeded} {
+	for _, d := range []*prometheus.Desc{c.deleted, c.kept, c.stopped, c.succeeded, c.rate, c.delay} {
 		out <- d
 	}
 }
@@ -49,4 +51,10 @@ func (c *RetentionCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	out <- prometheus.MustNewConstMetric(c.stopped, prometheus.GaugeValue, stopped)
 	out <- prometheus.MustNewConstMetric(c.succeeded, prometheus.GaugeValue, succeeded)
+	gauge := gaugesTo(out)
+	gauge(c.rate, s.Pace.Written, "writing")
+	gauge(c.rate, s.Pace.Proven, "proving")
+	gauge(c.rate, s.Pace.Deleted, "deleting")
+	gauge(c.delay, s.Pace.Unproven.Seconds(), "proving")
+	gauge(c.delay, s.Pace.Overdue.Seconds(), "deleting")
 }

@@ -80,6 +80,7 @@ var (
 		"outbox_shard", "outbox_status", "outbox_timer", "outbox_topic", "replay", "replay_event", "retention_consumer", "retention_control", "schema_version",
 		"incarnation", "publish_number", "publish_run", "outbox_discard", "inbox_identity", "inbox_purged", "inbox_skip",
 		"inbox_pause", "job_halt", "ledger_refill",
+		"retention_cleaner", "retention_pace",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "outbox_parked_entry_seq",
@@ -173,6 +174,7 @@ var rights = map[Purpose][]Right{
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
 		// The console lists consumers and counts what retention would delete.
 		on("inbox_topic", "SELECT"), on("retention_control", "SELECT"), on("anchor()", "EXECUTE"),
+		on("retention_cleaner", "SELECT"), on("retention_pace", "SELECT"),
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("inbox", "SELECT"),
 		on("inbox", "UPDATE", "state due_at replays rounds key_hash sequence owner replay_id corrected_by updated_at"),
@@ -220,6 +222,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_cleaned", "SELECT"), on("outbox_cleaned", "INSERT", "topic kafka_partition judged_below"),
 		on("outbox_cleaned", "UPDATE", "judged_below xid"),
 		on("retention_control", "SELECT UPDATE"), on("retention_consumer", "SELECT INSERT UPDATE"),
+		on("retention_cleaner", "SELECT INSERT UPDATE DELETE"), on("retention_pace", "SELECT INSERT UPDATE DELETE"),
 		on("audit", "SELECT", "id at detail"), on("audit", "INSERT", auditEntry), on("audit", "DELETE"), // of its age
 		on("schema_version", "SELECT"), on("clock()", "EXECUTE"), on("anchor()", "EXECUTE"),
 	),
@@ -233,7 +236,7 @@ var rights = map[Purpose][]Right{
 		on("ledger_control", "SELECT"), on("ledger_control", "UPDATE", "one"), // to lock it
 		on("ledger_run", "SELECT INSERT UPDATE"), on("ledger_part", "SELECT INSERT UPDATE"),
 		on("ledger_seen", "SELECT INSERT UPDATE DELETE"), on("ledger_finding", "SELECT INSERT UPDATE DELETE"),
-		on("ledger_explanation", "SELECT"),
+		on("ledger_explanation", "SELECT"), on("retention_cleaner", "SELECT"),
 		on("inbox_pause", "SELECT"), on("job_halt", "SELECT INSERT UPDATE"), // an interrupt stops its repair
 		on("ledger_repair", "SELECT INSERT UPDATE"), on("ledger_resend", "SELECT INSERT UPDATE"),
 		on("outbox_cleaned", "SELECT"), on("outbox_cleaned", "UPDATE", "judged_below judged_ever xid"), on("inbox_topic", "SELECT"),

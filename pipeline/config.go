@@ -42,6 +42,9 @@ type Config struct {
 	// to the inbox.
 	Subscriber kafka.SubscriberConfig
 
+	// Upkeep reconciles and deletes old rows in this process. Default with New: off.
+	Upkeep UpkeepConfig
+
 	// Retry configures the first retries of a failed event. They run within the same delivery, and later events of its key wait.
 	Retry middleware.Retry
 
@@ -151,8 +154,9 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("Subscriber.ConsumerGroup is set: each consumer has a group of its own name"))
 	}
 	shared := c.shared()
-	shared.ConsumeOnly = true // the publisher does not exist yet
-	return errors.Join(append(errs, shared.Validate())...)
+	shared.ConsumeOnly = true                                                               // the publisher does not exist yet
+	shared.Upkeep = router.UpkeepConfig{Mode: c.Upkeep.Mode, Retention: c.Upkeep.Retention} // only to be checked
+	return errors.Join(append(errs, shared.Validate(), c.validateUpkeep())...)
 }
 
 // shared returns the settings that do not depend on the broker.

@@ -35,6 +35,7 @@ type Pipeline struct {
 	router            *router.Router
 	standstills       standstills
 	subscriberMetrics atomic.Pointer[metrics.SubscriberCollector] // nil before Endpoints
+	upkeep            upkeep
 
 	mu           sync.Mutex
 	consumers    map[string]*kafka.Subscriber
@@ -62,6 +63,9 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 	}
 	config.setDefaults()
 	p := &Pipeline{db: db, config: config, logger: logger, consumers: map[string]*kafka.Subscriber{}}
+	if err := p.composeUpkeep(); err != nil {
+		return nil, fmt.Errorf("pipeline: %w", err)
+	}
 	onKafka, err := p.routerConfig()
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
@@ -134,7 +138,10 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 }
 
 // Run works until ctx ends or you call Close, and returns when everything has stopped. A second call returns an error.
-func (p *Pipeline) Run(ctx context.Context) error { return prefixed(p.router.Run(ctx)) }
+func (p *Pipeline) Run(ctx context.Context) error {
+	defer p.upkeep.Start(ctx, p.Running())()
+	return prefixed(p.router.Run(ctx))
+}
 
 // logPool says so if the pool limits how many events are handled at the same time.
 func (p *Pipeline) logPool() {
@@ -154,7 +161,7 @@ func (p *Pipeline) Running() chan struct{} { return p.router.Running() }
 // and closes the publisher. No event counts as failed because of Close. You can call it repeatedly; each call waits until all is
 // closed. After Open, it also closes the pool.
 func (p *Pipeline) Close() error {
-	err := prefixed(p.router.Close())
+	err := errors.Join(prefixed(p.router.Close()), p.upkeep.Close())
 	if p.pool != nil {
 		err = errors.Join(err, closePool(p.db, p.pool))
 	}

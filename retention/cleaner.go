@@ -44,6 +44,7 @@ var ErrHeld = errors.New("another cleaner has the lease")
 type Cleaner struct {
 	db     *sql.DB
 	config Config
+	policy policy
 	logger watermill.LoggerAdapter
 	id     string
 	name   string
@@ -72,8 +73,13 @@ func NewCleaner(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Cle
 	if err != nil {
 		host = "unknown"
 	}
+	settings, err := config.policy()
+	if err != nil {
+		return nil, fmt.Errorf("retention: %w", err)
+	}
+	id := uuid.NewString() // it is part of the name, because a restarted container has the same host and process id
 	return &Cleaner{
-		db: db, config: config, logger: logger, id: uuid.NewString(), name: fmt.Sprintf("%s/%d", host, os.Getpid()), loop: loop.New(),
+		db: db, config: config, policy: settings, logger: logger, id: id, name: fmt.Sprintf("%s/%d/%.8s", host, os.Getpid(), id), loop: loop.New(),
 		stats: Stats{Deleted: map[string]int64{}, Kept: map[string]int64{}},
 	}, nil
 }
@@ -156,6 +162,11 @@ func (c *Cleaner) pass(ctx context.Context, kind passKind, work func(*pass, cont
 
 func (c *Cleaner) passAlone(ctx context.Context, kind passKind, work func(*pass, context.Context) error) (Result, error) {
 	p := &pass{Cleaner: c, dry: kind.dry, asOf: kind.asOf, result: newResult(), lease: lease.New(c.config.Lease, c.renewal(c.db))}
+	if kind.whole {
+		if err := p.introduce(ctx); err != nil {
+			return newResult(), fmt.Errorf("retention: %w", err)
+		}
+	}
 	if !kind.dry {
 		if err := c.acquire(ctx); err != nil {
 			return newResult(), fmt.Errorf("retention: %w", err)
@@ -165,6 +176,9 @@ func (c *Cleaner) passAlone(ctx context.Context, kind passKind, work func(*pass,
 	var halt stopped
 	if errors.As(err, &halt) {
 		p.result.Stopped, err = halt.Error(), faults(err)
+	}
+	if kind.whole && ctx.Err() == nil && p.result.Deleted["outbox"] > 0 {
+		err = errors.Join(err, p.measure(ctx))
 	}
 	if !kind.dry {
 		err = errors.Join(err, c.release(ctx, kind.whole && err == nil && p.result.Stopped == ""))
@@ -304,4 +318,5 @@ type Stats struct {
 	Stopped     string           // why its last pass ended early
 	LastSuccess time.Time        // when any cleaner last finished a pass; zero = unknown or never
 	Passes      int64            // passes of this cleaner; it does not grow while others have the lease
+	Pace        Pace             // as of its last pass, or its last attempt at one
 }

@@ -47,6 +47,12 @@ type Config struct {
 	// still needs a reconciliation. Without OtherBroker, events that went to another broker are never deleted.
 	OtherBroker bool
 
+	// Yield makes a pass delete nothing and return an error while another cleaner may keep more than this one. That is a cleaner
+	// with a longer age, another archive, or a hook or check that this one lacks. It is also a cleaner of a release that did not
+	// record its settings. A cleaner counts for 35 days after its last pass, or until ForgetCleaner. A pass also deletes nothing if
+	// the role may delete only from some of the tables. The upkeep of router and pipeline always yields.
+	Yield bool
+
 	// TopicRetention is the longest retention among your topics. Validate returns ErrWindow if Inbox is shorter than TopicRetention
 	// + ReplayHorizon + RelayLease. Zero means unknown and skips the check.
 	TopicRetention time.Duration

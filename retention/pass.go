@@ -51,6 +51,9 @@ type pass struct {
 	looked time.Time     // the last check of the pressure
 	pause  time.Duration // before the next statement, at least; none before the first
 	took   time.Duration // the last statement
+
+	measured time.Time // the last measurement of the pace; zero if the pass takes none
+	reported int64     // the deleted events that the pace includes
 }
 
 // cuts are the times before which rows are old. A cut is nil if the rows are kept forever.
@@ -70,6 +73,9 @@ func (c cuts) copies() time.Time {
 // run cleans the outbox last, so that Plan, which deletes nothing, gives the same counts. The next pass deletes the inbox rows of
 // those events.
 func (p *pass) run(ctx context.Context) error {
+	if err := p.yield(ctx); err != nil {
+		return err
+	}
 	if err := p.readCuts(ctx); err != nil {
 		return err
 	}
@@ -86,7 +92,7 @@ func (p *pass) run(ctx context.Context) error {
 
 // endsPass reports whether the pass must end. After any other error it continues with the next table or topic.
 func endsPass(ctx context.Context, err error) bool {
-	return errors.As(err, new(stopped)) || errors.Is(err, ErrHeld) || ctx.Err() != nil
+	return errors.As(err, new(stopped)) || errors.Is(err, ErrHeld) || errors.Is(err, errYields) || ctx.Err() != nil
 }
 
 func (p *pass) readCuts(ctx context.Context) error {
@@ -143,6 +149,14 @@ func (p *pass) step(ctx context.Context) error {
 		return nil
 	}
 	p.looked = time.Now()
+	if err := p.yield(ctx); err != nil {
+		return err
+	}
+	if !p.measured.IsZero() && time.Since(p.measured) > paceInterval {
+		if err := p.measure(ctx); err != nil {
+			return err
+		}
+	}
 	var lag int64
 	var waits int
 	if err := postgres.QueryRow(ctx, p.db, pressureSQL, p.config.Schema).Scan(&lag, &waits); err != nil {
@@ -232,14 +246,14 @@ func (p *pass) batchOnce(ctx context.Context, f func(tx *sql.Tx) error) error {
 	return nil
 }
 
-// uncompiled runs f, which only reads, in a transaction of its own.
-func (p *pass) uncompiled(ctx context.Context, f func(db postgres.Executor) error) error {
-	tx, endTx, err := postgres.Begin(ctx, p.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+// uncompiled runs f in a transaction of its own, without lease and locks.
+func (c *Cleaner) uncompiled(ctx context.Context, f func(db postgres.Executor) error) error {
+	tx, endTx, err := postgres.Begin(ctx, c.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return fmt.Errorf("begin: %w", err)
 	}
 	defer endTx()
-	if _, err := tx.ExecContext(ctx, p.query(uncompiledSQL)); err != nil {
+	if _, err := tx.ExecContext(ctx, c.query(uncompiledSQL)); err != nil {
 		return fmt.Errorf("limits: %w", err)
 	}
 	if err := f(tx); err != nil {

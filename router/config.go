@@ -46,6 +46,9 @@ type Config struct {
 	// Forwarder configures the relay. Its Outbox.Schema is ignored: set Schema.
 	Forwarder forwarder.Config
 
+	// Upkeep deletes old rows in this process. Default: off.
+	Upkeep UpkeepConfig
+
 	// Retry configures the first retries of a failed event. They run within the same delivery, and later events of its key wait.
 	Retry middleware.Retry
 
@@ -153,7 +156,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("SubscriberCloseTimeout: %s is negative", c.SubscriberCloseTimeout))
 	}
 	field("Forwarder", c.Forwarder.Validate())
-	errs = append(errs, c.validateConsumer())
+	errs = append(errs, c.validateConsumer(), c.validateUpkeep())
 	if slices.ContainsFunc(c.Middleware, func(m message.HandlerMiddleware) bool { return m == nil }) {
 		errs = append(errs, errors.New("Middleware: one is nil"))
 	}

@@ -15,9 +15,11 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/loop"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/retention"
 )
 
 const (
@@ -41,7 +43,9 @@ type Router struct {
 	forwarder *forwarder.Forwarder // nil with ConsumeOnly
 	outbox    *outbox.ContextPublisher
 	outage    *outage
-	mounted   bool // on a router that the user runs
+	mounted   bool               // on a router that the user runs
+	cleaner   *retention.Cleaner // nil without upkeep
+	upkeep    loop.Group
 
 	mu               sync.Mutex
 	started, stopped bool
@@ -96,6 +100,9 @@ func (r *Router) compose() (err error) {
 	if err != nil {
 		return err
 	}
+	if err := r.composeUpkeep(); err != nil {
+		return err
+	}
 	if r.config.ConsumeOnly {
 		return nil
 	}
@@ -138,6 +145,7 @@ func (r *Router) Run(ctx context.Context) error {
 	r.mu.Unlock()
 
 	postgres.ReportDriver(ctx, r.db, r.logger)
+	defer r.upkeep.Start(ctx, r.router.Running())()
 
 	// The router does not get ctx, because its end would stop all parts at once instead of in order.
 	var watching sync.WaitGroup
@@ -200,6 +208,7 @@ func (r *Router) close() {
 		if r.config.Publisher != nil {
 			errs = append(errs, closeBy(deadline, "the publisher", r.config.Publisher))
 		}
+		errs = append(errs, r.upkeep.Close())
 		r.outage.close()
 		r.closeErr = errors.Join(errs...)
 	})

@@ -279,3 +279,13 @@ groups:
         annotations:
           summary: Nothing has been cleaned to the end for {{ humanizeDuration $value }}.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceretentionstale
+      - alert: MillraceUpkeepBehind
+        expr: |
+          max by (job, stage) (millrace_upkeep_delay_seconds) > 21600
+          and max by (job, stage) (millrace_upkeep_events_per_second)
+            <= on (job) group_left 0.9 * max by (job) (millrace_upkeep_events_per_second{stage="writing"})
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: The stage {{ $labels.stage }} is {{ humanizeDuration $value }} late and slower than writing, so the tables grow.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceupkeepbehind

@@ -61,6 +61,11 @@ millrace_objective_ratio{job="relay",instance="a"} 0.9995x600
 millrace_objective_target{job="relay",instance="a"} 0.999x600
 millrace_objective_level{job="relay",instance="a"} 0x600
 millrace_retention_last_success_timestamp_seconds{job="relay",instance="a"} 0+15x600
+millrace_upkeep_events_per_second{job="relay",instance="a",stage="writing"} 100x600
+millrace_upkeep_events_per_second{job="relay",instance="a",stage="proving"} 100x600
+millrace_upkeep_events_per_second{job="relay",instance="a",stage="deleting"} 0x600
+millrace_upkeep_delay_seconds{job="relay",instance="a",stage="proving"} 30000x600
+millrace_upkeep_delay_seconds{job="relay",instance="a",stage="deleting"} 0x600
 `
 
 	partition = `,consumer="mails",topic="orders",partition="0"`
@@ -220,6 +225,8 @@ func TestEachAlertRingsForItsTroubleAndForNothingElse(t *testing.T) {
 		{"MillracePublishingLate", 11, []string{of("objective_level", "0x39 1x300")}},
 		{"MillracePublishingOverdue", 10, []string{of("objective_level", "0x39 2x300")}},
 		{"MillraceRetentionStale", 60, []string{of("retention_last_success_timestamp_seconds", "-90000x400")}},
+		{"MillraceUpkeepBehind", 60, []string{of("upkeep_delay_seconds", "30000x400", `,stage="deleting"`)}},
+		{"MillraceUpkeepBehind", 60, []string{of("upkeep_events_per_second", "80x400", `,stage="proving"`)}},
 		{"MillraceClockWrong", 15, []string{of("relay_clock_offset_seconds", "0x39 -6x300")}},
 		{"MillraceRetentionStale", 60, []string{of("retention_last_success_timestamp_seconds", "-90000x400")}},
 		{"MillraceClockWrong", 15, []string{of("relay_clock_offset_seconds", "0x39 6x300")}},

@@ -1166,4 +1166,31 @@ revoke all on function "acme_events".withhold_erased() from public;
 create trigger withhold_erased after insert on "acme_events".inbox_offset for each row execute function "acme_events".withhold_erased();
 
 insert into "acme_events".schema_version (version_id, is_applied) values (22, true);
-comment on table "acme_events".schema_version is 'version 22';
+
+-- What lets several programs share the upkeep of one schema: each cleaner's settings, the floor of a reconciliation, and the pace.
+-- This migration locks only small tables.
+
+-- One row for each set of settings that a cleaner has run with. A cleaner in a service deletes nothing while another may keep more.
+create table "acme_events".retention_cleaner (
+  policy  jsonb primary key,       -- ages, archive and hooks; {} = a cleaner of an older program, whose settings are unknown
+  name    text not null,           -- a process that had these settings
+  seen_at timestamptz not null default "acme_events".clock()
+);
+
+-- A cleaner that records its settings writes its name here too. So another name in the column name is that of an older program.
+alter table "acme_events".retention_control add column recorded_name text not null default '';
+
+-- Proven rows from before this time may be deleted while the run is in progress; null = none may.
+alter table "acme_events".ledger_run add column floor timestamptz;
+
+-- How far writing and proving had come, for each minute of the last hours in which a cleaner was at work.
+create table "acme_events".retention_pace (
+  minute  timestamptz primary key,
+  at      timestamptz not null,    -- when written and proven were read
+  written bigint not null,         -- the highest position
+  proven  bigint not null,         -- the highest position that a finished run had seen
+  deleted bigint not null          -- events that were deleted in this minute
+);
+
+insert into "acme_events".schema_version (version_id, is_applied) values (23, true);
+comment on table "acme_events".schema_version is 'version 23';

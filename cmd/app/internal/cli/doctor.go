@@ -70,7 +70,7 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 		return err
 	}
 	examined.Schema, examined.Publisher = c.Schema, publisherConfig(c, brokers)
-	examined.Window = retentionConfig(c).Window()
+	examined.Window, examined.OutboxAge = retentionConfig(c).Window(), c.Retention.Outbox
 	examined.DirectURL = forwarderConfig(c).Outbox.DirectURL
 
 	var reached doctor.Services

@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/topicinfo"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -74,10 +75,10 @@ func newCleaner(
 	}()
 	// A consumer has the same name as its consumer group.
 	settings.Committed = func(ctx context.Context, consumer, topic string) (map[int32]int64, error) {
-		return broker.NextOffsets(ctx, client, consumer, topic)
+		return topicinfo.NextOffsets(ctx, client, consumer, topic)
 	}
 	settings.Retained = func(ctx context.Context, topic string) (time.Duration, error) {
-		kept, err := broker.Retentions(ctx, kadm.NewClient(client), topic)
+		kept, err := topicinfo.Retentions(ctx, kadm.NewClient(client), topic)
 		return kept[topic].Age, err
 	}
 	made, err := retention.NewCleaner(db, settings, logger)
@@ -105,7 +106,7 @@ func (c *cleaner) checkWindow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	kept, err := broker.Retentions(ctx, kadm.NewClient(c.client), topics...)
+	kept, err := topicinfo.Retentions(ctx, kadm.NewClient(c.client), topics...)
 	if err != nil {
 		return err
 	}

@@ -58,6 +58,9 @@ type Config struct {
 	// without horizon and lease.
 	Window retention.Window
 
+	// OutboxAge is how long events are kept, unless cleaners have recorded their own ages. The default is that of retention.Config.
+	OutboxAge time.Duration
+
 	// LongTransaction is how long a transaction may hold the horizon back before it is a warning. Default 5 min.
 	LongTransaction time.Duration
 
@@ -179,7 +182,7 @@ type subject struct {
 
 var subjects = []subject{
 	reachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, wakeUp, horizon, prepared, slots,
-	standbys, failover, relays, shards, overlooked, parked, held, retentionWindow, tables,
+	standbys, failover, relays, shards, overlooked, parked, held, retentionWindow, upkeepPace, tables,
 	brokerVersion, brokerSettings, producer, idempotence, consumer, committedOffsets, topics,
 }
 

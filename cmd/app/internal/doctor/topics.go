@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	kafkabroker "github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/internal/topicinfo"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -229,7 +229,7 @@ func topicSettings(name string, configs kadm.ResourceConfigs, untold error) (map
 		if resource.Err != nil {
 			return nil, fmt.Errorf("the broker does not report the topic's settings: %w", resource.Err)
 		}
-		return kafkabroker.Settings(resource), nil
+		return topicinfo.Settings(resource), nil
 	}
 	if untold == nil {
 		untold = errors.New("no answer names it")
@@ -250,7 +250,7 @@ var retentionWindow = subject{
 		if err != nil && len(topics) == 0 {
 			return nil, err
 		}
-		kept, err := kafkabroker.Retentions(ctx, e.admin, topics...)
+		kept, err := topicinfo.Retentions(ctx, e.admin, topics...)
 		if err != nil {
 			return nil, err
 		}

@@ -1,4 +1,5 @@
-package broker
+// Package topicinfo asks Kafka what retention must know: how long topics keep their records, and how far groups have read.
+package topicinfo
 
 import (
 	"context"
@@ -51,6 +52,20 @@ func Retentions(ctx context.Context, admin *kadm.Client, topics ...string) (map[
 		}
 	}
 	return kept, nil
+}
+
+// Retained returns one topic's retention, or 0 if the topic does not exist. It returns an error if the broker does not tell.
+func Retained(ctx context.Context, client *kgo.Client, topic string) (time.Duration, error) {
+	admin := kadm.NewClient(client)
+	kept, err := Retentions(ctx, admin, topic)
+	if told, ok := kept[topic]; ok || err != nil {
+		return told.Age, err
+	}
+	topics, err := admin.ListTopics(ctx, topic)
+	if err != nil || errors.Is(topics[topic].Err, kerr.UnknownTopicOrPartition) {
+		return 0, err
+	}
+	return 0, errors.New("the broker does not tell it: allow DescribeConfigs on the topic")
 }
 
 // Settings returns the settings that have a value. An empty value is a value.

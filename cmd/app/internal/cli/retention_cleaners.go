@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+
+	"github.com/jedib0t/go-pretty/v6/table"
+	"github.com/spf13/cobra"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/retention"
+)
+
+type forgetCleanerReport struct {
+	Cleaner string `json:"cleaner"`
+	DryRun  bool   `json:"dry_run"`
+}
+
+func newRetentionForgetCleaner(a *app) *cobra.Command {
+	var dryRun bool
+	var by inbox.By
+	cmd := &cobra.Command{
+		Use:   "forget-cleaner NAME --reason REASON",
+		Short: "Stop waiting for a retired cleaner that kept more",
+		Long: `Upkeep in a service deletes nothing while another cleaner may keep more, and logs that cleaner's name. A cleaner counts
+for 35 days after its last pass. This command ends that time. Stop the cleaner first, or it is recorded again.
+
+Exit codes: 5 no cleaner has that name.`,
+		Args: command.ExactArgs(1),
+		PreRunE: func(*cobra.Command, []string) error {
+			if dryRun {
+				by.Reason = cmp.Or(by.Reason, dryRunReason)
+			}
+			return checkBy(by)
+		},
+	}
+	cmd.RunE = a.Run(func(cmd *cobra.Command, args []string) error {
+		return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
+			cleaner, err := retention.NewCleaner(db, retentionConfig(c), nil)
+			if err != nil {
+				return command.Usage(err)
+			}
+			if err := cleaner.ForgetCleaner(ctx, args[0], by, dryRun); err != nil {
+				return err
+			}
+			return a.Document(forgetCleanerReport{args[0], dryRun}, func(t table.Writer) {
+				t.AppendRow(table.Row{"cleaner " + wouldBe(dryRun, "forgotten"), args[0]})
+			})
+		})
+	})
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only look the name up")
+	auditFlags(cmd, &by)
+	storeFlags(cmd)
+	return cmd
+}

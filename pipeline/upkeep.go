@@ -1,0 +1,151 @@
+package pipeline
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/loop"
+	"github.com/millrace-go/millrace/internal/topicinfo"
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/retention"
+	"github.com/millrace-go/millrace/router"
+)
+
+// The explicit values of UpkeepConfig.Mode.
+const (
+	UpkeepOn  = router.UpkeepOn
+	UpkeepOff = router.UpkeepOff
+)
+
+// UpkeepConfig makes a Pipeline run reconciliation and retention in its own process, so that the tables do not grow without end.
+// Any number of processes may do so: leases let one reconcile and one delete at a time. Each of the two uses a connection of the pool.
+//
+// The role needs the rights of reconcile and retention. Upkeep deletes nothing, and logs why, if it lacks them or another cleaner
+// may keep more. See retention.Config.Yield.
+type UpkeepConfig struct {
+	// Mode turns upkeep on or off. The zero value leaves the choice to the constructor: with New, upkeep is off.
+	Mode router.UpkeepMode
+
+	// Retention has the ages, 14 days by default. The pipeline sets its Schema and Yield. Its Committed and Retained ask Kafka by
+	// default, so inbox rows stay for as long as their records can come again.
+	Retention retention.Config
+
+	// Ledger says what a reconciliation compares. The pipeline sets its Schema. Its Connection defaults to the pipeline's.
+	Ledger ledger.Config
+
+	// Interval is the time between two reconciliations. An event is deleted only after one has seen it. Default 1 hour.
+	Interval time.Duration
+}
+
+// upkeep is the background work of UpkeepConfig. The zero value does nothing.
+type upkeep struct {
+	loop.Group
+
+	schedule *ledger.Schedule
+	cleaner  *retention.Cleaner
+}
+
+func (p *Pipeline) composeUpkeep() error {
+	if p.config.Upkeep.Mode != UpkeepOn {
+		return nil
+	}
+	l, err := ledger.New(p.db, p.config.ledger(), p.logger)
+	if err != nil {
+		return err
+	}
+	config, brokers := p.config.cleaner(), brokerFacts{p.config.Connection, p.logger}
+	if config.Committed == nil {
+		config.Committed = brokers.committed
+	}
+	if config.Retained == nil {
+		config.Retained = brokers.retained
+	}
+	cleaner, err := retention.NewCleaner(p.db, config, p.logger)
+	if err != nil {
+		return err
+	}
+	schedule := ledger.NewSchedule(l, p.config.Upkeep.Interval, p.logger)
+	p.upkeep = upkeep{loop.Group{schedule, cleaner}, schedule, cleaner}
+	return nil
+}
+
+func (c Config) ledger() ledger.Config {
+	config := c.Upkeep.Ledger
+	config.Schema = c.Schema
+	if len(config.Connection.Brokers) == 0 {
+		config.Connection = c.Connection
+	}
+	return config
+}
+
+func (c Config) cleaner() retention.Config {
+	config := c.Upkeep.Retention
+	config.Schema, config.Yield = c.Schema, true
+	config.RelayLease = cmp.Or(config.RelayLease, c.Forwarder.Outbox.Lease)
+	return config
+}
+
+// validateUpkeep checks the fields that the router does not have.
+func (c Config) validateUpkeep() error {
+	if c.Upkeep.Mode != UpkeepOn {
+		return nil
+	}
+	var errs []error
+	if schema := c.Upkeep.Ledger.Schema; schema != "" && schema != c.Schema {
+		errs = append(errs, fmt.Errorf("Upkeep.Ledger.Schema: %q differs from Schema: leave it empty", schema))
+	}
+	if err := c.Upkeep.Ledger.Validate(); err != nil {
+		errs = append(errs, fmt.Errorf("Upkeep.Ledger: %w", err))
+	}
+	if c.Upkeep.Interval < 0 {
+		errs = append(errs, fmt.Errorf("Upkeep.Interval: %s is negative", c.Upkeep.Interval))
+	}
+	return errors.Join(errs...)
+}
+
+// RetentionStats returns the counters of upkeep's cleaner, for metrics.NewRetentionCollector. Without upkeep they are all zero.
+func (p *Pipeline) RetentionStats() retention.Stats {
+	if p.upkeep.cleaner == nil {
+		return retention.Stats{}
+	}
+	return p.upkeep.cleaner.Stats()
+}
+
+// ReconciliationStats returns the results of upkeep's reconciliations, for metrics.NewLedgerCollector. Without upkeep they are all
+// zero.
+func (p *Pipeline) ReconciliationStats() ledger.ScheduleStats {
+	if p.upkeep.schedule == nil {
+		return ledger.ScheduleStats{}
+	}
+	return p.upkeep.schedule.Stats()
+}
+
+// brokerFacts answers the cleaner's questions to Kafka. They are rare, so no client stays open between them.
+type brokerFacts struct {
+	connection kafka.Connection
+	logger     watermill.LoggerAdapter
+}
+
+func (b brokerFacts) committed(ctx context.Context, consumer, topic string) (map[int32]int64, error) {
+	client, err := b.connection.NewClient(b.logger)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	return topicinfo.NextOffsets(ctx, client, consumer, topic)
+}
+
+func (b brokerFacts) retained(ctx context.Context, topic string) (time.Duration, error) {
+	client, err := b.connection.NewClient(b.logger)
+	if err != nil {
+		return 0, err
+	}
+	defer client.Close()
+	return topicinfo.Retained(ctx, client, topic)
+}

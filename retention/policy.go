@@ -1,0 +1,186 @@
+package retention
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/internal/sentinel"
+)
+
+// remembered is how long a cleaner's policy counts after its last pass. It covers a cleaner that runs once a month.
+const remembered = 35 * day
+
+var (
+	//go:embed sql/rights.sql
+	rightsSQL string
+	//go:embed sql/cleaner_record.sql
+	cleanerRecordSQL string
+	//go:embed sql/cleaners.sql
+	cleanersSQL string
+	//go:embed sql/cleaner_forget.sql
+	cleanerForgetSQL string
+)
+
+// errYields ends the pass of a cleaner with Config.Yield.
+var errYields = errors.New("nothing is deleted, because another cleaner may keep more")
+
+// policy is the part of a Config that decides which rows stay, as retention_cleaner stores it. Ages are in milliseconds. The zero
+// value stands for a cleaner of an older program.
+type policy struct {
+	Outbox          int64 `json:"outbox_ms"`
+	Inbox           int64 `json:"inbox_ms"`
+	InboxDuplicates int64 `json:"inbox_duplicates_ms"`
+	Parked          int64 `json:"parked_ms"`
+	Audit           int64 `json:"audit_ms"`
+	Replays         int64 `json:"replays_ms"`
+	ExternalEffects int64 `json:"external_effects_ms"`
+	Findings        int64 `json:"findings_ms"`
+
+	Archive     string `json:"archive,omitempty"`
+	Referenced  bool   `json:"referenced,omitempty"`
+	Committed   bool   `json:"committed,omitempty"`
+	Retained    bool   `json:"retained,omitempty"`
+	Unlimited   bool   `json:"accept_unlimited_topics,omitempty"`
+	OtherBroker bool   `json:"other_broker,omitempty"`
+}
+
+func (c Config) policy() (p policy, err error) {
+	age := func(d time.Duration) int64 { return max(d.Milliseconds(), 1) }
+	p = policy{
+		Outbox: age(c.Outbox), Inbox: age(c.Inbox), InboxDuplicates: age(c.InboxDuplicates), Parked: age(c.Parked), Audit: age(c.Audit),
+		Replays: age(c.Replays), ExternalEffects: age(c.ExternalEffects), Findings: age(c.Findings),
+		Referenced: c.Referenced != nil, Committed: c.Committed != nil, Retained: c.Retained != nil,
+		Unlimited: c.AcceptUnlimitedTopics, OtherBroker: c.OtherBroker,
+	}
+	if c.Archive != "" {
+		p.Archive, err = filepath.Abs(c.Archive)
+	}
+	return p, err
+}
+
+// keepsMore says in what way a cleaner with this policy may keep rows that one with mine deletes. It returns "" if there is none.
+func (p policy) keepsMore(mine policy) string {
+	for _, age := range []struct {
+		name         string
+		theirs, mine int64
+	}{
+		{"Outbox", p.Outbox, mine.Outbox}, {"Inbox", p.Inbox, mine.Inbox}, {"InboxDuplicates", p.InboxDuplicates, mine.InboxDuplicates},
+		{"Parked", p.Parked, mine.Parked}, {"Audit", p.Audit, mine.Audit}, {"Replays", p.Replays, mine.Replays},
+		{"ExternalEffects", p.ExternalEffects, mine.ExternalEffects}, {"Findings", p.Findings, mine.Findings},
+	} {
+		if age.theirs > age.mine {
+			return fmt.Sprintf("has the age %s for %s, not %s", shown(duration(age.theirs)), age.name, shown(duration(age.mine)))
+		}
+	}
+	switch {
+	case p == policy{}:
+		return "is of an older release, which does not record its settings"
+	case p.Archive != "" && p.Archive != mine.Archive:
+		return fmt.Sprintf("archives events in %q", p.Archive)
+	case p.Referenced && !mine.Referenced:
+		return "has a Referenced hook"
+	case !p.OtherBroker && mine.OtherBroker:
+		return "waits for reconciliations"
+	case p.Committed && !mine.Committed:
+		return "checks committed offsets"
+	case p.Retained && (!mine.Retained || mine.Unlimited && !p.Unlimited):
+		return "checks how long topics keep their records"
+	}
+	return ""
+}
+
+// duration converts an age of a policy.
+func duration(milliseconds int64) time.Duration {
+	if milliseconds >= Forever.Milliseconds() {
+		return Forever
+	}
+	return time.Duration(milliseconds) * time.Millisecond
+}
+
+// introduce records the cleaner's policy and measures the pace. It needs no lease, so a cleaner that waits for the lease is known too.
+func (p *pass) introduce(ctx context.Context) error {
+	if p.config.Yield {
+		var tables string
+		if err := postgres.QueryRow(ctx, p.db, rightsSQL, p.config.Schema).Scan(&tables); err != nil {
+			return fmt.Errorf("rights: %w", err)
+		}
+		if tables != "" {
+			return fmt.Errorf("nothing is deleted, because the role lacks the right to delete from %s: "+
+				`give it the rights of retention with "millrace migrate grants", or turn upkeep off and run retention elsewhere`, tables)
+		}
+	}
+	settings, err := json.Marshal(p.policy)
+	if err != nil {
+		return err
+	}
+	if _, err := postgres.Exec(ctx, p.db, p.query(cleanerRecordSQL), string(settings), p.name, remembered.Milliseconds()); err != nil {
+		return fmt.Errorf("record the settings: %w", err)
+	}
+	return p.measure(ctx)
+}
+
+// yield returns errYields if the pass must leave the work to another cleaner.
+func (p *pass) yield(ctx context.Context) error {
+	if !p.config.Yield || p.dry {
+		return nil
+	}
+	all, err := p.cleaners(ctx)
+	if err != nil {
+		return err
+	}
+	for _, other := range all {
+		if how := other.keepsMore(p.policy); how != "" {
+			return fmt.Errorf(`%w: %s %s. Use the same settings, or turn upkeep off. If that cleaner is retired, run "millrace retention forget-cleaner %[2]s"`,
+				errYields, other.name, how)
+		}
+	}
+	return nil
+}
+
+// recorded is a row of retention_cleaner.
+type recorded struct {
+	name string
+	policy
+}
+
+func (c *Cleaner) cleaners(ctx context.Context) (all []recorded, err error) {
+	err = postgres.Each(ctx, c.db, c.query(cleanersSQL), nil, func(scan postgres.Scan) error {
+		var one recorded
+		var settings []byte
+		if err := scan(&one.name, &settings); err != nil {
+			return err
+		}
+		err := json.Unmarshal(settings, &one.policy)
+		all = append(all, one)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("cleaners: %w", err)
+	}
+	return all, nil
+}
+
+// ForgetCleaner deletes the recorded settings of a retired cleaner, so that cleaners with Config.Yield no longer yield to it. Their
+// error has its name. It writes an audit entry. A cleaner that still runs is recorded again at its next pass. A dry run only looks
+// the name up. For an unknown name, the error matches inbox.ErrNotFound.
+func (c *Cleaner) ForgetCleaner(ctx context.Context, name string, by inbox.By, dryRun bool) error {
+	var known bool
+	err := by.Validate()
+	if err == nil {
+		err = postgres.QueryRow(ctx, c.db, c.query(cleanerForgetSQL), name, by.Actor, by.Reason, dryRun).Scan(&known)
+	}
+	if err == nil && !known {
+		err = sentinel.New(sentinel.NotFound, fmt.Sprintf("no cleaner is recorded as %q: take the name from the service's log", name))
+	}
+	if err != nil {
+		return fmt.Errorf("retention: forget: %w", err)
+	}
+	return nil
+}

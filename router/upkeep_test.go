@@ -1,0 +1,69 @@
+package router_test
+
+import (
+	"database/sql"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/retention"
+	"github.com/millrace-go/millrace/router"
+)
+
+const oldEvent = "insert into millrace.outbox (event_id, topic, created_at) values ('old', 'orders', now() - interval '15 days')"
+
+// relaying runs a router whose broker accepts everything, until the test ends.
+func relaying(t *testing.T, db *sql.DB, mode router.UpkeepMode, logger watermill.LoggerAdapter) *router.Router {
+	t.Helper()
+	publisher := &flakyPublisher{}
+	publisher.up.Store(true)
+	upkeep := router.UpkeepConfig{Mode: mode, Retention: retention.Config{Interval: 10 * time.Millisecond}}
+	r, err := router.New(db, router.Config{Publisher: publisher, Upkeep: upkeep}, logger)
+	require.NoError(t, err)
+	ended := make(chan error, 1)
+	go func() { ended <- r.Run(t.Context()) }()
+	t.Cleanup(func() { require.NoError(t, <-ended) })
+	return r
+}
+
+func TestUpkeepDeletesSentEventsOnlyWhenItIsOn(t *testing.T) {
+	db := testkit.Migrated(t)
+	testkit.Exec(t, db, oldEvent)
+	off := relaying(t, db, "", nil)
+	require.Eventually(t, func() bool {
+		return testkit.Scan[bool](t, db, "select exists (select from millrace.outbox_receipt)")
+	}, time.Minute, 10*time.Millisecond)
+	require.NoError(t, off.Close())
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.retention_cleaner"))
+
+	on := relaying(t, db, router.UpkeepOn, nil)
+	require.Eventually(t, func() bool { return on.RetentionStats().Deleted["outbox"] == 1 }, time.Minute, 10*time.Millisecond)
+	require.NoError(t, on.Close())
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.outbox"))
+}
+
+func TestUpkeepWithoutRightsLogsWhyAndTheRelayWorks(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, oldEvent)
+	log := watermill.NewCaptureLogger()
+	relaying(t, testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Relay)), router.UpkeepOn, log)
+	require.Eventually(t, func() bool {
+		return testkit.Scan[bool](t, db, "select exists (select from millrace.outbox_receipt)") &&
+			slices.ContainsFunc(log.Captured()[watermill.ErrorLogLevel], func(m watermill.CapturedMessage) bool {
+				return strings.Contains(m.Err.Error(), "lacks the right")
+			})
+	}, time.Minute, 10*time.Millisecond)
+}
+
+func TestBadSettingsOfUpkeepAreNamed(t *testing.T) {
+	err := router.Config{ConsumeOnly: true, Upkeep: router.UpkeepConfig{Mode: "yes", Retention: retention.Config{Schema: "other", Outbox: -1}}}.Validate()
+	for _, field := range []string{"Upkeep.Mode", "Upkeep.Retention.Schema", "Outbox -1ns"} {
+		require.ErrorContains(t, err, field)
+	}
+}
