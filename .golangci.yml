@@ -255,6 +255,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/guard
+            - github.com/millrace-go/millrace/internal/errortext
             - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/attached
@@ -525,6 +526,7 @@ linters:
             - github.com/millrace-go/millrace/internal/cause
             - github.com/millrace-go/millrace/internal/topicinfo
             - github.com/millrace-go/millrace/internal/joinwait
+            - github.com/millrace-go/millrace/internal/errortext
             - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/internal/offsets
             - github.com/millrace-go/millrace/internal/unexplained
@@ -572,6 +574,24 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/followup/**", "!$test"]
           deny: *module
+        errortext:
+          list-mode: lax
+          files: ["${config-path}/internal/errortext/**", "!$test"]
+          deny: *module
+        job:
+          list-mode: lax
+          files: ["${config-path}/job/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/inbox
+            - github.com/millrace-go/millrace/ledger
+            - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/sentinel
+        audit:
+          list-mode: lax
+          files: ["${config-path}/audit/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/internal/postgres]
         pause:
           list-mode: lax
           files: ["${config-path}/internal/pause/**", "!$test"]

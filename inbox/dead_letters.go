@@ -8,10 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
-
-	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
@@ -105,59 +102,6 @@ const NoFingerprint = "none"
 // MaxPage is the largest number of events that one call of List returns.
 const MaxPage = 1000
 
-// Filter picks events that did not take effect. An empty field matches everything.
-type Filter struct {
-	// State is StateDead, the default, StateParked or StateBlocked. Replays and groups accept only StateDead.
-	State      string
-	Consumer   string
-	Topic      string
-	EventID    string
-	ErrorClass string
-	// Fingerprint selects events that failed in the same way; see Group. NoFingerprint selects events without a fingerprint.
-	Fingerprint string
-	Owner       string
-	// Since selects events that last became dead, parked or blocked at this time or later.
-	Since time.Time
-
-	// After continues a listing: set it to the Cursor of the last event you read. The zero value starts at the oldest event.
-	After Cursor
-	// Limit is the page size, at most MaxPage. The default is 100.
-	Limit int
-}
-
-func (f *Filter) setDefaults() {
-	if f.State == "" {
-		f.State = StateDead
-	}
-	if f.Limit == 0 {
-		f.Limit = 100
-	}
-}
-
-// Validate returns an error that names every invalid field.
-func (f Filter) Validate() error {
-	f.setDefaults()
-	var errs []error
-	if !isOpen(f.State) {
-		errs = append(errs, fmt.Errorf("State %q is none of dead, parked and blocked", f.State))
-	}
-	if f.Limit < 0 || f.Limit > MaxPage {
-		errs = append(errs, fmt.Errorf("Limit %d is not between 1 and %d", f.Limit, MaxPage))
-	}
-	for _, s := range []string{f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, f.After.Consumer, f.After.EventID} {
-		if !isText(s) {
-			errs = append(errs, errors.New("a field is not valid UTF-8 without NUL"))
-			break
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// arguments returns the filter's conditions as statement parameters.
-func (f Filter) arguments() []any {
-	return []any{f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, f.Since}
-}
-
 var (
 	//go:embed sql/list.sql
 	listSQL string
@@ -174,7 +118,7 @@ func (s *Store) List(ctx context.Context, filter Filter) ([]DeadLetter, error) {
 	if err := filter.Validate(); err != nil {
 		return nil, fmt.Errorf("inbox: list: %w", err)
 	}
-	query := strings.ReplaceAll(s.query(listSQL), "{{state}}", pq.QuoteLiteral(filter.State))
+	query := s.filtered(listSQL, filter.State)
 	args := append(filter.arguments(), filter.After.UpdatedAt, filter.After.Consumer, filter.After.EventID, filter.Limit)
 	var page []DeadLetter
 	err := postgres.Each(ctx, s.db, query, args, func(scan postgres.Scan) error {

@@ -69,6 +69,12 @@ func (s Selection) Validate() error {
 	return errors.Join(errs...)
 }
 
+// arguments are the parameters of filter.sql, the named consumers and event_ids, and whether the filter selects.
+func (s Selection) arguments() []any {
+	consumers, eventIDs := refs(s.Events)
+	return append(s.Filter.arguments(), pq.Array(consumers), pq.Array(eventIDs), s.Events == nil)
+}
+
 // Change is what an operation did, or would do, to one event.
 type Change struct {
 	Ref

@@ -8,11 +8,11 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/errortext"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -272,18 +272,12 @@ func text(s string) string {
 	return strings.ReplaceAll(strings.ToValidUTF8(s, "\uFFFD"), "\x00", "\uFFFD")
 }
 
-// variable matches the parts that differ between errors of one kind: quoted text, UUIDs, hexadecimal runs and numbers.
-var variable = regexp.MustCompile(
-	`"(?:[^"\\]|\\.)*"|'[^']*'|` + "`[^`]*`" +
-		`|[0-9a-fA-F]{8}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{12}` +
-		`|0[xX][0-9a-fA-F]+|\b[0-9a-fA-F]{8,}\b|[0-9]+`)
-
 // Fingerprint returns 16 hexadecimal digits that identify a kind of failure. Errors of one class share a fingerprint if their
-// texts differ only in quoted text, UUIDs, hexadecimal runs and numbers.
+// texts differ only in quoted text, UUIDs, hexadecimal runs, numbers and short codes, such as the DE of "country DE".
 func Fingerprint(class, text string) string {
 	hash := sha256.New()
 	hash.Write([]byte(class))
 	hash.Write([]byte{0})
-	hash.Write([]byte(variable.ReplaceAllLiteralString(text, "?")))
+	hash.Write([]byte(errortext.Shape(text)))
 	return hex.EncodeToString(hash.Sum(nil)[:8])
 }

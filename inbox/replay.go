@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"encoding/json"
@@ -8,7 +9,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lib/pq"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -34,7 +35,7 @@ func (s *Store) Replay(ctx context.Context, consumer, eventID string, by By) err
 	if !isText(consumer) || !isText(eventID) {
 		return fmt.Errorf("inbox: replay: %w", ErrNotFound)
 	}
-	replayed, err := s.replay(ctx, s.db, Ref{consumer, eventID}, by)
+	replayed, err := s.replay(ctx, s.db, Ref{consumer, eventID}, by, "")
 	if err != nil {
 		return fmt.Errorf("inbox: replay: %w", err)
 	}
@@ -48,10 +49,10 @@ func (s *Store) Replay(ctx context.Context, consumer, eventID string, by By) err
 	return fmt.Errorf("inbox: replay: %w: it is %s", ErrNotDead, d.State)
 }
 
-// replay changes a dead event to parked or blocked. It returns false if the event is not dead.
-func (s *Store) replay(ctx context.Context, db postgres.Executor, r Ref, by By) (replayed bool, err error) {
+// replay changes a dead event to parked or blocked. It returns false if the event is not dead. Without a job, replayID is "".
+func (s *Store) replay(ctx context.Context, db postgres.Executor, r Ref, by By, replayID string) (replayed bool, err error) {
 	for dead := true; dead && !replayed; {
-		err := postgres.QueryRow(ctx, db, s.query(replaySQL), r.Consumer, r.EventID, by.Actor, by.Reason).Scan(&dead, &replayed)
+		err := postgres.QueryRow(ctx, db, s.query(replaySQL), r.Consumer, r.EventID, by.Actor, by.Reason, replayID).Scan(&dead, &replayed)
 		if err != nil {
 			return false, err
 		}
@@ -136,11 +137,9 @@ func (r ReplayRequest) Validate() error {
 	return errors.Join(errs...)
 }
 
-// arguments are $1 to $13 of replay_pick.sql.
+// arguments are $1 to $17 of replay_pick.sql.
 func (r ReplayRequest) arguments() []any {
-	consumers, eventIDs := refs(r.Events)
-	args := append([]any{pq.Array(consumers), pq.Array(eventIDs), r.Events == nil}, r.Filter.arguments()...)
-	return append(args, r.DedupWindow.Milliseconds(), r.MaxReplays, r.Override != "")
+	return append(r.Selection.arguments(), r.DedupWindow.Milliseconds(), r.MaxReplays, r.Override != "")
 }
 
 // record returns the JSON form of the request that is stored with the replay.
@@ -150,7 +149,7 @@ func (r ReplayRequest) record() (string, error) {
 	}
 	for name, value := range map[string]string{
 		"consumer": r.Filter.Consumer, "topic": r.Filter.Topic, "event_id": r.Filter.EventID, "error_class": r.Filter.ErrorClass,
-		"fingerprint": r.Filter.Fingerprint, "owner": r.Filter.Owner,
+		"fingerprint": r.Filter.Fingerprint, "owner": r.Filter.Owner, "event_type": r.Filter.EventType,
 	} {
 		if value != "" {
 			record[name] = value
@@ -158,6 +157,12 @@ func (r ReplayRequest) record() (string, error) {
 	}
 	if !r.Filter.Since.IsZero() {
 		record["since"] = r.Filter.Since.UTC()
+	}
+	if !r.Filter.Until.IsZero() {
+		record["until"] = r.Filter.Until.UTC()
+	}
+	if r.Filter.Error != "" || r.Filter.Pattern != "" {
+		record["by_error"] = true // the text may have personal data
 	}
 	if r.Events != nil {
 		record["named"] = len(r.Events)
@@ -179,6 +184,8 @@ var (
 	replayPickSQL string
 	//go:embed sql/replay_plan.sql
 	replayPlanSQL string
+	//go:embed sql/replay_errors.sql
+	replayErrorsSQL string
 	//go:embed sql/replay_refused.sql
 	replayRefusedSQL string
 	//go:embed sql/replay_overtaken.sql
@@ -190,6 +197,7 @@ type ReplayPlan struct {
 	Count   int           // events that would be replayed
 	Parts   []ReplayPart  // counts of all selected events
 	Refused []ReplayEvent // the first 1000 events that would be skipped
+	Errors  []ErrorCount  // of the events that would be replayed
 }
 
 // ReplayPart counts the selected events that share a consumer, topic, state and reason for refusal.
@@ -209,10 +217,15 @@ func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPl
 	}
 	var plan ReplayPlan
 	args := request.arguments()
+	var counting errgroup.Group // each statement reads every selected event
+	counting.Go(func() (err error) {
+		plan.Errors, err = s.countErrors(ctx, s.filtered(replayPickSQL+replayErrorsSQL, StateDead), args)
+		return err
+	})
 	parts, err := postgres.Collect(ctx, s.db, func(p *ReplayPart) []any {
 		return []any{&p.Consumer, &p.Topic, &p.State, &p.Refusal, &p.Count}
-	}, s.query(replayPickSQL+replayPlanSQL), args...)
-	if err != nil {
+	}, s.filtered(replayPickSQL+replayPlanSQL, StateDead), args...)
+	if err := cmp.Or(err, counting.Wait()); err != nil {
 		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)
 	}
 	refused := 0
@@ -230,7 +243,7 @@ func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPl
 	plan.Refused, err = postgres.Collect(ctx, s.db, func(e *ReplayEvent) []any {
 		e.Result = "skipped"
 		return []any{&e.Consumer, &e.EventID, &e.Detail}
-	}, s.query(replayPickSQL+replayRefusedSQL), args...)
+	}, s.filtered(replayPickSQL+replayRefusedSQL, StateDead), args...)
 	if err != nil {
 		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)
 	}
@@ -256,7 +269,7 @@ func (s *Store) Overtaken(ctx context.Context, request ReplayRequest) (events []
 	}
 	events, err = postgres.Collect(ctx, s.db, func(e *OvertakenEvent) []any {
 		return []any{&e.Consumer, &e.EventID, &e.AggregateType, &e.AggregateID, &e.Version, &e.DoneVersion, &total}
-	}, s.query(replayPickSQL+replayOvertakenSQL), request.arguments()...)
+	}, s.filtered(replayPickSQL+replayOvertakenSQL, StateDead), request.arguments()...)
 	if err != nil {
 		return nil, 0, fmt.Errorf("inbox: overtaken: %w", err)
 	}

@@ -38,7 +38,7 @@ var (
 // ReplayJob describes a replay and its progress. The selection of events is frozen when the replay begins.
 type ReplayJob struct {
 	ID            string
-	State         string          // running; stopped: too many failed, see StopReason; done: every event has a result
+	State         string          // running; stopped: see StopReason; done: every event has a result, or it was cancelled
 	Selection     json.RawMessage // what was asked for
 	By            By
 	Override      string
@@ -51,6 +51,9 @@ type ReplayJob struct {
 
 	// These fields count events by result. Quarantined is the part of Skipped that had reached MaxReplays.
 	Total, Waiting, Released, Done, Failed, Skipped, Quarantined int
+
+	// StoppedBy names the operator who stopped or cancelled the replay. It is empty if too many events failed.
+	StoppedBy string
 }
 
 // BeginReplay freezes a selection of events, in the order they failed. It releases nothing: a Replayer does that. Events that may
@@ -73,7 +76,7 @@ func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (
 			return err
 		}
 		var picked, count int
-		row := tx.QueryRowContext(ctx, s.query(replayPickSQL+replayFreezeSQL), append(request.arguments(), id)...)
+		row := tx.QueryRowContext(ctx, s.filtered(replayPickSQL+replayFreezeSQL, StateDead), append(request.arguments(), id)...)
 		if err := row.Scan(&picked, &count); err != nil {
 			return err
 		}
@@ -88,6 +91,8 @@ func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (
 	if err != nil {
 		return ReplayJob{}, fmt.Errorf("inbox: begin replay: %w", err)
 	}
+	ctx, cancel := postgres.Settling(ctx) // without the id, the caller could not stop the replay
+	defer cancel()
 	return s.ReplayJob(ctx, id)
 }
 
@@ -100,7 +105,7 @@ func (s *Store) ReplayJob(ctx context.Context, id string) (ReplayJob, error) {
 		err = postgres.QueryRow(ctx, s.db, s.query(replayReportSQL), parsed.String()).Scan(
 			&j.ID, &j.State, &selection, &j.By.Actor, &j.By.Reason, &j.Override, &j.PerSecond, &j.MaxErrorRatio,
 			&j.StopReason, &j.Driven, &j.CreatedAt, &j.UpdatedAt,
-			&j.Total, &j.Waiting, &j.Released, &j.Done, &j.Failed, &j.Skipped, &j.Quarantined)
+			&j.Total, &j.Waiting, &j.Released, &j.Done, &j.Failed, &j.Skipped, &j.Quarantined, &j.StoppedBy)
 	}
 	if errors.Is(err, sql.ErrNoRows) {
 		err = ErrNotFound
@@ -130,7 +135,7 @@ func (s *Store) ReplayEvents(ctx context.Context, id string, after int64, limit 
 	return events, nil
 }
 
-// ResumeReplay continues a replay that stopped because too many events failed. The count of failures starts again at zero. If
+// ResumeReplay continues a stopped replay. The count of failures starts again at zero. If
 // maxErrorRatio is not nil, it replaces the limit. The errors are ErrNotFound and ErrNotStopped.
 func (s *Store) ResumeReplay(ctx context.Context, id string, maxErrorRatio *float64, by By) error {
 	ratio := -1.0

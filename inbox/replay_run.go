@@ -6,6 +6,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/lib/pq"
@@ -20,6 +21,8 @@ const replayPage = 500
 var (
 	//go:embed sql/replay_counts.sql
 	replayCountsSQL string
+	//go:embed sql/replay_check.sql
+	replayCheckSQL string
 	//go:embed sql/replay_renew.sql
 	replayRenewSQL string
 	//go:embed sql/replay_in_flight.sql
@@ -56,6 +59,8 @@ type replayRun struct {
 	inFlight  map[int64]bool
 	next      time.Time // when the next one may be released
 	collected time.Time
+	checked   time.Time
+	paused    []string // consumers whose events wait
 }
 
 type replayItem struct {
@@ -82,6 +87,9 @@ func (r *replayRun) run(ctx context.Context) (state, reason string, err error) {
 			return running, "", err
 		}
 		if err := r.collect(ctx); err != nil {
+			return running, "", err
+		}
+		if err := r.check(ctx); err != nil {
 			return running, "", err
 		}
 		reason := r.tooManyFailed()
@@ -112,6 +120,19 @@ func (r *replayRun) start(ctx context.Context) error {
 	released, err := postgres.Collect(ctx, r.store.db, func(n *int64) []any { return []any{n} }, r.store.query(replayInFlightSQL), r.id)
 	for _, n := range released {
 		r.inFlight[n] = true
+	}
+	return err
+}
+
+// check notices a stop also while nothing can be released, and reads which consumers are paused.
+func (r *replayRun) check(ctx context.Context) error {
+	if time.Since(r.checked) < r.config.PollInterval {
+		return nil
+	}
+	r.checked = time.Now()
+	err := postgres.QueryRow(ctx, r.store.db, r.store.query(replayCheckSQL), r.id, r.lease.Until).Scan(pq.Array(&r.paused))
+	if errors.Is(err, sql.ErrNoRows) {
+		return ErrReplayHeld
 	}
 	return err
 }
@@ -167,6 +188,10 @@ func (r *replayRun) releaseSome(ctx context.Context) error {
 		if err != nil || item == nil {
 			return err
 		}
+		if slices.Contains(r.paused, item.Consumer) {
+			r.next = now.Add(r.config.PollInterval)
+			return nil
+		}
 		released, err := r.release(ctx, *item)
 		if err != nil {
 			return err
@@ -212,7 +237,7 @@ func (r *replayRun) first(ctx context.Context) (*replayItem, error) {
 // release makes an event due for its consumer, or records why it is skipped. Both need the lease.
 func (r *replayRun) release(ctx context.Context, item replayItem) (bool, error) {
 	err := r.store.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		replayed, err := r.store.replay(ctx, tx, item.Ref, r.by)
+		replayed, err := r.store.replay(ctx, tx, item.Ref, r.by, r.id)
 		if err != nil {
 			return err
 		}

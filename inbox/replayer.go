@@ -31,7 +31,8 @@ var (
 var (
 	// ErrReplayHeld means that another process drives the replay.
 	ErrReplayHeld = errors.New("another process drives the replay")
-	// ErrReplayStopped means that a replay stopped because too many of its events failed. Store.ResumeReplay continues it.
+	// ErrReplayStopped means that a replay was stopped, by an operator or because too many of its events failed.
+	// Store.ResumeReplay continues it.
 	ErrReplayStopped = errors.New("the replay has stopped")
 )
 
@@ -128,6 +129,8 @@ func (r *Replayer) attend(ctx context.Context, id string) {
 	job, err := r.Drive(ctx, id)
 	switch {
 	case ctx.Err() != nil, errors.Is(err, ErrReplayHeld):
+	case job.StoppedBy != "":
+		r.logger.Info("Replay is ended by an operator", fields.Add(watermill.LogFields{"actor": job.StoppedBy, "state": job.State}))
 	case errors.Is(err, ErrReplayStopped):
 		r.logger.Error("Replay has stopped", err, fields)
 	case err != nil:
@@ -145,7 +148,7 @@ func (r *Replayer) attend(ctx context.Context, id string) {
 // still handle the events that were released.
 //
 // Drive returns ErrNotFound for an unknown id, and ErrReplayHeld while another process drives the replay. It returns
-// ErrReplayStopped if too many events have failed, in this call or earlier.
+// ErrReplayStopped if an operator has stopped it or too many events have failed, in this call or earlier. Package job stops and cancels.
 func (r *Replayer) Drive(ctx context.Context, id string) (ReplayJob, error) {
 	return postgres.Attend(ctx, func(ctx context.Context) (ReplayJob, error) { return r.driveAndRead(ctx, id) }, r.store.db)
 }
@@ -163,7 +166,9 @@ func (r *Replayer) driveAndRead(ctx context.Context, id string) (ReplayJob, erro
 		if readErr != nil {
 			return job, errors.Join(err, readErr)
 		}
-		job = read
+		if job = read; job.State != "running" && errors.Is(err, ErrReplayHeld) {
+			err = nil // a stop takes the lease away
+		}
 	}
 	if err == nil && job.State == "stopped" {
 		err = fmt.Errorf("%w: %s", ErrReplayStopped, job.StopReason)

@@ -82,7 +82,7 @@ func (s *Store) Stats(ctx context.Context) (Stats, error) {
 var groupsSQL string
 
 // Groups groups the dead letters that match filter by consumer, topic and fingerprint. The largest group comes first.
-// filter.Limit limits the number of groups.
+// filter.Limit limits the number of groups. A group can hold several errors: see Errors.
 func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
 	filter.setDefaults()
 	err := filter.Validate()
@@ -95,8 +95,9 @@ func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
 	groups, err := postgres.Collect(ctx, s.db, func(g *Group) []any {
 		return []any{
 			&g.Consumer, &g.Topic, &g.Fingerprint, &g.Count, &g.Oldest, &g.Newest, &g.ErrorClass, &g.LastError, &g.Example, &g.Owner, &g.Replays,
+			&g.Unassigned,
 		}
-	}, s.query(groupsSQL), append(filter.arguments(), filter.Limit)...)
+	}, s.filtered(groupsSQL, StateDead), append(filter.arguments(), filter.Limit)...)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: groups: %w", err)
 	}
@@ -117,6 +118,7 @@ type Group struct {
 	ErrorClass  string    `json:"error_class"`
 	LastError   string    `json:"last_error"` // of the newest, which Example names
 	Example     string    `json:"example"`
-	Owner       string    `json:"owner"`   // all owners, separated by commas; "" = none
-	Replays     int       `json:"replays"` // the highest number of replays in the group
+	Owner       string    `json:"owner"`      // all owners, separated by commas; "" = none
+	Replays     int       `json:"replays"`    // the highest number of replays in the group
+	Unassigned  int64     `json:"unassigned"` // events without an owner
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	_ "embed"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -26,8 +25,6 @@ var (
 	refillKnownSQL string
 	//go:embed sql/refill_scan.sql
 	refillScanSQL string
-	//go:embed sql/refill_audit.sql
-	refillAuditSQL string
 )
 
 // ErrPurged means that the inbox rows of some events to refill may have been deleted, so the events could take effect twice. Set
@@ -100,6 +97,8 @@ type RefillReport struct {
 	Present  int64    `json:"present"`  // reached the inbox in the meantime
 	Gone     int64    `json:"gone"`     // deleted from the outbox since
 	First    []string `json:"first"`    // event_ids of the first ones, at most 100
+
+	RefillID string `json:"refill_id,omitempty"` // names the job; "" = a plan, or nothing to add
 }
 
 // OffsetRange is a part of a partition.
@@ -135,7 +134,7 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 // may run at once, but one may release keys that the other blocks. Refill needs about 100 bytes of memory for each event.
 //
 // Refill returns ErrNotFound if the consumer is not known to read the topic. With New set, it does so only if the outbox also has
-// no event sent to the topic. It can also return inbox.ErrUnexpectedCount and ErrPurged.
+// no event sent to the topic. It can also return inbox.ErrUnexpectedCount, ErrPurged, ErrStopped and ErrCancelled.
 func (l *Ledger) Refill(ctx context.Context, request RefillRequest) (RefillReport, error) {
 	report, err := l.refill(ctx, request)
 	if err != nil {
@@ -155,29 +154,18 @@ func (l *Ledger) refill(ctx context.Context, request RefillRequest) (RefillRepor
 	if request.Expect != nil && *request.Expect != report.Found {
 		return report, fmt.Errorf("%w: %d would be refilled, not %d", inbox.ErrUnexpectedCount, report.Found, *request.Expect)
 	}
-	store, err := inbox.NewStore(l.db, inbox.Config{Schema: l.config.Schema})
+	run, err := l.newRefillRun(request, &report)
 	if err != nil {
 		return report, err
 	}
-	run := &refillRun{Ledger: l, store: store, request: request, report: &report}
-	if report.Found > 0 {
-		ranges, err := json.Marshal(request.Ranges)
-		if err != nil {
-			return report, err
-		}
-		if _, err := postgres.Exec(ctx, l.db, l.query(refillAuditSQL), request.By.Actor, request.By.Reason, request.Consumer, request.Topic, report.Found,
-			string(ranges)); err != nil {
-			return report, err
-		}
-		if err := errors.Join(run.hold(ctx, keys), ctx.Err()); err != nil {
-			return report, err
-		}
-		if err := run.fill(ctx, keys); err != nil {
-			return report, err
-		}
+	if err := run.begin(ctx); err != nil {
+		return report, err
 	}
-	// An interrupted refill may have left keys blocked.
-	return report, store.ReleaseRefilled(ctx, request.Consumer, request.Topic, nil)
+	if report.Found == 0 {
+		return report, run.releaseAll(ctx)
+	}
+	err = run.drive(ctx, keys)
+	return report, err
 }
 
 // lost finds the events that the consumer lacks, grouped by key. The keys are in the outbox order of their first events.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -28,13 +29,22 @@ type refillRun struct {
 	report  *RefillReport
 	room    int          // events that may be added before the waiting ones are counted again
 	lease   *lease.Lease // the hold on the keys
+	done    atomic.Int64 // events of this job that are in the inbox
+}
+
+func (l *Ledger) newRefillRun(request RefillRequest, report *RefillReport) (*refillRun, error) {
+	store, err := inbox.NewStore(l.db, inbox.Config{Schema: l.config.Schema})
+	if err != nil {
+		return nil, err
+	}
+	hold := lease.New(request.Hold, func(ctx context.Context) error {
+		return store.HoldRefilled(ctx, request.Consumer, request.Topic, request.Hold)
+	})
+	return &refillRun{Ledger: l, store: store, request: request, report: report, lease: hold}, nil
 }
 
 // hold adds the first event of each key to the inbox, which blocks later records of that key.
 func (r *refillRun) hold(ctx context.Context, keys []*lostKey) error {
-	r.lease = lease.New(r.request.Hold, func(ctx context.Context) error {
-		return r.store.HoldRefilled(ctx, r.request.Consumer, r.request.Topic, r.request.Hold)
-	})
 	fields := watermill.LogFields{"consumer": r.request.Consumer, "topic": r.request.Topic, "events": r.report.Found, "keys": r.report.Keys}
 	r.logger.Info("Refill begins", fields)
 	held := int64(0)
@@ -106,6 +116,7 @@ func (r *refillRun) put(ctx context.Context, events []lostEvent) (placed int, er
 		if err != nil {
 			return placed, fmt.Errorf("event %s: %w", record.EventID, err)
 		}
+		r.done.Add(1)
 		if outcome == inbox.Duplicate {
 			r.report.Present++
 			continue

@@ -26,6 +26,8 @@ var (
 	repairSupersedeSQL string
 	//go:embed sql/repair_begin.sql
 	repairBeginSQL string
+	//go:embed sql/repair_halt.sql
+	repairHaltSQL string
 	//go:embed sql/repair_end.sql
 	repairEndSQL string
 	//go:embed sql/repair_results.sql
@@ -210,8 +212,8 @@ type RepairEvent struct {
 // Repair also skips events whose inbox rows may have been deleted, such as events restored from an archive, because they could take
 // effect twice. Name them in RepairRequest.EventIDs to send them anyway.
 //
-// Repair can return ErrNotFound, inbox.ErrUnexpectedCount, ErrRepairHeld, ErrRepairLost and ErrRefused. A refusal or a connection
-// error names its event.
+// Repair can return ErrNotFound, inbox.ErrUnexpectedCount, ErrRepairHeld, ErrRepairLost, ErrRefused, ErrStopped and ErrCancelled. A
+// refusal or a connection error names its event.
 func (l *Ledger) Repair(ctx context.Context, publisher Publisher, request RepairRequest) (RepairReport, error) {
 	report, err := l.repair(ctx, publisher, request)
 	if err != nil {
@@ -239,10 +241,12 @@ func (l *Ledger) repair(ctx context.Context, publisher Publisher, request Repair
 		return report, err
 	}
 	report.RepairID = r.id
-	err = r.drive(ctx)
+	err = l.untilHalted(ctx, r.drive, func(ctx context.Context) postgres.Row {
+		return postgres.QueryRow(ctx, l.db, l.query(repairHaltSQL), r.id)
+	})
 	settling, cancel := context.WithTimeout(context.WithoutCancel(ctx), postgres.SettleTimeout)
 	defer cancel()
-	ended := err == nil || errors.Is(err, ErrRefused)
+	ended := err == nil || errors.Is(err, ErrRefused) || errors.Is(err, ErrCancelled)
 	n, endErr := postgres.Affected(postgres.Exec(settling, l.db, l.query(repairEndSQL), r.id, r.lease.Until, ended))
 	if endErr == nil && n == 0 && ended {
 		endErr = ErrRepairLost

@@ -1,26 +1,24 @@
 -- Groups dead letters that failed alike, the largest group first.
--- $1 consumer, $2 topic, $3 event_id, $4 error class, $5 fingerprint, $6 owner ('' matches all), $7 dead since; $8 most groups.
+-- $1 to $11: see filter.sql. $12 most groups.
 -- Grouping by owner first lets PostgreSQL hash the rows instead of sorting them. The latest error of a group is found by its time.
 -- Index: inbox_dead_idx.
 with dead as not materialized (
   select consumer, topic, coalesce(fingerprint, 'none') as fingerprint, event_id, updated_at, owner, replays, error_class, last_error
     from {{schema}}.inbox
-   where state = 'dead'
-     and ($1::text = '' or consumer = $1) and ($2::text = '' or topic = $2)
-     and ($3::text = '' or event_id = $3) and ($4::text = '' or error_class = $4)
-     and ($5::text = '' or coalesce(fingerprint, 'none') = $5) and ($6::text = '' or owner = $6)
-     and updated_at >= $7::timestamptz
+   where state = 'dead' and {{filter}}
 ), grouped as (
   select consumer, topic, fingerprint, sum(n)::bigint as n, min(oldest) as oldest, max(newest) as newest,
-         coalesce(string_agg(distinct owner, ', '), '') as owners, max(replays) as replays
+         coalesce(string_agg(distinct owner, ', '), '') as owners, max(replays) as replays,
+         coalesce(sum(n) filter (where owner is null), 0)::bigint as unassigned
     from (select consumer, topic, fingerprint, owner, count(*) as n, min(updated_at) as oldest, max(updated_at) as newest, max(replays) as replays
             from dead group by consumer, topic, fingerprint, owner) owned
    group by consumer, topic, fingerprint
    order by sum(n) desc, consumer, topic, fingerprint
-   limit $8::integer
+   limit $12::integer
 )
 select distinct on (g.n, g.consumer, g.topic, g.fingerprint)
-       g.consumer, g.topic, g.fingerprint, g.n, g.oldest, g.newest, coalesce(e.error_class, ''), coalesce(e.last_error, ''), e.event_id, g.owners, g.replays
+       g.consumer, g.topic, g.fingerprint, g.n, g.oldest, g.newest, coalesce(e.error_class, ''), coalesce(e.last_error, ''), e.event_id, g.owners, g.replays,
+       g.unassigned
   from (select distinct newest from grouped) t
  cross join lateral (select * from dead where updated_at = t.newest offset 0) e
   join grouped g on (g.consumer, g.topic, g.fingerprint, g.newest) = (e.consumer, e.topic, e.fingerprint, e.updated_at)

@@ -1,6 +1,6 @@
 -- Makes a dead letter parked and due, with an audit row. If its key has waiting events, the event is blocked instead, in the
 -- order of failures.
--- $1 consumer, $2 event_id, $3 actor, $4 reason.
+-- $1 consumer, $2 event_id, $3 actor, $4 reason, $5 replay_id ('' = no job).
 -- One row: whether the event is dead, and whether it was replayed. (true, false) means that the key's row changed concurrently:
 -- run again. Index: inbox_pkey, inbox_key_pkey.
 with dead as materialized (
@@ -34,7 +34,8 @@ with dead as materialized (
 ), audited as (
   insert into {{schema}}.audit (actor, action, subject, reason, detail)
   select $3::text, 'inbox.replay', consumer || '/' || event_id, $4::text,
-         jsonb_build_object('consumer', consumer, 'event_id', event_id, 'topic', topic, 'deaths', deaths, 'replays', replays)
+         jsonb_build_object('consumer', consumer, 'event_id', event_id, 'topic', topic, 'deaths', deaths, 'replays', replays,
+                            'replay_id', nullif($5::text, ''))
     from replayed
   returning 1
 )

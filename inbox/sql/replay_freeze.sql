@@ -1,9 +1,9 @@
 -- Freezes the events of a replay in the order of their first failure, which keeps the events of each key in order.
--- Parameters $1 to $13 and index: see replay_pick.sql, which comes first. $14 replay_id.
+-- Parameters $1 to $17 and index: see replay_pick.sql, which comes first. $18 replay_id.
 -- One row: events, those that are not refused.
 , frozen as (
   insert into {{schema}}.replay_event (replay_id, n, consumer, event_id, deaths, result, detail, at)
-  select $14::uuid, row_number() over (order by place, kafka_offset, consumer, event_id), consumer, event_id, deaths,
+  select $18::uuid, row_number() over (order by place, kafka_offset, consumer, event_id), consumer, event_id, deaths,
          case when refusal is not null then 'skipped' end, refusal, case when refusal is not null then {{schema}}.clock() end
     from picked
   returning result

@@ -1,7 +1,13 @@
--- Reads the events of a replay in order, with their results.
--- $1 replay_id, $2 the last one of the page before, $3 most rows. Index: replay_event_pkey.
-select n, consumer, event_id, coalesce(result, 'waiting'), coalesce(detail, ''), at
-  from {{schema}}.replay_event
- where replay_id = $1::uuid and n > $2::bigint
- order by n
+-- Reads the events of a replay in order, with their results as in replay_report.sql.
+-- $1 replay_id, $2 the last one of the page before, $3 most rows. Indexes: replay_pkey, replay_event_pkey, inbox_pkey.
+select e.n, e.consumer, e.event_id,
+       coalesce(case when e.result = 'released' and r.state <> 'running'
+                     then coalesce((select case when i.deaths > e.deaths then 'failed' when i.state = 'done' then 'done' end
+                                      from {{schema}}.inbox i where i.consumer = e.consumer and i.event_id = e.event_id), e.result)
+                     else e.result end, 'waiting'),
+       coalesce(e.detail, ''), e.at
+  from {{schema}}.replay r
+  join {{schema}}.replay_event e on e.replay_id = r.id
+ where r.id = $1::uuid and e.n > $2::bigint
+ order by e.n
  limit $3::integer

@@ -1,12 +1,22 @@
--- Continues a stopped replay, with an audit row. Earlier failures stop counting.
+-- Continues a stopped replay, with an audit row. Earlier failures stop counting. Its released events count as replayed now, so that a
+-- paused consumer takes them.
 -- $1 replay_id, $2 actor, $3 reason, $4 most failures as a share, negative = as before. Rows affected: 1, or 0 if it is not
--- stopped. Index: replay_pkey.
+-- stopped. Indexes: replay_pkey, replay_event_pkey, inbox_pkey.
 with resumed as (
   update {{schema}}.replay
      set state = 'running', stop_reason = null, updated_at = {{schema}}.clock(),
          max_error_ratio = case when $4::float8 < 0 then max_error_ratio else $4::float8 end
    where id = $1::uuid and state = 'stopped'
   returning id
+), released as (
+  update {{schema}}.inbox set updated_at = {{schema}}.clock()
+   where (consumer, event_id) in (
+         select i.consumer, i.event_id
+           from resumed
+           join {{schema}}.replay_event e on e.replay_id = resumed.id and e.result = 'released'
+           join {{schema}}.inbox i on i.consumer = e.consumer and i.event_id = e.event_id and i.state = 'parked'
+          where e.consumer in (select consumer from {{schema}}.inbox_pause)
+            for update of i skip locked)
 )
 insert into {{schema}}.audit (actor, action, subject, reason, detail)
 select $2::text, 'inbox.replay.resume', 'replay/' || id, $3::text, jsonb_build_object('replay_id', id) from resumed

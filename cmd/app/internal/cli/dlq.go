@@ -9,14 +9,12 @@ import (
 	"os/user"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/typed"
 )
 
 func newDLQ(a *app) *cobra.Command {
@@ -64,19 +62,6 @@ func (d deadLetters) consumer(ctx context.Context, given, eventID string) (strin
 	return consumers[0], nil
 }
 
-// refs pairs each event with the given consumer, or else with the only consumer that has the event.
-func (d deadLetters) refs(ctx context.Context, given string, eventIDs []string) ([]inbox.Ref, error) {
-	refs := make([]inbox.Ref, 0, len(eventIDs))
-	for _, id := range eventIDs {
-		name, err := d.consumer(ctx, given, id)
-		if err != nil && (len(eventIDs) == 1 || !errors.Is(err, inbox.ErrNotFound)) {
-			return nil, err
-		}
-		refs = append(refs, inbox.Ref{Consumer: name, EventID: id})
-	}
-	return refs, nil
-}
-
 // operator returns the default for --actor, the name that the audit records.
 func operator() string {
 	if u, err := user.Current(); err == nil {
@@ -93,8 +78,8 @@ var (
 
 // deadLetterFlags pick dead letters.
 type deadLetterFlags struct {
-	filter inbox.Filter
-	since  string
+	filter       inbox.Filter
+	since, until string
 }
 
 // define adds the flags to cmd. It leaves out --owner if cmd has its own flag of that name.
@@ -105,6 +90,10 @@ func (f *deadLetterFlags) define(cmd *cobra.Command) {
 	flags.StringVar(&f.filter.ErrorClass, "class", "", "only transient, permanent, undecodable, panic, timeout or crash")
 	flags.StringVar(&f.filter.Fingerprint, "group", "", `only this group, by its fingerprint from "dlq groups"`)
 	flags.StringVar(&f.since, "since", "", "only events that last failed since this time, such as 2026-12-24 or 2h")
+	flags.StringVar(&f.until, "until", "", "only events that last failed until this time")
+	flags.StringVar(&f.filter.EventType, "type", "", "only events of this event type")
+	flags.StringVar(&f.filter.Error, "error", "", "only events whose last error contains this text; case matters")
+	flags.StringVar(&f.filter.Pattern, "pattern", "", `only events with exactly this error, as "dlq groups" shows it`)
 	if flags.Lookup("owner") == nil {
 		flags.StringVar(&f.filter.Owner, "owner", "", "only events of this owner")
 	}
@@ -117,16 +106,16 @@ func (f *deadLetterFlags) defineState(cmd *cobra.Command) {
 
 // picked reports whether a flag narrows the selection. --consumer counts only if no events are named.
 func (f *deadLetterFlags) picked() bool {
-	return f.filter.Topic != "" || f.filter.ErrorClass != "" || f.filter.Fingerprint != "" || f.filter.Owner != "" || f.since != ""
+	return f.filter != inbox.Filter{State: f.filter.State, Consumer: f.filter.Consumer} || f.since != "" || f.until != ""
 }
 
-func (f *deadLetterFlags) read() (inbox.Filter, error) {
-	since, err := moment("--since", f.since)
+func (f *deadLetterFlags) read(ctx context.Context, d deadLetters) (inbox.Filter, error) {
+	since, until, err := command.Period(f.since, f.until)
 	if err != nil {
 		return inbox.Filter{}, err
 	}
 	filter := f.filter
-	filter.Since = since
+	filter.Since, filter.Until = since, until
 	if filter.ErrorClass != "" && !slices.Contains(classes, filter.ErrorClass) {
 		return inbox.Filter{}, command.Usage(fmt.Errorf("--class %q is unknown: use one of %s", filter.ErrorClass, strings.Join(classes, ", ")))
 	}
@@ -136,19 +125,7 @@ func (f *deadLetterFlags) read() (inbox.Filter, error) {
 	if err := filter.Validate(); err != nil {
 		return inbox.Filter{}, command.Usage(err)
 	}
-	return filter, nil
-}
-
-// moment parses a time, or a duration before the present. For "" it returns the zero time.
-func moment(flag, text string) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	at, err := typed.Moment(text, time.Now())
-	if err != nil {
-		return time.Time{}, command.Usage(fmt.Errorf("%s %q: %w, or how long ago, such as 2h", flag, text, err))
-	}
-	return at, nil
+	return filter, d.checkGroup(ctx, filter)
 }
 
 // changeFlags are the flags of a command that changes dead letters, selected by id or by filter.
@@ -175,7 +152,7 @@ func (f *changeFlags) expect(cmd *cobra.Command, args []string) (*int, error) {
 	case len(args) > inbox.MaxSelection:
 		return nil, command.Usage(fmt.Errorf("too many event ids: give at most %d, or use filters", inbox.MaxSelection))
 	case len(args) == 0 && !picked && f.filter.Consumer == "":
-		return nil, command.Usage(errors.New("no events are selected: give event ids, or filters such as --consumer, --topic or --group"))
+		return nil, command.Usage(errors.New("no events are selected: give event ids, or filters such as --consumer, --group or --error"))
 	}
 	if err := f.Check(cmd, len(args) > 0, "can change many events"); err != nil {
 		return nil, err

@@ -26,6 +26,7 @@ type dlqChangeReport struct {
 	Failed int              `json:"failed"` // named events that could not be changed
 	DryRun bool             `json:"dry_run"`
 	Events []dlqChangeEvent `json:"events"`
+	Errors errorCounts      `json:"errors,omitempty"` // of a dry run, if the events have several
 
 	done string
 }
@@ -39,7 +40,7 @@ type dlqChangeEvent struct {
 const deadLetterChangeHelp = `
 
 Name dead, parked or blocked events, or select them with filters. With filters, count them with --dry-run, then add
---confirm N, or use --yes. The change and its audit entry commit together.
+--confirm N, or use --yes. The change and its audit entry commit together.` + stdinHelp + `
 
 Exit codes: 4 only some named events changed, 5 no such event, 6 the event is already handled or closed, or the count
 differs.`
@@ -82,11 +83,15 @@ func newDLQChange(
 	}
 	cmd.RunE = a.dlq(func(ctx context.Context, d deadLetters, args []string) (err error) {
 		op := inbox.Operation{Expect: expect, DryRun: flags.DryRun}
-		if op.Filter, err = flags.read(); err != nil {
+		if op.Filter, err = flags.read(ctx, d); err != nil {
 			return err
 		}
-		if len(args) > 0 {
-			if op.Events, err = d.refs(ctx, flags.filter.Consumer, args); err != nil {
+		if op.Events, err = d.named(ctx, a, cmd, flags.filter.Consumer, args); err != nil {
+			return err
+		}
+		var counts errorCounts
+		if op.DryRun {
+			if counts, err = d.store.Errors(ctx, op.Selection); err != nil {
 				return err
 			}
 		}
@@ -98,7 +103,10 @@ func newDLQChange(
 			a.Say(nothingMatches, "dlq")
 		}
 		report, err := newDLQChangeReport(cmd.Name(), done, flags.DryRun, changes)
-		return errors.Join(err, a.Document(report, report.show))
+		if len(counts) > 1 {
+			report.Errors = counts
+		}
+		return errors.Join(err, a.Document(report, report.show, counts.show))
 	})
 	flags.define(cmd)
 	flags.defineState(cmd)

@@ -67,7 +67,7 @@ func newDLQList(a *app) *cobra.Command {
 			if limit < 1 {
 				return command.Usage(fmt.Errorf("--limit %v must be at least 1", limit))
 			}
-			filter, err := flags.read()
+			filter, err := flags.read(ctx, d)
 			if err != nil {
 				return err
 			}
@@ -158,9 +158,14 @@ func (w waitingReplays) show(t table.Writer) {
 	t.SetCaption("These replayed events are not handled yet. Check that their consumer is running.")
 }
 
+type groupReport struct {
+	inbox.Group
+	Errors errorCounts `json:"errors"`
+}
+
 type dlqGroupsReport struct {
 	Count   int64          `json:"count"` // dead letters in these groups
-	Groups  []inbox.Group  `json:"groups"`
+	Groups  []groupReport  `json:"groups"`
 	More    bool           `json:"more"` // there are other groups: --limit
 	Waiting waitingReplays `json:"waiting_replays,omitempty"`
 }
@@ -172,10 +177,13 @@ func newDLQGroups(a *app) *cobra.Command {
 		Use:   "groups",
 		Short: "Group dead letters by consumer, topic and error",
 		Long: `Groups dead letters by consumer, topic and fingerprint, largest group first. A fingerprint stands for the error class
-and the error text without its data. Pass it as --group to "dlq list" or "dlq replay".`,
+and the error text without its data. Pass it as --group to "dlq list" or "dlq replay".
+
+A group can hold several errors, such as HTTP 503 and HTTP 402. Each has a line with its count, and "…" for ids and other
+data. Select one with --error and a part of its text.`,
 		Args: command.NoArgs,
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, _ []string) error {
-			filter, err := flags.read()
+			filter, err := flags.read(ctx, d)
 			if err != nil {
 				return err
 			}
@@ -187,9 +195,13 @@ and the error text without its data. Pass it as --group to "dlq list" or "dlq re
 			if err != nil {
 				return err
 			}
-			report := dlqGroupsReport{Groups: groups[:min(len(groups), limit)], More: len(groups) > limit}
-			for _, g := range report.Groups {
-				report.Count += g.Count
+			counts, err := d.store.Errors(ctx, inbox.Selection{Filter: filter})
+			if err != nil {
+				return err
+			}
+			report := dlqGroupsReport{Groups: []groupReport{}, More: len(groups) > limit}
+			for _, g := range groups[:min(len(groups), limit)] {
+				report.Groups, report.Count = append(report.Groups, groupReport{g, g.Errors(counts)}), report.Count+g.Count
 			}
 			if report.Waiting, err = d.waitingReplays(ctx, filter); err != nil {
 				return err
@@ -208,12 +220,26 @@ and the error text without its data. Pass it as --group to "dlq list" or "dlq re
 }
 
 func (r dlqGroupsReport) show(t table.Writer) {
-	t.AppendHeader(table.Row{"group", "consumer", "topic", "events", "oldest", "newest", "class", "owner", "last error"})
+	t.AppendHeader(table.Row{"group", "consumer", "topic", "events", "oldest", "newest", "class", "owner", "errors"})
 	for _, g := range r.Groups {
+		lines := []string{g.LastError}
+		if len(g.Errors) > 1 {
+			lines = nil
+			for _, e := range g.Errors[:min(len(g.Errors), shownErrors)] {
+				lines = append(lines, fmt.Sprintf("%d × %s", e.Count, e.Pattern))
+			}
+			if events, rest := g.Errors.rest(); events > 0 {
+				lines = append(lines, fmt.Sprintf("%d × %s", events, rest))
+			}
+			t.SetCaption(severalErrors)
+		}
 		t.AppendRow(table.Row{
 			g.Fingerprint, g.Consumer, g.Topic, g.Count, g.Oldest.Format(time.RFC3339), g.Newest.Format(time.RFC3339), g.ErrorClass,
-			g.Owner, g.LastError,
+			owners(g.Group), lines[0],
 		})
+		for _, line := range lines[1:] {
+			t.AppendRow(table.Row{"", "", "", "", "", "", "", "", line})
+		}
 	}
 	t.AppendFooter(table.Row{fmt.Sprintf("groups: %d", len(r.Groups)), "", "", r.Count})
 }
@@ -290,7 +316,7 @@ func newDLQExport(a *app) *cobra.Command {
 without a key, and payload_base64 is null for a tombstone. A header that is not text appears as {"base64": ...}.`,
 		Args: command.NoArgs,
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, _ []string) error {
-			filter, err := flags.read()
+			filter, err := flags.read(ctx, d)
 			if err != nil {
 				return err
 			}

@@ -1,15 +1,16 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/cmd/app/internal/control"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -22,6 +23,7 @@ type dlqReplay struct {
 	resume       string
 	detach, wait bool
 	ratioGiven   bool
+	started      bool // this command has begun or resumed the replay
 	overtaken    overtaken
 }
 
@@ -36,10 +38,10 @@ Your program with that consumer must be running. To change a payload, use "dlq c
 For one named event, the command checks for 2 seconds whether the consumer takes it. Add --wait to wait for the result.
 
 Several events become a replay with an id. The command releases them in the order of their failures, and waits for the
-results. With --detach, "millrace run --roles replay" does that. Continue an interrupted replay with --resume ID. Use -o
-jsonl to see each result.
+results. With --detach, "millrace run --roles replay" does that. Use -o jsonl to see each result. Ctrl-C and "jobs stop"
+stop a replay until you continue it with --resume ID. After SIGTERM, any process with the role replay continues it.
 
-With filters, count the events with --dry-run, then add --confirm N, or use --yes.
+With filters, see the number of events and their errors with --dry-run, then add --confirm N, or use --yes.` + stdinHelp + `
 
 A replay skips events that are not dead. It also skips events that were replayed inbox.max_replays times (quarantined)
 or are older than inbox.dedup_window, unless you add --override REASON.
@@ -62,17 +64,15 @@ another process runs the replay.`,
 			return command.Usage(errors.New("use either --detach or --wait"))
 		}
 		var err error
-		if r.request.Filter, err = r.read(); err != nil {
+		if r.request.Filter, err = r.read(ctx, d); err != nil {
 			return err
 		}
 		r.request.DedupWindow, r.request.MaxReplays = d.config.Inbox.DedupWindow, d.config.Inbox.MaxReplays
 		if err := r.request.Validate(); err != nil {
 			return command.Usage(err)
 		}
-		if len(args) > 0 {
-			if r.request.Events, err = d.refs(ctx, r.filter.Consumer, args); err != nil {
-				return err
-			}
+		if r.request.Events, err = d.named(ctx, a, cmd, r.filter.Consumer, args); err != nil {
+			return err
 		}
 		if err := r.checkOvertaken(ctx, a, d); err != nil {
 			return err
@@ -80,8 +80,8 @@ another process runs the replay.`,
 		switch {
 		case r.DryRun:
 			report, err := r.plan(ctx, d)
-			return errors.Join(err, a.Document(report, report.show))
-		case len(args) == 1 && !r.wait && !r.detach:
+			return errors.Join(err, a.Document(report, report.show, report.Errors.show))
+		case len(r.request.Events) == 1 && !r.wait && !r.detach:
 			report, err := r.one(ctx, d)
 			if err == nil {
 				report.note = d.awaitConsumer(ctx, r.request.Events[0])
@@ -99,7 +99,7 @@ another process runs the replay.`,
 	flags.Float64Var(&r.request.MaxErrorRatio, "max-error-ratio", 0.5, "stop when more than this share fails again; 1 never stops")
 	flags.IntVar(&r.request.MinResults, "min-results", 100, "results needed before --max-error-ratio applies")
 	flags.StringVar(&r.request.Override, "override", "", "reason to replay events that are quarantined or too old")
-	flags.StringVar(&r.resume, "resume", "", "continue the replay with this id; a stopped replay needs --reason")
+	flags.StringVar(&r.resume, "resume", "", "continue the replay with this id; it needs --reason if too many events failed")
 	flags.BoolVar(&r.detach, "detach", false, `leave the replay to "millrace run --roles replay"`)
 	flags.BoolVar(&r.wait, "wait", false, "wait for the result of a single named event")
 	storeFlags(cmd)
@@ -142,7 +142,8 @@ func (r *dlqReplay) checkOvertaken(ctx context.Context, a *app, d deadLetters) e
 // resumed continues an earlier replay.
 func (r *dlqReplay) resumed(ctx context.Context, a *app, d deadLetters, cmd *cobra.Command, args []string) error {
 	for _, name := range []string{
-		"consumer", "topic", "class", "group", "since", "owner", "rate", "min-results", "override", "detach", "wait", "confirm", "yes",
+		"consumer", "topic", "class", "group", "since", "until", "type", "error", "pattern", "owner",
+		"rate", "min-results", "override", "detach", "wait", "confirm", "yes",
 	} {
 		if cmd.Flags().Changed(name) {
 			return command.Usage(fmt.Errorf("remove --%s: --resume uses the settings of the original replay", name))
@@ -160,7 +161,12 @@ func (r *dlqReplay) resumed(ctx context.Context, a *app, d deadLetters, cmd *cob
 		report := newDLQReplayReport(job)
 		report.DryRun = true
 		return a.Document(report, report.show)
+	case job.State == "done" && job.StoppedBy != "":
+		return fmt.Errorf("%w: the replay was %s. Begin another one", command.ErrConflict, job.StopReason)
 	case job.State == "stopped":
+		if job.StoppedBy != "" {
+			r.by.Reason = cmp.Or(r.by.Reason, job.By.Reason)
+		}
 		if err := checkBy(r.by); err != nil {
 			return fmt.Errorf("the replay has stopped, %s: %w", job.StopReason, err)
 		}
@@ -171,6 +177,7 @@ func (r *dlqReplay) resumed(ctx context.Context, a *app, d deadLetters, cmd *cob
 		if err := d.store.ResumeReplay(ctx, job.ID, ratio, r.by); err != nil {
 			return err
 		}
+		r.started = true
 	case r.ratioGiven:
 		return command.Usage(fmt.Errorf("--max-error-ratio is for a replay that has stopped; this one is %s", job.State))
 	}
@@ -184,14 +191,14 @@ func (r *dlqReplay) plan(ctx context.Context, d deadLetters) (dlqReplayReport, e
 		return dlqReplayReport{}, err
 	}
 	report := newDLQReplayPlan(plan, r.request.Events)
-	report.DryRun, report.overtaken = true, r.overtaken
+	report.DryRun, report.overtaken, report.Errors = true, r.overtaken, plan.Errors
 	return report, report.problem()
 }
 
 // one releases a single event, at once and without a job.
 func (r *dlqReplay) one(ctx context.Context, d deadLetters) (dlqReplayReport, error) {
 	report, err := r.plan(ctx, d)
-	report.DryRun = false
+	report.DryRun, report.Errors = false, nil
 	if err != nil {
 		return report, err
 	}
@@ -226,6 +233,7 @@ func (r *dlqReplay) run(ctx context.Context, a *app, d deadLetters) error {
 		report.overtaken = r.overtaken
 		return a.Document(report, report.show)
 	}
+	r.started = true
 	a.Say("Replay %s: replaying %d of %d events.", job.ID, job.Waiting, job.Total)
 	return r.drive(ctx, a, d, job.ID)
 }
@@ -239,24 +247,30 @@ func (r *dlqReplay) drive(ctx context.Context, a *app, d deadLetters, id string)
 	}
 	stop := d.showProgress(ctx, a, id)
 	job, err := replayer.Drive(ctx, id)
-	if errors.Is(err, inbox.ErrReplayHeld) && r.resume == "" {
+	if errors.Is(err, inbox.ErrReplayHeld) && r.started {
 		job, err = d.follow(ctx, id) // a process with the role was faster
 	}
 	stop()
+	err = errors.Join(err, control.StopOnInterrupt(ctx, d.db, d.config.Schema, id, r.by.Actor))
+	// The command reports the results of the events even after an interrupt.
+	reading, cancel := context.WithTimeout(context.WithoutCancel(ctx), command.DialTimeout)
+	defer cancel()
+	if ctx.Err() != nil {
+		var readErr error
+		job, readErr = d.store.ReplayJob(reading, id)
+		err = errors.Join(err, readErr)
+	}
 	if job.ID == "" {
 		return err
 	}
 	report := newDLQReplayReport(job)
 	report.overtaken = r.overtaken
 	if errors.Is(err, inbox.ErrReplayStopped) {
-		err = errors.Join(command.ErrPartly, err)
+		err = errors.Join(command.ErrPartly, err, errors.New(a.Resume))
 	}
 	if err == nil {
 		err = report.problem()
 	}
-	// The command reports the results of the events even after an interrupt.
-	reading, cancel := context.WithTimeout(context.WithoutCancel(ctx), command.DialTimeout)
-	defer cancel()
 	return errors.Join(err, d.replayDocument(reading, a, report))
 }
 
@@ -280,69 +294,4 @@ func (d deadLetters) follow(ctx context.Context, id string) (inbox.ReplayJob, er
 		case <-ticker.C:
 		}
 	}
-}
-
-// untakenPatience is how long a replay may have no result before the user is told.
-const untakenPatience = 10 * time.Second
-
-// showProgress shows the progress of a replay until stop is called.
-func (d deadLetters) showProgress(ctx context.Context, a *app, id string) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	shown := a.Progress()
-	var telling sync.WaitGroup
-	telling.Go(func() {
-		ticker := time.NewTicker(time.Second)
-		defer ticker.Stop()
-		began, said := time.Now(), false
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-ticker.C:
-			}
-			if job, err := d.store.ReplayJob(ctx, id); err == nil {
-				done := job.Total - job.Waiting - job.Released
-				shown.At("events with a result", done, job.Total)
-				if job.Done+job.Failed == 0 && job.Released > 0 && !said && time.Since(began) > untakenPatience {
-					shown.Say("No event has a result yet. If no process of the consumer is running, start one: only the consumer handles replayed events.")
-					said = true
-				}
-			}
-		}
-	})
-	return func() {
-		cancel()
-		telling.Wait()
-		shown.Finish()
-	}
-}
-
-// maxNotReplayed limits how many unreplayed events a report lists.
-const maxNotReplayed = 1000
-
-// replayDocument prints a report. JSON lines list every event, and the other formats list only events that were not replayed.
-func (d deadLetters) replayDocument(ctx context.Context, a *app, report dlqReplayReport) error {
-	after, last := int64(0), false
-	for !last && (a.Output == command.OutputJSONLines || report.Failed+report.Skipped > 0 && len(report.Events) < maxNotReplayed) {
-		page, err := d.store.ReplayEvents(ctx, report.ReplayID, after, inbox.MaxPage)
-		if err != nil {
-			return err
-		}
-		last = len(page) < inbox.MaxPage
-		for _, event := range page {
-			after = event.N
-			switch {
-			case a.Output == command.OutputJSONLines:
-				if err := a.Document(event); err != nil {
-					return err
-				}
-			case (event.Result == "failed" || event.Result == "skipped") && len(report.Events) < maxNotReplayed:
-				report.Events = append(report.Events, event)
-			}
-		}
-	}
-	if a.Output == command.OutputJSONLines {
-		return nil
-	}
-	return a.Document(report, report.show)
 }

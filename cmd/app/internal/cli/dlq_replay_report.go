@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/jedib0t/go-pretty/v6/table"
@@ -42,6 +43,7 @@ type dlqReplayReport struct {
 	DryRun      bool                `json:"dry_run"`
 	Parts       []inbox.ReplayPart  `json:"parts,omitempty"`  // of a dry run: what was picked
 	Events      []inbox.ReplayEvent `json:"events,omitempty"` // the events that were not replayed
+	Errors      errorCounts         `json:"errors,omitempty"` // of a dry run
 
 	refusals map[string]int
 	note     string // what happened to a released event
@@ -149,4 +151,85 @@ func (d deadLetters) awaitConsumer(ctx context.Context, ref inbox.Ref) string {
 				"Start your program with that consumer. Until then the event stays parked. %s", ref.Consumer, result)
 		}
 	}
+}
+
+// untakenPatience is how long a replay may have no result before the user is told.
+const untakenPatience = 10 * time.Second
+
+// showProgress shows the progress of a replay until stop is called.
+func (d deadLetters) showProgress(ctx context.Context, a *app, id string) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	shown := a.Progress()
+	var telling sync.WaitGroup
+	telling.Go(func() {
+		ticker := time.NewTicker(time.Second)
+		defer ticker.Stop()
+		began, said, paused := time.Now(), false, ""
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-ticker.C:
+			}
+			if job, err := d.store.ReplayJob(ctx, id); err == nil {
+				done := job.Total - job.Waiting - job.Released
+				shown.At("events with a result", done, job.Total)
+				if paused == "" {
+					if paused = d.pausedSince(ctx, job.UpdatedAt); paused != "" {
+						shown.Say("Consumer %s was paused. If this replay has events for it, they wait until you resume it.", paused)
+					}
+				}
+				if job.Done+job.Failed == 0 && job.Released > 0 && !said && time.Since(began) > untakenPatience {
+					shown.Say("No event has a result yet. If no process of the consumer is running, start one: only the consumer handles replayed events.")
+					said = true
+				}
+			}
+		}
+	})
+	return func() {
+		cancel()
+		telling.Wait()
+		shown.Finish()
+	}
+}
+
+// pausedSince names a consumer that was paused after the given time. It serves only a hint, so an error names none.
+func (d deadLetters) pausedSince(ctx context.Context, since time.Time) string {
+	pauses, _ := d.store.Pauses(ctx)
+	for _, p := range pauses {
+		if p.Since.After(since) {
+			return p.Consumer
+		}
+	}
+	return ""
+}
+
+// maxNotReplayed limits how many unreplayed events a report lists.
+const maxNotReplayed = 1000
+
+// replayDocument prints a report. JSON lines list every event, and the other formats list only events that were not replayed.
+func (d deadLetters) replayDocument(ctx context.Context, a *app, report dlqReplayReport) error {
+	after, last := int64(0), false
+	for !last && (a.Output == command.OutputJSONLines || report.Failed+report.Skipped > 0 && len(report.Events) < maxNotReplayed) {
+		page, err := d.store.ReplayEvents(ctx, report.ReplayID, after, inbox.MaxPage)
+		if err != nil {
+			return err
+		}
+		last = len(page) < inbox.MaxPage
+		for _, event := range page {
+			after = event.N
+			switch {
+			case a.Output == command.OutputJSONLines:
+				if err := a.Document(event); err != nil {
+					return err
+				}
+			case (event.Result == "failed" || event.Result == "skipped" && event.Detail != "cancelled") && len(report.Events) < maxNotReplayed:
+				report.Events = append(report.Events, event)
+			}
+		}
+	}
+	if a.Output == command.OutputJSONLines {
+		return nil
+	}
+	return a.Document(report, report.show)
 }

@@ -86,11 +86,11 @@ func (s *eventSearch) run(ctx context.Context, d deadLetters) (eventSearchReport
 	if s.limit < 1 || s.limit > 10_000 || s.scan < 1 || s.scan > 1_000_000 {
 		return eventSearchReport{}, command.Usage(fmt.Errorf("--limit %d must be 1 to 10000, and --scan %d must be 1 to 1000000", s.limit, s.scan))
 	}
-	since, err := moment("--since", s.since)
+	since, err := command.Moment("--since", s.since)
 	if err != nil {
 		return eventSearchReport{}, err
 	}
-	until, err := moment("--until", s.until)
+	until, err := command.Moment("--until", s.until)
 	if err != nil {
 		return eventSearchReport{}, err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/adopt"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/cmd/app/internal/control"
 	"github.com/millrace-go/millrace/cmd/app/internal/crash"
 	"github.com/millrace-go/millrace/cmd/app/internal/dev"
 	"github.com/millrace-go/millrace/cmd/app/internal/top"
@@ -45,7 +46,9 @@ Where to start:
   millrace top              watch events flow
   millrace outbox stats     find out why events are not sent
   millrace lag              find a consumer that is behind
-  millrace dlq list         find events that a handler gave up
+  millrace dlq groups       find events that a handler gave up, by error
+  millrace consumer pause   stop the damage of a bad deploy
+  millrace jobs list        find a replay or another job, to stop it
   millrace event search     find the events of an order or other aggregate
   millrace run --help       start, restart or upgrade relays
 
@@ -61,6 +64,7 @@ PostgreSQL or Kafka unreachable, 130 interrupted.`,
 		newRun(a), newPublish(a), newConsume(a), newMigrate(a), newOutbox(a), newRelay(a),
 		newDLQ(a), newInbox(a), newReconcile(a), newRetention(a), newEvent(a), newLag(a), newDoctor(a), newConfig(a), newVersion(a),
 	)
+	root.AddCommand(control.Commands{App: a.App, Actor: operator(), WarnIfUnknown: a.warnIfUnknown}.New()...)
 	root.AddCommand(adopt.New(a.App))
 	root.AddCommand(trials.New(a.App)...)
 	root.AddCommand(top.New(a.App), dev.New(a.App, a.serveConsole))

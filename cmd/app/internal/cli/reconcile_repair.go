@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/cmd/app/internal/control"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/ledger"
@@ -116,6 +117,7 @@ func (a *app) repair(ctx context.Context, db *sql.DB, l *ledger.Ledger, c config
 	}
 	defer func() { err = errors.Join(err, publisher.Close()) }()
 	done, err := l.Repair(ctx, publisher, request)
+	err = errors.Join(err, control.StopOnInterrupt(ctx, db, c.Schema, done.RepairID, request.By.Actor))
 	if done.RepairID == "" && err != nil {
 		return err
 	}
@@ -218,7 +220,7 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 		return checkBy(request.By)
 	}
 	cmd.RunE = a.Run(func(cmd *cobra.Command, _ []string) error {
-		a.Resume = "Run the command again to add the rest. Otherwise their keys stay blocked for an hour."
+		a.Resume = "Run the command again to add the rest, or use \"millrace jobs cancel\". Otherwise their keys stay blocked for an hour."
 		return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
 			l, err := ledger.New(db, ledger.Config{Schema: c.Schema, OnProgress: func(p ledger.Progress) {
 				a.ledgerProgress(p)
@@ -238,6 +240,7 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 				}
 			}
 			report, err := bring(ctx, *request)
+			err = errors.Join(err, control.StopOnInterrupt(ctx, db, c.Schema, report.RefillID, request.By.Actor))
 			if errors.Is(err, ledger.ErrNotFound) || errors.Is(err, inbox.ErrNotFound) {
 				a.warnOfUnknownNames(cmd, db, c.Schema)
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/progress"
 	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/job"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -84,6 +85,8 @@ func nextStep(err error) string {
 		return "\nNothing was changed. Count again with --dry-run."
 	case errors.Is(err, outbox.ErrNotPaused):
 		return "\nSee what is paused with: millrace outbox stats"
+	case errors.Is(err, inbox.ErrNotPaused):
+		return "\nSee what is paused with: millrace consumer paused"
 	case errors.Is(err, outbox.ErrNotFound):
 		return "\nFind event ids with: millrace event search"
 	case postgres.State(err) == postgres.InsufficientPrivilege:
@@ -221,12 +224,12 @@ func exitCode(err error) int {
 		return codeUsage
 	case is(ErrTrouble):
 		return codeTrouble
-	case is(ErrPartly):
+	case is(ErrPartly, ledger.ErrStopped, ledger.ErrCancelled):
 		return codePartly
-	case is(ErrNotFound, inbox.ErrNotFound, outbox.ErrNotFound, outbox.ErrNotPaused, progress.ErrNoGroup, migrations.ErrNoRole, retention.ErrNoConsumer, ledger.ErrNotFound):
+	case is(ErrNotFound, inbox.ErrNotFound, inbox.ErrNotPaused, outbox.ErrNotFound, outbox.ErrNotPaused, progress.ErrNoGroup, migrations.ErrNoRole, retention.ErrNoConsumer, ledger.ErrNotFound):
 		return codeNotFound
 	case is(ErrConflict, inbox.ErrNotDead, inbox.ErrNotOpen, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inbox.ErrNotStopped,
-		inbox.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,
+		inbox.ErrPaused, job.ErrHalted, inbox.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,
 		outbox.ErrNotParked, outbox.ErrWrongState, outbox.ErrUnexpectedCount, outbox.ErrPaused, outbox.ErrConfirmed, migrations.ErrUnboundRole,
 		ledger.ErrRunning, ledger.ErrLost, ledger.ErrRepairHeld, ledger.ErrRepairLost, ledger.ErrPurged, retention.ErrHeld, retention.ErrDifferent, retention.ErrUnpassed):
 		return codeConflict

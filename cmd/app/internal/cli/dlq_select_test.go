@@ -1,0 +1,87 @@
+package cli_test
+
+import (
+	"database/sql"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/testkit"
+)
+
+// buryTwoKinds makes one group of dead letters, a minute apart. Three of five have failed with HTTP 503, and two with HTTP 402.
+func buryTwoKinds(t *testing.T, db *sql.DB, n int) {
+	t.Helper()
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers, deaths, error_class, last_error, fingerprint, updated_at)
+		select 'billing', 'e-' || n, 'dead', 'orders', sha256(''), '', jsonb_build_object('event_type', k.type), 1, 'permanent',
+		       format('order %s: HTTP %s', n, k.status), $2, '2026-01-01Z'::timestamptz + n * interval '1 minute'
+		  from generate_series(1, $1::integer) n
+		  join (values (true, 503, 'order.placed'), (false, 402, 'order.paid')) k(most, status, type) on k.most = (n % 5 < 3)`,
+		n, inbox.Fingerprint(inbox.ClassPermanent, "order 1: HTTP 503"))
+}
+
+func TestGroupsAndPreviewsShowTheirDistinctErrors(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	buryTwoKinds(t, db, 100)
+	do(0, "dlq", "assign", "e-1", "--owner", "ann", "--reason", "r")
+	require.Contains(t, do(0, "dlq", "groups").stdout, "ann; 99 unassigned")
+	for _, line := range []string{"groups", "replay --dry-run", "discard --dry-run", "assign --owner bob --dry-run"} {
+		require.Regexp(t, `(?s)60 [^\n]*order …: HTTP 503.*40 [^\n]*order …: HTTP 402`, do(0, strings.Fields("dlq "+line+" --topic orders")...).stdout, line)
+	}
+}
+
+func TestDeadLettersAreSelectedByErrorTypeAndTime(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	buryTwoKinds(t, db, 100)
+	for flag, want := range map[string]int{
+		"--error=HTTP 402": 40, "--error=HTTP _0%": 0, "--pattern=order …: HTTP 503": 60, "--pattern=order …: HTTP 50": 0,
+		"--type=order.paid": 40, "--until=2026-01-01T00:10:00Z": 10,
+	} {
+		for _, line := range []string{"list", "replay --dry-run"} {
+			var got struct{ Count int }
+			do(0, append(strings.Fields("dlq "+line), flag, "--json")...).document(t, &got)
+			require.Equal(t, want, got.Count, "%s %s", line, flag)
+		}
+	}
+	do(2, "dlq", "list", "--since", "1h", "--until", "2h")
+	require.Contains(t, do(2, "dlq", "list", "--group", "billing").stderr, "--consumer billing")
+}
+
+func TestEventIDsComeFromStandardInput(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	buryTwoKinds(t, db, 10)
+	discard := func(code int, stdin string) {
+		t.Helper()
+		cmd := command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn}, "dlq", "discard", "-", "--reason", "r")
+		cmd.Stdin = strings.NewReader(stdin)
+		done := run(t, cmd)
+		require.Equal(t, code, done.code, done.stderr)
+	}
+	discard(2, "\n")
+	discard(2, "e-1\n{\n")
+	discard(2, strings.Repeat("e-1\n", inbox.MaxSelection+1))
+	discard(0, "\ufeffe-1\r\n\"e-2\"\n"+operate(t, dsn)(0, "dlq", "list", "--error", "402", "-o", "jsonl").stdout)
+	require.Equal(t, "e-10 e-5 e-6 e-7", testkit.Scan[string](t, db, "select string_agg(event_id, ' ' order by event_id) from millrace.inbox where state = 'dead'"))
+}
+
+func TestAConsumerIsPausedListedAndResumed(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	buryTwoKinds(t, db, 1)
+	require.Contains(t, do(0, "consumer", "pause", "biling", "--dry-run").stderr, "billing")
+	do(0, "consumer", "pause", "billing", "--actor", "ann")
+	do(6, "consumer", "pause", "billing")
+	require.Regexp(t, "billing .* ann", do(0, "consumer", "paused").stdout)
+	do(0, "consumer", "resume", "billing", "--actor", "bob")
+	do(5, "consumer", "resume", "billing")
+	lines := do(0, "audit", "--actor", "ann", "--action", "consumer", "--since", "1h", "-o", "jsonl").stdout
+	require.Regexp(t, `^[^\n]*"consumer.pause"[^\n]*\n$`, lines)
+}

@@ -1,0 +1,111 @@
+package control
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/jedib0t/go-pretty/v6/table"
+	"github.com/spf13/cobra"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/inbox"
+)
+
+func (c Commands) newConsumer() *cobra.Command {
+	return command.Group("consumer", "Pause or resume a consumer",
+		c.newPausing(&cobra.Command{
+			Use:   "pause NAME",
+			Short: "Make all processes of a consumer wait",
+			Long: `Makes all processes of a consumer wait until "consumer resume", even across restarts. They notice within 3 seconds, and
+finish the events that they have begun. The consumer stays healthy and keeps its group. Its events wait in the topic, so
+resume before the broker deletes them.
+
+Parked events and earlier replays wait too. A replay that you begin or continue during the pause does run, so you can
+try a fix on the dead letters first.
+
+Exit code 6: already paused.`,
+		}, (*inbox.Store).Pause),
+		c.newPausing(&cobra.Command{
+			Use:   "resume NAME",
+			Short: "Let a paused consumer continue",
+			Long: `Ends the pause of a consumer. The waiting events are handled in order.
+
+Exit code 5: not paused.`,
+		}, (*inbox.Store).Resume),
+		c.newPauses())
+}
+
+type pauseReport struct {
+	Action   string `json:"action"`
+	Consumer string `json:"consumer"`
+	DryRun   bool   `json:"dry_run"`
+}
+
+func (c Commands) newPausing(cmd *cobra.Command, do func(*inbox.Store, context.Context, string, inbox.By, bool) error) *cobra.Command {
+	cmd.Args = command.ExactArgs(1)
+	flags := c.defineChange(cmd)
+	return c.onDatabase(cmd, func(ctx context.Context, db *sql.DB, schema string, args []string) error {
+		if err := inbox.ValidateConsumer(args[0]); err != nil {
+			return command.Usage(err)
+		}
+		store, err := inbox.NewStore(db, inbox.Config{Schema: schema})
+		if err != nil {
+			return err
+		}
+		c.WarnIfUnknown(ctx, db, schema, "consumer", args[0])
+		if err := do(store, ctx, args[0], flags.by, flags.dryRun); err != nil {
+			return err
+		}
+		report := pauseReport{cmd.Name(), args[0], flags.dryRun}
+		return c.Document(report, report.show)
+	})
+}
+
+func (r pauseReport) show(t table.Writer) {
+	done := r.Action + "d"
+	if r.DryRun {
+		done = "would be " + done
+	}
+	t.AppendRow(table.Row{"consumer " + r.Consumer, done})
+}
+
+type pausedConsumer struct {
+	Consumer string    `json:"consumer"`
+	Actor    string    `json:"actor"`
+	Reason   string    `json:"reason"`
+	Since    time.Time `json:"since"`
+}
+
+type pausesReport struct {
+	Paused []pausedConsumer `json:"paused"`
+}
+
+func (c Commands) newPauses() *cobra.Command {
+	cmd := &cobra.Command{Use: "paused", Short: "List the paused consumers", Args: command.NoArgs}
+	return c.onDatabase(cmd, func(ctx context.Context, db *sql.DB, schema string, _ []string) error {
+		store, err := inbox.NewStore(db, inbox.Config{Schema: schema})
+		if err != nil {
+			return err
+		}
+		pauses, err := store.Pauses(ctx)
+		if err != nil {
+			return err
+		}
+		report := pausesReport{Paused: []pausedConsumer{}}
+		for _, p := range pauses {
+			report.Paused = append(report.Paused, pausedConsumer{p.Consumer, p.By.Actor, p.By.Reason, p.Since})
+		}
+		return command.Listing(c.App, report.Paused, report, report.show)
+	})
+}
+
+func (r pausesReport) show(t table.Writer) {
+	t.AppendHeader(table.Row{"paused consumer", "since", "by", "reason"})
+	for _, p := range r.Paused {
+		t.AppendRow(table.Row{p.Consumer, p.Since.Format(time.RFC3339), p.Actor, p.Reason})
+	}
+	if len(r.Paused) == 0 {
+		t.SetCaption("No consumer is paused.")
+	}
+}

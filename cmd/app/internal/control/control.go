@@ -1,0 +1,64 @@
+// Package control has the commands that halt work and show who did: consumer, jobs and audit.
+package control
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/inbox"
+)
+
+// Commands holds what these commands share with the other commands for operators.
+type Commands struct {
+	*command.App
+	// Actor is the default of --actor.
+	Actor string
+	// WarnIfUnknown warns of a name that may be misspelt.
+	WarnIfUnknown func(ctx context.Context, db *sql.DB, schema, kind, name string)
+}
+
+// New returns the commands.
+func (c Commands) New() []*cobra.Command {
+	return []*cobra.Command{c.newConsumer(), c.newJobs(), c.newAudit()}
+}
+
+// onDatabase completes a command that needs only the database.
+func (c Commands) onDatabase(cmd *cobra.Command, f func(ctx context.Context, db *sql.DB, schema string, args []string) error) *cobra.Command {
+	cmd.RunE = c.Run(func(cmd *cobra.Command, args []string) error {
+		c.Resume = "Run the command again."
+		return c.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, settings config.Config, _ *command.Services) error {
+			return f(ctx, db, settings.Schema, args)
+		})
+	})
+	command.OutputFlags(cmd)
+	command.DatabaseFlags(cmd)
+	command.StateFlags(cmd)
+	return cmd
+}
+
+// changeFlags are the flags of a change. The reason is optional, so that nothing stands between an operator and a stop.
+type changeFlags struct {
+	by     inbox.By
+	dryRun bool
+}
+
+func (c Commands) defineChange(cmd *cobra.Command) *changeFlags {
+	f := &changeFlags{}
+	cmd.Flags().StringVar(&f.by.Reason, "reason", "", "reason to record in the audit")
+	cmd.Flags().StringVar(&f.by.Actor, "actor", c.Actor, "name to record in the audit")
+	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "check the change, but do not make it")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		f.by.Reason = cmp.Or(f.by.Reason, "no reason given")
+		if f.by.Validate() != nil {
+			return command.Usage(errors.New("--actor must name you, for the audit, and it and --reason must be UTF-8 without U+0000"))
+		}
+		return nil
+	}
+	return f
+}

@@ -1,0 +1,143 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/jedib0t/go-pretty/v6/table"
+	"github.com/spf13/cobra"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/job"
+)
+
+const haltCodes = `
+
+Exit codes: 4 the job's process has not finished halting, 5 no such job, 6 the job is not running.`
+
+func (c Commands) newJobs() *cobra.Command {
+	return command.Group("jobs", "List, stop or cancel replays, repairs, refills and rebuilds",
+		c.newJobsList(),
+		c.newHalt(&cobra.Command{
+			Use:   "stop ID",
+			Short: "Stop a job until you continue it",
+			Long: `Stops a job, in whichever process it runs. Events that it has passed on still take effect.
+
+Continue a replay with "dlq replay --resume ID", and any other job by running its command again. The keys of a stopped
+refill or rebuild stay blocked for an hour, so continue or cancel it before then.` + haltCodes,
+		}, (*job.Control).Stop),
+		c.newHalt(&cobra.Command{
+			Use:   "cancel ID",
+			Short: "End a job for good",
+			Long: `Ends a job, so that it cannot be continued. Events that it has passed on still take effect. The other dead letters of a
+replay stay dead, and the other findings of a repair stay open.
+
+A refill or rebuild first adds all events of each key that it has begun. It begins every key at its start, so a late
+cancellation leaves out only events without a key. To keep the events from being handled, use "consumer pause".` + haltCodes,
+		}, (*job.Control).Cancel))
+}
+
+type jobsReport struct {
+	Jobs []job.Job `json:"jobs"`
+}
+
+func (c Commands) newJobsList() *cobra.Command {
+	cmd := &cobra.Command{Use: "list", Short: "List jobs, the unfinished first", Args: command.NoArgs}
+	limit := cmd.Flags().Int("limit", 20, "maximum number of jobs")
+	return c.onDatabase(cmd, func(ctx context.Context, db *sql.DB, schema string, _ []string) error {
+		if *limit < 1 || *limit > 1000 {
+			return command.Usage(fmt.Errorf("--limit %d must be between 1 and 1000", *limit))
+		}
+		control, err := job.NewControl(db, job.Config{Schema: schema})
+		if err != nil {
+			return err
+		}
+		jobs, err := control.List(ctx, *limit)
+		if err != nil {
+			return err
+		}
+		report := jobsReport{jobs}
+		return command.Listing(c.App, jobs, report, report.show)
+	})
+}
+
+func (r jobsReport) show(t table.Writer) {
+	t.AppendHeader(table.Row{"job", "kind", "state", "events", "of", "began", "by", "reason"})
+	for _, j := range r.Jobs {
+		t.AppendRow(table.Row{j.ID, j.Kind, j.State, fmt.Sprintf("%d/%d", j.Done, j.Total), j.Subject, j.BeganAt.Format(time.RFC3339), j.Actor, j.Reason})
+		if j.State == "running" && !j.Driven {
+			t.SetCaption("A replay waits for a process. Start one with: millrace run --roles replay")
+		}
+	}
+	if len(r.Jobs) == 0 {
+		t.SetCaption("There is no job.")
+	}
+}
+
+type haltReport struct {
+	job.Job
+	DryRun bool `json:"dry_run"`
+}
+
+func (c Commands) newHalt(cmd *cobra.Command, do func(*job.Control, context.Context, string, inbox.By, bool) (job.Job, error)) *cobra.Command {
+	cmd.Args = command.ExactArgs(1)
+	flags := c.defineChange(cmd)
+	return c.onDatabase(cmd, func(ctx context.Context, db *sql.DB, schema string, args []string) error {
+		control, err := job.NewControl(db, job.Config{Schema: schema})
+		if err != nil {
+			return err
+		}
+		j, err := do(control, ctx, args[0], flags.by, flags.dryRun)
+		switch {
+		case errors.Is(err, job.ErrNotFound):
+			return fmt.Errorf("%w\nFind job ids with: millrace jobs list", err)
+		case err != nil:
+			return err
+		case !flags.dryRun && (j.State == "stopping" || j.State == "cancelling"):
+			err = fmt.Errorf("%w: the %s is still %s. Watch it with: millrace jobs list", command.ErrPartly, j.Kind, j.State)
+		}
+		report := haltReport{j, flags.dryRun}
+		return errors.Join(err, c.Document(report, report.show))
+	})
+}
+
+func (r haltReport) show(t table.Writer) {
+	t.AppendRows([]table.Row{{r.Kind, r.ID}, {"of", r.Subject}, {"state", r.State}, {"events", fmt.Sprintf("%d/%d", r.Done, r.Total)}})
+	switch {
+	case r.DryRun:
+		t.SetCaption("This is a dry run, so nothing was changed.")
+	case r.State != "stopped":
+	case r.Kind == "replay":
+		t.SetCaption("Continue with: millrace dlq replay --resume %s", r.ID)
+	case r.Kind == "repair":
+		t.SetCaption(`To continue, run "millrace reconcile repair" again.`)
+	default:
+		t.SetCaption(`Its keys stay blocked for an hour. Run "millrace reconcile %s" again, or cancel it.`, r.Kind)
+	}
+}
+
+// StopOnInterrupt stops the job of a command if Ctrl-C has ended ctx. SIGTERM is no decision of an operator, so another process may
+// then continue the job.
+func StopOnInterrupt(ctx context.Context, db *sql.DB, schema, id, actor string) error {
+	if signal, _ := errors.AsType[command.Interrupted](context.Cause(ctx)); signal.Signal != os.Interrupt || id == "" {
+		return nil
+	}
+	ctx, cancel := postgres.Settling(ctx)
+	defer cancel()
+	control, err := job.NewControl(db, job.Config{Schema: schema})
+	if err == nil {
+		_, err = control.Stop(ctx, id, inbox.By{Actor: cmp.Or(actor, "unknown"), Reason: "Ctrl-C"}, false)
+	}
+	if err == nil || errors.Is(err, job.ErrHalted) {
+		return nil
+	}
+	// Only the text is kept, or the error could pass for a result of the interrupt.
+	return fmt.Errorf("the job is not stopped: %s\nStop it with: millrace jobs stop %s", err.Error(), id)
+}
