@@ -1,0 +1,74 @@
+package buntx_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/uptrace/bun"
+	"github.com/uptrace/bun/dialect/pgdialect"
+
+	"github.com/millrace-go/millrace/event"
+	buntx "github.com/millrace-go/millrace/examples/orm/bun"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/millracetest"
+)
+
+const tables = "create table deposits (cents integer); create table entries (id serial primary key, cents integer)"
+
+var (
+	deposited = handlers.Event[int]{Topic: "deposits", Type: "account.deposited"}
+	errUndo   = errors.New("undo")
+)
+
+type Deposit struct{ Cents int }
+
+type Entry struct{ Cents int }
+
+func TestEventsAndEffectsShareTheirTransactionsWithBun(t *testing.T) {
+	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
+	db := bun.NewDB(kit.DB(), pgdialect.New())
+	template, err := buntx.NewTemplate(t.Context(), db)
+	require.NoError(t, err)
+	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(buntx.Handler(template, book))))
+
+	deposit := func(ctx context.Context, tx bun.Tx) error { return write(ctx, tx, kit, 500) }
+	kit.Commits(func() error { return db.RunInTx(t.Context(), nil, deposit) }, deposited.Type)
+	require.ErrorIs(t, kit.RollsBack(func() error {
+		return db.RunInTx(t.Context(), nil, func(ctx context.Context, tx bun.Tx) error { return errors.Join(deposit(ctx, tx), errUndo) })
+	}), errUndo)
+	require.ErrorIs(t, write(t.Context(), db, kit, 2), event.ErrNoTx)
+	requireOneEntry(t, kit)
+}
+
+func write(ctx context.Context, tx bun.IDB, p handlers.Registrar, cents int) error {
+	ctx, err := buntx.Context(ctx, tx)
+	if err != nil {
+		return err
+	}
+	if _, err := tx.NewInsert().Model(&Deposit{Cents: cents}).Exec(ctx); err != nil {
+		return err
+	}
+	return deposited.Publish(ctx, p.Outbox(), cents)
+}
+
+func book(ctx context.Context, tx bun.Tx, cents int) error {
+	err := tx.RunInTx(ctx, nil, func(ctx context.Context, tx bun.Tx) error {
+		_, err := tx.NewInsert().Model(&Entry{Cents: -1}).Exec(ctx)
+		return errors.Join(err, errUndo)
+	})
+	if errors.Is(err, errUndo) {
+		_, err = tx.NewInsert().Model(&Entry{Cents: cents}).Exec(ctx)
+	}
+	return err
+}
+
+// requireOneEntry also shows that the handler's first attempt, which the kit rolls back, has left nothing.
+func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
+	t.Helper()
+	kit.Drain()
+	var rows string
+	require.NoError(t, kit.DB().QueryRow("select concat(array(table deposits), array(select cents from entries))").Scan(&rows))
+	require.Equal(t, "{500}{500}", rows)
+}

@@ -1,0 +1,75 @@
+package enttx_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"testing"
+
+	"entgo.io/ent/dialect"
+	"entgo.io/ent/dialect/sql/sqlgraph"
+	"entgo.io/ent/schema/field"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	enttx "github.com/millrace-go/millrace/examples/orm/ent"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/millracetest"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+const tables = "create table deposits (cents integer); create table entries (id serial primary key, cents integer)"
+
+var (
+	deposited = handlers.Event[int]{Topic: "deposits", Type: "account.deposited"}
+	errUndo   = errors.New("undo")
+)
+
+// The test calls package sqlgraph as a generated client does, which spares this repository thousands of generated lines.
+func TestEventsAndEffectsShareTheirTransactionsWithEnt(t *testing.T) {
+	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
+	driver := enttx.NewDriver(kit.DB())
+	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(func(ctx context.Context, _ *sql.Tx, cents int) error {
+		return book(ctx, driver, cents)
+	})))
+
+	deposit := func(ctx context.Context, _ *sql.Tx) error {
+		if err := deposited.Publish(ctx, kit.Outbox(), 500); err != nil {
+			return err
+		}
+		return driver.Exec(ctx, "insert into deposits values ($1)", []any{500}, nil)
+	}
+	kit.Commits(func() error { return outbox.JoinTx(t.Context(), kit.DB(), deposit) }, deposited.Type)
+	require.ErrorIs(t, kit.RollsBack(func() error {
+		return outbox.JoinTx(t.Context(), kit.DB(), func(ctx context.Context, tx *sql.Tx) error { return errors.Join(deposit(ctx, tx), errUndo) })
+	}), errUndo)
+	require.ErrorIs(t, deposit(t.Context(), nil), event.ErrNoTx)
+	requireOneEntry(t, kit)
+}
+
+func book(ctx context.Context, driver dialect.Driver, cents int) error {
+	create := sqlgraph.NewCreateSpec("entries", sqlgraph.NewFieldSpec("id", field.TypeInt))
+	create.SetField("cents", field.TypeInt, 0)
+	if err := sqlgraph.CreateNode(ctx, driver, create); err != nil {
+		return err
+	}
+	update := sqlgraph.NewUpdateSpec("entries", []string{"id", "cents"}, create.ID)
+	update.SetField("cents", field.TypeInt, cents)
+	if err := sqlgraph.UpdateNode(ctx, driver, update); err != nil { // it begins and commits a transaction
+		return err
+	}
+	undone, err := driver.Tx(ctx)
+	if err != nil {
+		return err
+	}
+	return errors.Join(undone.Exec(ctx, "delete from entries", []any{}, nil), undone.Rollback())
+}
+
+// requireOneEntry also shows that the handler's first attempt, which the kit rolls back, has left nothing.
+func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
+	t.Helper()
+	kit.Drain()
+	var rows string
+	require.NoError(t, kit.DB().QueryRow("select concat(array(table deposits), array(select cents from entries))").Scan(&rows))
+	require.Equal(t, "{500}{500}", rows)
+}
