@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"strconv"
 	"sync"
 	"time"
 
@@ -41,11 +39,11 @@ func (p *ContextPublisher) Schedule(topic, key string, at time.Time, msg *messag
 	}
 	msg = msg.CopyWithContext()
 	if msg.Metadata[event.AggregateTypeKey] != "" {
-		if version := msg.Metadata[event.AggregateVersionKey]; version != "" && version != "next" {
+		if version := msg.Metadata[event.AggregateVersionKey]; version != "" && !unnumbered(msg) {
 			return fmt.Errorf("outbox: schedule: %w", invalidTimer("the event has %s %s: leave it out, because a timer takes its version when it fires",
 				event.AggregateVersionKey, clip(version)))
 		}
-		msg.Metadata[event.AggregateVersionKey] = strconv.FormatInt(math.MaxInt64, 10) // the longest, for the check of the size
+		msg.Metadata[event.AggregateVersionKey] = longestVersion // for the check of the size
 	}
 	messages, steps := p.writer.startSteps(topic, followup.Complete(table.Tx.SQL, topic, []*message.Message{msg}))
 	defer func() { endSteps(steps, nil, err) }()

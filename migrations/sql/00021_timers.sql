@@ -75,6 +75,8 @@ begin
             on conflict (aggregate_type, aggregate_id) do update set version = greatest(v.version + 1, excluded.version)
         returning v.version into next_version;
       end if;
+      t.metadata := jsonb_set(t.metadata, '{event_time}', create_if_missing => false,
+        replacement => to_jsonb(to_char({{schema}}.clock() at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"')));
       insert into {{schema}}.outbox (event_id, topic, kind, aggregate_type, aggregate_id, aggregate_version, event_type, event_version,
                                      tenant, partition_key, payload, metadata)
       values (t.event_id, t.topic, t.kind, t.aggregate_type, t.aggregate_id, next_version, t.event_type, t.event_version,
