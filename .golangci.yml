@@ -363,12 +363,29 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/sentinel
+            - github.com/millrace-go/millrace/internal/archive
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/retention
             - github.com/millrace-go/millrace/internal/lease
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/postgres
+        erasure:
+          list-mode: lax
+          files: ["${config-path}/erasure/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
+            - github.com/millrace-go/millrace/inbox
+            - github.com/millrace-go/millrace/outbox
+            - github.com/millrace-go/millrace/internal/archive
+            - github.com/millrace-go/millrace/internal/failure
+            - github.com/millrace-go/millrace/internal/postgres
+        archive:
+          list-mode: lax
+          files: ["${config-path}/internal/archive/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/event]
         router:
           list-mode: lax
           files: ["${config-path}/router/**", "!$test"]
@@ -543,6 +560,7 @@ linters:
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
+            - github.com/millrace-go/millrace/internal/archive
             - github.com/millrace-go/millrace/internal/callers
             - github.com/millrace-go/millrace/internal/coordinator
             - github.com/millrace-go/millrace/internal/inspect
@@ -694,6 +712,7 @@ linters:
             - "${config-path}/middleware/**"
             - "${config-path}/router/**"
             - "${config-path}/retention/**"
+            - "${config-path}/erasure/**"
             - "!$test"
           deny:
             - pkg: github.com/millrace-go/millrace/kafka

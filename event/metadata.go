@@ -40,6 +40,8 @@ const (
 	OtherHeadersKey = "other_headers"
 	// CorrectsIDKey is set on a correction. It holds the event_id of the replaced event.
 	CorrectsIDKey = "corrects_event_id"
+	// ErasedKey is set in what the tables still know of an erased event. It is never sent.
+	ErasedKey = "millrace_erased"
 	// TraceparentKey and TracestateKey hold the W3C trace context. The relay forwards them unchanged. A Tracer sets them.
 	TraceparentKey = "traceparent"
 	TracestateKey  = "tracestate"

@@ -97,8 +97,11 @@ type RefillReport struct {
 	Present  int64    `json:"present"`  // reached the inbox in the meantime
 	Gone     int64    `json:"gone"`     // deleted from the outbox since
 	First    []string `json:"first"`    // event_ids of the first ones, at most 100
+	Erased   int64    `json:"erased"`   // left out, because their content is erased
 
 	RefillID string `json:"refill_id,omitempty"` // names the job; "" = a plan, or nothing to add
+
+	erased []string
 }
 
 // OffsetRange is a part of a partition.
@@ -153,6 +156,9 @@ func (l *Ledger) refill(ctx context.Context, request RefillRequest) (RefillRepor
 	}
 	if request.Expect != nil && *request.Expect != report.Found {
 		return report, fmt.Errorf("%w: %d would be refilled, not %d", inbox.ErrUnexpectedCount, report.Found, *request.Expect)
+	}
+	if err := l.skipErased(ctx, report); err != nil {
+		return report, err
 	}
 	run, err := l.newRefillRun(request, &report)
 	if err != nil {
@@ -210,6 +216,10 @@ func (l *Ledger) lost(ctx context.Context, request *RefillRequest) (keys []*lost
 		at, more = page.eventPlace, page.Rows == l.config.PageSize
 		sent += page.Sent
 		for _, e := range page.Missing {
+			if e.Erased {
+				report.Erased, report.erased = report.Erased+1, append(report.erased, e.EventID)
+				continue
+			}
 			if e.Purged != nil && *e.Purged && !request.New {
 				purged++
 				continue
@@ -254,6 +264,7 @@ type lostEvent struct {
 	EventID   string  `json:"event_id"`
 	Key       *string `json:"key"`
 	Purged    *bool   `json:"purged"`
+	Erased    bool    `json:"erased"`
 	Partition *int32  `json:"partition"`
 	Offset    *int64  `json:"offset"`
 	SentAt    int64   `json:"sent_at"` // microseconds

@@ -88,7 +88,10 @@ func (r *repairRun) resend(ctx context.Context, e RepairEvent) error {
 	case err != nil:
 		return err
 	case len(records) == 0 || records[0].EventID != e.EventID:
-		e.Result, e.Detail = ResendSkipped, "no longer in the outbox"
+		e.Result = ResendSkipped
+		if e.Detail, err = r.whyGone(ctx, e.EventID); err != nil {
+			return err
+		}
 		return r.note(ctx, e)
 	}
 	record := records[0]

@@ -319,6 +319,9 @@ func (t *operatorTarget) differences() ([]Difference, error) {
 	add("owner", &t.before.Owner, &t.after.Owner)
 	topicBefore, topicAfter := t.before.destination(), t.after.destination()
 	add("topic", &topicBefore, &topicAfter)
+	if maps.EqualFunc(t.before.MetadataOverride, t.after.MetadataOverride, func(a, b *string) bool { return a == b }) {
+		return list, nil // so an event whose metadata cannot be decoded can be discarded
+	}
 	before, err := t.event.metadata(t.before.MetadataOverride)
 	if err != nil {
 		return nil, err

@@ -95,6 +95,9 @@ type EventDetail struct {
 	PayloadBytes *int64 `json:"payload_bytes"`
 	Payload      []byte `json:"-"`
 
+	// Erased means that the event has lost its payload and metadata. PayloadBytes is nil then.
+	Erased bool `json:"erased,omitempty"`
+
 	// Held says why the event's topic is held in its shard: paused, unavailable or stalled. It is empty if the topic is not held.
 	Held string `json:"held,omitempty"`
 
@@ -176,6 +179,9 @@ func (e *storedEvent) state() string {
 
 // metadata returns the event's metadata with the override applied.
 func (e *storedEvent) metadata(override map[string]*string) (map[string]string, error) {
+	if metadata, erased := e.Erased(); erased {
+		return metadata, nil
+	}
 	msg, err := e.Message()
 	if err != nil {
 		return nil, err
@@ -206,6 +212,7 @@ func (e *storedEvent) detail() EventDetail {
 		Metadata: metadata, DeliverAt: inUTC(e.deliverAt), CreatedAt: e.CreatedAt.UTC(), Shard: e.Shard, Position: e.position,
 		PayloadBytes: e.bytes, Payload: e.Payload, Receipt: e.receipt, Held: e.held,
 	}
+	_, d.Erased = e.Erased()
 	if err != nil { // the rest of the event is still worth showing
 		d.MetadataError = err.Error()
 	}

@@ -176,7 +176,7 @@ type Record struct {
 }
 
 // Records returns the events at these positions of a shard, exactly as a relay gives them to its publisher. It returns sent and
-// unsent events in the order of their positions, and skips positions without an event.
+// unsent events in the order of their positions, and skips erased events and positions without an event.
 //
 // An operator's edits to a sent event are applied as long as the audit keeps them. An event that cannot be decoded is an
 // event.Permanent error.
@@ -190,6 +190,9 @@ func (t Tables) Records(ctx context.Context, db *sql.DB, shard int16, positions 
 	}
 	var records []Record
 	for _, i := range items {
+		if _, erased := i.Erased(); erased {
+			continue
+		}
 		msg, err := i.Outgoing()
 		if err != nil {
 			return nil, err

@@ -1,27 +1,27 @@
 package retention
 
 import (
-	"bufio"
-	"bytes"
-	"compress/gzip"
-	"crypto/sha256"
+	"context"
+	"database/sql"
+	_ "embed"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/archive"
+	"github.com/millrace-go/millrace/internal/postgres"
 )
 
-const (
-	archiveSuffix  = ".jsonl.gz"
-	manifestSuffix = ".manifest.json"
-)
+//go:embed sql/erased.sql
+var erasedSQL string
 
 // Manifest describes an archive file and is stored beside it. If a file has no manifest, its events were not deleted.
 type Manifest struct {
@@ -35,25 +35,71 @@ type Manifest struct {
 	ArchivedAt    time.Time `json:"archived_at"`
 }
 
+// archive writes the lines of events to a file and returns its name. An erasure that has committed since the lines were read may
+// have searched the directory already, so its events lose their content here. A later one waits for the file.
+func (p *pass) archive(ctx context.Context, events []Event, lines [][]byte) (string, error) {
+	tx, endTx, err := postgres.Begin(ctx, p.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if err != nil {
+		return "", fmt.Errorf("begin: %w", err)
+	}
+	defer endTx()
+	limit := postgres.Milliseconds(6 * postgres.SettleTimeout)
+	if _, err := tx.ExecContext(ctx, p.query(limitsSQL), limit, limit, limit); err != nil {
+		return "", fmt.Errorf("limits: %w", err)
+	}
+	ids := make([]string, len(events))
+	for n, e := range events {
+		ids[n] = e.EventID
+	}
+	erased, err := erasedAmong(ctx, tx, p.config.Schema, ids)
+	if err != nil {
+		return "", err
+	}
+	for n, id := range ids {
+		if !erased[id] {
+			continue
+		}
+		if lines[n], err = archive.Erase(lines[n]); err != nil {
+			return "", err
+		}
+	}
+	name, err := writeArchive(p.config.Archive, events, lines)
+	if err != nil {
+		return "", err
+	}
+	if err := tx.Commit(); err != nil { // the lock may have ended early, and the events stay in the outbox
+		return "", errors.Join(err, archive.Remove(filepath.Join(p.config.Archive, name)))
+	}
+	return name, nil
+}
+
+// erasedAmong returns the ids of erased events. No erasure commits until tx has ended.
+func erasedAmong(ctx context.Context, tx *sql.Tx, schema string, ids []string) (map[string]bool, error) {
+	erased := map[string]bool{}
+	err := postgres.Each(ctx, tx, postgres.Statement(erasedSQL, schema), []any{pq.Array(ids)}, func(scan postgres.Scan) error {
+		var id string
+		err := scan(&id)
+		erased[id] = true
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("erased events: %w", err)
+	}
+	return erased, nil
+}
+
 // writeArchive writes events, sorted by position, to a file of their own and returns its name. The file is on disk by then.
 func writeArchive(dir string, events []Event, lines [][]byte) (string, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	var packed bytes.Buffer
-	zip := gzip.NewWriter(&packed)
-	for _, line := range lines {
-		if _, err := zip.Write(append(line, '\n')); err != nil {
-			return "", err
-		}
-	}
-	if err := zip.Close(); err != nil {
+	packed, err := archive.Pack(lines)
+	if err != nil {
 		return "", err
 	}
-	sum := sha256.Sum256(packed.Bytes())
 	now := time.Now().UTC()
 	m := Manifest{
-		SHA256: hex.EncodeToString(sum[:]), Rows: len(events), ArchivedAt: now,
+		SHA256: archive.Checksum(packed), Rows: len(events), ArchivedAt: now,
 		FirstPosition: events[0].Position, LastPosition: events[len(events)-1].Position,
 		FirstTime: events[0].CreatedAt.UTC(), LastTime: events[0].CreatedAt.UTC(),
 	}
@@ -65,43 +111,15 @@ func writeArchive(dir string, events []Event, lines [][]byte) (string, error) {
 		}
 	}
 	base := fmt.Sprintf("outbox-%s-%d-%s", now.Format("20060102T150405.000Z"), m.FirstPosition, uuid.NewString()[:8])
-	m.File = base + archiveSuffix
+	m.File = base + archive.Suffix
 	manifest, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
 		return "", err
 	}
-	if err := writeFile(dir, m.File, packed.Bytes()); err != nil {
+	if err := archive.Write(filepath.Join(dir, m.File), packed); err != nil {
 		return "", err
 	}
-	return m.File, writeFile(dir, base+manifestSuffix, append(manifest, '\n'))
-}
-
-// writeFile writes a file atomically and durably.
-func writeFile(dir, name string, content []byte) error {
-	file, err := os.CreateTemp(dir, ".unfinished-*")
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(content)
-	if err == nil {
-		err = file.Sync()
-	}
-	err = errors.Join(err, file.Close())
-	if err == nil {
-		err = os.Rename(file.Name(), filepath.Join(dir, name))
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(file.Name()))
-	}
-	return syncDirectory(dir)
-}
-
-func syncDirectory(dir string) error {
-	d, err := os.Open(dir) //nolint:gosec // the operator names it
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return m.File, archive.Write(filepath.Join(dir, base+archive.ManifestSuffix), append(manifest, '\n'))
 }
 
 // ErrArchive means that an archive is damaged or incomplete.
@@ -117,7 +135,7 @@ func Manifests(dir string) ([]Manifest, error) {
 	manifests := make([]Manifest, 0, len(files)/2)
 	for _, file := range files {
 		name := file.Name()
-		if !strings.HasSuffix(name, manifestSuffix) {
+		if !strings.HasSuffix(name, archive.ManifestSuffix) {
 			continue
 		}
 		content, err := os.ReadFile(filepath.Join(dir, name)) //nolint:gosec // the operator names the directory
@@ -125,7 +143,7 @@ func Manifests(dir string) ([]Manifest, error) {
 			return nil, fmt.Errorf("retention: %w", err)
 		}
 		var m Manifest
-		if err := json.Unmarshal(content, &m); err != nil || m.File != filepath.Base(m.File) || !strings.HasSuffix(m.File, archiveSuffix) {
+		if err := json.Unmarshal(content, &m); err != nil || m.File != filepath.Base(m.File) || !strings.HasSuffix(m.File, archive.Suffix) {
 			return nil, fmt.Errorf("retention: %w: %s is not a valid manifest", ErrArchive, name)
 		}
 		manifests = append(manifests, m)
@@ -133,45 +151,24 @@ func Manifests(dir string) ([]Manifest, error) {
 	return manifests, nil
 }
 
-// readArchive checks a file against its manifest and calls each for every line.
-func readArchive(dir string, m Manifest, each func(line []byte) error) error {
-	file, err := os.Open(filepath.Join(dir, m.File)) //nolint:gosec // the operator names the directory, and the name has none in it
+// readArchive checks a file against its manifest and returns its lines.
+func readArchive(dir string, m Manifest) ([][]byte, error) {
+	path := filepath.Join(dir, m.File)
+	content, err := os.ReadFile(path) //nolint:gosec // the operator names the directory, and the name has none in it
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer file.Close()
-	sum := sha256.New()
-	if _, err := io.Copy(sum, file); err != nil {
-		return err
+	if sum := archive.Checksum(content); sum != m.SHA256 && !archive.Vouched(path, sum) { // an erasure may have rewritten it since
+		return nil, fmt.Errorf("%w: %s does not match its manifest", ErrArchive, m.File)
 	}
-	if hex.EncodeToString(sum.Sum(nil)) != m.SHA256 {
-		return fmt.Errorf("%w: %s does not match its manifest", ErrArchive, m.File)
-	}
-	if _, err := file.Seek(0, io.SeekStart); err != nil {
-		return err
-	}
-	zip, err := gzip.NewReader(file)
+	lines, err := archive.Unpack(content)
 	if err != nil {
-		return fmt.Errorf("%w: %s: %w", ErrArchive, m.File, err)
+		return nil, fmt.Errorf("%w: %s: %w", ErrArchive, m.File, err)
 	}
-	lines, rows := bufio.NewReader(zip), 0
-	for {
-		line, err := lines.ReadBytes('\n')
-		if errors.Is(err, io.EOF) && len(line) == 0 {
-			break
-		}
-		if err != nil {
-			return fmt.Errorf("%w: %s: %w", ErrArchive, m.File, err)
-		}
-		rows++
-		if err := each(line); err != nil {
-			return err
-		}
+	if len(lines) != m.Rows {
+		return nil, fmt.Errorf("%w: %s has %d events, not %d", ErrArchive, m.File, len(lines), m.Rows)
 	}
-	if rows != m.Rows {
-		return fmt.Errorf("%w: %s has %d events, not %d", ErrArchive, m.File, rows, m.Rows)
-	}
-	return nil
+	return lines, nil
 }
 
 // Event is an event that is about to be deleted.

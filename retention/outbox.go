@@ -202,7 +202,7 @@ func (p *pass) beforeDelete(ctx context.Context, shards, positions any) (stay bo
 	if p.config.Archive == "" || len(events) == 0 {
 		return false, nil
 	}
-	name, err := writeArchive(p.config.Archive, events, lines)
+	name, err := p.archive(ctx, events, lines)
 	if err != nil {
 		return false, fmt.Errorf("archive: %w", err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/archive"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -90,11 +91,13 @@ type Restored struct {
 	Files   int
 	Rows    int64 // events that were added
 	Present int64 // events that were there already
+	Erased  int64 // events that were left out because they are erased
 }
 
 // Restore puts archived events back into the outbox, with their event_id, position, payload, metadata and receipts. Discarded
 // events stay discarded, and no relay sends a restored event again. Restore skips events that are present, so you can repeat it. It
-// writes an audit entry, and each batch is one transaction.
+// also skips erased events, even if this copy of the archive still has their content. It writes an audit entry, and each batch is
+// one transaction.
 //
 // Restored events keep their age. A Cleaner deletes them again after the next reconciliation, unless you raise Config.Outbox. In
 // another database they may stay until the events written there earlier are old.
@@ -163,47 +166,56 @@ type restoring struct {
 const maxRestoreBytes = 8 << 20
 
 func (r *restoring) file(ctx context.Context, m Manifest) error {
-	var batch [][]byte
-	size := 0
-	flush := func() error {
-		if len(batch) == 0 {
-			return nil
+	lines, err := readArchive(r.config.Archive, m)
+	for err == nil && len(lines) > 0 {
+		n, size := 1, len(lines[0])
+		for ; n < min(len(lines), r.config.BatchSize) && size+len(lines[n]) <= maxRestoreBytes; n++ {
+			size += len(lines[n])
 		}
-		err := r.batch(ctx, batch)
-		batch, size = nil, 0
+		err = r.batch(ctx, lines[:n])
+		lines = lines[n:]
 		if r.config.OnProgress != nil {
 			r.config.OnProgress(r.restored)
 		}
-		return err
-	}
-	err := readArchive(r.config.Archive, m, func(line []byte) error {
-		if r.config.DryRun {
-			e, err := decodeEvent(line)
-			if err != nil {
-				return fmt.Errorf("%w: %w", ErrArchive, err)
-			}
-			id := maphash.String(r.seed, e.EventID)
-			if _, again := r.counted[id]; again {
-				r.restored.Present++
-				return nil
-			}
-			r.counted[id] = struct{}{}
-		}
-		if len(batch) >= r.config.BatchSize || size+len(line) > maxRestoreBytes {
-			if err := flush(); err != nil {
-				return err
-			}
-		}
-		batch, size = append(batch, line), size+len(line)
-		return nil
-	})
-	if err == nil {
-		err = flush()
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", m.File, err)
 	}
 	return nil
+}
+
+// wanted returns the lines that are not erased. In a dry run, it also leaves out events that were counted before.
+func (r *restoring) wanted(ctx context.Context, tx *sql.Tx, lines [][]byte) (wanted [][]byte, err error) {
+	ids, marked := make([]string, len(lines)), make([]bool, len(lines))
+	for n, line := range lines {
+		l, err := archive.Read(line)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrArchive, err)
+		}
+		ids[n], marked[n] = l.EventID, l.Erased()
+	}
+	erased, err := erasedAmong(ctx, tx, r.config.Schema, ids)
+	if err != nil {
+		return nil, err
+	}
+	for n, id := range ids {
+		switch {
+		case marked[n] || erased[id]:
+			r.restored.Erased++
+		case r.config.DryRun && !r.firstCount(id):
+			r.restored.Present++
+		default:
+			wanted = append(wanted, lines[n])
+		}
+	}
+	return wanted, nil
+}
+
+func (r *restoring) firstCount(eventID string) bool {
+	id := maphash.String(r.seed, eventID)
+	_, again := r.counted[id]
+	r.counted[id] = struct{}{}
+	return !again
 }
 
 func (r *restoring) batch(ctx context.Context, lines [][]byte) error {
@@ -215,6 +227,9 @@ func (r *restoring) batch(ctx context.Context, lines [][]byte) error {
 	limit := postgres.Milliseconds(postgres.SettleTimeout)
 	if _, err := tx.ExecContext(ctx, postgres.Statement(limitsSQL, r.config.Schema), postgres.Milliseconds(r.config.LockTimeout), postgres.Milliseconds(6*postgres.SettleTimeout), limit); err != nil {
 		return fmt.Errorf("limits: %w", err)
+	}
+	if lines, err = r.wanted(ctx, tx, lines); err != nil || len(lines) == 0 {
+		return err
 	}
 	records := "[" + string(bytes.Join(lines, []byte(","))) + "]"
 	var present int64

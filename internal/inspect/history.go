@@ -89,7 +89,11 @@ func (r *History) written(e outbox.EventDetail) {
 	if e.Held != "" {
 		detail["held"] = e.Held
 	}
-	r.add(Step{At: e.CreatedAt, Source: "outbox", What: "written", Topic: e.Topic, Detail: detail})
+	step := Step{At: e.CreatedAt, Source: "outbox", What: "written", Topic: e.Topic, Detail: detail}
+	if e.Erased {
+		detail["erased"], step.why = true, "its content is erased"
+	}
+	r.add(step)
 	if p := e.Parked; p != nil {
 		r.add(Step{
 			At: p.ParkedAt, Source: "outbox", What: p.State, Topic: p.Topic, Attempts: p.Attempts, Class: p.ErrorClass, Error: p.LastError, Owner: p.Owner,

@@ -5,7 +5,8 @@
 -- have had a row that was deleted. Indexes: outbox_shard_position_key, and of each event outbox_receipt_batch_pkey,
 -- ledger_resend_position_idx, inbox_pkey.
 with page as materialized (
-  select o.shard, o.position, o.event_id, o.topic, o.partition_key, o.created_at, o.deliver_at
+  select o.shard, o.position, o.event_id, o.topic, o.partition_key, o.created_at, o.deliver_at,
+         o.payload is null and jsonb_typeof(o.metadata -> 'millrace_erased') is not distinct from 'object' as erased
     from {{schema}}.outbox o
    where (o.shard, o.position) > ($2::smallint, $3::bigint)
    order by o.shard, o.position
@@ -26,8 +27,8 @@ with page as materialized (
 ), missing as (
   select s.*
     from sent s
-    left join lateral (select true as there from {{schema}}.inbox i where i.consumer = $5::text and i.event_id = s.event_id offset 0) i on true
-   where i.there is null
+    left join lateral (select true as there, i.state = 'discarded' and i.attempts = 0 as withheld from {{schema}}.inbox i where i.consumer = $5::text and i.event_id = s.event_id offset 0) i on true
+   where (i.there is null or s.erased and i.withheld)
      and ($7::integer[] is null
           or exists (select from unnest($7::integer[], $8::bigint[], $9::bigint[]) c(partition, first, last)
                       where c.partition = s.partition and s."offset" between c.first and c.last))
@@ -38,5 +39,5 @@ select json_build_object(
          'rows', (select count(*) from page), 'sent', (select count(*) from sent), 'shard', (select shard from final), 'position', (select position from final),
          'missing', coalesce((select json_agg(json_build_object(
              'purged', (select sent_at < k.consumed_until or created_at < k.restored_until from {{schema}}.ledger_control k), 'shard', shard, 'position', position, 'event_id', event_id, 'key', partition_key, 'partition', partition, 'offset', "offset",
-             'sent_at', floor(extract(epoch from sent_at) * 1000000)::bigint, 'scheduled', coalesce(deliver_at > created_at, false))
+             'erased', erased, 'sent_at', floor(extract(epoch from sent_at) * 1000000)::bigint, 'scheduled', coalesce(deliver_at > created_at, false))
              order by shard, position) from missing), '[]'))::text

@@ -128,6 +128,26 @@ func (s *Event) Message() (*message.Message, error) {
 	return msg, err
 }
 
+// Erased reports whether the event has lost its content. Its mark is an object, so Message fails, also in older programs. The
+// metadata is what the row still has.
+func (s *Event) Erased() (metadata message.Metadata, erased bool) {
+	var members map[string]any
+	if s.Payload != nil || json.Unmarshal(s.Metadata, &members) != nil {
+		return nil, false
+	}
+	if _, erased = members[event.ErasedKey].(map[string]any); !erased {
+		return nil, false
+	}
+	metadata = message.Metadata{event.ErasedKey: "true"}
+	s.spell(metadata)
+	for key, value := range members {
+		if text, ok := value.(string); ok {
+			metadata[key] = text
+		}
+	}
+	return metadata, true
+}
+
 // change applies the JSON object from the column metadata.
 func change(metadata message.Metadata, object string) error {
 	if plainChange(metadata, object) {

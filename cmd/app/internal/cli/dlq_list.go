@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -284,7 +285,9 @@ func newDLQShowReport(d inbox.DeadLetter) dlqShowReport {
 		deadLetterReport: newDeadLetterReport(d), RecordTime: utc(d.RecordTime), DueAt: utc(d.DueAt), Key: command.TextOrBase64(d.Key),
 		Headers: d.Headers, Stack: d.Stack,
 	}
-	if d.State != "done" { // else the content is gone, which is not a tombstone
+	if d.Headers[event.ErasedKey] != "" {
+		r.Erased = true
+	} else if d.State != "done" { // else the content is gone, which is not a tombstone
 		r.PayloadJSON = command.ShowPayload(d.Payload)
 	}
 	return r

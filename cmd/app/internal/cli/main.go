@@ -65,6 +65,7 @@ PostgreSQL or Kafka unreachable, 130 interrupted.`,
 		newDLQ(a), newInbox(a), newReconcile(a), newRetention(a), newEvent(a), newLag(a), newDoctor(a), newConfig(a), newVersion(a),
 	)
 	root.AddCommand(control.Commands{App: a.App, Actor: operator(), WarnIfUnknown: a.warnIfUnknown}.New()...)
+	root.AddCommand(newErase(a))
 	root.AddCommand(adopt.New(a.App))
 	root.AddCommand(trials.New(a.App)...)
 	root.AddCommand(top.New(a.App), dev.New(a.App, a.serveConsole))

@@ -231,6 +231,9 @@ func newOutboxShow(a *app) *cobra.Command {
 					content = []byte{}
 				}
 				shown := command.ShowPayload(content)
+				if detail.Erased {
+					shown = command.PayloadJSON{Erased: true}
+				}
 				report.PayloadJSON = &shown
 			}
 			return a.Document(report, report.show, report.showAudit)

@@ -287,6 +287,9 @@ func readRanges(texts []string) (ranges []ledger.OffsetRange, err error) {
 
 func (r refillReport) show(t table.Writer) {
 	t.AppendRows([]table.Row{{"consumer", r.Consumer}, {"topic", r.Topic}, {"as of", r.AsOf}, {"events it does not have", r.Found}, {"keys", r.Keys}})
+	if r.Erased > 0 {
+		t.AppendRow(table.Row{"erased events, left out", r.Erased})
+	}
 	if r.DryRun {
 		for _, id := range r.First {
 			t.AppendRow(table.Row{"would be put into its inbox", id})

@@ -197,6 +197,7 @@ type restoreReport struct {
 	Files    int   `json:"files"`
 	Restored int64 `json:"restored"`
 	Present  int64 `json:"present"`
+	Erased   int64 `json:"erased"`
 	DryRun   bool  `json:"dry_run"`
 }
 
@@ -210,7 +211,7 @@ func newRetentionRestore(a *app) *cobra.Command {
 		Use:   "restore --archive DIR --reason REASON",
 		Short: "Restore archived events without sending them again",
 		Long: `Restores the events that "retention run --archive" wrote to DIR, with their ids, positions, receipts and content. No
-relay sends them again. Events that are already in the outbox are skipped.
+relay sends them again. Events that are erased, or already in the outbox, are skipped.
 
 Raise retention.outbox first. Restored events keep their age, so retention would delete them again. Count them with
 --dry-run, then add --confirm N, or use --yes.
@@ -236,7 +237,7 @@ not reached an event's position.`,
 			if err != nil {
 				return err
 			}
-			c.OnProgress = func(r retention.Restored) { a.Progress().At("archived events", int(r.Rows+r.Present), total) }
+			c.OnProgress = func(r retention.Restored) { a.Progress().At("archived events", int(r.Rows+r.Present+r.Erased), total) }
 			err = f.Compare("events would be restored", func() (int64, error) {
 				counting := c
 				counting.DryRun = true
@@ -250,7 +251,7 @@ not reached an event's position.`,
 			if err != nil && restored.Rows == 0 {
 				return err
 			}
-			report := restoreReport{restored.Files, restored.Rows, restored.Present, f.DryRun}
+			report := restoreReport{restored.Files, restored.Rows, restored.Present, restored.Erased, f.DryRun}
 			return errors.Join(err, a.Document(report, report.show))
 		})
 	})
@@ -265,7 +266,7 @@ not reached an event's position.`,
 
 func (r restoreReport) show(t table.Writer) {
 	done := wouldBe(r.DryRun, "restored")
-	t.AppendRows([]table.Row{{"files", r.Files}, {"events " + done, r.Restored}, {"events already present", r.Present}})
+	t.AppendRows([]table.Row{{"files", r.Files}, {"events " + done, r.Restored}, {"events already present", r.Present}, {"erased events, left out", r.Erased}})
 }
 
 type forgetReport struct {

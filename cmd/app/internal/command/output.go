@@ -122,6 +122,7 @@ type PayloadJSON struct {
 	Payload       json.RawMessage `json:"payload"`
 	PayloadBase64 any             `json:"payload_base64,omitempty"` // a []byte; the type any keeps an empty payload in the output
 	Tombstone     bool            `json:"tombstone,omitempty"`
+	Erased        bool            `json:"-"`
 }
 
 // ShowPayload prepares a payload for JSON output. A nil value is a tombstone.
@@ -139,6 +140,8 @@ func ShowPayload(value []byte) PayloadJSON {
 // Cell returns the payload for a table.
 func (p PayloadJSON) Cell() string {
 	switch {
+	case p.Erased:
+		return "(erased)"
 	case p.Tombstone:
 		return "(tombstone)"
 	case p.PayloadBase64 != nil:

@@ -1,0 +1,230 @@
+package erasure
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/failure"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+var (
+	// ErrOpen means that some events are unsent, parked or dead, and Request.Discard is not set. Nothing was erased.
+	ErrOpen = errors.New("some events could still take effect")
+	// ErrIncomplete means that the tables are erased, but an archive or a running relay may still have content. Remove the cause
+	// and call Erase again.
+	ErrIncomplete = errors.New("the erasure is incomplete")
+)
+
+// Request says what Erase erases. Name either an aggregate or events.
+type Request struct {
+	// Schema holds the tables. The default is inbox.DefaultSchema.
+	Schema string
+	// AggregateType and AggregateID select all events of an aggregate, in all topics.
+	AggregateType, AggregateID string
+	// EventIDs selects events by id.
+	EventIDs []string
+	// Archives lists directories of archives, besides those that cleaners have recorded in the database. Erase reads all their files,
+	// and rewrites those that have the events.
+	Archives []string
+	// Discard gives up the events that are unsent, parked or dead. They never take effect.
+	Discard bool
+	// Expect is the length of Report.EventIDs that you expect. If it differs, nothing changes and the error is
+	// outbox.ErrUnexpectedCount. Nil accepts any number.
+	Expect *int
+	// DryRun reports what would happen. It locks and writes nothing.
+	DryRun bool
+}
+
+// Validate returns an error that names every invalid field.
+func (r Request) Validate() error {
+	errs := []error{inbox.Config{Schema: r.Schema}.Validate()}
+	if (r.AggregateType == "") != (r.AggregateID == "") || (r.AggregateID == "") == (len(r.EventIDs) == 0) {
+		errs = append(errs, errors.New("set either AggregateType and AggregateID, or EventIDs"))
+	}
+	if name := r.AggregateType + "/" + r.AggregateID; !utf8.ValidString(name) || strings.ContainsRune(name, 0) {
+		errs = append(errs, errors.New("AggregateType or AggregateID is not valid UTF-8 without NUL"))
+	}
+	for _, id := range r.EventIDs {
+		errs = append(errs, event.ValidateID(id))
+	}
+	if slices.Contains(r.Archives, "") {
+		errs = append(errs, errors.New("Archives has an empty name"))
+	}
+	return errors.Join(errs...)
+}
+
+// Erase removes the payloads, metadata and error texts of events. It includes their dead-letter records, their corrections and the
+// outcomes of their external calls. It also removes the reasons that operators gave for actions on these events. Events that a
+// handler wrote in response are not copies: erase their aggregates too.
+//
+// A consumer that has yet to receive an erased event skips it: see Report.Withheld. For a consumer that starts later, that needs
+// the offsets that a pipeline stores. Any other consumer can still handle a record from the topic, but cannot store it.
+//
+// One transaction changes the tables and writes the audit row, which keeps by.Reason. It waits up to two minutes for handlers that
+// are at work on these events. Discards commit before it, and archives are rewritten after it. You can repeat the call at any time.
+//
+// Erase returns outbox.ErrNotFound if it finds no event, and outbox.ErrUnexpectedCount. ErrOpen and ErrIncomplete come with a report.
+func Erase(ctx context.Context, db *sql.DB, request Request, by inbox.By) (Report, error) {
+	err := request.Validate()
+	if !request.DryRun {
+		err = errors.Join(err, by.Validate())
+	}
+	if db == nil {
+		err = errors.Join(err, errors.New("the database is missing"))
+	}
+	if err != nil {
+		return Report{}, fmt.Errorf("erasure: %w", err)
+	}
+	request.Schema = cmp.Or(request.Schema, inbox.DefaultSchema)
+	e := &erasing{Request: request, db: db, by: by, archives: newArchives(request), report: newReport()}
+	if err = e.run(ctx); err != nil {
+		err = fmt.Errorf("erasure: %w", err)
+	}
+	return e.report, err
+}
+
+// patience is how long Erase tries to get its locks, and to discard events faster than they are written.
+const patience = 2 * time.Minute
+
+// erasing is one call of Erase.
+type erasing struct {
+	Request
+	db       *sql.DB
+	by       inbox.By
+	archives *archives
+	adopted  bool // the outbox may have copies that adopt wrote
+	report   Report
+}
+
+func (e *erasing) run(ctx context.Context) error {
+	found, err := e.plan(ctx)
+	if err != nil || e.DryRun {
+		return err
+	}
+	for began := time.Now(); ; {
+		if err := e.discard(ctx, found.open()); err != nil {
+			return fmt.Errorf("discard: %w", err)
+		}
+		found, err = e.apply(ctx, found)
+		again := failure.LostRace(err) || e.Discard && errors.Is(err, ErrOpen)
+		if !again || time.Since(began) > patience {
+			break
+		}
+	}
+	if failure.LostRace(err) {
+		return fmt.Errorf("other transactions kept these events locked for %s: %w", patience, err)
+	}
+	if err != nil {
+		return err
+	}
+	return e.finish(ctx, found)
+}
+
+// plan finds the events and checks the request against them. For a dry run it completes the report.
+func (e *erasing) plan(ctx context.Context) (found events, err error) {
+	err = e.transact(ctx, func(tx *sql.Tx) error {
+		if found, err = e.findEverywhere(ctx, tx); err != nil {
+			return err
+		}
+		if len(found.ids) == 0 {
+			return fmt.Errorf("%s: %w", e.subject(), outbox.ErrNotFound)
+		}
+		if e.Expect != nil && *e.Expect != len(found.ids) {
+			return fmt.Errorf("%w: %d would be erased, not %d", outbox.ErrUnexpectedCount, len(found.ids), *e.Expect)
+		}
+		e.describe(found)
+		if e.DryRun {
+			if err := e.blank(ctx, tx, found); err != nil {
+				return err
+			}
+			e.report.Erased[archivesName], e.report.Files = e.archives.count(found.ids)
+		}
+		return e.refuseOpen(found)
+	})
+	return found, err
+}
+
+func (e *erasing) refuseOpen(found events) error {
+	open := found.open()
+	if len(open) == 0 || e.Discard {
+		return nil
+	}
+	return openError(open)
+}
+
+func openError(open []Open) error {
+	if len(open) == 1 {
+		return fmt.Errorf("%w: %s", ErrOpen, open[0])
+	}
+	return fmt.Errorf("%w: %s, and %d more", ErrOpen, open[0], len(open)-1)
+}
+
+// discard gives up open events as an operator does. An event that has settled meanwhile stays as it is.
+func (e *erasing) discard(ctx context.Context, open []Open) error {
+	var unsent []string
+	var unhandled []inbox.Ref
+	for _, o := range open {
+		switch {
+		case o.Consumer != "":
+			unhandled = append(unhandled, inbox.Ref{Consumer: o.Consumer, EventID: o.EventID})
+		case o.State != stateTimer:
+			unsent = append(unsent, o.EventID)
+		}
+	}
+	store, err := inbox.NewStore(e.db, inbox.Config{Schema: e.Schema})
+	if err != nil {
+		return err
+	}
+	for some := range slices.Chunk(unhandled, inbox.MaxSelection) {
+		if _, err := store.Discard(ctx, inbox.Operation{Selection: inbox.Selection{Events: some}}, e.by); err != nil && !failure.LostRace(err) {
+			return err
+		}
+	}
+	operator, err := outbox.NewOperator(e.db, outbox.OperatorConfig{Schema: e.Schema, Actor: e.by.Actor})
+	if err != nil {
+		return err
+	}
+	for some := range slices.Chunk(unsent, outbox.MaxParked) {
+		if _, err := operator.Discard(ctx, outbox.Operation{EventIDs: some, Reason: e.by.Reason}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finish follows the commit. It rewrites the archives, and checks that no relay still has an event in memory.
+func (e *erasing) finish(ctx context.Context, found events) error {
+	err := e.transact(ctx, func(tx *sql.Tx) error {
+		if err := e.lockArchives(ctx, tx); err != nil {
+			return err
+		}
+		var err error
+		e.report.Erased[archivesName], e.report.Files, err = e.archives.erase(ctx, found.ids)
+		return errors.Join(err, e.checkRelays(ctx, tx, found))
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrIncomplete, err)
+	}
+	return nil
+}
+
+// subject names the request in the audit and in errors.
+func (e *erasing) subject() string {
+	switch len(e.EventIDs) {
+	case 0:
+		return "aggregate " + e.AggregateType + "/" + e.AggregateID
+	case 1:
+		return e.EventIDs[0]
+	}
+	return fmt.Sprintf("%s and %d more", e.EventIDs[0], len(e.EventIDs)-1)
+}

@@ -1,0 +1,46 @@
+-- Finds the events of an aggregate, and the direct copies of some events. No index leads from an event to its dead letters, so this
+-- reads the dead-letter records and the inbox rows that have content. It reads no ordinary event of another aggregate.
+-- $1 aggregate type and $2 id ('' = none), $3 event_ids, $4 whether adopt has written copies, which only a scan of the outbox finds.
+-- Rows: event_id. Indexes: outbox_aggregate_version_key, outbox_timer_aggregate_idx, outbox_pkey, inbox_dead_idx, inbox_key_idx,
+-- inbox_closed_idx, audit_event_id_idx.
+with known as materialized (
+  select id collate "C" as id from unnest($3::text[]) id
+), stored as (
+  select event_id, headers, corrected_by from {{schema}}.inbox where state = 'dead'
+  union all
+  select event_id, headers, corrected_by from {{schema}}.inbox where state in ('parked', 'blocked')
+  union all
+  select event_id, headers, corrected_by from {{schema}}.inbox where state in ('discarded', 'superseded')
+)
+select event_id from {{schema}}.outbox where aggregate_type = $1::text and aggregate_id = nullif($2::text, '')
+union
+select event_id from {{schema}}.outbox_timer where aggregate_type = $1::text and aggregate_id = nullif($2::text, '')
+union -- dead-letter records
+select event_id from {{schema}}.outbox
+ where event_id >= 'dlq:' and event_id < 'dlq;'
+   and (metadata ->> 'original_event_id' in (select id from known)
+        or metadata ->> 'original_aggregate_id' = nullif($2::text, '') and metadata ->> 'original_aggregate_type' = $1::text)
+union -- what consumers have stored, also of other services' events and under derived ids, and its corrections
+select id from stored cross join lateral (values (event_id), (corrected_by)) v(id)
+ where id is not null
+   and (event_id in (select id from known) or headers ->> 'event_id' in (select id from known) or headers ->> 'corrects_event_id' in (select id from known)
+        or headers ->> 'aggregate_id' = nullif($2::text, '') and headers ->> 'aggregate_type' = $1::text
+        or headers ->> 'event_id' like 'dlq:%'
+           and (headers ->> 'original_event_id' in (select id from known)
+                or headers ->> 'original_aggregate_id' = nullif($2::text, '') and headers ->> 'original_aggregate_type' = $1::text))
+union -- corrections whose original has left the inbox
+select detail ->> 'corrected_by' from {{schema}}.audit
+ where (detail ->> 'event_id') collate "C" = any($3::text[]) and action = 'inbox.correct' and detail ->> 'corrected_by' is not null
+union -- and the audit too
+select c.event_id
+  from (select distinct aggregate_type, aggregate_id from {{schema}}.outbox where event_id = any($3::text[]) and $2::text = '') a
+ cross join lateral (
+       select event_id, metadata from {{schema}}.outbox c where c.aggregate_type = a.aggregate_type and c.aggregate_id = a.aggregate_id offset 0) c
+ where c.metadata ->> 'corrects_event_id' in (select id from known)
+union -- adopt's copies have another id than their event, and may lack the aggregate's columns
+select id
+  from (select event_id, metadata, case when metadata ->> 'adopted_row' = event_id then metadata ->> 'event_id' end as original
+          from {{schema}}.outbox where $4::boolean offset 0) o
+ cross join lateral (values (event_id), (original)) v(id)
+ where id is not null
+   and (original in (select id from known) or metadata ->> 'aggregate_id' = nullif($2::text, '') and metadata ->> 'aggregate_type' = $1::text)

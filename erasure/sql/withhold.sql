@@ -1,0 +1,31 @@
+-- Gives each consumer of an event's topic a discarded row if it has none, so that it takes the record for a duplicate. The insert waits
+-- for a handler that is at work on the event. All consumers have finished an archived event.
+-- $1 only count, $2 the events as JSON. Rows: consumer, and how many sent events it had not passed.
+-- Indexes: inbox_age_idx, inbox_pkey, inbox_offset_pkey.
+with reader as materialized (
+  select consumer, topic from {{schema}}.inbox_topic
+  union select consumer, topic from {{schema}}.inbox_offset
+  union select consumer, topic from {{schema}}.retention_consumer
+  except -- a row would count as the return of a forgotten consumer
+  select consumer, topic from {{schema}}.retention_consumer where forgotten_at is not null and not returned
+), missing as materialized (
+  select r.consumer, e.*
+    from jsonb_to_recordset($2::text::jsonb)
+         e(event_id text, state text, topic text, kafka_partition integer, kafka_offset bigint, hash text, on_broker boolean)
+    join reader r on r.topic = e.topic
+   where e.hash is not null and e.state <> 'archived'
+     and (select true from {{schema}}.inbox i where i.consumer = r.consumer and i.event_id = e.event_id) is null
+), withheld as (
+  insert into {{schema}}.inbox (consumer, event_id, state, topic, payload_hash, attempts, headers)
+  select consumer, event_id, 'discarded', topic, decode(hash, 'hex'), 0, '{"millrace_erased": "true"}'
+    from missing where not $1::boolean
+   order by consumer, event_id collate "C"
+      on conflict do nothing
+  returning consumer, event_id
+)
+select m.consumer, count(*)
+  from missing m
+  left join {{schema}}.inbox_offset o using (consumer, topic, kafka_partition)
+ where m.on_broker and (m.kafka_offset < o.next_offset) is not true
+   and ($1::boolean or (m.consumer, m.event_id) in (select consumer, event_id from withheld))
+ group by m.consumer
