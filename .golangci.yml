@@ -663,6 +663,7 @@ linters:
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/outbox
+            - github.com/millrace-go/millrace/internal/postgres
         progress:
           list-mode: lax
           files: ["${config-path}/internal/progress/**", "!$test"]

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/inspect"
 )
 
 // period is the time that a chart covers: the number of bars and the seconds of each.
@@ -146,12 +148,17 @@ func (r *reader) written(ctx context.Context, seconds int64, starts ...int64) ma
 		times = append(times, start, start+seconds)
 	}
 	times = slices.Compact(times)
-	positions := rows(ctx, r, r.file("positions"), column[int64], pq.Array(times))
+	positions := r.positions(ctx, times...)
 	written := map[int64]int64{}
 	for n := 1; n < len(positions); n++ {
 		written[times[n-1]] = max(0, positions[n]-positions[n-1])
 	}
 	return written
+}
+
+// positions returns how far the outbox had come at each of the times, which must be in order.
+func (r *reader) positions(ctx context.Context, times ...int64) []int64 {
+	return rows(ctx, r, inspect.PositionsSQL, column[int64], pq.Array(times))
 }
 
 type handledCount struct {

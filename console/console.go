@@ -103,7 +103,7 @@ func (c *console) newRoutes() map[string]route {
 		"failures":       {needs: Viewer, fill: c.failures, template: "failures", title: "Failures", live: true},
 		"replay":         {needs: Viewer, fill: c.replayPage, template: "replay", title: "Replay", live: true},
 		"event":          {needs: Viewer, fill: c.event, template: "event", title: "Event", live: true},
-		"search":         {needs: Viewer, fill: c.search, template: "search", title: "Search"},
+		"search":         {needs: Viewer, fill: c.search, template: "search", title: "Events"},
 		"outbox":         {needs: Viewer, fill: c.outbox, template: "outbox", title: "Outbox and relays", live: true},
 		"consumers":      {needs: Viewer, fill: c.consumers, template: "consumers", title: "Consumers", live: true},
 		"reconciliation": {needs: Viewer, fill: c.reconciliation, template: "reconciliation", title: "Reconciliation and retention", live: true},

@@ -56,11 +56,12 @@ func TestPagesNameWhatIsAway(t *testing.T) {
 	connection := kafka.Connection{Brokers: testkit.Kafka(t)}
 	db := testkit.Open(t, "pgx", s.dsn)
 	s.serve(db, console.Config{Connection: connection})
-	require.Regexp(t, `(?s)No relay is running.*Consumer billing: away`, s.get(""))
+	require.Regexp(t, `(?s)No relay is running.*Consumer billing is not running`, s.get(""))
 
 	connection.Dialer = func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("unplugged") }
 	s.serve(db, console.Config{Connection: connection})
-	require.Regexp(t, `(?s)Kafka cannot be read.*2 dead letters`, s.get(""))
+	require.Regexp(t, `(?s)Kafka is unreachable|This console cannot read Kafka`, s.get(""))
+	require.Regexp(t, `2 dead letters`, s.get(""))
 
 	require.NoError(t, db.Close())
 	require.Contains(t, s.expect(http.StatusServiceUnavailable, "audit", ""), "millrace doctor")

@@ -205,7 +205,7 @@ func TestListsContinueWithoutGaps(t *testing.T) {
 func TestChartsAgreeWithTheTables(t *testing.T) {
 	s := newSite(t, 500)
 	body := s.counted("?hours=24")
-	from := regexp.MustCompile(`class="axis"><small><time datetime="([^"]*)"`).FindStringSubmatch(body)[1]
+	from := regexp.MustCompile(`(?s)<h2>Activity.*?class="axis"><small><time datetime="([^"]*)"`).FindStringSubmatch(body)[1]
 	for name, rows := range map[string]string{"written": "outbox where true", "handled": "inbox where state = 'done'", "failed": "inbox where state = 'dead'"} {
 		require.Contains(t, body, `aria-label="`+s.value("select count(*) from millrace."+rows+" and created_at >= '"+from+"'")+" "+name)
 	}

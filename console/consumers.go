@@ -6,14 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
-
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/progress"
 )
-
-// kafkaTimeout is how long a page waits for Kafka. The console is needed most while Kafka is down.
-const kafkaTimeout = 2 * time.Second
 
 // consumer is one consumer of one topic.
 type consumer struct {
@@ -21,7 +16,12 @@ type consumer struct {
 	LastActive                          *time.Time
 	Handled, Parked, Blocked, Dead, Lag int64
 	Partitions                          []progress.Partition
-	forgotten, stuck                    bool
+	Estimated                           bool         // Handled
+	Pause                               *inbox.Pause // nil = it is not paused
+
+	forgotten, stuck bool
+	failed           int64 // in the last minute
+	pace             pace
 }
 
 // Capped reports whether consumers.sql stopped counting the waiting events.
@@ -38,7 +38,8 @@ type consumersPage struct {
 	// The page is still useful after these errors.
 	KafkaError, GroupsError error
 
-	groups []inbox.Group
+	groups   []inbox.Group
+	arriving map[string]float64
 }
 
 func (c *console) consumers(ctx context.Context, p *page) (err error) {
@@ -60,44 +61,27 @@ func (c *console) readConsumers(ctx context.Context, p *page) (v consumersPage, 
 			v.OldestDead = g.Oldest
 		}
 	}
-	var groups []progress.Group
-	if len(c.config.Connection.Brokers) > 0 {
-		groups, v.KafkaError = shared(ctx, c, p, "kafka", briefly, func(ctx context.Context) ([]progress.Group, error) {
-			return c.readKafka(ctx, v.Flow.Consumers)
-		})
-		v.Kafka = v.KafkaError == nil
-	}
+	var k kafkaReading
+	k, v.KafkaError = c.kafka(ctx, p, v.Flow.Consumers)
+	v.Kafka, v.arriving = k.answered, k.arriving
 	for _, one := range v.Flow.Consumers {
 		one.Dead, one.State = dead[[2]string{one.Name, one.Topic}], "unknown"
 		if one.forgotten {
 			one.State = "forgotten"
 		} else if v.Kafka {
-			one.compare(groups)
+			one.compare(k.groups)
+		}
+		if n := slices.IndexFunc(v.Flow.PausedConsumers, func(p inbox.Pause) bool { return p.Consumer == one.Name }); n >= 0 {
+			one.Pause, one.stuck = &v.Flow.PausedConsumers[n], false
+			if one.State != "lost events" {
+				one.State = "paused"
+			}
 		}
 		v.Lag, v.Waiting = v.Lag+one.Lag, v.Waiting+one.Parked+one.Blocked
 		v.Consumers = append(v.Consumers, one)
 	}
 	slices.SortStableFunc(v.Consumers, func(a, b consumer) int { return cmp.Compare(b.Lag, a.Lag) })
 	return v, nil
-}
-
-// readKafka uses a client for one reading, because a handler has no Close.
-func (c *console) readKafka(ctx context.Context, consumers []consumer) ([]progress.Group, error) {
-	ctx, cancel := context.WithTimeout(ctx, kafkaTimeout)
-	defer cancel()
-	client, err := c.config.Connection.NewClient(watermill.NopLogger{})
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	if len(consumers) == 0 {
-		return nil, client.Ping(ctx)
-	}
-	var names []string
-	for _, one := range consumers {
-		names = append(names, one.Name)
-	}
-	return progress.Existing(ctx, client, names)
 }
 
 // compare sets the state from the Kafka group that has the consumer's name.

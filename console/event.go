@@ -14,14 +14,15 @@ import (
 // maxCorrections is how many corrections in a row an event's line follows.
 const maxCorrections = 5
 
-// eventRest is below the five seconds between two updates of a page, so every update shows the latest step.
-const eventRest = 4 * time.Second
+// maxEffects is how many of the events that it has caused an event's page names.
+const maxEffects = 10
 
 type eventPage struct {
 	inspect.History
 	Line     []step
 	Awaited  []string // what has not happened yet
 	Failures []inbox.DeadLetter
+	Effects  []foundEvent // what it has caused
 
 	// The content is the failed consumer's copy if there is one, and otherwise the outbox's.
 	Stored, Tombstone, Cut bool
@@ -50,7 +51,7 @@ func (c *console) event(ctx context.Context, p *page) error {
 		return err
 	}
 	id := p.Query.Get("id")
-	v, err := shared(ctx, c, p, "event "+id, eventRest, func(ctx context.Context) (eventPage, error) { return c.readEvent(ctx, id, f.Consumers) })
+	v, err := shared(ctx, c, p, "event "+id, eachUpdate, func(ctx context.Context) (eventPage, error) { return c.readEvent(ctx, id, f.Consumers) })
 	if v.Written != nil {
 		p.Title = cmp.Or(v.Written.Type, p.Title)
 	}
@@ -79,7 +80,12 @@ func (c *console) readEvent(ctx context.Context, id string, consumers []consumer
 			v.Failures = append(v.Failures, row)
 		}
 	}
-	err = c.readContent(ctx, &v)
+	if err = c.readContent(ctx, &v); err != nil {
+		return v, err
+	}
+	err = c.read(ctx, func(r *reader) {
+		v.Effects = r.describe(ctx, r.ids(func(find inspect.Search) ([]string, error) { return find.Caused(ctx, id, maxEffects) }), true)
+	})
 	return v, err
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 var functions = template.FuncMap{
-	"link": link, "number": number, "count": count, "span": span, "tone": tone, "short": short, "visible": visible,
+	"link": link, "number": number, "rounded": rounded, "count": count, "span": span, "tone": tone, "short": short, "visible": visible,
 	"ago":   func(t time.Time) string { return span(max(time.Since(t), time.Second)) + " ago" },
 	"words": func(name any) string { return strings.ReplaceAll(fmt.Sprint(name), "_", " ") },
 	"list":  func(values ...string) []string { return values },
@@ -76,7 +76,7 @@ func tone(state string) string {
 	switch state {
 	case "done", "sent", "live", "up to date", "balanced", "sending":
 		return "good"
-	case "dead", "failed", "quarantined", "unavailable", "stalled", "away", "stopped", "open", "mismatch", "lost events":
+	case "dead", "failed", "quarantined", "unavailable", "stalled", "away", "stopped", "open", "mismatch", "lost events", "not sending":
 		return "bad"
 	case "parked", "blocked", "retrying", "paused", "pending", "behind", "running", "catching up":
 		return "warn"

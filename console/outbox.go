@@ -14,10 +14,11 @@ import (
 )
 
 type outboxPage struct {
-	Flow   flow
-	Topics []topic
-	Parked []outbox.ParkedEvent
-	Next   string
+	Flow     flow
+	Concerns []concern // why nothing is sent, or when a backlog will be gone
+	Topics   []topic
+	Parked   []outbox.ParkedEvent
+	Next     string
 }
 
 type topic struct {
@@ -51,26 +52,33 @@ func (c *console) outbox(ctx context.Context, p *page) (err error) {
 	if err != nil {
 		return err
 	}
-	if v.Flow, err = c.flow(ctx, p); err != nil {
+	out, err := c.outflow(ctx, p, "1")
+	if err != nil {
 		return err
+	}
+	state := "sending"
+	switch v.Flow, v.Concerns = out.Flow, out.stopped(); {
+	case v.Flow.LiveRelays == 0:
+		state = "no relay"
+	case v.Concerns != nil:
+		state = "not sending"
+	default:
+		v.Concerns = out.catchingUp(behind{})
 	}
 	var more bool
 	if v.Parked, more = firstPage(v.Parked); more {
 		v.Next = p.Link(p.Name, "after", v.Parked[pageRows-1].Entry)
 	}
-	v.Topics = topicStates(v.Topics, v.Flow)
+	v.Topics = topicStates(v.Topics, v.Flow, state)
 	p.Data = v
 	return nil
 }
 
-// topicStates adds holds and pauses to the known topics. Waiting topics come first.
-func topicStates(known []topic, f flow) []topic {
+// topicStates gives the known topics a state, and adds holds and pauses. Waiting topics come first.
+func topicStates(known []topic, f flow, state string) []topic {
 	topics := map[string]topic{}
 	for _, t := range known {
-		t.State = "sending"
-		if f.LiveRelays == 0 {
-			t.State = "no relay"
-		}
+		t.State = state
 		topics[t.Name] = t
 	}
 	for _, h := range f.Held {

@@ -14,6 +14,7 @@ import (
 const (
 	restFactor   = 1000
 	shortestRest = 2 * time.Second
+	eachUpdate   = 4 * time.Second  // below the five seconds between two updates of a page
 	briefly      = 10 * time.Second // for readings whose cost has a bound
 	longer       = time.Minute      // for readings whose cost grows with the rows
 	maxReadings  = 128
@@ -48,7 +49,7 @@ func shared[T any](ctx context.Context, c *console, p *page, key string, rest ti
 		r.at = time.Now()
 		r.value, r.err = read(ctx)
 		if r.err != nil {
-			rest = briefly
+			rest = min(rest, briefly)
 		}
 		if partial, ok := r.value.(interface{ unfinished() bool }); ok && partial.unfinished() {
 			rest = shortestRest

@@ -1,10 +1,14 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
+	"fmt"
 	"math"
+	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,13 +21,13 @@ import (
 var tracePattern = regexp.MustCompile(`^(?:[0-9a-f]{2}-)?([0-9a-f]{32})(?:-[0-9a-f]{16}-[0-9a-f]{2})?$`)
 
 type searchPage struct {
-	Events []foundEvent
-	Older  []olderSearch
-	More   string // the command that lists all events of an aggregate that has more
+	Heading string
+	Events  []foundEvent
+	Next    string  // the next page of the recent events
+	Further []offer // searches that may find more
+	Stepped bool    // one of them continues a search that reads only a part of the outbox at a time
+	More    string  // the command that lists the rest
 }
-
-// olderSearch continues a search by key or trace, which reads only a part of the outbox at a time.
-type olderSearch struct{ By, Link string }
 
 type foundEvent struct {
 	ID, Topic, Type, Aggregate, State string
@@ -35,51 +39,155 @@ type foundEvent struct {
 // DeadLetterRecord reports whether the event is the copy of a failed event for its dead-letter topic.
 func (e foundEvent) DeadLetterRecord() bool { return strings.HasPrefix(e.ID, "dlq:") }
 
+// search finds events by the text q. The value "by" narrows that to one kind of match. Without a text it lists events.
 func (c *console) search(ctx context.Context, p *page) error {
-	var v searchPage
-	p.Data = &v
-	text, only := p.filter("q"), p.filter("by")
+	v := &searchPage{}
+	p.Data = v
+	text, by := p.filter("q"), p.filter("by")
+	if !slices.Contains([]string{"", "id", "key", "trace", "correlation", "cause", "discarded"}, by) {
+		return refusal{http.StatusBadRequest, fmt.Sprintf("by %q must be id, key, trace, correlation, cause or discarded.", by)}
+	}
 	before, err := p.after(math.MaxInt64)
-	if err != nil || text == "" {
+	if err != nil {
 		return err
 	}
-	var trace string
-	if match := tracePattern.FindStringSubmatch(strings.ToLower(text)); match != nil {
-		trace = match[1]
-	}
-	key := sql.NullString{String: text, Valid: p.Contents} // a search would reveal a hidden key
 	err = c.read(ctx, func(r *reader) {
+		s := searcher{r, v, text, before}
 		var ids []string
-		scan := func(by, value string) {
-			var found pq.StringArray
-			var next int64
-			r.row(ctx, r.file("search_"+by), []any{value, before, pageRows}, &found, &next)
-			ids = append(ids, found...)
-			if next > 0 {
-				v.Older = append(v.Older, olderSearch{by, link("search", "q", text, "by", by, "after", next)})
-			}
+		listed := text == "" || by == "discarded"
+		if listed {
+			ids = s.list(ctx, by)
+		} else {
+			ids = s.find(ctx, by, p)
 		}
-		if only == "" {
-			if ids = r.aggregateEvents(ctx, text); len(ids) >= pageRows {
-				v.More = "millrace event search --limit 10000 --aggregate " + shellWord(text)
-			}
-			ids = append(ids, text, p.Query.Get("q"), strings.ToLower(text))
-			ids = append(ids, rows(ctx, r, r.file("search_dead"), column[string], text, key, trace, pageRows)...)
+		v.Events = r.describe(ctx, ids, listed)
+		if !listed && by == "" && !slices.ContainsFunc(v.Events, func(e foundEvent) bool { return strings.EqualFold(e.ID, text) }) {
+			s.addStarting(ctx)
 		}
-		if key.Valid && only != "trace" {
-			scan("key", text)
-		}
-		if trace != "" && only != "key" {
-			scan("trace", trace)
-		}
-		v.Events = rows(ctx, r, r.file("search_results"), func(e *foundEvent) []any {
-			return []any{&e.ID, &e.Topic, &e.Type, &e.Aggregate, &e.Version, &e.At, &e.State, &e.Consumers, &e.States}
-		}, pq.Array(ids))
+		v.Heading = cmp.Or(v.Heading, count(len(v.Events), "event")+" for “"+text+"”")
 	})
-	if len(v.Events) == 1 && strings.EqualFold(v.Events[0].ID, text) {
+	if len(v.Events) == 1 && by == "" && strings.EqualFold(v.Events[0].ID, text) {
 		p.redirect = link("event", "id", v.Events[0].ID)
 	}
 	return err
+}
+
+// searcher is one search.
+type searcher struct {
+	*reader
+	page   *searchPage
+	text   string
+	before int64
+}
+
+func (s searcher) list(ctx context.Context, by string) []string {
+	if by == "discarded" {
+		s.page.Heading = "Discarded events, the latest first"
+		ids := s.ids(func(find inspect.Search) ([]string, error) { return find.Discarded(ctx, pageRows) })
+		if len(ids) == pageRows {
+			s.page.More = "millrace event search --limit 10000 --discarded"
+		}
+		return ids
+	}
+	var ids pq.StringArray
+	var next int64
+	s.page.Heading = "Recent events"
+	if s.row(ctx, s.file("search_recent"), []any{s.before, pageRows}, &ids, &next); next > 0 {
+		s.page.Next = link("search", "after", next)
+	}
+	return ids
+}
+
+func (s searcher) find(ctx context.Context, by string, p *page) (ids []string) {
+	var wanted inspect.Headers
+	if match := tracePattern.FindStringSubmatch(strings.ToLower(s.text)); match != nil && (by == "" || by == "trace") {
+		wanted.Trace = match[1]
+	}
+	if p.Contents && (by == "" || by == "trace" || by == "correlation") { // a search would reveal a hidden header, or a hidden key
+		wanted.Correlation = s.text
+	}
+	switch by {
+	case "":
+		if ids = s.aggregateEvents(ctx, s.text); len(ids) >= pageRows {
+			s.page.More = "millrace event search --limit 10000 --aggregate " + shellWord(s.text)
+		}
+		ids = append(ids, s.text, p.Query.Get("q"), strings.ToLower(s.text))
+		content := sql.NullString{String: s.text, Valid: p.Contents}
+		ids = append(ids, rows(ctx, s.reader, s.file("search_dead"), column[string], s.text, content, wanted.Trace, pageRows)...)
+	case "id":
+		ids = s.starting(ctx)
+	case "cause":
+		s.page.Heading, wanted.Cause = "Events caused by “"+s.text+"”", s.text
+		if s.before == math.MaxInt64 {
+			ids = s.ids(func(find inspect.Search) ([]string, error) { return find.Caused(ctx, s.text, pageRows) })
+		}
+	}
+	var next int64
+	if p.Contents && (by == "" || by == "key") {
+		var found pq.StringArray
+		s.row(ctx, s.file("search_key"), []any{s.text, s.before, pageRows}, &found, &next)
+		ids = append(ids, found...)
+		s.continueAt(next, "key")
+	}
+	if wanted != (inspect.Headers{}) {
+		ids = append(ids, s.ids(func(find inspect.Search) (found []string, err error) {
+			found, next, err = find.Having(ctx, wanted, s.before, pageRows)
+			return found, err
+		})...)
+		if wanted.Trace != "" {
+			by = "trace"
+		}
+		s.continueAt(next, cmp.Or(by, "correlation"))
+	}
+	return ids
+}
+
+func (s searcher) continueAt(next int64, by string) {
+	if next > 0 {
+		s.page.Stepped = true
+		s.page.Further = append(s.page.Further, offer{"Search older events by " + by, link("search", "q", s.text, "by", by, "after", next)})
+	}
+}
+
+// addStarting shows the ids that start with the text if nothing else matches. Otherwise it only offers them, because every short
+// number is the start of some random ids.
+func (s searcher) addStarting(ctx context.Context) {
+	more := s.page.More
+	switch ids := s.starting(ctx); {
+	case len(s.page.Events) == 0:
+		s.page.Events = s.describe(ctx, ids, true)
+	case slices.ContainsFunc(ids, func(id string) bool {
+		return !slices.ContainsFunc(s.page.Events, func(e foundEvent) bool { return e.ID == id })
+	}):
+		s.page.More, s.page.Further = more, append(s.page.Further, offer{"Show ids that start so", link("search", "q", s.text, "by", "id")})
+	}
+}
+
+func (s searcher) starting(ctx context.Context) (ids []string) {
+	for _, text := range slices.Compact([]string{s.text, strings.ToLower(s.text)}) {
+		if ids = s.ids(func(find inspect.Search) ([]string, error) { return find.Starting(ctx, text, pageRows) }); len(ids) == pageRows {
+			s.page.More = "millrace event search --limit 10000 --id " + shellWord(text)
+		}
+		if len(ids) > 0 {
+			break
+		}
+	}
+	return ids
+}
+
+// ids runs a search that the commands have too.
+func (r *reader) ids(find func(inspect.Search) ([]string, error)) (ids []string) {
+	if r.err == nil {
+		ids, r.err = find(inspect.Search{DB: r.tx, Schema: r.schema})
+	}
+	return ids
+}
+
+// describe leaves out unknown ids. Unless it keeps their order, dead letters come first, and then the newest events.
+func (r *reader) describe(ctx context.Context, ids []string, keepOrder bool) []foundEvent {
+	return rows(ctx, r, r.file("search_results"), func(e *foundEvent) []any {
+		return []any{&e.ID, &e.Topic, &e.Type, &e.Aggregate, &e.Version, &e.At, &e.State, &e.Consumers, &e.States}
+	}, pq.Array(ids), keepOrder)
 }
 
 // aggregateEvents returns the newest events of an aggregate, given as ID or TYPE/ID. An id may itself contain a slash.

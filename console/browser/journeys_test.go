@@ -32,7 +32,7 @@ func TestAFailedOrderIsFoundCorrectedAndReplayed(t *testing.T) {
 
 	began := time.Now()
 	s.open("/operator")
-	s.see(".concerns", "1 dead letter")
+	s.see(".verdict h2", "1 dead letter")
 	s.page.Keyboard.MustType(input.Slash)
 	s.page.MustInsertText("4711")
 	s.press("[role=search] button")

@@ -20,7 +20,10 @@ import (
 	"github.com/millrace-go/millrace/ledger"
 )
 
-var screenshots = flag.String("screenshots", "", "folder that receives a picture of each page")
+var (
+	screenshots = flag.String("screenshots", "", "folder that receives a picture of each page")
+	incidents   = flag.String("incidents", "", "folder that receives a picture of the overview in each incident")
+)
 
 func TestEveryPageFits(t *testing.T) {
 	brokers := testkit.StartKafkaAs(t, service.KafkaConfig{}).Brokers()
@@ -77,17 +80,17 @@ func TestEveryPageFits(t *testing.T) {
 			s.page.MustSetViewport(width, 400, 1, false)
 			assert.LessOrEqual(t, s.page.MustEval("() => document.documentElement.scrollWidth").Int(), width, name)
 			if *screenshots != "" && width != 880 {
-				s.photograph(fmt.Sprintf("%s-%d", name, width))
+				s.photograph(*screenshots, fmt.Sprintf("%s-%d", name, width))
 			}
 		}
 	}
 }
 
-func (s *shop) photograph(name string) {
+func (s *shop) photograph(folder, name string) {
 	for _, scheme := range []string{"light", "dark"} {
 		require.NoError(s.t, proto.EmulationSetEmulatedMedia{Features: []*proto.EmulationMediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}.Call(s.page))
 		picture, err := s.page.Screenshot(true, &proto.PageCaptureScreenshot{Format: proto.PageCaptureScreenshotFormatWebp, Quality: new(55)})
 		require.NoError(s.t, err)
-		require.NoError(s.t, os.WriteFile(filepath.Join(*screenshots, name+"-"+scheme+".webp"), picture, 0o644))
+		require.NoError(s.t, os.WriteFile(filepath.Join(folder, name+"-"+scheme+".webp"), picture, 0o644))
 	}
 }

@@ -20,6 +20,8 @@ type History struct {
 	Topic       string `json:"topic"`
 	Corrects    string `json:"corrects_event_id,omitempty"`
 	CorrectedBy string `json:"corrected_by,omitempty"`
+	CausedBy    string `json:"causation_id,omitempty"`
+	Correlation string `json:"correlation_id,omitempty"`
 	Steps       []Step `json:"steps"`
 
 	Written *outbox.EventDetail `json:"-"` // nil = not in this outbox
@@ -80,7 +82,7 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 
 // written adds the steps that the outbox has recorded.
 func (r *History) written(e outbox.EventDetail) {
-	r.Topic, r.Corrects = e.Topic, e.Metadata[event.CorrectsIDKey]
+	r.describe(e.Topic, e.Metadata)
 	detail := map[string]any{"event_type": e.Type, "shard": e.Shard, "position": e.Position, "state": e.State}
 	if e.AggregateType != "" {
 		detail["aggregate"] = fmt.Sprintf("%s/%s", e.AggregateType, e.AggregateID)
@@ -108,7 +110,7 @@ func (r *History) written(e outbox.EventDetail) {
 func (r *History) consumed(t inbox.Trace) {
 	for _, d := range t.Rows {
 		if r.Topic == "" {
-			r.Topic, r.Corrects = d.Topic, d.Headers[event.CorrectsIDKey]
+			r.describe(d.Topic, d.Headers)
 		}
 		if d.CorrectedBy != "" {
 			r.CorrectedBy = d.CorrectedBy
@@ -149,6 +151,11 @@ func (r *History) consumed(t inbox.Trace) {
 		}
 		r.add(step)
 	}
+}
+
+func (r *History) describe(topic string, headers map[string]string) {
+	r.Topic, r.Corrects = topic, headers[event.CorrectsIDKey]
+	r.CausedBy, r.Correlation = headers[event.CausationIDKey], headers[event.CorrelationIDKey]
 }
 
 func (r *History) add(step Step) { r.Steps = append(r.Steps, step) }

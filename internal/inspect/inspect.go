@@ -9,6 +9,8 @@ var (
 	AggregateNamesSQL string
 	//go:embed sql/event_search_aggregate.sql
 	AggregateEventsSQL string
+	//go:embed sql/positions.sql
+	PositionsSQL string
 	//go:embed sql/waiting.sql
 	WaitingSQL string
 )

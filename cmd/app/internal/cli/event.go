@@ -5,9 +5,11 @@ import (
 	_ "embed"
 	"encoding/json"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/lib/pq"
 	"github.com/spf13/cobra"
@@ -24,6 +26,8 @@ func newEvent(a *app) *cobra.Command {
 var (
 	//go:embed sql/event_search.sql
 	eventSearchSQL string
+	//go:embed sql/event_search_ids.sql
+	eventSearchIDsSQL string
 )
 
 type eventSearchReport struct {
@@ -45,6 +49,8 @@ type foundEvent struct {
 // eventSearch holds the conditions of a search.
 type eventSearch struct {
 	topic, eventType, aggregate, since, until string
+	id, correlation, cause                    string
+	discarded                                 bool
 	metadata                                  []string
 	limit, scan                               int
 }
@@ -56,10 +62,12 @@ func newEventSearch(a *app) *cobra.Command {
 		Short: "Find events in the outbox, the newest first",
 		Long: `Finds events in the outbox, newest first. Pass an event_id from the result to "event trace".
 
---aggregate uses an index and finds events of any age. Without it, the command reads only the newest --scan events of
-each shard, and says if there may be more. Use --metadata for other keys, such as corrects_event_id.
+--aggregate, --id and --discarded find events of any age at once. --correlation and --caused-by read the whole outbox.
+Without one of these, the command reads only the newest --scan events of each shard, and says if there may be more. Use
+--metadata for other keys, such as corrects_event_id.
 
-  millrace event search --aggregate order-000501`,
+  millrace event search --aggregate order-000501
+  millrace event search --id 3f2a9c`,
 		Args: command.NoArgs,
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, _ []string) error {
 			report, err := s.run(ctx, d)
@@ -72,12 +80,17 @@ each shard, and says if there may be more. Use --metadata for other keys, such a
 	flags := cmd.Flags()
 	flags.StringVar(&s.topic, "topic", "", "only events of this topic")
 	flags.StringVar(&s.aggregate, "aggregate", "", "only events of this aggregate, ID or TYPE/ID")
+	flags.StringVar(&s.id, "id", "", "only events whose event_id starts with this text")
+	flags.StringVar(&s.correlation, "correlation", "", "only events with this correlation_id")
+	flags.StringVar(&s.cause, "caused-by", "", "only events that this event_id has caused")
+	flags.BoolVar(&s.discarded, "discarded", false, "only events that were discarded, in the outbox or for a consumer")
 	flags.StringVar(&s.eventType, "type", "", "only events of this event_type")
 	flags.StringVar(&s.since, "since", "", "only events written since this time, such as 2026-12-24 or 2h")
 	flags.StringVar(&s.until, "until", "", "only events written before this time")
 	flags.StringArrayVar(&s.metadata, "metadata", nil, "only events with the metadata KEY=VALUE (may be repeated)")
 	flags.IntVar(&s.limit, "limit", 100, "maximum number of events")
-	flags.IntVar(&s.scan, "scan", 2000, "events to read from each shard, without --aggregate")
+	flags.IntVar(&s.scan, "scan", 2000, "events to read from each shard, if no flag finds events of any age")
+	cmd.MarkFlagsMutuallyExclusive("aggregate", "id", "correlation", "caused-by", "discarded")
 	storeFlags(cmd)
 	return cmd
 }
@@ -117,7 +130,32 @@ func (s *eventSearch) run(ctx context.Context, d deadLetters) (eventSearchReport
 		}
 		statement, args = inspect.AggregateEventsSQL, append(args[:5], pq.Array(types), id)
 	}
+	if s.discarded || s.id+s.correlation+s.cause != "" {
+		ids, err := s.candidates(ctx, inspect.Search{DB: d.db, Schema: d.config.Schema})
+		if err != nil {
+			return eventSearchReport{}, err
+		}
+		statement, args = eventSearchIDsSQL, append(args[:5], pq.Array(ids), len(ids) >= maxCandidates)
+	}
 	return s.find(ctx, d, statement, append(args, s.limit+1)...)
+}
+
+// maxCandidates is how many events a search by id, header or discard passes on to the other conditions.
+const maxCandidates = 20_000
+
+func (s *eventSearch) candidates(ctx context.Context, search inspect.Search) (ids []string, err error) {
+	switch {
+	case s.discarded:
+		return search.Discarded(ctx, maxCandidates)
+	case s.id != "":
+		return search.Starting(ctx, s.id, maxCandidates)
+	}
+	for below := int64(math.MaxInt64); below > 0 && len(ids) < maxCandidates && err == nil; {
+		var found []string
+		found, below, err = search.Having(ctx, inspect.Headers{Correlation: s.correlation, Cause: s.cause}, below, maxCandidates-len(ids))
+		ids = append(ids, found...)
+	}
+	return ids, err
 }
 
 func (s *eventSearch) find(ctx context.Context, d deadLetters, statement string, args ...any) (eventSearchReport, error) {
@@ -166,29 +204,67 @@ func newEventTrace(a *app) *cobra.Command {
 		Use:   "trace EVENT_ID",
 		Short: "Show the history of one event",
 		Long: `Shows the history of one event: when it was written, parked and sent, and what each consumer and operator did with it.
-It also finds events that only an inbox knows. To trace an order or another aggregate, first list its events with "event
-search --aggregate ID".
+It names the event's cause, and the events that it caused when it was written or handled. It also finds events that only
+an inbox knows. The first eight characters of a UUID are enough.
+
+To trace an order or another aggregate, first list its events with "event search --aggregate ID".
 
 Exit code 5: no such event.`,
 		Args: command.ExactArgs(1),
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, args []string) error {
-			report, err := inspect.ReadHistory(ctx, d.db, d.config.Schema, args[0])
+			report, err := traceEvent(ctx, d, args[0])
 			if err != nil {
 				return err
 			}
-			if len(report.Steps) == 0 {
-				return fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %[1]s", args[0], command.ErrNotFound)
-			}
-			return command.Listing(a.App, report.Steps, report, func(t table.Writer) { showHistory(t, report) })
+			return command.Listing(a.App, report.Steps, report, report.show)
 		}),
 	}
 	storeFlags(cmd)
 	return cmd
 }
 
-func showHistory(t table.Writer, r inspect.History) {
+type traceReport struct {
+	inspect.History
+	Caused []string `json:"caused,omitempty"`
+}
+
+// maxCaused is how many of the events that it has caused a trace names.
+const maxCaused = 20
+
+func traceEvent(ctx context.Context, d deadLetters, id string) (r traceReport, err error) {
+	search := inspect.Search{DB: d.db, Schema: d.config.Schema}
+	if r.History, err = inspect.ReadHistory(ctx, d.db, d.config.Schema, id); err != nil {
+		return r, err
+	}
+	if len(r.Steps) > 0 {
+		r.Caused, err = search.Caused(ctx, id, maxCaused)
+		return r, err
+	}
+	longer, err := search.Starting(ctx, id, 5)
+	switch {
+	case err != nil:
+		return r, err
+	// Only the start of a UUID is taken as short for it. A script that asks for "order-1" must not get "order-10".
+	case len(longer) == 1 && len(id) >= 8 && longer[0] != id && uuid.Validate(longer[0]) == nil:
+		return traceEvent(ctx, d, longer[0])
+	case len(longer) > 0 && id != "":
+		return r, fmt.Errorf("event %q: %w. Ids that start so: %q", id, command.ErrNotFound, longer)
+	}
+	return r, fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %[1]s", id, command.ErrNotFound)
+}
+
+func (r traceReport) show(t table.Writer) {
 	t.AppendHeader(table.Row{"at", "where", "what", "consumer", "details"})
+	if r.CausedBy != "" {
+		t.AppendRow(table.Row{"", "", "caused by", "", r.CausedBy})
+	}
 	for _, s := range r.Steps {
 		t.AppendRow(table.Row{s.At.Format(time.RFC3339Nano), s.Source, s.What, s.Consumer, s.Details()})
+	}
+	for _, id := range r.Caused {
+		t.AppendRow(table.Row{"", "", "caused", "", id})
+	}
+	if len(r.Caused) == maxCaused {
+		t.AppendRow(table.Row{"", "", "caused", "", "perhaps more: see event search --caused-by"})
 	}
 }

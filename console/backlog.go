@@ -1,0 +1,129 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/millrace-go/millrace/outbox"
+)
+
+// backlog is the events that wait at one place.
+type backlog struct {
+	events    int64
+	estimated bool
+	oldest    time.Duration
+	in, out   float64 // events a second
+}
+
+// left returns the time until the backlog is gone. It is false if the backlog does not shrink by more than the paces can be wrong.
+func (b backlog) left() (time.Duration, bool) {
+	if b.out <= 1.05*b.in {
+		return 0, false
+	}
+	return seconds(min(math.Ceil(float64(b.events)/(b.out-b.in)), 1e9)), true
+}
+
+// outlook says when the backlog will be gone. The verb is what happens to an event that leaves it.
+func (b backlog) outlook(verb string) string {
+	if left, ok := b.left(); ok {
+		return fmt.Sprintf("In about %s, at %s %s a minute.", span(max(left, time.Second)), perMinute(b.out), verb)
+	}
+	return fmt.Sprintf("Not at this pace: %s events a minute arrive, and %s are %s.", perMinute(b.in), perMinute(b.out), verb)
+}
+
+func perMinute(perSecond float64) string { return number(int64(math.Round(60 * perSecond))) }
+
+// waiting says how many events wait, such as "2 events wait".
+func (b backlog) waiting() string {
+	switch {
+	case b.events == 0:
+		return "no event waits"
+	case b.events == 1:
+		return "1 event waits"
+	case b.estimated:
+		return "about " + rounded(b.events) + " events wait"
+	}
+	return number(b.events) + " events wait"
+}
+
+// rounded keeps three digits of an estimate.
+func rounded(n int64) string {
+	unit := int64(1)
+	for n/unit >= 1000 {
+		unit *= 10
+	}
+	return number((n + unit/2) / unit * unit)
+}
+
+// outflow is the state of the way from the outbox to the broker.
+type outflow struct {
+	Flow flow // with the sample's estimate where a count is incomplete
+
+	sample     sample
+	kafkaError error
+	unsent     backlog // leaves out the topics that wait for a reason of their own
+}
+
+func (c *console) outflow(ctx context.Context, p *page, hours string) (o outflow, err error) {
+	if o.Flow, err = c.flow(ctx, p); err != nil {
+		return o, err
+	}
+	if o.sample, err = c.sample(ctx, p, hours); err != nil {
+		return o, err
+	}
+	_, o.kafkaError = c.kafka(ctx, p, o.Flow.Consumers)
+	f, s := &o.Flow, o.sample
+	o.unsent = s.unsent(func(topic string) bool { return !f.apart(topic) })
+	if f.SentEstimated {
+		f.Sent = max(f.Sent, s.count(func(e sampled) bool { return e.sent > s.now-60 }))
+	} else {
+		o.unsent.out = f.sending.perSecond()
+	}
+	// A count is better than the sample, unless it includes the topics that are apart, or has stopped early.
+	mixed := slices.ContainsFunc(f.Paused, func(p outbox.Pause) bool { return p.Topic != "" }) ||
+		slices.ContainsFunc(f.Held, func(h outbox.HeldTopic) bool { return f.apart(h.Topic) })
+	switch {
+	case mixed:
+	case f.Pending >= maxPending || f.AtLeast && o.unsent.events > f.Pending*11/10:
+		o.unsent.events, o.unsent.oldest, o.unsent.estimated = max(o.unsent.events, f.Pending), max(o.unsent.oldest, f.Oldest), true
+	default:
+		o.unsent.events, o.unsent.oldest, o.unsent.estimated = f.Pending, f.Oldest, false
+	}
+	return o, nil
+}
+
+// apart reports whether a topic is paused or unavailable. Its events say nothing about the relays or the broker.
+func (f *flow) apart(topic string) bool {
+	return slices.ContainsFunc(f.Paused, func(p outbox.Pause) bool { return p.Topic == topic }) ||
+		slices.ContainsFunc(f.Held, func(h outbox.HeldTopic) bool { return h.Topic == topic && h.Held && h.Reason != "stalled" })
+}
+
+// silence returns the time since an event was last sent.
+func (f *flow) silence() time.Duration {
+	if f.LastSent == nil {
+		return math.MaxInt64
+	}
+	return f.now.Sub(*f.LastSent)
+}
+
+// sends reports whether the relays send at present.
+func (o *outflow) sends() bool { return o.unsent.out > 0 || o.Flow.silence() < present }
+
+// unread returns a consumer's backlog. It includes the events that are still in the outbox, because the consumer needs time for them too.
+func (o *outflow) unread(c consumer, arriving float64) backlog {
+	b := backlog{events: c.Lag, in: arriving, out: c.pace.perSecond()}
+	// While the relays catch up, events arrive in Kafka faster than they are written. The writers' pace is the one that lasts.
+	if slices.ContainsFunc(o.sample.events, func(e sampled) bool { return e.topic == c.Topic }) && !o.Flow.apart(c.Topic) {
+		unsent := o.sample.unsent(func(topic string) bool { return topic == c.Topic })
+		b.events, b.in = b.events+unsent.events, unsent.in
+	}
+	for _, e := range o.sample.events {
+		if e.unreadBy(c) {
+			b.oldest = max(b.oldest, seconds(o.sample.now-e.sent))
+		}
+	}
+	return b
+}

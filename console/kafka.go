@@ -1,0 +1,84 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/internal/progress"
+)
+
+// kafkaTimeout is how long a page waits for Kafka. The console is needed most while Kafka is down.
+const kafkaTimeout = 2 * time.Second
+
+// kafkaReading is what Kafka knows about the consumers. It is empty without a connection.
+type kafkaReading struct {
+	answered bool
+	groups   []progress.Group
+	arriving map[string]float64 // records a second, by topic
+}
+
+func (c *console) kafka(ctx context.Context, p *page, consumers []consumer) (kafkaReading, error) {
+	if len(c.config.Connection.Brokers) == 0 {
+		return kafkaReading{}, nil
+	}
+	return shared(ctx, c, p, "kafka", eachUpdate, func(ctx context.Context) (kafkaReading, error) { return c.readKafka(ctx, consumers) })
+}
+
+// readKafka uses a client for one reading, because a handler has no Close.
+func (c *console) readKafka(ctx context.Context, consumers []consumer) (k kafkaReading, err error) {
+	ctx, cancel := context.WithTimeout(ctx, kafkaTimeout)
+	defer cancel()
+	client, err := c.config.Connection.NewClient(watermill.NopLogger{})
+	if err != nil {
+		return k, err
+	}
+	defer client.Close()
+	// A ping is not retried, so a refused connection ends the reading at once, with its own error.
+	if err = client.Ping(ctx); err == nil && len(consumers) > 0 {
+		var names []string
+		for _, one := range consumers {
+			names = append(names, one.Name)
+		}
+		if k.groups, err = progress.Existing(ctx, client, names); err == nil {
+			k.arriving, err = arriving(ctx, client, k.groups)
+		}
+	}
+	k.answered = err == nil
+	return k, err
+}
+
+// arriving measures the present pace of the topics that have a lag. It includes producers that use another database.
+func arriving(ctx context.Context, client *kgo.Client, groups []progress.Group) (map[string]float64, error) {
+	ends := map[string]map[int32]int64{}
+	var topics []string
+	for _, g := range groups {
+		for _, p := range g.Partitions {
+			if p.Lag() == 0 {
+				continue
+			}
+			if ends[p.Topic] == nil {
+				ends[p.Topic], topics = map[int32]int64{}, append(topics, p.Topic)
+			}
+			ends[p.Topic][p.Partition] = p.End
+		}
+	}
+	paces := map[string]float64{}
+	if topics == nil {
+		return paces, nil
+	}
+	firsts, err := kadm.NewClient(client).ListOffsetsAfterMilli(ctx, time.Now().Add(-present).UnixMilli(), topics...)
+	if err != nil {
+		return nil, fmt.Errorf("recent offsets: %w", err)
+	}
+	firsts.Each(func(first kadm.ListedOffset) {
+		if first.Err == nil && first.Offset >= 0 { // a partition without a leader gets no records
+			paces[first.Topic] += float64(max(0, ends[first.Topic][first.Partition]-first.Offset)) / present.Seconds()
+		}
+	})
+	return paces, nil
+}

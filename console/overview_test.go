@@ -1,0 +1,134 @@
+package console_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/console"
+	"github.com/millrace-go/millrace/kafka"
+)
+
+// newQuietSite has no event. Its clock stands still, so that ages and paces are exact.
+func newQuietSite(t *testing.T) *site {
+	s := newSite(t, 0)
+	s.exec(`create or replace function millrace.clock() returns timestamptz language sql as $$select timestamptz '` + s.value("select date_trunc('second', now())::text") + `'$$`)
+	return s
+}
+
+func (s *site) startRelay() {
+	s.exec("insert into millrace.outbox_relay values (gen_random_uuid(), 'relay', 1, now() + interval '1 hour')")
+}
+
+// write adds events evenly between two ages in seconds.
+func (s *site) write(topic string, events, from, to int) {
+	s.exec(fmt.Sprintf(`insert into millrace.outbox_topic values ('%[1]s', 1) on conflict do nothing;
+		insert into millrace.outbox (event_id, topic, partition_key, created_at)
+		select gen_random_uuid(), '%[1]s', 'k', millrace.clock() - interval '1 second' * (%d - %d * n::float8 / %[4]d) from generate_series(1, %[4]d) n`,
+		topic, from, from-to, events))
+}
+
+// sendAt gives the events that match a receipt each. Their age is an expression of their position, in seconds.
+func (s *site) sendAt(where, age string) {
+	s.exec(`insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, sent_at)
+		select shard, position >> 10, array[position], '{0}', array[position], '{1}', 1, millrace.clock() - interval '1 second' * (` + age + `)
+		  from millrace.outbox where ` + where + ` order by position`)
+}
+
+var headlinePattern = regexp.MustCompile(`(?s)class="verdict (\w+)".*?<h2>(.*?)</h2>`)
+
+// headline returns the overview's tone and headline, and the whole page.
+func (s *site) headline() (headline, page string) {
+	s.t.Helper()
+	console.Forget(s.handler)
+	page = s.get("")
+	return strings.Join(headlinePattern.FindStringSubmatch(page)[1:], ": "), page
+}
+
+func (s *site) says(want string) (page string) {
+	s.t.Helper()
+	headline, page := s.headline()
+	require.Equal(s.t, want, headline)
+	return page
+}
+
+func TestTheFirstVisitShowsTheFirstStep(t *testing.T) {
+	s := newQuietSite(t)
+	require.Contains(t, s.says("plain: First step: start a relay"), "millrace run")
+	s.startRelay()
+	s.says("plain: Next step: write the first event")
+	s.write("orders", 1, 1, 1)
+	s.sendAt("true", "0")
+	s.says("good: Nothing needs a person")
+	s.exec("delete from millrace.outbox_relay")
+	s.says("bad: No relay is running; no event waits")
+}
+
+func TestAnOutageHasOneHeadlineAndThenATimeLeft(t *testing.T) {
+	s := newQuietSite(t)
+	s.startRelay()
+	s.write("orders", 1500, 300, 0) // 5 a second
+	s.exec("insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason) values (0, 'orders', '1:1:', 0, true, 'stalled')")
+	require.NotContains(t, s.says("bad: Nothing is sent for 5 min; 1,500 events wait safely"), "Also")
+
+	unplugged := func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("unplugged") }
+	s.serve(s.db, console.Config{Connection: kafka.Connection{Brokers: []string{"127.0.0.1:9092"}, Dialer: unplugged}})
+	page := s.says("bad: Kafka is unreachable for 5 min; 1,500 events wait safely")
+	require.Regexp(t, `(?s)class="symptoms".*Topic orders is stalled.*unplugged`, page)
+	require.NotContains(t, page, "Also")
+	require.Regexp(t, `aria-label="unsent events, at most 14\d\d"`, page)
+	s.exec("delete from millrace.outbox_lane")
+	console.Forget(s.handler)
+	require.Regexp(t, `(?s)Kafka is unreachable.*bad">not sending`, s.get("outbox"))
+
+	// The relay has sent 55 a second for 4 s, so the backlog shrinks by 50 a second.
+	s.sendAt("position <= 220", "4 - (position - 1) / 55.0")
+	page = s.says("warn: Catching up; 1,280 events wait, about 26 s left")
+	require.Regexp(t, `(?s)Also.*This console cannot read Kafka`, page)
+	s.exec("delete from millrace.outbox_receipt_batch where positions[1] % 20 <> 0")
+	require.Contains(t, s.says("warn: The relays are behind; 1,489 events wait"), "Not at this pace")
+}
+
+func TestAPauseIsAChoiceAndHidesNoFault(t *testing.T) {
+	s := newQuietSite(t)
+	s.startRelay()
+	s.write("orders", 40, 600, 500)
+	s.expect(303, "outbox-pause?topic=orders", "confirm=1&reason=maintenance")
+	require.Regexp(t, `(?s)Paused on purpose.*orders is paused.*maintenance`, s.says("good: Nothing needs a person"))
+	s.write("mails", 7, 180, 180)
+	s.says("bad: Nothing is sent for 3 min; 7 events wait safely")
+}
+
+func TestABadDeployIsOneHeadlineUntilItsConsumerIsPaused(t *testing.T) {
+	s := newSite(t, 300)
+	s.startRelay()
+	require.NotContains(t, s.says("warn: 30 dead letters in billing"), "Also")
+
+	s.exec("update millrace.inbox set updated_at = now() where state = 'dead'")
+	page := s.says("bad: Consumer billing is failing; 30 dead letters")
+	require.Contains(t, page, "consumer-pause?consumer=billing")
+	require.NotContains(t, page, "Also")
+	require.NotContains(t, s.send(console.Viewer, "", "").Body.String(), "consumer-pause")
+
+	s.exec("insert into millrace.inbox_pause (consumer, actor, reason) values ('billing', 'ann', 'bad deploy')")
+	require.Regexp(t, `(?s)Paused on purpose.*Consumer billing is paused.*bad deploy`, s.says("warn: 30 dead letters in billing"))
+}
+
+func TestSentEventsAreCountedOrMarkedAsAnEstimate(t *testing.T) {
+	s := newQuietSite(t)
+	s.write("orders", 3000, 600, 100)
+	// A burst, and then a trickle: the newest receipts say nothing about the minute.
+	s.sendAt("position between 1001 and 2900", "case when position <= 1100 then 90 when position <= 2860 then 50 else 2900 - position end")
+	require.Contains(t, s.get("outbox"), `id="sent">1,800<`)
+	// A topic that catches up writes its receipts below the newest ones.
+	s.sendAt("position <= 1000", "0")
+	s.sendAt("position > 2900", "0")
+	console.Forget(s.handler)
+	require.Regexp(t, `id="sent">≈ 2,(89|90)\d<`, s.get("outbox"))
+}

@@ -1,0 +1,143 @@
+package console
+
+import (
+	"context"
+	"math/bits"
+	"slices"
+	"time"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/progress"
+)
+
+const (
+	levels = 120 // bars in a chart of waiting events
+	// A chart leaves out shorter waits. One sampled event in flight would otherwise look like a backlog.
+	shortestWait = 3 * time.Second
+)
+
+// sample follows some events of the outbox on their way. Their times tell how many events waited at any moment, so the console needs
+// no history of its own. The cost does not depend on the size of the outbox.
+type sample struct {
+	events    []sampled
+	from, now float64 // Unix seconds, like all its times
+}
+
+// sampled is one event that stands for weight events.
+type sampled struct {
+	weight    int64
+	topic     string
+	due, sent float64 // sent is 0 while it waits
+	partition int32
+	offset    int64
+	consumers pq.StringArray
+	received  pq.Float64Array // by each of consumers
+}
+
+// unfinished keeps the reading fresh while there is a backlog.
+func (s sample) unfinished() bool {
+	return s.count(func(e sampled) bool { return e.sent == 0 && e.due < s.now-present.Seconds() }) > 0
+}
+
+func (c *console) sample(ctx context.Context, p *page, hours string) (sample, error) {
+	return shared(ctx, c, p, "sample "+hours, briefly, func(ctx context.Context) (s sample, err error) {
+		err = c.read(ctx, func(r *reader) { s.read(ctx, r, periods[hours]) })
+		return s, err
+	})
+}
+
+// read samples three ranges: the events before the period, which may still have waited in it, the period, and the present.
+func (s *sample) read(ctx context.Context, r *reader, of period) {
+	s.now = float64(r.now.UnixMicro()) / 1e6
+	s.from = s.now - float64(of.bars*of.seconds)
+	edges := r.positions(ctx, 0, int64(s.from), r.now.Add(-present).Unix(), r.now.Add(time.Hour).Unix())
+	if r.err != nil {
+		return
+	}
+	slices.Sort(edges) // a clock that was set back can disorder them
+	var strides []int64
+	for n, most := range []int64{256, 1024, 512} {
+		// A power of two changes seldom, so that two readings choose the same events.
+		strides = append(strides, 1<<bits.Len64(uint64((edges[n+1]-edges[n])/most))) //nolint:gosec // the edges are sorted
+	}
+	s.events = rows(ctx, r, r.file("sample"), func(e *sampled) []any {
+		return []any{&e.weight, &e.topic, &e.due, &e.sent, &e.partition, &e.offset, &e.consumers, &e.received}
+	}, pq.Array(edges[:3]), pq.Array(edges[1:]), pq.Array(strides))
+}
+
+// count estimates how many events match.
+func (s sample) count(match func(sampled) bool) (n int64) {
+	for _, e := range s.events {
+		if match(e) {
+			n += e.weight
+		}
+	}
+	return n
+}
+
+// unsent returns the backlog of some topics in the outbox, with the paces at which their events come and go.
+func (s sample) unsent(topics func(string) bool) (b backlog) {
+	var out pace
+	for _, e := range s.events {
+		if !topics(e.topic) {
+			continue
+		}
+		if e.sent == 0 {
+			b.events, b.oldest = b.events+e.weight, max(b.oldest, seconds(s.now-e.due))
+		} else if age := s.now - e.sent; age < present.Seconds() {
+			out = pace{out.events + e.weight, max(out.seconds, age)}
+		}
+		if age := s.now - e.due; age >= 0 && age < present.Seconds() {
+			b.in += float64(e.weight) / present.Seconds()
+		}
+		b.estimated = b.estimated || e.sent == 0 && e.weight > 1
+	}
+	b.out = out.perSecond()
+	return b
+}
+
+// unreadBy reports whether the event is in Kafka, and the consumer has yet to read it.
+func (e sampled) unreadBy(c consumer) bool {
+	return e.topic == c.Topic && !slices.Contains(e.consumers, c.Name) && slices.ContainsFunc(c.Partitions, func(p progress.Partition) bool {
+		return p.Partition == e.partition && e.offset >= p.Next()
+	})
+}
+
+// charts returns how many events waited in the outbox, and how many waited in Kafka for each of the consumers.
+func (s sample) charts(consumers []consumer) (unsent, unread chart) {
+	step := (s.now - s.from) / levels
+	var inOutbox, inKafka [levels]int64
+	add := func(to *[levels]int64, events int64, from, until float64) {
+		if min(until, s.now)-from < shortestWait.Seconds() {
+			return
+		}
+		for n := range to {
+			if at := s.now - step*float64(levels-1-n); from <= at && at < until {
+				to[n] += events
+			}
+		}
+	}
+	for _, e := range s.events {
+		if e.sent == 0 {
+			add(&inOutbox, e.weight, e.due, s.now+1)
+			continue
+		}
+		add(&inOutbox, e.weight, e.due, e.sent)
+		for _, at := range e.received {
+			add(&inKafka, e.weight, e.sent, at)
+		}
+		for _, c := range consumers {
+			if e.unreadBy(c) {
+				add(&inKafka, e.weight, e.sent, s.now+1)
+			}
+		}
+	}
+	unsent, unread = chart{Name: "unsent"}, chart{Name: "unread"}
+	for n := range levels {
+		at := int64(s.from + step*float64(n+1))
+		unsent.add(at, inOutbox[n], true)
+		unread.add(at, inKafka[n], true)
+	}
+	return unsent, unread
+}

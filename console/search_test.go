@@ -1,0 +1,60 @@
+package console_test
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/console"
+)
+
+func TestSearchByCorrelationAndTheStartOfAnID(t *testing.T) {
+	s := newSite(t, 20)
+	s.exec(`update millrace.outbox set metadata = '{"correlation_id": "cart-1"}' where position in (3, 4);
+		update millrace.inbox set headers = '{"correlation_id": "cart-1"}' where event_id = 'e00000020';
+		delete from millrace.outbox where position in (19, 20);
+		update millrace.outbox set aggregate_id = 'e0000001' where position = 1`)
+	require.Regexp(t, `(?s)3 events for.*e00000020.*e00000004.*e00000003`, s.get("search?q=cart-1"))
+	require.NotContains(t, s.send(console.Viewer, "search?q=cart-1", "").Body.String(), "e0000", "the header is hidden from this viewer")
+
+	require.Contains(t, s.get("search?q=E0000000"), "9 events for")
+	require.Regexp(t, `(?s)1 event for.*Show ids that start so`, s.get("search?q=e0000001"), "an aggregate comes before the start of ids")
+	require.Regexp(t, `(?s)10 events for.*e00000019`, s.get("search?q=e0000001&by=id"), "with the one that only the inbox knows")
+	require.Contains(t, s.get("search?q=%25"), "0 events for")
+	s.expect(http.StatusBadRequest, "search?q=a&by=colour", "")
+}
+
+func TestRecentAndDiscardedEventsAreListed(t *testing.T) {
+	s := newSite(t, 120)
+	require.Regexp(t, `(?s)e00000120.*e00000119.*e00000110`, s.get("search"))
+	require.Equal(t, 120, strings.Count(s.pages("search"), `class="id"`))
+
+	s.exec(quarantine)
+	s.expect(http.StatusSeeOther, "dlq-discard?consumer=billing&event=e00000010", "confirm=1&reason=why")
+	s.expect(http.StatusSeeOther, "outbox-discard?event=e00000001", "confirm=1&reason=why")
+	discarded := s.get("search?by=discarded")
+	require.Regexp(t, `(?s)e00000001.*e00000010.*discarded in billing`, discarded)
+	require.Equal(t, 2, strings.Count(discarded, `class="id"`))
+}
+
+func TestAnEventLinksToItsCauseAndItsEffects(t *testing.T) {
+	s := newSite(t, 3)
+	write := func(id, at, xid string) {
+		s.exec(`select setval('millrace.outbox_position_seq', nextval('millrace.outbox_position_seq') + 200000);
+			insert into millrace.outbox (event_id, topic, metadata, created_at, xid)
+			values ('` + id + `', 'mails', '{"causation_id": "e00000003"}', now() + interval '` + at + `', ` + xid + `);
+			insert into millrace.outbox (event_id, topic, created_at) values ('after-` + id + `', 'mails', now() + interval '` + at + `' + '5 s')`)
+	}
+	write("follow-up", "1 min", "(select xid from millrace.inbox limit 1)")
+	write("by-hand", "2 min", "default")
+	write("after-a-replay", "3 min", "default")
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, updated_at)
+		values ('shipping', 'e00000003', 'done', 'orders', '', now() + interval '3 min 2 s')`)
+
+	cause := s.get("event?id=e00000003")
+	require.Regexp(t, `(?s)It caused.*>follow-up<.*>after-a-replay<`, cause)
+	require.Contains(t, s.pages("search?q=e00000003&by=cause"), ">by-hand<")
+	require.Regexp(t, `(?s)Caused by.*q=e00000003`, s.get("event?id=by-hand"))
+}

@@ -1,0 +1,4 @@
+-- Counts the dead letters of the last minute. $1 the time. Rows: consumer, topic, events. Index: inbox_dead_idx.
+select consumer, topic, count(*) from {{schema}}.inbox
+ where state = 'dead' and updated_at > $1::timestamptz - interval '1 minute'
+ group by consumer, topic

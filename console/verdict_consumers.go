@@ -1,0 +1,196 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/millrace-go/millrace/inbox"
+)
+
+const (
+	// manyFailures in a minute mean that the consumer is at fault, and not single events.
+	manyFailures = 10
+	// smallLag can be offsets that are handled and not yet committed.
+	smallLag = 50
+)
+
+// who names some consumers as the subject of a sentence, with the verb that fits their number.
+func who(consumers []consumer, one, many string) string {
+	var names []string
+	for _, c := range consumers {
+		names = append(names, c.Name)
+	}
+	slices.Sort(names)
+	if names = slices.Compact(names); len(names) == 1 {
+		return "Consumer " + names[0] + " " + one
+	}
+	return number(len(names)) + " consumers " + many
+}
+
+func (v *consumersPage) where(match func(consumer) bool) (found []consumer) {
+	for _, c := range v.Consumers {
+		if match(c) {
+			found = append(found, c)
+		}
+	}
+	return found
+}
+
+// lags returns the sum of the consumers' lags, and a line for each.
+func (v *consumersPage) lags(consumers []consumer) (sum backlog, lines []string) {
+	for _, c := range consumers {
+		line := c.Name + " has " + count(c.Lag, "unread event") + " in " + c.Topic
+		if c.LastActive != nil {
+			line += ", and was last active " + span(max(v.Flow.now.Sub(*c.LastActive), time.Second)) + " ago"
+		}
+		sum.events, lines = sum.events+c.Lag, append(lines, line+".")
+	}
+	return sum, few(lines)
+}
+
+func (v *consumersPage) lost() []concern {
+	lost := v.where(func(c consumer) bool { return c.State == "lost events" })
+	if lost == nil {
+		return nil
+	}
+	return []concern{{Tone: "bad", Title: who(lost, "has", "have") + " lost events", Link: link("consumers"),
+		Detail: "Kafka deleted records before they were read.", Outlook: `When you run "millrace reconcile refill".`}}
+}
+
+// absent returns the concern of the consumers that do not run, if it has this tone. It is bad only if events wait for them.
+func (v *consumersPage) absent(tone string) []concern {
+	away := v.where(func(c consumer) bool { return c.State == "away" })
+	lag, lines := v.lags(away)
+	if away == nil || (lag.events > 0) != (tone == "bad") {
+		return nil
+	}
+	c := concern{Tone: tone, Title: who(away, "is", "are") + " not running", Link: link("consumers"), Symptoms: lines,
+		Detail:  "No process is in the Kafka group. Kafka keeps the events for as long as the topic's retention says.",
+		Outlook: `When you start the program. If it will not return, run "millrace retention forget".`}
+	if lag.events > 0 {
+		c.Title += "; " + lag.waiting()
+	}
+	return []concern{c}
+}
+
+// behind describes the consumers that run and have a backlog.
+type behind struct {
+	stuck     []concern
+	consumers []consumer
+	lines     []string
+	slowest   backlog
+	left      time.Duration // 0 if one of them does not catch up
+}
+
+func findBehind(out *outflow, in *consumersPage) (b behind) {
+	var stuck []consumer
+	gains := true
+	for _, c := range in.where(func(c consumer) bool { return c.State == "behind" }) {
+		unread := out.unread(c, in.arriving[c.Topic])
+		switch {
+		case unread.oldest > 0 && unread.oldest < present && out.unsent.oldest <= present: // the events have only just come
+		case c.stuck && (unread.oldest == 0 || unread.oldest > standstill/2):
+			stuck = append(stuck, c)
+		case c.Lag >= smallLag && float64(unread.events) > unread.out*present.Seconds():
+			b.consumers, b.lines = append(b.consumers, c), append(b.lines, c.Name+" has "+count(c.Lag, "unread event")+" in "+c.Topic+".")
+			if left, ok := unread.left(); gains && (!ok || left > b.left) {
+				b.slowest, b.left, gains = unread, left, ok
+			}
+		}
+	}
+	if lag, lines := in.lags(stuck); stuck != nil {
+		b.stuck = []concern{{Tone: "bad", Title: who(stuck, "makes", "make") + " no progress; " + lag.waiting(), Link: link("consumers"), Symptoms: lines,
+			Detail: "A process is in the Kafka group, but finishes no event. Read its log.", Outlook: "When the handler returns, or you restart the program."}}
+	}
+	return b
+}
+
+func (b behind) concerns() []concern {
+	if b.consumers == nil {
+		return nil
+	}
+	var lag backlog
+	for _, c := range b.consumers {
+		lag.events += c.Lag
+	}
+	c := concern{Tone: "warn", Title: who(b.consumers, "is", "are") + " behind; " + lag.waiting(), Link: link("consumers"),
+		Detail: "Look for a slow handler, or start more processes.", Outlook: b.slowest.outlook("handled")}
+	if b.left > 0 {
+		c.Title = who(b.consumers, "is", "are") + " catching up; " + lag.waiting() + ", about " + span(b.left) + " left"
+		c.Detail = "The backlog shrinks by itself."
+	}
+	if len(b.lines) > 1 {
+		c.Symptoms = few(b.lines)
+	}
+	return []concern{c}
+}
+
+// failing returns the consumers that make dead letters at present.
+func (v *consumersPage) failing() []consumer {
+	return v.where(func(c consumer) bool { return c.failed >= manyFailures && c.Pause == nil })
+}
+
+// deadLetters returns one concern for all dead letters.
+func (v *consumersPage) deadLetters() []concern {
+	c := concern{Tone: "warn", Title: count(v.Dead, "dead letter"), Link: link("failures"),
+		Detail: "A consumer has given up on these events.", Outlook: "When you replay, correct or discard them."}
+	failing, groups := v.failing(), v.groups
+	switch owners := v.where(func(c consumer) bool { return c.Dead > 0 }); {
+	case failing != nil:
+		var failed, handled int64
+		for _, one := range failing {
+			failed, handled = failed+one.failed, handled+one.Handled
+		}
+		c.Tone, c.Title = "bad", who(failing, "is", "are")+" failing; "+count(max(v.Dead, failed), "dead letter")
+		c.Detail = fmt.Sprintf("%s of %s events have failed in the last minute. Check the latest deploy, and what the handler calls.", number(failed), number(failed+handled))
+		c.Outlook = "Not by itself. Pause the consumer, fix the cause, and then replay the dead letters."
+		// The groups may be a minute older than the counts.
+		groups = slices.DeleteFunc(slices.Clone(groups), func(g inbox.Group) bool { return v.Flow.now.Sub(g.Newest) > time.Minute+longer })
+		if len(failing) == 1 {
+			c.Link, c.Action = link("failures", "consumer", failing[0].Name), &offer{"Pause the consumer", link("consumer-pause", "consumer", failing[0].Name)}
+		}
+	case v.GroupsError != nil:
+		c.Title, c.Detail, c.Outlook = "The dead letters cannot be counted", v.GroupsError.Error(), ""
+	case v.Dead == 0:
+		return nil
+	case v.MoreGroups:
+		c.Title = "At least " + c.Title
+	case len(owners) == 1:
+		c.Title += " in " + owners[0].Name
+	}
+	for _, g := range groups {
+		c.Symptoms = append(c.Symptoms, fmt.Sprintf("%s in %s since %s ago, the latest with: %s", number(g.Count), g.Consumer, span(max(v.Flow.now.Sub(g.Oldest), time.Second)), g.LastError))
+	}
+	c.Symptoms = few(c.Symptoms)
+	return []concern{c}
+}
+
+// retrying returns the concern of consumers that park more events than they handle. Their dead letters are yet to come.
+func (v *consumersPage) retrying() []concern {
+	parking := v.where(func(c consumer) bool {
+		return c.Parked >= manyFailures && c.Parked > c.Handled && c.Pause == nil && c.State != "away"
+	})
+	if parking == nil {
+		return nil
+	}
+	var parked backlog
+	for _, c := range parking {
+		parked.events += c.Parked + c.Blocked
+	}
+	c := concern{Tone: "warn", Title: who(parking, "has", "have") + " parked " + count(parked.events, "event"), Link: link("failures", "state", "parked"),
+		Detail: "They have failed, and wait for another attempt.", Outlook: "When an attempt succeeds. After the last attempt, an event becomes a dead letter."}
+	if slices.ContainsFunc(parking, consumer.Capped) {
+		c.Title += " or more"
+	}
+	return []concern{c}
+}
+
+func (v *consumersPage) stoppedReplays() []concern {
+	for _, j := range v.Flow.Replays {
+		if j.State == "stopped" && v.Dead > 0 {
+			return []concern{{Tone: "warn", Title: "A replay has stopped", Detail: j.Actor + ": " + j.Reason, Link: link("replay", "id", j.ID)}}
+		}
+	}
+	return nil
+}
