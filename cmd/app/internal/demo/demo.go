@@ -117,6 +117,7 @@ type run struct {
 	db     *sql.DB
 	shop   *shop
 	faults *faults
+	living bool // Live runs it
 
 	relays   relays
 	killed   int
@@ -148,9 +149,13 @@ func (d *run) start(ctx context.Context) error {
 		return err
 	}
 	topics := d.config.Topics
+	projecting := d.faults.middleware(orders.ProjectionConsumer)
+	if d.living {
+		projecting = d.faults.refuseOnce
+	}
 	err = errors.Join(
 		d.pipeline.HandleWithEvents(d.config.Consumers.Projection, topics.Orders, topics.Notifications,
-			handlers.JSONWithEvents(orders.Project), d.faults.middleware(orders.ProjectionConsumer)),
+			handlers.JSONWithEvents(orders.Project), projecting),
 		d.pipeline.Handle(d.config.Consumers.Notification, topics.Notifications,
 			handlers.JSON(orders.Notify), d.faults.middleware(orders.NotificationConsumer)),
 	)

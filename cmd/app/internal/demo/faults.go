@@ -89,6 +89,8 @@ type faults struct {
 
 	mu     sync.Mutex
 	failed map[string]bool
+
+	refused sync.Map // the event_ids that refuseOnce has seen
 }
 
 func (f *faults) middleware(consumer string) message.HandlerMiddleware {

@@ -1,6 +1,7 @@
 package trials
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
@@ -13,8 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jedib0t/go-pretty/v6/table"
-	"github.com/jedib0t/go-pretty/v6/text"
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
@@ -22,7 +21,9 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/demo"
 	"github.com/millrace-go/millrace/cmd/app/internal/input"
+	"github.com/millrace-go/millrace/cmd/app/internal/web"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/console"
 	"github.com/millrace-go/millrace/examples/orders"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/service"
@@ -39,12 +40,13 @@ const (
 )
 
 type demoFlags struct {
-	orders int
-	from   string
-	relays int
-	chaos  bool
-	keep   bool
-	leave  bool
+	orders  int
+	from    string
+	relays  int
+	chaos   bool
+	keep    bool
+	leave   bool
+	console bool
 
 	namedDir bool // --state-dir was on the command line
 }
@@ -58,12 +60,16 @@ func newDemo(a *app) *cobra.Command {
 records arrive twice, handlers fail, and one event becomes a dead letter. The demo then compares the topics and the
 effects with its own journal.
 
+With --console, the shop keeps selling until you press Ctrl-C, and you watch it in the console. A few dead letters wait
+there for your repair. Nothing is compared.
+
 Without addresses, the demo starts PostgreSQL and Kafka in --state-dir. Add --keep to try other commands on its data,
 and --leave-dead to try the dlq commands. The demo's consumers stop when it ends.
 
 In a --state-dir or on servers that you name, the demo replaces the data of an earlier demo. On a terminal, it asks
 first. It never replaces data in the default directory, or in a directory that another command is using.`,
 		Example: `  millrace demo
+  millrace demo --console
   millrace demo --from examples/orders/operations.jsonl --keep --state-dir /tmp/shop
   millrace demo --keep --leave-dead --state-dir /tmp/shop
   millrace dlq list --state-dir /tmp/shop`,
@@ -76,6 +82,8 @@ first. It never replaces data in the default directory, or in a directory that a
 	cmd.Flags().BoolVar(&f.chaos, "chaos", true, "inject faults")
 	cmd.Flags().BoolVar(&f.keep, "keep", false, "keep the tables and topics for other commands")
 	cmd.Flags().BoolVar(&f.leave, "leave-dead", false, "with --keep: leave the dead letter unrepaired")
+	cmd.Flags().BoolVar(&f.console, "console", false, "keep the shop running, and serve the console")
+	cmd.Flags().String("console-listen", "", "address of the console (MILLRACE_CONSOLE_LISTEN), default 127.0.0.1:8480")
 	command.OutputFlags(cmd)
 	command.SettingsFlags(cmd)
 	command.LogFlags(cmd)
@@ -92,6 +100,9 @@ func (a *app) demo(cmd *cobra.Command, f demoFlags) error {
 		return err
 	}
 	n := command.Need{Postgres: true, Kafka: true, Start: true}
+	if cmd.Flags().Changed("console-listen") && !f.console {
+		return command.Usage(errors.New("--console-listen needs --console"))
+	}
 	f.namedDir = cmd.Flags().Changed("state-dir")
 	run := func(ctx context.Context, db *sql.DB, c config.Config, s *command.Services) error {
 		if s.Shared {
@@ -107,10 +118,11 @@ func (a *app) demo(cmd *cobra.Command, f demoFlags) error {
 	fresh := a.StateDir + "-" + strings.ToLower(rand.Text()[:8])
 	a.Say("%s is in use or has kept data, so this demo uses %s.", a.StateDir, fresh)
 	a.StateDir = fresh
-	if err := a.WithDatabase(cmd, n, run); err != nil || f.keep {
+	err = a.WithDatabase(cmd, n, run)
+	if f.keep || len(command.Besides(err)) > 0 { // an interrupt is the ordinary end of --console
 		return err
 	}
-	return os.RemoveAll(fresh)
+	return errors.Join(err, os.RemoveAll(fresh))
 }
 
 // errOccupied means that the state directory has data that the demo must not replace.
@@ -174,13 +186,17 @@ func (a *app) demoOn(
 	defer func() { err = errors.Join(err, log.Close()) }()
 
 	bar := a.Progress()
-	result, err := demo.Run(ctx, db, demo.Config{
+	shop := demo.Config{
 		DatabaseURL: c.DatabaseURL, Schema: stage.schema, Brokers: brokers, Topics: stage.topics, Consumers: stage.consumers,
 		Operations: operations, Relays: f.relays, Chaos: f.chaos, LeaveDead: f.leave,
 		Environment: a.relayEnvironment(c), RelayLog: log,
 		Logger: command.NewLogger(log, config.Log{Level: c.Log.Level, Format: c.Log.Format}),
 		Say:    bar.Say, Progress: bar.At, Tamper: a.Tamper,
-	})
+	}
+	if f.console {
+		return a.showDemo(ctx, db, c.Console, shop)
+	}
+	result, err := demo.Run(ctx, db, shop)
 	bar.Finish()
 	if err != nil {
 		return fmt.Errorf("%w (see the log %s)", err, log.Name())
@@ -200,6 +216,18 @@ func (a *app) demoOn(
 		return fmt.Errorf("demo: %w", command.ErrTrouble)
 	}
 	return nil
+}
+
+// showDemo serves the console of a living shop until the command is stopped.
+func (a *app) showDemo(ctx context.Context, db *sql.DB, settings config.Console, shop demo.Config) error {
+	settings.Environment = cmp.Or(settings.Environment, "demo")
+	pages := console.Config{Schema: shop.Schema, Connection: shop.Brokers, Logger: shop.Logger}
+	return web.Serve(ctx, db, settings, pages, "demo", func(ctx context.Context) error {
+		return demo.Live(ctx, db, shop, func() {
+			a.Progress().Finish()
+			a.Say("The shop is open. Watch it at %s\nPress Ctrl-C to stop.", web.URL(ctx))
+		})
+	})
 }
 
 func (f demoFlags) operations(ctx context.Context, stdin io.Reader) ([]orders.Operation, error) {
@@ -308,80 +336,4 @@ func (a *app) relayEnvironment(c config.Config) []string {
 		}
 	}
 	return environment
-}
-
-// demoReport is the result of the demo. The field names are a contract.
-type demoReport struct {
-	OK       bool         `json:"ok"`
-	Services demoServices `json:"services"`
-
-	Orders             int `json:"orders"`
-	RolledBack         int `json:"rolled_back"`
-	EventsCommitted    int `json:"events_committed"`
-	Published          int `json:"published"`
-	WireDuplicates     int `json:"wire_duplicates"`
-	Effects            int `json:"effects"`
-	DuplicatesAbsorbed int `json:"duplicates_absorbed"`
-	Retries            int `json:"retries"`
-	DeadLettered       int `json:"dead_lettered"`
-	Replayed           int `json:"replayed"`
-	RelaysKilled       int `json:"relays_killed"`
-	Lost               int `json:"lost"`
-	DuplicatedEffects  int `json:"duplicated_effects"`
-	Reordered          int `json:"reordered"`
-	Unexpected         int `json:"unexpected"`
-	WrongBalances      int `json:"wrong_balances"`
-
-	Violations []string `json:"violations"`
-	Seconds    float64  `json:"seconds"`
-}
-
-type demoServices struct {
-	Postgres string `json:"postgres"`
-	Kafka    string `json:"kafka"`
-}
-
-func newDemoReport(r demo.Result, s *command.Services, took time.Duration) demoReport {
-	return demoReport{
-		OK:       len(r.Violations) == 0,
-		Services: demoServices{Postgres: s.PostgresSource, Kafka: s.KafkaSource},
-		Orders:   r.Orders, RolledBack: r.RolledBack, EventsCommitted: r.EventsCommitted, Published: r.Published,
-		WireDuplicates: r.WireDuplicates, Effects: r.Effects, DuplicatesAbsorbed: r.DuplicatesAbsorbed,
-		Retries: r.Retries, DeadLettered: r.DeadLettered, Replayed: r.Replayed, RelaysKilled: r.Killed,
-		Lost: r.Lost, DuplicatedEffects: r.DuplicatedEffects, Reordered: r.Reordered,
-		Unexpected: r.Unexpected, WrongBalances: r.WrongBalances,
-		Violations: append([]string{}, r.Violations...), Seconds: command.Seconds(took),
-	}
-}
-
-func (r demoReport) show(t table.Writer) {
-	t.AppendHeader(table.Row{"what happened", "", "how it was counted"})
-	t.AppendRows([]table.Row{
-		{"orders", r.Orders, "rows of the order service"},
-		{"transactions rolled back", r.RolledBack, "refused orders, payments and shipments; no trace of their events may be found"},
-		{"relays killed", r.RelaysKilled, "with SIGKILL"},
-		{"handler attempts that failed", r.Retries, "injected after the handler's work, one of them a panic"},
-		{"dead-lettered, replayed", command.Count(r.DeadLettered, r.Replayed), "topic of dead letters; effects after the repair"},
-	})
-	t.AppendSeparator()
-	t.AppendRows([]table.Row{
-		{"events committed", r.EventsCommitted, "journal of the order service, and what its events lead to"},
-		{"events on the topics", r.Published, "read from offset 0 to the end"},
-		{"copies on the topics", r.WireDuplicates, "records beyond the first of their event"},
-		{"effects", r.Effects, "rows of the effect table, which has no unique key"},
-		{"copies without effect", r.DuplicatesAbsorbed, "topics against effect table"},
-	})
-	t.AppendSeparator()
-	t.AppendRows([]table.Row{
-		{"lost", command.Verdict(r.Lost), "committed, but not on its topic or without effect"},
-		{"effects twice", command.Verdict(r.DuplicatedEffects), ""},
-		{"out of order", command.Verdict(r.Reordered), "per order, on the topics and in effect"},
-		{"never committed", command.Verdict(r.Unexpected), "on a topic or in effect nevertheless"},
-		{"wrong balances", command.Verdict(r.WrongBalances), "per order, against the journal"},
-	})
-	ok := text.FgGreen.Sprint("ok")
-	if !r.OK {
-		ok = text.FgRed.Sprint("NOT OK")
-	}
-	t.AppendFooter(table.Row{ok, "", "in " + time.Duration(r.Seconds*float64(time.Second)).Round(100*time.Millisecond).String()})
 }
