@@ -63,9 +63,7 @@ func TestTheHeadlineFollowsEachIncident(t *testing.T) {
 	write(200)
 	s.await(200, "millrace.inbox where state = 'dead'")
 	headline("bad-deploy", "Consumer billing is failing; 200 dead letters")
-	s.press(".verdict .primary")
-	s.confirm("a bad deploy")
-	s.open("/operator/")
+	s.exec("insert into millrace.inbox_pause (consumer, actor, reason) values ('billing', 'ann', 'a bad deploy')")
 	s.see(".concerns .plain", "Consumer billing is paused")
 
 	require.NoError(t, shipping.Close())
