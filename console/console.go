@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -52,6 +53,7 @@ type console struct {
 	working   chan struct{}
 	cache     cache
 	bars      finishedBars
+	dead      atomic.Int64 // the latest count of dead letters
 }
 
 // New returns the console's handler. It runs no statement, starts no background work and never closes db. The database role needs

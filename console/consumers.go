@@ -51,7 +51,7 @@ func (c *console) readConsumers(ctx context.Context, p *page) (v consumersPage, 
 	if v.Flow, err = c.flow(ctx, p); err != nil {
 		return v, err
 	}
-	v.groups, v.GroupsError = c.groups(ctx, p, inbox.Filter{})
+	v.groups, v.GroupsError = c.currentGroups(ctx, p)
 	v.MoreGroups = len(v.groups) == inbox.MaxPage
 	dead := map[[2]string]int64{}
 	for _, g := range v.groups {
@@ -82,6 +82,21 @@ func (c *console) readConsumers(ctx context.Context, p *page) (v consumersPage, 
 	}
 	slices.SortStableFunc(v.Consumers, func(a, b consumer) int { return cmp.Compare(b.Lag, a.Lag) })
 	return v, nil
+}
+
+// currentGroups returns all groups of dead letters. They are costly and rest long, so a cheap count tells whether they still hold.
+func (c *console) currentGroups(ctx context.Context, p *page) ([]inbox.Group, error) {
+	dead, err := shared(ctx, c, p, "dead", eachUpdate, func(ctx context.Context) (n int64, err error) {
+		err = c.read(ctx, func(r *reader) { r.row(ctx, r.file("dead"), nil, &n) })
+		return n, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if c.dead.Swap(dead) != dead {
+		c.cache.expire("groups ")
+	}
+	return c.groups(ctx, p, inbox.Filter{})
 }
 
 // compare sets the state from the Kafka group that has the consumer's name.

@@ -42,9 +42,6 @@ type flow struct {
 	sending pace
 }
 
-// unfinished keeps the reading fresh while there is a backlog, because its time left changes.
-func (f flow) unfinished() bool { return f.Oldest > present }
-
 // pace is the events of the present, and the seconds since the first of them. So work that has just begun shows its full speed.
 type pace struct {
 	events  int64
@@ -59,7 +56,7 @@ type listedReplay struct {
 }
 
 func (c *console) flow(ctx context.Context, p *page) (flow, error) {
-	return shared(ctx, c, p, "flow", briefly, func(ctx context.Context) (f flow, err error) {
+	return shared(ctx, c, p, "flow", eachUpdate, func(ctx context.Context) (f flow, err error) {
 		if err = c.read(ctx, func(r *reader) { f.read(ctx, r) }); err != nil {
 			return f, err
 		}

@@ -6,7 +6,12 @@ import (
 	"fmt"
 	"net/http"
 	"time"
+
+	"github.com/millrace-go/millrace/inbox"
 )
+
+// maxErrors is how many dead letters the overview reads to name their errors. For more, it only links to the failures.
+const maxErrors = 20_000
 
 type overviewPage struct {
 	consumersPage
@@ -19,7 +24,6 @@ type overviewPage struct {
 // waitingChart shows how a backlog has developed, and when it will be gone.
 type waitingChart struct {
 	chart
-	From         time.Time
 	Now, Outlook string
 }
 
@@ -38,16 +42,35 @@ func (c *console) overview(ctx context.Context, p *page) (err error) {
 	}
 	v.Flow = out.Flow
 	v.verdict = judge(&out, &v.consumersPage)
+	if of := v.Headline.errors; of != nil && of.most <= maxErrors {
+		if v.Headline.Symptoms, err = c.errorLines(ctx, p, *of, v.Flow.now); err != nil {
+			return err
+		}
+	}
 	v.drawWaiting(&out)
-	v.Activity, err = shared(ctx, c, p, "activity "+v.Hours, longer, func(ctx context.Context) (activity, error) { return c.activity(ctx, period) })
+	v.Activity, err = shared(ctx, c, p, "activity "+v.Hours, briefly, func(ctx context.Context) (activity, error) { return c.activity(ctx, period) })
 	p.Data = v
 	return err
 }
 
+// errorLines names the most frequent errors of dead letters.
+func (c *console) errorLines(ctx context.Context, p *page, of errorsOf, now time.Time) ([]string, error) {
+	return shared(ctx, c, p, fmt.Sprint("errors ", of), longer, func(ctx context.Context) (lines []string, err error) {
+		var selection inbox.Selection
+		if of.recent {
+			selection.Filter.Since = now.Add(-time.Minute)
+		}
+		counts, err := c.store.Errors(ctx, selection)
+		for _, e := range counts {
+			lines = append(lines, number(e.Count)+" in "+e.Consumer+": "+cmp.Or(e.Pattern, "no error text"))
+		}
+		return few(lines), err
+	})
+}
+
 func (v *overviewPage) drawWaiting(out *outflow) {
-	from := time.Unix(int64(out.sample.from), 0)
-	v.Unsent = waitingChart{From: from, Now: number(v.Flow.Pending) + " in the outbox"}
-	v.Unread = waitingChart{From: from, Now: number(v.Lag) + " unread in Kafka"}
+	v.Unsent = waitingChart{Now: number(v.Flow.Pending) + " in the outbox"}
+	v.Unread = waitingChart{Now: number(v.Lag) + " unread in Kafka"}
 	v.Unsent.chart, v.Unread.chart = out.sample.charts(v.Consumers)
 	if all := out.sample.count(func(e sampled) bool { return e.sent == 0 }); v.Flow.AtLeast && all > v.Flow.Pending {
 		v.Unsent.Now = "≈ " + rounded(all) + " in the outbox"

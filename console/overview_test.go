@@ -112,6 +112,7 @@ func TestABadDeployIsOneHeadlineUntilItsConsumerIsPaused(t *testing.T) {
 
 	s.exec("update millrace.inbox set updated_at = now() where state = 'dead'")
 	page := s.says("bad: Consumer billing is failing; 30 dead letters")
+	require.Regexp(t, `class="symptoms".* in billing: no such customer`, page)
 	require.Contains(t, page, "consumer-pause?consumer=billing")
 	require.NotContains(t, page, "Also")
 	require.NotContains(t, s.send(console.Viewer, "", "").Body.String(), "consumer-pause")

@@ -3,6 +3,8 @@ package console
 import (
 	"context"
 	"database/sql"
+	"maps"
+	"strings"
 	"sync"
 	"time"
 
@@ -80,6 +82,13 @@ func (c *cache) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.readings = nil
+}
+
+// expire drops the readings whose keys start with a prefix.
+func (c *cache) expire(prefix string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.readings, func(key string, _ *reading) bool { return strings.HasPrefix(key, prefix) })
 }
 
 // reader runs the console's own statements in one read-only transaction. After an error it runs no further statement.

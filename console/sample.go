@@ -1,7 +1,9 @@
 package console
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"math/bits"
 	"slices"
 	"time"
@@ -12,7 +14,8 @@ import (
 )
 
 const (
-	levels = 120 // bars in a chart of waiting events
+	levels        = 120 // bars in a chart of waiting events
+	shortestChart = 2 * time.Minute
 	// A chart leaves out shorter waits. One sampled event in flight would otherwise look like a backlog.
 	shortestWait = 3 * time.Second
 )
@@ -57,7 +60,7 @@ func (s *sample) read(ctx context.Context, r *reader, of period) {
 	}
 	slices.Sort(edges) // a clock that was set back can disorder them
 	var strides []int64
-	for n, most := range []int64{256, 1024, 512} {
+	for n, most := range []int64{128, 1024, 256} {
 		// A power of two changes seldom, so that two readings choose the same events.
 		strides = append(strides, 1<<bits.Len64(uint64((edges[n+1]-edges[n])/most))) //nolint:gosec // the edges are sorted
 	}
@@ -104,40 +107,53 @@ func (e sampled) unreadBy(c consumer) bool {
 	})
 }
 
-// charts returns how many events waited in the outbox, and how many waited in Kafka for each of the consumers.
+// wait is the time that some events spent at one place.
+type wait struct {
+	events      int64
+	from, until float64
+}
+
+// charts returns how many events waited in the outbox, and how many waited in Kafka for each of the consumers. They begin shortly
+// before the first wait of the period, so that an incident of five minutes is more than a sliver.
 func (s sample) charts(consumers []consumer) (unsent, unread chart) {
-	step := (s.now - s.from) / levels
-	var inOutbox, inKafka [levels]int64
-	add := func(to *[levels]int64, events int64, from, until float64) {
-		if min(until, s.now)-from < shortestWait.Seconds() {
-			return
-		}
-		for n := range to {
-			if at := s.now - step*float64(levels-1-n); from <= at && at < until {
-				to[n] += events
-			}
+	var inOutbox, inKafka []wait
+	first := s.now
+	add := func(to *[]wait, w wait) {
+		if w.until > s.from && min(w.until, s.now)-w.from >= shortestWait.Seconds() {
+			*to, first = append(*to, w), min(first, w.from)
 		}
 	}
 	for _, e := range s.events {
+		add(&inOutbox, wait{e.weight, e.due, cmp.Or(e.sent, math.Inf(1))})
 		if e.sent == 0 {
-			add(&inOutbox, e.weight, e.due, s.now+1)
 			continue
 		}
-		add(&inOutbox, e.weight, e.due, e.sent)
 		for _, at := range e.received {
-			add(&inKafka, e.weight, e.sent, at)
+			add(&inKafka, wait{e.weight, e.sent, at})
 		}
 		for _, c := range consumers {
 			if e.unreadBy(c) {
-				add(&inKafka, e.weight, e.sent, s.now+1)
+				add(&inKafka, wait{e.weight, e.sent, math.Inf(1)})
 			}
 		}
 	}
-	unsent, unread = chart{Name: "unsent"}, chart{Name: "unread"}
-	for n := range levels {
-		at := int64(s.from + step*float64(n+1))
-		unsent.add(at, inOutbox[n], true)
-		unread.add(at, inKafka[n], true)
+	length := s.now - s.from
+	if first < s.now {
+		length = min(length, max(1.25*(s.now-first), shortestChart.Seconds()))
 	}
-	return unsent, unread
+	return s.draw("unsent", inOutbox, length), s.draw("unread", inKafka, length)
+}
+
+func (s sample) draw(name string, waits []wait, length float64) chart {
+	c := chart{Name: name}
+	for n := range levels {
+		at, events := s.now-length*float64(levels-1-n)/(levels-1), int64(0)
+		for _, w := range waits {
+			if w.from <= at && at < w.until {
+				events += w.events
+			}
+		}
+		c.add(int64(at), events, true)
+	}
+	return c
 }

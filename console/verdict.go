@@ -29,9 +29,17 @@ type concern struct {
 	Symptoms    []string // what follows from it, and the words of other programs
 	Link        string   // the page with more
 	Action      *offer
+
+	errors *errorsOf // the dead letters whose errors are symptoms; they are read only for the headline
 }
 
-// offer is an action that answers a concern.
+// errorsOf selects all dead letters, or those of the last minute.
+type errorsOf struct {
+	recent bool
+	most   int64 // how many they are
+}
+
+// offer is a link that answers a concern, or continues a search.
 type offer struct{ Label, Link string }
 
 // firstStep is a step of a new installation.

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/millrace-go/millrace/inbox"
 )
 
 const (
@@ -135,7 +133,8 @@ func (v *consumersPage) failing() []consumer {
 func (v *consumersPage) deadLetters() []concern {
 	c := concern{Tone: "warn", Title: count(v.Dead, "dead letter"), Link: link("failures"),
 		Detail: "A consumer has given up on these events.", Outlook: "When you replay, correct or discard them."}
-	failing, groups := v.failing(), v.groups
+	c.errors = &errorsOf{most: v.Dead}
+	failing := v.failing()
 	switch owners := v.where(func(c consumer) bool { return c.Dead > 0 }); {
 	case failing != nil:
 		var failed, handled int64
@@ -145,8 +144,7 @@ func (v *consumersPage) deadLetters() []concern {
 		c.Tone, c.Title = "bad", who(failing, "is", "are")+" failing; "+count(max(v.Dead, failed), "dead letter")
 		c.Detail = fmt.Sprintf("%s of %s events have failed in the last minute. Check the latest deploy, and what the handler calls.", number(failed), number(failed+handled))
 		c.Outlook = "Not by itself. Pause the consumer, fix the cause, and then replay the dead letters."
-		// The groups may be a minute older than the counts.
-		groups = slices.DeleteFunc(slices.Clone(groups), func(g inbox.Group) bool { return v.Flow.now.Sub(g.Newest) > time.Minute+longer })
+		c.errors = &errorsOf{recent: true, most: v.Flow.Failed}
 		if len(failing) == 1 {
 			c.Link, c.Action = link("failures", "consumer", failing[0].Name), &offer{"Pause the consumer", link("consumer-pause", "consumer", failing[0].Name)}
 		}
@@ -159,10 +157,6 @@ func (v *consumersPage) deadLetters() []concern {
 	case len(owners) == 1:
 		c.Title += " in " + owners[0].Name
 	}
-	for _, g := range groups {
-		c.Symptoms = append(c.Symptoms, fmt.Sprintf("%s in %s since %s ago, the latest with: %s", number(g.Count), g.Consumer, span(max(v.Flow.now.Sub(g.Oldest), time.Second)), g.LastError))
-	}
-	c.Symptoms = few(c.Symptoms)
 	return []concern{c}
 }
 

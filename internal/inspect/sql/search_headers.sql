@@ -1,9 +1,9 @@
--- Finds events by their headers among 100,000 positions. W3C Trace Context puts the trace id at characters 4 to 35 of traceparent.
+-- Finds events by their headers among 50,000 positions. W3C Trace Context puts the trace id at characters 4 to 35 of traceparent.
 -- $1 trace id, $2 correlation_id, $3 causation_id ('' matches none, and an event needs one match), $4 position before which it looks,
 -- $5 most events. One row: event_ids, the position at which to continue or 0. Index: outbox_shard_position_key.
 with ends as materialized (
   select min((select min(position) from {{schema}}.outbox o where o.shard = s.shard)) as first,
-         max((select max(position) from {{schema}}.outbox o where o.shard = s.shard and o.position < $4::bigint)) - 99999 as low
+         max((select max(position) from {{schema}}.outbox o where o.shard = s.shard and o.position < $4::bigint)) - 49999 as low
     from {{schema}}.outbox_shard s
 )
 select array_agg(event_id order by position desc),
