@@ -170,6 +170,7 @@ linters:
           files: ["${config-path}/outbox/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/unexplained
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/followup
@@ -254,6 +255,7 @@ linters:
           files: ["${config-path}/inbox/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/errortext
             - github.com/millrace-go/millrace/internal/pause
@@ -273,6 +275,7 @@ linters:
           files: ["${config-path}/kafka/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/otherheaders
@@ -344,6 +347,7 @@ linters:
           files: ["${config-path}/ledger/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/event
@@ -364,6 +368,7 @@ linters:
           allow:
             - github.com/millrace-go/millrace/internal/sentinel
             - github.com/millrace-go/millrace/internal/archive
+            - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/retention
@@ -393,6 +398,7 @@ linters:
           allow:
             - github.com/millrace-go/millrace/retention
             - github.com/millrace-go/millrace/internal/loop
+            - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/hiding
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/event
@@ -434,6 +440,7 @@ linters:
           files: ["${config-path}/metrics/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/progress
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
@@ -542,6 +549,8 @@ linters:
           allow:
             - github.com/millrace-go/millrace/internal/cause
             - github.com/millrace-go/millrace/internal/topicinfo
+            - github.com/millrace-go/millrace/internal/progress
+            - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/errortext
             - github.com/millrace-go/millrace/internal/pause
@@ -668,7 +677,7 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/progress/**", "!$test"]
           deny: *module
-          allow: [github.com/millrace-go/millrace/internal/typed]
+          allow: [github.com/millrace-go/millrace/internal/postgres, github.com/millrace-go/millrace/internal/typed]
         offsets:
           list-mode: lax
           files: ["${config-path}/internal/offsets/**", "!$test"]
@@ -679,10 +688,15 @@ linters:
           files: ["${config-path}/internal/topicinfo/**", "!$test"]
           deny: *module
           allow: [github.com/millrace-go/millrace/internal/coordinator, github.com/millrace-go/millrace/retention]
+        outage:
+          list-mode: lax
+          files: ["${config-path}/internal/outage/**", "!$test"]
+          deny: *module
         loop:
           list-mode: lax
           files: ["${config-path}/internal/loop/**", "!$test"]
           deny: *module
+          allow: [github.com/millrace-go/millrace/internal/outage]
         lease:
           list-mode: lax
           files: ["${config-path}/internal/lease/**", "!$test"]

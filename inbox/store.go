@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/failure"
+	"github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -28,6 +29,9 @@ type Store struct {
 
 	mark, markPlain prepared
 	skipPlain       atomic.Int64 // how many more events skip markPlain
+
+	failing atomic.Int32 // subscriptions whose last claim failed
+	outage  outage.Log
 }
 
 // NewStore returns a Store that uses db and never closes it. NewStore itself does not contact the database.

@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/logkeys"
+	"github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/pause"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -32,6 +33,12 @@ const cutOffTimeout = time.Second
 const maxOutagePause = 8 * time.Second
 
 var errRaw = errors.New("only the record's raw bytes are stored, because it could not be decoded: correct the payload")
+
+var parkedUnreadable = outage.Lines{
+	Begins: "Parked events cannot be read; trying again",
+	Lasts:  "Parked events still cannot be read",
+	Ends:   "Parked events can be read again",
+}
 
 // subscription emits the parked events of one consumer that came from one topic.
 type subscription struct {
@@ -71,6 +78,7 @@ func (s *subscription) run(ctx context.Context) {
 	own := source{s.config.Consumer, s.topic}
 	shared := s.store.pool.watch(s.store.schema, own)
 	defer shared.forget(own)
+	defer s.setFailing(false)
 	defer s.store.pool.slots.AddReplays(s.config.Consumer)()
 	inHand := 0
 	statements, endStatements := postgres.Outlast(ctx, s.config.CloseTimeout+postgres.LastWords)
@@ -193,9 +201,20 @@ func (s *subscription) sweep(ctx context.Context) {
 	if stranded > 0 { // no error, because the sweep may only have come between a commit and its release
 		s.logger.Info("Blocked events are released, because their key has no parked event", watermill.LogFields{"topic": s.topic, "keys": stranded})
 	}
-	if err != nil && ctx.Err() == nil {
+	if err != nil && ctx.Err() == nil && !IsInfrastructure(err) { // the next claim logs an outage
 		s.logger.Error("Cannot search for events that are blocked without a cause; trying again", err, watermill.LogFields{"topic": s.topic})
 	}
+}
+
+// setFailing counts the subscription among those whose claims fail. They share one outage, which ends when none fails.
+func (s *subscription) setFailing(failing bool) {
+	switch {
+	case failing && !s.failing:
+		s.store.failing.Add(1)
+	case !failing && s.failing:
+		s.store.failing.Add(-1)
+	}
+	s.failing = failing
 }
 
 // due claims up to n events, whose messages get the context handling. A shutdown lets the query finish, because a cancelled query
@@ -204,13 +223,10 @@ func (s *subscription) due(handling context.Context, n int) []claimed {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
 	due, err := s.claim(ctx, handling, n)
-	switch {
-	case err != nil && !s.failing:
-		s.logger.Error("Parked events cannot be read; trying again", err, watermill.LogFields{"topic": s.topic})
-	case err == nil && s.failing:
-		s.logger.Info("Parked events can be read again", watermill.LogFields{"topic": s.topic})
+	s.setFailing(err != nil)
+	if err != nil || s.store.failing.Load() == 0 {
+		s.store.outage.Note(s.logger, parkedUnreadable, err)
 	}
-	s.failing = err != nil
 	if !s.failing {
 		s.interval = s.config.PollInterval
 		return due

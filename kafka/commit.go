@@ -50,7 +50,7 @@ func commitError(response *kmsg.OffsetCommitResponse) error {
 func (s *subscription) notCommitted(err error) {
 	fields := watermill.LogFields{"error": err.Error()}
 	if !errors.Is(err, context.Canceled) && s.logged.worthLogging("commit: "+err.Error(), fields) {
-		s.logger.Info("Offsets not committed", fields)
+		s.symptoms.Info("Offsets not committed", fields)
 	}
 }
 

@@ -124,7 +124,7 @@ func (d *destination) refresh(ctx context.Context) {
 	d.loaded = time.Now() // also after an error: the next attempt is due after MetadataMaxAge
 	d.mu.Unlock()
 	if err != nil {
-		d.publisher.logger.Info("Topic metadata not refreshed", watermill.LogFields{"topic": d.topic, "error": err.Error()})
+		d.publisher.logger.Debug("Topic metadata not refreshed", watermill.LogFields{"topic": d.topic, "error": err.Error()})
 	}
 }
 

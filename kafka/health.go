@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/outage"
 )
 
 const (
@@ -25,8 +26,6 @@ const (
 	sendMemory = time.Minute
 	// failureMemory is how long a failure counts if it is not repeated. franz-go waits 10 s for a broker and pauses up to 5 s.
 	failureMemory = 20 * time.Second
-	// remindEvery is the time between two log lines about one lasting failure.
-	remindEvery = time.Minute
 )
 
 var errNoAnswer = errors.New("no answer from the brokers")
@@ -126,11 +125,11 @@ type failures struct {
 }
 
 type failure struct {
-	since, last, logged time.Time
+	since, last, remind time.Time
 	err                 error
 }
 
-// add records a failure. due is true for the first failure of a step, and then once in remindEvery.
+// add records a failure. due is true for the first failure of a step, and then at growing intervals.
 func (f *failures) add(step any, err error) (lasted time.Duration, due bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -141,8 +140,8 @@ func (f *failures) add(step any, err error) (lasted time.Duration, due bool) {
 		maps.DeleteFunc(f.steps, func(_ any, old failure) bool { return now.Sub(old.last) > failureMemory })
 	}
 	known.last, known.err = now, err
-	if due = now.Sub(known.logged) >= remindEvery; due {
-		known.logged = now
+	if due = !now.Before(known.remind); due {
+		known.remind = now.Add(outage.Pause(now.Sub(known.since)))
 	}
 	if f.steps == nil {
 		f.steps = map[any]failure{}
@@ -202,7 +201,7 @@ func (s *subscription) fetchFailed(topic string, number int32, err error) {
 	}
 	s.reads.add(step, err)
 	if fields := (watermill.LogFields{"partition": number}); s.logged.worthLogging("fetch: "+err.Error(), fields) {
-		s.logger.Error("Fetch failed", err, fields)
+		s.symptoms.Error("Fetch failed", err, fields)
 	}
 }
 

@@ -94,7 +94,7 @@ func (s *subscription) watchJoining(ctx context.Context) {
 			continue
 		}
 		s.lookForTopic(ctx)
-		if lasted, cause := s.member.waited(); lasted >= joinwait.Limit {
+		if lasted, cause := s.member.waited(); lasted >= joinwait.Limit && !s.symptoms.Explains() {
 			if _, due := s.logged.add(joining{}, nil); due {
 				s.logger.Error("Waiting to join the consumer group", cause, watermill.LogFields{"waiting_for": lasted.Round(time.Second).String()})
 				logged = true

@@ -45,13 +45,13 @@ func TestLastingFailureIsLoggedAgainWithItsDuration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logged failures
 		var durations []any
-		for range 150 {
+		for range 450 {
 			if fields := (map[string]any{}); logged.worthLogging("refused", fields) {
 				durations = append(durations, fields["failing_for"])
 			}
 			<-time.After(time.Second)
 		}
-		require.Equal(t, []any{nil, "1m0s", "2m0s"}, durations)
+		require.Equal(t, []any{nil, "1m0s", "3m0s", "7m0s"}, durations)
 	})
 }
 

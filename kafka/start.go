@@ -39,7 +39,7 @@ func (s *subscription) open(ctx context.Context) {
 			now, err = s.listEnds(ctx, true)
 			if err != nil && ctx.Err() == nil {
 				if lasted, due := s.reads.add(joining{}, err); due {
-					s.logger.Error("Cannot read the topic's first and last offsets; trying again", err,
+					s.symptoms.Error("Cannot read the topic's first and last offsets; trying again", err,
 						watermill.LogFields{"failing_for": lasted.Round(time.Second).String()})
 				}
 			}

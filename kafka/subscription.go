@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/kafka/internal/contact"
 )
 
 const (
@@ -43,10 +44,11 @@ type subscription struct {
 	// late is closed when Close stops waiting for handlers.
 	late chan struct{}
 
-	reads  failures // for Health
-	logged failures
-	stored *storedOffsets
-	member membership
+	reads    failures // for Health
+	logged   failures
+	symptoms *contact.Logger
+	stored   *storedOffsets
+	member   membership
 
 	began   atomic.Int64 // see learnBeginning; -1 = not known
 	share   atomic.Int64 // bytes a partition may have in flight
@@ -73,14 +75,15 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 		stored:      newStoredOffsets(config),
 		readOffsets: map[int32]*readOffset{},
 	}
+	s.symptoms = &contact.Logger{LoggerAdapter: s.logger}
 	s.share.Store(config.MaxInFlightBytes)
 	s.began.Store(-1)
 	base, abandon := context.WithCancel(context.Background())
 	s.abandon = abandon
 	fetched := int32(min(max(config.MaxInFlightBytes/4, 64<<10), 50<<20))
-	options := append(config.Connection.Options(logger),
+	options := append(config.Connection.Options(s.symptoms),
 		kgo.WithContext(s.withMetadata(base, savePatience)),
-		kgo.WithHooks(readWatcher{&s.reads}),
+		kgo.WithHooks(readWatcher{&s.reads}, s.symptoms),
 		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), // for partitions added later; start.go decides for the others
 		// When an offset becomes invalid, only reading from the start is sure to skip no record.
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/loop"
+	"github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -63,7 +64,11 @@ func (s *Schedule) run(ctx context.Context) {
 			pause = min(s.interval, scheduleRetry)
 		}
 		return pause, err
-	}, func(err error) { s.logger.Error("Reconciliation did not finish; trying again", err, nil) })
+	}, s.logger, outage.Lines{
+		Begins: "Reconciliation did not finish; trying again",
+		Lasts:  "Reconciliation still does not finish",
+		Ends:   "Reconciliation works again",
+	})
 }
 
 // Stats returns the results of the runs so far.

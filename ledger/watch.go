@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/logkeys"
 	"github.com/millrace-go/millrace/internal/loop"
+	"github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -116,9 +117,16 @@ func (w *Watch) Close() error {
 	return nil
 }
 
+var searchFails = outage.Lines{
+	Begins: "Cannot search for the oldest unsent event; trying again",
+	Lasts:  "Still cannot search for the oldest unsent event",
+	Ends:   "The oldest unsent event is watched again",
+}
+
 func (w *Watch) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	var failing outage.Log
 	for {
 		select {
 		case <-ctx.Done():
@@ -130,8 +138,9 @@ func (w *Watch) run(ctx context.Context) {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			w.logger.Info("Cannot search for the oldest unsent event; trying again", watermill.LogFields{"error": err.Error()})
+			failing.Failed(w.logger, searchFails, err, nil)
 		default:
+			failing.Ended(w.logger, searchFails, nil)
 			oldest := totals.OldestPending
 			for _, parked := range []string{"retrying", "blocked", "quarantined"} { // not scheduled: those are not due
 				oldest = max(oldest, totals.Oldest[parked])

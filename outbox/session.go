@@ -54,7 +54,6 @@ type session struct {
 	full                                 bool // nothing can be read: there is no room, or no shard
 	moreBatches                          bool // the last step left batches for the next
 	stopping                             bool
-	silent                               bool // the publisher's silence has been logged
 	once, more, updated, fullSweep       bool
 	pollPause                            time.Duration
 	pollAt, storeAt, sweepAt, settleAt   time.Time
@@ -89,6 +88,7 @@ func (s *Subscriber) runSession(closing, wake <-chan struct{}, own *tables.Direc
 		s.stats.databaseErrors.Add(1)
 		return 0, err
 	}
+	s.noteDatabase(nil, true)
 	s.stats.registered.Add(1)
 	defer s.stats.registered.Add(-1)
 	k.extend(entered)
@@ -289,15 +289,16 @@ func (x *session) send(b *engine.Batch) {
 		if b.Suspect {
 			survived = x.suspect(b)
 		}
+		began := time.Now()
 		if !b.Reported() {
 			x.emit(x, &Batch{events: b, ctx: confirmed.With(x.keeper.lease, b.Partitions)})
 		}
 		survived()
 		x.post(func() {
-			failing := x.engine.Failing(b.Topic)
+			acknowledged := len(x.engine.Acked)
 			failure := x.engine.BatchEnded(b, time.Now())
 			x.sub.stats.tally(b)
-			x.report(b.Topic, failing, failure)
+			x.report(b, began, len(x.engine.Acked) > acknowledged, failure)
 		})
 	})
 }

@@ -29,7 +29,7 @@ func (x *session) startRead(now time.Time) {
 		res, err := read(ctx)
 		return func() {
 			x.reading = false
-			if x.failed(err) {
+			if x.readFailed(err) {
 				x.pollAt = time.Now().Add(engine.Backoff(x.failures, x.sub.config.MinBackoff, x.sub.config.MaxBackoff))
 				x.failures++
 				if x.once {
@@ -196,7 +196,7 @@ func (x *session) startSweep(now time.Time) {
 		return func() {
 			x.sweeping = false
 			found := x.engine.TakeSwept(items)
-			if x.failed(err) || x.stopping {
+			if x.readFailed(err) || x.stopping {
 				x.fullSweep = x.fullSweep || full
 				return
 			}
@@ -256,7 +256,7 @@ func (x *session) parkWork(undo func(), f func(ctx context.Context) (func(), err
 		done, err := f(ctx)
 		return func() {
 			x.parking = false
-			if !x.failed(err) {
+			if !x.statementEnded(err, err != nil) { // some of these only read
 				x.parkFailures = 0
 				done()
 				return
@@ -280,7 +280,7 @@ func (x *session) park(rows []engine.ParkedAs) {
 			first, firstErr = x.parker.FirstErrors(ctx, rows)
 		}
 		return func() {
-			x.failed(firstErr) // only the log needs the first errors
+			x.readFailed(firstErr) // only the log needs the first errors
 			for _, r := range rows {
 				if mine[r.Event.Shard] {
 					x.count(r, first[r.Place()])

@@ -66,6 +66,7 @@ type Subscriber struct {
 	batches      sync.Map // token -> *Batch
 	stats        *counters
 	stillFor     time.Duration // a loop without a step for this long is stuck
+	outages      *outages
 	databaseDown atomic.Bool
 	emptied      atomic.Pointer[postgres.EmptiedError] // nil unless rows are missing
 }
@@ -103,7 +104,8 @@ func newSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerA
 	}
 	s := &Subscriber{
 		db: db, config: config, byRef: byRef, logger: logger.With(watermill.LogFields{"relay": config.Name}),
-		freed: make(chan struct{}, 1), stats: newCounters(), stillFor: 3 * max(config.Lease, config.MaxBackoff, finalBound),
+		freed: make(chan struct{}, 1), stats: newCounters(), outages: newOutages(config),
+		stillFor: 3 * max(config.Lease, config.MaxBackoff, finalBound),
 	}
 	s.timers = timers.NewFirer(db, config.Schema, timerPoll, s.logger)
 	s.closed, s.close = context.WithCancel(context.Background())
@@ -276,7 +278,7 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 	var own *tables.Direct
 	if s.config.DirectURL != "" {
 		l := newListener(s.config, s.logger)
-		l.stats, l.freed = s.stats, s.freed
+		l.stats, l.freed, l.db = s.stats, s.freed, s.db
 		l.start()
 		defer l.Close()
 		wake = l.C
@@ -300,8 +302,8 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 		switch {
 		case errors.Is(err, ErrLeaseLost), errors.Is(err, tables.ErrAnchor):
 			s.logger.Info("Starting over", watermill.LogFields{"reason": err.Error()})
-		case err != nil && s.databaseDown.CompareAndSwap(false, true):
-			s.logger.Error("The database does not answer; trying again until it does", err, nil)
+		case err != nil:
+			s.noteDatabase(err, true)
 		}
 		if time.Since(began) > s.config.Lease {
 			failures = 0

@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
@@ -29,6 +31,12 @@ const (
 	shardsFreed = "shards"
 )
 
+var wakeUpsLost = outage.Lines{
+	Begins: "The connection for wake-ups is lost; polling, and trying again until it is back",
+	Lasts:  "The connection for wake-ups is still lost",
+	Ends:   "The connection for wake-ups is back",
+}
+
 // listener holds a connection on which PostgreSQL announces committed events. A notification is only a hint: without it, the
 // relay finds the events by polling.
 //
@@ -46,6 +54,7 @@ type listener struct {
 	cancel        context.CancelFunc
 	ended         chan struct{}
 	stats         *counters
+	db            *sql.DB // the relay's pool; may be nil
 }
 
 func newListener(config SubscriberConfig, logger watermill.LoggerAdapter) *listener {
@@ -72,15 +81,13 @@ func (l *listener) Close() {
 // run listens on one connection after another.
 func (l *listener) run(ctx context.Context) {
 	defer close(l.ended)
-	failures, lost := 0, false
+	var lost outage.Log
+	failures := 0
 	for {
 		connected := false
 		began := time.Now()
 		err := l.listen(ctx, func() {
-			if lost {
-				l.logger.Info("The connection for wake-ups is back", nil)
-			}
-			lost = false
+			lost.Ended(l.logger, wakeUpsLost, nil)
 			connected = true
 			l.stats.connected.Add(1)
 			l.wake() // something may have been missed
@@ -91,9 +98,8 @@ func (l *listener) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if !lost {
-			lost = true
-			l.logger.Error("The connection for wake-ups is lost; polling, and trying again until it is back", err, nil)
+		if !l.databaseAway(ctx) { // the relay logs that itself
+			lost.Failed(l.logger, wakeUpsLost, err, nil)
 		}
 		if time.Since(began) > l.config.MaxBackoff {
 			failures = 0
@@ -107,6 +113,13 @@ func (l *listener) run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// databaseAway reports whether the relay's pool fails too.
+func (l *listener) databaseAway(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, l.answerBound)
+	defer cancel()
+	return l.db != nil && postgres.Ping(ctx, l.db) != nil
 }
 
 // wake signals C.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/loop"
+	"github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -99,7 +100,11 @@ func (c *Cleaner) Close() error {
 }
 
 func (c *Cleaner) run(ctx context.Context) {
-	loop.Repeat(ctx, c.step, func(err error) { c.logger.Error("Old rows cannot be deleted; trying again", err, nil) })
+	loop.Repeat(ctx, c.step, c.logger, outage.Lines{
+		Begins: "Old rows cannot be deleted; trying again",
+		Lasts:  "Old rows still cannot be deleted",
+		Ends:   "Retention works again",
+	})
 }
 
 // step makes a pass and says when to make the next one.

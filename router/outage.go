@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/failure"
+	outagelog "github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -22,12 +23,25 @@ import (
 // for parked events only every 8 s.
 const outagePause = 2 * time.Second
 
+var (
+	databaseAway = outagelog.Lines{
+		Begins: "The database is away; messages wait until it is back",
+		Lasts:  "The database is still away",
+		Ends:   "The database is back",
+	}
+	poolExhausted = outagelog.Lines{
+		Begins: "All connections of the pool are in use; messages wait. If the database answers, raise SetMaxOpenConns",
+		Lasts:  "All connections of the pool are still in use",
+	}
+)
+
 // outage makes the messages of all consumers wait while the database is unavailable. One goroutine probes the database, instead
 // of every message. An outage begins with an infrastructure error and ends when the database accepts writes.
 type outage struct {
 	db      *sql.DB
 	logger  watermill.LoggerAdapter
 	closing <-chan struct{}
+	log     outagelog.Log
 
 	mu      sync.Mutex
 	over    chan struct{} // closed when the outage ends; nil without an outage
@@ -94,17 +108,15 @@ func (o *outage) probe() {
 		case <-ctx.Done():
 		}
 	})
-	for away := false; ; away = true {
+	for {
 		err := outbox.Reconnect(ctx, o.db)
-		if err == nil && away {
-			o.logger.Info("The database is back", nil)
+		if err == nil {
+			o.log.Ended(o.logger, databaseAway, nil)
 		}
 		if err == nil || ctx.Err() != nil {
 			break
 		}
-		if !away {
-			o.report(err)
-		}
+		o.report(err)
 		select {
 		case <-time.After(outagePause):
 		case <-ctx.Done():
@@ -119,11 +131,10 @@ func (o *outage) probe() {
 // report logs why messages wait. A probe that got no connection from the pool says nothing about the database.
 func (o *outage) report(err error) {
 	if errors.Is(err, context.DeadlineExceeded) && postgres.Exhausted(o.db) {
-		o.logger.Error("All connections of the pool are in use; messages wait. If the database answers, raise SetMaxOpenConns", err,
-			watermill.LogFields{"max_open_connections": o.db.Stats().MaxOpenConnections})
+		o.log.Failed(o.logger, poolExhausted, err, watermill.LogFields{"max_open_connections": o.db.Stats().MaxOpenConnections})
 		return
 	}
-	o.logger.Error("The database is away; messages wait until it is back", err, nil)
+	o.log.Failed(o.logger, databaseAway, err, nil)
 }
 
 // close waits for the probe. The caller must close the channel closing first.

@@ -9,6 +9,10 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/outage"
 )
 
 // Loop runs work and stops it. Create it with New. It is safe for concurrent use.
@@ -72,12 +76,12 @@ func (l *Loop) Close() {
 	l.working.Wait()
 }
 
-// Repeat calls step until ctx ends. After each call it waits for the pause that step returned. It passes an error to failed,
-// unless the previous step had an error with the same text.
-func Repeat(ctx context.Context, step func(context.Context) (pause time.Duration, err error), failed func(error)) {
+// Repeat calls step until ctx ends. After each call it waits for the pause that step returned. It logs errors in a row as one
+// outage.
+func Repeat(ctx context.Context, step func(context.Context) (pause time.Duration, err error), logger watermill.LoggerAdapter, lines outage.Lines) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	before := ""
+	var failing outage.Log
 	for {
 		select {
 		case <-ctx.Done():
@@ -88,13 +92,7 @@ func Repeat(ctx context.Context, step func(context.Context) (pause time.Duration
 		if ctx.Err() != nil {
 			return
 		}
-		now := ""
-		if err != nil {
-			if now = err.Error(); now != before {
-				failed(err)
-			}
-		}
-		before = now
+		failing.Note(logger, lines, err)
 		timer.Reset(pause)
 	}
 }

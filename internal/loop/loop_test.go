@@ -9,10 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/millrace-go/millrace/internal/loop"
+	"github.com/millrace-go/millrace/internal/outage"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -69,11 +71,11 @@ func TestTheEndOfTheContextEndsARunAndTheNextOneMayBegin(t *testing.T) {
 	l.Close()
 }
 
-func TestRepeatPausesAsItIsToldAndReportsAnErrorOnce(t *testing.T) {
+func TestRepeatPausesAsItIsToldAndLogsErrorsInARowOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		steps := []error{errors.New("a"), errors.New("a"), errors.New("b"), nil, errors.New("b")}
-		start, at, told := time.Now(), []time.Duration{}, []string{}
+		start, at, logger := time.Now(), []time.Duration{}, watermill.NewCaptureLogger()
 		loop.Repeat(ctx, func(context.Context) (time.Duration, error) {
 			at = append(at, time.Since(start))
 			if len(at) > len(steps) {
@@ -81,8 +83,9 @@ func TestRepeatPausesAsItIsToldAndReportsAnErrorOnce(t *testing.T) {
 				return 0, errors.New("shutting down is none")
 			}
 			return time.Duration(len(at)) * time.Second, steps[len(at)-1]
-		}, func(err error) { told = append(told, err.Error()) })
-		require.Equal(t, []string{"a", "b", "b"}, told)
+		}, logger, outage.Lines{})
+		require.Len(t, logger.Captured()[watermill.ErrorLogLevel], 2)
+		require.Len(t, logger.Captured()[watermill.InfoLogLevel], 1)
 		require.Equal(t, []time.Duration{0, time.Second, 3 * time.Second, 6 * time.Second, 10 * time.Second, 15 * time.Second}, at)
 	})
 }

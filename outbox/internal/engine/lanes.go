@@ -50,7 +50,6 @@ type hold struct {
 	failures int
 	due      time.Time // time of the next trial; a paused topic has no trials
 	trial    bool      // events are being sent to test the topic
-	logged   bool      // this relay has logged the hold
 	over     bool      // resumed; the hold ends when the topic has no event in memory, which its lanes would read twice
 }
 
@@ -146,16 +145,6 @@ func (e *Engine) holdTopic(q *topicQueue, reason string, err error, now time.Tim
 	h.due = now.Add(Backoff(h.failures, e.config.MinBackoff, e.config.MaxBackoff))
 	h.failures++
 	e.setAside(q, h.reason != before.reason || h.err != before.err)
-}
-
-// AnnounceHold returns true once for each hold of a topic, so that the relay logs it once. The topic must have had a batch.
-func (e *Engine) AnnounceHold(topic string) bool {
-	h := e.topics[topic].hold
-	if h == nil || h.logged {
-		return false
-	}
-	h.logged = true
-	return true
 }
 
 // setAside rewinds a held topic's lanes. It removes the topic's waiting events from memory, because other topics need the room.

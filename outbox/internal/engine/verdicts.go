@@ -54,9 +54,6 @@ func (e *Engine) BatchEnded(b *Batch, now time.Time) (failure error) {
 	return failure
 }
 
-// Failing reports whether the last attempt to send to the topic failed. The topic must have had a batch.
-func (e *Engine) Failing(topic string) bool { return e.topics[topic].failures > 0 }
-
 // judge decides after a batch when to try the topic again and whether to hold it.
 func (e *Engine) judge(q *topicQueue, acked int, failure error, now time.Time) {
 	q.answered = min(q.answered+acked, e.config.MaxUnsettled)

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/loop"
+	"github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -48,7 +49,11 @@ func newTopics(db *sql.DB, schema string, brokers kafka.Connection, logger water
 
 func (t *topics) run(ctx context.Context) {
 	loop.Repeat(ctx, func(ctx context.Context) (time.Duration, error) { return topicsPause, t.createNew(ctx) },
-		func(err error) { t.logger.Error("Cannot create topics; trying again", err, nil) })
+		t.logger, outage.Lines{
+			Begins: "Cannot create topics; trying again",
+			Lasts:  "Topics still cannot be created",
+			Ends:   "Topics can be created again",
+		})
 }
 
 func (t *topics) createNew(ctx context.Context) error {
