@@ -5,8 +5,13 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN --mount=type=cache,target=/go/pkg/mod go mod download
 COPY . .
+# The build context has the repository's references, but not its history. Without them, pass --build-arg REVISION=...
+ARG REVISION
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
-    CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags="-s -w" -o /millrace ./cmd/app
+    revision="${REVISION:-$(mkdir -p .git/objects .git/refs && git rev-parse --quiet --verify HEAD || true)}" && \
+    CGO_ENABLED=0 go build -trimpath -buildvcs=false -o /image/bin/millrace \
+      -ldflags="-s -w -X github.com/millrace-go/millrace/cmd/app/internal/command.revision=$revision" ./cmd/app && \
+    ln -s bin/millrace /image/millrace
 
 FROM build AS build-example
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
@@ -19,11 +24,12 @@ COPY --from=build-example /service /service
 USER 65532:65532
 ENTRYPOINT ["/service"]
 
-# Nothing but the binary, the certificate authorities for TLS, and a static wget for the health check.
+# Nothing but the binary with its time zones, the certificate authorities for TLS, and a static wget for the health check.
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=busybox:musl /bin/wget /bin/wget
-COPY --from=build /millrace /millrace
+COPY --from=build /image/ /
+ENV PATH=/bin
 USER 65532:65532
 ENTRYPOINT ["/millrace"]
 CMD ["run"]

@@ -10,7 +10,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"os/user"
 	"slices"
 	"strings"
 	"time"
@@ -142,11 +141,7 @@ func (f *flags) check(cmd *cobra.Command, changes bool) error {
 		errs = append(errs, errors.New("--lock-timeout must be between 1ms and 1h, and --wait must not be negative"))
 	}
 	if f.actor == "" {
-		me, err := user.Current()
-		if err != nil {
-			return fmt.Errorf("add --actor with your name, for the audit: %w", err)
-		}
-		f.actor = me.Username
+		f.actor = command.Actor()
 	}
 	return errors.Join(append(errs, f.confirmation.Check(cmd, false, "changes rows"))...)
 }

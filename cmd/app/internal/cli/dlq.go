@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"os/user"
 	"slices"
 	"strings"
 
@@ -63,12 +62,7 @@ func (d deadLetters) consumer(ctx context.Context, given, eventID string) (strin
 }
 
 // operator returns the default for --actor, the name that the audit records.
-func operator() string {
-	if u, err := user.Current(); err == nil {
-		return u.Username
-	}
-	return ""
-}
+func operator() string { return command.Actor() }
 
 // classes lists the error classes of dead letters. states lists the states of events that had no effect.
 var (

@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net/url"
 	"os"
-	"runtime/debug"
 	"sync"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -116,18 +115,6 @@ func NewLogger(w io.Writer, c config.Log) watermill.LoggerAdapter {
 		handler = slog.NewJSONHandler(w, options)
 	}
 	return watermill.NewSlogLogger(slog.New(handler))
-}
-
-// Revision returns the commit that this executable was built from, or "" if it is unknown.
-func Revision() string {
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, s := range info.Settings {
-			if s.Key == "vcs.revision" {
-				return s.Value
-			}
-		}
-	}
-	return ""
 }
 
 // OutputFlags adds --output and --json.
