@@ -20,9 +20,11 @@ import (
 
 // constant are the metrics that no fault outside the process can move.
 var constant = map[string]string{
-	"millrace_outbox_shards":    "the first migration fixes it",
-	"millrace_objective_target": "it is a setting",
-	"millrace_relay_alive":      "only a bug blocks the relay's loop",
+	"millrace_outbox_shards":           "the first migration fixes it",
+	"millrace_objective_target":        "it is a setting",
+	"millrace_relay_alive":             "only a bug blocks the relay's loop",
+	"millrace_role_running":            "it ends with its process",
+	"millrace_consumer_foreign_offset": "it is 1 or absent",
 }
 
 func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {
@@ -51,6 +53,11 @@ func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {
 	unlock := l.lock("inbox")
 	l.await("millrace_consumer_stalled_seconds > 1", "millrace_consumer_in_flight > 0")
 	unlock()
+
+	t.Log("an operator pauses the consumer")
+	l.execute("insert into millrace.inbox_pause (consumer, actor, reason) values ('billing', 'test', 'test')")
+	l.await("millrace_group_paused == 1", "changes(millrace_inbox_paused_seconds[1m]) > 0")
+	l.execute("delete from millrace.inbox_pause")
 
 	t.Log("Kafka freezes, and the shards are claimed anew while events are in flight")
 	thaw := l.freezeKafka()
@@ -86,9 +93,17 @@ func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {
 	require.NoError(t, err)
 	l.execute("insert into millrace.inbox_suspect (consumer, event_id, crashes, process) values ('billing', 'crashing', 7, gen_random_uuid())")
 	l.write("crashing", orders)
+	l.await("millrace_group_members == 0")
 	l.up("example")
 	l.await("millrace_consumer_lost_records_total > 0", "millrace_consumer_crashing_event_timestamp_seconds",
 		"changes(millrace_objective_level[1h]) > 0")
+
+	t.Log("a process dies, and its successor waits for the group and finds another database's offsets")
+	l.execute("update millrace.schema_version set tstamp = tstamp - interval '1 day' where version_id = 0") // the database's id
+	require.NoError(t, l.processes[len(l.processes)-1].cmd.Process.Kill())
+	<-l.processes[len(l.processes)-1].exited
+	l.up("example")
+	l.await("millrace_consumer_joining_seconds > 0", "millrace_consumer_foreign_offset")
 
 	end, metrics := l.scrape(), named(t)
 	for name, selector := range metrics {
@@ -121,7 +136,9 @@ func named(t *testing.T) map[string]string {
 					continue
 				}
 				for name := range strings.SplitSeq(m.Value, "|") {
-					selectors[name] = "{" + labels.MustNewMatcher(m.Type, m.Name, name).String() + "}"
+					if name != "ALERTS" && !strings.Contains(name, ":") { // the rules make those themselves
+						selectors[name] = "{" + labels.MustNewMatcher(m.Type, m.Name, name).String() + "}"
+					}
 				}
 			}
 		}

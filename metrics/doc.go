@@ -4,11 +4,12 @@
 //		metrics.NewRelayCollector(forwarder.Stats), // or pipeline.RelayStats
 //		outbox,                                     // metrics.NewOutboxCollector(db, metrics.OutboxConfig{})
 //		inbox,                                      // metrics.NewInboxCollector(db, metrics.InboxConfig{})
+//		groups,                                     // metrics.NewKafkaCollector(db, metrics.KafkaConfig{Connection: brokers})
 //		consumers,                                  // metrics.NewConsumerCollector(), whose methods are hooks of a pipeline
 //		subscribers,                                // metrics.NewSubscriberCollector(metrics.SubscriberConfig{}), which consumers are added to
 //	)
 //
-// The package example connects all of them to a pipeline.
+// The package example connects collectors to a pipeline.
 //
 // docs/reference/metrics.md lists the names and labels. No label takes its value from an event, an aggregate or a
 // user, except the id of each consumer's last crashing event.

@@ -51,6 +51,8 @@ var (
 	asideSQL string
 	//go:embed sql/replays.sql
 	replaysSQL string
+	//go:embed sql/pauses.sql
+	pausesSQL string
 )
 
 // These labels are in the order of the columns of aside.sql and replays.sql.
@@ -60,14 +62,14 @@ var (
 	replayResults = []string{"waiting", "released", "done", "failed", "skipped"}
 )
 
-// InboxCollector exports parked, blocked and dead events and the progress of replays. Each scrape queries the database and omits
-// the metrics of failed queries. All processes on one database report the same values, so aggregate them with max.
+// InboxCollector exports parked, blocked and dead events, pauses and the progress of replays. Each scrape queries the database and
+// omits the metrics of failed queries. All processes on one database report the same values, so aggregate them with max.
 type InboxCollector struct {
-	db             *sql.DB
-	config         InboxConfig
-	aside, replays string // statements
+	db                     *sql.DB
+	config                 InboxConfig
+	aside, replays, pauses string // statements
 
-	measured, events, oldest, jobs, replayed *prometheus.Desc
+	measured, events, oldest, jobs, replayed, paused *prometheus.Desc
 }
 
 // NewInboxCollector makes a collector. The database is not asked before the first scrape.
@@ -81,7 +83,8 @@ func NewInboxCollector(db *sql.DB, config InboxConfig) (*InboxCollector, error) 
 	}
 	statement := func(raw string) string { return postgres.Statement(raw, config.Schema) }
 	return &InboxCollector{
-		db: db, config: config, aside: statement(asideSQL), replays: statement(replaysSQL),
+		db: db, config: config, aside: statement(asideSQL), replays: statement(replaysSQL), pauses: statement(pausesSQL),
+		paused:   describe("inbox_paused_seconds", "For how long an operator has paused the consumer.", "consumer"),
 		measured: describe("inbox_measured", "1 if this scrape could count the events that are moved aside."),
 		events:   describe("inbox_events", "Events that are moved aside, by consumer and state, among 100000 of each state.", "consumer", "state"),
 		oldest:   describe("inbox_oldest_seconds", "For how long the oldest event has been aside, by consumer and state; 0 without any.", "consumer", "state"),
@@ -92,7 +95,7 @@ func NewInboxCollector(db *sql.DB, config InboxConfig) (*InboxCollector, error) 
 
 // Describe implements prometheus.Collector.
 func (c *InboxCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.measured, c.events, c.oldest, c.jobs, c.replayed} {
+	for _, d := range []*prometheus.Desc{c.measured, c.events, c.oldest, c.jobs, c.replayed, c.paused} {
 		out <- d
 	}
 }
@@ -102,6 +105,7 @@ func (c *InboxCollector) Collect(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
 	defer cancel()
 	gauge := gaugesTo(out)
+	c.collectPauses(ctx, gauge)
 	c.collectAside(ctx, gauge)
 	values := make([]float64, len(replayStates)+len(replayResults))
 	if postgres.QueryRow(ctx, c.db, c.replays).Scan(pointers(values)...) != nil {
@@ -112,6 +116,20 @@ func (c *InboxCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	for i, result := range replayResults {
 		gauge(c.replayed, values[len(replayStates)+i], result)
+	}
+}
+
+func (c *InboxCollector) collectPauses(ctx context.Context, gauge gauge) {
+	type pause struct {
+		consumer string
+		seconds  float64
+	}
+	pauses, err := postgres.Collect(ctx, c.db, func(p *pause) []any { return []any{&p.consumer, &p.seconds} }, c.pauses, c.config.MaxConsumers)
+	if err != nil {
+		return
+	}
+	for _, p := range pauses {
+		gauge(c.paused, p.seconds, p.consumer)
 	}
 }
 

@@ -58,19 +58,23 @@ var (
 	fleetSQL string
 	//go:embed sql/held.sql
 	heldSQL string
+	//go:embed sql/upkeep.sql
+	upkeepSQL string
 )
 
-// OutboxCollector exports the state of the outbox. Each scrape queries the database and omits the metrics of failed or slow
-// queries. All processes on one database report the same values, so aggregate them with max.
+// OutboxCollector exports the state of the outbox, and when it was last reconciled and cleaned. Each scrape queries the database and
+// omits the metrics of failed or slow queries. All processes on one database report the same values, so aggregate them
+// with max.
 type OutboxCollector struct {
-	db                                       *sql.DB
-	config                                   OutboxConfig
-	waiting, waitingHeld, parked, fleet, top string                     // statements
-	searched                                 atomic.Pointer[heldSearch] // replaced, never changed
+	db                                               *sql.DB
+	config                                           OutboxConfig
+	waiting, waitingHeld, parked, fleet, top, upkeep string                     // statements
+	searched                                         atomic.Pointer[heldSearch] // replaced, never changed
 
 	up, pending, oldest, parkedEvents, oldestParked *prometheus.Desc
 	live, shards, unowned, takeovers                *prometheus.Desc
 	paused, held, heldFor                           *prometheus.Desc
+	upkeepAt, balanced                              *prometheus.Desc
 }
 
 // maxPending is the count at which waiting.sql stops.
@@ -92,7 +96,7 @@ func NewOutboxCollector(db *sql.DB, config OutboxConfig) (*OutboxCollector, erro
 	return &OutboxCollector{
 		db: db, config: config,
 		waiting: statement(inspect.WaitingSQL), waitingHeld: statement(waitingHeldSQL),
-		parked: statement(parkedSQL), fleet: statement(fleetSQL), top: statement(heldSQL),
+		parked: statement(parkedSQL), fleet: statement(fleetSQL), top: statement(heldSQL), upkeep: statement(upkeepSQL),
 		up:           describe("database_up", "1 if PostgreSQL answered this scrape."),
 		pending:      describe("outbox_pending", "Committed events that are neither sent nor parked, of all relays. A lower bound: at most 100000 are counted, and of a held topic possibly only the first."),
 		oldest:       describe("outbox_oldest_pending_seconds", "Age of the oldest committed event that is neither sent nor parked, as far as the search for millrace_outbox_pending reaches."),
@@ -105,6 +109,8 @@ func NewOutboxCollector(db *sql.DB, config OutboxConfig) (*OutboxCollector, erro
 		paused:       describe("outbox_paused", "What operators have paused, by kind.", "kind"),
 		held:         describe("outbox_held_topics", "Topics nothing is sent to: paused, unavailable or stalled."),
 		heldFor:      describe("outbox_topic_held_seconds", "For how long a topic has been held, for those held longest.", "topic", "reason"),
+		upkeepAt:     describe("upkeep_last_success_timestamp_seconds", "When reconciliation or retention last finished, in any process; absent if never.", "role"),
+		balanced:     describe("upkeep_balanced", "1 if the newest reconciliation of any process balanced."),
 	}, nil
 }
 
@@ -112,6 +118,7 @@ func NewOutboxCollector(db *sql.DB, config OutboxConfig) (*OutboxCollector, erro
 func (c *OutboxCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.up, c.pending, c.oldest, c.parkedEvents, c.oldestParked, c.live, c.shards, c.unowned, c.takeovers, c.paused, c.held, c.heldFor,
+		c.upkeepAt, c.balanced,
 	} {
 		out <- d
 	}
@@ -136,10 +143,27 @@ func (c *OutboxCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(c.paused, topics, "topic")
 		gauge(c.paused, aggregates, "aggregate")
 	}
+	c.collectUpkeep(ctx, gauge)
 	// The queries whose cost grows with the trouble come last, so they cannot use up the time of the others.
 	c.collectWaiting(ctx, gauge)
 	c.collectHeld(ctx, gauge)
 	c.collectParked(ctx, gauge)
+}
+
+// collectUpkeep repeats what reconciliation and retention export, because their own metrics end with their process.
+func (c *OutboxCollector) collectUpkeep(ctx context.Context, gauge gauge) {
+	var reconciled, cleaned sql.NullFloat64
+	var balanced sql.NullBool
+	if postgres.QueryRow(ctx, c.db, c.upkeep).Scan(&reconciled, &balanced, &cleaned) != nil {
+		return
+	}
+	if reconciled.Valid {
+		gauge(c.upkeepAt, reconciled.Float64, "reconcile")
+		gauge(c.balanced, truth(balanced.Bool))
+	}
+	if cleaned.Valid {
+		gauge(c.upkeepAt, cleaned.Float64, "retention")
+	}
 }
 
 func (c *OutboxCollector) collectWaiting(ctx context.Context, gauge gauge) {

@@ -135,6 +135,9 @@ var rights = map[Purpose][]Right{
 		on("audit", "INSERT", auditEntry),   // what it skips because of a policy
 		on("inbox", "SELECT", inboxFacts),   // for the metrics of consumers and replays
 		on("inbox_pause", "SELECT"),
+		// It reports consumers, reconciliation and retention whose own processes have died.
+		on("inbox_topic", "SELECT"), on("inbox_offset", "SELECT", "consumer topic"), on("retention_consumer", "SELECT"),
+		on("ledger_run", "SELECT", "state watermark balanced"), on("retention_control", "SELECT", "succeeded_at"),
 		on("replay", "SELECT", "id state"),
 		on("replay_event", "SELECT", "replay_id result"),
 		on("clock()", "EXECUTE"), on("anchor()", "EXECUTE"),
@@ -213,6 +216,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_receipt_batch", "UPDATE", "positions kafka_partitions kafka_offsets attempts"), // to remove some receipts of a row
 		on("outbox_parked", "SELECT DELETE"),
 		on("inbox", "SELECT", inboxFacts), on("inbox", "DELETE"), on("inbox", "UPDATE", "consumer"), on("inbox_topic", "SELECT"),
+		on("inbox_offset", "SELECT", "consumer topic"), on("inbox_pause", "SELECT", "consumer"), // for the metrics of consumers
 		on("inbox_duplicate", "SELECT DELETE"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"), on("external_effect", "DELETE"),
 		on("replay", "SELECT DELETE"), on("replay_event", "SELECT DELETE"),
 		on("ledger_control", "SELECT"), on("ledger_control", "UPDATE", "cleaned_until consumed_until"),

@@ -2,11 +2,60 @@
 #
 # severity "page": events do not get to Kafka or to a consumer, or got there out of order: somebody has to act now. "ticket": in working hours.
 # Rules count for each scrape job; give relays of different databases different jobs.
+#
+# One cause pages once: the alerts for its symptoms are silent while the cause has an alert, and for five minutes after that.
+# The recording rules below name the causes. Keep them in one group with the alerts, and before them.
 groups:
   - name: millrace
     rules:
+      # A job without a relay has consumers or upkeep only. It shares the causes of the other jobs.
+      - record: millrace:without_relay
+        expr: |
+          group by (job) (millrace_consumer_measured or millrace_objective_level or millrace_kafka_up)
+            unless on (job) millrace_relay_alive
+
+      # One relay that is cut off blocks its shards. Other processes count only if they all agree.
+      - record: millrace:kafka_away
+        expr: |
+          min by (job) (millrace_kafka_up and millrace_relay_alive) == 0
+            or max by (job) (millrace_kafka_up) == 0
+            or max by (job) (millrace_consumer_measured) == 0 unless on (job) millrace_kafka_up
+
+      # 2 = Kafka or PostgreSQL has paged, 1 = it may soon. Only quick alerts yield to 1, so that a flapping service cannot silence all.
+      - record: millrace:own_outage
+        expr: |
+          2 * group by (job) (last_over_time(ALERTS{alertname=~"Millrace(Kafka|Database)Unreachable", alertstate="firing"}[5m]))
+            or group by (job) (last_over_time(ALERTS{alertname=~"Millrace(Kafka|Database)Unreachable"}[1m]))
+      - record: millrace:outage
+        expr: millrace:without_relay * on () group_left () max(millrace:own_outage) or millrace:own_outage
+
+      # Somebody has been told why events are not sent.
+      - record: millrace:own_paged
+        expr: |
+          group by (job) (millrace:outage == 2 or last_over_time(
+            ALERTS{alertname=~"Millrace(NoLiveRelay|RelayStuck|ShardsUnowned|TakeoversFlapping|TopicHeld)", alertstate="firing"}[5m]))
+      - record: millrace:paged
+        expr: millrace:own_paged or millrace:without_relay and on () millrace:own_paged
+
+      # A consumer that an operator has paused, or has just resumed.
+      - record: millrace:own_paused
+        expr: group by (job, consumer) (last_over_time(millrace_inbox_paused_seconds[2m]) or max_over_time(millrace_group_paused[2m]) == 1)
+      - record: millrace:paused
+        expr: |
+          millrace:own_paused
+            or group by (job, consumer) (millrace_consumer_measured) and on (job) millrace:without_relay and on (consumer) millrace:own_paused
+
+      # A consumer's lag as other processes see it. If several jobs watch a consumer, those with a relay speak for it.
+      - record: millrace:group_lag
+        expr: |
+          max by (job, consumer, topic) (last_over_time(millrace_group_lag[1m])) unless on (job) millrace:without_relay
+            or on (consumer, topic) max by (job, consumer, topic) (last_over_time(millrace_group_lag[1m]))
+
       - alert: MillraceBacklogOld
-        expr: max by (job) (millrace_outbox_oldest_pending_seconds) > 300
+        expr: |
+          max by (job) (millrace_outbox_oldest_pending_seconds) > 300
+            unless on (job) millrace:paged
+            unless on (job) ALERTS{alertname=~"MillracePublishing(Late|Overdue)", alertstate="firing"}
         for: 5m
         labels: {severity: page}
         annotations:
@@ -20,6 +69,7 @@ groups:
             and (max by (job) (deriv(millrace_outbox_pending[15m])) > 0
               or max by (job) (deriv(millrace_outbox_oldest_pending_seconds[15m])) > 0.01
                 and max by (job) (min_over_time(millrace_outbox_pending[15m])) >= 10000)
+            unless on (job) millrace:paged
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -35,7 +85,9 @@ groups:
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceeventsquarantined
 
       - alert: MillraceTopicHeld
-        expr: max by (job, topic, reason) (millrace_outbox_topic_held_seconds{reason!="paused"}) >= 45
+        expr: |
+          max by (job, topic, reason) (millrace_outbox_topic_held_seconds{reason!="paused"}) >= 45
+            unless on (job) millrace:outage
         for: 15s
         labels: {severity: page}
         annotations:
@@ -50,16 +102,25 @@ groups:
           summary: Topic {{ $labels.topic }} has been paused for {{ humanizeDuration $value }}.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracetopicpausedlong
 
+      # A relay's metrics end with it, so the rule remembers for a day which jobs had one.
       - alert: MillraceNoLiveRelay
-        expr: absent(millrace_relay_alive) or max by (job) (millrace_outbox_live_relays) == 0
+        expr: |
+          (max by (job) (millrace_outbox_live_relays) == 0
+            or group by (job) (last_over_time(millrace_relay_alive[1d])) unless on (job) millrace_relay_alive
+            or absent(last_over_time(millrace_relay_alive[1d])))
+            unless on (job) ALERTS{alertname="MillraceRelayStuck", alertstate="firing"}
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: No relay works; events are written and stay where they are.
+          summary: No relay{{ with $labels.job }} of {{ . }}{{ end }} works; events are written and stay where they are.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracenoliverelay
 
       - alert: MillraceShardsUnowned
-        expr: min by (job) (millrace_outbox_unowned_shards) > 0
+        expr: |
+          min by (job) (millrace_outbox_unowned_shards) > 0
+            unless max by (job) (millrace_outbox_live_relays) == 0
+            unless on (job) ALERTS{alertname=~"Millrace(RelayStuck|TakeoversFlapping)", alertstate="firing"}
+            unless on (job) millrace:outage == 2
         for: 2m
         labels: {severity: page}
         annotations:
@@ -77,8 +138,10 @@ groups:
       # After a restart the process's own count begins anew; the database remembers.
       - alert: MillraceTakeoversFlapping
         expr: |
-          sum by (job) (increase(millrace_relay_takeovers_total[15m])) > 2 * max by (job) (millrace_outbox_shards)
-            or max by (job) (millrace_outbox_takeovers_without_progress) >= 3
+          (sum by (job) (increase(millrace_relay_takeovers_total[15m])) > 2 * max by (job) (millrace_outbox_shards)
+            or max by (job) (millrace_outbox_takeovers_without_progress) >= 3)
+            unless on (job) last_over_time(ALERTS{alertname=~"Millrace(Kafka|Database)Unreachable", alertstate="firing"}[20m])
+            unless on (job) millrace:outage
         for: 1m
         labels: {severity: page}
         annotations:
@@ -114,6 +177,7 @@ groups:
         expr: |
           sum by (job) (rate(millrace_relay_unknown_outcomes_total[5m]))
             / sum by (job) (rate(millrace_relay_publish_attempts_total[5m])) > 0.01
+            unless on (job) millrace:outage == 2
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -121,23 +185,27 @@ groups:
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceunknownoutcomes
 
       - alert: MillraceDatabaseUnreachable
-        expr: millrace_database_up == 0
+        expr: count by (job) (millrace_database_up == 0)
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: Relay {{ $labels.instance }} does not reach PostgreSQL.
+          summary: Relays of {{ $labels.job }} do not reach PostgreSQL.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracedatabaseunreachable
 
       - alert: MillraceKafkaUnreachable
-        expr: millrace_kafka_up == 0
+        expr: |
+          millrace:kafka_away
+            unless (millrace:without_relay and on () (millrace:kafka_away unless millrace:without_relay))
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: Relay {{ $labels.instance }} does not reach Kafka.
+          summary: Processes of {{ $labels.job }} do not reach Kafka; events wait safely in the outbox.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracekafkaunreachable
 
       - alert: MillraceWakeUpLost
-        expr: millrace_relay_wake_up_connected == 0
+        expr: |
+          millrace_relay_wake_up_connected == 0
+            unless on (job) millrace:outage == 2
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -155,38 +223,118 @@ groups:
       # A scrape omits what it could not measure, and the alerts on those metrics then stay silent.
       - alert: MillraceMetricsMissing
         expr: |
-          (max by (job) (millrace_database_up) == 1 unless (
+          ((max by (job) (millrace_database_up) == 1 unless (
               count by (job) (millrace_outbox_pending) and count by (job) (millrace_outbox_oldest_pending_seconds)
               and count by (job) (millrace_outbox_parked) and count by (job) (millrace_outbox_held_topics)
               and count by (job) (millrace_outbox_live_relays)))
             or (max by (job) (millrace_inbox_measured) == 0 unless max by (job) (millrace_database_up) == 0)
-            or (min by (job) (millrace_consumer_measured) == 0 unless max by (job) (millrace_kafka_up) == 0)
+            or (min by (job) (millrace_consumer_measured) == 0 unless millrace:kafka_away))
+            unless on (job) millrace:outage
         for: 90s
         labels: {severity: page}
         annotations:
           summary: Some metrics of {{ $labels.job }} cannot be measured, so their alerts cannot fire.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracemetricsmissing
 
-      - alert: MillracePartitionStalled
-        expr: max by (job, consumer, topic, partition) (millrace_consumer_stalled_seconds) > 55
-        for: 15s
+      - alert: MillraceConsumersUnwatched
+        expr: max by (job) (millrace_group_measured) == 0 unless on (job) millrace:outage == 2
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The lag and members of consumers of {{ $labels.job }} cannot be read, so a dead consumer may wake nobody.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumersunwatched
+
+      - alert: MillraceConsumerDown
+        expr: |
+          sum by (job, consumer) (millrace:group_lag and max by (job, consumer, topic) (max_over_time(millrace_group_members[1m])) == 0) > 0
+            unless on (job, consumer) millrace:paused
+            unless on (job) millrace:outage == 2
+        for: 1m
         labels: {severity: page}
         annotations:
-          summary: Consumer {{ $labels.consumer }} has not advanced in {{ $labels.topic }}, partition {{ $labels.partition }}, for {{ humanizeDuration $value }}.
-          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracepartitionstalled
+          summary: No process runs consumer {{ $labels.consumer }}, and {{ $value }} records wait for it.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumerdown
 
-      - alert: MillraceConsumerOld
-        expr: max by (job, consumer, topic, partition) (millrace_consumer_oldest_unfinished_seconds) > 300
+      - alert: MillraceConsumerAbsent
+        expr: |
+          sum by (job, consumer) (millrace:group_lag and max by (job, consumer, topic) (max_over_time(millrace_group_members[1m])) == 0) == 0
+            unless on (job, consumer) millrace:paused
+            unless on (job) millrace:outage == 2
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: No process runs consumer {{ $labels.consumer }}; no record waits for it yet.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumerabsent
+
+      # This needs no metrics of the consumer, which may hang, restart all the time, or not be scraped.
+      - alert: MillraceConsumerStuck
+        expr: |
+          sum by (job, consumer) (millrace:group_lag and max by (job, consumer, topic) (changes(millrace_group_committed_offsets[2m])) == 0) > 0
+            unless on (consumer) ALERTS{alertname=~"Millrace(ConsumerDown|PartitionStalled|ConsumerOld)", alertstate="firing"}
+            unless on (job, consumer) millrace:paused
+            unless on (job) millrace:outage == 2
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Consumer {{ $labels.consumer }} has not finished a record of {{ $labels.topic }}, partition {{ $labels.partition }}, for {{ humanizeDuration $value }}.
+          summary: Consumer {{ $labels.consumer }} commits nothing, and {{ $value }} records wait for it.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumerstuck
+
+      - alert: MillraceConsumerPausedLong
+        expr: max by (job, consumer) (millrace_inbox_paused_seconds) > 3600
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: Consumer {{ $labels.consumer }} has been paused for {{ humanizeDuration $value }}.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumerpausedlong
+
+      - alert: MillraceConsumerNotJoining
+        expr: |
+          max by (job, consumer) (millrace_consumer_joining_seconds) > 120
+            unless on (consumer) ALERTS{alertname=~"MillraceConsumer(Down|Stuck)", alertstate="firing"}
+            unless on (job) millrace:outage == 2
+        for: 3m
+        labels: {severity: ticket}
+        annotations:
+          summary: A process of consumer {{ $labels.consumer }} has waited to join its group for {{ humanizeDuration $value }}.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumernotjoining
+
+      - alert: MillraceForeignOffset
+        expr: max by (job, consumer, topic) (millrace_consumer_foreign_offset) == 1
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: Consumer {{ $labels.consumer }} found another database's offset in {{ $labels.topic }}, so its own database may miss records.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceforeignoffset
+
+      - alert: MillracePartitionStalled
+        expr: |
+          max by (job, consumer, topic) (millrace_consumer_stalled_seconds) > 55
+            unless on (job, consumer) millrace:paused
+            unless on (job) millrace:outage
+        for: 15s
+        labels: {severity: page}
+        annotations:
+          summary: Consumer {{ $labels.consumer }} has not advanced in a partition of {{ $labels.topic }} for {{ humanizeDuration $value }}.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracepartitionstalled
+
+      - alert: MillraceConsumerOld
+        expr: |
+          max by (job, consumer, topic) (millrace_consumer_oldest_unfinished_seconds) > 300
+            unless on (job, consumer, topic) ALERTS{alertname="MillracePartitionStalled", alertstate="firing"}
+            unless on (job, consumer) millrace:paused
+            unless on (job) millrace:outage == 2
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: Consumer {{ $labels.consumer }} has not finished a record of {{ $labels.topic }} for {{ humanizeDuration $value }}.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumerold
 
       - alert: MillraceConsumerLagGrowing
         expr: |
           sum by (job, consumer, topic) (min_over_time(millrace_consumer_lag[15m])) > 1000
             and sum by (job, consumer, topic) (deriv(millrace_consumer_lag[15m])) > 0
+            unless on (job, consumer) millrace:paused
+            unless on (job) millrace:outage == 2
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -220,7 +368,9 @@ groups:
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracedeadlettersgrowing
 
       - alert: MillraceParkedOld
-        expr: max by (job, consumer) (millrace_inbox_oldest_seconds{state=~"parked|blocked"}) > 3600
+        expr: |
+          max by (job, consumer) (millrace_inbox_oldest_seconds{state=~"parked|blocked"}) > 3600
+            unless on (job, consumer) millrace:paused
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -236,19 +386,28 @@ groups:
           summary: Consumer {{ $labels.consumer }} got different payloads under one event_id.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracepayloadmismatch
 
+      # Relays repeat the results of reconciliation and retention, for the time when those processes are dead.
       - alert: MillraceUnbalanced
-        expr: min by (job) (millrace_ledger_balanced) == 0
+        expr: |
+          min by (job) (millrace_ledger_balanced) == 0
+            or min by (job) (millrace_upkeep_balanced) == 0
+              unless on (job) millrace_ledger_balanced unless on () (millrace_ledger_balanced and on (job) millrace:without_relay)
         labels: {severity: page}
         annotations:
           summary: Reconciliation found operations that are not accounted for.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceunbalanced
 
+      # A timestamp of 0 means "never". Then the time counts from when Prometheus first saw the process.
       - alert: MillraceNotReconciled
-        expr: time() - max by (job) (millrace_ledger_watermark_timestamp_seconds) > 6 * 3600
+        expr: |
+          time() - max by (job) (millrace_ledger_watermark_timestamp_seconds != 0 or millrace_upkeep_last_success_timestamp_seconds{role="reconcile"}) > 6 * 3600
+            or 6 * 3600 + (max by (job) (millrace_ledger_watermark_timestamp_seconds) == 0
+              and max by (job) (millrace_ledger_watermark_timestamp_seconds offset 6h) == 0
+              unless on (job) millrace_upkeep_last_success_timestamp_seconds{role="reconcile"})
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: No reconciliation has come to its end for {{ humanizeDuration $value }}.
+          summary: No reconciliation has finished for at least {{ humanizeDuration $value }}.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracenotreconciled
 
       - alert: MillraceObjectiveMissed
@@ -259,7 +418,11 @@ groups:
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceobjectivemissed
 
       - alert: MillracePublishingLate
-        expr: max by (job) (millrace_objective_level) == 1
+        expr: |
+          max by (job) (millrace_objective_level) == 1
+            unless on (job) ALERTS{alertname="MillraceBacklogOld", alertstate="firing"}
+            unless on (job) millrace:paged
+            unless on (job) millrace:outage
         for: 1m
         labels: {severity: page}
         annotations:
@@ -267,17 +430,36 @@ groups:
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracepublishinglate
 
       - alert: MillracePublishingOverdue
-        expr: max by (job) (millrace_objective_level) == 2
+        expr: |
+          max by (job) (millrace_objective_level) == 2
+            unless on (job) millrace:paged
+            unless on (job) millrace:outage
         labels: {severity: page}
         annotations:
           summary: An event has waited to be published for longer than objective.overdue_after.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracepublishingoverdue
+
+      - alert: MillraceRoleMissing
+        expr: |
+          group by (job, role) (last_over_time(millrace_role_running{role!="relay"}[1d]))
+            unless on (job, role) millrace_role_running
+            unless on (job) ALERTS{alertname="MillraceNoLiveRelay", alertstate="firing"}
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: No process of {{ $labels.job }} has the role {{ $labels.role }} any more.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracerolemissing
+
       - alert: MillraceRetentionStale
-        expr: time() - max by (job) (millrace_retention_last_success_timestamp_seconds) > 86400
+        expr: |
+          time() - max by (job) (millrace_retention_last_success_timestamp_seconds != 0 or millrace_upkeep_last_success_timestamp_seconds{role="retention"}) > 86400
+            or 86400 + (max by (job) (millrace_retention_last_success_timestamp_seconds) == 0
+              and max by (job) (millrace_retention_last_success_timestamp_seconds offset 1d) == 0
+              unless on (job) millrace_upkeep_last_success_timestamp_seconds{role="retention"})
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: Nothing has been cleaned to the end for {{ humanizeDuration $value }}.
+          summary: No retention pass has finished for at least {{ humanizeDuration $value }}.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceretentionstale
       - alert: MillraceUpkeepBehind
         expr: |

@@ -3,12 +3,16 @@ package prometheus_test
 import (
 	"context"
 	"log/slog"
+	"maps"
+	"math"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/prometheus/prometheus/model/labels"
+	"github.com/prometheus/prometheus/model/value"
 	"github.com/prometheus/prometheus/promql"
 	"github.com/prometheus/prometheus/promql/parser"
 	"github.com/prometheus/prometheus/promql/promqltest"
@@ -66,8 +70,16 @@ millrace_upkeep_events_per_second{job="relay",instance="a",stage="proving"} 100x
 millrace_upkeep_events_per_second{job="relay",instance="a",stage="deleting"} 0x600
 millrace_upkeep_delay_seconds{job="relay",instance="a",stage="proving"} 30000x600
 millrace_upkeep_delay_seconds{job="relay",instance="a",stage="deleting"} 0x600
+millrace_role_running{job="relay",instance="a",role="reconcile"} 1x600
+millrace_group_measured{job="relay",instance="a"} 1x600
+millrace_group_lag{job="relay",instance="a",consumer="mails",topic="orders"} 5x600
+millrace_group_members{job="relay",instance="a",consumer="mails",topic="orders"} 2x600
+millrace_group_committed_offsets{job="relay",instance="a",consumer="mails",topic="orders"} 0+100x600
+millrace_group_paused{job="relay",instance="a",consumer="mails",topic="orders"} 0x600
 `
 
+	mails     = `,consumer="mails"`
+	group     = mails + `,topic="orders"`
 	partition = `,consumer="mails",topic="orders",partition="0"`
 )
 
@@ -85,41 +97,89 @@ func firing(t *testing.T, within int, series ...string) map[string]int {
 // evaluate is firing, followed by some minutes of recovery. It also returns the alerts that are active at the end.
 func evaluate(t *testing.T, within, recovery int, series ...string) (first map[string]int, active []string) {
 	t.Helper()
-	query := queryAhead(t, load(t, within, recovery, series), time.Duration(within+recovery)*time.Minute)
-	manager := rules.NewManager(&rules.ManagerOptions{
-		QueryFunc: query, Logger: slog.New(slog.DiscardHandler), Parser: parser.NewParser(parser.Options{}),
-	})
-	groups, errs := manager.LoadGroups(interval, labels.EmptyLabels(), "", nil, false, "millrace.rules.yml")
-	require.Empty(t, errs)
 	first = map[string]int{}
-	for step := range minutes(within+recovery) + 1 {
-		for _, group := range groups {
-			for _, rule := range group.Rules() {
-				alert := rule.(*rules.AlertingRule)
-				at := time.Unix(0, 0).Add(time.Duration(step) * interval)
-				_, err := alert.Eval(context.Background(), 0, at, query, &url.URL{}, 0)
-				require.NoError(t, err)
-				alert.SetEvaluationTimestamp(at)
-				if step == minutes(within+recovery) && alert.State() != rules.StateInactive {
-					active = append(active, alert.Name())
-				}
-				if _, fires := first[alert.Name()]; !fires && alert.State() == rules.StateFiring {
-					first[alert.Name()] = step / minutes(1)
-					for _, active := range alert.ActiveAlerts() {
-						require.NotContains(t, active.Annotations.Get("summary"), "error")
-						require.NotContains(t, active.Annotations.Get("summary"), "no value")
-						require.Contains(t, []string{"page", "ticket"}, active.Labels.Get("severity"))
-					}
-				}
-			}
-		}
+	rung, active := ring(t, ruleByRule, within, recovery, series)
+	for _, r := range slices.Backward(rung) {
+		first[r.labels.Get("alertname")] = r.minute
 	}
 	return first, active
 }
 
+// notification is an alert that begins to fire.
+type notification struct {
+	labels labels.Labels
+	minute int
+}
+
+// order is the order of evaluations.
+type order bool
+
+const (
+	stepByStep order = true  // as a server evaluates
+	ruleByRule order = false // much faster, but a rule sees only the results of the rules above it
+)
+
+// ring evaluates the rules and stores their results. It returns the notifications, and the alerts that are active at the end.
+func ring(t *testing.T, o order, within, recovery int, series []string) (rung []notification, active []string) {
+	t.Helper()
+	stored, last := load(t, within, recovery, series), minutes(within+recovery)
+	query := queryAhead(t, stored, time.Duration(last)*interval)
+	if o == stepByStep {
+		query = rules.EngineQueryFunc(promqltest.NewTestEngine(t, false, 5*time.Minute, 1_000_000), stored)
+	}
+	all, before := loadRules(t), map[rules.Rule]promql.Vector{}
+	for n := range len(all) * (last + 1) {
+		rule, step := all[n/(last+1)], n%(last+1)
+		if o == stepByStep {
+			rule, step = all[n%len(all)], n/len(all)
+		}
+		at := time.Unix(0, 0).Add(time.Duration(step) * interval)
+		results, err := rule.Eval(context.Background(), 0, at, query, &url.URL{}, 0)
+		require.NoError(t, err, rule.Name())
+		store(t, stored, at, results, before[rule])
+		before[rule] = results
+		alert, ok := rule.(*rules.AlertingRule)
+		if !ok {
+			continue
+		}
+		for _, a := range alert.ActiveAlerts() {
+			if step == last {
+				active = append(active, alert.Name())
+			}
+			if a.State == rules.StateFiring && a.FiredAt.Equal(at) {
+				rung = append(rung, notification{a.Labels, step / minutes(1)})
+				require.NotContains(t, a.Annotations.Get("summary"), "error")
+				require.NotContains(t, a.Annotations.Get("summary"), "no value")
+				require.Contains(t, []string{"page", "ticket"}, a.Labels.Get("severity"))
+			}
+		}
+	}
+	return rung, active
+}
+
+// store appends a rule's results, and ends the series that it no longer returns.
+func store(t *testing.T, to storage.Appendable, at time.Time, results, before promql.Vector) {
+	t.Helper()
+	if len(results)+len(before) == 0 {
+		return
+	}
+	appender := to.Appender(t.Context())
+	for _, old := range before {
+		if !slices.ContainsFunc(results, func(s promql.Sample) bool { return labels.Equal(s.Metric, old.Metric) }) {
+			old.F = math.Float64frombits(value.StaleNaN)
+			results = append(slices.Clip(results), old)
+		}
+	}
+	for _, s := range results {
+		_, err := appender.Append(0, s.Metric, at.UnixMilli(), s.F)
+		require.NoError(t, err)
+	}
+	require.NoError(t, appender.Commit())
+}
+
 // load stores the healthy series, replaced by the troubled ones for the first minutes. After that, a gauge has its healthy value
 // and a counter grows at its healthy rate. Counters and timestamps without a healthy series stay, as they do in a process.
-func load(t *testing.T, within, recovery int, troubled []string) storage.Queryable {
+func load(t *testing.T, within, recovery int, troubled []string) storage.Storage {
 	t.Helper()
 	all := map[string]labels.Labels{}
 	parse := func(lines []string) map[string][]parser.SequenceValue {
@@ -235,6 +295,21 @@ func TestEachAlertRingsForItsTroubleAndForNothingElse(t *testing.T) {
 		{"MillraceMetricsMissing", 11, []string{of("inbox_measured", "1x39 0x300")}},
 		{"MillraceMetricsMissing", 11, []string{of("consumer_measured", "1x39 0x300", `,consumer="mails"`)}},
 		{"MillracePartitionStalled", 10, []string{of("consumer_stalled_seconds", "0x39 0+15x300", partition)}},
+		{"MillraceConsumersUnwatched", 20, []string{of("group_measured", "1x39 0x300")}},
+		{"MillraceConsumerDown", 11, []string{of("group_members", "2x39 0x300", group), of("group_committed_offsets", "0+100x39 3900x300", group)}},
+		{"MillraceConsumerAbsent", 20, []string{of("group_members", "2x39 0x300", group), of("group_lag", "0x340", group)}},
+		{"MillraceConsumerStuck", 16, []string{of("group_committed_offsets", "0+100x39 3900x300", group)}},
+		{"MillraceConsumerPausedLong", 71, []string{of("inbox_paused_seconds", "_x39 0+15x300", mails)}},
+		{"MillraceConsumerNotJoining", 15, []string{of("consumer_joining_seconds", "0x39 0+15x300", group)}},
+		{"MillraceForeignOffset", 11, []string{of("consumer_foreign_offset", "_x39 1x300", partition)}},
+		{"MillraceRoleMissing", 15, []string{of("role_running", "1x39 stale", `,role="reconcile"`)}},
+		{"MillraceUnbalanced", 10, []string{of("ledger_balanced", "1x39 stale"), of("upkeep_balanced", "1x39 0x300")}},
+		{"MillraceNotReconciled", 25, []string{
+			of("ledger_watermark_timestamp_seconds", "0x39 stale"), of("upkeep_last_success_timestamp_seconds", "_x39 -21500x260 4500", `,role="reconcile"`),
+		}},
+		{"MillraceRetentionStale", 60, []string{
+			of("retention_last_success_timestamp_seconds", "stale"), of("upkeep_last_success_timestamp_seconds", "-90000x400", `,role="retention"`),
+		}},
 		{"MillraceConsumerOld", 15, []string{of("consumer_oldest_unfinished_seconds", "20x39 400x300", partition)}},
 		{"MillraceConsumerLagGrowing", 40, []string{of("consumer_lag", "0x39 1500+50x300", partition)}},
 		{"MillraceRecordsLost", 10, []string{of("consumer_lost_records_total", "0x39 5x300", partition)}},
@@ -283,13 +358,25 @@ func TestBriefTroubleRingsForNobody(t *testing.T) {
 	}
 }
 
-func names(t *testing.T) (names []string) {
+func loadRules(t *testing.T) []rules.Rule {
 	t.Helper()
 	manager := rules.NewManager(&rules.ManagerOptions{Logger: slog.New(slog.DiscardHandler), Parser: parser.NewParser(parser.Options{})})
 	groups, errs := manager.LoadGroups(interval, labels.EmptyLabels(), "", nil, false, "millrace.rules.yml")
 	require.Empty(t, errs)
-	for _, group := range groups {
-		for _, rule := range group.Rules() {
+	require.Len(t, groups, 1)
+	all := slices.Collect(maps.Values(groups))[0].Rules()
+	for _, rule := range all {
+		if alert, ok := rule.(*rules.AlertingRule); ok {
+			alert.SetRestored(true) // otherwise it does not return the series ALERTS
+		}
+	}
+	return all
+}
+
+func names(t *testing.T) (names []string) {
+	t.Helper()
+	for _, rule := range loadRules(t) {
+		if _, ok := rule.(*rules.AlertingRule); ok {
 			names = append(names, rule.Name())
 		}
 	}

@@ -1,4 +1,4 @@
-// Package progress reads how far Kafka's consumer groups have come, for the commands and the console.
+// Package progress reads how far Kafka's consumer groups have come, for the commands, the console and the metrics.
 package progress
 
 import (

@@ -81,6 +81,15 @@ func Group(t testing.TB) string {
 	return uniqueName(t, "group", 200)
 }
 
+// Commit commits an offset of partition 0 for a group without members. It waits for the group's coordinator.
+func Commit(t testing.TB, group, topic string, offset int64) {
+	t.Helper()
+	admin := kadm.NewClient(client(t, Kafka(t)))
+	defer admin.Close()
+	offsets := kadm.Offsets{topic: {0: {Topic: topic, At: offset, LeaderEpoch: -1}}}
+	require.Eventually(t, func() bool { return admin.CommitAllOffsets(context.Background(), group, offsets) == nil }, kafkaTimeout, 50*time.Millisecond)
+}
+
 // ReadTopic reads a topic from offset 0 to the high watermarks found at the start of the call, without a group, and
 // returns the records by partition and offset. Records of unfinished and aborted transactions are included.
 func ReadTopic(t testing.TB, topic string) []*kgo.Record {

@@ -25,10 +25,8 @@ func MainWithoutOneRecord(args []string, stdin io.Reader, stdout, stderr io.Writ
 	}})
 }
 
-// NewBrokerMetrics shows whether Kafka answers.
-func NewBrokerMetrics(ping func(context.Context) error) prometheus.Collector {
-	return newBrokerMetrics(ping)
-}
+// NewRoleMetrics names the roles of a process.
+func NewRoleMetrics(roles ...string) prometheus.Collector { return newRoleMetrics(roles) }
 
 // Serve serves on address until the test calls end.
 func Serve(ctx context.Context, address string, handler http.Handler) (at string, end func() error, err error) {

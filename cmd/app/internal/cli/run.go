@@ -107,7 +107,15 @@ func (a *app) serveRoles(ctx context.Context, c config.Config, roles []string) (
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	var more []prometheus.Collector
+	more := []prometheus.Collector{newRoleMetrics(roles)}
+	if len(c.Kafka.Brokers) > 0 && c.Broker != config.OtherBroker && !slices.Equal(roles, []string{roleReplay}) {
+		groups, invalid := newKafkaMetrics(db, c)
+		if invalid != nil {
+			return invalid
+		}
+		defer func() { err = errors.Join(err, groups.Close()) }()
+		more = append(more, groups)
+	}
 	var work []func(context.Context)
 	if slices.Contains(roles, roleReplay) || slices.Contains(roles, roleConsole) {
 		replayer, err := inbox.NewReplayer(db, inbox.ReplayerConfig{Schema: c.Schema}, logger)

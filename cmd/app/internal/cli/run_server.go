@@ -172,7 +172,7 @@ func newHealth(
 	if err != nil {
 		return nil, err
 	}
-	registry, err := newRegistry(db, schema, relay, append(more, newBrokerMetrics(client.Ping))...)
+	registry, err := newRegistry(db, schema, relay, more...)
 	if err != nil {
 		client.Close()
 		return nil, err
@@ -329,28 +329,4 @@ func newRegistry(db *sql.DB, schema string, relay *forwarder.Forwarder, more ...
 	)
 	registry.MustRegister(more...)
 	return registry, nil
-}
-
-// brokerMetrics asks on each scrape whether Kafka answers.
-type brokerMetrics struct {
-	ping func(context.Context) error
-	up   *prometheus.Desc
-}
-
-func newBrokerMetrics(ping func(context.Context) error) *brokerMetrics {
-	return &brokerMetrics{ping, prometheus.NewDesc("millrace_kafka_up", "1 if Kafka answered this scrape.", nil, nil)}
-}
-
-// Describe implements prometheus.Collector.
-func (m *brokerMetrics) Describe(out chan<- *prometheus.Desc) { out <- m.up }
-
-// Collect pings Kafka and sends the result.
-func (m *brokerMetrics) Collect(out chan<- prometheus.Metric) {
-	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
-	defer cancel()
-	up := 0.0
-	if m.ping(ctx) == nil {
-		up = 1
-	}
-	out <- prometheus.MustNewConstMetric(m.up, prometheus.GaugeValue, up)
 }

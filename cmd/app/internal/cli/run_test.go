@@ -299,7 +299,7 @@ func exported(t *testing.T) (rows []string) {
 		metrics.NewRetentionCollector(func() retention.Stats {
 			return retention.Stats{Deleted: map[string]int64{"outbox": 1}, Kept: map[string]int64{retention.KeptFlagged: 1}}
 		}),
-		cli.NewBrokerMetrics(func(context.Context) error { return nil }))
+		cli.NewRoleMetrics("relay"), watchedFromOutside(t, db))
 	families, err := registry.Gather()
 	require.NoError(t, err)
 	for _, f := range families {
@@ -311,6 +311,21 @@ func exported(t *testing.T) (rows []string) {
 		rows = append(rows, strings.Join([]string{f.GetName(), strings.ToLower(f.GetType().String()), strings.Join(labels, ", ")}, " "))
 	}
 	return rows
+}
+
+// watchedFromOutside gives the database a paused consumer with a group, and finished upkeep.
+func watchedFromOutside(t *testing.T, db *sql.DB) prometheus.Collector {
+	t.Helper()
+	topic, group := testkit.Topic(t, 1), testkit.Group(t)
+	testkit.Commit(t, group, topic, 0)
+	testkit.Exec(t, db, "insert into millrace.retention_consumer (consumer, topic) values ($1, $2)", group, topic)
+	testkit.Exec(t, db, `insert into millrace.inbox_pause (consumer, actor, reason) values ('c', 'test', 'test');
+		insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
+		values (gen_random_uuid(), 'done', '1:1:', '0/0', '', now(), '{}', '{}', true)`)
+	groups, err := metrics.NewKafkaCollector(db, metrics.KafkaConfig{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}, Timeout: time.Minute})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, groups.Close()) })
+	return groups
 }
 
 func file(t *testing.T, path string) string {

@@ -183,7 +183,7 @@ type subject struct {
 var subjects = []subject{
 	reachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, wakeUp, horizon, prepared, slots,
 	standbys, failover, relays, shards, overlooked, parked, held, retentionWindow, upkeepPace, tables,
-	brokerVersion, brokerSettings, producer, idempotence, consumer, committedOffsets, topics,
+	brokerVersion, brokerSettings, producer, idempotence, consumer, committedOffsets, consumerMembers, topics,
 }
 
 // examination is the state of one call of Examine.

@@ -3,6 +3,8 @@ package doctor
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 
 	kafkabroker "github.com/millrace-go/millrace/cmd/app/internal/broker"
 	offsettables "github.com/millrace-go/millrace/internal/offsets/tables"
@@ -40,5 +42,31 @@ var committedOffsets = subject{
 			return []Check{warning(name, `%s. Such partitions: %d, see "millrace lag"`, found[0], len(found))}, nil
 		}
 		return []Check{ok(name, "no committed offset is ahead of this database or comes from another")}, nil
+	},
+}
+
+var consumerMembers = subject{
+	names: []string{"consumer.members"},
+	needs: kafkaService,
+	look: func(ctx context.Context, e *examination) ([]Check, error) {
+		const name = "consumer.members"
+		if e.DB == nil {
+			return nil, errors.New("PostgreSQL is unreachable")
+		}
+		consumers, err := progress.Consumers(ctx, e.DB, e.config.Schema, e.Kafka)
+		var absent []string
+		for _, c := range consumers {
+			if c.Members == 0 && !c.Paused {
+				absent = append(absent, fmt.Sprintf("%s on %s (waiting records: %d)", c.Name, c.Topic, c.Lag()))
+			}
+		}
+		switch {
+		case len(absent) > 0:
+			return []Check{warning(name, "consumers that no process runs: %d, such as %s. Start them; for one that is gone for good, run: millrace retention forget",
+				len(absent), strings.Join(absent[:min(len(absent), maxHolders)], "; "))}, nil
+		case err != nil:
+			return nil, err
+		}
+		return []Check{ok(name, "each consumer runs or is paused; consumers and their topics: %d", len(consumers))}, nil
 	},
 }

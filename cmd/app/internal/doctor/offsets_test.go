@@ -1,0 +1,25 @@
+package doctor_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
+	"github.com/millrace-go/millrace/internal/testkit"
+)
+
+func TestConsumerWithoutAProcessIsWarnedOfUnlessItIsPaused(t *testing.T) {
+	p, group := newPatient(t), testkit.Group(t)
+	p.role(doctor.ForRelay)
+	testkit.Commit(t, group, p.topic, 0)
+	require.NoError(t, p.services.Kafka.ProduceSync(t.Context(), &kgo.Record{Topic: p.topic}).FirstErr())
+	p.execute("insert into millrace.retention_consumer (consumer, topic) values ($1, $2)", group, p.topic)
+	check := p.examine()["consumer.members"]
+	require.Equal(t, doctor.Warning, check.Status, check.Detail)
+	require.Contains(t, check.Detail, group+" on "+p.topic+" (waiting records: 1)")
+
+	p.execute("insert into millrace.inbox_pause (consumer, actor, reason) values ($1, 'test', 'test')", group)
+	require.Equal(t, doctor.OK, p.examine()["consumer.members"].Status)
+}

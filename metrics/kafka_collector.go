@@ -1,0 +1,116 @@
+package metrics
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/inbox"
+	groups "github.com/millrace-go/millrace/internal/progress"
+	"github.com/millrace-go/millrace/kafka"
+)
+
+// KafkaConfig configures a KafkaCollector. Only Connection is required.
+type KafkaConfig struct {
+	// Connection leads to the brokers. Its login must be allowed to describe the consumers' groups and topics.
+	Connection kafka.Connection
+
+	// Schema holds the inbox tables. Default inbox.DefaultSchema.
+	Schema string
+
+	// Timeout limits how long a scrape waits for the brokers and the database. The default is 2 seconds.
+	Timeout time.Duration
+}
+
+func (c *KafkaConfig) setDefaults() {
+	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
+	c.Timeout = cmp.Or(c.Timeout, 2*time.Second)
+}
+
+// Validate returns an error that names every invalid field.
+func (c KafkaConfig) Validate() error {
+	return errors.Join(c.Connection.Validate(), InboxConfig{Schema: c.Schema, Timeout: c.Timeout}.Validate())
+}
+
+// KafkaCollector exports whether Kafka answers, and the lag and members of every consumer that the database knows. It needs no
+// running consumer, so register it in a process that survives your consumers. All processes on one database report the same
+// values, so aggregate them with max.
+//
+// A consumer is watched once the group of its name has a committed offset. Forget a consumer that is gone for good, as retention
+// also requires.
+type KafkaCollector struct {
+	db     *sql.DB
+	config KafkaConfig
+	client *kgo.Client // its own, because a relay's client is busy during trouble
+
+	up, measured, lag, members, committed, paused *prometheus.Desc
+}
+
+// NewKafkaCollector makes a collector. Neither service is asked before the first scrape. The caller closes the collector.
+func NewKafkaCollector(db *sql.DB, config KafkaConfig) (*KafkaCollector, error) {
+	config.setDefaults()
+	if err := config.Validate(); err != nil {
+		return nil, fmt.Errorf("metrics: invalid KafkaConfig: %w", err)
+	}
+	if db == nil {
+		return nil, errors.New("metrics: db is nil")
+	}
+	client, err := kgo.NewClient(config.Connection.Options(nil)...)
+	if err != nil {
+		return nil, fmt.Errorf("metrics: Kafka client: %w", err)
+	}
+	group := func(name, text string) *prometheus.Desc { return describe("group_"+name, text, "consumer", "topic") }
+	return &KafkaCollector{
+		db: db, config: config, client: client,
+		up:        describe("kafka_up", "1 if Kafka answered this scrape."),
+		measured:  describe("group_measured", "1 if this scrape could read the groups of all consumers."),
+		lag:       group("lag", "Records that the consumer's group has not committed."),
+		members:   group("members", "Members of the consumer's group that read the topic."),
+		committed: group("committed_offsets", "Sum of the group's committed offsets; it changes while the consumer advances."),
+		paused:    group("paused", "1 if an operator has paused the consumer."),
+	}, nil
+}
+
+// Close closes the collector's connections to Kafka. You can call it more than once.
+func (c *KafkaCollector) Close() error {
+	c.client.Close()
+	return nil
+}
+
+// Describe implements prometheus.Collector.
+func (c *KafkaCollector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{c.up, c.measured, c.lag, c.members, c.committed, c.paused} {
+		out <- d
+	}
+}
+
+// Collect asks the brokers and the database, and sends the results as metrics.
+func (c *KafkaCollector) Collect(out chan<- prometheus.Metric) {
+	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
+	defer cancel()
+	gauge := gaugesTo(out)
+	up := c.client.Ping(ctx) == nil
+	gauge(c.up, truth(up))
+	if !up {
+		gauge(c.measured, 0)
+		return
+	}
+	consumers, err := groups.Consumers(ctx, c.db, c.config.Schema, c.client)
+	gauge(c.measured, truth(err == nil))
+	for _, consumer := range consumers {
+		var committed int64
+		for _, p := range consumer.Partitions {
+			committed += max(0, p.Committed)
+		}
+		gauge(c.lag, float64(consumer.Lag()), consumer.Name, consumer.Topic)
+		gauge(c.members, float64(consumer.Members), consumer.Name, consumer.Topic)
+		gauge(c.committed, float64(committed), consumer.Name, consumer.Topic)
+		gauge(c.paused, truth(consumer.Paused), consumer.Name, consumer.Topic)
+	}
+}
