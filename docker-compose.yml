@@ -1,16 +1,17 @@
 # PostgreSQL, Apache Kafka, Millrace, an example service, Prometheus and Grafana on one machine:
 #
-#   docker compose up --build                # then open http://127.0.0.1:3000
+#   docker compose up --build                # then open the console at http://127.0.0.1:8480, and Grafana at port 3000
 #   docker compose up --scale relay=3        # relays share the work
 #   docker compose down --volumes            # throw everything away
 #
 # From the host: postgres://millrace:example-password@127.0.0.1:5432/millrace?sslmode=disable and Kafka at 127.0.0.1:29092.
+# The console takes any name with the same password.
 # The password is an example, nothing is encrypted and there is one copy of the data: not for production.
 name: millrace
 
 x-millrace: &millrace
   build: .
-  environment:
+  environment: &settings
     MILLRACE_DATABASE_URL: postgres://millrace:example-password@postgres:5432/millrace?sslmode=disable
     MILLRACE_KAFKA_BROKERS: kafka:9092
     MILLRACE_KAFKA_CREATE_TOPICS: "true"
@@ -83,6 +84,15 @@ services:
   background:
     <<: *running
     command: [run, --roles, "replay,reconcile,retention"]
+
+  console:
+    <<: *running
+    command: [run, --roles, console]
+    environment:
+      <<: *settings
+      MILLRACE_CONSOLE_LISTEN: ":8480"
+      MILLRACE_CONSOLE_PASSWORD: example-password
+    ports: ["127.0.0.1:8480:8480"]
 
   # examples/service writes orders and bills them. A few fail on purpose.
   example:

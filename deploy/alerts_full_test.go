@@ -189,7 +189,7 @@ func TestEachStoppedProcessFiresExactlyItsAlert(t *testing.T) {
 func (p *process) logged(after int) (messages []string, end int) {
 	text := read(p.t, p.log)
 	p.t.Log(text[after:])
-	for _, found := range regexp.MustCompile(`msg="([^"]*)"|(?:ERROR|INFO) (.*?)(?: \w+=|\n)`).FindAllStringSubmatch(text[after:], -1) {
+	for _, found := range regexp.MustCompile(`msg="([^"]*)"|\d (?:ERROR|INFO) (.*?)(?: \w+=|\n)`).FindAllStringSubmatch(text[after:], -1) {
 		messages = append(messages, found[1]+found[2])
 	}
 	return messages, len(text)

@@ -18,7 +18,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-const composeFile = "../docker-compose.yml"
+const (
+	composeFile = "../docker-compose.yml"
+	consoleUnit = "systemd/millrace@console.service.d/password.conf"
+)
 
 func read(t *testing.T, file string) string {
 	t.Helper()
@@ -139,7 +142,7 @@ func TestComposeConnectsItsServicesAndPublishesOnlyOnLoopback(t *testing.T) {
 	require.NoError(t, err)
 	require.FileExists(t, prometheus.RuleFiles[0])
 	scraped := prometheus.ScrapeConfigs[0].ServiceDiscoveryConfigs[0].(*dns.SDConfig)
-	require.ElementsMatch(t, []string{"relay", "background", "example"}, scraped.Names)
+	require.ElementsMatch(t, []string{"relay", "background", "console", "example"}, scraped.Names)
 	for _, name := range scraped.Names {
 		environment := services.at(name + ".environment").fields()
 		require.Contains(t, []any{environment["LISTEN"], environment["MILLRACE_LISTEN"]}, fmt.Sprint(":", scraped.Port), name)
@@ -149,4 +152,15 @@ func TestComposeConnectsItsServicesAndPublishesOnlyOnLoopback(t *testing.T) {
 	home := services.at("grafana.environment.GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH").String()
 	require.Equal(t, path.Dir(home), provider.at("options.path").value)
 	require.FileExists(t, path.Join(mounted[path.Dir(home)], path.Base(home)))
+}
+
+func TestEveryDeploymentHasAConsoleWithAPassword(t *testing.T) {
+	require.NotEmpty(t, parse(t, read(t, composeFile)).at("services.console.environment.MILLRACE_CONSOLE_PASSWORD").value)
+	container := manifests(t)["Deployment/millrace-console"].at("spec.template.spec.containers").items()[0]
+	require.Contains(t, container.at("env").String(), "MILLRACE_CONSOLE_PASSWORD_FILE")
+	require.Contains(t, read(t, consoleUnit), "\nEnvironment=MILLRACE_CONSOLE_PASSWORD_FILE=%d/console-password\n")
+}
+
+func TestSystemdDoesNotRestartAnInvalidConfiguration(t *testing.T) {
+	require.Regexp(t, `(?m)^RestartPreventExitStatus=2\b`, read(t, "systemd/millrace@.service"))
 }

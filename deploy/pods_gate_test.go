@@ -24,7 +24,8 @@ const orders = "example.orders"
 // rights are those that docs/production/kubernetes.md names for each secret.
 var rights = map[string][]migrations.Purpose{
 	"millrace-relay": {migrations.Relay}, "millrace-consumer": {migrations.Consumer, migrations.Writer},
-	"millrace-replay": {migrations.Operator}, "millrace-reconcile": {migrations.Reconcile}, "millrace-retention": {migrations.Retention},
+	"millrace-console": {migrations.Operator},
+	"millrace-replay":  {migrations.Operator}, "millrace-reconcile": {migrations.Reconcile}, "millrace-retention": {migrations.Retention},
 }
 
 // site is an empty database and a broker of one test.
@@ -85,7 +86,13 @@ func (s site) pod(name string) pod {
 		p.dsn = testkit.As(t, s.dsn, rights[secret]...)
 	}
 	secrets := t.TempDir()
-	require.NoError(t, os.WriteFile(secrets+"/database-url", []byte(p.dsn+"\n"), 0o600))
+	mode, set := spec.at("volumes").items()[0].at("secret.defaultMode").value.(int)
+	if !set {
+		mode = 0o644 // as in Kubernetes
+	}
+	for key, secret := range map[string]string{"database-url": p.dsn, "console-password": "example-password"} {
+		require.NoError(t, os.WriteFile(secrets+"/"+key, []byte(secret+"\n"), os.FileMode(mode)))
+	}
 	local := strings.NewReplacer(p.container.at("volumeMounts").items()[0].at("mountPath").String(), secrets, "kafka:9092", s.kafka.Brokers()[0])
 
 	var environment []string
@@ -156,6 +163,7 @@ func TestPodsPassTheirProbesSurviveAnOutageAndStopWithinTheirGrace(t *testing.T)
 	for _, p := range pods {
 		require.Zero(t, p.terminate(p.grace))
 		require.NotContains(t, read(t, p.log), "permission denied")
+		require.NotContains(t, read(t, p.log), "can read the secret")
 		require.Contains(t, read(t, "systemd/millrace@.service"), fmt.Sprint("\nTimeoutStopSec=", p.grace.Seconds(), "\n"))
 		require.Contains(t, read(t, composeFile), "stop_grace_period: "+p.grace.String())
 	}

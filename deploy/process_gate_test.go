@@ -67,7 +67,7 @@ func start(t *testing.T, name string, args node, environment []string) *process 
 	require.NoError(t, err)
 	defer log.Close()
 	p.cmd.Stdout, p.cmd.Stderr = log, log
-	p.cmd.Env = append(environment, "LISTEN=127.0.0.1:0", "MILLRACE_LISTEN=127.0.0.1:0")
+	p.cmd.Env = append(environment, "LISTEN=127.0.0.1:0", "MILLRACE_LISTEN=127.0.0.1:0", "MILLRACE_CONSOLE_LISTEN=127.0.0.1:0")
 	require.NoError(t, p.cmd.Start())
 	go func() {
 		defer close(p.exited)

@@ -87,7 +87,7 @@ func TestComposeFitsThePublishedSchemaAndAWrongFileDoesNot(t *testing.T) {
 }
 
 func TestSystemdAcceptsTheUnitsAndNotWrongOnes(t *testing.T) {
-	for _, unit := range glob(t, "systemd/*") {
+	for _, unit := range glob(t, "systemd/*.service") {
 		// systemd-analyze only warns of most mistakes and exits with 0, so its output decides.
 		verify := func(text string) string {
 			file := filepath.Join(t.TempDir(), strings.Replace(filepath.Base(unit), "@", "@relay", 1))
@@ -99,6 +99,7 @@ func TestSystemdAcceptsTheUnitsAndNotWrongOnes(t *testing.T) {
 			return string(out)
 		}
 		require.Empty(t, verify(read(t, unit)))
+		require.Empty(t, verify(read(t, unit)+read(t, consoleUnit)))
 		for _, m := range []mistake{{"LoadCredential", "LoadSecret", "LoadSecret"}, {"ProtectHome=yes", "ProtectHome=please", "please"}} {
 			require.Contains(t, verify(m.in(read(t, unit))), m.named)
 		}

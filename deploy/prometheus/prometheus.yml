@@ -6,7 +6,7 @@ rule_files: [millrace.rules.yml]
 scrape_configs:
   - job_name: millrace
     dns_sd_configs: # a name has an address for each replica
-      - names: [relay, background, example]
+      - names: [relay, background, console, example]
         type: A
         port: 8481
         refresh_interval: 5s

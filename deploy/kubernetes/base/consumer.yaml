@@ -62,7 +62,7 @@ spec:
             - {name: secrets, mountPath: /secrets, readOnly: true}
       volumes:
         - name: secrets
-          secret: {secretName: millrace-consumer}
+          secret: {secretName: millrace-consumer, defaultMode: 0440} # readable through fsGroup
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

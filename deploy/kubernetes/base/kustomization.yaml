@@ -1,7 +1,7 @@
 # docs/production/kubernetes.md says how to use this base, and which secrets it needs.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-resources: [consumer.yaml, migrate.yaml, reconcile.yaml, relay.yaml, replay.yaml, retention.yaml, service.yaml]
+resources: [console.yaml, consumer.yaml, migrate.yaml, reconcile.yaml, relay.yaml, replay.yaml, retention.yaml, service.yaml]
 configMapGenerator:
   - name: millrace
     literals:

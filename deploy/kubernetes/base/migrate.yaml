@@ -32,4 +32,4 @@ spec:
             - {name: secrets, mountPath: /secrets, readOnly: true}
       volumes:
         - name: secrets
-          secret: {secretName: millrace-migrate}
+          secret: {secretName: millrace-migrate, defaultMode: 0440} # readable through fsGroup

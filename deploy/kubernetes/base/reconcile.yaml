@@ -50,4 +50,4 @@ spec:
             - {name: secrets, mountPath: /secrets, readOnly: true}
       volumes:
         - name: secrets
-          secret: {secretName: millrace-reconcile}
+          secret: {secretName: millrace-reconcile, defaultMode: 0440} # readable through fsGroup

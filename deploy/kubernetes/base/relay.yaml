@@ -58,7 +58,7 @@ spec:
             - {name: secrets, mountPath: /secrets, readOnly: true}
       volumes:
         - name: secrets
-          secret: {secretName: millrace-relay}
+          secret: {secretName: millrace-relay, defaultMode: 0440} # readable through fsGroup
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
