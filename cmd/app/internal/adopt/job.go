@@ -140,10 +140,10 @@ func (r *report) print(a *command.App) error {
 		return err
 	}
 	for _, note := range r.Notes {
-		a.Say("%s", command.Printable(note))
+		a.Say("%s", note)
 	}
 	for _, problem := range r.Problems {
-		a.Say("Problem: %s", command.Printable(problem))
+		a.Say("Problem: %s", problem)
 	}
 	switch {
 	case len(r.Problems) > 0:

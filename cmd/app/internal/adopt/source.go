@@ -221,7 +221,7 @@ func (j *job) lock(ctx context.Context, tx *sql.Tx, s source, mode string) error
 			return fmt.Errorf("%w: table %s is in use by %s, so nothing was changed: end that transaction, stop the old forwarder or raise --lock-timeout",
 				command.ErrConflict, s.quoted, holders)
 		}
-		j.app.Progress().Doing("waiting for " + command.Printable(holders))
+		j.app.Progress().Doing("waiting for " + holders)
 		select {
 		case <-time.After(lockPause):
 		case <-ctx.Done():

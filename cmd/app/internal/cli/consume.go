@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -38,6 +37,7 @@ type consumedRecord struct {
 	EventID   string         `json:"event_id"`
 	Headers   map[string]any `json:"headers"`
 	command.PayloadJSON
+	Raw []byte `json:"raw_base64,omitempty"` // the value's bytes, if payload spells them differently
 }
 
 func newConsume(a *app) *cobra.Command {
@@ -121,8 +121,7 @@ func findTopic(ctx context.Context, brokers kafka.Connection, topic string) erro
 
 func (a *app) printRecords(ctx context.Context, client *kgo.Client, f consumeFlags) error {
 	a.Progress().Finish()
-	encoder := json.NewEncoder(a.Stdout)
-	encoder.SetEscapeHTML(false)
+	encoder := command.Encoder(a.Stdout)
 	printed := 0
 	for {
 		poll, cancel := ctx, context.CancelFunc(func() {})
@@ -159,10 +158,14 @@ func newConsumedRecord(r *kgo.Record) consumedRecord {
 	for _, h := range r.Headers {
 		headers[h.Key] = command.TextOrBase64(h.Value)
 	}
-	return consumedRecord{
+	record := consumedRecord{
 		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Time: r.Timestamp.UTC(), Key: command.TextOrBase64(r.Key),
 		EventID: broker.Header(r, event.IDKey), Headers: headers, PayloadJSON: command.ShowPayload(r.Value),
 	}
+	if record.Inexact() { // a consumer compares bytes, so "publish" must be able to restore them
+		record.Raw = r.Value
+	}
+	return record
 }
 
 type lagFlags struct {

@@ -118,7 +118,7 @@ func (d deadLetters) list(ctx context.Context, filter inbox.Filter) (dlqListRepo
 func (r dlqListReport) show(t table.Writer) {
 	t.AppendHeader(table.Row{"consumer", "event_id", "topic", "class", "attempts", "owner", "since", "last error"})
 	for _, d := range r.DeadLetters {
-		t.AppendRow(table.Row{d.Consumer, d.EventID, d.Topic, d.ErrorClass, d.Attempts, d.Owner, d.UpdatedAt.Format(time.RFC3339), d.LastError})
+		t.AppendRow(table.Row{d.Consumer, d.EventID, d.Topic, d.ErrorClass, d.Attempts, d.Owner, d.UpdatedAt.Format(time.RFC3339), command.Brief(d.LastError)})
 	}
 	more := ""
 	if r.More {
@@ -223,11 +223,11 @@ data. Select one with --error and a part of its text.`,
 func (r dlqGroupsReport) show(t table.Writer) {
 	t.AppendHeader(table.Row{"group", "consumer", "topic", "events", "oldest", "newest", "class", "owner", "errors"})
 	for _, g := range r.Groups {
-		lines := []string{g.LastError}
+		lines := []string{command.Brief(g.LastError)}
 		if len(g.Errors) > 1 {
 			lines = nil
 			for _, e := range g.Errors[:min(len(g.Errors), shownErrors)] {
-				lines = append(lines, fmt.Sprintf("%d × %s", e.Count, e.Pattern))
+				lines = append(lines, fmt.Sprintf("%d × %s", e.Count, command.Brief(e.Pattern)))
 			}
 			if events, rest := g.Errors.rest(); events > 0 {
 				lines = append(lines, fmt.Sprintf("%d × %s", events, rest))
@@ -325,7 +325,7 @@ without a key, and payload_base64 is null for a tombstone. A header that is not 
 			}
 			a.Progress().Finish()
 			out := bufio.NewWriter(a.Stdout)
-			written, err := d.store.Export(ctx, filter, out)
+			written, err := d.store.Export(ctx, filter, command.JSONWriter{Writer: out})
 			if err := errors.Join(err, out.Flush()); err != nil {
 				return err
 			}

@@ -132,7 +132,7 @@ func (r *dlqReplay) checkOvertaken(ctx context.Context, a *app, d deadLetters) e
 	}
 	r.overtaken = overtaken{total, events}
 	a.Say("Newer versions took effect after %d of these events, so a replay can overwrite newer data.", total)
-	a.Say("%s", command.Printable(events[0].EventID+": "+versions(events[0])))
+	a.Say("%s", events[0].EventID+": "+versions(events[0]))
 	if r.DryRun || r.Yes {
 		return nil
 	}

@@ -112,7 +112,7 @@ type errorCounts []inbox.ErrorCount
 func (e errorCounts) show(t table.Writer) {
 	t.AppendHeader(table.Row{"events", "consumer", "error"})
 	for _, one := range e[:min(len(e), shownErrors)] {
-		t.AppendRow(table.Row{one.Count, one.Consumer, one.Pattern})
+		t.AppendRow(table.Row{one.Count, one.Consumer, command.Brief(one.Pattern)})
 	}
 	if events, text := e.rest(); events > 0 {
 		t.AppendRow(table.Row{events, "", text})

@@ -51,6 +51,31 @@ func TestATableHoldsNoCharactersThatCannotBeSeen(t *testing.T) {
 	}
 }
 
+func TestNoOutputPassesColoursOrReorderingAndOneErrorFillsNoList(t *testing.T) {
+	t.Parallel()
+	const text = "\x1b[31mred\u009b\u202e"
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "e-1")
+	testkit.Exec(t, db, `update millrace.inbox set last_error = $1 || repeat(E'x\n', 2000) || 'the cause', headers = jsonb_build_object('h', $1::text)`, text)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, payload, metadata) values ('e-1', 'orders', $1, jsonb_build_object('h', $2::text))`,
+		[]byte("\"\u202e\""), text)
+	do := operate(t, dsn)
+	outputs := []result{do(5, "outbox", "show", text), do(0, "dlq", "export")}
+	for _, args := range [][]string{{"outbox", "show", "e-1", "--payload"}, {"dlq", "show", "e-1"}, {"event", "trace", "e-1"}} {
+		outputs = append(outputs, do(0, args...), do(0, append(args, "--json")...))
+	}
+	for _, output := range outputs {
+		require.Contains(t, output.stdout+output.stderr, `red\u009b\u202e`)
+		require.False(t, strings.ContainsAny(output.stdout+output.stderr, "\x1b\u009b\u202e"), "%q", output)
+	}
+	for _, list := range []string{"list", "groups"} {
+		shown := do(0, "dlq", list).stdout
+		require.Contains(t, shown, "the cause")
+		require.Less(t, strings.Count(shown, "x"), 100)
+	}
+	require.Greater(t, strings.Count(do(0, "dlq", "show", "e-1").stdout, "x"), 2000)
+}
+
 func TestGroupsThatAreNotShownAreSpokenOf(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)

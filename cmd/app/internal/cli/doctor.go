@@ -125,7 +125,7 @@ func (r doctorReport) show(t table.Writer) {
 	colours := map[doctor.Status]text.Color{doctor.OK: text.FgGreen, doctor.Warning: text.FgYellow, doctor.Failed: text.FgRed, doctor.Skipped: text.Faint}
 	t.AppendHeader(table.Row{"check", "status", "detail"})
 	for _, c := range r.Checks {
-		t.AppendRow(table.Row{c.Name, colours[c.Status].Sprint(c.Status), c.Detail})
+		t.AppendRow(table.Row{c.Name, command.Paint(colours[c.Status], c.Status), c.Detail})
 		if c.Status == doctor.Failed {
 			t.SetCaption("%s failed: %s", c.Name, remedyApart(c.Detail))
 		}

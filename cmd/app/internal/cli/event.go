@@ -259,6 +259,7 @@ func (r traceReport) show(t table.Writer) {
 		t.AppendRow(table.Row{"", "", "caused by", "", r.CausedBy})
 	}
 	for _, s := range r.Steps {
+		s.Error = command.Brief(s.Error)
 		t.AppendRow(table.Row{s.At.Format(time.RFC3339Nano), s.Source, s.What, s.Consumer, s.Details()})
 	}
 	for _, id := range r.Caused {

@@ -174,7 +174,7 @@ func (r outboxListReport) show(t table.Writer) {
 	t.AppendHeader(table.Row{"event_id", "topic", "key", "state", "attempts", "parked", "owner", "waiting", "last error"})
 	for _, e := range r.Events {
 		t.AppendRow(table.Row{
-			e.EventID, e.Topic, keyOf(e.PartitionKey), e.State, e.Attempts, e.ParkedAt.Format(time.RFC3339), e.Owner, waiting(e), e.LastError,
+			e.EventID, e.Topic, command.Brief(keyOf(e.PartitionKey)), e.State, e.Attempts, e.ParkedAt.Format(time.RFC3339), e.Owner, waiting(e), e.LastError,
 		})
 	}
 	more := ""

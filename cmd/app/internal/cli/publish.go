@@ -42,7 +42,10 @@ in UTF-8 or UTF-16. Blank lines and lines that begin with # or // are skipped.
 
 Number the versions of each aggregate 1, 2, 3: reconciliation reports gaps.
 Only payload is required. It keeps its bytes, and null is a tombstone.
-The setting kafka.max_message_bytes limits an event.
+For other bytes, use payload_base64. The setting kafka.max_message_bytes limits an event.
+
+It also reads the output of "consume" and "dlq export". These events keep their
+ids, so a consumer that has one skips it. To retry one, use "dlq replay".
 
 A missing event_id is derived from the topic, the content and the event's number
 in the file. The same file therefore writes nothing twice, even after a crash.

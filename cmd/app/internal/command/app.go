@@ -112,7 +112,7 @@ func NewLogger(w io.Writer, c config.Log) watermill.LoggerAdapter {
 	options := &slog.HandlerOptions{Level: level}
 	var handler slog.Handler = slog.NewTextHandler(w, options)
 	if c.Format == "json" {
-		handler = slog.NewJSONHandler(w, options)
+		handler = slog.NewJSONHandler(JSONWriter{w}, options)
 	}
 	return watermill.NewSlogLogger(slog.New(handler))
 }

@@ -55,3 +55,12 @@ func (f *Confirmation) Compare(what string, count func() (int64, error)) error {
 	}
 	return err
 }
+
+// acceptYes lets a script pass --yes to every command that changes something, also to those that need no confirmation.
+func acceptYes(root *cobra.Command) {
+	for _, cmd := range below(root) {
+		if flags := cmd.Flags(); flags.Lookup("dry-run") != nil && flags.Lookup("yes") == nil {
+			flags.Bool("yes", false, "accepted for scripts; this command needs no confirmation")
+		}
+	}
+}

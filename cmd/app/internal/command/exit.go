@@ -98,6 +98,7 @@ func nextStep(err error) string {
 // asRoot makes unknown commands and wrong flag values errors that say what to type.
 func asRoot(root *cobra.Command) {
 	asGroup(root)
+	acceptYes(root)
 	root.SetHelpFunc(showHelp)
 	root.InitDefaultCompletionCmd()
 	for _, command := range root.Commands() {

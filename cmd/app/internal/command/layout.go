@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -89,7 +90,9 @@ func escaped(row table.Row) (table.Row, []string) {
 	row, cells := slices.Clone(row), make([]string, len(row))
 	for n, cell := range row {
 		raw := fmt.Sprint(cell)
-		if cells[n] = Printable(raw); cells[n] != raw {
+		if _, own := cell.(Painted); own {
+			cells[n] = raw
+		} else if cells[n] = Printable(raw); cells[n] != raw {
 			row[n] = cells[n]
 		}
 	}
@@ -195,6 +198,9 @@ func wrap(s string, width int) string {
 	}
 	return strings.Join(lines, "\n")
 }
+
+// ownColour matches the escape sequences of Paint.
+var ownColour = regexp.MustCompile(`\x1b\[\d+m`)
 
 // pieces breaks a word into lines. A broken word loses its colour, because a break could split the escape sequence.
 func pieces(word string, width int) (lines []string) {

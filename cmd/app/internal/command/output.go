@@ -1,15 +1,13 @@
 package command
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
-	"regexp"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/jedib0t/go-pretty/v6/table"
@@ -28,8 +26,7 @@ const (
 // After the first section, tables without rows are left out.
 func (a *App) Document(v any, sections ...func(t table.Writer)) error {
 	a.Progress().Finish()
-	encoder := json.NewEncoder(a.Stdout)
-	encoder.SetEscapeHTML(false)
+	encoder := Encoder(a.Stdout)
 	switch a.Output {
 	case outputJSON:
 		encoder.SetIndent("", "  ")
@@ -71,44 +68,10 @@ func (a *App) printTables(sections []func(table.Writer)) error {
 	return err
 }
 
-// ownColour matches the escape sequences of this program's own colours.
-var ownColour = regexp.MustCompile(`\x1b\[(0|2|31|32|33)m`)
-
-// Printable escapes the unprintable characters in a text, except line ends and this program's colours. Texts come from
-// events, so a key or an error text could otherwise send commands to the terminal.
-func Printable(rendered string) string {
-	var b strings.Builder
-	for len(rendered) > 0 {
-		colour := ownColour.FindStringIndex(rendered)
-		plain, kept := rendered, ""
-		if colour != nil {
-			plain, kept = rendered[:colour[0]], rendered[colour[0]:colour[1]]
-		}
-		for _, r := range plain {
-			if r == '\n' || unicode.IsPrint(r) {
-				b.WriteRune(r)
-			} else {
-				b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
-			}
-		}
-		b.WriteString(kept)
-		rendered = rendered[len(plain)+len(kept):]
-	}
-	return b.String()
-}
-
 // terminal reports whether w is a terminal.
 func terminal(w io.Writer) bool {
 	file, ok := w.(*os.File)
 	return ok && term.IsTerminal(int(file.Fd()))
-}
-
-// Verdict formats a count of faults: green if it is 0, red otherwise.
-func Verdict(n int) string {
-	if n == 0 {
-		return text.FgGreen.Sprint("0")
-	}
-	return text.FgRed.Sprint(n)
 }
 
 // Count formats two numbers for one table cell.
@@ -135,6 +98,16 @@ func ShowPayload(value []byte) PayloadJSON {
 	default:
 		return PayloadJSON{PayloadBase64: append([]byte{}, value...)}
 	}
+}
+
+// Inexact reports whether a reader of the JSON output would get other bytes than the payload has. The output has no spaces, and
+// escapes invisible characters.
+func (p PayloadJSON) Inexact() bool {
+	var compact bytes.Buffer
+	if p.Payload == nil || json.Compact(&compact, p.Payload) != nil {
+		return false
+	}
+	return !bytes.Equal(escapeJSON(compact.Bytes()), p.Payload)
 }
 
 // Cell returns the payload for a table.

@@ -46,16 +46,18 @@ func eventDigest(msg *message.Message) digest {
 		}
 		content = appendToken(appendToken(content, 's', []byte(key)), 's', []byte(value))
 	}
-	if msg.Payload != nil {
+	if json.Valid(msg.Payload) {
 		content, _ = appendValue(content, msg.Payload)
+	} else if msg.Payload != nil {
+		content = appendToken(content, 'b', msg.Payload)
 	}
 	return sha256.Sum256(content)
 }
 
-// samePayload compares a stored payload, which may be anything, with a payload of the file.
+// samePayload compares JSON by its content, and other payloads by their bytes.
 func samePayload(stored, given []byte) bool {
-	if given == nil || !json.Valid(stored) {
-		return stored == nil && given == nil
+	if !json.Valid(given) || !json.Valid(stored) {
+		return (stored == nil) == (given == nil) && bytes.Equal(stored, given)
 	}
 	a, _ := appendValue(nil, stored)
 	b, _ := appendValue(nil, given)

@@ -36,6 +36,8 @@ func TestPayloadsAreEqualOnlyIfTheyMeanTheSame(t *testing.T) {
 func FuzzParseLine(f *testing.F) {
 	f.Add([]byte(`{"event_id": "1", "payload": {"a": [1e3, "\n"]}, "metadata": {"x": "y"}, "deliver_at": "2030-01-31"}`))
 	f.Add([]byte(`{"payload": null, "metadata": {"x": 1}}`))
+	f.Add([]byte(`{"topic": "t", "headers": {"a": {"base64": "eA=="}, "b": null}, "key_base64": "eA==", "payload_base64": "ew=="}`))
+	f.Add([]byte(`{"topic": "t", "headers": null, "time": "", "key": "k", "payload": [1], "raw_base64": "WyAxXQ=="}`))
 	f.Add([]byte("\x00"))
 	f.Fuzz(func(t *testing.T, line []byte) {
 		if e, err := parse(input.Record{Text: line}, 1<<20); err == nil {

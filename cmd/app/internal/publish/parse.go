@@ -46,15 +46,16 @@ func parse(record input.Record, maxBytes int) (*fileEvent, error) {
 	e.msg = event.New("", nil)
 	delete(e.msg.Metadata, event.TypeKey)
 	var errs []error
-	switch payload, given := fields["payload"]; {
-	case !given:
-		errs = append(errs, errors.New("payload: missing: add it, or write null for a tombstone"))
-	case len(payload) > maxBytes:
-		errs = append(errs, fmt.Errorf("payload has %d bytes, the limit is %d: shorten it, or raise kafka.max_message_bytes", len(payload), maxBytes))
-	case string(payload) != "null":
-		e.msg.Payload = []byte(payload)
+	if e.msg.Payload, err = takePayload(fields); err != nil {
+		errs = append(errs, err)
+	} else if size := len(e.msg.Payload); size > maxBytes {
+		errs = append(errs, fmt.Errorf("payload has %d bytes, the limit is %d: shorten it, or raise kafka.max_message_bytes", size, maxBytes))
 	}
-	delete(fields, "payload")
+	if isRecord(fields) {
+		if err := e.setRecord(fields); err != nil {
+			errs = append(errs, err)
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		if err := e.setField(name, fields[name]); err != nil {
 			if errs = append(errs, err); len(errs) == maxMistakes {

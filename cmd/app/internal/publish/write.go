@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -160,10 +161,11 @@ func ownID(e *fileEvent) string {
 
 // typeAndAggregate has the format of the last column of stored.sql.
 func typeAndAggregate(m message.Metadata) string {
+	eventType := cmp.Or(m[event.TypeKey], m["name"]) // the outbox also takes the name that Watermill's cqrs gives an event
 	if m[event.AggregateTypeKey] == "" {
-		return m[event.TypeKey]
+		return eventType
 	}
-	return strings.Join([]string{m[event.TypeKey], m[event.AggregateTypeKey], m[event.AggregateIDKey], m[event.AggregateVersionKey]}, " ")
+	return strings.Join([]string{eventType, m[event.AggregateTypeKey], m[event.AggregateIDKey], m[event.AggregateVersionKey]}, " ")
 }
 
 // Finding every mix of cases costs index probes for each letter. After this many names, only all-lower and all-upper case are tried.

@@ -128,9 +128,9 @@ func (p page) fitCause(s string, columns int) string {
 	return p.fit(s, columns)
 }
 
-// printable also escapes the line ends and colours that command.Printable keeps.
+// printable also escapes the line ends that command.Printable keeps.
 func printable(s string) string {
-	return command.Printable(strings.NewReplacer("\n", `\n`, "\x1b", `\x1b`).Replace(s))
+	return command.Printable(strings.ReplaceAll(s, "\n", `\n`))
 }
 
 func number(figure *float64) string {

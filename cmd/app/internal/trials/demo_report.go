@@ -79,9 +79,9 @@ func (r demoReport) show(t table.Writer) {
 		{"never committed", command.Verdict(r.Unexpected), "on a topic or in effect nevertheless"},
 		{"wrong balances", command.Verdict(r.WrongBalances), "per order, against the journal"},
 	})
-	ok := text.FgGreen.Sprint("ok")
+	ok := command.Paint(text.FgGreen, "ok")
 	if !r.OK {
-		ok = text.FgRed.Sprint("NOT OK")
+		ok = command.Paint(text.FgRed, "NOT OK")
 	}
 	t.AppendFooter(table.Row{ok, "", "in " + time.Duration(r.Seconds*float64(time.Second)).Round(100*time.Millisecond).String()})
 }

@@ -98,7 +98,7 @@ func (r labReport) show(t table.Writer) {
 		t.AppendRow(append(row, r.mark(name, "")))
 	}
 	t.AppendFooter(table.Row{fmt.Sprintf("%d passed", r.Passed),
-		fmt.Sprintf("%s failed, %d of %d crash points reached, %d kills", command.Verdict(r.Failed), r.Reached, r.Points, r.Kills)})
+		command.Verdict(r.Failed) + command.Painted(fmt.Sprintf(" failed, %d of %d crash points reached, %d kills", r.Reached, r.Points, r.Kills))})
 	for _, c := range r.Cases {
 		if c.Passed && c.Action != "" && !strings.HasPrefix(c.Case, crash.BoundariesCase) {
 			continue
@@ -114,7 +114,7 @@ func (r labReport) show(t table.Writer) {
 }
 
 // mark summarises the cases with this name and action. An empty action selects all cases of the name.
-func (r labReport) mark(name, action string) string {
+func (r labReport) mark(name, action string) command.Painted {
 	passed, all := 0, 0
 	for _, c := range r.Cases {
 		if c.Case == name && (action == "" || c.Action == action) {
@@ -128,18 +128,18 @@ func (r labReport) mark(name, action string) string {
 	case all == 0:
 		return "."
 	case passed < all:
-		return text.FgRed.Sprintf("%d of %d", passed, all)
+		return command.Paint(text.FgRed, fmt.Sprintf("%d of %d", passed, all))
 	case all == 1:
-		return text.FgGreen.Sprint("ok")
+		return command.Paint(text.FgGreen, "ok")
 	}
-	return text.FgGreen.Sprintf("%d ok", all)
+	return command.Paint(text.FgGreen, fmt.Sprintf("%d ok", all))
 }
 
-func (c labCase) title() string {
+func (c labCase) title() any {
 	if c.Passed {
 		return c.Case
 	}
-	return text.FgRed.Sprint(c.Case)
+	return command.Paint(text.FgRed, c.Case)
 }
 
 func (c labCase) observed() string {
