@@ -29,10 +29,11 @@ const (
 	ForOperator  = string(migrations.Operator)
 	ForRetention = string(migrations.Retention)
 	ForReconcile = string(migrations.Reconcile)
+	ForErasure   = string(migrations.Erasure)
 )
 
 // Purposes lists the allowed values of Config.For.
-var Purposes = []string{ForRelay, ForWriter, ForConsumer, ForOperator, ForRetention, ForReconcile}
+var Purposes = []string{ForRelay, ForWriter, ForConsumer, ForOperator, ForRetention, ForReconcile, ForErasure}
 
 // Config describes the setup that the checks expect.
 type Config struct {

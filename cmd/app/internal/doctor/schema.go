@@ -117,6 +117,9 @@ var rights = subject{
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		var found []Check
 		for _, purpose := range Purposes {
+			if purpose == ForErasure && !slices.Contains(e.config.For, purpose) { // few roles should have it
+				continue
+			}
 			lacking, err := e.lacking(ctx, migrations.Rights(migrations.Purpose(purpose)))
 			if err != nil {
 				return nil, err
@@ -132,9 +135,11 @@ var rights = subject{
 }
 
 func rightsNames() []string {
-	names := make([]string, len(Purposes))
-	for i, purpose := range Purposes {
-		names[i] = "rights." + purpose
+	var names []string
+	for _, purpose := range Purposes {
+		if purpose != ForErasure {
+			names = append(names, "rights."+purpose)
+		}
 	}
 	return names
 }

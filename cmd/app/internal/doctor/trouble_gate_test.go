@@ -338,6 +338,7 @@ func TestRolesWithLeastPrivilegesMissNothingAndEachMissingGrantIsNamed(t *testin
 		{doctor.ForConsumer, "update on millrace.inbox", `UPDATE on "millrace".inbox`},
 		{doctor.ForOperator, "insert on millrace.audit", `INSERT on "millrace".audit (actor, action, subject, reason, detail)`},
 		{doctor.ForRetention, "delete on millrace.outbox", `DELETE on "millrace".outbox`},
+		{doctor.ForErasure, "select on millrace.erased_event", `SELECT on "millrace".erased_event`},
 		{doctor.ForReconcile, "select on millrace.ledger_run", `SELECT on "millrace".ledger_run`},
 	} {
 		t.Run(c.purpose, func(t *testing.T) {
