@@ -10,8 +10,11 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/console"
 	"github.com/millrace-go/millrace/internal/testkit"
@@ -65,4 +68,38 @@ func TestPagesNameWhatIsAway(t *testing.T) {
 
 	require.NoError(t, db.Close())
 	require.Contains(t, s.expect(http.StatusServiceUnavailable, "audit", ""), "millrace doctor")
+}
+
+func TestAConsumersTimeLeftCountsWhatOtherProducersAdd(t *testing.T) {
+	t.Parallel()
+	s := newQuietSite(t)
+	topic, group, brokers := testkit.Topic(t, 1), testkit.Group(t), testkit.Kafka(t)
+	member, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())
+	require.NoError(t, err)
+	defer member.Close()
+	produce := func(events int, at time.Time) {
+		var records []*kgo.Record
+		for range events {
+			records = append(records, &kgo.Record{Topic: topic, Timestamp: at})
+		}
+		require.NoError(t, member.ProduceSync(t.Context(), records...).FirstErr())
+	}
+	produce(1001, time.Now().Add(-time.Hour))
+	require.NoError(t, member.CommitRecords(t.Context(), member.PollRecords(t.Context(), 1).Records()...))
+	// The consumer has handled 20 a second for 5 s.
+	testkit.Exec(t, s.db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, updated_at)
+		select $1, n, 'done', $2, '', millrace.clock() - n * interval '50 ms' from generate_series(1, 100) n`, group, topic)
+	s.serve(s.db, console.Config{Connection: kafka.Connection{Brokers: brokers}})
+	says := func(want string) {
+		t.Helper()
+		require.EventuallyWithT(t, func(t *assert.CollectT) { // a busy machine can miss the console's two seconds for Kafka
+			headline, _ := s.headline()
+			assert.Equal(t, "warn: Consumer "+group+want, headline)
+		}, time.Minute, 200*time.Millisecond)
+	}
+	says(" is catching up; 1,000 events wait, about 50 s left")
+	produce(100, time.Now().Add(10*time.Minute)) // they count as the last ten seconds', however slow this test is
+	says(" is catching up; 1,100 events wait, about 110 s left")
+	produce(100, time.Now().Add(10*time.Minute))
+	says(" is behind; 1,200 events wait")
 }

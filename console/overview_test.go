@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"regexp"
 	"strings"
 	"testing"
@@ -74,7 +75,9 @@ func TestAnOutageHasOneHeadlineAndThenATimeLeft(t *testing.T) {
 	s := newQuietSite(t)
 	s.startRelay()
 	s.write("orders", 1500, 300, 0) // 5 a second
-	s.exec("insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason) values (0, 'orders', '1:1:', 0, true, 'stalled')")
+	const stall = `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason, since)
+		values (0, 'orders', '1:1:', 0, true, 'stalled', millrace.clock() - interval '2 min')`
+	s.exec(stall)
 	require.NotContains(t, s.says("bad: Nothing is sent for 5 min; 1,500 events wait safely"), "Also")
 
 	unplugged := func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("unplugged") }
@@ -93,13 +96,15 @@ func TestAnOutageHasOneHeadlineAndThenATimeLeft(t *testing.T) {
 	require.Regexp(t, `(?s)Also.*This console cannot read Kafka`, page)
 	s.exec("delete from millrace.outbox_receipt_batch where positions[1] % 20 <> 0")
 	require.Contains(t, s.says("warn: The relays are behind; 1,489 events wait"), "Not at this pace")
+	s.exec(stall)
+	require.NotContains(t, s.says("bad: Topic orders is stalled for 2 min"), "relays are behind")
 }
 
 func TestAPauseIsAChoiceAndHidesNoFault(t *testing.T) {
 	s := newQuietSite(t)
 	s.startRelay()
 	s.write("orders", 40, 600, 500)
-	s.expect(303, "outbox-pause?topic=orders", "confirm=1&reason=maintenance")
+	s.expect(http.StatusSeeOther, "outbox-pause?topic=orders", "confirm=1&reason=maintenance")
 	require.Regexp(t, `(?s)Paused on purpose.*orders is paused.*maintenance`, s.says("good: Nothing needs a person"))
 	s.write("mails", 7, 180, 180)
 	s.says("bad: Nothing is sent for 3 min; 7 events wait safely")

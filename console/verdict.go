@@ -195,7 +195,7 @@ func (o *outflow) held() []concern {
 
 // catchingUp returns the concern of a backlog that the relays work on. Consumers that are behind are its symptom.
 func (o *outflow) catchingUp(behind behind) []concern {
-	if o.unsent.oldest <= present {
+	if o.unsent.oldest <= present || o.Flow.holds("stalled") != nil { // the hold explains the backlog
 		return nil
 	}
 	c := concern{Tone: "warn", Title: "The relays are behind; " + o.unsent.waiting(), Outlook: o.unsent.outlook("sent"), Link: link("outbox"),

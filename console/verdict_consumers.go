@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// manyFailures in a minute mean that the consumer is at fault, and not single events.
+	// manyFailures in a minute, and one in a hundred, mean that the consumer is at fault, and not single events.
 	manyFailures = 10
 	// smallLag can be offsets that are handled and not yet committed.
 	smallLag = 50
@@ -114,7 +114,10 @@ func (b behind) concerns() []concern {
 	}
 	c := concern{Tone: "warn", Title: who(b.consumers, "is", "are") + " behind; " + lag.waiting(), Link: link("consumers"),
 		Detail: "Look for a slow handler, or start more processes.", Outlook: b.slowest.outlook("handled")}
-	if b.left > 0 {
+	switch {
+	case b.slowest.out == 0:
+		c.Detail = "Nothing was handled in the last " + span(present) + ". Check that the program runs: a killed process stays in its Kafka group for a while."
+	case b.left > 0:
 		c.Title = who(b.consumers, "is", "are") + " catching up; " + lag.waiting() + ", about " + span(b.left) + " left"
 		c.Detail = "The backlog shrinks by itself."
 	}
@@ -126,7 +129,7 @@ func (b behind) concerns() []concern {
 
 // failing returns the consumers that make dead letters at present.
 func (v *consumersPage) failing() []consumer {
-	return v.where(func(c consumer) bool { return c.failed >= manyFailures && c.Pause == nil })
+	return v.where(func(c consumer) bool { return c.failed >= manyFailures && 100*c.failed >= c.Handled && c.Pause == nil })
 }
 
 // deadLetters returns one concern for all dead letters.
