@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -84,7 +85,7 @@ var keys = []key{
 	{name: "retention.replay_horizon", initial: 3 * 24 * time.Hour, target: func(c *Config) any { return &c.Retention.ReplayHorizon }, check: wholeMilliseconds(time.Millisecond)},
 	{name: "retention.accept_unlimited_topics", initial: false, target: func(c *Config) any { return &c.Retention.AcceptUnlimitedTopics }},
 	{name: "retention.interval", initial: 10 * time.Minute, target: func(c *Config) any { return &c.Retention.Interval }, check: wholeMilliseconds(time.Second)},
-	{name: "retention.batch_size", initial: 1000, target: func(c *Config) any { return &c.Retention.BatchSize }, check: positive},
+	{name: "retention.batch_size", initial: 0, target: func(c *Config) any { return &c.Retention.BatchSize }, check: between(0, math.MaxInt32)},
 	{name: "retention.max_replication_lag", initial: 30 * time.Second, target: func(c *Config) any { return &c.Retention.MaxReplicationLag }, check: wholeMilliseconds(time.Millisecond)},
 	{name: "retention.max_lock_waits", initial: 20, target: func(c *Config) any { return &c.Retention.MaxLockWaits }, check: positive},
 	{name: "retention.archive", initial: "", target: func(c *Config) any { return &c.Retention.Archive }},

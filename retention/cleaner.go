@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -45,6 +46,7 @@ var ErrHeld = errors.New("another cleaner has the lease")
 type Cleaner struct {
 	db     *sql.DB
 	config Config
+	span   int // the rows of a batch that needs no memory in this process
 	policy policy
 	logger watermill.LoggerAdapter
 	id     string
@@ -66,6 +68,7 @@ func NewCleaner(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Cle
 	if err != nil {
 		return nil, fmt.Errorf("retention: %w", err)
 	}
+	span := cmp.Or(config.BatchSize, defaultSpan)
 	config.setDefaults()
 	if logger == nil {
 		logger = watermill.NopLogger{}
@@ -80,7 +83,7 @@ func NewCleaner(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Cle
 	}
 	id := uuid.NewString() // it is part of the name, because a restarted container has the same host and process id
 	return &Cleaner{
-		db: db, config: config, policy: settings, logger: logger, id: id, name: fmt.Sprintf("%s/%d/%.8s", host, os.Getpid(), id), loop: loop.New(),
+		db: db, config: config, span: span, policy: settings, logger: logger, id: id, name: fmt.Sprintf("%s/%d/%.8s", host, os.Getpid(), id), loop: loop.New(),
 		stats: Stats{Deleted: map[string]int64{}, Kept: map[string]int64{}},
 	}, nil
 }
@@ -109,7 +112,7 @@ func (c *Cleaner) run(ctx context.Context) {
 
 // step makes a pass and says when to make the next one.
 func (c *Cleaner) step(ctx context.Context) (time.Duration, error) {
-	result, err := c.Clean(ctx)
+	result, err := c.pass(ctx, passKind{whole: true}, (*pass).runUnplanned)
 	switch {
 	case errors.Is(err, ErrHeld):
 		return c.config.Interval, nil

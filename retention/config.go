@@ -16,6 +16,9 @@ const Forever time.Duration = math.MaxInt64
 
 const day = 24 * time.Hour
 
+// defaultSpan is large enough that planning a statement costs little, and is deleted in about a tenth of a second.
+const defaultSpan = 8 * bucket
+
 // Config says how old rows have to be before they may be deleted, and how hard a Cleaner works. The zero value is ready to use.
 // Each age may be Forever.
 type Config struct {
@@ -71,12 +74,13 @@ type Config struct {
 	// Patience is how long the cleaner waits for an interrupted reconciliation before abandoning it. The default is 1 hour.
 	Patience time.Duration
 
-	// BatchSize is how many rows one transaction deletes, and one statement looks at. The default is 1000.
+	// BatchSize is how many rows one transaction deletes. The default is 1000, or 8192 for inbox rows and for
+	// neighbouring events that neither Archive nor Referenced reads.
 	BatchSize int
 	// BatchBytes limits the payload bytes of a batch, and so the memory used. A batch has at least one event. The default is 8 MiB.
 	BatchBytes int64
-	// Pause is the shortest wait between batches. After a slower batch, the cleaner waits as long as the batch took. The default is
-	// 20 ms.
+	// Pause is the shortest wait between batches. After a slower batch, the cleaner waits as long as the batch took. By default
+	// it waits a tenth of that time, with no minimum. Set Pause to be gentler: it at least halves the rate of deleting.
 	Pause time.Duration
 	// LockTimeout bounds each wait for a lock. The default is 2 s.
 	LockTimeout time.Duration
@@ -116,7 +120,6 @@ func (c *Config) setDefaults() {
 	c.Interval = cmp.Or(c.Interval, 10*time.Minute)
 	c.Lease = cmp.Or(c.Lease, time.Minute)
 	c.Patience = cmp.Or(c.Patience, time.Hour)
-	c.Pause = cmp.Or(c.Pause, 20*time.Millisecond)
 	c.LockTimeout = cmp.Or(c.LockTimeout, 2*time.Second)
 	c.MaxReplicationLag = cmp.Or(c.MaxReplicationLag, 30*time.Second)
 	c.BatchSize = cmp.Or(c.BatchSize, 1000)

@@ -3,9 +3,9 @@ package retention
 import (
 	"context"
 	_ "embed"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +17,8 @@ import (
 var (
 	//go:embed sql/inbox_pairs.sql
 	inboxPairsSQL string
+	//go:embed sql/inbox_next.sql
+	inboxNextSQL string
 	//go:embed sql/inbox.sql
 	inboxSQL string
 	//go:embed sql/consumer_note.sql
@@ -37,6 +39,9 @@ var (
 	repairsSQL string
 )
 
+// searchedRows is how many inbox rows one search finds, before it completes the last second.
+const searchedRows = 4 * defaultSpan
+
 // inboxRules decide which inbox rows are deleted.
 type inboxRules struct {
 	before     time.Time
@@ -50,6 +55,12 @@ type inboxRules struct {
 
 // readPair is a consumer and a topic it reads.
 type readPair struct{ consumer, topic string }
+
+// offsets are the next offsets of a consumer's group.
+type offsets struct {
+	partitions []int32
+	offsets    []int64
+}
 
 // cleanInbox deletes the inbox rows that neither deduplication nor reconciliation needs.
 func (p *pass) cleanInbox(ctx context.Context) error {
@@ -89,50 +100,64 @@ func (p *pass) cleanPair(ctx context.Context, pair readPair, rules inboxRules) e
 			return fmt.Errorf("inbox: topic %s: %w", pair.topic, err)
 		}
 	}
-	partitions, offsets := []int32{}, []int64{}
+	next := offsets{[]int32{}, []int64{}}
 	if p.config.Committed != nil {
 		committed, err := p.config.Committed(ctx, pair.consumer, pair.topic)
 		if err != nil {
 			return fmt.Errorf("inbox: offsets of consumer %s in %s: %w", pair.consumer, pair.topic, err)
 		}
 		for partition, offset := range committed {
-			partitions, offsets = append(partitions, partition), append(offsets, offset)
+			next = offsets{append(next.partitions, partition), append(next.offsets, offset)}
 		}
 	}
-	lock, second, eventID := "for update of i skip locked", "-infinity", ""
-	if p.dry {
-		lock = ""
-	}
-	for {
-		var seen, rows, duplicates int64
-		var stay string
-		err := p.page(ctx, func(db postgres.Executor) error {
-			err := postgres.QueryRow(ctx, db, strings.Replace(p.query(inboxSQL), "{{lock}}", lock, 2),
-				pair.consumer, pair.topic, second, eventID, p.config.BatchSize, rules.before, pq.Array(rules.states),
-				p.config.Committed != nil, pq.Array(partitions), pq.Array(offsets), rules.keepEvents, rules.duplicates, p.dry, rules.keepUnsent,
-			).Scan(&seen, &second, &eventID, &rows, &duplicates, &stay)
-			if err != nil || rows == 0 || p.dry || !rules.record {
-				return err
-			}
-			_, err = postgres.Exec(ctx, db, p.query(consumedUntilSQL), rules.before)
-			return err
+	p.result.Deleted["inbox"] += 0 // the result also lists a count of zero
+	p.result.Deleted["inbox_duplicate"] += 0
+	for second := "-infinity"; ; {
+		var rows pq.StringArray
+		err := p.search(ctx, func(db postgres.Executor) error {
+			return postgres.QueryRow(ctx, db, p.query(inboxNextSQL), pair.consumer, pair.topic, second, searchedRows, p.belowFloor(rules.before)).
+				Scan(&rows, &second)
 		})
 		if err != nil {
-			return fmt.Errorf("inbox: %w", err)
+			return fmt.Errorf("inbox: look: %w", err)
 		}
-		p.result.Deleted["inbox"] += rows
-		p.result.Deleted["inbox_duplicate"] += duplicates
-		reasons := map[string]int64{}
-		if err := json.Unmarshal([]byte(stay), &reasons); err != nil {
-			return fmt.Errorf("inbox: %w", err)
+		for some := range slices.Chunk(rows, p.span) {
+			if err := p.deleteRows(ctx, pair, rules, next, some); err != nil {
+				return fmt.Errorf("inbox: %w", err)
+			}
 		}
-		for reason, n := range reasons {
-			p.result.keep(reason, n)
-		}
-		if seen < int64(p.config.BatchSize) {
+		if len(rows) < searchedRows {
 			return nil
 		}
 	}
+}
+
+// deleteRows deletes the inbox rows that qualify, among those at some places in the table.
+func (p *pass) deleteRows(ctx context.Context, pair readPair, rules inboxRules, next offsets, places []string) error {
+	lock := "for update skip locked"
+	if p.dry {
+		lock = ""
+	}
+	var rows, duplicates int64
+	var stay string
+	err := p.page(ctx, func(db postgres.Executor) error {
+		err := postgres.QueryRow(ctx, db, strings.ReplaceAll(p.query(inboxSQL), "{{lock}}", lock),
+			pair.consumer, pair.topic, pq.Array(places), p.belowFloor(rules.before), pq.Array(rules.states),
+			p.config.Committed != nil, pq.Array(next.partitions), pq.Array(next.offsets), rules.keepEvents, rules.duplicates, p.dry, rules.keepUnsent,
+		).Scan(&rows, &duplicates, &stay)
+		if err != nil || rows == 0 || p.dry || !rules.record {
+			return err
+		}
+		_, err = postgres.Exec(ctx, db, p.query(consumedUntilSQL), rules.before)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	p.result.Deleted["inbox"] += rows
+	p.result.Deleted["inbox_duplicate"] += duplicates
+	_, err = p.result.keepAll(stay)
+	return err
 }
 
 // covered checks the window against the topic's current retention, which may have been raised since the start.
@@ -179,7 +204,7 @@ func (p *pass) cleanTable(ctx context.Context, table, statement string, before t
 	for {
 		var seen, rows, stay int64
 		err := p.page(ctx, func(db postgres.Executor) error {
-			return postgres.QueryRow(ctx, db, statement, last, p.config.BatchSize, before, p.dry).Scan(&seen, &last, &rows, &stay)
+			return postgres.QueryRow(ctx, db, statement, last, p.config.BatchSize, p.belowFloor(before), p.dry).Scan(&seen, &last, &rows, &stay)
 		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", table, err)

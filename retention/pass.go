@@ -39,6 +39,8 @@ type stopped struct{ why string }
 
 func (s stopped) Error() string { return s.why }
 
+var errReconciling = stopped{"a reconciliation is running"}
+
 // pass is one pass of a Cleaner.
 type pass struct {
 	*Cleaner
@@ -49,8 +51,12 @@ type pass struct {
 	result Result
 	lease  *lease.Lease
 	looked time.Time     // the last check of the pressure
-	pause  time.Duration // before the next statement, at least; none before the first
-	took   time.Duration // the last statement
+	took   time.Duration // the last statement; zero before the first
+
+	beside   bool         // it may delete below the floor of a running reconciliation
+	floor    sql.NullTime // of the reconciliation that was running at the last batch
+	heldBack bool         // a floor was lower than a cut
+	cleaned  cleaned      // what the pass has last recorded
 
 	measured time.Time // the last measurement of the pace; zero if the pass takes none
 	reported int64     // the deleted events that the pace includes
@@ -73,21 +79,44 @@ func (c cuts) copies() time.Time {
 // run cleans the outbox last, so that Plan, which deletes nothing, gives the same counts. The next pass deletes the inbox rows of
 // those events.
 func (p *pass) run(ctx context.Context) error {
+	return p.runParts(ctx, p.cleanInbox, p.cleanAged, p.cleanOutbox)
+}
+
+// runUnplanned cleans the outbox first, so that it reads each inbox row only once.
+func (p *pass) runUnplanned(ctx context.Context) error {
+	return p.runParts(ctx, p.cleanOutbox, p.cleanInbox, p.cleanAged)
+}
+
+func (p *pass) runParts(ctx context.Context, parts ...func(context.Context) error) error {
 	if err := p.yield(ctx); err != nil {
 		return err
 	}
 	if err := p.readCuts(ctx); err != nil {
 		return err
 	}
+	// With events kept forever, deleting inbox rows changes which events a reconciliation checks.
+	p.beside = p.cuts.outbox != nil
 	var errs []error
-	for _, part := range []func(context.Context) error{p.cleanInbox, p.cleanAged, p.cleanOutbox} {
+	for _, part := range parts {
 		err := part(ctx)
 		if endsPass(ctx, err) {
 			return errors.Join(append(errs, err)...)
 		}
 		errs = append(errs, err)
 	}
+	if p.heldBack {
+		errs = append(errs, errReconciling)
+	}
 	return errors.Join(errs...)
+}
+
+// belowFloor lowers a cut to the floor of a running reconciliation, which counts on all later rows.
+func (p *pass) belowFloor(cut time.Time) time.Time {
+	if !p.floor.Valid || !p.floor.Time.Before(cut) {
+		return cut
+	}
+	p.heldBack = true
+	return p.floor.Time
 }
 
 // endsPass reports whether the pass must end. After any other error it continues with the next table or topic.
@@ -128,10 +157,9 @@ func (p *pass) readTimes(ctx context.Context, ages []int64) ([]time.Time, error)
 
 // step runs before each page or batch. It pauses, renews the lease, and stops the pass if the database is under pressure.
 func (p *pass) step(ctx context.Context) error {
-	if err := wait(ctx, max(p.pause, p.took)); err != nil {
+	if err := wait(ctx, p.rest()); err != nil {
 		return err
 	}
-	p.pause = p.config.Pause
 	if p.config.OnProgress != nil {
 		checked := p.result.Rows()
 		for _, rows := range p.result.Kept {
@@ -171,7 +199,15 @@ func (p *pass) step(ctx context.Context) error {
 	return nil
 }
 
-// timed measures f, because the next pause is at least as long.
+// rest returns the pause after the last statement. It grows with that statement's time, so a busy database gets longer pauses.
+func (p *pass) rest() time.Duration {
+	if p.config.Pause == 0 || p.took == 0 {
+		return p.took / 10
+	}
+	return max(p.config.Pause, p.took)
+}
+
+// timed measures f for the next pause.
 func (p *pass) timed(f func() error) error {
 	began := time.Now()
 	err := f()
@@ -195,14 +231,19 @@ func (p *pass) page(ctx context.Context, f func(db postgres.Executor) error) err
 	if !p.dry {
 		return p.batch(ctx, func(tx *sql.Tx) error { return f(tx) })
 	}
+	return p.search(ctx, f)
+}
+
+// search runs f, which only reads, without lease and locks.
+func (p *pass) search(ctx context.Context, f func(db postgres.Executor) error) error {
 	if err := p.step(ctx); err != nil {
 		return err
 	}
 	return p.timed(func() error { return p.uncompiled(ctx, f) })
 }
 
-// batch runs f under the lease and the lock that retention shares with reconciliation. It stops the pass if a reconciliation is
-// running or a lock is not available.
+// batch runs f under the lease and the lock that retention shares with reconciliation. It stops the pass if a lock is not
+// available, or a reconciliation without a floor is running. f must pass its cuts through belowFloor.
 func (p *pass) batch(ctx context.Context, f func(tx *sql.Tx) error) error {
 	if err := p.step(ctx); err != nil {
 		return err
@@ -230,12 +271,12 @@ func (p *pass) batchOnce(ctx context.Context, f func(tx *sql.Tx) error) error {
 	if err := p.lease.Renew(ctx, p.renewal(tx)); err != nil {
 		return err
 	}
-	var running int64
-	if err := tx.QueryRowContext(ctx, p.query(runAbandonSQL), p.config.Patience.Milliseconds()).Scan(&running); err != nil {
+	var noFloor bool
+	if err := tx.QueryRowContext(ctx, p.query(runAbandonSQL), p.config.Patience.Milliseconds()).Scan(&noFloor, &p.floor); err != nil {
 		return fmt.Errorf("reconciliations: %w", err)
 	}
-	if running > 0 {
-		return stopped{"a reconciliation is running"}
+	if noFloor || p.floor.Valid && !p.beside {
+		return errReconciling
 	}
 	if err := f(tx); err != nil {
 		return err

@@ -187,22 +187,21 @@ var bugs = []bug{
 	{
 		name: "cleaning up unreconciled events", what: "retention deletes what no reconciliation has seen where it belongs",
 		edits: []edit{{"retention/sql/outbox_verdict.sql",
-			"              when kafka.record and pg_visible_in_snapshot(o.xid, proof.snapshot) is not true then 'unreconciled'\n" +
-				"              when kafka.record and pg_visible_in_snapshot(o.xid, c.snapshot) is not true then 'unreconciled'\n" +
-				"              when kafka.record and r.first is not null and pg_visible_in_snapshot(r.first, c.snapshot) is not true then 'unreconciled'\n", ""}},
+			"              when e.record and pg_visible_in_snapshot(e.xid, e.newest) is not true then 'unreconciled'\n" +
+				"              when e.record and pg_visible_in_snapshot(e.xid, e.snapshot) is not true then 'unreconciled'\n" +
+				"              when e.record and e.first is not null and pg_visible_in_snapshot(e.first, e.snapshot) is not true then 'unreconciled'\n", ""}},
 		scenarios: []scenario{in("./retention", "TestWhatIsNotProvenStays", "TestWithoutAProofOfThisDatabaseNothingGoes")},
 	},
 	{
 		name: "cleaning up unconsumed events", what: "retention deletes what a consumer has yet to do, and no refill can bring it back",
-		edits: []edit{{"retention/sql/outbox_verdict.sql", "              when r.first is not null\n                   and exists (select from pair\n",
-			"              when r.first is not null and false\n                   and exists (select from pair\n"}},
+		edits: []edit{{"retention/sql/outbox_verdict.sql", "from awaited where unfinished)", "from awaited where false)"}},
 		scenarios: []scenario{in("./retention", "TestWhatIsNotProvenStays", "TestEventsWaitForAConsumerWhoseRowsAreAllGoneUntilItIsForgotten")},
 	},
 	{
 		name: "cleaning up above the committed offset", what: "the inbox forgets an event whose record comes again",
 		sample: true,
 		edits: []edit{{"retention/sql/inbox.sql",
-			"(p.kafka_offset < c.committed) is not true then 'not_committed'", "(p.kafka_offset < c.committed) is null and false then 'not_committed'"}},
+			"is not true then 'not_committed'", "is null and false then 'not_committed'"}},
 		scenarios: []scenario{in("./retention", "TestARowStaysWhileItsRecordMayComeAgain")},
 	},
 	{

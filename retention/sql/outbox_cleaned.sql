@@ -16,6 +16,13 @@ insert into {{schema}}.outbox_cleaned as c (topic, kafka_partition, judged_below
 select t.topic, t.partition, max(t."end")
   from proof cross join lateral jsonb_to_recordset(topics) t(topic text, partition integer, "end" bigint)
  where t.topic is not null and t.partition is not null and t."end" is not null
+   -- A run in progress has found the partition recreated, and must check its records from the start.
+   and (t.topic, t.partition) not in (
+         select n.topic, n.partition
+           from {{schema}}.ledger_run r
+          cross join lateral jsonb_to_recordset(r.plan -> 'topics') n(topic text, partition integer, "end" bigint)
+           join jsonb_to_recordset((select topics from proof)) o(topic text, partition integer, "end" bigint) using (topic, partition)
+          where r.state = 'running' and n."end" < o."end")
  group by t.topic, t.partition
     on conflict (topic, kafka_partition) do update
    set judged_below = excluded.judged_below, xid = excluded.xid

@@ -1,46 +1,38 @@
--- Follows outbox_verdict.sql. Deletes the events that still qualify, with their receipts and parked rows. A row of receipts stays
--- while it holds receipts of other events.
--- $1 events written before and $2 discarded before; $3 events with a copy sent since this time stay; $4 shards and $5 positions of
--- the events.
--- One row: events, receipts, parked rows, and, as JSON, why others stay. Indexes: outbox_shard_position_key,
--- outbox_receipt_batch_pkey, outbox_parked_pkey.
-, chosen as materialized (
-  select o.shard, o.position
-    from judged j
-    join {{schema}}.outbox o on o.shard = j.shard and o.position = j.position
-   where j.verdict = ''
-   order by o.shard, o.position
-     for update of o skip locked
+-- Follows outbox_verdict.sql. Deletes the events that qualify, with their receipts and parked rows. A row of receipts stays while it
+-- holds receipts of other events.
+-- $1 events written before and $2 discarded before; $3 events with a copy sent since this time stay; $4 and $5 name the page. A
+-- page with more than $6 events or, unless it has only one, $7 bytes of payload is left alone.
+-- One row: whether it fits, events in the page, deleted events, receipts and parked rows, as JSON why others stay, and the run that
+-- proves them. Index: outbox_parked_pkey.
+, size as materialized (
+  select count(*) as events, count(*) <= 1 or count(*) <= $6::integer and sum(bytes) <= $7::bigint as fits from page
 ), gone as (
-  delete from {{schema}}.outbox o using chosen c where o.shard = c.shard and o.position = c.position
-  returning o.shard, o.position
+  delete from {{schema}}.outbox
+   where ctid = any(array(select ctid from {{schema}}.outbox
+                           where ctid = any(array(select tid from judged where verdict = '' and (select fits from size)))
+                             for update skip locked))
+  returning shard, position
 ), unparked as (
-  delete from {{schema}}.outbox_parked p using gone g where p.shard = g.shard and p.position = g.position
+  delete from {{schema}}.outbox_parked p
+   using (select shard, position from parked where ((shard, position) in (table gone)) is true offset 0) g
+   where p.shard = g.shard and p.position = g.position
   returning 1
-), receipt as materialized (
-  select b.shard, b.bucket, b.id,
-         count(g.position) as going,
-         array_agg(u.position order by u.n) filter (where g.position is null) as positions,
-         array_agg(u.kafka_partition order by u.n) filter (where g.position is null) as kafka_partitions,
-         array_agg(u.kafka_offset order by u.n) filter (where g.position is null) as kafka_offsets,
-         array_agg(u.attempt order by u.n) filter (where g.position is null) as attempts
-    from (select distinct shard, position >> 10 as bucket from gone) k
-   cross join lateral (
-         select b.* from {{schema}}.outbox_receipt_batch b where b.shard = k.shard and b.bucket = k.bucket offset 0) b
-   cross join lateral unnest(b.positions, b.kafka_partitions, b.kafka_offsets, b.attempts) with ordinality
-         u(position, kafka_partition, kafka_offset, attempt, n)
-    left join gone g on g.shard = b.shard and g.position = u.position
-   group by b.shard, b.bucket, b.id
-  having count(g.position) > 0
+), counted as materialized (
+  select b.tid, count(*) as held, count(*) filter (where (b.shard, u.position) in (table gone)) as going
+    from receipts b cross join lateral unnest(b.positions) u(position)
+   group by b.tid
 ), emptied as (
-  delete from {{schema}}.outbox_receipt_batch b using receipt r
-   where r.positions is null and b.shard = r.shard and b.bucket = r.bucket and b.id = r.id
+  delete from {{schema}}.outbox_receipt_batch where ctid = any(array(select tid from counted where going = held))
 ), shrunk as (
   update {{schema}}.outbox_receipt_batch b
-     set positions = r.positions, kafka_partitions = r.kafka_partitions, kafka_offsets = r.kafka_offsets, attempts = r.attempts
-    from receipt r
-   where r.positions is not null and b.shard = r.shard and b.bucket = r.bucket and b.id = r.id
+     set (positions, kafka_partitions, kafka_offsets, attempts) = (
+         select array_agg(u.position), array_agg(u.kafka_partition), array_agg(u.kafka_offset), array_agg(u.attempt)
+           from unnest(b.positions, b.kafka_partitions, b.kafka_offsets, b.attempts) u(position, kafka_partition, kafka_offset, attempt)
+          where (b.shard, u.position) not in (table gone))
+   where ctid = any(array(select tid from counted where going between 1 and held - 1))
 )
-select (select count(*) from gone), coalesce((select sum(going) from receipt), 0)::bigint, (select count(*) from unparked),
+select fits, events, (select count(*) from gone), coalesce((select sum(going) from counted), 0)::bigint, (select count(*) from unparked),
        (select coalesce(jsonb_object_agg(verdict, n), '{}')::text
-          from (select verdict, count(*) as n from judged where verdict <> '' group by verdict) k)
+          from (select verdict, count(*) as n from judged where verdict <> '' group by verdict) k),
+       coalesce((select id::text from proof), '')
+  from size

@@ -1,8 +1,9 @@
 -- Gives each event a verdict: '' allows deleting it, and any other value is the reason to keep it. The caller fills in the page of
 -- events. outbox_look.sql and outbox_delete.sql continue this statement and describe $1 to $3.
+-- Each reason is one set for the whole page, read by ranges. Only the inbox is probed for each event.
 -- $1 to $3 as there.
 with proof as materialized (
-  select id, snapshot, watermark, plan from {{schema}}.ledger_run
+  select id, snapshot, watermark, events_since, plan -> 'consumers' as consumers from {{schema}}.ledger_run
    where state = 'done' and anchor = (select {{schema}}.anchor())
    order by watermark desc
    limit 1
@@ -11,65 +12,93 @@ with proof as materialized (
   select known.consumer, known.topic, f.forgotten_at
     from (select consumer, topic from {{schema}}.inbox_topic union select consumer, topic from {{schema}}.retention_consumer
           union select c.name, t.topic
-            from proof cross join lateral jsonb_to_recordset(proof.plan -> 'consumers') c(name text, topics jsonb)
+            from proof cross join lateral jsonb_to_recordset(proof.consumers) c(name text, topics jsonb)
            cross join lateral jsonb_array_elements_text(c.topics) t(topic)) known
     left join {{schema}}.retention_consumer f on f.consumer = known.consumer and f.topic = known.topic
    where f.forgotten_at is null or f.returned
       or {{returned}}
 ), page as materialized (
-  {{page}}
-), judged as materialized (
-  select o.shard, o.position, coalesce(octet_length(o.payload), 0) as bytes, o.created_at >= $1::timestamptz as young,
-         case when o.created_at >= $1::timestamptz then 'too_young'
-              when r.first is null and p.state is null or p.state <> 'discarded' then 'unsettled'
-              -- A resent copy is recognised by inbox rows as old as the first copy, so they must stay longer.
-              when p.updated_at >= $2::timestamptz or s.sent_at >= $3::timestamptz then 'too_young'
-              -- An event handled long before its receipt has two copies. The old inbox row must stay to recognise the second.
-              when r.sent_at >= $3::timestamptz
-                   and exists (select from pair join {{schema}}.inbox i on i.consumer = pair.consumer and i.event_id = o.known_as
-                                where pair.topic = coalesce(r.topic, o.topic) and i.updated_at < r.sent_at - interval '1 hour')
-                   then 'too_young'
-              when kafka.record and pg_visible_in_snapshot(o.xid, proof.snapshot) is not true then 'unreconciled'
-              when kafka.record and pg_visible_in_snapshot(o.xid, c.snapshot) is not true then 'unreconciled'
-              when kafka.record and r.first is not null and pg_visible_in_snapshot(r.first, c.snapshot) is not true then 'unreconciled'
-              when exists (select from {{schema}}.ledger_finding f
-                            where f.run_id = c.id and f.shard = o.shard and f.position = o.position and f.state = 'open'
-                              and not exists (select from {{schema}}.ledger_explanation e where e.kind = f.kind and e.subject = f.subject and coalesce(f.event_id = e.event_id, true)))
-                   then 'flagged'
-              when r.first is not null
-                   and exists (select from pair
-                                where pair.topic = coalesce(r.topic, o.topic) and coalesce(r.sent_at > pair.forgotten_at, true)
-                                  and not exists (select from {{schema}}.inbox i
-                                                   where i.consumer = pair.consumer and i.event_id = o.known_as
-                                                     and i.state in ('done', 'discarded', 'superseded'))
-                                  -- A restored event shares its transaction with its receipt. It was consumed, but its inbox rows
-                                  -- may be gone.
-                                  and (o.xid <> r.first or (select o.created_at < k.restored_until from {{schema}}.ledger_control k) is not true
-                                       or exists (select from {{schema}}.inbox i where i.consumer = pair.consumer and i.event_id = o.known_as)))
-                   then 'not_consumed'
-              else '' end as verdict
-    from page
+  -- Consumers know a copy that adopt wrote by the event_id in its metadata.
+  select o.tid, o.shard, o.position, o.topic, o.xid, o.created_at, o.created_at >= $1::timestamptz as young,
+         coalesce(octet_length(o.payload), 0) as bytes, coalesce(o.metadata ->> 'event_id', o.event_id) as known_as
+    from ({{page}}) o
+), bucket as materialized (
+  select shard, position >> 10 as bucket, min(position) as first, max(position) as last from page where not young group by 1, 2
+), receipts as materialized (
+  -- A reconciliation can only look for Kafka's records. The receipts of another broker have the offset -1.
+  select b.* from bucket k
    cross join lateral (
-         -- Consumers know a copy that adopt wrote by the event_id in its metadata.
-         select o.*, coalesce(o.metadata ->> 'event_id', o.event_id) as known_as
-           from {{schema}}.outbox o where o.shard = page.shard and o.position = page.position offset 0) o
+         select b.ctid as tid, b.shard, b.positions, b.xid, b.topic, b.sent_at, {{other_broker}} and 0 <= any(b.kafka_offsets) as has_offset
+           from {{schema}}.outbox_receipt_batch b
+          where b.shard = k.shard and b.bucket = k.bucket and k.first <= any(b.positions) and k.last >= any(b.positions) offset 0) b
+), sent as materialized (
+  -- A full join is never a nested loop, whatever the planner expects of two lists without statistics.
+  select o.*, r.xid as first, coalesce(r.topic, o.topic) as sent_to, r.sent_at, not {{other_broker}} or r.has_offset is true as record
+    from page o
+    full join (select distinct on (u.position, b.shard) b.shard, u.position, b.xid, b.topic, b.sent_at, b.has_offset
+                 from receipts b cross join lateral unnest(b.positions) u(position)
+                order by u.position, b.shard, b.xid) r on r.shard = o.shard and r.position = o.position
+), parked as materialized (
+  select p.* from bucket k
+   cross join lateral (
+         select p.shard, p.position, p.state, p.updated_at from {{schema}}.outbox_parked p
+          where p.shard = k.shard and p.position between k.first and k.last offset 0) p
+), resent as materialized (
+  -- A resent copy is recognised by inbox rows as old as the first copy, so they must stay longer.
+  select e.* from bucket k
+   cross join lateral (
+         select e.shard, e.position from {{schema}}.ledger_resend e
+          where e.shard = k.shard and e.position between k.first and k.last and e.result = 'sent' and e.sent_at >= $3::timestamptz offset 0) e
+), checked as materialized (
+  -- Use the newest run with the current anchor that checked an event. Later runs skip events from before their events_since.
+  select e.*, proof.snapshot as newest,
+         case when proof.events_since > e.created_at then earlier.id else proof.id end as run_id,
+         case when proof.events_since > e.created_at then earlier.snapshot else proof.snapshot end as snapshot
+    from sent e
     left join proof on true
     left join lateral (
-         select b.xid as first, b.topic, b.sent_at, {{other_broker}} and 0 <= any(b.kafka_offsets) as has_offset
-           from {{schema}}.outbox_receipt_batch b
-          where b.shard = o.shard and b.bucket = o.position >> 10 and o.position = any(b.positions)
-          order by b.xid
-          limit 1) r on o.created_at < $1::timestamptz
-    -- A reconciliation can only look for Kafka's records. The receipts of another broker have the offset -1.
-   cross join lateral (select not {{other_broker}} or r.has_offset is true as record) kafka
-    left join {{schema}}.outbox_parked p on p.shard = o.shard and p.position = o.position
-    left join lateral (
-         select max(e.sent_at) as sent_at from {{schema}}.ledger_resend e
-          where e.shard = o.shard and e.position = o.position and e.result = 'sent') s on o.created_at < $1::timestamptz
-    -- Use the newest run with the current anchor that checked this event. Later runs skip events from before their events_since.
-    left join lateral (
          select l.id, l.snapshot from {{schema}}.ledger_run l
-          where l.state = 'done' and l.anchor = (select {{schema}}.anchor()) and l.watermark <= proof.watermark and (l.events_since is null or l.events_since <= o.created_at)
+          where proof.events_since > e.created_at and l.state = 'done' and l.anchor = (select {{schema}}.anchor())
+            and l.watermark <= proof.watermark and (l.events_since is null or l.events_since <= e.created_at)
           order by l.watermark desc
-          limit 1) c on o.created_at < $1::timestamptz
+          limit 1) earlier on true
+   where e.tid is not null
+), flagged as materialized (
+  select f.* from (select distinct run_id from checked) r
+   cross join bucket k
+   cross join lateral (
+         select f.run_id, f.shard, f.position from {{schema}}.ledger_finding f
+          where f.run_id = r.run_id and f.shard = k.shard and f.position between k.first and k.last and f.state = 'open'
+            and not exists (select from {{schema}}.ledger_explanation e
+                             where e.kind = f.kind and e.subject = f.subject and coalesce(f.event_id = e.event_id, true))
+          order by f.position offset 0) f
+), awaited as materialized (
+  select * from (
+    select e.tid,
+           -- An event handled long before its receipt has two copies. The old inbox row must stay to recognise the second.
+           (e.sent_at >= $3::timestamptz and i.updated_at < e.sent_at - interval '1 hour') is true as copied,
+           coalesce(e.sent_at > pair.forgotten_at, true)
+           and coalesce(i.state not in ('done', 'discarded', 'superseded'),
+                        -- A restored event shares its transaction with its receipt. It was consumed, but its inbox rows may be gone.
+                        (e.xid = e.first and e.created_at < (select restored_until from {{schema}}.ledger_control)) is not true) as unfinished
+      from sent e
+      join pair on pair.topic = e.sent_to
+      left join lateral (
+           select i.state, i.updated_at from {{schema}}.inbox i where i.consumer = pair.consumer and i.event_id = e.known_as offset 0) i on true
+     where e.first is not null and not e.young) a
+   where copied or unfinished
+), judged as materialized (
+  select e.tid, e.shard, e.position, e.bytes, e.young,
+         case when e.young then 'too_young'
+              when (e.shard, e.position) in (select shard, position from parked where state <> 'discarded')
+                or e.first is null and (e.shard, e.position) not in (select shard, position from parked) then 'unsettled'
+              when (e.shard, e.position) in (select shard, position from parked where updated_at >= $2::timestamptz union all table resent)
+                or e.tid in (select tid from awaited where copied) then 'too_young'
+              when e.record and pg_visible_in_snapshot(e.xid, e.newest) is not true then 'unreconciled'
+              when e.record and pg_visible_in_snapshot(e.xid, e.snapshot) is not true then 'unreconciled'
+              when e.record and e.first is not null and pg_visible_in_snapshot(e.first, e.snapshot) is not true then 'unreconciled'
+              when (e.run_id, e.shard, e.position) in (table flagged) then 'flagged'
+              when e.tid in (select tid from awaited where unfinished) then 'not_consumed'
+              else '' end as verdict
+    from checked e
 )
