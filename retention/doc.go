@@ -5,7 +5,7 @@
 //	cleaner.Run(ctx)
 //
 // An event is deleted once a reconciliation has found it in its topic, every consumer has finished it, and it is old enough.
-// Unsettled, unreconciled and unconsumed events stay at any age. One cleaner works at a time, in small batches with pauses. It
+// Unsettled, unreconciled and unconsumed events stay at any age. One cleaner works at a time, in short transactions. It
 // stops when replicas fall behind or other transactions wait for locks. It can archive events first, and [Restore] brings them
 // back.
 //
