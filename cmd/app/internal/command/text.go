@@ -69,12 +69,11 @@ func (w JSONWriter) Write(p []byte) (int, error) {
 func escapeJSON(p []byte) []byte {
 	var escaped []byte
 	copied := 0
-	for at, size := 0, 0; at < len(p); at += size {
-		var r rune
-		if r, size = utf8.DecodeRune(p[at:]); r <= '~' || unicode.IsGraphic(r) {
+	for at, r := range string(p) {
+		if r <= '~' || unicode.IsGraphic(r) { // so is the rune of an invalid byte
 			continue
 		}
-		escaped, copied = append(escaped, p[copied:at]...), at+size
+		escaped, copied = append(escaped, p[copied:at]...), at+utf8.RuneLen(r)
 		for _, unit := range utf16.Encode([]rune{r}) {
 			escaped = fmt.Appendf(escaped, `\u%04x`, unit)
 		}
