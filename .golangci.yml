@@ -569,6 +569,7 @@ linters:
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/confirmed
             - github.com/millrace-go/millrace/internal/envelope
+            - github.com/millrace-go/millrace/internal/lease
             - github.com/millrace-go/millrace/internal/archive
             - github.com/millrace-go/millrace/internal/callers
             - github.com/millrace-go/millrace/internal/coordinator
