@@ -275,6 +275,20 @@ func TestABacklogOfTimersFiresInOneRun(t *testing.T) {
 	require.Equal(t, 40, testkit.Scan[int](t, d.owner, "select max(aggregate_version) from millrace.outbox"))
 }
 
+func TestFiringScansNoTableThatWasSmallWhenItWasAnalyzed(t *testing.T) {
+	t.Parallel()
+	d := newTimed(t, "postgres")
+	d.set("k", "1", -time.Hour)
+	testkit.Exec(t, d.owner, "analyze millrace.outbox_timer")
+	tx, err := d.relay.BeginTx(t.Context(), nil)
+	require.NoError(t, err)
+	_, err = tx.Exec("select from millrace.fire_timers('{1}', 0)")
+	require.NoError(t, err)
+	var scans, fired int
+	require.NoError(t, tx.QueryRow("select seq_scan, n_tup_del from pg_stat_xact_user_tables where relname = 'outbox_timer'").Scan(&scans, &fired))
+	require.Equal(t, []int{0, 1}, []int{scans, fired})
+}
+
 func TestARelayWithoutTheRightsForTimersStillRelays(t *testing.T) {
 	t.Parallel()
 	d := newTimed(t, "postgres")

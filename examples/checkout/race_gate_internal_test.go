@@ -81,8 +81,8 @@ func race(t *testing.T, checkouts, kills int) (inTime int) {
 		require.NoError(t, err)
 		require.NoError(t, cmd.Start())
 		kill = sync.OnceFunc(func() {
-			assert.NoError(t, cmd.Process.Kill())
-			assert.EqualError(t, cmd.Wait(), "signal: killed")
+			require.NoError(t, cmd.Process.Kill())
+			require.EqualError(t, cmd.Wait(), "signal: killed")
 		})
 		t.Cleanup(kill)
 		return kill

@@ -1042,8 +1042,9 @@ create trigger outbox_wake_up after insert or update of due_at on "acme_events".
 -- A business transaction locks a timer and its aggregate in either order. So this function waits for no row while it holds
 -- another, and is never part of a deadlock. It does not change a busy timer either, which would fail a transaction at repeatable read.
 -- An aggregate that is never free would starve its timers. So the function first waits for the aggregate of the timer wait_for, if any.
+-- A session keeps its plans, so without enable_seqscan = off it would scan a table that was once small for each timer of a backlog.
 create function "acme_events".fire_timers(ids bigint[], wait_for bigint) returns table (timer_id bigint, error text) language plpgsql
-security definer set search_path = pg_catalog, pg_temp set lock_timeout = '500ms' as $$
+security definer set search_path = pg_catalog, pg_temp set lock_timeout = '500ms' set enable_seqscan = off as $$
 declare
   t "acme_events".outbox_timer;
   next_version bigint;

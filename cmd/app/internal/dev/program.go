@@ -122,7 +122,7 @@ func (p *program) suspend() error {
 	signal.Notify(continued, syscall.SIGCONT)
 	defer signal.Stop(continued)
 	if _, err := unix.IoctlGetInt(syscall.Stdin, unix.TIOCGPGRP); err != nil {
-		return nil //nolint:nilerr // without a terminal, the sender of the signal continues the command
+		return nil // without a terminal, the sender of the signal continues the command
 	}
 	if !hasTerminal(syscall.Getpgrp()) {
 		if err := syscall.Kill(0, syscall.SIGTSTP); err != nil {
