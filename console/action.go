@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/job"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -25,6 +26,13 @@ func (c *console) actions() map[string]action {
 		"dlq-replay": {"Replay dead letters", "Replay",
 			"The consumer handles each event again, unchanged. Other consumers are not affected.", "failures", c.replay},
 		"dlq-resume": {"Continue a replay", "Continue", "The replay releases its remaining events.", "replay", c.resumeReplay},
+		"job-stop":   {"Stop a job", "Stop", "The job waits until you continue it. Events that it has passed on still take effect.", "jobs", c.halt((*job.Control).Stop, "stop")},
+		"job-cancel": {"Cancel a job", "Cancel the job",
+			"The job ends, and cannot be continued. Events that it has passed on still take effect.", "jobs", c.halt((*job.Control).Cancel, "cancel")},
+		"consumer-pause": {"Pause a consumer", "Pause",
+			"All its processes wait until you resume, and its events wait in the topic. Only a replay that you begin or continue meanwhile runs.",
+			"consumers", c.pauseConsumer((*inbox.Store).Pause, "pause")},
+		"consumer-resume": {"Resume a consumer", "Resume", "The waiting events are handled in order.", "consumers", c.pauseConsumer((*inbox.Store).Resume, "resume")},
 		"dlq-correct": {"Correct an event", "Publish the correction",
 			"The correction replaces the failed event, so you need no replay. Every consumer of the topic receives it.", "failures", c.correct},
 		"dlq-discard":   {"Discard failed events", "Discard", "The consumer never handles these events. You cannot undo this.", "failures", c.discard},
@@ -51,6 +59,8 @@ type change struct {
 	Summary            string // what would change; "" = there is no preview
 	Count              int
 	Rows               []previewRow
+	Errors             errorList
+	Check              string // a link to a preview that also looks for newer versions
 	Diff               *inbox.PayloadDiff
 	Warnings           []string
 	Override           string // a link that ignores the limits of a replay
@@ -76,7 +86,7 @@ const previewRows = 10
 func (c *console) act(ctx context.Context, p *page, a action) error {
 	fresh := func() *change {
 		ch := &change{
-			Verb: a.verb, Effect: a.effect, Back: p.Link(a.home, "override", ""), Reason: strings.TrimSpace(p.posted.Get("reason")),
+			Verb: a.verb, Effect: a.effect, Back: p.Link(a.home, "override", "", "check", "", "ticked", "", "tick", ""), Reason: strings.TrimSpace(p.posted.Get("reason")),
 			page: p, schema: c.config.Schema, by: inbox.By{Actor: p.User.Name, Reason: "preview"},
 		}
 		if id := p.Query.Get("event"); id != "" {

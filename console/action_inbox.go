@@ -23,20 +23,33 @@ import (
 // driveTime is how long a request drives a replay. Any inbox.Replayer continues it.
 const driveTime = 3 * time.Second
 
-// selection returns the named event, or else all events that match the filters.
-func (ch *change) selection() (inbox.Selection, error) {
-	if query := ch.page.Query; query.Has("event") {
-		return inbox.Selection{Events: []inbox.Ref{{Consumer: query.Get("consumer"), EventID: query.Get("event")}}}, nil
+// quickCheck is the largest replay whose preview looks for newer versions unasked. That check takes a second for 100,000 events.
+const quickCheck = 10_000
+
+// selection returns the named or ticked events, or else all events that match the filters.
+func (ch *change) selection() (s inbox.Selection, err error) {
+	switch query := ch.page.Query; {
+	case query.Has("event"):
+		s.Events = []inbox.Ref{{Consumer: query.Get("consumer"), EventID: query.Get("event")}}
+	case query.Has("ticked"), query.Has("tick"):
+		s.Events, err = ticked(query["tick"])
+	default:
+		s.Filter, err = failureFilter(ch.page)
 	}
-	filter, err := failureFilter(ch.page)
-	return inbox.Selection{Filter: filter}, err
+	return s, err
 }
 
 // describe sets the summary and the command for a selection.
 func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
 	ch.Summary = count(ch.Count, "event")
 	if s.Events != nil {
-		ch.command(command, []string{s.Events[0].EventID}, append(flags, "consumer", s.Events[0].Consumer)...)
+		consumer, ids := s.Events[0].Consumer, []string(nil)
+		for _, e := range s.Events {
+			if ids = append(ids, e.EventID); e.Consumer != consumer {
+				return // a command line names one consumer
+			}
+		}
+		ch.command(command, ids, append(flags, "consumer", consumer)...)
 		return
 	}
 	f := s.Filter
@@ -44,6 +57,7 @@ func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
 		flags = append(flags, "since", "1970-01-01")
 	}
 	ch.command(command, nil, append(flags, "consumer", f.Consumer, "topic", f.Topic, "group", f.Fingerprint, "class", f.ErrorClass,
+		"error", f.Error, "pattern", f.Pattern, "type", f.EventType, "since", ch.page.filter("since"), "until", ch.page.filter("until"),
 		"state", f.State, "owner", f.Owner, "confirm", strconv.Itoa(ch.Count))...)
 }
 
@@ -63,7 +77,7 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 		if err != nil {
 			return err
 		}
-		if selection.Events == nil {
+		if len(selection.Events) != 1 {
 			ch.Back = link("replay", "id", job.ID)
 		}
 		c.drive(ctx, ch, job.ID)
@@ -73,7 +87,7 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 	if err != nil {
 		return err
 	}
-	ch.Count = plan.Count
+	ch.Count, ch.Errors = plan.Count, listErrors(plan.Errors)
 	ch.describe("dlq replay", selection, "override", override)
 	for _, part := range plan.Parts {
 		note := count(part.Count, "event")
@@ -84,6 +98,10 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 			ch.Override = ch.page.Link(ch.page.Name, "override", 1)
 		}
 		ch.Rows = append(ch.Rows, previewRow{part.Consumer + " on " + part.Topic, note})
+	}
+	if plan.Count > quickCheck && ch.page.filter("check") == "" {
+		ch.Check = ch.page.Link(ch.page.Name, "check", 1)
+		return nil
 	}
 	overtaken, total, err := c.store.Overtaken(ctx, request)
 	if total > 0 {
@@ -129,7 +147,7 @@ func (c *console) resumeReplay(ctx context.Context, ch *change) error {
 }
 
 func (c *console) discard(ctx context.Context, ch *change) error {
-	return ch.operate("dlq discard", func(op inbox.Operation) ([]inbox.Change, error) { return c.store.Discard(ctx, op, ch.by) })
+	return c.operate(ctx, ch, "dlq discard", func(op inbox.Operation) ([]inbox.Change, error) { return c.store.Discard(ctx, op, ch.by) })
 }
 
 func (c *console) assign(ctx context.Context, ch *change) error {
@@ -142,10 +160,10 @@ func (c *console) assign(ctx context.Context, ch *change) error {
 	case owner == "":
 		return errors.New("Name an owner.")
 	}
-	return ch.operate("dlq assign", func(op inbox.Operation) ([]inbox.Change, error) { return c.store.Assign(ctx, owner, op, ch.by) }, "owner", owner)
+	return c.operate(ctx, ch, "dlq assign", func(op inbox.Operation) ([]inbox.Change, error) { return c.store.Assign(ctx, owner, op, ch.by) }, "owner", owner)
 }
 
-func (ch *change) operate(command string, do func(inbox.Operation) ([]inbox.Change, error), flags ...string) error {
+func (c *console) operate(ctx context.Context, ch *change, command string, do func(inbox.Operation) ([]inbox.Change, error), flags ...string) error {
 	selection, err := ch.selection()
 	if err != nil {
 		return err
@@ -155,6 +173,11 @@ func (ch *change) operate(command string, do func(inbox.Operation) ([]inbox.Chan
 		ch.add(one.EventID, one.State+" in "+one.Consumer, one.Err)
 	}
 	ch.describe(command, selection, flags...)
+	if err != nil || ch.apply {
+		return err
+	}
+	counts, err := c.store.Errors(ctx, selection)
+	ch.Errors = listErrors(counts)
 	return err
 }
 

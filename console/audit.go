@@ -3,38 +3,39 @@ package console
 import (
 	"context"
 	"fmt"
-	"math"
-	"time"
+	"net/http"
+
+	"github.com/millrace-go/millrace/audit"
+	"github.com/millrace-go/millrace/internal/typed"
 )
 
 type auditPage struct {
-	Entries []auditEntry
+	Entries []audit.Entry
 	Next    string
 }
 
-// auditEntry omits the entry's detail, which may hold edited metadata.
-type auditEntry struct {
-	ID                                      int64
-	At                                      time.Time
-	Actor, Action, Subject, Reason, EventID string
-}
-
-func (c *console) audit(ctx context.Context, p *page) error {
-	before, err := p.after(math.MaxInt64)
-	if err != nil {
+// audit has the filters of "millrace audit".
+func (c *console) audit(ctx context.Context, p *page) (err error) {
+	f := audit.Filter{
+		Schema: c.config.Schema, Actor: p.filter("actor"), Action: typed.Word(p.filter("action")), Rows: p.filter("rows") != "", Limit: pageRows + 1,
+	}
+	if f.Before, err = p.after(0); err != nil {
 		return err
 	}
-	p.Data, err = shared(ctx, c, p, fmt.Sprint("audit ", before), briefly, func(ctx context.Context) (v auditPage, err error) {
-		var more bool
-		err = c.read(ctx, func(r *reader) {
-			v.Entries, more = firstPage(rows(ctx, r, r.file("audit"), func(e *auditEntry) []any {
-				return []any{&e.ID, &e.At, &e.Actor, &e.Action, &e.Subject, &e.Reason, &e.EventID}
-			}, before, pageRows+1))
-		})
-		if more {
-			v.Next = link("audit", "after", v.Entries[pageRows-1].ID)
-		}
-		return v, err
+	if f.Since, f.Until, err = p.period(); err != nil {
+		return err
+	}
+	if err := f.Validate(); err != nil {
+		return refusal{http.StatusBadRequest, err.Error()}
+	}
+	entries, err := shared(ctx, c, p, fmt.Sprint("audit ", p.Link(p.Name), f.Before), briefly, func(ctx context.Context) ([]audit.Entry, error) {
+		return audit.List(ctx, c.db, f)
 	})
+	var v auditPage
+	var more bool
+	if v.Entries, more = firstPage(entries); more {
+		v.Next = p.Link(p.Name, "after", v.Entries[pageRows-1].ID)
+	}
+	p.Data = v
 	return err
 }

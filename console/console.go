@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"html/template"
+	"maps"
 	"net/http"
 	"net/url"
 	"path"
@@ -22,6 +23,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/typed"
+	"github.com/millrace-go/millrace/job"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
@@ -44,6 +47,7 @@ type console struct {
 	config    Config
 	store     *inbox.Store
 	replayer  *inbox.Replayer
+	control   *job.Control
 	operator  *outbox.Operator // has no actor, so it only reads
 	ledger    *ledger.Ledger
 	cleaner   *retention.Cleaner // only plans
@@ -75,13 +79,14 @@ func New(db *sql.DB, config Config) (http.Handler, error) {
 		config.Logger.Error("A setting is ignored", ignored, nil)
 	}
 	c := &console{db: db, config: config, working: make(chan struct{}, maxRequests)}
-	var errs [6]error
+	var errs [7]error
 	c.store, errs[0] = inbox.NewStore(db, inbox.Config{Schema: config.Schema})
 	c.replayer, errs[1] = inbox.NewReplayer(db, inbox.ReplayerConfig{Schema: config.Schema}, config.Logger)
 	c.operator, errs[2] = outbox.NewOperator(db, outbox.OperatorConfig{Schema: config.Schema})
 	c.ledger, errs[3] = ledger.New(db, ledger.Config{Schema: config.Schema}, config.Logger)
 	c.cleaner, errs[4] = retention.NewCleaner(db, config.Retention, config.Logger)
 	c.templates, errs[5] = template.New("").Funcs(functions).ParseFS(files, "templates/*.html")
+	c.control, errs[6] = job.NewControl(db, job.Config{Schema: config.Schema})
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("console: %w", err)
 	}
@@ -110,6 +115,7 @@ func (c *console) newRoutes() map[string]route {
 		"consumers":      {needs: Viewer, fill: c.consumers, template: "consumers", title: "Consumers", live: true},
 		"reconciliation": {needs: Viewer, fill: c.reconciliation, template: "reconciliation", title: "Reconciliation and retention", live: true},
 		"retention":      {needs: Viewer, fill: c.retention, template: "retention", title: "Next retention pass"},
+		"jobs":           {needs: Viewer, fill: c.jobs, template: "jobs", title: "Jobs", live: true},
 		"audit":          {needs: Viewer, fill: c.audit, template: "audit", title: "Audit", live: true},
 		"console.css":    {needs: Viewer},
 		"console.js":     {needs: Viewer},
@@ -142,17 +148,25 @@ type page struct {
 
 // Link returns the address of a page with this page's filters. The pairs replace filters, and an empty value removes one.
 func (p *page) Link(name string, pairs ...any) string {
-	var kept []any
-	for key := range p.Query {
-		if key != "done" && key != "after" {
-			kept = append(kept, key, p.Query.Get(key))
-		}
-	}
-	return link(name, append(kept, pairs...)...)
+	kept := maps.Clone(p.Query)
+	maps.DeleteFunc(kept, func(key string, values []string) bool { return key == "done" || key == "after" || values[0] == "" })
+	return linkWith(name, kept, pairs)
 }
 
 // filter returns a value of the query without the spaces that pasting adds.
 func (p *page) filter(key string) string { return strings.TrimSpace(p.Query.Get(key)) }
+
+// period reads the filters "since" and "until".
+func (p *page) period() (since, until time.Time, err error) {
+	for key, at := range map[string]*time.Time{"since": &since, "until": &until} {
+		if text := p.filter(key); text != "" {
+			if *at, err = typed.Moment(text, time.Now()); err != nil {
+				return since, until, refusal{http.StatusBadRequest, fmt.Sprintf("%s %q: %s, or how long ago, such as 2h.", key, text, err)}
+			}
+		}
+	}
+	return since, until, nil
+}
 
 // after returns the place at which a list continues, or first for its first page.
 func (p *page) after(first int64) (int64, error) {

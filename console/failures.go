@@ -4,9 +4,14 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/typed"
@@ -17,6 +22,11 @@ func failureFilter(p *page) (inbox.Filter, error) {
 	f := inbox.Filter{
 		State: typed.Word(p.filter("state")), Consumer: p.Query.Get("consumer"), Topic: p.filter("topic"), ErrorClass: typed.Word(p.filter("class")),
 		Fingerprint: p.filter("group"), Owner: p.Query.Get("owner"),
+		EventType: p.filter("type"), Error: p.filter("error"), Pattern: p.Query.Get("pattern"),
+	}
+	var err error
+	if f.Since, f.Until, err = p.period(); err != nil {
+		return f, err
 	}
 	if f.State == inbox.StateDead {
 		f.State = ""
@@ -29,7 +39,7 @@ func failureFilter(p *page) (inbox.Filter, error) {
 
 // groups counts dead letters, which reads all of them. So filters that select whole groups share the reading without a filter.
 func (c *console) groups(ctx context.Context, p *page, f inbox.Filter) ([]inbox.Group, error) {
-	if f != (inbox.Filter{}) && f.ErrorClass == "" && f.Owner == "" {
+	if f != (inbox.Filter{}) && wholeGroups(f) {
 		if all, err := c.groups(ctx, p, inbox.Filter{}); err != nil || len(all) < inbox.MaxPage {
 			return slices.DeleteFunc(slices.Clone(all), func(g inbox.Group) bool {
 				return g.Consumer != cmp.Or(f.Consumer, g.Consumer) || g.Topic != cmp.Or(f.Topic, g.Topic) || g.Fingerprint != cmp.Or(f.Fingerprint, g.Fingerprint)
@@ -40,9 +50,84 @@ func (c *console) groups(ctx context.Context, p *page, f inbox.Filter) ([]inbox.
 	return shared(ctx, c, p, fmt.Sprintf("groups %#v", f), longer, func(ctx context.Context) ([]inbox.Group, error) { return c.store.Groups(ctx, f) })
 }
 
+func wholeGroups(f inbox.Filter) bool {
+	return f == inbox.Filter{Consumer: f.Consumer, Topic: f.Topic, Fingerprint: f.Fingerprint}
+}
+
+// group is a group with its distinct errors.
+type group struct {
+	inbox.Group
+	Distinct errorList
+}
+
+// groupsWithErrors reads the largest groups and their errors at the same time, because each reading passes over all their events.
+func (c *console) groupsWithErrors(ctx context.Context, p *page, f inbox.Filter) (list []group, more bool, err error) {
+	var (
+		counting errgroup.Group
+		counts   []inbox.ErrorCount
+		other    = *p
+	)
+	counting.Go(func() (err error) {
+		counts, err = shared(ctx, c, &other, fmt.Sprintf("errors %#v", f), longer, func(ctx context.Context) ([]inbox.ErrorCount, error) {
+			return c.store.Errors(ctx, inbox.Selection{Filter: f})
+		})
+		return err
+	})
+	groups, err := c.groups(ctx, p, f)
+	if err := cmp.Or(err, counting.Wait()); err != nil {
+		return nil, false, err
+	}
+	if other.ReadAt.Before(p.ReadAt) {
+		p.ReadAt = other.ReadAt
+	}
+	groups, more = firstPage(groups)
+	for _, g := range groups {
+		list = append(list, group{g, listErrors(g.Errors(counts))})
+	}
+	return list, more, nil
+}
+
+// errorList holds the most frequent errors, and counts the events of the others.
+type errorList struct {
+	First  []inbox.ErrorCount
+	Others int64
+}
+
+func listErrors(counts []inbox.ErrorCount) errorList {
+	list := errorList{First: counts[:min(len(counts), previewRows)]}
+	for _, c := range counts[len(list.First):] {
+		list.Others += c.Count
+	}
+	return list
+}
+
+// tick returns the value of an event's checkbox. It is escaped, because a browser changes line breaks in a form.
+func tick(consumer, eventID string) string {
+	return url.QueryEscape(consumer) + "/" + url.QueryEscape(eventID)
+}
+
+// ticked reads the values of checkboxes. No tick is an error, so that it never selects all events.
+func ticked(values []string) (refs []inbox.Ref, err error) {
+	for _, value := range values {
+		consumer, id, _ := strings.Cut(value, "/")
+		var ref inbox.Ref
+		if ref.Consumer, err = url.QueryUnescape(consumer); err == nil {
+			ref.EventID, err = url.QueryUnescape(id)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("This link names no event. Go back and tick the events again: %w.", err)
+		}
+		refs = append(refs, ref)
+	}
+	if refs == nil {
+		return nil, errors.New("Go back and tick at least one event.")
+	}
+	return refs, nil
+}
+
 type failuresPage struct {
 	Filter            inbox.Filter
-	Groups            []inbox.Group
+	Groups            []group
 	GroupsError       error // the list is still useful
 	MoreGroups        bool
 	Events            []inbox.DeadLetter
@@ -68,8 +153,7 @@ func (c *console) failures(ctx context.Context, p *page) error {
 	slices.Sort(v.Topics)
 	v.Consumers, v.Topics = slices.Compact(v.Consumers), slices.Compact(v.Topics)
 	if filter.State == "" {
-		v.Groups, v.GroupsError = c.groups(ctx, p, filter)
-		v.Groups, v.MoreGroups = firstPage(v.Groups)
+		v.Groups, v.MoreGroups, v.GroupsError = c.groupsWithErrors(ctx, p, filter)
 	}
 	if after := p.filter("after"); after != "" && json.Unmarshal([]byte(after), &filter.After) != nil {
 		return errBadPlace

@@ -21,12 +21,14 @@ var functions = template.FuncMap{
 	"link": link, "number": number, "rounded": rounded, "count": count, "span": span, "tone": tone, "short": short, "visible": visible,
 	"ago":   func(t time.Time) string { return span(max(time.Since(t), time.Second)) + " ago" },
 	"words": func(name any) string { return strings.ReplaceAll(fmt.Sprint(name), "_", " ") },
+	"tick":  tick,
 	"list":  func(values ...string) []string { return values },
 }
 
 // link returns a relative address. The pairs are keys and values of its query, and an empty value removes its key.
-func link(name string, pairs ...any) string {
-	query := url.Values{}
+func link(name string, pairs ...any) string { return linkWith(name, url.Values{}, pairs) }
+
+func linkWith(name string, query url.Values, pairs []any) string {
 	for pair := range slices.Chunk(pairs, 2) {
 		key, value := fmt.Sprint(pair[0]), fmt.Sprint(pair[1])
 		query.Set(key, value)
@@ -78,7 +80,7 @@ func tone(state string) string {
 		return "good"
 	case "dead", "failed", "quarantined", "unavailable", "stalled", "away", "stopped", "open", "mismatch", "lost events", "not sending":
 		return "bad"
-	case "parked", "blocked", "retrying", "paused", "pending", "behind", "running", "catching up":
+	case "parked", "blocked", "retrying", "paused", "pending", "behind", "running", "catching up", "stopping", "cancelling", "interrupted":
 		return "warn"
 	}
 	return "plain"

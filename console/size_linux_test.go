@@ -47,7 +47,7 @@ func TestAMillionEvents(t *testing.T) {
 	screens := []string{"", "", "?hours=6", "?hours=24", "failures", "failures?group=f10", "event?id=e00000010", "outbox", "consumers", "reconciliation"}
 	oldTrace := "search?q=" + s.value("select md5('7')")
 	for _, path := range slices.Concat(screens, []string{
-		"audit", "retention", "failures?owner=nobody", "search?q=00000007", "search?q=key-999999", oldTrace,
+		"audit", "jobs", "dlq-replay", "failures?error=customer", "retention", "failures?owner=nobody", "search?q=00000007", "search?q=key-999999", oldTrace,
 		"search", "search?by=discarded", "search?q=e0009", "search?q=e00000010&by=cause", "dlq-replay?consumer=billing&event=e00000010",
 	}) {
 		s.serve(s.db, console.Config{}) // nothing is cached

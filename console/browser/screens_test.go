@@ -64,7 +64,7 @@ func TestEveryPageFits(t *testing.T) {
 	for name, path := range map[string]string{
 		"overview": "", "failures": "failures", "event": "event?id=" + id, "search": "search?q=4711", "outbox": "outbox", "consumers": "consumers",
 		"reconciliation": "reconciliation", "retention": "retention", "audit": "audit", "replay": "replay?id=" + job,
-		"correct": "dlq-correct?consumer=billing&event=" + id,
+		"jobs": "jobs", "correct": "dlq-correct?consumer=billing&event=" + id,
 	} {
 		s.open("/operator/" + path)
 		if name == "overview" {

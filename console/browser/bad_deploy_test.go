@@ -1,0 +1,84 @@
+//go:build gate
+
+package browser_test
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/go-rod/rod/lib/input"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/inbox"
+)
+
+func TestABadDeployIsPausedAndOneKindReplayed(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.place("0", "EUR")
+	s.await(1, "invoice")
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers, deaths, last_error, fingerprint)
+		select $1, 'e-' || n, 'dead', $2, '', convert_to(format('{"order": "%s", "currency": "EUR"}', n), 'UTF8'), '{}', 1,
+		       format('order %s: HTTP %s', n, case when n <= 6 then 503 else 402 end), 'f' from generate_series(1, 10) n`, s.billing, s.topic)
+	s.open("/operator/consumers")
+	s.press("[href*=consumer-pause]")
+	s.confirm("bad deploy")
+	s.see("section", "Paused by ann")
+
+	// No process drives these replays, so they stand still until the console continues one.
+	store, err := inbox.NewStore(s.db, inbox.Config{})
+	require.NoError(t, err)
+	begin := func(text string) string {
+		job, err := store.BeginReplay(t.Context(), inbox.ReplayRequest{Selection: inbox.Selection{Filter: inbox.Filter{Error: text}}}, inbox.By{Actor: "bob", Reason: "fixed"})
+		require.NoError(t, err)
+		return job.ID
+	}
+	wrong := begin("HTTP")
+	for _, path := range []string{"consumers", "jobs", "failures", "replay?id=" + wrong} {
+		s.open("/viewer/" + path)
+		s.see("main", s.billing)
+		require.False(t, s.page.MustHas("[href*='/dlq-'], [href*='/job-'], [href*='/consumer-'], [formaction], [type=checkbox]"), path)
+	}
+	for _, path := range []string{"job-stop?id=" + wrong, "job-cancel?id=" + wrong, "consumer-pause?consumer=other", "consumer-resume?consumer=" + s.billing} {
+		status := s.page.MustEval(`async path => (await fetch(path, {method: "POST", body: new URLSearchParams("confirm=1&reason=why")})).status`, path)
+		require.Equal(t, http.StatusForbidden, status.Int(), path)
+	}
+	begin("order 1:")
+	s.open("/operator/jobs")
+	s.press("[href$='job-cancel?id=" + wrong + "']")
+	s.confirm("wrong selection")
+	s.see("h2", "cancelled")
+	s.open("/operator/jobs")
+	s.press("[href*=job-stop]")
+	s.confirm("one moment")
+	s.press("[href*=dlq-resume]")
+	s.confirm("go on")
+	s.await(2, "invoice")
+
+	s.open("/operator/failures")
+	s.see("tr.part", `HTTP 402\s+4`)
+	s.press("tr.part [href*=dlq-replay][href*='503']")
+	s.see(".errors tr", `HTTP 503.*\s5$`)
+	s.confirm("the bank is back")
+	s.await(7, "invoice")
+	s.await(4, "millrace.inbox where state = 'dead' and replays = 0")
+
+	s.open("/operator/failures")
+	for _, id := range []string{"e-7", "e-9"} {
+		s.focus("[name=tick][value$='/" + id + "']")
+		s.page.Keyboard.MustType(input.Space)
+	}
+	s.press("[formaction=dlq-discard]")
+	s.confirm("test orders")
+	s.await(2, "millrace.inbox where state = 'discarded' and event_id in ('e-7', 'e-9')")
+
+	s.open("/operator/consumers")
+	s.press("[href*=consumer-resume]")
+	s.confirm("fixed")
+	s.place("11", "EUR")
+	s.await(8, "invoice")
+	s.open("/operator/audit")
+	s.fill("action", "replay.begin")
+	s.press(".filters button")
+	require.Len(t, s.page.MustElements("tbody tr"), 3)
+}

@@ -1,0 +1,44 @@
+package console_test
+
+import (
+	"net/http"
+	"net/url"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// twoKinds leaves 12 dead letters with HTTP 503 and 8 with HTTP 402, in one group.
+func twoKinds(t *testing.T) *site {
+	s := newSite(t, 200)
+	s.exec(`update millrace.inbox set fingerprint = 'f', headers = jsonb_build_object('event_type', 't' || (event_id <= 'e00000030')),
+		last_error = event_id || case when event_id <= 'e00000120' then ': HTTP 503' else ': HTTP 402' end,
+		owner = case when event_id = 'e00000010' then 'bob' end where state = 'dead'`)
+	return s
+}
+
+func TestEachErrorOfAGroupIsCountedAndCanBeSelected(t *testing.T) {
+	s := twoKinds(t)
+	require.Contains(t, s.get("failures"), "19 unassigned")
+	for _, path := range []string{"failures", "dlq-replay?group=f", "dlq-discard?group=f"} {
+		require.Regexp(t, `(?s)…: HTTP 503.{0,80}>12\b.*…: HTTP 402.{0,80}>8\b`, s.get(path), path)
+	}
+	for query, command := range map[string]string{
+		"pattern=" + url.QueryEscape("…: HTTP 402"): "--pattern '…: HTTP 402' --confirm 8",
+		"error=503": "--error 503 --confirm 12", "type=ttrue": "--type ttrue --confirm 3", "until=11h": "--until 11h --confirm 10",
+	} {
+		require.Contains(t, s.get("dlq-replay?"+query), command)
+	}
+	s.expect(http.StatusBadRequest, "failures?until=soon", "")
+}
+
+func TestOnlyTickedEventsChange(t *testing.T) {
+	s := twoKinds(t)
+	require.Contains(t, s.expect(http.StatusConflict, "dlq-discard?ticked=1", "confirm=20&reason=why"), "tick at least one")
+	const path = "dlq-discard?ticked=1&tick=billing%2Fe00000010&tick=billing%2Fe00000200"
+	require.Contains(t, s.get(path), "tick=billing%2Fe00000010&tick=billing%2Fe00000200", "the confirming form keeps each tick")
+	s.expect(http.StatusSeeOther, path, "confirm=2&reason=why")
+	require.Equal(t, "e00000010 e00000200", s.value("select string_agg(event_id, ' ' order by event_id) from millrace.inbox where state = 'discarded'"))
+	require.Regexp(t, `(?s)inbox.discard.*several.*>2<`, s.get("audit?actor=ann&action=discard&since=1h"))
+	require.Contains(t, s.get("audit?actor=bob"), "No change matches")
+}
