@@ -18,6 +18,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/google/uuid"
+
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -32,6 +34,8 @@ var (
 	nextSQL string
 	//go:embed sql/entries.sql
 	entriesSQL string
+	//go:embed sql/replayed.sql
+	replayedSQL string
 )
 
 // Entry is one action of an operator. It omits the rows' details, which may hold edited metadata.
@@ -91,6 +95,11 @@ func List(ctx context.Context, db *sql.DB, filter Filter) ([]Entry, error) {
 		return nil, fmt.Errorf("audit: %w", err)
 	}
 	entries, err := list(ctx, db, filter)
+	for n := 0; err == nil && n < len(entries); n++ {
+		if e := &entries[n]; e.Action == "inbox.replay.begin" && uuid.Validate(e.JobID) == nil {
+			err = postgres.QueryRow(ctx, db, postgres.Statement(replayedSQL, filter.Schema), e.JobID).Scan(&e.Events)
+		}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("audit: %w", err)
 	}

@@ -2,8 +2,8 @@
 -- The rows that a replay wrote for its events are left out. Those of older programs name no replay: actor, reason and time show it.
 -- $1 lowest and $2 highest id, $3 actor, $4 words of the action ('' matches all), $5 since, $6 until (null = no end), $7 whether each row
 -- is an entry, $8 most entries.
--- Rows: id, transaction, time, actor, action, subject, reason, event_id, job id, rows, events of the job that it began.
--- Indexes: audit_pkey, replay_event_pkey; replay is read, which has one row for each job.
+-- Rows: id, transaction, time, actor, action, subject, reason, event_id, job id, rows, events that its detail counts.
+-- Index: audit_pkey; replay is read, which has one row for each job.
 with replays as materialized (
   select actor, reason, min(created_at) as began, max(case when state = 'running' then 'infinity' else updated_at end) as ended
     from {{schema}}.replay group by actor, reason
@@ -23,8 +23,6 @@ with replays as materialized (
 )
 select a.id, a.xid::text, a.at, a.actor, a.action, a.subject, a.reason, coalesce(a.detail ->> 'event_id', ''),
        coalesce(a.detail ->> 'replay_id', a.detail ->> 'repair_id', a.detail ->> 'refill_id', ''), f.n,
-       case when a.action = 'inbox.replay.begin'
-            then (select count(*) from {{schema}}.replay_event where replay_id = (a.detail ->> 'replay_id')::uuid)
-            when jsonb_typeof(a.detail -> 'events') = 'number' then (a.detail -> 'events')::bigint else 0 end
+       case when jsonb_typeof(a.detail -> 'events') = 'number' then (a.detail -> 'events')::bigint else 0 end
   from folded f join {{schema}}.audit a using (id)
  order by a.id desc

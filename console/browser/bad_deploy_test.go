@@ -19,7 +19,7 @@ func TestABadDeployIsPausedAndOneKindReplayed(t *testing.T) {
 	s.await(1, "invoice")
 	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers, deaths, last_error, fingerprint)
 		select $1, 'e-' || n, 'dead', $2, '', convert_to(format('{"order": "%s", "currency": "EUR"}', n), 'UTF8'), '{}', 1,
-		       format('order %s: HTTP %s', n, case when n <= 6 then 503 else 402 end), 'f' from generate_series(1, 10) n`, s.billing, s.topic)
+		       format('order %s: HTTP %s', n, case when n <= 7 then 503 else 402 end), 'f' from generate_series(1, 11) n`, s.billing, s.topic)
 	s.open("/operator/consumers")
 	s.press("[href*=consumer-pause]")
 	s.confirm("bad deploy")
@@ -58,25 +58,25 @@ func TestABadDeployIsPausedAndOneKindReplayed(t *testing.T) {
 	s.open("/operator/failures")
 	s.see("tr.part", `HTTP 402\s+4`)
 	s.press("tr.part [href*=dlq-replay][href*='503']")
-	s.see(".errors tr", `HTTP 503.*\s5$`)
+	s.see(".errors tr", `HTTP 503.*\s6$`)
 	s.confirm("the bank is back")
-	s.await(7, "invoice")
+	s.await(8, "invoice")
 	s.await(4, "millrace.inbox where state = 'dead' and replays = 0")
 
 	s.open("/operator/failures")
-	for _, id := range []string{"e-7", "e-9"} {
+	for _, id := range []string{"e-8", "e-9"} {
 		s.focus("[name=tick][value$='/" + id + "']")
 		s.page.Keyboard.MustType(input.Space)
 	}
 	s.press("[formaction=dlq-discard]")
 	s.confirm("test orders")
-	s.await(2, "millrace.inbox where state = 'discarded' and event_id in ('e-7', 'e-9')")
+	s.await(2, "millrace.inbox where state = 'discarded' and event_id in ('e-8', 'e-9')")
 
 	s.open("/operator/consumers")
 	s.press("[href*=consumer-resume]")
 	s.confirm("fixed")
-	s.place("11", "EUR")
-	s.await(8, "invoice")
+	s.place("12", "EUR")
+	s.await(9, "invoice")
 	s.open("/operator/audit")
 	s.fill("action", "replay.begin")
 	s.press(".filters button")

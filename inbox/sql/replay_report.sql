@@ -2,7 +2,7 @@
 -- $1 replay_id. Rows: at most 1. Index: replay_pkey, replay_event_pkey, inbox_pkey, job_halt_pkey.
 select r.id::text, r.state, r.filter, r.actor, r.reason, coalesce(r.override, ''), r.per_second, r.max_error_ratio,
        coalesce(r.stop_reason, ''), coalesce(r.lease_until > {{schema}}.clock(), false), r.created_at, r.updated_at,
-       e.total, e.waiting, e.released, e.done, e.failed, e.skipped, e.quarantined,
+       e.total, e.waiting, e.released - late.done - late.failed, e.done + late.done, e.failed + late.failed, e.skipped, e.quarantined,
        coalesce((select h.actor from {{schema}}.job_halt h where h.job_id = r.id and h.at = r.updated_at and r.state <> 'running'), '')
   from {{schema}}.replay r
  cross join lateral (
@@ -10,11 +10,11 @@ select r.id::text, r.state, r.filter, r.actor, r.reason, coalesce(r.override, ''
           count(*) filter (where result = 'released') as released, count(*) filter (where result = 'done') as done,
           count(*) filter (where result = 'failed') as failed, count(*) filter (where result = 'skipped') as skipped,
           count(*) filter (where result = 'skipped' and detail = 'quarantined') as quarantined
-     from (select e.detail,
-                  case when e.result = 'released' and r.state <> 'running'
-                       then coalesce((select case when i.deaths > e.deaths then 'failed' when i.state = 'done' then 'done' end
-                                        from {{schema}}.inbox i where i.consumer = e.consumer and i.event_id = e.event_id), e.result)
-                       else e.result end as result
-             from {{schema}}.replay_event e
-            where e.replay_id = r.id) e) e
+     from {{schema}}.replay_event
+    where replay_id = r.id) e
+ cross join lateral (
+   select count(*) filter (where i.deaths > x.deaths) as failed, count(*) filter (where i.deaths <= x.deaths and i.state = 'done') as done
+     from {{schema}}.replay_event x
+     join {{schema}}.inbox i on i.consumer = x.consumer and i.event_id = x.event_id
+    where r.state <> 'running' and e.released > 0 and x.replay_id = r.id and x.result = 'released') late
  where r.id = $1::uuid

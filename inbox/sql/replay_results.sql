@@ -7,7 +7,6 @@ select e.n, e.consumer, e.event_id,
                      else e.result end, 'waiting'),
        coalesce(e.detail, ''), e.at
   from {{schema}}.replay r
-  join {{schema}}.replay_event e on e.replay_id = r.id
- where r.id = $1::uuid and e.n > $2::bigint
+ cross join (select * from {{schema}}.replay_event where replay_id = $1::uuid and n > $2::bigint order by n limit $3::integer) e
+ where r.id = $1::uuid
  order by e.n
- limit $3::integer
