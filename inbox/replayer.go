@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/loop"
+	"github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -83,7 +84,7 @@ func (r *Replayer) run(ctx context.Context) {
 		driving sync.WaitGroup
 		mu      sync.Mutex
 		driven  = map[string]bool{}
-		failing bool
+		failing outage.Log
 	)
 	defer driving.Wait()
 	ticker := time.NewTicker(r.config.SearchInterval)
@@ -95,10 +96,7 @@ func (r *Replayer) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if err != nil && !failing {
-			r.logger.Error("Cannot search for unfinished replays; trying again", err, nil)
-		}
-		failing = err != nil
+		failing.Note(r.logger, replaysUnreadable, err)
 		for _, id := range ids {
 			mu.Lock()
 			if driven[id] || len(driven) >= maxDriven {
@@ -246,4 +244,10 @@ func (c ReplayerConfig) Validate() error {
 		errs = append(errs, errors.New("SearchInterval is negative"))
 	}
 	return errors.Join(errs...)
+}
+
+var replaysUnreadable = outage.Lines{
+	Begins: "Cannot search for unfinished replays; trying again",
+	Lasts:  "Still cannot search for unfinished replays",
+	Ends:   "Unfinished replays are searched for again",
 }
