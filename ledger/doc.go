@@ -10,6 +10,9 @@
 // pages. It commits each page's findings with its progress, under a lease, so any process can continue a killed run. A run fails if
 // its counts differ from an independent count.
 //
+// Each run that is done stores what it has proven. [Ledger.RunIncremental] and [Schedule] continue from there, so their cost follows
+// the new events and not the size of the tables.
+//
 // A run cannot see how often a handler called an external system, or a change that no Source lists. If a topic deleted a record by
 // age or compaction, the run trusts the receipt.
 package ledger

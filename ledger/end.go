@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	_ "embed"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -32,91 +33,144 @@ var (
 	mergePartSQL string
 	//go:embed sql/merge_known.sql
 	mergeKnownSQL string
+	//go:embed sql/merge_failures.sql
+	mergeFailuresSQL string
 	//go:embed sql/merge_no_gap.sql
 	mergeNoGapSQL string
 )
 
-// end adds up the counts of the passes, merges their findings with those that remain from the previous run, and ends the run.
+// end adds up the counts of the passes, merges their findings with those that remain from the previous run, and makes the run the
+// proof.
 func (r *run) end(ctx context.Context) (Report, error) {
 	parts, err := r.parts(ctx, r.id, "")
 	if err != nil {
 		return Report{}, err
 	}
-	report := r.report(parts)
-	if err := checkSum(report, parts); err != nil {
-		return report, r.fail(ctx, &report, err)
+	next, err := r.nextProof(parts)
+	if err != nil {
+		return Report{}, err
 	}
+	var report Report
 	err = r.fenced(ctx, func(tx *sql.Tx) error {
-		if _, err := tx.ExecContext(ctx, r.query(carrySQL), r.id, pq.Array([]string{KindNoIntent, KindVersionGap})); err != nil {
-			return fmt.Errorf("take over findings: %w", err)
+		tallies, err := r.addTallies(ctx, tx, next)
+		if err != nil {
+			return fmt.Errorf("tallies: %w", err)
 		}
-		if err := r.merge(ctx, tx); err != nil {
+		next.Events = tallies[""].Events
+		for name, mark := range next.Sources {
+			mark.Operations = tallies[name].Operations
+			next.Sources[name] = mark
+		}
+		report = r.report(parts, tallies, next)
+		if err := checkSum(report, parts); err != nil {
+			return err
+		}
+		if err := r.merge(ctx, tx, next); err != nil {
 			return fmt.Errorf("merge findings: %w", err)
 		}
-		if err := tx.QueryRowContext(ctx, r.query(endCountsSQL), r.id).Scan(&report.AnomaliesTotal, &report.Explained, &report.Seconds); err != nil {
-			return err
+		if err := r.storeProof(ctx, tx, next); err != nil {
+			return fmt.Errorf("proof: %w", err)
 		}
-		report.State, report.Balanced = RunDone, report.AnomaliesTotal == 0
-		if report.Anomalies, err = findings(ctx, tx, r.query(findingsSQL), r.id, "", "", true, 0, MaxPage); err != nil {
-			return err
-		}
-		document, err := json.Marshal(report)
-		if err != nil {
-			return err
-		}
-		_, err = tx.ExecContext(ctx, r.query(endSQL), r.id, string(document), report.Balanced, report.AnomaliesTotal)
-		return err
+		return r.done(ctx, tx, &report)
 	})
+	if errors.Is(err, ErrSum) {
+		err = r.fail(ctx, &report, err)
+	}
 	return report, err
 }
 
-// report builds the report from the counts of the passes.
-func (r *run) report(parts map[string]*part) Report {
+// done completes the report with the findings, and stores it.
+func (r *run) done(ctx context.Context, tx *sql.Tx, report *Report) error {
+	err := tx.QueryRowContext(ctx, r.query(endCountsSQL), r.id).Scan(&report.AnomaliesTotal, &report.Explained, &report.Seconds)
+	if err != nil {
+		return err
+	}
+	report.State, report.Balanced = RunDone, report.AnomaliesTotal == 0
+	if report.Anomalies, err = findings(ctx, tx, r.query(findingsSQL), r.id, "", "", true, 0, MaxPage); err != nil {
+		return err
+	}
+	document, err := json.Marshal(report)
+	if err != nil {
+		return err
+	}
+	_, err = tx.ExecContext(ctx, r.query(endSQL), r.id, string(document), report.Balanced, report.AnomaliesTotal)
+	return err
+}
+
+// report builds the report from the tallies, and from the counts of the passes, which have what is not settled.
+func (r *run) report(parts map[string]*part, tallies map[string]counts, next proof) Report {
 	report := r.plan.report()
 	report.RunID, report.Watermark, report.Since = r.id, r.watermark, r.since
 	report.Watermark.Time = r.watermark.Time.UTC()
-	events := parts[partKey(PassEvent, "")].counts
-	report.Operations = parts[partKey(PassCount, "")].counts.Operations
 	source := func(name string, operations int64, states map[string]int64) {
+		report.Operations += operations
 		report.States = addTo(report.States, states)
 		report.Sources = append(report.Sources, SourceReport{name, operations, categorize(states)})
 	}
-	source(outboxSource, report.Operations, events.States)
+	read, events := parts[partKey(PassEvent, "")].counts, tallies[""]
+	events.add(read)
+	// The independent count stands for the operations that this run has classified above its floor.
+	source(outboxSource, total(events.States)-read.Operations+parts[partKey(PassCount, "")].counts.Operations, events.States)
 	for _, name := range r.plan.Sources {
-		c := parts[partKey(PassOperation, name)].counts
-		report.Operations += c.Operations
+		c := tallies[name]
+		c.add(parts[partKey(PassOperation, name)].counts)
 		source(name, c.Operations, c.States)
 	}
 	report.Categories = categorize(report.States)
-	for _, n := range report.Categories {
-		report.Sum += n
-	}
+	report.Sum = total(report.Categories)
 	for _, c := range r.plan.Consumers {
 		states := addTo(map[string]int64{}, events.Consumers[c.Name])
-		consumer := ConsumerReport{Name: c.Name, States: states}
-		for _, n := range states {
-			consumer.Events += n
-		}
-		report.Consumers = append(report.Consumers, consumer)
+		report.Consumers = append(report.Consumers, ConsumerReport{Name: c.Name, Events: total(states), States: states})
 	}
 	for i, t := range report.Topics {
-		report.Topics[i].Records = parts[partKey(PassTopic, partitionName(t.Topic, t.Partition))].counts.Rows
+		report.Topics[i].Records = next.Partitions[partitionName(t.Topic, t.Partition)].Records
 	}
-	o := r.config.Objective
+	o := next.Objective
 	report.Objective = ObjectiveReport{
 		Target: o.Target, WithinMS: o.Within.Milliseconds(), Published: events.Published, Late: events.Late, Ratio: 1, OldestPendingMS: events.OldestMS,
 	}
 	if events.Published > 0 {
 		report.Objective.Ratio = float64(events.Published-events.Late) / float64(events.Published)
 	}
+	report.EventsRead = read.Rows
+	if report.Incremental {
+		report.SliceRuns = r.sliceRuns(report, next)
+		report.SliceSeconds = float64(report.SliceRuns) * r.watermark.Time.Sub(r.plan.Base.Watermark).Seconds()
+	}
 	return report
+}
+
+func total[K comparable](counts map[K]int64) (sum int64) {
+	for _, n := range counts {
+		sum += n
+	}
+	return sum
+}
+
+// sliceRuns returns how many runs the slowest of the slices needs to go round.
+func (r *run) sliceRuns(report Report, next proof) int64 {
+	var offsets, handled int64
+	for _, t := range report.Topics {
+		offsets += t.End - t.Start
+	}
+	for _, c := range report.Consumers {
+		handled += c.Events
+	}
+	runs := max(1, partsOf(max(next.Events, offsets), r.plan.SliceSize), partsOf(max(handled, r.plan.InboxRows), r.inboxSlice()))
+	for _, source := range next.Sources {
+		runs = max(runs, partsOf(source.Operations, r.plan.SliceSize))
+	}
+	for _, trails := range next.Trails {
+		runs = max(runs, trails.SliceRuns)
+	}
+	return runs
 }
 
 // report returns a report with only the facts of the plan.
 func (p plan) report() Report {
 	return Report{
 		State: RunRunning, States: map[string]int64{}, Categories: categorize(nil), Sources: []SourceReport{}, Consumers: []ConsumerReport{},
-		Topics: p.Topics, OpenTransactions: p.OpenTransactions, Anomalies: []Finding{},
+		Topics: p.Topics, OpenTransactions: p.OpenTransactions, Anomalies: []Finding{}, Incremental: p.Incremental && p.Base != nil,
 	}
 }
 
@@ -159,8 +213,15 @@ var kinds = []string{
 	KindProjectionBehind, KindProjectionAhead, KindVersionGap, KindBehindLog, KindDuplicateOperation, KindSkipped,
 }
 
-// merge leaves one open finding for each fault, and applies the explanations and first-found times of earlier runs.
-func (r *run) merge(ctx context.Context, tx *sql.Tx) error {
+// merge takes over the findings that are too old to check, leaves one open finding for each fault, and applies the explanations and
+// first-found times of earlier runs.
+func (r *run) merge(ctx context.Context, tx *sql.Tx, next proof) error {
+	if _, err := tx.ExecContext(ctx, r.query(carrySQL), r.id, pq.Array([]string{KindNoIntent, KindVersionGap})); err != nil {
+		return err
+	}
+	if _, err := tx.ExecContext(ctx, r.query(mergeFailuresSQL), pq.Array(next.continued()), r.since); err != nil {
+		return err
+	}
 	if _, err := tx.ExecContext(ctx, r.query(mergeReceiptsSQL), r.id); err != nil {
 		return err
 	}

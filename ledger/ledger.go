@@ -58,22 +58,33 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Ledger, er
 	return &Ledger{db: db, config: config, logger: logger}, nil
 }
 
-// Run starts a run, or resumes an interrupted one, and finishes it. Findings are in the report and are not errors.
+// Run starts a run that reads everything, or resumes an interrupted one, and finishes it. Findings are in the report and are not
+// errors.
 //
 // If ctx ends, Run stops cleanly and returns the context's error. An outage of the database or the broker also interrupts the run.
 // The next Run continues it, in any process that has the same sources and targets.
 //
 // Run can return ErrRunning, ErrStandby, ErrForeign, ErrReplicaBehind, ErrLost and ErrSum. After ErrSum the run is stored as
 // failed.
-func (l *Ledger) Run(ctx context.Context) (Report, error) {
+func (l *Ledger) Run(ctx context.Context) (Report, error) { return l.attend(ctx, false) }
+
+// RunIncremental is Run for a system that runs all the time. It reads the events that are new since the previous run, those that were
+// unsent, unconsumed or flagged then, and a rolling slice of the past. Its report covers the same events as that of Run, and lists all
+// findings. Damage to an event that was already proven is found when the slice reaches it: see Report.SliceSeconds.
+//
+// It reads everything if there is no proof to continue. That is so at first, after a failover or a restore, after a run of an older
+// program, when a topic was recreated or truncated, and when the consumers of a topic have changed.
+func (l *Ledger) RunIncremental(ctx context.Context) (Report, error) { return l.attend(ctx, true) }
+
+func (l *Ledger) attend(ctx context.Context, incremental bool) (Report, error) {
 	if err := l.config.Connection.Validate(); err != nil {
 		return Report{}, fmt.Errorf("ledger: begin: Connection: %w", err)
 	}
-	return postgres.Attend(ctx, l.reconcile, l.db, l.config.Replica)
+	return postgres.Attend(ctx, func(ctx context.Context) (Report, error) { return l.reconcile(ctx, incremental) }, l.db, l.config.Replica)
 }
 
-func (l *Ledger) reconcile(ctx context.Context) (Report, error) {
-	r, err := l.begin(ctx)
+func (l *Ledger) reconcile(ctx context.Context, incremental bool) (Report, error) {
+	r, err := l.begin(ctx, incremental)
 	if err != nil {
 		return Report{}, fmt.Errorf("ledger: begin: %w", err)
 	}
@@ -84,7 +95,7 @@ func (l *Ledger) reconcile(ctx context.Context) (Report, error) {
 		releaseErr := r.release(ctx)
 		return report, errors.Join(fmt.Errorf("ledger: run %s: %w", r.id, err), releaseErr)
 	}
-	l.logger.Info("Reconciliation has ended", fields.Add(watermill.LogFields{"balanced": report.Balanced, "anomalies": report.AnomaliesTotal}))
+	l.logger.Info("Reconciliation has ended", fields.Add(watermill.LogFields{"balanced": report.Balanced, "anomalies": report.AnomaliesTotal, "events_read": report.EventsRead}))
 	return report, nil
 }
 
@@ -129,7 +140,8 @@ type Config struct {
 	Patience time.Duration
 	// ReadTimeout is how long an unfinished partition may deliver nothing before Run returns an error. The default is 1 minute.
 	ReadTimeout time.Duration
-	// PageSize is how many rows or records one statement checks. The default is 4000, the maximum 100000.
+	// PageSize is how many rows or records one statement checks. The default is 4000, the maximum 100000. It is also
+	// the least size of the rolling slice, which is otherwise an eighth of the new records.
 	PageSize int
 
 	// Objective is the goal for the time to publish. The report says whether it was met.

@@ -41,7 +41,7 @@ type part struct {
 // counts holds the running totals of a part. The zero value is ready for use.
 type counts struct {
 	Rows      int64                       `json:"rows,omitempty"`   // looked at
-	Events    int64                       `json:"events,omitempty"` // in the run
+	Events    int64                       `json:"events,omitempty"` // in the run, and not below its floor
 	States    map[string]int64            `json:"states,omitempty"` // of operations
 	Consumers map[string]map[string]int64 `json:"consumers,omitempty"`
 	// Operations were counted without looking at their states.
@@ -82,6 +82,7 @@ func addTo(sums, more map[string]int64) map[string]int64 {
 type page struct {
 	counts   counts
 	findings []Finding
+	staged   *staged
 	place    any
 	last     bool
 }
@@ -111,6 +112,14 @@ type storedPart struct {
 
 func partKey(pass, name string) string { return pass + "/" + name }
 
+// placeOf returns the stored place of a part, or the zero value if it has not begun.
+func placeOf[P any](p *part) (place P, err error) {
+	if len(p.place) > 0 {
+		err = json.Unmarshal(p.place, &place)
+	}
+	return place, err
+}
+
 // walk runs one part of a pass page by page, starting at its stored place.
 func walk[P any](ctx context.Context, r *run, pass, name string, step func(ctx context.Context, place P) (page, error)) error {
 	parts, err := r.parts(ctx, r.id, pass)
@@ -121,11 +130,9 @@ func walk[P any](ctx context.Context, r *run, pass, name string, step func(ctx c
 	if p == nil {
 		p = &part{pass: pass, name: name}
 	}
-	var place P
-	if len(p.place) > 0 {
-		if err := json.Unmarshal(p.place, &place); err != nil {
-			return err
-		}
+	place, err := placeOf[P](p)
+	if err != nil {
+		return err
 	}
 	for !p.finished {
 		if err := r.lease.Keep(ctx); err != nil {
@@ -143,7 +150,7 @@ func walk[P any](ctx context.Context, r *run, pass, name string, step func(ctx c
 		if p.place, err = json.Marshal(place); err != nil {
 			return err
 		}
-		if err := r.commit(ctx, []*part{p}, found.findings, nil); err != nil {
+		if err := r.commit(ctx, []*part{p}, found.findings, func(tx *sql.Tx) error { return r.stage(ctx, tx, found.staged) }); err != nil {
 			return err
 		}
 		r.progress(Progress{RunID: r.id, Pass: pass, Name: name, Done: p.counts.Rows})
@@ -151,11 +158,11 @@ func walk[P any](ctx context.Context, r *run, pass, name string, step func(ctx c
 	return nil
 }
 
-// commit stores a page's findings and progress in one transaction, so a resumed run counts nothing twice.
-func (r *run) commit(ctx context.Context, parts []*part, findings []Finding, seen []int64) error {
+// commit stores a page's findings and progress in one transaction, so a resumed run counts nothing twice. It calls store for the rest.
+func (r *run) commit(ctx context.Context, parts []*part, findings []Finding, store func(*sql.Tx) error) error {
 	return r.fenced(ctx, func(tx *sql.Tx) error {
-		if err := r.see(ctx, tx, seen); err != nil {
-			return fmt.Errorf("positions seen: %w", err)
+		if err := store(tx); err != nil {
+			return fmt.Errorf("proof: %w", err)
 		}
 		if len(findings) > 0 {
 			list, err := json.Marshal(findings)

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/lib/pq"
@@ -37,9 +38,30 @@ type storedOffset struct {
 	recordsSkips             bool // false while only older programs have read the partition
 }
 
+// trailMarks says how far the consumers of a topic are checked.
+type trailMarks struct {
+	TopicID   string                         `json:"topic_id"`
+	Consumers map[string]map[int32]trailMark `json:"consumers"`
+	SliceRuns int64                          `json:"slice_runs"`
+}
+
+type trailMark struct {
+	Below int64 `json:"below"`
+	Slice int64 `json:"slice"`
+}
+
+// skipCheck is the work of passSkipped in one topic.
+type skipCheck struct {
+	topic     string
+	stored    map[string][]storedOffset // by consumer
+	earlier   []Finding
+	proven    trailMarks // the zero value = check all offsets
+	sliceSize int64
+}
+
 // passSkipped finds records below a group's offset for which the inbox has no row. It covers the topics of other outboxes too.
 func (r *run) passSkipped(ctx context.Context) error {
-	consumers, topics := r.plan.pairs()
+	consumers, topics, _ := r.plan.readers()
 	stored, err := postgres.Collect(ctx, r.db, func(o *storedOffset) []any {
 		return []any{&o.consumer, &o.topic, &o.partition, &o.topicID, &o.next, &o.recordsSkips}
 	}, r.query(skippedOffsetsSQL), pq.Array(consumers), pq.Array(topics))
@@ -64,8 +86,17 @@ func (r *run) passSkipped(ctx context.Context) error {
 	defer client.Close()
 	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
 		before := slices.DeleteFunc(slices.Clone(earlier), func(f Finding) bool { return f.Topic != topic || byTopic[topic][f.Consumer] == nil })
-		err := walk(ctx, r, PassSkipped, topic, func(ctx context.Context, _ struct{}) (page, error) {
-			found, err := r.skippedIn(ctx, kadm.NewClient(client), topic, byTopic[topic], before)
+		err := walk(ctx, r, PassSkipped, topic, func(ctx context.Context, _ trailMarks) (page, error) {
+			check := skipCheck{topic: topic, stored: byTopic[topic], earlier: before}
+			if r.plan.Base != nil {
+				check.proven, check.sliceSize = r.plan.Base.Trails[topic], partsOf(r.plan.SliceSize, int64(len(byTopic)))
+			}
+			found, err := r.skippedIn(ctx, kadm.NewClient(client), check)
+			// Without the offsets of old inbox rows, a record whose id the consumer made up looks skipped. So all rows confirm a new gap.
+			if err == nil && check.proven.TopicID != "" && !among(found.findings, before) {
+				check.proven = trailMarks{}
+				found, err = r.skippedIn(ctx, kadm.NewClient(client), check)
+			}
 			// Roles that were granted only the outbox's topics must still be able to reconcile those.
 			if errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.GroupAuthorizationFailed) {
 				r.logger.Error("Cannot look for skipped records: allow this login to read the topic, and to describe its settings and its groups",
@@ -82,6 +113,15 @@ func (r *run) passSkipped(ctx context.Context) error {
 	return nil
 }
 
+// among reports whether each finding has the subject of an earlier one.
+func among(findings, earlier []Finding) bool {
+	subjects := map[string]bool{}
+	for _, f := range earlier {
+		subjects[f.Subject] = true
+	}
+	return !slices.ContainsFunc(findings, func(f Finding) bool { return !subjects[f.Subject] })
+}
+
 // earlierSkips returns this pass's findings in the newest run that is done.
 func (r *run) earlierSkips(ctx context.Context) ([]Finding, error) {
 	before, err := r.stored(ctx, "", true)
@@ -95,39 +135,35 @@ func (r *run) earlierSkips(ctx context.Context) ([]Finding, error) {
 }
 
 // skippedIn checks one topic for all its consumers, so that it is read at most once.
-func (r *run) skippedIn(ctx context.Context, admin *kadm.Client, topic string, stored map[string][]storedOffset, earlier []Finding) (page, error) {
-	topicID, partitions, err := r.decided(ctx, admin, topic)
+func (r *run) skippedIn(ctx context.Context, admin *kadm.Client, check skipCheck) (page, error) {
+	topicID, partitions, err := r.decided(ctx, admin, check.topic)
 	if err != nil {
 		return page{}, err
 	}
 	var trails []*trail
-	for _, consumer := range slices.Sorted(maps.Keys(stored)) {
-		committed, err := groupOffsets(ctx, admin, consumer)
+	marks := trailMarks{TopicID: topicID, Consumers: map[string]map[int32]trailMark{}}
+	for _, consumer := range slices.Sorted(maps.Keys(check.stored)) {
+		own, err := trailsOf(ctx, admin, consumer, topicID, partitions, check.stored[consumer])
 		if err != nil {
 			return page{}, err
 		}
-		own := map[int32]*trail{}
-		for _, p := range partitions {
-			commit := offsets.Commit{At: offsets.None}
-			if answer, ok := committed.Lookup(topic, p.Partition); ok {
-				if answer.Err != nil {
-					return page{}, fmt.Errorf("offset of consumer %s, partition %d: %w", consumer, p.Partition, answer.Err)
-				}
-				commit = offsets.ParseCommit(answer.At, answer.Metadata)
-			}
-			if first, end := passed(p, topicID, commit, stored[consumer]); first < end {
-				own[p.Partition] = &trail{
-					consumer: consumer, TopicReport: p, below: min(end, p.End), received: positions{}, excused: []OffsetRange{{To: first - 1}},
-				}
-				trails = append(trails, own[p.Partition])
-			}
+		var since *time.Time
+		proven, known := check.proven.Consumers[consumer]
+		if known && check.proven.TopicID == topicID {
+			since = &r.plan.Base.Horizon
+		} else {
+			proven = nil
 		}
-		if err := r.fillTrails(ctx, own, consumer, topic, topicID); err != nil {
+		marks.narrow(consumer, own, proven, check.sliceSize)
+		if err := r.fillTrails(ctx, own, consumer, check.topic, topicID, since); err != nil {
 			return page{}, fmt.Errorf("consumer %s: %w", consumer, err)
 		}
+		for _, number := range slices.Sorted(maps.Keys(own)) {
+			trails = append(trails, own[number])
+		}
 	}
-	var found page
-	for _, f := range earlier {
+	found := page{place: marks}
+	for _, f := range check.earlier {
 		at := slices.IndexFunc(trails, func(t *trail) bool { return t.consumer == f.Consumer && t.Partition == *f.Partition })
 		if at < 0 && f.State == FindingOpen || at >= 0 && trails[at].keeps(f) {
 			found.findings = append(found.findings, f)
@@ -141,6 +177,43 @@ func (r *run) skippedIn(ctx context.Context, admin *kadm.Client, topic string, s
 		found.findings = append(found.findings, t.findings()...)
 	}
 	return found, nil
+}
+
+// trailsOf returns a trail for each partition in which the consumer has passed some offsets.
+func trailsOf(ctx context.Context, admin *kadm.Client, consumer, topicID string, partitions []TopicReport, stored []storedOffset) (map[int32]*trail, error) {
+	committed, err := groupOffsets(ctx, admin, consumer)
+	if err != nil {
+		return nil, err
+	}
+	trails := map[int32]*trail{}
+	for _, p := range partitions {
+		commit := offsets.Commit{At: offsets.None}
+		if answer, ok := committed.Lookup(p.Topic, p.Partition); ok {
+			if answer.Err != nil {
+				return nil, fmt.Errorf("offset of consumer %s, partition %d: %w", consumer, p.Partition, answer.Err)
+			}
+			commit = offsets.ParseCommit(answer.At, answer.Metadata)
+		}
+		if first, end := passed(p, topicID, commit, stored); first < end {
+			trails[p.Partition] = &trail{consumer: consumer, TopicReport: p, below: min(end, p.End), received: positions{}, excused: []OffsetRange{{To: first - 1}}}
+		}
+	}
+	return trails, nil
+}
+
+// narrow limits a consumer's trails to the offsets above the proven ones and a slice of those, and notes how far they then are.
+func (m *trailMarks) narrow(consumer string, trails map[int32]*trail, proven map[int32]trailMark, sliceSize int64) {
+	past := func(t *trail) span { return span{t.Start, max(t.Start, min(proven[t.Partition].Below, t.below))} }
+	var size int64
+	for _, t := range trails {
+		size += past(t).End - t.Start
+	}
+	runs := max(partsOf(size, max(sliceSize, 1)), 1)
+	m.Consumers[consumer], m.SliceRuns = map[int32]trailMark{}, max(m.SliceRuns, runs)
+	for number, t := range trails {
+		slice, cursor := past(t).slice(proven[number].Slice, partsOf(past(t).End-t.Start, runs))
+		t.windows, m.Consumers[consumer][number] = union(slice, span{past(t).End, t.below}), trailMark{Below: t.below, Slice: cursor}
+	}
 }
 
 // reopened prepares earlier findings for this run. The end of the run applies their explanations again.
@@ -197,8 +270,8 @@ func passed(p TopicReport, topicID string, commit offsets.Commit, stored []store
 }
 
 // fillTrails reads what the database knows of a consumer's partitions. It must run after the group's offsets were read: a row
-// commits before its offset does, so then no row is missed.
-func (r *run) fillTrails(ctx context.Context, trails map[int32]*trail, consumer, topic, topicID string) error {
+// commits before its offset does, so then no row is missed. With since, it reads only the rows from that time on.
+func (r *run) fillTrails(ctx context.Context, trails map[int32]*trail, consumer, topic, topicID string, since *time.Time) error {
 	if len(trails) == 0 {
 		return nil
 	}
@@ -209,7 +282,7 @@ func (r *run) fillTrails(ctx context.Context, trails map[int32]*trail, consumer,
 		Words   [][3]int64    `json:"words"`
 		Excused []OffsetRange `json:"excused"`
 	}
-	if err := r.survey(ctx, &evidence, skippedEvidenceSQL, consumer, topic, topicID); err != nil {
+	if err := r.survey(ctx, &evidence, skippedEvidenceSQL, consumer, topic, topicID, since); err != nil {
 		return err
 	}
 	for _, word := range evidence.Words {
@@ -225,27 +298,25 @@ func (r *run) fillTrails(ctx context.Context, trails map[int32]*trail, consumer,
 	return nil
 }
 
-// readHoles reads each partition from its first hole to its last, and returns the number of records. A hole may hold no record,
+// readHoles reads the holes of each partition, and returns the number of records. A hole may hold no record,
 // because of compaction or a transaction, or a copy of an event that has its row under another offset.
 func (r *run) readHoles(ctx context.Context, trails []*trail) (records int64, err error) {
-	open, readers := map[string]*partition{}, map[int32][]*trail{}
+	open, readers, holes := map[string]*partition{}, map[int32][]*trail{}, map[int32][]span{}
 	for _, t := range trails {
-		first, last, some := t.holes()
-		if !some {
-			continue
+		if own := t.holes(); len(own) > 0 {
+			readers[t.Partition], holes[t.Partition] = append(readers[t.Partition], t), append(holes[t.Partition], own...)
 		}
-		readers[t.Partition] = append(readers[t.Partition], t)
-		name := partitionName(t.Topic, t.Partition)
-		if open[name] == nil {
-			open[name] = &partition{part: &part{name: name}, TopicReport: t.TopicReport, next: first}
-			open[name].End = 0
+	}
+	for number, list := range readers {
+		p := &partition{part: &part{name: partitionName(list[0].Topic, number)}, TopicReport: list[0].TopicReport}
+		if p.want(union(holes[number]...)) {
+			open[p.name] = p
 		}
-		open[name].next, open[name].End = min(open[name].next, first), max(open[name].End, last+1)
 	}
 	if len(open) == 0 {
 		return 0, nil
 	}
-	keep := func(k *kgo.Record) {
+	keep := func(_ *partition, k *kgo.Record) {
 		records++
 		for _, t := range readers[k.Partition] {
 			t.note(k)

@@ -3,7 +3,6 @@ package ledger
 import (
 	"context"
 	_ "embed"
-	"time"
 
 	"github.com/lib/pq"
 )
@@ -17,6 +16,12 @@ var (
 	eventCountsSQL string
 	//go:embed sql/receipt.sql
 	receiptSQL string
+	//go:embed sql/inbox_all.sql
+	inboxAllSQL string
+	//go:embed sql/inbox_new.sql
+	inboxNewSQL string
+	//go:embed sql/inbox_flagged.sql
+	inboxFlaggedSQL string
 	//go:embed sql/inbox.sql
 	inboxSQL string
 	//go:embed sql/version.sql
@@ -25,31 +30,41 @@ var (
 	countSQL string
 )
 
-// eventPlace is a place in the outbox.
-type eventPlace struct {
-	Shard    int16 `json:"shard"`
-	Position int64 `json:"position"`
+// classified is a page of events. Its counts of states leave out the settled events, which are in the tallies.
+type classified struct {
+	counts
+	staged
+	Missing []missingEvent `json:"missing"`
+	Lost    []Finding      `json:"lost"`
 }
 
-// start is the place before the first event.
-var start = eventPlace{Shard: -1}
+type missingEvent struct {
+	Finding
+	New bool `json:"new"` // the base has not seen the event
+}
 
 // passEvent finds the state of each event.
 func (r *run) passEvent(ctx context.Context) error {
-	return walk(ctx, r, PassEvent, "", func(ctx context.Context, at *eventPlace) (page, error) {
-		if at == nil {
-			at = &start
+	return r.walkScope(ctx, PassEvent, "", paging{pageEventsSQL, r.config.PageSize, true}, func(ctx context.Context, g ranges) (page, error) {
+		for {
+			var found classified
+			o := r.plan.Proof.Objective
+			args := g.arguments(r.classifyArguments(), r.eventsSince, pq.Array(r.covered()), r.watermark.Time, o.Within.Milliseconds(), o.Window.Milliseconds(), r.floor)
+			if err := r.evidence(ctx, &found, eventSQL+classifySQL+eventCountsSQL, append(args, r.lostArguments()...)...); err != nil {
+				return page{}, err
+			}
+			read, err := r.readEarlier(ctx, found.Missing)
+			if err != nil {
+				return page{}, err
+			}
+			if read {
+				continue
+			}
+			for _, m := range found.Missing {
+				found.Lost = append(found.Lost, m.Finding)
+			}
+			return page{counts: found.counts, findings: found.Lost, staged: &found.staged}, nil
 		}
-		var found struct {
-			counts
-			eventPlace
-			Missing []Finding `json:"missing"`
-			Lost    []Finding `json:"lost"`
-		}
-		args := append(r.classifyArguments(), at.Shard, at.Position, r.config.PageSize, r.eventsSince,
-			pq.Array(r.covered()), r.watermark.Time, r.config.Objective.Within.Milliseconds(), r.config.Objective.Window.Milliseconds())
-		err := r.evidence(ctx, &found, eventSQL+classifySQL+eventCountsSQL, append(args, r.lostArguments()...)...)
-		return page{counts: found.counts, findings: append(found.Missing, found.Lost...), place: &found.eventPlace, last: found.Rows < int64(r.config.PageSize)}, err
 	})
 }
 
@@ -62,93 +77,102 @@ func (r *run) covered() []string {
 	return types
 }
 
-// receiptPlace is a place among the receipts.
-type receiptPlace struct {
-	Shard  int16 `json:"shard"`
-	Bucket int64 `json:"bucket"`
-	ID     int64 `json:"id"`
+// check runs a statement that returns a page's counts and findings.
+func (r *run) check(ctx context.Context, statement string, g ranges, args ...any) (page, error) {
+	var found struct {
+		counts
+		Findings []Finding `json:"findings"`
+	}
+	err := r.evidence(ctx, &found, statement, g.arguments([]any{r.watermark.Snapshot}, args...)...)
+	return page{counts: found.counts, findings: found.Findings}, err
 }
 
-// passReceipt finds receipts without an event. It reads fewer rows than other passes because a row holds up to 1,024 receipts.
+// lightPages is how many pages the passes take at once that read only a little of each row.
+const lightPages = 4
+
+// passReceipt finds receipts without an event.
 func (r *run) passReceipt(ctx context.Context) error {
-	limit := max(r.config.PageSize/4, 1)
-	return walk(ctx, r, PassReceipt, "", func(ctx context.Context, at *receiptPlace) (page, error) {
-		if at == nil {
-			at = &receiptPlace{Shard: start.Shard}
-		}
-		var found struct {
-			counts
-			receiptPlace
-			Findings []Finding `json:"findings"`
-		}
-		err := r.evidence(ctx, &found, receiptSQL, r.watermark.Snapshot, at.Shard, at.Bucket, at.ID, limit, 4*r.config.PageSize)
-		place := &found.receiptPlace
-		if found.Rows == 0 {
-			place = at
-		}
-		return page{counts: found.counts, findings: found.Findings, place: place, last: found.Rows == 0}, err
+	return r.walkScope(ctx, PassReceipt, "", paging{pageReceiptsSQL, lightPages * r.config.PageSize, false}, func(ctx context.Context, g ranges) (page, error) {
+		return r.check(ctx, receiptSQL, g)
 	})
 }
 
-// inboxPlace is a place in the inbox.
+// inboxPlace is a place in the inbox. Each of the statements that read a page uses some of its fields.
 type inboxPlace struct {
-	Consumer string `json:"consumer"`
-	EventID  string `json:"event_id"`
+	Consumer string  `json:"consumer,omitempty"`
+	EventID  string  `json:"event_id,omitempty"`
+	Topic    string  `json:"topic,omitempty"`
+	Second   *string `json:"second,omitempty"`
+	Subject  string  `json:"subject,omitempty"`
 }
+
+// inboxPlaces is the progress of the inbox pass. With a base it reads the new rows, the flagged ones, and then a slice of all rows.
+type inboxPlaces struct {
+	New     *inboxPlace `json:"new"` // nil = done
+	Flagged *inboxPlace `json:"flagged"`
+	All     inboxPlace  `json:"all"`
+	Read    int64       `json:"read"` // of all rows
+}
+
+// inboxSlice is how many inbox rows a run with a base reads again.
+func (r *run) inboxSlice() int64 { return r.plan.SliceSize * int64(max(len(r.plan.Consumers), 1)) }
 
 // passInbox looks for effects without event.
 func (r *run) passInbox(ctx context.Context) error {
-	return walk(ctx, r, PassInbox, "", func(ctx context.Context, at inboxPlace) (page, error) {
-		var found struct {
-			counts
-			inboxPlace
-			Findings []Finding `json:"findings"`
+	base, size := r.plan.Base, r.config.PageSize
+	return walk(ctx, r, PassInbox, "", func(ctx context.Context, at *inboxPlaces) (found page, err error) {
+		switch {
+		case at == nil && base == nil:
+			at = &inboxPlaces{}
+		case at == nil:
+			at = &inboxPlaces{New: &inboxPlace{}, Flagged: &inboxPlace{}, All: base.InboxSlice}
 		}
-		err := r.evidence(ctx, &found, inboxSQL, r.watermark.Snapshot, at.Consumer, at.EventID, r.config.PageSize, pq.Array(r.topicNames()))
-		return page{counts: found.counts, findings: found.Findings, place: found.inboxPlace, last: found.Rows < int64(r.config.PageSize)}, err
+		switch {
+		case at.New != nil:
+			found, at.New, err = r.inboxPage(ctx, inboxNewSQL, at.New.Consumer, at.New.Topic, at.New.Second, size, base.Snapshot, base.Horizon)
+		case at.Flagged != nil:
+			found, at.Flagged, err = r.inboxPage(ctx, inboxFlaggedSQL, base.RunID, at.Flagged.Subject, size)
+		default:
+			var next *inboxPlace
+			found, next, err = r.inboxPage(ctx, inboxAllSQL, at.All.Consumer, at.All.EventID, size)
+			at.Read += found.counts.Rows
+			if found.counts.Rows < int64(size) {
+				at.All, found.last = inboxPlace{}, true
+			} else {
+				at.All, found.last = *next, base != nil && at.Read >= r.inboxSlice()
+			}
+		}
+		found.place = at
+		return found, err
 	})
+}
+
+func (r *run) inboxPage(ctx context.Context, rows string, args ...any) (page, *inboxPlace, error) {
+	var found struct {
+		counts
+		Place    *inboxPlace `json:"place"`
+		Findings []Finding   `json:"findings"`
+	}
+	err := r.evidence(ctx, &found, rows+inboxSQL, append([]any{r.watermark.Snapshot, pq.Array(r.topicNames())}, args...)...)
+	return page{counts: found.counts, findings: found.Findings}, found.Place, err
 }
 
 // gapFindings limits the findings for one gap in versions. The detail of each finding names the whole gap.
 const gapFindings = 1000
 
-// versionPlace is a place among the versions of aggregates.
-type versionPlace struct {
-	AggregateType    string     `json:"aggregate_type"`
-	AggregateID      string     `json:"aggregate_id"`
-	AggregateVersion int64      `json:"aggregate_version"`
-	CreatedAt        *time.Time `json:"created_at"`
-}
-
 // passVersion looks for versions that are missing between others of their aggregate.
 func (r *run) passVersion(ctx context.Context) error {
-	return walk(ctx, r, PassVersion, "", func(ctx context.Context, at versionPlace) (page, error) {
-		var found struct {
-			counts
-			versionPlace
-			Findings []Finding `json:"findings"`
-		}
-		err := r.evidence(ctx, &found, versionSQL, r.watermark.Snapshot, at.AggregateType, at.AggregateID, at.AggregateVersion, at.CreatedAt,
-			r.config.PageSize, r.since, gapFindings)
-		return page{counts: found.counts, findings: found.Findings, place: found.versionPlace, last: found.Rows < int64(r.config.PageSize)}, err
+	return r.walkScope(ctx, PassVersion, "", paging{pageEventsSQL, lightPages * r.config.PageSize, false}, func(ctx context.Context, g ranges) (page, error) {
+		return r.check(ctx, versionSQL, g, r.since, gapFindings)
 	})
 }
 
 // countPages is how many pages are counted at once.
 const countPages = 10
 
-// passCount counts the events and operations of the outbox independently, as a check on the other passes.
+// passCount counts the events and operations of the outbox independently, as a check on the event pass.
 func (r *run) passCount(ctx context.Context) error {
-	limit := countPages * r.config.PageSize
-	return walk(ctx, r, PassCount, "", func(ctx context.Context, at *eventPlace) (page, error) {
-		if at == nil {
-			at = &start
-		}
-		var found struct {
-			counts
-			eventPlace
-		}
-		err := r.evidence(ctx, &found, countSQL, r.watermark.Snapshot, at.Shard, at.Position, limit, r.eventsSince, pq.Array(r.covered()))
-		return page{counts: found.counts, place: &found.eventPlace, last: found.Rows < int64(limit)}, err
+	return r.walkScope(ctx, PassCount, "", paging{pageEventsSQL, countPages * r.config.PageSize, true}, func(ctx context.Context, g ranges) (page, error) {
+		return r.check(ctx, countSQL, g, r.eventsSince, pq.Array(r.covered()), r.floor)
 	})
 }

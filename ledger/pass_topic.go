@@ -3,9 +3,11 @@ package ledger
 import (
 	"context"
 	"crypto/sha256"
+	"database/sql"
 	_ "embed"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strconv"
 	"unicode/utf8"
@@ -16,28 +18,47 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-//go:embed sql/topic.sql
-var topicSQL string
+var (
+	//go:embed sql/topic_match.sql
+	topicMatchSQL string
+	//go:embed sql/topic.sql
+	topicSQL string
+)
 
-// topicPlace is the offset where reading a partition continues.
+// topicPlace is the progress in a partition.
 type topicPlace struct {
-	Next int64 `json:"next"`
+	Next    int64  `json:"next"`    // the offset where reading continues
+	Records int64  `json:"records"` // those that the base has not counted
+	Ahead   *int64 `json:"ahead"`   // the first record whose event was committed after the watermark
+	Last    *seal  `json:"last"`
+}
+
+// seal identifies the last record that a run read of a partition. The next run reads it again. A partition that was truncated and has
+// grown since has another record there.
+type seal struct {
+	Offset int64  `json:"offset"`
+	Sum    string `json:"sum"`
+}
+
+func (rec record) seal() *seal {
+	return &seal{rec.offset, fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%d %x %s", rec.timestamp, rec.hash, rec.eventID)))}
 }
 
 // record holds the fields of a Kafka record that are compared with the outbox.
 type record struct {
-	topic             string
-	partition         int32
-	offset            int64
-	eventID, key      *string
-	hash              *string // of the payload, hexadecimal; nil = a tombstone
+	in                *partition
+	offset, timestamp int64
+	eventID           string // "" = none that is valid
+	key               *string
+	hash              [sha256.Size]byte // of the payload
+	tombstone         bool
 	aggregateType, id string
 	version           int64
 	eventType         string
 	adoptedRow        string // the outbox row of a poison message or requeued copy, which has the event_id of its original
 }
 
-// passTopic reads all partitions at the same time, each up to its end offset in the plan.
+// passTopic reads the offsets of the run's scope, in all partitions at the same time.
 func (r *run) passTopic(ctx context.Context) error {
 	parts, err := r.parts(ctx, r.id, PassTopic)
 	if err != nil {
@@ -45,57 +66,111 @@ func (r *run) passTopic(ctx context.Context) error {
 	}
 	open := map[string]*partition{}
 	var done, total int64
-	var empty []*part
+	var empty []*partition
 	for _, t := range r.plan.Topics {
 		name := partitionName(t.Topic, t.Partition)
-		p := &partition{part: parts[partKey(PassTopic, name)], TopicReport: t, next: t.Start}
+		p := &partition{part: parts[partKey(PassTopic, name)], TopicReport: t}
 		if p.part == nil {
 			p.part = &part{pass: PassTopic, name: name}
 		}
-		if len(p.place) > 0 {
-			var place topicPlace
-			if err := json.Unmarshal(p.place, &place); err != nil {
-				return err
-			}
-			p.next = place.Next
+		if p.topicPlace, err = placeOf[topicPlace](p.part); err != nil {
+			return err
 		}
-		total += t.End - t.Start
+		total += r.plan.Offsets[name].size()
 		done += p.counts.Rows
 		switch {
 		case p.finished:
-		case p.next >= t.End:
-			p.finish()
-			empty = append(empty, p.part)
-		default:
+		case p.want(r.plan.Offsets[name]):
 			open[name] = p
+		default:
+			empty = append(empty, p)
 		}
 	}
-	if err := r.commit(ctx, empty, nil, nil); err != nil || len(open) == 0 {
+	if err := r.lookUp(ctx, nil, empty); err != nil || len(open) == 0 {
 		return err
 	}
-	var records []record
-	keep := func(k *kgo.Record) { records = append(records, newRecord(k)) }
-	return r.readPartitions(ctx, open, kgo.ReadUncommitted(), keep, func(touched []*partition) error {
+	return r.readRecords(ctx, open, func(records []record, touched []*partition) error {
+		if err := r.follow(records); err != nil {
+			return err
+		}
 		if err := r.lookUp(ctx, records, touched); err != nil {
 			return err
 		}
 		done += int64(len(records))
-		records = records[:0]
 		r.progress(Progress{RunID: r.id, Pass: PassTopic, Done: done, Total: total})
 		return nil
 	})
 }
 
-func newRecord(k *kgo.Record) record {
-	rec := record{topic: k.Topic, partition: k.Partition, offset: k.Offset}
-	if id := header(k, event.IDKey); event.ValidateID(id) == nil {
-		rec.eventID = &id
+func (r *run) readRecords(ctx context.Context, open map[string]*partition, page func([]record, []*partition) error) error {
+	var records []record
+	keep := func(p *partition, k *kgo.Record) { records = append(records, newRecord(p, k)) }
+	return r.readPartitions(ctx, open, kgo.ReadUncommitted(), keep, func(touched []*partition) error {
+		defer func() { records = records[:0] }()
+		return page(records, touched)
+	})
+}
+
+// follow counts the new records and seals their partitions. It returns a doubt if a record contradicts the base's seal.
+func (r *run) follow(records []record) error {
+	var then partitionMark
+	for i, rec := range records {
+		if r.plan.Base != nil && (i == 0 || records[i-1].in != rec.in) {
+			then = r.plan.Base.Partitions[rec.in.name]
+		}
+		if then.Last != nil && then.Last.Offset == rec.offset && *then.Last != *rec.seal() {
+			return doubt("partition " + rec.in.name + " was truncated")
+		}
+		if rec.offset >= then.End {
+			rec.in.topicPlace.Records++
+		}
+		if i == len(records)-1 || records[i+1].in != rec.in {
+			rec.in.Last = rec.seal()
+		}
 	}
-	rec.key = text(k.Key)
-	if k.Value != nil {
-		sum := sha256.Sum256(k.Value)
-		hash := hex.EncodeToString(sum[:])
-		rec.hash = &hash
+	return nil
+}
+
+// readEarlier looks for the records of new events below the offsets that the run has read. Such an event was restored, or its receipt
+// is wrong. It returns false if there was nothing left to read.
+func (r *run) readEarlier(ctx context.Context, missing []missingEvent) (bool, error) {
+	if r.plan.Base == nil || len(missing) == 0 {
+		return false, nil
+	}
+	open := map[string]*partition{}
+	for _, t := range r.plan.Topics {
+		name := partitionName(t.Topic, t.Partition)
+		proven := span{t.Start, r.plan.Base.Partitions[name].Next}
+		var wanted []span
+		for _, m := range missing {
+			switch {
+			case !m.New || m.Topic != t.Topic:
+			case m.Partition == nil || m.Offset == nil: // the publisher did not tell
+				if r.readEarly[name].size() < proven.End-proven.First {
+					wanted = append(wanted, proven)
+				}
+			case *m.Partition == t.Partition && !r.readEarly[name].has(*m.Offset):
+				wanted = append(wanted, span{*m.Offset, *m.Offset + 1})
+			}
+		}
+		p := &partition{part: &part{name: name}, TopicReport: t}
+		if p.want(union(wanted...).within(proven.First, proven.End)) {
+			open[name], r.readEarly[name] = p, union(slices.Concat(p.wanted, r.readEarly[name])...)
+		}
+	}
+	if len(open) == 0 {
+		return false, nil
+	}
+	if err := r.readRecords(ctx, open, func(records []record, _ []*partition) error { return r.lookUp(ctx, records, nil) }); err != nil {
+		return false, err
+	}
+	return true, r.caughtUp(ctx)
+}
+
+func newRecord(p *partition, k *kgo.Record) record {
+	rec := record{in: p, offset: k.Offset, timestamp: k.Timestamp.UnixMilli(), key: text(k.Key), hash: sha256.Sum256(k.Value), tombstone: k.Value == nil}
+	if id := header(k, event.IDKey); event.ValidateID(id) == nil {
+		rec.eventID = id
 	}
 	if version, err := strconv.ParseInt(header(k, event.AggregateVersionKey), 10, 64); err == nil && version > 0 {
 		rec.aggregateType, rec.id, rec.version = header(k, event.AggregateTypeKey), header(k, event.AggregateIDKey), version
@@ -127,47 +202,83 @@ func text(b []byte) *string {
 
 // lookUp compares records with the outbox and stores what it found, with the places of the partitions.
 func (r *run) lookUp(ctx context.Context, records []record, touched []*partition) error {
-	var parts []*part
-	for _, p := range touched {
-		if !p.finished {
-			place, err := json.Marshal(topicPlace{p.next})
-			if err != nil {
-				return err
-			}
-			p.place = place
-		}
-		parts = append(parts, p.part)
-	}
-	if len(parts) == 0 {
+	if len(records) == 0 && len(touched) == 0 {
 		return nil
 	}
-	positions, findings, err := r.compare(ctx, records)
+	positions, others, err := r.match(ctx, records)
 	if err != nil {
 		return err
 	}
-	return r.commit(ctx, parts, findings, positions)
+	found, err := r.compare(ctx, others)
+	if err != nil {
+		return err
+	}
+	var parts []*part
+	for _, p := range touched {
+		if first, ok := found.Ahead[p.name]; ok && p.Ahead == nil {
+			p.Ahead = &first
+		}
+		if p.place, err = json.Marshal(p.topicPlace); err != nil {
+			return err
+		}
+		parts = append(parts, p.part)
+	}
+	return r.commit(ctx, parts, found.Findings, func(tx *sql.Tx) error { return r.see(ctx, tx, append(positions, found.Positions...)) })
 }
 
-func (r *run) compare(ctx context.Context, records []record) (positions []int64, findings []Finding, err error) {
+// match returns the positions of the events of ordinary records, and the other records. It sends little, because nearly all are
+// ordinary.
+func (r *run) match(ctx context.Context, records []record) (positions []int64, others []record, err error) {
 	if len(records) == 0 {
 		return nil, nil, nil
+	}
+	var topics []string
+	ids, numbers, hashes := make([]string, len(records)), make([]int64, len(records)), make([]byte, 0, len(records)*sha256.Size)
+	for i, rec := range records {
+		if len(topics) == 0 || topics[len(topics)-1] != rec.in.Topic {
+			topics = append(topics, rec.in.Topic)
+		}
+		ids[i], numbers[i], hashes = rec.eventID, int64(len(topics)), append(hashes, rec.hash[:]...)
+	}
+	var matches []int64
+	if err := r.evidence(ctx, &matches, topicMatchSQL, r.watermark.Snapshot, pq.Array(topics), pq.Array(ids), pq.Array(numbers), hashes); err != nil {
+		return nil, nil, err
+	}
+	for i, position := range matches {
+		if rec := records[i]; position < 0 || rec.tombstone || rec.adoptedRow != "" {
+			others = append(others, rec)
+		} else {
+			positions = append(positions, position)
+		}
+	}
+	return positions, others, nil
+}
+
+// compared is the result of topic.sql.
+type compared struct {
+	Positions []int64          `json:"positions"`
+	Ahead     map[string]int64 `json:"ahead"`
+	Findings  []Finding        `json:"findings"`
+}
+
+func (r *run) compare(ctx context.Context, records []record) (found compared, err error) {
+	if len(records) == 0 {
+		return found, nil
 	}
 	var (
 		topics, types, ids, eventTypes, rows []string
 		partitions, offsets, versions        []int64
-		eventIDs, keys, hashes               []*string
+		eventIDs, hashes                     []sql.NullString
+		keys                                 []*string
 	)
 	for _, rec := range records {
-		topics, partitions, offsets = append(topics, rec.topic), append(partitions, int64(rec.partition)), append(offsets, rec.offset)
-		eventIDs, keys, hashes = append(eventIDs, rec.eventID), append(keys, rec.key), append(hashes, rec.hash)
+		topics, partitions, offsets = append(topics, rec.in.Topic), append(partitions, int64(rec.in.Partition)), append(offsets, rec.offset)
+		eventIDs, keys = append(eventIDs, sql.NullString{String: rec.eventID, Valid: rec.eventID != ""}), append(keys, rec.key)
+		hashes = append(hashes, sql.NullString{String: hex.EncodeToString(rec.hash[:]), Valid: !rec.tombstone})
 		types, ids, versions = append(types, rec.aggregateType), append(ids, rec.id), append(versions, rec.version)
 		eventTypes, rows = append(eventTypes, rec.eventType), append(rows, rec.adoptedRow)
 	}
-	var found struct {
-		Positions []int64   `json:"positions"`
-		Findings  []Finding `json:"findings"`
-	}
 	err = r.evidence(ctx, &found, topicSQL, r.watermark.Snapshot, pq.Array(topics), pq.Array(partitions), pq.Array(offsets), pq.Array(eventIDs),
 		pq.Array(keys), pq.Array(hashes), pq.Array(types), pq.Array(ids), pq.Array(versions), pq.Array(eventTypes), pq.Array(rows))
-	return found.Positions, found.Findings, err
+	return found, err
 }

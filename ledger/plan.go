@@ -3,17 +3,19 @@ package ledger
 import (
 	"context"
 	_ "embed"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/lib/pq"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/millrace-go/millrace/internal/coordinator"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -22,12 +24,12 @@ var (
 	planStoreSQL string
 	//go:embed sql/plan_topics.sql
 	planTopicsSQL string
+	//go:embed sql/plan_topics_new.sql
+	planTopicsNewSQL string
+	//go:embed sql/plan_facts.sql
+	planFactsSQL string
 	//go:embed sql/plan_consumers.sql
 	planConsumersSQL string
-	//go:embed sql/behind_log.sql
-	behindLogSQL string
-	//go:embed sql/committed.sql
-	committedSQL string
 )
 
 // plan is what a run compares, as ledger_run keeps it.
@@ -35,6 +37,9 @@ type plan struct {
 	Sources          []string          `json:"sources"`
 	Targets          []string          `json:"targets"`
 	OpenTransactions []OpenTransaction `json:"open_transactions"`
+	Incremental      bool              `json:"incremental"` // the caller allows a base
+	Horizon          time.Time         `json:"horizon"`
+	Base             *proof            `json:"base"` // what earlier runs have proven; nil = the run reads everything
 
 	Ready     bool          `json:"ready"` // prepare has set the fields below
 	Topics    []TopicReport `json:"topics"`
@@ -42,11 +47,20 @@ type plan struct {
 	Behind    []behindLog   `json:"behind"`
 	Committed []behindLog   `json:"committed"` // how far each consumer is: the next run begins to look there
 	Read      bool          `json:"read"`      // the topic pass is done and the start offsets are updated
+	Proof     proof         `json:"proof"`     // the next one, as far as prepare knows it
+	scope
 }
 
+// newerPlan is the first of a plan's targets. No target can have this name, so older programs, which page differently, never resume
+// the run.
+const newerPlan = ""
+
 // newPlan returns the part of a plan that comes from the configuration.
-func (l *Ledger) newPlan() plan {
-	p := plan{Sources: []string{}, Targets: []string{}, OpenTransactions: []OpenTransaction{}, Topics: []TopicReport{}, Consumers: []Consumer{}}
+func (l *Ledger) newPlan(incremental bool) plan {
+	p := plan{
+		Sources: []string{}, Targets: []string{newerPlan}, OpenTransactions: []OpenTransaction{}, Topics: []TopicReport{}, Consumers: []Consumer{},
+		Incremental: incremental,
+	}
 	for _, s := range l.config.Sources {
 		p.Sources = append(p.Sources, s.Name())
 	}
@@ -56,31 +70,125 @@ func (l *Ledger) newPlan() plan {
 	return p
 }
 
-// prepare lists topics and consumers, and reads the end offsets. It runs after the watermark, so the offsets cover every receipt of
-// the run.
+// serves reports whether finishing a run with this plan does what wanted asks for.
+func (p plan) serves(wanted plan) bool {
+	return slices.Equal(p.Sources, wanted.Sources) && slices.Equal(p.Targets, wanted.Targets) && (wanted.Incremental || !p.Incremental || p.Base == nil)
+}
+
+// prepare lists topics and consumers, reads the end offsets, and decides what to read. It runs after the watermark, so the offsets
+// cover every receipt of the run.
 func (r *run) prepare(ctx context.Context) error {
 	if r.plan.Ready {
 		return nil
 	}
-	var topics []string
-	if err := r.survey(ctx, &topics, planTopicsSQL); err != nil {
+	r.plan.Proof = proof{Objective: r.config.Objective, Targets: map[string]string{}}
+	for _, t := range r.config.Targets {
+		r.plan.Proof.Targets[t.Name()] = definition(t)
+	}
+	topics, unproven, err := r.listTopics(ctx)
+	if err != nil {
 		return fmt.Errorf("topics: %w", err)
 	}
-	r.plan.Consumers = r.config.Consumers
-	if len(r.plan.Consumers) == 0 {
-		if err := r.survey(ctx, &r.plan.Consumers, planConsumersSQL, r.watermark.Snapshot); err != nil {
-			return fmt.Errorf("consumers: %w", err)
-		}
+	if err := r.listConsumers(ctx); err != nil {
+		return fmt.Errorf("consumers: %w", err)
 	}
-	var err error
+	// The ids come first. A topic that is recreated in between then has the wrong id in the next run, too.
+	if r.plan.Proof.Topics, err = r.topicIDs(ctx, topics); err != nil {
+		return err
+	}
 	if r.plan.Topics, err = r.partitions(ctx, topics); err != nil {
 		return err
 	}
+	if base := r.plan.Base; base != nil {
+		if err := base.holds(r.plan); err != nil {
+			return err
+		}
+	}
+	if err := r.setScope(ctx, unproven); err != nil {
+		return err
+	}
+	r.plan.Committed = nil
 	if r.plan.Behind, err = r.behind(ctx); err != nil {
 		return err
 	}
 	r.plan.Ready = true
 	return r.storePlan(ctx)
+}
+
+// listTopics returns the topics of the outbox. If the run may have a base, it also returns the positions that are new to it.
+func (r *run) listTopics(ctx context.Context) (topics []string, unproven spans, err error) {
+	base := r.plan.Base
+	if base == nil || !r.plan.Incremental {
+		err = r.survey(ctx, &topics, planTopicsSQL)
+		return topics, nil, err
+	}
+	if unproven, err = r.unproven(ctx); err != nil {
+		return nil, nil, err
+	}
+	var firsts, ends []int64
+	for _, s := range unproven {
+		firsts, ends = append(firsts, s.First), append(ends, s.End)
+	}
+	err = r.surveyByIndex(ctx, &topics, planTopicsNewSQL, base.RunID, pq.Array(slices.Collect(maps.Keys(base.Topics))), pq.Array(firsts), pq.Array(ends))
+	return topics, unproven, err
+}
+
+func (r *run) listConsumers(ctx context.Context) error {
+	p := &r.plan
+	p.Consumers = r.config.Consumers
+	if len(p.Consumers) == 0 {
+		if err := r.surveyByIndex(ctx, &p.Consumers, planConsumersSQL, r.watermark.Snapshot); err != nil {
+			return err
+		}
+	}
+	var facts struct {
+		Top       int64         `json:"top"`
+		Forgotten []topicReader `json:"forgotten"`
+		InboxRows int64         `json:"inbox_rows"`
+	}
+	if err := r.surveyByIndex(ctx, &facts, planFactsSQL); err != nil {
+		return err
+	}
+	p.Proof.Top, p.InboxRows = facts.Top, facts.InboxRows
+	if p.Base != nil { // retention may have emptied the outbox
+		p.Proof.Top = max(facts.Top, p.Base.Top)
+	}
+	for _, c := range p.Consumers {
+		for _, topic := range slices.Compact(slices.Sorted(slices.Values(c.Topics))) {
+			reader := topicReader{Consumer: c.Name, Topic: topic}
+			reader.Forgotten = slices.Contains(facts.Forgotten, reader)
+			p.Proof.Readers = append(p.Proof.Readers, reader)
+		}
+	}
+	return nil
+}
+
+// topicIDs returns Kafka's id of each topic, or "" if the topic does not exist.
+func (r *run) topicIDs(ctx context.Context, topics []string) (map[string]string, error) {
+	ids := map[string]string{}
+	if len(topics) == 0 {
+		return ids, nil
+	}
+	client, err := r.config.Connection.NewClient(r.logger)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	details, err := kadm.NewClient(client).ListTopics(ctx, topics...)
+	if err != nil {
+		return nil, fmt.Errorf("ends of the topics: %w", err)
+	}
+	for _, topic := range topics {
+		switch d := details[topic]; {
+		case d.Err == nil:
+			ids[topic] = hex.EncodeToString(d.ID[:])
+		case errors.Is(d.Err, kerr.UnknownTopicOrPartition):
+			ids[topic] = ""
+		default:
+			return nil, fmt.Errorf("topic %s: %w", topic, d.Err)
+		}
+	}
+	return ids, nil
 }
 
 // partitions says where every partition begins and ends. A topic that does not exist has none.
@@ -192,7 +300,8 @@ func (r *run) storePlan(ctx context.Context) error {
 	return err
 }
 
-// classifyArguments returns $1 to $9 of classify.sql: the watermark, the run, the partitions and the consumers.
+// classifyArguments returns $1 to $12 of classify.sql: the watermark, the run, the partitions, the consumers, and the base's snapshot
+// and run.
 func (r *run) classifyArguments() []any {
 	var (
 		topics             []string
@@ -204,118 +313,21 @@ func (r *run) classifyArguments() []any {
 		topics, partitions = append(topics, p.Topic), append(partitions, int64(p.Partition))
 		starts, ends, compact = append(starts, p.Start), append(ends, p.End), append(compact, p.Compacted)
 	}
-	consumers, read := r.plan.pairs()
+	consumers, read, forgotten := r.plan.readers()
+	base := r.plan.Base
+	if base == nil {
+		base = &proof{Snapshot: "1:1:", RunID: r.id} // this snapshot sees nothing
+	}
 	return []any{
 		r.watermark.Snapshot, r.id, pq.Array(topics), pq.Array(partitions), pq.Array(starts), pq.Array(ends), pq.Array(compact),
-		pq.Array(consumers), pq.Array(read),
+		pq.Array(consumers), pq.Array(read), pq.Array(forgotten), base.Snapshot, base.RunID,
 	}
 }
 
-// pairs lists each consumer once for each of its topics.
-func (p plan) pairs() (consumers, topics []string) {
-	for _, c := range p.Consumers {
-		for _, topic := range c.Topics {
-			consumers, topics = append(consumers, c.Name), append(topics, topic)
-		}
+// readers lists each consumer once for each of its topics.
+func (p plan) readers() (consumers, topics []string, forgotten []bool) {
+	for _, r := range p.Proof.Readers {
+		consumers, topics, forgotten = append(consumers, r.Consumer), append(topics, r.Topic), append(forgotten, r.Forgotten)
 	}
-	return consumers, topics
-}
-
-// behindLog is the offset from which a consumer may lack records that the topic has deleted.
-type behindLog struct {
-	Consumer  string `json:"consumer"`
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Next      int64  `json:"next"` // the first offset it had yet to read
-}
-
-// behind finds consumers whose group offset is below the start of a partition. The offset hides a gap once the consumer has skipped
-// it, so earlier findings are checked again until nothing is missing. If a consumer advanced since the previous run, or the broker
-// forgot its offsets, the check starts at the offset of that run.
-func (r *run) behind(ctx context.Context) ([]behindLog, error) {
-	scan := func(b *behindLog) []any { return []any{&b.Consumer, &b.Topic, &b.Partition, &b.Next} }
-	list, err := postgres.Collect(ctx, r.db, scan, r.query(behindLogSQL))
-	if err != nil {
-		return nil, fmt.Errorf("read the earlier findings of consumers behind the log: %w", err)
-	}
-	if len(r.plan.Topics) == 0 || len(r.plan.Consumers) == 0 {
-		return list, nil
-	}
-	committedThen, err := postgres.Collect(ctx, r.db, scan, r.query(committedSQL))
-	if err != nil {
-		return nil, fmt.Errorf("read the consumers' earlier offsets: %w", err)
-	}
-	then := map[behindLog]int64{}
-	for _, b := range committedThen {
-		then[behindLog{b.Consumer, b.Topic, b.Partition, 0}] = b.Next
-	}
-	known := map[behindLog]bool{}
-	for _, b := range list {
-		known[b] = true
-	}
-	client, err := r.config.Connection.NewClient(r.logger)
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	admin := kadm.NewClient(client)
-	for _, consumer := range r.plan.Consumers {
-		committed, err := groupOffsets(ctx, admin, consumer.Name)
-		if err != nil {
-			return nil, err
-		}
-		for _, p := range r.plan.Topics {
-			at, ok := committed.Lookup(p.Topic, p.Partition)
-			if ok && at.Err != nil {
-				return nil, fmt.Errorf("offset of consumer %s, topic %s, partition %d: %w", consumer.Name, p.Topic, p.Partition, at.Err)
-			}
-			ok = ok && at.At >= 0
-			before, was := then[behindLog{consumer.Name, p.Topic, p.Partition, 0}]
-			was = was && before <= p.End // otherwise the topic was recreated
-			if !ok && !was {
-				continue
-			}
-			b := behindLog{consumer.Name, p.Topic, p.Partition, at.At}
-			if !ok {
-				b.Next = before
-			}
-			r.plan.Committed = append(r.plan.Committed, b)
-			if was {
-				b.Next = min(b.Next, before)
-			}
-			if b.Next < p.Start && !known[b] {
-				list = append(list, b)
-			}
-		}
-	}
-	return list, nil
-}
-
-// groupOffsets returns the offsets of the group that has the consumer's name. A group that does not exist has none.
-func groupOffsets(ctx context.Context, admin *kadm.Client, consumer string) (committed kadm.OffsetResponses, err error) {
-	err = coordinator.Await(ctx, func() (err error) {
-		committed, err = admin.FetchOffsets(ctx, consumer)
-		return err
-	})
-	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return nil, fmt.Errorf("offsets of consumer %s: %w", consumer, err)
-	}
-	return committed, nil
-}
-
-// lostArguments returns $18 to $22 of event_counts.sql.
-func (r *run) lostArguments() []any {
-	var (
-		consumers, topics        []string
-		partitions, next, starts []int64
-	)
-	for _, b := range r.plan.Behind {
-		for _, p := range r.plan.Topics {
-			if p.Topic == b.Topic && p.Partition == b.Partition {
-				consumers, topics, partitions = append(consumers, b.Consumer), append(topics, b.Topic), append(partitions, int64(b.Partition))
-				next, starts = append(next, b.Next), append(starts, p.Start)
-			}
-		}
-	}
-	return []any{pq.Array(consumers), pq.Array(topics), pq.Array(partitions), pq.Array(next), pq.Array(starts)}
+	return consumers, topics, forgotten
 }

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -19,26 +18,39 @@ const (
 	fetchBytes = 2 << 20
 	// recordsPoll is how long to wait for more records before the fetched records are looked up.
 	recordsPoll = time.Second
+	// leap is the distance to the next wanted offset from which a new fetch is cheaper than reading on.
+	leap = 2000
 )
 
 // partition is the state of a partition while the run reads it.
 type partition struct {
 	*part
 	TopicReport
-	next int64
+	topicPlace
+	wanted spans // the offsets that are left to read
 }
 
-// readPartitions reads the open partitions at the same time, each from next to End. It gives each record to keep, and calls page
+// want sets the offsets to read, from Next on. It returns false if there are none.
+func (p *partition) want(offsets spans) bool {
+	if p.wanted = offsets.within(p.Next, p.End); len(p.wanted) == 0 {
+		p.finished = true
+		return false
+	}
+	p.Next = p.wanted[0].First
+	return true
+}
+
+// readPartitions reads the wanted offsets of the open partitions at the same time. It gives each record to keep, and calls page
 // after at most PageSize records.
 func (r *run) readPartitions(
-	ctx context.Context, open map[string]*partition, level kgo.IsolationLevel, keep func(*kgo.Record), page func(touched []*partition) error,
+	ctx context.Context, open map[string]*partition, level kgo.IsolationLevel, keep func(*partition, *kgo.Record), page func(touched []*partition) error,
 ) error {
 	from := map[string]map[int32]kgo.Offset{}
 	for _, p := range open {
 		if from[p.Topic] == nil {
 			from[p.Topic] = map[int32]kgo.Offset{}
 		}
-		from[p.Topic][p.Partition] = kgo.NewOffset().At(p.next)
+		from[p.Topic][p.Partition] = kgo.NewOffset().At(p.Next)
 	}
 	// Control records are kept because a transaction marker may be the last record of a partition.
 	client, err := r.config.Connection.NewClient(r.logger, kgo.ConsumePartitions(from), kgo.KeepControlRecords(), kgo.FetchIsolationLevel(level),
@@ -85,13 +97,8 @@ func (r *run) readPartitions(
 
 func partitionName(topic string, number int32) string { return topic + "/" + strconv.Itoa(int(number)) }
 
-func (p *partition) finish() {
-	p.finished = true
-	p.place, _ = json.Marshal(topicPlace{p.End}) // a number can be encoded
-}
-
 // poll gives the records of one page to keep, and returns their partitions.
-func (r *run) poll(ctx context.Context, client *kgo.Client, open map[string]*partition, keep func(*kgo.Record)) ([]*partition, error) {
+func (r *run) poll(ctx context.Context, client *kgo.Client, open map[string]*partition, keep func(*partition, *kgo.Record)) ([]*partition, error) {
 	waiting, cancel := context.WithTimeout(ctx, recordsPoll)
 	defer cancel()
 	kept := 0
@@ -106,29 +113,56 @@ func (r *run) poll(ctx context.Context, client *kgo.Client, open map[string]*par
 				return nil, fmt.Errorf("topic %s, partition %d: %w", failed.Topic, failed.Partition, failed.Err)
 			}
 		}
-		fetches.EachRecord(func(k *kgo.Record) {
-			p := open[partitionName(k.Topic, k.Partition)]
-			if p == nil || p.finished {
+		fetches.EachPartition(func(fetched kgo.FetchTopicPartition) {
+			p := open[partitionName(fetched.Topic, fetched.Partition)]
+			if p == nil || p.finished || len(fetched.Records) == 0 {
 				return
 			}
 			if !slices.Contains(touched, p) {
 				touched = append(touched, p)
 			}
-			if k.Offset < p.End && !k.Attrs.IsControl() {
-				keep(k)
-				kept++
-				p.counts.Rows++
-			}
-			if p.next = k.Offset + 1; p.next >= p.End {
-				p.finish()
-				client.PauseFetchPartitions(map[string][]int32{k.Topic: {k.Partition}})
-			}
+			kept += p.take(fetched.Records, keep)
 		})
+		skipUnwanted(client, touched)
 		if len(touched) > 0 && !slices.ContainsFunc(touched, func(p *partition) bool { return !p.finished }) {
 			break // more may never come
 		}
 	}
 	return touched, ctx.Err()
+}
+
+// take gives the wanted records to keep, and returns their number.
+func (p *partition) take(records []*kgo.Record, keep func(*partition, *kgo.Record)) (kept int) {
+	for _, k := range records {
+		if p.wanted.has(k.Offset) && !k.Attrs.IsControl() {
+			keep(p, k)
+			kept++
+		}
+	}
+	p.Next = records[len(records)-1].Offset + 1
+	p.wanted = p.wanted.from(p.Next)
+	p.finished = len(p.wanted) == 0
+	p.counts.Rows += int64(kept)
+	return kept
+}
+
+// skipUnwanted stops fetching the finished partitions, and moves the others to their next wanted offset if that is far away.
+func skipUnwanted(client *kgo.Client, partitions []*partition) {
+	finished, leaps := map[string][]int32{}, map[string]map[int32]kgo.EpochOffset{}
+	for _, p := range partitions {
+		switch {
+		case p.finished:
+			finished[p.Topic] = append(finished[p.Topic], p.Partition)
+		case p.wanted[0].First-p.Next > leap:
+			if leaps[p.Topic] == nil {
+				leaps[p.Topic] = map[int32]kgo.EpochOffset{}
+			}
+			p.Next = p.wanted[0].First
+			leaps[p.Topic][p.Partition] = kgo.EpochOffset{Epoch: -1, Offset: p.Next}
+		}
+	}
+	client.PauseFetchPartitions(finished)
+	client.SetOffsets(leaps)
 }
 
 // silent finishes partitions that deliver nothing because their remaining records expired or were compacted away.
@@ -143,14 +177,14 @@ func (r *run) silent(ctx context.Context, open map[string]*partition, since time
 	var ended []*partition
 	for _, p := range open {
 		at := slices.IndexFunc(now, func(n TopicReport) bool { return n.Topic == p.Topic && n.Partition == p.Partition })
-		if p.Compacted || at >= 0 && now[at].Start >= p.End {
-			p.finish()
+		if p.Compacted || at >= 0 && now[at].Start >= p.wanted[len(p.wanted)-1].End {
+			p.finished = true
 			ended = append(ended, p)
 		}
 	}
 	if len(ended) == 0 && since > r.config.ReadTimeout {
 		for _, p := range open {
-			return nil, fmt.Errorf("topic %s, partition %d: no record from offset %d on for %s, its end is %d", p.Topic, p.Partition, p.next, since, p.End)
+			return nil, fmt.Errorf("topic %s, partition %d: no record from offset %d on for %s, its end is %d", p.Topic, p.Partition, p.Next, since, p.End)
 		}
 	}
 	return ended, nil
@@ -174,7 +208,7 @@ func (r *run) gone(ctx context.Context, open map[string]*partition) ([]*partitio
 		return nil, err
 	}
 	for _, p := range ended {
-		p.finish()
+		p.finished = true
 	}
 	return ended, nil
 }

@@ -295,3 +295,12 @@ func (k *lostKey) order() {
 		k.events[i].place = max(k.events[i].place, k.events[i-1].place+1)
 	}
 }
+
+// eventPlace is a place in the outbox, in the order of shard and position.
+type eventPlace struct {
+	Shard    int16 `json:"shard"`
+	Position int64 `json:"position"`
+}
+
+// start is the place before the first event.
+var start = eventPlace{Shard: -1}

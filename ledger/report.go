@@ -39,6 +39,15 @@ type Report struct {
 
 	Objective ObjectiveReport `json:"objective"`
 	Seconds   float64         `json:"seconds"` // the duration of the run
+
+	// Incremental says that the run continued the proof of earlier runs. Otherwise it read everything.
+	Incremental bool `json:"incremental"`
+	// EventsRead is how many events the run read from the outbox and classified.
+	EventsRead int64 `json:"events_read"`
+	// SliceRuns is how many runs like this one the rolling slice needs to read all proven data again. SliceSeconds is how long they
+	// take, at the distance between this run and the previous one. Both are 0 unless the run is incremental.
+	SliceRuns    int64   `json:"slice_runs"`
+	SliceSeconds float64 `json:"slice_seconds"`
 }
 
 // The states of runs.
@@ -148,7 +157,7 @@ type SourceReport struct {
 	Categories map[Category]int64 `json:"categories"`
 }
 
-// TopicReport describes the part of a partition that a run read.
+// TopicReport describes the part of a partition that a run covers. An incremental run estimates Records if old records have gone.
 type TopicReport struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`

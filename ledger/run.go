@@ -5,8 +5,8 @@ import (
 	"database/sql"
 	_ "embed"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -54,13 +54,16 @@ type run struct {
 	watermark   Watermark
 	since       *time.Time // older operations are skipped, because their events may be deleted
 	eventsSince *time.Time // older events are skipped, because their inbox rows may be deleted
+	floor       *time.Time // retention may delete older events during the run
 	anchor      string
 	plan        plan
 	lease       *lease.Row
+
+	readEarly map[string]spans // the offsets that readEarlier has read, by partition
 }
 
 // begin returns a run under this process's lease: a new one, or one that was interrupted.
-func (l *Ledger) begin(ctx context.Context) (*run, error) {
+func (l *Ledger) begin(ctx context.Context, incremental bool) (*run, error) {
 	if err := requirePrimary(ctx, l.db); err != nil {
 		return nil, err
 	}
@@ -83,18 +86,19 @@ func (l *Ledger) begin(ctx context.Context) (*run, error) {
 	if err := postgres.OnlyRow(ctx, tx, beginLockSQL, l.config.Schema, "ledger_control"); err != nil {
 		return nil, err
 	}
-	id, err := l.interrupted(ctx, tx)
+	id, err := l.interrupted(ctx, tx, incremental)
 	if err == nil && id == "" {
-		id, err = l.beginNew(ctx, tx, lsn)
+		id, err = l.beginNew(ctx, tx, lsn, incremental)
 	}
 	if err != nil {
 		return nil, err
 	}
-	r := &run{Ledger: l, id: id, lease: held}
+	r := &run{Ledger: l, id: id, lease: held, readEarly: map[string]spans{}}
 	held.ID = id
 	var plan string
 	// Read the lease before the commit. Afterwards it could belong to a process that took the run over.
-	err = tx.QueryRowContext(ctx, l.query(runSQL), id).Scan(&r.watermark.Snapshot, &r.watermark.LSN, &r.anchor, &r.watermark.Time, &r.since, &r.eventsSince, &plan, &r.lease.Until)
+	err = tx.QueryRowContext(ctx, l.query(runSQL), id).Scan(&r.watermark.Snapshot, &r.watermark.LSN, &r.anchor, &r.watermark.Time, &r.since, &r.eventsSince, &r.floor,
+		&plan, &r.lease.Until)
 	if err == nil {
 		err = json.Unmarshal([]byte(plan), &r.plan)
 	}
@@ -128,14 +132,14 @@ func (l *Ledger) walEnd(ctx context.Context) (lsn string, err error) {
 	return lsn, err
 }
 
-func (l *Ledger) beginNew(ctx context.Context, tx *sql.Tx, lsn string) (string, error) {
+func (l *Ledger) beginNew(ctx context.Context, tx *sql.Tx, lsn string, incremental bool) (string, error) {
 	id := uuid.Must(uuid.NewV7()).String()
-	p, err := json.Marshal(l.newPlan())
+	p, err := json.Marshal(l.newPlan(incremental))
 	if err != nil {
 		return "", err
 	}
 	var foreign bool
-	err = tx.QueryRowContext(ctx, l.query(beginSQL), id, l.config.Margin.Milliseconds(), l.config.Lease.Milliseconds(), string(p), lsn).Scan(&foreign)
+	err = tx.QueryRowContext(ctx, l.query(beginSQL), id, l.config.Margin.Milliseconds(), l.config.Lease.Milliseconds(), string(p), lsn, incremental).Scan(&foreign)
 	if err == nil && foreign {
 		err = ErrForeign
 	}
@@ -144,7 +148,7 @@ func (l *Ledger) beginNew(ctx context.Context, tx *sql.Tx, lsn string) (string, 
 
 // interrupted resumes an interrupted run that this process can continue, and returns its id. It abandons the other interrupted
 // runs.
-func (l *Ledger) interrupted(ctx context.Context, tx *sql.Tx) (string, error) {
+func (l *Ledger) interrupted(ctx context.Context, tx *sql.Tx, incremental bool) (string, error) {
 	type unfinished struct {
 		id, plan       string
 		driven, usable bool
@@ -160,12 +164,11 @@ func (l *Ledger) interrupted(ctx context.Context, tx *sql.Tx) (string, error) {
 		if err := json.Unmarshal([]byte(u.plan), &p); err != nil {
 			return "", fmt.Errorf("plan of run %s: %w", u.id, err)
 		}
-		mine := l.newPlan()
 		statement, args := beginAbandonSQL, []any{u.id}
 		switch {
 		case u.driven:
 			return "", fmt.Errorf("%w: %s", ErrRunning, u.id)
-		case found == "" && u.usable && slices.Equal(p.Sources, mine.Sources) && slices.Equal(p.Targets, mine.Targets):
+		case found == "" && u.usable && p.serves(l.newPlan(incremental)):
 			found = u.id
 			statement, args = beginResumeSQL, append(args, l.config.Lease.Milliseconds())
 		}
@@ -180,8 +183,20 @@ func (l *Ledger) interrupted(ctx context.Context, tx *sql.Tx) (string, error) {
 	return found, nil
 }
 
-// drive goes through the passes and ends the run.
+// drive finishes the run. If the proof turns out to be wrong, the run starts again without it.
 func (r *run) drive(ctx context.Context) (Report, error) {
+	report, err := r.passes(ctx)
+	if reason, ok := errors.AsType[doubt](err); ok {
+		if err := r.dropProof(ctx, reason); err != nil {
+			return Report{}, fmt.Errorf("drop the proof: %w", err)
+		}
+		return r.passes(ctx)
+	}
+	return report, err
+}
+
+// passes goes through the passes and ends the run.
+func (r *run) passes(ctx context.Context) (Report, error) {
 	if err := r.caughtUp(ctx); err != nil {
 		return Report{}, err
 	}
@@ -253,6 +268,11 @@ func (r *run) survey(ctx context.Context, into any, statement string, args ...an
 	return r.lease.While(ctx, func(ctx context.Context) error {
 		return r.read(ctx, r.evidenceDB(), untimedSQL, into, statement, args...)
 	})
+}
+
+// surveyByIndex is survey for a statement that must not scan a whole table, whatever the planner expects.
+func (r *run) surveyByIndex(ctx context.Context, into any, statement string, args ...any) error {
+	return r.lease.While(ctx, func(ctx context.Context) error { return r.evidence(ctx, into, statement, args...) })
 }
 
 // evidence reads a page as one JSON document, from the replica if there is one.

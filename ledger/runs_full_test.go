@@ -159,3 +159,27 @@ func TestATopicMadeAnewAndWrittenToDuringARunDoesNotKeepItFromItsEnd(t *testing.
 	_, err := s.ledger(config).Run(limited)
 	require.NoError(t, err)
 }
+
+func TestTheProofSurvivesARestartButNotAFailover(t *testing.T) {
+	server := testkit.StartPostgres(t)
+	s := &shop{t: t, db: testkit.Open(t, "postgres", server.DSN()), topic: testkit.Topic(t, 2)}
+	migrate(s)
+	s.exec(shopTables)
+	s.past()
+	config := small(s.bare())
+	s.run(config)
+	require.NoError(t, s.db.Close())
+	require.NoError(t, server.Stop())
+	standby := copyOf(t, server, "")
+	s.db = testkit.Open(t, "postgres", testkit.RestartPostgres(t, server).DSN())
+	s.change("lost", 1)
+	s.settled()
+	require.True(t, s.continued(config).Balanced)
+
+	s.db = standby
+	require.True(t, value[bool](s, `select pg_promote()`))
+	report := s.incremental(config)
+	require.False(t, report.Incremental)
+	require.Len(t, found(report), 1)
+	require.Equal(t, eventID("lost", 1), report.Anomalies[0].EventID)
+}

@@ -171,6 +171,7 @@ func TestNoPageReadsMoreThanItsPart(t *testing.T) {
 	      values ('00000000-0000-0000-0000-000000000001', 'running', pg_current_snapshot(), '0/0', '', now(), '{}')`)
 	exec(`insert into millrace.ledger_seen (run_id, block, bits) select '00000000-0000-0000-0000-000000000001', n, decode(repeat('ff', 1024), 'hex')
 	        from generate_series(0, 10) n`)
+	exec(`insert into millrace.ledger_exception select '00000000-0000-0000-0000-000000000001', position, shard, true, false from millrace.outbox`)
 
 	list := func(of func(n int) string) string {
 		values := make([]string, pageRows)
@@ -181,8 +182,11 @@ func TestNoPageReadsMoreThanItsPart(t *testing.T) {
 	}
 	same := func(value string) string { return list(func(int) string { return value }) }
 	const (
-		snapshot  = `'1000000:1000000:'`
-		knowledge = snapshot + `, '00000000-0000-0000-0000-000000000001', '{orders}', '{0}', '{0}', '{20001}', '{false}', '{a,b}', '{orders,orders}', `
+		snapshot  = `'1000000000:1000000000:'`
+		run       = `'00000000-0000-0000-0000-000000000001'`
+		ranges    = `'{20,21}', '{7000,7000}', '{9000,9000}'`
+		knowledge = snapshot + `, ` + run + `, '{orders}', '{0}', '{0}', '{20001}', '{false}', '{a,b}', '{orders,orders}', ` +
+			`'{f,f}', ` + snapshot + `, ` + run + `, `
 	)
 	ids, versions := list(func(n int) string { return strconv.Itoa(n / 10) }), list(func(n int) string { return strconv.Itoa(n%10 + 1) })
 	records := strings.Join([]string{
@@ -191,13 +195,24 @@ func TestNoPageReadsMoreThanItsPart(t *testing.T) {
 	}, ", ")
 	statements := []struct{ files, arguments string }{
 		{"topic", snapshot + `, ` + records},
-		{"event classify event_counts", knowledge + `20, 7000, 100, null, '{}', now(), 30000, 86400000, '{a}', '{orders}', '{0}', '{5}', '{7}'`},
-		{"operation classify operation_counts", knowledge + same("order") + ", " + ids + ", " + versions + `, '{done}'`},
-		{"receipt", snapshot + `, 20, 5, 0, 25, 400`},
-		{"inbox", snapshot + `, 'a', 'e5', 100, '{orders}'`},
-		{"version", snapshot + `, 'order', '5', 3, null, 100, null, 1000`},
-		{"target", snapshot + `, 'order', '5', 10, 'a', null`},
-		{"count", snapshot + `, 20, 7000, 100, null, '{}'`},
+		{"topic_match", snapshot + `, '{orders}', ` + list(func(n int) string { return "e" + strconv.Itoa(n) }) + ", " + same("1") + `, '\x00'`},
+		{"page_events", `7000, 30000, 100`},
+		{"page_receipts", `7000, 30000, 100`},
+		{"page_exceptions", run + `, 7000, 0, 100`},
+		{"scope_late", snapshot + `, 20000`},
+		{"plan_consumers", snapshot},
+		{"plan_facts", ``},
+		{"event classify event_counts", knowledge + ranges + `, null, '{}', now(), 30000, 86400000, null, '{a}', '{orders}', '{0}', '{5}', '{7}'`},
+		{"operation classify operation_counts", knowledge + same("order") + ", " + ids + ", " + versions + `, '{done}', null`},
+		{"receipt", snapshot + `, ` + ranges},
+		{"inbox_all inbox", snapshot + `, '{orders}', 'a', 'e5', 100`},
+		{"inbox_new inbox", snapshot + `, '{orders}', 'a', '', null, 100, '1:1:', now() + interval '1 hour'`},
+		{"inbox_flagged inbox", snapshot + `, '{orders}', ` + run + `, '', 100`},
+		{"version", snapshot + `, ` + ranges + `, null, 1000`},
+		{"target_all", `'order', '5', 10`},
+		{"target_page", `'order', ` + ranges},
+		{"target", snapshot + `, 'order', '{5,6}', 'a', null`},
+		{"count", snapshot + `, ` + ranges + `, null, '{}', null`},
 	}
 	for _, analyzed := range []bool{false, true} {
 		if analyzed {
@@ -217,7 +232,7 @@ func TestNoPageReadsMoreThanItsPart(t *testing.T) {
 					statement.Write(content)
 				}
 				exec("prepare page as " + strings.ReplaceAll(statement.String(), "{{schema}}", "millrace"))
-				testkit.NoNodeLooksAtMore(t, conn, "execute page("+s.arguments+")", rows/8, s.files, ", ", mode, ", analyzed: ", analyzed)
+				testkit.NoNodeLooksAtMore(t, conn, strings.TrimSuffix("execute page("+s.arguments+")", "()"), rows/8, s.files, ", ", mode, ", analyzed: ", analyzed)
 				exec("deallocate page")
 			}
 			exec("rollback")

@@ -2,7 +2,9 @@ package ledger
 
 import (
 	"context"
+	"database/sql"
 	_ "embed"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"sync"
@@ -18,10 +20,10 @@ import (
 //go:embed sql/schedule_age.sql
 var scheduleAgeSQL string
 
-// scheduleRetry is how soon a Schedule tries again if a run was interrupted or another process drives it.
+// scheduleRetry is the longest time for which a Schedule does not look whether a run is due.
 const scheduleRetry = time.Minute
 
-// Schedule starts one run every interval, no matter how many processes have a Schedule. It is safe for concurrent use.
+// Schedule makes one incremental run every interval, no matter how many processes have a Schedule. It is safe for concurrent use.
 type Schedule struct {
 	ledger   *Ledger
 	interval time.Duration
@@ -32,8 +34,8 @@ type Schedule struct {
 	stats ScheduleStats
 }
 
-// NewSchedule returns a Schedule for l. The interval is the time between two watermarks; zero or less means 1 hour. A nil logger
-// logs nothing.
+// NewSchedule returns a Schedule for l. The interval is the time from the end of a run to the start of the next; zero or less means
+// 1 hour. A nil logger logs nothing.
 func NewSchedule(l *Ledger, interval time.Duration, logger watermill.LoggerAdapter) *Schedule {
 	if interval <= 0 {
 		interval = time.Hour
@@ -44,8 +46,9 @@ func NewSchedule(l *Ledger, interval time.Duration, logger watermill.LoggerAdapt
 	return &Schedule{ledger: l, interval: interval, logger: logger, loop: loop.New()}
 }
 
-// Run starts a run whenever the newest is older than the interval, and finishes interrupted runs. It retries after outages. When
-// ctx ends or Close is called, it interrupts the current run cleanly and returns.
+// Run starts a run when the newest one with its sources and targets ended an interval ago, or before the database last started. It
+// finishes interrupted runs, and retries after outages. When ctx ends or Close is called, it interrupts the current run cleanly and
+// returns.
 func (s *Schedule) Run(ctx context.Context) { s.loop.Run(ctx, s.run) }
 
 // Running returns a channel that is closed once Run has started.
@@ -61,9 +64,9 @@ func (s *Schedule) run(ctx context.Context) {
 	loop.Repeat(ctx, func(ctx context.Context) (time.Duration, error) {
 		pause, err := s.step(ctx)
 		if err != nil {
-			pause = min(s.interval, scheduleRetry)
+			pause = s.interval
 		}
-		return pause, err
+		return min(pause, scheduleRetry), err
 	}, s.logger, outage.Lines{
 		Begins: "Reconciliation did not finish; trying again",
 		Lasts:  "Reconciliation still does not finish",
@@ -85,23 +88,21 @@ func (s *Schedule) step(ctx context.Context) (time.Duration, error) {
 		s.countFailure()
 		return 0, err
 	}
-	if newest.State == RunDone {
-		if s.Stats().Last.RunID != newest.RunID {
-			s.note(func(stats *ScheduleStats) { stats.Last = newest }) // another process made this run
-		}
-		age, err := s.ledger.age(ctx, newest.Watermark)
-		if err != nil {
-			s.countFailure()
-			return 0, err
-		}
-		if wait := s.interval - age; wait > 0 && age >= 0 { // a negative age comes from a wrong clock
-			return wait, nil
-		}
+	if newest.State == RunDone && s.Stats().Last.RunID != newest.RunID {
+		s.note(func(stats *ScheduleStats) { stats.Last = newest }) // another process made this run
 	}
-	report, err := s.ledger.Run(ctx)
+	rested, known, err := s.ledger.rested(ctx)
+	if err != nil {
+		s.countFailure()
+		return 0, err
+	}
+	if known && rested < s.interval {
+		return s.interval - rested, nil
+	}
+	report, err := s.ledger.RunIncremental(ctx)
 	switch {
 	case errors.Is(err, ErrRunning):
-		return min(s.interval, scheduleRetry), nil
+		return s.interval, nil
 	case errors.Is(err, ErrSum): // an immediate retry would read everything again
 		s.countFailure()
 		s.logger.Error("Reconciliation has failed", err, nil)
@@ -144,15 +145,24 @@ func (l *Ledger) newest(ctx context.Context) (Report, error) {
 	return report, err
 }
 
-// age returns the age of a watermark by the database's clock, so a wrong local clock does not matter.
-func (l *Ledger) age(ctx context.Context, w Watermark) (time.Duration, error) {
+// rested returns how long ago the newest run ended that did this ledger's work, by the database's clock. It returns false if there is
+// no such run, or if an interrupted run of this kind waits.
+func (l *Ledger) rested(ctx context.Context) (time.Duration, bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
-	var seconds float64
-	if err := postgres.QueryRow(ctx, l.db, l.query(scheduleAgeSQL), w.Time).Scan(&seconds); err != nil {
-		return 0, fmt.Errorf("ledger: age of the newest run: %w", err)
+	p := l.newPlan(true)
+	work, err := json.Marshal(map[string][]string{"sources": p.Sources, "targets": p.Targets[1:]}) // without newerPlan
+	if err != nil {
+		return 0, false, err
 	}
-	return time.Duration(seconds * float64(time.Second)), nil
+	var seconds float64
+	switch err := postgres.QueryRow(ctx, l.db, l.query(scheduleAgeSQL), string(work)).Scan(&seconds); {
+	case errors.Is(err, sql.ErrNoRows):
+		return 0, false, nil
+	case err != nil:
+		return 0, false, fmt.Errorf("ledger: age of the newest run: %w", err)
+	}
+	return time.Duration(seconds * float64(time.Second)), true, nil
 }
 
 // repairedSince counts the open findings of before that are gone in now, and sums their ages. A finding does not count if another

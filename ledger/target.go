@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	_ "embed"
 	"fmt"
+	"math"
 
 	"github.com/lib/pq"
 
@@ -60,8 +61,14 @@ func (t SQLTarget) Versions(ctx context.Context, aggregateIDs []string) ([]Versi
 		"select ($2::text[])[array_position($1, p.id)], p.version from ("+t.Query+") p where p.id = any($1)", pq.Array(aggregateIDs), pq.Array(aggregateIDs))
 }
 
-//go:embed sql/target.sql
-var targetSQL string
+var (
+	//go:embed sql/target.sql
+	targetSQL string
+	//go:embed sql/target_all.sql
+	targetAllSQL string
+	//go:embed sql/target_page.sql
+	targetPageSQL string
+)
 
 // progressOf holds the highest versions of an aggregate that a consumer has handled. Nil means none.
 type progressOf struct {
@@ -78,30 +85,63 @@ type progressOf struct {
 // projection looks ahead, the inbox is read again.
 func (r *run) passTarget(ctx context.Context) error {
 	for _, target := range r.config.Targets {
-		err := walk(ctx, r, PassTarget, target.Name(), func(ctx context.Context, after string) (page, error) {
-			return r.compareTarget(ctx, target, after)
-		})
-		if err != nil {
+		compare := r.compareAll
+		if base := r.plan.Base; base != nil && base.Targets[target.Name()] == r.plan.Proof.Targets[target.Name()] {
+			compare = r.compareScope
+		}
+		if err := compare(ctx, target); err != nil {
 			return fmt.Errorf("target %s: %w", target.Name(), err)
 		}
 	}
 	return nil
 }
 
-func (r *run) compareTarget(ctx context.Context, target Target, after string) (page, error) {
-	aggregates, err := r.doneBy(ctx, r.evidence, target, after, r.config.PageSize)
+// compareAll compares every aggregate that has events.
+func (r *run) compareAll(ctx context.Context, target Target) error {
+	return walk(ctx, r, PassTarget, target.Name(), func(ctx context.Context, after string) (page, error) {
+		var ids []string
+		if err := r.evidence(ctx, &ids, targetAllSQL, target.AggregateType(), after, r.config.PageSize); err != nil || len(ids) == 0 {
+			return page{last: true}, err
+		}
+		found, err := r.compareTarget(ctx, target, ids)
+		found.place, found.last = ids[len(ids)-1], len(ids) < r.config.PageSize
+		return found, err
+	})
+}
+
+// compareScope compares the aggregates that have events in the run's scope. One that is behind has a flagged event. Those that were
+// ahead have none, so they join the first page.
+func (r *run) compareScope(ctx context.Context, target Target) error {
+	ahead, err := findings(ctx, r.db, r.query(findingsSQL), r.plan.Base.RunID, KindProjectionAhead, "", false, 0, math.MaxInt32)
+	if err != nil {
+		return err
+	}
+	return r.walkScope(ctx, PassTarget, target.Name(), paging{pageEventsSQL, r.config.PageSize, false}, func(ctx context.Context, g ranges) (page, error) {
+		var ids []string
+		if err := r.evidence(ctx, &ids, targetPageSQL, g.arguments([]any{target.AggregateType()})...); err != nil {
+			return page{}, err
+		}
+		for _, f := range ahead {
+			if f.Subject == target.Name()+"/"+f.AggregateID {
+				ids = append(ids, f.AggregateID)
+			}
+		}
+		ahead = nil
+		return r.compareTarget(ctx, target, ids)
+	})
+}
+
+func (r *run) compareTarget(ctx context.Context, target Target, ids []string) (page, error) {
+	found := page{counts: counts{Rows: int64(len(ids))}}
+	aggregates, err := r.doneBy(ctx, r.evidence, target, ids)
 	if err != nil {
 		return page{}, err
 	}
-	found := page{counts: counts{Rows: int64(len(aggregates))}, last: len(aggregates) < r.config.PageSize}
-	var ids []string
+	ids = nil
 	for _, a := range aggregates {
 		if a.DoneNow != nil {
 			ids = append(ids, a.ID)
 		}
-	}
-	if len(aggregates) > 0 {
-		found.place = aggregates[len(aggregates)-1].ID
 	}
 	if len(ids) == 0 {
 		return found, nil
@@ -132,7 +172,7 @@ func (r *run) compareTarget(ctx context.Context, target Target, after string) (p
 			}
 		case there && version > *a.DoneNow && a.KeptFrom != nil && version >= *a.KeptFrom:
 			if again == nil {
-				if again, err = r.doneAgain(ctx, target, after, len(aggregates)); err != nil {
+				if again, err = r.doneAgain(ctx, target, ids); err != nil {
 					return page{}, err
 				}
 			}
@@ -150,8 +190,8 @@ func (r *run) compareTarget(ctx context.Context, target Target, after string) (p
 	return found, nil
 }
 
-func (r *run) doneAgain(ctx context.Context, target Target, after string, limit int) (map[string]progressOf, error) {
-	list, err := r.doneBy(ctx, r.fromPrimary, target, after, limit+r.config.PageSize) // aggregates may have been added within the page
+func (r *run) doneAgain(ctx context.Context, target Target, ids []string) (map[string]progressOf, error) {
+	list, err := r.doneBy(ctx, r.fromPrimary, target, ids)
 	byID := map[string]progressOf{}
 	for _, a := range list {
 		byID[a.ID] = a
@@ -159,8 +199,8 @@ func (r *run) doneAgain(ctx context.Context, target Target, after string, limit 
 	return byID, err
 }
 
-func (r *run) doneBy(ctx context.Context, read reader, target Target, after string, limit int) ([]progressOf, error) {
+func (r *run) doneBy(ctx context.Context, read reader, target Target, ids []string) ([]progressOf, error) {
 	var list []progressOf
-	err := read(ctx, &list, targetSQL, r.watermark.Snapshot, target.AggregateType(), after, limit, target.Consumer(), r.since)
+	err := read(ctx, &list, targetSQL, r.watermark.Snapshot, target.AggregateType(), pq.Array(ids), target.Consumer(), r.since)
 	return list, err
 }

@@ -23,6 +23,7 @@ type trail struct {
 	consumer string
 	below    int64 // the consumer has passed all offsets before it
 
+	windows  spans         // the offsets to check: all below, or the new ones and a slice
 	received positions     // offsets of inbox rows and of noted duplicates
 	excused  []OffsetRange // skipped on purpose, purged, or covered by a finding that stays
 	reported []OffsetRange // earlier findings: a later purge or reset does not excuse them
@@ -54,9 +55,26 @@ func (t *trail) keeps(f Finding) bool {
 	return f.State == FindingOpen || earlier.To >= t.Start
 }
 
-// holes returns offsets between which all holes lie.
-func (t *trail) holes() (first, last int64, some bool) {
-	first, last = t.Start, t.below-1
+// holes returns offsets that include all holes.
+func (t *trail) holes() spans {
+	var list []span
+	for _, window := range t.windows {
+		list = append(list, t.trim(window))
+	}
+	for _, earlier := range t.reported {
+		for offset := max(earlier.From, t.Start); offset <= min(earlier.To, t.below-1); offset++ {
+			if !t.received.has(offset) {
+				list = append(list, span{offset, earlier.To + 2}) // the record after it keeps this gap apart from the next
+				break
+			}
+		}
+	}
+	return union(list...).within(t.Start, t.below)
+}
+
+// trim narrows a window to its first and last hole.
+func (t *trail) trim(window span) span {
+	first, last := window.First, window.End-1
 	for first <= last {
 		if excused, ok := covering(t.excused, first); ok {
 			first = excused.To
@@ -73,17 +91,7 @@ func (t *trail) holes() (first, last int64, some bool) {
 		}
 		last--
 	}
-	if first > last {
-		first, last = t.below, -1
-	}
-	for _, earlier := range t.reported {
-		for offset := max(earlier.From, t.Start); offset <= min(earlier.To, t.below-1); offset++ {
-			if !t.received.has(offset) {
-				first, last = min(first, offset), max(last, offset)
-			}
-		}
-	}
-	return first, last, first <= last
+	return span{first, last + 1}
 }
 
 func covering(ranges []OffsetRange, offset int64) (OffsetRange, bool) {
@@ -102,7 +110,7 @@ func (t *trail) note(k *kgo.Record) {
 		return
 	}
 	_, excused := covering(t.excused, k.Offset)
-	if _, reported := covering(t.reported, k.Offset); reported || !excused {
+	if _, reported := covering(t.reported, k.Offset); reported || !excused && t.windows.has(k.Offset) {
 		t.doubtful = append(t.doubtful, doubtful{k.Offset, previous, idsOf(k)})
 	}
 }

@@ -81,12 +81,13 @@ var (
 		"incarnation", "publish_number", "publish_run", "outbox_discard", "inbox_identity", "inbox_purged", "inbox_skip",
 		"inbox_pause", "job_halt", "ledger_refill",
 		"retention_cleaner", "retention_pace",
+		"ledger_exception", "ledger_failure", "ledger_operation", "ledger_proof", "ledger_tally",
 	}
 	sequences = []string{
-		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "outbox_parked_entry_seq",
+		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "ledger_tally_id_seq", "outbox_parked_entry_seq",
 		"outbox_position_seq", "outbox_receipt_batch_id_seq", "outbox_timer_id_seq", "schema_version_id_seq",
 	}
-	functions = []string{"anchor()", "clock()", "fire_timers(bigint[], bigint)"}
+	functions = []string{"anchor()", "clock()", "lineage()", "fire_timers(bigint[], bigint)"}
 )
 
 // Columns that several purposes share.
@@ -238,7 +239,9 @@ var rights = map[Purpose][]Right{
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("inbox", "SELECT", inboxFacts), on("inbox_duplicate", "SELECT"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"),
 		on("ledger_control", "SELECT"), on("ledger_control", "UPDATE", "one"), // to lock it
-		on("ledger_run", "SELECT INSERT UPDATE"), on("ledger_part", "SELECT INSERT UPDATE"),
+		on("ledger_run", "SELECT INSERT UPDATE"), on("ledger_part", "SELECT INSERT UPDATE DELETE"),
+		on("ledger_proof", "SELECT INSERT UPDATE DELETE"), on("ledger_tally", "SELECT INSERT DELETE"), on("lineage()", "EXECUTE"),
+		on("ledger_exception", "SELECT INSERT DELETE"), on("ledger_operation", "SELECT INSERT DELETE"), on("ledger_failure", "SELECT INSERT DELETE"),
 		on("ledger_seen", "SELECT INSERT UPDATE DELETE"), on("ledger_finding", "SELECT INSERT UPDATE DELETE"),
 		on("ledger_explanation", "SELECT"), on("retention_cleaner", "SELECT"),
 		on("inbox_pause", "SELECT"), on("job_halt", "SELECT INSERT UPDATE"), // an interrupt stops its repair

@@ -1,58 +1,83 @@
 ), places as (
   select * from unnest($3::text[], $4::integer[], $5::bigint[], $6::bigint[], $7::boolean[]) p(topic, partition, first, behind, compacted)
 ), readers as materialized (
-  select * from unnest($8::text[], $9::text[]) c(consumer, topic)
-), relayed as materialized (
-  -- The event's state at the relay. If a repair sent it again, the offset of that copy counts.
-  select e.*, r.sent_at, w.topic as sent_topic, w.partition, w."offset",
-         case when r.found is null and x.found is null then case k.state when 'blocked' then 'relay_blocked' else coalesce(k.state, 'pending') end
-              when get_bit(z.bits, e.position & 8191) = 1 then 'published'
-              when w.partition is null and exists (select from places p where p.topic = w.topic and (p.compacted or p.first > 0)) then 'expired'
-              when w."offset" < p.first then 'expired'
-              when p.compacted and w."offset" < p.behind then 'compacted'
-              else 'missing' end as relay
-    from e
-   cross join s
-    left join lateral (
-         select true as found, b.topic, nullif(b.kafka_partitions[a.i], -1) as partition, nullif(b.kafka_offsets[a.i], -1) as "offset", b.sent_at
-           from {{schema}}.outbox_receipt_batch b
-          cross join lateral (select array_position(b.positions, e.position) as i) a
-          where b.shard = e.shard and b.bucket = e.position >> 10 and a.i is not null and pg_visible_in_snapshot(b.xid, s.snapshot)
-          order by b.id limit 1) r on true
-    left join lateral (
-         select true as found, x.topic, x.kafka_partition as partition, x.kafka_offset as "offset"
-           from {{schema}}.ledger_resend x
-          where x.shard = e.shard and x.position = e.position and x.result = 'sent' and pg_visible_in_snapshot(x.xid, s.snapshot)
-          order by x.sent_at desc limit 1) x on true
-    left join lateral (
-         select k.state from {{schema}}.outbox_parked k
-          where k.shard = e.shard and k.position = e.position and pg_visible_in_snapshot(k.xid, s.snapshot) offset 0) k on true
-    left join lateral (
-         select z.bits from {{schema}}.ledger_seen z where z.run_id = $2::uuid and z.block = e.position >> 13 offset 0) z on true
+  select * from unnest($8::text[], $9::text[], $10::boolean[]) c(consumer, topic, forgotten)
+), buckets as materialized (
+  select distinct shard, position >> 10 as bucket from e
+), receipts as materialized (
+  select distinct on (b.position, k.shard) k.shard, b.position, b.topic, nullif(b.partition, -1) as partition, nullif(b."offset", -1) as "offset", b.sent_at
+    from buckets k
    cross join lateral (
-         select coalesce(x.topic, r.topic, e.topic) as topic, case when x.found then x.partition else r.partition end as partition,
-                case when x.found then x."offset" else r."offset" end as "offset") w
-    left join places p on p.topic = w.topic and p.partition = w.partition
+         select b.id, b.topic, b.sent_at, unnest(b.positions) as position, unnest(b.kafka_partitions) as partition, unnest(b.kafka_offsets) as "offset"
+           from {{schema}}.outbox_receipt_batch b
+          where b.shard = k.shard and b.bucket = k.bucket and pg_visible_in_snapshot(b.xid, (select snapshot from s)) offset 0) b
+   order by b.position, k.shard, b.id
+), resent as materialized (
+  select distinct on (x.position, k.shard) k.shard, x.*
+    from buckets k
+   cross join lateral (
+         select x.position, x.topic, x.kafka_partition as partition, x.kafka_offset as "offset", x.sent_at
+           from {{schema}}.ledger_resend x
+          where x.shard = k.shard and x.position >= k.bucket << 10 and x.position < (k.bucket + 1) << 10 and x.result = 'sent'
+            and pg_visible_in_snapshot(x.xid, (select snapshot from s)) offset 0) x
+   order by x.position, k.shard, x.sent_at desc
+), found_bits as materialized (
+  select k.block, z.bits
+    from (select distinct bucket >> 3 as block from buckets) k
+   cross join lateral (select z.bits from {{schema}}.ledger_seen z where z.run_id = $2::uuid and z.block = k.block offset 0) z
+), sent as (
+  -- If a repair sent the event again, the offset of that copy counts.
+  select e.*, r.sent_at, r.shard is not null or x.shard is not null as acknowledged, coalesce(x.topic, r.topic, e.topic) as sent_topic,
+         case when x.shard is not null then x.partition else r.partition end as partition,
+         case when x.shard is not null then x."offset" else r."offset" end as "offset",
+         coalesce(get_bit(z.bits, e.position & 8191) = 1, false) as seen_now
+    from e
+    left join receipts r on r.shard = e.shard and r.position = e.position
+    left join resent x on x.shard = e.shard and x.position = e.position
+    left join found_bits z on z.block = e.position >> 13
+), placed as (
+  -- An earlier run found the record of each event in the proof, unless an exception says otherwise.
+  select e.*, p.first, p.behind, p.compacted,
+         e.seen_now or pg_visible_in_snapshot(e.xid, (select proven from s))
+           and not exists (select from {{schema}}.ledger_exception x
+                            where x.run_id = $12::uuid and x.position = e.position and x.shard = e.shard and not x.seen offset 0) as seen
+    from sent e
+    left join places p on p.topic = e.sent_topic and p.partition = e.partition
+  offset 0
+), relayed as materialized (
+  -- The event's state at the relay.
+  select e.*,
+         case when not e.acknowledged then coalesce((
+                   select case k.state when 'blocked' then 'relay_blocked' else k.state end from {{schema}}.outbox_parked k
+                    where k.shard = e.shard and k.position = e.position and pg_visible_in_snapshot(k.xid, (select snapshot from s))), 'pending')
+              when e.seen_now then 'published'
+              when e.partition is null and exists (select from places p where p.topic = e.sent_topic and (p.compacted or p.first > 0)) then 'expired'
+              when e."offset" < e.first then 'expired'
+              when e.compacted and e."offset" < e.behind then 'compacted'
+              when e.seen then 'published'
+              else 'missing' end as relay
+    from placed e
 ), read as materialized (
   -- The event's state at each consumer of its topic.
-  select e.n, c.consumer, coalesce(i.state, original.state, '') as state
-    from s, relayed e
+  select e.n, e.position, e.relay, c.consumer, c.forgotten, coalesce(
+         (select i.state from {{schema}}.inbox i
+           where i.consumer = c.consumer and i.event_id = e.event_id and pg_visible_in_snapshot(i.xid, (select snapshot from s))),
+         -- Consumers know a copy that adopt wrote by the event_id in its metadata.
+         (select k.state from {{schema}}.inbox k
+           where k.consumer = c.consumer and pg_visible_in_snapshot(k.xid, (select snapshot from s))
+             and k.event_id = (select o.metadata ->> 'event_id' from {{schema}}.outbox o where o.event_id = e.event_id)), '') as state
+    from relayed e
     join readers c on c.topic = e.sent_topic
-    left join lateral (
-         select i.state from {{schema}}.inbox i
-          where i.consumer = c.consumer and i.event_id = e.event_id and pg_visible_in_snapshot(i.xid, s.snapshot) offset 0) i on true
-    -- Consumers know a copy that adopt wrote by the event_id in its metadata.
-    left join lateral (
-         select k.state from {{schema}}.inbox k
-          where i.state is null and k.consumer = c.consumer and pg_visible_in_snapshot(k.xid, s.snapshot)
-            and k.event_id = (select o.metadata ->> 'event_id' from {{schema}}.outbox o where o.event_id = e.event_id) offset 0) original on true
 ), summed as (
-  select n, bool_and(state = 'done') as done, bool_and(state in ('done', 'discarded', 'superseded')) as final, bool_or(state <> '') as begun,
+  -- It lists only the events that some consumer has not done.
+  select n, bool_and(state in ('done', 'discarded', 'superseded')) as final, bool_or(state <> '') as begun,
+         bool_and(state in ('done', 'discarded', 'superseded') or forgotten and state = '') as closed,
          bool_or(state = 'discarded') as discarded, bool_or(state = 'dead') as dead, bool_or(state = 'parked') as parked, bool_or(state = 'blocked') as blocked
-    from read group by n
+    from read where n in (select n from read where state <> 'done') group by n
 ), judged as materialized (
-  select e.*,
-         case when t.done then 'done'
+  -- An event is settled if neither the relay nor a consumer has anything left to do with it.
+  select e.*, e.relay in ('published', 'expired', 'compacted') and coalesce(t.closed, true) as settled,
+         case when t.n is null and e.sent_topic in (select topic from readers) then 'done'
               when e.relay = 'missing' then 'missing'
               when not (e.relay in ('published', 'expired', 'compacted') or coalesce(t.begun, false)) then e.relay
               when t.n is null and e.relay <> 'expired' then 'no_consumer'

@@ -1,44 +1,56 @@
--- Counts a page of the outbox.
--- $14 aggregate types that a Source covers, $15 the watermark, $16 objective in ms, $17 its window in ms.
--- Ranges deleted before a consumer read them: $18 consumers, $19 topics, $20 partitions, $21 first lost and $22 first kept offset.
--- One row: JSON {rows, shard, position, events, states, consumers, published, late, oldest_ms, missing, lost}.
-, known as (
+-- Counts a page of the outbox. Settled events go into tallies. The others are exceptions, and count for this run alone.
+-- $17 aggregate types that a Source covers, $18 the watermark, $19 objective in ms, $20 its window in ms, $21 the floor or null.
+-- Ranges deleted before a consumer read them: $22 consumers, $23 topics, $24 partitions, $25 first lost and $26 first kept offset.
+-- One row: JSON {rows, events, operations, tallies, exceptions, states, consumers, published, late, oldest_ms, missing, lost}.
+, exceptions as materialized (
+  select * from judged where not settled
+), groups as materialized (
+  select settled, position >> 10 as block, coalesce(aggregate_type, '') as aggregate_type, state, count(*) as n, count(*) filter (where lasting) as lasting,
+         count(sent_at) filter (where recent) as published,
+         count(*) filter (where recent and sent_at > greatest(created_at, deliver_at) + (select $19::bigint * interval '1 millisecond')) as late,
+         min(created_at) as oldest, max(created_at) as newest
+    from (select *, created_at >= coalesce($21::timestamptz, '-infinity') as lasting,
+                 created_at > (select $18::timestamptz - $20::bigint * interval '1 millisecond') as recent from judged) j
+   group by 1, 2, 3, 4
+), known as materialized (
   -- Without an inbox row, the event's state at the relay counts for the consumer.
-  select r.consumer, case when r.state <> '' then r.state when j.relay in ('published', 'compacted') then 'awaiting' else j.relay end as state
-    from read r join judged j on j.n = r.n
+  select x.n is null as settled, r.position >> 10 as block, r.consumer,
+         case when r.state <> '' then r.state when r.relay in ('published', 'compacted') then 'awaiting' else r.relay end as state, count(*) as n
+    from read r left join exceptions x on x.n = r.n
+   group by 1, 2, 3, 4
 ), lost as (
   -- An event that the consumer received after the watermark is not lost.
   select distinct b.consumer, b.topic, b.partition, b.next, b.first
-    from unnest($18::text[], $19::text[], $20::integer[], $21::bigint[], $22::bigint[]) b(consumer, topic, partition, next, first)
-    join judged j on j.sent_topic = b.topic and j.partition = b.partition
+    from unnest($22::text[], $23::text[], $24::integer[], $25::bigint[], $26::bigint[]) b(consumer, topic, partition, next, first)
+    join exceptions j on j.sent_topic = b.topic and j.partition = b.partition
     join read r on r.n = j.n and r.consumer = b.consumer
     left join lateral (select true as there from {{schema}}.inbox i where i.consumer = b.consumer and i.event_id = j.event_id offset 0) i on true
-   where r.state = '' and j.relay = 'expired' and j."offset" >= b.next and i.there is null
-     and not exists (select from {{schema}}.retention_consumer f
-                      where f.consumer = b.consumer and f.topic = b.topic and f.forgotten_at is not null and not f.returned)
+   where r.state = '' and not r.forgotten and j.relay = 'expired' and j."offset" >= b.next and i.there is null
 )
 select json_build_object(
-         'rows', (select count(*) from page),
-         'shard', (select page.shard from page order by page.n desc limit 1),
-         'position', (select page.position from page order by page.n desc limit 1),
-         'events', (select count(*) from judged),
-         'states', (select json_object_agg(c.state, c.count) from (
-             select state, count(*) from judged where coalesce(aggregate_type, '') <> all($14::text[]) group by state) c),
+         'rows', (select sum(n) from groups),
+         'events', (select sum(lasting) from groups),
+         'operations', (select sum(lasting) from groups where aggregate_type <> all($17::text[])),
+         'tallies', (select json_agg(t) from (
+             select block, aggregate_type, '' as consumer, state, n, published, late, oldest, newest from groups where settled
+              union all
+             select block, '', consumer, state, n, 0, 0, null, null from known where settled) t),
+         'exceptions', (select json_agg(x) from (select position, shard, seen from exceptions) x),
+         'states', (select json_object_agg(c.state, c.n) from (
+             select state, sum(n) as n from groups where not settled and aggregate_type <> all($17::text[]) group by state) c),
          'consumers', (select json_object_agg(c.consumer, c.states) from (
-             select consumer, json_object_agg(state, count) as states
-               from (select consumer, state, count(*) from known group by consumer, state) k group by consumer) c),
-         'published', (select count(*) from judged where sent_at is not null and created_at > $15::timestamptz - $17::bigint * interval '1 millisecond'),
-         'late', (select count(*) from judged
-                   where created_at > $15::timestamptz - $17::bigint * interval '1 millisecond'
-                     and sent_at > greatest(created_at, deliver_at) + $16::bigint * interval '1 millisecond'),
-         'oldest_ms', coalesce((select floor(greatest(extract(epoch from $15::timestamptz - min(greatest(created_at, deliver_at))), 0) * 1000) from judged
-                                 where state in ('pending', 'scheduled', 'retrying', 'relay_blocked', 'quarantined')
-                                   and isfinite(greatest(created_at, deliver_at))), 0)::bigint,
-         'missing', coalesce((select json_agg(json_build_object(
+             select consumer, json_object_agg(state, n) as states
+               from (select consumer, state, sum(n) as n from known where not settled group by consumer, state) k group by consumer) c),
+         'published', (select sum(published) from groups where not settled),
+         'late', (select sum(late) from groups where not settled),
+         'oldest_ms', (select floor(greatest(extract(epoch from $18::timestamptz - min(greatest(created_at, deliver_at))), 0) * 1000)::bigint from exceptions
+                        where state in ('pending', 'scheduled', 'retrying', 'relay_blocked', 'quarantined') and isfinite(greatest(created_at, deliver_at))),
+         'missing', (select json_agg(json_build_object(
              'kind', 'missing_in_topic', 'subject', event_id, 'event_id', event_id, 'topic', sent_topic, 'partition', partition, 'offset', "offset",
              'aggregate_type', aggregate_type, 'aggregate_id', aggregate_id, 'aggregate_version', aggregate_version, 'shard', shard, 'position', position,
-             'detail', 'acknowledged, and not in the topic')) from judged where relay = 'missing'), '[]'),
-         'lost', coalesce((select json_agg(json_build_object(
+             'detail', 'acknowledged, and not in the topic', 'new', not pg_visible_in_snapshot(xid, (select proven from s))))
+              from exceptions where relay = 'missing'),
+         'lost', (select json_agg(json_build_object(
              'kind', 'behind_log', 'subject', format('%s/%s/%s/%s', consumer, topic, partition, next), 'consumer', consumer, 'topic', topic,
              'partition', partition, 'offset', next,
-             'detail', format('the topic deleted offsets %s to %s before the consumer had read them', next, first - 1))) from lost), '[]'))::text
+             'detail', format('the topic deleted offsets %s to %s before the consumer had read them', next, first - 1))) from lost))::text

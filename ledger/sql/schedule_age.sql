@@ -1,3 +1,7 @@
--- How old a watermark is, by the clock that made it.
--- $1 watermark. One row: seconds. No index: no table.
-select extract(epoch from {{schema}}.clock() - $1::timestamptz)::float8
+-- Says how long ago the newest run ended that compared these sources and targets. After a restart it does not count, because retention
+-- waits for a run under the current anchor.
+-- $1 sources and targets, as in a plan.
+-- Rows: seconds, or none, also if that run has not ended. Index: ledger_run_watermark_idx.
+select extract(epoch from {{schema}}.clock() - r.watermark)::double precision - coalesce((r.report ->> 'seconds')::double precision, 0)
+  from (select * from {{schema}}.ledger_run where state <> 'abandoned' and plan @> $1::jsonb order by watermark desc limit 1) r
+ where r.state <> 'running' and r.anchor = {{schema}}.anchor() and r.watermark <= {{schema}}.clock() -- a later one comes from a wrong clock

@@ -1,10 +1,12 @@
 -- Says which offsets of a topic a consumer has received, 64 to a word, and which ranges need no inbox row. Rows of a deleted topic
 -- of the same name do not count.
--- $1 consumer, $2 topic, $3 the topic's id.
+-- $1 consumer, $2 topic, $3 the topic's id, $4 the time from which inbox rows count, or null.
 -- One row: JSON {words: [[partition, offset >> 6, bits]], excused: [{partition, from, to}]}. Indexes: inbox_age_idx, inbox_skip_pkey,
 -- inbox_purged_pkey; inbox_duplicate is scanned.
 with received as (
-  select kafka_partition, kafka_offset, created_at from {{schema}}.inbox where consumer = $1::text and topic = $2::text
+  select kafka_partition, kafka_offset, created_at from {{schema}}.inbox
+   where consumer = $1::text and topic = $2::text
+     and date_trunc('second', updated_at at time zone 'UTC') >= date_trunc('second', coalesce($4::timestamptz, '-infinity') at time zone 'UTC')
    union all
   select kafka_partition, kafka_offset, at from {{schema}}.inbox_duplicate where consumer = $1::text and topic = $2::text
 ), words as (

@@ -2,7 +2,8 @@
 -- $1 snapshot. Of the records $2 topics, $3 partitions, $4 offsets, $5 event_ids (null = none that is valid), $6 keys (null = none
 -- that is text), $7 SHA-256 of the payloads as hexadecimal text (null = a tombstone), $8 aggregate types ('' = no aggregate), $9
 -- aggregate ids, $10 versions, $11 event types, $12 the rows of copies that adopt wrote ('' = none).
--- One row: JSON {positions, findings}. Indexes: outbox_pkey, outbox_aggregate_version_key, outbox_receipt_batch_pkey,
+-- One row: JSON {positions, ahead, findings}; ahead has, for each partition, the first record whose event is not in the run.
+-- Indexes: outbox_pkey, outbox_aggregate_version_key, outbox_receipt_batch_pkey,
 -- ledger_resend_position_idx, outbox_parked_pkey, outbox_cleaned_pkey, each one probe a record, most of them only for records that
 -- do not belong.
 with s as materialized (
@@ -60,6 +61,8 @@ with s as materialized (
 )
 select json_build_object(
          'positions', coalesce((select json_agg(k.position) from known k where k.here and k.same), '[]'),
+         'ahead', (select json_object_agg(name, first) from (
+             select topic || '/' || partition as name, min("offset") as first from known where not within group by topic, partition) a),
          'findings', coalesce((select json_agg(json_build_object(
              'kind', f.kind, 'subject', f.topic || '/' || f.partition || '/' || f."offset", 'topic', f.topic, 'partition', f.partition, 'offset', f."offset",
              'event_id', f.event_id, 'aggregate_type', f.aggregate_type, 'aggregate_id', f.aggregate_id, 'aggregate_version', f.aggregate_version,

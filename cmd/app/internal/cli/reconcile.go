@@ -100,7 +100,7 @@ func unbalanced(r ledger.Report) error {
 var errWatermark = errors.New(`--watermark must be "now". For an earlier run, use "reconcile report --run ID"`)
 
 func newReconcileRun(a *app) *cobra.Command {
-	watermark, plan := "", ""
+	watermark, plan, incremental := "", "", false
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "Compare the outbox with topics, consumers and operations",
@@ -145,7 +145,11 @@ Exit codes: 0 balanced, 3 findings are open or the sums differ, 6 another proces
 			if err != nil {
 				return err
 			}
-			report, err := l.Run(ctx)
+			run := l.Run
+			if incremental {
+				run = l.RunIncremental
+			}
+			report, err := run(ctx)
 			if err != nil && !errors.Is(err, ledger.ErrSum) {
 				return err
 			}
@@ -154,6 +158,7 @@ Exit codes: 0 balanced, 3 findings are open or the sums differ, 6 another proces
 	})
 	cmd.Flags().StringVar(&watermark, "watermark", "now", "time of the snapshot; must be now")
 	cmd.Flags().StringVar(&plan, "plan", "", "file of sources, targets and consumers (MILLRACE_RECONCILE_PLAN_FILE)")
+	cmd.Flags().BoolVar(&incremental, "incremental", false, "read only what is new or still open, and a slice of the past")
 	bothServicesFlags(cmd)
 	return cmd
 }

@@ -155,6 +155,9 @@ func (r reconcileTable) show(t table.Writer) {
 	if o := r.Objective; r.State == ledger.RunDone {
 		t.AppendRow(table.Row{"published in time", fmt.Sprintf("%.4f", o.Ratio), fmt.Sprintf("of %d, promised %g within %s", o.Published, o.Target, age(o.WithinMS))})
 	}
+	if r.Incremental && r.State == ledger.RunDone {
+		t.AppendRow(table.Row{"events read", r.EventsRead, fmt.Sprintf("the past is read again in %d runs, %s", r.SliceRuns, age(int64(r.SliceSeconds*1000)))})
+	}
 	if r.AnomaliesTotal > 0 {
 		t.SetCaption("Send events that are %s with: millrace reconcile repair --dry-run", ledger.KindMissingInTopic)
 		t.SetCaption("Accept a finding with: millrace reconcile explain KIND SUBJECT --reason REASON")

@@ -1,0 +1,9 @@
+package ledger
+
+import (
+	"context"
+	"time"
+)
+
+// Step makes a run if one is due, and returns the time until the next.
+func (s *Schedule) Step(ctx context.Context) (time.Duration, error) { return s.step(ctx) }

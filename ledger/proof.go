@@ -1,0 +1,255 @@
+package ledger
+
+import (
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+var (
+	//go:embed sql/proof_stage.sql
+	proofStageSQL string
+	//go:embed sql/proof_tallies.sql
+	proofTalliesSQL string
+	//go:embed sql/proof_sums.sql
+	proofSumsSQL string
+	//go:embed sql/proof_store.sql
+	proofStoreSQL string
+	//go:embed sql/proof_drop.sql
+	proofDropSQL string
+)
+
+// proof says how far a run that is done has checked everything. Each event in its snapshot is either counted in ledger_tally or
+// listed in ledger_exception. The fields named Slice say where the next run continues to read the past again.
+type proof struct {
+	RunID     string    `json:"run_id"`
+	Snapshot  string    `json:"snapshot"`
+	Watermark time.Time `json:"watermark"`
+	Horizon   time.Time `json:"horizon"` // rows that the snapshot cannot see were written after it
+
+	Top       int64     `json:"top"`    // the highest position when the run began
+	Events    int64     `json:"events"` // in the tallies
+	Slice     int64     `json:"slice"`  // a block; 0 = start at the top
+	Objective Objective `json:"objective"`
+
+	Topics     map[string]string        `json:"topics"` // Kafka's id of each; "" = the topic does not exist
+	Partitions map[string]partitionMark `json:"partitions"`
+	Readers    []topicReader            `json:"readers"`
+	InboxSlice inboxPlace               `json:"inbox_slice"`
+	Trails     map[string]trailMarks    `json:"trails"` // by topic
+	Sources    map[string]sourceMark    `json:"sources"`
+	Targets    map[string]string        `json:"targets"` // the definition of each
+}
+
+// partitionMark says how far a partition is proven.
+type partitionMark struct {
+	TopicReport
+	Next  int64 `json:"next"` // End, or the first record whose event was committed after the watermark
+	Last  *seal `json:"last"`
+	Slice int64 `json:"slice"`
+}
+
+// topicReader is a consumer with one of its topics. Events are settled without a forgotten one.
+type topicReader struct {
+	Consumer  string `json:"consumer"`
+	Topic     string `json:"topic"`
+	Forgotten bool   `json:"forgotten,omitempty"`
+}
+
+// doubt is a reason why the proof does not hold.
+type doubt string
+
+func (d doubt) Error() string { return string(d) }
+
+// holds returns a doubt if the topics or their consumers have changed in a way that concerns proven events.
+func (p *proof) holds(now plan) error {
+	partitions := map[string]TopicReport{}
+	for _, t := range now.Topics {
+		partitions[partitionName(t.Topic, t.Partition)] = t
+	}
+	filled := map[string]bool{}
+	for name, then := range p.Partitions {
+		switch {
+		case then.End == 0:
+			continue
+		case now.Proof.Topics[then.Topic] != p.Topics[then.Topic]:
+			return doubt("topic " + then.Topic + " was deleted or recreated")
+		case partitions[name].End < then.End:
+			return doubt("partition " + name + " was truncated")
+		}
+		filled[then.Topic] = true
+	}
+	changed := map[topicReader]bool{}
+	for _, reader := range p.Readers {
+		changed[reader] = true
+	}
+	for _, reader := range now.Proof.Readers {
+		changed[reader] = !changed[reader]
+	}
+	for reader, is := range changed {
+		if is && filled[reader.Topic] {
+			return doubt("the consumers of topic " + reader.Topic + " have changed")
+		}
+	}
+	return nil
+}
+
+// dropProof makes the run start again without a proof. It keeps its watermark.
+func (r *run) dropProof(ctx context.Context, reason doubt) error {
+	r.logger.Info("Reconciliation reads everything again", watermill.LogFields{"run_id": r.id, "reason": string(reason)})
+	r.floor, r.plan.Base, r.plan.Ready, r.plan.Read = nil, nil, false, false
+	return r.fenced(ctx, func(tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, r.query(proofDropSQL), r.id)
+		return err
+	})
+}
+
+// definition identifies what a source or target reads, so that a changed one is read whole.
+func definition(of any) string {
+	var parts []string
+	if s, ok := of.(Source); ok {
+		parts = append(parts, s.AggregateTypes()...)
+	}
+	if t, ok := of.(Target); ok {
+		parts = append(parts, t.Consumer(), t.AggregateType())
+	}
+	switch of := of.(type) {
+	case SQLSource:
+		parts = append(parts, of.Query)
+	case SQLTarget:
+		parts = append(parts, of.Query)
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", parts)))
+}
+
+// staged is what a page adds to the next proof. Tallies and exceptions are rows of their tables, as JSON arrays.
+type staged struct {
+	Tallies    json.RawMessage `json:"tallies"`
+	Exceptions json.RawMessage `json:"exceptions"`
+
+	source     string
+	operations []openOperation
+}
+
+func (r *run) stage(ctx context.Context, tx *sql.Tx, s *staged) error {
+	if s == nil {
+		return nil
+	}
+	args := []any{r.id, s.source}
+	for _, rows := range []any{s.Tallies, s.Exceptions, s.operations} {
+		list, err := json.Marshal(rows)
+		if err != nil {
+			return err
+		}
+		args = append(args, string(list))
+	}
+	_, err := tx.ExecContext(ctx, r.query(proofStageSQL), args...)
+	return err
+}
+
+// nextProof completes the plan's proof with the places at which the passes ended.
+func (r *run) nextProof(parts map[string]*part) (proof, error) {
+	next := r.plan.Proof
+	next.RunID, next.Snapshot, next.Watermark, next.Horizon = r.id, r.watermark.Snapshot, r.watermark.Time, r.plan.Horizon
+	next.Partitions, next.Trails, next.Sources = maps.Clone(next.Partitions), map[string]trailMarks{}, map[string]sourceMark{}
+	for _, t := range r.plan.Topics {
+		name := partitionName(t.Topic, t.Partition)
+		place, err := placeOf[topicPlace](parts[partKey(PassTopic, name)])
+		if err != nil {
+			return next, err
+		}
+		mark := partitionMark{TopicReport: t, Next: t.End, Last: place.Last, Slice: next.Partitions[name].Slice}
+		mark.Records = place.Records
+		if base := r.plan.Base; base != nil { // it takes each expired offset for a record
+			then := base.Partitions[name]
+			mark.Records = min(mark.Records+max(then.Records-(t.Start-then.Start), 0), t.End-t.Start)
+		}
+		if place.Ahead != nil {
+			mark.Next = *place.Ahead
+		}
+		next.Partitions[name] = mark
+	}
+	for _, p := range parts {
+		var err error
+		switch p.pass {
+		case PassInbox:
+			var place inboxPlaces
+			place, err = placeOf[inboxPlaces](p)
+			next.InboxSlice = place.All
+		case PassSkipped:
+			next.Trails[p.name], err = placeOf[trailMarks](p)
+		case PassOperation:
+			var place sourcePlace
+			place, err = placeOf[sourcePlace](p)
+			next.Sources[p.name] = place.sourceMark
+		}
+		if err != nil {
+			return next, err
+		}
+	}
+	return next, nil
+}
+
+// continued lists the sources whose earlier tallies still count.
+func (p proof) continued() []string {
+	return slices.DeleteFunc(slices.AppendSeq([]string{}, maps.Keys(p.Sources)), func(name string) bool { return p.Sources[name].Whole })
+}
+
+// addTallies puts the run's tallies into the proof. It returns the sums of all tallies by source, where "" is the outbox.
+func (r *run) addTallies(ctx context.Context, tx *sql.Tx, next proof) (map[string]counts, error) {
+	bounds := []int64{}
+	for _, s := range r.plan.Positions {
+		bounds = append(bounds, s.First>>tallyBits, s.End>>tallyBits)
+	}
+	if _, err := tx.ExecContext(ctx, r.query(proofTalliesSQL), r.id, pq.Array(bounds), pq.Array(next.continued()), r.since); err != nil {
+		return nil, err
+	}
+	sums := map[string]counts{}
+	err := postgres.Each(ctx, tx, r.query(proofSumsSQL), []any{pq.Array(r.covered()), r.objectiveSince()}, func(scan postgres.Scan) error {
+		var (
+			source, consumer, state string
+			covered                 bool
+			c                       counts
+		)
+		if err := scan(&source, &consumer, &state, &covered, &c.Events, &c.Published, &c.Late); err != nil {
+			return err
+		}
+		states := map[string]int64{state: c.Events}
+		switch {
+		case consumer != "":
+			c = counts{Consumers: map[string]map[string]int64{consumer: states}}
+		case !covered:
+			c.States, c.Operations = states, c.Events
+		}
+		sum := sums[source]
+		sum.add(c)
+		sums[source] = sum
+		return nil
+	})
+	return sums, err
+}
+
+// objectiveSince returns where the objective's window begins.
+func (r *run) objectiveSince() time.Time {
+	return r.watermark.Time.Add(-r.plan.Proof.Objective.Window.Truncate(time.Millisecond))
+}
+
+func (r *run) storeProof(ctx context.Context, tx *sql.Tx, next proof) error {
+	marks, err := json.Marshal(next)
+	if err != nil {
+		return err
+	}
+	_, err = tx.ExecContext(ctx, r.query(proofStoreSQL), r.id, string(marks))
+	return err
+}
