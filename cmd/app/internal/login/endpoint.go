@@ -79,7 +79,7 @@ func (e *endpoint) ask(ctx context.Context, password string) (*oauth2.Token, err
 		ClientID: e.config.Username, ClientSecret: password, TokenURL: e.config.TokenURL, Scopes: strings.Fields(e.config.Scope), AuthStyle: e.styles[0],
 	}
 	token, first := grant.Token(ctx)
-	if answer := answerOf(first); first == nil || answer != nil && (answer.StatusCode == http.StatusTooManyRequests || retryAfter(answer) > 0) {
+	if answer := answerOf(first); first == nil || answer != nil && (answer.Response.StatusCode == http.StatusTooManyRequests || retryAfter(answer) > 0) {
 		return token, first
 	}
 	grant.AuthStyle = e.styles[1]
@@ -108,28 +108,26 @@ func waitUntil(ctx context.Context, moment time.Time) bool {
 }
 
 // answerOf returns nil unless the endpoint has answered with an error.
-func answerOf(err error) *http.Response {
-	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-		return refused.Response
-	}
-	return nil
+func answerOf(err error) *oauth2.RetrieveError {
+	answer, _ := errors.AsType[*oauth2.RetrieveError](err)
+	return answer
 }
 
-func isBusy(answer *http.Response) bool {
-	return answer != nil && (answer.StatusCode >= http.StatusInternalServerError ||
-		answer.StatusCode == http.StatusTooManyRequests || answer.StatusCode == http.StatusRequestTimeout)
+func isBusy(answer *oauth2.RetrieveError) bool {
+	return answer != nil && (answer.Response.StatusCode >= http.StatusInternalServerError ||
+		answer.Response.StatusCode == http.StatusTooManyRequests || answer.Response.StatusCode == http.StatusRequestTimeout)
 }
 
-func isRefusal(answer *http.Response) bool { return answer != nil && !isBusy(answer) }
+func isRefusal(answer *oauth2.RetrieveError) bool { return answer != nil && !isBusy(answer) }
 
 // retryAfter reads the header of that name, which has seconds or a date. It returns 0 without one.
-func retryAfter(answer *http.Response) time.Duration {
-	header := answer.Header.Get("Retry-After")
+func retryAfter(answer *oauth2.RetrieveError) time.Duration {
+	header := answer.Response.Header.Get("Retry-After")
 	if date, err := http.ParseTime(header); err == nil {
 		return time.Until(date)
 	}
 	seconds, _ := strconv.ParseUint(header, 10, 31) // 0 for other text, and the largest value for too many digits
-	return time.Duration(seconds) * time.Second     //nolint:gosec // it has 31 bits
+	return time.Duration(seconds) * time.Second
 }
 
 // endpointError leaves out the answer's text, which may repeat the client's secret.
@@ -137,12 +135,12 @@ func endpointError(err error) error {
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return &Error{"kafka.sasl.token_url: check the host name, or name the endpoint's certificate authority in SSL_CERT_FILE", err}
 	}
-	answer, ok := errors.AsType[*oauth2.RetrieveError](err)
-	if !ok {
+	answer := answerOf(err)
+	if answer == nil {
 		return &Error{cause: err}
 	}
 	err = fmt.Errorf("the token endpoint answers with status %d and error %.40q", answer.Response.StatusCode, answer.ErrorCode)
-	if isBusy(answer.Response) {
+	if isBusy(answer) {
 		return &Error{cause: err}
 	}
 	return &Error{"check kafka.sasl.token_url, kafka.sasl.username, kafka.sasl.password and kafka.sasl.scope", err}
