@@ -82,7 +82,7 @@ func addTo(sums, more map[string]int64) map[string]int64 {
 type page struct {
 	counts   counts
 	findings []Finding
-	staged   *staged
+	staged   []staged
 	place    any
 	last     bool
 }

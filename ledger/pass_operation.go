@@ -142,7 +142,7 @@ func (r *run) sourceSlice(ctx context.Context, source Source, at *sourcePlace) (
 		return page{}, err
 	}
 	var ids []string
-	for _, o := range found.staged.operations {
+	for _, o := range found.staged[0].operations {
 		ids = append(ids, o.ID)
 	}
 	var listed bool
@@ -223,7 +223,7 @@ type operationTally struct {
 // Those from before the horizon become tallies or exceptions; the next run reads the later ones again. With partial set, taken lacks
 // the events of proven operations.
 func (r *run) judge(ctx context.Context, source string, operations []Operation, taken positions, partial bool) (page, error) {
-	found := page{counts: counts{Rows: int64(len(operations)), States: map[string]int64{}}, staged: &staged{source: source}}
+	found := page{counts: counts{Rows: int64(len(operations)), States: map[string]int64{}}, staged: []staged{{source: source}}}
 	fates, err := r.fates(ctx, operations)
 	if err != nil {
 		return page{}, err
@@ -238,7 +238,7 @@ func (r *run) judge(ctx context.Context, source string, operations []Operation, 
 			return page{}, doubt("a new operation has a proven event")
 		}
 		if proven && !settled {
-			found.staged.operations = append(found.staged.operations, openOperation(o))
+			found.staged[0].operations = append(found.staged[0].operations, openOperation(o))
 		}
 		if fate.Events && fate.State == nil || !fate.Events && o.CommittedAt.After(r.watermark.Time) {
 			continue
@@ -263,7 +263,7 @@ func (r *run) judge(ctx context.Context, source string, operations []Operation, 
 		}
 		tallies[key] = t
 	}
-	found.staged.Tallies, err = json.Marshal(slices.Collect(maps.Values(tallies)))
+	found.staged[0].Tallies, err = json.Marshal(slices.Collect(maps.Values(tallies)))
 	return found, err
 }
 

@@ -45,27 +45,35 @@ type missingEvent struct {
 
 // passEvent finds the state of each event.
 func (r *run) passEvent(ctx context.Context) error {
-	return r.walkScope(ctx, PassEvent, "", paging{pageEventsSQL, r.config.PageSize, true}, func(ctx context.Context, g ranges) (page, error) {
-		for {
-			var found classified
-			o := r.plan.Proof.Objective
-			args := g.arguments(r.classifyArguments(), r.eventsSince, pq.Array(r.covered()), r.watermark.Time, o.Within.Milliseconds(), o.Window.Milliseconds(), r.floor)
-			if err := r.evidence(ctx, &found, eventSQL+classifySQL+eventCountsSQL, append(args, r.lostArguments()...)...); err != nil {
-				return page{}, err
-			}
-			read, err := r.readEarlier(ctx, found.Missing)
-			if err != nil {
-				return page{}, err
-			}
-			if read {
-				continue
-			}
-			for _, m := range found.Missing {
-				found.Lost = append(found.Lost, m.Finding)
-			}
-			return page{counts: found.counts, findings: found.Lost, staged: &found.staged}, nil
-		}
+	return r.walkScope(ctx, PassEvent, "", paging{pageEventsSQL, 2 * r.config.PageSize, true}, r.classify)
+}
+
+func (r *run) classify(ctx context.Context, g ranges) (page, error) {
+	o := r.plan.Proof.Objective
+	halves, err := inHalves(g, func(g ranges) (half classified, err error) {
+		args := g.arguments(r.classifyArguments(), r.eventsSince, pq.Array(r.covered()), r.watermark.Time, o.Within.Milliseconds(), o.Window.Milliseconds(), r.floor)
+		err = r.evidence(ctx, &half, eventSQL+classifySQL+eventCountsSQL, append(args, r.lostArguments()...)...)
+		return half, err
 	})
+	if err != nil {
+		return page{}, err
+	}
+	var found page
+	var missing []missingEvent
+	for _, half := range halves {
+		found.counts.add(half.counts)
+		found.findings, found.staged, missing = append(found.findings, half.Lost...), append(found.staged, half.staged), append(missing, half.Missing...)
+	}
+	switch read, err := r.readEarlier(ctx, missing); {
+	case err != nil:
+		return page{}, err
+	case read:
+		return r.classify(ctx, g)
+	}
+	for _, m := range missing {
+		found.findings = append(found.findings, m.Finding)
+	}
+	return found, nil
 }
 
 // covered are the aggregate types whose operations the sources list.
@@ -79,16 +87,24 @@ func (r *run) covered() []string {
 
 // check runs a statement that returns a page's counts and findings.
 func (r *run) check(ctx context.Context, statement string, g ranges, args ...any) (page, error) {
-	var found struct {
+	type checked struct {
 		counts
 		Findings []Finding `json:"findings"`
 	}
-	err := r.evidence(ctx, &found, statement, g.arguments([]any{r.watermark.Snapshot}, args...)...)
-	return page{counts: found.counts, findings: found.Findings}, err
+	halves, err := inHalves(g, func(g ranges) (half checked, err error) {
+		err = r.evidence(ctx, &half, statement, g.arguments([]any{r.watermark.Snapshot}, args...)...)
+		return half, err
+	})
+	var found page
+	for _, half := range halves {
+		found.counts.add(half.counts)
+		found.findings = append(found.findings, half.Findings...)
+	}
+	return found, err
 }
 
 // lightPages is how many pages the passes take at once that read only a little of each row.
-const lightPages = 4
+const lightPages = 8
 
 // passReceipt finds receipts without an event.
 func (r *run) passReceipt(ctx context.Context) error {

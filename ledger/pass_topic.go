@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"database/sql"
@@ -232,6 +233,22 @@ func (r *run) match(ctx context.Context, records []record) (positions []int64, o
 	if len(records) == 0 {
 		return nil, nil, nil
 	}
+	halves, err := halved(len(records), func(first, end int) ([]int64, error) { return r.positionsOf(ctx, records[first:end]) })
+	if err != nil {
+		return nil, nil, err
+	}
+	for i, position := range slices.Concat(halves...) {
+		if rec := records[i]; position < 0 || rec.tombstone || rec.adoptedRow != "" {
+			others = append(others, rec)
+		} else {
+			positions = append(positions, position)
+		}
+	}
+	return positions, others, nil
+}
+
+// positionsOf returns for each record the position of its event, or -1.
+func (r *run) positionsOf(ctx context.Context, records []record) (positions []int64, err error) {
 	var topics []string
 	ids, numbers, hashes := make([]string, len(records)), make([]int64, len(records)), make([]byte, 0, len(records)*sha256.Size)
 	for i, rec := range records {
@@ -240,18 +257,14 @@ func (r *run) match(ctx context.Context, records []record) (positions []int64, o
 		}
 		ids[i], numbers[i], hashes = rec.eventID, int64(len(topics)), append(hashes, rec.hash[:]...)
 	}
-	var matches []int64
-	if err := r.evidence(ctx, &matches, topicMatchSQL, r.watermark.Snapshot, pq.Array(topics), pq.Array(ids), pq.Array(numbers), hashes); err != nil {
-		return nil, nil, err
+	// The arrays go as text. Given a pq.Array, pgx would parse its text and encode it again.
+	idList, idErr := pq.StringArray(ids).Value()
+	numberList, numberErr := pq.Int64Array(numbers).Value()
+	if err := cmp.Or(idErr, numberErr); err != nil {
+		return nil, err
 	}
-	for i, position := range matches {
-		if rec := records[i]; position < 0 || rec.tombstone || rec.adoptedRow != "" {
-			others = append(others, rec)
-		} else {
-			positions = append(positions, position)
-		}
-	}
-	return positions, others, nil
+	err = r.evidence(ctx, &positions, topicMatchSQL, r.watermark.Snapshot, pq.Array(topics), idList, numberList, hashes)
+	return positions, err
 }
 
 // compared is the result of topic.sql.

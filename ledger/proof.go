@@ -142,20 +142,21 @@ type staged struct {
 	operations []openOperation
 }
 
-func (r *run) stage(ctx context.Context, tx *sql.Tx, s *staged) error {
-	if s == nil {
-		return nil
-	}
-	args := []any{r.id, s.source}
-	for _, rows := range []any{s.Tallies, s.Exceptions, s.operations} {
-		list, err := json.Marshal(rows)
-		if err != nil {
+func (r *run) stage(ctx context.Context, tx *sql.Tx, list []staged) error {
+	for _, s := range list {
+		args := []any{r.id, s.source}
+		for _, rows := range []any{s.Tallies, s.Exceptions, s.operations} {
+			document, err := json.Marshal(rows)
+			if err != nil {
+				return err
+			}
+			args = append(args, string(document))
+		}
+		if _, err := tx.ExecContext(ctx, r.query(proofStageSQL), args...); err != nil {
 			return err
 		}
-		args = append(args, string(list))
 	}
-	_, err := tx.ExecContext(ctx, r.query(proofStageSQL), args...)
-	return err
+	return nil
 }
 
 // nextProof completes the plan's proof with the places at which the passes ended.

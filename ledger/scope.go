@@ -6,6 +6,7 @@ import (
 	_ "embed"
 	"fmt"
 	"math"
+	"sync"
 
 	"github.com/lib/pq"
 )
@@ -132,6 +133,31 @@ func (g *ranges) add(shard, first, end int64) {
 // arguments puts the three arrays between the other arguments of a statement.
 func (g ranges) arguments(before []any, after ...any) []any {
 	return append(append(before, pq.Array(g.shards), pq.Array(g.firsts), pq.Array(g.ends)), after...)
+}
+
+// inHalves reads the two halves of a page's ranges at the same time.
+func inHalves[T any](g ranges, read func(ranges) (T, error)) ([]T, error) {
+	return halved(len(g.shards), func(first, end int) (T, error) {
+		return read(ranges{g.shards[first:end], g.firsts[first:end], g.ends[first:end]})
+	})
+}
+
+// halved calls read for each half of n items, at the same time, because PostgreSQL gives a statement one core. Each call must hold at
+// most one connection, so that a pool of one only makes them take turns.
+func halved[T any](n int, read func(first, end int) (T, error)) ([]T, error) {
+	if n < 2 {
+		whole, err := read(0, n)
+		return []T{whole}, err
+	}
+	var (
+		halves [2]T
+		errs   [2]error
+		second sync.WaitGroup
+	)
+	second.Go(func() { halves[1], errs[1] = read(n/2, n) })
+	halves[0], errs[0] = read(0, n/2)
+	second.Wait()
+	return halves[:], cmp.Or(errs[:]...)
 }
 
 // paging says how a pass divides the run's scope into pages.
