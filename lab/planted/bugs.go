@@ -232,7 +232,7 @@ var bugs = []bug{
 		name: "a consumer that went on has lost nothing", what: "what a topic deleted before it was read is named only until its group commits again",
 		edits: []edit{
 			{"ledger/sql/behind_log.sql", "f.kind = 'behind_log'", "f.kind = ''"},
-			{"ledger/plan.go", "b.Next = min(b.Next, before)", "b.Next = max(b.Next, before)"},
+			{"ledger/behind.go", "b.Next = min(b.Next, before)", "b.Next = max(b.Next, before)"},
 		},
 		scenarios: []scenario{in("./ledger", "TestWhatATopicDeletedBeforeAConsumerHadReadItIsNamedUntilItIsRefilled")},
 	},
