@@ -27,9 +27,7 @@ func TestTheHeadlineFollowsEachIncident(t *testing.T) {
 		t.Helper()
 		s.see(".verdict h2", pattern)
 		t.Log(time.Now().Format(time.TimeOnly), s.page.MustEval("() => document.querySelector('.verdict').innerText"))
-		if *incidents != "" {
-			s.photograph(*incidents, scene)
-		}
+		s.photograph(*incidents, scene, "light")
 	}
 	write := func(events int) {
 		s.exec(`insert into millrace.outbox (event_id, topic, partition_key, payload)
@@ -63,7 +61,9 @@ func TestTheHeadlineFollowsEachIncident(t *testing.T) {
 	write(200)
 	s.await(200, "millrace.inbox where state = 'dead'")
 	headline("bad-deploy", "Consumer billing is failing; 200 dead letters")
-	s.exec("insert into millrace.inbox_pause (consumer, actor, reason) values ('billing', 'ann', 'a bad deploy')")
+	s.press(".verdict .primary")
+	s.confirm("a bad deploy")
+	s.open("/operator/")
 	s.see(".concerns .plain", "Consumer billing is paused")
 
 	require.NoError(t, shipping.Close())

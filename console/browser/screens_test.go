@@ -33,10 +33,13 @@ func TestEveryPageFits(t *testing.T) {
 		s.place(strconv.Itoa(4400+n), "EUR")
 	}
 	s.await(600, "millrace.inbox")
-	// The orders are spread over the last hour, so that the charts have a shape.
+	// The orders are spread over the last hour, with an outage of eight minutes, so that the charts have a shape.
 	s.exec(`update millrace.outbox set created_at = now() - interval '11.5 seconds' * greatest(0, 300 - position + 9 * sin(position / 19.0));
-		update millrace.inbox i set updated_at = o.created_at from millrace.outbox o where o.event_id = i.event_id;
-		update millrace.outbox_receipt_batch b set sent_at = o.created_at from millrace.outbox o where o.position = b.positions[1]`)
+		update millrace.outbox_receipt_batch b
+		   set sent_at = case when now() - o.created_at between '12 min' and '20 min' then now() - interval '12 min' else o.created_at end
+		  from millrace.outbox o where o.position = b.positions[1];
+		update millrace.inbox i set (created_at, updated_at) = (select at, at from (select o.sent_at + (o.sent_at - o.created_at) / 3 as at) handled)
+		  from millrace.outbox_status o where o.event_id = i.event_id`)
 	s.bankDown.Store(true)
 	id, replayed := s.place("4711", "Euro"), s.place("4712", "EUR")
 	for n := range 3 {
@@ -79,18 +82,23 @@ func TestEveryPageFits(t *testing.T) {
 		for _, width := range []int{1280, 880, 390} {
 			s.page.MustSetViewport(width, 400, 1, false)
 			assert.LessOrEqual(t, s.page.MustEval("() => document.documentElement.scrollWidth").Int(), width, name)
-			if *screenshots != "" && width != 880 {
-				s.photograph(*screenshots, fmt.Sprintf("%s-%d", name, width))
+			if width == 1280 || width == 390 && name == "overview" {
+				s.photograph(*screenshots, fmt.Sprintf("%s-%d", name, width), "light")
+			}
+			if width == 1280 && name == "overview" {
+				s.photograph(*screenshots, "overview-1280", "dark")
 			}
 		}
 	}
 }
 
-func (s *shop) photograph(folder, name string) {
-	for _, scheme := range []string{"light", "dark"} {
-		require.NoError(s.t, proto.EmulationSetEmulatedMedia{Features: []*proto.EmulationMediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}.Call(s.page))
-		picture, err := s.page.Screenshot(true, &proto.PageCaptureScreenshot{Format: proto.PageCaptureScreenshotFormatWebp, Quality: new(55)})
-		require.NoError(s.t, err)
-		require.NoError(s.t, os.WriteFile(filepath.Join(folder, name+"-"+scheme+".webp"), picture, 0o644))
+// photograph takes a picture in a colour scheme, unless the folder is "".
+func (s *shop) photograph(folder, name, scheme string) {
+	if folder == "" {
+		return
 	}
+	require.NoError(s.t, proto.EmulationSetEmulatedMedia{Features: []*proto.EmulationMediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}.Call(s.page))
+	picture, err := s.page.Screenshot(true, &proto.PageCaptureScreenshot{Format: proto.PageCaptureScreenshotFormatWebp, Quality: new(55)})
+	require.NoError(s.t, err)
+	require.NoError(s.t, os.WriteFile(filepath.Join(folder, name+"-"+scheme+".webp"), picture, 0o644))
 }
