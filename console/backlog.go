@@ -14,8 +14,9 @@ import (
 type backlog struct {
 	events    int64
 	estimated bool
-	oldest    time.Duration
-	in, out   float64 // events a second
+	oldest    time.Duration // since it was written; 0 = unknown
+	inKafka   time.Duration // since the first of a consumer's backlog was sent
+	in, out   float64       // events a second
 }
 
 // left returns the time until the backlog is gone. It is false if the backlog does not shrink by more than the paces can be wrong.
@@ -122,7 +123,7 @@ func (o *outflow) unread(c consumer, arriving float64) backlog {
 	}
 	for _, e := range o.sample.events {
 		if e.unreadBy(c) {
-			b.oldest = max(b.oldest, seconds(o.sample.now-e.sent))
+			b.oldest, b.inKafka = max(b.oldest, seconds(o.sample.now-e.due)), max(b.inKafka, seconds(o.sample.now-e.sent))
 		}
 	}
 	return b

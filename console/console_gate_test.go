@@ -102,4 +102,10 @@ func TestAConsumersTimeLeftCountsWhatOtherProducersAdd(t *testing.T) {
 	says(" is catching up; 1,100 events wait, about 110 s left")
 	produce(100, time.Now().Add(10*time.Minute))
 	says(" is behind; 1,200 events wait")
+
+	// A backlog that has only just left the outbox is no fresh work.
+	s.startRelay()
+	s.write(topic, 1000, 300, 60)
+	s.sendAt("true", "1")
+	says(" is catching up; 1,200 events wait, about 60 s left")
 }

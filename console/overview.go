@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
@@ -33,11 +34,20 @@ func (c *console) overview(ctx context.Context, p *page) (err error) {
 	if !ok {
 		return refusal{http.StatusBadRequest, fmt.Sprintf("hours %q must be 1, 6 or 24.", v.Hours)}
 	}
-	if v.consumersPage, err = c.readConsumers(ctx, p); err != nil {
-		return err
-	}
+	// The groups of dead letters can take as long as all other readings together. readConsumers finds them, or their error, in the cache.
+	var early sync.WaitGroup
+	defer early.Wait()
+	early.Go(func() { _, _ = c.currentGroups(ctx, &page{}) })
 	out, err := c.outflow(ctx, p, v.Hours)
 	if err != nil {
+		return err
+	}
+	v.Activity, err = shared(ctx, c, p, "activity "+v.Hours, briefly, func(ctx context.Context) (activity, error) { return c.activity(ctx, period) })
+	if err != nil {
+		return err
+	}
+	early.Wait()
+	if v.consumersPage, err = c.readConsumers(ctx, p); err != nil {
 		return err
 	}
 	v.Flow = out.Flow
@@ -48,9 +58,8 @@ func (c *console) overview(ctx context.Context, p *page) (err error) {
 		}
 	}
 	v.drawWaiting(&out)
-	v.Activity, err = shared(ctx, c, p, "activity "+v.Hours, briefly, func(ctx context.Context) (activity, error) { return c.activity(ctx, period) })
 	p.Data = v
-	return err
+	return nil
 }
 
 // errorLines names the most frequent errors of dead letters.

@@ -38,9 +38,12 @@ type sampled struct {
 	received  pq.Float64Array // by each of consumers
 }
 
-// unfinished keeps the reading fresh while there is a backlog.
+// unfinished keeps the reading fresh while the outbox has a backlog, and for a minute after that, while the consumers take it up.
 func (s sample) unfinished() bool {
-	return s.count(func(e sampled) bool { return e.sent == 0 && e.due < s.now-present.Seconds() }) > 0
+	return slices.ContainsFunc(s.events, func(e sampled) bool {
+		until := cmp.Or(e.sent, s.now)
+		return until-e.due > shortestWait.Seconds() && until > s.now-60
+	})
 }
 
 func (c *console) sample(ctx context.Context, p *page, hours string) (sample, error) {

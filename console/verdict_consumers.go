@@ -87,8 +87,8 @@ func findBehind(out *outflow, in *consumersPage) (b behind) {
 	for _, c := range in.where(func(c consumer) bool { return c.State == "behind" }) {
 		unread := out.unread(c, in.arriving[c.Topic])
 		switch {
-		case unread.oldest > 0 && unread.oldest < present && out.unsent.oldest <= present: // the events have only just come
-		case c.stuck && (unread.oldest == 0 || unread.oldest > standstill/2):
+		case unread.oldest > 0 && unread.oldest < present: // the events have only just been written
+		case c.stuck && (unread.oldest == 0 || unread.inKafka > standstill/2):
 			stuck = append(stuck, c)
 		case c.Lag >= smallLag && float64(unread.events) > unread.out*present.Seconds():
 			b.consumers, b.lines = append(b.consumers, c), append(b.lines, c.Name+" has "+count(c.Lag, "unread event")+" in "+c.Topic+".")
