@@ -78,8 +78,15 @@ func (c *console) outflow(ctx context.Context, p *page, hours string) (o outflow
 	_, o.kafkaError = c.kafka(ctx, p, o.Flow.Consumers)
 	f, s := &o.Flow, o.sample
 	o.unsent = s.unsent(func(topic string) bool { return !f.apart(topic) })
-	if f.SentEstimated {
-		f.Sent = max(f.Sent, s.count(func(e sampled) bool { return e.sent > s.now-60 }))
+	// The sample replaces the count only where it proves that the count has missed receipts.
+	var sent, coarsest int64
+	for _, e := range s.events {
+		if e.sent > s.now-60 {
+			sent, coarsest = sent+e.weight, max(coarsest, e.weight)
+		}
+	}
+	if sent-coarsest > f.Sent*11/10 && (f.SentEstimated || f.sending.events == 0 && o.unsent.out > 0) {
+		f.Sent, f.SentEstimated = sent, true
 	} else {
 		o.unsent.out = f.sending.perSecond()
 	}

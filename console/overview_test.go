@@ -128,13 +128,13 @@ func TestABadDeployIsOneHeadlineUntilItsConsumerIsPaused(t *testing.T) {
 
 func TestSentEventsAreCountedOrMarkedAsAnEstimate(t *testing.T) {
 	s := newQuietSite(t)
-	s.write("orders", 3000, 600, 100)
+	s.write("orders", 1500, 600, 100)
 	// A burst, and then a trickle: the newest receipts say nothing about the minute.
-	s.sendAt("position between 1001 and 2900", "case when position <= 1100 then 90 when position <= 2860 then 50 else 2900 - position end")
-	require.Contains(t, s.get("outbox"), `id="sent">1,800<`)
+	s.sendAt("position between 501 and 1450", "case when position <= 550 then 90 when position <= 1410 then 50 else 1450 - position end")
+	require.Contains(t, s.get("outbox"), `id="sent">900<`)
 	// A topic that catches up writes its receipts below the newest ones.
-	s.sendAt("position <= 1000", "0")
-	s.sendAt("position > 2900", "0")
+	s.sendAt("position <= 500", "0")
+	s.sendAt("position > 1450", "0")
 	console.Forget(s.handler)
-	require.Regexp(t, `id="sent">≈ 2,(89|90)\d<`, s.get("outbox"))
+	require.Regexp(t, `id="sent">≈ 1,4[45]\d<`, s.get("outbox"))
 }
