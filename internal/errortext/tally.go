@@ -66,14 +66,14 @@ func (s *slot) index(value string) byte {
 	if s.overflow {
 		return 0
 	}
-	for i := range byte(len(s.values)) { //nolint:gosec // at most maxValues
+	for i := range byte(len(s.values)) {
 		if s.values[i] == value {
 			return i
 		}
 	}
 	s.values = append(s.values, strings.Clone(value))
 	s.overflow = len(s.values) > maxValues
-	return byte(len(s.values) - 1) //nolint:gosec // at most maxValues
+	return byte(len(s.values) - 1)
 }
 
 // split leaves the wording of a text in t.key, and the values of its slots in t.values.
