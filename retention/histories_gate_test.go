@@ -101,7 +101,9 @@ func (h *history) consume() {
 		rows := h.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, updated_at)
 			select $1, event_id, $2, topic, '', '{}', created_at from millrace.outbox where event_id = any($3)
 			    on conflict (consumer, event_id) do update set state = excluded.state`, consumer, next.state,
-			h.some(next.share, func(e *modelled) bool { return e.states[consumer] == "" || e.states[consumer] == "dead" && h.IntN(3) == 0 },
+			h.some(next.share, func(e *modelled) bool {
+				return e.states[consumer] == "" || e.states[consumer] == "dead" && h.IntN(3) == 0
+			},
 				func(e *modelled) { e.states[consumer] = next.state }))
 		if rows > 0 && !slices.Contains(h.consumers, consumer) {
 			h.consumers = append(h.consumers, consumer)
