@@ -77,15 +77,16 @@ with proof as materialized (
     select e.tid,
            -- An event handled long before its receipt has two copies. The old inbox row must stay to recognise the second.
            (e.sent_at >= $3::timestamptz and i.updated_at < e.sent_at - interval '1 hour') is true as copied,
-           coalesce(e.sent_at > pair.forgotten_at, true)
+           coalesce(e.sent_at > e.forgotten_at, true)
            and coalesce(i.state not in ('done', 'discarded', 'superseded'),
                         -- A restored event shares its transaction with its receipt. It was consumed, but its inbox rows may be gone.
                         (e.xid = e.first and e.created_at < (select restored_until from {{schema}}.ledger_control)) is not true) as unfinished
-      from sent e
-      join pair on pair.topic = e.sent_to
+      from (-- In this order, one probe after the other reads the same pages.
+            select e.*, pair.consumer, pair.forgotten_at from sent e join pair on pair.topic = e.sent_to
+             where e.first is not null and not e.young
+             order by e.position offset 0) e
       left join lateral (
-           select i.state, i.updated_at from {{schema}}.inbox i where i.consumer = pair.consumer and i.event_id = e.known_as offset 0) i on true
-     where e.first is not null and not e.young) a
+           select i.state, i.updated_at from {{schema}}.inbox i where i.consumer = e.consumer and i.event_id = e.known_as offset 0) i on true) a
    where copied or unfinished
 ), judged as materialized (
   select e.tid, e.shard, e.position, e.bytes, e.young,
