@@ -14,6 +14,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/millracetest"
+	"github.com/millrace-go/millrace/outbox"
 )
 
 // A body that does not decode is named by type and place, never by content.
@@ -235,4 +237,35 @@ func exampleDatabase(table string) (db *sql.DB, done func()) {
 		panic(err)
 	}
 	return db, t.Done
+}
+
+func ExampleEvent() {
+	t := &testkit.Example{}
+	defer t.Done()
+	service := millracetest.New(t, millracetest.Config{ServerURL: testkit.DSN(t)}) // or pipeline.Open
+
+	type Deposit struct {
+		Account string
+		Cents   int
+	}
+	deposited := handlers.Event[Deposit]{
+		Topic: "accounts", Type: "account.deposited",
+		Aggregate: "account", AggregateID: func(d Deposit) string { return d.Account },
+	}
+	err := service.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(func(ctx context.Context, _ *sql.Tx, d Deposit) error {
+		e, err := handlers.EventFromContext(ctx)
+		fmt.Println("version", e.AggregateVersion, "of", d.Account, "adds", d.Cents)
+		return err
+	}))
+	if err != nil {
+		panic(err)
+	}
+	err = outbox.JoinTx(context.Background(), service.DB(), func(ctx context.Context, _ *sql.Tx) error {
+		return deposited.Publish(ctx, service.Outbox(), Deposit{Account: "ann", Cents: 500})
+	})
+	if err != nil {
+		panic(err)
+	}
+	service.Drain()
+	// Output: version 1 of ann adds 500
 }

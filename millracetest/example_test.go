@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -20,6 +19,8 @@ import (
 const tables = "create table invoice (order_id text)"
 
 type OrderPaid struct{ Order string }
+
+var orderPaid = handlers.Event[OrderPaid]{Topic: "orders", Type: "order.paid"}
 
 func paid(order string, attributes ...event.Attribute) *message.Message {
 	return event.New("order.paid", fmt.Appendf(nil, `{"Order": %q}`, order), attributes...)
@@ -44,22 +45,12 @@ func invoices(kit *millracetest.Kit) (orders string) {
 	return orders
 }
 
-func TestPayingAnOrderBillsIt(t *testing.T) {
-	kit := millracetest.New(t, millracetest.Config{Setup: "create table invoice (order_id text)"})
-	kit.Handle("billing", "orders", handlers.JSON(bill))
-
-	kit.Commits(func() error { return pay(kit.DB(), kit.Outbox(), "4711") }, "order.paid")
-	kit.Drain()
-
-	require.Equal(t, "4711", invoices(kit))
-}
-
 func ExampleNew() {
 	t := &testkit.Example{} // your *testing.T
 	defer t.Done()
 
 	kit := millracetest.New(t, millracetest.Config{Setup: tables})
-	kit.Handle("billing", "orders", handlers.JSON(bill))
+	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(bill)))
 	msg := paid("4711")
 	kit.Deliver("orders", msg, msg)
 	fmt.Println(invoices(kit))
@@ -71,7 +62,7 @@ func ExampleKit_Advance() {
 	defer t.Done()
 
 	kit := millracetest.New(t, millracetest.Config{Setup: tables})
-	kit.Handle("billing", "orders", handlers.JSON(bill))
+	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(bill)))
 	tomorrow := event.DeliverAt(kit.Now().Add(24 * time.Hour))
 	kit.Commits(func() error { return pay(kit.DB(), kit.Outbox(), "4711", tomorrow) }, "order.paid")
 	kit.Advance(23 * time.Hour)

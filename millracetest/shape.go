@@ -41,7 +41,7 @@ func (s shape) breaks(recorded shape) (broken []string) {
 
 // addJSON follows the rules of encoding/json. open lists the types around this one, so that a recursive type ends.
 func (s shape) addJSON(path string, t reflect.Type, open []reflect.Type) {
-	if slices.Contains(open, t) {
+	if t.Name() != "" && slices.Contains(open, t) {
 		s[path] = "recursive"
 		return
 	}

@@ -42,7 +42,7 @@ type Config struct {
 	// to the inbox.
 	Subscriber kafka.SubscriberConfig
 
-	// Upkeep reconciles and deletes old rows in this process. Default with New: off.
+	// Upkeep reconciles and deletes old rows in this process. Default: on with Open, off with New.
 	Upkeep UpkeepConfig
 
 	// Retry configures the first retries of a failed event. They run within the same delivery, and later events of its key wait.

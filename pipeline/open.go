@@ -72,6 +72,7 @@ func Open(ctx context.Context, databaseURL string, config Config, logger watermi
 func (c *Config) setServiceDefaults(databaseURL string, pooled bool) {
 	c.JoinTransactions, c.DeriveEventIDs, c.InheritTenant = true, true, true
 	c.Isolation = cmp.Or(c.Isolation, inbox.DatabaseDefault)
+	c.Upkeep.Mode = cmp.Or(c.Upkeep.Mode, UpkeepOn)
 	if pooled {
 		c.NoPrepare = true
 	} else if c.Forwarder.Outbox.DirectURL == "" {

@@ -29,6 +29,8 @@ func Mount(on *message.Router, db *sql.DB, config Config, logger watermill.Logge
 		return nil, prefixed(errors.New("the router to mount on is nil"))
 	case config.Publisher != nil:
 		return nil, prefixed(errors.New("Publisher is set, but Mount runs no relay: add one with forwarder.Config.Router"))
+	case config.Upkeep.Mode == UpkeepOn:
+		return nil, prefixed(errors.New(`Upkeep is on, but Mount runs none: run a retention.Cleaner, or "millrace run"`))
 	}
 	config.ConsumeOnly = true
 	r, err := New(db, config, logger)
