@@ -50,7 +50,7 @@ func (s site) execute(statement string, args ...any) {
 
 func (s site) write(id, topic string) {
 	s.t.Helper()
-	s.execute(`insert into millrace.outbox (event_id, topic, payload) values ($1, $2, '{"cents":5}')`, id, topic)
+	s.execute(`insert into millrace.outbox (event_id, topic, event_type, payload) values ($1, $2, 'order.placed', '{"cents":5}')`, id, topic)
 }
 
 func (s site) becomesTrue(query string) {

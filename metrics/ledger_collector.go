@@ -15,7 +15,7 @@ type LedgerCollector struct {
 	ratio, target, late, level                                                                   *prometheus.Desc
 }
 
-// NewLedgerCollector makes a collector of a schedule's and a watch's Stats.
+// NewLedgerCollector makes a collector of a schedule's and a watch's Stats. With a nil watch, it exports no level.
 func NewLedgerCollector(schedule func() ledger.ScheduleStats, watch func() ledger.WatchStats) *LedgerCollector {
 	return &LedgerCollector{
 		schedule:      schedule,
@@ -58,7 +58,9 @@ func (c *LedgerCollector) Collect(out chan<- prometheus.Metric) {
 	counter(c.failures, float64(s.Failures))
 	counter(c.repaired, float64(s.Repaired))
 	counter(c.repairSeconds, s.RepairSeconds)
-	gauge(c.level, map[ledger.Level]float64{ledger.OnTime: 0, ledger.Late: 1, ledger.Overdue: 2}[c.watch().Level])
+	if c.watch != nil {
+		gauge(c.level, map[ledger.Level]float64{ledger.OnTime: 0, ledger.Late: 1, ledger.Overdue: 2}[c.watch().Level])
+	}
 	if s.Last.RunID == "" {
 		gauge(c.watermark, 0)
 		return

@@ -35,12 +35,14 @@ type Pipeline struct {
 	router            *router.Router
 	standstills       standstills
 	subscriberMetrics atomic.Pointer[metrics.SubscriberCollector] // nil before Endpoints
+	stopping          atomic.Bool
 	upkeep            upkeep
 
 	mu           sync.Mutex
 	consumers    map[string]*kafka.Subscriber
-	adding       kafka.SubscriberConfig // of the consumer that is being added
-	transactions int                    // how many the consumers could have open at once
+	adding       kafka.SubscriberConfig  // of the consumer that is being added
+	transactions int                     // how many the consumers could have open at once
+	kafkaMetrics *metrics.KafkaCollector // nil before Endpoints
 }
 
 // New returns a pipeline. It starts no work and contacts no broker before Run.
@@ -139,6 +141,7 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 
 // Run works until ctx ends or you call Close, and returns when everything has stopped. A second call returns an error.
 func (p *Pipeline) Run(ctx context.Context) error {
+	defer context.AfterFunc(ctx, func() { p.stopping.Store(true) })()
 	defer p.upkeep.Start(ctx, p.Running())()
 	return prefixed(p.router.Run(ctx))
 }
@@ -148,7 +151,7 @@ func (p *Pipeline) logPool() {
 	connections := p.db.Stats().MaxOpenConnections
 	allowed := postgres.HandlerConnections(connections)
 	if connections > 0 && p.transactions > allowed {
-		p.logger.Info("The pool limits how many handlers run at the same time; raise SetMaxOpenConns for more", watermill.LogFields{
+		p.logger.Info("The pool limits how many handlers run at the same time; raise SetMaxOpenConns or pool_max_conns for more", watermill.LogFields{
 			"max_open_connections": connections, "transactions": allowed, "transactions_wanted": p.transactions,
 		})
 	}
@@ -161,7 +164,8 @@ func (p *Pipeline) Running() chan struct{} { return p.router.Running() }
 // and closes the publisher. No event counts as failed because of Close. You can call it repeatedly; each call waits until all is
 // closed. After Open, it also closes the pool.
 func (p *Pipeline) Close() error {
-	err := errors.Join(prefixed(p.router.Close()), p.upkeep.Close())
+	p.stopping.Store(true)
+	err := errors.Join(prefixed(p.router.Close()), p.upkeep.Close(), p.closeMetrics())
 	if p.pool != nil {
 		err = errors.Join(err, closePool(p.db, p.pool))
 	}

@@ -1,0 +1,106 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	wmetrics "github.com/ThreeDotsLabs/watermill/components/metrics"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/metrics"
+)
+
+// Endpoints returns the metrics and probes of a service. Call it once, before Run, and serve it on a port that is not public.
+//
+//	GET /metrics  all metrics of this pipeline, for Prometheus
+//	GET /livez    200 while the process answers
+//	GET /readyz   200 while the pipeline runs and PostgreSQL answers
+//
+// The metrics go into your registry. With nil, Endpoints makes one that also has the metrics of Go and of the process.
+//
+// Readiness does not ask Health, because one stuck partition would then block the rollout that repairs it.
+func (p *Pipeline) Endpoints(registry *prometheus.Registry) (http.Handler, error) {
+	if registry == nil {
+		registry = prometheus.NewRegistry()
+		registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	}
+	if err := p.register(registry); err != nil {
+		return nil, fmt.Errorf("pipeline: endpoints: %w", err)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) })
+	mux.HandleFunc("GET /readyz", p.ready)
+	return mux, nil
+}
+
+func (p *Pipeline) register(registry *prometheus.Registry) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.subscriberMetrics.Load() != nil {
+		return errors.New("it was called before: serve its first result")
+	}
+	consumers := metrics.NewConsumerCollector()
+	if err := p.router.Observe(consumers); err != nil {
+		return errors.Unwrap(err)
+	}
+	subscribers, err := metrics.NewSubscriberCollector(metrics.SubscriberConfig{})
+	for name, subscriber := range p.consumers {
+		err = errors.Join(err, subscribers.Add(name, subscriber.Stats))
+	}
+	p.subscriberMetrics.Store(subscribers)
+	shared, sharedErr := p.sharedCollectors()
+	if err := errors.Join(err, sharedErr); err != nil {
+		return err
+	}
+	for _, collector := range append(shared, consumers, subscribers) {
+		if err := registry.Register(collector); err != nil {
+			return err
+		}
+	}
+	wmetrics.NewPrometheusMetricsBuilder(registry, "", "").AddPrometheusRouterMetrics(p.Router())
+	return nil
+}
+
+// sharedCollectors returns the collectors of relay and upkeep, if this process runs them. The caller holds mu.
+func (p *Pipeline) sharedCollectors() (all []prometheus.Collector, err error) {
+	if p.config.Upkeep.Mode == UpkeepOn {
+		all = append(all, metrics.NewRetentionCollector(p.RetentionStats), metrics.NewLedgerCollector(p.ReconciliationStats, nil))
+	}
+	if p.config.ConsumeOnly {
+		return all, nil
+	}
+	outbox, outboxErr := metrics.NewOutboxCollector(p.db, metrics.OutboxConfig{Schema: p.config.Schema})
+	inbox, inboxErr := metrics.NewInboxCollector(p.db, metrics.InboxConfig{Schema: p.config.Schema})
+	if err := errors.Join(outboxErr, inboxErr); err != nil {
+		return nil, err
+	}
+	if p.kafkaMetrics, err = metrics.NewKafkaCollector(p.db, metrics.KafkaConfig{Schema: p.config.Schema, Connection: p.config.Connection}); err != nil {
+		return nil, err
+	}
+	return append(all, metrics.NewRelayCollector(p.RelayStats), outbox, inbox, p.kafkaMetrics), nil
+}
+
+func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), healthTimeout)
+	defer cancel()
+	if !p.Router().IsRunning() || p.stopping.Load() {
+		http.Error(w, "starting or stopping", http.StatusServiceUnavailable)
+	} else if _, err := postgres.Exec(ctx, p.db, "select"); err != nil {
+		http.Error(w, "PostgreSQL is unreachable", http.StatusServiceUnavailable)
+	}
+}
+
+func (p *Pipeline) closeMetrics() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.kafkaMetrics == nil {
+		return nil
+	}
+	return p.kafkaMetrics.Close()
+}
