@@ -1,0 +1,127 @@
+package guides
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/components/cqrs"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/pgxtx"
+	"github.com/millrace-go/millrace/pipeline"
+	"github.com/millrace-go/millrace/router"
+)
+
+// Payment is the payload of the shop's events.
+type Payment struct {
+	Order string
+	Cents int64
+}
+
+var paid = handlers.Event[Payment]{
+	Topic: "orders", Type: "order.paid",
+	Aggregate: "order", AggregateID: func(p Payment) string { return p.Order },
+}
+
+var invoiced = handlers.Event[Payment]{Topic: "invoices", Type: "invoice.written"}
+
+var refunded = handlers.Event[Payment]{
+	Topic: "orders", Type: "order.refunded",
+	Aggregate: "order", AggregateID: func(p Payment) string { return p.Order },
+	Version: 2, Upcasters: map[int]func([]byte) ([]byte, error){1: centsFromEuros},
+}
+
+func centsFromEuros(payload []byte) ([]byte, error) {
+	var old struct {
+		Order string
+		Euros int64
+	}
+	if err := json.Unmarshal(payload, &old); err != nil {
+		return nil, err
+	}
+	return json.Marshal(Payment{Order: old.Order, Cents: 100 * old.Euros})
+}
+
+// TakePayment changes an order and writes its event in one transaction.
+func TakePayment(ctx context.Context, p *pipeline.Pipeline, payment Payment) error {
+	return p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		if _, err := tx.ExecContext(ctx, "update orders set paid = true where id = $1", payment.Order); err != nil {
+			return err
+		}
+		return paid.Publish(ctx, p.Outbox(), payment)
+	})
+}
+
+// TakePaymentWithPgx is TakePayment for pgx.
+func TakePaymentWithPgx(ctx context.Context, p *pipeline.Pipeline, payment Payment) error {
+	return pgxtx.Join(ctx, p.Pool(), func(ctx context.Context, tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, "update orders set paid = true where id = $1", payment.Order); err != nil {
+			return err
+		}
+		return paid.Publish(ctx, p.Outbox(), payment)
+	})
+}
+
+// Register adds a consumer that invoices each payment once.
+func Register(r handlers.Registrar) error {
+	bill := func(ctx context.Context, tx *sql.Tx, p Payment) error {
+		if _, err := tx.ExecContext(ctx, "insert into invoice values ($1, $2)", p.Order, p.Cents); err != nil {
+			return err
+		}
+		return invoiced.Publish(ctx, r.Outbox(), p)
+	}
+	return r.Consume("billing", handlers.ConsumerConfig{}, paid.On(bill), refunded.On(credit))
+}
+
+func credit(ctx context.Context, tx *sql.Tx, p Payment) error {
+	_, err := tx.ExecContext(ctx, "insert into invoice values ($1, $2)", p.Order, -p.Cents)
+	return err
+}
+
+// RegisterWithPgx adds a consumer whose handler takes a transaction of pgx.
+func RegisterWithPgx(r handlers.Registrar) error {
+	count := pgxtx.Handler(func(ctx context.Context, tx pgx.Tx, p Payment) error {
+		_, err := tx.Exec(ctx, "update revenue set cents = cents + $1", p.Cents)
+		return err
+	})
+	return r.Consume("revenue", handlers.ConsumerConfig{}, paid.On(count))
+}
+
+// RegisterMails adds a slow consumer with settings of its own.
+func RegisterMails(r handlers.Registrar, send func(context.Context, *sql.Tx, Payment) error) error {
+	config := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 10}, HandlerTimeout: 2 * time.Minute, Parallelism: 4}
+	return r.Consume("mails", config, invoiced.On(send))
+}
+
+// ProjectPayment updates a read model, unless the model has a newer version.
+func ProjectPayment(ctx context.Context, tx *sql.Tx, update func(context.Context, *sql.Tx) error) (bool, error) {
+	e, err := handlers.EventFromContext(ctx)
+	if err != nil {
+		return false, err
+	}
+	view := handlers.Projection{Table: "order_view", Key: []string{"order_id"}, Version: "version"}
+	return view.Apply(ctx, tx, []any{e.AggregateID}, e.AggregateVersion, update)
+}
+
+// RunOwnRouter adds a cqrs handler to a router that the application has already, and runs that router.
+func RunOwnRouter(
+	ctx context.Context, own *message.Router, db *sql.DB, subscribe func(consumer, topic string) (message.Subscriber, error),
+	handler cqrs.EventHandler, logger watermill.LoggerAdapter,
+) error {
+	mounted, err := router.Mount(own, db, router.Config{SubscriberConstructor: subscribe}, logger)
+	if err != nil {
+		return err
+	}
+	err = mounted.Consume("shipping", handlers.ConsumerConfig{}, handlers.CQRSEvent("orders", cqrs.JSONMarshaler{}, handler))
+	if err != nil {
+		return err
+	}
+	return errors.Join(own.Run(ctx), mounted.Close())
+}
