@@ -294,12 +294,13 @@ func TestAScheduleWaitsItsIntervalFromTheEndOfTheNewestRun(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		newest string
-		due    bool
+		runs   int
 	}{
-		"another process's long run has just ended": {`watermark = watermark - interval '2 hours', report = report || '{"seconds": 7200}'`, false},
-		"it ended an interval ago":                  {`watermark = watermark - interval '2 hours'`, true},
-		"the database has restarted":                {`anchor = 'earlier'`, true},
-		"it lacked the schedule's sources":          {`plan = plan || '{"sources": []}'`, true},
+		"another process's long run has just ended": {`watermark = watermark - interval '2 hours', report = report || '{"seconds": 7200}'`, 0},
+		"it ended an interval ago":                  {`watermark = watermark - interval '2 hours'`, 1},
+		"the clock was ahead":                       {`watermark = watermark + interval '1 day'`, 1},
+		"the database has restarted":                {`anchor = 'earlier'`, 1},
+		"it lacked the schedule's sources":          {`plan = plan || '{"sources": []}'`, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -307,10 +308,13 @@ func TestAScheduleWaitsItsIntervalFromTheEndOfTheNewestRun(t *testing.T) {
 			s.run(s.config())
 			s.exec(`update millrace.ledger_run set ` + c.newest)
 			s.exec(`update millrace.ledger_run set report = jsonb_set(report, '{watermark,time}', to_jsonb(watermark))`)
-			pause, err := ledger.NewSchedule(s.ledger(s.config()), time.Hour, nil).Step(t.Context())
+			schedule := ledger.NewSchedule(s.ledger(s.config()), time.Hour, nil)
+			pause, err := schedule.Step(t.Context())
 			require.NoError(t, err)
 			require.InDelta(t, time.Hour, pause, float64(soon))
-			require.Equal(t, c.due, value[bool](s, `select count(*) > 1 from millrace.ledger_run`))
+			_, err = schedule.Step(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, c.runs, value[int](s, `select count(*) - 1 from millrace.ledger_run`))
 		})
 	}
 }

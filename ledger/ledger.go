@@ -141,7 +141,7 @@ type Config struct {
 	// ReadTimeout is how long an unfinished partition may deliver nothing before Run returns an error. The default is 1 minute.
 	ReadTimeout time.Duration
 	// PageSize is how many rows or records one statement checks. The default is 4000, the maximum 100000. It is also
-	// the least size of the rolling slice, which is otherwise an eighth of the new records.
+	// the least size of the rolling slice, which is otherwise a sixteenth of the new records.
 	PageSize int
 
 	// Objective is the goal for the time to publish. The report says whether it was met.

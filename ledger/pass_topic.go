@@ -28,10 +28,10 @@ var (
 
 // topicPlace is the progress in a partition.
 type topicPlace struct {
-	Next    int64  `json:"next"`    // the offset where reading continues
-	Records int64  `json:"records"` // those that the base has not counted
-	Ahead   *int64 `json:"ahead"`   // the first record whose event was committed after the watermark
-	Last    *seal  `json:"last"`
+	Next  int64  `json:"next"`  // the offset where reading continues
+	Fresh int64  `json:"fresh"` // the records that the base has not counted
+	Ahead *int64 `json:"ahead"` // the first record whose event was committed after the watermark
+	Last  *seal  `json:"last"`
 }
 
 // seal identifies the last record that a run read of a partition. The next run reads it again. A partition that was truncated and has
@@ -123,7 +123,7 @@ func (r *run) follow(records []record) error {
 			return doubt("partition " + rec.in.name + " was truncated")
 		}
 		if rec.offset >= then.End {
-			rec.in.topicPlace.Records++
+			rec.in.Fresh++
 		}
 		if i == len(records)-1 || records[i+1].in != rec.in {
 			rec.in.Last = rec.seal()

@@ -171,7 +171,7 @@ func (r *run) nextProof(parts map[string]*part) (proof, error) {
 			return next, err
 		}
 		mark := partitionMark{TopicReport: t, Next: t.End, Last: place.Last, Slice: next.Partitions[name].Slice}
-		mark.Records = place.Records
+		mark.Records = place.Fresh
 		if base := r.plan.Base; base != nil { // it takes each expired offset for a record
 			then := base.Partitions[name]
 			mark.Records = min(mark.Records+max(then.Records-(t.Start-then.Start), 0), t.End-t.Start)

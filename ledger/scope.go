@@ -29,8 +29,8 @@ var (
 const (
 	// tallyBits makes a block of tallies 1,024 positions, like a bucket of receipts. A run reads a block whole or not at all.
 	tallyBits = 10
-	// sliceShare makes the slice an eighth of the new records, so that its cost stays in proportion.
-	sliceShare = 8
+	// sliceShare makes the slice a sixteenth of the new records, so that its cost stays in proportion.
+	sliceShare = 16
 )
 
 // scope is what a run reads of the outbox and the topics, besides the exceptions of its base.

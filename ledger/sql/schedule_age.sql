@@ -3,5 +3,7 @@
 -- $1 sources and targets, as in a plan.
 -- Rows: seconds, or none, also if that run has not ended. Index: ledger_run_watermark_idx.
 select extract(epoch from {{schema}}.clock() - r.watermark)::double precision - coalesce((r.report ->> 'seconds')::double precision, 0)
-  from (select * from {{schema}}.ledger_run where state <> 'abandoned' and plan @> $1::jsonb order by watermark desc limit 1) r
- where r.state <> 'running' and r.anchor = {{schema}}.anchor() and r.watermark <= {{schema}}.clock() -- a later one comes from a wrong clock
+  from (select * from {{schema}}.ledger_run
+         where state <> 'abandoned' and plan @> $1::jsonb and watermark <= {{schema}}.clock() -- a later one comes from a wrong clock
+         order by watermark desc limit 1) r
+ where r.state <> 'running' and r.anchor = {{schema}}.anchor()
