@@ -31,5 +31,7 @@ func TestADeclaredEventCostsTheRoundTripsOfNextVersionAndPublish(t *testing.T) {
 		version, err := pgxtx.NextVersion(ctx, tx, "order", "4711")
 		return errors.Join(err, s.publisher.Publish("orders", pgxtx.InTx(ctx, event.New("order.paid", nil, event.Aggregate("order", "4711", version)), tx)))
 	}))
-	require.EqualValues(t, 2, trips(func(ctx context.Context, _ pgx.Tx) error { return declared.Publish(ctx, s.publisher, OrderPaid{"4711"}) }))
+	require.EqualValues(t, 2, trips(func(ctx context.Context, _ pgx.Tx) error {
+		return declared.Publish(ctx, s.publisher, OrderPaid{"4711"})
+	}))
 }

@@ -40,6 +40,8 @@ func TestACleanerYieldsToOneThatMayKeepMore(t *testing.T) {
 		r.clean(other) // equal settings, and another cleaner that keeps less
 		r.exec("delete from millrace.outbox; delete from millrace.outbox_receipt_batch; delete from millrace.inbox")
 	}
+	r.exec("delete from millrace.retention_cleaner")
+	r.clean(retention.Config{})
 	r.yields(retention.Config{OtherBroker: true}, "waits for reconciliations")
 }
 
