@@ -43,8 +43,12 @@ with known as materialized (
                   else '{}' end
    where not $1::boolean and id = any(array(select id from entry))
 ), replay_blanked as (
-  update {{schema}}.replay set reason = '(erased)', filter = '{}', override = case when override is not null then '(erased)' end
-   where not $1::boolean and id in (select id from replay) and reason <> '(erased)'
+  -- The stop reason of a halted replay repeats the reason of its order.
+  update {{schema}}.replay r
+     set reason = '(erased)', filter = '{}', override = case when override is not null then '(erased)' end,
+         stop_reason = coalesce((select substring(r.stop_reason from '^(?:stopped|cancelled) by ') || h.actor || ': (erased)'
+                                   from {{schema}}.job_halt h where h.job_id = r.id), r.stop_reason)
+   where not $1::boolean and id in (select id from replay) and (reason <> '(erased)' or id in (select job_id from halt))
 ), repair_blanked as (
   update {{schema}}.ledger_repair set reason = '(erased)' where not $1::boolean and id in (select id from repair) and reason <> '(erased)'
 ), halt_blanked as (

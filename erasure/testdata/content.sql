@@ -13,8 +13,8 @@ insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payl
 values ('billing', 'sent-{id}', 'discarded', 'customers', 'h', '{name}', '{"to": "{name}"}', '{name}', '{name}', '{name}');
 insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state, outcome) values ('mailer', 'sent-{id}', 'mail', 'k', 'done', '{name}');
 
-insert into millrace.replay (id, state, filter, actor, reason, override, per_second, max_error_ratio)
-values (md5('replay {id}')::uuid, 'done', '{"error": "{name}"}', 'ann', '{name}', '{name}', 1, 1);
+insert into millrace.replay (id, state, filter, actor, reason, override, stop_reason, per_second, max_error_ratio)
+values (md5('replay {id}')::uuid, 'done', '{"error": "{name}"}', 'ann', '{name}', '{name}', 'cancelled by ann: {name}', 1, 1);
 insert into millrace.replay_event (replay_id, n, consumer, event_id, deaths) values (md5('replay {id}')::uuid, 1, 'billing', 'sent-{id}', 1);
 insert into millrace.job_halt (job_id, cancel, actor, reason) values (md5('replay {id}')::uuid, true, 'ann', '{name}');
 insert into millrace.ledger_repair (id, run_id, state, actor, reason, per_second) values (md5('repair {id}')::uuid, gen_random_uuid(), 'done', 'ann', '{name}', 1);
