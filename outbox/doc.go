@@ -15,6 +15,6 @@
 //
 // For a transaction of pgx, use package pgxtx.
 //
-// Create the tables with package migrations first. An event's row is never updated. With the default settings, everything here
-// works behind a pooler in transaction mode.
+// Create the tables with package migrations first. Only an erasure updates an event's row. With the default settings, everything
+// here works behind a pooler in transaction mode.
 package outbox

@@ -25,7 +25,7 @@ const timerPoll = 30 * time.Second
 //
 // If msg names an aggregate, the event takes that aggregate's next version when the timer fires, as NextVersion would return it.
 // So give msg no version, and count the aggregate's other versions with NextVersion too. The timers of an aggregate fire in the
-// order of their times. A timer waits while a transaction holds its aggregate.
+// order of their times, except that none waits for a refused one. A timer waits while a transaction holds its aggregate.
 //
 // Schedule refuses a bad key, time or message with event.ErrInvalid, and the transaction stays usable. If the outbox refuses the
 // event later, for example for a used event_id, the relay logs that and tries again, at least every five minutes.

@@ -37,7 +37,7 @@ const (
 // Open fails if the database does not answer or lacks a migration. It differs from New in these defaults:
 //   - It opens a pool of pgx with 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
 //   - A commit wakes the relay at once, because the URL is also its DirectURL.
-//   - Upkeep is on: the process reconciles, and deletes old events and inbox rows.
+//   - Upkeep is on: the process reconciles, and deletes events and inbox rows after 14 days. See UpkeepConfig.
 //   - Handle and HandleWithEvents get JoinTransactions, DeriveEventIDs, InheritTenant and the database's isolation, like Consume.
 //
 // Behind a pooler, Open keeps no prepared statements in sessions, and the relay polls unless you set Forwarder.Outbox.DirectURL.

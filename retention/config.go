@@ -54,6 +54,8 @@ type Config struct {
 	// with a longer age, another archive, or a hook or check that this one lacks. It is also a cleaner of a release that did not
 	// record its settings. A cleaner counts for 35 days after its last pass, or until ForgetCleaner. A pass also deletes nothing if
 	// the role may delete only from some of the tables. The upkeep of router and pipeline always yields.
+	//
+	// The record says only that a cleaner has a hook. Two cleaners with different Referenced hooks do not yield to each other.
 	Yield bool
 
 	// TopicRetention is the longest retention among your topics. Validate returns ErrWindow if Inbox is shorter than TopicRetention
