@@ -150,8 +150,8 @@ var marks = []struct {
 	{asideStatement, []string{"place as materialized", "nullif($9::text, '')", "parked as ("}},
 	{buryStatement, []string{"'dead', $5::integer, 1"}},
 	{replayStatement, []string{"'inbox.replay'"}},
-	{cleanStatement, []string{".outbox o using chosen c"}}, // and the statement that judges them, which has the marks of the next
-	{purgeStatement, []string{"delete from", ".inbox i", "using chosen c"}},
+	{cleanStatement, []string{"unparked as (", "shrunk as ("}},
+	{purgeStatement, []string{"chosen as materialized", ".inbox where ctid = any(array(table chosen))"}},
 	{placeStatement, []string{".ledger_part (run_id, pass, name, place"}},
 	{takeStatement, []string{"set state = 'done', due_at = null"}},
 	{markStatement, []string{"insert into", ".inbox\n", "'done', "}},
