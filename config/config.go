@@ -143,7 +143,7 @@ type Console struct {
 
 	// UserHeader is the header in which a proxy names the user. Only TrustedProxies may then connect.
 	UserHeader     string
-	TrustedProxies []string // addresses or networks
+	TrustedProxies string // addresses or networks, separated by commas
 }
 
 // Log sets the level and the format of the log on stderr.

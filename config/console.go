@@ -1,7 +1,6 @@
 package config
 
 import (
-	"fmt"
 	"regexp"
 
 	"github.com/millrace-go/millrace/internal/typed"
@@ -25,10 +24,8 @@ func headerName(value any) string {
 }
 
 func networks(value any) string {
-	for _, text := range value.([]string) {
-		if _, err := typed.Network(text); err != nil {
-			return fmt.Sprintf("%q must be an IP address or a network, such as 127.0.0.1 or 10.0.0.0/8", text)
-		}
+	if _, err := typed.Networks(value.(string)); err != nil {
+		return err.Error()
 	}
 	return ""
 }
@@ -42,9 +39,9 @@ func (c Console) problems() []Problem {
 		return []Problem{{Key: "console.viewer_password", Remedy: "use another password than console.password, or viewers are operators"}}
 	case c.HidePayloads && c.ViewerPassword == "" && !c.ReadOnly:
 		return []Problem{{Key: "console.hide_payloads", Remedy: "it applies to viewers only: set MILLRACE_CONSOLE_VIEWER_PASSWORD"}}
-	case c.UserHeader != "" && len(c.TrustedProxies) == 0:
+	case c.UserHeader != "" && c.TrustedProxies == "":
 		return []Problem{{Key: "console.user_header", Remedy: "any client can send a header: set console.trusted_proxies to the proxy's address"}}
-	case c.UserHeader == "" && len(c.TrustedProxies) > 0:
+	case c.UserHeader == "" && c.TrustedProxies != "":
 		return []Problem{{Key: "console.trusted_proxies", Remedy: "they are trusted only to name the user: set console.user_header"}}
 	case c.UserHeader != "" && c.RefuseForwarded:
 		return []Problem{{Key: "console.refuse_forwarded", Remedy: "console.user_header needs a proxy: remove one of the two"}}

@@ -108,7 +108,7 @@ var keys = []key{
 	{name: "console.read_only", initial: false, target: func(c *Config) any { return &c.Console.ReadOnly }},
 	{name: "console.refuse_forwarded", initial: false, target: func(c *Config) any { return &c.Console.RefuseForwarded }},
 	{name: "console.user_header", initial: "", target: func(c *Config) any { return &c.Console.UserHeader }, check: headerName},
-	{name: "console.trusted_proxies", initial: []string(nil), target: func(c *Config) any { return &c.Console.TrustedProxies }, check: networks},
+	{name: "console.trusted_proxies", initial: "", target: func(c *Config) any { return &c.Console.TrustedProxies }, check: networks},
 
 	{name: "log.level", initial: "info", target: func(c *Config) any { return &c.Log.Level }, word: true, check: oneOf("error", "warn", "info", "debug", "trace")},
 	{name: "log.format", initial: "text", target: func(c *Config) any { return &c.Log.Format }, word: true, check: oneOf("text", "json")},

@@ -2,6 +2,7 @@ package typed
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"net/url"
@@ -53,12 +54,19 @@ func DatabaseURL(text string) (*url.URL, error) {
 	return nil, errAddress
 }
 
-// Network reads an IP address, or a network such as 10.0.0.0/8.
-func Network(text string) (netip.Prefix, error) {
-	if address, err := netip.ParseAddr(text); err == nil {
-		return address.Unmap().Prefix(address.Unmap().BitLen())
+// Networks reads IP addresses and networks such as 10.0.0.0/8, separated by commas or spaces.
+func Networks(list string) (networks []netip.Prefix, err error) {
+	for text := range strings.FieldsSeq(strings.ReplaceAll(list, ",", " ")) {
+		network, err := netip.ParsePrefix(text)
+		if address, notAddress := netip.ParseAddr(text); notAddress == nil {
+			network, err = address.Unmap().Prefix(address.Unmap().BitLen())
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%q must be an IP address or a network, such as 127.0.0.1 or 10.0.0.0/8", text)
+		}
+		networks = append(networks, network)
 	}
-	return netip.ParsePrefix(text)
+	return networks, nil
 }
 
 // Loopback reports whether a host, with or without a port, names this machine without a DNS lookup.

@@ -32,14 +32,9 @@ func newLogin(settings config.Console, localUser string, logger watermill.Logger
 	if settings.Password != "" || settings.ViewerPassword != "" {
 		l.passwords = newPasswords(settings, logger)
 	}
-	for _, text := range settings.TrustedProxies {
-		network, err := typed.Network(text)
-		if err != nil {
-			return nil, err
-		}
-		l.proxies = append(l.proxies, network)
-	}
-	return l, nil
+	var err error
+	l.proxies, err = typed.Networks(settings.TrustedProxies)
+	return l, err
 }
 
 // unguarded reports whether every request that reaches the listener may make changes.

@@ -128,16 +128,16 @@ func TestAProxyWithoutAPasswordIsReportedOrRefused(t *testing.T) {
 func TestOnlyATrustedProxyNamesTheUser(t *testing.T) {
 	db := testkit.Migrated(t)
 	const header = "X-Forwarded-User"
-	serve(t, db, config.Console{UserHeader: header, TrustedProxies: []string{"127.0.0.1"}}, func(c client) {
+	serve(t, db, config.Console{UserHeader: header, TrustedProxies: "127.0.0.1"}, func(c client) {
 		require.Contains(t, c.get("outbox-pause?topic=orders", header, "bob"), "audit under “bob”")
 		require.Regexp(t, "^403", c.get("audit"))
 		require.Regexp(t, "^403", c.get("audit", header, "eve", header, "bob"))
 		require.Empty(t, c.errors())
 	})
-	serve(t, db, config.Console{UserHeader: header, TrustedProxies: []string{"192.0.2.0/24"}}, func(c client) {
+	serve(t, db, config.Console{UserHeader: header, TrustedProxies: "192.0.2.0/24"}, func(c client) {
 		require.Regexp(t, "^403", c.get("audit", header, "bob"))
 	})
-	serve(t, db, config.Console{UserHeader: header, TrustedProxies: []string{"127.0.0.0/8"}, Password: "operator-example"}, func(c client) {
+	serve(t, db, config.Console{UserHeader: header, TrustedProxies: "127.0.0.0/8", Password: "operator-example"}, func(c client) {
 		require.Regexp(t, "^401", c.get("audit", header, "bob"))
 		require.Contains(t, c.get("outbox-pause?topic=orders", header, "bob", "Authorization", basic("operator-example")), "audit under “bob”")
 	})
