@@ -83,6 +83,8 @@ func (p *proof) holds(now plan) error {
 		switch {
 		case then.End == 0:
 			continue
+		case p.Topics[then.Topic] == "" && now.Proof.Topics[then.Topic] != "":
+			return doubt("topic " + then.Topic + " had no id when the last run began")
 		case now.Proof.Topics[then.Topic] != p.Topics[then.Topic]:
 			return doubt("topic " + then.Topic + " was deleted or recreated")
 		case partitions[name].End < then.End:
