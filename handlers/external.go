@@ -35,13 +35,13 @@ var (
 //
 // Give DB its own pool, or a pool with two connections for each concurrent handler. The records must survive a rollback of the
 // handler's transaction, so Do briefly needs a second connection. With too few connections, handlers wait for each other until
-// they time out.
+// they time out. Your pipeline's DB works if its pool has a limit, as with pipeline.Open, because handlers leave two connections free.
 type External struct {
 	// DB is the database of the inbox; required.
 	DB *sql.DB
 	// Schema is the schema of the inbox. Default: inbox.DefaultSchema.
 	Schema string
-	// Consumer must equal Dedup's Consumer. In a pipeline, that is the name given to Handle. Required.
+	// Consumer must equal Dedup's Consumer. In a pipeline, that is the name given to Consume or Handle. Required.
 	Consumer string
 	// EventID names the event that causes the call. Default: the event that the context's handler is handling.
 	EventID string

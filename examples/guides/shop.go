@@ -95,7 +95,12 @@ func RegisterWithPgx(r handlers.Registrar) error {
 }
 
 // RegisterMails adds a slow consumer with settings of its own.
-func RegisterMails(r handlers.Registrar, send func(context.Context, *sql.Tx, Payment) error) error {
+func RegisterMails(r handlers.Registrar, mail func(ctx context.Context, idempotencyKey string, p Payment) error) error {
+	mails := handlers.External{DB: r.DB(), Consumer: "mails"}
+	send := func(ctx context.Context, _ *sql.Tx, p Payment) error {
+		_, err := mails.Do(ctx, "invoice", func(ctx context.Context, key string) ([]byte, error) { return nil, mail(ctx, key, p) })
+		return err
+	}
 	config := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 10}, HandlerTimeout: 2 * time.Minute, Parallelism: 4}
 	return r.Consume("mails", config, invoiced.On(send))
 }
