@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -12,7 +13,6 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox/internal/slots"
-	"github.com/millrace-go/millrace/internal/failure"
 )
 
 const (
@@ -24,6 +24,8 @@ const (
 	cautiousBatches = 20
 	// calmBatches is how many batches in a row must lose no race before a shrunk batch grows by a quarter.
 	calmBatches = 16
+	// busyWait is how long an event waits for company while batchesAtOnce transactions are open, unless BatchConfig.Wait is set.
+	busyWait = 2 * time.Millisecond
 )
 
 // Batch lets concurrent calls of Once share a transaction. Up to Size events need one begin, one insert of inbox rows and one
@@ -67,10 +69,11 @@ type Batch struct {
 	mu      sync.Mutex
 	waiting []*member // in the order of their calls
 	awaited *member   // the waiting member for which a timer runs
-	running int
-	caution int // how many more transactions use savepoints
-	size    int // at most config.Size
-	calm    int // batches since the last lost race or the last growth
+	running int       // shared transactions
+	single  int       // events in a transaction of their own
+	caution int       // how many more transactions use savepoints
+	size    int       // at most config.Size
+	calm    int       // batches since the last lost race or the last growth
 
 	unshared atomic.Bool // an effect has ended a shared transaction
 }
@@ -84,21 +87,14 @@ type BatchConfig struct {
 	// Size is the largest number of events that share a transaction, at most MaxBatchSize. With 0, the default, or 1, each event has
 	// its own transaction.
 	Size int
-	// Wait is how long an event waits for its batch to fill. The default is 2 ms. Under light load, a longer wait gives fuller
-	// batches but delays each event.
+	// Wait is how long an event waits for its batch to fill. By default it starts at once, and events gather only while three
+	// transactions are open. A Wait gives fuller batches under light load, but limits each key to one event in that time.
 	Wait time.Duration
 	// Limits apply to each event, as in Store.Once. IdleTimeout also applies to the shared transaction.
 	Limits Limits
 	// OnFallback is called for each event that falls back to its own transaction, on the goroutine that called Once. Frequent calls
 	// mean that batches do not suit your handlers.
 	OnFallback func(e Event, reason error)
-}
-
-func (c *BatchConfig) setDefaults() {
-	if c.Wait == 0 {
-		c.Wait = 2 * time.Millisecond
-	}
-	c.Limits.setDefaults()
 }
 
 // Validate returns an error that names every invalid field.
@@ -118,7 +114,7 @@ func NewBatch(store *Store, config BatchConfig) (*Batch, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("inbox: batch: %w", err)
 	}
-	config.setDefaults()
+	config.Limits.setDefaults()
 	b := &Batch{store: store, config: config, size: config.Size, handler: &slots.Handler{}}
 	if store != nil { // only Once needs a store
 		b.handler = store.pool.slots.AddHandler()
@@ -142,6 +138,10 @@ func (b *Batch) Once(ctx context.Context, e Event, effect func(ctx context.Conte
 	if err := e.Validate(); err != nil {
 		return 0, fmt.Errorf("inbox: %w", err)
 	}
+	if b.startSingle() {
+		defer b.endSingle()
+		return b.store.Once(ctx, e, b.config.Limits, effect)
+	}
 	m := newMember(ctx, e, b.config.Limits)
 	b.join(m)
 	if !m.handle(effect) {
@@ -158,6 +158,28 @@ func (b *Batch) Once(ctx context.Context, e Event, effect func(ctx context.Conte
 	}
 	return m.outcome, m.err
 }
+
+// startSingle reports whether an event has no reason to wait and nobody to share with. If so, call endSingle after its transaction.
+func (b *Batch) startSingle() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.waiting) > 0 || !b.hasRoom() {
+		return false
+	}
+	b.single++
+	return true
+}
+
+func (b *Batch) endSingle() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.single--
+	b.depart()
+}
+
+// hasRoom reports whether a transaction may start however few events it has. Waiting would bring no company if the next event
+// has the same key, because a subscriber delivers that event only after this one.
+func (b *Batch) hasRoom() bool { return b.config.Wait == 0 && b.running+b.single < batchesAtOnce }
 
 func (b *Batch) join(m *member) {
 	b.mu.Lock()
@@ -184,17 +206,18 @@ func (b *Batch) wake() {
 	b.depart()
 }
 
-// depart starts every batch that is full, or whose first member has waited long enough.
+// depart starts every batch that has room, is full, or whose first member has waited long enough.
 func (b *Batch) depart() {
+	wait := cmp.Or(b.config.Wait, busyWait)
 	for b.running < batchesAtOnce && len(b.waiting) > 0 &&
-		(len(b.waiting) >= b.size || time.Since(b.waiting[0].since) >= b.config.Wait) {
+		(b.hasRoom() || len(b.waiting) >= b.size || time.Since(b.waiting[0].since) >= wait) {
 		members := b.pick()
 		b.running++
 		go b.handle(members) // its members wait for it
 	}
 	if b.running < batchesAtOnce && len(b.waiting) > 0 && b.waiting[0] != b.awaited {
 		b.awaited = b.waiting[0]
-		time.AfterFunc(b.config.Wait-time.Since(b.awaited.since), b.wake)
+		time.AfterFunc(wait-time.Since(b.awaited.since), b.wake)
 	}
 }
 
@@ -282,82 +305,4 @@ func (b *Batch) beCautious() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.caution = cautiousBatches
-}
-
-// member is one call of Once. The transaction writes outcome, err and reason before it closes settled.
-type member struct {
-	ctx     context.Context //nolint:containedctx // each member has the one of its call
-	event   Event
-	since   time.Time
-	due     time.Duration // how long the effect may take
-	turn    chan turn
-	settled chan struct{}
-
-	begun    bool    // the effect has started, so err is the effect's own error
-	wrote    bool    // the effect has run, and no savepoint has undone it
-	later    *queue  // its queued rows, in a transaction without savepoints
-	salvaged bool    // outcome and err hold although the transaction failed
-	outcome  Outcome // with neither outcome nor err, the event falls back to Store.Once
-	err      error
-	reason   error // why the event falls back
-}
-
-// turn is one run of an effect. Each turn has its own result channel, because an effect can outlive its turn and get another.
-type turn struct {
-	ctx   context.Context //nolint:containedctx // handed from one goroutine to the other
-	tx    *sql.Tx
-	ended chan error
-}
-
-func newMember(ctx context.Context, e Event, limits Limits) *member {
-	return &member{
-		ctx: ctx, event: e, since: time.Now(), due: limits.handlerTime(ctx),
-		turn: make(chan turn), settled: make(chan struct{}),
-	}
-}
-
-// handle runs the effect at every turn until the member is settled. It returns false if the member's context ends before the
-// first turn.
-func (m *member) handle(effect func(ctx context.Context, tx *sql.Tx) error) (settled bool) {
-	shutdown := m.ctx.Done()
-	for {
-		select {
-		case t := <-m.turn:
-			m.run(t, effect)
-			shutdown = nil
-		case <-m.settled:
-			return true
-		case <-shutdown:
-			return false
-		}
-	}
-}
-
-// run runs the effect once. A panic continues only after the transaction has ended, as it does in Store.Once.
-func (m *member) run(t turn, effect func(ctx context.Context, tx *sql.Tx) error) {
-	err := failure.ErrUnwound
-	defer func() {
-		t.ended <- err
-		if err == failure.ErrUnwound { //nolint:errorlint // only the value set above counts
-			<-m.settled
-		}
-	}()
-	err = effect(t.ctx, t.tx)
-}
-
-// takeTurn asks the member's goroutine to run the effect and waits for the result. It fails if the member is shutting down.
-func (m *member) takeTurn(ctx context.Context, t turn) error {
-	t.ended = make(chan error, 1)
-	select {
-	case m.turn <- t:
-		m.wrote = true
-	case <-m.ctx.Done():
-		return infrastructure("batch", context.Cause(m.ctx))
-	}
-	select {
-	case err := <-t.ended:
-		return err
-	case <-ctx.Done():
-		return sql.ErrTxDone
-	}
 }

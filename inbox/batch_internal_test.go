@@ -22,3 +22,22 @@ func TestAnEventDepartsInTimeWhenTheOneBeforeItHasLeft(t *testing.T) {
 		require.Fail(t, "the second still waits")
 	}
 }
+
+func TestALoneEventStartsWithoutATimerAndOthersGatherBehindThreeTransactions(t *testing.T) {
+	b, err := NewBatch(nil, BatchConfig{Size: 60})
+	require.NoError(t, err)
+	for range batchesAtOnce {
+		require.True(t, b.startSingle())
+	}
+	require.False(t, b.startSingle())
+	b.endSingle()
+
+	next := newMember(t.Context(), Event{ID: "a"}, Limits{})
+	next.since = next.since.Add(time.Hour) // no timer can start it
+	b.join(next)
+	select {
+	case <-next.settled:
+	case <-time.After(20 * time.Second):
+		require.Fail(t, "the event waits although a transaction has ended")
+	}
+}

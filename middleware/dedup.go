@@ -111,7 +111,7 @@ type Dedup struct {
 	// Your subscriber must deliver at least this many messages at once. Four times as many is better, because one batch fills while
 	// three are handled. If another event of the batch fails, your handler may be rolled back and called again in the same attempt.
 	Batch int
-	// BatchWait is how long an event waits for its batch to fill. The default is 2 ms.
+	// BatchWait is how long an event waits for its batch to fill. By default it starts at once: see inbox.BatchConfig.Wait.
 	BatchWait time.Duration
 
 	// OnApplied is called on the message's goroutine for each message whose effect has been committed. A panic of this hook or

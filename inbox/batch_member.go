@@ -1,0 +1,87 @@
+package inbox
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/failure"
+)
+
+// member is one call of Once. The transaction writes outcome, err and reason before it closes settled.
+type member struct {
+	ctx     context.Context //nolint:containedctx // each member has the one of its call
+	event   Event
+	since   time.Time
+	due     time.Duration // how long the effect may take
+	turn    chan turn
+	settled chan struct{}
+
+	begun    bool    // the effect has started, so err is the effect's own error
+	wrote    bool    // the effect has run, and no savepoint has undone it
+	later    *queue  // its queued rows, in a transaction without savepoints
+	salvaged bool    // outcome and err hold although the transaction failed
+	outcome  Outcome // with neither outcome nor err, the event falls back to Store.Once
+	err      error
+	reason   error // why the event falls back
+}
+
+// turn is one run of an effect. Each turn has its own result channel, because an effect can outlive its turn and get another.
+type turn struct {
+	ctx   context.Context //nolint:containedctx // handed from one goroutine to the other
+	tx    *sql.Tx
+	ended chan error
+}
+
+func newMember(ctx context.Context, e Event, limits Limits) *member {
+	return &member{
+		ctx: ctx, event: e, since: time.Now(), due: limits.handlerTime(ctx),
+		turn: make(chan turn), settled: make(chan struct{}),
+	}
+}
+
+// handle runs the effect at every turn until the member is settled. It returns false if the member's context ends before the
+// first turn.
+func (m *member) handle(effect func(ctx context.Context, tx *sql.Tx) error) (settled bool) {
+	shutdown := m.ctx.Done()
+	for {
+		select {
+		case t := <-m.turn:
+			m.run(t, effect)
+			shutdown = nil
+		case <-m.settled:
+			return true
+		case <-shutdown:
+			return false
+		}
+	}
+}
+
+// run runs the effect once. A panic continues only after the transaction has ended, as it does in Store.Once.
+func (m *member) run(t turn, effect func(ctx context.Context, tx *sql.Tx) error) {
+	err := failure.ErrUnwound
+	defer func() {
+		t.ended <- err
+		if err == failure.ErrUnwound { //nolint:errorlint // only the value set above counts
+			<-m.settled
+		}
+	}()
+	err = effect(t.ctx, t.tx)
+}
+
+// takeTurn asks the member's goroutine to run the effect and waits for the result. It fails if the member is shutting down.
+func (m *member) takeTurn(ctx context.Context, t turn) error {
+	t.ended = make(chan error, 1)
+	select {
+	case m.turn <- t:
+		m.wrote = true
+	case <-m.ctx.Done():
+		return infrastructure("batch", context.Cause(m.ctx))
+	}
+	select {
+	case err := <-t.ended:
+		return err
+	case <-ctx.Done():
+		return sql.ErrTxDone
+	}
+}
