@@ -89,3 +89,24 @@ func TestGapsAreNoLossByThemselves(t *testing.T) {
 	require.Equal(t, numbers(2, 3), bodies(t, subscribe(t, explicit, topic), 3))
 	require.Equal(t, []kafka.Lost{{Topic: topic, Partition: 0, From: 1, To: 2}}, lost.get(), "an offset that was asked for")
 }
+
+func TestANewGroupNamesTheRecordsThatWereDeletedBeforeItBegan(t *testing.T) {
+	t.Parallel()
+	topic := newTopic(t, shared, 1, nil)
+	publish(t, topic, keyed("k", 0, 5)...)
+	deleteBefore(t, topic, 2)
+	log := errorLog{errors: make(chan error, 100)}
+	s, err := kafka.NewSubscriber(kafka.SubscriberConfig{Connection: shared, ConsumerGroup: group()}, log)
+	closed(t, s, err)
+	require.Equal(t, numbers(2, 3), bodies(t, subscribe(t, s, topic), 3))
+	require.NotEmpty(t, log.errors)
+	require.ErrorContains(t, <-log.errors, "partition 0: offsets 0 to 1 were deleted")
+}
+
+type errorLog struct {
+	watermill.NopLogger
+	errors chan error
+}
+
+func (l errorLog) Error(_ string, err error, _ watermill.LogFields) { l.errors <- err }
+func (l errorLog) With(watermill.LogFields) watermill.LoggerAdapter { return l }

@@ -137,6 +137,9 @@ func (s *subscription) adjust(ctx context.Context, assigned map[string]map[int32
 			if begin, err = s.startAgain(number, stored, now); err != nil {
 				return nil, err
 			}
+			if _, hasRead := stored.offsets[number]; !hasRead {
+				s.logMissingPast(number, begin)
+			}
 		} else {
 			if at := stored.state.Resume(number, commit); at != commit.At {
 				begin = startAt(at)
@@ -167,6 +170,17 @@ func (s *subscription) adjust(ctx context.Context, assigned map[string]map[int32
 	}
 	s.reads.remove(joining{})
 	return assigned, nil
+}
+
+// logMissingPast tells a group that begins with the oldest records that older ones are gone. OnLost is not called, because the
+// group has not fallen behind.
+func (s *subscription) logMissingPast(number int32, begin start) {
+	_, explicit := s.config.StartOffsets[number]
+	if begin.at <= 0 || explicit || s.config.Start != StartOldest || !s.config.StartAt.IsZero() {
+		return
+	}
+	s.logger.Error("A new consumer misses the records that Kafka has deleted; if it needs the whole past, see `millrace reconcile rebuild`",
+		errors.New(Lost{Topic: s.topic, Partition: number, To: begin.at}.String()), watermill.LogFields{"partition": number, "from": 0, "to": begin.at})
 }
 
 // endsOf asks for up to listTimeout, until the ends of all given partitions are known. They are needed to detect a committed

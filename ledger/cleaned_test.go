@@ -62,6 +62,35 @@ func TestAnOldEventThatIsSettledLateGoesInTheEnd(t *testing.T) {
 	require.EqualValues(t, 1, s.clean(retention.Config{}).Deleted["outbox"])
 }
 
+func TestARebuildCountsTheEventsThatRetentionHasDeleted(t *testing.T) {
+	s := newShop(t, 1)
+	plan := func() (ledger.RefillReport, error) {
+		return s.ledger(s.bare()).PlanRefill(t.Context(), ledger.RefillRequest{Consumer: "projection.2", Topic: s.topic, New: true})
+	}
+	s.changes("o", 5, 1)
+	s.settled()
+	s.aged(20)
+	require.Empty(t, found(s.run(s.config())))
+	dir := t.TempDir()
+	require.EqualValues(t, 5, s.clean(retention.Config{Archive: dir}).Deleted["outbox"])
+	_, err := plan()
+	require.ErrorContains(t, err, "retention has deleted up to 5")
+
+	s.change("recent", 1)
+	s.settled()
+	report, err := plan()
+	require.NoError(t, err)
+	require.Equal(t, []int64{1, 5}, []int64{report.Found, report.Deleted})
+	require.NotNil(t, report.DeletedBefore)
+
+	_, err = retention.Restore(t.Context(), s.db, retention.RestoreConfig{Archive: dir}, by)
+	require.NoError(t, err)
+	report, err = plan()
+	require.NoError(t, err)
+	require.Equal(t, []int64{6, 0}, []int64{report.Found, report.Deleted})
+	require.Nil(t, report.DeletedBefore)
+}
+
 func TestWhatWasRestoredGoesAgain(t *testing.T) {
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)

@@ -25,6 +25,8 @@ var (
 	refillKnownSQL string
 	//go:embed sql/refill_scan.sql
 	refillScanSQL string
+	//go:embed sql/refill_cleaned.sql
+	refillCleanedSQL string
 )
 
 // ErrPurged means that the inbox rows of some events to refill may have been deleted, so the events could take effect twice. Set
@@ -99,6 +101,12 @@ type RefillReport struct {
 	First    []string `json:"first"`    // event_ids of the first ones, at most 100
 	Erased   int64    `json:"erased"`   // left out, because their content is erased
 
+	// DeletedBefore is set if a rebuild may be incomplete, because retention has deleted events that were written before this time.
+	// Deleted is the most that are missing. It counts offsets, so it includes duplicates and the records of other producers. It is
+	// 0 for a broker without offsets. Both need RefillRequest.New without Ranges.
+	DeletedBefore *time.Time `json:"deleted_before,omitempty"`
+	Deleted       int64      `json:"deleted"`
+
 	RefillID string `json:"refill_id,omitempty"` // names the job; "" = a plan, or nothing to add
 
 	erased []string
@@ -131,7 +139,7 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 // consumer. The consumer must run, because Refill pauses while MaxWaiting events wait for it.
 //
 // To rebuild a consumer from the whole outbox, set New and choose an unused name. The consumer may also read the topic from its
-// start: each event still takes effect once.
+// start: each event still takes effect once. RefillReport.DeletedBefore says whether the outbox still has the whole past.
 //
 // If ctx ends, Refill stops cleanly with the context's error, and the next call continues. Two refills of one consumer and topic
 // may run at once, but one may release keys that the other blocks. Refill needs about 100 bytes of memory for each event.
@@ -182,7 +190,7 @@ func (l *Ledger) lost(ctx context.Context, request *RefillRequest) (keys []*lost
 		return nil, report, err
 	}
 	var known bool
-	purged, sent := 0, int64(0)
+	purged, left := 0, remaining{}
 	if err := postgres.QueryRow(ctx, l.db, l.query(refillKnownSQL), request.Consumer, request.Topic, request.AsOf).Scan(&report.AsOf, &known); err != nil {
 		return nil, report, err
 	}
@@ -204,8 +212,8 @@ func (l *Ledger) lost(ctx context.Context, request *RefillRequest) (keys []*lost
 	byKey := map[orderKey]*lostKey{}
 	for at, more := start, true; more; {
 		var page struct {
-			Rows int   `json:"rows"`
-			Sent int64 `json:"sent"`
+			Rows int `json:"rows"`
+			remaining
 			eventPlace
 			Missing []lostEvent `json:"missing"`
 		}
@@ -214,7 +222,7 @@ func (l *Ledger) lost(ctx context.Context, request *RefillRequest) (keys []*lost
 			return nil, report, err
 		}
 		at, more = page.eventPlace, page.Rows == l.config.PageSize
-		sent += page.Sent
+		left = remaining{left.Sent + page.Sent, left.Placed + page.Placed, left.Kept + page.Kept}
 		for _, e := range page.Missing {
 			if e.Erased {
 				report.Erased, report.erased = report.Erased+1, append(report.erased, e.EventID)
@@ -245,8 +253,17 @@ func (l *Ledger) lost(ctx context.Context, request *RefillRequest) (keys []*lost
 			k.events = append(k.events, e)
 		}
 	}
-	if !known && sent == 0 {
-		return nil, report, fmt.Errorf("topic %q: the outbox has no event that was sent to it: %w", request.Topic, ErrNotFound)
+	if request.New && len(request.Ranges) == 0 {
+		if err := l.countDeleted(ctx, &report, left); err != nil {
+			return nil, report, err
+		}
+	}
+	if !known && left.Sent == 0 {
+		why := ""
+		if report.Deleted > 0 {
+			why = fmt.Sprintf(", because retention has deleted up to %d", report.Deleted)
+		}
+		return nil, report, fmt.Errorf("topic %q: the outbox has no event that was sent to it%s: %w", request.Topic, why, ErrNotFound)
 	}
 	if purged > 0 {
 		return nil, report, fmt.Errorf("%w: %d events", ErrPurged, purged)
@@ -255,6 +272,27 @@ func (l *Ledger) lost(ctx context.Context, request *RefillRequest) (keys []*lost
 		k.order()
 	}
 	return keys, report, nil
+}
+
+// remaining counts the events of a topic that the outbox still has, as refill_scan.sql describes.
+type remaining struct {
+	Sent   int64 `json:"sent"`
+	Placed int64 `json:"placed"`
+	Kept   int64 `json:"kept"`
+}
+
+// countDeleted notes the offsets in the cleaned part of the topic that have no event in the outbox.
+func (l *Ledger) countDeleted(ctx context.Context, report *RefillReport, left remaining) error {
+	var until *time.Time
+	var offsets int64
+	if err := postgres.QueryRow(ctx, l.db, l.query(refillCleanedSQL), report.Topic).Scan(&until, &offsets); err != nil || until == nil {
+		return err
+	}
+	report.Deleted = max(0, offsets-left.Kept)
+	if report.Deleted > 0 || left.Placed < left.Sent {
+		report.DeletedBefore = new(until.UTC())
+	}
+	return nil
 }
 
 // lostEvent is an event that a consumer does not have.

@@ -138,6 +138,13 @@ func TestReconcileRebuildAndRefillPutEventsIntoInboxes(t *testing.T) {
 	reconcile(0, with("refill", "--yes", "--from-offsets", "0:0-9", "--from-offsets", "1:0-9")...).document(t, &report)
 	require.Equal(t, 1, report.Refilled)
 	require.Contains(t, reconcile(0, "refill", "--consumer", "projection.2", "--topic", topic, "--dry-run").stdout, "events it does not have")
+
+	_, err = db.ExecContext(t.Context(), `with cleaned as (update millrace.ledger_control set cleaned_until = now())
+		insert into millrace.outbox_cleaned (topic, kafka_partition, judged_below) values ($1, 7, 40)`, topic)
+	require.NoError(t, err)
+	incomplete := []string{"rebuild", "--consumer", "projection.3", "--topic", topic, "--reason", "r"}
+	require.Contains(t, reconcile(0, append(incomplete, "--dry-run")...).stdout, "up to 40 events")
+	require.Contains(t, reconcile(4, append(incomplete, "--yes")...).stderr, "retention has deleted up to 40 events")
 }
 
 // If a command needed two roles, users would run it as the owner instead.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/spf13/cobra"
@@ -173,7 +174,7 @@ command tells you to.
 Count the events with --dry-run, then add its --confirm N and --as-of WATERMARK, or use --yes. After an interruption,
 run the command again. Otherwise the keys stay blocked for an hour.
 
-Exit codes: 4 some events were deleted from the outbox meanwhile, `
+Exit codes: 4 some events were deleted from the outbox, `
 
 type refillReport struct {
 	ledger.RefillReport
@@ -251,6 +252,9 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 				err = errors.Join(command.ErrPartly, err)
 			case report.Gone > 0:
 				err = fmt.Errorf("%w: %d events are no longer in the outbox", command.ErrPartly, report.Gone)
+			case report.DeletedBefore != nil && !f.DryRun:
+				err = fmt.Errorf(`%w: retention has deleted %s. The consumer gets them only if the topic still has them. `+
+					`Otherwise run "millrace retention restore", and rebuild under another name`, command.ErrPartly, deletedEvents(report))
 			}
 			result := refillReport{report, f.DryRun}
 			return errors.Join(err, a.Document(result, result.show))
@@ -285,10 +289,22 @@ func readRanges(texts []string) (ranges []ledger.OffsetRange, err error) {
 	return ranges, nil
 }
 
+// deletedEvents describes the events that a rebuild lacks.
+func deletedEvents(r ledger.RefillReport) string {
+	count := "an unknown number of"
+	if r.Deleted > 0 {
+		count = fmt.Sprint("up to ", r.Deleted)
+	}
+	return fmt.Sprintf("%s events from before %s", count, r.DeletedBefore.Format(time.RFC3339))
+}
+
 func (r refillReport) show(t table.Writer) {
 	t.AppendRows([]table.Row{{"consumer", r.Consumer}, {"topic", r.Topic}, {"as of", r.AsOf}, {"events it does not have", r.Found}, {"keys", r.Keys}})
 	if r.Erased > 0 {
 		t.AppendRow(table.Row{"erased events, left out", r.Erased})
+	}
+	if r.DeletedBefore != nil {
+		t.AppendRow(table.Row{"missing, deleted by retention", deletedEvents(r.RefillReport)})
 	}
 	if r.DryRun {
 		for _, id := range r.First {
