@@ -109,3 +109,36 @@ func TestAConsumersTimeLeftCountsWhatOtherProducersAdd(t *testing.T) {
 	s.sendAt("true", "1")
 	says(" is catching up; 1,200 events wait, about 60 s left")
 }
+
+func TestAFailingOrAbsentReaderIsNotCatchingUp(t *testing.T) {
+	t.Parallel()
+	s := newQuietSite(t)
+	topic, other, group, brokers := testkit.Topic(t, 1), testkit.Topic(t, 1), testkit.Group(t), testkit.Kafka(t)
+	member, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic, other), kgo.DisableAutoCommit())
+	require.NoError(t, err)
+	defer member.Close()
+	var records []*kgo.Record
+	for range 1001 {
+		records = append(records, &kgo.Record{Topic: topic, Timestamp: time.Now().Add(-time.Hour)})
+	}
+	require.NoError(t, member.ProduceSync(t.Context(), records...).FirstErr())
+	require.NoError(t, member.CommitRecords(t.Context(), member.PollRecords(t.Context(), 1).Records()...))
+	testkit.Exec(t, s.db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers, error_class, first_error, last_error, fingerprint, updated_at)
+		select $1, n, 'dead', $2, '', '', '{}', 'permanent', 'HTTP 503', 'HTTP 503', 'f', millrace.clock() - n * interval '50 ms' from generate_series(1, 100) n`, group, topic)
+	s.serve(s.db, console.Config{Connection: kafka.Connection{Brokers: brokers}})
+	shows := func(want string) (page string) {
+		t.Helper()
+		require.EventuallyWithT(t, func(t *assert.CollectT) { // a busy machine can miss the console's two seconds for Kafka
+			_, page = s.headline()
+			assert.Contains(t, page, want)
+		}, time.Minute, 200*time.Millisecond)
+		return page
+	}
+	page := shows("1,000 unread in Kafka")
+	require.Regexp(t, `(?s)is failing; 100 dead letters.*Another 1,000 events wait`, page)
+	require.NotContains(t, page, "catching up")
+
+	s.exec("update millrace.inbox set updated_at = updated_at - interval '1 hour'")
+	member.PurgeTopicsFromConsuming(topic)
+	shows("Consumer " + group + " does not read " + topic + "; 1,000 events wait")
+}

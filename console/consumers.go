@@ -20,6 +20,7 @@ type consumer struct {
 	Pause                               *inbox.Pause // nil = it is not paused
 
 	forgotten, stuck bool
+	elsewhere        bool  // it is away from this topic, and reads others
 	failed           int64 // in the last minute
 	pace             pace
 }
@@ -69,7 +70,7 @@ func (c *console) readConsumers(ctx context.Context, p *page) (v consumersPage, 
 		if one.forgotten {
 			one.State = "forgotten"
 		} else if v.Kafka {
-			one.compare(k.groups)
+			one.compare(k.groups, k.members)
 		}
 		if n := slices.IndexFunc(v.Flow.PausedConsumers, func(p inbox.Pause) bool { return p.Consumer == one.Name }); n >= 0 {
 			one.Pause, one.stuck = &v.Flow.PausedConsumers[n], false
@@ -100,7 +101,7 @@ func (c *console) currentGroups(ctx context.Context, p *page) ([]inbox.Group, er
 }
 
 // compare sets the state from the Kafka group that has the consumer's name.
-func (c *consumer) compare(groups []progress.Group) {
+func (c *consumer) compare(groups []progress.Group, members progress.Members) {
 	n := slices.IndexFunc(groups, func(g progress.Group) bool { return g.Group == c.Name })
 	if n < 0 { // Kafka deletes a group that has been away for long. A consumer at work uses a group with another name.
 		if c.Handled == 0 {
@@ -118,6 +119,8 @@ func (c *consumer) compare(groups []progress.Group) {
 		c.State = "lost events"
 	case groups[n].State == "Empty" || groups[n].State == "Dead":
 		c.State = "away"
+	case len(c.Partitions) > 0 && members.Ignore(c.Name, c.Topic):
+		c.State, c.elsewhere = "away", true
 	case c.Lag > 0:
 		c.State, c.stuck = "behind", c.LastActive == nil || time.Since(*c.LastActive) > standstill
 	case len(c.Partitions) > 0:

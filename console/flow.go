@@ -53,6 +53,8 @@ func (p pace) perSecond() float64 { return float64(p.events) / max(p.seconds, 1)
 type listedReplay struct {
 	ID, State, Actor, Reason string
 	At                       time.Time
+
+	stopReason string
 }
 
 func (c *console) flow(ctx context.Context, p *page) (flow, error) {
@@ -86,7 +88,9 @@ func (f *flow) read(ctx context.Context, r *reader) {
 	f.now, f.Oldest, f.SentEstimated = r.now, seconds(oldest), !complete
 	r.row(ctx, r.file("control"), nil, &f.Quarantined, &f.LastCleaned)
 	f.Written = r.written(ctx, 60, end-60)[end-60]
-	f.Replays = rows(ctx, r, r.file("replays"), func(j *listedReplay) []any { return []any{&j.ID, &j.State, &j.Actor, &j.Reason, &j.At} })
+	f.Replays = rows(ctx, r, r.file("replays"), func(j *listedReplay) []any {
+		return []any{&j.ID, &j.State, &j.Actor, &j.Reason, &j.At, &j.stopReason}
+	})
 }
 
 func (f *flow) readConsumers(ctx context.Context, r *reader) {

@@ -19,6 +19,7 @@ const kafkaTimeout = 2 * time.Second
 type kafkaReading struct {
 	answered bool
 	groups   []progress.Group
+	members  progress.Members
 	arriving map[string]float64 // records a second, by topic
 }
 
@@ -45,6 +46,9 @@ func (c *console) readKafka(ctx context.Context, consumers []consumer) (k kafkaR
 			names = append(names, one.Name)
 		}
 		if k.groups, err = progress.Existing(ctx, client, names); err == nil {
+			k.members, err = progress.MembersOf(ctx, client, k.groups)
+		}
+		if err == nil {
 			k.arriving, err = arriving(ctx, client, k.groups)
 		}
 	}

@@ -138,3 +138,13 @@ func TestSentEventsAreCountedOrMarkedAsAnEstimate(t *testing.T) {
 	console.Forget(s.handler)
 	require.Regexp(t, `id="sent">≈ 1,4[45]\d<`, s.get("outbox"))
 }
+
+func TestTheOverviewSaysThatAReplayRunsOrWhyItHasStopped(t *testing.T) {
+	s := newSite(t, 20)
+	s.startRelay()
+	s.exec(`insert into millrace.replay (id, state, filter, actor, reason, per_second, max_error_ratio)
+		values (gen_random_uuid(), 'running', '{}', 'ann', 'mended', 50, 0.5)`)
+	require.Regexp(t, `(?s)Also.*A replay is running.*mended`, s.says("warn: 2 dead letters in billing"))
+	s.expect(http.StatusSeeOther, "job-stop?id="+s.value("select id::text from millrace.replay"), "confirm=1&reason=overload")
+	require.Regexp(t, `(?s)Also.*A replay has stopped.*overload`, s.says("warn: 2 dead letters in billing"))
+}

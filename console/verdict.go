@@ -59,7 +59,7 @@ func judge(out *outflow, in *consumersPage) (v verdict) {
 	v.readingLeft = behind.left
 	stopped, dead := out.stopped(), in.deadLetters()
 	var failing []concern
-	if in.failing() != nil {
+	if in.where(consumer.failing) != nil {
 		failing, dead = dead, nil
 	}
 	all := slices.Concat(stopped, failing, out.held(), in.lost(), in.absent("bad"), behind.stuck)
@@ -68,7 +68,7 @@ func judge(out *outflow, in *consumersPage) (v verdict) {
 	} else {
 		all = append(all, behind.concerns()...)
 	}
-	all = slices.Concat(all, in.retrying(), f.findings(), dead, in.absent("warn"), in.stoppedReplays())
+	all = slices.Concat(all, in.retrying(), f.findings(), dead, in.absent("warn"), in.replays())
 	if out.kafkaError != nil && !out.kafkaDown() {
 		all = append(all, concern{Tone: "warn", Title: "This console cannot read Kafka", Link: link("consumers"),
 			Detail: "The lag is unknown. If the relays continue to send, check the console's own brokers and login.", Symptoms: []string{out.kafkaError.Error()}})

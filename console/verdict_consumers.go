@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -66,6 +67,15 @@ func (v *consumersPage) absent(tone string) []concern {
 	c := concern{Tone: tone, Title: who(away, "is", "are") + " not running", Link: link("consumers"), Symptoms: lines,
 		Detail:  "No process is in the Kafka group. Kafka keeps the events for as long as the topic's retention says.",
 		Outlook: `When you start the program. If it will not return, run "millrace retention forget".`}
+	if !slices.ContainsFunc(away, func(c consumer) bool { return !c.elsewhere }) {
+		topics := away[0].Topic
+		if slices.ContainsFunc(away, func(c consumer) bool { return c.Topic != topics }) {
+			topics = "some topics"
+		}
+		c.Title = who(away, "does", "do") + " not read " + topics
+		c.Detail = "The processes in the Kafka group read only other topics. Check the routes of the latest deploy."
+		c.Outlook = `When a process reads the topic again. If none will, run "millrace retention forget".`
+	}
 	if lag.events > 0 {
 		c.Title += "; " + lag.waiting()
 	}
@@ -84,7 +94,8 @@ type behind struct {
 func findBehind(out *outflow, in *consumersPage) (b behind) {
 	var stuck []consumer
 	gains := true
-	for _, c := range in.where(func(c consumer) bool { return c.State == "behind" }) {
+	// The backlog of a failing consumer shrinks too, but into dead letters.
+	for _, c := range in.where(func(c consumer) bool { return c.State == "behind" && !c.failing() }) {
 		unread := out.unread(c, in.arriving[c.Topic])
 		switch {
 		case unread.oldest > 0 && unread.oldest < present: // the events have only just been written
@@ -127,9 +138,9 @@ func (b behind) concerns() []concern {
 	return []concern{c}
 }
 
-// failing returns the consumers that make dead letters at present.
-func (v *consumersPage) failing() []consumer {
-	return v.where(func(c consumer) bool { return c.failed >= manyFailures && 100*c.failed >= c.Handled && c.Pause == nil })
+// failing reports whether the consumer makes dead letters at present.
+func (c consumer) failing() bool {
+	return c.failed >= manyFailures && 100*c.failed >= c.Handled && c.Pause == nil
 }
 
 // deadLetters returns one concern for all dead letters.
@@ -137,7 +148,7 @@ func (v *consumersPage) deadLetters() []concern {
 	c := concern{Tone: "warn", Title: count(v.Dead, "dead letter"), Link: link("failures"),
 		Detail: "A consumer has given up on these events.", Outlook: "When you replay, correct or discard them."}
 	c.errors = &errorsOf{most: v.Dead}
-	failing := v.failing()
+	failing := v.where(consumer.failing)
 	switch owners := v.where(func(c consumer) bool { return c.Dead > 0 }); {
 	case failing != nil:
 		var failed, handled int64
@@ -146,6 +157,9 @@ func (v *consumersPage) deadLetters() []concern {
 		}
 		c.Tone, c.Title = "bad", who(failing, "is", "are")+" failing; "+count(max(v.Dead, failed), "dead letter")
 		c.Detail = fmt.Sprintf("%s of %s events have failed in the last minute. Check the latest deploy, and what the handler calls.", number(failed), number(failed+handled))
+		if lag, _ := v.lags(failing); lag.events >= smallLag {
+			c.Detail += " Another " + lag.waiting() + "."
+		}
 		c.Outlook = "Not by itself. Pause the consumer, fix the cause, and then replay the dead letters."
 		c.errors = &errorsOf{recent: true, most: v.Flow.Failed}
 		if len(failing) == 1 {
@@ -183,11 +197,16 @@ func (v *consumersPage) retrying() []concern {
 	return []concern{c}
 }
 
-func (v *consumersPage) stoppedReplays() []concern {
-	for _, j := range v.Flow.Replays {
-		if j.State == "stopped" && v.Dead > 0 {
-			return []concern{{Tone: "warn", Title: "A replay has stopped", Detail: j.Actor + ": " + j.Reason, Link: link("replay", "id", j.ID)}}
+// replays names the latest replay that has stopped, and the latest that runs, so that nobody begins another for the same events.
+func (v *consumersPage) replays() (found []concern) {
+	if v.Dead == 0 {
+		return nil
+	}
+	for _, kind := range []struct{ state, tone, title string }{{"stopped", "warn", "A replay has stopped"}, {"running", "plain", "A replay is running"}} {
+		if n := slices.IndexFunc(v.Flow.Replays, func(j listedReplay) bool { return j.State == kind.state }); n >= 0 {
+			j := v.Flow.Replays[n]
+			found = append(found, concern{Tone: kind.tone, Title: kind.title, Detail: cmp.Or(j.stopReason, j.Actor+": "+j.Reason), Link: link("replay", "id", j.ID)})
 		}
 	}
-	return nil
+	return found
 }

@@ -105,3 +105,27 @@ func members(group kadm.DescribedGroup, topic string) (n int) {
 	}
 	return n
 }
+
+// Members tells which topics the members of some groups read.
+type Members struct{ groups kadm.DescribedGroups }
+
+// MembersOf describes the groups.
+func MembersOf(ctx context.Context, client *kgo.Client, groups []Group) (Members, error) {
+	if len(groups) == 0 {
+		return Members{}, nil // without names, Kafka's client would describe all groups
+	}
+	var names []string
+	for _, g := range groups {
+		names = append(names, g.Group)
+	}
+	described, err := kadm.NewClient(client).DescribeGroups(ctx, names...)
+	if err != nil {
+		return Members{}, fmt.Errorf("describe groups: %w", err)
+	}
+	return Members{described}, nil
+}
+
+// Ignore reports whether a group has members, and none of them reads the topic.
+func (m Members) Ignore(group, topic string) bool {
+	return len(m.groups[group].Members) > 0 && members(m.groups[group], topic) == 0
+}
