@@ -219,19 +219,30 @@ var wakeUp = subject{
 
 func (e *examination) trigger(ctx context.Context) (Check, error) {
 	const name = "wake_up.trigger"
-	var enabled bool
+	var enabled, ofTimers bool
 	var preparable int
-	if err := e.DB.QueryRowContext(ctx, wakeUpSQL, e.config.Schema).Scan(&enabled, &preparable); err != nil {
+	if err := e.DB.QueryRowContext(ctx, wakeUpSQL, e.config.Schema).Scan(&enabled, &ofTimers, &preparable); err != nil {
 		return Check{}, err
 	}
+	var remedies []string
+	if enabled {
+		remedies = append(remedies, "alter table "+e.schema()+".outbox disable trigger outbox_wake_up")
+	}
+	if ofTimers {
+		remedies = append(remedies, "alter table "+e.schema()+".outbox_timer disable trigger outbox_wake_up")
+	}
 	switch {
+	case preparable > 0 && remedies != nil:
+		what := "wrote an event or set a timer"
+		if !enabled {
+			what = "set a timer"
+		}
+		return warning(name, "enabled, and max_prepared_transactions=%d: a transaction that %s can not be prepared. Set it to 0, or if writers prepare, run: %s",
+			preparable, what, strings.Join(remedies, "; ")), nil
 	case !enabled && e.config.DirectURL != "":
 		return warning(name, "disabled, so relays find events only by polling. Unless you use PREPARE TRANSACTION, run: alter table %s.outbox enable trigger outbox_wake_up", e.schema()), nil
 	case !enabled:
 		return ok(name, "disabled; new events are found by polling"), nil
-	case preparable > 0:
-		return warning(name, "enabled, and max_prepared_transactions=%d: a transaction that wrote an event can not be prepared; if writers do that, run: alter table %s.outbox disable trigger outbox_wake_up, else set it to 0",
-			preparable, e.schema()), nil
 	}
 	return ok(name, "enabled; max_prepared_transactions=0, so nothing needs it disabled"), nil
 }

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -277,6 +278,13 @@ func TestPreparedTransactionsSlotsAndStandbysAreTold(t *testing.T) {
 	before := p.examine()
 	require.Equal(t, doctor.Warning, before["postgres.crash_safety"].Status)
 	require.Equal(t, doctor.Warning, before["wake_up.trigger"].Status, "two-phase commit is possible, and impossible with it")
+	for _, table := range []string{"outbox", "outbox_timer"} {
+		remedy := "alter table millrace." + table + " disable trigger outbox_wake_up"
+		require.Contains(t, strings.ReplaceAll(p.examine()["wake_up.trigger"].Detail, `"`, ""), remedy)
+		p.execute(remedy)
+	}
+	require.NotContains(t, p.examine()["wake_up.trigger"].Detail, "disable trigger")
+	p.execute("alter table millrace.outbox enable trigger outbox_wake_up; alter table millrace.outbox_timer enable trigger outbox_wake_up")
 
 	p.config.LongTransaction = time.Nanosecond
 	p.execute("begin; select pg_current_xact_id(); prepare transaction 'forgotten'")
