@@ -80,6 +80,13 @@ another process runs the replay.`,
 		switch {
 		case r.DryRun:
 			report, err := r.plan(ctx, d)
+			switch {
+			case err != nil || r.request.Events != nil:
+			case report.Count == 0:
+				a.Say(nothingMatches, "dlq")
+			default:
+				report.note = fmt.Sprintf("To proceed, replace --dry-run with: --confirm %d", report.Count)
+			}
 			return errors.Join(err, a.Document(report, report.show, report.Errors.show))
 		case len(r.request.Events) == 1 && !r.wait && !r.detach:
 			report, err := r.one(ctx, d)

@@ -46,7 +46,7 @@ type dlqReplayReport struct {
 	Errors      errorCounts         `json:"errors,omitempty"` // of a dry run
 
 	refusals map[string]int
-	note     string // what happened to a released event
+	note     string // what happened to a released event, or what follows a dry run
 }
 
 func newDLQReplayReport(job inbox.ReplayJob) dlqReplayReport {

@@ -185,6 +185,8 @@ func TestANameThatMatchesNothingIsSaidWithTheNearest(t *testing.T) {
 	require.Empty(t, do(0, "outbox", "pause", "--topic", "parcels").stderr)
 	require.Contains(t, do(0, "outbox", "pause", "--aggregate", "parcels/p-7").stderr, `Did you mean "parcel/p-7"?`)
 	require.Regexp(t, `Did you mean "billing"\?\nNo event matches`, do(0, "dlq", "discard", "--consumer", "Billing", "--dry-run").stderr)
+	require.Contains(t, do(0, "dlq", "replay", "--error", "no such text", "--dry-run").stderr, "No event matches")
+	require.Contains(t, do(0, "dlq", "replay", "--consumer", "billing", "--dry-run").stdout, "--confirm 1")
 	require.Regexp(t, `(?s)box/p-7.*parcel/p-7`, do(0, "event", "search", "--aggregate", "p-7").stdout)
 	for _, archive := range []string{t.TempDir(), filepath.Join(t.TempDir(), "absent")} {
 		require.Contains(t, do(5, "retention", "restore", "--archive", archive, "--reason", "r", "--yes").stderr, archive)
@@ -210,6 +212,17 @@ func TestEventsThatWaitWithoutARelayAreTrouble(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, doctor(3, nil).stdout, "\n  millrace run\n")
 	require.Contains(t, operate(t, dsn)(0, "outbox", "stats").stdout, "no relay is running")
+}
+
+func TestEventsThatARelayCannotSendPointToTheBroker(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	testkit.Exec(t, db, `insert into millrace.outbox_relay values (gen_random_uuid(), 'relay', 1, now() + interval '1 hour');
+		update millrace.outbox_shard set relay_id = (select relay_id from millrace.outbox_relay), claim_id = gen_random_uuid()`)
+	require.NotContains(t, do(0, "outbox", "stats").stdout, "warning")
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, created_at) values ('e', 'orders', now() - interval '2 min')`)
+	require.Contains(t, do(0, "outbox", "stats").stdout, "check the broker with: millrace doctor")
 }
 
 func TestTheRemedyForAHeldTopicHasALineOfItsOwn(t *testing.T) {

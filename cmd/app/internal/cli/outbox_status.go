@@ -23,6 +23,9 @@ import (
 
 const noRelay = "warning: no relay is running, so no event is sent.\nStart one with: millrace run"
 
+// longClaim is how long a claimed event may wait before "outbox stats" suspects the broker.
+const longClaim = 30 * time.Second
+
 type outboxStatsReport struct {
 	Pending         int64              `json:"pending"`
 	Claimed         int64              `json:"claimed"`
@@ -158,6 +161,9 @@ func (r outboxStatsReport) show(t table.Writer) {
 	}
 	if r.Retrying+r.Quarantined > 0 {
 		t.SetCaption("See why events are parked with: millrace outbox list")
+	}
+	if ms := r.OldestMS["claimed"]; ms != nil && *ms > longClaim.Milliseconds() {
+		t.SetCaption("warning: a relay runs, but an event has waited %s.\nIf \"sent\" does not grow, check the broker with: millrace doctor", age(*ms))
 	}
 }
 
