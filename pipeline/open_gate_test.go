@@ -74,7 +74,7 @@ func TestAnOpenedServiceWakesJoinsKeepsUpAndReports(t *testing.T) {
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		assert.Equal(c, http.StatusOK, get("/readyz").Code)
 		assert.Positive(c, p.RelayStats().WakeUps)
-		assert.False(c, p.ReconciliationStats().Runs == 0, "upkeep is on")
+		assert.Positive(c, p.ReconciliationStats().Runs, "upkeep is on")
 		page := get("/metrics").Body.String()
 		assert.Regexp(c, `millrace_consumer_applied_total{.*} 2`, page)
 		for _, name := range []string{"millrace_consumer_lag{", "millrace_kafka_up 1", "millrace_database_up 1", "millrace_relay_", "millrace_retention_", "go_goroutines"} {
