@@ -275,6 +275,7 @@ linters:
           files: ["${config-path}/kafka/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/slicing
             - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/guard
@@ -329,6 +330,7 @@ linters:
           files: ["${config-path}/handlers/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/slicing
             - github.com/millrace-go/millrace/middleware
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/cause
@@ -396,6 +398,12 @@ linters:
           files: ["${config-path}/router/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/pause
+            - github.com/millrace-go/millrace/internal/packed
+            - github.com/millrace-go/millrace/internal/logkeys
+            - github.com/millrace-go/millrace/internal/guard
+            - github.com/millrace-go/millrace/internal/carried
+            - github.com/millrace-go/millrace/internal/slicing
             - github.com/millrace-go/millrace/retention
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/outage
@@ -547,6 +555,7 @@ linters:
             - pkg: github.com/pkg/errors
               desc: errors and fmt.Errorf
           allow:
+            - github.com/millrace-go/millrace/internal/slicing
             - github.com/millrace-go/millrace/internal/cause
             - github.com/millrace-go/millrace/internal/topicinfo
             - github.com/millrace-go/millrace/internal/progress
@@ -656,6 +665,11 @@ linters:
           files: ["${config-path}/internal/guard/**", "!$test"]
           deny: *module
           allow: [github.com/millrace-go/millrace/event, github.com/millrace-go/millrace/internal/logkeys]
+        slicing:
+          list-mode: lax
+          files: ["${config-path}/internal/slicing/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/event]
         repeats:
           list-mode: lax
           files: ["${config-path}/internal/repeats/**", "!$test"]

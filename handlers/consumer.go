@@ -50,6 +50,7 @@ type ConsumerConfig struct {
 	// Isolation is the level of the handlers' transactions. Without a shared setting, it is the database's default.
 	Isolation inbox.Isolation
 
-	// Middleware wraps the routes in each attempt, inside the transaction. It also sees the events that are skipped.
+	// Middleware wraps the routes in each attempt, inside the transaction. It also sees the events that are skipped. With it, a
+	// route of Event.OnSlice gets one event at a time.
 	Middleware []message.HandlerMiddleware
 }

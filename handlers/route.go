@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/slicing"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 
 var errNoType = errors.New("the event has no event_type: give it one, or add a route without a Type")
 
-// Route sends one type of event on one topic to a handler. Event.On, CQRSEvent and CQRSCommand return routes. Write one yourself for
+// Route sends one type of event on one topic to a handler. Event.On, Event.OnSlice, CQRSEvent and CQRSCommand return routes. Write one yourself for
 // any other Watermill handler.
 type Route struct {
 	Topic string
@@ -32,6 +33,7 @@ type Route struct {
 
 	typeOf  func(*message.Message) string // of a cqrs marshaler; nil for the rule above
 	invalid error                         // of the declaration
+	sliced  *slicing.Route                // nil unless the route takes slices
 }
 
 // ByRoute returns a handler for each topic of the routes, which chooses as Registrar.Consume describes. Use it only if you compose
@@ -104,18 +106,27 @@ func (t *topicRoutes) handle(msg *message.Message) error {
 			name = route.typeOf(msg)
 		}
 		if name == route.Type {
-			return route.Handler(msg)
+			return call(route.Handler, route.sliced, msg)
 		}
 		known = cmp.Or(known, name)
 	}
 	switch {
 	case t.others != nil:
-		return t.others(msg)
+		return call(t.others, nil, msg)
 	case known == "":
 		return event.Permanent(fmt.Errorf("handlers: %w", errNoType))
 	}
 	t.logSkipped(known)
 	return nil
+}
+
+// call calls the handler of a message's route, unless the router only asks for that route.
+func call(handler message.NoPublishHandlerFunc, sliced *slicing.Route, msg *message.Message) error {
+	if probe, ok := msg.Context().(*slicing.Probe); ok {
+		probe.Routed, probe.Route = true, sliced
+		return nil
+	}
+	return handler(msg)
 }
 
 func typeOf(msg *message.Message) string {

@@ -225,6 +225,8 @@ type consumerOrder struct {
 	CrashOn string
 	// Deposit replaces the handler with one that reads the consumer's only balance and writes it back.
 	Deposit bool
+	// Slices replaces the handler with one that takes slices, and ends the process at CrashOn.
+	Slices bool
 	// Isolation, Parallelism, InstanceID: see pipeline.Config and kafka.SubscriberConfig.
 	Isolation   inbox.Isolation
 	Parallelism int
@@ -256,7 +258,12 @@ func (o *consumerOrder) run() error {
 	if o.Deposit {
 		handle = o.deposit
 	}
-	if err := p.Handle(o.Consumer, o.Topic, handlers.Raw(handle), o.kill); err != nil {
+	if o.Slices {
+		err = p.Consume(o.Consumer, handlers.ConsumerConfig{}, handlers.Event[change]{Topic: o.Topic, Type: changedType}.OnSlice(o.slice))
+	} else {
+		err = p.Handle(o.Consumer, o.Topic, handlers.Raw(handle), o.kill)
+	}
+	if err != nil {
 		return err
 	}
 	ctx, cancel := untilInputEnds()
@@ -293,6 +300,36 @@ func (o *consumerOrder) handle(ctx context.Context, tx *sql.Tx, msg *message.Mes
 		return errFailed
 	}
 	return nil
+}
+
+// slice keeps its transaction open for a while, so that a kill meets it.
+func (o *consumerOrder) slice(ctx context.Context, tx *sql.Tx, items []changeItem) error {
+	for _, item := range items {
+		if item.Message.Metadata[event.IDKey] == o.CrashOn {
+			os.Exit(2)
+		}
+	}
+	if err := effectOfAll(ctx, tx, o.Consumer, items); err != nil {
+		return err
+	}
+	_, err := tx.ExecContext(ctx, "select pg_sleep(0.02)")
+	return err
+}
+
+// change is the payload of orderEvent.
+type change struct{ Version int }
+
+type changeItem = handlers.Item[change]
+
+const changedType = "order.changed"
+
+func effectOfAll(ctx context.Context, tx *sql.Tx, consumer string, items []changeItem) error {
+	ids := make([]string, len(items))
+	for i, item := range items {
+		ids[i] = item.Message.Metadata[event.IDKey]
+	}
+	_, err := tx.ExecContext(ctx, "insert into effect (consumer, event_id) select $1, unnest(string_to_array($2, ' '))", consumer, strings.Join(ids, " "))
+	return err
 }
 
 // deposit counts its calls in the sequence calls, which no rollback undoes.

@@ -43,6 +43,7 @@ type pending struct {
 	next   kgo.EpochOffset // the offset after the record
 	record *kgo.Record     // nil once handled
 	since  time.Time       // its timestamp, or when it was read
+	alone  bool            // a slice has left it, so it is delivered as a message
 }
 
 // size returns the bytes of a record that count towards MaxInFlightBytes.
@@ -94,7 +95,7 @@ func (p *partition) add(records []*kgo.Record) {
 		}
 		c := &chain{partition: p, key: key, records: []*pending{r}}
 		p.chains[key] = c
-		p.subscription.ready.push(c)
+		p.subscription.enqueue(c)
 	}
 	p.advance()
 	p.full = p.full || p.open >= p.subscription.config.MaxInFlight || len(p.prefix) >= maxUncommitted || p.bytes >= p.subscription.share.Load()
@@ -173,23 +174,33 @@ func (p *partition) end(c *chain, verdict outcome) {
 	}
 	switch verdict {
 	case handled:
-		p.open--
-		p.bytes -= size(c.records[0].record)
-		c.records[0].record = nil
-		c.records = c.records[1:]
+		p.shift(c)
 		p.advance()
 		if p.full && p.hasRoom() {
 			p.resume()
 		}
-		if len(c.records) == 0 {
-			delete(p.chains, c.key)
-			return
-		}
-		p.subscription.ready.push(c)
+		p.proceed(c)
 	case refused:
 		time.AfterFunc(p.subscription.config.NackResendDelay, func() { p.subscription.ready.push(c) })
 	case undelivered:
 	}
+}
+
+// shift removes the first record of a chain, which is handled.
+func (p *partition) shift(c *chain) {
+	p.open--
+	p.bytes -= size(c.records[0].record)
+	c.records[0].record = nil
+	c.records = c.records[1:]
+}
+
+// proceed makes a chain ready again, or forgets an empty one.
+func (p *partition) proceed(c *chain) {
+	if len(c.records) == 0 {
+		delete(p.chains, c.key)
+		return
+	}
+	p.subscription.enqueue(c)
 }
 
 // advance marks all records before the first unhandled record for the next commit.

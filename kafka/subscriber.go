@@ -18,6 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/joinwait"
+	"github.com/millrace-go/millrace/internal/slicing"
 )
 
 // initializeTimeout bounds SubscribeInitialize, which has no context.
@@ -44,6 +45,8 @@ const initializeTimeout = 30 * time.Second
 type Subscriber struct {
 	config SubscriberConfig
 	logger watermill.LoggerAdapter
+	// slicedInFlight is MaxInFlight for a subscription that offers slices.
+	slicedInFlight int
 
 	mu            sync.Mutex
 	closed        bool
@@ -65,6 +68,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if err := config.ignored(); err != nil {
 		logger.Error("A setting is ignored", err, nil)
 	}
+	sliced := cmp.Or(config.MaxInFlight, slicedInFlight)
 	config.setDefaults()
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("kafka: invalid SubscriberConfig: %w", err)
@@ -75,7 +79,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if config.RefuseForeignOffsets && offsetTable(config) == nil {
 		return nil, errors.New("kafka: invalid SubscriberConfig: RefuseForeignOffsets: needs a ConsumerGroup, and an inbox.Store as OffsetStore")
 	}
-	return &Subscriber{config: config, logger: logger, closing: make(chan struct{}), live: map[*subscription]struct{}{}}, nil
+	return &Subscriber{config: config, logger: logger, slicedInFlight: sliced, closing: make(chan struct{}), live: map[*subscription]struct{}{}}, nil
 }
 
 // Subscribe returns the messages of the topic. Each call joins the consumer group as a separate member. The subscription waits
@@ -98,10 +102,15 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 			return nil, fmt.Errorf("kafka: subscribe to %q: InstanceID %q has a subscription to it already", topic, s.config.InstanceID)
 		}
 	}
-	sub, err := newSubscription(s.config, topic, s.logger)
+	config, taker := s.config, slicing.Asked(ctx, s)
+	if taker != nil {
+		config.MaxInFlight = s.slicedInFlight
+	}
+	sub, err := newSubscription(config, topic, s.logger)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: subscribe to %q: %w", topic, err)
 	}
+	sub.taker = taker
 	s.live[sub] = struct{}{}
 	s.subscriptions.Go(func() {
 		defer close(sub.output) // last, so that the receiver can subscribe again

@@ -46,7 +46,7 @@ type SubscriberConfig struct {
 
 	// MaxInFlight is how many unhandled records of a partition may be in memory before fetching from it pauses. One fetch can
 	// exceed the limit by up to MaxInFlight records. A smaller value saves memory. A larger value lets more keys continue while
-	// one key is slow. Default: 256.
+	// one key is slow. Default: 256, and 4,000 for a consumer that takes slices.
 	MaxInFlight int
 
 	// MaxInFlightBytes limits the keys, values and headers of a subscription's unhandled records in memory. Each partition gets

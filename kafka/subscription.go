@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/slicing"
 	"github.com/millrace-go/millrace/kafka/internal/contact"
 )
 
@@ -38,6 +39,9 @@ type subscription struct {
 	abandon context.CancelFunc
 	output  chan *message.Message
 	ready   *chainQueue
+	// taker is nil unless the consumer takes slices. Chains then wait in sliceable, and in ready only for a record that a slice has left.
+	taker     slicing.Taker
+	sliceable *chainQueue
 	// drained wakes fetching when a full partition has room again.
 	drained chan struct{}
 
@@ -69,6 +73,7 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 		logger:      logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
 		output:      make(chan *message.Message),
 		ready:       newChainQueue(),
+		sliceable:   newChainQueue(),
 		drained:     make(chan struct{}, 1),
 		late:        make(chan struct{}),
 		partitions:  map[int32]*partition{},
@@ -127,6 +132,11 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 	for range s.config.Parallelism {
 		workers.Go(s.work)
 	}
+	if s.taker != nil {
+		for range min(slicing.AtOnce, s.config.Parallelism) {
+			workers.Go(s.offerSlices)
+		}
+	}
 	polling, stop := context.WithCancel(ctx)
 	var stopper sync.WaitGroup
 	stopper.Go(func() {
@@ -152,6 +162,7 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 	// The partitions stay in s.partitions, because a rebalance during Close must also wait for their handlers.
 	s.release(s.allPartitions(), s.config.CloseTimeout)
 	s.ready.close()
+	s.sliceable.close()
 	workers.Wait()
 	s.commitLast()
 	workers.Go(stopKeeping) // a slow store must not delay the hand-over

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/pause"
 )
 
 // NoCrashLimit turns DeadLetter.MaxCrashes off. Zero would select the default.
@@ -26,13 +26,8 @@ const (
 	aloneWait = time.Minute
 	aloneTime = 5 * time.Minute
 
-	noLimit      = time.Duration(math.MaxInt64)
-	wholeProcess = math.MaxInt64
+	noLimit = time.Duration(math.MaxInt64)
 )
-
-// running has a weight of 1 for each delivery under a DeadLetter, and of wholeProcess for a suspect. It is global because a crash ends
-// all routers of a process.
-var running = semaphore.NewWeighted(wholeProcess)
 
 // aloneKey marks the context of a suspect that runs alone. A second DeadLetter in its chain would otherwise wait for the first.
 type aloneKey struct{}
@@ -66,21 +61,21 @@ func (g *crashGuard) middleware(h message.HandlerFunc) message.HandlerFunc {
 		if g.notes != nil && g.notes.wanted(msg.Context()) {
 			e, result := g.note(msg)
 			if result == atLimit {
-				running.Release(1)
+				pause.Running.Release(1)
 				return g.isolate(h, msg, e)
 			}
 			if result == noted {
 				return g.watch(h, msg, e, 1)
 			}
 		}
-		defer running.Release(1)
+		defer pause.Running.Release(1)
 		return h(msg)
 	}
 }
 
-// enter takes a weight of running. It returns false if the delivery stops or the time is over first.
+// enter takes a weight of pause.Running. It returns false if the delivery stops or the time is over first.
 func enter(ctx context.Context, weight int64, limit time.Duration) bool {
-	if running.TryAcquire(weight) {
+	if pause.Running.TryAcquire(weight) {
 		return true
 	}
 	var watching sync.WaitGroup
@@ -94,7 +89,7 @@ func enter(ctx context.Context, weight int64, limit time.Duration) bool {
 		case <-waiting.Done():
 		}
 	})
-	return running.Acquire(waiting, weight) == nil
+	return pause.Running.Acquire(waiting, weight) == nil
 }
 
 func stopping(ctx context.Context) bool {
@@ -120,14 +115,14 @@ func (g *crashGuard) note(msg *message.Message) (inbox.Event, noteResult) {
 func (g *crashGuard) isolate(h message.HandlerFunc, msg *message.Message, e inbox.Event) ([]*message.Message, error) {
 	ctx := msg.Context()
 	result := notNoted
-	if enter(ctx, wholeProcess, aloneWait) {
+	if enter(ctx, pause.WholeProcess, aloneWait) {
 		if result, _ = g.notes.write(ctx, e, g.config.MaxCrashes); result == noted {
 			g.config.Logger.Info("Event runs alone, because processes died while they handled it", logFields(e, nil))
 			msg.SetContext(context.WithValue(ctx, aloneKey{}, true))
 			defer msg.SetContext(ctx)
-			return g.watch(h, msg, e, wholeProcess)
+			return g.watch(h, msg, e, pause.WholeProcess)
 		}
-		running.Release(wholeProcess)
+		pause.Running.Release(pause.WholeProcess)
 	}
 	if result == atLimit {
 		return nil, g.bury(msg, e)
@@ -150,7 +145,7 @@ func (g *crashGuard) bury(msg *message.Message, e inbox.Event) error {
 	return nil
 }
 
-// watch handles a delivery that has a note, and releases its weight of running. The note is withdrawn as soon as the subscriber stops,
+// watch handles a delivery that has a note, and releases its weight of pause.Running. The note is withdrawn as soon as the subscriber stops,
 // because the SIGKILL at the end of a grace period is not the event's fault.
 func (g *crashGuard) watch(h message.HandlerFunc, msg *message.Message, e inbox.Event, weight int64) (produced []*message.Message, err error) {
 	ctx := msg.Context()
@@ -170,7 +165,7 @@ func (g *crashGuard) watch(h message.HandlerFunc, msg *message.Message, e inbox.
 		case <-tooLong:
 		}
 		withdraw()
-		running.Release(weight - 1)
+		pause.Running.Release(weight - 1)
 		weight = 1
 	})
 	defer func() {
@@ -181,7 +176,7 @@ func (g *crashGuard) watch(h message.HandlerFunc, msg *message.Message, e inbox.
 		} else {
 			g.notes.clear(ctx, e)
 		}
-		running.Release(weight) // only after the note is gone, or the next suspect's crash would count for this event too
+		pause.Running.Release(weight) // only after the note is gone, or the next suspect's crash would count for this event too
 	}()
 	return h(msg)
 }

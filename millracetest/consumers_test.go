@@ -30,6 +30,25 @@ func TestRollBackFirstDoublesOnlyWritesOutsideTheTransaction(t *testing.T) {
 	require.Equal(t, "inside outside outside", invoices(kit))
 }
 
+func TestAHandlerOfSlicesGetsEachEventAndNamesTheFailedOne(t *testing.T) {
+	t.Parallel()
+	kit := millracetest.New(t, millracetest.Config{Setup: tables})
+	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{},
+		orderPaid.OnSlice(func(ctx context.Context, tx *sql.Tx, items []handlers.Item[OrderPaid]) error {
+			for _, item := range items {
+				if err := bill(ctx, tx, item.Value); err != nil || item.Value.Order == "unknown" {
+					return item.Fail(errors.Join(err, errors.New("no such order")))
+				}
+			}
+			return nil
+		})))
+	for _, order := range []string{"4711", "unknown", "4712"} {
+		kit.Deliver("orders", paid(order))
+	}
+	require.Equal(t, "4711 4712", invoices(kit))
+	require.Len(t, kit.DeadLetters(), 1)
+}
+
 func TestAConsumerAddedLateReadsFromTheBeginningWithItsOwnSettings(t *testing.T) {
 	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{Setup: tables})

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -66,15 +67,32 @@ func (t turns) middleware(h message.HandlerFunc) message.HandlerFunc {
 		return h
 	}
 	return func(msg *message.Message) ([]*message.Message, error) {
-		select {
-		case t <- struct{}{}:
-			defer func() { <-t }()
-			return h(msg)
-		case <-msg.Context().Done():
-			return nil, msg.Context().Err()
-		case <-event.Stopping(msg.Context()):
-			return nil, fmt.Errorf("router: the subscriber stops: %w", inbox.ErrInfrastructure)
+		if err := t.take(msg.Context()); err != nil {
+			return nil, err
 		}
+		defer t.give()
+		return h(msg)
+	}
+}
+
+// take waits for a turn. Call give afterwards, unless it fails.
+func (t turns) take(ctx context.Context) error {
+	if t == nil {
+		return nil
+	}
+	select {
+	case t <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-event.Stopping(ctx):
+		return fmt.Errorf("router: the subscriber stops: %w", inbox.ErrInfrastructure)
+	}
+}
+
+func (t turns) give() {
+	if t != nil {
+		<-t
 	}
 }
 

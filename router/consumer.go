@@ -27,6 +27,7 @@ var _ handlers.Registrar = (*Router)(nil)
 type consumer struct {
 	name         string
 	handlers     map[string]message.HandlerFunc // by topic
+	sliced       map[string]bool                // the topics with a route that takes slices
 	publishTopic string
 	inner        []message.HandlerMiddleware
 	config       Config
@@ -46,6 +47,10 @@ func (r *Router) Consume(name string, config handlers.ConsumerConfig, routes ...
 	c := &consumer{name: name, handlers: map[string]message.HandlerFunc{}, inner: config.Middleware, config: settings, inheritCause: true}
 	for topic, handler := range byTopic {
 		c.handlers[topic] = withoutEvents(handler)
+	}
+	c.sliced = map[string]bool{}
+	for _, route := range routes {
+		c.sliced[route.Topic] = c.sliced[route.Topic] || route.TakesSlices()
 	}
 	if config.Parallelism > 0 {
 		c.turns = make(turns, config.Parallelism)
@@ -132,7 +137,7 @@ func (r *Router) add(c *consumer) error {
 		}
 		name := c.handlerName(topic)
 		r.sources = append(r.sources, subscribers[i])
-		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, subscribers[i])})
+		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, r.source(c, topic, subscribers[i]))})
 		handle(name+replaySuffix, replays)
 	}
 	r.sources = append(r.sources, replays)

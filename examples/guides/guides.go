@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/custom"
@@ -49,6 +50,18 @@ func Deduplicate(router *message.Router, db *sql.DB) {
 // Book queues a row that is inserted together with the other rows of its batch.
 func Book(ctx context.Context, _ *sql.Tx, e OrderPaid) error {
 	return event.QueueInsert(ctx, "insert into entry (order_id, cents) values ($1, $2)", e.Order, e.Cents)
+}
+
+// ListPaid writes a slice of events with one statement.
+func ListPaid() handlers.Route {
+	return paid.OnSlice(func(ctx context.Context, tx *sql.Tx, items []handlers.Item[Payment]) error {
+		orders := make(pq.StringArray, len(items))
+		for i, item := range items {
+			orders[i] = item.Value.Order
+		}
+		_, err := tx.ExecContext(ctx, "insert into paid_order select unnest($1::text[])", orders)
+		return err
+	})
 }
 
 // Wrap adds middleware before and after the pipeline's own chain.

@@ -30,12 +30,13 @@ const (
 type Consumption struct {
 	Stock, Single, Batch Consumed
 	Bare                 Consumed // only the handler's statements: the upper limit for handlers that wait for them
+	Slice, BareSlice     Consumed // a handler that takes slices, and its upper limit
 	RSSMiB               *float64 // of this process, at its largest
 }
 
 // Consume measures three consumers in turn, on the same events in one partition: Watermill's router and Kafka subscriber, a
-// pipeline with one transaction for each event, and a pipeline with batches. Last, it measures the inserts alone and waits for
-// each.
+// pipeline with one transaction for each event, and a pipeline with batches. Then it measures the inserts alone and waits for
+// each. Last come a pipeline with slices, and the same work bare.
 //
 // All use the same driver. Each handler runs one insert, in a transaction that also records the event. If profile is not nil, it
 // gets a CPU profile of the pipeline with batches.
@@ -60,6 +61,8 @@ func Consume(ctx context.Context, config Config, keys int, profile io.Writer) (a
 			{&all.Single, "single", b.Events, 0, (*consumer).runPipeline},
 			{&all.Batch, "batch", b.Events, inbox.MaxBatchSize, (*consumer).runPipeline},
 			{&all.Bare, "bare", b.Events, 0, (*consumer).runBare},
+			{&all.Slice, "slice", b.Events, 0, (*consumer).runSlices},
+			{&all.BareSlice, "bare_slice", b.Events, 0, (*consumer).runBareSlices},
 		} {
 			c := &consumer{stage: b, name: one.name, batch: one.batch, events: one.events, write: write, handled: make(chan struct{})}
 			c.trips.delay = b.RoundTrip
@@ -87,7 +90,7 @@ func Consume(ctx context.Context, config Config, keys int, profile io.Writer) (a
 // setConsumers makes the tables of all contenders and writes the events to a topic of one partition.
 func (b *stage) setConsumers(ctx context.Context) error {
 	statements := []string{"create table handled (event_id text primary key)"}
-	for _, name := range []string{"stock", "single", "batch", "bare"} {
+	for _, name := range []string{"stock", "single", "batch", "bare", "slice", "bare_slice"} {
 		statements = append(statements, "create table entry_"+name+
 			" (position bigint generated always as identity, account int not null, event int not null)")
 		b.groups = append(b.groups, b.topic(name))

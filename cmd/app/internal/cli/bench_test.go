@@ -82,7 +82,7 @@ func testBenchReports(t *testing.T) {
 	})
 	t.Run("consume", func(t *testing.T) {
 		t.Parallel()
-		fields := []string{"batch_events_per_second", "batch_ratio", "consumers", "stock_events_per_second"}
+		fields := []string{"batch_events_per_second", "batch_ratio", "consumers", "slice_events_per_second", "slice_of_limit", "slice_ratio", "stock_events_per_second"}
 		for _, name := range []string{
 			"cpu_us_per_event", "duplicated", "events", "events_per_second", "lost", "name", "p50_ms", "p99_ms", "reordered",
 			"round_trips_per_event", "seconds", "sessions", "sessions.client", "sessions.commit", "sessions.cpu", "sessions.lock", "sessions.other",
@@ -92,7 +92,7 @@ func testBenchReports(t *testing.T) {
 		profile := filepath.Join(t.TempDir(), "cpu.pprof")
 		report := benchmark(t, true, fields, "consume", "--events", "600", "--keys", "100", "--profile", profile)
 		positive(t, report, "events_per_second", "limit_per_second", "ratio", "p50_ms", "p99_ms", "cpu_seconds", "rss_mb",
-			"batch_events_per_second", "batch_ratio", "stock_events_per_second")
+			"batch_events_per_second", "batch_ratio", "slice_events_per_second", "slice_of_limit", "slice_ratio", "stock_events_per_second")
 		require.Zero(t, report["duplicated"])
 		require.Nil(t, report["idle_queries_per_second"])
 		require.FileExists(t, profile)
@@ -104,7 +104,7 @@ func testBenchReports(t *testing.T) {
 			require.Zero(t, run["lost"])
 			positive(t, run, "round_trips_per_event", "cpu_us_per_event")
 		}
-		require.Equal(t, []any{"stock", "single", "batch", "bare"}, names)
+		require.Equal(t, []any{"stock", "single", "batch", "bare", "slice", "bare_slice"}, names)
 	})
 	t.Run("reconcile", func(t *testing.T) {
 		t.Parallel()

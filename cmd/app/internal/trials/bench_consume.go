@@ -21,6 +21,9 @@ type consumeReport struct {
 	StockPerSecond float64       `json:"stock_events_per_second"`
 	BatchPerSecond float64       `json:"batch_events_per_second"`
 	BatchRatio     float64       `json:"batch_ratio"`
+	SlicePerSecond float64       `json:"slice_events_per_second"`
+	SliceRatio     float64       `json:"slice_ratio"`
+	SliceOfLimit   float64       `json:"slice_of_limit"`
 	Consumers      []consumerRun `json:"consumers"`
 }
 
@@ -60,19 +63,23 @@ func newBenchConsume(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "consume",
 		Short: "Compare consumers with Watermill's router",
-		Long: `Writes events with --keys keys to one partition, and measures three consumers in turn:
+		Long: `Writes events with --keys keys to one partition, and measures four consumers in turn:
 
   - Watermill's router with watermill-kafka and "on conflict do nothing",
     on a quarter of the events (at least 1,000)
   - a pipeline with one transaction for each event, 16 at a time
   - a pipeline with Batch 60
+  - a pipeline whose handler takes slices, with one insert for each slice
 
 Each handler inserts one row into a table without a unique key. The pipelines queue that insert (event.QueueInsert),
 unless you add --await. "bare" measures the awaited inserts alone, 60 in each of three concurrent transactions. That is
 the limit with --await. Use --round-trip to simulate a remote database.
 
-ratio and batch_ratio compare with Watermill's router (limit_per_second). The top-level fields describe the pipeline
-without batches. p50_ms and p99_ms run from delivery to commit. cpu_seconds and rss_mb describe this process. "sessions"
+"bare_slice" is the work of slices without router and order, on two connections, or on one with --keys 1.
+slice_of_limit compares with it. ratio, batch_ratio and slice_ratio compare with Watermill's router (limit_per_second).
+
+The top-level fields describe the pipeline without batches. For slices, the times start when the handler is called.
+p50_ms and p99_ms run from delivery to commit. cpu_seconds and rss_mb describe this process. "sessions"
 is the average number of database sessions that wait for the client, a commit or a lock, or use the CPU.` + benchKafkaNote,
 	}
 	a.benchCommand(cmd, benchmark{
@@ -121,13 +128,18 @@ func newConsumeReport(all bench.Consumption, s *command.Services) consumeReport 
 		},
 		StockPerSecond: math.Round(stock.EventsPerSecond),
 		BatchPerSecond: math.Round(all.Batch.EventsPerSecond),
+		SlicePerSecond: math.Round(all.Slice.EventsPerSecond),
+	}
+	if limit := all.BareSlice.EventsPerSecond; limit > 0 {
+		r.SliceOfLimit = thousandths(all.Slice.EventsPerSecond / limit)
 	}
 	if stock.EventsPerSecond > 0 {
 		limit, ratio := r.StockPerSecond, thousandths(single.EventsPerSecond/stock.EventsPerSecond)
 		r.LimitPerSecond, r.Ratio = &limit, &ratio
 		r.BatchRatio = thousandths(all.Batch.EventsPerSecond / stock.EventsPerSecond)
+		r.SliceRatio = thousandths(all.Slice.EventsPerSecond / stock.EventsPerSecond)
 	}
-	for _, c := range []bench.Consumed{stock, single, all.Batch, all.Bare} {
+	for _, c := range []bench.Consumed{stock, single, all.Batch, all.Bare, all.Slice, all.BareSlice} {
 		r.Consumers = append(r.Consumers, consumerRun{
 			Name: c.Name, Events: c.Events, Seconds: thousandths(c.Seconds), EventsPerSecond: math.Round(c.EventsPerSecond),
 			P50: c.P50Milliseconds, P99: c.P99Milliseconds,
@@ -139,7 +151,7 @@ func newConsumeReport(all bench.Consumption, s *command.Services) consumeReport 
 			Lost: c.Lost, Duplicated: c.Duplicated, Reordered: c.Reordered,
 		})
 	}
-	for _, c := range []bench.Consumed{single, all.Batch} { // the stock router is not judged
+	for _, c := range []bench.Consumed{single, all.Batch, all.Slice} { // the stock router is not judged
 		r.Lost, r.Duplicated, r.Reordered = r.Lost+c.Lost, r.Duplicated+c.Duplicated, r.Reordered+c.Reordered
 	}
 	return r

@@ -1,0 +1,103 @@
+package handlers
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/followup"
+	"github.com/millrace-go/millrace/internal/slicing"
+)
+
+// Item is one event of a slice.
+type Item[T any] struct {
+	// Value is the payload in its current version.
+	Value T
+	// Message has the metadata, which event.Parse reads. Do not change it.
+	Message *message.Message
+}
+
+// Fail returns an error that names this event as the cause of err. Return it from your handler, which spares the search for that
+// event. It returns nil if err is nil.
+func (i Item[T]) Fail(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &slicing.Failure{Message: i.Message, Err: err}
+}
+
+// OnSlice returns the route that calls handle with several events of this type and one transaction, so that one statement can
+// write them all. For a pgx.Tx, pass pgxtx.Handler(handle).
+//
+// A slice has 1 to 500 events and at most 4 MiB, unless one event is larger. It takes what has arrived and never waits for more.
+// It has no duplicate and no event of a blocked key. It may have several events of one key, in order. A key is in one open slice
+// at a time. Its events may belong to different tenants.
+//
+// # Failures
+//
+// After an error or a panic, the whole transaction is rolled back. If the error is from Item.Fail, handle runs again without that
+// event and the later ones of its key. Otherwise it runs with each half of the slice, and so on. None of this counts as an attempt.
+// The failed event then gets its attempts in a slice of one, and is parked or becomes a dead letter as under On.
+//
+// A slice waits for a lock only as long as an inbox.Batch does, and is then halved too. If handle commits or rolls back, all events of
+// its slice can become dead letters.
+//
+// # Slices of one
+//
+// Only a consumer that reads directly from a kafka.Subscriber gets longer slices, as in a pipeline. They do not pass the middleware
+// of Watermill's router. These always come in slices of one:
+//   - the events of other subscribers, of router.Mount and of the test kit,
+//   - the events of a consumer with Middleware, which wraps one event in its transaction,
+//   - parked and replayed events,
+//   - a partition's first 16 events after a start, which get crash notes.
+//
+// The context belongs to no single event. So EventFromContext fails, and events that handle writes inherit nothing and keep their
+// generated ids. Set their cause and their id yourself.
+func (e Event[T]) OnSlice(handle func(ctx context.Context, tx *sql.Tx, items []Item[T]) error) Route {
+	route := Route{Topic: e.Topic, Type: e.Type, invalid: e.Validate()}
+	if handle == nil {
+		return route
+	}
+	sliced := &slicing.Route{
+		Decode: func(msg *message.Message) (any, error) {
+			value, err := e.decode(msg)
+			return Item[T]{value, msg}, err
+		},
+		Handle: func(ctx context.Context, tx *sql.Tx, decoded []any) error {
+			items := make([]Item[T], len(decoded))
+			for i, item := range decoded {
+				items[i], _ = item.(Item[T])
+			}
+			return handle(ctx, tx, items)
+		},
+	}
+	route.sliced, route.Handler = sliced, sliceOfOne(sliced)
+	return route
+}
+
+// sliceOfOne hides the event from the context, so that a handler behaves the same with slices of any length.
+func sliceOfOne(route *slicing.Route) message.NoPublishHandlerFunc {
+	return func(msg *message.Message) error {
+		ctx := msg.Context()
+		tx, ok := event.TxFromContext(ctx)
+		if !ok {
+			return fmt.Errorf("handlers: %w", ErrNoTx)
+		}
+		item, err := route.Decode(msg)
+		if err != nil {
+			return err
+		}
+		if scope := carried.ScopeOf(ctx); scope != nil {
+			scope.Handler.Handled = carried.Handled{}
+		}
+		followup.End(tx)
+		return route.Handle(ctx, tx, []any{item})
+	}
+}
+
+// TakesSlices reports whether the route is from Event.OnSlice. Its Handler then gets only the slices of one.
+func (r Route) TakesSlices() bool { return r.sliced != nil }

@@ -1,0 +1,100 @@
+// Package slicing connects the three parts of a handler that takes slices: its route, the router and the Kafka subscriber.
+//
+// The subscriber offers the router the records that are ready, several of each key. The router commits the ordinary ones together.
+// Every other record is then delivered as a message, and reaches the same handler in a slice of one. So retries, parking, dead
+// letters and replays know nothing of slices.
+package slicing
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+)
+
+const (
+	// MaxEvents and MaxBytes bound a slice. A larger record is a slice of its own.
+	MaxEvents = 500
+	MaxBytes  = 4 << 20
+	// AtOnce is how many slices of a subscription are open at the same time. While one waits for the server, the other is prepared.
+	AtOnce = 2
+)
+
+// Taker takes the slices of one subscription. It is safe for concurrent use.
+type Taker interface {
+	// Limit returns how many records the next slice of a partition may have.
+	Limit(partition int32) int
+	// Take sets the Fate of records, which are of one partition and in offset order. Within a chain, it handles no record after
+	// one that it leaves.
+	Take(ctx context.Context, records []Record)
+}
+
+// Record is a record that a subscriber offers.
+type Record struct {
+	Message  *message.Message
+	Delivery event.Delivery
+	// Chain is equal for the records that must keep their order.
+	Chain int
+	Fate  Fate
+}
+
+// Fate is what became of an offered record.
+type Fate int
+
+const (
+	// Later means that the record is offered again.
+	Later Fate = iota
+	// Handled is an ack.
+	Handled
+	// Alone means that the record is delivered as a message.
+	Alone
+)
+
+type requestKey struct{}
+
+// Ask returns a context for Subscribe that asks subscriber for slices. A subscriber that it wraps does not see the request, because
+// slices would bypass the wrapper.
+func Ask(ctx context.Context, subscriber message.Subscriber, taker Taker) context.Context {
+	return context.WithValue(ctx, requestKey{}, request{subscriber, taker})
+}
+
+type request struct {
+	subscriber message.Subscriber
+	taker      Taker
+}
+
+// Asked returns the Taker that subscriber, a pointer, was asked to serve, or nil.
+func Asked(ctx context.Context, subscriber message.Subscriber) Taker {
+	if r, _ := ctx.Value(requestKey{}).(request); r.subscriber == subscriber {
+		return r.taker
+	}
+	return nil
+}
+
+// Route is a route that takes slices.
+type Route struct {
+	// Decode returns the item for a message.
+	Decode func(msg *message.Message) (item any, err error)
+	// Handle calls the user's handler with results of Decode.
+	Handle func(ctx context.Context, tx *sql.Tx, items []any) error
+}
+
+// Probe is a context that makes the handler of a topic report a message's route, instead of calling it.
+type Probe struct {
+	context.Context //nolint:containedctx // it is a context
+
+	// Routed is false if the message is skipped. Route is nil if its route takes single events.
+	Routed bool
+	Route  *Route
+}
+
+// Failure is the error by which a handler names the event that has failed.
+type Failure struct {
+	Message *message.Message
+	Err     error
+}
+
+func (f *Failure) Error() string { return f.Err.Error() }
+func (f *Failure) Unwrap() error { return f.Err }

@@ -1,0 +1,132 @@
+package kafka
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/slicing"
+)
+
+// slicedInFlight is the default of MaxInFlight for slices. Fetching resumes at half of it, which still fills the next slices.
+const slicedInFlight = 4 * slicing.AtOnce * slicing.MaxEvents
+
+// enqueue gives a chain to the workers that its first record needs. The caller holds the partition's mutex.
+func (s *subscription) enqueue(c *chain) {
+	if s.taker != nil && !c.records[0].alone {
+		s.sliceable.push(c)
+		return
+	}
+	s.ready.push(c)
+}
+
+// offerSlices offers the records that are ready, one slice at a time. It never waits for a slice to fill.
+func (s *subscription) offerSlices() {
+	for {
+		first, ok := s.sliceable.pop()
+		if !ok {
+			return
+		}
+		p := first.partition
+		if !p.begin() {
+			continue
+		}
+		chains, parts := p.gather(first, s.taker.Limit(p.number))
+		p.endSlice(chains, parts, s.offer(p, parts))
+	}
+}
+
+// part is a record in a slice.
+type part struct {
+	pending *pending
+	record  *kgo.Record
+	chain   int
+}
+
+// gather fills a slice from first and other ready chains of the partition. No other worker gets these chains until endSlice.
+func (p *partition) gather(first *chain, limit int) (chains []*chain, parts []part) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	bytes, full := int64(0), false
+	add := func(c *chain) bool {
+		if full || c.partition != p {
+			return false
+		}
+		before := len(parts)
+		for _, r := range c.records {
+			if r.alone {
+				break
+			}
+			bytes += size(r.record)
+			if full = len(parts) == limit || len(parts) > 0 && bytes > slicing.MaxBytes; full {
+				break
+			}
+			parts = append(parts, part{r, r.record, len(chains)})
+		}
+		if len(parts) == before { // the chain keeps its place in the queue
+			return false
+		}
+		chains = append(chains, c)
+		return true
+	}
+	add(first)
+	p.subscription.sliceable.remove(add)
+	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.record.Offset, b.record.Offset) })
+	return chains, parts
+}
+
+// offer returns the records with their fates, or nil if the partition was dropped first.
+func (s *subscription) offer(p *partition, parts []part) []slicing.Record {
+	taken := make(chan []slicing.Record, 1)
+	go func() { // like the goroutine of a message, it may outlive the partition
+		records := make([]slicing.Record, len(parts))
+		for i, part := range parts {
+			msg, d := decode(s.config.Unmarshaler, part.record)
+			msg.SetContext(event.ContextWithDelivery(p.ctx, d))
+			records[i] = slicing.Record{Message: msg, Delivery: d, Chain: part.chain}
+		}
+		s.taker.Take(p.ctx, records)
+		taken <- records
+	}()
+	select {
+	case records := <-taken:
+		return records
+	case <-p.gone:
+		return nil
+	}
+}
+
+// endSlice records the fates of a slice, and makes the rest of its chains ready.
+func (p *partition) endSlice(chains []*chain, parts []part, records []slicing.Record) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.active--
+	if p.stopped && p.active == 0 {
+		defer close(p.idle)
+	}
+	if p.dropped {
+		return
+	}
+	for i, part := range parts {
+		part.pending.alone = records[i].Fate == slicing.Alone
+		if c := chains[part.chain]; records[i].Fate == slicing.Handled && c.records[0] == part.pending {
+			p.shift(c)
+		}
+	}
+	p.advance()
+	if p.full && p.hasRoom() {
+		p.resume()
+	}
+	for _, c := range chains {
+		p.proceed(c)
+	}
+}
+
+// remove removes the chains that chosen returns true for. It asks in the queue's order.
+func (q *chainQueue) remove(chosen func(*chain) bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.chains = slices.DeleteFunc(q.chains, chosen)
+}
