@@ -49,8 +49,8 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		limits = `'1s', '1s', `
 		record = `'orders', 0, 1, now(), '', '1', '1', '{}'`
 		death  = `'transient', 'a', 'b', '', 'f', `
-		filter = `'', '', '', '', '', '', '-infinity', `
-		pick   = `'{}', '{}', true, ` + filter + `1000, 5, false`
+		filter = `'', '', '', '', '', '', '', '', '', '-infinity', null, `
+		pick   = filter + `'{}', '{}', true, 1000, 5, false`
 		key    = `'c1', 'orders', sha256('1')`
 		job    = `'00000000-0000-0000-0000-000000000001'`
 		arrays = `'{e1,e4}', '{orders,orders}', '{0,0}', '{1,2}', '{a,b}'`
@@ -87,7 +87,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		{"replay_pick replay_plan", pick, ""},
 		{"replay_pick replay_refused", pick, ""},
 		{"replay_pick replay_freeze", pick + `, ` + job, ""},
-		{"replay", `'c1', 'e100', 'ann', 'mended'`, ""},
+		{"replay", `'c1', 'e100', 'ann', 'mended', ''`, ""},
 		{"replay_next", job + `, 0, 500`, ""},
 		{"replay_in_flight", job, ""},
 		{"replay_released", job + `, 1, 'c1', 'e1', 1, now()`, ""},
@@ -100,6 +100,8 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		{"trace_duplicates", `'e1'`, ""},
 		{"trace_replays", `'c1', 'e1'`, ""},
 	}
+	conditions, err := os.ReadFile("sql/filter.sql")
+	require.NoError(t, err)
 	n := 0
 	plan := func(files, arguments, state string) string {
 		t.Helper()
@@ -112,7 +114,8 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		n++
 		name := fmt.Sprint("statement_", n)
 		exec("prepare " + name + " as " +
-			strings.ReplaceAll(postgres.Statement(statement.String(), postgres.DefaultSchema), "{{state}}", pq.QuoteLiteral(state)))
+			strings.NewReplacer("{{filter}}", "\n"+string(conditions), "{{state}}", pq.QuoteLiteral(state)).
+				Replace(postgres.Statement(statement.String(), postgres.DefaultSchema)))
 		rows, err := conn.QueryContext(t.Context(), "explain execute "+name+"("+arguments+")")
 		require.NoError(t, err, files)
 		defer rows.Close()
