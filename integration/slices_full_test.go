@@ -57,7 +57,9 @@ func TestAnEventThatCrashesItsSliceBecomesADeadLetter(t *testing.T) {
 			return len(ended) > 0 || s.count("select count(*) from effect") == len(all)-1 && len(s.dead(consumer)) > 0
 		})
 		_ = member.input.Close() // Wait has closed it after a crash
-		<-ended
+		if <-ended == nil {
+			break
+		}
 	}
 	require.Equal(t, order.CrashOn, s.dead(consumer)[0].EventID)
 	s.requireOnceInOrder(consumer, len(all)-1)

@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	// MaxEvents and MaxBytes bound a slice. A larger record is a slice of its own.
+	// MaxEvents bounds the length of a slice.
 	MaxEvents = 500
-	MaxBytes  = 4 << 20
+	// MaxBytes bounds its size. A larger record is a slice of its own.
+	MaxBytes = 4 << 20
 	// AtOnce is how many slices of a subscription are open at the same time. While one waits for the server, the other is prepared.
 	AtOnce = 2
 )
