@@ -41,13 +41,14 @@ type outages struct {
 	// memory is how long failed work counts without another attempt. Another relay may have taken that work over.
 	memory time.Duration
 
-	mu          sync.Mutex
-	sends       outage.Log           // one for all topics
-	failing     map[string]time.Time // the topics of that outage, with their last failure
-	recovered   time.Time            // when the last one ended
-	holds       map[string]*outage.Log
-	database    outage.Log
-	writeFailed time.Time
+	mu             sync.Mutex
+	sends          outage.Log           // one for all topics
+	failing        map[string]time.Time // the topics of that outage, with their last failure
+	recovered      time.Time            // when the last one ended
+	holds          map[string]*outage.Log
+	database       outage.Log
+	writeFailed    time.Time
+	receiptsFailed time.Time
 }
 
 func newOutages(config SubscriberConfig) *outages {
@@ -150,6 +151,20 @@ func (s *Subscriber) sendSucceeded(topic string, began time.Time) {
 // failed reports whether a statement that writes has failed. It counts and logs the error.
 func (x *session) failed(err error) bool { return x.statementEnded(err, true) }
 
+// receiptsFailed is failed for the statement that stores receipts. No other write ends its outage, because no event counts as sent
+// without it.
+func (x *session) receiptsFailed(err error) bool {
+	var at time.Time
+	if err != nil {
+		at = time.Now()
+	}
+	o := x.sub.outages
+	o.mu.Lock()
+	o.receiptsFailed = at
+	o.mu.Unlock()
+	return x.failed(err)
+}
+
 // readFailed is failed for a statement that only reads.
 func (x *session) readFailed(err error) bool { return x.statementEnded(err, false) }
 
@@ -177,6 +192,8 @@ func (s *Subscriber) noteDatabase(err error, writes bool) {
 	switch {
 	case writes && err != nil:
 		o.writeFailed = time.Now()
+	case err == nil && time.Since(o.receiptsFailed) < o.memory:
+		return
 	case writes:
 		o.writeFailed = time.Time{}
 	case err == nil && time.Since(o.writeFailed) < o.memory:

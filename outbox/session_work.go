@@ -97,7 +97,7 @@ func (x *session) startSettle(now time.Time) {
 			if items[0].Parked != nil {
 				x.parking = false
 			}
-			if x.failed(err) {
+			if x.receiptsFailed(err) {
 				x.engine.Unsettle(items)
 				x.settleAt = time.Now().Add(x.sub.config.MinBackoff)
 				return
