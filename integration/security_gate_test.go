@@ -26,6 +26,7 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/migrations"
@@ -186,6 +187,9 @@ func TestSchemasThatCouldBeStatementsAreRefusedByEveryConfiguration(t *testing.T
 		"inbox.ReplayerConfig":   func(s string) error { return inbox.ReplayerConfig{Schema: s}.Validate() },
 		"inbox.SubscriberConfig": func(s string) error { return inbox.SubscriberConfig{Schema: s, Consumer: "c"}.Validate() },
 		"metrics.InboxConfig":    func(s string) error { return metrics.InboxConfig{Schema: s}.Validate() },
+		"metrics.KafkaConfig": func(s string) error {
+			return metrics.KafkaConfig{Schema: s, Connection: kafka.Connection{Brokers: []string{"h:1"}}}.Validate()
+		},
 		"metrics.OutboxConfig":   func(s string) error { return metrics.OutboxConfig{Schema: s}.Validate() },
 		"middleware.DeadLetter":  func(s string) error { return middleware.DeadLetter{DB: db, Schema: s, Consumer: "c"}.Validate() },
 		"middleware.Dedup":       func(s string) error { return middleware.Dedup{DB: db, Schema: s}.Validate() },
