@@ -211,12 +211,20 @@ func TestRestoredDatabaseGetsItsLostEffectsOnce(t *testing.T) {
 	require.Empty(t, b.skips(restored))
 }
 
+// downToUnsignedOffsets undoes migrations until the database has no id to sign commits with.
+func downToUnsignedOffsets(t *testing.T, db *sql.DB) {
+	t.Helper()
+	for testkit.Scan[bool](t, db, "select to_regclass('millrace.inbox_identity') is not null") {
+		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
+	}
+}
+
 func TestBackupFromBeforeTheFirstStartIsReadFromWhereTheConsumerBegan(t *testing.T) {
 	b, _, dsn := newBooks(t, 1)
 	b.config.Start = kafka.StartNewest
 	b.send(5)
 	restored, restoredDSN := b.backUp(dsn)
-	require.NoError(t, migrations.Down(t.Context(), restored, migrations.Config{}))
+	downToUnsignedOffsets(t, restored)
 	b.work(dsn, 10)
 	var began int
 	_, err := fmt.Sscanf(b.commits()[b.topic][0].Metadata, "began with partitions: %d", &began)
@@ -360,7 +368,7 @@ func TestAnotherDatabasesOffsetIsLoggedOrRefused(t *testing.T) {
 
 func TestRunningConsumerSignsItsCommitsOnceTheMigrationHasRun(t *testing.T) {
 	b, db, dsn := newBooks(t, 1)
-	require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
+	downToUnsignedOffsets(t, db)
 	b.startOn(testkit.Open(t, "postgres", dsn))
 	b.send(10)
 	b.awaitCommitted()
