@@ -125,8 +125,8 @@ var bugs = []bug{
 	{
 		name: "a suspect runs with other events", what: "a healthy event becomes a dead letter because another one crashed their process",
 		edits: []edit{
-			{"middleware/crash_guard.go", "enter(ctx, wholeProcess, aloneWait)", "enter(ctx, 1, aloneWait)"},
-			{"middleware/crash_guard.go", "e, wholeProcess)\n		}\n		running.Release(wholeProcess)", "e, 1)\n		}\n		running.Release(1)"},
+			{"middleware/crash_guard.go", "enter(ctx, pause.WholeProcess, aloneWait)", "enter(ctx, 1, aloneWait)"},
+			{"middleware/crash_guard.go", "e, pause.WholeProcess)\n		}\n		pause.Running.Release(pause.WholeProcess)", "e, 1)\n		}\n		pause.Running.Release(1)"},
 		},
 		scenarios: []scenario{in("./middleware", "TestOnlyTheEventThatCrashesItsProcessBecomesADeadLetter")},
 	},
