@@ -67,20 +67,20 @@ linters:
         linters: [gosec]
         text: G(115|204|301|302|304|306|703)
       # The test runner prints to its terminal, and has nowhere else to report that printing failed.
-      - path: ^internal/gate/
+      - path: ^internal/tools/gate/
         linters: [errcheck]
         text: fmt\.Fprint
       # The comparison with peers is a program of this repository, and starts its own services.
       - path: ^bench/
         linters: [depguard]
-        text: internal/service
+        text: internal/tools/service
       # What plants bugs starts the Go command and what it has built.
       - path: ^lab/planted/
         linters: [gosec]
         text: G(204|302|304|703)
       # The executable becomes a service's supervisor before main runs. Services live longer than the call that starts
       # them, and are waited for without being children.
-      - path: ^internal/service/
+      - path: ^internal/tools/service/
         linters: [forbidigo, gochecknoinits, noctx]
       # A shutdown is no failure: nacked, and nil.
       - path: ^middleware/attempt\.go$
@@ -217,7 +217,7 @@ linters:
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
-            - github.com/millrace-go/millrace/internal/service/supervised
+            - github.com/millrace-go/millrace/internal/tools/service/supervised
         pgxtx:
           list-mode: lax
           files: ["${config-path}/pgxtx/**", "!$test"]
@@ -429,7 +429,7 @@ linters:
             - github.com/millrace-go/millrace/ledger
             - github.com/millrace-go/millrace/retention
             - github.com/millrace-go/millrace/internal/loop
-            - github.com/millrace-go/millrace/internal/topicinfo
+            - github.com/millrace-go/millrace/internal/views/topicinfo
             - github.com/millrace-go/millrace/internal/joinwait
             - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/event
@@ -457,20 +457,20 @@ linters:
             - github.com/millrace-go/millrace/ledger
             - github.com/millrace-go/millrace/retention
             - github.com/millrace-go/millrace/metrics
-            - github.com/millrace-go/millrace/internal/inspect
+            - github.com/millrace-go/millrace/internal/views/inspect
             - github.com/millrace-go/millrace/internal/postgres
         service:
           list-mode: lax
-          files: ["${config-path}/internal/service/**", "!$test"]
+          files: ["${config-path}/internal/tools/service/**", "!$test"]
           deny: *module
-          allow: [github.com/millrace-go/millrace/internal/service]
+          allow: [github.com/millrace-go/millrace/internal/tools/service]
         testkit:
           list-mode: lax
-          files: ["${config-path}/internal/testkit/**", "!$test"]
+          files: ["${config-path}/internal/tools/testkit/**", "!$test"]
           deny: *module
           allow:
-            - github.com/millrace-go/millrace/internal/service
-            - github.com/millrace-go/millrace/internal/testkit
+            - github.com/millrace-go/millrace/internal/tools/service
+            - github.com/millrace-go/millrace/internal/tools/testkit
             - github.com/millrace-go/millrace/migrations
         # The application's parts know the libraries and not each other; cmd/app puts them together.
         config:
@@ -557,7 +557,7 @@ linters:
           allow:
             - github.com/millrace-go/millrace/internal/slicing
             - github.com/millrace-go/millrace/internal/cause
-            - github.com/millrace-go/millrace/internal/topicinfo
+            - github.com/millrace-go/millrace/internal/views/topicinfo
             - github.com/millrace-go/millrace/internal/progress
             - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/joinwait
@@ -582,7 +582,7 @@ linters:
             - github.com/millrace-go/millrace/internal/archive
             - github.com/millrace-go/millrace/internal/callers
             - github.com/millrace-go/millrace/internal/coordinator
-            - github.com/millrace-go/millrace/internal/inspect
+            - github.com/millrace-go/millrace/internal/views/inspect
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/sentinel
@@ -681,7 +681,7 @@ linters:
           allow: [github.com/millrace-go/millrace/event]
         inspect:
           list-mode: lax
-          files: ["${config-path}/internal/inspect/**", "!$test"]
+          files: ["${config-path}/internal/views/inspect/**", "!$test"]
           deny: *module
           allow:
             - github.com/millrace-go/millrace/event
@@ -700,7 +700,7 @@ linters:
           allow: [github.com/millrace-go/millrace/internal/offsets, github.com/millrace-go/millrace/internal/postgres]
         topicinfo:
           list-mode: lax
-          files: ["${config-path}/internal/topicinfo/**", "!$test"]
+          files: ["${config-path}/internal/views/topicinfo/**", "!$test"]
           deny: *module
           allow: [github.com/millrace-go/millrace/internal/coordinator, github.com/millrace-go/millrace/retention]
         outage:
@@ -737,7 +737,7 @@ linters:
             - "${config-path}/inbox/**"
             - "${config-path}/pgxtx/**"
             - "${config-path}/millracetest/**"
-            - "${config-path}/internal/service/supervised/**"
+            - "${config-path}/internal/tools/service/supervised/**"
             - "${config-path}/handlers/**"
             - "${config-path}/middleware/**"
             - "${config-path}/router/**"

@@ -15,8 +15,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/inspect"
 	"github.com/millrace-go/millrace/internal/typed"
+	"github.com/millrace-go/millrace/internal/views/inspect"
 	"github.com/millrace-go/millrace/outbox"
 )
 

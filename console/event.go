@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/inspect"
+	"github.com/millrace-go/millrace/internal/views/inspect"
 )
 
 // maxCorrections is how many corrections in a row an event's line follows.

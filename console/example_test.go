@@ -6,7 +6,7 @@ import (
 	"net/http/httptest"
 
 	"github.com/millrace-go/millrace/console"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func ExampleNew() {

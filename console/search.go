@@ -14,7 +14,7 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/internal/inspect"
+	"github.com/millrace-go/millrace/internal/views/inspect"
 )
 
 // tracePattern matches a trace id, alone or in a W3C traceparent.

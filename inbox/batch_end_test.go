@@ -12,7 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/sentinel"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestAShutdownHandlesNoMemberThatHasNotBegun(t *testing.T) {

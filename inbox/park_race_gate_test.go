@@ -16,7 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestUnderConcurrencyNoEventIsStrandedOvertakesOrRepeats(t *testing.T) {

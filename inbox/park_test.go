@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 var failure = inbox.Death{Class: inbox.ClassTransient, FirstError: "first", LastError: "last"}

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/postgres"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/metrics"
 )
 
@@ -38,7 +38,7 @@ func TestHeldTopicsDoNotMakeAScrapeReadTheOutbox(t *testing.T) {
 	require.NoError(t, err)
 	_, err = conn.ExecContext(t.Context(), strings.ReplaceAll(string(settings), "true", "false")) // for the session
 	require.NoError(t, err)
-	waiting, err := os.ReadFile("../internal/inspect/sql/waiting.sql")
+	waiting, err := os.ReadFile("../internal/views/inspect/sql/waiting.sql")
 	require.NoError(t, err)
 	// One node sees both the events and their receipts.
 	testkit.NoNodeLooksAtMore(t, conn, postgres.Statement(string(waiting), "millrace"), 60_000)

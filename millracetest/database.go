@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/postgres"
-	"github.com/millrace-go/millrace/internal/service/supervised"
+	"github.com/millrace-go/millrace/internal/tools/service/supervised"
 	"github.com/millrace-go/millrace/migrations"
 )
 

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/retention"
 )
 

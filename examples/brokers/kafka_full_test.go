@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/millrace-go/millrace/examples/brokers/shop"
-	"github.com/millrace-go/millrace/internal/service"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/service"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestShopOnKafka(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/millrace-go/millrace/examples/brokers/redis"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/router"
 )
 

@@ -20,7 +20,7 @@ import (
 	pgxbefore "github.com/millrace-go/millrace/examples/move/forwarder-pgx/before"
 	pqafter "github.com/millrace-go/millrace/examples/move/forwarder-pq/after"
 	pqbefore "github.com/millrace-go/millrace/examples/move/forwarder-pq/before"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 type program func(ctx context.Context, databaseURL string, brokers []string, topic string, orders []string, logger watermill.LoggerAdapter) error

@@ -7,7 +7,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/offsets"
 	"github.com/millrace-go/millrace/internal/offsets/tables"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestPurgedRecordsAreNotReadAgainAfterAMoveToAnotherCluster(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 // batchOfV2 counts the rows that a subscriber of watermill-sql v2 would send. Like that subscriber, it locks no row.

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func produce(t *testing.T, records ...*kgo.Record) {

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/internal/service"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/service"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func startDev(t *testing.T, environment []string, args ...string) (*exec.Cmd, *bufio.Reader) {

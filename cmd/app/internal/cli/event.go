@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/internal/inspect"
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/internal/views/inspect"
 )
 
 func newEvent(a *app) *cobra.Command {

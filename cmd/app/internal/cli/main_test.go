@@ -21,7 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/cli"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 // The test binary is the command, too, when it is called by one of these names.

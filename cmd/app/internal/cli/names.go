@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/internal/inspect"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/typed"
+	"github.com/millrace-go/millrace/internal/views/inspect"
 	"github.com/millrace-go/millrace/retention"
 )
 

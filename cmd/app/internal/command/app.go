@@ -18,7 +18,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/demo"
 	"github.com/millrace-go/millrace/cmd/app/internal/input"
 	"github.com/millrace-go/millrace/config"
-	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/tools/service"
 )
 
 // App is the state that all commands share: the streams, the common flags and the message for an interrupt.

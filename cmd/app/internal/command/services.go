@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/config"
-	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/tools/service"
 )
 
 // Need says which services a command uses. Tables requires a migrated schema. Start starts each service that has no address.

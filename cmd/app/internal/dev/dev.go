@@ -24,7 +24,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/web"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/postgres"
-	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/typed"
 	"github.com/millrace-go/millrace/migrations"
 )

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

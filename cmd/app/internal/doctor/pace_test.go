@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestUpkeepThatFallsBehindIsWarnedOf(t *testing.T) {

@@ -26,7 +26,7 @@ import (
 	"github.com/millrace-go/millrace/console"
 	"github.com/millrace-go/millrace/examples/orders"
 	"github.com/millrace-go/millrace/internal/postgres"
-	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
 )

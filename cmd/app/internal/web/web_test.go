@@ -21,7 +21,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/web"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/console"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestLoginByHostNameOrPassword(t *testing.T) {

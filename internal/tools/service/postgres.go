@@ -3,7 +3,7 @@ package service
 import (
 	"context"
 
-	"github.com/millrace-go/millrace/internal/service/supervised"
+	"github.com/millrace-go/millrace/internal/tools/service/supervised"
 )
 
 type (

@@ -1,4 +1,4 @@
-// Slower tests of this package run with: go test -tags gate,full ./internal/service
+// Slower tests of this package run with: go test -tags gate,full ./internal/tools/service
 
 package service_test
 
@@ -12,7 +12,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/tools/service"
 )
 
 // parentVariable makes this executable the parent of a test: it starts both services in the directory named and waits

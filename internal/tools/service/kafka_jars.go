@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/service/supervised"
+	"github.com/millrace-go/millrace/internal/tools/service/supervised"
 )
 
 // These are the oldest and the newest release of Apache Kafka that the tests use.

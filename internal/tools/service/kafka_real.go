@@ -20,7 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/internal/service/supervised"
+	"github.com/millrace-go/millrace/internal/tools/service/supervised"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func main() {

@@ -13,7 +13,7 @@ import (
 	_ "github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/tools/service"
 )
 
 func TestPostgresKeepsRowsAndAddressAcrossARestart(t *testing.T) {

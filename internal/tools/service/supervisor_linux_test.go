@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/tools/service"
 )
 
 func TestAKilledSupervisorsServerIsReplaced(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
-	"github.com/millrace-go/millrace/internal/service/supervised"
+	"github.com/millrace-go/millrace/internal/tools/service/supervised"
 )
 
 // defaultPartitions is the partition count of a topic that is created without an explicit count.

@@ -1,4 +1,4 @@
-// Slower tests of this package run with: go test -tags gate,full ./internal/testkit
+// Slower tests of this package run with: go test -tags gate,full ./internal/tools/testkit
 
 package testkit_test
 
@@ -13,7 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/testkit"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

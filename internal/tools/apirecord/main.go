@@ -1,7 +1,7 @@
 // Command apirecord writes down the exported API of every library package, one text file a package, so that a change
 // of the API shows in review as a changed line:
 //
-//	go run ./internal/apirecord DIRECTORY
+//	go run ./internal/tools/apirecord DIRECTORY
 //
 // The command replaces any earlier record in DIRECTORY. The application's own packages have no record. Run it from the
 // root of the module. It needs only the Go command.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/millrace-go/millrace/internal/service/supervised"
+	"github.com/millrace-go/millrace/internal/tools/service/supervised"
 )
 
 // StartKafkaNodes starts a cluster of real brokers that are also controllers. Each node uses config and its own subdirectory of

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/millrace-go/millrace/internal/service"
+	"github.com/millrace-go/millrace/internal/tools/service"
 )
 
 // A server that is stopped and started again on its state directory continues where it was, under the same address.

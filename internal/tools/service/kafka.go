@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/millrace-go/millrace/internal/service/supervised"
+	"github.com/millrace-go/millrace/internal/tools/service/supervised"
 )
 
 func init() {
