@@ -1,0 +1,196 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jedib0t/go-pretty/v6/table"
+	"github.com/spf13/cobra"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/broker"
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/progress"
+)
+
+type lagFlags struct {
+	groups, topics []string
+	timeout        time.Duration
+}
+
+type lagReport struct {
+	Groups []groupLag `json:"groups"`
+}
+
+type groupLag struct {
+	Group      string         `json:"group"`
+	State      string         `json:"state"`
+	Lag        int64          `json:"lag"`
+	BehindLog  bool           `json:"behind_log"` // true if any partition is behind the log
+	Partitions []partitionLag `json:"partitions"`
+}
+
+type partitionLag struct {
+	Topic              string `json:"topic"`
+	Partition          int32  `json:"partition"`
+	Start              int64  `json:"start"`
+	End                int64  `json:"end"`
+	Committed          *int64 `json:"committed"` // null = nothing
+	Lag                int64  `json:"lag"`
+	OldestUnfinishedMS *int64 `json:"oldest_unfinished_ms"` // null = nothing is unfinished
+	BehindLog          bool   `json:"behind_log"`
+	LostFrom           *int64 `json:"lost_from"` // first offset that was deleted before it was handled
+	LostTo             *int64 `json:"lost_to"`   // first offset that was not deleted
+}
+
+func newLag(a *app) *cobra.Command {
+	var f lagFlags
+	cmd := &cobra.Command{
+		Use:   "lag",
+		Short: "Show the lag of consumer groups",
+		Long: `Shows the end offset, committed offset and lag for each consumer group and partition. The age of the oldest unfinished
+record comes from its timestamp and this machine's clock. A topic appears once the group has committed an offset for it.
+
+"Behind the log" means that Kafka deleted records before the group read them. They do not count as lag. Recover them
+with "reconcile refill".
+
+With a database, it warns of offsets that are ahead of that database, or that a consumer of another one has committed.
+
+Exit codes: 5 no such group or topic, 7 Kafka is unreachable.`,
+		Args: command.NoArgs,
+		RunE: a.Run(func(cmd *cobra.Command, _ []string) error { return a.lag(cmd, f) }),
+	}
+	cmd.Flags().StringSliceVar(&f.groups, "group", nil, "only this group (may be repeated), default all")
+	cmd.Flags().StringSliceVar(&f.topics, "topic", nil, "only this topic (may be repeated), default all")
+	cmd.Flags().DurationVar(&f.timeout, "timeout", 10*time.Second, "time limit for reading a group's oldest records")
+	command.OutputFlags(cmd)
+	command.DatabaseFlags(cmd)
+	command.KafkaFlags(cmd, "embedded")
+	command.StateFlags(cmd)
+	return cmd
+}
+
+func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
+	ctx := cmd.Context()
+	a.Resume = "Nothing was changed."
+	if f.timeout <= 0 {
+		return command.Usage(fmt.Errorf("--timeout %s must be above 0, such as 10s", f.timeout))
+	}
+	for _, topic := range f.topics {
+		if event.ValidateTopic(topic) != nil {
+			return command.Usage(fmt.Errorf("--topic %q is invalid: use up to 249 letters, digits, dots, underscores and hyphens", topic))
+		}
+	}
+	c, s, err := a.Prepare(cmd, command.Need{Kafka: true})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	brokers, err := command.Connection(c.Kafka)
+	if err != nil {
+		return err
+	}
+	if err := command.ReachBrokers(ctx, brokers); err != nil {
+		return err
+	}
+	for _, topic := range f.topics {
+		if err := findTopic(ctx, brokers, topic); err != nil {
+			return err
+		}
+	}
+	client, err := broker.NewClient(brokers)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	groups, err := progress.Groups(ctx, client, f.groups, f.topics)
+	if err != nil {
+		return err
+	}
+	if c.DatabaseURL != "" && broker.Signed(groups) {
+		if err := a.warnOfOffsets(ctx, c, groups, f); err != nil { // the lag itself needs no database
+			a.Say("The offsets were not compared with the database: %s", err)
+		}
+	}
+	report := lagReport{Groups: []groupLag{}}
+	for _, g := range groups {
+		reading, cancel := context.WithTimeout(ctx, f.timeout)
+		times, err := broker.FirstTimes(reading, brokers, g.Partitions)
+		cancel()
+		switch {
+		case err != nil:
+			return err
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		}
+		report.Groups = append(report.Groups, a.newGroupLag(g, times))
+	}
+	return a.Document(report, report.show)
+}
+
+func (a *app) warnOfOffsets(ctx context.Context, c config.Config, groups []progress.Group, f lagFlags) error {
+	ctx, cancel := context.WithTimeout(ctx, f.timeout)
+	defer cancel()
+	db, err := command.OpenDatabase(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	found, err := broker.Disagreements(ctx, db, c.Schema, groups, f.groups)
+	for _, warning := range found {
+		a.Say("Warning: %s.", warning)
+	}
+	return err
+}
+
+func (a *app) newGroupLag(g progress.Group, times map[broker.TopicPartition]time.Time) groupLag {
+	group := groupLag{Group: g.Group, State: g.State, Partitions: []partitionLag{}}
+	for _, p := range g.Partitions {
+		l := partitionLag{Topic: p.Topic, Partition: p.Partition, Start: p.Start, End: p.End, Lag: p.Lag(), BehindLog: p.BehindLog()}
+		if p.Committed >= 0 {
+			l.Committed = &p.Committed
+		}
+		if l.BehindLog {
+			l.LostFrom, l.LostTo = &p.Committed, &p.Start
+		}
+		if at, ok := times[broker.TopicPartition{Topic: p.Topic, Partition: p.Partition}]; ok {
+			milliseconds := max(0, time.Since(at).Milliseconds())
+			l.OldestUnfinishedMS = &milliseconds
+		} else if l.Lag > 0 {
+			a.Say("%s, partition %d: offset %d could not be read in time, so its age is unknown. Raise --timeout.", p.Topic, p.Partition, p.Next())
+		}
+		group.Lag += l.Lag
+		group.BehindLog = group.BehindLog || l.BehindLog
+		group.Partitions = append(group.Partitions, l)
+	}
+	return group
+}
+
+func (r lagReport) show(t table.Writer) {
+	t.AppendHeader(table.Row{"group", "topic", "partition", "end", "committed", "lag", "oldest unfinished", ""})
+	for _, g := range r.Groups {
+		for _, p := range g.Partitions {
+			committed, oldest, lost := "-", "-", ""
+			if p.Committed != nil {
+				committed = strconv.FormatInt(*p.Committed, 10)
+			}
+			if p.OldestUnfinishedMS != nil {
+				oldest = age(*p.OldestUnfinishedMS)
+			}
+			if p.BehindLog {
+				lost = fmt.Sprintf("behind the log: offsets %d to %d are lost", *p.LostFrom, *p.LostTo-1)
+			}
+			t.AppendRow(table.Row{g.Group, p.Topic, p.Partition, p.End, committed, p.Lag, oldest, lost})
+		}
+		if len(g.Partitions) == 0 {
+			t.AppendRow(table.Row{g.Group, "-", "", "", "", 0, "-", "nothing is committed"})
+		}
+	}
+	if len(r.Groups) == 0 {
+		t.AppendRow(table.Row{"no group", "", "", "", "", "", "", ""})
+	}
+}
