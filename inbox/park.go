@@ -2,17 +2,11 @@ package inbox
 
 import (
 	"context"
-	"crypto/sha256"
 	"database/sql"
 	_ "embed"
-	"encoding/hex"
-	"errors"
 	"fmt"
-	"strings"
 	"time"
 
-	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/errortext"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -161,123 +155,4 @@ type Disposition struct {
 // isOpen reports whether an event in the state may still take effect.
 func isOpen(state string) bool {
 	return state == StateParked || state == StateBlocked || state == StateDead
-}
-
-var (
-	//go:embed sql/bury.sql
-	burySQL string
-	//go:embed sql/bury_again.sql
-	buryAgainSQL string
-)
-
-// Bury stores the whole event as a dead letter, until it is replayed. If a Subscriber emitted the event, the next event of its
-// key becomes due.
-//
-// Bury calls record in the same transaction, so you can publish a dead-letter record. The argument deaths is 1 the first time the
-// event dies. A nil record publishes nothing. If another delivery has dealt with the event, Bury returns Duplicate and does not
-// call record.
-//
-// ctx governs the whole transaction. During a shutdown, pass a context that is not cancelled but has a timeout.
-//
-// Database errors wrap ErrInfrastructure, and also ErrOutcomeUnknown if the answer to COMMIT was lost. Bury adds neither to an
-// error of record.
-func (s *Store) Bury(ctx context.Context, e Event, d Death, record func(ctx context.Context, tx *sql.Tx, deaths int) error) (Outcome, error) {
-	return s.settle(ctx, e, "bury", func(tx *sql.Tx, e Event) (Outcome, error) {
-		deaths, released, err := s.bury(ctx, tx, e, d)
-		switch {
-		case errors.Is(err, sql.ErrNoRows) && e.Replayed:
-			return Duplicate, nil
-		case errors.Is(err, sql.ErrNoRows):
-			_, err = s.recordDuplicate(ctx, tx, e)
-			return Duplicate, err
-		case err != nil:
-			return 0, infrastructure("bury", err)
-		}
-		if record != nil {
-			if err := record(event.ContextWithTx(ctx, tx), tx, deaths); err != nil {
-				return 0, fmt.Errorf("inbox: bury: %w", err)
-			}
-		}
-		if err := s.release(ctx, tx, released); err != nil {
-			return 0, infrastructure("release followers", err)
-		}
-		return Applied, nil
-	})
-}
-
-// bury returns sql.ErrNoRows when there is nothing to bury.
-func (s *Store) bury(ctx context.Context, tx *sql.Tx, e Event, d Death) (deaths int, released recordKey, err error) {
-	args := append(settleArgs(e), e.attempts())
-	args = append(args, d.columns(e.ascii)...)
-	if e.Replayed {
-		released.consumer = e.Consumer
-		err = tx.QueryRowContext(ctx, s.query(buryAgainSQL), append(args, e.Claim)...).Scan(&deaths, &released.topic, &released.hash)
-		return deaths, released, err
-	}
-	columns, err := e.columns()
-	if err != nil {
-		return 0, recordKey{}, err
-	}
-	err = tx.QueryRowContext(ctx, s.query(burySQL), append(args, columns...)...).Scan(&deaths)
-	if errors.Is(err, sql.ErrNoRows) && e.Returned.Own { // a dead letter blocks no key, so there is none to release
-		err = tx.QueryRowContext(ctx, s.query(buryAgainSQL), append(args, nil)...).Scan(&deaths, new(string), new([]byte))
-	}
-	return deaths, recordKey{}, err
-}
-
-// Classes of failures.
-const (
-	ClassTransient      = "transient"      // retried, and failed every time
-	ClassPermanent      = "permanent"      // marked by event.Permanent, so not retried
-	ClassUndecodable    = "undecodable"    // event.Delivery.Undecodable: the row has the record's raw bytes
-	ClassPanic          = "panic"          // the handler panicked or called runtime.Goexit
-	ClassTimeout        = "timeout"        // the handler ran out of time
-	ClassCrash          = "crash"          // processes died while they handled the event
-	ClassInfrastructure = "infrastructure" // an outage, or a database error that usually passes
-)
-
-// Death says why an event was parked or became a dead letter. Keep row data out of the texts, because they are stored unfiltered.
-// Only bytes that PostgreSQL cannot store as text are replaced.
-type Death struct {
-	Class      string
-	FirstError string
-	LastError  string
-	Stack      string
-}
-
-// columns are error_class, first_error, last_error, stack and fingerprint.
-func (d Death) columns(ascii bool) []any {
-	stored := text
-	if ascii {
-		stored = asciiText
-	}
-	return []any{stored(d.Class), stored(d.FirstError), stored(d.LastError), stored(d.Stack), Fingerprint(text(d.Class), text(d.LastError))}
-}
-
-// asciiText makes a string storable in every encoding.
-func asciiText(s string) string {
-	var escaped []byte
-	for _, r := range text(s) {
-		if beyondASCII(r) {
-			escaped = fmt.Appendf(escaped, `\u%04x`, r)
-		} else {
-			escaped = append(escaped, string(r)...)
-		}
-	}
-	return string(escaped)
-}
-
-// text makes a string storable.
-func text(s string) string {
-	return strings.ReplaceAll(strings.ToValidUTF8(s, "\uFFFD"), "\x00", "\uFFFD")
-}
-
-// Fingerprint returns 16 hexadecimal digits that identify a kind of failure. Errors of one class share a fingerprint if their
-// texts differ only in quoted text, UUIDs, hexadecimal runs, numbers and short codes, such as the DE of "country DE".
-func Fingerprint(class, text string) string {
-	hash := sha256.New()
-	hash.Write([]byte(class))
-	hash.Write([]byte{0})
-	hash.Write([]byte(errortext.Shape(text)))
-	return hex.EncodeToString(hash.Sum(nil)[:8])
 }

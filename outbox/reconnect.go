@@ -3,51 +3,12 @@ package outbox
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/postgres"
 )
-
-// ConnectorConfig says how to reach PostgreSQL.
-type ConnectorConfig struct {
-	// URL is a connection string of lib/pq, pgx or pgxpool. It may also list several hosts with their ports, and have libpq's parameters
-	// keepalives, keepalives_idle, keepalives_interval, keepalives_count, tcp_user_timeout and channel_binding. gssencmode may be
-	// disable or prefer. Errors never repeat the string.
-	//
-	// The pool_ parameters have no effect here: set the size on your sql.DB. default_query_exec_mode=exec and simple_protocol work
-	// like binary_parameters=yes.
-	URL string
-
-	// ReadLogin returns the user and password for each connection, so you can replace a password or token while the process runs.
-	// An empty value keeps that of URL. It must be safe for concurrent use. The default is the login of URL.
-	ReadLogin func(ctx context.Context) (user, password string, err error)
-}
-
-// Validate returns an error if URL cannot be parsed.
-func (c ConnectorConfig) Validate() error {
-	if _, err := postgres.ParsePQ(c.URL); err != nil {
-		return fmt.Errorf("URL: %w", err)
-	}
-	return nil
-}
-
-// NewConnector returns a connector for sql.OpenDB whose connections do not wait for a silent server. Millrace limits its own
-// calls on every pool. With this connector, your own statements are limited too.
-//
-// A statement returns at most 2 s after its context has ended, and a login takes at most 10 s for each host. A connection ends
-// when the server's host has acknowledged nothing for 30 s. Outside Linux, that holds only while no data is in flight.
-//
-// The driver is lib/pq, or pgx if URL has channel_binding=require, require_auth, sslcertmode, sslpassword or servicefile. Password
-// files and certificates are read for each connection.
-func NewConnector(config ConnectorConfig) (driver.Connector, error) {
-	if err := config.Validate(); err != nil {
-		return nil, fmt.Errorf("outbox: invalid ConnectorConfig: %w", err)
-	}
-	return postgres.Connector{Address: config.URL, Login: config.ReadLogin}, nil
-}
 
 // IsReadOnly reports whether err comes from a server that accepts no writes, such as a standby. That is SQLSTATE 25006, or 0A000
 // when lib/pq begins a transaction. Call Reconnect after such an error.
