@@ -23,6 +23,7 @@ type Config struct {
 	Console     Console
 	Log         Log
 	Listen      string // host:port of health and metrics
+	Peers       []Peer // by name
 
 	DatabaseURLFile string // the file that DatabaseURL came from, or ""
 }
@@ -178,7 +179,7 @@ func shown(k key, value any) any {
 	case []string:
 		return append([]string{}, v...)
 	case string:
-		if k.name == "database_url" {
+		if k.isDatabase() {
 			return redactURL(v)
 		}
 		if k.secret && v != "" {
@@ -194,7 +195,7 @@ func redactURL(text string) string {
 		return ""
 	}
 	parsed, err := typed.DatabaseURL(text)
-	if err != nil || parsed.Host == "" {
+	if err != nil || parsed.Host == "" || misplaced(parsed) {
 		return redacted
 	}
 	return fmt.Sprintf("%s://%s/%s", parsed.Scheme, parsed.Host, strings.TrimPrefix(parsed.Path, "/"))

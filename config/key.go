@@ -26,10 +26,13 @@ func (k key) environment() string {
 	return Prefix + strings.ToUpper(strings.ReplaceAll(k.name, ".", "_"))
 }
 
+// isDatabase reports whether the value is the address of a database, which is secret only in its login.
+func (k key) isDatabase() bool { return strings.HasSuffix(k.name, "database_url") }
+
 // Prefix begins the name of every environment variable that Load reads.
 const Prefix = "MILLRACE_"
 
-// keys are all settings, in the order they are shown.
+// keys are all settings but those of peers, in the order they are shown.
 var keys = []key{
 	{name: "database_url", initial: "", secret: true, target: func(c *Config) any { return &c.DatabaseURL }, check: databaseURL},
 	{name: "schema", initial: postgres.DefaultSchema, target: func(c *Config) any { return &c.Schema }, check: schemaName},
@@ -115,7 +118,7 @@ var keys = []key{
 	{name: "listen", initial: "127.0.0.1:8481", target: func(c *Config) any { return &c.Listen }, check: listenAddress},
 }
 
-func keyNamed(name string) (key, bool) {
+func keyNamed(keys []key, name string) (key, bool) {
 	for _, k := range keys {
 		if k.name == name {
 			return k, true
@@ -173,7 +176,7 @@ func (k key) parse(given any) (any, error) {
 		return word, nil
 	case k.word:
 		return strings.ToUpper(word), nil
-	case strings.HasSuffix(k.name, "_url"), k.name == "schema", strings.HasSuffix(k.name, "listen"):
+	case strings.HasSuffix(k.name, "_url"), strings.HasSuffix(k.name, "schema"), strings.HasSuffix(k.name, "listen"):
 		return strings.TrimSpace(text), nil
 	}
 	return text, nil
@@ -206,6 +209,9 @@ func list(value any) (any, string) {
 func unknownKey(name string) string {
 	plain := func(s string) string {
 		return strings.NewReplacer(".", "", "_", "", "-", "").Replace(strings.ToLower(strings.TrimPrefix(s, Prefix)))
+	}
+	if strings.HasPrefix(plain(name), "peer") {
+		return peerRemedy
 	}
 	if isSection(name) {
 		return `this is a section: indent its keys below it, each as "key: value"`

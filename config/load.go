@@ -34,16 +34,16 @@ type Sources struct {
 // Load reads and validates the configuration. If the configuration has mistakes, the error is a Problems, and Load still returns the
 // settings.
 func Load(sources Sources) (Config, []Setting, error) {
-	l := &loader{merged: koanf.New("."), origin: map[string]string{}, secretFiles: map[string]string{}}
+	l := &loader{keys: slices.Clone(keys), merged: koanf.New("."), origin: map[string]string{}, secretFiles: map[string]string{}}
 	l.defaults()
 	l.file(sources.File)
 	l.environment(sources.Environment)
 	l.flags(sources)
 
-	var c Config
-	settings := make([]Setting, 0, len(keys))
+	c := Config{Peers: l.peers}
+	settings := make([]Setting, 0, len(l.keys))
 	broken := false
-	for _, k := range keys {
+	for _, k := range l.keys {
 		given := l.merged.Get(k.name)
 		value, remedy := k.read(given)
 		if remedy != "" {
@@ -68,10 +68,15 @@ func Load(sources Sources) (Config, []Setting, error) {
 		return Config{}, settings, l.problems
 	}
 	c.DatabaseURLFile, c.Kafka.SASL.PasswordFile = l.secretFiles["database_url"], l.secretFiles["kafka.sasl.password"]
+	for n, p := range c.Peers {
+		c.Peers[n].DatabaseURLFile = l.secretFiles[peerKey(p.Name, "database_url")]
+	}
 	return c, settings, nil
 }
 
 type loader struct {
+	keys     []key // with those of the peers
+	peers    []Peer
 	merged   *koanf.Koanf
 	origin   map[string]string // key -> source
 	lines    map[string]int    // key -> its line, if the value is from the file
@@ -115,12 +120,28 @@ func (l *loader) defaults() {
 
 // set overlays one value.
 func (l *loader) set(name string, value any, source string) {
+	l.merge(name, value, source)
+	delete(l.lines, name)
+	delete(l.secretFiles, name)
+}
+
+func (l *loader) merge(name string, value any, source string) {
 	if err := l.merged.Load(confmap.Provider(map[string]any{name: value}, "."), nil); err != nil {
 		l.wrong(name, source, "can not be read")
 		return
 	}
 	l.origin[name] = source
-	delete(l.lines, name)
+}
+
+// secretFrom sets a key to the content of a file. The file's name came from namedIn.
+func (l *loader) secretFrom(name, file, namedIn, source string) {
+	content, err := typed.ReadFile(file, maxSecret)
+	if err != nil {
+		l.wrong(name, namedIn, unreadable(err))
+		return
+	}
+	l.set(name, strings.TrimRight(string(content), "\r\n"), source)
+	l.secretFiles[name] = file
 }
 
 func (l *loader) file(name string) {
@@ -137,8 +158,8 @@ func (l *loader) file(name string) {
 		return
 	}
 	document, err := typed.YAML(text, func(path string) bool {
-		_, known := keyNamed(path)
-		return known || isSection(path)
+		_, known := keyNamed(keys, path)
+		return known || peerSetting.MatchString(path) || isSection(path)
 	})
 	if err != nil {
 		l.wrong("config", source, err.Error())
@@ -158,12 +179,18 @@ const maxListed = 20
 func (l *loader) section(values map[string]any, prefix, source string) (unlisted int) {
 	for _, last := range slices.Sorted(maps.Keys(values)) {
 		name, value := prefix+last, values[last]
-		k, known := keyNamed(name)
+		ofPeer := peerSetting.FindStringSubmatch(name)
+		if ofPeer != nil && !l.meet(ofPeer[1], source) {
+			continue
+		}
+		k, known := keyNamed(l.keys, name)
 		inner, nested := value.(map[string]any)
 		switch {
 		case len(inner) > 0:
 			unlisted += l.section(inner, name+".", source)
-		case known && k.name == "database_url" && !hasPassword(value):
+		case ofPeer != nil && !known:
+			l.peerAddressFile(name, value, source)
+		case known && k.isDatabase() && !hasPassword(value):
 			l.set(name, value, source)
 		case known && k.secret:
 			l.wrong(name, source, l.line(name)+fmt.Sprintf("secrets do not belong in this file: set %s, or name a file in %[1]s_FILE", k.environment()))
@@ -172,6 +199,8 @@ func (l *loader) section(values map[string]any, prefix, source string) (unlisted
 		case (value == nil || nested) && isSection(name): // "kafka:" with nothing below it
 		case len(l.problems) >= maxListed:
 			unlisted++
+		case strings.HasPrefix(name, peersSection) && !plainKey.MatchString(name): // an address may stand in the place of a name
+			l.wrong(peersSection, source, l.line(name)+peerRemedy)
 		default:
 			l.wrong(name, source, l.line(name)+unknownKey(name))
 		}
@@ -201,7 +230,7 @@ func hasPassword(value any) bool {
 }
 
 func isSection(name string) bool {
-	return slices.ContainsFunc(keys, func(k key) bool { return strings.HasPrefix(k.name, name+".") })
+	return peerSection.MatchString(name) || slices.ContainsFunc(keys, func(k key) bool { return strings.HasPrefix(k.name, name+".") })
 }
 
 // These variables are not settings. Other code reads them, or Kubernetes sets them for a service named millrace.
@@ -215,14 +244,20 @@ func (l *loader) environment(environ []string) {
 	if environ == nil {
 		environ = os.Environ()
 	}
+	for _, variable := range environ {
+		name, _, _ := strings.Cut(variable, "=")
+		if ofPeer := peerVariable.FindStringSubmatch(strings.ToUpper(name)); ofPeer != nil {
+			l.meet(strings.ToLower(ofPeer[1]), "environment")
+		}
+	}
 	layer := koanf.New("\x00") // variable names, as they are
-	provider := env.Provider("\x00", env.Opt{Prefix: Prefix, EnvironFunc: func() []string { return upperNames(environ) }})
+	provider := env.Provider("\x00", env.Opt{Prefix: Prefix, EnvironFunc: func() []string { return upperNames(l.keys, environ) }})
 	if err := layer.Load(provider, nil); err != nil {
 		l.wrong("environment", "environment", "can not be read")
 		return
 	}
 	names := layer.Keys()
-	for _, k := range keys {
+	for _, k := range l.keys {
 		name := k.environment()
 		fromFile := name + "_FILE"
 		given, indirect := slices.Contains(names, name), k.secret && slices.Contains(names, fromFile)
@@ -233,13 +268,7 @@ func (l *loader) environment(environ []string) {
 		case given:
 			l.set(k.name, layer.String(name), "environment "+name)
 		case indirect:
-			content, err := typed.ReadFile(layer.String(fromFile), maxSecret)
-			if err != nil {
-				l.wrong(k.name, "environment "+fromFile, unreadable(err))
-				continue
-			}
-			l.set(k.name, strings.TrimRight(string(content), "\r\n"), "file named by "+fromFile)
-			l.secretFiles[k.name] = layer.String(fromFile)
+			l.secretFrom(k.name, layer.String(fromFile), "environment "+fromFile, "file named by "+fromFile)
 		}
 	}
 	for _, name := range names {
@@ -254,7 +283,7 @@ func (l *loader) environment(environ []string) {
 const maxSecret = 64 << 10
 
 // upperNames spells the variables of settings in upper case. A variable that was already spelt so wins, with or without _FILE.
-func upperNames(environ []string) []string {
+func upperNames(keys []key, environ []string) []string {
 	var respelt, others []string
 	for _, variable := range environ {
 		name, value, _ := strings.Cut(variable, "=")
@@ -276,7 +305,6 @@ func upperNames(environ []string) []string {
 func (l *loader) flags(sources Sources) {
 	for _, k := range keys {
 		if value, given := sources.Flags[k.name]; given {
-			delete(l.secretFiles, k.name)
 			l.set(k.name, value, "flag --"+sources.FlagNames[k.name])
 		}
 	}

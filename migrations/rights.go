@@ -24,12 +24,15 @@ const (
 	Reconcile Purpose = "reconcile"
 	// Erasure is an Operator that also erases events. No other purpose may change an event or the audit.
 	Erasure Purpose = "erasure"
+	// Peer is another service that reconciles and traces its events here. It changes nothing, and reads no payload or key. It does
+	// read the metadata in the outbox, error texts and the audit. To refill a consumer here, its role needs Operator as well.
+	Peer Purpose = "peer"
 )
 
-// Purposes lists every Purpose except Erasure, so a role that has all of them still cannot change an event.
+// Purposes lists the purposes of a service's own roles except Erasure, so a role that has all of them still cannot change an event.
 var Purposes = []Purpose{Writer, Relay, Consumer, Operator, Retention, Reconcile}
 
-func allPurposes() []Purpose { return append(slices.Clone(Purposes), Erasure) }
+func allPurposes() []Purpose { return append(slices.Clone(Purposes), Erasure, Peer) }
 
 // The values of Right.Kind.
 const (
@@ -209,6 +212,20 @@ var rights = map[Purpose][]Right{
 		on("inbox", "UPDATE", "payload headers first_error last_error stack"), on("external_effect", "SELECT UPDATE", "outcome"),
 		on("audit", "UPDATE", "reason detail"), on("replay", "UPDATE", "filter reason override"),
 		on("ledger_repair", "UPDATE", "reason"), on("ledger_resend", "UPDATE", "detail"),
+	),
+	Peer: slices.Concat(
+		// Reconciliation and retention follow the consumers.
+		on("inbox", "SELECT", inboxFacts, "error_class last_error fingerprint owner corrected_by replay_id"),
+		on("inbox_topic", "SELECT"), on("inbox_duplicate", "SELECT"), on("inbox_pause", "SELECT"),
+		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
+		on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"),
+		on("ledger_control", "SELECT"), on("retention_control", "SELECT"), on("retention_cleaner", "SELECT"), on("retention_consumer", "SELECT"),
+		// A trace follows an event to those that it caused. Their metadata names the cause.
+		on("outbox", "SELECT", "position xid shard event_id topic aggregate_type aggregate_id aggregate_version event_type metadata created_at"),
+		on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT"), on("outbox_shard", "SELECT", "shard"),
+		on("outbox_parked", "SELECT", "event_id topic state attempts error_class last_error owner created_at"),
+		on("replay", "SELECT", "id actor reason created_at"), on("replay_event", "SELECT"), on("audit", "SELECT"),
+		on("schema_version", "SELECT"), on("clock()", "EXECUTE"), on("anchor()", "EXECUTE"), on("lineage()", "EXECUTE"),
 	),
 	Retention: slices.Concat(
 		on("outbox", "SELECT DELETE"), on("outbox", "UPDATE", "shard"), // to lock it

@@ -74,3 +74,12 @@ func Loopback(address string) bool {
 	host := (&url.URL{Host: address}).Hostname()
 	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
+
+// PageURL checks the address of a web page that others link to. Its error never repeats the text, which may hold a login.
+func PageURL(text string) error {
+	parsed, err := url.Parse(text)
+	if err != nil || parsed.Scheme != "http" && parsed.Scheme != "https" || parsed.Host == "" || strings.ContainsAny(text, "@?#") {
+		return errors.New("use an address such as https://billing.example.com/millrace/, without a login or parameters")
+	}
+	return nil
+}

@@ -217,7 +217,7 @@ Exit codes: 5 no such role, 6 the role is a superuser or has the owner's rights,
 }
 
 // purposes are those that "migrate grants" has a flag for.
-var purposes = append(slices.Clone(migrations.Purposes), migrations.Erasure)
+var purposes = append(slices.Clone(migrations.Purposes), migrations.Erasure, migrations.Peer)
 
 func (a *app) grants(cmd *cobra.Command, apply bool, report grantsReport) error {
 	c, _, err := a.Load(cmd)

@@ -18,19 +18,21 @@ import (
 
 // DatabaseLogin reads the user and password from the file that database_url came from, or is nil without such a file. It ignores
 // the rest of the address, because one pool must never reach two databases.
-func DatabaseLogin(c config.Config) postgres.ReadLogin {
-	if c.DatabaseURLFile == "" {
+func DatabaseLogin(c config.Config) postgres.ReadLogin { return loginFrom(c.DatabaseURLFile) }
+
+func loginFrom(file string) postgres.ReadLogin {
+	if file == "" {
 		return nil
 	}
 	type account struct{ user, password string }
 	read := reread(account{}, func() (account, error) {
-		address, err := readSecret(c.DatabaseURLFile)
+		address, err := readSecret(file)
 		if err != nil {
 			return account{}, err
 		}
 		parsed, err := postgres.ParsePQ(address)
 		return account{parsed.User, parsed.Password}, err
-	}, c.DatabaseURLFile)
+	}, file)
 	return func(ctx context.Context) (string, string, error) {
 		l, err := read(ctx)
 		return l.user, l.password, err
