@@ -275,6 +275,7 @@ linters:
           files: ["${config-path}/kafka/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/debezium
             - github.com/millrace-go/millrace/internal/slicing
             - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/logkeys
@@ -349,6 +350,7 @@ linters:
           files: ["${config-path}/ledger/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/debezium
             - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/guard
@@ -388,6 +390,11 @@ linters:
             - github.com/millrace-go/millrace/internal/archive
             - github.com/millrace-go/millrace/internal/failure
             - github.com/millrace-go/millrace/internal/postgres
+        debezium:
+          list-mode: lax
+          files: ["${config-path}/internal/debezium/**", "!$test"]
+          deny: *module
+          allow: [github.com/millrace-go/millrace/event]
         archive:
           list-mode: lax
           files: ["${config-path}/internal/archive/**", "!$test"]
@@ -555,6 +562,7 @@ linters:
             - pkg: github.com/pkg/errors
               desc: errors and fmt.Errorf
           allow:
+            - github.com/millrace-go/millrace/internal/debezium
             - github.com/millrace-go/millrace/internal/slicing
             - github.com/millrace-go/millrace/internal/cause
             - github.com/millrace-go/millrace/internal/views/topicinfo

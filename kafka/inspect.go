@@ -20,6 +20,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/confirmed"
+	"github.com/millrace-go/millrace/internal/debezium"
 	"github.com/millrace-go/millrace/internal/envelope"
 )
 
@@ -192,7 +193,7 @@ func readNewest(
 		fetches.EachRecord(func(r *kgo.Record) {
 			end := ends[r.Partition].Offset
 			if r.Offset < end && !r.Attrs.IsControl() {
-				visit(r, len(ends))
+				visit(debezium.Restored(r), len(ends))
 			}
 			if r.Offset >= end-1 {
 				delete(unread, r.Partition)

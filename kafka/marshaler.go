@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/debezium"
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/otherheaders"
 )
@@ -54,7 +56,14 @@ func (Marshaler) Marshal(topic string, msg *message.Message) (*sarama.ProducerMe
 // Unmarshal returns the message for a record. A record without an event_id gets one from event.DeriveID. If Watermill's UUID
 // header is missing, the event_id also becomes the message UUID. Unmarshal returns a permanent error if event.ValidateID refuses
 // the event_id.
+//
+// A record that Debezium made of an outbox row gives the same message as the relay's record. So set Marshaler as the Unmarshaler
+// of Watermill's Kafka subscriber before Debezium carries the events. Subscriber converts such records for every Unmarshaler.
 func (Marshaler) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, error) {
+	record, err := restore(record)
+	if err != nil {
+		return nil, event.Permanent(err)
+	}
 	msg, err := wkafka.DefaultMarshaler{}.Unmarshal(record)
 	if err != nil {
 		return nil, err
@@ -63,6 +72,21 @@ func (Marshaler) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, er
 		return nil, event.Permanent(err)
 	}
 	return msg, nil
+}
+
+// restore is debezium.Restore for a record of sarama.
+func restore(record *sarama.ConsumerMessage) (*sarama.ConsumerMessage, error) {
+	if !slices.ContainsFunc(record.Headers, func(h *sarama.RecordHeader) bool { return string(h.Key) == debezium.MetadataHeader }) {
+		return record, nil
+	}
+	sent := &kgo.Record{}
+	for _, header := range record.Headers {
+		sent.Headers = append(sent.Headers, kgo.RecordHeader{Key: string(header.Key), Value: header.Value})
+	}
+	sent, err := debezium.Restore(sent)
+	restored := *record
+	restored.Headers = consumerMessage(sent).Headers
+	return &restored, err
 }
 
 // record returns the same result as Marshal followed by producerRecord, with three allocations instead of thirty. At tens of
@@ -120,6 +144,9 @@ func encode(encoder sarama.Encoder) ([]byte, error) {
 // decode returns the message for a record. A decoding error goes into Delivery.Undecodable.
 func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Message, event.Delivery) {
 	d := event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Key: record.Key, Timestamp: record.Timestamp}
+	if record, d.Undecodable = debezium.Restore(record); d.Undecodable != nil {
+		return undecoded(consumerMessage(record)), d
+	}
 	if own, ok := unmarshaler.(Marshaler); ok {
 		if msg := own.message(record); identify(msg, d) == nil {
 			return msg, d

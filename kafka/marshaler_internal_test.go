@@ -6,12 +6,14 @@ import (
 	"testing"
 	"time"
 
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"pgregory.net/rapid"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/debezium"
 )
 
 // The short way makes the same record as watermill-kafka's marshaler.
@@ -35,6 +37,7 @@ func TestTheShortWayMakesTheSameRecord(t *testing.T) {
 // decode takes a shorter way for a Marshaler than for a type that embeds one.
 func FuzzDecodeAgreesWithUnmarshal(f *testing.F) {
 	f.Add("event_id", "order-1", "_watermill_message_uuid", "another")
+	f.Add("event_id", "order-1", debezium.MetadataHeader, `{"name": "value"}`)
 	f.Add("same", "first", "same", "last")
 	f.Add("", "", "\xff", "\x00")
 	f.Add("event_id", "\x00", "name", "")
@@ -54,4 +57,32 @@ func FuzzDecodeAgreesWithUnmarshal(f *testing.F) {
 			require.Equal(t, delivery(consumerMessage(record)), gotDelivery)
 		}
 	})
+}
+
+func TestEveryUnmarshalerGetsDebeziumsRecordAsARelaySendsIt(t *testing.T) {
+	record := func(metadata string) *kgo.Record {
+		return &kgo.Record{Topic: "orders", Headers: []kgo.RecordHeader{
+			{Key: event.IDKey, Value: []byte("a")}, {Key: event.AggregateIDKey}, {Key: event.PartitionKeyKey, Value: []byte("k")},
+			{Key: debezium.MetadataHeader, Value: []byte(metadata)},
+		}}
+	}
+	good, damaged := record(`{"empty": ""}`), record(`{"number": 1}`)
+	want := message.Metadata{event.IDKey: "a", event.PartitionKeyKey: "k", "empty": ""}
+	for _, unmarshaler := range []wkafka.Unmarshaler{Marshaler{}, wkafka.DefaultMarshaler{}} {
+		msg, d := decode(unmarshaler, good)
+		require.NoError(t, d.Undecodable)
+		require.Equal(t, want, msg.Metadata)
+		require.Equal(t, "a", msg.UUID)
+		require.Nil(t, msg.Payload)
+
+		msg, d = decode(unmarshaler, damaged)
+		require.ErrorContains(t, d.Undecodable, debezium.MetadataHeader)
+		require.JSONEq(t, `{"number": 1}`, msg.Metadata[debezium.MetadataHeader])
+	}
+
+	msg, err := Marshaler{}.Unmarshal(consumerMessage(good)) // as Watermill's subscriber calls it
+	require.NoError(t, err)
+	require.Equal(t, want, msg.Metadata)
+	_, err = Marshaler{}.Unmarshal(consumerMessage(damaged))
+	require.True(t, event.IsPermanent(err))
 }

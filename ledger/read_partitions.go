@@ -11,6 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/internal/debezium"
 )
 
 const (
@@ -135,7 +137,7 @@ func (r *run) poll(ctx context.Context, client *kgo.Client, open map[string]*par
 func (p *partition) take(records []*kgo.Record, keep func(*partition, *kgo.Record)) (kept int) {
 	for _, k := range records {
 		if p.wanted.has(k.Offset) && !k.Attrs.IsControl() {
-			keep(p, k)
+			keep(p, debezium.Restored(k))
 			kept++
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/debezium"
 )
 
 const (
@@ -67,7 +68,7 @@ func (j *job) read(ctx context.Context, topic string, first func(partition int32
 			end := ends[topic][r.Partition].Offset
 			if r.Offset < end && !r.Attrs.IsControl() {
 				done++
-				if err := visit(r); err != nil {
+				if err := visit(debezium.Restored(r)); err != nil {
 					return err
 				}
 			}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/login"
 	"github.com/millrace-go/millrace/internal/coordinator"
+	"github.com/millrace-go/millrace/internal/debezium"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/lab"
 )
@@ -123,9 +124,9 @@ func deleteGroups(ctx context.Context, admin *kadm.Client, groups []string) erro
 	return nil
 }
 
-// Header returns the last header of that name, "" if there is none.
+// Header returns the last header of that name as a consumer sees it, "" if there is none.
 func Header(r *kgo.Record, name string) string {
-	for _, h := range slices.Backward(r.Headers) {
+	for _, h := range slices.Backward(debezium.Restored(r).Headers) {
 		if h.Key == name {
 			return string(h.Value)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/debezium"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -130,7 +131,7 @@ func (a *app) printRecords(ctx context.Context, client *kgo.Client, f consumeFla
 			return ctx.Err()
 		}
 		for _, r := range fetches.Records() {
-			if err := encoder.Encode(newConsumedRecord(r)); err != nil {
+			if err := encoder.Encode(newConsumedRecord(debezium.Restored(r))); err != nil {
 				return err
 			}
 			if printed++; printed == f.max {
