@@ -308,6 +308,7 @@ linters:
           files: ["${config-path}/middleware/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/debezium/routed
             - github.com/millrace-go/millrace/internal/cause
             - github.com/millrace-go/millrace/internal/packed
             - github.com/millrace-go/millrace/internal/pause
@@ -405,6 +406,7 @@ linters:
           files: ["${config-path}/router/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/debezium/routed
             - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/internal/packed
             - github.com/millrace-go/millrace/internal/logkeys

@@ -50,6 +50,10 @@ type ConsumerConfig struct {
 	// Isolation is the level of the handlers' transactions. Without a shared setting, it is the database's default.
 	Isolation inbox.Isolation
 
+	// DebeziumRouter takes id, type and payload from the records that Debezium's outbox router makes of another service's table.
+	// See middleware.IDFromDebezium. Default: false. Records of Millrace's own outbox need no setting.
+	DebeziumRouter bool
+
 	// Middleware wraps the routes in each attempt, inside the transaction. It also sees the events that are skipped. With it, a
 	// route of Event.OnSlice gets one event at a time.
 	Middleware []message.HandlerMiddleware

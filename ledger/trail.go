@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/debezium/routed"
 )
 
 // maxGaps limits the findings of one consumer in one partition. The last finding covers all further gaps.
@@ -120,7 +121,8 @@ func idsOf(k *kgo.Record) []string {
 	own := header(k, event.IDKey)
 	ids := []string{cmp.Or(own, header(k, wkafka.UUIDHeaderKey)), header(k, event.OriginalIDKey)}
 	if own == "" {
-		ids = append(ids, event.DeriveID(event.Delivery{Topic: k.Topic, Partition: k.Partition, Offset: k.Offset, Timestamp: k.Timestamp}, k.Value))
+		ids = append(ids, routed.ID(k.Topic, header(k, routed.IDHeader)),
+			event.DeriveID(event.Delivery{Topic: k.Topic, Partition: k.Partition, Offset: k.Offset, Timestamp: k.Timestamp}, k.Value))
 	}
 	return slices.DeleteFunc(ids, func(id string) bool { return event.ValidateID(id) != nil })
 }

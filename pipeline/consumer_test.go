@@ -116,12 +116,12 @@ func publish(t *testing.T, db *sql.DB, p *pipeline.Pipeline, topic, id string) {
 	}))
 }
 
-func produce(t *testing.T, record *kgo.Record) {
+func produce(t *testing.T, records ...*kgo.Record) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
 	require.NoError(t, err)
 	defer client.Close()
-	require.NoError(t, client.ProduceSync(t.Context(), record).FirstErr())
+	require.NoError(t, client.ProduceSync(t.Context(), records...).FirstErr())
 }
 
 func next(t *testing.T, told <-chan string) string {

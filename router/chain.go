@@ -55,6 +55,9 @@ func (r *Router) links(c *consumer, config Config) []message.HandlerMiddleware {
 	if r.mounted {
 		links = slices.Insert(links, 0, middleware.IDFromUUID)
 	}
+	if c.debezium {
+		links = slices.Insert(links, 0, middleware.IDFromDebezium)
+	}
 	return append(links, c.inner...)
 }
 

@@ -33,6 +33,7 @@ type consumer struct {
 	config       Config
 	turns        turns
 	inheritCause bool
+	debezium     bool
 }
 
 // Consume adds a consumer with its routes and its own settings, as handlers.Registrar describes. Call it before Run.
@@ -48,7 +49,7 @@ func (r *Router) Consume(name string, config handlers.ConsumerConfig, routes ...
 	for topic, handler := range byTopic {
 		c.handlers[topic] = withoutEvents(handler)
 	}
-	c.sliced = map[string]bool{}
+	c.sliced, c.debezium = map[string]bool{}, config.DebeziumRouter
 	for _, route := range routes {
 		c.sliced[route.Topic] = c.sliced[route.Topic] || route.TakesSlices()
 	}

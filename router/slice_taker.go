@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/debezium/routed"
 	"github.com/millrace-go/millrace/internal/pause"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/slicing"
@@ -93,6 +94,11 @@ func (t *sliceTaker) count(partition int32, n int) int {
 // Take waits for a pause, a turn and the end of an outage, as a message does. Only a shutdown ends these waits early.
 func (t *sliceTaker) Take(ctx context.Context, records []slicing.Record) {
 	r, c := t.router, t.consumer
+	if c.debezium {
+		for _, record := range records {
+			routed.Describe(record.Message, record.Delivery)
+		}
+	}
 	s := newSlice(t, records)
 	if !t.pauses.Wait(ctx, event.Stopping(ctx), r.db, c.name) || c.turns.take(ctx) != nil {
 		return
