@@ -62,6 +62,9 @@ func (r *run) end(ctx context.Context) (Report, error) {
 			next.Sources[name] = mark
 		}
 		report = r.report(parts, tallies, next)
+		if report.Inputs, err = r.inputs(ctx, tx, next); err != nil {
+			return fmt.Errorf("inputs: %w", err)
+		}
 		if err := checkSum(report, parts); err != nil {
 			return err
 		}

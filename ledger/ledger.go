@@ -124,6 +124,8 @@ type Config struct {
 	// topics of those rows. If a consumer started in the middle of a topic, earlier events count as awaiting or expired.
 	// KindBehindLog and KindSkipped use the offsets of the group that has the consumer's name.
 	Consumers []Consumer
+	// Producers also write to topics of this outbox. By default there are none, and each record without an event is a finding.
+	Producers []Producer
 
 	// Replica takes the reads of a run off the primary. Each pass first waits for it to catch up. By default there is none.
 	Replica *sql.DB
@@ -165,7 +167,7 @@ func (c *Config) setDefaults() {
 // Validate returns an error that names every invalid field.
 func (c Config) Validate() error {
 	c.setDefaults()
-	errs := []error{c.Objective.Validate()}
+	errs := []error{c.Objective.Validate(), producers(c.Producers).validate()}
 	if len(c.Connection.Brokers) > 0 {
 		errs = append(errs, c.Connection.Validate())
 	}

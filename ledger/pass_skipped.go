@@ -42,12 +42,14 @@ type storedOffset struct {
 type trailMarks struct {
 	TopicID   string                         `json:"topic_id"`
 	Consumers map[string]map[int32]trailMark `json:"consumers"`
+	Kept      map[int32]span                 `json:"kept,omitempty"` // the offsets that each partition has
 	SliceRuns int64                          `json:"slice_runs"`
 }
 
 type trailMark struct {
 	Below int64 `json:"below"`
 	Slice int64 `json:"slice"`
+	losses
 }
 
 // skipCheck is the work of passSkipped in one topic.
@@ -55,7 +57,8 @@ type skipCheck struct {
 	topic     string
 	stored    map[string][]storedOffset // by consumer
 	earlier   []Finding
-	proven    trailMarks // the zero value = check all offsets
+	past      *pastLosses // nil = only this outbox writes the topic, so the event pass finds what was lost
+	proven    trailMarks  // the zero value = check all offsets
 	sliceSize int64
 }
 
@@ -88,6 +91,13 @@ func (r *run) passSkipped(ctx context.Context) error {
 		before := slices.DeleteFunc(slices.Clone(earlier), func(f Finding) bool { return f.Topic != topic || byTopic[topic][f.Consumer] == nil })
 		err := walk(ctx, r, PassSkipped, topic, func(ctx context.Context, _ trailMarks) (page, error) {
 			check := skipCheck{topic: topic, stored: byTopic[topic], earlier: before}
+			if r.isInput(topic) {
+				past, err := r.pastLosses(ctx, topic)
+				if err != nil {
+					return page{}, err
+				}
+				check.past, before = &past, slices.Concat(before, past.findings)
+			}
 			if r.plan.Base != nil {
 				check.proven, check.sliceSize = r.plan.Base.Trails[topic], partsOf(r.plan.SliceSize, int64(len(byTopic)))
 			}
@@ -141,7 +151,10 @@ func (r *run) skippedIn(ctx context.Context, admin *kadm.Client, check skipCheck
 		return page{}, err
 	}
 	var trails []*trail
-	marks := trailMarks{TopicID: topicID, Consumers: map[string]map[int32]trailMark{}}
+	marks := trailMarks{TopicID: topicID, Consumers: map[string]map[int32]trailMark{}, Kept: map[int32]span{}}
+	for _, p := range partitions {
+		marks.Kept[p.Partition] = span{p.Start, p.End}
+	}
 	for _, consumer := range slices.Sorted(maps.Keys(check.stored)) {
 		own, err := trailsOf(ctx, admin, consumer, topicID, partitions, check.stored[consumer])
 		if err != nil {
@@ -169,6 +182,13 @@ func (r *run) skippedIn(ctx context.Context, admin *kadm.Client, check skipCheck
 			found.findings = append(found.findings, f)
 		}
 	}
+	if check.past != nil {
+		lost, err := r.lostInputs(ctx, *check.past, marks, trails)
+		if err != nil {
+			return page{}, err
+		}
+		found.findings = append(found.findings, lost...)
+	}
 	found.findings = reopened(found.findings)
 	if found.counts.Rows, err = r.readHoles(ctx, trails); err != nil {
 		return page{}, err
@@ -179,7 +199,7 @@ func (r *run) skippedIn(ctx context.Context, admin *kadm.Client, check skipCheck
 	return found, nil
 }
 
-// trailsOf returns a trail for each partition in which the consumer has passed some offsets.
+// trailsOf returns a trail for each partition in which the consumer has begun to read.
 func trailsOf(ctx context.Context, admin *kadm.Client, consumer, topicID string, partitions []TopicReport, stored []storedOffset) (map[int32]*trail, error) {
 	committed, err := groupOffsets(ctx, admin, consumer)
 	if err != nil {
@@ -194,7 +214,7 @@ func trailsOf(ctx context.Context, admin *kadm.Client, consumer, topicID string,
 			}
 			commit = offsets.ParseCommit(answer.At, answer.Metadata)
 		}
-		if first, end := passed(p, topicID, commit, stored); first < end {
+		if first, end := passed(p, topicID, commit, stored); end != offsets.None {
 			trails[p.Partition] = &trail{consumer: consumer, TopicReport: p, below: min(end, p.End), received: positions{}, excused: []OffsetRange{{To: first - 1}}}
 		}
 	}
@@ -253,7 +273,8 @@ func (r *run) decided(ctx context.Context, admin *kadm.Client, topic string) (id
 }
 
 // passed returns the offsets, from first to before end, whose records the consumer must have received or skipped on purpose. An
-// unsigned commit may be an operator's reset that the consumer has not seen yet, so it counts only as far as the stored offset.
+// unsigned commit may be an operator's reset that the consumer has not seen yet, so it counts only as far as the stored offset. If
+// nothing is known, end is offsets.None.
 func passed(p TopicReport, topicID string, commit offsets.Commit, stored []storedOffset) (first, end int64) {
 	at := slices.IndexFunc(stored, func(o storedOffset) bool { return o.partition == p.Partition && o.topicID == topicID && o.recordsSkips })
 	switch {
@@ -262,7 +283,7 @@ func passed(p TopicReport, topicID string, commit offsets.Commit, stored []store
 	case commit.Signed():
 		return 0, commit.At
 	case at < 0:
-		return 0, 0
+		return 0, offsets.None
 	case commit.At == offsets.None:
 		return 0, stored[at].next
 	}

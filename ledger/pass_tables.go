@@ -170,7 +170,7 @@ func (r *run) inboxPage(ctx context.Context, rows string, args ...any) (page, *i
 		Findings []Finding   `json:"findings"`
 	}
 	err := r.evidence(ctx, &found, rows+inboxSQL, append([]any{r.watermark.Snapshot, pq.Array(r.topicNames())}, args...)...)
-	return page{counts: found.counts, findings: found.Findings}, found.Place, err
+	return page{counts: found.counts, findings: r.withoutOthersEffects(found.Findings)}, found.Place, err
 }
 
 // gapFindings limits the findings for one gap in versions. The detail of each finding names the whole gap.

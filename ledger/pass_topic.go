@@ -57,6 +57,7 @@ type record struct {
 	version           int64
 	eventType         string
 	adoptedRow        string // the outbox row of a poison message or requeued copy, which has the event_id of its original
+	named             bool   // it matches one of Config.Producers
 }
 
 // passTopic reads the offsets of the run's scope, in all partitions at the same time.
@@ -105,7 +106,11 @@ func (r *run) passTopic(ctx context.Context) error {
 
 func (r *run) readRecords(ctx context.Context, open map[string]*partition, page func([]record, []*partition) error) error {
 	var records []record
-	keep := func(p *partition, k *kgo.Record) { records = append(records, newRecord(p, k)) }
+	keep := func(p *partition, k *kgo.Record) {
+		rec := newRecord(p, k)
+		rec.named = producers(r.config.Producers).wrote(k)
+		records = append(records, rec)
+	}
 	return r.readPartitions(ctx, open, kgo.ReadUncommitted(), keep, func(touched []*partition) error {
 		defer func() { records = records[:0] }()
 		return page(records, touched)
@@ -214,6 +219,7 @@ func (r *run) lookUp(ctx context.Context, records []record, touched []*partition
 	if err != nil {
 		return err
 	}
+	found.Findings = r.withoutOthersRecords(found.Findings, others)
 	var parts []*part
 	for _, p := range touched {
 		if first, ok := found.Ahead[p.name]; ok && p.Ahead == nil {

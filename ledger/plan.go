@@ -36,6 +36,7 @@ var (
 type plan struct {
 	Sources          []string          `json:"sources"`
 	Targets          []string          `json:"targets"`
+	Producers        string            `json:"producers,omitempty"` // their definition
 	OpenTransactions []OpenTransaction `json:"open_transactions"`
 	Incremental      bool              `json:"incremental"` // the caller allows a base
 	Horizon          time.Time         `json:"horizon"`
@@ -59,7 +60,7 @@ const newerPlan = ""
 func (l *Ledger) newPlan(incremental bool) plan {
 	p := plan{
 		Sources: []string{}, Targets: []string{newerPlan}, OpenTransactions: []OpenTransaction{}, Topics: []TopicReport{}, Consumers: []Consumer{},
-		Incremental: incremental,
+		Incremental: incremental, Producers: producers(l.config.Producers).definition(),
 	}
 	for _, s := range l.config.Sources {
 		p.Sources = append(p.Sources, s.Name())
@@ -72,6 +73,9 @@ func (l *Ledger) newPlan(incremental bool) plan {
 
 // serves reports whether finishing a run with this plan does what wanted asks for.
 func (p plan) serves(wanted plan) bool {
+	if p.Producers != wanted.Producers {
+		return false
+	}
 	return slices.Equal(p.Sources, wanted.Sources) && slices.Equal(p.Targets, wanted.Targets) && (wanted.Incremental || !p.Incremental || p.Base == nil)
 }
 
@@ -81,7 +85,7 @@ func (r *run) prepare(ctx context.Context) error {
 	if r.plan.Ready {
 		return nil
 	}
-	r.plan.Proof = proof{Objective: r.config.Objective, Targets: map[string]string{}}
+	r.plan.Proof = proof{Objective: r.config.Objective, Targets: map[string]string{}, Producers: r.plan.Producers}
 	for _, t := range r.config.Targets {
 		r.plan.Proof.Targets[t.Name()] = definition(t)
 	}

@@ -50,6 +50,7 @@ type proof struct {
 	Trails     map[string]trailMarks    `json:"trails"` // by topic
 	Sources    map[string]sourceMark    `json:"sources"`
 	Targets    map[string]string        `json:"targets"` // the definition of each
+	Producers  string                   `json:"producers,omitempty"`
 }
 
 // partitionMark says how far a partition is proven.
@@ -74,6 +75,9 @@ func (d doubt) Error() string { return string(d) }
 
 // holds returns a doubt if the topics or their consumers have changed in a way that concerns proven events.
 func (p *proof) holds(now plan) error {
+	if p.Producers != now.Producers {
+		return doubt("the named producers have changed")
+	}
 	partitions := map[string]TopicReport{}
 	for _, t := range now.Topics {
 		partitions[partitionName(t.Topic, t.Partition)] = t

@@ -31,6 +31,7 @@ type Report struct {
 	Sources    []SourceReport     `json:"sources"`
 	Consumers  []ConsumerReport   `json:"consumers"`
 	Topics     []TopicReport      `json:"topics"`
+	Inputs     []InputReport      `json:"inputs,omitempty"`
 
 	OpenTransactions []OpenTransaction `json:"open_transactions"`
 	Anomalies        []Finding         `json:"anomalies"`       // open and explained ones, the first 1000

@@ -51,6 +51,15 @@ func (s spans) within(first, end int64) spans {
 	return part
 }
 
+// missing returns the part of a window that is not in the set.
+func (s spans) missing(window span) spans {
+	var list []span
+	for _, one := range s.within(window.First, window.End) {
+		list, window.First = append(list, span{window.First, one.First}), one.End
+	}
+	return union(append(list, window)...)
+}
+
 func (s spans) size() (n int64) {
 	for _, one := range s {
 		n += one.End - one.First

@@ -52,6 +52,7 @@ func newLedger(db *sql.DB, c config.Config, a *app, progress func(ledger.Progres
 	}
 	l, err := ledger.New(db, ledger.Config{
 		Schema: c.Schema, Connection: brokers, Sources: plan.sources(db), Targets: plan.targets(db), Consumers: plan.Consumers,
+		Producers:  plan.Producers,
 		Margin:     c.Reconcile.Margin,
 		Objective:  ledger.Objective{Target: c.Objective.Target, Within: c.Objective.Within, Window: c.Objective.Window},
 		OnProgress: progress,
@@ -122,7 +123,12 @@ Without a plan file every event of the outbox is an operation. The file (--plan,
   consumers:
     - name: order-projection
       topics: [orders]
+  producers:                     # others that write to this outbox's topics
+    - name: legacy-shop
+      topics: [orders]
+      event_types: [refund.*]    # or aggregate_types, or headers: [source=legacy]
 
+A record is a producer's if it matches all that you give. A final * matches any rest, and "name=" a missing header.
 By default, the consumers are those that have inbox rows. Run the command again to continue an interrupted run.
 
 Exit codes: 0 balanced, 3 findings are open or the sums differ, 6 another process is reconciling.`,
@@ -221,6 +227,7 @@ type reconcilePlan struct {
 	Sources   []planSource      `json:"sources"`
 	Targets   []planTarget      `json:"targets"`
 	Consumers []ledger.Consumer `json:"consumers"`
+	Producers []ledger.Producer `json:"producers"`
 }
 
 type planSource struct {
@@ -261,7 +268,7 @@ func readPlan(name string) (reconcilePlan, error) {
 			form := map[reflect.Kind]string{reflect.Slice: `a list, with "- " before each item`, reflect.Struct: "keys with values"}
 			err = fmt.Errorf("%s: write %s", wrong.Field, cmp.Or(form[wrong.Type.Kind()], "a single value"))
 		}
-		return plan, fmt.Errorf("reconcile.plan_file %s: %w (there are sources, targets and consumers, see millrace reconcile run --help)", name, err)
+		return plan, fmt.Errorf("reconcile.plan_file %s: %w (there are sources, targets, consumers and producers, see millrace reconcile run --help)", name, err)
 	}
 	return plan, plan.validate(name)
 }

@@ -85,6 +85,7 @@ sources:
 		"source: []": "source",
 		"sources: [{name: a, aggregate_types: [b]}]": "sources[0].query",
 		"targets: [{name: a}]":                       "targets[0].query",
+		"producers: [{name: a, topics: [b]}]":        "would match every record",
 		"sources: {":                                 "plan_file",
 	} {
 		require.Contains(t, reconcile(2, "run", "--plan", plan(text)).stderr, want, text)

@@ -132,6 +132,17 @@ func (r reconcileTable) expired() bool {
 	return slices.ContainsFunc(r.Consumers, func(c ledger.ConsumerReport) bool { return c.States[ledger.StateExpired] > 0 })
 }
 
+func inputRow(i ledger.InputReport) table.Row {
+	words := inWords(map[string]int64{
+		"passed": i.Passed, "reset": i.Reset,
+		ledger.StateAwaiting: i.Awaiting, ledger.StateDead: i.Dead, ledger.StateParked: i.Parked, ledger.StateBlocked: i.Blocked,
+	})
+	if !i.Checked {
+		words = strings.TrimSpace(words + " (not compared with the topic: no stored offsets, or no right to read it)")
+	}
+	return table.Row{i.Consumer + " reads " + i.Topic, i.Passed + i.Awaiting, words}
+}
+
 // shownFindings limits the number of findings in a table.
 const shownFindings = 50
 
@@ -145,6 +156,9 @@ func (r reconcileTable) show(t table.Writer) {
 	t.AppendRow(table.Row{"sum", r.Sum, inWords(r.States)})
 	for _, c := range r.Consumers {
 		t.AppendRow(table.Row{"consumer " + c.Name, c.Events, inWords(c.States)})
+	}
+	for _, input := range r.Inputs {
+		t.AppendRow(inputRow(input))
 	}
 	if r.expired() {
 		t.AppendRow(table.Row{"expired", "", "Kafka deleted these events: use reconcile refill, or retention forget"})
