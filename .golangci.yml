@@ -165,6 +165,7 @@ linters:
           allow:
             - github.com/millrace-go/millrace/migrations
             - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/backoff
         outbox:
           list-mode: lax
           files: ["${config-path}/outbox/**", "!$test"]
@@ -184,6 +185,7 @@ linters:
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/sentinel
+            - github.com/millrace-go/millrace/internal/backoff
         # What a relay decides is tested without a database, so it does no I/O.
         engine:
           list-mode: lax
@@ -200,6 +202,7 @@ linters:
             - github.com/millrace-go/millrace/internal/unexplained
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox/internal/stored
+            - github.com/millrace-go/millrace/internal/backoff
         millracetest:
           list-mode: lax
           files: ["${config-path}/millracetest/**", "!$test"]
@@ -218,6 +221,7 @@ linters:
             - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/tools/service/supervised
+            - github.com/millrace-go/millrace/internal/backoff
         pgxtx:
           list-mode: lax
           files: ["${config-path}/pgxtx/**", "!$test"]
@@ -270,6 +274,7 @@ linters:
             - github.com/millrace-go/millrace/internal/offsets
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/sentinel
+            - github.com/millrace-go/millrace/internal/backoff
         kafka:
           list-mode: lax
           files: ["${config-path}/kafka/**", "!$test"]
@@ -288,6 +293,7 @@ linters:
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/kafka
             - github.com/millrace-go/millrace/internal/sentinel
+            - github.com/millrace-go/millrace/internal/backoff
         forwarder:
           list-mode: lax
           files: ["${config-path}/forwarder/**", "!$test"]
@@ -327,6 +333,7 @@ linters:
             - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/backoff
         handlers:
           list-mode: lax
           files: ["${config-path}/handlers/**", "!$test"]
@@ -596,6 +603,7 @@ linters:
             - github.com/millrace-go/millrace/internal/loop
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/sentinel
+            - github.com/millrace-go/millrace/internal/backoff
         coordinator:
           list-mode: lax
           files: ["${config-path}/internal/coordinator/**", "!$test"]
@@ -726,12 +734,16 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/lease/**", "!$test"]
           deny: *module
-          allow: [github.com/millrace-go/millrace/internal/postgres]
+          allow: [github.com/millrace-go/millrace/internal/backoff, github.com/millrace-go/millrace/internal/postgres]
         postgres:
           list-mode: lax
           files: ["${config-path}/internal/postgres/**", "!$test"]
           deny: *module
-          allow: [github.com/millrace-go/millrace/internal/attached]
+          allow: [github.com/millrace-go/millrace/internal/backoff, github.com/millrace-go/millrace/internal/attached]
+        backoff:
+          list-mode: lax
+          files: ["${config-path}/internal/backoff/**", "!$test"]
+          deny: *module
         sentinel:
           list-mode: lax
           files: ["${config-path}/internal/sentinel/**", "!$test"]

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -60,10 +61,5 @@ func (i Isolation) repeats(err error, repeated int) bool {
 
 // pauseBefore waits a random time below a limit that doubles, so that rivals spread out. It returns false if ctx ends first.
 func pauseBefore(ctx context.Context, repeated int) bool {
-	select {
-	case <-time.After(rand.N(time.Millisecond << repeated)):
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return backoff.Sleep(ctx, rand.N(backoff.Doubled(repeated, time.Millisecond, time.Second))) == nil
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/cenkalti/backoff/v5"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
 
@@ -179,28 +178,4 @@ func (l clientLogger) Log(level kgo.LogLevel, text string, keyvals ...any) {
 		return
 	}
 	l.logger.Debug("Kafka client: "+text, fields)
-}
-
-// retry calls try until it succeeds, it returns again = false, or ctx ends. If ctx ends, the error wraps both the error of ctx
-// and the last error of try.
-func retry(ctx context.Context, try func() (again bool, err error)) error {
-	pause := backoff.NewExponentialBackOff()
-	pause.InitialInterval = 20 * time.Millisecond
-	pause.Multiplier = 2
-	pause.MaxInterval = time.Second
-	var last error
-	for {
-		again, err := try()
-		if err == nil || !again {
-			return err
-		}
-		if last == nil || ctx.Err() == nil { // an attempt that ctx interrupted would hide the real cause
-			last = err
-		}
-		select {
-		case <-time.After(pause.NextBackOff()):
-		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", ctx.Err(), last)
-		}
-	}
 }

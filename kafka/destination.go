@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/confirmed"
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/logkeys"
@@ -203,7 +204,7 @@ func (d *destination) leader(ctx context.Context, partition int32) (broker int32
 	if broker, id, err = d.knownLeader(partition); err == nil {
 		return broker, id, nil
 	}
-	err = retry(ctx, func() (bool, error) {
+	err = backoff.Retry(ctx, func() (bool, error) {
 		if err := d.load(ctx); err != nil {
 			return false, err
 		}
@@ -278,7 +279,7 @@ func (d *destination) load(ctx context.Context) error {
 }
 
 func (d *destination) metadata(ctx context.Context) (answer kmsg.MetadataResponseTopic, err error) {
-	err = retry(ctx, func() (again bool, err error) {
+	err = backoff.Retry(ctx, func() (again bool, err error) {
 		answer, again, err = d.ask(ctx)
 		d.publisher.sends.explain(d, err)
 		return again, err

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/offsets"
 )
 
@@ -31,7 +32,7 @@ func (s *subscription) awaitState(ctx context.Context, topicID string, commits m
 		return state, nil
 	}
 	signed := slices.ContainsFunc(slices.Collect(maps.Values(commits)), offsets.Commit.Signed)
-	err = retry(ctx, func() (bool, error) {
+	err = backoff.Retry(ctx, func() (bool, error) {
 		loaded, err := s.loadState(ctx, topicID)
 		switch {
 		case err == nil:

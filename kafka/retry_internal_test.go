@@ -1,38 +1,12 @@
 package kafka
 
 import (
-	"context"
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 )
-
-// Retries to an unreachable broker must pause, and must continue until the caller's deadline.
-func TestRetriesPauseAndEndWithTheirCaller(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		away := errors.New("away")
-		began := time.Now()
-		var tries []time.Time
-		err := retry(ctx, func() (bool, error) {
-			tries = append(tries, time.Now())
-			return true, away
-		})
-		require.ErrorIs(t, err, away)
-		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.Equal(t, time.Minute, time.Since(began))
-		for n := range tries[1:] {
-			pause := tries[n+1].Sub(tries[n])
-			require.GreaterOrEqual(t, pause, 10*time.Millisecond)
-			require.LessOrEqual(t, pause, 1500*time.Millisecond)
-		}
-		require.GreaterOrEqual(t, len(tries), 40, "it backs off too far")
-	})
-}
 
 // A leader drops a stopped follower after at most 1.5 times replica.lag.time.max.ms, which is 30 s by default.
 func TestDefaultDeliveryTimeoutOutlastsAStoppedFollower(t *testing.T) {

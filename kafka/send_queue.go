@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 )
 
 // errBehind is the error of a message that would overtake a failed message.
@@ -162,7 +163,7 @@ func (q *sendQueue) append(ctx context.Context, chunk []item) (base int64, n int
 	ctx, cancel := context.WithTimeout(ctx, p.config.DeliveryTimeout)
 	defer cancel()
 	b := &batch{chunk: chunk, n: len(chunk)}
-	err = retry(ctx, func() (bool, error) {
+	err = backoff.Retry(ctx, func() (bool, error) {
 		broker, id, err := q.destination.leader(ctx, q.partition)
 		if err != nil {
 			return false, err

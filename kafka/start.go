@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/offsets"
 )
 
@@ -34,7 +35,7 @@ type ends struct{ first, end, chosen map[int32]int64 }
 func (s *subscription) open(ctx context.Context) {
 	if s.config.Start == StartNewest || s.config.ConsumerGroup == "" {
 		var now ends
-		err := retry(ctx, func() (bool, error) {
+		err := backoff.Retry(ctx, func() (bool, error) {
 			var err error
 			now, err = s.listEnds(ctx, true)
 			if err != nil && ctx.Err() == nil {
@@ -66,7 +67,7 @@ func (s *subscription) open(ctx context.Context) {
 func (s *subscription) logIfMissing(ctx context.Context) {
 	admin := kadm.NewClient(s.client)
 	var found kadm.TopicDetails
-	err := retry(ctx, func() (again bool, err error) {
+	err := backoff.Retry(ctx, func() (again bool, err error) {
 		found, err = admin.ListTopics(ctx, s.topic)
 		return true, err
 	})
@@ -188,7 +189,7 @@ func (s *subscription) logMissingPast(number int32, begin start) {
 func (s *subscription) endsOf(ctx context.Context, partitions map[int32]kgo.Offset) (now ends, err error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	return now, retry(ctx, func() (again bool, err error) {
+	return now, backoff.Retry(ctx, func() (again bool, err error) {
 		now, err = s.listEnds(ctx, false)
 		for number := range partitions {
 			if _, known := now.first[number]; err == nil && !known {

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/offsets"
 )
 
@@ -57,7 +58,7 @@ func (s *subscription) recall(ctx context.Context, commits map[int32]offsets.Com
 	}
 	asking, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	err = retry(asking, func() (again bool, err error) {
+	err = backoff.Retry(asking, func() (again bool, err error) {
 		r.topicID, err = s.topicID(asking)
 		return true, err
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/joinwait"
 	"github.com/millrace-go/millrace/internal/slicing"
 )
@@ -178,7 +179,7 @@ func (s *Subscriber) initialize(topic string) error {
 	if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 		return err
 	}
-	return retry(ctx, func() (bool, error) {
+	return backoff.Retry(ctx, func() (bool, error) {
 		topics, err := admin.ListTopics(ctx, topic)
 		if err != nil {
 			return true, err

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/slicing"
 	"github.com/millrace-go/millrace/kafka/internal/contact"
 )
@@ -174,7 +175,7 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 
 // poll takes records as fast as partitions have room for them. Messages carry the values of ctx.
 func (s *subscription) poll(ctx, polling context.Context) {
-	pause := minFetchPause
+	failures := 0
 	turn := s.stored.nextTurn(polling)
 	for polling.Err() == nil {
 		s.makeRoom(turn)
@@ -196,14 +197,11 @@ func (s *subscription) poll(ctx, polling context.Context) {
 		}
 		s.renew(polling, fetches)
 		if fetches.Err() == nil || !fetches.Empty() {
-			pause = minFetchPause
+			failures = 0
 			continue
 		}
-		select {
-		case <-time.After(pause):
-		case <-polling.Done():
-		}
-		pause = min(2*pause, maxFetchPause)
+		_ = backoff.Sleep(polling, backoff.Doubled(failures, minFetchPause, maxFetchPause)) // the loop's condition looks at polling
+		failures++
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/hiding"
 	"github.com/millrace-go/millrace/internal/packed"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
@@ -104,9 +105,9 @@ func (d Dedup) settle(store *inbox.Store, once message.HandlerFunc, msg *message
 // insist calls h after growing pauses, until it succeeds or the delivery stops. err is the failure so far.
 func insist(h message.HandlerFunc, msg *message.Message, err error) (produced []*message.Message, _ error) {
 	ctx := msg.Context()
-	for pause := 10 * time.Millisecond; err != nil; pause = min(2*pause, 5*time.Second) {
+	for failures := 0; err != nil; failures++ {
 		select {
-		case <-time.After(pause):
+		case <-time.After(backoff.Doubled(failures, 10*time.Millisecond, 5*time.Second)):
 			produced, err = h(msg)
 			continue
 		case <-ctx.Done():

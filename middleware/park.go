@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -62,15 +63,8 @@ func (p Park) Validate() error {
 
 // delay returns the wait after a number of failed rounds. It is always between MinDelay and MaxDelay.
 func (p Park) delay(rounds int) time.Duration {
-	shortest := p.MinDelay
-	for range rounds {
-		if shortest >= p.MaxDelay/2 {
-			break
-		}
-		shortest *= 2
-	}
-	longest := min(2*shortest, p.MaxDelay)
-	shortest = max(p.MinDelay, longest/2)
+	longest := backoff.Doubled(rounds+1, p.MinDelay, p.MaxDelay)
+	shortest := max(p.MinDelay, longest/2)
 	return shortest + rand.N(longest-shortest+1)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/lib/pq"
 	"github.com/pressly/goose/v3/database"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -64,7 +65,7 @@ func newMigrator(db *sql.DB, config Config) (*migrator, error) {
 // step runs change in one transaction under the migration lock. While a table is in use, it rolls back and tries again.
 func (m *migrator) step(ctx context.Context, change func(*sql.Tx) error) error {
 	var logged time.Time
-	for pause := lockTimeout; ; pause = min(2*pause, maxPause) {
+	for failures := 0; ; failures++ {
 		refusal := m.inTx(ctx, false, func(tx *sql.Tx) error {
 			if err := m.lock(ctx, tx); err != nil {
 				return err
@@ -83,9 +84,7 @@ func (m *migrator) step(ctx context.Context, change func(*sql.Tx) error) error {
 			logged = time.Now()
 			m.config.Logger.Info("A table is in use; trying again until it is free", watermill.LogFields{"used_by": holders})
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, backoff.Doubled(failures, lockTimeout, maxPause)) != nil {
 			return fmt.Errorf("%w while waiting for tables that are used by %s", ctx.Err(), holders)
 		}
 	}

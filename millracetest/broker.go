@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 )
 
 // broker keeps messages in order and delivers them on request. Watermill's GoChannel cannot say when all are handled.
@@ -105,7 +106,7 @@ func (s *subscription) deliver(ctx context.Context, r record) error {
 		case <-msg.Nacked():
 		case <-ctx.Done():
 		}
-		if err := rest(ctx); err != nil {
+		if err := backoff.Sleep(ctx, pause); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -101,20 +102,11 @@ func (k *Kit) drain(ctx context.Context) (time.Duration, error) {
 		}
 		sent, err := k.relay.RunOnce(ctx, math.MaxInt32)
 		if err == nil && sent == 0 { // a consumer is at work on a parked event
-			err = rest(ctx)
+			err = backoff.Sleep(ctx, pause)
 		}
 		if err != nil {
 			return 0, err
 		}
-	}
-}
-
-func rest(ctx context.Context) error {
-	select {
-	case <-time.After(pause):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
@@ -30,7 +31,7 @@ func (x *session) startRead(now time.Time) {
 		return func() {
 			x.reading = false
 			if x.readFailed(err) {
-				x.pollAt = time.Now().Add(engine.Backoff(x.failures, x.sub.config.MinBackoff, x.sub.config.MaxBackoff))
+				x.pollAt = time.Now().Add(backoff.Jittered(x.failures, x.sub.config.MinBackoff, x.sub.config.MaxBackoff))
 				x.failures++
 				if x.once {
 					x.stop(err)
@@ -261,7 +262,7 @@ func (x *session) parkWork(undo func(), f func(ctx context.Context) (func(), err
 				done()
 				return
 			}
-			x.parkAt = time.Now().Add(engine.Backoff(x.parkFailures, x.sub.config.MinBackoff, x.sub.config.MaxBackoff))
+			x.parkAt = time.Now().Add(backoff.Jittered(x.parkFailures, x.sub.config.MinBackoff, x.sub.config.MaxBackoff))
 			x.parkFailures++
 			undo()
 			if x.once {

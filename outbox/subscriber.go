@@ -17,10 +17,10 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
 	"github.com/millrace-go/millrace/internal/unexplained"
-	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 	"github.com/millrace-go/millrace/outbox/internal/timers"
 )
@@ -309,12 +309,10 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 			failures = 0
 		}
 		s.stats.moved()
-		pause := time.NewTimer(engine.Backoff(failures, s.config.MinBackoff, s.config.MaxBackoff))
-		failures++
 		select {
-		case <-pause.C:
+		case <-time.After(backoff.Jittered(failures, s.config.MinBackoff, s.config.MaxBackoff)):
+			failures++
 		case <-stop:
-			pause.Stop()
 			return
 		}
 	}

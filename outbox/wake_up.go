@@ -12,9 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
-	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
 const (
@@ -104,14 +104,10 @@ func (l *listener) run(ctx context.Context) {
 		if time.Since(began) > l.config.MaxBackoff {
 			failures = 0
 		}
-		pause := time.NewTimer(engine.Backoff(failures, l.config.MinBackoff, l.config.MaxBackoff))
-		failures++
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
+		if backoff.Sleep(ctx, backoff.Jittered(failures, l.config.MinBackoff, l.config.MaxBackoff)) != nil {
 			return
 		}
+		failures++
 	}
 }
 

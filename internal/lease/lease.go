@@ -5,11 +5,13 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -49,15 +51,7 @@ func (l *Lease) Age() time.Duration { return time.Since(l.asked) }
 
 // Wait keeps the lease for the duration d. It returns the error of ctx if ctx ends first.
 func (l *Lease) Wait(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	return l.While(ctx, func(ctx context.Context) error {
-		select {
-		case <-ctx.Done():
-		case <-timer.C:
-		}
-		return ctx.Err()
-	})
+	return l.While(ctx, func(ctx context.Context) error { return cmp.Or(backoff.Sleep(ctx, d), ctx.Err()) })
 }
 
 // While keeps the lease while step runs on another goroutine. If a renewal fails, it cancels step and waits for it.

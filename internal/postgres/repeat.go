@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"math/rand/v2"
 	"time"
+
+	"github.com/millrace-go/millrace/internal/backoff"
 )
 
 const (
@@ -17,14 +19,12 @@ const (
 // Repeat calls run until it returns anything but a serialization failure, at most attempts times. The pauses are random, so that
 // two losers do not meet again. If ctx ends in a pause, Repeat returns the failure.
 func Repeat(ctx context.Context, attempts int, run func() error) error {
-	for pause := 2 * time.Millisecond; ; pause = min(2*pause, longestPause) {
+	for failures := 0; ; failures++ {
 		err := run()
-		if attempts--; err == nil || attempts <= 0 || State(err) != SerializationFailure {
+		if err == nil || failures+1 >= attempts || State(err) != SerializationFailure {
 			return err
 		}
-		select {
-		case <-time.After(rand.N(pause)):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, rand.N(backoff.Doubled(failures, 2*time.Millisecond, longestPause))) != nil {
 			return err
 		}
 	}

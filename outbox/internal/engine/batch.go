@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -218,13 +217,3 @@ func (q *topicQueue) filter(drop func(*Item) bool) {
 }
 
 func bySeq(a, b *Item) int { return cmp.Compare(a.seq, b.seq) }
-
-// Backoff returns a pause that doubles with each failure, from low to high. The result is random within the upper half of that
-// pause.
-func Backoff(failures int, low, high time.Duration) time.Duration {
-	d := high
-	if failures < 30 && low<<failures < high && low<<failures > 0 {
-		d = low << failures
-	}
-	return d/2 + rand.N(d/2+1)
-}

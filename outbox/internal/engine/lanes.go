@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/millrace-go/millrace/internal/backoff"
 )
 
 // Why a topic is held.
@@ -142,7 +144,7 @@ func (e *Engine) holdTopic(q *topicQueue, reason string, err error, now time.Tim
 	if h.trial, h.over, h.reason = false, h.over && reason == holdPaused, reason; err != nil {
 		h.err = shorten(err.Error())
 	}
-	h.due = now.Add(Backoff(h.failures, e.config.MinBackoff, e.config.MaxBackoff))
+	h.due = now.Add(backoff.Jittered(h.failures, e.config.MinBackoff, e.config.MaxBackoff))
 	h.failures++
 	e.setAside(q, h.reason != before.reason || h.err != before.err)
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/millrace-go/millrace/internal/backoff"
 )
 
 // ParkLimit is the largest number of parked rows in one statement.
@@ -174,7 +176,7 @@ func (e *Engine) refuse(i *Item) {
 		attempts += i.Parked.Attempts
 	}
 	as := ParkedAs{State: StateRetrying, Attempts: 1, Failure: f}
-	as.Delay = Backoff(attempts-1, e.config.MinHold, e.config.MaxHold)
+	as.Delay = backoff.Jittered(attempts-1, e.config.MinHold, e.config.MaxHold)
 	if attempts >= e.config.MaxAttempts && !lasting {
 		as.State, as.Delay = StateQuarantined, 0
 	}

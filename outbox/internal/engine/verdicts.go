@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 )
 
 // BatchEnded applies the verdicts of a batch and returns the first failure. Acknowledged events are settled next, and refused
@@ -85,7 +86,7 @@ func (e *Engine) judge(q *topicQueue, acked int, failure error, now time.Time) {
 
 // delay makes a topic wait after a failure.
 func (e *Engine) delay(q *topicQueue, now time.Time) {
-	q.retryAt, q.delayed = now.Add(Backoff(q.failures, e.config.MinBackoff, e.config.MaxBackoff)), true
+	q.retryAt, q.delayed = now.Add(backoff.Jittered(q.failures, e.config.MinBackoff, e.config.MaxBackoff)), true
 	q.failures++
 }
 

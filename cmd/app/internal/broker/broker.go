@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/login"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/coordinator"
 	"github.com/millrace-go/millrace/internal/debezium"
 	"github.com/millrace-go/millrace/kafka"
@@ -67,7 +68,7 @@ func CreateTopics(ctx context.Context, connection kafka.Connection, partitions i
 			if !errors.Is(err, kerr.TopicAlreadyExists) {
 				return fmt.Errorf("create topic %s: %w", topic, err)
 			}
-			if err := pause(ctx, 100*time.Millisecond); err != nil {
+			if err := backoff.Sleep(ctx, 100*time.Millisecond); err != nil {
 				return fmt.Errorf("create topic %s: it exists: %w", topic, err)
 			}
 		}
@@ -132,17 +133,6 @@ func Header(r *kgo.Record, name string) string {
 		}
 	}
 	return ""
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // Refusal names the setting that made the broker or the client refuse the connection, and the remedy. Waiting does not fix a

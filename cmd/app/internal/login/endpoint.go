@@ -15,6 +15,7 @@ import (
 	"golang.org/x/oauth2/clientcredentials"
 
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/backoff"
 )
 
 const (
@@ -99,12 +100,7 @@ func waitUntil(ctx context.Context, moment time.Time) bool {
 	if deadline, limited := ctx.Deadline(); limited && deadline.Before(moment) {
 		return false
 	}
-	select {
-	case <-time.After(time.Until(moment)):
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return backoff.Sleep(ctx, time.Until(moment)) == nil
 }
 
 // answerOf returns nil unless the endpoint has answered with an error.
