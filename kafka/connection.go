@@ -13,23 +13,21 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
 
-	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/sentinel"
+	"github.com/millrace-go/millrace/kafka/internal/producer"
 )
 
 var (
 	// ErrClosed means that the publisher or subscriber is closed.
-	ErrClosed = sentinel.New(sentinel.Closed, "closed")
+	ErrClosed = producer.ErrClosed
 	// ErrUnknownTopic means that the topic or the partition does not exist.
-	ErrUnknownTopic = fmt.Errorf("unknown topic or partition, create it or allow AllowAutoTopicCreation (kafka.create_topics): %w", event.ErrTopicUnavailable)
+	ErrUnknownTopic = producer.ErrUnknownTopic
 	// ErrTopicDenied means that Kafka's access rules forbid the topic.
-	ErrTopicDenied = fmt.Errorf("topic forbidden: %w", event.ErrTopicUnavailable)
+	ErrTopicDenied = producer.ErrTopicDenied
 	// ErrTooLarge means that a record exceeds MaxMessageBytes, or that the broker refused it as too large even alone in a batch.
-	ErrTooLarge = errors.New("record too large")
+	ErrTooLarge = producer.ErrTooLarge
 	// ErrClock means that the broker refuses this machine's time as a record's timestamp. Kafka 4 by default refuses a timestamp
 	// that is more than an hour ahead.
-	ErrClock = fmt.Errorf("this machine's clock is too far from the broker's, synchronise them or raise the topic's "+
-		"message.timestamp.after.max.ms and message.timestamp.before.max.ms: %w", event.ErrTopicUnavailable)
+	ErrClock = producer.ErrClock
 )
 
 // Connection says how to reach the brokers.

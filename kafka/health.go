@@ -14,43 +14,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/outage"
 )
 
 const (
-	// sendGrace and readGrace are how long sends and reads may fail before Health says so. An election takes less.
-	sendGrace = 5 * time.Second
+	// readGrace is how long reads may fail before Health says so. An election takes less.
 	readGrace = 2 * time.Second
-	// sendMemory is how long a failed send counts if nobody tries again. Another relay may have taken its events over.
-	sendMemory = time.Minute
 	// failureMemory is how long a failure counts if it is not repeated. franz-go waits 10 s for a broker and pauses up to 5 s.
 	failureMemory = 20 * time.Second
 )
 
-var errNoAnswer = errors.New("no answer from the brokers")
-
 // Health returns an error while sending fails: a batch has waited 5 s for its acknowledgement, or the last batch of a partition
 // failed within the last minute. A refused message does not count, and neither does a missing or forbidden topic. Health makes
 // no request, so it returns nil for a publisher that has had nothing to send.
-func (p *Publisher) Health() error {
-	p.sends.mu.Lock()
-	defer p.sends.mu.Unlock()
-	var oldest *openSend
-	for key, send := range p.sends.open {
-		switch {
-		case send.forgotten():
-			delete(p.sends.open, key)
-		case !send.failed && time.Since(send.since) < sendGrace:
-		case oldest == nil || send.since.Before(oldest.since):
-			oldest = &send
-		}
-	}
-	if oldest == nil {
-		return nil
-	}
-	return fmt.Errorf("kafka: sending to %q has failed for %s: %w", oldest.topic, time.Since(oldest.since).Round(time.Second), oldest.err)
-}
+func (p *Publisher) Health() error { return p.producer.Health() }
 
 // Health returns an error while reading fails: a subscription has repeatedly failed, for 2 s or more, to reach a broker, to join
 // its group or to fetch. The error ends when the same step succeeds, or 20 s after its last failure. Health makes no request.
@@ -64,58 +41,6 @@ func (s *Subscriber) Health() error {
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// sends tracks the send queues and destinations that wait for an answer, or whose last wait failed.
-type sends struct {
-	mu   sync.Mutex
-	open map[any]openSend
-}
-
-type openSend struct {
-	topic        string
-	since, ended time.Time // ended is zero during a wait
-	failed       bool
-	err          error
-}
-
-func (s openSend) forgotten() bool { return !s.ended.IsZero() && time.Since(s.ended) > sendMemory }
-
-func (s *sends) begin(key any, topic string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	send, ok := s.open[key]
-	if !ok || send.forgotten() {
-		send = openSend{topic: topic, since: time.Now(), err: errNoAnswer}
-	}
-	send.ended = time.Time{}
-	s.open[key] = send
-}
-
-// explain records why a wait continues.
-func (s *sends) explain(key any, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if send, ok := s.open[key]; ok && err != nil {
-		send.err = err
-		s.open[key] = send
-	}
-}
-
-// end records the result of a wait. A verdict on a message or a topic proves that the brokers answer.
-func (s *sends) end(key any, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err == nil || event.IsPermanent(err) || errors.Is(err, event.ErrTopicUnavailable) && !errors.Is(err, ErrClock) {
-		delete(s.open, key)
-		return
-	}
-	send, ok := s.open[key]
-	if !ok { // a concurrent wait for the same topic got its answer
-		return
-	}
-	send.ended, send.failed, send.err = time.Now(), true, err
-	s.open[key] = send
 }
 
 // failures tracks for how long each step has been failing. The zero value is ready for concurrent use.
@@ -239,8 +164,6 @@ func (w readWatcher) OnBrokerE2E(broker kgo.BrokerMetadata, key int16, result kg
 
 func (w readWatcher) failed(step any, broker kgo.BrokerMetadata, err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
-		w.reads.add(step, fmt.Errorf("broker at %s: %w", address(broker.Host, broker.Port), err))
+		w.reads.add(step, fmt.Errorf("broker at %s: %w", net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port))), err))
 	}
 }
-
-func address(host string, port int32) string { return net.JoinHostPort(host, strconv.Itoa(int(port))) }

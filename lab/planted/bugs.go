@@ -79,7 +79,7 @@ var bugs = []bug{
 	{
 		name: "continue after a failed send in the same aggregate", what: "a later version is on the wire before the one that failed",
 		sample:    true,
-		edits:     []edit{{"kafka/destination.go", "	return b.blocked && s.generation <= b.generation", "	return false"}},
+		edits:     []edit{{"kafka/internal/producer/barrier.go", "	return b.blocked && s.generation <= b.generation", "	return false"}},
 		scenarios: []scenario{in("./kafka", "TestRefusedMessageLetsNoSuccessorPass", "TestRefusedBatchIsSentAgainLater", "TestLaneKeepsOrderUnderErrors")},
 	},
 	{

@@ -1,4 +1,4 @@
-package kafka
+package producer
 
 import (
 	"context"
@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// producer is a send queue's identity at the broker. The broker writes one batch for each (id, epoch, sequence), however often
+// identity is how the broker knows a send queue. The broker writes one batch for each (id, epoch, sequence), however often
 // the batch arrives. The zero value has no id yet.
-type producer struct {
+type identity struct {
 	known    bool
 	id       int64
 	epoch    int16
@@ -20,23 +20,23 @@ type producer struct {
 }
 
 // advance moves the sequence past n acknowledged records.
-func (p *producer) advance(n int) {
-	if int(p.sequence) > math.MaxInt32-n {
-		*p = producer{}
+func (i *identity) advance(n int) {
+	if int(i.sequence) > math.MaxInt32-n {
+		*i = identity{}
 		return
 	}
-	p.sequence += int32(n) //nolint:gosec // checked above
+	i.sequence += int32(n) //nolint:gosec // checked above
 }
 
 // abandon gives up a batch that may still reach the broker. Once the broker has seen the higher epoch, it refuses that batch, so
 // the batch cannot be written after its successors.
-func (p *producer) abandon() {
-	if p.epoch == math.MaxInt16 {
-		*p = producer{}
+func (i *identity) abandon() {
+	if i.epoch == math.MaxInt16 {
+		*i = identity{}
 		return
 	}
-	p.epoch++
-	p.sequence = 0
+	i.epoch++
+	i.sequence = 0
 }
 
 // producerIDs lets the send queues of one courier share a producer id, so that a start costs one request for each broker.
@@ -48,7 +48,7 @@ func (p *producer) abandon() {
 // take another id.
 type producerIDs struct {
 	turn     chan struct{} // a token that guards the other fields
-	current  producer
+	current  identity
 	given    map[topicPartition]bool
 	failure  error
 	failedAt time.Time
@@ -61,17 +61,17 @@ type topicPartition struct {
 
 // take returns an id that the partition has never had. With an id that it had before, the broker would drop its batches as
 // duplicates. take asks the leader, so that another broker that is silent causes no delay.
-func (ids *producerIDs) take(ctx context.Context, leader *kgo.Broker, user topicPartition) (producer, error) {
+func (ids *producerIDs) take(ctx context.Context, leader *kgo.Broker, user topicPartition) (identity, error) {
 	since := time.Now()
 	select {
 	case ids.turn <- struct{}{}:
 		defer func() { <-ids.turn }()
 	case <-ctx.Done():
-		return producer{}, ctx.Err()
+		return identity{}, ctx.Err()
 	}
 	if !ids.current.known || ids.given[user] {
 		if ids.failedAt.After(since) { // the queues must not wait for a silent broker one after another
-			return producer{}, ids.failure
+			return identity{}, ids.failure
 		}
 		response, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, leader)
 		if err == nil {
@@ -81,9 +81,9 @@ func (ids *producerIDs) take(ctx context.Context, leader *kgo.Broker, user topic
 			if ctx.Err() == nil {
 				ids.failure, ids.failedAt = err, time.Now()
 			}
-			return producer{}, err
+			return identity{}, err
 		}
-		ids.current = producer{known: true, id: response.ProducerID, epoch: response.ProducerEpoch}
+		ids.current = identity{known: true, id: response.ProducerID, epoch: response.ProducerEpoch}
 		ids.given = map[topicPartition]bool{}
 	}
 	ids.given[user] = true

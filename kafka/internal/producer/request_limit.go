@@ -1,4 +1,4 @@
-package kafka
+package producer
 
 import (
 	"context"
@@ -101,6 +101,6 @@ func isClosed(err error) bool {
 }
 
 // overhead is the most that a request with one batch for the topic is larger than that batch.
-func (c *PublisherConfig) overhead(topic string) int {
-	return requestOverhead + len(c.Connection.ClientID) + parcelOverhead + len(topic)
+func (c *Config) overhead(topic string) int {
+	return requestOverhead + len(c.ClientID) + parcelOverhead + len(topic)
 }

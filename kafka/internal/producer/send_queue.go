@@ -1,4 +1,4 @@
-package kafka
+package producer
 
 import (
 	"context"
@@ -27,7 +27,7 @@ type sendQueue struct {
 	partition   int32
 	// Only run's goroutine uses these fields.
 	barrier    barrier
-	producer   producer
+	identity   identity
 	chunkBytes int
 
 	mu     sync.Mutex
@@ -37,7 +37,7 @@ type sendQueue struct {
 }
 
 func newSendQueue(d *destination, partition int32) *sendQueue {
-	q := &sendQueue{destination: d, partition: partition, chunkBytes: d.publisher.config.MaxMessageBytes}
+	q := &sendQueue{destination: d, partition: partition, chunkBytes: d.producer.config.MaxMessageBytes}
 	q.filled = sync.NewCond(&q.mu)
 	return q
 }
@@ -63,7 +63,7 @@ func (q *sendQueue) close() {
 }
 
 func (q *sendQueue) run(ctx context.Context) {
-	defer q.destination.publisher.sending.Done()
+	defer q.destination.producer.sending.Done()
 	for {
 		q.mu.Lock()
 		for len(q.items) == 0 && !q.closed {
@@ -114,7 +114,7 @@ func (q *sendQueue) chunk(ctx context.Context, items []item) int {
 	bytes := batchOverhead + items[0].size
 	for n, it := range items[1:] {
 		bytes += it.size + laterOverhead
-		if n+1 >= q.destination.publisher.config.ChunkSize || bytes > q.chunkBytes || q.refusal(ctx, it) != nil {
+		if n+1 >= q.destination.producer.config.ChunkSize || bytes > q.chunkBytes || q.refusal(ctx, it) != nil {
 			return n + 1
 		}
 	}
@@ -123,7 +123,7 @@ func (q *sendQueue) chunk(ctx context.Context, items []item) int {
 
 // sendChunk reports a result for the first items of the chunk, and returns their number.
 func (q *sendQueue) sendChunk(ctx context.Context, chunk []item) int {
-	sends := &q.destination.publisher.sends
+	sends := &q.destination.producer.sends
 	sends.begin(q, q.destination.topic)
 	base, n, err := q.append(ctx, chunk)
 	chunk = chunk[:n]
@@ -138,7 +138,7 @@ func (q *sendQueue) sendChunk(ctx context.Context, chunk []item) int {
 		// The broker does not say which record is bad. Sending the halves finds the record and keeps the order. If the topic's
 		// limit is below MaxMessageBytes, later chunks start smaller.
 		if isTooLarge(err) {
-			q.chunkBytes = max(q.chunkBytes/2, q.destination.publisher.config.MaxMessageBytes/256)
+			q.chunkBytes = max(q.chunkBytes/2, q.destination.producer.config.MaxMessageBytes/256)
 		}
 		half := len(chunk) / 2
 		q.send(ctx, chunk[:half])
@@ -159,7 +159,7 @@ func (q *sendQueue) sendChunk(ctx context.Context, chunk []item) int {
 // broker accepts or refuses the batch, or DeliveryTimeout ends. A retry keeps its sequence numbers, so the broker writes the
 // batch once.
 func (q *sendQueue) append(ctx context.Context, chunk []item) (base int64, n int, err error) {
-	p := q.destination.publisher
+	p := q.destination.producer
 	ctx, cancel := context.WithTimeout(ctx, p.config.DeliveryTimeout)
 	defer cancel()
 	b := &batch{chunk: chunk, n: len(chunk)}
@@ -175,11 +175,11 @@ func (q *sendQueue) append(ctx context.Context, chunk []item) (base int64, n int
 		return q.prepareRetry(ctx, b, broker, err)
 	})
 	if err == nil {
-		q.producer.advance(b.n)
+		q.identity.advance(b.n)
 		return base, b.n, nil
 	}
 	if len(b.unsure) > 0 {
-		q.producer.abandon()
+		q.identity.abandon()
 	}
 	if isRecordError(err) { // a longer batch contains the same records, so it was not written either
 		return 0, b.n, err
@@ -216,14 +216,14 @@ func (b *batch) fit(room int) {
 
 // try sends the batch once.
 func (q *sendQueue) try(ctx context.Context, b *batch, broker int32, id [16]byte) (int64, error) {
-	p, topic := q.destination.publisher, q.destination.topic
+	p, topic := q.destination.producer, q.destination.topic
 	b.track = max(b.track, q.destination.firstTrack(broker))
 	c, err := p.courier(broker, b.track)
 	if err != nil {
 		return 0, err
 	}
-	if !q.producer.known {
-		if q.producer, err = c.ids.take(ctx, c.broker, topicPartition{topic, q.partition}); err != nil {
+	if !q.identity.known {
+		if q.identity, err = c.ids.take(ctx, c.broker, topicPartition{topic, q.partition}); err != nil {
 			return 0, fmt.Errorf("producer id from broker %d: %w", broker, err)
 		}
 	}
@@ -232,7 +232,7 @@ func (q *sendQueue) try(ctx context.Context, b *batch, broker int32, id [16]byte
 	}
 	base, written, err := c.deliver(ctx, &parcel{
 		topic: topic, id: id, partition: q.partition,
-		batch: encodeBatch(b.chunk[:b.n], q.producer, p.compressor), records: b.n,
+		batch: encodeBatch(b.chunk[:b.n], q.identity, p.config.Compressor), records: b.n,
 		answer: make(chan answer, 1),
 	})
 	if written && !slices.Contains(b.unsure, b.n) {
@@ -249,7 +249,7 @@ func (q *sendQueue) prepareRetry(ctx context.Context, b *batch, broker int32, er
 		if b.searching = len(b.unsure) > 0; b.searching {
 			b.n = b.unsure[len(b.unsure)-1]
 		} else {
-			q.producer = producer{}
+			q.identity = identity{}
 		}
 		return true, err
 	case errors.Is(err, kerr.RequestTimedOut), errors.Is(err, os.ErrDeadlineExceeded):
@@ -265,46 +265,4 @@ func (q *sendQueue) prepareRetry(ctx context.Context, b *batch, broker int32, er
 		return false, fmt.Errorf("%w (after %w)", loadErr, err)
 	}
 	return true, err
-}
-
-// isFinal reports whether the broker refused the batch and would also refuse a retry.
-func isFinal(err error) bool {
-	var refused *kerr.Error
-	return isTooLarge(err) || errors.As(err, &refused) && !refused.Retriable && !isOutOfSequence(err)
-}
-
-// isOutOfSequence reports whether the broker has lost this producer's sequence, for example because its records expired. The send
-// queue then needs another producer id.
-func isOutOfSequence(err error) bool {
-	return errors.Is(err, kerr.OutOfOrderSequenceNumber) || errors.Is(err, kerr.UnknownProducerID) ||
-		errors.Is(err, kerr.InvalidProducerEpoch) || errors.Is(err, kerr.InvalidProducerIDMapping)
-}
-
-// isRecordError reports whether the broker refused the batch because of its content.
-func isRecordError(err error) bool {
-	return isTooLarge(err) || errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp)
-}
-
-func isTooLarge(err error) bool {
-	return errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge) || errors.Is(err, errRequestTooLarge)
-}
-
-// classify says whether an error is the fault of a message, or concerns the whole topic.
-func classify(err error, chunk []item) error {
-	switch {
-	case errors.Is(err, kerr.InvalidTimestamp) && !slices.ContainsFunc(chunk, func(it item) bool { return !it.byClock }):
-		return fmt.Errorf("%w: %w", ErrClock, err)
-	case errors.Is(err, kerr.UnsupportedForMessageFormat), errors.Is(err, kerr.UnsupportedCompressionType):
-		return fmt.Errorf("the topic refuses the format of the batches, check Compression (kafka.compression) and the topic's "+
-			"message.format.version: %w: %w", event.ErrTopicUnavailable, err)
-	case isTooLarge(err):
-		return event.Permanent(event.Classify(fmt.Errorf("%w: %w", ErrTooLarge, err), "too_large"))
-	case errors.Is(err, kerr.InvalidTopicException):
-		return event.Permanent(event.Classify(err, "invalid_topic"))
-	case isRecordError(err):
-		return event.Permanent(event.Classify(err, "invalid_record"))
-	case errors.Is(err, kerr.TopicAuthorizationFailed):
-		return fmt.Errorf("%w: %w", ErrTopicDenied, err)
-	}
-	return err
 }

@@ -1,4 +1,4 @@
-package kafka
+package producer
 
 import (
 	"bytes"
@@ -62,7 +62,7 @@ const (
 )
 
 // encodeBatch makes one record batch of the items.
-func encodeBatch(items []item, p producer, compressor kgo.Compressor) []byte {
+func encodeBatch(items []item, by identity, compressor kgo.Compressor) []byte {
 	first := items[0].record.Timestamp.UnixMilli()
 	last := first
 	size := batchOverhead
@@ -91,9 +91,9 @@ func encodeBatch(items []item, p producer, compressor kgo.Compressor) []byte {
 		LastOffsetDelta:      count - 1,
 		FirstTimestamp:       first,
 		MaxTimestamp:         last,
-		ProducerID:           p.id,
-		ProducerEpoch:        p.epoch,
-		FirstSequence:        p.sequence,
+		ProducerID:           by.id,
+		ProducerEpoch:        by.epoch,
+		FirstSequence:        by.sequence,
 		NumRecords:           count,
 	}
 	header.AppendTo(encoded[:0:batchOverhead])

@@ -1,4 +1,4 @@
-package kafka
+package producer
 
 import (
 	"context"
@@ -18,11 +18,11 @@ import (
 	"github.com/millrace-go/millrace/internal/logkeys"
 )
 
-// destination is the publisher's state for one topic: its partitions, their leaders and their send queues.
+// destination is the producer's state for one topic: its partitions, their leaders and their send queues.
 type destination struct {
-	publisher *Publisher
-	topic     string
-	loading   chan struct{} // a token: one metadata request at a time
+	producer *Producer
+	topic    string
+	loading  chan struct{} // a token: one metadata request at a time
 
 	mu         sync.Mutex
 	id         [16]byte
@@ -45,33 +45,33 @@ type destination struct {
 func (d *destination) submit(items []item) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if n := confirmed.Partitions(items[0].record.Context); n != 0 && n != d.count && d.publisher.config.CheckPartitions != nil {
+	if n := confirmed.Partitions(items[0].record.Context); n != 0 && n != d.count && d.producer.config.CheckPartitions != nil {
 		d.count = 0 // an operator has confirmed another count, so the known one must not be used without a check
 	}
 	if d.count == 0 || d.resolving {
 		d.waiting = append(d.waiting, items...)
 		if !d.resolving {
 			d.resolving = true
-			d.publisher.resolving.Add(1)
-			d.publisher.start(d.resolve)
+			d.producer.resolving.Add(1)
+			d.producer.start(d.resolve)
 		}
 		return
 	}
-	if !d.refreshing && time.Since(d.loaded) > d.publisher.config.MetadataMaxAge {
+	if !d.refreshing && time.Since(d.loaded) > d.producer.config.MetadataMaxAge {
 		d.refreshing = true
-		d.publisher.resolving.Add(1)
-		d.publisher.start(d.refresh)
+		d.producer.resolving.Add(1)
+		d.producer.start(d.refresh)
 	}
 	d.place(items)
 }
 
 // resolve asks for the partition count and then queues the waiting messages. If it gets no count, it refuses them.
 func (d *destination) resolve(ctx context.Context) {
-	defer d.publisher.resolving.Done()
+	defer d.producer.resolving.Done()
 	for {
-		d.publisher.sends.begin(d, d.topic)
+		d.producer.sends.begin(d, d.topic)
 		_, err := d.partitions(ctx)
-		d.publisher.sends.end(d, err)
+		d.producer.sends.end(d, err)
 		d.mu.Lock()
 		if err == nil && d.count == 0 { // withdrawn since the answer
 			d.mu.Unlock()
@@ -116,8 +116,8 @@ func (d *destination) refusals(items []item, err error) []error {
 
 // refresh reloads the topic's metadata to find added partitions.
 func (d *destination) refresh(ctx context.Context) {
-	defer d.publisher.resolving.Done()
-	ctx, cancel := context.WithTimeout(ctx, d.publisher.config.DeliveryTimeout)
+	defer d.producer.resolving.Done()
+	ctx, cancel := context.WithTimeout(ctx, d.producer.config.DeliveryTimeout)
 	defer cancel()
 	err := d.load(ctx)
 	d.mu.Lock()
@@ -125,14 +125,14 @@ func (d *destination) refresh(ctx context.Context) {
 	d.loaded = time.Now() // also after an error: the next attempt is due after MetadataMaxAge
 	d.mu.Unlock()
 	if err != nil {
-		d.publisher.logger.Debug("Topic metadata not refreshed", watermill.LogFields{"topic": d.topic, "error": err.Error()})
+		d.producer.logger.Debug("Topic metadata not refreshed", watermill.LogFields{"topic": d.topic, "error": err.Error()})
 	}
 }
 
 // place puts each message into the send queue of its partition. The caller holds the mutex, so the messages of one call stay
 // together.
 func (d *destination) place(items []item) {
-	if last := items[len(items)-1].series; last.call == 0 && d.publisher.config.CheckPartitions != nil {
+	if last := items[len(items)-1].series; last.call == 0 && d.producer.config.CheckPartitions != nil {
 		if d.placedOver != 0 && d.placedOver != d.count {
 			d.barrier.fail(d.placedIn) // a key's earlier message may still wait, or fail, in another partition's queue
 		}
@@ -146,7 +146,7 @@ func (d *destination) place(items []item) {
 		if it.unkeyed { // its successors may be in any send queue
 			d.barrier.fail(it.series)
 		}
-		n := d.publisher.config.Partitioner.partition(it.record, it.eventID, int(d.count))
+		n := d.producer.config.Partition(it.record, it.eventID, int(d.count))
 		if byPartition[n] == nil {
 			byPartition[n] = make([]item, 0, 2*len(items)/int(d.count)+1) // grows where keys are uneven
 		}
@@ -164,8 +164,8 @@ func (d *destination) sendQueue(partition int32) *sendQueue {
 	if !ok {
 		q = newSendQueue(d, partition)
 		d.queues[partition] = q
-		d.publisher.sending.Add(1)
-		d.publisher.start(q.run)
+		d.producer.sending.Add(1)
+		d.producer.start(q.run)
 	}
 	return q
 }
@@ -180,7 +180,7 @@ func (d *destination) closeQueues() {
 
 // partitions returns the partition count. It asks the cluster if the count is unknown or unconfirmed.
 func (d *destination) partitions(ctx context.Context) (int32, error) {
-	ctx, cancel := context.WithTimeout(ctx, d.publisher.config.DeliveryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, d.producer.config.DeliveryTimeout)
 	defer cancel()
 	for {
 		d.mu.Lock()
@@ -281,7 +281,7 @@ func (d *destination) load(ctx context.Context) error {
 func (d *destination) metadata(ctx context.Context) (answer kmsg.MetadataResponseTopic, err error) {
 	err = backoff.Retry(ctx, func() (again bool, err error) {
 		answer, again, err = d.ask(ctx)
-		d.publisher.sends.explain(d, err)
+		d.producer.sends.explain(d, err)
 		return again, err
 	})
 	return answer, err
@@ -291,8 +291,8 @@ func (d *destination) ask(ctx context.Context) (answer kmsg.MetadataResponseTopi
 	if err := event.ValidateTopic(d.topic); err != nil {
 		return answer, false, event.Permanent(err)
 	}
-	create := d.publisher.config.AllowAutoTopicCreation
-	if answer, err = d.publisher.lookups.ask(ctx, d.topic); err != nil {
+	create := d.producer.config.AllowAutoTopicCreation
+	if answer, err = d.producer.lookups.ask(ctx, d.topic); err != nil {
 		return answer, !errors.Is(err, ErrClosed), fmt.Errorf("topic metadata: %w", err)
 	}
 	switch err := kerr.ErrorForCode(answer.ErrorCode); {
@@ -328,9 +328,9 @@ func (d *destination) adopt(answer kmsg.MetadataResponseTopic) error {
 		return nil
 	}
 	var err error
-	if check := d.publisher.config.CheckPartitions; check != nil {
+	if check := d.producer.config.CheckPartitions; check != nil {
 		err = errCheckPanicked // unless check returns
-		guard.Hook(d.publisher.logger, "CheckPartitions", logkeys.Event{Topic: d.topic}, func() { err = check(d.topic, count) })
+		guard.Hook(d.producer.logger, "CheckPartitions", logkeys.Event{Topic: d.topic}, func() { err = check(d.topic, count) })
 		if err != nil {
 			err, count = fmt.Errorf("partition count %d not confirmed: %w: %w", count, event.ErrTopicUnavailable, err), 0
 		}
@@ -342,34 +342,3 @@ func (d *destination) adopt(answer kmsg.MetadataResponseTopic) error {
 }
 
 var errCheckPanicked = errors.New("CheckPartitions panicked")
-
-// series identifies messages that must not overtake a refused message among them. It is either one Publish call, or all Produce
-// calls up to a generation.
-type series struct {
-	call       uint64 // 0 for Produce
-	generation uint64
-}
-
-// barrier remembers which series are blocked by a refused message. It is not safe for concurrent use.
-type barrier struct {
-	call       uint64
-	blocked    bool
-	generation uint64
-}
-
-func (b *barrier) fail(s series) {
-	if s.call != 0 {
-		b.call = s.call // calls do not interleave, so the last one is enough
-		return
-	}
-	b.blocked, b.generation = true, max(b.generation, s.generation)
-}
-
-// refuses reports whether a message of the series would overtake a refused message. A higher generation is allowed. Lower
-// generations stay blocked even then, because senders with their own generations may share a send queue.
-func (b *barrier) refuses(s series) bool {
-	if s.call != 0 {
-		return s.call == b.call
-	}
-	return b.blocked && s.generation <= b.generation
-}

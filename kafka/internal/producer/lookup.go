@@ -1,8 +1,10 @@
-package kafka
+package producer
 
 import (
 	"context"
 	"errors"
+	"net"
+	"strconv"
 	"sync"
 	"time"
 
@@ -16,11 +18,11 @@ const (
 	lookupPatience = 250 * time.Millisecond
 )
 
-// lookups combines the metadata requests of a publisher's topics. All topics that are asked for during one request share the
+// lookups combines the metadata requests of a producer's topics. All topics that are asked for during one request share the
 // next. An answer is therefore never older than its question.
 type lookups struct {
-	publisher *Publisher
-	working   sync.WaitGroup
+	producer *Producer
+	working  sync.WaitGroup
 
 	mu              sync.Mutex
 	waiting         []*lookup
@@ -70,7 +72,7 @@ func (l *lookups) join(topic string) (*lookup, error) {
 	if !l.running {
 		l.running = true
 		l.working.Add(1)
-		l.publisher.start(l.run)
+		l.producer.start(l.run)
 	}
 	return next, nil
 }
@@ -100,14 +102,14 @@ func (l *lookups) run(ctx context.Context) {
 
 // send fills in the answer for each of the topics.
 func (l *lookups) send(ctx context.Context, topics map[string]*kmsg.MetadataResponseTopic) error {
-	ctx, cancel := context.WithTimeout(ctx, l.publisher.config.DeliveryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, l.producer.config.DeliveryTimeout)
 	defer cancel()
 	request := kmsg.NewPtrMetadataRequest()
-	request.AllowAutoTopicCreation = l.publisher.config.AllowAutoTopicCreation
+	request.AllowAutoTopicCreation = l.producer.config.AllowAutoTopicCreation
 	for name := range topics {
 		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 	}
-	response, err := request.RequestWith(ctx, l.publisher.client)
+	response, err := request.RequestWith(ctx, l.producer.client)
 	if err != nil {
 		return err
 	}
@@ -119,7 +121,7 @@ func (l *lookups) send(ctx context.Context, topics map[string]*kmsg.MetadataResp
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, broker := range response.Brokers {
-		l.addresses[broker.NodeID] = address(broker.Host, broker.Port)
+		l.addresses[broker.NodeID] = net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
 	}
 	return nil
 }
@@ -131,7 +133,7 @@ func (l *lookups) address(broker int32) string {
 	return l.addresses[broker]
 }
 
-// close waits for the running requests. The caller must cancel the publisher's context first.
+// close waits for the running requests. The caller must cancel the producer's context first.
 func (l *lookups) close() {
 	l.mu.Lock()
 	l.closed = true

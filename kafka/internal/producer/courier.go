@@ -1,4 +1,4 @@
-package kafka
+package producer
 
 import (
 	"context"
@@ -27,17 +27,17 @@ const slowMemory = 30 * time.Second
 type route struct {
 	broker  int32
 	track   int
-	address string // empty on the first track, where the publisher's client follows the broker's address
+	address string // empty on the first track, where the producer's client follows the broker's address
 }
 
 // courier sends batches to one broker on one track, for any number of partitions. A broker answers the requests of a connection
 // one by one. The courier therefore sends one request at a time and puts all waiting batches into it.
 type courier struct {
-	publisher *Publisher
-	route     route
-	broker    *kgo.Broker
-	limit     requestLimit
-	ids       producerIDs
+	producer *Producer
+	route    route
+	broker   *kgo.Broker
+	limit    requestLimit
+	ids      producerIDs
 
 	mu      sync.Mutex
 	queue   []*parcel
@@ -69,8 +69,8 @@ func (c *courier) deliver(ctx context.Context, p *parcel) (base int64, written b
 	c.queue = append(c.queue, p)
 	if !c.running {
 		c.running = true
-		c.publisher.sending.Add(1) // safe: the caller is a send queue, and Close still waits for it
-		c.publisher.start(c.run)
+		c.producer.sending.Add(1) // safe: the caller is a send queue, and Close still waits for it
+		c.producer.start(c.run)
 	}
 	c.mu.Unlock()
 	select {
@@ -108,7 +108,7 @@ func mayBeWritten(err error) bool {
 
 // run sends requests until the queue is empty.
 func (c *courier) run(ctx context.Context) {
-	defer c.publisher.sending.Done()
+	defer c.producer.sending.Done()
 	for {
 		parcels, size := c.take()
 		if len(parcels) == 0 {
@@ -120,10 +120,10 @@ func (c *courier) run(ctx context.Context) {
 
 // take returns the parcels of the next request, and its size. A parcel above the limit travels alone.
 func (c *courier) take() ([]*parcel, int) {
-	limit := c.limit.bytes(c.publisher.config.MaxRequestBytes)
+	limit := c.limit.bytes(c.producer.config.MaxRequestBytes)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n, bytes := 0, requestOverhead+len(c.publisher.config.Connection.ClientID)
+	n, bytes := 0, requestOverhead+len(c.producer.config.ClientID)
 	for n < len(c.queue) && (n == 0 || bytes+c.queue[n].size() <= limit) {
 		bytes += c.queue[n].size()
 		c.queue[n].sent = true
@@ -136,7 +136,7 @@ func (c *courier) take() ([]*parcel, int) {
 }
 
 func (c *courier) send(ctx context.Context, parcels []*parcel, size int) {
-	timeout := c.publisher.config.DeliveryTimeout
+	timeout := c.producer.config.DeliveryTimeout
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	request := kmsg.NewPtrProduceRequest()

@@ -1,0 +1,260 @@
+// Package producer sends records to Kafka for kafka.Publisher, whose methods state the promises.
+//
+// A message becomes an item. The destination of its topic puts it into the send queue of its partition. The queue encodes a chunk of
+// items as one record batch under its identity, and a courier carries the waiting batches to their broker.
+package producer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/event"
+)
+
+// Config has the settings of kafka.PublisherConfig, with their defaults applied, and the work that depends on package kafka.
+type Config struct {
+	// Connect returns a client for the broker at address, or for the whole cluster if address is empty.
+	Connect func(address string) (*kgo.Client, error)
+	// Record marshals a message. It returns a record even after an error, whose key is right unless OtherKeys is set.
+	Record    func(topic string, msg *message.Message) (*kgo.Record, error)
+	OtherKeys bool
+	// Partition chooses one of n partitions.
+	Partition  func(r *kgo.Record, eventID string, n int) int32
+	Compressor kgo.Compressor
+
+	ClientID                                      string
+	MaxMessageBytes, MaxRequestBytes, ChunkSize   int
+	DeliveryTimeout, CloseTimeout, MetadataMaxAge time.Duration
+	AllowAutoTopicCreation                        bool
+	CheckPartitions                               func(topic string, partitions int32) error
+}
+
+// Producer owns the clients and goroutines of one publisher. It is safe for concurrent use.
+type Producer struct {
+	config  Config
+	logger  watermill.LoggerAdapter
+	client  *kgo.Client
+	calls   atomic.Uint64
+	lookups lookups
+	sends   sends
+
+	// start runs a goroutine that Close waits for; cancel ends its context.
+	start  func(run func(context.Context))
+	cancel context.CancelFunc
+	// resolving counts the goroutines that may still add messages to send queues. sending counts send queues and couriers.
+	resolving, sending sync.WaitGroup
+
+	mu      sync.RWMutex
+	closed  bool
+	closing sync.Once
+
+	destinationsMu sync.Mutex
+	destinations   map[string]*destination
+	couriersMu     sync.Mutex
+	couriers       map[route]*courier
+	trackClients   []*kgo.Client
+}
+
+var errNilMessage = event.Permanent(fmt.Errorf("%w: the message is nil", event.ErrInvalid))
+
+// errUsedAfterClose names the likely cause. Close cannot tell a router from the owner, so it ends the publisher for all users.
+var errUsedAfterClose = fmt.Errorf("%w (a router closes a handler's publisher when that handler ends: "+
+	"if handlers share this publisher, give them Publisher.Shared())", ErrClosed)
+
+// New returns a Producer. It does not connect.
+func New(config Config, logger watermill.LoggerAdapter) (*Producer, error) {
+	client, err := config.Connect("")
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	p := &Producer{
+		config: config, logger: logger, client: client, sends: sends{open: map[any]openSend{}},
+		start: func(run func(context.Context)) { go run(ctx) }, cancel: cancel,
+		destinations: map[string]*destination{}, couriers: map[route]*courier{},
+	}
+	p.lookups = lookups{producer: p, addresses: map[int32]string{}}
+	return p, nil
+}
+
+// Publish sends the messages as one series, and waits for their results.
+func (p *Producer) Publish(topic string, messages []*message.Message) error {
+	if len(messages) == 0 {
+		return nil
+	}
+	if i := slices.Index(messages, nil); i >= 0 {
+		return fmt.Errorf("message %d: %w", i+1, errNilMessage)
+	}
+	results := make([]chan error, len(messages))
+	for i := range results {
+		results[i] = make(chan error, 1)
+	}
+	items := p.items(topic, series{call: p.calls.Add(1)}, messages, (*message.Message).Context,
+		func(i int, _ event.Receipt, err error) { results[i] <- err })
+	p.submit(topic, items)
+
+	var errs []error
+	for i, msg := range messages {
+		if err := wait(msg.Context(), results[i]); err != nil {
+			errs = append(errs, fmt.Errorf("event %q: %w", items[i].eventID, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func wait(ctx context.Context, result <-chan error) error {
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-result:
+		return err
+	default:
+		return fmt.Errorf("outcome unknown: %w", ctx.Err())
+	}
+}
+
+// Produce queues the messages in the series of their generation.
+func (p *Producer) Produce(ctx context.Context, topic string, generation uint64, messages []*message.Message, onResult func(int, event.Receipt, error)) {
+	if len(messages) == 0 {
+		return
+	}
+	p.submit(topic, p.items(topic, series{generation: generation}, messages,
+		func(*message.Message) context.Context { return ctx }, onResult))
+}
+
+// Partitions returns the topic's partition count.
+func (p *Producer) Partitions(ctx context.Context, topic string) (int32, error) {
+	p.mu.RLock()
+	closed := p.closed
+	p.mu.RUnlock()
+	if closed {
+		return 0, ErrClosed
+	}
+	d := p.destination(topic)
+	p.sends.begin(d, topic) // a relay waits here before it sends a suspected event
+	n, err := d.partitions(ctx)
+	p.sends.end(d, err)
+	return n, err
+}
+
+// Close waits until every message has a result, and closes the clients.
+func (p *Producer) Close() {
+	p.closing.Do(func() {
+		p.mu.Lock()
+		p.closed = true
+		p.mu.Unlock()
+
+		late := time.AfterFunc(p.config.CloseTimeout, p.cancel)
+		defer late.Stop()
+		p.resolving.Wait()
+		p.destinationsMu.Lock()
+		for _, d := range p.destinations {
+			d.closeQueues()
+		}
+		p.destinationsMu.Unlock()
+		p.sending.Wait()
+		p.cancel()
+		p.client.Close()
+		p.lookups.close()
+		for _, client := range p.trackClients {
+			client.Close()
+		}
+	})
+}
+
+// items marshals the messages. A message that fails becomes an item with an error, so it keeps its place in the order.
+func (p *Producer) items(
+	topic string,
+	s series,
+	messages []*message.Message,
+	contextOf func(*message.Message) context.Context,
+	onResult func(int, event.Receipt, error),
+) []item {
+	now := time.Now()
+	limit := min(p.config.MaxMessageBytes, p.config.MaxRequestBytes-p.config.overhead(topic))
+	items := make([]item, len(messages))
+	for i, msg := range messages {
+		if msg == nil {
+			items[i] = item{index: i, series: s, record: &kgo.Record{Context: contextOf(msg)}, unkeyed: true, err: errNilMessage, onResult: onResult}
+			continue
+		}
+		it := item{index: i, series: s, eventID: msg.Metadata[event.IDKey], onResult: onResult}
+		if it.eventID == "" {
+			it.eventID = msg.UUID
+		}
+		it.record, it.err = p.config.Record(topic, msg)
+		it.unkeyed = it.err != nil && p.config.OtherKeys
+		if it.record.Timestamp.IsZero() {
+			it.record.Timestamp = now
+		}
+		it.byClock = it.record.Timestamp.Sub(now).Abs() < time.Minute // a Marshaler may read the clock itself
+		it.record.Context = contextOf(msg)
+		it.body = bodySize(it.record)
+		it.size = recordSize(it.body)
+		if it.err == nil && batchOverhead+it.size > limit {
+			it.err = event.Permanent(event.Classify(fmt.Errorf("%w: %d bytes, the limit is %d", ErrTooLarge, batchOverhead+it.size, limit), "too_large"))
+		}
+		items[i] = it
+	}
+	return items
+}
+
+// submit queues the items without blocking. All waiting happens in goroutines that Close waits for.
+func (p *Producer) submit(topic string, items []item) {
+	p.mu.RLock()
+	if !p.closed {
+		defer p.mu.RUnlock()
+		p.destination(topic).submit(items)
+		return
+	}
+	p.mu.RUnlock()
+	for _, it := range items {
+		it.refuse(fmt.Errorf("%w: %w", event.ErrNotAttempted, errUsedAfterClose))
+	}
+}
+
+func (p *Producer) destination(topic string) *destination {
+	p.destinationsMu.Lock()
+	defer p.destinationsMu.Unlock()
+	d, ok := p.destinations[topic]
+	if !ok {
+		d = &destination{producer: p, topic: topic, loading: make(chan struct{}, 1), queues: map[int32]*sendQueue{}}
+		p.destinations[topic] = d
+	}
+	return d
+}
+
+// courier returns the courier for a broker and a track, and creates it on first use.
+func (p *Producer) courier(broker int32, track int) (*courier, error) {
+	r := route{broker: broker, track: track}
+	if track > 0 {
+		r.address = p.lookups.address(broker)
+	}
+	p.couriersMu.Lock()
+	defer p.couriersMu.Unlock()
+	if c, ok := p.couriers[r]; ok {
+		return c, nil
+	}
+	c := &courier{producer: p, route: r, broker: p.client.Broker(int(broker)), ids: producerIDs{turn: make(chan struct{}, 1)}}
+	if r.address != "" { // a client has only one connection to a broker for produce requests
+		client, err := p.config.Connect(r.address)
+		if err != nil {
+			return nil, fmt.Errorf("broker %d: %w", broker, err)
+		}
+		c.broker, p.trackClients = client.SeedBrokers()[0], append(p.trackClients, client)
+	}
+	p.couriers[r] = c
+	return c, nil
+}
