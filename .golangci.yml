@@ -656,7 +656,7 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/cause/**", "!$test"]
           deny: *module
-          allow: [github.com/millrace-go/millrace/event, github.com/millrace-go/millrace/internal/carried]
+          allow: [github.com/millrace-go/millrace/internal/postgres, github.com/millrace-go/millrace/event, github.com/millrace-go/millrace/internal/carried]
         packed:
           list-mode: lax
           files: ["${config-path}/internal/packed/**", "!$test"]

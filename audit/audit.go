@@ -14,9 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/google/uuid"
 
@@ -76,7 +74,7 @@ func (f *Filter) setDefaults() {
 func (f Filter) Validate() error {
 	f.setDefaults()
 	errs := []error{postgres.ValidateSchema(f.Schema)}
-	if text := f.Actor + " " + f.Action; !utf8.ValidString(text) || strings.ContainsRune(text, 0) {
+	if text := f.Actor + " " + f.Action; !postgres.IsText(text) {
 		errs = append(errs, errors.New("Actor or Action is not valid UTF-8 without NUL"))
 	}
 	if !f.Until.IsZero() && f.Until.Before(f.Since) {

@@ -7,13 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/failure"
+	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -51,7 +50,7 @@ func (r Request) Validate() error {
 	if (r.AggregateType == "") != (r.AggregateID == "") || (r.AggregateID == "") == (len(r.EventIDs) == 0) {
 		errs = append(errs, errors.New("set either AggregateType and AggregateID, or EventIDs"))
 	}
-	if name := r.AggregateType + "/" + r.AggregateID; !utf8.ValidString(name) || strings.ContainsRune(name, 0) {
+	if name := r.AggregateType + "/" + r.AggregateID; !postgres.IsText(name) {
 		errs = append(errs, errors.New("AggregateType or AggregateID is not valid UTF-8 without NUL"))
 	}
 	for _, id := range r.EventIDs {

@@ -93,7 +93,7 @@ func (x External) Do(ctx context.Context, step string, call func(ctx context.Con
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), postgres.SettleTimeout)
 	defer cancel()
-	if _, outcome, err = x.record(ctx, externalEndSQL, step, nullable(outcome)); err != nil {
+	if _, outcome, err = x.record(ctx, externalEndSQL, step, postgres.Nullable(outcome)); err != nil {
 		return nil, notRecorded(step, "record the outcome", err)
 	}
 	return outcome, nil
@@ -164,12 +164,4 @@ func (x External) record(ctx context.Context, statement, step string, value any)
 		outcome = []byte{} // lib/pq reads both as nil where bytea_output is escape
 	}
 	return done, outcome, err
-}
-
-// nullable makes every driver store a nil slice as NULL and an empty slice as an empty value.
-func nullable(b []byte) any {
-	if b == nil {
-		return nil
-	}
-	return b
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/postgres"
 )
 
 var (
@@ -198,7 +199,7 @@ func (d DeadLetter) correctedBy(c Correction) *message.Message {
 		msg.Metadata[event.CorrectsIDKey] = own
 	}
 	msg.Metadata[event.IDKey] = c.NewID
-	if key, ok := event.Key(msg); d.Key != nil && (!ok || key != string(d.Key)) && isText(string(d.Key)) {
+	if key, ok := event.Key(msg); d.Key != nil && (!ok || key != string(d.Key)) && postgres.IsText(string(d.Key)) {
 		msg.Metadata[event.PartitionKeyKey] = string(d.Key)
 	}
 	return msg

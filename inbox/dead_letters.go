@@ -75,7 +75,7 @@ func refs(list []Ref) (consumers, eventIDs []string) {
 	consumers, eventIDs = []string{}, []string{}
 	seen := make(map[Ref]bool, len(list))
 	for _, r := range list {
-		if seen[r] || !isText(r.Consumer) || !isText(r.EventID) {
+		if seen[r] || !postgres.IsText(r.Consumer) || !postgres.IsText(r.EventID) {
 			continue
 		}
 		seen[r] = true
@@ -140,7 +140,7 @@ func (s *Store) Show(ctx context.Context, consumer, eventID string) (DeadLetter,
 
 		tombstone bool
 	)
-	if !isText(consumer) || !isText(eventID) {
+	if !postgres.IsText(consumer) || !postgres.IsText(eventID) {
 		return DeadLetter{}, fmt.Errorf("inbox: show: %w", ErrNotFound)
 	}
 	err := d.scan(postgres.QueryRow(ctx, s.db, s.query(showSQL), consumer, eventID).Scan, &d.Payload, &tombstone, &headers, &stack)

@@ -95,7 +95,7 @@ func (e Event) coordinates() []any {
 
 // columns are the coordinates, payload_hash, record_key, payload and headers.
 func (e Event) columns() ([]any, error) {
-	plain := isText
+	plain := postgres.IsText
 	if e.ascii {
 		plain = isASCII
 	}
@@ -104,7 +104,7 @@ func (e Event) columns() ([]any, error) {
 		return nil, fmt.Errorf("inbox: encode headers: %w", err)
 	}
 	hash := sha256.Sum256(e.Payload)
-	return append(e.coordinates(), hash[:], nullable(e.Delivery.Key), nullable(e.Payload), string(headers)), nil
+	return append(e.coordinates(), hash[:], postgres.Nullable(e.Delivery.Key), postgres.Nullable(e.Payload), string(headers)), nil
 }
 
 // keyHash is nil without a record key.
@@ -114,14 +114,6 @@ func (e Event) keyHash() []byte {
 	}
 	hash := sha256.Sum256(e.Delivery.Key)
 	return hash[:]
-}
-
-// nullable makes every driver store a nil slice as NULL and an empty slice as an empty value.
-func nullable(b []byte) any {
-	if b == nil {
-		return nil
-	}
-	return b
 }
 
 // present distinguishes an empty value from NULL. lib/pq reads both as nil if bytea_output is escape.
@@ -150,7 +142,7 @@ type binaryValue struct {
 
 // encodeHeaders returns JSON that PostgreSQL can store as jsonb. decodeHeaders restores exactly the same bytes.
 func encodeHeaders(headers map[string]string) ([]byte, error) {
-	return encodeHeadersWith(headers, isText)
+	return encodeHeadersWith(headers, postgres.IsText)
 }
 
 // encodeHeadersWith uses base64 for each name and value that is not plain.
@@ -208,9 +200,6 @@ func decodeHeader(raw json.RawMessage) (string, error) {
 	return string(*binary.Base64), nil
 }
 
-// isText reports whether PostgreSQL's text and jsonb can hold s unchanged.
-func isText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
-
-func isASCII(s string) bool { return isText(s) && !strings.ContainsFunc(s, beyondASCII) }
+func isASCII(s string) bool { return postgres.IsText(s) && !strings.ContainsFunc(s, beyondASCII) }
 
 func beyondASCII(r rune) bool { return r > unicode.MaxASCII }

@@ -83,7 +83,7 @@ func (f Filter) Validate() error {
 	for _, s := range []string{
 		f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, f.EventType, f.Error, f.Pattern, f.After.Consumer, f.After.EventID,
 	} {
-		if !isText(s) {
+		if !postgres.IsText(s) {
 			errs = append(errs, errors.New("a field is not valid UTF-8 without NUL"))
 			break
 		}

@@ -137,7 +137,7 @@ func (s *Store) insert(ctx context.Context, tx *sql.Tx, e Event, limits Limits, 
 		return rows.count == 1, err
 	}
 	hash := sha256.Sum256(e.Payload)
-	args := slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], nullable(e.keyHash())})
+	args := slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], postgres.Nullable(e.keyHash())})
 	limit := "set local idle_in_transaction_session_timeout = '" + postgres.Milliseconds(limits.IdleTimeout) +
 		"'; set local lock_timeout = '" + postgres.Milliseconds(limits.LockTimeout) + "';"
 	if effectLock == limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0 { // only mark.sql gives the effect its own lock limit

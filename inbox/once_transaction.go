@@ -54,7 +54,7 @@ func (t *soleTx) take(due time.Duration) (taken bool, err error) {
 	var role string
 	var stale bool
 	err = t.tx.QueryRowContext(t.ctx, t.store.query(takeSQL), postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout),
-		e.Consumer, e.ID, e.attempts(), e.Claim, limits.effectLock(due), nullable(returned)).Scan(&key.topic, &key.hash, &role, &stale, new(string))
+		e.Consumer, e.ID, e.attempts(), e.Claim, limits.effectLock(due), postgres.Nullable(returned)).Scan(&key.topic, &key.hash, &role, &stale, new(string))
 	if errors.Is(err, sql.ErrNoRows) {
 		return false, nil
 	}

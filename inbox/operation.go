@@ -37,10 +37,10 @@ type By struct {
 // Validate returns an error that names every invalid field: both are required.
 func (b By) Validate() error {
 	var errs []error
-	if b.Actor == "" || !isText(b.Actor) {
+	if b.Actor == "" || !postgres.IsText(b.Actor) {
 		errs = append(errs, errors.New("Actor is empty or not valid UTF-8 without NUL"))
 	}
-	if b.Reason == "" || !isText(b.Reason) {
+	if b.Reason == "" || !postgres.IsText(b.Reason) {
 		errs = append(errs, errors.New("Reason is empty or not valid UTF-8 without NUL"))
 	}
 	return errors.Join(errs...)
@@ -110,7 +110,7 @@ func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, err
 //
 // Assign uses one transaction and writes an audit row for each event. Check Change.Err for events that could not be assigned.
 func (s *Store) Assign(ctx context.Context, owner string, op Operation, by By) ([]Change, error) {
-	if !isText(owner) {
+	if !postgres.IsText(owner) {
 		return nil, fmt.Errorf("inbox: assign: the owner is not valid UTF-8 without NUL")
 	}
 	changes, err := s.change(ctx, op, by, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {

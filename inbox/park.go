@@ -35,7 +35,7 @@ func (s *Store) Park(ctx context.Context, e Event, d Death, delay time.Duration,
 			key.hash = nil
 		}
 		args := append(append(settleArgs(e), e.attempts()), d.columns(e.ascii)...)
-		args = append(append(args, columns...), delay.Milliseconds(), nullable(key.hash))
+		args = append(append(args, columns...), delay.Milliseconds(), postgres.Nullable(key.hash))
 		outcome, err := s.insertWaiting(ctx, tx, "park", parkSQL, args)
 		if outcome == Duplicate {
 			return s.alreadyThere(ctx, tx, e, key)
@@ -72,7 +72,7 @@ func (s *Store) ParkBehind(ctx context.Context, e Event) (Outcome, error) {
 		if err != nil {
 			return 0, err
 		}
-		args := append(append(settleArgs(e), columns...), nullable(e.keyHash()))
+		args := append(append(settleArgs(e), columns...), postgres.Nullable(e.keyHash()))
 		var moved, blocked bool
 		err = tx.QueryRowContext(ctx, s.query(parkBehindSQL), args...).Scan(&moved, &blocked)
 		switch {

@@ -72,7 +72,7 @@ func literal(arg any) (string, error) {
 	case nil:
 		return "null", nil
 	case string:
-		if !isText(v) {
+		if !postgres.IsText(v) {
 			return "", fmt.Errorf("%q is not valid UTF-8 without NUL", v)
 		}
 		if strings.ContainsFunc(v, beyondASCII) { // where client_encoding is GBK, say, a backslash may be half of a character

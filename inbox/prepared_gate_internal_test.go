@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -24,7 +25,7 @@ func TestLiteralsArriveAsTheyWere(t *testing.T) {
 			for _, text := range []string{"", "it's", `a\b`, `\'; drop table x; --`, "$1 $2", "two\nlines -- no comment", "é€😀", `E'\x00'`, "%s{{schema}}"} {
 				for _, blob := range [][]byte{{}, {0, 255, '\'', '\\'}, nil} {
 					statement := fmt.Sprintf("select %s::text, %s::bytea, %s::bigint, %s::timestamptz, %[5]s::int, %[2]s::bytea is null",
-						literals(t, text, nullable(blob), int64(-5), at, nil)...)
+						literals(t, text, postgres.Nullable(blob), int64(-5), at, nil)...)
 					var first string
 					var bytes []byte
 					var n int64

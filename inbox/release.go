@@ -141,7 +141,7 @@ func (s *Store) Refill(ctx context.Context, e Event, place int64, hold time.Dura
 			return 0, err
 		}
 		key := recordKey{e.Consumer, e.Delivery.Topic, e.keyHash()}
-		args := append(append(settleArgs(e), columns...), nullable(key.hash), place, hold.Milliseconds())
+		args := append(append(settleArgs(e), columns...), postgres.Nullable(key.hash), place, hold.Milliseconds())
 		outcome, err := s.insertWaiting(ctx, tx, "refill", refillSQL, args)
 		if outcome == Duplicate {
 			err = s.refilled(ctx, tx, e, key, place)
@@ -171,7 +171,7 @@ func (s *Store) refilled(ctx context.Context, tx *sql.Tx, e Event, key recordKey
 // changed.
 func (s *Store) ReleaseRefilled(ctx context.Context, consumer, topic string, key []byte) error {
 	e := Event{Delivery: event.Delivery{Key: key}}
-	if _, err := postgres.Exec(ctx, s.db, s.query(refillReleaseSQL), consumer, topic, nullable(e.keyHash())); err != nil {
+	if _, err := postgres.Exec(ctx, s.db, s.query(refillReleaseSQL), consumer, topic, postgres.Nullable(e.keyHash())); err != nil {
 		return fmt.Errorf("inbox: release: %w", err)
 	}
 	return nil

@@ -32,7 +32,7 @@ func (s *Store) Replay(ctx context.Context, consumer, eventID string, by By) err
 	if err := by.Validate(); err != nil {
 		return fmt.Errorf("inbox: replay: %w", err)
 	}
-	if !isText(consumer) || !isText(eventID) {
+	if !postgres.IsText(consumer) || !postgres.IsText(eventID) {
 		return fmt.Errorf("inbox: replay: %w", ErrNotFound)
 	}
 	replayed, err := s.replay(ctx, s.db, Ref{consumer, eventID}, by, "")
@@ -122,7 +122,7 @@ func (r ReplayRequest) Validate() error {
 	if r.MaxReplays < 0 {
 		errs = append(errs, errors.New("MaxReplays is negative"))
 	}
-	if !isText(r.Override) {
+	if !postgres.IsText(r.Override) {
 		errs = append(errs, errors.New("Override is not valid UTF-8 without NUL"))
 	}
 	if !(r.PerSecond >= 0 && r.PerSecond <= 1e6) { // NaN, too

@@ -32,7 +32,7 @@ type Trace struct {
 
 // Consumers returns the names of the consumers that have a row for the event, in order.
 func (s *Store) Consumers(ctx context.Context, eventID string) ([]string, error) {
-	if !isText(eventID) {
+	if !postgres.IsText(eventID) {
 		return nil, nil
 	}
 	names, err := postgres.Collect(ctx, s.db, func(name *string) []any { return []any{name} }, s.query(traceConsumersSQL), eventID)
@@ -44,7 +44,7 @@ func (s *Store) Consumers(ctx context.Context, eventID string) ([]string, error)
 
 // Duplicates returns the latest 1000 suppressed deliveries of an event, oldest first.
 func (s *Store) Duplicates(ctx context.Context, eventID string) ([]SuppressedDelivery, error) {
-	if !isText(eventID) {
+	if !postgres.IsText(eventID) {
 		return nil, nil
 	}
 	list, err := postgres.Collect(ctx, s.db, func(d *SuppressedDelivery) []any {
@@ -59,7 +59,7 @@ func (s *Store) Duplicates(ctx context.Context, eventID string) ([]SuppressedDel
 // Trace returns the history of an event, without payloads. For an unknown event it returns an empty Trace and no error.
 func (s *Store) Trace(ctx context.Context, eventID string) (t Trace, err error) {
 	names, err := s.Consumers(ctx, eventID)
-	if err != nil || !isText(eventID) {
+	if err != nil || !postgres.IsText(eventID) {
 		return Trace{}, err
 	}
 	for _, name := range names {

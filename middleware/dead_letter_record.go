@@ -8,7 +8,6 @@ import (
 	"maps"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -17,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/otherheaders"
 	"github.com/millrace-go/millrace/internal/packed"
+	"github.com/millrace-go/millrace/internal/postgres"
 )
 
 // These are the metadata keys of a dead-letter record. Watermill's PoisonQueue uses the first four too.
@@ -71,7 +71,7 @@ func (d DeadLetter) record(original *message.Message, e inbox.Event, death inbox
 	describeOriginal(m, e.Headers)
 	m[event.IDKey] = id
 	m[event.OriginalIDKey] = e.ID
-	if own := e.Headers[event.IDKey]; own != "" && isText(own) {
+	if own := e.Headers[event.IDKey]; own != "" && postgres.IsText(own) {
 		m[event.OriginalIDKey] = own
 	}
 
@@ -87,7 +87,7 @@ func (d DeadLetter) record(original *message.Message, e inbox.Event, death inbox
 		m[OffsetPoisonedKey] = strconv.FormatInt(e.Delivery.Offset, 10)
 	}
 	if key, ok := recordKey(original, e); ok {
-		storable := isText(key)
+		storable := postgres.IsText(key)
 		if storable {
 			m[event.PartitionKeyKey] = key
 		}
@@ -137,7 +137,7 @@ func describeOriginal(to, original message.Metadata) {
 		case event.IDKey, event.OriginalIDKey, event.PartitionKeyKey:
 			continue // the record has its own
 		}
-		if name != "" && name != uuidHeader && isText(name) && isText(value) {
+		if name != "" && name != uuidHeader && postgres.IsText(name) && postgres.IsText(value) {
 			to[name] = value
 		} else {
 			binaries[escape(name, maxErrorText)] = []byte(value)
@@ -190,8 +190,6 @@ func restoreOriginal(record message.Metadata) message.Metadata {
 	delete(m, StackPoisonedKey)
 	return m
 }
-
-func isText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
 
 // addTexts adds as much of the error texts as there is room for.
 func (d DeadLetter) addTexts(record *message.Message, death inbox.Death) {

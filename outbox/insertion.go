@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	wsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/components/delay"
@@ -115,9 +114,9 @@ func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event
 			invalid("metadata has an empty key")
 		case key == uuidHeader:
 			invalid("metadata key %q is reserved by Watermill", key)
-		case !storable(key):
+		case !postgres.IsText(key):
 			invalid("metadata key %q is not valid UTF-8 or contains U+0000", clip(key))
-		case !storable(value) && key != event.IDKey: // Parse has reported a bad id
+		case !postgres.IsText(value) && key != event.IDKey: // Parse has reported a bad id
 			invalid("metadata %q is not valid UTF-8 or contains U+0000", clip(key))
 		}
 	}
@@ -165,9 +164,6 @@ func delayedUntil(metadata message.Metadata) (time.Time, error) {
 	}
 	return time.Now().Add(wait), nil
 }
-
-// storable reports whether PostgreSQL's text and jsonb accept the string and return it unchanged.
-func storable(s string) bool { return utf8.ValidString(s) && strings.IndexByte(s, 0) < 0 }
 
 // clip shortens a value for an error message.
 func clip(s string) string { return s[:min(len(s), 2*maxColumnLength)] }

@@ -75,7 +75,7 @@ func (c *OperatorConfig) setDefaults() {
 func (c OperatorConfig) Validate() error {
 	c.setDefaults()
 	errs := []error{postgres.ValidateSchema(c.Schema)}
-	if !storable(c.Actor) {
+	if !postgres.IsText(c.Actor) {
 		errs = append(errs, errors.New("Actor is not valid UTF-8 without NUL"))
 	}
 	return errors.Join(errs...)

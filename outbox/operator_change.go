@@ -48,7 +48,7 @@ func (op Operation) validate(actor string) error {
 	if actor == "" {
 		errs = append(errs, errors.New("OperatorConfig.Actor is missing"))
 	}
-	if !storable(op.Reason) {
+	if !postgres.IsText(op.Reason) {
 		errs = append(errs, errors.New("Reason is not valid UTF-8 without NUL"))
 	}
 	if len(op.EventIDs) > MaxParked {
@@ -267,7 +267,7 @@ func distinctStorable(ids []string) []string {
 	list := make([]string, 0, len(ids))
 	seen := map[string]bool{}
 	for _, id := range ids {
-		if storable(id) && !seen[id] {
+		if postgres.IsText(id) && !seen[id] {
 			seen[id] = true
 			list = append(list, id)
 		}

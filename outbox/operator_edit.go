@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
@@ -44,7 +45,7 @@ func (e Edit) Validate() error {
 		switch {
 		case slices.Contains(identity, key):
 			errs = append(errs, fmt.Errorf("Metadata[%q] identifies the event and cannot be edited", key))
-		case key == "" || !storable(key) || value != nil && !storable(*value):
+		case key == "" || !postgres.IsText(key) || value != nil && !postgres.IsText(*value):
 			errs = append(errs, fmt.Errorf("Metadata[%q] is empty or not valid UTF-8 without NUL", key))
 		}
 	}
@@ -130,7 +131,7 @@ func (o *Operator) Skip(ctx context.Context, op Operation) ([]Change, error) {
 
 // Assign records who repairs the parked events. It works in every state. An empty owner removes the assignment.
 func (o *Operator) Assign(ctx context.Context, owner string, op Operation) ([]Change, error) {
-	if !storable(owner) || len(owner) > maxColumnLength {
+	if !postgres.IsText(owner) || len(owner) > maxColumnLength {
 		return nil, fmt.Errorf("outbox: assign: %w", errors.New("the owner is too long or not valid UTF-8 without NUL"))
 	}
 	return o.operate(ctx, "assign", op, func(t *operatorTarget) error {

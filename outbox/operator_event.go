@@ -33,7 +33,7 @@ func (o *Operator) Show(ctx context.Context, eventID string, payload bool) (Even
 }
 
 func (o *Operator) show(ctx context.Context, eventID string, payload bool) (EventDetail, error) {
-	if !storable(eventID) {
+	if !postgres.IsText(eventID) {
 		return EventDetail{}, ErrNotFound
 	}
 	ids := []string{eventID}

@@ -167,7 +167,7 @@ func (f ParkedFilter) Validate() error {
 		errs = append(errs, fmt.Errorf("Limit %d is not between 1 and %d", f.Limit, MaxParked))
 	}
 	for _, s := range []string{f.Topic, f.Owner, f.ErrorClass, f.AggregateType, f.AggregateID} {
-		if !storable(s) {
+		if !postgres.IsText(s) {
 			errs = append(errs, errors.New("a field is not valid UTF-8 without NUL"))
 			break
 		}

@@ -41,12 +41,12 @@ func (p Pause) Validate() error {
 		errs = append(errs, event.ValidateTopic(p.Topic))
 	}
 	for _, s := range []string{p.AggregateType, p.AggregateID} {
-		if len(s) > maxColumnLength || !storable(s) {
+		if len(s) > maxColumnLength || !postgres.IsText(s) {
 			errs = append(errs, errors.New("AggregateType or AggregateID is too long or not valid UTF-8 without NUL"))
 			break
 		}
 	}
-	if !storable(p.Reason) {
+	if !postgres.IsText(p.Reason) {
 		errs = append(errs, errors.New("Reason is not valid UTF-8 without NUL"))
 	}
 	return errors.Join(errs...)

@@ -73,7 +73,7 @@ func (t Tables) NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggr
 		return 0, fmt.Errorf("outbox: next version: %w", err)
 	}
 	for _, v := range []string{aggregateType, aggregateID} {
-		if v == "" || len(v) > maxColumnLength || !storable(v) {
+		if v == "" || len(v) > maxColumnLength || !postgres.IsText(v) {
 			return 0, fmt.Errorf("outbox: next version: %w", event.Permanent(fmt.Errorf(
 				"%w: aggregate type and id are 1 to %d bytes of UTF-8 without U+0000", event.ErrInvalid, maxColumnLength)))
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/followup"
+	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/timers"
 )
 
@@ -124,7 +125,7 @@ func (s *Subscriber) fireDueTimers(ctx context.Context) error {
 }
 
 func checkTimerKey(key string) error {
-	if key == "" || len(key) > maxColumnLength || !storable(key) {
+	if key == "" || len(key) > maxColumnLength || !postgres.IsText(key) {
 		return invalidTimer("the timer's key %q must have 1 to %d bytes of UTF-8 without U+0000", clip(key), maxColumnLength)
 	}
 	return nil

@@ -3,13 +3,12 @@ package cause
 
 import (
 	"encoding/base64"
-	"strings"
-	"unicode/utf8"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/postgres"
 )
 
 // Link gives msg the cause, the correlation id and the trace context of the handled event, unless msg has its own. A message with
@@ -44,7 +43,7 @@ func carry(key string, from carried.Handled, to *message.Message) {
 }
 
 func asText(key []byte) string {
-	if text := string(key); utf8.ValidString(text) && !strings.Contains(text, "\x00") {
+	if text := string(key); postgres.IsText(text) {
 		return text
 	}
 	return "base64:" + base64.StdEncoding.EncodeToString(key)
