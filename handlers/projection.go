@@ -82,7 +82,7 @@ func (p Projection) Apply(
 	if err := p.check(p.Validate(), key, version); err != nil {
 		return false, fmt.Errorf("handlers: projection: %w", err)
 	}
-	n, err := changeRows(ctx, tx, p.query(advanceSQL), append([]any{version}, key...))
+	n, err := carried.ChangeRows(ctx, tx, ErrNoTx, p.query(advanceSQL), append([]any{version}, key...)...)
 	if err != nil {
 		return false, fmt.Errorf("handlers: projection %s: %w", p.Table, err)
 	}
@@ -90,17 +90,6 @@ func (p Projection) Apply(
 		return false, nil
 	}
 	return true, update(ctx, tx)
-}
-
-// changeRows returns the number of changed rows. pgxtx.Apply passes its transaction in the context, and nil for tx.
-func changeRows(ctx context.Context, tx *sql.Tx, query string, args []any) (int64, error) {
-	if tx != nil {
-		return postgres.Affected(tx.ExecContext(ctx, query, args...))
-	}
-	if native := carried.From(ctx).Native; native != nil {
-		return native.Exec(ctx, query, args...)
-	}
-	return 0, ErrNoTx
 }
 
 // check returns an infrastructure error for a mistake in the program, and a permanent error for a bad event.

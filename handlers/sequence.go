@@ -63,7 +63,7 @@ func (s Sequence) Apply(
 	if err := s.Projection.check(s.Validate(), key, version); err != nil {
 		return false, fmt.Errorf("handlers: sequence: %w", err)
 	}
-	last, err := queryVersion(ctx, tx, s.Projection.query(lockVersionSQL), append([]any{int64(0)}, key...))
+	last, err := carried.QueryNumber(ctx, tx, ErrNoTx, s.Projection.query(lockVersionSQL), append([]any{int64(0)}, key...)...)
 	if err != nil {
 		return false, fmt.Errorf("handlers: sequence %s: %w", s.Projection.Table, err)
 	}
@@ -77,19 +77,6 @@ func (s Sequence) Apply(
 		}
 	}
 	return s.Projection.Apply(ctx, tx, key, version, update)
-}
-
-// queryVersion finds its transaction like changeRows.
-func queryVersion(ctx context.Context, tx *sql.Tx, query string, args []any) (version int64, err error) {
-	switch native := carried.From(ctx).Native; {
-	case tx != nil:
-		err = tx.QueryRowContext(ctx, query, args...).Scan(&version)
-	case native != nil:
-		err = native.Each(ctx, query, args, func(scan func(...any) error) error { return scan(&version) })
-	default:
-		err = ErrNoTx
-	}
-	return version, err
 }
 
 // bridge applies the policy and returns the projection's resulting version.

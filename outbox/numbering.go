@@ -51,7 +51,7 @@ func (w *writer) number(tx carried.Tx, topic string, messages []*message.Message
 			continue
 		}
 		row := &checked.rows[i]
-		version, err := queryVersion(carried.With(msg.Context(), tx), tx.SQL, query, row.AggregateType, row.AggregateID)
+		version, err := carried.QueryNumber(carried.With(msg.Context(), tx), tx.SQL, ErrNoTx, query, row.AggregateType, row.AggregateID)
 		if err != nil {
 			return nil, fmt.Errorf("next version: %w", explain(err))
 		}

@@ -78,30 +78,12 @@ func (t Tables) NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggr
 				"%w: aggregate type and id are 1 to %d bytes of UTF-8 without U+0000", event.ErrInvalid, maxColumnLength)))
 		}
 	}
-	version, err := queryVersion(ctx, tx, query, aggregateType, aggregateID)
+	version, err := carried.QueryNumber(ctx, tx, ErrNoTx, query, aggregateType, aggregateID)
 	if err != nil {
 		return 0, fmt.Errorf("outbox: next version: %w", t.explain(err))
 	}
 	t.noteVersion(aggregateType, aggregateID, version)
 	return version, nil
-}
-
-// queryVersion also serves package pgxtx, which passes its transaction in the context, and nil for tx.
-func queryVersion(ctx context.Context, tx *sql.Tx, query, aggregateType, aggregateID string) (int64, error) {
-	if tx != nil {
-		var version int64
-		err := tx.QueryRowContext(ctx, query, aggregateType, aggregateID).Scan(&version)
-		return version, err
-	}
-	native := carried.From(ctx).Native
-	if native == nil {
-		return 0, ErrNoTx
-	}
-	versions, err := collectNative[int64](ctx, native, query, aggregateType, aggregateID)
-	if err != nil || len(versions) == 0 {
-		return 0, cmp.Or(err, sql.ErrNoRows)
-	}
-	return versions[0], nil
 }
 
 // Outcome says whether an event was committed, and where it is.

@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/nested"
@@ -96,7 +95,7 @@ var ErrVersionConflict = errors.New("version conflict")
 // PostgreSQL fails with SQLSTATE 40001 instead. The row stays locked until the transaction ends, so the positions of an
 // aggregate's events follow their versions.
 func UpdateVersioned(ctx context.Context, tx *sql.Tx, query string, args ...any) error {
-	n, err := changeRows(ctx, tx, query, args)
+	n, err := carried.ChangeRows(ctx, tx, ErrNoTx, query, args...)
 	switch {
 	case err != nil:
 		return fmt.Errorf("outbox: versioned update: %w", err)
@@ -106,15 +105,4 @@ func UpdateVersioned(ctx context.Context, tx *sql.Tx, query string, args ...any)
 		return fmt.Errorf("outbox: versioned update: %d rows changed instead of one: roll back", n)
 	}
 	return nil
-}
-
-// changeRows returns the number of changed rows. Package pgxtx passes its transaction in the context, and nil for tx.
-func changeRows(ctx context.Context, tx *sql.Tx, query string, args []any) (int64, error) {
-	if tx != nil {
-		return postgres.Affected(tx.ExecContext(ctx, query, args...))
-	}
-	if native := carried.From(ctx).Native; native != nil {
-		return native.Exec(ctx, query, slices.Clone(args)...) // or args would be on the heap for every caller
-	}
-	return 0, ErrNoTx
 }
