@@ -241,6 +241,7 @@ linters:
             - github.com/millrace-go/millrace/internal/attached
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/guard
         carried:
           list-mode: lax
           files: ["${config-path}/internal/carried/**", "!$test"]

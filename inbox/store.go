@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/failure"
+	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -85,9 +86,7 @@ func (c *Config) setDefaults() {
 	if c.Isolation == "" {
 		c.Isolation = ReadCommitted
 	}
-	if c.Logger == nil {
-		c.Logger = watermill.NewStdLogger(false, false)
-	}
+	c.Logger = guard.OrStandardError(c.Logger)
 }
 
 // Validate returns an error that names every invalid field.

@@ -44,7 +44,7 @@ func Drain(h message.HandlerFunc) message.HandlerFunc {
 
 func nack(ctx context.Context, msg *message.Message, err error) error {
 	if ctx.Err() != nil { // a real shutdown is over before this logs
-		logRepeats(orStandardError(nil), nil, "", msg,
+		logRepeats(guard.OrStandardError(nil), nil, "", msg,
 			fmt.Errorf("its context ends before each delivery does: move Timeout after Drain, and look at the subscriber's own limit: %w", err))
 	}
 	if msg.Nack() {

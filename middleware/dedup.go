@@ -164,7 +164,7 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err != nil {
 		return misconfigured("Dedup", err)
 	}
-	d.Logger = orStandardError(d.Logger)
+	d.Logger = guard.OrStandardError(d.Logger)
 	if err := hiding.Check(h); err != nil {
 		d.Logger.Error(hiding.Warning, fmt.Errorf("%w: %w", ErrOrder, err), logkeys.Event{Consumer: d.Consumer}.Fields())
 	}

@@ -6,12 +6,12 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/backoff"
+	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/hiding"
 	"github.com/millrace-go/millrace/internal/packed"
 	"github.com/millrace-go/millrace/middleware/internal/stock"
@@ -39,21 +39,13 @@ func CheckOrder(chain ...message.HandlerMiddleware) error {
 		case kind == stock.Dedup:
 			unsafe |= stock.Retry | stock.PoisonQueue | stock.DeadLetter
 			if err := hiding.Check(chain[i+1:]...); err != nil {
-				orStandardError(nil).Error(hiding.Warning, fmt.Errorf("%w: %w", ErrOrder, err), nil)
+				guard.OrStandardError(nil).Error(hiding.Warning, fmt.Errorf("%w: %w", ErrOrder, err), nil)
 			}
 		case kind&unsafe != 0:
 			errs = append(errs, fmt.Errorf("middleware %d of %d: %w", i+1, len(chain), kind.Misplaced()))
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// orStandardError returns a logger for lines that must not be lost.
-func orStandardError(logger watermill.LoggerAdapter) watermill.LoggerAdapter {
-	if logger == nil {
-		return watermill.NewStdLogger(false, false)
-	}
-	return logger
 }
 
 // lastDelivery keeps a failed message from returning to a Deduplicator, which would acknowledge its next delivery unseen.

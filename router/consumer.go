@@ -132,7 +132,7 @@ func (r *Router) add(c *consumer) error {
 	c.inner = r.watch(c.name, slices.Concat(c.config.Middleware, c.inner))
 	for i, topic := range c.topics() {
 		handle := func(name string, source message.Subscriber) *message.Handler {
-			h := r.router.AddHandler(name, topic, source, c.publishTopic, keepOpen{r.outbox}, c.handlers[topic])
+			h := r.router.AddHandler(name, topic, source, c.publishTopic, r.outbox, c.handlers[topic])
 			h.AddMiddleware(r.chain(c))
 			return h
 		}
@@ -231,8 +231,3 @@ func (r *Router) watch(consumer string, inner []message.HandlerMiddleware) []mes
 		r.logger.Error(hiding.Warning, finding, middleware.LogFields(msg))
 	})
 }
-
-// keepOpen ignores Close. The router closes a handler's publisher when the handler ends, but all handlers share this one.
-type keepOpen struct{ message.Publisher }
-
-func (keepOpen) Close() error { return nil }

@@ -20,13 +20,26 @@ func Hook(logger watermill.LoggerAdapter, name string, about logkeys.Event, call
 		if value == nil {
 			return
 		}
-		if _, silent := logger.(watermill.NopLogger); silent || logger == nil {
-			logger = watermill.NewStdLogger(false, false)
-		}
-		logger.Error("A hook panicked and is ignored", fmt.Errorf("%s panicked: %s", name, Text(value)),
+		loud(logger).Error("A hook panicked and is ignored", fmt.Errorf("%s panicked: %s", name, Text(value)),
 			about.Fields().Add(watermill.LogFields{"stack": string(debug.Stack())}))
 	}()
 	call()
+}
+
+// OrStandardError returns a logger for lines that must not be lost.
+func OrStandardError(logger watermill.LoggerAdapter) watermill.LoggerAdapter {
+	if logger == nil {
+		return watermill.NewStdLogger(false, false)
+	}
+	return logger
+}
+
+// loud also replaces the logger that a constructor puts in the place of nil.
+func loud(logger watermill.LoggerAdapter) watermill.LoggerAdapter {
+	if _, silent := logger.(watermill.NopLogger); silent {
+		logger = nil
+	}
+	return OrStandardError(logger)
 }
 
 // Text prints the value of a panic. Package fmt survives a method that panics, but not if printing that second value panics too.

@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/guard"
 )
 
 // HandlerOf returns the scope of the handler that ctx comes from, or nil.
@@ -43,11 +44,7 @@ func Report(handler *carried.Scope, call string, reason error) {
 	if _, known := reported.LoadOrStore(at, true); known {
 		return
 	}
-	logger := handler.Handler.Logger
-	if logger == nil {
-		logger = watermill.NewStdLogger(false, false)
-	}
-	logger.Error("A handler begins a transaction of its own, which commits again whenever the event is retried", reason,
+	guard.OrStandardError(handler.Handler.Logger).Error("A handler begins a transaction of its own, which commits again whenever the event is retried", reason,
 		watermill.LogFields{"consumer": at.consumer, "call": call, "caller": at.line})
 }
 
