@@ -643,6 +643,7 @@ linters:
             - github.com/millrace-go/millrace/ledger
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/sentinel
+            - github.com/millrace-go/millrace/internal/backoff
         audit:
           list-mode: lax
           files: ["${config-path}/audit/**", "!$test"]

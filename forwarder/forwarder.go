@@ -57,9 +57,7 @@ type Config struct {
 const componentHandler = "events_forwarder"
 
 func (c *Config) setDefaults() {
-	if c.Topic == "" {
-		c.Topic = "outbox"
-	}
+	c.Topic = cmp.Or(c.Topic, "outbox")
 }
 
 // Validate returns an error that names every invalid field.

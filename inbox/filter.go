@@ -56,12 +56,8 @@ type Filter struct {
 }
 
 func (f *Filter) setDefaults() {
-	if f.State == "" {
-		f.State = StateDead
-	}
-	if f.Limit == 0 {
-		f.Limit = 100
-	}
+	f.State = cmp.Or(f.State, StateDead)
+	f.Limit = cmp.Or(f.Limit, 100)
 }
 
 // Validate returns an error that names every invalid field.

@@ -93,21 +93,11 @@ type ReplayRequest struct {
 }
 
 func (r *ReplayRequest) setDefaults() {
-	if r.DedupWindow == 0 {
-		r.DedupWindow = DefaultDedupWindow
-	}
-	if r.MaxReplays == 0 {
-		r.MaxReplays = DefaultMaxReplays
-	}
-	if r.PerSecond == 0 {
-		r.PerSecond = 50
-	}
-	if r.MaxErrorRatio == 0 {
-		r.MaxErrorRatio = 0.5
-	}
-	if r.MinResults == 0 {
-		r.MinResults = 100
-	}
+	r.DedupWindow = cmp.Or(r.DedupWindow, DefaultDedupWindow)
+	r.MaxReplays = cmp.Or(r.MaxReplays, DefaultMaxReplays)
+	r.PerSecond = cmp.Or(r.PerSecond, 50)
+	r.MaxErrorRatio = cmp.Or(r.MaxErrorRatio, 0.5)
+	r.MinResults = cmp.Or(r.MinResults, 100)
 }
 
 // Validate returns an error that names every invalid field.
@@ -116,12 +106,7 @@ func (r ReplayRequest) Validate() error {
 	if r.Filter.State != "" && r.Filter.State != StateDead {
 		errs = append(errs, errors.New("State must be empty or dead: only dead letters are replayed"))
 	}
-	if r.DedupWindow < 0 {
-		errs = append(errs, errors.New("DedupWindow is negative"))
-	}
-	if r.MaxReplays < 0 {
-		errs = append(errs, errors.New("MaxReplays is negative"))
-	}
+	errs = append(errs, notNegative("DedupWindow", r.DedupWindow), notNegative("MaxReplays", r.MaxReplays))
 	if !postgres.IsText(r.Override) {
 		errs = append(errs, errors.New("Override is not valid UTF-8 without NUL"))
 	}
@@ -131,9 +116,7 @@ func (r ReplayRequest) Validate() error {
 	if !(r.MaxErrorRatio >= 0 && r.MaxErrorRatio <= 1) {
 		errs = append(errs, fmt.Errorf("MaxErrorRatio %g is not between 0 and 1", r.MaxErrorRatio))
 	}
-	if r.MinResults < 0 {
-		errs = append(errs, errors.New("MinResults is negative"))
-	}
+	errs = append(errs, notNegative("MinResults", r.MinResults))
 	return errors.Join(errs...)
 }
 

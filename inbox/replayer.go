@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -214,36 +215,17 @@ type ReplayerConfig struct {
 }
 
 func (c *ReplayerConfig) setDefaults() {
-	if c.PollInterval == 0 {
-		c.PollInterval = 200 * time.Millisecond
-	}
-	if c.MaxInFlight == 0 {
-		c.MaxInFlight = 100
-	}
-	if c.Lease == 0 {
-		c.Lease = 30 * time.Second
-	}
-	if c.SearchInterval == 0 {
-		c.SearchInterval = 5 * time.Second
-	}
+	c.PollInterval = cmp.Or(c.PollInterval, 200*time.Millisecond)
+	c.MaxInFlight = cmp.Or(c.MaxInFlight, 100)
+	c.Lease = cmp.Or(c.Lease, 30*time.Second)
+	c.SearchInterval = cmp.Or(c.SearchInterval, 5*time.Second)
 }
 
 // Validate returns an error that names every invalid field.
 func (c ReplayerConfig) Validate() error {
-	errs := []error{Config{Schema: c.Schema}.Validate()}
-	if c.PollInterval < 0 {
-		errs = append(errs, errors.New("PollInterval is negative"))
-	}
-	if c.MaxInFlight < 0 {
-		errs = append(errs, errors.New("MaxInFlight is negative"))
-	}
-	if c.Lease < 0 {
-		errs = append(errs, errors.New("Lease is negative"))
-	}
-	if c.SearchInterval < 0 {
-		errs = append(errs, errors.New("SearchInterval is negative"))
-	}
-	return errors.Join(errs...)
+	return errors.Join(Config{Schema: c.Schema}.Validate(),
+		notNegative("PollInterval", c.PollInterval), notNegative("MaxInFlight", c.MaxInFlight),
+		notNegative("Lease", c.Lease), notNegative("SearchInterval", c.SearchInterval))
 }
 
 var replaysUnreadable = outage.Lines{

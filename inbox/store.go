@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"database/sql"
@@ -80,12 +81,8 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
-	if c.Schema == "" {
-		c.Schema = DefaultSchema
-	}
-	if c.Isolation == "" {
-		c.Isolation = ReadCommitted
-	}
+	c.Schema = cmp.Or(c.Schema, DefaultSchema)
+	c.Isolation = cmp.Or(c.Isolation, ReadCommitted)
 	c.Logger = guard.OrStandardError(c.Logger)
 }
 
@@ -113,26 +110,16 @@ type Limits struct {
 const idleMargin = 15 * time.Second
 
 func (l *Limits) setDefaults() {
-	if l.HandlerTimeout == 0 {
-		l.HandlerTimeout = 30 * time.Second
-	}
-	if l.LockTimeout == 0 {
-		l.LockTimeout = 10 * time.Second
-	}
+	l.HandlerTimeout = cmp.Or(l.HandlerTimeout, 30*time.Second)
+	l.LockTimeout = cmp.Or(l.LockTimeout, 10*time.Second)
 }
 
 // Validate returns an error that names every invalid field.
 func (l Limits) Validate() error {
 	var errs []error
-	if l.HandlerTimeout < 0 {
-		errs = append(errs, errors.New("HandlerTimeout is negative"))
-	}
-	if l.IdleTimeout < 0 {
-		errs = append(errs, errors.New("IdleTimeout is negative"))
-	}
-	if l.LockTimeout < 0 {
-		errs = append(errs, errors.New("LockTimeout is negative"))
-	}
+	errs = append(errs,
+		notNegative("HandlerTimeout", l.HandlerTimeout), notNegative("IdleTimeout", l.IdleTimeout),
+		notNegative("LockTimeout", l.LockTimeout))
 	return errors.Join(errs...)
 }
 
@@ -209,4 +196,11 @@ func commit(ctx context.Context, tx *sql.Tx) error {
 // settleArgs are the first parameters of every statement that begins a transaction of settle.
 func settleArgs(e Event) []any {
 	return []any{postgres.Milliseconds(postgres.SettleTimeout), postgres.Milliseconds(postgres.SettleTimeout), e.Consumer, e.ID}
+}
+
+func notNegative[N int | time.Duration](field string, value N) error {
+	if value < 0 {
+		return errors.New(field + " is negative")
+	}
+	return nil
 }

@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -155,46 +156,17 @@ type SubscriberConfig struct {
 }
 
 func (c *SubscriberConfig) setDefaults() {
-	if c.PollInterval == 0 {
-		c.PollInterval = time.Second
-	}
-	if c.Parallelism == 0 {
-		c.Parallelism = 4
-	}
-	if c.ClaimTime == 0 {
-		c.ClaimTime = 150 * time.Second
-	}
-	if c.SweepInterval == 0 {
-		c.SweepInterval = time.Minute
-	}
-	if c.BatchBytes == 0 {
-		c.BatchBytes = 4 << 20
-	}
-	if c.CloseTimeout == 0 {
-		c.CloseTimeout = 30 * time.Second
-	}
+	c.PollInterval = cmp.Or(c.PollInterval, time.Second)
+	c.Parallelism = cmp.Or(c.Parallelism, 4)
+	c.ClaimTime = cmp.Or(c.ClaimTime, 150*time.Second)
+	c.SweepInterval = cmp.Or(c.SweepInterval, time.Minute)
+	c.BatchBytes = cmp.Or(c.BatchBytes, 4<<20)
+	c.CloseTimeout = cmp.Or(c.CloseTimeout, 30*time.Second)
 }
 
 // Validate returns an error that names every invalid field.
 func (c SubscriberConfig) Validate() error {
-	errs := []error{ValidateConsumer(c.Consumer), Config{Schema: c.Schema}.Validate()}
-	if c.PollInterval < 0 {
-		errs = append(errs, errors.New("PollInterval is negative"))
-	}
-	if c.Parallelism < 0 {
-		errs = append(errs, errors.New("Parallelism is negative"))
-	}
-	if c.ClaimTime < 0 {
-		errs = append(errs, errors.New("ClaimTime is negative"))
-	}
-	if c.SweepInterval < 0 {
-		errs = append(errs, errors.New("SweepInterval is negative"))
-	}
-	if c.BatchBytes < 0 {
-		errs = append(errs, errors.New("BatchBytes is negative"))
-	}
-	if c.CloseTimeout < 0 {
-		errs = append(errs, errors.New("CloseTimeout is negative"))
-	}
-	return errors.Join(errs...)
+	return errors.Join(ValidateConsumer(c.Consumer), Config{Schema: c.Schema}.Validate(),
+		notNegative("PollInterval", c.PollInterval), notNegative("Parallelism", c.Parallelism), notNegative("ClaimTime", c.ClaimTime),
+		notNegative("SweepInterval", c.SweepInterval), notNegative("BatchBytes", c.BatchBytes), notNegative("CloseTimeout", c.CloseTimeout))
 }

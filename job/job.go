@@ -20,6 +20,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
 	"github.com/millrace-go/millrace/ledger"
@@ -208,10 +209,8 @@ func (c *Control) halt(ctx context.Context, id string, cancel bool, by inbox.By,
 		if j, err = c.find(ctx, id); err != nil || !j.Driven || time.Since(began) > haltPatience {
 			return j, err
 		}
-		select {
-		case <-ctx.Done():
-			return j, ctx.Err()
-		case <-time.After(haltPatience / 100):
+		if err := backoff.Sleep(ctx, haltPatience/100); err != nil {
+			return j, err
 		}
 	}
 }

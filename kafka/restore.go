@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -268,9 +267,7 @@ func (s *subscription) awaitOwnCommits(ctx context.Context, refused bool) bool {
 			break
 		}
 		s.member.end() // it does not wait for the group
-		select {
-		case <-time.After(s.config.CommitInterval):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, s.config.CommitInterval) != nil {
 			return false
 		}
 	}

@@ -1,6 +1,7 @@
 package middleware
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -99,12 +100,8 @@ type DeadLetter struct {
 }
 
 func (d *DeadLetter) setDefaults() {
-	if d.MaxBytes == 0 {
-		d.MaxBytes = 1_048_588
-	}
-	if d.MaxCrashes == 0 {
-		d.MaxCrashes = 7
-	}
+	d.MaxBytes = cmp.Or(d.MaxBytes, 1_048_588)
+	d.MaxCrashes = cmp.Or(d.MaxCrashes, 7)
 	d.Park.setDefaults()
 	if d.Logger == nil {
 		d.Logger = watermill.NopLogger{}

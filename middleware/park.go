@@ -1,6 +1,7 @@
 package middleware
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -34,12 +35,8 @@ type Park struct {
 }
 
 func (p *Park) setDefaults() {
-	if p.MinDelay == 0 {
-		p.MinDelay = time.Second
-	}
-	if p.MaxDelay == 0 {
-		p.MaxDelay = 5 * time.Minute
-	}
+	p.MinDelay = cmp.Or(p.MinDelay, time.Second)
+	p.MaxDelay = cmp.Or(p.MaxDelay, 5*time.Minute)
 }
 
 // Validate returns an error that names every invalid field.

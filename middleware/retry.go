@@ -58,21 +58,11 @@ type Retry struct {
 }
 
 func (r *Retry) setDefaults() {
-	if r.MaxRetries == 0 {
-		r.MaxRetries = 3
-	}
-	if r.InitialInterval == 0 {
-		r.InitialInterval = 100 * time.Millisecond
-	}
-	if r.MaxInterval == 0 {
-		r.MaxInterval = 10 * time.Second
-	}
-	if r.Multiplier == 0 {
-		r.Multiplier = 2
-	}
-	if r.Jitter == 0 {
-		r.Jitter = 0.5
-	}
+	r.MaxRetries = cmp.Or(r.MaxRetries, 3)
+	r.InitialInterval = cmp.Or(r.InitialInterval, 100*time.Millisecond)
+	r.MaxInterval = cmp.Or(r.MaxInterval, 10*time.Second)
+	r.Multiplier = cmp.Or(r.Multiplier, 2)
+	r.Jitter = cmp.Or(r.Jitter, 0.5)
 }
 
 // Validate returns an error that names every invalid field.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
@@ -79,10 +80,8 @@ func (o *Operator) awaitOwners(ctx context.Context, open map[string]*Change) err
 		if waited := time.Since(began); err != nil || len(open) == 0 || waited > ownerWait || !owned && waited > noOwnerWait {
 			return err
 		}
-		select {
-		case <-time.After(ownerPoll):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := backoff.Sleep(ctx, ownerPoll); err != nil {
+			return err
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/millrace-go/millrace/internal/backoff"
 )
 
 const (
@@ -35,10 +37,8 @@ func Attend[T any](ctx context.Context, work func(context.Context) (T, error), p
 		}
 		pinging.Go(func() {
 			for {
-				select {
-				case <-ctx.Done():
+				if backoff.Sleep(ctx, pulse) != nil {
 					return
-				case <-time.After(pulse):
 				}
 				if Silent(ctx, db, maxSilence) {
 					cancel(ErrSilent)

@@ -13,6 +13,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -222,10 +223,8 @@ func (j *job) lock(ctx context.Context, tx *sql.Tx, s source, mode string) error
 				command.ErrConflict, s.quoted, holders)
 		}
 		j.app.Progress().Doing("waiting for " + holders)
-		select {
-		case <-time.After(lockPause):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := backoff.Sleep(ctx, lockPause); err != nil {
+			return err
 		}
 	}
 }

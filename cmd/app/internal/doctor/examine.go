@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -70,30 +71,16 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
-	if c.Schema == "" {
-		c.Schema = postgres.DefaultSchema
-	}
+	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	if len(c.For) == 0 {
 		c.For = []string{ForRelay}
 	}
-	if c.Window.Dedup == 0 {
-		c.Window.Dedup = inbox.DefaultDedupWindow
-	}
-	if c.LongTransaction == 0 {
-		c.LongTransaction = 5 * time.Minute
-	}
-	if c.Timeout == 0 {
-		c.Timeout = 5 * time.Second
-	}
-	if c.Publisher.Partitioner == "" {
-		c.Publisher.Partitioner = kafka.PartitionerJava
-	}
-	if c.Publisher.Compression == "" {
-		c.Publisher.Compression = kafka.CompressionNone
-	}
-	if c.Publisher.MaxMessageBytes == 0 {
-		c.Publisher.MaxMessageBytes = kafka.DefaultMaxMessageBytes
-	}
+	c.Window.Dedup = cmp.Or(c.Window.Dedup, inbox.DefaultDedupWindow)
+	c.LongTransaction = cmp.Or(c.LongTransaction, 5*time.Minute)
+	c.Timeout = cmp.Or(c.Timeout, 5*time.Second)
+	c.Publisher.Partitioner = cmp.Or(c.Publisher.Partitioner, kafka.PartitionerJava)
+	c.Publisher.Compression = cmp.Or(c.Publisher.Compression, kafka.CompressionNone)
+	c.Publisher.MaxMessageBytes = cmp.Or(c.Publisher.MaxMessageBytes, kafka.DefaultMaxMessageBytes)
 }
 
 // Validate checks the fields that come from the user, and names every invalid one.
