@@ -708,6 +708,16 @@ linters:
             - github.com/millrace-go/millrace/inbox
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/internal/postgres
+        peers:
+          list-mode: lax
+          files: ["${config-path}/internal/views/peers/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
+            - github.com/millrace-go/millrace/inbox
+            - github.com/millrace-go/millrace/outbox
+            - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/views/inspect
         progress:
           list-mode: lax
           files: ["${config-path}/internal/progress/**", "!$test"]

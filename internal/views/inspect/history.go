@@ -31,7 +31,9 @@ type History struct {
 // Step is one step in the history of an event, or its current state.
 type Step struct {
 	At        time.Time `json:"at"`
-	Source    string    `json:"source"` // outbox, kafka, inbox, replay or operator
+	EventID   string    `json:"event_id,omitempty"` // only if the step belongs to an event that follows from the traced one
+	Peer      string    `json:"peer,omitempty"`     // whose database has recorded it; "" = the own one
+	Source    string    `json:"source"`             // outbox, kafka, inbox, replay or operator
 	What      string    `json:"what"`
 	Consumer  string    `json:"consumer,omitempty"`
 	Topic     string    `json:"topic,omitempty"`
@@ -61,12 +63,10 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 	if err != nil {
 		return History{}, err
 	}
-	r := History{EventID: eventID, Steps: []Step{}}
-	written, err := operator.Show(ctx, eventID, false)
-	switch {
+	var written *outbox.EventDetail
+	switch found, err := operator.Show(ctx, eventID, false); {
 	case err == nil:
-		r.Written = &written
-		r.written(written)
+		written = &found
 	case !errors.Is(err, outbox.ErrNotFound):
 		return History{}, err
 	}
@@ -74,10 +74,18 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 	if err != nil {
 		return History{}, err
 	}
-	r.Rows = trace.Rows
+	return NewHistory(eventID, written, trace), nil
+}
+
+// NewHistory orders what one database has recorded of an event. If the event is not in its outbox, written is nil.
+func NewHistory(eventID string, written *outbox.EventDetail, trace inbox.Trace) History {
+	r := History{EventID: eventID, Steps: []Step{}, Written: written, Rows: trace.Rows}
+	if written != nil {
+		r.written(*written)
+	}
 	r.consumed(trace)
 	slices.SortStableFunc(r.Steps, func(x, y Step) int { return x.At.Compare(y.At) })
-	return r, nil
+	return r
 }
 
 // written adds the steps that the outbox has recorded.

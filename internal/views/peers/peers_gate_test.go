@@ -1,0 +1,65 @@
+//go:build gate
+
+package peers_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/views/peers"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+func TestPeersThatHangHideNoOther(t *testing.T) {
+	t.Parallel()
+	shop, billing, locked := newService(t, "shop"), newService(t, "billing"), newService(t, "locked")
+	shop.write(t, "order", "")
+	billing.receive(t, "order", "done")
+	billing.write(t, "invoice", "order")
+	gate, through := testkit.NewGate(t, locked.dsn)
+	silent := service{Database: peers.Database{Name: "silent", DB: testkit.Open(t, "postgres", through), Schema: "millrace"}}
+	gate.Silence()
+	tx, err := locked.owner.Begin()
+	require.NoError(t, err)
+	defer func() { require.NoError(t, tx.Rollback()) }()
+	_, err = tx.Exec("lock millrace.inbox")
+	require.NoError(t, err)
+
+	survey := shop.survey(t, 3*time.Second, silent, locked, billing)
+	require.Equal(t, []string{"0 order: written sent billing/received billing/done", "1 invoice: billing/written billing/sent"},
+		told(shop.trace(t, survey, "order")))
+	for _, s := range survey.Statuses()[:2] {
+		require.Equal(t, []string{peers.Unknown, "it did not answer in time"}, []string{s.State, s.Detail}, s.Name)
+	}
+}
+
+func TestPeersOfEveryReleasedFormatAreRead(t *testing.T) {
+	t.Parallel()
+	shop, billing := newService(t, "shop"), newService(t, "billing")
+	shop.write(t, "order", "")
+	billing.receive(t, "order", "dead")
+	billing.write(t, "invoice", "order")
+	billing.receive(t, "other", "done")
+	billing.DB = billing.owner // undoing a migration may replace a table, and with it the grants
+	for _, format := range []int{24, 18, 13, 12} {
+		for testkit.Scan[int](t, billing.owner, "select max(version_id) from millrace.schema_version") > format {
+			require.NoError(t, migrations.Down(t.Context(), billing.owner, migrations.Config{}))
+		}
+		survey := shop.survey(t, time.Minute, billing)
+		way := told(shop.trace(t, survey, "order"))
+		inboxes, err := survey.Inboxes(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, format, inboxes[0].Format)
+		if format == 12 {
+			require.Contains(t, inboxes[0].Detail, "too old")
+			break
+		}
+		require.Equal(t, []string{"0 order: written sent billing/received billing/dead"}, way[:1], inboxes[0].Status)
+		require.EqualValues(t, 1, inboxes[0].Dead)
+		require.Equal(t, "no such customer", inboxes[0].Groups[0].LastError)
+		require.Equal(t, "0 invoice: billing/written billing/sent", told(shop.trace(t, survey, "invoice"))[0])
+	}
+}

@@ -1,0 +1,10 @@
+-- Reads the newest 100 audit rows of each event. $1 event_ids.
+-- Rows: event_id, at, actor, action, reason, detail, oldest first. Indexes: audit_subject_idx, audit_event_id_idx.
+select wanted, at, actor, action, reason, detail::text
+  from unnest($1::text[]) e(wanted)
+ cross join lateral (
+       select id, at, actor, action, reason, detail from {{schema}}.audit where subject = e.wanted
+        union
+       select id, at, actor, action, reason, detail from {{schema}}.audit where detail ->> 'event_id' = e.wanted collate "C"
+        order by id desc limit 100) a
+ order by id

@@ -1,0 +1,2 @@
+-- Lists the paused consumers. No parameters. Rows: consumer. The table is small and read whole.
+select consumer from {{schema}}.inbox_pause
