@@ -75,7 +75,7 @@ func (c *console) outflow(ctx context.Context, p *page, hours string) (o outflow
 	if o.sample, err = c.sample(ctx, p, hours); err != nil {
 		return o, err
 	}
-	_, o.kafkaError = c.kafka(ctx, p, o.Flow.Consumers)
+	_, o.kafkaError = c.kafka(ctx, p, "kafka", o.Flow.Consumers)
 	f, s := &o.Flow, o.sample
 	o.unsent = s.unsent(func(topic string) bool { return !f.apart(topic) })
 	// The sample replaces the count only where it proves that the count has missed receipts.

@@ -2,16 +2,20 @@ package console
 
 import (
 	"cmp"
+	"database/sql"
 	"errors"
 	"fmt"
 	"net/http"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/internal/typed"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/retention"
@@ -45,8 +49,49 @@ type Config struct {
 	// MaxReplays is how often an event may be replayed without an override. The default is inbox.DefaultMaxReplays.
 	MaxReplays int
 
+	// Peers are other services' databases. The console shows their consumers and dead letters, and follows an event through them.
+	// It never changes them. A page waits about 3 s for a peer, and then shows it as unknown.
+	Peers []Peer
+
 	// Logger receives the errors of failed pages, and names ignored settings. Nil logs nothing.
 	Logger watermill.LoggerAdapter
+}
+
+// Peer is another service's database.
+type Peer struct {
+	// Name is shown on the pages. It has at most 63 letters, digits, underscores, dots and hyphens.
+	Name string
+	// DB needs the rights of migrations.Peer. The console never closes it, and never shows or logs the text of its errors.
+	DB *sql.DB
+	// Schema holds the peer's tables. The default is inbox.DefaultSchema.
+	Schema string
+	// ConsoleURL is the address of the peer's own console, where its events are repaired. By default there are no links to it.
+	ConsoleURL string
+}
+
+func (p Peer) schema() string { return cmp.Or(p.Schema, inbox.DefaultSchema) }
+
+var peerName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,62}$`)
+
+// validate quotes only a valid name, because an address may have taken the place of any text.
+func (p Peer) validate(earlier []Peer) error {
+	var errs []error
+	wrong := func(text string) { errs = append(errs, fmt.Errorf("Peers[%d].%s", len(earlier), text)) }
+	if !peerName.MatchString(p.Name) {
+		wrong("Name must match " + peerName.String())
+	} else if slices.ContainsFunc(earlier, func(other Peer) bool { return other.Name == p.Name }) {
+		wrong(fmt.Sprintf("Name %q is used twice", p.Name))
+	}
+	if p.DB == nil {
+		wrong("DB is missing")
+	}
+	if !postgres.Name.MatchString(p.schema()) {
+		wrong("Schema must match " + postgres.Name.String())
+	}
+	if err := typed.PageURL(p.ConsoleURL); err != nil && p.ConsoleURL != "" {
+		wrong("ConsoleURL: " + err.Error())
+	}
+	return errors.Join(errs...)
 }
 
 // User is the sender of a request.
@@ -105,6 +150,9 @@ func (c Config) Validate() error {
 	}
 	if len(c.Connection.Brokers) > 0 {
 		errs = append(errs, c.Connection.Validate())
+	}
+	for n, peer := range c.Peers {
+		errs = append(errs, peer.validate(c.Peers[:n]))
 	}
 	for _, origin := range c.FrameAncestors {
 		if !originPattern.MatchString(origin) {

@@ -106,13 +106,13 @@ type route struct {
 
 func (c *console) newRoutes() map[string]route {
 	routes := map[string]route{
-		"":               {needs: Viewer, fill: c.overview, template: "overview", title: "Overview", live: true},
-		"failures":       {needs: Viewer, fill: c.failures, template: "failures", title: "Failures", live: true},
+		"":               {needs: Viewer, fill: c.withPeers(c.overview), template: "overview", title: "Overview", live: true},
+		"failures":       {needs: Viewer, fill: c.withPeers(c.failures), template: "failures", title: "Failures", live: true},
 		"replay":         {needs: Viewer, fill: c.replayPage, template: "replay", title: "Replay", live: true},
-		"event":          {needs: Viewer, fill: c.event, template: "event", title: "Event", live: true},
+		"event":          {needs: Viewer, fill: c.withPeers(c.event), template: "event", title: "Event", live: true},
 		"search":         {needs: Viewer, fill: c.search, template: "search", title: "Events"},
 		"outbox":         {needs: Viewer, fill: c.outbox, template: "outbox", title: "Outbox and relays", live: true},
-		"consumers":      {needs: Viewer, fill: c.consumers, template: "consumers", title: "Consumers", live: true},
+		"consumers":      {needs: Viewer, fill: c.withPeers(c.consumers), template: "consumers", title: "Consumers", live: true},
 		"reconciliation": {needs: Viewer, fill: c.reconciliation, template: "reconciliation", title: "Reconciliation and retention", live: true},
 		"retention":      {needs: Viewer, fill: c.retention, template: "retention", title: "Next retention pass"},
 		"jobs":           {needs: Viewer, fill: c.jobs, template: "jobs", title: "Jobs", live: true},
@@ -139,8 +139,10 @@ type page struct {
 	Query       url.Values
 	ReadAt      time.Time // of the oldest reading that the page shows
 	Data        any
+	Peers       peersPage
 	Body        template.HTML
 
+	peers    []Peer
 	posted   url.Values
 	status   int
 	redirect string
@@ -212,7 +214,7 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	p := &page{
 		Name: name, Title: to.title, User: user, Operator: user.may(Operator), Contents: user.may(Operator) || !c.config.HidePayloads,
-		Live: to.live, Query: r.URL.Query(), ReadAt: time.Now(), status: http.StatusOK, Environment: c.config.Environment,
+		Live: to.live, Query: r.URL.Query(), ReadAt: time.Now(), status: http.StatusOK, Environment: c.config.Environment, peers: c.config.Peers,
 	}
 	err := c.admit(w, r, to, p)
 	if err == nil && to.fill == nil {

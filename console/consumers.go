@@ -63,14 +63,14 @@ func (c *console) readConsumers(ctx context.Context, p *page) (v consumersPage, 
 		}
 	}
 	var k kafkaReading
-	k, v.KafkaError = c.kafka(ctx, p, v.Flow.Consumers)
+	k, v.KafkaError = c.kafka(ctx, p, "kafka", v.Flow.Consumers)
 	v.Kafka, v.arriving = k.answered, k.arriving
 	for _, one := range v.Flow.Consumers {
 		one.Dead, one.State = dead[[2]string{one.Name, one.Topic}], "unknown"
 		if one.forgotten {
 			one.State = "forgotten"
 		} else if v.Kafka {
-			one.compare(k.groups, k.members)
+			one.compare(k.groups, k.members, one.Handled > 0)
 		}
 		if n := slices.IndexFunc(v.Flow.PausedConsumers, func(p inbox.Pause) bool { return p.Consumer == one.Name }); n >= 0 {
 			one.Pause, one.stuck = &v.Flow.PausedConsumers[n], false
@@ -101,10 +101,10 @@ func (c *console) currentGroups(ctx context.Context, p *page) ([]inbox.Group, er
 }
 
 // compare sets the state from the Kafka group that has the consumer's name.
-func (c *consumer) compare(groups []progress.Group, members progress.Members) {
+func (c *consumer) compare(groups []progress.Group, members progress.Members, atWork bool) {
 	n := slices.IndexFunc(groups, func(g progress.Group) bool { return g.Group == c.Name })
 	if n < 0 { // Kafka deletes a group that has been away for long. A consumer at work uses a group with another name.
-		if c.Handled == 0 {
+		if !atWork {
 			c.State = "away"
 		}
 		return

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/views/inspect"
+	"github.com/millrace-go/millrace/internal/views/peers"
 )
 
 // maxCorrections is how many corrections in a row an event's line follows.
@@ -24,6 +26,11 @@ type eventPage struct {
 	Failures []inbox.DeadLetter
 	Effects  []foundEvent // what it has caused
 
+	// With peers, Hops takes the place of Effects.
+	Hops      []hop
+	Truncated bool
+	Unknown   []peers.Status
+
 	// The content is the failed consumer's copy if there is one, and otherwise the outbox's.
 	Stored, Tombstone, Cut bool
 	Payload, Key           string
@@ -35,6 +42,7 @@ type step struct {
 	inspect.Step
 	After      time.Duration // since the previous step
 	Correction string        // the event_id, if the step belongs to a correction
+	Repair     string        // the event's page in the console of the step's peer, if it waits for a person there
 }
 
 // Name returns the step's heading.
@@ -52,19 +60,28 @@ func (c *console) event(ctx context.Context, p *page) error {
 	}
 	id := p.Query.Get("id")
 	v, err := shared(ctx, c, p, "event "+id, eachUpdate, func(ctx context.Context) (eventPage, error) { return c.readEvent(ctx, id, f.Consumers) })
-	if v.Written != nil {
+	if err == nil && len(c.config.Peers) > 0 {
+		err = c.follow(ctx, p, &v)
+	}
+	switch {
+	case err != nil:
+		return err
+	case len(v.Line) == 0 && len(v.Unknown) > 0:
+		text := fmt.Sprintf("Event %q is in no database that answered. The peer %s is unknown: %s.", id, v.Unknown[0].Name, v.Unknown[0].Detail)
+		return refusal{http.StatusServiceUnavailable, text}
+	case len(v.Line) == 0:
+		return fmt.Errorf("event %q: %w in the outbox or the inbox", id, inbox.ErrNotFound)
+	case v.Written != nil:
 		p.Title = cmp.Or(v.Written.Type, p.Title)
 	}
 	p.Data = v
-	return err
+	return nil
 }
 
+// readEvent reads the own database. The page of an event that is not there has no line.
 func (c *console) readEvent(ctx context.Context, id string, consumers []consumer) (v eventPage, err error) {
-	if v.History, err = inspect.ReadHistory(ctx, c.db, c.config.Schema, id); err != nil {
+	if v.History, err = inspect.ReadHistory(ctx, c.db, c.config.Schema, id); err != nil || len(v.Steps) == 0 {
 		return v, err
-	}
-	if len(v.Steps) == 0 {
-		return v, fmt.Errorf("event %q: %w in the outbox or the inbox", id, inbox.ErrNotFound)
 	}
 	latest := v.History
 	v.extend(latest.Steps, "")
@@ -80,7 +97,7 @@ func (c *console) readEvent(ctx context.Context, id string, consumers []consumer
 			v.Failures = append(v.Failures, row)
 		}
 	}
-	if err = c.readContent(ctx, &v); err != nil {
+	if err = c.readContent(ctx, &v); err != nil || len(c.config.Peers) > 0 {
 		return v, err
 	}
 	err = c.read(ctx, func(r *reader) {
@@ -101,7 +118,7 @@ func (v *eventPage) extend(steps []inspect.Step, correction string) {
 		next := step{Step: s, Correction: correction}
 		if n := len(v.Line); n > 0 {
 			// An event that succeeds at once is received and done in one transaction, so one step says both.
-			if last := v.Line[n-1]; n > 1 && last.What == "received" && s.What == "done" && last.Consumer == s.Consumer {
+			if last := v.Line[n-1]; n > 1 && last.What == "received" && s.What == "done" && last.Consumer == s.Consumer && last.Peer == s.Peer {
 				v.Line = v.Line[:n-1]
 			}
 			next.After = s.At.Sub(v.Line[len(v.Line)-1].At)

@@ -23,11 +23,11 @@ type kafkaReading struct {
 	arriving map[string]float64 // records a second, by topic
 }
 
-func (c *console) kafka(ctx context.Context, p *page, consumers []consumer) (kafkaReading, error) {
+func (c *console) kafka(ctx context.Context, p *page, key string, consumers []consumer) (kafkaReading, error) {
 	if len(c.config.Connection.Brokers) == 0 {
 		return kafkaReading{}, nil
 	}
-	return shared(ctx, c, p, "kafka", eachUpdate, func(ctx context.Context) (kafkaReading, error) { return c.readKafka(ctx, consumers) })
+	return shared(ctx, c, p, key, eachUpdate, func(ctx context.Context) (kafkaReading, error) { return c.readKafka(ctx, consumers) })
 }
 
 // readKafka uses a client for one reading, because a handler has no Close.

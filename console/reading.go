@@ -38,6 +38,12 @@ type reading struct {
 
 // shared returns the reading with this key, and calls read if it is too old. Callers must not change the value.
 func shared[T any](ctx context.Context, c *console, p *page, key string, rest time.Duration, read func(context.Context) (T, error)) (T, error) {
+	return sharedWithin(ctx, c, p, key, rest, readTimeout, read)
+}
+
+func sharedWithin[T any](
+	ctx context.Context, c *console, p *page, key string, rest, limit time.Duration, read func(context.Context) (T, error),
+) (T, error) {
 	r := c.cache.get(key)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,7 +52,7 @@ func shared[T any](ctx context.Context, c *console, p *page, key string, rest ti
 			return *new(T), err
 		}
 		// Other requests get this answer too, so the reading continues if this client disconnects.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 		defer cancel()
 		r.at = time.Now()
 		r.value, r.err = read(ctx)

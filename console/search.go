@@ -15,6 +15,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/views/inspect"
+	"github.com/millrace-go/millrace/internal/views/peers"
 )
 
 // tracePattern matches a trace id, alone or in a W3C traceparent.
@@ -27,6 +28,9 @@ type searchPage struct {
 	Further []offer // searches that may find more
 	Stepped bool    // one of them continues a search that reads only a part of the outbox at a time
 	More    string  // the command that lists the rest
+
+	InPeers []string // ids, if the own database has no match
+	Unknown []peers.Status
 }
 
 type foundEvent struct {
@@ -68,6 +72,9 @@ func (c *console) search(ctx context.Context, p *page) error {
 	})
 	if len(v.Events) == 1 && by == "" && strings.EqualFold(v.Events[0].ID, text) {
 		p.redirect = link("event", "id", v.Events[0].ID)
+	}
+	if err == nil && len(v.Events) == 0 && text != "" && (by == "" || by == "id") && len(c.config.Peers) > 0 {
+		return c.searchPeers(ctx, p, v, text)
 	}
 	return err
 }

@@ -32,7 +32,8 @@ func newDoctor(a *app) *cobra.Command {
 		Long: `Checks PostgreSQL, Kafka, topics, rights, clocks and the outbox, with the configuration that "millrace run" would use.
 Each check shows the effective value and what to do. The command wakes the relays once and changes nothing.
 
-It checks the topics of the newest events, and those that you name with --topic.
+It checks the topics of the newest events, and those that you name with --topic. Of each peer, it checks the
+connection, the format, the rights and the clock.
 
 A check fails if events cannot be sent: for example, a topic is held, an event is quarantined, or events wait and no
 relay is running. A warning is advice.
@@ -73,7 +74,9 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 	examined.Window, examined.OutboxAge = retentionConfig(c).Window(), c.Retention.Outbox
 	examined.DirectURL = forwarderConfig(c).Outbox.DirectURL
 
-	var reached doctor.Services
+	others := command.OpenPeers(c)
+	defer others.Close()
+	reached := doctor.Services{Peers: others.Databases()}
 	if reached.DB, reached.DatabaseError = command.OpenDatabase(ctx, c); reached.DB != nil {
 		defer reached.DB.Close()
 	}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/lib/pq"
 	"github.com/spf13/cobra"
@@ -197,75 +196,4 @@ func (r eventSearchReport) show(t table.Writer) {
 		more = "there may be more: raise --limit or --scan"
 	}
 	t.AppendFooter(table.Row{fmt.Sprintf("events: %d", r.Count), more})
-}
-
-func newEventTrace(a *app) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "trace EVENT_ID",
-		Short: "Show the history of one event",
-		Long: `Shows the history of one event: when it was written, parked and sent, and what each consumer and operator did with it.
-It names the event's cause, and the events that it caused when it was written or handled. It also finds events that only
-an inbox knows. The first eight characters of a UUID are enough.
-
-To trace an order or another aggregate, first list its events with "event search --aggregate ID".
-
-Exit code 5: no such event.`,
-		Args: command.ExactArgs(1),
-		RunE: a.dlq(func(ctx context.Context, d deadLetters, args []string) error {
-			report, err := traceEvent(ctx, d, args[0])
-			if err != nil {
-				return err
-			}
-			return command.Listing(a.App, report.Steps, report, report.show)
-		}),
-	}
-	storeFlags(cmd)
-	return cmd
-}
-
-type traceReport struct {
-	inspect.History
-	Caused []string `json:"caused,omitempty"`
-}
-
-// maxCaused is how many of the events that it has caused a trace names.
-const maxCaused = 20
-
-func traceEvent(ctx context.Context, d deadLetters, id string) (r traceReport, err error) {
-	search := inspect.Search{DB: d.db, Schema: d.config.Schema}
-	if r.History, err = inspect.ReadHistory(ctx, d.db, d.config.Schema, id); err != nil {
-		return r, err
-	}
-	if len(r.Steps) > 0 {
-		r.Caused, err = search.Caused(ctx, id, maxCaused)
-		return r, err
-	}
-	longer, err := search.Starting(ctx, id, 5)
-	switch {
-	case err != nil:
-		return r, err
-	// Only the start of a UUID is taken as short for it. A script that asks for "order-1" must not get "order-10".
-	case len(longer) == 1 && len(id) >= 8 && longer[0] != id && uuid.Validate(longer[0]) == nil:
-		return traceEvent(ctx, d, longer[0])
-	case len(longer) > 0 && id != "":
-		return r, fmt.Errorf("event %q: %w. Ids that start so: %q", id, command.ErrNotFound, longer)
-	}
-	return r, fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %[1]s", id, command.ErrNotFound)
-}
-
-func (r traceReport) show(t table.Writer) {
-	t.AppendHeader(table.Row{"at", "where", "what", "consumer", "details"})
-	if r.CausedBy != "" {
-		t.AppendRow(table.Row{"", "", "caused by", "", r.CausedBy})
-	}
-	for _, s := range r.Steps {
-		s.Error = command.Brief(s.Error)
-		t.AppendRow(table.Row{s.At.Format(time.RFC3339Nano), s.Source, s.What, s.Consumer, s.Details()})
-	}
-	for _, id := range r.Caused {
-		t.AppendRow(table.Row{"", "", "caused", "", id})
-	}
-	if len(r.Caused) == maxCaused {
-		t.AppendRow(table.Row{"", "", "caused", "", "perhaps more: see event search --caused-by"})
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/progress"
+	"github.com/millrace-go/millrace/internal/views/peers"
 )
 
 type lagFlags struct {
@@ -23,7 +25,8 @@ type lagFlags struct {
 }
 
 type lagReport struct {
-	Groups []groupLag `json:"groups"`
+	Groups []groupLag     `json:"groups"`
+	Peers  []peers.Status `json:"peers,omitempty"`
 }
 
 type groupLag struct {
@@ -32,6 +35,11 @@ type groupLag struct {
 	Lag        int64          `json:"lag"`
 	BehindLog  bool           `json:"behind_log"` // true if any partition is behind the log
 	Partitions []partitionLag `json:"partitions"`
+
+	// If the group is a peer's consumer, these say what it has committed but not finished.
+	Peer    string `json:"peer,omitempty"`
+	Dead    int64  `json:"dead,omitempty"`
+	Waiting int64  `json:"waiting,omitempty"` // parked or blocked
 }
 
 type partitionLag struct {
@@ -59,6 +67,7 @@ record comes from its timestamp and this machine's clock. A topic appears once t
 with "reconcile refill".
 
 With a database, it warns of offsets that are ahead of that database, or that a consumer of another one has committed.
+With the setting peers, it names the peer of each group, and counts the group's dead and waiting events there.
 
 Exit codes: 5 no such group or topic, 7 Kafka is unreachable.`,
 		Args: command.NoArgs,
@@ -66,7 +75,7 @@ Exit codes: 5 no such group or topic, 7 Kafka is unreachable.`,
 	}
 	cmd.Flags().StringSliceVar(&f.groups, "group", nil, "only this group (may be repeated), default all")
 	cmd.Flags().StringSliceVar(&f.topics, "topic", nil, "only this topic (may be repeated), default all")
-	cmd.Flags().DurationVar(&f.timeout, "timeout", 10*time.Second, "time limit for reading a group's oldest records")
+	cmd.Flags().DurationVar(&f.timeout, "timeout", 10*time.Second, "time limit for reading a group's oldest records, and for each database")
 	command.OutputFlags(cmd)
 	command.DatabaseFlags(cmd)
 	command.KafkaFlags(cmd, "embedded")
@@ -111,12 +120,24 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 	if err != nil {
 		return err
 	}
+	inboxes, err := a.readPeers(ctx, c, groups, f.timeout)
+	if err != nil {
+		return err
+	}
+	report := lagReport{Groups: []groupLag{}}
+	for _, in := range inboxes {
+		report.Peers = append(report.Peers, in.Status)
+		// A peer's group commits for another database by right, even if it is named.
+		f.groups = slices.DeleteFunc(f.groups, func(group string) bool {
+			return slices.ContainsFunc(in.Consumers, func(c peers.Consumer) bool { return c.Name == group })
+		})
+	}
+	a.WarnOfPeers(report.Peers)
 	if c.DatabaseURL != "" && broker.Signed(groups) {
 		if err := a.warnOfOffsets(ctx, c, groups, f); err != nil { // the lag itself needs no database
 			a.Say("The offsets were not compared with the database: %s", err)
 		}
 	}
-	report := lagReport{Groups: []groupLag{}}
 	for _, g := range groups {
 		reading, cancel := context.WithTimeout(ctx, f.timeout)
 		times, err := broker.FirstTimes(reading, brokers, g.Partitions)
@@ -127,9 +148,52 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		}
-		report.Groups = append(report.Groups, a.newGroupLag(g, times))
+		group := a.newGroupLag(g, times)
+		group.findPeer(inboxes)
+		report.Groups = append(report.Groups, group)
 	}
-	return a.Document(report, report.show)
+	return a.Document(report, report.show, report.showPeers)
+}
+
+// signedSince is the first format whose consumers sign their commits.
+const signedSince = 19
+
+// readPeers reads the peers' consumers, and warns of commits that disagree with their databases.
+func (a *app) readPeers(ctx context.Context, c config.Config, groups []progress.Group, timeout time.Duration) ([]peers.Inbox, error) {
+	others := command.OpenPeers(c)
+	defer others.Close()
+	survey, err := peers.Begin(ctx, peers.Database{}, others.Databases(), timeout)
+	if err != nil {
+		return nil, err
+	}
+	err = survey.Ask(ctx, func(ctx context.Context, peer *peers.Contact) error {
+		if peer.Format < signedSince || !broker.Signed(groups) {
+			return nil
+		}
+		found, err := broker.Disagreements(ctx, peer.DB, peer.Schema, groups, nil)
+		for _, warning := range found {
+			a.Say("Warning: in the peer %s, %s.", peer.Name, warning)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return survey.Inboxes(ctx)
+}
+
+// findPeer looks for the first peer whose consumer has the group's name and one of its topics.
+func (g *groupLag) findPeer(inboxes []peers.Inbox) {
+	for _, in := range inboxes {
+		for _, c := range in.Consumers {
+			if c.Name == g.Group && slices.ContainsFunc(g.Partitions, func(p partitionLag) bool { return p.Topic == c.Topic }) {
+				g.Peer, g.Dead, g.Waiting = in.Name, g.Dead+c.Dead, g.Waiting+c.Parked+c.Blocked
+			}
+		}
+		if g.Peer != "" {
+			return
+		}
+	}
 }
 
 func (a *app) warnOfOffsets(ctx context.Context, c config.Config, groups []progress.Group, f lagFlags) error {
@@ -192,5 +256,23 @@ func (r lagReport) show(t table.Writer) {
 	}
 	if len(r.Groups) == 0 {
 		t.AppendRow(table.Row{"no group", "", "", "", "", "", "", ""})
+	}
+}
+
+func (r lagReport) showPeers(t table.Writer) {
+	t.AppendHeader(table.Row{"peer", "group", "lag", "waiting", "dead"})
+	for _, p := range r.Peers {
+		rows := t.Length()
+		for _, g := range r.Groups {
+			if g.Peer == p.Name {
+				t.AppendRow(table.Row{p.Name, g.Group, g.Lag, g.Waiting, g.Dead})
+			}
+		}
+		switch {
+		case p.State != peers.OK:
+			t.AppendRow(table.Row{p.Name, p.State + ": " + p.Detail})
+		case t.Length() == rows:
+			t.AppendRow(table.Row{p.Name, "-"})
+		}
 	}
 }

@@ -371,6 +371,11 @@ func (a *app) serveConsole(ctx context.Context, db *sql.DB, c config.Config, f f
 func withConsole(db *sql.DB, c config.Config, logger watermill.LoggerAdapter, f func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) (err error) {
 		pages := console.Config{Schema: c.Schema, Retention: retentionConfig(c), MaxReplays: c.Inbox.MaxReplays, Logger: logger}
+		others := command.OpenPeers(c)
+		defer others.Close()
+		for _, p := range others {
+			pages.Peers = append(pages.Peers, console.Peer{Name: p.Name, DB: p.DB, Schema: p.Schema, ConsoleURL: p.ConsoleURL})
+		}
 		if len(c.Kafka.Brokers) == 0 {
 			return web.Serve(ctx, db, c.Console, pages, operator(), f)
 		}

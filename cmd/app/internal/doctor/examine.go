@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/internal/views/peers"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
@@ -113,6 +114,7 @@ type Services struct {
 	Kafka         *kgo.Client
 	KafkaError    error
 	OtherBroker   bool // there is no Kafka to check
+	Peers         []peers.Database
 }
 
 // Status is the outcome of a check.
@@ -203,7 +205,8 @@ func Examine(ctx context.Context, s Services, c Config) ([]Check, error) {
 	for _, one := range subjects {
 		checks = append(checks, e.examine(ctx, one)...)
 	}
-	return checks, nil
+	ofPeers, err := e.peerChecks(ctx)
+	return append(checks, ofPeers...), err
 }
 
 func (e *examination) examine(ctx context.Context, s subject) []Check {

@@ -1,0 +1,174 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jedib0t/go-pretty/v6/table"
+	"github.com/spf13/cobra"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/views/inspect"
+	"github.com/millrace-go/millrace/internal/views/peers"
+)
+
+func newEventTrace(a *app) *cobra.Command {
+	var timeout time.Duration
+	cmd := &cobra.Command{
+		Use:   "trace EVENT_ID",
+		Short: "Show the history of one event",
+		Long: fmt.Sprintf(`Shows the history of one event: when it was written, parked and sent, and what each consumer and operator did with it.
+It names the event's cause, and the events that it caused when it was written or handled. It also finds events that only
+an inbox knows. The first eight characters of a UUID are enough.
+
+With the setting peers, it follows the event into each peer, and on to at most %d events that it caused over %d hops. A
+peer that does not answer is shown as unknown.
+
+To trace an order or another aggregate, first list its events with "event search --aggregate ID".
+
+Exit codes: 5 no such event, 7 it was not found and a peer is unknown.`, peers.MaxFollowed, peers.MaxHops),
+		Args: command.ExactArgs(1),
+		RunE: a.dlq(func(ctx context.Context, d deadLetters, args []string) (err error) {
+			if timeout <= 0 {
+				return command.Usage(fmt.Errorf("--timeout %s must be above 0, such as 5s", timeout))
+			}
+			t := tracer{deadLetters: d}
+			if others := command.OpenPeers(d.config); len(others) > 0 {
+				defer others.Close()
+				if t.survey, err = peers.Begin(ctx, peers.Database{DB: d.db, Schema: d.config.Schema}, others.Databases(), timeout); err != nil {
+					return err
+				}
+			}
+			report, err := t.trace(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			if a.Output == command.OutputJSONLines { // the lines have only the steps
+				a.WarnOfPeers(report.Peers)
+			}
+			return command.Listing(a.App, report.Steps, report, report.show)
+		}),
+	}
+	cmd.Flags().DurationVar(&timeout, "timeout", 5*time.Second, "time limit for each peer")
+	storeFlags(cmd)
+	return cmd
+}
+
+type traceReport struct {
+	inspect.History
+	Caused []string `json:"caused,omitempty"`
+
+	// Only a trace with peers has these. The steps of the followed events come after the event's own.
+	Followed  []peers.Followed `json:"followed,omitempty"`
+	Truncated bool             `json:"truncated,omitempty"`
+	Peers     []peers.Status   `json:"peers,omitempty"`
+}
+
+// maxCaused is how many of the events that it has caused a trace without peers names.
+const maxCaused = 20
+
+// tracer reads a trace from the own database, and from the peers if it has a survey.
+type tracer struct {
+	deadLetters
+	survey *peers.Survey
+}
+
+func (t tracer) trace(ctx context.Context, id string) (traceReport, error) {
+	r, err := t.read(ctx, id)
+	if err != nil || len(r.Steps) > 0 {
+		return r, err
+	}
+	starting := inspect.Search{DB: t.db, Schema: t.config.Schema}.Starting
+	if t.survey != nil {
+		starting = t.survey.Starting
+	}
+	longer, err := starting(ctx, id, 5)
+	switch unknown := slices.IndexFunc(r.Peers, func(p peers.Status) bool { return p.State == peers.Unknown }); {
+	case err != nil:
+		return r, err
+	// Only the start of a UUID is taken as short for it. A script that asks for "order-1" must not get "order-10".
+	case len(longer) == 1 && len(id) >= 8 && longer[0] != id && uuid.Validate(longer[0]) == nil:
+		return t.trace(ctx, longer[0])
+	case unknown >= 0:
+		return r, fmt.Errorf("event %q is in no database that answered, and %w", id, command.UnknownPeer(r.Peers[unknown]))
+	case len(longer) > 0 && id != "":
+		return r, fmt.Errorf("event %q: %w. Ids that start so: %q", id, command.ErrNotFound, longer)
+	}
+	return r, fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %[1]s", id, command.ErrNotFound)
+}
+
+// read returns a report without steps for an unknown event.
+func (t tracer) read(ctx context.Context, id string) (r traceReport, err error) {
+	if r.History, err = inspect.ReadHistory(ctx, t.db, t.config.Schema, id); err != nil {
+		return r, err
+	}
+	if t.survey == nil {
+		if len(r.Steps) > 0 {
+			r.Caused, err = inspect.Search{DB: t.db, Schema: t.config.Schema}.Caused(ctx, id, maxCaused)
+		}
+		return r, err
+	}
+	way, err := t.survey.Follow(ctx, r.History)
+	r = traceReport{History: way.History, Followed: way.Followed, Truncated: way.Truncated, Peers: t.survey.Statuses()}
+	for _, e := range way.Followed {
+		if e.Hop == 1 && e.Corrects != id {
+			r.Caused = append(r.Caused, e.ID)
+		}
+		for _, s := range e.Steps {
+			s.EventID = e.ID
+			r.Steps = append(r.Steps, s)
+		}
+	}
+	return r, err
+}
+
+func (r traceReport) show(t table.Writer) {
+	t.AppendHeader(table.Row{"at", "where", "what", "consumer", "details"})
+	if r.CausedBy != "" {
+		t.AppendRow(table.Row{"", "", "caused by", "", r.CausedBy})
+	}
+	showSteps(t, r.Steps, "")
+	if r.Peers != nil {
+		r.showWay(t)
+		return
+	}
+	for _, id := range r.Caused {
+		t.AppendRow(table.Row{"", "", "caused", "", id})
+	}
+	if len(r.Caused) == maxCaused {
+		t.AppendRow(table.Row{"", "", "caused", "", "perhaps more: see event search --caused-by"})
+	}
+}
+
+func (r traceReport) showWay(t table.Writer) {
+	for _, e := range r.Followed {
+		what := "caused"
+		if e.Corrects == e.From {
+			what = "corrected by"
+		}
+		t.AppendRow(table.Row{"", fmt.Sprintf("hop %d", e.Hop), what, "", e.ID})
+		showSteps(t, r.Steps, e.ID)
+	}
+	if r.Truncated {
+		t.AppendRow(table.Row{"", "", "caused", "", "more events: trace one of the above, or see event search --caused-by"})
+	}
+	for _, p := range r.Peers {
+		if p.State == peers.Unknown {
+			t.AppendRow(table.Row{"", p.Name, p.State, "", p.Detail})
+		}
+	}
+}
+
+// showSteps adds the steps of a followed event, or with "" those of the traced one.
+func showSteps(t table.Writer, steps []inspect.Step, eventID string) {
+	for _, s := range steps {
+		if s.EventID == eventID {
+			s.Error = command.Brief(s.Error)
+			t.AppendRow(table.Row{s.At.Format(time.RFC3339Nano), strings.TrimSpace(s.Peer + " " + s.Source), s.What, s.Consumer, s.Details()})
+		}
+	}
+}

@@ -1,0 +1,211 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/views/inspect"
+	"github.com/millrace-go/millrace/internal/views/peers"
+)
+
+const (
+	// peerTimeout is how long a page waits for one peer.
+	peerTimeout = 3 * time.Second
+	// surveyTimeout leaves the other databases time after a silent peer.
+	surveyTimeout = peerTimeout + readTimeout
+)
+
+// peersPage is the part of a page that shows the peers.
+type peersPage struct {
+	All        []peerView
+	Err        error // of the own database
+	KafkaError error
+}
+
+type peerView struct {
+	peers.Inbox
+	Lines []consumer // Inbox.Consumers, with what Kafka knows
+}
+
+// Awaiting names the peers' consumers of an event's topic that have no result for it.
+func (v peersPage) Awaiting(e eventPage) (steps []string) {
+	for _, peer := range v.All {
+		if slices.ContainsFunc(e.Unknown, func(s peers.Status) bool { return s.Name == peer.Name }) {
+			continue
+		}
+		for _, c := range peer.Consumers {
+			if c.Topic == e.sentTo() && !slices.ContainsFunc(e.Line, func(s step) bool { return s.Peer == peer.Name && s.Consumer == c.Name }) {
+				steps = append(steps, "No result from "+c.Name+" in "+peer.Name)
+			}
+		}
+	}
+	return steps
+}
+
+// sentTo returns the topic in which the event is, or "" if no outbox has sent it.
+func (v *eventPage) sentTo() string {
+	if n := slices.IndexFunc(v.Line, func(s step) bool { return s.Source == "kafka" && s.Correction == "" }); n >= 0 {
+		return v.Line[n].Topic
+	}
+	return ""
+}
+
+// HasPeers reports whether the console knows other databases.
+func (p *page) HasPeers() bool { return len(p.peers) > 0 }
+
+// PeerLink returns the address of a page in a peer's console, or "" if that console is unknown.
+func (p *page) PeerLink(peer, name string, pairs ...any) string {
+	n := slices.IndexFunc(p.peers, func(one Peer) bool { return one.Name == peer })
+	if n < 0 || p.peers[n].ConsoleURL == "" {
+		return ""
+	}
+	return strings.TrimSuffix(p.peers[n].ConsoleURL, "/") + strings.TrimPrefix(link(name, pairs...), ".")
+}
+
+// withPeers reads the peers' consumers and dead letters while fill reads the own database.
+func (c *console) withPeers(fill func(context.Context, *page) error) func(context.Context, *page) error {
+	if len(c.config.Peers) == 0 {
+		return fill
+	}
+	return func(ctx context.Context, p *page) error {
+		var reading sync.WaitGroup
+		aside := page{ReadAt: p.ReadAt}
+		reading.Go(func() { aside.Peers = c.readPeers(ctx, &aside) })
+		err := fill(ctx, p)
+		reading.Wait()
+		if p.Peers = aside.Peers; aside.ReadAt.Before(p.ReadAt) {
+			p.ReadAt = aside.ReadAt
+		}
+		return err
+	}
+}
+
+func (c *console) readPeers(ctx context.Context, p *page) (v peersPage) {
+	var inboxes []peers.Inbox
+	inboxes, v.Err = surveyed(ctx, c, p, "peers", func(ctx context.Context, s *peers.Survey) ([]peers.Inbox, error) { return s.Inboxes(ctx) })
+	var all []consumer
+	for _, in := range inboxes {
+		if in.State == peers.Same {
+			continue
+		}
+		view := peerView{Inbox: in}
+		for _, one := range in.Consumers {
+			view.Lines = append(view.Lines, consumer{
+				Name: one.Name, Topic: one.Topic, State: "unknown", LastActive: one.LastActive, Parked: one.Parked, Blocked: one.Blocked, Dead: one.Dead,
+			})
+		}
+		v.All, all = append(v.All, view), append(all, view.Lines...)
+	}
+	var k kafkaReading
+	if len(all) > 0 {
+		k, v.KafkaError = c.kafka(ctx, p, "peers' kafka", all)
+	}
+	for _, view := range v.All {
+		for n := range view.Lines {
+			one := &view.Lines[n]
+			if k.answered {
+				one.compare(k.groups, k.members, one.LastActive != nil && time.Since(*one.LastActive) < standstill)
+			}
+			if view.Consumers[n].Paused && one.State != "lost events" {
+				one.State = "paused"
+			}
+		}
+	}
+	return v
+}
+
+// surveyed is shared for a reading of the peers. It rests long enough that a silent peer delays few requests.
+func surveyed[T any](ctx context.Context, c *console, p *page, key string, read func(context.Context, *peers.Survey) (T, error)) (T, error) {
+	return sharedWithin(ctx, c, p, key, briefly, surveyTimeout, func(ctx context.Context) (T, error) {
+		var others []peers.Database
+		for _, one := range c.config.Peers {
+			others = append(others, peers.Database{Name: one.Name, DB: one.DB, Schema: one.schema()})
+		}
+		survey, err := peers.Begin(ctx, peers.Database{DB: c.db, Schema: c.config.Schema}, others, peerTimeout)
+		if err != nil {
+			return *new(T), err
+		}
+		return read(ctx, survey)
+	})
+}
+
+// way is an event's way through all databases.
+type way struct {
+	peers.Trace
+	Unknown []peers.Status
+}
+
+// hop is an event that follows from the page's event.
+type hop struct {
+	peers.Followed
+	Line []step
+}
+
+// follow adds the peers' steps and the following events to an event's page.
+func (c *console) follow(ctx context.Context, p *page, v *eventPage) error {
+	own := v.History
+	w, err := surveyed(ctx, c, p, "way "+own.EventID, func(ctx context.Context, s *peers.Survey) (w way, err error) {
+		w.Trace, err = s.Follow(ctx, own)
+		w.Unknown = unknownPeers(s)
+		return w, err
+	})
+	if err != nil {
+		return err
+	}
+	v.Topic, v.CausedBy, v.Corrects, v.Truncated, v.Unknown = w.Topic, w.CausedBy, w.Corrects, w.Truncated, w.Unknown
+	// The own steps come from the page's fresher reading, with those of corrections.
+	var before, after []step
+	for _, peer := range c.config.Peers {
+		steps := slices.DeleteFunc(slices.Clone(w.Steps), func(s inspect.Step) bool { return s.Peer != peer.Name })
+		if slices.ContainsFunc(steps, func(s inspect.Step) bool { return s.What == "written" }) && own.Written == nil {
+			before = append(before, p.lineOf(own.EventID, steps)...)
+		} else {
+			after = append(after, p.lineOf(own.EventID, steps)...)
+		}
+	}
+	v.Line, v.Effects = slices.Concat(before, v.Line, after), nil
+	for _, e := range w.Followed {
+		v.Hops = append(v.Hops, hop{e, p.lineOf(e.ID, e.Steps)})
+	}
+	return nil
+}
+
+// lineOf returns the steps of one event for a page.
+func (p *page) lineOf(eventID string, steps []inspect.Step) []step {
+	var v eventPage
+	v.extend(steps, "")
+	for n, s := range v.Line {
+		if slices.Contains([]string{inbox.StateDead, inbox.StateParked, "blocked", "retrying", "quarantined"}, s.What) {
+			v.Line[n].Repair = p.PeerLink(s.Peer, "event", "id", eventID)
+		}
+	}
+	return v.Line
+}
+
+func unknownPeers(s *peers.Survey) []peers.Status {
+	return slices.DeleteFunc(s.Statuses(), func(p peers.Status) bool { return p.State != peers.Unknown })
+}
+
+// searchPeers offers the peers' events whose ids start with a text. It goes to the event that has exactly that id.
+func (c *console) searchPeers(ctx context.Context, p *page, v *searchPage, text string) error {
+	type answer struct {
+		ids     []string
+		unknown []peers.Status
+	}
+	found, err := surveyed(ctx, c, p, "starting "+text, func(ctx context.Context, s *peers.Survey) (a answer, err error) {
+		a.ids, err = s.Starting(ctx, text, pageRows)
+		a.unknown = unknownPeers(s)
+		return a, err
+	})
+	if v.InPeers, v.Unknown = found.ids, found.unknown; slices.Contains(found.ids, text) {
+		p.redirect = link("event", "id", text)
+	}
+	if len(found.ids) > 0 {
+		v.Heading = count(len(found.ids), "event") + " in peers for “" + text + "”"
+	}
+	return err
+}
