@@ -68,6 +68,9 @@ func (r *run) end(ctx context.Context) (Report, error) {
 		if err := checkSum(report, parts); err != nil {
 			return err
 		}
+		if err := r.endOutside(ctx, tx); err != nil {
+			return fmt.Errorf("outside readers: %w", err)
+		}
 		if err := r.merge(ctx, tx, next); err != nil {
 			return fmt.Errorf("merge findings: %w", err)
 		}
@@ -121,9 +124,10 @@ func (r *run) report(parts map[string]*part, tallies map[string]counts, next pro
 	}
 	report.Categories = categorize(report.States)
 	report.Sum = total(report.Categories)
-	for _, c := range r.plan.Consumers {
-		states := addTo(map[string]int64{}, events.Consumers[c.Name])
-		report.Consumers = append(report.Consumers, ConsumerReport{Name: c.Name, Events: total(states), States: states})
+	for _, c := range r.plan.everyConsumer() {
+		c.States = addTo(map[string]int64{}, events.Consumers[c.Name])
+		c.Events = total(c.States)
+		report.Consumers = append(report.Consumers, c)
 	}
 	for i, t := range report.Topics {
 		report.Topics[i].Records = next.Partitions[partitionName(t.Topic, t.Partition)].Records
@@ -143,6 +147,20 @@ func (r *run) report(parts map[string]*part, tallies map[string]counts, next pro
 	return report
 }
 
+// everyConsumer lists the consumers of this database, and then the outside readers.
+func (p plan) everyConsumer() []ConsumerReport {
+	var list []ConsumerReport
+	for _, c := range p.Consumers {
+		list = append(list, ConsumerReport{Name: c.Name})
+	}
+	for _, t := range p.Proof.Readers {
+		if t.Witness != "" && (len(list) == 0 || list[len(list)-1].Name != t.Consumer) {
+			list = append(list, ConsumerReport{Name: t.Consumer, Peer: peerOf(t.Witness)})
+		}
+	}
+	return list
+}
+
 func total[K comparable](counts map[K]int64) (sum int64) {
 	for _, n := range counts {
 		sum += n
@@ -156,7 +174,7 @@ func (r *run) sliceRuns(report Report, next proof) int64 {
 	for _, t := range report.Topics {
 		offsets += t.End - t.Start
 	}
-	for _, c := range report.Consumers {
+	for _, c := range report.Consumers[:len(r.plan.Consumers)] { // only these have rows in this inbox
 		handled += c.Events
 	}
 	runs := max(1, partsOf(max(next.Events, offsets), r.plan.SliceSize), partsOf(max(handled, r.plan.InboxRows), r.inboxSlice()))
@@ -174,6 +192,7 @@ func (p plan) report() Report {
 	return Report{
 		State: RunRunning, States: map[string]int64{}, Categories: categorize(nil), Sources: []SourceReport{}, Consumers: []ConsumerReport{},
 		Topics: p.Topics, OpenTransactions: p.OpenTransactions, Anomalies: []Finding{}, Incremental: p.Incremental && p.Base != nil,
+		Peers: p.peerReports(),
 	}
 }
 
@@ -213,7 +232,7 @@ const fillRounds = 3
 // kinds is in order of priority: of several findings about one fault, the first kind stays open.
 var kinds = []string{
 	KindNoIntent, KindPayloadMismatch, KindMissingInTopic, KindReceiptWithoutRow, KindSecondID, KindExtraInTopic, KindEffectWithoutEvent,
-	KindProjectionBehind, KindProjectionAhead, KindVersionGap, KindBehindLog, KindDuplicateOperation, KindSkipped,
+	KindProjectionBehind, KindProjectionAhead, KindVersionGap, KindBehindLog, KindDuplicateOperation, KindSkipped, KindPeerUnreachable,
 }
 
 // merge takes over the findings that are too old to check, leaves one open finding for each fault, and applies the explanations and

@@ -28,6 +28,7 @@ const (
 	KindBehindLog          = "behind_log"           // records that a topic deleted before a consumer had read them: Ledger.Refill
 	KindDuplicateOperation = "duplicate_operation"  // a Source lists an id twice, or more operations for a version than it has events
 	KindSkipped            = "skipped"              // records below a group's offset that have no inbox row: reset the group, or Ledger.Refill
+	KindPeerUnreachable    = "peer_unreachable"     // the run could not ask a Peer; it cannot be explained
 )
 
 // The states of findings.
@@ -45,7 +46,8 @@ type Finding struct {
 	EventID          string     `json:"event_id,omitempty"`
 	OperationID      string     `json:"operation_id,omitempty"`
 	Source           string     `json:"source,omitempty"`
-	Consumer         string     `json:"consumer,omitempty"`
+	Consumer         string     `json:"consumer,omitempty"` // in a peer: "PEER/CONSUMER"
+	Peer             string     `json:"peer,omitempty"`
 	AggregateType    string     `json:"aggregate_type,omitempty"`
 	AggregateID      string     `json:"aggregate_id,omitempty"`
 	AggregateVersion int64      `json:"aggregate_version,omitempty"`
@@ -120,7 +122,7 @@ func findings(ctx context.Context, db postgres.Querier, statement string, args .
 	list, err := postgres.Collect(ctx, db, func(f *Finding) []any {
 		return []any{
 			&f.ID, &f.Kind, &f.Subject, &f.EventID, &f.OperationID, &f.Source, &f.Consumer, &f.AggregateType, &f.AggregateID, &f.AggregateVersion,
-			&f.Topic, &f.Partition, &f.Offset, &f.Shard, &f.Position, &f.CommittedAt, &f.Detail, &f.State, &f.FoundAt,
+			&f.Topic, &f.Partition, &f.Offset, &f.Shard, &f.Position, &f.CommittedAt, &f.Detail, &f.State, &f.FoundAt, &f.Peer,
 		}
 	}, statement, args...)
 	for i := range list {
@@ -138,6 +140,9 @@ func findings(ctx context.Context, db postgres.Querier, statement string, args .
 func (l *Ledger) Explain(ctx context.Context, kind, subject string, by inbox.By) error {
 	if err := by.Validate(); err != nil {
 		return fmt.Errorf("ledger: explain: %w", err)
+	}
+	if kind == KindPeerUnreachable {
+		return fmt.Errorf("ledger: explain %s %s: a run without the peer's answer cannot balance: make the peer reachable, or retire it", kind, subject)
 	}
 	var found int64
 	err := postgres.QueryRow(ctx, l.db, l.query(explainSQL), kind, subject, by.Actor, by.Reason).Scan(&found)

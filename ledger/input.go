@@ -47,7 +47,7 @@ func (r *run) isInput(topic string) bool {
 func (r *run) inputs(ctx context.Context, tx *sql.Tx, next proof) ([]InputReport, error) {
 	var consumers, topics []string
 	for _, reader := range next.Readers {
-		if !reader.Forgotten && r.isInput(reader.Topic) {
+		if reader.Witness == "" && !reader.Forgotten && r.isInput(reader.Topic) {
 			consumers, topics = append(consumers, reader.Consumer), append(topics, reader.Topic)
 		}
 	}

@@ -62,7 +62,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Ledger, er
 // errors.
 //
 // If ctx ends, Run stops cleanly and returns the context's error. An outage of the database or the broker also interrupts the run.
-// The next Run continues it, in any process that has the same sources and targets.
+// The next Run continues it, in any process that has the same sources, targets and peers.
 //
 // Run can return ErrRunning, ErrStandby, ErrForeign, ErrReplicaBehind, ErrLost and ErrSum. After ErrSum the run is stored as
 // failed.
@@ -73,7 +73,7 @@ func (l *Ledger) Run(ctx context.Context) (Report, error) { return l.attend(ctx,
 // findings. Damage to an event that was already proven is found when the slice reaches it: see Report.SliceSeconds.
 //
 // It reads everything if there is no proof to continue. That is so at first, after a failover or a restore, after a run of an older
-// program, when a topic was recreated or truncated, and when the consumers of a topic have changed.
+// program, when a topic was recreated or truncated, when the consumers of a topic have changed, and after a peer's restart.
 func (l *Ledger) RunIncremental(ctx context.Context) (Report, error) { return l.attend(ctx, true) }
 
 func (l *Ledger) attend(ctx context.Context, incremental bool) (Report, error) {
@@ -127,6 +127,12 @@ type Config struct {
 	// Producers also write to topics of this outbox. By default there are none, and each record without an event is a finding.
 	Producers []Producer
 
+	// Peers are the databases of other services. Their consumers of your topics count too. By default there are none.
+	Peers []Peer
+	// PeerTimeout is how long a peer may take for one answer. After that, it is unreachable for the rest of the run. The default is
+	// 10 seconds.
+	PeerTimeout time.Duration
+
 	// Replica takes the reads of a run off the primary. Each pass first waits for it to catch up. By default there is none.
 	Replica *sql.DB
 	// ReplicaWait is how long a run waits for Replica before it returns ErrReplicaBehind. The default is 1 minute.
@@ -156,6 +162,7 @@ type Config struct {
 func (c *Config) setDefaults() {
 	c.Schema = cmp.Or(c.Schema, DefaultSchema)
 	c.ReplicaWait = cmp.Or(c.ReplicaWait, time.Minute)
+	c.PeerTimeout = cmp.Or(c.PeerTimeout, 10*time.Second)
 	c.Margin = cmp.Or(c.Margin, time.Hour)
 	c.Lease = cmp.Or(c.Lease, time.Minute)
 	c.Patience = cmp.Or(c.Patience, time.Hour)
@@ -172,7 +179,7 @@ func (c Config) Validate() error {
 		errs = append(errs, c.Connection.Validate())
 	}
 	bad := func(format string, a ...any) { errs = append(errs, fmt.Errorf(format, a...)) }
-	errs = append(errs, postgres.ValidateSchema(c.Schema))
+	errs = append(errs, postgres.ValidateSchema(c.Schema), validatePeers(c.Peers))
 	names, covered := map[string]bool{outboxSource: true}, map[string]string{}
 	for _, s := range c.Sources {
 		if s.Name() == "" || names[s.Name()] {
@@ -209,7 +216,9 @@ func (c Config) Validate() error {
 		}
 		names[consumer.Name] = true
 	}
-	for name, d := range map[string]time.Duration{"ReplicaWait": c.ReplicaWait, "Margin": c.Margin, "ReadTimeout": c.ReadTimeout, "Patience": c.Patience} {
+	for name, d := range map[string]time.Duration{
+		"PeerTimeout": c.PeerTimeout, "ReplicaWait": c.ReplicaWait, "Margin": c.Margin, "ReadTimeout": c.ReadTimeout, "Patience": c.Patience,
+	} {
 		if d < 0 {
 			bad("%s is negative", name)
 		}

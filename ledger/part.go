@@ -164,14 +164,8 @@ func (r *run) commit(ctx context.Context, parts []*part, findings []Finding, sto
 		if err := store(tx); err != nil {
 			return fmt.Errorf("proof: %w", err)
 		}
-		if len(findings) > 0 {
-			list, err := json.Marshal(findings)
-			if err != nil {
-				return err
-			}
-			if _, err := tx.ExecContext(ctx, r.query(findingsStoreSQL), r.id, string(list)); err != nil {
-				return fmt.Errorf("findings: %w", err)
-			}
+		if err := r.storeFindings(ctx, tx, findings); err != nil {
+			return fmt.Errorf("findings: %w", err)
 		}
 		for _, p := range parts {
 			c, err := json.Marshal(p.counts)
@@ -184,6 +178,18 @@ func (r *run) commit(ctx context.Context, parts []*part, findings []Finding, sto
 		}
 		return nil
 	})
+}
+
+func (r *run) storeFindings(ctx context.Context, tx *sql.Tx, findings []Finding) error {
+	if len(findings) == 0 {
+		return nil
+	}
+	list, err := json.Marshal(findings)
+	if err != nil {
+		return err
+	}
+	_, err = tx.ExecContext(ctx, r.query(findingsStoreSQL), r.id, string(list))
+	return err
 }
 
 // fenced runs f in a transaction that holds the lease.

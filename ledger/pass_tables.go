@@ -3,6 +3,7 @@ package ledger
 import (
 	"context"
 	_ "embed"
+	"slices"
 
 	"github.com/lib/pq"
 )
@@ -50,8 +51,12 @@ func (r *run) passEvent(ctx context.Context) error {
 
 func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 	o := r.plan.Proof.Objective
+	heard, err := r.hear(ctx, r.evidence, eventSQL, g.arguments(nil, r.eventsSince)...)
+	if err != nil {
+		return page{}, err
+	}
 	halves, err := inHalves(g, func(g ranges) (half classified, err error) {
-		args := g.arguments(r.classifyArguments(), r.eventsSince, pq.Array(r.covered()), r.watermark.Time, o.Within.Milliseconds(), o.Window.Milliseconds(), r.floor)
+		args := g.arguments(slices.Clone(heard), r.eventsSince, pq.Array(r.covered()), r.watermark.Time, o.Within.Milliseconds(), o.Window.Milliseconds(), r.floor)
 		err = r.evidence(ctx, &half, eventSQL+classifySQL+eventCountsSQL, append(args, r.lostArguments()...)...)
 		return half, err
 	})

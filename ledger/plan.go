@@ -37,6 +37,7 @@ type plan struct {
 	Sources          []string          `json:"sources"`
 	Targets          []string          `json:"targets"`
 	Producers        string            `json:"producers,omitempty"` // their definition
+	Witnesses        []string          `json:"witnesses"`
 	OpenTransactions []OpenTransaction `json:"open_transactions"`
 	Incremental      bool              `json:"incremental"` // the caller allows a base
 	Horizon          time.Time         `json:"horizon"`
@@ -45,6 +46,7 @@ type plan struct {
 	Ready     bool          `json:"ready"` // prepare has set the fields below
 	Topics    []TopicReport `json:"topics"`
 	Consumers []Consumer    `json:"consumers"`
+	Hearings  []hearing     `json:"hearings,omitempty"` // in the order of the witnesses' names
 	Behind    []behindLog   `json:"behind"`
 	Committed []behindLog   `json:"committed"` // how far each consumer is: the next run begins to look there
 	Read      bool          `json:"read"`      // the topic pass is done and the start offsets are updated
@@ -61,6 +63,7 @@ func (l *Ledger) newPlan(incremental bool) plan {
 	p := plan{
 		Sources: []string{}, Targets: []string{newerPlan}, OpenTransactions: []OpenTransaction{}, Topics: []TopicReport{}, Consumers: []Consumer{},
 		Incremental: incremental, Producers: producers(l.config.Producers).definition(),
+		Witnesses: append([]string{}, slices.Sorted(maps.Keys(l.witnesses()))...),
 	}
 	for _, s := range l.config.Sources {
 		p.Sources = append(p.Sources, s.Name())
@@ -73,17 +76,15 @@ func (l *Ledger) newPlan(incremental bool) plan {
 
 // serves reports whether finishing a run with this plan does what wanted asks for.
 func (p plan) serves(wanted plan) bool {
-	if p.Producers != wanted.Producers {
-		return false
-	}
-	return slices.Equal(p.Sources, wanted.Sources) && slices.Equal(p.Targets, wanted.Targets) && (wanted.Incremental || !p.Incremental || p.Base == nil)
+	return slices.Equal(p.Sources, wanted.Sources) && slices.Equal(p.Targets, wanted.Targets) && slices.Equal(p.Witnesses, wanted.Witnesses) &&
+		p.Producers == wanted.Producers && (wanted.Incremental || !p.Incremental || p.Base == nil)
 }
 
 // prepare lists topics and consumers, reads the end offsets, and decides what to read. It runs after the watermark, so the offsets
 // cover every receipt of the run.
 func (r *run) prepare(ctx context.Context) error {
 	if r.plan.Ready {
-		return nil
+		return r.reopen(ctx)
 	}
 	r.plan.Proof = proof{Objective: r.config.Objective, Targets: map[string]string{}, Producers: r.plan.Producers}
 	for _, t := range r.config.Targets {
@@ -102,6 +103,9 @@ func (r *run) prepare(ctx context.Context) error {
 	}
 	if r.plan.Topics, err = r.partitions(ctx, topics); err != nil {
 		return err
+	}
+	if err := r.listOutside(ctx); err != nil {
+		return fmt.Errorf("outside readers: %w", err)
 	}
 	if base := r.plan.Base; base != nil {
 		if err := base.holds(r.plan); err != nil {
@@ -304,9 +308,9 @@ func (r *run) storePlan(ctx context.Context) error {
 	return err
 }
 
-// classifyArguments returns $1 to $12 of classify.sql: the watermark, the run, the partitions, the consumers, and the base's snapshot
-// and run.
-func (r *run) classifyArguments() []any {
+// classifyArguments returns $1 to $12 of classify.sql: the watermark, the run, the partitions, the readers, what witnesses have said,
+// and the base's snapshot and run.
+func (r *run) classifyArguments(heard []outsideEvent) ([]any, error) {
 	var (
 		topics             []string
 		partitions, starts []int64
@@ -317,21 +321,34 @@ func (r *run) classifyArguments() []any {
 		topics, partitions = append(topics, p.Topic), append(partitions, int64(p.Partition))
 		starts, ends, compact = append(starts, p.Start), append(ends, p.End), append(compact, p.Compacted)
 	}
-	consumers, read, forgotten := r.plan.readers()
+	readers, err := json.Marshal(r.plan.Proof.Readers)
+	if err != nil {
+		return nil, err
+	}
+	ids, states := make([]string, len(heard)), make([]string, len(heard))
+	for i, e := range heard {
+		document, err := json.Marshal(e.States)
+		if err != nil {
+			return nil, err
+		}
+		ids[i], states[i] = e.EventID, string(document)
+	}
 	base := r.plan.Base
 	if base == nil {
 		base = &proof{Snapshot: "1:1:", RunID: r.id} // this snapshot sees nothing
 	}
 	return []any{
 		r.watermark.Snapshot, r.id, pq.Array(topics), pq.Array(partitions), pq.Array(starts), pq.Array(ends), pq.Array(compact),
-		pq.Array(consumers), pq.Array(read), pq.Array(forgotten), base.Snapshot, base.RunID,
-	}
+		string(readers), pq.Array(ids), pq.Array(states), base.Snapshot, base.RunID,
+	}, nil
 }
 
-// readers lists each consumer once for each of its topics.
-func (p plan) readers() (consumers, topics []string, forgotten []bool) {
+// readers lists each consumer of this database once for each of its topics.
+func (p plan) readers() (consumers, topics []string) {
 	for _, r := range p.Proof.Readers {
-		consumers, topics, forgotten = append(consumers, r.Consumer), append(topics, r.Topic), append(forgotten, r.Forgotten)
+		if r.Witness == "" {
+			consumers, topics = append(consumers, r.Consumer), append(topics, r.Topic)
+		}
 	}
-	return consumers, topics, forgotten
+	return consumers, topics
 }

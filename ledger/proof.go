@@ -15,6 +15,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
 
 var (
@@ -46,6 +47,7 @@ type proof struct {
 	Topics     map[string]string        `json:"topics"` // Kafka's id of each; "" = the topic does not exist
 	Partitions map[string]partitionMark `json:"partitions"`
 	Readers    []topicReader            `json:"readers"`
+	Witnesses  map[string]witness.Mark  `json:"witnesses,omitempty"`
 	InboxSlice inboxPlace               `json:"inbox_slice"`
 	Trails     map[string]trailMarks    `json:"trails"` // by topic
 	Sources    map[string]sourceMark    `json:"sources"`
@@ -65,6 +67,7 @@ type partitionMark struct {
 type topicReader struct {
 	Consumer  string `json:"consumer"`
 	Topic     string `json:"topic"`
+	Witness   string `json:"witness,omitempty"` // who answers for it; "" = the inbox of this database
 	Forgotten bool   `json:"forgotten,omitempty"`
 }
 

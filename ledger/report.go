@@ -32,6 +32,7 @@ type Report struct {
 	Consumers  []ConsumerReport   `json:"consumers"`
 	Topics     []TopicReport      `json:"topics"`
 	Inputs     []InputReport      `json:"inputs,omitempty"`
+	Peers      []PeerReport       `json:"peers,omitempty"`
 
 	OpenTransactions []OpenTransaction `json:"open_transactions"`
 	Anomalies        []Finding         `json:"anomalies"`       // open and explained ones, the first 1000
@@ -90,7 +91,7 @@ const (
 	Consumed         Category = "consumed"          // every consumer has done it
 	PublishedPending Category = "published_pending" // published; some consumer has yet to do it, or nobody reads the topic
 	NotPublished     Category = "not_published"     // not acknowledged by the broker
-	Unknown          Category = "unknown"           // the evidence contradicts itself
+	Unknown          Category = "unknown"           // the evidence contradicts itself, or a peer cannot be asked
 )
 
 // The states within the categories. An operation with several events has the state of its least advanced event.
@@ -112,6 +113,7 @@ const (
 	StateRelayBlocked   = "relay_blocked"
 	StateQuarantined    = "quarantined"
 	StateMissing        = "missing" // acknowledged, and not in the topic
+	StateUnknown        = "unknown" // a peer that reads the topic cannot be asked
 )
 
 // categories maps each state to its category.
@@ -128,13 +130,13 @@ var categories = map[string]Category{
 	StatePending: NotPublished, StateScheduled: NotPublished, StateRetrying: NotPublished, StateRelayBlocked: NotPublished,
 	StateQuarantined: NotPublished,
 
-	StateMissing: Unknown,
+	StateMissing: Unknown, StateUnknown: Unknown,
 }
 
 // leastFarFirst lists the states of events from least to most advanced. If several states apply, the first in this list
 // counts.
 var leastFarFirst = []string{
-	StateMissing, StateQuarantined, StateRelayBlocked, StateRetrying, StateScheduled, StatePending,
+	StateMissing, StateUnknown, StateQuarantined, StateRelayBlocked, StateRetrying, StateScheduled, StatePending,
 	StateDead, StateParked, StateBlocked, StateExpired, StateAwaiting, StateNoConsumer, StateDiscarded, StateSuperseded, StateDone,
 }
 
@@ -178,7 +180,8 @@ type OpenTransaction struct {
 
 // ConsumerReport describes a consumer's progress with the events of its topics.
 type ConsumerReport struct {
-	Name   string           `json:"name"`
+	Name   string           `json:"name"` // in a peer: "PEER/CONSUMER", or "PEER/*" while its consumers are not known
+	Peer   string           `json:"peer,omitempty"`
 	Events int64            `json:"events"`
 	States map[string]int64 `json:"states"`
 }

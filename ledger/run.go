@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
 
 // replicaPoll is the interval between checks of a replica's progress.
@@ -59,6 +60,7 @@ type run struct {
 	plan        plan
 	lease       *lease.Row
 
+	outside   map[string]witness.Witness
 	readEarly map[string]spans // the offsets that readEarlier has read, by partition
 }
 
@@ -93,7 +95,7 @@ func (l *Ledger) begin(ctx context.Context, incremental bool) (*run, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &run{Ledger: l, id: id, lease: held, readEarly: map[string]spans{}}
+	r := &run{Ledger: l, id: id, lease: held, outside: l.witnesses(), readEarly: map[string]spans{}}
 	held.ID = id
 	var plan string
 	// Read the lease before the commit. Afterwards it could belong to a process that took the run over.

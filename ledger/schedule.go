@@ -46,7 +46,7 @@ func NewSchedule(l *Ledger, interval time.Duration, logger watermill.LoggerAdapt
 	return &Schedule{ledger: l, interval: interval, logger: logger, loop: loop.New()}
 }
 
-// Run starts a run when the newest one with its sources and targets ended an interval ago, or before the database last started. It
+// Run starts a run when the newest one with its sources, targets and peers ended an interval ago, or before the database last started. It
 // finishes interrupted runs, and retries after outages. When ctx ends or Close is called, it interrupts the current run cleanly and
 // returns.
 func (s *Schedule) Run(ctx context.Context) { s.loop.Run(ctx, s.run) }
@@ -151,7 +151,11 @@ func (l *Ledger) rested(ctx context.Context) (time.Duration, bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
 	p := l.newPlan(true)
-	work, err := json.Marshal(map[string][]string{"sources": p.Sources, "targets": p.Targets[1:]}) // without newerPlan
+	wanted := map[string][]string{"sources": p.Sources, "targets": p.Targets[1:]} // without newerPlan
+	if len(p.Witnesses) > 0 {                                                     // the plans of older programs lack the key
+		wanted["witnesses"] = p.Witnesses
+	}
+	work, err := json.Marshal(wanted)
 	if err != nil {
 		return 0, false, err
 	}

@@ -181,7 +181,7 @@ var rights = map[Purpose][]Right{
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
 		// The console lists consumers and counts what retention would delete.
 		on("inbox_topic", "SELECT"), on("retention_control", "SELECT"), on("anchor()", "EXECUTE"),
-		on("retention_cleaner", "SELECT"), on("retention_pace", "SELECT"),
+		on("retention_cleaner", "SELECT"), on("retention_pace", "SELECT"), on("ledger_proof", "SELECT", "run_id"), on("ledger_exception", "SELECT"),
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("inbox", "SELECT"),
 		on("inbox", "UPDATE", "state due_at replays rounds key_hash sequence owner replay_id corrected_by updated_at"),
@@ -240,6 +240,7 @@ var rights = map[Purpose][]Right{
 		on("ledger_control", "SELECT"), on("ledger_control", "UPDATE", "cleaned_until consumed_until"),
 		on("ledger_run", "SELECT DELETE"), on("ledger_run", "UPDATE", "state error lease_until updated_at"), // it gives up abandoned ones
 		on("ledger_finding", "SELECT DELETE"), on("ledger_explanation", "SELECT"), on("ledger_seen", "SELECT DELETE"),
+		on("ledger_proof", "SELECT", "run_id"), on("ledger_exception", "SELECT"), // they say what outside readers have finished
 		on("ledger_repair", "SELECT DELETE"), on("ledger_resend", "SELECT DELETE"),
 		on("outbox_cleaned", "SELECT"), on("outbox_cleaned", "INSERT", "topic kafka_partition judged_below"),
 		on("outbox_cleaned", "UPDATE", "judged_below xid"),
@@ -252,6 +253,7 @@ var rights = map[Purpose][]Right{
 		on("outbox", "SELECT"), on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT"), on("outbox_parked", "SELECT"),
 		on("outbox_shard", "SELECT"), on("outbox_lane", "SELECT"), on("outbox_relay", "SELECT"), on("outbox_pause", "SELECT"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"), on("retention_consumer", "SELECT"), // a repair sends, as a relay does
+		on("retention_consumer", "INSERT", "consumer topic witness"), on("retention_consumer", "UPDATE", "returned"), on("retention_consumer", "DELETE"), // outside readers
 		on("aggregate_version", "SELECT"),
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("inbox", "SELECT", inboxFacts), on("inbox_duplicate", "SELECT"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"),

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
+	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/loop"
@@ -270,7 +271,16 @@ func (c *Cleaner) count(kind passKind, r Result) {
 func (c *Cleaner) query(statement string) string {
 	statement = strings.ReplaceAll(statement, "{{returned}}", consumerReturnedSQL)
 	statement = strings.ReplaceAll(statement, "{{other_broker}}", strconv.FormatBool(c.config.OtherBroker))
-	return postgres.Statement(statement, c.config.Schema)
+	return strings.ReplaceAll(postgres.Statement(statement, c.config.Schema), "{{peers}}", peersLiteral(c.config.Peers))
+}
+
+// peersLiteral returns SQL for the JSON that a run's report contains if it lists all these peers.
+func peersLiteral(names []string) string {
+	peers := make([]string, len(names))
+	for i, name := range names {
+		peers[i] = "jsonb_build_object('name', " + pq.QuoteLiteral(name) + "::text)"
+	}
+	return "jsonb_build_array(" + strings.Join(peers, ", ") + ")"
 }
 
 // The reasons for keeping a row. They are the keys of Result.Kept.

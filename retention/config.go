@@ -50,6 +50,10 @@ type Config struct {
 	// still needs a reconciliation. Without OtherBroker, events that went to another broker are never deleted.
 	OtherBroker bool
 
+	// Peers names the peers of your reconciliations: see ledger.Peer. Events stay until the newest reconciliation was given all of them.
+	// This only covers the time before the first such run. From then on, every cleaner waits for the peers' consumers.
+	Peers []string
+
 	// Yield makes a pass delete nothing and return an error while another cleaner may keep more than this one. That is a cleaner
 	// with a longer age, another archive, or a hook or check that this one lacks. It is also a cleaner of a release that did not
 	// record its settings. A cleaner counts for 35 days after its last pass, or until ForgetCleaner. A pass also deletes nothing if

@@ -103,6 +103,8 @@ var ErrNoConsumer = errors.New("no such consumer is known")
 // Forget stops keeping events for a retired consumer, writes an audit entry and returns the number of topics affected. An empty
 // topic means all its topics. If the consumer returns, only events sent after Forget are kept for it. A dry run only counts. Forget
 // returns ErrNoConsumer for an unknown consumer.
+//
+// A consumer in a peer is called "PEER/CONSUMER", and "PEER/*" means all consumers of that peer. See ledger.Peer.
 func (c *Cleaner) Forget(ctx context.Context, consumer, topic string, by inbox.By, dryRun bool) (topics int, err error) {
 	if err := by.Validate(); err != nil {
 		return 0, fmt.Errorf("retention: forget: %w", err)

@@ -3,7 +3,8 @@
 -- Indexes: inbox_age_idx, inbox_key_idx.
 select consumer, topic, l.at, w.parked, w.blocked,
        coalesce(not r.returned and r.forgotten_at > coalesce(l.at, '-infinity'), false)
-  from (select consumer, topic from {{schema}}.inbox_topic union select consumer, topic from {{schema}}.retention_consumer) t
+  from (select consumer, topic from {{schema}}.inbox_topic
+        union select consumer, topic from {{schema}}.retention_consumer c where to_jsonb(c) ->> 'witness' is null) t -- a peer may lack the column
   left join {{schema}}.retention_consumer r using (consumer, topic)
   left join lateral (
        select updated_at as at from {{schema}}.inbox i where i.consumer = t.consumer and i.topic = t.topic

@@ -5,7 +5,7 @@
 with reader as materialized (
   select consumer, topic from {{schema}}.inbox_topic
   union select consumer, topic from {{schema}}.inbox_offset
-  union select consumer, topic from {{schema}}.retention_consumer
+  union select consumer, topic from {{schema}}.retention_consumer where witness is null
   except -- a row would count as the return of a forgotten consumer
   select consumer, topic from {{schema}}.retention_consumer where forgotten_at is not null and not returned
 ), missing as materialized (

@@ -1,7 +1,11 @@
 ), places as (
   select * from unnest($3::text[], $4::integer[], $5::bigint[], $6::bigint[], $7::boolean[]) p(topic, partition, first, behind, compacted)
 ), readers as materialized (
-  select * from unnest($8::text[], $9::text[], $10::boolean[]) c(consumer, topic, forgotten)
+  select consumer, topic, witness, forgotten is true as forgotten
+    from json_to_recordset(nullif($8::text, 'null')::json) c(consumer text, topic text, witness text, forgotten boolean)
+), heard as materialized (
+  -- What witnesses say about each event, by outside reader.
+  select event_id, states::jsonb from unnest($9::text[], $10::text[]) h(event_id, states)
 ), buckets as materialized (
   select distinct shard, position >> 10 as bucket from e
 ), receipts as materialized (
@@ -59,7 +63,7 @@
     from placed e
 ), read as materialized (
   -- The event's state at each consumer of its topic.
-  select e.n, e.position, e.relay, c.consumer, c.forgotten, coalesce(
+  select e.n, e.position, e.relay, c.consumer, c.forgotten, null::text as heard, coalesce(
          (select i.state from {{schema}}.inbox i
            where i.consumer = c.consumer and i.event_id = e.event_id and pg_visible_in_snapshot(i.xid, (select snapshot from s))),
          -- Consumers know a copy that adopt wrote by the event_id in its metadata.
@@ -67,21 +71,31 @@
            where k.consumer = c.consumer and pg_visible_in_snapshot(k.xid, (select snapshot from s))
              and k.event_id = (select o.metadata ->> 'event_id' from {{schema}}.outbox o where o.event_id = e.event_id)), '') as state
     from relayed e
-    join readers c on c.topic = e.sent_topic
+    join readers c on c.topic = e.sent_topic and c.witness is null
+   union all
+  select n, position, relay, consumer, forgotten, heard,
+         case when heard in ('skipped', 'lost', 'earlier') or heard = 'unknown' and forgotten then '' else heard end
+    from (select e.n, e.position, e.relay, c.consumer, c.forgotten, coalesce(h.states ->> c.consumer, 'unknown') as heard
+            from relayed e
+            join readers c on c.topic = e.sent_topic and c.witness is not null
+            left join heard h on h.event_id = e.event_id) outside
 ), summed as (
   -- It lists only the events that some consumer has not done.
   select n, bool_and(state in ('done', 'discarded', 'superseded')) as final, bool_or(state <> '') as begun,
          bool_and(state in ('done', 'discarded', 'superseded') or forgotten and state = '') as closed,
-         bool_or(state = 'discarded') as discarded, bool_or(state = 'dead') as dead, bool_or(state = 'parked') as parked, bool_or(state = 'blocked') as blocked
+         bool_or(state = 'discarded') as discarded, bool_or(state = 'dead') as dead, bool_or(state = 'parked') as parked, bool_or(state = 'blocked') as blocked,
+         bool_or(state = 'unknown') as unknown,
+         jsonb_object_agg(consumer, heard) filter (where heard not in ('done', 'discarded', 'superseded') and not forgotten) as outside
     from read where n in (select n from read where state <> 'done') group by n
 ), judged as materialized (
   -- An event is settled if neither the relay nor a consumer has anything left to do with it.
-  select e.*, e.relay in ('published', 'expired', 'compacted') and coalesce(t.closed, true) as settled,
+  select e.*, e.relay in ('published', 'expired', 'compacted') and coalesce(t.closed, true) as settled, t.outside,
          case when t.n is null and e.sent_topic in (select topic from readers) then 'done'
               when e.relay = 'missing' then 'missing'
               when not (e.relay in ('published', 'expired', 'compacted') or coalesce(t.begun, false)) then e.relay
               when t.n is null and e.relay <> 'expired' then 'no_consumer'
               when t.final then case when t.discarded then 'discarded' else 'superseded' end
+              when t.unknown then 'unknown'
               when t.dead then 'dead'
               when t.parked then 'parked'
               when t.blocked then 'blocked'

@@ -1,5 +1,5 @@
--- Counts a page of the outbox. An event older than $5 counts only if it was unsent at $5, or missing in the newest run. An event below
--- the floor does not count, because retention may delete it during the run.
+-- Counts a page of the outbox. An event older than $5 counts only if it was unsent at $5, or missing or awaited outside in the newest
+-- run. An event below the floor does not count, because retention may delete it during the run.
 -- $1 snapshot. The page's ranges: $2 shards, $3 first positions, $4 ends. $5 since or null, $6 aggregate types that a Source covers,
 -- $7 the floor or null.
 -- One row: JSON {rows, events, operations}. Indexes: outbox_shard_position_key, outbox_receipt_batch_pkey.
@@ -14,4 +14,7 @@ select json_build_object('rows', count(*), 'events', count(*), 'operations', cou
                         where b.shard = o.shard and b.bucket = o.position >> 10 and o.position = any(b.positions) and b.sent_at < $5::timestamptz offset 0)
         or exists (select from {{schema}}.ledger_finding f
                     where f.run_id = (select id from {{schema}}.ledger_run where state = 'done' order by watermark desc limit 1)
-                      and f.shard = o.shard and f.position = o.position and f.kind = 'missing_in_topic' and f.state <> 'part' offset 0))
+                      and f.shard = o.shard and f.position = o.position and f.kind = 'missing_in_topic' and f.state <> 'part' offset 0)
+        or exists (select from {{schema}}.ledger_exception x
+                    where x.run_id = (select id from {{schema}}.ledger_run where state = 'done' order by watermark desc limit 1)
+                      and x.position = o.position and x.shard = o.shard and x.outside <> '{}' offset 0))

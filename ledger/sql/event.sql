@@ -15,4 +15,8 @@ with s as materialized (select $1::text::pg_snapshot as snapshot, $11::text::pg_
           -- A missing event stays a finding, even if events are kept longer than their inbox rows.
           or exists (select from {{schema}}.ledger_finding f
                       where f.run_id = (select id from {{schema}}.ledger_run where state = 'done' order by watermark desc limit 1)
-                        and f.shard = o.shard and f.position = o.position and f.kind = 'missing_in_topic' and f.state <> 'part' offset 0))
+                        and f.shard = o.shard and f.position = o.position and f.kind = 'missing_in_topic' and f.state <> 'part' offset 0)
+          -- An outside reader is awaited until it has finished, because retention has no other evidence about it.
+          or exists (select from {{schema}}.ledger_exception x
+                      where x.run_id = (select id from {{schema}}.ledger_run where state = 'done' order by watermark desc limit 1)
+                        and x.position = o.position and x.shard = o.shard and x.outside <> '{}' offset 0))

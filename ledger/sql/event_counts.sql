@@ -25,7 +25,7 @@
     join exceptions j on j.sent_topic = b.topic and j.partition = b.partition
     join read r on r.n = j.n and r.consumer = b.consumer
     left join lateral (select true as there from {{schema}}.inbox i where i.consumer = b.consumer and i.event_id = j.event_id offset 0) i on true
-   where r.state = '' and not r.forgotten and j.relay = 'expired' and j."offset" >= b.next and i.there is null
+   where r.state = '' and r.heard is null and not r.forgotten and j.relay = 'expired' and j."offset" >= b.next and i.there is null
 )
 select json_build_object(
          'rows', (select sum(n) from groups),
@@ -35,7 +35,9 @@ select json_build_object(
              select block, aggregate_type, '' as consumer, state, n, published, late, oldest, newest from groups where settled
               union all
              select block, '', consumer, state, n, 0, 0, null, null from known where settled) t),
-         'exceptions', (select json_agg(x) from (select position, shard, seen from exceptions) x),
+         'exceptions', (select json_strip_nulls(json_agg(x)) from (
+             select position, shard, seen, outside, case when outside is not null then sent_topic end as topic,
+                    partition as kafka_partition, "offset" as kafka_offset from exceptions) x),
          'states', (select json_object_agg(c.state, c.n) from (
              select state, sum(n) as n from groups where not settled and aggregate_type <> all($17::text[]) group by state) c),
          'consumers', (select json_object_agg(c.consumer, c.states) from (

@@ -9,5 +9,5 @@ select coalesce(json_agg(json_build_object('name', c.consumer, 'topics', c.topic
                        select from {{schema}}.inbox i
                         where i.consumer = t.consumer and i.topic = t.topic and pg_visible_in_snapshot(i.xid, $1::text::pg_snapshot)
                         order by date_trunc('second', i.updated_at at time zone 'UTC') limit 1) i
-                union select consumer, topic from {{schema}}.retention_consumer where forgotten_at is null or returned) i
+                union select consumer, topic from {{schema}}.retention_consumer where witness is null and (forgotten_at is null or returned)) i
          group by i.consumer) c

@@ -6,8 +6,9 @@ with tallies as (
   select $1::uuid, $2::text, block, coalesce(aggregate_type, ''), coalesce(consumer, ''), state, n, coalesce(published, 0), coalesce(late, 0), oldest, newest
     from json_populate_recordset(null::{{schema}}.ledger_tally, nullif($3::text, 'null')::json)
 ), events as (
-  insert into {{schema}}.ledger_exception (run_id, position, shard, seen, tallied)
-  select $1::uuid, position, shard, seen, false from json_populate_recordset(null::{{schema}}.ledger_exception, nullif($4::text, 'null')::json)
+  insert into {{schema}}.ledger_exception (run_id, position, shard, seen, tallied, outside, topic, kafka_partition, kafka_offset)
+  select $1::uuid, position, shard, seen, false, coalesce(outside, '{}'), topic, kafka_partition, kafka_offset
+    from json_populate_recordset(null::{{schema}}.ledger_exception, nullif($4::text, 'null')::json)
 )
 insert into {{schema}}.ledger_operation (run_id, source, id, aggregate_type, aggregate_id, aggregate_version, committed_at)
 select $1::uuid, $2::text, id, aggregate_type, aggregate_id, aggregate_version, committed_at

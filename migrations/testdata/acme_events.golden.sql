@@ -1266,4 +1266,24 @@ create table "acme_events".ledger_failure (
 );
 
 insert into "acme_events".schema_version (version_id, is_applied) values (24, true);
-comment on table "acme_events".schema_version is 'version 24';
+
+-- Readers outside this database, such as the consumers of another service. This migration locks only the tables of reconciliation and
+-- retention, and rewrites none.
+
+-- Who answers for an outside reader; null = a consumer of this database. An outside reader has no inbox rows here, so the cleaner of an
+-- older program keeps all its events.
+alter table "acme_events".retention_consumer add column witness text collate "C";
+
+-- The outside readers whose witness answered throughout the run, as [{consumer, topic}].
+alter table "acme_events".ledger_run add column vouched jsonb;
+
+alter table "acme_events".ledger_finding add column peer text collate "C";
+
+alter table "acme_events".ledger_exception
+  add column outside         jsonb,            -- the outside readers that have not finished, with their states; null = an older program ran
+  add column topic           text collate "C", -- where the record is, if an outside reader has not finished
+  add column kafka_partition integer,
+  add column kafka_offset    bigint;
+
+insert into "acme_events".schema_version (version_id, is_applied) values (25, true);
+comment on table "acme_events".schema_version is 'version 25';

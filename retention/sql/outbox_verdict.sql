@@ -3,13 +3,14 @@
 -- Each reason is one set for the whole page, read by ranges. Only the inbox is probed for each event.
 -- $1 to $3 as there.
 with proof as materialized (
-  select id, snapshot, watermark, events_since, plan -> 'consumers' as consumers from {{schema}}.ledger_run
+  select id, snapshot, watermark, events_since, plan -> 'consumers' as consumers, coalesce(report -> 'peers', '[]') as peers
+    from {{schema}}.ledger_run
    where state = 'done' and anchor = (select {{schema}}.anchor())
    order by watermark desc
    limit 1
 ), pair as materialized (
   -- If a forgotten consumer returned, only events sent after it was forgotten are kept for it.
-  select known.consumer, known.topic, f.forgotten_at
+  select known.consumer, known.topic, f.forgotten_at, f.witness is not null as outside
     from (select consumer, topic from {{schema}}.inbox_topic union select consumer, topic from {{schema}}.retention_consumer
           union select c.name, t.topic
             from proof cross join lateral jsonb_to_recordset(proof.consumers) c(name text, topics jsonb)
@@ -82,12 +83,29 @@ with proof as materialized (
                         -- A restored event shares its transaction with its receipt. It was consumed, but its inbox rows may be gone.
                         (e.xid = e.first and e.created_at < (select restored_until from {{schema}}.ledger_control)) is not true) as unfinished
       from (-- In this order, one probe after the other reads the same pages.
-            select e.*, pair.consumer, pair.forgotten_at from sent e join pair on pair.topic = e.sent_to
+            select e.*, pair.consumer, pair.forgotten_at from sent e join pair on pair.topic = e.sent_to and not pair.outside
              where e.first is not null and not e.young
              order by e.position offset 0) e
       left join lateral (
            select i.state, i.updated_at from {{schema}}.inbox i where i.consumer = e.consumer and i.event_id = e.known_as offset 0) i on true) a
    where copied or unfinished
+), vouched as materialized (
+  -- Only runs know what a reader outside this database has done. The run that checked an event must vouch for the reader. The newest
+  -- run must vouch too, and still be the proof, because only the proof keeps its exceptions.
+  select r.id as run_id, v.consumer, v.topic
+    from {{schema}}.ledger_proof p
+    join {{schema}}.ledger_run newest on newest.id = p.run_id and newest.id = (select id from proof)
+    join {{schema}}.ledger_run r on r.id in (select run_id from checked)
+   cross join lateral jsonb_to_recordset(r.vouched) v(consumer text, topic text)
+   where newest.vouched @> jsonb_build_array(to_jsonb(v))
+), awaited_outside as materialized (
+  select e.tid
+    from checked e join pair on pair.topic = e.sent_to and pair.outside
+   where e.first is not null and not e.young and coalesce(e.sent_at > pair.forgotten_at, true)
+     and (((e.run_id, pair.consumer, pair.topic) in (table vouched)) is not true
+          or exists (select from {{schema}}.ledger_exception x
+                      where x.run_id = (select id from proof) and x.position = e.position and x.shard = e.shard and not x.tallied
+                        and (x.outside is null or x.outside -> pair.consumer is not null) offset 0))
 ), judged as materialized (
   select e.tid, e.shard, e.position, e.bytes, e.young,
          case when e.young then 'too_young'
@@ -98,8 +116,9 @@ with proof as materialized (
               when e.record and pg_visible_in_snapshot(e.xid, e.newest) is not true then 'unreconciled'
               when e.record and pg_visible_in_snapshot(e.xid, e.snapshot) is not true then 'unreconciled'
               when e.record and e.first is not null and pg_visible_in_snapshot(e.first, e.snapshot) is not true then 'unreconciled'
+              when e.record and not (select peers @> {{peers}} from proof) then 'unreconciled'
               when (e.run_id, e.shard, e.position) in (table flagged) then 'flagged'
-              when e.tid in (select tid from awaited where unfinished) then 'not_consumed'
+              when e.tid in (select tid from awaited where unfinished union all table awaited_outside) then 'not_consumed'
               else '' end as verdict
     from checked e
 )

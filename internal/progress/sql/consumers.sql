@@ -4,7 +4,7 @@
 select consumer, topic, exists (select from {{schema}}.inbox_pause p where p.consumer = known.consumer)
   from (select consumer, topic from {{schema}}.inbox_topic
         union select consumer, topic from {{schema}}.inbox_offset
-        union select consumer, topic from {{schema}}.retention_consumer) known
+        union select consumer, topic from {{schema}}.retention_consumer c where to_jsonb(c) ->> 'witness' is null) known -- a peer may lack the column
   left join {{schema}}.retention_consumer f using (consumer, topic)
  where f.forgotten_at is null or f.returned
     or exists (select from {{schema}}.inbox i

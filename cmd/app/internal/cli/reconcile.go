@@ -41,7 +41,7 @@ func (a *app) reconcile(f func(ctx context.Context, l *ledger.Ledger, args []str
 }
 
 // newLedger returns the configured ledger, with the entries of the plan file.
-func newLedger(db *sql.DB, c config.Config, a *app, progress func(ledger.Progress)) (*ledger.Ledger, error) {
+func newLedger(db *sql.DB, peers command.Peers, c config.Config, a *app, progress func(ledger.Progress)) (*ledger.Ledger, error) {
 	brokers, err := command.Connection(c.Kafka)
 	if err != nil {
 		return nil, err
@@ -53,6 +53,7 @@ func newLedger(db *sql.DB, c config.Config, a *app, progress func(ledger.Progres
 	l, err := ledger.New(db, ledger.Config{
 		Schema: c.Schema, Connection: brokers, Sources: plan.sources(db), Targets: plan.targets(db), Consumers: plan.Consumers,
 		Producers:  plan.Producers,
+		Peers:      peers.Ledger(),
 		Margin:     c.Reconcile.Margin,
 		Objective:  ledger.Objective{Target: c.Objective.Target, Within: c.Objective.Within, Window: c.Objective.Window},
 		OnProgress: progress,
@@ -147,7 +148,9 @@ Exit codes: 0 balanced, 3 findings are open or the sums differ, 6 another proces
 			if plan != "" {
 				c.Reconcile.PlanFile = plan
 			}
-			l, err := newLedger(db, c, a, a.ledgerProgress)
+			peers := command.OpenPeers(c)
+			defer peers.Close()
+			l, err := newLedger(db, peers, c, a, a.ledgerProgress)
 			if err != nil {
 				return err
 			}

@@ -65,7 +65,7 @@ or another process is repairing.`,
 		a.Resume = "Run the command again to send the rest."
 		n := command.Need{Postgres: true, Kafka: true, Tables: true}
 		return a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-			l, err := newLedger(db, c, a, a.ledgerProgress)
+			l, err := newLedger(db, nil, c, a, a.ledgerProgress) // a repair asks no peer
 			if err != nil {
 				return err
 			}

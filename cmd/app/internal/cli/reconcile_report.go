@@ -160,6 +160,11 @@ func (r reconcileTable) show(t table.Writer) {
 	for _, input := range r.Inputs {
 		t.AppendRow(inputRow(input))
 	}
+	for _, p := range r.Peers {
+		if p.SameAs != "" {
+			t.AppendRow(table.Row{"peer " + p.Name, "", "ignored: it is the same as " + p.SameAs})
+		}
+	}
 	if r.expired() {
 		t.AppendRow(table.Row{"expired", "", "Kafka deleted these events: use reconcile refill, or retention forget"})
 	}

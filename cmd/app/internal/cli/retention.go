@@ -121,7 +121,9 @@ differs.`,
 // reconcileFirst serves a command that has started PostgreSQL itself. Retention trusts no reconciliation from before that start.
 func (a *app) reconcileFirst(ctx context.Context, db *sql.DB, c config.Config) error {
 	a.Say("Reconciling first, because PostgreSQL in --state-dir has just started.")
-	l, err := newLedger(db, c, a, a.ledgerProgress)
+	peers := command.OpenPeers(c)
+	defer peers.Close()
+	l, err := newLedger(db, peers, c, a, a.ledgerProgress)
 	if err != nil {
 		return err
 	}
@@ -283,7 +285,9 @@ func newRetentionForget(a *app) *cobra.Command {
 		Use:   "forget CONSUMER --reason REASON",
 		Short: "Stop keeping events for a retired consumer",
 		Long: `Retention keeps an event until every known consumer of its topic has finished it. This command removes a retired
-consumer from that list, and deletes no event. If the consumer returns, only events sent after that are kept for it.`,
+consumer from that list, and deletes no event. If the consumer returns, only events sent after that are kept for it.
+
+A consumer in a peer is called PEER/CONSUMER. To retire a whole peer, remove its setting and forget 'PEER/*'.`,
 		Args: command.ExactArgs(1),
 		PreRunE: func(*cobra.Command, []string) error {
 			if dryRun {

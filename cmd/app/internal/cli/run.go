@@ -125,7 +125,9 @@ func (a *app) serveRoles(ctx context.Context, c config.Config, roles []string) (
 		work = append(work, replayer.Run)
 	}
 	if slices.Contains(roles, roleReconcile) {
-		schedule, watch, err := newReconciler(db, c, a)
+		peers := command.OpenPeers(c)
+		defer peers.Close()
+		schedule, watch, err := newReconciler(db, peers, c, a)
 		if err != nil {
 			return err
 		}
@@ -334,9 +336,9 @@ func tuneMemory(c config.Config) {
 const roleReconcile = "reconcile"
 
 // newReconciler returns the two components of roleReconcile.
-func newReconciler(db *sql.DB, c config.Config, a *app) (*ledger.Schedule, *ledger.Watch, error) {
+func newReconciler(db *sql.DB, peers command.Peers, c config.Config, a *app) (*ledger.Schedule, *ledger.Watch, error) {
 	logger := a.Logger(c.Log)
-	l, err := newLedger(db, c, a, nil)
+	l, err := newLedger(db, peers, c, a, nil)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -27,12 +27,16 @@ var topicsReadSQL string
 // retentionConfig converts the settings. It leaves out the fields that need the brokers.
 func retentionConfig(c config.Config) retention.Config {
 	r := c.Retention
+	var peers []string
+	for _, p := range c.Peers {
+		peers = append(peers, p.Name)
+	}
 	return retention.Config{
 		Schema: c.Schema, Inbox: c.Inbox.DedupWindow, Outbox: r.Outbox, InboxDuplicates: r.InboxDuplicates, Parked: r.Parked,
 		Audit: r.Audit, Replays: r.Replays, ExternalEffects: r.ExternalEffects, Findings: r.Findings,
 		ReplayHorizon: r.ReplayHorizon, RelayLease: c.Relay.Lease, AcceptUnlimitedTopics: r.AcceptUnlimitedTopics,
 		Interval: r.Interval, BatchSize: r.BatchSize, MaxReplicationLag: r.MaxReplicationLag, MaxLockWaits: r.MaxLockWaits,
-		Archive: r.Archive, OtherBroker: c.Broker == config.OtherBroker,
+		Archive: r.Archive, OtherBroker: c.Broker == config.OtherBroker, Peers: peers,
 	}
 }
 

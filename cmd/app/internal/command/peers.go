@@ -8,6 +8,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/views/peers"
+	"github.com/millrace-go/millrace/ledger"
 )
 
 // Peer is another service's database, with its settings.
@@ -29,6 +30,15 @@ func OpenPeers(c config.Config) Peers {
 		all = append(all, Peer{p, db})
 	}
 	return all
+}
+
+// Ledger returns the peers for a reconciliation.
+func (all Peers) Ledger() []ledger.Peer {
+	var list []ledger.Peer
+	for _, p := range all {
+		list = append(list, ledger.Peer{Name: p.Name, DB: p.DB, Schema: p.Schema})
+	}
+	return list
 }
 
 // Close closes the pools. A peer that fails to say goodbye changes no result, so there is no error.

@@ -7,4 +7,4 @@ with recursive seen as (
 )
 select consumer from seen where consumer is not null
  union
-select consumer from {{schema}}.retention_consumer where forgotten_at is null
+select consumer from {{schema}}.retention_consumer where forgotten_at is null and witness is null

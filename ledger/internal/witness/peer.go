@@ -1,0 +1,197 @@
+package witness
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+var (
+	//go:embed sql/format.sql
+	formatSQL string
+	//go:embed sql/identity.sql
+	identitySQL string
+	//go:embed sql/readers.sql
+	readersSQL string
+	//go:embed sql/rows.sql
+	rowsSQL string
+	//go:embed sql/limits.sql
+	limitsSQL string
+)
+
+// The formats in which a peer's tables changed in a way that matters here.
+const (
+	oldestFormat  = 13
+	offsetsFormat = 15 // inbox_offset
+	purgesFormat  = 19 // inbox_purged and inbox_skip
+)
+
+// lookups is how many events one statement looks up, so that a cold disk does not exceed Peer.Timeout.
+const lookups = 2000
+
+// Peer is the database of another service. Its readers are called "Name/consumer".
+type Peer struct {
+	Name    string
+	DB      *sql.DB
+	Schema  string
+	Timeout time.Duration // of each transaction
+	// Committed returns a group's offsets in a topic, or none if they cannot be known.
+	Committed func(ctx context.Context, group, topic string) (map[int32]int64, error)
+
+	facts
+	topics map[string]string
+	passed map[Reader]map[int32]int64
+}
+
+// facts is the result of format.sql.
+type facts struct {
+	Format   int    `json:"format"`
+	Identity string `json:"identity"`
+	Standby  bool   `json:"standby"`
+	// UntracedUntil is when the peer began to record its purges, if it was in use before.
+	UntracedUntil *time.Time `json:"untraced_until"`
+}
+
+// Identity returns the Mark.Identity that a database has as a peer.
+func Identity(ctx context.Context, db *sql.DB, schema string) (identity string, err error) {
+	err = postgres.QueryRow(ctx, db, postgres.Statement(identitySQL, schema)).Scan(&identity)
+	return identity, err
+}
+
+// Open implements Witness.
+func (p *Peer) Open(ctx context.Context, topics map[string]string, then Mark) (Account, error) {
+	p.facts, p.topics, p.passed = facts{}, topics, map[Reader]map[int32]int64{}
+	if err := p.read(ctx, &p.facts, formatSQL); err != nil {
+		return Account{}, err
+	}
+	if p.Format < oldestFormat {
+		return Account{}, Unreachable(fmt.Sprintf("its tables have format %d: run millrace migrate up there, to %d or later", p.Format, oldestFormat))
+	}
+	seals, err := json.Marshal(then.Seals)
+	if err != nil {
+		return Account{}, err
+	}
+	var found struct {
+		Sealed  bool `json:"sealed"`
+		Readers []struct {
+			Reader
+			Retired bool  `json:"retired"`
+			Seal    *Seal `json:"seal"`
+		} `json:"readers"`
+	}
+	if err := p.read(ctx, &found, readersSQL, pq.Array(slices.Collect(maps.Keys(topics))), string(seals)); err != nil {
+		return Account{}, err
+	}
+	account := Account{Format: p.Format, Mark: Mark{Identity: p.Identity}, Changed: then.Identity != "" && (then.Identity != p.Identity || !found.Sealed)}
+	for _, r := range found.Readers {
+		if r.Name = p.Name + "/" + r.Name; r.Retired {
+			account.Retired = append(account.Retired, r.Reader)
+			continue
+		}
+		account.Readers = append(account.Readers, r.Reader)
+		if r.Seal != nil {
+			account.Mark.Seals = append(account.Mark.Seals, *r.Seal)
+		}
+	}
+	return account, nil
+}
+
+// States implements Witness. The order of its reads matters. A row commits before the offset passes it, and a purge is recorded when
+// the row goes. So it reads the offsets first, then the rows, and the purges last.
+func (p *Peer) States(ctx context.Context, reader Reader, events []Event) ([]string, error) {
+	consumer := strings.TrimPrefix(reader.Name, p.Name+"/")
+	passed, err := p.passedBy(ctx, consumer, reader.Topic)
+	if err != nil {
+		return nil, err
+	}
+	states := make([]string, 0, len(events))
+	for some := range slices.Chunk(events, lookups) {
+		ids := make([]string, len(some))
+		for i, e := range some {
+			ids[i] = e.ID
+		}
+		var found struct {
+			Identity string   `json:"identity"`
+			States   []string `json:"states"`
+		}
+		if err := p.read(ctx, &found, rowsSQL, consumer, pq.Array(ids)); err != nil {
+			return nil, err
+		}
+		if found.Identity != p.Identity {
+			return nil, ErrOtherServer
+		}
+		states = append(states, found.States...)
+	}
+	if !slices.Contains(states, Awaiting) {
+		return states, nil
+	}
+	absences := absences{passed: passed, traced: p.Format >= purgesFormat, untracedUntil: p.UntracedUntil}
+	if err := p.read(ctx, &absences, absencesSQL, consumer, reader.Topic, p.topics[reader.Topic]); err != nil {
+		return nil, err
+	}
+	for i, e := range events {
+		if states[i] == Awaiting {
+			states[i] = absences.state(e)
+		}
+	}
+	return states, nil
+}
+
+// read runs a statement that returns one JSON document, in a read-only transaction.
+func (p *Peer) read(ctx context.Context, into any, statement string, args ...any) error {
+	bounded, cancel := context.WithTimeout(ctx, p.Timeout)
+	defer cancel()
+	// With an Attend of its own, a lost connection to the peer does not end the caller's work.
+	document, err := postgres.Attend(bounded, func(ctx context.Context) (document []byte, err error) {
+		tx, endTx, err := postgres.Begin(ctx, p.DB, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
+		if err != nil {
+			return nil, err
+		}
+		defer endTx()
+		if _, err := tx.ExecContext(ctx, limitsSQL, postgres.Milliseconds(p.Timeout)); err != nil {
+			return nil, err
+		}
+		if err := tx.QueryRowContext(ctx, p.query(statement), args...).Scan(&document); err != nil {
+			return nil, err
+		}
+		return document, tx.Commit()
+	})
+	switch {
+	case err == nil:
+		return json.Unmarshal(document, into)
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case bounded.Err() != nil:
+		return Unreachable(fmt.Sprintf("it did not answer within %s", p.Timeout))
+	}
+	return describe(err)
+}
+
+// absent stands in for the tables that older formats lack.
+var absent = []struct {
+	table, columns string
+	before         int
+}{
+	{"inbox_offset", "consumer text, topic text, topic_id text, kafka_partition integer, next_offset bigint", offsetsFormat},
+	{"inbox_purged", "consumer text, topic text, topic_id text, kafka_partition integer, below bigint", purgesFormat},
+	{"inbox_skip", "consumer text, topic text, topic_id text, kafka_partition integer, to_offset bigint, reason text", purgesFormat},
+}
+
+func (p *Peer) query(statement string) string {
+	for _, a := range absent {
+		if p.Format < a.before {
+			statement = strings.ReplaceAll(statement, "{{schema}}."+a.table, "(select * from json_to_recordset('[]') absent("+a.columns+"))")
+		}
+	}
+	return postgres.Statement(strings.ReplaceAll(statement, "{{identity}}", identitySQL), p.Schema)
+}
