@@ -13,6 +13,8 @@
 // Each run that is done stores what it has proven. [Ledger.RunIncremental] and [Schedule] continue from there, so their cost follows
 // the new events and not the size of the tables.
 //
+// The consumers of other services count too, if you name their databases as a [Peer].
+//
 // A run cannot see how often a handler called an external system, or a change that no Source lists. If a topic deleted a record by
 // age or compaction, the run trusts the receipt.
 package ledger

@@ -194,7 +194,7 @@ var bugs = []bug{
 	},
 	{
 		name: "cleaning up unconsumed events", what: "retention deletes what a consumer has yet to do, and no refill can bring it back",
-		edits:     []edit{{"retention/sql/outbox_verdict.sql", "from awaited where unfinished)", "from awaited where false)"}},
+		edits:     []edit{{"retention/sql/outbox_verdict.sql", "from awaited where unfinished ", "from awaited where false "}},
 		scenarios: []scenario{in("./retention", "TestWhatIsNotProvenStays", "TestEventsWaitForAConsumerWhoseRowsAreAllGoneUntilItIsForgotten")},
 	},
 	{

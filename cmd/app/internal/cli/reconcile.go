@@ -130,7 +130,8 @@ Without a plan file every event of the outbox is an operation. The file (--plan,
       event_types: [refund.*]    # or aggregate_types, or headers: [source=legacy]
 
 A record is a producer's if it matches all that you give. A final * matches any rest, and "name=" a missing header.
-By default, the consumers are those that have inbox rows. Run the command again to continue an interrupted run.
+By default, the consumers are those that have inbox rows. The consumers of peers (peers.NAME.database_url) count too, as
+PEER/CONSUMER. Run the command again to continue an interrupted run.
 
 Exit codes: 0 balanced, 3 findings are open or the sums differ, 6 another process is reconciling.`,
 		Args: command.NoArgs,

@@ -139,7 +139,7 @@ var keptRemedies = map[string]string{
 	retention.KeptUnsettled:    "the events are not sent yet. See: millrace outbox stats",
 	retention.KeptUnreconciled: "first run: millrace reconcile run",
 	retention.KeptFlagged:      "repair or explain the findings of: millrace reconcile report",
-	retention.KeptNotConsumed:  "check the consumer and its dead letters. For a retired consumer, run: millrace retention forget CONSUMER",
+	retention.KeptNotConsumed:  "check the consumer and its dead letters, and reconcile if it is in a peer. For a retired consumer, run: millrace retention forget CONSUMER",
 	retention.KeptNotFinal:     "replay or discard the events of: millrace dlq list",
 	retention.KeptNotCommitted: "the consumer has not committed these offsets. See: millrace lag",
 }
