@@ -49,23 +49,23 @@ type session struct {
 	wake    <-chan struct{} // from the listener; nil without one
 	work    sync.WaitGroup
 
-	reading, settling, storing, sweeping bool
-	parking                              bool // a statement on parked rows is running; only one may run at a time
-	full                                 bool // nothing can be read: there is no room, or no shard
-	moreBatches                          bool // the last step left batches for the next
-	stopping                             bool
-	once, more, updated, fullSweep       bool
-	pollPause                            time.Duration
-	pollAt, storeAt, sweepAt, settleAt   time.Time
-	readAt                               time.Time // when the last read began
-	parkAt, controlAt                    time.Time
-	version                              int64     // of the control row, as the last read saw it
-	began, now                           time.Time // when the session began, and when its last step did
-	failures, parkFailures               int
-	claims                               int // counts the claims that returned shards
-	shown                                gauges
-	sent                                 int // receipts written
-	err                                  error
+	once  bool // the session ends when the pending events have been tried once
+	phase phase
+	began time.Time
+
+	now, next time.Time // when the last step began, and when the next one is due
+
+	reads    reads
+	settling chore
+	parking  chore // any statement on parked rows
+	storing  chore // frontiers, or the release of shards
+	sweeping chore
+
+	fullSweep bool // the next sweep must begin at the start, because shards were claimed
+	claims    int  // counts the claims that returned shards
+	shown     gauges
+	sent      int // receipts written
+	err       error
 }
 
 // runSession registers a relay and works until closing is closed, the lease is lost or the anchor changes. If limit is not
@@ -98,9 +98,9 @@ func (s *Subscriber) runSession(closing, wake <-chan struct{}, own *tables.Direc
 		parker: tables.NewParker(s.db, s.config.Schema, s.config.Name, r.Anchor), lanes: tables.NewLaneStore(s.db, s.config.Schema, r.Anchor),
 		sweeper: tables.NewSweeper(s.db, s.config.Schema, s.config.SweepInterval),
 		done:    make(chan func(), stepBatches), abandon: make(chan struct{}), closing: closing, wake: wake,
-		once: limit >= 0, more: true, pollPause: tightPoll, sweepAt: entered.Add(s.config.SweepInterval), began: entered, version: -1,
+		once: limit >= 0, began: entered, statements: statements,
+		reads: reads{pause: tightPoll, version: -1}, sweeping: chore{at: entered.Add(s.config.SweepInterval)},
 	}
-	x.statements = statements
 	defer context.AfterFunc(statements, func() { k.expire(nil) })()
 	x.loop()
 	x.finish()
@@ -148,7 +148,7 @@ func (x *session) loop() {
 			close(x.abandon)
 			return
 		}
-		if x.stopping && bound == nil {
+		if x.phase == stopping && bound == nil {
 			bound = time.After(x.sub.config.CloseTimeout)
 		}
 	}
@@ -157,78 +157,63 @@ func (x *session) loop() {
 // woken makes the session read soon, and often for a while, because a transaction that commits a moment later may not notify.
 // Reads stay tightPoll apart, so that events can accumulate under load.
 func (x *session) woken() {
-	if x.failures > 0 {
+	if x.reads.failures > 0 {
 		return
 	}
-	x.pollPause = tightPoll
-	if soon := x.readAt.Add(tightPoll); soon.Before(x.pollAt) {
-		x.pollAt = soon
+	x.reads.pause = tightPoll
+	if soon := x.reads.began.Add(tightPoll); soon.Before(x.reads.at) {
+		x.reads.at = soon
 	}
 }
 
 // stop ends reading and sending. Events in flight are still settled. Only the first call counts.
 func (x *session) stop(reason error) {
-	if x.stopping {
+	if x.phase == stopping {
 		return
 	}
-	x.stopping, x.err = true, errors.Join(x.err, reason)
+	x.phase, x.err = stopping, errors.Join(x.err, reason)
 	for _, s := range x.engine.Shards {
 		x.engine.Leave(s)
 	}
 }
 
-// step starts all work that can start and reports whether the session is over.
+// step starts all work that can start and reports whether the session is over. Work that waits for a time sets the next step with
+// wakeBy. Other work waits for a result, and each result causes a step.
 func (x *session) step() (over bool) {
-	now := time.Now()
-	x.now = now
-	if !x.stopping {
-		x.startAll(now)
+	x.now = time.Now()
+	x.next = x.now.Add(storePause)
+	if x.phase != stopping {
+		x.startAll()
 	}
-	if x.stopping {
-		x.startSettle(now)
-		return x.engine.Idle() && !x.settling && !x.reading && !x.storing && !x.sweeping && !x.parking
+	if x.reads.intake == intakeFull && x.engine.Rows > 0 {
+		x.wakeBy(x.now.Add(stallLook))
 	}
-	return false
+	if x.phase != stopping {
+		return false
+	}
+	x.startSettle()
+	return !x.inFlight() && !x.storing.running && !x.sweeping.running
 }
 
-func (x *session) startAll(now time.Time) {
-	x.engine.TryHeld(now)
-	x.engine.HoldStalled(now)
-	x.startSettle(now) // before bringing in more
+func (x *session) startAll() {
+	x.engine.TryHeld(x.now)
+	x.engine.HoldStalled(x.now)
+	x.startSettle() // before bringing in more
 	// Parking and sweeping start before reading, because a read reserves all free memory.
-	x.startParking(now)
-	x.startSweep(now)
-	x.startRead(now)
-	x.moreBatches = x.startBatches(now)
-	x.startSettle(now)
-	x.startParking(now)
-	if x.once && x.updated && !x.reading && !x.settling && !x.parking && x.engine.Idle() {
-		// Nothing is being read, sent, settled or parked, and the steps above started nothing.
+	x.startParking()
+	x.startSweep()
+	x.startRead()
+	x.startBatches()
+	x.startSettle()
+	x.startParking()
+	if x.once && x.phase == working && !x.inFlight() { // so the steps above started nothing
 		x.stop(nil)
 		return
 	}
-	x.startStore(now)
-}
-
-// pause returns how long the loop may sleep before any work is due.
-func (x *session) pause() time.Duration {
-	at := time.Now().Add(storePause)
-	earlier := func(t time.Time, when bool) {
-		if when && t.Before(at) {
-			at = t
-		}
+	x.startStore()
+	if at := x.engine.WakeAt(); !at.IsZero() {
+		x.wakeBy(at)
 	}
-	earlier(x.now, x.moreBatches && !x.stopping)
-	earlier(time.Now().Add(stallLook), x.full && x.engine.Rows > 0)
-	earlier(x.pollAt, !x.reading && !x.stopping && !x.full)
-	earlier(x.settleAt, !x.settling && len(x.engine.Acked) > 0)
-	wake := x.engine.WakeAt()
-	earlier(wake, !wake.IsZero() && !x.stopping)
-	// Work that was due at the last step has started, or waits until other work frees memory.
-	earlier(x.engine.DueAt, x.engine.DueAt.After(x.now) && !x.once && !x.parking && !x.stopping && !x.engine.DueAt.Before(x.parkAt))
-	earlier(x.parkAt, x.parkAt.After(x.now) && !x.parking && !x.stopping)
-	earlier(x.sweepAt, x.sweepAt.After(x.now) && !x.sweeping && !x.stopping)
-	return max(time.Until(at), time.Millisecond)
 }
 
 // async runs f in another goroutine. The loop then calls the function that f returned.
@@ -250,10 +235,10 @@ func (x *session) post(f func()) {
 
 // take applies the keeper's update to the engine.
 func (x *session) take(u update) {
-	if x.stopping {
+	if x.phase == stopping {
 		return
 	}
-	x.updated = true
+	x.phase = working
 	for _, t := range u.lost {
 		if s := x.engine.Shards[t.Shard]; s != nil && s.Token == t {
 			x.engine.Lose(s)
@@ -268,7 +253,7 @@ func (x *session) take(u update) {
 	}
 	if len(u.claims) > 0 {
 		x.fullSweep = true
-		x.pollAt = time.Time{}
+		x.reads.at = time.Time{}
 		x.claims++
 		x.engine.Version = 0 // an operator may have changed their parked rows since the claim read them
 		x.sub.logger.Info("Claimed shards", watermill.LogFields{"claimed": len(u.claims), "owned": len(x.engine.Owned())})

@@ -154,16 +154,18 @@ func TestARelayWithoutShardsOrWithoutRoomDoesNotSpin(t *testing.T) {
 	config := SubscriberConfig{MaxUnsettled: 1}
 	config.setDefaults()
 	now := time.Now()
-	x := &session{sub: &Subscriber{config: config}, engine: engine.New(config.forEngine(), -1), parkAt: now.Add(time.Hour), storeAt: now.Add(storePause), sweepAt: now.Add(time.Hour)}
-	x.startRead(now)
+	later := chore{at: now.Add(time.Hour)}
+	x := &session{sub: &Subscriber{config: config}, engine: engine.New(config.forEngine(), -1), parking: later, storing: later, sweeping: later}
+	x.step()
 	require.Greater(t, x.pause(), 100*time.Millisecond, "without shards")
 	x.engine.Adopt(engine.Claimed{Frontier: engine.Frontier{Snapshot: "1:1:", Position: 0}})
 	p, ok := x.engine.PlanRead()
 	require.True(t, ok)
 	x.engine.Take(p, engine.ReadResult{Snapshot: "T1", Items: []*engine.Item{{Event: stored.Event{EventID: "1", Topic: "orders"}, Position: 1, Size: 200}}})
 	require.NotNil(t, x.engine.NextBatch(now))
-	x.startRead(now)
+	x.step()
 	require.Greater(t, x.pause(), 100*time.Millisecond, "without room")
-	x.stopping, x.storeAt = true, now.Add(-time.Hour)
+	x.phase, x.storing.at = stopping, now.Add(-time.Hour)
+	x.step()
 	require.Greater(t, x.pause(), 100*time.Millisecond, "waiting for results")
 }
