@@ -233,6 +233,7 @@ linters:
             - github.com/millrace-go/millrace/internal/carried
             - github.com/millrace-go/millrace/internal/nested
             - github.com/millrace-go/millrace/internal/postgres
+            - github.com/millrace-go/millrace/internal/guard
         nested:
           list-mode: lax
           files: ["${config-path}/internal/nested/**", "!$test"]
@@ -613,7 +614,7 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/envelope/**", "!$test"]
           deny: *module
-          allow: [github.com/millrace-go/millrace/event, github.com/millrace-go/millrace/internal/callers]
+          allow: [github.com/millrace-go/millrace/internal/guard, github.com/millrace-go/millrace/event, github.com/millrace-go/millrace/internal/callers]
         callers:
           list-mode: lax
           files: ["${config-path}/internal/callers/**", "!$test"]
@@ -751,7 +752,7 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/postgres/**", "!$test"]
           deny: *module
-          allow: [github.com/millrace-go/millrace/internal/backoff, github.com/millrace-go/millrace/internal/attached]
+          allow: [github.com/millrace-go/millrace/internal/guard, github.com/millrace-go/millrace/internal/backoff, github.com/millrace-go/millrace/internal/attached]
         backoff:
           list-mode: lax
           files: ["${config-path}/internal/backoff/**", "!$test"]

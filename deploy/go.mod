@@ -9,6 +9,8 @@ require (
 	github.com/twmb/franz-go/pkg/kadm v1.18.0
 )
 
+require github.com/pkg/errors v0.9.1 // indirect
+
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.2 // indirect
 	github.com/fergusstrange/embedded-postgres v1.34.0 // indirect

@@ -165,14 +165,18 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		return misconfigured("Dedup", err)
 	}
 	d.Logger = guard.OrStandardError(d.Logger)
+	stock.SelfTest(d.Logger)
 	if err := hiding.Check(h); err != nil {
 		d.Logger.Error(hiding.Warning, fmt.Errorf("%w: %w", ErrOrder, err), logkeys.Event{Consumer: d.Consumer}.Fields())
 	}
 	inner := stock.NewWatch(h, d.Logger)
 	defaultLevel := postgres.DefaultLevelOf(d.DB)
-	var driver sync.Once
+	var first sync.Once
 	once := d.attempts(func(msg *message.Message) error {
-		driver.Do(func() { postgres.ReportDriver(msg.Context(), d.DB, d.Logger) })
+		first.Do(func() {
+			postgres.ReportDriver(msg.Context(), d.DB, d.Logger)
+			reportStockKafka(msg.Context(), d.Logger)
+		})
 		if d.Isolation == "" {
 			defaultLevel.Report(msg.Context(), d.DB, d.Logger)
 		}

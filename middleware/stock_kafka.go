@@ -2,13 +2,16 @@ package middleware
 
 import (
 	"context"
+	"errors"
 	"reflect"
 	"sync/atomic"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/guard"
 )
 
 // Watermill's Kafka subscriber stores a record's place in the context, under the numbers 1 to 4 of an unexported type
@@ -50,6 +53,13 @@ func stockKafkaDelivery(ctx context.Context) (event.Delivery, bool) {
 	return event.Delivery{
 		Topic: message.SubscribeTopicFromCtx(ctx), Partition: partition, Offset: offset, Key: key, Timestamp: timestamp,
 	}, true
+}
+
+// reportStockKafka is the self-test of this file. It needs a message, because only the subscriber can make its keys.
+func reportStockKafka(ctx context.Context, logger watermill.LoggerAdapter) {
+	if _, found := delivery(ctx); !found && message.SubscriberNameFromCtx(ctx) == "kafka.Subscriber" {
+		logger.Error(guard.Broken, errors.New("the key, partition and offset of watermill-kafka's records are unknown"), nil)
+	}
 }
 
 var (

@@ -4,8 +4,10 @@ import (
 	"context"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill"
 	watermillkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -80,4 +82,23 @@ func TestRecordsOfAPlainProducerThroughTheStockSubscriberAreNotOneEvent(t *testi
 	require.Len(t, dead, 1)
 	require.Equal(t, []byte("k"), dead[0].Key)
 	require.Equal(t, topic+".dlq", r.published()[0].topic)
+}
+
+// keyless has the name of Watermill's Kafka subscriber, but not its context keys.
+type keyless struct{ message.Subscriber }
+
+func (keyless) String() string { return "kafka.Subscriber" }
+
+func TestStockSubscriberWithOtherContextKeysIsLogged(t *testing.T) {
+	r, logger := newRig(t), watermill.NewCaptureLogger()
+	source := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+	require.NoError(t, source.Publish("orders", event.New("order.paid", nil)))
+	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: patience}, nil)
+	require.NoError(t, err)
+	router.AddMiddleware(middleware.Dedup{DB: r.db, Logger: logger}.Middleware)
+	router.AddConsumerHandler("projection", "orders", keyless{source}, write)
+	run(t, router)
+	require.Eventually(t, func() bool { return r.effects() == 1 }, patience, tick)
+	require.Len(t, logger.Captured()[watermill.ErrorLogLevel], 1)
+	require.ErrorContains(t, logger.Captured()[watermill.ErrorLogLevel][0].Err, "watermill-kafka")
 }

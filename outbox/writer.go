@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/envelope"
 	"github.com/millrace-go/millrace/internal/followup"
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/postgres"
@@ -80,6 +81,7 @@ func newWriter(config PublisherConfig, logger watermill.LoggerAdapter) (*writer,
 	if logger == nil {
 		logger = watermill.NopLogger{}
 	}
+	envelope.SelfTest(logger)
 	if err := config.ignored(); err != nil {
 		logger.Error("A setting is ignored", err, nil)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
+	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -189,6 +190,10 @@ func (t *handlerTx) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchRe
 	}
 	return batchResults{sent, t}
 }
+
+var selfTest = guard.SelfTest("LargeObjects of a handler's pgx.Tx cannot be used", func() bool {
+	return new(handlerTx).LargeObjects() != pgx.LargeObjects{}
+})
 
 // LargeObjects sets a field that pgx does not export, because pgx has no constructor for this struct.
 func (t *handlerTx) LargeObjects() (objects pgx.LargeObjects) {

@@ -23,6 +23,7 @@ import (
 //
 // Call it once for a pool. To shut down, stop relay and consumers, then close the *sql.DB, then close the pool.
 func OpenDB(pool *pgxpool.Pool) *sql.DB {
+	selfTest(nil)
 	db := stdlib.OpenDBFromPool(pool)
 	db.SetMaxOpenConns(int(pool.Stat().MaxConns()))
 	carried.SharePool(db, pool)

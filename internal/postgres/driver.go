@@ -24,8 +24,11 @@ const (
 // reportedDrivers has each sql.DB that ReportDriver has logged.
 var reportedDrivers attached.Map[sql.DB, bool]
 
-// ReportDriver logs the error of checkDriver, once for each pool.
+// ReportDriver logs the error of checkDriver, once for each pool. Its first call also runs the self-tests.
 func ReportDriver(ctx context.Context, db *sql.DB, logger watermill.LoggerAdapter) {
+	for _, test := range selfTests {
+		test(logger)
+	}
 	err := checkDriver(ctx, db)
 	if err == nil {
 		return

@@ -11,8 +11,7 @@ import (
 // Witness is a context that finds out whether its end interrupted a wait for a pool.
 //
 // No pool says who waits, and each returns the context's own error. But a pool gets that error by calling Err, so Witness looks at
-// who calls. It does so only after the context has ended. TestOnlyAnEffectThatWaitedForThePoolIsExcused and
-// TestAHandlerThatWaitsForItsOwnPoolEndsInTimeAndNamesIt fail if a pool renames its function.
+// who calls. It does so only after the context has ended. A self-test notices if a pool renames its function.
 type Witness struct {
 	context.Context //nolint:containedctx // it is a context
 

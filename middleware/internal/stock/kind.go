@@ -1,8 +1,8 @@
 // Package stock recognises Watermill's middleware around and inside Dedup.
 //
 // A router does not list its middleware, and middleware is only a function. So this package reads function and file names, from
-// the call stack or from the function itself. It rests on message/router/middleware of Watermill 1.5.2. The tests of package
-// middleware run the real middleware, so they fail if a release renames it.
+// the call stack or from the function itself. It rests on message/router/middleware of Watermill 1.5.2. SelfTest runs the real
+// middleware, so it notices a release that renames it.
 package stock
 
 import (
@@ -90,6 +90,8 @@ func ofFrames(frames []runtime.Frame) (kinds Kind) {
 
 const recovererFile = "/message/router/middleware/recoverer.go"
 
+func isRecoverer(frame runtime.Frame) bool { return strings.HasSuffix(frame.File, recovererFile) }
+
 // Bridge shows a Deduplicator to the goroutine that Millrace's Recoverer starts. It reads the stack once, because a handler's
 // middleware never changes.
 type Bridge struct {
@@ -138,7 +140,7 @@ func drops(frames []runtime.Frame, outage, panicking bool) bool {
 		case kind == Deduplicator:
 			passed = true
 		case panicking: // other middleware reacts only after a Recoverer has made it an error
-			panicking = !strings.HasSuffix(frame.File, recovererFile)
+			panicking = !isRecoverer(frame)
 		case kind == Retry && passed:
 			return true
 		case kind == PoisonQueue, kind == DeadLetter && (!passed || !outage): // a DeadLetter inside the Deduplicator asks for itself
