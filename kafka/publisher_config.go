@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"time"
 
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
@@ -115,42 +114,6 @@ func positive(field string, d time.Duration) error {
 		return fmt.Errorf("%s: %s is not positive", field, d)
 	}
 	return nil
-}
-
-// Partitioner names the rule that chooses a record's partition from its key. Changing it moves keys to other
-// partitions, so events of one aggregate that are still on the way may be handled out of order.
-type Partitioner string
-
-const (
-	// PartitionerJava is the rule of Kafka's own Java client: murmur2. The default.
-	PartitionerJava Partitioner = "java"
-	// PartitionerSarama is the rule of sarama, which watermill-kafka uses: FNV-1a.
-	PartitionerSarama Partitioner = "sarama"
-)
-
-// These partitioners can be shared, because they keep no state for records with a key.
-var (
-	javaPartitioner   = kgo.StickyKeyPartitioner(nil).ForTopic("")
-	saramaPartitioner = kgo.StickyKeyPartitioner(kgo.SaramaCompatHasher(fnv32a)).ForTopic("")
-)
-
-// partition chooses one of n partitions. A record without a key uses fallback, its event_id, so a retry goes to the same
-// partition.
-func (p Partitioner) partition(r *kgo.Record, fallback string, n int) int32 {
-	if r.Key == nil {
-		r = &kgo.Record{Key: []byte(fallback)}
-	}
-	partitioner := javaPartitioner
-	if p == PartitionerSarama {
-		partitioner = saramaPartitioner
-	}
-	return int32(partitioner.Partition(r, n)) //nolint:gosec // below n
-}
-
-func fnv32a(b []byte) uint32 {
-	h := fnv.New32a()
-	_, _ = h.Write(b)
-	return h.Sum32()
 }
 
 // Compression names a codec of record batches.

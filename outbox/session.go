@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/internal/confirmed"
@@ -286,25 +285,6 @@ func (x *session) send(b *engine.Batch) {
 			x.report(b, began, len(x.engine.Acked) > acknowledged, failure)
 		})
 	})
-}
-
-// carry emits a message and waits for its Ack or Nack. sent is false if no receiver took the message.
-func (x *session) carry(out chan<- *message.Message, msg *message.Message) (sent, acked bool) {
-	select {
-	case out <- msg:
-	case <-x.closing:
-		return false, false
-	case <-x.keeper.lease.Done():
-		return false, false
-	}
-	select {
-	case <-msg.Acked():
-		return true, true
-	case <-msg.Nacked():
-		return true, false
-	case <-x.abandon:
-		return true, false
-	}
 }
 
 // finish abandons unfinished work, releases the shards and leaves the register.

@@ -4,23 +4,18 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
-	"github.com/millrace-go/millrace/internal/unexplained"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 	"github.com/millrace-go/millrace/outbox/internal/timers"
 )
@@ -316,81 +311,4 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 			return
 		}
 	}
-}
-
-// emitter returns a function that emits a batch on out and waits until its messages have ended.
-func (s *Subscriber) emitter(ctx context.Context, out chan<- *message.Message) func(*session, *Batch) {
-	if s.byRef {
-		return func(x *session, b *Batch) { s.emitBatch(x, b, out) }
-	}
-	return func(x *session, b *Batch) { s.emitEnvelopes(ctx, x, b, out) }
-}
-
-// emitBatch emits one carrier message that refers to the batch. Only calls of Batch.Report count, not the carrier's Ack or Nack.
-func (s *Subscriber) emitBatch(x *session, b *Batch, out chan<- *message.Message) {
-	name := x.register.RelayID + "-" + b.Topic() + "-" + strconv.FormatUint(b.events.Ticket, 10)
-	b.ended = make(chan struct{})
-	defer close(b.ended)
-	s.batches.Store(name, b)
-	defer s.batches.Delete(name)
-	carrier, err := wrap(b.Topic(), name, nil, map[string]string{BatchTokenKey: name})
-	if err != nil {
-		return
-	}
-	carrier.Metadata[BatchTokenKey] = name
-	carrier.SetContext(b.ctx)
-	x.carry(out, carrier)
-}
-
-// emitEnvelopes emits one envelope for each event. Shards run concurrently, and the events of a shard go one after the other. An
-// event that is not acknowledged stops its shard, so that no event overtakes it.
-func (s *Subscriber) emitEnvelopes(ctx context.Context, x *session, b *Batch, out chan<- *message.Message) {
-	perShard := map[int16][]int{}
-	for n, i := range b.events.Items {
-		perShard[i.Event.Shard] = append(perShard[i.Event.Shard], n)
-	}
-	var shards sync.WaitGroup
-	for _, events := range perShard {
-		shards.Go(func() {
-			for _, n := range events {
-				msg, err := b.Message(n)
-				if err == nil {
-					msg, err = wrap(b.Topic(), msg.UUID, msg.Payload, msg.Metadata)
-				}
-				if err != nil {
-					b.Report(n, event.Receipt{}, err)
-					return
-				}
-				// A closing router ends ctx at once, but an emitted message should still be finished.
-				msgCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-				msg.SetContext(msgCtx)
-				sent, acked := x.carry(out, msg)
-				cancel()
-				if !acked {
-					if sent {
-						b.Report(n, event.Receipt{}, errNacked)
-					}
-					return
-				}
-				b.Report(n, event.Receipt{Partition: -1, Offset: -1}, nil)
-			}
-		})
-	}
-	shards.Wait()
-}
-
-var errNacked = unexplained.Mark(errors.New("the envelope was not acknowledged"))
-
-// wrap builds the envelope that Watermill's forwarder component expects.
-func wrap(topic, id string, payload []byte, metadata map[string]string) (*message.Message, error) {
-	body, err := json.Marshal(struct {
-		DestinationTopic string            `json:"destination_topic"`
-		UUID             string            `json:"uuid"`
-		Payload          []byte            `json:"payload"`
-		Metadata         map[string]string `json:"metadata"`
-	}{topic, id, payload, metadata})
-	if err != nil {
-		return nil, event.Permanent(fmt.Errorf("outbox: event %s: %w", id, err))
-	}
-	return message.NewMessage(uuid.NewString(), body), nil
 }
