@@ -1,5 +1,8 @@
 // Package inbox makes each event take effect once per consumer, and keeps the events that failed.
 //
+// A service rarely calls this package, because a pipeline or the middleware does. Its handlers need [ErrInfrastructure] to wait for
+// another system, and its settings name [Policy] and [Isolation]. Without a router, use [NewStore] and [Store.Once]:
+//
 //	store, err := inbox.NewStore(db, inbox.Config{})
 //	outcome, err := store.Once(ctx, event, inbox.Limits{}, func(ctx context.Context, tx *sql.Tx) error {
 //		return projection.Apply(ctx, tx, order) // commits together with the row, or not at all
@@ -9,9 +12,14 @@
 // for a dead letter. If the row exists already, the delivery is a duplicate and the effect does not run. On a Watermill router,
 // middleware.Dedup and middleware.DeadLetter make these calls for you.
 //
-// A replay handles dead letters again. [Store.BeginReplay] freezes a selection, and a [Replayer] releases its events. The
-// consumer's [Subscriber] then emits them to the same middleware and handler.
-//
 // Keep your business tables in the database of the inbox. Make any other effect idempotent yourself, keyed by consumer and
 // event_id.
+//
+// # For operators
+//
+// The command and the console use the rest. [Store.Stats], [Store.List] and [Store.Show] read dead letters. [Store.Correct] and
+// [Store.Discard] change them.
+//
+// A replay handles dead letters again. [Store.BeginReplay] freezes a selection, and a [Replayer] releases its events. The consumer's
+// [Subscriber] then emits them to the same middleware and handler.
 package inbox

@@ -1,5 +1,8 @@
 // Package kafka sends Watermill messages to Kafka and receives them from it, in order for each key.
 //
+// A service on a pipeline needs only [Connection], for TLS or a login. Without a pipeline, it needs [NewPublisher] and
+// [NewSubscriber].
+//
 //	connection := kafka.Connection{Brokers: []string{"localhost:9092"}}
 //	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection}, logger)
 //	err = publisher.Publish("orders", event.New("order.paid", payload))

@@ -1,6 +1,9 @@
 // Package ledger checks that every committed operation is accounted for, and reports each exception as a finding. Writers keep
 // running during the check.
 //
+// A service with the upkeep of package pipeline needs at most [Config]. To run a check yourself, you need [New], [Ledger.Run] and
+// [Report]. [SQLSource] and [SQLTarget] add your own tables to it.
+//
 //	l, err := ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: brokers}}, logger)
 //	report, err := l.Run(ctx)
 //	if err == nil && !report.Balanced { ... report.Anomalies ... }
@@ -17,4 +20,9 @@
 //
 // A run cannot see how often a handler called an external system, or a change that no Source lists. If a topic deleted a record by
 // age or compaction, the run trusts the receipt.
+//
+// # For operators
+//
+// [Ledger.Findings] lists the exceptions, and [Ledger.Explain] records why one is acceptable. [Ledger.Repair] sends missing events
+// again, and [Ledger.Refill] gives a consumer the events that it has missed.
 package ledger

@@ -1,5 +1,8 @@
 // Package middleware makes a handler's effect happen once, and keeps failed events where you can inspect them. Each middleware
-// works alone on any Watermill router. To combine them, use this order, outermost first:
+// works alone on any Watermill router.
+//
+// A pipeline adds them for you. On your own router, a service needs [Dedup], [Retry] and [DeadLetter]. Use this order, outermost
+// first:
 //
 //	router.AddMiddleware(
 //		middleware.Drain,                                                  // a shutdown is not a failure

@@ -1,5 +1,7 @@
 // Package migrations creates and upgrades Millrace's tables. The numbered files in sql/ and the version table are in goose's format.
 //
+// A service needs only [Up].
+//
 //	err := migrations.Up(ctx, db, migrations.Config{})
 //
 // The table schema_version, in the same schema, records the applied versions. Any number of processes may migrate at once: one

@@ -1,6 +1,8 @@
 // Package millracetest tests code that writes or handles events, on a real PostgreSQL with the real relay, middleware and inbox.
 // Only the broker is in memory. It needs no TestMain.
 //
+// A test needs [New], [Kit.Consume], [Kit.Commits] and [Kit.Drain].
+//
 //	kit := millracetest.New(t, millracetest.Config{Setup: "create table invoice (order_id text)"})
 //	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(bill)))
 //	kit.Commits(func() error { return pay(ctx, kit.DB(), kit.Outbox(), "4711") }, "order.paid")

@@ -1,6 +1,9 @@
 // Package outbox writes events in your own PostgreSQL transaction and relays them after it has committed.
 // An event exists if and only if its transaction commits.
 //
+// A service needs [JoinTx] and [NewContextPublisher], and [NextVersion] if it keeps no versions of its own. A pipeline has the first
+// two as its methods JoinTx and Outbox.
+//
 //	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil) // once for the process
 //	...
 //	err = outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
@@ -10,11 +13,14 @@
 //		return publisher.Publish("orders", event.InTx(ctx, event.New("order.paid", payload), tx))
 //	})
 //
-// [Subscriber] is the relay, which package forwarder runs for you. It reads events under a lease and writes a receipt for each
-// event that the broker acknowledges. [Operator] shows and repairs the events that could not be sent.
-//
 // For a transaction of pgx, use package pgxtx.
 //
 // Create the tables with package migrations first. Only an erasure updates an event's row. With the default settings, everything
 // here works behind a pooler in transaction mode.
+//
+// # For relays and operators
+//
+// A service can skip the rest. [Subscriber] is the relay, which package forwarder runs for you. It reads events under a lease and
+// writes a receipt for each event that the broker acknowledges. [Operator] shows and repairs the events that could not be sent, as
+// the command and the console do.
 package outbox

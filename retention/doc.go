@@ -1,5 +1,8 @@
 // Package retention deletes old events with their receipts, inbox rows and related records.
 //
+// A service with the upkeep of package pipeline needs only [Config]. To run a cleaner yourself, you need [NewCleaner] and
+// [Cleaner.Run].
+//
 //	cleaner, err := retention.NewCleaner(db, retention.Config{Archive: "/var/lib/millrace/archive"}, logger)
 //	...
 //	cleaner.Run(ctx)

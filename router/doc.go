@@ -1,6 +1,8 @@
 // Package router runs the relay and your consumers on any broker that has a Watermill publisher and subscriber.
 // docs/guides/other-brokers.md says which brokers are tested, and what to set.
 //
+// A service needs [New], [Router.Consume], [Router.Outbox] and [Router.Run].
+//
 //	r, err := router.New(db, router.Config{Publisher: publisher, SubscriberConstructor: subscribe}, logger)
 //	err = r.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
 //	err = r.Run(ctx)
