@@ -436,11 +436,25 @@ linters:
             - github.com/millrace-go/millrace/router
             - github.com/millrace-go/millrace/internal/postgres
             - github.com/millrace-go/millrace/internal/sentinel
+        carrier:
+          list-mode: lax
+          files: ["${config-path}/carrier/**", "!$test"]
+          deny: *module
+          allow:
+            - github.com/millrace-go/millrace/event
+            - github.com/millrace-go/millrace/outbox
+            - github.com/millrace-go/millrace/inbox
+            - github.com/millrace-go/millrace/kafka
+            - github.com/millrace-go/millrace/internal/lease
+            - github.com/millrace-go/millrace/internal/loop
+            - github.com/millrace-go/millrace/internal/outage
+            - github.com/millrace-go/millrace/internal/postgres
         pipeline:
           list-mode: lax
           files: ["${config-path}/pipeline/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/carrier
             - github.com/millrace-go/millrace/metrics
             - github.com/millrace-go/millrace/migrations
             - github.com/millrace-go/millrace/pgxtx

@@ -83,7 +83,7 @@ var (
 		"outbox_shard", "outbox_status", "outbox_timer", "outbox_topic", "replay", "replay_event", "retention_consumer", "retention_control", "schema_version",
 		"incarnation", "publish_number", "publish_run", "outbox_discard", "inbox_identity", "inbox_purged", "inbox_skip",
 		"inbox_pause", "job_halt", "ledger_refill",
-		"retention_cleaner", "retention_pace",
+		"retention_cleaner", "retention_pace", "outbox_carrier",
 		"ledger_exception", "ledger_failure", "ledger_operation", "ledger_proof", "ledger_tally",
 	}
 	sequences = []string{
@@ -122,7 +122,7 @@ var rights = map[Purpose][]Right{
 		on("outbox", "SELECT"),
 		on("outbox_receipt_batch", "SELECT"),
 		on("outbox_receipt_batch", "INSERT", "shard bucket positions kafka_partitions kafka_offsets attempts topic claim_version"),
-		on("outbox_relay", "SELECT DELETE"), on("outbox_relay", "INSERT", "relay_id name lease_ms lease_until"), on("outbox_relay", "UPDATE", "lease_until"),
+		on("outbox_relay", "SELECT DELETE"), on("outbox_relay", "INSERT", "relay_id name lease_ms lease_until carrier"), on("outbox_relay", "UPDATE", "lease_until"),
 		on("outbox_shard", "SELECT"),
 		on("outbox_shard", "UPDATE", "relay_id claim_id claim_version frontier_snapshot frontier_position anchor takeovers suspect suspect_tries"),
 		on("outbox_parked", "SELECT DELETE"),
@@ -135,6 +135,9 @@ var rights = map[Purpose][]Right{
 		on("outbox_lane", "UPDATE", "frontier_snapshot frontier_position held reason last_error failures since"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"),
 		on("outbox_pause", "SELECT"), on("outbox_control", "SELECT"), on("schema_version", "SELECT"),
+		// Under Debezium it reads the receipts from the topics, and those of lost events from their repair.
+		on("outbox_carrier", "SELECT"),
+		on("ledger_resend", "SELECT", "event_id shard position result topic kafka_partition kafka_offset"),
 		on("outbox_position_seq", "SELECT"), // it compares it with the positions when it starts
 		on("audit", "INSERT", auditEntry),   // what it skips because of a policy
 		on("inbox", "SELECT", inboxFacts),   // for the metrics of consumers and replays
@@ -169,7 +172,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_relay", "SELECT"), on("outbox_shard", "SELECT"), on("outbox_lane", "SELECT"),
 		on("outbox_parked", "SELECT"),
 		on("outbox_parked", "UPDATE", "state blocks attempts due_at topic_override metadata_override owner revision updated_at"),
-		on("outbox_discard", "INSERT"),
+		on("outbox_discard", "INSERT"), on("outbox_carrier", "SELECT"),
 		on("outbox_timer", "SELECT"),
 		on("outbox_pause", "SELECT DELETE"), on("outbox_pause", "INSERT", "topic aggregate_type aggregate_id reason actor"),
 		on("outbox_control", "SELECT"), on("outbox_control", "UPDATE", "version"),

@@ -87,7 +87,7 @@ func TestUpPutsBackTheRowsOfEmptiedTables(t *testing.T) {
 	for _, spared := range []string{"", "", "schema_version"} { // the first round also upgrades
 		testkit.Exec(t, db, "truncate "+testkit.Scan[string](t, db, tables+" and tablename <> $1", spared)+" restart identity")
 		require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
-		for table, rows := range map[string]int{"outbox_shard": 4, "outbox_control": 1, "ledger_control": 1, "retention_control": 1, "schema_version": newest + 1} {
+		for table, rows := range map[string]int{"outbox_shard": 4, "outbox_control": 1, "outbox_carrier": 1, "ledger_control": 1, "retention_control": 1, "schema_version": newest + 1} {
 			require.Equal(t, rows, testkit.Scan[int](t, db, "select count(*) from millrace."+table), table)
 		}
 	}

@@ -128,7 +128,10 @@ func (o *Operator) tryOperate(ctx context.Context, action string, op Operation, 
 		return targets, nil
 	}
 	if op.DryRun {
-		_, err := decideAll(o.db)
+		targets, err := decideAll(o.db)
+		if slices.ContainsFunc(targets, func(t operatorTarget) bool { return t.pending }) {
+			err = requireRelays(ctx, o.db, o.config.Schema, "a pending event cannot be discarded")
+		}
 		return changes, err
 	}
 	err = readCommitted(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {

@@ -57,6 +57,7 @@ type Stats struct {
 	Unanswered time.Duration
 
 	Registered bool // the relay has a lease
+	StandsBy   bool // Debezium is the carrier, so the relay has no lease and only fires timers
 	Listens    bool // DirectURL is set, so the relay listens for wake-ups
 	Connected  bool // the connection for wake-ups is open
 
@@ -101,7 +102,7 @@ func (s *Subscriber) Stats() Stats {
 		BatchSizes: c.batchSizes.snapshot(), Latency: c.latency.snapshot(), ClockOffset: time.Duration(c.clockOffset.Load()),
 		Events: c.events.Load(), Bytes: c.bytes.Load(), Shards: c.shards.Load(), Held: c.held.Load(),
 		Unanswered: time.Duration(c.unanswered.Load()),
-		Registered: c.registered.Load() > 0, Listens: s.config.DirectURL != "", Connected: c.connected.Load() > 0,
+		Registered: c.registered.Load() > 0, StandsBy: c.standsBy.Load(), Listens: s.config.DirectURL != "", Connected: c.connected.Load() > 0,
 		DatabaseFails: s.databaseDown.Load(), SendsFail: c.failing.Load() > 0,
 		Alive: moved == 0 || time.Since(c.made)-time.Duration(moved) < s.stillFor,
 	}
@@ -119,6 +120,7 @@ type counters struct {
 	unanswered  atomic.Int64 // nanoseconds
 	failing     atomic.Int64 // sessions
 	movedAt     atomic.Int64 // when the loop last moved, in nanoseconds since made; 0 = there is none
+	standsBy    atomic.Bool
 	made        time.Time
 
 	batchSizes, latency *histogram

@@ -3,7 +3,6 @@ package outbox
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"errors"
 	"fmt"
 	"sync"
@@ -20,18 +19,11 @@ import (
 	"github.com/millrace-go/millrace/outbox/internal/timers"
 )
 
-//go:embed sql/sequence.sql
-var sequenceSQL string
-
 // ErrLeaseHeld means that RunOnce had nothing to do, because other live relays own all shards.
 var ErrLeaseHeld = errors.New("outbox: all shards are leased to other relays")
 
 // ErrClosed is returned by a subscriber that was closed.
 var ErrClosed = sentinel.New(sentinel.Closed, "outbox: subscriber is closed")
-
-// ErrSequenceBehind means that the outbox's sequence would return positions that are in use. The error's text has the statement
-// that repairs it.
-var ErrSequenceBehind = errors.New("outbox: the position sequence is behind the table")
 
 // Subscriber is a relay. It reads the committed events of its shards, emits them, and writes a receipt for each acknowledged
 // event. Any number of relays, in any number of processes, divide the shards between them.
@@ -110,9 +102,9 @@ func newSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerA
 // Subscribe starts a relay. It ignores the topic: the channel carries the events of all topics. After ctx ends or Close is
 // called, the relay settles the events in flight and closes the channel.
 //
-// It returns ErrClosed, ErrNotMigrated, ErrSequenceBehind or the database's error if the relay cannot start.
+// It returns ErrClosed, ErrCarrier, ErrNotMigrated, ErrSequenceBehind or the database's error if the relay cannot start.
 func (s *Subscriber) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
-	stop, over, err := s.start(ctx)
+	stop, over, err := s.start(ctx, s.config.StandBy)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +130,7 @@ func (s *Subscriber) RunOnce(ctx context.Context, limit int, handle func(*messag
 	if limit <= 0 {
 		return 0, fmt.Errorf("outbox: RunOnce: limit %d is not positive", limit)
 	}
-	stop, over, err := s.start(ctx)
+	stop, over, err := s.start(ctx, false)
 	if err != nil {
 		return 0, err
 	}
@@ -225,7 +217,7 @@ func (s *Subscriber) untilClosed(closing <-chan struct{}) (context.Context, cont
 }
 
 // start registers a run that Close waits for. stop is closed when ctx ends or Close is called. Call over when the run has ended.
-func (s *Subscriber) start(ctx context.Context) (stop <-chan struct{}, over func(), err error) {
+func (s *Subscriber) start(ctx context.Context, standBy bool) (stop <-chan struct{}, over func(), err error) {
 	s.mu.Lock()
 	if s.closed.Err() != nil {
 		s.mu.Unlock()
@@ -244,27 +236,12 @@ func (s *Subscriber) start(ctx context.Context) (stop <-chan struct{}, over func
 	checking, checked := context.WithCancel(ctx)
 	defer checked()
 	defer context.AfterFunc(s.closed, func() { time.AfterFunc(postgres.LastWords, checked) })()
-	_, err = postgres.Attend(checking, func(ctx context.Context) (any, error) { return nil, s.checkSequence(ctx) }, s.db)
+	_, err = postgres.Attend(checking, func(ctx context.Context) (any, error) { return nil, s.checkStart(ctx, standBy) }, s.db)
 	if err != nil {
 		over()
 		return nil, nil, err
 	}
 	return stopping.Done(), over, nil
-}
-
-// checkSequence fails if the sequence was reset below the stored positions. Later events would get positions that may have
-// receipts already.
-func (s *Subscriber) checkSequence(ctx context.Context) error {
-	var last, highest int64
-	var name string
-	if err := postgres.QueryRow(ctx, s.db, postgres.Statement(sequenceSQL, s.config.Schema)).Scan(&last, &highest, &name); err != nil {
-		return fmt.Errorf("outbox: check position sequence: %w", explain(err))
-	}
-	if last < highest {
-		return fmt.Errorf("%w: last value %d, highest position %d; with writers stopped, run: select setval('%s', %d)",
-			ErrSequenceBehind, last, highest, name, highest)
-	}
-	return nil
 }
 
 // relay runs one session after another until stop.
@@ -295,6 +272,8 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 			reconnect(s.closed, s.db)
 		}
 		switch {
+		case postgres.State(err) == postgres.WrongCarrier:
+			s.standBy(stop, wake)
 		case errors.Is(err, ErrLeaseLost), errors.Is(err, tables.ErrAnchor):
 			s.logger.Info("Starting over", watermill.LogFields{"reason": err.Error()})
 		case err != nil:

@@ -86,6 +86,10 @@ type SubscriberConfig struct {
 	// The default is 1 min.
 	SweepInterval time.Duration
 
+	// StandBy lets Subscribe start while Debezium is the carrier, where it would return ErrCarrier. The relay then fires timers, and
+	// sends once relays are the carrier again. A relay that runs during the switch to Debezium always does that.
+	StandBy bool
+
 	// CloseTimeout limits how long Close waits for the broker's answers to events in flight. The shard's next owner sends the
 	// unanswered events again. The default is 30 s.
 	CloseTimeout time.Duration

@@ -198,6 +198,8 @@ func explain(err error) error {
 	switch postgres.State(err) {
 	case postgres.UndefinedTable, postgres.UndefinedSchema:
 		return fmt.Errorf("%w: %w", ErrNotMigrated, err)
+	case postgres.WrongCarrier:
+		return event.Permanent(fmt.Errorf("%w: %w", ErrCarrier, err))
 	case postgres.Untranslatable:
 		return event.Permanent(fmt.Errorf("the database's encoding cannot store this text: use ASCII, or a database with ENCODING 'UTF8': %w", err))
 	}

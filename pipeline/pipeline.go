@@ -12,8 +12,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/loop"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/internal/sentinel"
 	"github.com/millrace-go/millrace/kafka"
@@ -25,7 +27,8 @@ import (
 // ErrClosed is returned by Run, Consume, Handle and HandleWithEvents after Close.
 var ErrClosed = sentinel.New(sentinel.Closed, "pipeline is closed")
 
-// Pipeline is a relay and any number of consumers on one router.
+// Pipeline is a relay and any number of consumers on one router. While Debezium is the carrier, the relay sends nothing. The pipeline
+// then fires the timers and reads the receipts: see package carrier.
 type Pipeline struct {
 	db     *sql.DB
 	pool   *pgxpool.Pool // nil unless Open made it
@@ -37,6 +40,7 @@ type Pipeline struct {
 	subscriberMetrics atomic.Pointer[metrics.SubscriberCollector] // nil before Endpoints
 	stopping          atomic.Bool
 	upkeep            upkeep
+	receipts          loop.Group // empty with ConsumeOnly
 
 	mu           sync.Mutex
 	consumers    map[string]*kafka.Subscriber
@@ -68,6 +72,9 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 	if err := p.composeUpkeep(); err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
 	}
+	if err := p.composeReceipts(); err != nil {
+		return nil, fmt.Errorf("pipeline: %w", err)
+	}
 	onKafka, err := p.routerConfig()
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
@@ -83,6 +90,20 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 		return nil
 	})
 	return p, nil
+}
+
+// composeReceipts makes the relay follow the carrier. Under Debezium it only fires timers, and the receipts come from the topics.
+func (p *Pipeline) composeReceipts() error {
+	if p.config.ConsumeOnly {
+		return nil
+	}
+	relay := &p.config.Forwarder.Outbox
+	relay.StandBy = true
+	receipts, err := carrier.NewReceipts(p.db, carrier.ReceiptsConfig{
+		Schema: p.config.Schema, Kafka: p.config.Connection, Name: relay.Name, Lease: relay.Lease, RelayStats: p.RelayStats,
+	}, p.logger)
+	p.receipts = loop.Group{receipts}
+	return err
 }
 
 // routerConfig adds Kafka's publisher and subscribers to the shared settings.
@@ -143,6 +164,7 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 func (p *Pipeline) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { p.stopping.Store(true) })()
 	defer p.upkeep.Start(ctx, p.Running())()
+	defer p.receipts.Start(ctx, p.Running())()
 	return prefixed(p.router.Run(ctx))
 }
 
@@ -165,7 +187,7 @@ func (p *Pipeline) Running() chan struct{} { return p.router.Running() }
 // closed. After Open, it also closes the pool.
 func (p *Pipeline) Close() error {
 	p.stopping.Store(true)
-	err := errors.Join(prefixed(p.router.Close()), p.upkeep.Close(), p.closeMetrics())
+	err := errors.Join(prefixed(p.router.Close()), p.upkeep.Close(), p.receipts.Close(), p.closeMetrics())
 	if p.pool != nil {
 		err = errors.Join(err, closePool(p.db, p.pool))
 	}

@@ -34,6 +34,12 @@ var (
 	restoreLastSQL string
 	//go:embed sql/restore_lock.sql
 	restoreLockSQL string
+	//go:embed sql/restore_write.sql
+	restoreWriteSQL string
+	//go:embed sql/restore_hide.sql
+	restoreHideSQL string
+	//go:embed sql/restore_show.sql
+	restoreShowSQL string
 	//go:embed sql/restore_sequence.sql
 	restoreSequenceSQL string
 )
@@ -95,7 +101,7 @@ type Restored struct {
 }
 
 // Restore puts archived events back into the outbox, with their event_id, position, payload, metadata and receipts. Discarded
-// events stay discarded, and no relay sends a restored event again. Restore skips events that are present, so you can repeat it. It
+// events stay discarded, and no carrier sends a restored event again. Restore skips events that are present, so you can repeat it. It
 // also skips erased events, even if this copy of the archive still has their content. It writes an audit entry, and each batch is
 // one transaction.
 //
@@ -275,6 +281,10 @@ func (r *restoring) add(ctx context.Context, tx *sql.Tx, lines [][]byte, records
 	if err := r.advanceSequence(ctx, tx, highestOfAll); err != nil {
 		return 0, err
 	}
+	show, err := r.hide(ctx, tx)
+	if err != nil {
+		return 0, fmt.Errorf("hide from Debezium: %w", err)
+	}
 	type added struct {
 		shard         int16
 		topic         string
@@ -311,7 +321,22 @@ func (r *restoring) add(ctx context.Context, tx *sql.Tx, lines [][]byte, records
 		return 0, fmt.Errorf("%w: shard %d is known to be at position %d, but an archived event has position %d; stop the relays, or wait until they pass it",
 			ErrUnpassed, u.shard, u.reached, u.position)
 	}
-	return rows, nil
+	return rows, show()
+}
+
+// hide keeps the transaction's inserts from Debezium. Call show after them.
+func (r *restoring) hide(ctx context.Context, tx *sql.Tx) (show func() error, err error) {
+	if _, err := tx.ExecContext(ctx, r.query(restoreWriteSQL)); err != nil {
+		return nil, err
+	}
+	var published bool
+	err = tx.QueryRowContext(ctx, r.query(restoreHideSQL)).Scan(&published)
+	return func() (err error) {
+		if published {
+			_, err = tx.ExecContext(ctx, r.query(restoreShowSQL))
+		}
+		return err
+	}, err
 }
 
 // advanceSequence moves the position sequence past the archive's positions, which may come from another database.

@@ -55,7 +55,7 @@ func (r *Router) relayHealth() error {
 	}
 	var err error
 	switch stats := r.forwarder.Stats(); {
-	case !stats.Registered:
+	case !stats.Registered && !stats.StandsBy:
 		err = errors.New("the relay has no lease")
 	case stats.DatabaseFails:
 		err = errors.New("the relay's statements fail")

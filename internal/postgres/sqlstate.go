@@ -29,6 +29,7 @@ const (
 	UndefinedColumn          = "42703"
 	UndefinedFunction        = "42883"
 	UndefinedTable           = "42P01"
+	DuplicateObject          = "42710"
 	DuplicateStatement       = "42P05" // the session has that prepared statement already
 	ProgramLimitExceeded     = "54000" // among others: a value is too large for JSON
 	NotInPrerequisiteState   = "55000" // among others: recovery is in progress
@@ -40,6 +41,9 @@ const (
 	CannotConnectNow         = "57P03" // the server is starting or stopping
 	IdleSessionTimeout       = "57P05"
 )
+
+// WrongCarrier is the SQLSTATE with which Millrace's triggers refuse what the outbox's carrier cannot do.
+const WrongCarrier = "MR001"
 
 // Classes of SQLSTATEs: their first two characters.
 const (

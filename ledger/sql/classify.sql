@@ -52,7 +52,9 @@
   -- The event's state at the relay.
   select e.*,
          case when not e.acknowledged then coalesce((
-                   select case k.state when 'blocked' then 'relay_blocked' else k.state end from {{schema}}.outbox_parked k
+                   select case when k.state = 'blocked' then 'relay_blocked'
+                               when k.state = 'quarantined' and k.stage = 'carrier' then 'missing' -- Debezium has passed it
+                               else k.state end from {{schema}}.outbox_parked k
                     where k.shard = e.shard and k.position = e.position and pg_visible_in_snapshot(k.xid, (select snapshot from s))), 'pending')
               when e.seen_now then 'published'
               when e.partition is null and exists (select from places p where p.topic = e.sent_topic and (p.compacted or p.first > 0)) then 'expired'

@@ -50,7 +50,8 @@ select json_build_object(
          'missing', (select json_agg(json_build_object(
              'kind', 'missing_in_topic', 'subject', event_id, 'event_id', event_id, 'topic', sent_topic, 'partition', partition, 'offset', "offset",
              'aggregate_type', aggregate_type, 'aggregate_id', aggregate_id, 'aggregate_version', aggregate_version, 'shard', shard, 'position', position,
-             'detail', 'acknowledged, and not in the topic', 'new', not pg_visible_in_snapshot(xid, (select proven from s))))
+             'detail', case when acknowledged then 'acknowledged' else 'passed by Debezium' end || ', and not in the topic',
+             'new', not pg_visible_in_snapshot(xid, (select proven from s))))
               from exceptions where relay = 'missing'),
          'lost', (select json_agg(json_build_object(
              'kind', 'behind_log', 'subject', format('%s/%s/%s/%s', consumer, topic, partition, next), 'consumer', consumer, 'topic', topic,

@@ -5,6 +5,11 @@ delete from {{schema}}.outbox_lane l where not exists (select from {{schema}}.ou
 insert into {{schema}}.outbox_shard (shard) select generate_series(0, {{shards}} - 1) on conflict do nothing;
 insert into {{schema}}.outbox_control default values on conflict do nothing;
 insert into {{schema}}.retention_control default values on conflict do nothing;
+do $$ begin
+  if to_regclass('{{schema}}.outbox_carrier') is not null then -- an older version lacks the table
+    insert into {{schema}}.outbox_carrier default values on conflict do nothing;
+  end if;
+end $$;
 
 -- If retention has run, any row so far may have been deleted. A refill that assumed otherwise would repeat effects.
 insert into {{schema}}.ledger_control (cleaned_until, consumed_until)

@@ -4,12 +4,10 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"net/http"
 	"os"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -26,6 +24,7 @@ import (
 	"github.com/millrace-go/millrace/console"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/loop"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/metrics"
@@ -45,6 +44,7 @@ handlers run in your own program.
 
 Roles:
   relay      sends committed events from the outbox to Kafka
+  carrier    the default: relay, but it also starts under Debezium, where it reads receipts and fires timers
   replay     runs detached and abandoned replays; needs no Kafka
   reconcile  reconciles every reconcile.interval and watches the oldest event
   retention  deletes old rows every retention.interval; see "retention run"
@@ -71,13 +71,17 @@ SIGTERM (exit code 0) and Ctrl-C (130) let sends in progress finish.`,
 			if err := checkRoles(roles); err != nil {
 				return err
 			}
+			roles, standBy, err := followCarrier(roles)
+			if err != nil {
+				return err
+			}
 			a.Resume = "Events wait in the outbox until a relay runs."
 			anyBroker := !slices.Contains(roles, roleRelay) && !slices.Contains(roles, roleReconcile)
 			c, s, err := a.Prepare(cmd, command.Need{Postgres: true, Kafka: a.needsKafka(roles), AnyBroker: anyBroker})
 			if err != nil {
 				return err
 			}
-			err = errors.Join(a.serveRoles(cmd.Context(), c, roles), s.Close())
+			err = errors.Join(a.serveRoles(cmd.Context(), c, roles, standBy), s.Close())
 			var stopped command.Interrupted
 			if !errors.As(context.Cause(cmd.Context()), &stopped) || len(command.Besides(err)) > 0 {
 				return err
@@ -88,7 +92,7 @@ SIGTERM (exit code 0) and Ctrl-C (130) let sends in progress finish.`,
 			return nil // also while it was starting
 		}),
 	}
-	cmd.Flags().StringSliceVar(&roles, "roles", []string{roleRelay}, "roles to run: relay, replay, reconcile, retention, console")
+	cmd.Flags().StringSliceVar(&roles, "roles", []string{roleCarrier}, "roles to run: relay or carrier, replay, reconcile, retention, console")
 	cmd.Flags().String("console-listen", "", "address of the console (MILLRACE_CONSOLE_LISTEN), default 127.0.0.1:8480")
 	cmd.Flags().String("listen", "", "address of health and metrics (MILLRACE_LISTEN), default 127.0.0.1:8481")
 	command.DatabaseFlags(cmd)
@@ -98,7 +102,7 @@ SIGTERM (exit code 0) and Ctrl-C (130) let sends in progress finish.`,
 	return cmd
 }
 
-func (a *app) serveRoles(ctx context.Context, c config.Config, roles []string) (err error) {
+func (a *app) serveRoles(ctx context.Context, c config.Config, roles []string, standBy bool) (err error) {
 	a.Progress().Finish()
 	tuneMemory(c)
 	logger := a.Logger(c.Log)
@@ -150,7 +154,7 @@ func (a *app) serveRoles(ctx context.Context, c config.Config, roles []string) (
 	}
 	serving := func(ctx context.Context) error {
 		if slices.Contains(roles, roleRelay) {
-			return a.relayUntil(ctx, db, c, logger, more...)
+			return a.relayUntil(ctx, db, c, standBy, logger, more...)
 		}
 		return a.serveAlone(ctx, db, c, logger, more...)
 	}
@@ -174,7 +178,7 @@ func beside(ctx context.Context, work []func(context.Context), f func(context.Co
 }
 
 func (a *app) relayUntil(
-	ctx context.Context, db *sql.DB, c config.Config, logger watermill.LoggerAdapter, more ...prometheus.Collector,
+	ctx context.Context, db *sql.DB, c config.Config, standBy bool, logger watermill.LoggerAdapter, more ...prometheus.Collector,
 ) (err error) {
 	brokers, err := command.Connection(c.Kafka)
 	if err != nil {
@@ -188,10 +192,17 @@ func (a *app) relayUntil(
 		return command.Usage(err)
 	}
 	defer func() { err = errors.Join(err, publisher.Close()) }()
-	relay, err := forwarder.NewForwarder(db, publisher, forwarderConfig(c), logger)
+	relaying := forwarderConfig(c)
+	relaying.Outbox.StandBy = standBy
+	relay, err := forwarder.NewForwarder(db, publisher, relaying, logger)
 	if err != nil {
 		return command.Usage(err)
 	}
+	receipts, err := newReceipts(db, c, brokers, relay, logger)
+	if err != nil {
+		return command.Usage(err)
+	}
+	defer loop.Group{receipts}.Start(ctx, relay.Running())()
 	health, err := newHealth(db, brokers, c.Schema, relay, publisher, more...)
 	if err != nil {
 		return err
@@ -208,7 +219,9 @@ func (a *app) relayUntil(
 	go func() { running <- relay.Run(context.WithoutCancel(ctx)) }()
 	select {
 	case err = <-running:
-		err = errors.Join(errors.New("the relay stopped unexpectedly"), err)
+		if !errors.Is(err, outbox.ErrCarrier) {
+			err = errors.Join(errors.New("the relay stopped unexpectedly"), err)
+		}
 	case <-server.ended: // close says why
 		err = errors.Join(relay.Close(), <-running)
 	case <-ctx.Done():
@@ -262,20 +275,6 @@ func forwarderConfig(c config.Config) forwarder.Config {
 
 // roleReplay drives the replays that no other process drives.
 const roleReplay = "replay"
-
-// checkRoles refuses unknown, missing and repeated roles.
-func checkRoles(roles []string) error {
-	known := []string{roleRelay, roleReplay, roleReconcile, roleRetention, roleConsole}
-	for n, role := range roles {
-		if !slices.Contains(known, role) || slices.Contains(roles[:n], role) {
-			return command.Usage(fmt.Errorf("--roles %v: the roles are %s, each once", roles, strings.Join(known, ", ")))
-		}
-	}
-	if len(roles) == 0 {
-		return command.Usage(errors.New("--roles is empty: use relay, replay, reconcile, retention or console"))
-	}
-	return nil
-}
 
 // serveAlone serves the health endpoints of a process without a relay, until the process is stopped.
 func (a *app) serveAlone(

@@ -244,7 +244,7 @@ func (h *health) ask(ctx context.Context) (r readiness) {
 	stats := h.stats()
 
 	r.add("kafka", "Kafka is unreachable", brokerErr != nil, true)
-	r.add("relay", "the relay has no lease", !stats.Registered, true)
+	r.add("relay", "the relay has no lease", !stats.Registered && !stats.StandsBy, true)
 	if err := h.sends(); err != nil && brokerErr == nil { // a ping needs any broker, a send needs the partition's leader
 		r.add("sends", strings.ReplaceAll(err.Error(), "\n", "; "), true, stats.Acknowledged == 0)
 	}

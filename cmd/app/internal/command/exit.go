@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/postgres"
@@ -231,6 +232,7 @@ func exitCode(err error) int {
 		return codeNotFound
 	case is(ErrConflict, inbox.ErrNotDead, inbox.ErrNotOpen, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inbox.ErrNotStopped,
 		inbox.ErrPaused, job.ErrHalted, inbox.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,
+		outbox.ErrCarrier, carrier.ErrObstacles,
 		outbox.ErrNotParked, outbox.ErrWrongState, outbox.ErrUnexpectedCount, outbox.ErrPaused, outbox.ErrConfirmed, migrations.ErrUnboundRole,
 		ledger.ErrRunning, ledger.ErrLost, ledger.ErrRepairHeld, ledger.ErrRepairLost, ledger.ErrPurged, retention.ErrHeld, retention.ErrDifferent, retention.ErrUnpassed):
 		return codeConflict

@@ -167,12 +167,13 @@ type subject struct {
 	needs service
 	look  func(ctx context.Context, e *examination) ([]Check, error)
 
+	ofRelays    bool // it does not apply under Debezium
 	kafkaClient bool // it describes Millrace's Kafka client, which another broker does not use
 }
 
 var subjects = []subject{
 	reachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, wakeUp, horizon, prepared, slots,
-	standbys, failover, relays, shards, overlooked, parked, held, retentionWindow, upkeepPace, tables,
+	standbys, failover, debezium, relays, shards, overlooked, parked, held, retentionWindow, upkeepPace, tables,
 	brokerVersion, brokerSettings, producer, idempotence, consumer, committedOffsets, consumerMembers, topics,
 }
 
@@ -182,6 +183,7 @@ type examination struct {
 	config   Config
 	operator *outbox.Operator
 	admin    *kadm.Client
+	debezium bool // it is the carrier; set by its subject, for the later ones
 }
 
 // Examine runs all checks in a fixed order. It returns an error only for an invalid Config, and then runs no check. When ctx ends,
@@ -217,6 +219,8 @@ func (e *examination) examine(ctx context.Context, s subject) []Check {
 	switch {
 	case s.needs == postgresService && e.DB == nil:
 		why = "PostgreSQL is unreachable"
+	case s.ofRelays && e.debezium:
+		why = "Debezium is the carrier"
 	case s.needs == kafkaService && e.admin == nil, s.kafkaClient && e.OtherBroker:
 		why = e.whyNoKafka()
 	default:

@@ -18,7 +18,7 @@ import (
 )
 
 var relays = subject{
-	names: []string{"outbox.relays", "outbox.leases"},
+	names: []string{"outbox.relays", "outbox.leases"}, ofRelays: true,
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		registered, err := e.operator.Relays(ctx)
@@ -63,7 +63,7 @@ var (
 )
 
 var shards = subject{
-	names: []string{"outbox.shards", "outbox.suspects"},
+	names: []string{"outbox.shards", "outbox.suspects"}, ofRelays: true,
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		registered, err := e.operator.Relays(ctx)
@@ -167,7 +167,7 @@ var held = subject{
 var parkedSQL string
 
 var parked = subject{
-	names: []string{"outbox.quarantined", "outbox.retrying"},
+	names: []string{"outbox.quarantined", "outbox.retrying"}, ofRelays: true,
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		count, oldest := map[string]int64{}, map[string]int64{}

@@ -47,7 +47,7 @@ var server = subject{
 			return nil, err
 		}
 		return []Check{
-			s.checkVersion(), s.checkPrimary(), s.checkCommit(), s.checkCrashSafety(), ok("postgres.wal_level", "%s; millrace does not need logical", s.wal),
+			s.checkVersion(), s.checkPrimary(), s.checkCommit(), s.checkCrashSafety(), ok("postgres.wal_level", "%s; only Debezium as the carrier needs logical", s.wal),
 			s.checkIsolation(), s.checkIdle(),
 			bound("postgres.statement_timeout", "statement_timeout", s.statementTimeout, shortStatement),
 			bound("postgres.lock_timeout", "lock_timeout", s.lockTimeout, shortLock),

@@ -1,0 +1,11 @@
+// Package carrier lets Debezium take the outbox's events to Kafka in place of relays.
+//
+// Switch changes the carrier in either direction while writers and consumers work. Receipts learns from the topics which events
+// have arrived, so that statistics, reconciliation and retention work as with a relay. Package pipeline and "millrace run" include it.
+//
+//	config := carrier.SwitchConfig{To: carrier.Debezium, Kafka: kafka.Connection{Brokers: brokers}}
+//	switched, err := carrier.Switch(ctx, db, config, inbox.By{Actor: "platform team", Reason: "one carrier for all services"})
+//
+// Under Debezium the database refuses a relay, a deliver_at in the future, a pause and the discard of a pending event, each with
+// outbox.ErrCarrier. Timers work. The server needs wal_level=logical; PostgreSQL 14 is enough, because no row filter is used.
+package carrier

@@ -1,0 +1,213 @@
+package carrier
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+var (
+	//go:embed sql/limits.sql
+	limitsSQL string
+	//go:embed sql/lock_writers.sql
+	lockWritersSQL string
+	//go:embed sql/lock_carrier.sql
+	lockCarrierSQL string
+	//go:embed sql/name.sql
+	nameSQL string
+	//go:embed sql/publication.sql
+	publicationSQL string
+	//go:embed sql/publish.sql
+	publishSQL string
+	//go:embed sql/slot_create.sql
+	slotCreateSQL string
+	//go:embed sql/slot_drop.sql
+	slotDropSQL string
+	//go:embed sql/slot_forget.sql
+	slotForgetSQL string
+	//go:embed sql/evict.sql
+	evictSQL string
+	//go:embed sql/free_shards.sql
+	freeShardsSQL string
+	//go:embed sql/hand_over.sql
+	handOverSQL string
+	//go:embed sql/schedules_refuse.sql
+	refuseSchedulesSQL string
+	//go:embed sql/schedules_allow.sql
+	allowSchedulesSQL string
+	//go:embed sql/record.sql
+	recordSQL string
+)
+
+const (
+	// lockWait limits each wait for a lock, because writers queue behind it. It is just above the default deadlock_timeout,
+	// after which an autovacuum gives way.
+	lockWait = 1100 * time.Millisecond
+	// retryPause lets writers work between two tries.
+	retryPause = time.Second
+)
+
+var errConnectorBehind = errors.New("the connector still reads changes from before this switch. Check its heartbeat, or stop it")
+
+// preparePublication leaves a publication without the outbox. It must be older than the slot, or the slot could not be read.
+func (s *switching) preparePublication(ctx context.Context, tx *sql.Tx) error {
+	f, err := s.lock(ctx, tx)
+	if err != nil || f.carries() {
+		return err
+	}
+	if err := s.refuse(f.obstacles()); err != nil {
+		return err
+	}
+	return s.execute(ctx, tx,
+		stmt(nameSQL, f.Publication, f.Slot, f.Published || !f.PublicationExists), stmt(publicationSQL), stmt(publishSQL, false))
+}
+
+// prepareSlot leaves a slot that has no event. An event from an earlier period may have been discarded since.
+func (s *switching) prepareSlot(ctx context.Context) error {
+	var missing bool
+	err := s.inTransaction(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		f, err := s.lock(ctx, tx)
+		switch {
+		case err != nil, f.carries(), f.slotWorks() && !f.SlotBehind:
+			return err
+		case f.SlotState == SlotActive:
+			return errConnectorBehind
+		}
+		missing = true
+		return s.execute(ctx, tx, stmt(slotDropSQL, f.Slot))
+	})
+	if err != nil || !missing {
+		return err
+	}
+	bounded, cancel := context.WithTimeout(ctx, max(time.Until(s.deadline), lockWait))
+	defer cancel()
+	_, err = postgres.Exec(bounded, s.db, slotCreateSQL, s.result.Slot)
+	switch {
+	case postgres.State(err) == postgres.DuplicateObject: // a running connector was faster
+		return nil
+	case err != nil && bounded.Err() != nil && ctx.Err() == nil:
+		return s.refuse(obstacles{fmt.Sprintf("an open transaction kept the slot from being made for %s. Find it with: millrace doctor", s.Timeout)})
+	}
+	return err
+}
+
+// open gives the outbox to Debezium. Its first records are the events that relays have not settled, so a key's events stay in order
+// whatever a relay still has in flight.
+func (s *switching) open(ctx context.Context, tx *sql.Tx) error {
+	f, err := s.lockAll(ctx, tx)
+	if err != nil || f.carries() {
+		return err
+	}
+	if err := s.execute(ctx, tx, stmt(evictSQL), stmt(freeShardsSQL)); err != nil {
+		return err
+	}
+	w, err := s.waiting(ctx, tx) // again, now that nobody can park, pause or discard
+	if err != nil {
+		return err
+	}
+	found := w.obstacles()
+	found.add(f.Slot != f.RecordedSlot || !f.slotWorks(), "slot %s was dropped meanwhile. Repeat the switch", f.Slot)
+	if err := s.refuse(found); err != nil {
+		return err
+	}
+	return s.execute(ctx, tx,
+		stmt(publishSQL, true), stmt(unsettledSQL+handOverSQL), stmt(refuseSchedulesSQL), s.record(f))
+}
+
+// close gives the outbox to the relays. They send every event without a receipt in order, so it does not matter how far the
+// connector has come, or whether it ever sends the rest.
+func (s *switching) close(ctx context.Context, tx *sql.Tx) error {
+	f, err := s.lockAll(ctx, tx)
+	if err != nil {
+		return err
+	}
+	return s.execute(ctx, tx, stmt(evictSQL), stmt(freeShardsSQL), stmt(publishSQL, false), stmt(allowSchedulesSQL), s.record(f))
+}
+
+func (s *switching) record(f facts) statement {
+	return stmt(recordSQL, s.To, f.Carrier, s.by.Actor, s.by.Reason, s.result.Unsent)
+}
+
+func (s *switching) dropSlot(ctx context.Context, tx *sql.Tx) error {
+	f, err := s.lock(ctx, tx)
+	if err != nil || f.Carrier != Relay || f.RecordedSlot == "" {
+		return err
+	}
+	return s.execute(ctx, tx, stmt(slotDropSQL, f.Slot), stmt(slotForgetSQL, f.Slot, s.by.Actor, s.by.Reason))
+}
+
+// lockAll is lock, after it has locked out the writers. So each transaction has its events on one side of the switch.
+func (s *switching) lockAll(ctx context.Context, tx *sql.Tx) (facts, error) {
+	if err := s.execute(ctx, tx, stmt(lockWritersSQL)); err != nil {
+		return facts{}, err
+	}
+	return s.lock(ctx, tx)
+}
+
+// lock keeps other switches out until the transaction ends, and returns the facts.
+func (s *switching) lock(ctx context.Context, tx *sql.Tx) (facts, error) {
+	if err := s.execute(ctx, tx, stmt(lockCarrierSQL)); err != nil {
+		return facts{}, err
+	}
+	return s.facts(ctx, tx)
+}
+
+// inTransaction runs a step, and repeats it until the deadline while others are in its way.
+func (s *switching) inTransaction(ctx context.Context, step func(context.Context, *sql.Tx) error) error {
+	for {
+		err := s.try(ctx, step)
+		var inTheWay string
+		switch state := postgres.State(err); {
+		case state == postgres.LockNotAvailable, state == postgres.Deadlock:
+			inTheWay = "an open transaction holds the outbox. Find it with: millrace doctor"
+		case errors.Is(err, errConnectorBehind):
+			inTheWay = err.Error()
+		default:
+			return err
+		}
+		if time.Now().After(s.deadline) {
+			return s.refuse(obstacles{fmt.Sprintf("after %s, %s", s.Timeout, inTheWay)})
+		}
+		select {
+		case <-time.After(retryPause):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (s *switching) try(ctx context.Context, step func(context.Context, *sql.Tx) error) error {
+	tx, end, err := postgres.Begin(ctx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if err != nil {
+		return err
+	}
+	defer end()
+	if err := s.execute(ctx, tx, stmt(limitsSQL, postgres.Milliseconds(postgres.SettleTimeout), postgres.Milliseconds(lockWait))); err != nil {
+		return err
+	}
+	if err := step(ctx, tx); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+type statement struct {
+	template string
+	args     []any
+}
+
+func stmt(template string, args ...any) statement { return statement{template, args} }
+
+func (s *switching) execute(ctx context.Context, tx *sql.Tx, statements ...statement) error {
+	for _, one := range statements {
+		if _, err := tx.ExecContext(ctx, s.query(one.template), one.args...); err != nil {
+			return err
+		}
+	}
+	return nil
+}

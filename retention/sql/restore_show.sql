@@ -1,0 +1,2 @@
+-- Undoes restore_hide.sql. No parameters. One row, not read.
+select {{schema}}.publish_outbox(true)
