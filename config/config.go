@@ -117,7 +117,7 @@ type Retention struct {
 
 // Reconcile says how the outbox is compared with topics and consumers. See ledger.Config.
 type Reconcile struct {
-	PlanFile string        // what else is compared: sources, targets, consumers; "" = nothing
+	PlanFile string        // what else is compared: sources, targets, consumers, readers, producers; "" = nothing
 	Interval time.Duration // from one run to the next
 	Margin   time.Duration // how far the clocks of operations and events may be apart
 }

@@ -132,6 +132,8 @@ type Config struct {
 	// PeerTimeout is how long a peer may take for one answer. After that, it is unreachable for the rest of the run. The default is
 	// 10 seconds.
 	PeerTimeout time.Duration
+	// Readers are consumer groups that count by their committed offsets alone. By default there are none.
+	Readers []Reader
 
 	// Replica takes the reads of a run off the primary. Each pass first waits for it to catch up. By default there is none.
 	Replica *sql.DB
@@ -179,7 +181,7 @@ func (c Config) Validate() error {
 		errs = append(errs, c.Connection.Validate())
 	}
 	bad := func(format string, a ...any) { errs = append(errs, fmt.Errorf(format, a...)) }
-	errs = append(errs, postgres.ValidateSchema(c.Schema), validatePeers(c.Peers))
+	errs = append(errs, postgres.ValidateSchema(c.Schema), validatePeers(c.Peers), c.validateReaders())
 	names, covered := map[string]bool{outboxSource: true}, map[string]string{}
 	for _, s := range c.Sources {
 		if s.Name() == "" || names[s.Name()] {

@@ -32,6 +32,9 @@ func (l *Ledger) witnesses() map[string]witness.Witness {
 	for _, p := range l.config.Peers {
 		all[peerPrefix+p.Name] = l.peerWitness(p)
 	}
+	for _, r := range l.config.Readers {
+		all[groupPrefix+r.Name] = l.groupWitness(r)
+	}
 	return all
 }
 
@@ -134,7 +137,7 @@ func (r *run) listOutside(ctx context.Context) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(accounts)) {
 		if accounts[name].Changed {
-			return doubt(name + " has restarted, was restored or has lost a row")
+			return doubt(name + " has restarted, was restored or has lost a row or an offset")
 		}
 		p.Proof.Witnesses[name], p.hearing(name).Format = accounts[name].Mark, accounts[name].Format
 	}

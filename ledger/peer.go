@@ -66,7 +66,7 @@ func validatePeers(peers []Peer) error {
 	return errors.Join(errs...)
 }
 
-// peerPrefix begins the name that a peer has as a witness.
+// peerPrefix begins the name that a peer has as a witness. Retention looks for it in a run's plan.
 const peerPrefix = "peer:"
 
 // peerOf returns the peer that a witness is, or "".

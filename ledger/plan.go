@@ -200,12 +200,12 @@ func (r *run) topicIDs(ctx context.Context, topics []string) (map[string]string,
 }
 
 // partitions says where every partition begins and ends. A topic that does not exist has none.
-func (r *run) partitions(ctx context.Context, topics []string) ([]TopicReport, error) {
+func (l *Ledger) partitions(ctx context.Context, topics []string) ([]TopicReport, error) {
 	list := []TopicReport{}
 	if len(topics) == 0 {
 		return list, nil
 	}
-	client, err := r.config.Connection.NewClient(r.logger)
+	client, err := l.config.Connection.NewClient(l.logger)
 	if err != nil {
 		return nil, err
 	}

@@ -116,13 +116,16 @@ const (
 	StateUnknown        = "unknown" // a peer that reads the topic cannot be asked
 )
 
+// StateOffsetCommitted is Consumed on weaker evidence: for at least one Reader, only its committed offset says so.
+const StateOffsetCommitted = "offset_committed"
+
 // categories maps each state to its category.
 var categories = map[string]Category{
 	StateNoEvent: NoIntent,
 
 	StateFailedBySource: KnownFailure, StateDiscarded: KnownFailure, StateSuperseded: KnownFailure,
 
-	StateDone: Consumed,
+	StateDone: Consumed, StateOffsetCommitted: Consumed,
 
 	StateAwaiting: PublishedPending, StateExpired: PublishedPending, StateNoConsumer: PublishedPending, StateParked: PublishedPending,
 	StateBlocked: PublishedPending, StateDead: PublishedPending,
@@ -137,7 +140,8 @@ var categories = map[string]Category{
 // counts.
 var leastFarFirst = []string{
 	StateMissing, StateUnknown, StateQuarantined, StateRelayBlocked, StateRetrying, StateScheduled, StatePending,
-	StateDead, StateParked, StateBlocked, StateExpired, StateAwaiting, StateNoConsumer, StateDiscarded, StateSuperseded, StateDone,
+	StateDead, StateParked, StateBlocked, StateExpired, StateAwaiting, StateNoConsumer, StateDiscarded, StateSuperseded,
+	StateOffsetCommitted, StateDone,
 }
 
 // categorize sums the states by category and returns every category. An unrecognised state counts as Unknown.

@@ -38,7 +38,7 @@ type UpkeepConfig struct {
 	Retention retention.Config
 
 	// Ledger says what a reconciliation compares. The pipeline sets its Schema. Its Connection defaults to the pipeline's.
-	// Set its Peers if other services read your topics. Retention then waits for their consumers.
+	// Set its Peers or Readers if other services read your topics. Retention then waits for their consumers.
 	Ledger ledger.Config
 
 	// Interval is the time between two reconciliations. An event is deleted only after one has seen it. Default 1 hour.
@@ -90,9 +90,12 @@ func (c Config) cleaner() retention.Config {
 	config := c.Upkeep.Retention
 	config.Schema, config.Yield = c.Schema, true
 	config.RelayLease = cmp.Or(config.RelayLease, c.Forwarder.Outbox.Lease)
-	config.Peers = slices.Clone(config.Peers)
+	config.Peers, config.Readers = slices.Clone(config.Peers), slices.Clone(config.Readers)
 	for _, peer := range c.Upkeep.Ledger.Peers {
 		config.Peers = append(config.Peers, peer.Name)
+	}
+	for _, reader := range c.Upkeep.Ledger.Readers {
+		config.Readers = append(config.Readers, reader.Name)
 	}
 	return config
 }

@@ -271,16 +271,19 @@ func (c *Cleaner) count(kind passKind, r Result) {
 func (c *Cleaner) query(statement string) string {
 	statement = strings.ReplaceAll(statement, "{{returned}}", consumerReturnedSQL)
 	statement = strings.ReplaceAll(statement, "{{other_broker}}", strconv.FormatBool(c.config.OtherBroker))
-	return strings.ReplaceAll(postgres.Statement(statement, c.config.Schema), "{{peers}}", peersLiteral(c.config.Peers))
+	return strings.ReplaceAll(postgres.Statement(statement, c.config.Schema), "{{witnesses}}", c.config.witnesses())
 }
 
-// peersLiteral returns SQL for the JSON that a run's report contains if it lists all these peers.
-func peersLiteral(names []string) string {
-	peers := make([]string, len(names))
-	for i, name := range names {
-		peers[i] = "jsonb_build_object('name', " + pq.QuoteLiteral(name) + "::text)"
+// witnesses returns SQL for the JSON that a run's plan contains if the run was given all peers and readers.
+func (c Config) witnesses() string {
+	var names []string
+	for _, peer := range c.Peers {
+		names = append(names, pq.QuoteLiteral("peer:"+peer))
 	}
-	return "jsonb_build_array(" + strings.Join(peers, ", ") + ")"
+	for _, reader := range c.Readers {
+		names = append(names, pq.QuoteLiteral("group:"+reader))
+	}
+	return "to_jsonb(array[" + strings.Join(names, ", ") + "]::text[])"
 }
 
 // The reasons for keeping a row. They are the keys of Result.Kept.

@@ -53,6 +53,8 @@ type Config struct {
 	// Peers names the peers of your reconciliations: see ledger.Peer. Events stay until the newest reconciliation was given all of them.
 	// This only covers the time before the first such run. From then on, every cleaner waits for the peers' consumers.
 	Peers []string
+	// Readers does the same for the names of ledger.Config.Readers.
+	Readers []string
 
 	// Yield makes a pass delete nothing and return an error while another cleaner may keep more than this one. That is a cleaner
 	// with a longer age, another archive, or a hook or check that this one lacks. It is also a cleaner of a release that did not

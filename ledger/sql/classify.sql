@@ -83,11 +83,11 @@
             left join heard h on h.event_id = e.event_id) outside
 ), summed as (
   -- It lists only the events that some consumer has not done.
-  select n, bool_and(state in ('done', 'discarded', 'superseded')) as final, bool_or(state <> '') as begun,
-         bool_and(state in ('done', 'discarded', 'superseded') or forgotten and state = '') as closed,
+  select n, bool_and(state in ('done', 'offset_committed', 'discarded', 'superseded')) as final, bool_or(state <> '') as begun,
+         bool_and(state in ('done', 'offset_committed', 'discarded', 'superseded') or forgotten and state = '') as closed,
          bool_or(state = 'discarded') as discarded, bool_or(state = 'dead') as dead, bool_or(state = 'parked') as parked, bool_or(state = 'blocked') as blocked,
-         bool_or(state = 'unknown') as unknown,
-         jsonb_object_agg(consumer, heard) filter (where heard not in ('done', 'discarded', 'superseded') and not forgotten) as outside
+         bool_or(state = 'superseded') as superseded, bool_or(state = 'unknown') as unknown,
+         jsonb_object_agg(consumer, heard) filter (where heard not in ('done', 'offset_committed', 'discarded', 'superseded') and not forgotten) as outside
     from read where n in (select n from read where state <> 'done') group by n
 ), judged as materialized (
   -- An event is settled if neither the relay nor a consumer has anything left to do with it.
@@ -96,7 +96,7 @@
               when e.relay = 'missing' then 'missing'
               when not (e.relay in ('published', 'expired', 'compacted') or coalesce(t.begun, false)) then e.relay
               when t.n is null and e.relay <> 'expired' then 'no_consumer'
-              when t.final then case when t.discarded then 'discarded' else 'superseded' end
+              when t.final then case when t.discarded then 'discarded' when t.superseded then 'superseded' else 'offset_committed' end
               when t.unknown then 'unknown'
               when t.dead then 'dead'
               when t.parked then 'parked'

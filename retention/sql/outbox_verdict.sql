@@ -3,7 +3,7 @@
 -- Each reason is one set for the whole page, read by ranges. Only the inbox is probed for each event.
 -- $1 to $3 as there.
 with proof as materialized (
-  select id, snapshot, watermark, events_since, plan -> 'consumers' as consumers, coalesce(report -> 'peers', '[]') as peers
+  select id, snapshot, watermark, events_since, plan -> 'consumers' as consumers, coalesce(plan -> 'witnesses', '[]') as witnesses
     from {{schema}}.ledger_run
    where state = 'done' and anchor = (select {{schema}}.anchor())
    order by watermark desc
@@ -116,7 +116,7 @@ with proof as materialized (
               when e.record and pg_visible_in_snapshot(e.xid, e.newest) is not true then 'unreconciled'
               when e.record and pg_visible_in_snapshot(e.xid, e.snapshot) is not true then 'unreconciled'
               when e.record and e.first is not null and pg_visible_in_snapshot(e.first, e.snapshot) is not true then 'unreconciled'
-              when e.record and not (select peers @> {{peers}} from proof) then 'unreconciled'
+              when e.record and not (select witnesses @> {{witnesses}} from proof) then 'unreconciled'
               when (e.run_id, e.shard, e.position) in (table flagged) then 'flagged'
               when e.tid in (select tid from awaited where unfinished union all table awaited_outside) then 'not_consumed'
               else '' end as verdict

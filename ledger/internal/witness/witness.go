@@ -14,7 +14,7 @@ import (
 type Witness interface {
 	// Open lists the readers of the topics, which map each name to Kafka's id. then is the Mark of the proof, or the zero value.
 	Open(ctx context.Context, topics map[string]string, then Mark) (Account, error)
-	// States returns a state for each event: that of an inbox row, Awaiting, Skipped, Lost or Earlier.
+	// States returns a state for each event: that of an inbox row, Committed, Awaiting, Skipped, Lost or Earlier.
 	States(ctx context.Context, reader Reader, events []Event) ([]string, error)
 }
 
@@ -44,6 +44,8 @@ type Reader struct {
 type Mark struct {
 	Identity string `json:"identity,omitempty"` // witnesses with the same one are the same
 	Seals    []Seal `json:"seals,omitempty"`
+
+	Passages map[string]Passages `json:"passages,omitempty"` // of a Group, by topic
 }
 
 // Seal is a recent inbox row. After a restore it is missing, or was written again.

@@ -53,6 +53,7 @@ func newLedger(db *sql.DB, peers command.Peers, c config.Config, a *app, progres
 	l, err := ledger.New(db, ledger.Config{
 		Schema: c.Schema, Connection: brokers, Sources: plan.sources(db), Targets: plan.targets(db), Consumers: plan.Consumers,
 		Producers:  plan.Producers,
+		Readers:    plan.Readers,
 		Peers:      peers.Ledger(),
 		Margin:     c.Reconcile.Margin,
 		Objective:  ledger.Objective{Target: c.Objective.Target, Within: c.Objective.Within, Window: c.Objective.Window},
@@ -124,6 +125,9 @@ Without a plan file every event of the outbox is an operation. The file (--plan,
   consumers:
     - name: order-projection
       topics: [orders]
+  readers:                       # groups without a peer: they count by their committed offsets
+    - name: analytics
+      topics: [orders]
   producers:                     # others that write to this outbox's topics
     - name: legacy-shop
       topics: [orders]
@@ -167,7 +171,7 @@ Exit codes: 0 balanced, 3 findings are open or the sums differ, 6 another proces
 		})
 	})
 	cmd.Flags().StringVar(&watermark, "watermark", "now", "time of the snapshot; must be now")
-	cmd.Flags().StringVar(&plan, "plan", "", "file of sources, targets and consumers (MILLRACE_RECONCILE_PLAN_FILE)")
+	cmd.Flags().StringVar(&plan, "plan", "", "file of sources, targets, consumers, readers and producers (MILLRACE_RECONCILE_PLAN_FILE)")
 	cmd.Flags().BoolVar(&incremental, "incremental", false, "read only what is new or still open, and a slice of the past")
 	bothServicesFlags(cmd)
 	return cmd
@@ -226,11 +230,12 @@ func findFinding(ctx context.Context, l *ledger.Ledger, kind, subject string) er
 	return err
 }
 
-// reconcilePlan is the plan file. It lists further sources, targets and consumers to compare.
+// reconcilePlan is the plan file. It has the lists of ledger.Config.
 type reconcilePlan struct {
 	Sources   []planSource      `json:"sources"`
 	Targets   []planTarget      `json:"targets"`
 	Consumers []ledger.Consumer `json:"consumers"`
+	Readers   []ledger.Reader   `json:"readers"`
 	Producers []ledger.Producer `json:"producers"`
 }
 
@@ -272,7 +277,7 @@ func readPlan(name string) (reconcilePlan, error) {
 			form := map[reflect.Kind]string{reflect.Slice: `a list, with "- " before each item`, reflect.Struct: "keys with values"}
 			err = fmt.Errorf("%s: write %s", wrong.Field, cmp.Or(form[wrong.Type.Kind()], "a single value"))
 		}
-		return plan, fmt.Errorf("reconcile.plan_file %s: %w (there are sources, targets, consumers and producers, see millrace reconcile run --help)", name, err)
+		return plan, fmt.Errorf("reconcile.plan_file %s: %w (there are sources, targets, consumers, readers and producers, see millrace reconcile run --help)", name, err)
 	}
 	return plan, plan.validate(name)
 }

@@ -81,6 +81,11 @@ sources:
 	require.Equal(t, []int{4, 1, 3}, []int{report.Operations, report.Categories["no_intent"], report.Categories["published_pending"]})
 	require.Equal(t, "no_intent", report.Anomalies[0].Kind)
 
+	topic := testkit.Scan[string](t, db, "select min(topic) from millrace.outbox")
+	reconcile(0, "run", "--json", "--plan", plan("readers: [{name: analytics, topics: ["+topic+"]}]")).document(t, &report)
+	require.Equal(t, 3, report.States["awaiting"])
+	require.Contains(t, reconcile(3, "run").stdout, "group:analytics")
+
 	for text, want := range map[string]string{
 		"source: []": "source",
 		"sources: [{name: a, aggregate_types: [b]}]": "sources[0].query",

@@ -165,6 +165,9 @@ func (r reconcileTable) show(t table.Writer) {
 			t.AppendRow(table.Row{"peer " + p.Name, "", "ignored: it is the same as " + p.SameAs})
 		}
 	}
+	if n := r.States[ledger.StateOffsetCommitted]; n > 0 {
+		t.AppendRow(table.Row{ledger.StateOffsetCommitted, n, "weaker evidence: a reader's offset does not show that it has handled them"})
+	}
 	if r.expired() {
 		t.AppendRow(table.Row{"expired", "", "Kafka deleted these events: use reconcile refill, or retention forget"})
 	}

@@ -287,7 +287,8 @@ func newRetentionForget(a *app) *cobra.Command {
 		Long: `Retention keeps an event until every known consumer of its topic has finished it. This command removes a retired
 consumer from that list, and deletes no event. If the consumer returns, only events sent after that are kept for it.
 
-A consumer in a peer is called PEER/CONSUMER. To retire a whole peer, remove its setting and forget 'PEER/*'.`,
+A consumer in a peer is called PEER/CONSUMER. To retire a whole peer, remove its setting and forget 'PEER/*'.
+To retire a reader, remove it from the plan file and forget the name of its group.`,
 		Args: command.ExactArgs(1),
 		PreRunE: func(*cobra.Command, []string) error {
 			if dryRun {

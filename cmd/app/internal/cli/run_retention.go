@@ -61,6 +61,14 @@ func newCleaner(
 	if settings.OtherBroker {
 		return cleanerWithoutKafka(db, settings, logger)
 	}
+	// No reconciliation runs with a broken plan, and those that ran before have left their readers in the database.
+	plan, err := readPlan(c.Reconcile.PlanFile)
+	if err != nil && logger != nil {
+		logger.Error("Retention waits only for the readers of earlier reconciliations", err, nil)
+	}
+	for _, reader := range plan.Readers {
+		settings.Readers = append(settings.Readers, reader.Name)
+	}
 	brokers, err := command.Connection(c.Kafka)
 	if err != nil {
 		return nil, err
