@@ -46,6 +46,8 @@ type shop struct {
 	db    *sql.DB
 	dsn   string
 	topic string
+
+	brokers []string // nil = the shared broker
 }
 
 func newShop(t *testing.T, partitions int) *shop {
@@ -122,7 +124,12 @@ func (s *shop) relay() {
 	require.NoError(s.t, err)
 }
 
-func (s *shop) connection() kafka.Connection { return kafka.Connection{Brokers: testkit.Kafka(s.t)} }
+func (s *shop) connection() kafka.Connection {
+	if s.brokers != nil {
+		return kafka.Connection{Brokers: s.brokers}
+	}
+	return kafka.Connection{Brokers: testkit.Kafka(s.t)}
+}
 
 // project acts as a consumer of all acknowledged events: it writes inbox row and effect in one transaction. It skips events with forged
 // receipts, which no consumer would receive.

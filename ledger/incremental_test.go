@@ -160,7 +160,7 @@ func TestTheProofIsDroppedWhenItNoLongerHolds(t *testing.T) {
 		"the topic has another consumer": func(s *shop, c *ledger.Config) {
 			c.Consumers = append(c.Consumers, ledger.Consumer{Name: "mailer", Topics: []string{s.topic}})
 		},
-		// A test cannot make the broker truncate a partition, so these two change what the proof knows of it.
+		// Truncating a partition takes a broker's restart, so these two change what the proof knows of it.
 		"a partition is shorter":              func(s *shop, _ *ledger.Config) { s.editMark("end", "1000") },
 		"a partition has another last record": func(s *shop, _ *ledger.Config) { s.editMark("last,sum", `"other"`) },
 	} {

@@ -91,8 +91,7 @@ func Consume(ctx context.Context, config Config, keys int, profile io.Writer) (a
 func (b *stage) setConsumers(ctx context.Context) error {
 	statements := []string{"create table handled (event_id text primary key)"}
 	for _, name := range []string{"stock", "single", "batch", "bare", "slice", "bare_slice"} {
-		statements = append(statements, "create table entry_"+name+
-			" (position bigint generated always as identity, account int not null, event int not null)")
+		statements = append(statements, entryTable(name))
 		b.groups = append(b.groups, b.topic(name))
 	}
 	for _, statement := range statements {
@@ -118,6 +117,11 @@ func (b *stage) setConsumers(ctx context.Context) error {
 	}
 	b.Progress("write events", 0, 1)
 	return produce(ctx, client, topic, records, b.Events)
+}
+
+// entryTable returns the statement that creates the table for a consumer's effects.
+func entryTable(consumer string) string {
+	return "create table entry_" + consumer + " (position bigint generated always as identity, account int not null, event int not null)"
 }
 
 // consume runs one consumer and returns its figures.
@@ -153,11 +157,14 @@ func (b *stage) consume(ctx context.Context, c *consumer, run func(*consumer, co
 //go:embed sql/entries.sql
 var entriesSQL string
 
+func (c *consumer) entriesSQL() string {
+	return strings.ReplaceAll(entriesSQL, "{{entries}}", "entry_"+c.name)
+}
+
 // countEntries looks for every event in the table that a contender's handlers wrote.
 func (b *stage) countEntries(ctx context.Context, c *consumer, done *Consumed) error {
 	var distinct, beyond int
-	err := b.db.QueryRowContext(ctx, strings.ReplaceAll(entriesSQL, "{{entries}}", "entry_"+c.name), c.events).
-		Scan(&distinct, &beyond, &done.Duplicated, &done.Reordered)
+	err := b.db.QueryRowContext(ctx, c.entriesSQL(), c.events).Scan(&distinct, &beyond, &done.Duplicated, &done.Reordered)
 	if err != nil {
 		return fmt.Errorf("count entries: %w", err)
 	}

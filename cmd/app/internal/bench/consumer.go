@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+	"github.com/ThreeDotsLabs/watermill"
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"golang.org/x/sync/errgroup"
@@ -119,27 +120,37 @@ func (c *consumer) runPipeline(ctx context.Context) error {
 
 // runStock consumes with Watermill's router and Kafka subscriber, and a plain deduplication table.
 func (c *consumer) runStock(ctx context.Context) error {
-	config := wkafka.DefaultSaramaSubscriberConfig()
-	config.Consumer.Offsets.Initial = sarama.OffsetOldest
-	if tls := c.stage.Brokers.TLS; tls != nil {
-		config.Net.TLS.Enable, config.Net.TLS.Config = true, tls
-	}
-	if c.stage.Brokers.SASL.Mechanism != "" || c.stage.Brokers.Login != nil {
-		return errors.New("the stock subscriber is only compared on brokers without SASL")
-	}
-	subscriber, err := wkafka.NewSubscriber(wkafka.SubscriberConfig{
-		Brokers: c.stage.Brokers.Brokers, Unmarshaler: wkafka.DefaultMarshaler{}, OverwriteSaramaConfig: config, ConsumerGroup: c.group(),
-	}, nil)
+	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: patience}, nil)
 	if err != nil {
 		return err
 	}
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: patience}, nil)
+	subscriber, err := c.stockSubscriber(nil)
 	if err != nil {
-		return errors.Join(err, subscriber.Close())
+		return err
 	}
 	router.AddMiddleware(c.timed)
 	router.AddConsumerHandler(c.name, c.stage.topic(consumeTopic), subscriber, c.once)
 	return c.until(ctx, router.Run, func() error { return errors.Join(router.Close(), subscriber.Close()) })
+}
+
+func (c *consumer) stockSubscriber(logger watermill.LoggerAdapter) (*wkafka.Subscriber, error) {
+	config := wkafka.DefaultSaramaSubscriberConfig()
+	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	if err := c.stage.connectStock(config); err != nil {
+		return nil, err
+	}
+	return wkafka.NewSubscriber(wkafka.SubscriberConfig{
+		Brokers: c.stage.Brokers.Brokers, Unmarshaler: wkafka.DefaultMarshaler{}, OverwriteSaramaConfig: config, ConsumerGroup: c.group(),
+	}, logger)
+}
+
+// connectStock tells a client of watermill-kafka how to reach the brokers.
+func (b *stage) connectStock(config *sarama.Config) error {
+	if b.Brokers.SASL.Mechanism != "" || b.Brokers.Login != nil {
+		return errors.New("Watermill is only compared on brokers without SASL")
+	}
+	config.Net.TLS.Enable, config.Net.TLS.Config = b.Brokers.TLS != nil, b.Brokers.TLS
+	return nil
 }
 
 // once deduplicates and handles an event in one transaction.

@@ -54,3 +54,21 @@ func Took(events int, ended ...time.Time) time.Duration {
 	}
 	return c.last.Sub(c.first)
 }
+
+// Moment is the state of a steady run: events so far, ages in seconds, and the size.
+type Moment struct{ Written, Relayed, Handled, ProofAge, OldestAge, Bytes float64 }
+
+// Judge returns the figures of a run of a minute with upkeep, which is sampled once a second.
+func Judge(window time.Duration, fixedRate float64, at func(second float64) Moment) SteadyRun {
+	var all []flow
+	for second := 0.0; second <= 60; second++ {
+		m := at(second)
+		f := flow{
+			seconds: second, written: m.Written, relayed: m.Relayed, handled: m.Handled,
+			upkeep: true, proofAge: m.ProofAge, oldestAge: m.OldestAge, bytes: m.Bytes,
+		}
+		f.allowed = allowance(all, f)
+		all = append(all, f)
+	}
+	return judge(all, window, fixedRate)
+}

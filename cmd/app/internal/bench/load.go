@@ -95,21 +95,25 @@ func (b *stage) fill(ctx context.Context, topic string, first, connections int) 
 	return err
 }
 
-// Writers is how many connections write at the same time, one event a transaction.
+// Writers is how many connections write at the same time.
 const Writers = 16
 
 // writing is a group of writers. Each has its own aggregates, so the events of an aggregate commit in order.
 type writing struct {
-	stage     *stage
 	topic     string
 	first     int // the number of the first event, that of the first aggregate
-	publisher *outbox.ContextPublisher
+	size      int // events in a transaction
+	commit    func(ctx context.Context, numbers []int) error
 	committed [Writers]atomic.Int64
 }
 
+// newWriting returns writers of one event a transaction.
 func newWriting(b *stage, topic string) (*writing, error) {
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
-	return &writing{stage: b, topic: topic, publisher: publisher}, err
+	return &writing{topic: topic, size: 1, commit: func(ctx context.Context, numbers []int) error {
+		_, err := b.write(ctx, publisher, topic, numbers[0])
+		return err
+	}}, err
 }
 
 // own returns how many aggregates a writer has. Aggregates are dealt to the writers in turn.
@@ -128,7 +132,7 @@ func (w *writing) run(ctx context.Context, perSecond float64, duration time.Dura
 		all.Go(func() error {
 			interval := time.Duration(0)
 			if perSecond > 0 {
-				interval = time.Duration(manyAggregates / float64(own(writer, Writers)) / perSecond * float64(time.Second))
+				interval = time.Duration(float64(w.size) * manyAggregates / float64(own(writer, Writers)) / perSecond * float64(time.Second))
 			}
 			due := start.Add(interval * time.Duration(writer) / Writers)
 			for ; time.Since(start) < duration; due = due.Add(interval) {
@@ -149,12 +153,15 @@ func (w *writing) run(ctx context.Context, perSecond float64, duration time.Dura
 	return float64(w.total()-before) / time.Since(start).Seconds(), err
 }
 
-// one writes a writer's next event.
+// one commits a writer's next transaction.
 func (w *writing) one(ctx context.Context, writer int) error {
-	nth := int(w.committed[writer].Load())
-	_, err := w.stage.write(ctx, w.publisher, w.topic, w.first+nthOf(writer, nth))
+	nth, numbers := int(w.committed[writer].Load()), make([]int, w.size)
+	for i := range numbers {
+		numbers[i] = w.first + nthOf(writer, nth+i)
+	}
+	err := w.commit(ctx, numbers)
 	if err == nil {
-		w.committed[writer].Add(1)
+		w.committed[writer].Add(int64(w.size))
 	}
 	return err
 }

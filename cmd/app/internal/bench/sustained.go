@@ -148,13 +148,19 @@ func (b *stage) watch(ctx context.Context, relay *relayprocess.Process, w *writi
 	return writeErr
 }
 
-// sample is the backlog at a time.
+// sample is a number of events at a time.
 type sample struct{ seconds, events float64 }
 
 // flat reports whether the backlog grew by at most 1 percent of the written events, or by one second of writes in a short run. It
 // ignores the first fifth of the samples. It fits a straight line, so that one slow moment does not decide.
 func flat(samples []sample, writtenPerSecond float64) bool {
 	samples = samples[len(samples)/5:]
+	took := samples[len(samples)-1].seconds - samples[0].seconds
+	return slope(samples)*took <= writtenPerSecond*max(0.01*took, 1)
+}
+
+// slope returns the events a second of the straight line that fits the samples best.
+func slope(samples []sample) float64 {
 	var x, y float64
 	for _, s := range samples {
 		x += s.seconds / float64(len(samples))
@@ -166,8 +172,7 @@ func flat(samples []sample, writtenPerSecond float64) bool {
 		xy += (s.seconds - x) * (s.events - y)
 	}
 	if xx == 0 {
-		return true
+		return 0
 	}
-	took := samples[len(samples)-1].seconds - samples[0].seconds
-	return xy/xx*took <= writtenPerSecond*max(0.01*took, 1)
+	return xy / xx
 }

@@ -41,6 +41,23 @@ func benchmark(t *testing.T, kafka bool, moreFields []string, args ...string) ma
 	return report
 }
 
+// steady runs "bench steady" with a window of a second, and returns its report. On a busy machine, so short a run need not be flat.
+func steady(t *testing.T, environment []string, args ...string) (report map[string]any) {
+	t.Helper()
+	args = append([]string{"bench", "steady", "--window", "1s", "--json", "--state-dir", testkit.StateDir(t)}, args...)
+	done := run(t, command(t, millrace, environment, args...))
+	require.Contains(t, []int{0, 3}, done.code, done.stderr)
+	done.document(t, &report)
+	for _, one := range report["runs"].([]any) {
+		run := one.(map[string]any)
+		require.Greater(t, run["events"], 0.0)
+		for _, name := range []string{"lost", "duplicated", "reordered", "unbalanced"} {
+			require.Zero(testkit.Promise(t), run[name], "%s of %s", name, run["system"])
+		}
+	}
+	return report
+}
+
 func testBenchReports(t *testing.T) {
 	relayFields := []string{"dead_tuples", "relay_cpu_us_per_event"}
 	positive := func(t *testing.T, report map[string]any, names ...string) {
@@ -140,6 +157,26 @@ func testBenchReports(t *testing.T) {
 			require.Equal(t, []any{"outbox_receipt_batch", "outbox", "inbox"}, tables)
 		}
 	})
+	t.Run("steady", func(t *testing.T) {
+		t.Parallel()
+		_, dsn := testkit.Database(t)
+		report := steady(t, append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL="+dsn), "--workloads", "batch", "--rate", "200", "--duration", "3s")
+		for _, name := range []string{
+			"events_per_second", "without_upkeep_per_second", "stock_events_per_second", "bytes_per_event", "wal_bytes_per_event", "size_growth",
+			"further_consumer_bytes_per_event", "further_consumer_wal_bytes_per_event",
+		} {
+			require.NotNil(t, report[name], name)
+		}
+		require.Len(t, report["runs"], 4)
+	})
+	t.Run("steady through a restart", func(t *testing.T) {
+		t.Parallel()
+		report := steady(t, kafkaEnvironment(t), "--workloads", "single", "--systems", "millrace", "--duration", "6s", "--disturb")
+		require.Nil(t, report["stock_events_per_second"])
+		run := report["runs"].([]any)[0].(map[string]any)
+		require.NotNil(t, run["postgres_cpu_us_per_event"])
+		require.Nil(t, run["kafka_cpu_us_per_event"], "it was given by address")
+	})
 	t.Run("write", func(t *testing.T) {
 		t.Parallel()
 		var fields []string
@@ -169,6 +206,8 @@ func TestBenchRefusesWhatItCanNotMeasure(t *testing.T) {
 		{"relay", "--sustained", "2s", "--rate", "-1"}, {"latency", "--rate", "0"}, {"latency", "--rate", "NaN"}, {"write", "--rate", "1"},
 		{"consume", "--keys", "0"}, {"reconcile", "--rate", "0"}, {"reconcile", "--events", "0"}, {"retention", "--rows", "0"},
 		{"retention", "--rounds", "0"}, {"retention", "--rounds", "11"}, {"retention", "--baseline", "10ms"}, {"retention", "--rate", "NaN"},
+		{"steady", "--window", "10ms"}, {"steady", "--duration", "5s"}, {"steady", "--rate", "-1"}, {"steady", "--workloads", "batch,batch"},
+		{"steady", "--systems", "other"}, {"steady", "--upkeep-processes", "2"}, {"steady", "--disturb", "--systems", "watermill"},
 	} {
 		done := run(t, command(t, millrace, nil, append([]string{"bench"}, append(args, "--state-dir", t.TempDir())...)...))
 		require.Equal(t, 2, done.code, "%v: %s", args, done.stderr)

@@ -31,7 +31,12 @@ type Services struct {
 	PostgresSource, KafkaSource string
 	OwnPostgres, OwnKafka       bool // in the state directory, rather than given by address
 	Shared                      bool // another command runs a service of the state directory
-	stops                       []func() error
+
+	// Postgres and Kafka are nil unless this command has started them.
+	Postgres *service.Postgres
+	Kafka    *service.Kafka
+
+	stops []func() error
 }
 
 // services fills in the missing addresses in c. The services that it starts run until Close.
@@ -87,7 +92,9 @@ func (a *App) services(ctx context.Context, c *config.Config, n Need) (_ *Servic
 			if err != nil {
 				return record{}, nil, err
 			}
-			return record{Address: []string{postgres.DSN()}, Source: postgres.Source()}, postgres.Stop, nil
+			s.Postgres = postgres
+			stop := func() error { return s.Postgres.Stop() } // RestartPostgres replaces it
+			return record{Address: []string{postgres.DSN()}, Source: postgres.Source()}, stop, nil
 		})
 		if err != nil {
 			return nil, err
@@ -101,6 +108,7 @@ func (a *App) services(ctx context.Context, c *config.Config, n Need) (_ *Servic
 			if err != nil {
 				return record{}, nil, err
 			}
+			s.Kafka = kafka
 			return record{Address: kafka.Brokers(), Source: kafka.Source()}, kafka.Stop, nil
 		})
 		if err != nil {
@@ -137,6 +145,23 @@ func (a *App) findKept(n Need, c config.Config) error {
 		return Usage(fmt.Errorf("--state-dir %s has an embedded and a real broker: choose with --kafka", a.StateDir))
 	case real:
 		a.kafkaKind = "real"
+	}
+	return nil
+}
+
+// RestartPostgres stops Postgres, and starts it again at the same address.
+func (s *Services) RestartPostgres(ctx context.Context) error {
+	stopped := s.Postgres
+	if err := stopped.Stop(); err != nil {
+		return err
+	}
+	started, err := service.StartPostgres(ctx, stopped.Config())
+	if err != nil {
+		return err
+	}
+	s.Postgres = started
+	if started.DSN() != stopped.DSN() {
+		return errors.New("another program took the port of PostgreSQL during its restart")
 	}
 	return nil
 }

@@ -29,12 +29,12 @@ Without --kafka-brokers, it starts Apache Kafka. The embedded broker is a fake, 
 
 func newBench(a *app) *cobra.Command {
 	return command.Group("bench", "Measure speed on your own hardware", newBenchWrite(a), newBenchRelay(a), newBenchHotKey(a), newBenchLatency(a), newBenchConsume(a),
-		newBenchReconcile(a), newBenchRetention(a))
+		newBenchReconcile(a), newBenchRetention(a), newBenchSteady(a))
 }
 
 // benchmark is a command that measures.
 type benchmark struct {
-	events  int    // the default number of events
+	events  int    // the default number of events; 0 = the benchmark has no such flag
 	count   string // the flag that says how many, by default "events"
 	kafka   bool   // the benchmark needs Kafka
 	check   func() error
@@ -53,7 +53,7 @@ func (a *app) benchCommand(cmd *cobra.Command, b benchmark) *cobra.Command {
 	count := cmp.Or(b.count, "events")
 	cmd.Args = command.NoArgs
 	cmd.RunE = a.Run(func(cmd *cobra.Command, _ []string) error {
-		if events < 1 {
+		if b.events > 0 && events < 1 {
 			return command.Usage(fmt.Errorf("--%s %d must be at least 1", count, events))
 		}
 		if b.check != nil {
@@ -67,7 +67,9 @@ func (a *app) benchCommand(cmd *cobra.Command, b benchmark) *cobra.Command {
 			return a.bench(ctx, db, c, s, events, b)
 		})
 	})
-	cmd.Flags().IntVar(&events, count, b.events, "number of "+count)
+	if b.events > 0 {
+		cmd.Flags().IntVar(&events, count, b.events, "number of "+count)
+	}
 	command.OutputFlags(cmd)
 	command.SettingsFlags(cmd)
 	command.LogFlags(cmd)

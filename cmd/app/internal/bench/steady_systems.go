@@ -1,0 +1,189 @@
+package bench
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/IBM/sarama"
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
+	"github.com/ThreeDotsLabs/watermill/components/forwarder"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/relayprocess"
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/pipeline"
+	"github.com/millrace-go/millrace/retention"
+)
+
+//go:embed sql/steady_ages.sql
+var steadyAgesSQL string
+
+// runMillrace drives a pipeline. It returns the processor time of the upkeep processes, if there are any.
+func (t *trial) runMillrace(ctx context.Context, pool *sql.DB) (time.Duration, error) {
+	drive := func(*relayprocess.Process) error {
+		c, err := t.newMillrace(ctx)
+		if err != nil {
+			return err
+		}
+		return t.drive(ctx, pool, c)
+	}
+	if t.UpkeepProcesses == 0 || t.system == SystemWithoutUpkeep {
+		return 0, drive(nil)
+	}
+	window, interval := t.Window.String(), t.Interval().String()
+	used, err := t.with("reconcile,retention", t.UpkeepProcesses, []string{
+		"MILLRACE_RETENTION_OUTBOX=" + window, "MILLRACE_INBOX_DEDUP_WINDOW=" + window, "MILLRACE_RETENTION_ACCEPT_UNLIMITED_TOPICS=true",
+		"MILLRACE_RETENTION_INTERVAL=" + interval, "MILLRACE_RECONCILE_INTERVAL=" + interval,
+	}, drive)
+	return used.cpu, err
+}
+
+// newMillrace returns a pipeline with the defaults of a service. Only the ages and intervals of its upkeep are shorter.
+func (t *trial) newMillrace(ctx context.Context) (contestant, error) {
+	config := pipeline.Config{Connection: t.Brokers, Upkeep: pipeline.UpkeepConfig{Mode: pipeline.UpkeepOff}}
+	if t.UpkeepProcesses == 0 && t.system != SystemWithoutUpkeep {
+		config.Upkeep = pipeline.UpkeepConfig{
+			Interval:  t.Interval(),
+			Retention: retention.Config{Outbox: t.Window, Inbox: t.Window, Interval: t.Interval(), AcceptUnlimitedTopics: true},
+		}
+	}
+	if t.workload == WorkloadBatch {
+		config.Batch = inbox.MaxBatchSize
+	}
+	places := map[string]int{}
+	for n, c := range t.consumers {
+		places[c.group()] = n
+	}
+	config.OnApplied = func(consumer string, _ *message.Message) { t.throttle.handled[places[consumer]].Add(1) }
+	p, err := pipeline.Open(ctx, t.url, config, t.logger)
+	if err != nil {
+		return contestant{}, err
+	}
+	for _, c := range t.consumers {
+		if err := p.Handle(c.group(), t.writers.topic, c.enter); err != nil {
+			return contestant{}, errors.Join(err, p.Close())
+		}
+	}
+	c := contestant{run: p.Run, close: p.Close, publish: func(ctx context.Context, _ *sql.Tx, numbers []int, again bool) error {
+		if again {
+			_, err := p.Outbox().PublishNew(t.writers.topic, t.messages(ctx, numbers)...)
+			return err
+		}
+		return p.Outbox().Publish(t.writers.topic, t.messages(ctx, numbers)...)
+	}}
+	if t.system != SystemWithoutUpkeep {
+		c.agesSQL = steadyAgesSQL
+	}
+	return c, nil
+}
+
+func (t *trial) messages(ctx context.Context, numbers []int) []*message.Message {
+	messages := make([]*message.Message, len(numbers))
+	for i, n := range numbers {
+		messages[i] = t.load.event(n)
+		messages[i].SetContext(ctx)
+	}
+	return messages
+}
+
+const (
+	stockQueue      = "outbox"
+	stockQueueTable = "watermill_" + stockQueue
+	stockAgesSQL    = "select 0, extract(epoch from now() - coalesce(min(handled_at), now()))::float8 from handled"
+	stockDeleteSQL  = "delete from handled where handled_at < now() - $1::float8 * interval '1 second'"
+)
+
+// stockSchema reads large batches, and spares PostgreSQL the parsing of JSON.
+var stockSchema = wsql.PostgreSQLQueueSchema{SubscribeBatchSize: 1000, GeneratePayloadType: func(string) string { return "bytea" }}
+
+// runWatermill drives Watermill's nearest equivalent: its forwarder on a queue table that deletes acknowledged rows, a handler with
+// an insert-or-ignore for each partition, and a periodic DELETE. It keeps no sent event and proves nothing.
+func (t *trial) runWatermill(ctx context.Context, pool *sql.DB) (err error) {
+	_, err = t.db.ExecContext(ctx, `create table handled (event_id text collate "C" primary key, handled_at timestamptz not null default now());
+		create index on handled (handled_at)`)
+	if err != nil {
+		return fmt.Errorf("make tables: %w", err)
+	}
+	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: patience}, t.logger)
+	if err != nil {
+		return err
+	}
+	publisher, err := t.stockPublisher()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, publisher.Close()) }()
+	if err := errors.Join(t.addStockForwarder(router, pool, publisher), t.addStockConsumer(router, pool)); err != nil {
+		return err
+	}
+	both, ctx := errgroup.WithContext(ctx)
+	deleting, stop := context.WithCancel(ctx)
+	defer stop()
+	both.Go(func() error { return t.repeat(deleting, t.Interval(), stockDeleteSQL, t.Window.Seconds()) })
+	both.Go(func() error {
+		defer stop()
+		return t.drive(ctx, pool, contestant{run: router.Run, close: router.Close, publish: t.publishStock, agesSQL: stockAgesSQL})
+	})
+	return both.Wait()
+}
+
+// stockPublisher gives the guarantees of Millrace's publisher: all replicas, idempotent, and one partition for each aggregate.
+func (t *trial) stockPublisher() (*wkafka.Publisher, error) {
+	config := wkafka.DefaultSaramaSyncPublisherConfig()
+	config.Producer.RequiredAcks, config.Producer.Idempotent, config.Net.MaxOpenRequests = sarama.WaitForAll, true, 1
+	if err := t.connectStock(config); err != nil {
+		return nil, err
+	}
+	return wkafka.NewPublisher(wkafka.PublisherConfig{
+		Brokers: t.Brokers.Brokers, OverwriteSaramaConfig: config,
+		Marshaler: wkafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) {
+			return msg.Metadata[event.AggregateIDKey], nil
+		}),
+	}, t.logger)
+}
+
+func (t *trial) addStockForwarder(router *message.Router, pool *sql.DB, publisher message.Publisher) error {
+	queue, err := wsql.NewSubscriber(wsql.BeginnerFromStdSQL(pool), wsql.SubscriberConfig{
+		SchemaAdapter: stockSchema, OffsetsAdapter: wsql.PostgreSQLQueueOffsetsAdapter{DeleteOnAck: true}, PollInterval: 10 * time.Millisecond,
+	}, t.logger)
+	if err != nil {
+		return err
+	}
+	if err := queue.SubscribeInitialize(stockQueue); err != nil {
+		return err
+	}
+	_, err = forwarder.NewForwarder(queue, publisher, t.logger, forwarder.Config{ForwarderTopic: stockQueue, Router: router})
+	return err
+}
+
+func (t *trial) addStockConsumer(router *message.Router, pool *sql.DB) error {
+	c := t.consumers[0]
+	c.db = pool
+	subscriber, err := c.stockSubscriber(t.logger)
+	if err != nil {
+		return err
+	}
+	router.AddConsumerHandler(c.name, t.writers.topic, subscriber, func(msg *message.Message) error {
+		err := c.once(msg)
+		if err == nil {
+			t.throttle.handled[0].Add(1)
+		}
+		return err
+	})
+	return nil
+}
+
+func (t *trial) publishStock(ctx context.Context, tx *sql.Tx, numbers []int, _ bool) error {
+	queue, err := wsql.NewPublisher(wsql.TxFromStdSQL(tx), wsql.PublisherConfig{SchemaAdapter: stockSchema}, nil)
+	if err != nil {
+		return err
+	}
+	return forwarder.NewPublisher(queue, forwarder.PublisherConfig{ForwarderTopic: stockQueue}).Publish(t.writers.topic, t.messages(ctx, numbers)...)
+}
