@@ -248,6 +248,17 @@ func TestAnEmptyCleanupPolicyKeepsRecordsForever(t *testing.T) {
 	require.Contains(t, withTopic(t, nil, kerr.UnknownServerError.Code)["retention.window"].Detail, "retention of topic orders")
 }
 
+func TestTheWindowMustCoverATopicThatOnlyAnotherServiceWrites(t *testing.T) {
+	p := newPatient(t)
+	p.alter("retention.ms", "2592000000")
+	p.config.Topics = nil
+	p.execute("delete from millrace.outbox")
+	p.execute("insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('billing', 'a', 'done', '" + p.topic + "', '')")
+	check := p.examine()["retention.window"]
+	require.Equal(t, doctor.Failed, check.Status)
+	require.Contains(t, check.Detail, p.topic)
+}
+
 func TestSettingsThatLoseAcknowledgedEventsAreNamed(t *testing.T) {
 	const name = "topic.durability:orders"
 	safe := map[string]string{"unclean.leader.election.enable": "false", "retention.bytes": "-1", "cleanup.policy": "delete"}

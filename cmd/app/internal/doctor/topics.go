@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"errors"
@@ -21,8 +22,12 @@ import (
 // maxTopics bounds how many topics were checked.
 const maxTopics = 100
 
-//go:embed sql/topics.sql
-var topicsSQL string
+var (
+	//go:embed sql/topics.sql
+	topicsSQL string
+	//go:embed sql/topics_read.sql
+	topicsReadSQL string
+)
 
 var topicChecks = []string{
 	"topic.exists", "topic.replication", "topic.min_insync_replicas", "topic.max_message_bytes", "topic.cleanup_policy", "topic.timestamp_type",
@@ -66,11 +71,15 @@ var topics = subject{
 
 // topics returns the configured topics, followed by the topics that the outbox has events for.
 func (e *examination) topics(ctx context.Context) ([]string, error) {
-	names := slices.Clone(e.config.Topics)
+	return e.moreTopics(ctx, slices.Clone(e.config.Topics), topicsSQL)
+}
+
+// moreTopics adds the topics that a statement lists.
+func (e *examination) moreTopics(ctx context.Context, names []string, statement string) ([]string, error) {
 	if e.DB == nil {
 		return names, errors.New("PostgreSQL is unreachable")
 	}
-	err := postgres.Each(ctx, e.DB, e.sql(topicsSQL), nil, func(scan postgres.Scan) error {
+	err := postgres.Each(ctx, e.DB, e.sql(statement), nil, func(scan postgres.Scan) error {
 		var name string
 		if err := scan(&name); err != nil {
 			return err
@@ -247,7 +256,8 @@ var retentionWindow = subject{
 			return []Check{ok(name, "inbox rows are kept forever, so every duplicate is detected")}, nil
 		}
 		topics, err := e.topics(ctx)
-		if err != nil && len(topics) == 0 {
+		topics, readErr := e.moreTopics(ctx, topics, topicsReadSQL) // other services may write them
+		if err := cmp.Or(err, readErr); err != nil && len(topics) == 0 {
 			return nil, err
 		}
 		kept, err := topicinfo.Retentions(ctx, e.admin, topics...)
