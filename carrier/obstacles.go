@@ -54,7 +54,7 @@ func (f facts) obstacles() (o obstacles) {
 	o.add(f.WALLevel != "logical", "%s", f.needsLogical())
 	o.add(f.Carrier == Debezium && (f.Publication != f.RecordedPublication || f.Slot != f.RecordedSlot),
 		"Debezium uses publication %s and slot %s. To change them, switch to the relay first", f.RecordedPublication, f.RecordedSlot)
-	o.add(f.Carrier == Relay && f.RecordedSlot != "" && f.Slot != f.RecordedSlot,
+	o.add(f.Carrier == Relay && f.RecordedSlotExists && f.Slot != f.RecordedSlot,
 		"slot %s is left from an earlier switch. Drop it with: millrace carrier switch relay", f.RecordedSlot)
 	o.add(f.Covered, "publication %s has all tables or a whole schema, so the outbox cannot leave it. Choose another name", f.Publication)
 	o.add(f.PublicationExists && !f.InsertsOnly, "%s", f.needsInsertsOnly())

@@ -76,6 +76,7 @@ type facts struct {
 
 	RecordedPublication string `json:"recorded_publication"`
 	RecordedSlot        string `json:"recorded_slot"`
+	RecordedSlotExists  bool   `json:"recorded_slot_exists"`
 	WALLevel            string `json:"wal_level"`
 
 	PublicationExists bool `json:"publication_exists"`
@@ -119,7 +120,7 @@ func (f facts) slotWorks() bool {
 
 // slotLeft reports whether relays are the carrier, and Debezium's slot is still there.
 func (f facts) slotLeft() bool {
-	return f.Carrier == Relay && f.Slot == f.RecordedSlot && f.SlotState != SlotNone && !f.SlotForeign
+	return f.Carrier == Relay && f.RecordedSlotExists
 }
 
 func (f facts) problems() []Problem {

@@ -181,8 +181,8 @@ func (s *switching) toRelay(ctx context.Context, f facts, found obstacles) error
 		return err
 	}
 	closes := f.Carrier == Debezium || f.Published && f.Publication == f.RecordedPublication
-	drops := f.RecordedSlot != "" && f.SlotState != SlotActive
-	if f.RecordedSlot != "" && !drops {
+	drops := f.RecordedSlotExists && f.SlotState != SlotActive
+	if f.RecordedSlotExists && !drops {
 		s.result.Remains = append(s.result.Remains, fmt.Sprintf("stop the connector, then repeat this switch to drop slot %s", f.Slot))
 	}
 	if s.DryRun {

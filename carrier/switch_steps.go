@@ -28,8 +28,8 @@ var (
 	slotCreateSQL string
 	//go:embed sql/slot_drop.sql
 	slotDropSQL string
-	//go:embed sql/slot_forget.sql
-	slotForgetSQL string
+	//go:embed sql/slot_dropped.sql
+	slotDroppedSQL string
 	//go:embed sql/evict.sql
 	evictSQL string
 	//go:embed sql/free_shards.sql
@@ -135,10 +135,10 @@ func (s *switching) record(f facts) statement {
 
 func (s *switching) dropSlot(ctx context.Context, tx *sql.Tx) error {
 	f, err := s.lock(ctx, tx)
-	if err != nil || f.Carrier != Relay || f.RecordedSlot == "" {
+	if err != nil || !f.slotLeft() {
 		return err
 	}
-	return s.execute(ctx, tx, stmt(slotDropSQL, f.Slot), stmt(slotForgetSQL, f.Slot, s.by.Actor, s.by.Reason))
+	return s.execute(ctx, tx, stmt(slotDropSQL, f.Slot), stmt(slotDroppedSQL, f.Slot, s.by.Actor, s.by.Reason))
 }
 
 // lockAll is lock, after it has locked out the writers. So each transaction has its events on one side of the switch.

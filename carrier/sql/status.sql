@@ -8,6 +8,8 @@ with c as (
 select json_build_object(
          'carrier', c.carrier, 'since', c.since, 'publication', c.publication, 'slot', c.slot,
          'recorded_publication', c.recorded_publication, 'recorded_slot', c.recorded_slot,
+         'recorded_slot_exists', exists (select from pg_replication_slots
+                                          where (slot_name, database, plugin) = (c.recorded_slot, current_database(), 'pgoutput')),
          'wal_level', current_setting('wal_level'),
          'publication_exists', p.oid is not null,
          'inserts_only', p.pubinsert and not (p.pubupdate or p.pubdelete or p.pubtruncate),
@@ -17,7 +19,8 @@ select json_build_object(
                                                where (t.pubname, t.schemaname, t.tablename) = (p.pubname, n.nspname, o.relname)),
          'slot_state', case when s.slot_name is null then 'none' when s.wal_status = 'lost' then 'lost' when s.active then 'active' else 'idle' end,
          'slot_foreign', s.slot_name is not null and (s.database, s.plugin) is distinct from (current_database(), 'pgoutput'),
-         'slot_behind', s.confirmed_flush_lsn < c.closed_at,
+         'slot_behind', case when s.slot_name is not null and not pg_is_in_recovery() -- a position ahead of the WAL came with a dump
+                             then s.confirmed_flush_lsn < c.closed_at and c.closed_at <= pg_current_wal_insert_lsn() end,
          'slot_lag_bytes', case when s.slot_name is not null and not pg_is_in_recovery()
                                 then greatest(pg_current_wal_lsn() - s.confirmed_flush_lsn, 0)::bigint end,
          'receipts_by', (select name from {{schema}}.outbox_relay where carrier = 'debezium' and lease_until > {{schema}}.clock()),

@@ -9,7 +9,7 @@ create table {{schema}}.outbox_carrier (
   carrier       text collate "C" not null default 'relay' check (carrier in ('relay', 'debezium')),
   since         timestamptz,               -- null = never switched
   publication   text collate "C",
-  slot          text collate "C",          -- stays after the switch back, until the slot is dropped
+  slot          text collate "C",          -- stays after the switch back, because a late connector makes the slot again
   closed_at     pg_lsn,                    -- the outbox has not been in the publication from here until the next switch
   carried_until bigint not null default 0  -- the highest position that Debezium was ever given
 );

@@ -30,7 +30,7 @@ spec:
       containers:
         - name: relay
           image: millrace:local
-          args: [run, --roles, relay]
+          args: [run, --roles, carrier]
           envFrom:
             - configMapRef: {name: millrace}
           ports:

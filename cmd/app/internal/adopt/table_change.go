@@ -34,6 +34,8 @@ var (
 	unsentCountsSQL string
 	//go:embed sql/give_back.sql
 	giveBackSQL string
+	//go:embed sql/carrier.sql
+	carrierSQL string
 )
 
 // endsTimeout limits the one question to Kafka that is asked while writers wait.
@@ -215,6 +217,14 @@ func (j *job) examineUnsent(ctx context.Context, on postgres.Querier, topics []s
 	}
 	if stopped > 0 {
 		j.report.problemf(`%d events are paused or quarantined, and the old forwarder would send them. Use "millrace outbox resume", "retry" or "discard" first.`, stopped)
+	}
+	var debezium bool
+	if err := postgres.QueryRow(ctx, on, j.sql(carrierSQL)).Scan(&debezium); err != nil {
+		return "", err
+	}
+	if debezium {
+		j.report.problemf(`Debezium is the carrier, and would send the same events. Run "millrace carrier switch relay" first.`)
+		return from, nil
 	}
 	relays, err := j.relays(ctx, on)
 	if len(relays) > 0 {

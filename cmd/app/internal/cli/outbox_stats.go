@@ -12,6 +12,7 @@ import (
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/spf13/cobra"
 
+	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/postgres"
@@ -19,6 +20,8 @@ import (
 )
 
 const noRelay = "warning: no relay is running, so no event is sent.\nStart one with: millrace run"
+
+const noReceipts = "warning: Debezium is the carrier, and no process reads the receipts or fires the timers.\nStart one with: millrace run"
 
 // longClaim is how long a claimed event may wait before "outbox stats" suspects the broker.
 const longClaim = 30 * time.Second
@@ -38,7 +41,7 @@ type outboxStatsReport struct {
 	Held            []outbox.HeldTopic `json:"held"`
 	Timers          *timerTotals       `json:"timers"` // null = the role may not read them
 
-	unrelayed bool
+	unrelayed string // the warning if no process has a lease
 }
 
 type timerTotals struct {
@@ -94,9 +97,14 @@ func (a *app) outboxStats(ctx context.Context, db *sql.DB, c config.Config, _ *c
 		return err
 	}
 	report := newOutboxStatsReport(totals)
-	report.unrelayed = !slices.ContainsFunc(relays, func(r outbox.RelayStatus) bool { return r.Live })
-	if report.unrelayed && a.Output != command.OutputTable {
-		a.Say(noRelay)
+	if !slices.ContainsFunc(relays, func(r outbox.RelayStatus) bool { return r.Live }) {
+		report.unrelayed = noRelay
+		if status, err := carrier.ReadStatus(ctx, db, c.Schema); err == nil && status.Carrier == carrier.Debezium { // only the wording depends on it
+			report.unrelayed = noReceipts
+		}
+	}
+	if report.unrelayed != "" && a.Output != command.OutputTable {
+		a.Say("%s", report.unrelayed)
 	}
 	var t timerTotals
 	err = postgres.QueryRow(ctx, db, postgres.Statement(outboxTimersSQL, c.Schema)).Scan(&t.Waiting, &t.Overdue, &t.Failing, &t.OldestOverdueMS, &t.LastError)
@@ -153,8 +161,8 @@ func (r outboxStatsReport) show(t table.Writer) {
 		}
 		t.AppendRow(table.Row{line.state, line.events, oldest})
 	}
-	if r.unrelayed {
-		t.SetCaption(noRelay)
+	if r.unrelayed != "" {
+		t.SetCaption("%s", r.unrelayed)
 	}
 	if r.Retrying+r.Quarantined > 0 {
 		t.SetCaption("See why events are parked with: millrace outbox list")
