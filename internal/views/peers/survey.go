@@ -12,6 +12,7 @@ import (
 	"context"
 	"database/sql"
 	"embed"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -49,7 +50,7 @@ type Contact struct {
 	Database
 	Format int
 	Skew   time.Duration // how far its clock is ahead of this machine's
-	Err    error         // why it is asked no more; show only Why(Err)
+	Err    error         // why it is asked no more; show only the Status
 
 	identity string
 	sameAs   *Contact
@@ -158,8 +159,10 @@ func (s *Survey) Statuses() (all []Status) {
 func (c *Contact) Status() Status {
 	status := Status{Name: c.Name, State: OK, Format: c.Format}
 	switch {
+	case errors.Is(c.Err, ErrFormat):
+		status.State, status.Detail = Unknown, ErrFormat.Error()
 	case c.Err != nil:
-		status.State, status.Detail = Unknown, Why(c.Err)
+		status.State, status.Detail = Unknown, postgres.DescribePeer(c.Err)
 	case c.sameAs != nil && c.sameAs.Name == "":
 		status.State, status.Detail = Same, "it is this service's own database"
 	case c.sameAs != nil:
@@ -170,6 +173,9 @@ func (c *Contact) Status() Status {
 
 // oldestFormat is the newest migration of the first release.
 const oldestFormat = 13
+
+// ErrFormat means that a peer's tables are older than those of any release.
+var ErrFormat = errors.New(`its tables are too old: run "millrace migrate up" there`)
 
 // greet reads the database's format, identity and clock.
 func (c *Contact) greet(ctx context.Context) error {

@@ -36,6 +36,9 @@ const (
 	purgesFormat  = 19 // inbox_purged and inbox_skip
 )
 
+// ErrOtherServer means that two answers of one run came from different servers, or from before and after a restart.
+const ErrOtherServer = Unreachable("it restarted during the run, or its address leads to several servers")
+
 // lookups is how many events one statement looks up, so that a cold disk does not exceed Peer.Timeout.
 const lookups = 2000
 
@@ -174,7 +177,7 @@ func (p *Peer) read(ctx context.Context, into any, statement string, args ...any
 	case bounded.Err() != nil:
 		return Unreachable(fmt.Sprintf("it did not answer within %s", p.Timeout))
 	}
-	return describe(err)
+	return Unreachable(postgres.DescribePeer(err))
 }
 
 // absent stands in for the tables that older formats lack.

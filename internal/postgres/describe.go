@@ -1,0 +1,47 @@
+package postgres
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"strings"
+	"syscall"
+
+	"github.com/lib/pq"
+)
+
+// DescribePeer puts the error of a peer's database into fixed words. It never quotes the error, because drivers quote the parts of an
+// address that they cannot read, and such a part may be the password.
+func DescribePeer(err error) string {
+	errno, refused := errors.AsType[syscall.Errno](err)
+	switch state := State(err); {
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, ErrSilent), state == QueryCanceled:
+		return "it did not answer in time"
+	case errors.Is(err, context.Canceled):
+		return "the reading was interrupted"
+	case Class(err) == AuthorizationClass:
+		return "it refused the login: check the role and its password"
+	case state == "3D000":
+		return "its server has no such database"
+	case state == InsufficientPrivilege:
+		return `the role lacks a right: run "millrace migrate grants --peer ROLE --apply" there`
+	case state == UndefinedSchema, state == UndefinedTable:
+		return "it has no tables of Millrace in that schema"
+	case state == CannotConnectNow, state == AdminShutdown, state == CrashShutdown:
+		return "its server is starting or stopping"
+	case state != "":
+		return "it answered with SQLSTATE " + state
+	case errors.Is(err, ErrAddress):
+		return "its address has a parameter that cannot be used"
+	case errors.Is(err, pq.ErrSSLNotSupported), strings.Contains(err.Error(), "server refused TLS connection"): // pgx exports no error for it
+		return "its server has no TLS: turn TLS on there, or add sslmode=disable"
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return "its certificate is not trusted"
+	case errors.As(err, new(*net.DNSError)):
+		return "its host name cannot be resolved"
+	case refused:
+		return "the connection failed: " + errno.Error()
+	}
+	return "the connection failed: check its address and TLS settings"
+}
