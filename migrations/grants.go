@@ -61,8 +61,12 @@ var (
 	ErrUnboundRole = errors.New("grants do not bind this role")
 )
 
-//go:embed sql/grants_roles.sql
-var grantsRolesSQL string
+var (
+	//go:embed sql/grants_roles.sql
+	grantsRolesSQL string
+	//go:embed sql/grants_absent.sql
+	grantsAbsentSQL string
+)
 
 // Grants returns statements that give each role the rights of its purposes. They revoke its other rights on these tables, and all
 // rights of PUBLIC on them. Run them in one transaction, as the owner of the tables. You can run them again.
@@ -71,13 +75,21 @@ func Grants(config Config, roles Roles) (string, error) {
 		return "", fmt.Errorf("migrations: grants: %w", err)
 	}
 	config.setDefaults()
+	return grants(config, roles, nil), nil
+}
+
+// grants leaves out the absent objects.
+func grants(config Config, roles Roles, absent []string) string {
+	present := func(objects []string) string {
+		return config.qualified(slices.DeleteFunc(slices.Clone(objects), func(o string) bool { return slices.Contains(absent, o) })...)
+	}
 	var b strings.Builder
 	revoke := func(from string) {
 		for _, kind := range []struct {
 			kind    string
 			objects []string
 		}{{Table, tables}, {Sequence, sequences}} {
-			fmt.Fprintf(&b, "revoke all on %s %s from %s;\n", kind.kind, config.qualified(kind.objects...), from)
+			fmt.Fprintf(&b, "revoke all on %s %s from %s;\n", kind.kind, present(kind.objects), from)
 		}
 	}
 	revoke("public")
@@ -85,13 +97,16 @@ func Grants(config Config, roles Roles) (string, error) {
 		quoted := postgres.Quote(role)
 		b.WriteByte('\n')
 		revoke(quoted)
-		fmt.Fprintf(&b, "revoke all on function %s from %s;\n", config.qualified(functions...), quoted)
+		fmt.Fprintf(&b, "revoke all on function %s from %s;\n", present(functions), quoted)
 		fmt.Fprintf(&b, "revoke all on schema %s from %s;\ngrant usage on schema %[1]s to %[2]s;\n", config.quotedSchema(), quoted)
 	}
 	for _, purpose := range allPurposes() {
 		for _, role := range roles[purpose] {
 			fmt.Fprintf(&b, "\n-- %s\n", purpose)
 			for _, r := range Rights(purpose) {
+				if slices.Contains(absent, r.Object) {
+					continue
+				}
 				columns := ""
 				if len(r.Columns) > 0 {
 					columns = " (" + strings.Join(r.Columns, ", ") + ")"
@@ -100,7 +115,7 @@ func Grants(config Config, roles Roles) (string, error) {
 			}
 		}
 	}
-	return b.String(), nil
+	return b.String()
 }
 
 // qualified lists objects with their schema. The names are constants of this package and need no quoting.
@@ -110,6 +125,9 @@ func (c Config) qualified(objects ...string) string {
 
 // ApplyGrants runs the statements of Grants in tx. Roll tx back after an error. It returns ErrNoRole or ErrUnboundRole with the
 // names of the roles concerned.
+//
+// If Peer is the only purpose, the tables may be those of an older release, which had no such purpose. ApplyGrants then leaves out
+// the objects that they lack.
 func ApplyGrants(ctx context.Context, tx *sql.Tx, config Config, roles Roles) error {
 	statements, err := Grants(config, roles)
 	if err != nil {
@@ -118,6 +136,17 @@ func ApplyGrants(ctx context.Context, tx *sql.Tx, config Config, roles Roles) er
 	config.setDefaults()
 	if err := checkRoles(ctx, tx, config, roles); err != nil {
 		return fmt.Errorf("migrations: grants: %w", err)
+	}
+	if len(roles) == 1 && roles[Peer] != nil {
+		absent, err := postgres.Collect(ctx, tx, func(name *string) []any { return []any{name} },
+			grantsAbsentSQL, config.Schema, pq.Array(slices.Concat(tables, sequences, functions)))
+		if err != nil {
+			return fmt.Errorf("migrations: grants: %w", err)
+		}
+		if slices.Contains(absent, "inbox_topic") {
+			return fmt.Errorf("migrations: grants: schema %s lacks the tables that a peer reads: apply the migrations first", config.Schema)
+		}
+		statements = grants(config, roles, absent)
 	}
 	if _, err := tx.ExecContext(ctx, statements); err != nil {
 		return fmt.Errorf("migrations: grants: %w", err)

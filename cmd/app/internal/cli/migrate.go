@@ -195,6 +195,8 @@ Name all purposes of a role in one call:
 
 Run it again after "millrace migrate up". To check a role, connect as that role and run "millrace doctor --for PURPOSE".
 
+--peer is a read-only role for another service. Alone with --apply, it also works on the tables of an older release.
+
 Exit codes: 5 no such role, 6 the role is a superuser or has the owner's rights, so grants cannot limit it.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
@@ -231,7 +233,8 @@ func (a *app) grants(cmd *cobra.Command, apply bool, report grantsReport) error 
 	}
 	if apply {
 		a.Resume = "Nothing was changed; run it again."
-		err = a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
+		onlyPeers := len(report.Roles) == 1 && report.Roles[migrations.Peer] != nil
+		err = a.WithDatabase(cmd, command.Need{Postgres: true, Tables: !onlyPeers}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
 			err := outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 				err := migrations.ApplyGrants(ctx, tx, migrations.Config{Schema: c.Schema}, report.Roles)
 				if err == nil && report.DryRun {
