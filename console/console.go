@@ -106,7 +106,7 @@ type route struct {
 
 func (c *console) newRoutes() map[string]route {
 	routes := map[string]route{
-		"":               {needs: Viewer, fill: c.withPeers(c.overview), template: "overview", title: "Overview", live: true},
+		"":               {needs: Viewer, fill: c.overview, template: "overview", title: "Overview", live: true},
 		"failures":       {needs: Viewer, fill: c.withPeers(c.failures), template: "failures", title: "Failures", live: true},
 		"replay":         {needs: Viewer, fill: c.replayPage, template: "replay", title: "Replay", live: true},
 		"event":          {needs: Viewer, fill: c.withPeers(c.event), template: "event", title: "Event", live: true},

@@ -38,6 +38,8 @@ func (c *console) overview(ctx context.Context, p *page) (err error) {
 	var early sync.WaitGroup
 	defer early.Wait()
 	early.Go(func() { _, _ = c.currentGroups(ctx, &page{}) })
+	awaitPeers := c.beginPeers(ctx, p)
+	defer awaitPeers()
 	out, err := c.outflow(ctx, p, v.Hours)
 	if err != nil {
 		return err
@@ -51,7 +53,8 @@ func (c *console) overview(ctx context.Context, p *page) (err error) {
 		return err
 	}
 	v.Flow = out.Flow
-	v.verdict = judge(&out, &v.consumersPage)
+	awaitPeers()
+	v.verdict = judge(&out, &v.consumersPage, p.Peers)
 	if of := v.Headline.errors; of != nil && of.most <= maxErrors {
 		if v.Headline.Symptoms, err = c.errorLines(ctx, p, *of, v.Flow.now); err != nil {
 			return err

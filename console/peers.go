@@ -31,6 +31,25 @@ type peerView struct {
 	Lines []consumer // Inbox.Consumers, with what Kafka knows
 }
 
+// concerns keeps the overview from saying that all is well while a peer needs a person, or may need one.
+func (v peersPage) concerns() (found []concern) {
+	for _, peer := range v.All {
+		add := func(title, detail, page string) {
+			found = append(found, concern{Tone: "warn", Title: title, Detail: detail, Link: link(page), Outlook: "When the people of that service have mended it."})
+		}
+		if peer.State == peers.Unknown {
+			add("The peer "+peer.Name+" is unknown", "Its consumers cannot be read: "+peer.Detail+".", "consumers")
+		}
+		if n := slices.IndexFunc(peer.Lines, func(c consumer) bool { return c.State == "lost events" || c.State == "away" && c.Lag > 0 }); n >= 0 {
+			add(peer.Lines[n].Name+" in the peer "+peer.Name+": "+peer.Lines[n].State, "It has not read all events of its topic.", "consumers")
+		}
+		if peer.Dead > 0 {
+			add(count(peer.Dead, "dead letter")+" in the peer "+peer.Name, "They are repaired in that service's console.", "failures")
+		}
+	}
+	return found
+}
+
 // Awaiting names the peers' consumers of an event's topic that have no result for it.
 func (v peersPage) Awaiting(e eventPage) (steps []string) {
 	for _, peer := range v.All {
@@ -68,19 +87,24 @@ func (p *page) PeerLink(peer, name string, pairs ...any) string {
 
 // withPeers reads the peers' consumers and dead letters while fill reads the own database.
 func (c *console) withPeers(fill func(context.Context, *page) error) func(context.Context, *page) error {
-	if len(c.config.Peers) == 0 {
-		return fill
-	}
 	return func(ctx context.Context, p *page) error {
-		var reading sync.WaitGroup
-		aside := page{ReadAt: p.ReadAt}
+		defer c.beginPeers(ctx, p)()
+		return fill(ctx, p)
+	}
+}
+
+// beginPeers starts to read the peers. After await, the page has them.
+func (c *console) beginPeers(ctx context.Context, p *page) (await func()) {
+	var reading sync.WaitGroup
+	aside := page{ReadAt: p.ReadAt}
+	if len(c.config.Peers) > 0 {
 		reading.Go(func() { aside.Peers = c.readPeers(ctx, &aside) })
-		err := fill(ctx, p)
+	}
+	return func() {
 		reading.Wait()
 		if p.Peers = aside.Peers; aside.ReadAt.Before(p.ReadAt) {
 			p.ReadAt = aside.ReadAt
 		}
-		return err
 	}
 }
 
@@ -176,8 +200,12 @@ func (c *console) follow(ctx context.Context, p *page, v *eventPage) error {
 
 // lineOf returns the steps of one event for a page.
 func (p *page) lineOf(eventID string, steps []inspect.Step) []step {
-	var v eventPage
+	if len(steps) == 0 {
+		return nil
+	}
+	v := eventPage{Line: []step{{Step: inspect.Step{At: steps[0].At}}}} // they continue a line
 	v.extend(steps, "")
+	v.Line = v.Line[1:]
 	for n, s := range v.Line {
 		if slices.Contains([]string{inbox.StateDead, inbox.StateParked, "blocked", "retrying", "quarantined"}, s.What) {
 			v.Line[n].Repair = p.PeerLink(s.Peer, "event", "id", eventID)

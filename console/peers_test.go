@@ -34,7 +34,7 @@ func TestOneConsoleShowsItsPeers(t *testing.T) {
 	}})
 
 	for path, shows := range map[string][]string{
-		"":          {"shipping", "courier: paused"},
+		"":          {"1 dead letter in the peer shipping", "The peer mail is unknown", "courier: paused"},
 		"consumers": {"billing", "packer", "courier", "https://shipping.example.com/millrace/consumers"},
 		"failures": {
 			"no such customer", "no address", "./event?id=parcel-1", "https://shipping.example.com/millrace/failures?consumer=courier&group=f1&topic=parcels",
@@ -45,7 +45,7 @@ func TestOneConsoleShowsItsPeers(t *testing.T) {
 		"search?q=parcel":    {"./event?id=parcel-1"},
 	} {
 		page := s.get(path)
-		for _, text := range append(shows, "it is unreachable") {
+		for _, text := range append(shows, "the connection failed") {
 			require.Contains(t, page, text, path)
 		}
 		require.NotRegexp(t, `hunter2|private|<b>no address|dlq-\w+\?[^"]*courier`, s.send(console.Operator, path, "").Body.String(), path)

@@ -53,7 +53,7 @@ const maxSymptoms = 3
 
 // judge lists the concerns by urgency, and takes the first as the headline. What stops events comes first, then what delays them,
 // and then what has already happened.
-func judge(out *outflow, in *consumersPage) (v verdict) {
+func judge(out *outflow, in *consumersPage, others peersPage) (v verdict) {
 	f := &out.Flow
 	behind := findBehind(out, in)
 	v.readingLeft = behind.left
@@ -68,7 +68,7 @@ func judge(out *outflow, in *consumersPage) (v verdict) {
 	} else {
 		all = append(all, behind.concerns()...)
 	}
-	all = slices.Concat(all, in.retrying(), f.findings(), dead, in.absent("warn"), in.replays())
+	all = slices.Concat(all, in.retrying(), f.findings(), dead, in.absent("warn"), in.replays(), others.concerns())
 	if out.kafkaError != nil && !out.kafkaDown() {
 		all = append(all, concern{Tone: "warn", Title: "This console cannot read Kafka", Link: link("consumers"),
 			Detail: "The lag is unknown. If the relays continue to send, check the console's own brokers and login.", Symptoms: []string{out.kafkaError.Error()}})

@@ -3,6 +3,8 @@
 package peers_test
 
 import (
+	"context"
+	"database/sql"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/views/peers"
 	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/outbox"
 )
 
 func TestPeersThatHangHideNoOther(t *testing.T) {
@@ -29,7 +32,7 @@ func TestPeersThatHangHideNoOther(t *testing.T) {
 	require.NoError(t, err)
 
 	survey := shop.survey(t, 3*time.Second, silent, locked, billing)
-	require.Equal(t, []string{"0 order: written sent billing/received billing/done", "1 invoice: billing/written billing/sent"},
+	require.Equal(t, []string{"1 order: written sent billing/received billing/done", "2 invoice: billing/written billing/sent"},
 		told(shop.trace(t, survey, "order")))
 	for _, s := range survey.Statuses()[:2] {
 		require.Equal(t, []string{peers.Unknown, "it did not answer in time"}, []string{s.State, s.Detail}, s.Name)
@@ -43,11 +46,15 @@ func TestPeersOfEveryReleasedFormatAreRead(t *testing.T) {
 	billing.receive(t, "order", "dead")
 	billing.write(t, "invoice", "order")
 	billing.receive(t, "other", "done")
-	billing.DB = billing.owner // undoing a migration may replace a table, and with it the grants
 	for _, format := range []int{24, 18, 13, 12} {
 		for testkit.Scan[int](t, billing.owner, "select max(version_id) from millrace.schema_version") > format {
 			require.NoError(t, migrations.Down(t.Context(), billing.owner, migrations.Config{}))
 		}
+		role := testkit.Role(t, billing.dsn)
+		require.NoError(t, outbox.InTx(t.Context(), billing.owner, func(ctx context.Context, tx *sql.Tx) error {
+			return migrations.ApplyGrants(ctx, tx, migrations.Config{}, migrations.Roles{migrations.Peer: {role}})
+		}))
+		billing.DB = testkit.Open(t, "postgres", testkit.Login(t, billing.dsn, role, testkit.RolePassword))
 		survey := shop.survey(t, time.Minute, billing)
 		way := told(shop.trace(t, survey, "order"))
 		inboxes, err := survey.Inboxes(t.Context())
@@ -57,9 +64,9 @@ func TestPeersOfEveryReleasedFormatAreRead(t *testing.T) {
 			require.Contains(t, inboxes[0].Detail, "too old")
 			break
 		}
-		require.Equal(t, []string{"0 order: written sent billing/received billing/dead"}, way[:1], inboxes[0].Status)
+		require.Equal(t, []string{"1 order: written sent billing/received billing/dead"}, way[:1], inboxes[0].Status)
 		require.EqualValues(t, 1, inboxes[0].Dead)
 		require.Equal(t, "no such customer", inboxes[0].Groups[0].LastError)
-		require.Equal(t, "0 invoice: billing/written billing/sent", told(shop.trace(t, survey, "invoice"))[0])
+		require.Equal(t, "1 invoice: billing/written billing/sent", told(shop.trace(t, survey, "invoice"))[0])
 	}
 }

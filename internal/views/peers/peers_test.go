@@ -66,7 +66,7 @@ func (s service) trace(t *testing.T, survey *peers.Survey, id string) peers.Trac
 
 // told returns a line for each event of a trace.
 func told(trace peers.Trace) (lines []string) {
-	for _, e := range append([]peers.Followed{{History: trace.History}}, trace.Followed...) {
+	for _, e := range append([]peers.Followed{{History: trace.History, Hop: 1}}, trace.Followed...) {
 		line := fmt.Sprint(e.Hop, " ", e.EventID, ":")
 		for _, s := range e.Steps {
 			line += " " + strings.TrimPrefix(s.Peer+"/"+s.What, "/")
@@ -99,9 +99,9 @@ func TestATraceFollowsAnEventThroughPeersAndBack(t *testing.T) {
 
 	survey := shop.survey(t, time.Minute, billing, mail, shop, billing)
 	way := []string{
-		"0 order: written sent billing/received billing/done",
-		"1 invoice: billing/written billing/sent mail/received mail/superseded mail/duplicate mail/failed mail/inbox.correct",
-		"2 corrected: mail/written mail/sent received done",
+		"1 order: written sent billing/received billing/done",
+		"2 invoice: billing/written billing/sent mail/received mail/superseded mail/duplicate mail/failed mail/inbox.correct",
+		"3 corrected: mail/written mail/sent received done",
 	}
 	trace := shop.trace(t, survey, "order")
 	require.Equal(t, way, told(trace), survey.Statuses())
@@ -113,7 +113,7 @@ func TestATraceFollowsAnEventThroughPeersAndBack(t *testing.T) {
 	require.Equal(t, []string{peers.OK, peers.OK, peers.Same, peers.Same}, states)
 
 	trace = shop.trace(t, survey, "invoice")
-	require.Equal(t, "0"+way[1][1:], told(trace)[0], "only peers know it")
+	require.Equal(t, "1"+way[1][1:], told(trace)[0], "only peers know it")
 	require.Equal(t, "order", trace.CausedBy)
 	ids, err := survey.Starting(t.Context(), "inv", 5)
 	require.NoError(t, err)
@@ -137,7 +137,7 @@ func TestATraceEndsInACycleAndAtItsLimits(t *testing.T) {
 	testkit.Exec(t, billing.owner, `insert into millrace.outbox (event_id, topic, metadata)
 		select 'deep-' || n, 'orders', jsonb_build_object('causation_id', 'deep-' || n - 1) from generate_series(0, 20) n union all
 		select 'wide-' || n, 'orders', jsonb_build_object('causation_id', 'wide-0') from generate_series(0, 500) n`)
-	for id, followed := range map[string]int{"deep-0": peers.MaxHops, "wide-0": peers.MaxFollowed} {
+	for id, followed := range map[string]int{"deep-0": peers.MaxHops - 1, "wide-0": peers.MaxFollowed} {
 		trace = shop.trace(t, survey, id)
 		require.Len(t, trace.Followed, followed, id)
 		require.True(t, trace.Truncated, id)
@@ -148,13 +148,13 @@ func TestAFailedPeerIsExplainedWithoutItsAddress(t *testing.T) {
 	t.Parallel()
 	billing := newService(t, "billing")
 	for address, says := range map[string]string{
-		testkit.Login(t, billing.dsn, "absent", "hunter2"):                                "refuses the login",
+		testkit.Login(t, billing.dsn, "absent", "hunter2"):                                "refused the login",
 		testkit.Login(t, billing.dsn, testkit.Role(t, billing.dsn), testkit.RolePassword): "migrate grants --peer",
 		strings.Replace(billing.dsn, "?", "hunter2?", 1):                                  "no such database",
 		billing.dsn + "&hunter2=x":                                                        "SQLSTATE 42704",
 		"postgres://peer:hunter2%@127.0.0.1/billing":                                      "check its address",
 		"host=127.0.0.1 password=my hunter2":                                              "check its address",
-		testkit.DSN(t):                                                                    "lacks Millrace's tables",
+		testkit.DSN(t):                                                                    "no tables of Millrace",
 	} {
 		db, err := sql.Open("postgres", address)
 		require.NoError(t, err)

@@ -29,7 +29,7 @@ type Followed struct {
 
 	ID   string `json:"event_id"`
 	From string `json:"follows"`
-	Hop  int    `json:"hop"`            // 1 if it follows from the traced event
+	Hop  int    `json:"hop"`            // the traced event takes hop 1
 	Peer string `json:"peer,omitempty"` // that wrote it
 }
 
@@ -47,7 +47,7 @@ func (s *Survey) Follow(ctx context.Context, own inspect.History) (Trace, error)
 	}
 	seen := map[string]bool{own.EventID: true} // writers choose causation_id, so it can form a cycle
 	var followed []Followed
-	for level := []Followed{{ID: own.EventID}}; len(level) > 0; {
+	for level := []Followed{{ID: own.EventID, Hop: 1}}; len(level) > 0; {
 		found, err := s.find(ctx, level, !t.Truncated)
 		if err != nil {
 			return Trace{}, err
@@ -57,7 +57,7 @@ func (s *Survey) Follow(ctx context.Context, own inspect.History) (Trace, error)
 			var histories []inspect.History
 			for n, c := range s.all {
 				f := found[n][e.ID]
-				if e.Hop == 0 && c.Name == "" {
+				if e.Hop == 1 && c.Name == "" {
 					f.history = own // it has more than a peer's role may read
 				}
 				histories = append(histories, f.history)

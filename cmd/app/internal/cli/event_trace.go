@@ -115,7 +115,7 @@ func (t tracer) read(ctx context.Context, id string) (r traceReport, err error) 
 	way, err := t.survey.Follow(ctx, r.History)
 	r = traceReport{History: way.History, Followed: way.Followed, Truncated: way.Truncated, Peers: t.survey.Statuses()}
 	for _, e := range way.Followed {
-		if e.Hop == 1 && e.Corrects != id {
+		if e.From == id && e.Corrects != id {
 			r.Caused = append(r.Caused, e.ID)
 		}
 		for _, s := range e.Steps {

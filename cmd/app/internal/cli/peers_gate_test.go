@@ -1,9 +1,14 @@
+//go:build gate
+
 package cli_test
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -11,7 +16,7 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-func TestTraceLagAndDoctorKnowThePeers(t *testing.T) {
+func TestCommandsKnowThePeersAndShowNoPassword(t *testing.T) {
 	t.Parallel()
 	shop, shopDSN := testkit.MigratedDatabase(t)
 	billing, billingDSN := testkit.MigratedDatabase(t)
@@ -53,7 +58,7 @@ func TestTraceLagAndDoctorKnowThePeers(t *testing.T) {
 		fmt.Sprint(trace.Steps))
 	require.Equal(t, []string{invoice}, trace.Caused)
 	require.Equal(t, statuses, trace.Peers)
-	require.Regexp(t, `(?s)billing inbox.*hop 1.*no address.*mail +.*unknown`, do(0, "event", "trace", "order").stdout)
+	require.Regexp(t, `(?s)billing inbox.*hop 2.*no address.*mail +.*unknown`, do(0, "event", "trace", "order").stdout)
 	require.Contains(t, do(0, "event", "trace", invoice[:8], "-o", "jsonl").stderr, "the peer mail is unknown")
 	do(7, "event", "trace", "absent")
 
@@ -67,6 +72,21 @@ func TestTraceLagAndDoctorKnowThePeers(t *testing.T) {
 	do(0, "lag", "--group", group, "--json").document(t, &lag)
 	require.Equal(t, "[{billing 1}]", fmt.Sprint(lag.Groups))
 	require.Equal(t, statuses, lag.Peers)
+
+	served := startRelayWith(t, environment, "--roles", "console,reconcile", "--console-listen", "127.0.0.1:0", "--log-level", "trace")
+	open := regexp.MustCompile(`Console is open.*(http://[\d.:]+)/`)
+	require.Eventually(t, func() bool {
+		return open.MatchString(served.text()) && testkit.Scan[bool](t, shop, "select exists (select from millrace.ledger_run where state = 'done')")
+	}, time.Minute, 20*time.Millisecond)
+	_, said := served.get("/metrics")
+	served.base = open.FindStringSubmatch(served.text())[1]
+	for _, path := range []string{"/", "/consumers", "/failures", "/event?id=order", "/reconciliation"} {
+		_, page := served.get(path)
+		said += page
+	}
+	served.stop(syscall.SIGTERM, 0)
+	require.Contains(t, said, "it refused the login")
+	require.NotRegexp(t, "hunter2|"+testkit.RolePassword, said+served.text())
 
 	environment = append(environment, "MILLRACE_PEERS_OWNER_DATABASE_URL="+shopDSN)
 	testkit.Exec(t, billing, "revoke select on millrace.inbox_skip from "+testkit.Scan[string](t, testkit.Open(t, "postgres", role), "select current_user"))
