@@ -221,14 +221,13 @@ var rights = map[Purpose][]Right{
 		on("inbox", "SELECT", inboxFacts, "error_class last_error fingerprint owner corrected_by replay_id"),
 		on("inbox_topic", "SELECT"), on("inbox_duplicate", "SELECT"), on("inbox_pause", "SELECT"),
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
-		on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"),
-		on("ledger_control", "SELECT"), on("retention_control", "SELECT"), on("retention_cleaner", "SELECT"), on("retention_consumer", "SELECT"),
+		on("ledger_control", "SELECT"), on("retention_consumer", "SELECT"),
 		// A trace follows an event to those that it caused. Their metadata names the cause.
 		on("outbox", "SELECT", "position xid shard event_id topic aggregate_type aggregate_id aggregate_version event_type metadata created_at"),
 		on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT"), on("outbox_shard", "SELECT", "shard"),
 		on("outbox_parked", "SELECT", "event_id topic state attempts error_class last_error owner created_at"),
 		on("replay", "SELECT", "id actor reason created_at"), on("replay_event", "SELECT"), on("audit", "SELECT"),
-		on("schema_version", "SELECT"), on("clock()", "EXECUTE"), on("anchor()", "EXECUTE"), on("lineage()", "EXECUTE"),
+		on("schema_version", "SELECT"), on("clock()", "EXECUTE"),
 	),
 	Retention: slices.Concat(
 		on("outbox", "SELECT DELETE"), on("outbox", "UPDATE", "shard"), // to lock it
