@@ -185,8 +185,8 @@ func TestNoPageReadsMoreThanItsPart(t *testing.T) {
 		snapshot  = `'1000000000:1000000000:'`
 		run       = `'00000000-0000-0000-0000-000000000001'`
 		ranges    = `'{20,21}', '{7000,7000}', '{9000,9000}'`
-		knowledge = snapshot + `, ` + run + `, '{orders}', '{0}', '{0}', '{20001}', '{false}', '{a,b}', '{orders,orders}', ` +
-			`'{f,f}', ` + snapshot + `, ` + run + `, `
+		knowledge = snapshot + `, ` + run + `, '{orders}', '{0}', '{0}', '{20001}', '{false}', ` +
+			`'[{"consumer":"a","topic":"orders"},{"consumer":"b","topic":"orders"}]', '{}', '{}', ` + snapshot + `, ` + run + `, `
 	)
 	ids, versions := list(func(n int) string { return strconv.Itoa(n / 10) }), list(func(n int) string { return strconv.Itoa(n%10 + 1) })
 	records := strings.Join([]string{
