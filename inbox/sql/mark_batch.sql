@@ -6,7 +6,7 @@
 -- share the transaction. They then wait at most a twentieth of deadlock_timeout, so the batch gives way before another is the victim.
 -- Row: how many were taken, the transaction's id, and deadlock_timeout in milliseconds.
 -- Arrays are parameters of type text: pgx would take the literal of an array apart and put it together again.
--- The planner parses each argument of unnest a second time, to count its rows. So only the short $5 goes through unnest.
+-- The planner parses a parameter of unnest a second time, to count its rows. So only the short $5 is passed to it directly.
 -- Index: inbox_pkey, inbox_key_pkey.
 with batch as materialized (
   select {{limits}},
@@ -15,13 +15,15 @@ with batch as materialized (
 ), taken as (
   insert into {{schema}}.inbox
          (consumer, event_id, state, attempts, topic, kafka_partition, kafka_offset, record_time, payload_hash)
-  select $3::text, event_ids[n], 'done', attempts, topics[n], nullif(partitions[n], -1), nullif(offsets[n], -1),
-         nullif(record_times[n], '-infinity'), payload_hashes[n]
-    from batch, unnest($5::text::integer[]) with ordinality as i(attempts, n)
+  select $3::text, e.id, 'done', e.attempts, e.topic, nullif(e.kafka_partition, -1), nullif(e.kafka_offset, -1),
+         nullif(e.record_time, '-infinity'), e.payload_hash
+    from batch,
+         unnest(event_ids, $5::text::integer[], topics, partitions, offsets, record_times, payload_hashes, key_hashes)
+           as e(id, attempts, topic, kafka_partition, kafka_offset, record_time, payload_hash, key_hash)
    where not exists (
            select from {{schema}}.inbox_key k
-            where k.consumer = $3::text and k.topic = topics[n] and k.key_hash = key_hashes[n])
-   order by event_ids[n] collate "C"
+            where k.consumer = $3::text and k.topic = e.topic and k.key_hash = e.key_hash)
+   order by e.id collate "C"
       on conflict do nothing
   returning 1
 )
