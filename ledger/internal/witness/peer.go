@@ -186,7 +186,7 @@ var absent = []struct {
 	before         int
 }{
 	{"inbox_offset", "consumer text, topic text, topic_id text, kafka_partition integer, next_offset bigint", offsetsFormat},
-	{"inbox_purged", "consumer text, topic text, topic_id text, kafka_partition integer, below bigint", purgesFormat},
+	{"inbox_purged", "consumer text, topic text, topic_id text, kafka_partition integer, below bigint, duplicates_below bigint", purgesFormat},
 	{"inbox_skip", "consumer text, topic text, topic_id text, kafka_partition integer, to_offset bigint, reason text", purgesFormat},
 }
 
