@@ -49,8 +49,16 @@ type hearing struct {
 // notGiven is the error of a witness that only the database remembers.
 const notGiven = "this process has no setting for it"
 
+// orRetire ends a remedy for a witness that is gone.
+const orRetire = "or retire its consumers with millrace retention forget"
+
 // standIn ends the name of the reader that stands for a peer's consumers while they are not known.
 const standIn = "/*"
+
+func (t topicReader) isStandIn() bool { return t.Consumer == peerOf(t.Witness)+standIn }
+
+// awaited reports whether an outside reader is a real one that nobody has retired.
+func (t topicReader) awaited() bool { return !t.Forgotten && !t.isStandIn() }
 
 // hearing returns the hearing of a witness, which it adds if necessary. The pointer is good until the next one is added.
 func (p *plan) hearing(name string) *hearing {
@@ -156,11 +164,24 @@ func (r *run) listOutside(ctx context.Context) error {
 			p.hearing(reader.Witness).Error = notGiven
 		}
 		if slices.ContainsFunc(p.Consumers, func(c Consumer) bool { return c.Name == reader.Consumer }) {
-			p.hearing(reader.Witness).Error = fmt.Sprintf("this database has a consumer with the name %q too: rename one of them", reader.Consumer)
+			p.hearing(reader.Witness).Error = nameTaken(reader.Consumer)
 		}
 		p.Proof.Readers = append(p.Proof.Readers, reader)
 	}
+	for name, account := range accounts { // a consumer of this database may have the row of a reader
+		for _, named := range account.Readers {
+			stored := func(t topicReader) bool { return t.Consumer == named.Name && t.Topic == named.Topic }
+			if h := p.hearing(name); h.SameAs == "" && h.Error == "" && !slices.ContainsFunc(readers, stored) {
+				h.Error = nameTaken(named.Name)
+			}
+		}
+	}
 	return nil
+}
+
+func nameTaken(name string) string {
+	return fmt.Sprintf("this database has a consumer with the name %q too: rename one of them. "+
+		"If that consumer has moved away, run millrace retention forget, and wait until retention has deleted its inbox rows", name)
 }
 
 // remember stores the witnesses' readers in retention_consumer. From then on, every cleaner and every run waits for them.
@@ -185,13 +206,16 @@ func (r *run) remember(ctx context.Context, accounts map[string]witness.Account)
 			switch {
 			case !answered:
 				account.Readers = r.standIns(name, remembered)
+			case same != "" && slices.ContainsFunc(remembered, topicReader.awaited): // its address has changed, probably by mistake
+				account.Readers, account.Retired = nil, nil
+				r.plan.hearing(name).Error = "it had consumers of its own, and is now the same as " + same + ": correct its address, " + orRetire
 			case same != "":
 				r.plan.hearing(name).SameAs, account.Readers = same, nil
 			case account.Mark.Identity != "":
 				counted[account.Mark.Identity] = peerOf(name)
 			}
 			for _, k := range remembered {
-				if same != "" || answered && k.Consumer == peerOf(name)+standIn {
+				if h := r.plan.hearing(name); h.SameAs != "" || h.Error == "" && k.isStandIn() {
 					account.Retired = append(account.Retired, witness.Reader{Name: k.Consumer, Topic: k.Topic})
 				}
 			}
@@ -287,7 +311,7 @@ func (r *run) endOutside(ctx context.Context, tx *sql.Tx) error {
 		}
 		f := Finding{Kind: KindPeerUnreachable, Subject: cmp.Or(peerOf(h.Witness), h.Witness), Peer: peerOf(h.Witness), Detail: h.Error}
 		if h.Error == notGiven {
-			f.Detail += ": add the setting, or retire its consumers with millrace retention forget"
+			f.Detail += ": add the setting, " + orRetire
 		}
 		unreachable = append(unreachable, f)
 	}

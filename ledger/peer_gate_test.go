@@ -200,6 +200,49 @@ func TestADatabaseCountsOnceAndAPeerWithoutConsumersHoldsNothing(t *testing.T) {
 	require.EqualValues(t, 4, s.deleted())
 }
 
+func TestAPeerWhoseAddressNowLeadsToAnotherKeepsItsEvents(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	billing, mail := s.service(), s.service()
+	s.sent(1)
+	mail.takes("letters", s)
+	s.sent(2)
+	billing.takes("invoices", s)
+	s.aged(20)
+	s.run(s.with(billing.as("billing"), mail.as("mail")))
+
+	mistaken := s.with(billing.as("billing"), billing.as("mail"))
+	require.Equal(t, []string{"peer_unreachable mail"}, found(s.run(mistaken)))
+	require.Zero(t, s.deleted())
+
+	s.retire("mail/*")
+	require.True(t, s.run(mistaken).Balanced)
+	require.EqualValues(t, 8, s.deleted())
+}
+
+func TestAnEventThatWasSentTwiceIsNotSkippedAfterAPeersRetention(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	billing, name := s.service(), testkit.Group(t)
+	s.sent(1)
+	billing.takes(name, s)
+	billing.hadTwice(name, 3)
+	testkit.Commit(t, name, s.topic, 4)
+	billing.aged(400)
+	require.EqualValues(t, 4, billing.clean(retention.Config{}).Deleted["inbox"])
+	report := s.run(s.with(billing.as("billing")))
+	require.Empty(t, found(report))
+	require.EqualValues(t, 4, report.Categories[ledger.Consumed])
+}
+
+// hadTwice makes the record at an offset a duplicate of an earlier one, 400 days ago.
+func (s *shop) hadTwice(consumer string, offset int) {
+	s.t.Helper()
+	s.exec(`with first as (update millrace.inbox set kafka_offset = 0 where consumer = $1 and kafka_offset = $2 returning *)
+		insert into millrace.inbox_duplicate (consumer, event_id, kind, topic, kafka_partition, kafka_offset, at)
+		select consumer, event_id, 'duplicate', topic, kafka_partition, $2, now() - interval '400 days' from first`, consumer, offset)
+}
+
 func TestEventsFromBeforeAPeersConsumerBeganWaitUntilItIsForgotten(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, 1)

@@ -81,6 +81,24 @@ func TestAReaderWithoutOffsetsMustReadAgainWhatTheTopicStillHas(t *testing.T) {
 	require.Equal(t, map[string]int64{ledger.StateOffsetCommitted: 2, ledger.StateAwaiting: 4}, report.States)
 }
 
+func TestAConsumerKeepsItsGroupWhenItMovesAwayAndBack(t *testing.T) {
+	t.Parallel()
+	a := newAnalytics(t, 4)
+	a.exec(`insert into millrace.retention_consumer (consumer, topic) values ($1, $2)`, a.name, a.topic)
+	require.Equal(t, []string{"peer_unreachable group:" + a.name}, found(a.reconcile()), "it is still a consumer of this database")
+
+	a.retire(a.name)
+	a.commit(1)
+	require.Equal(t, map[string]int64{ledger.StateOffsetCommitted: 1, ledger.StateAwaiting: 3}, a.reconcile().States)
+	a.aged(20)
+	require.EqualValues(t, 1, a.deleted())
+
+	a.retire(a.name)
+	a.takes(a.name, a.shop)
+	a.deleted()
+	require.Empty(t, found(a.run(a.bare())))
+}
+
 func TestAReaderNeedsANameOfItsOwnAndTopics(t *testing.T) {
 	t.Parallel()
 	err := ledger.Config{

@@ -255,7 +255,8 @@ var rights = map[Purpose][]Right{
 		on("outbox", "SELECT"), on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT"), on("outbox_parked", "SELECT"),
 		on("outbox_shard", "SELECT"), on("outbox_lane", "SELECT"), on("outbox_relay", "SELECT"), on("outbox_pause", "SELECT"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"), on("retention_consumer", "SELECT"), // a repair sends, as a relay does
-		on("retention_consumer", "INSERT", "consumer topic witness"), on("retention_consumer", "UPDATE", "returned"), on("retention_consumer", "DELETE"), // outside readers
+		on("retention_consumer", "INSERT", "consumer topic witness"), on("retention_consumer", "DELETE"), // outside readers
+		on("retention_consumer", "UPDATE", "returned witness forgotten_at"),
 		on("aggregate_version", "SELECT"),
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("inbox", "SELECT", inboxFacts), on("inbox_duplicate", "SELECT"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"),
