@@ -123,10 +123,10 @@ func TestEveryNamedFileExists(t *testing.T) {
 }
 
 func TestEveryFailureNamesATest(t *testing.T) {
-	_, rows, found := strings.Cut(read(t, ".md")["integration/README.md"], "|---|---|---|\n")
+	_, rows, found := strings.Cut(read(t, ".md")["integration/README.md"], "|---|---|\n")
 	require.True(t, found)
 	for row := range strings.Lines(rows) {
-		if strings.HasPrefix(row, "| ") && !strings.HasPrefix(row, "| **") {
+		if strings.HasPrefix(row, "| ") && !strings.HasPrefix(row, "| Fault |") {
 			assert.Regexp(t, namedTest, row)
 		}
 	}

@@ -28,7 +28,7 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-var picture = flag.String("picture", "", "draw the order's trace into this SVG file")
+var picture = flag.String("picture", "", "draw the order's trace into this SVG file, such as ../docs/images/order-trace.svg")
 
 func TestMain(m *testing.M) {
 	if dsn := os.Getenv("DOOMED_RELAY_DATABASE"); dsn != "" {

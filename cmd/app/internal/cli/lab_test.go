@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -166,22 +167,38 @@ func TestLabReportReadsNothingElse(t *testing.T) {
 	}
 }
 
-// The runs that the documentation lists must match the recorded runs.
+func TestLabReportReplacesOnlyTheMarkedPartOfAPage(t *testing.T) {
+	t.Parallel()
+	page := recordOf(t, "before\n<!-- lab: begin -->\nstale\n<!-- lab: end -->\nafter\n")
+	done := labSum(t, "--from", recordOf(t, recorded), "--markdown", page)
+	require.Zero(t, done.code, done.stderr)
+	written, err := os.ReadFile(page)
+	require.NoError(t, err)
+	require.Regexp(t, `(?s)^before\n<!-- lab: begin -->\n\| kafka .*\nAll: 2 cases, 100 kills, .*<!-- lab: end -->\nafter\n$`, string(written))
+}
+
+// After new records, the failure shows the rows and the bound that the page needs.
 func TestEvidenceSaysWhatTheRecordsSay(t *testing.T) {
 	t.Parallel()
-	const docs = "../../../../docs/"
-	evidence, err := os.ReadFile(docs + "reference/evidence.md")
-	require.NoError(t, err)
-	again := recordOf(t, string(evidence))
-	command := regexp.MustCompile(`lab report --from (\S+) --markdown`).FindStringSubmatch(string(evidence))
+	page := file(t, "docs/reference/evidence.md")
+	command := regexp.MustCompile(`lab report --from (\S+)`).FindStringSubmatch(page)
 	require.NotNil(t, command)
-	var from []string
-	for _, name := range strings.Split(command[1], ",") {
-		from = append(from, "--from", docs+strings.TrimPrefix(name, "docs/"))
-	}
-	done := labSum(t, append(from, "--markdown", again)...)
+	done := labSum(t, "--json", "--from", strings.ReplaceAll(command[1], "docs/", "../../../../docs/"))
 	require.Zero(t, done.code, done.stderr)
-	written, err := os.ReadFile(again)
-	require.NoError(t, err)
-	require.Equal(t, string(evidence), string(written), "make the figures again")
+	var sum struct {
+		Bound    float64
+		Services []struct {
+			Kafka, Postgres, Commit  string
+			Cases, Kills, Violations int
+		}
+	}
+	done.document(t, &sum)
+	var want strings.Builder
+	for _, s := range sum.Services {
+		fmt.Fprintf(&want, "| %s | %s | %.12s | %d | %d | %d |\n", s.Kafka, s.Postgres, s.Commit, s.Cases, s.Kills, s.Violations)
+	}
+	fmt.Fprintf(&want, "\nWith 95 %% confidence, fewer than %.2f %% of kills", 100*sum.Bound)
+	if !strings.Contains(page, "---|\n"+want.String()) {
+		t.Errorf("the results in docs/reference/evidence.md must be:\n%s", &want)
+	}
 }

@@ -39,7 +39,7 @@ and action. If N kills caused no violation, fewer than 3 in N kills cause one, w
 
 Exit code 3: a case failed, or a planted bug was not caught.`,
 		Example: "  millrace lab report --from docs/evidence/embedded.jsonl --from docs/evidence/kafka.jsonl\n" +
-			"  millrace lab report --from lab.jsonl --markdown docs/reference/evidence.md",
+			"  millrace lab report --from lab.jsonl --markdown report.md",
 		Args: command.NoArgs,
 		RunE: a.Run(func(*cobra.Command, []string) error { return a.labSum(f) }),
 	}
