@@ -99,7 +99,8 @@ func (s *stage) contenders(ctx context.Context) ([]contender, error) {
 			all = append(all, stock{tuned: name == nameStockTuned})
 		case nameDebezium, nameDebeziumTuned:
 			if jars == "" {
-				jars, err = debeziumJars(ctx, s.say)
+				s.say("Looking for Debezium %s, which is fetched through Maven once", service.DebeziumVersion)
+				jars, err = debeziumJars(ctx)
 			}
 			all = append(all, debezium{jars: jars, tuned: name == nameDebeziumTuned})
 		}

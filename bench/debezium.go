@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/tools/service"
 )
 
 const (
@@ -41,6 +43,15 @@ type debezium struct {
 	tuned bool
 }
 
+// debeziumJars returns the directory of the jars, which the tests' workers use too.
+func debeziumJars(ctx context.Context) (string, error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", err
+	}
+	return service.DebeziumJars(ctx, filepath.Join(cache, "millrace"))
+}
+
 // debeziumTuning holds the optional settings of the tuned contender.
 var debeziumTuning = map[string]string{
 	"poll.interval.ms":             "10",
@@ -58,7 +69,7 @@ func (d debezium) name() string {
 }
 
 func (d debezium) settings() string {
-	words := "Debezium " + debeziumVersion + ", outbox event router, pgoutput, Kafka Connect standalone, acks=all"
+	words := "Debezium " + service.DebeziumVersion + ", outbox event router, pgoutput, Kafka Connect standalone, acks=all"
 	if !d.tuned {
 		return words + ", default settings"
 	}

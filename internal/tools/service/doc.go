@@ -1,5 +1,5 @@
-// Package service starts PostgreSQL and Kafka on 127.0.0.1 for demonstrations, measurements and tests, from published
-// packages alone: no container engine and no installed server is needed.
+// Package service starts PostgreSQL, Kafka and Kafka Connect on 127.0.0.1 for demonstrations, measurements and tests, from
+// published packages alone: no container engine and no installed server is needed.
 //
 // A service runs under a supervisor, which is a second process of this executable. The supervisor starts the service
 // and prints its address as one line of JSON. It stops the service when its standard input closes. The kernel closes

@@ -2,15 +2,12 @@ package service
 
 import (
 	"context"
-	_ "embed"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"maps"
 	"net"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,15 +20,8 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/service/supervised"
 )
 
-const (
-	// brokerStart bounds the wait for a broker that neither ends nor answers.
-	brokerStart = 2 * time.Minute
-	// brokerStop is how long a broker may take to shut down before it is killed.
-	brokerStop = 20 * time.Second
-)
-
-//go:embed kafka_log4j2.xml
-var log4j2 []byte
+// brokerStart bounds the wait for a broker that neither ends nor answers.
+const brokerStart = 2 * time.Minute
 
 // startRealKafka runs Apache Kafka, broker and controller in one JVM, as a child of this process.
 func startRealKafka(ctx context.Context, s supervised.Spec) (supervised.Report, func() error, error) {
@@ -47,11 +37,6 @@ func startRealKafka(ctx context.Context, s supervised.Spec) (supervised.Report, 
 	if err != nil {
 		return supervised.Report{}, nil, err
 	}
-	log, err := os.OpenFile(s.Path("broker.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return supervised.Report{}, nil, err
-	}
-	defer log.Close()
 	if !supervised.Exists(s.Path("data/meta.properties")) {
 		id, err := clusterID(s)
 		if err != nil {
@@ -65,25 +50,9 @@ func startRealKafka(ctx context.Context, s supervised.Spec) (supervised.Report, 
 	}
 
 	broker := jvm(exec.Command(java), s, jars, "-Xmx512m", "kafka.Kafka", s.Path("server.properties"))
-	broker.Stdout, broker.Stderr = log, log
-	if err := broker.Start(); err != nil {
+	ended, stop, err := startJVM(broker, s.Path("broker.log"))
+	if err != nil {
 		return supervised.Report{}, nil, err
-	}
-	ended := make(chan struct{})
-	go func() {
-		_ = broker.Wait() // the log says more than the exit status
-		close(ended)
-	}()
-	stop := func() error {
-		_ = supervised.Terminate(broker.Process)
-		select {
-		case <-ended:
-			return nil
-		case <-time.After(brokerStop):
-		}
-		err := broker.Process.Kill()
-		<-ended
-		return err
 	}
 	address := addresses[plainListener]
 	if err := awaitBroker(ctx, address, ended); err != nil {
@@ -104,18 +73,6 @@ func clusterID(s supervised.Spec) (string, error) {
 	}
 	id, err := uuid.NewV7() // starts with the time: a random one may start with a dash, which reads as an option
 	return base64.RawURLEncoding.EncodeToString(id[:]), err
-}
-
-// jvm sets up cmd to run a Kafka class and to exit with this process.
-func jvm(cmd *exec.Cmd, s supervised.Spec, jars string, heap string, args ...string) *exec.Cmd {
-	cmd.Args = append(cmd.Args,
-		heap,
-		"-Djava.awt.headless=true",
-		"-Dlog4j2.configurationFile="+s.Path("log4j2.xml"),
-		"-cp", filepath.Join(jars, "*"))
-	cmd.Args = append(cmd.Args, args...)
-	cmd.SysProcAttr = supervised.BoundToSupervisor()
-	return cmd
 }
 
 // writeProperties writes the broker's configuration and returns the addresses of its listeners by name.
@@ -170,14 +127,7 @@ func writeProperties(s supervised.Spec) (map[string]string, error) {
 		"share.coordinator.state.topic.min.isr":            "1",
 	}
 	maps.Copy(properties, s.Settings)
-	var lines strings.Builder
-	for _, name := range slices.Sorted(maps.Keys(properties)) {
-		fmt.Fprintf(&lines, "%s=%s\n", name, strings.ReplaceAll(properties[name], `\`, `\\`))
-	}
-	return addresses, errors.Join(
-		os.WriteFile(s.Path("server.properties"), []byte(lines.String()), 0o600), // it may hold passwords
-		os.WriteFile(s.Path("log4j2.xml"), log4j2, 0o644),
-	)
+	return addresses, writeJVMFiles(s, "server.properties", properties)
 }
 
 // awaitBroker waits until clients can see the broker. That happens after the broker has registered with the controller.

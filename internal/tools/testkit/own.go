@@ -89,6 +89,17 @@ func startKafka(t testing.TB, config service.KafkaConfig) *service.Kafka {
 	return broker
 }
 
+// StartConnect starts a worker of Kafka Connect, which is stopped when the test ends.
+func StartConnect(t testing.TB, config service.ConnectConfig) *service.Connect {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	worker, err := service.StartConnect(ctx, config)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, worker.Stop()) })
+	return worker
+}
+
 // StateDir returns a directory for the data of services, removed when the test ends. Unlike t.TempDir it can be entered
 // by the user PostgreSQL runs as when the tests run as root.
 func StateDir(t testing.TB) string {

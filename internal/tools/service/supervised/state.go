@@ -100,7 +100,7 @@ func (c credential) admit(stateDir string, handOver bool) error {
 	}
 	for _, entry := range entries {
 		switch Kind(entry.Name()) {
-		case KindPostgres, KindEmbeddedKafka, KindRealKafka:
+		case KindPostgres, KindEmbeddedKafka, KindRealKafka, KindConnect:
 		default:
 			return fmt.Errorf("PostgreSQL can not run as root and %s, which has other content, can not be given to user %d: choose another state directory", stateDir, c.uid)
 		}

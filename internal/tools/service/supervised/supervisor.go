@@ -101,6 +101,7 @@ const (
 	KindPostgres      Kind = "postgres"
 	KindEmbeddedKafka Kind = "kafka-embedded"
 	KindRealKafka     Kind = "kafka-real"
+	KindConnect       Kind = "kafka-connect"
 )
 
 // Spec describes the service to start. The parent passes it to the supervisor as JSON in the environment variable
@@ -112,6 +113,7 @@ type Spec struct {
 	Version   string            `json:",omitempty"`
 	Settings  map[string]string `json:",omitempty"`
 	Listeners map[string]string `json:",omitempty"` // name -> protocol
+	Files     map[string]string `json:",omitempty"` // name -> content
 	ClusterID string            `json:",omitempty"`
 	Temporary bool              `json:",omitempty"`
 }
