@@ -37,7 +37,7 @@ func TestTheShortWayMakesTheSameRecord(t *testing.T) {
 // decode takes a shorter way for a Marshaler than for a type that embeds one.
 func FuzzDecodeAgreesWithUnmarshal(f *testing.F) {
 	f.Add("event_id", "order-1", "_watermill_message_uuid", "another")
-	f.Add("event_id", "order-1", debezium.MetadataHeader, `{"name": "value"}`)
+	f.Add("event_kind", "fact", debezium.MetadataHeader, `{"name": "value"}`)
 	f.Add("same", "first", "same", "last")
 	f.Add("", "", "\xff", "\x00")
 	f.Add("event_id", "\x00", "name", "")
@@ -63,11 +63,11 @@ func TestEveryUnmarshalerGetsDebeziumsRecordAsARelaySendsIt(t *testing.T) {
 	record := func(metadata string) *kgo.Record {
 		return &kgo.Record{Topic: "orders", Headers: []kgo.RecordHeader{
 			{Key: event.IDKey, Value: []byte("a")}, {Key: event.AggregateIDKey}, {Key: event.PartitionKeyKey, Value: []byte("k")},
-			{Key: debezium.MetadataHeader, Value: []byte(metadata)},
+			{Key: event.KindKey, Value: []byte("fact")}, {Key: debezium.MetadataHeader, Value: []byte(metadata)},
 		}}
 	}
 	good, damaged := record(`{"empty": ""}`), record(`{"number": 1}`)
-	want := message.Metadata{event.IDKey: "a", event.PartitionKeyKey: "k", "empty": ""}
+	want := message.Metadata{event.IDKey: "a", event.KindKey: "fact", event.PartitionKeyKey: "k", "empty": ""}
 	for _, unmarshaler := range []wkafka.Unmarshaler{Marshaler{}, wkafka.DefaultMarshaler{}} {
 		msg, d := decode(unmarshaler, good)
 		require.NoError(t, d.Undecodable)

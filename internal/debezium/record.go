@@ -32,17 +32,21 @@ const (
 
 var errMetadata = errors.New("the header " + MetadataHeader + " is not a JSON object of strings and nulls, or it sets " + wkafka.UUIDHeaderKey)
 
-// Sent reports whether Debezium made the record with these headers. An event's own metadata may have the key MetadataHeader, but
-// then a relay's record also has the header for the message UUID.
+// Sent reports whether Debezium made the record with these headers. A relay that packs metadata uses MetadataHeader too. But it sends
+// no kind beside it, and the default marshaler adds the header for the message UUID.
 func Sent(headers []kgo.RecordHeader) bool {
-	marked := false
+	var metadata, kind bool
 	for _, h := range headers {
-		if h.Key == wkafka.UUIDHeaderKey {
+		switch h.Key {
+		case wkafka.UUIDHeaderKey:
 			return false
+		case MetadataHeader:
+			metadata = true
+		case event.KindKey:
+			kind = true
 		}
-		marked = marked || h.Key == MetadataHeader
 	}
-	return marked
+	return metadata && kind
 }
 
 // Restore returns a copy of Debezium's record with the headers that a relay sends. It returns any other record itself, without

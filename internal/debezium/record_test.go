@@ -22,7 +22,8 @@ func TestOtherRecordsAreReturnedWithoutAllocating(t *testing.T) {
 	for _, r := range []*kgo.Record{
 		record(),
 		record("id", "7"),
-		record(wkafka.UUIDHeaderKey, "a", "event_id", "a", debezium.MetadataHeader, "the event's own"),
+		record(wkafka.UUIDHeaderKey, "a", "event_id", "a", "event_kind", "fact", debezium.MetadataHeader, "the event's own"),
+		record("id", "of a user's marshaler", "event_id", "a", debezium.MetadataHeader, `{"packed": "by a relay"}`),
 	} {
 		require.Same(t, r, debezium.Restored(r))
 		require.Zero(t, testing.AllocsPerRun(10, func() { debezium.Restored(r) }))
@@ -30,20 +31,20 @@ func TestOtherRecordsAreReturnedWithoutAllocating(t *testing.T) {
 }
 
 func TestDebeziumsOwnHeadersAreDroppedAndThoseOfOtherTransformationsKept(t *testing.T) {
-	restored, err := debezium.Restore(record("id", "a", "__debezium.context.taskId", "0", "event_id", "a", "region", "north", debezium.MetadataHeader, "{}"))
+	restored, err := debezium.Restore(record("id", "a", "__debezium.context.taskId", "0", "event_id", "a", "event_kind", "fact", "region", "north", debezium.MetadataHeader, "{}"))
 	require.NoError(t, err)
-	require.Equal(t, record(wkafka.UUIDHeaderKey, "a", "event_id", "a", "region", "north"), restored)
+	require.Equal(t, record(wkafka.UUIDHeaderKey, "a", "event_id", "a", "event_kind", "fact", "region", "north"), restored)
 }
 
 func TestAnAdoptedRowHasTheIDOfItsOriginal(t *testing.T) {
-	restored, err := debezium.Restore(record("event_id", "row", debezium.MetadataHeader, `{"event_id": "original", "adopted_row": "row"}`))
+	restored, err := debezium.Restore(record("event_id", "row", "event_kind", "fact", debezium.MetadataHeader, `{"event_id": "original", "adopted_row": "row"}`))
 	require.NoError(t, err)
-	require.Equal(t, record(wkafka.UUIDHeaderKey, "original", "adopted_row", "row", "event_id", "original"), restored)
+	require.Equal(t, record(wkafka.UUIDHeaderKey, "original", "adopted_row", "row", "event_id", "original", "event_kind", "fact"), restored)
 }
 
 func TestMetadataThatNoRelayWouldSendIsAnError(t *testing.T) {
 	for _, metadata := range []string{"", "{", `["a"]`, `{"a": 1}`, `{"millrace_erased": {}}`, `{"_watermill_message_uuid": "b"}`} {
-		r := record("event_id", "a", debezium.MetadataHeader, metadata)
+		r := record("event_id", "a", "event_kind", "fact", debezium.MetadataHeader, metadata)
 		same, err := debezium.Restore(r)
 		require.ErrorContains(t, err, debezium.MetadataHeader, metadata)
 		require.Same(t, r, same)
@@ -54,7 +55,7 @@ func FuzzRestoringTwiceChangesNothing(f *testing.F) {
 	f.Add("partition_key", "k", `{"a": "b", "event_id": null}`)
 	f.Add("id", "", `{"millrace_metadata": "{}"}`)
 	f.Fuzz(func(t *testing.T, name, value, metadata string) {
-		once := debezium.Restored(record("event_id", "a", name, value, debezium.MetadataHeader, metadata))
+		once := debezium.Restored(record("event_id", "a", "event_kind", "fact", name, value, debezium.MetadataHeader, metadata))
 		require.Same(t, once, debezium.Restored(once))
 	})
 }
