@@ -68,6 +68,7 @@ func Failed(e Event) time.Duration {
 }
 
 // Stuck notes a failure that the event may have caused itself, and reports whether such failures have lasted for 30 s.
+// The caller then parks the event, and that write also proves that the database answers.
 func Stuck(e Event) bool {
 	mu.Lock()
 	defer mu.Unlock()

@@ -20,6 +20,9 @@ const (
 // an event that it will never take. So the relay sends a witness, an event of another key, and then the failing event again. In an
 // outage the witness fails too, and nothing is parked.
 //
+// Two accepted witnesses park the event, or one if there is no other. Without any witness, other topics count as evidence, but only
+// for one event until the topic accepts another.
+//
 // The state names events by their place, so that it survives the trials of a held topic.
 type doubt struct {
 	of, witness Place
