@@ -34,6 +34,7 @@ func TestDebeziumAsCarrier(t *testing.T) {
 		"an open transaction delays the switch":                 openTransaction,
 		"work for a relay is an obstacle":                       workForRelay,
 		"the database refuses what needs a relay":               refusals,
+		"a connector that is behind prevents a discard":         connectorBehind,
 		"a pipeline fires timers and reads receipts":            pipelineFollows,
 		"a dropped event is a finding that a repair mends":      droppedEvent,
 		"a lost slot is mended by another switch":               lostSlot,
@@ -138,12 +139,8 @@ func onlyEventsBetween(t *testing.T, s *shop) {
 	require.Equal(t, []string{"slot", "receipts"}, s.problems())
 	s.write(order("unsent", 3))
 
-	// The connector starts only after the switch back. A copy stands for the slot, which that switch drops.
-	testkit.Exec(t, s.db, "select pg_copy_logical_replication_slot($1::text, $1::text || '_copy')", s.name)
-	require.EqualValues(t, 3, s.switchTo(carrier.Relay).Unsent)
-	require.Equal(t, carrier.SlotNone, s.status().SlotState)
+	require.EqualValues(t, 3, s.switchBackKeepingSlot().Unsent)
 	s.write(order("later", 1))
-	testkit.Exec(t, s.db, "select pg_copy_logical_replication_slot($1::text || '_copy', $1::text)", s.name)
 	require.Equal(t, []string{"unsent-1", "unsent-2", "unsent-3"}, s.carryOnce())
 
 	_, err = s.operator().Discard(t.Context(), discard("unsent-3"))
@@ -229,6 +226,20 @@ func refusals(t *testing.T, s *shop) {
 
 	s.switchTo(carrier.Relay)
 	require.NoError(t, s.writeScheduled("scheduled"))
+}
+
+func connectorBehind(t *testing.T, s *shop) {
+	s.switchTo(carrier.Debezium)
+	s.write(order("refused", 1))
+	s.switchBackKeepingSlot()
+	testkit.Exec(t, s.db, `insert into millrace.outbox_parked (shard, position, event_id, topic, state, blocks)
+		select shard, position, event_id, topic, 'quarantined', false from millrace.outbox`)
+
+	_, err := s.operator().Discard(t.Context(), discard("refused-1"))
+	require.ErrorIs(t, err, outbox.ErrCarrier)
+	s.switchTo(carrier.Relay) // it drops the slot
+	_, err = s.operator().Discard(t.Context(), discard("refused-1"))
+	require.NoError(t, err)
 }
 
 func pipelineFollows(t *testing.T, s *shop) {

@@ -81,6 +81,17 @@ func (s *shop) switchTo(to string) carrier.Switched {
 	return switched
 }
 
+// switchBackKeepingSlot leaves the slot as a connector does that reads it and is behind. The switch drops an idle slot, so a copy
+// takes its place.
+func (s *shop) switchBackKeepingSlot() carrier.Switched {
+	s.t.Helper()
+	testkit.Exec(s.t, s.db, "select pg_copy_logical_replication_slot($1::text, $1::text || '_copy')", s.name)
+	switched := s.switchTo(carrier.Relay)
+	require.Equal(s.t, carrier.SlotNone, s.status().SlotState)
+	testkit.Exec(s.t, s.db, "select pg_copy_logical_replication_slot($1::text || '_copy', $1::text)", s.name)
+	return switched
+}
+
 func (s *shop) status() carrier.Status {
 	s.t.Helper()
 	status, err := carrier.ReadStatus(s.t.Context(), s.db, "")

@@ -1345,6 +1345,10 @@ begin
       refusal := format('Debezium carries this outbox, so no relay tries event %L again: use "millrace reconcile repair"', new.event_id);
     elsif old.state = 'blocked' and new.position <= c.carried_until then
       refusal := format('event %L cannot be discarded, because Debezium had it and may have sent it: let the relay send it', new.event_id);
+    elsif not debezium and new.position <= c.carried_until
+          and exists (select from pg_replication_slots s where s.slot_name = c.slot and s.confirmed_flush_lsn < c.closed_at) then
+      refusal := format('event %L cannot be discarded, because the connector may still send it: '
+                        'stop the connector, then run "millrace carrier switch relay"', new.event_id);
     end if;
   end case;
   if refusal is not null then
