@@ -29,6 +29,9 @@ const (
 	SlotLost   = "lost"   // the server has removed WAL that it needs
 )
 
+// maxSlotLag is the most WAL that a working connector is expected to leave unconfirmed, in bytes. It is the default max_wal_size.
+const maxSlotLag = 1 << 30
+
 // Status describes the carrier of one outbox.
 type Status struct {
 	Carrier string     `json:"carrier"`
@@ -145,6 +148,8 @@ func (f facts) problems() []Problem {
 	add("slot", !f.slotWorks(), "slot %s is missing or has lost its WAL, so no event is sent. %s", f.Slot, mend)
 	add("slot", f.slotWorks() && f.SlotState == SlotIdle,
 		"no connector reads slot %s, so events wait and it holds %d bytes of WAL. Start the connector, or read its log", f.Slot, f.SlotLagBytes)
+	add("slot", f.slotWorks() && f.SlotState == SlotActive && f.SlotLagBytes > maxSlotLag,
+		"a connector reads slot %s, but the slot holds %d bytes of WAL. Check the connector's heartbeat, and read its log", f.Slot, f.SlotLagBytes)
 	add("receipts", f.ReceiptsBy == "", "no process reads the receipts or fires the timers. Start your pipeline, or: millrace run")
 	add("events", f.Lost > 0, "events that never arrived: %d. Run \"millrace reconcile run\", then: millrace reconcile repair", f.Lost)
 	return problems
