@@ -261,6 +261,7 @@ linters:
           files: ["${config-path}/inbox/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/slicing
             - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/guard
             - github.com/millrace-go/millrace/internal/errortext

@@ -52,7 +52,7 @@ func (i Item[T]) Fail(err error) error {
 // of Watermill's router. These always come in slices of one:
 //   - the events of other subscribers, of router.Mount and of the test kit,
 //   - the events of a consumer with Middleware, which wraps one event in its transaction,
-//   - parked and replayed events,
+//   - an event that has failed and is attempted again; events that have only waited, such as refilled ones, share slices,
 //   - a partition's first 16 events after a start, which get crash notes.
 //
 // The context belongs to no single event. So EventFromContext fails, and events that handle writes inherit nothing and keep their

@@ -35,6 +35,11 @@ func (t *sharedTx) continueAfterCommit(taken []*member) error {
 // committed reports whether the inbox rows that the transaction inserted still exist, although it is over.
 func (t *sharedTx) committed(ctx context.Context, on postgres.Executor, taken []*member) (bool, error) {
 	first := &taken[0].event
+	if first.Replayed {
+		var done bool
+		err := postgres.QueryRow(ctx, on, t.store.query(sliceTakenSQL), first.Consumer, first.ID, first.Claim).Scan(&done)
+		return done, err
+	}
 	rows, err := t.rowsOf(ctx, on, first.Consumer, []string{first.ID})
 	return rows[first.ID], err
 }
@@ -80,7 +85,8 @@ func (t *sharedTx) abandon(taken []*member, cause error) error {
 func (t *sharedTx) salvage(taken []*member, whole bool) {
 	ctx, cancel := postgres.Settling(context.Background())
 	defer cancel()
-	keepsRow := func(m *member) bool { return m == t.culprit || whole && m.outcome == Applied }
+	// The row of an event that has waited cannot be given back, because its payload is gone.
+	keepsRow := func(m *member) bool { return m == t.culprit || m.event.Replayed || whole && m.outcome == Applied }
 	loses := func(m *member) bool { return !keepsRow(m) }
 	if err := t.undo(ctx, t.store.db, taken, loses); err != nil {
 		t.reportOpen(slices.DeleteFunc(slices.Clone(taken), keepsRow), err)

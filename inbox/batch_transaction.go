@@ -44,6 +44,7 @@ type sharedTx struct {
 	xid        string        // as it was when the transaction took its events
 	startFor   time.Duration // how long it starts effects
 	queues     []*queue      // of effects without a savepoint
+	keys       *takenKeys    // nil unless the events have waited in the inbox
 
 	applied    bool // an effect has succeeded, and later effects see its settings
 	inserting  bool // the queues are being emptied
@@ -124,6 +125,9 @@ func (t *sharedTx) commit(taken []*member) error {
 	unhandled := func(m *member) bool { return m.outcome != Applied }
 	if err := t.undo(t.ctx, t.tx, taken, unhandled); err != nil {
 		return infrastructure("batch: give events back", err)
+	}
+	if err := t.releaseTaken(); err != nil {
+		return infrastructure("batch: release followers", err)
 	}
 	if t.ctx.Err() != nil { // here it is certain that no COMMIT was sent; after Commit it is not
 		return infrastructure("batch: commit", context.Canceled)

@@ -19,8 +19,9 @@ import (
 // says nothing about any single event, so do not count it as an attempt. One error comes with outcomes: after ErrBlocked, the events
 // that only Once can settle are Blocked. They have a blocked key or a mismatched payload, and the effect has not run.
 //
-// The events need different ids, and must be neither replayed nor returned. The effect waits for locks as briefly as in a Batch,
-// and must neither commit nor roll back. A panic rolls back and becomes an error.
+// The events need different ids, and must not be returned. Either none is replayed, or all are and have one topic. A replayed event
+// whose claim has ended is Blocked. The effect waits for locks as briefly as in a Batch, and must neither commit nor roll back. A
+// panic rolls back and becomes an error.
 func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effect func(ctx context.Context, tx *sql.Tx, fresh []int) error) ([]Outcome, error) {
 	if err := errors.Join(validateAll(events), limits.Validate()); err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
@@ -46,7 +47,11 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	if err := t.begin(events[0].Consumer); err != nil {
 		return nil, err
 	}
-	taken, err := t.take(members)
+	take := t.take
+	if events[0].Replayed {
+		take = t.takeWaiting
+	}
+	taken, err := take(members)
 	if err != nil {
 		return nil, infrastructure("take events", err)
 	}
@@ -58,6 +63,7 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 		return outcomes, infrastructure("take events", ErrBlocked)
 	}
 	t.extend(limits.IdleTimeout)
+	defer t.releaseTakenAfterwards()
 	if err := t.applyAll(taken, func(ctx context.Context, tx *sql.Tx) error { return effect(ctx, tx, fresh) }); err != nil {
 		return nil, err
 	}
@@ -70,8 +76,10 @@ func validateAll(events []Event) error {
 		if err := e.Validate(); err != nil {
 			return err
 		}
-		if ids[e.ID] || e.Consumer != events[0].Consumer || e.Replayed || e.Returned != (Returned{}) {
-			return fmt.Errorf("%w: event %q is repeated, replayed, returned or of another consumer: pass it to Once", event.ErrInvalid, e.ID)
+		first := &events[0]
+		unlike := e.Consumer != first.Consumer || e.Replayed != first.Replayed || e.Replayed && e.Delivery.Topic != first.Delivery.Topic
+		if ids[e.ID] || unlike || e.Returned != (Returned{}) {
+			return fmt.Errorf("%w: event %q is repeated, returned, or not of the same consumer and source as the first: pass it to Once", event.ErrInvalid, e.ID)
 		}
 		ids[e.ID] = true
 	}

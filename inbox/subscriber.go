@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/sentinel"
+	"github.com/millrace-go/millrace/internal/slicing"
 )
 
 // ErrClosed means that the subscriber was closed.
@@ -72,6 +73,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	sub := &subscription{
 		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), delays: delays{},
 		answers: make(chan answer), interval: s.config.PollInterval,
+		slicer: slicer{taker: slicing.Asked(ctx, s), ended: make(chan []slicing.Record), depth: slicing.MaxEvents},
 	}
 	s.running.Go(func() {
 		defer close(sub.messages)

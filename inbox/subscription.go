@@ -44,6 +44,8 @@ var parkedUnreadable = outage.Lines{
 type subscription struct {
 	statements context.Context //nolint:containedctx // ends when closing has used up its time
 
+	slicer
+
 	store    *Store
 	config   SubscriberConfig
 	logger   watermill.LoggerAdapter
@@ -88,14 +90,20 @@ func (s *subscription) run(ctx context.Context) {
 		for ; inHand > 0; inHand-- {
 			s.settle(ctx, <-s.answers)
 		}
+		for s.open > 0 {
+			s.endSlice(<-s.ended)
+		}
 	}()
 	poll, sweep := time.NewTimer(s.config.PollInterval), time.NewTicker(s.config.SweepInterval)
 	defer poll.Stop()
 	defer sweep.Stop()
 	s.sweep(ctx) // the process before this one may have died between a commit and its release
 	for look := true; ; {
-		if look && ctx.Err() == nil && inHand < s.config.Parallelism {
-			for _, event := range s.due(handling, s.config.Parallelism-inHand) {
+		if look && ctx.Err() == nil && (inHand < s.config.Parallelism || s.taker != nil) {
+			sliceErr := s.offerSlices(ctx, handling, cancel)
+			due, err := s.claim(handling, s.config.Parallelism-inHand)
+			s.noteOutage(errors.Join(sliceErr, err))
+			for _, event := range due {
 				inHand++
 				go func() { s.answers <- s.emit(ctx, cancel, event) }()
 			}
@@ -115,6 +123,9 @@ func (s *subscription) run(ctx context.Context) {
 			inHand--
 			s.settle(ctx, a)
 			look = a.acked // the key's next event may be due, or an event that exceeded Parallelism
+		case records := <-s.ended:
+			s.endSlice(records)
+			look = true
 		}
 	}
 }
@@ -217,38 +228,36 @@ func (s *subscription) setFailing(failing bool) {
 	s.failing = failing
 }
 
-// due claims up to n events, whose messages get the context handling. A shutdown lets the query finish, because a cancelled query
-// could leave claims that no process knows of.
-func (s *subscription) due(handling context.Context, n int) []claimed {
-	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
-	defer cancel()
-	due, err := s.claim(ctx, handling, n)
+// noteOutage takes the result of the claims, and sets the time until the next.
+func (s *subscription) noteOutage(err error) {
 	s.setFailing(err != nil)
 	if err != nil || s.store.failing.Load() == 0 {
 		s.store.outage.Note(s.logger, parkedUnreadable, err)
 	}
 	if !s.failing {
 		s.interval = s.config.PollInterval
-		return due
+		return
 	}
 	s.interval = max(min(2*s.interval, maxOutagePause), s.config.PollInterval)
 	if s.config.OnUnreadable != nil {
 		guard.Hook(s.logger, "OnUnreadable", logkeys.Event{Consumer: s.config.Consumer, Topic: s.topic}, func() { s.config.OnUnreadable(err) })
 	}
-	return due
 }
 
-// claim returns the events that it could read, even with an error.
-func (s *subscription) claim(ctx, handling context.Context, n int) (due []claimed, err error) {
+// claim claims up to n events, whose messages get the context handling. It returns those that it could read, even with an error. A
+// shutdown lets the query finish, because a cancelled query could leave claims that no process knows of.
+func (s *subscription) claim(handling context.Context, n int) (due []claimed, err error) {
+	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
+	defer cancel()
 	rows, err := postgres.Query(ctx, s.store.db, s.store.query(claimSQL), s.config.Consumer, s.topic, n, s.config.BatchBytes,
-		s.config.ClaimTime.Milliseconds())
+		s.config.ClaimTime.Milliseconds(), s.taker != nil)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: claim: %w", err)
 	}
 	defer rows.Close()
 	var errs []error
 	for rows.Next() {
-		event, err := s.scan(handling, rows)
+		event, err := s.scan(handling, rows.Scan)
 		if err != nil {
 			errs = append(errs, err)
 			continue
@@ -261,7 +270,7 @@ func (s *subscription) claim(ctx, handling context.Context, n int) (due []claime
 	return due, nil
 }
 
-func (s *subscription) scan(ctx context.Context, rows *postgres.Rows) (claimed, error) {
+func (s *subscription) scan(ctx context.Context, scan postgres.Scan) (claimed, error) {
 	var (
 		partition    sql.NullInt32
 		offset       sql.NullInt64
@@ -272,7 +281,7 @@ func (s *subscription) scan(ctx context.Context, rows *postgres.Rows) (claimed, 
 		keyless, tombstone, undecodable bool
 	)
 	mark := Replayed{Consumer: s.config.Consumer}
-	err := rows.Scan(&mark.EventID, &mark.Claim, &mark.Rounds, &mark.Deaths, &mark.Attempts, &partition, &offset, &recordTime,
+	err := scan(&mark.EventID, &mark.Claim, &mark.Rounds, &mark.Deaths, &mark.Attempts, &partition, &offset, &recordTime,
 		&key, &keyless, &payload, &tombstone, &headers, &undecodable)
 	if err != nil {
 		return claimed{}, err

@@ -136,10 +136,10 @@ func (r *Router) add(c *consumer) error {
 			h.AddMiddleware(r.chain(c))
 			return h
 		}
-		name := c.handlerName(topic)
+		name, source := c.handlerName(topic), r.source(c, topic, subscribers[i])
 		r.sources = append(r.sources, subscribers[i])
-		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, r.source(c, topic, subscribers[i]))})
-		handle(name+replaySuffix, replays)
+		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, source)})
+		handle(name+replaySuffix, inboxSource(source, replays))
 	}
 	r.sources = append(r.sources, replays)
 	r.asksLevel = r.asksLevel || c.config.Isolation == ""

@@ -23,14 +23,15 @@ var errFirstEvents = errors.New("the first events after a start need crash notes
 // slice is one offer of a subscriber. It judges no event: whatever does not simply commit is left to the middleware.
 type slice struct {
 	*sliceTaker
-	members   []*member // in offset order
+	members   []*member // as offered
 	partition int32
-	starting  bool          // the slice only skips duplicates: see firstAlone
-	left      map[int]int64 // for each chain, the first offset that is left to the middleware
+	starting  bool        // the slice only skips duplicates: see firstAlone
+	left      map[int]int // for each chain, the first member that is left to the middleware
 }
 
 type member struct {
 	*slicing.Record
+	n       int // its index among the members
 	id      string
 	route   *slicing.Route // nil if the event is skipped
 	item    any
@@ -39,11 +40,11 @@ type member struct {
 }
 
 func newSlice(t *sliceTaker, records []slicing.Record) *slice {
-	s := &slice{sliceTaker: t, members: make([]*member, len(records)), partition: records[0].Delivery.Partition, left: map[int]int64{}}
-	s.starting = t.count(s.partition, 0) < firstAlone
+	s := &slice{sliceTaker: t, members: make([]*member, len(records)), partition: records[0].Delivery.Partition, left: map[int]int{}}
+	s.starting = records[0].Row == nil && t.count(s.partition, 0) < firstAlone
 	room := make([]member, len(records))
 	for i := range records {
-		room[i] = member{Record: &records[i], id: records[i].Message.Metadata[event.IDKey], outcome: "not_attempted"}
+		room[i] = member{Record: &records[i], n: i, id: records[i].Message.Metadata[event.IDKey], outcome: "not_attempted"}
 		s.members[i] = &room[i]
 	}
 	return s
@@ -86,7 +87,8 @@ func (s *slice) prepare() {
 func (m *member) ordinary() bool {
 	_, isPacked := m.Message.Metadata[packed.Key]
 	_, mayBeReturned := m.Message.Metadata[event.OriginalIDKey]
-	return !isPacked && !mayBeReturned && m.Delivery.Undecodable == nil && event.ValidateID(m.id) == nil
+	renamed := m.Row != nil && m.Row.EventID != m.id
+	return !renamed && !isPacked && !mayBeReturned && m.Delivery.Undecodable == nil && event.ValidateID(m.id) == nil
 }
 
 // decode finds a member's route and item. It returns false unless the event is skipped, or its route takes slices and can decode it.
@@ -106,8 +108,8 @@ func (s *slice) decode(m *member) bool {
 func (s *slice) leave(members ...*member) {
 	for _, m := range members {
 		m.Fate = slicing.Alone
-		if first, ok := s.left[m.Chain]; !ok || m.Delivery.Offset < first {
-			s.left[m.Chain] = m.Delivery.Offset
+		if first, ok := s.left[m.Chain]; !ok || m.n < first {
+			s.left[m.Chain] = m.n
 		}
 	}
 }
@@ -116,7 +118,7 @@ func (s *slice) leave(members ...*member) {
 func (s *slice) free(members []*member) []*member {
 	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool {
 		first, ok := s.left[m.Chain]
-		return ok && m.Delivery.Offset >= first
+		return ok && m.n >= first
 	})
 }
 
@@ -175,6 +177,9 @@ func (s *slice) attempt(ctx context.Context, members []*member) ([]inbox.Outcome
 	for i, m := range members {
 		events[i] = inbox.Event{
 			Consumer: s.consumer.name, ID: m.id, Delivery: m.Delivery, HasDelivery: true, Payload: m.Message.Payload, Headers: m.Message.Metadata,
+		}
+		if m.Row != nil {
+			events[i].Replayed, events[i].Claim = true, m.Row.Claim
 		}
 	}
 	return s.store.OnceAll(ctx, events, inbox.Limits{HandlerTimeout: s.config.HandlerTimeout}, func(ctx context.Context, tx *sql.Tx, fresh []int) error {

@@ -42,7 +42,7 @@ type sliceSource struct {
 // source returns the subscriber for the Watermill handler of a consumer's topic.
 func (r *Router) source(c *consumer, topic string, subscriber message.Subscriber) message.Subscriber {
 	switch {
-	case !c.sliced[topic], strings.TrimLeft(fmt.Sprintf("%T", subscriber), "*") != kafkaSubscriber:
+	case !c.sliced[topic], nameOf(subscriber) != kafkaSubscriber:
 		return subscriber
 	case r.mounted: // slices would bypass the middleware of a user's router
 		return subscriber
@@ -53,8 +53,22 @@ func (r *Router) source(c *consumer, topic string, subscriber message.Subscriber
 	return sliceSource{subscriber, r, c, topic}
 }
 
+// inboxSource returns the subscriber for the events that wait in the inbox. It offers slices if the topic's source does.
+func inboxSource(source, replays message.Subscriber) message.Subscriber {
+	sliced, ok := source.(sliceSource)
+	if !ok {
+		return replays
+	}
+	sliced.Subscriber = replays
+	return sliced
+}
+
 // String keeps the subscriber's name in the contexts of its messages.
-func (sliceSource) String() string { return kafkaSubscriber }
+func (s sliceSource) String() string { return nameOf(s.Subscriber) }
+
+func nameOf(subscriber message.Subscriber) string {
+	return strings.TrimLeft(fmt.Sprintf("%T", subscriber), "*")
+}
 
 func (s sliceSource) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	r, c := s.router, s.consumer

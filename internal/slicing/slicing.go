@@ -1,8 +1,9 @@
-// Package slicing connects the three parts of a handler that takes slices: its route, the router and the Kafka subscriber.
+// Package slicing connects the three parts of a handler that takes slices: its route, the router and the subscribers
+// of Kafka and of the inbox.
 //
 // The subscriber offers the router the records that are ready, several of each key. The router commits the ordinary ones together.
-// Every other record is then delivered as a message, and reaches the same handler in a slice of one. So retries, parking, dead
-// letters and replays know nothing of slices.
+// Every other record is then delivered as a message, and reaches the same handler in a slice of one. So retries, parking and
+// dead letters know nothing of slices.
 package slicing
 
 import (
@@ -27,8 +28,8 @@ const (
 type Taker interface {
 	// Limit returns how many records the next slice of a partition may have.
 	Limit(partition int32) int
-	// Take sets the Fate of records, which are of one partition and in offset order. Within a chain, it handles no record after
-	// one that it leaves.
+	// Take sets the Fate of records, which are of one partition or of the inbox. Each chain is in order, and Take handles no record
+	// of it after one that it leaves.
 	Take(ctx context.Context, records []Record)
 }
 
@@ -39,6 +40,14 @@ type Record struct {
 	// Chain is equal for the records that must keep their order.
 	Chain int
 	Fate  Fate
+	// Row is set if the event has waited in the inbox.
+	Row *Row
+}
+
+// Row names an inbox row, and the claim under which it may be changed.
+type Row struct {
+	EventID string
+	Claim   int64
 }
 
 // Fate is what became of an offered record.
