@@ -362,6 +362,7 @@ linters:
           deny: *module
           allow:
             - github.com/millrace-go/millrace/internal/debezium
+            - github.com/millrace-go/millrace/internal/archive
             - github.com/millrace-go/millrace/internal/outage
             - github.com/millrace-go/millrace/internal/logkeys
             - github.com/millrace-go/millrace/internal/guard

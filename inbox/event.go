@@ -95,6 +95,16 @@ func (e Event) coordinates() []any {
 
 // columns are the coordinates, payload_hash, record_key, payload and headers.
 func (e Event) columns() ([]any, error) {
+	headers, err := e.storedHeaders()
+	if err != nil {
+		return nil, err
+	}
+	hash := sha256.Sum256(e.Payload)
+	return append(e.coordinates(), hash[:], postgres.Nullable(e.Delivery.Key), postgres.Nullable(e.Payload), string(headers)), nil
+}
+
+// storedHeaders is the column headers.
+func (e Event) storedHeaders() ([]byte, error) {
 	plain := postgres.IsText
 	if e.ascii {
 		plain = isASCII
@@ -103,8 +113,7 @@ func (e Event) columns() ([]any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("inbox: encode headers: %w", err)
 	}
-	hash := sha256.Sum256(e.Payload)
-	return append(e.coordinates(), hash[:], postgres.Nullable(e.Delivery.Key), postgres.Nullable(e.Payload), string(headers)), nil
+	return headers, nil
 }
 
 // keyHash is nil without a record key.

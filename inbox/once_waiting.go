@@ -108,12 +108,18 @@ func (s *Store) inShortTx(ctx context.Context, work func(*sql.Tx) error) error {
 		return err
 	}
 	defer endTx()
-	limit := postgres.Milliseconds(postgres.SettleTimeout)
-	if _, err := tx.ExecContext(ctx, s.query("select {{limits}}"), limit, limit); err != nil {
+	if err := s.limit(ctx, tx); err != nil {
 		return err
 	}
 	if err := work(tx); err != nil {
 		return err
 	}
 	return commit(ctx, tx)
+}
+
+// limit bounds how long tx may be idle or wait for a lock.
+func (s *Store) limit(ctx context.Context, tx *sql.Tx) error {
+	limit := postgres.Milliseconds(postgres.SettleTimeout)
+	_, err := tx.ExecContext(ctx, s.query("select {{limits}}"), limit, limit)
+	return err
 }

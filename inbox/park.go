@@ -36,7 +36,7 @@ func (s *Store) Park(ctx context.Context, e Event, d Death, delay time.Duration,
 		}
 		args := append(append(settleArgs(e), e.attempts()), d.columns(e.ascii)...)
 		args = append(append(args, columns...), delay.Milliseconds(), postgres.Nullable(key.hash))
-		outcome, err := s.insertWaiting(ctx, tx, "park", parkSQL, args)
+		outcome, err := s.insertWaiting(ctx, tx, args)
 		if outcome == Duplicate {
 			return s.alreadyThere(ctx, tx, e, key)
 		}
@@ -103,15 +103,15 @@ func (s *Store) ParkAgain(ctx context.Context, e Event, d Death, delay time.Dura
 	})
 }
 
-// insertWaiting runs park.sql or refill.sql. It repeats the statement if another transaction has just deleted the key's row.
-func (s *Store) insertWaiting(ctx context.Context, tx *sql.Tx, doing, template string, args []any) (Outcome, error) {
+// insertWaiting runs park.sql. It repeats the statement if another transaction has just deleted the key's row.
+func (s *Store) insertWaiting(ctx context.Context, tx *sql.Tx, args []any) (Outcome, error) {
 	for {
 		var state sql.NullString
 		var placed bool
-		err := tx.QueryRowContext(ctx, s.query(template), args...).Scan(&state, &placed)
+		err := tx.QueryRowContext(ctx, s.query(parkSQL), args...).Scan(&state, &placed)
 		switch {
 		case err != nil:
-			return 0, infrastructure(doing, err)
+			return 0, infrastructure("park", err)
 		case state.String == StateParked:
 			return Parked, nil
 		case state.String == StateBlocked:

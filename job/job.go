@@ -81,10 +81,12 @@ func (j Job) Ended() bool { return j.State == "done" || j.State == "cancelled" }
 type Config struct {
 	// Schema holds the tables. The default is inbox.DefaultSchema.
 	Schema string
+	// Peers are needed only to cancel a refill of a peer's consumer that no process drives.
+	Peers []ledger.Peer
 }
 
 // Validate returns an error that names every invalid field.
-func (c Config) Validate() error { return inbox.Config{Schema: c.Schema}.Validate() }
+func (c Config) Validate() error { return ledger.Config{Schema: c.Schema, Peers: c.Peers}.Validate() }
 
 // Control reads and halts jobs. It is safe for concurrent use.
 type Control struct {
@@ -95,7 +97,7 @@ type Control struct {
 
 // NewControl returns a Control that uses db and never closes it.
 func NewControl(db *sql.DB, config Config) (*Control, error) {
-	l, err := ledger.New(db, ledger.Config{Schema: config.Schema}, nil)
+	l, err := ledger.New(db, ledger.Config{Schema: config.Schema, Peers: config.Peers}, nil)
 	if err != nil {
 		return nil, fmt.Errorf("job: %w", err)
 	}

@@ -9,7 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,6 +25,8 @@ import (
 // haltPoll is how often a repair or a refill looks for an operator's order to halt.
 const haltPoll = 250 * time.Millisecond
 
+const refillCreatedSQL = "select created_at from {{schema}}.ledger_refill where id = $1::uuid"
+
 var (
 	//go:embed sql/refill_begin.sql
 	refillBeginSQL string
@@ -31,8 +36,6 @@ var (
 	refillEndSQL string
 	//go:embed sql/refill_claim.sql
 	refillClaimSQL string
-	//go:embed sql/refill_begun.sql
-	refillBegunSQL string
 )
 
 var (
@@ -82,17 +85,29 @@ type storedRefill struct {
 	Ranges []OffsetRange `json:"ranges"`
 	AsOf   string        `json:"as_of"`
 	New    bool          `json:"new"`
+
+	Peer    string `json:"peer,omitempty"`
+	Archive string `json:"archive,omitempty"` // absolute; "" if it has nothing for the consumer
+	Unread  int    `json:"unread,omitempty"`  // how many of its files could not be read
 }
 
 // begin records the refill as a job, if it has events.
 func (r *refillRun) begin(ctx context.Context) error {
-	stored, err := json.Marshal(storedRefill{r.request.Ranges, r.report.AsOf, r.request.New})
+	request := storedRefill{Ranges: r.request.Ranges, AsOf: r.request.AsOf, New: r.request.New, Peer: r.request.Peer}
+	if r.archive != nil {
+		dir, err := filepath.Abs(r.request.Archive)
+		if err != nil {
+			return err
+		}
+		request.Archive, request.Unread = dir, len(r.report.Unread)
+	}
+	stored, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}
-	r.request.AsOf = r.report.AsOf
+	r.stored = request
 	id := uuid.Must(uuid.NewV7()).String()
-	_, err = postgres.Exec(ctx, r.db, r.query(refillBeginSQL), id, r.request.Consumer, r.request.Topic, string(stored),
+	_, err = postgres.Exec(ctx, r.db, r.query(refillBeginSQL), id, r.request.name(), r.request.Topic, string(stored),
 		r.request.By.Actor, r.request.By.Reason, r.report.Found, r.config.Lease.Milliseconds())
 	if err == nil && r.report.Found > 0 {
 		r.report.RefillID = id
@@ -101,18 +116,18 @@ func (r *refillRun) begin(ctx context.Context) error {
 }
 
 // drive adds the events of all keys, unless an operator halts it.
-func (r *refillRun) drive(ctx context.Context, keys []*lostKey) error {
+func (r *refillRun) drive(ctx context.Context) error {
 	err := r.asJob(ctx, true, func(ctx context.Context) error {
-		if err := errors.Join(r.hold(ctx, keys), ctx.Err()); err != nil {
+		if err := errors.Join(r.hold(ctx), ctx.Err()); err != nil {
 			return err
 		}
-		if err := r.fill(ctx, keys); err != nil {
+		if err := r.fill(ctx, r.keys); err != nil {
 			return err
 		}
 		return r.releaseAll(ctx)
 	})
 	if !errors.Is(err, ErrCancelled) {
-		return errors.Join(err, r.end(ctx, err == nil))
+		return errors.Join(err, r.end(ctx, r.done.Load(), err == nil))
 	}
 	if unfinished := r.finish(ctx); unfinished != nil {
 		return unfinished
@@ -133,10 +148,10 @@ func (r *refillRun) releaseAll(ctx context.Context) error {
 	return r.store.ReleaseRefilled(ctx, r.request.Consumer, r.request.Topic, nil)
 }
 
-func (r *refillRun) end(ctx context.Context, ended bool) error {
+func (p *refillPlan) end(ctx context.Context, done int64, ended bool) error {
 	ctx, cancel := postgres.Settling(ctx)
 	defer cancel()
-	_, err := postgres.Exec(ctx, r.db, r.query(refillEndSQL), r.report.RefillID, r.done.Load(), ended)
+	_, err := postgres.Exec(ctx, p.db, p.query(refillEndSQL), p.report.RefillID, done, ended)
 	return err
 }
 
@@ -171,12 +186,20 @@ func (l *Ledger) finishRefill(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	request.Ranges, request.AsOf, request.New = stored.Ranges, stored.AsOf, stored.New
-	request.setDefaults()
-	run, err := l.newRefillRun(request, &RefillReport{RefillID: parsed.String()})
+	request.Ranges, request.AsOf, request.New, request.Peer, request.Archive = stored.Ranges, stored.AsOf, stored.New, stored.Peer, stored.Archive
+	if stored.Peer != "" {
+		request.Consumer = strings.TrimPrefix(request.Consumer, stored.Peer+"/")
+	}
+	p, err := l.newRefillPlan(request)
+	p.report.RefillID = parsed.String()
+	if err != nil {
+		return errors.Join(err, p.end(ctx, done, false))
+	}
+	run, err := newRefillRun(p)
 	if err != nil {
 		return err
 	}
+	run.stored = stored
 	run.done.Store(done)
 	return run.finish(ctx)
 }
@@ -184,34 +207,60 @@ func (l *Ledger) finishRefill(ctx context.Context, id string) error {
 // finish adds the remaining events of each key that has begun, and ends the job. Otherwise such a key would take its first event and
 // then skip to the newest. It does not wait for the consumer, which may be the reason for the cancellation.
 func (r *refillRun) finish(ctx context.Context) error {
-	r.logger.Info("Refill is cancelled, and finishes the keys that it has begun", watermill.LogFields{"consumer": r.request.Consumer, "topic": r.request.Topic})
+	r.logger.Info("Refill is cancelled, and finishes the keys that it has begun", watermill.LogFields{"consumer": r.request.name(), "topic": r.request.Topic})
 	err := r.asJob(ctx, false, func(ctx context.Context) error {
-		keys, _, err := r.lost(ctx, &r.request)
+		if err := r.planAgain(ctx); err != nil {
+			return err
+		}
+		begun, err := r.begun(ctx)
 		if err != nil {
 			return err
 		}
-		begun := map[string]bool{}
-		err = postgres.Each(ctx, r.db, r.query(refillBegunSQL), []any{r.report.RefillID, r.request.Consumer, r.request.Topic}, func(scan postgres.Scan) error {
-			var hash []byte
-			err := scan(&hash)
-			begun[string(hash)] = true
-			return err
-		})
-		if err != nil {
+		if err := r.load(ctx, begun); err != nil {
 			return err
 		}
-		keys = slices.DeleteFunc(keys, func(k *lostKey) bool {
-			if k.key == nil {
-				return true
-			}
-			hash := sha256.Sum256([]byte(*k.key))
-			return !begun[string(hash[:])]
-		})
 		r.room = math.MaxInt
-		if err := r.fill(ctx, keys); err != nil {
+		if err := r.fill(ctx, slices.DeleteFunc(r.keys, func(k *lostKey) bool { return !begun(k.key) })); err != nil {
 			return err
 		}
 		return r.releaseAll(ctx)
 	})
-	return errors.Join(err, r.end(ctx, err == nil))
+	return errors.Join(err, r.end(ctx, r.done.Load(), err == nil))
+}
+
+// planAgain finds the events that are still missing. It refuses an archive that this process cannot read as the first one could.
+func (r *refillRun) planAgain(ctx context.Context) error {
+	if r.stored.Archive != "" {
+		if _, err := os.Stat(r.stored.Archive); err != nil {
+			return fmt.Errorf("cancel it where its archive can be read: %w", err)
+		}
+	}
+	p, err := r.newRefillPlan(r.request)
+	if err == nil {
+		err = p.find(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	if p.archive != nil && len(p.archive.Damaged) > r.stored.Unread {
+		return fmt.Errorf("mend its archive, or run it again: %s", strings.Join(p.archive.Damaged, "; "))
+	}
+	r.keys, r.archive, r.order = p.keys, p.archive, p.order
+	return nil
+}
+
+// begun returns a function that reports whether the refill has begun a key.
+func (r *refillRun) begun(ctx context.Context) (func(key *string) bool, error) {
+	var created time.Time
+	if err := postgres.QueryRow(ctx, r.db, r.query(refillCreatedSQL), r.report.RefillID).Scan(&created); err != nil {
+		return nil, err
+	}
+	hashes, err := r.inbox.Begun(ctx, created)
+	return func(key *string) bool {
+		if key == nil {
+			return false
+		}
+		hash := sha256.Sum256([]byte(*key))
+		return hashes[string(hash[:])]
+	}, err
 }

@@ -228,9 +228,10 @@ const (
 
 // The values of Progress.Pass during a repair or a refill.
 const (
-	PassRepair = "repair" // events of a repair, sent or not
-	PassHold   = "hold"   // keys of a refill that are held
-	PassRefill = "refill" // events of a refill
+	PassRepair  = "repair"  // events of a repair, sent or not
+	PassArchive = "archive" // events of the archive that the plan of a refill has read
+	PassHold    = "hold"    // keys of a refill that are held
+	PassRefill  = "refill"  // events of a refill
 )
 
 const (

@@ -3,30 +3,13 @@ package ledger
 import (
 	"cmp"
 	"context"
-	_ "embed"
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 	"time"
-
-	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/postgres"
-)
-
-// maxFirst is how many events a plan names.
-const maxFirst = 100
-
-var (
-	//go:embed sql/refill_known.sql
-	refillKnownSQL string
-	//go:embed sql/refill_scan.sql
-	refillScanSQL string
-	//go:embed sql/refill_cleaned.sql
-	refillCleanedSQL string
 )
 
 // ErrPurged means that the inbox rows of some events to refill may have been deleted, so the events could take effect twice. Set
@@ -40,17 +23,23 @@ var snapshotPattern = regexp.MustCompile(`^\d{1,19}:\d{1,19}:(\d{1,19}(,\d{1,19}
 type RefillRequest struct {
 	// Consumer names the consumer whose inbox is filled. It is required.
 	Consumer string
+	// Peer names the consumer's database among Config.Peers. The default is this database. Refill needs the rights of an operator
+	// there, and PlanRefill those of a peer. The job and the audit entry stay in this database.
+	Peer string
 	// Topic is the topic that the events were sent to. It is required.
 	Topic string
 	// Ranges limits the refill to these offsets, such as those from kafka.SubscriberConfig.OnLost. The default is all events,
 	// including those with an unknown offset.
 	Ranges []OffsetRange
+	// Archive is the directory of retention's archive. Its events are added too, and their keys stay blocked until all of them are
+	// in the inbox, so the database needs room for their payloads. By default no archive is read.
+	Archive string
 	// AsOf takes the RefillReport.AsOf of an earlier plan and excludes events sent after it. The default is the current moment.
 	AsOf string
 	// New allows a consumer that is not known to read the topic, such as the next generation of a projection.
 	New bool
 	// MaxWaiting pauses the refill while this many events wait in the inbox. The default is 10000. It can be exceeded, because
-	// Refill does not pause while it adds the first event of each key, or within a key.
+	// Refill does not pause while it adds the archive or the first event of each key, or within a key.
 	MaxWaiting int
 	// Hold is how long the first event of each key waits for the others to be added. The default is 1 hour, the minimum 1 second.
 	// After a crash the keys stay blocked this long, unless you call Refill again.
@@ -65,6 +54,14 @@ type RefillRequest struct {
 func (r *RefillRequest) setDefaults() {
 	r.MaxWaiting = cmp.Or(r.MaxWaiting, 10_000)
 	r.Hold = cmp.Or(r.Hold, time.Hour)
+}
+
+// name is the consumer as reports and jobs name it.
+func (r RefillRequest) name() string {
+	if r.Peer == "" {
+		return r.Consumer
+	}
+	return r.Peer + "/" + r.Consumer
 }
 
 // Validate returns an error that names every invalid field. It does not check By.
@@ -91,25 +88,28 @@ func (r RefillRequest) Validate() error {
 // RefillReport says what Refill did or, from PlanRefill, what it would do.
 type RefillReport struct {
 	Consumer string   `json:"consumer"`
+	Peer     string   `json:"peer,omitempty"`
 	Topic    string   `json:"topic"`
 	AsOf     string   `json:"as_of"`    // the watermark: what was sent later does not count
 	Found    int64    `json:"found"`    // events that the consumer did not have
-	Keys     int64    `json:"keys"`     // distinct keys of those events
+	Keys     int64    `json:"keys"`     // distinct keys of those events; an estimate above 100,000
+	Archived int64    `json:"archived"` // how many of those events only the archive has
 	Refilled int64    `json:"refilled"` // put into its inbox
 	Present  int64    `json:"present"`  // reached the inbox in the meantime
 	Gone     int64    `json:"gone"`     // deleted from the outbox since
 	First    []string `json:"first"`    // event_ids of the first ones, at most 100
 	Erased   int64    `json:"erased"`   // left out, because their content is erased
 
-	// DeletedBefore is set if a rebuild may be incomplete, because retention has deleted events that were written before this time.
-	// Deleted is the most that are missing. It counts offsets, so it includes duplicates and the records of other producers. It is
-	// 0 for a broker without offsets. Both need RefillRequest.New without Ranges.
+	// DeletedBefore is set if a rebuild may be incomplete, because retention has deleted events that were written before this time,
+	// and the archive lacks them. Deleted is the most that are missing. It counts offsets, so it includes duplicates and the
+	// records of other producers. It is 0 for a broker without offsets. Both need RefillRequest.New without Ranges.
 	DeletedBefore *time.Time `json:"deleted_before,omitempty"`
 	Deleted       int64      `json:"deleted"`
+	// Unread has a sentence for each file of the archive that is missing or damaged. The events of these files are left out. If
+	// DeletedBefore is set, it also names files without a manifest, and says why an archive was not read at all.
+	Unread []string `json:"unread,omitempty"`
 
 	RefillID string `json:"refill_id,omitempty"` // names the job; "" = a plan, or nothing to add
-
-	erased []string
 }
 
 // OffsetRange is a part of a partition.
@@ -122,223 +122,78 @@ type OffsetRange struct {
 // PlanRefill counts the events that Refill would add and names the first 100. It locks and writes nothing. It returns ErrNotFound
 // and ErrPurged as Refill does.
 func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillReport, error) {
-	_, report, err := l.lost(ctx, &request)
-	if err != nil {
-		return report, fmt.Errorf("ledger: plan refill: %w", err)
+	p, err := l.newRefillPlan(request)
+	if err == nil {
+		err = p.find(ctx)
 	}
-	return report, nil
+	if err != nil {
+		err = fmt.Errorf("ledger: plan refill: %w", err)
+	}
+	return p.report, err
 }
 
 // Refill gives a consumer the events that its topic has deleted. It finds the outbox events that were sent to the topic and have no
 // inbox row. It adds them to the inbox with the key, headers and payload that kafka.Marshaler makes, and their partition and
-// offset. The consumer's inbox.Subscriber delivers each once. The events of a key arrive in the order they were written, except
-// that scheduled events arrive in the order they were sent.
+// offset. The consumer's inbox.Subscriber delivers each once, and in slices to a handler that takes slices. The events of a key
+// arrive in the order they were written, except that scheduled events arrive in the order they were sent.
 //
 // Refill first blocks every affected key, so later records from the topic wait behind the refilled events. Records handled before
 // that moment have already overtaken them. For strict order, start the refill while the consumer is stopped, then start the
 // consumer. The consumer must run, because Refill pauses while MaxWaiting events wait for it.
 //
-// To rebuild a consumer from the whole outbox, set New and choose an unused name. The consumer may also read the topic from its
-// start: each event still takes effect once. RefillReport.DeletedBefore says whether the outbox still has the whole past.
+// To rebuild a consumer from the whole past, set New and Archive, and choose an unused name. The consumer may also read the topic
+// from its start: each event still takes effect once. RefillReport.DeletedBefore and Unread say whether a part of the past is missing.
 //
 // If ctx ends, Refill stops cleanly with the context's error, and the next call continues. Two refills of one consumer and topic
-// may run at once, but one may release keys that the other blocks. Refill needs about 100 bytes of memory for each event.
+// may run at once, but one may release keys that the other blocks. Refill needs about 150 bytes of memory for each event of the
+// outbox and each scheduled event. Of the archive it holds one file at a time.
 //
-// Refill returns ErrNotFound if the consumer is not known to read the topic. With New set, it does so only if the outbox also has
-// no event sent to the topic. It can also return inbox.ErrUnexpectedCount, ErrPurged, ErrStopped and ErrCancelled.
+// Refill returns ErrNotFound if the consumer is not known to read the topic. With New set, it does so only if outbox and archive
+// also have no event sent to the topic. It can also return inbox.ErrUnexpectedCount, ErrPurged, ErrStopped and ErrCancelled.
 func (l *Ledger) Refill(ctx context.Context, request RefillRequest) (RefillReport, error) {
-	report, err := l.refill(ctx, request)
+	p, err := l.newRefillPlan(request)
+	if err = cmp.Or(request.By.Validate(), err); err == nil {
+		err = p.carryOut(ctx)
+	}
 	if err != nil {
 		err = fmt.Errorf("ledger: refill: %w", err)
 	}
-	return report, err
+	return p.report, err
 }
 
-func (l *Ledger) refill(ctx context.Context, request RefillRequest) (RefillReport, error) {
-	if err := request.By.Validate(); err != nil {
-		return RefillReport{}, err
-	}
-	keys, report, err := l.lost(ctx, &request)
-	if err != nil {
-		return report, err
-	}
-	if request.Expect != nil && *request.Expect != report.Found {
-		return report, fmt.Errorf("%w: %d would be refilled, not %d", inbox.ErrUnexpectedCount, report.Found, *request.Expect)
-	}
-	if err := l.skipErased(ctx, report); err != nil {
-		return report, err
-	}
-	run, err := l.newRefillRun(request, &report)
-	if err != nil {
-		return report, err
-	}
-	if err := run.begin(ctx); err != nil {
-		return report, err
-	}
-	if report.Found == 0 {
-		return report, run.releaseAll(ctx)
-	}
-	err = run.drive(ctx, keys)
-	return report, err
-}
-
-// lost finds the events that the consumer lacks, grouped by key. The keys are in the outbox order of their first events.
-func (l *Ledger) lost(ctx context.Context, request *RefillRequest) (keys []*lostKey, report RefillReport, err error) {
-	request.setDefaults()
-	report = RefillReport{Consumer: request.Consumer, Topic: request.Topic, First: []string{}}
-	if err := request.Validate(); err != nil {
-		return nil, report, err
-	}
-	var known bool
-	purged, left := 0, remaining{}
-	if err := postgres.QueryRow(ctx, l.db, l.query(refillKnownSQL), request.Consumer, request.Topic, request.AsOf).Scan(&report.AsOf, &known); err != nil {
-		return nil, report, err
-	}
-	if !known && !request.New {
-		return nil, report, fmt.Errorf("consumer %q of topic %q: %w", request.Consumer, request.Topic, ErrNotFound)
-	}
-	var partitions, from, to any
-	if len(request.Ranges) > 0 {
-		var p, f, t []int64
-		for _, r := range request.Ranges {
-			p, f, t = append(p, int64(r.Partition)), append(f, r.From), append(t, r.To)
-		}
-		partitions, from, to = pq.Array(p), pq.Array(f), pq.Array(t)
-	}
-	type orderKey struct {
-		shard int16
-		key   string
-	}
-	byKey := map[orderKey]*lostKey{}
-	for at, more := start, true; more; {
-		var page struct {
-			Rows int `json:"rows"`
-			remaining
-			eventPlace
-			Missing []lostEvent `json:"missing"`
-		}
-		if err := l.fromPrimary(ctx, &page, refillScanSQL, report.AsOf, at.Shard, at.Position, l.config.PageSize, request.Consumer, request.Topic,
-			partitions, from, to); err != nil {
-			return nil, report, err
-		}
-		at, more = page.eventPlace, page.Rows == l.config.PageSize
-		left = remaining{left.Sent + page.Sent, left.Placed + page.Placed, left.Kept + page.Kept}
-		for _, e := range page.Missing {
-			if e.Erased {
-				report.Erased, report.erased = report.Erased+1, append(report.erased, e.EventID)
-				continue
-			}
-			if e.Purged != nil && *e.Purged && !request.New {
-				purged++
-				continue
-			}
-			report.Found++
-			if len(report.First) < maxFirst {
-				report.First = append(report.First, e.EventID)
-			}
-			var k *lostKey
-			if e.Key != nil {
-				k = byKey[orderKey{e.Shard, *e.Key}]
-			}
-			if k == nil {
-				k = &lostKey{key: e.Key}
-				keys = append(keys, k)
-				if e.Key != nil {
-					byKey[orderKey{e.Shard, *e.Key}] = k
-					report.Keys++
-				}
-			}
-			e.EventID, e.Key, e.Purged = "", nil, nil // saves memory: shard and position identify the event
-			e.place = e.Position << 16                // leaves room to insert scheduled events
-			k.events = append(k.events, e)
-		}
-	}
-	if request.New && len(request.Ranges) == 0 {
-		if err := l.countDeleted(ctx, &report, left); err != nil {
-			return nil, report, err
-		}
-	}
-	if !known && left.Sent == 0 {
-		why := ""
-		if report.Deleted > 0 {
-			why = fmt.Sprintf(", because retention has deleted up to %d", report.Deleted)
-		}
-		return nil, report, fmt.Errorf("topic %q: the outbox has no event that was sent to it%s: %w", request.Topic, why, ErrNotFound)
-	}
-	if purged > 0 {
-		return nil, report, fmt.Errorf("%w: %d events", ErrPurged, purged)
-	}
-	for _, k := range keys {
-		k.order()
-	}
-	return keys, report, nil
-}
-
-// remaining counts the events of a topic that the outbox still has, as refill_scan.sql describes.
-type remaining struct {
-	Sent   int64 `json:"sent"`
-	Placed int64 `json:"placed"`
-	Kept   int64 `json:"kept"`
-}
-
-// countDeleted notes the offsets in the cleaned part of the topic that have no event in the outbox.
-func (l *Ledger) countDeleted(ctx context.Context, report *RefillReport, left remaining) error {
-	var until *time.Time
-	var offsets int64
-	if err := postgres.QueryRow(ctx, l.db, l.query(refillCleanedSQL), report.Topic).Scan(&until, &offsets); err != nil || until == nil {
+func (p *refillPlan) carryOut(ctx context.Context) error {
+	if err := p.checkRights(ctx); err != nil {
 		return err
 	}
-	report.Deleted = max(0, offsets-left.Kept)
-	if report.Deleted > 0 || left.Placed < left.Sent {
-		report.DeletedBefore = new(until.UTC())
+	if err := p.find(ctx); err != nil {
+		return err
 	}
-	return nil
-}
-
-// lostEvent is an event that a consumer does not have.
-type lostEvent struct {
-	Shard     int16   `json:"shard"`
-	Position  int64   `json:"position"`
-	EventID   string  `json:"event_id"`
-	Key       *string `json:"key"`
-	Purged    *bool   `json:"purged"`
-	Erased    bool    `json:"erased"`
-	Partition *int32  `json:"partition"`
-	Offset    *int64  `json:"offset"`
-	SentAt    int64   `json:"sent_at"` // microseconds
-	Scheduled bool    `json:"scheduled"`
-	place     int64   // in the order in which the events of its key take effect
-}
-
-// lostKey is a record key and its events that the consumer does not have, or one event without a key.
-type lostKey struct {
-	key    *string
-	events []lostEvent
-}
-
-// order keeps a key's events in position order, but moves scheduled events to the time they were sent.
-func (k *lostKey) order() {
-	if k.key == nil || !slices.ContainsFunc(k.events, func(e lostEvent) bool { return e.Scheduled }) {
-		return
+	if expected := p.request.Expect; expected != nil && *expected != p.report.Found {
+		return fmt.Errorf("%w: %d would be refilled, not %d", inbox.ErrUnexpectedCount, p.report.Found, *expected)
 	}
-	latest := int64(0)
-	for i, e := range k.events {
-		if !e.Scheduled {
-			latest = max(latest, e.SentAt)
-			k.events[i].SentAt = latest
-		}
+	if err := p.inbox.Withhold(ctx, p.erased); err != nil {
+		return err
 	}
-	slices.SortStableFunc(k.events, func(a, b lostEvent) int { return cmp.Compare(a.SentAt, b.SentAt) })
-	for i := 1; i < len(k.events); i++ {
-		k.events[i].place = max(k.events[i].place, k.events[i-1].place+1)
+	run, err := newRefillRun(p)
+	if err != nil {
+		return err
 	}
+	if err := run.begin(ctx); err != nil {
+		return err
+	}
+	if p.report.Found > 0 {
+		return run.drive(ctx)
+	}
+	if err := run.load(ctx, func(*string) bool { return false }); err != nil { // for its erased events
+		return err
+	}
+	return run.releaseAll(ctx)
 }
 
-// eventPlace is a place in the outbox, in the order of shard and position.
-type eventPlace struct {
-	Shard    int16 `json:"shard"`
-	Position int64 `json:"position"`
+// checkRights refuses a peer's read-only role before a job is recorded.
+func (p *refillPlan) checkRights(ctx context.Context) error {
+	if p.request.Peer == "" {
+		return nil
+	}
+	return p.ask(ctx, p.inbox.CheckWritable)
 }
-
-// start is the place before the first event.
-var start = eventPlace{Shard: -1}

@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -13,121 +12,238 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/lease"
+	"github.com/millrace-go/millrace/ledger/internal/refill"
 	"github.com/millrace-go/millrace/outbox"
 )
 
 const (
-	refillChunk = 50 // events that are read at once, payloads and all
-	refillPoll  = 200 * time.Millisecond
+	// A chunk is read at once, payloads and all, and is added in one transaction.
+	chunkEvents = 1000
+	chunkBytes  = 4 << 20
+
+	refillPoll = 200 * time.Millisecond
 )
 
 // refillRun is one refill under way.
+//
+// It adds the archive's events first and keeps their keys held, so the inbox sorts them and no list of them is needed. It then holds
+// the keys of the outbox, and completes and releases these one after another. At the end it releases all other keys.
 type refillRun struct {
-	*Ledger
-	store   *inbox.Store
-	request RefillRequest
-	report  *RefillReport
-	room    int          // events that may be added before the waiting ones are counted again
-	lease   *lease.Lease // the hold on the keys
-	done    atomic.Int64 // events of this job that are in the inbox
+	*refillPlan
+	stored storedRefill
+	store  *inbox.Store
+	room   int          // events that may be added before the waiting ones are counted again
+	lease  *lease.Lease // the hold on the keys
+	done   atomic.Int64 // events of this job that are in the inbox
 }
 
-func (l *Ledger) newRefillRun(request RefillRequest, report *RefillReport) (*refillRun, error) {
-	store, err := inbox.NewStore(l.db, inbox.Config{Schema: l.config.Schema})
+func newRefillRun(p *refillPlan) (*refillRun, error) {
+	store, err := inbox.NewStore(p.inbox.DB, inbox.Config{Schema: p.inbox.Schema})
 	if err != nil {
 		return nil, err
 	}
-	hold := lease.New(request.Hold, func(ctx context.Context) error {
-		return store.HoldRefilled(ctx, request.Consumer, request.Topic, request.Hold)
+	hold := lease.New(p.request.Hold, func(ctx context.Context) error {
+		return store.HoldRefilled(ctx, p.request.Consumer, p.request.Topic, p.request.Hold)
 	})
-	return &refillRun{Ledger: l, store: store, request: request, report: report, lease: hold}, nil
+	return &refillRun{refillPlan: p, store: store, lease: hold}, nil
+}
+
+// chunk is the work of one transaction.
+type chunk struct {
+	events   []refill.Event
+	bytes    int
+	complete [][]byte // keys to release
+}
+
+func (c *chunk) add(e refill.Event) { c.events, c.bytes = append(c.events, e), c.bytes+e.Bytes }
+
+// full lets no chunk be longer than all before it, so that the first keys are held and reported at once.
+func (r *refillRun) full(c *chunk) bool {
+	return int64(max(len(c.events), len(c.complete))) >= min(max(r.done.Load(), 1), chunkEvents) || c.bytes >= chunkBytes
+}
+
+// load adds the archived events of the keys that wanted accepts, and leaves these keys held.
+func (r *refillRun) load(ctx context.Context, wanted func(key *string) bool) error {
+	if r.archive == nil {
+		return nil
+	}
+	return r.archive.Walk(ctx, func(events []refill.Event, _, _ int64) error {
+		lacking, err := r.lacking(ctx, events)
+		if err != nil {
+			return err
+		}
+		var c chunk
+		var erased []refill.Event
+		for _, e := range lacking {
+			if e.Erased {
+				erased = append(erased, e)
+			} else if wanted(e.Key) {
+				c.add(e)
+			}
+			if r.full(&c) {
+				if err := r.flush(ctx, &c); err != nil {
+					return err
+				}
+			}
+		}
+		if err := r.inbox.Withhold(ctx, erased); err != nil {
+			return err
+		}
+		return r.flush(ctx, &c)
+	})
 }
 
 // hold adds the first event of each key to the inbox, which blocks later records of that key.
-func (r *refillRun) hold(ctx context.Context, keys []*lostKey) error {
-	fields := watermill.LogFields{"consumer": r.request.Consumer, "topic": r.request.Topic, "events": r.report.Found, "keys": r.report.Keys}
+func (r *refillRun) hold(ctx context.Context) error {
+	fields := watermill.LogFields{"consumer": r.request.name(), "topic": r.request.Topic, "events": r.report.Found, "keys": r.report.Keys}
 	r.logger.Info("Refill begins", fields)
-	held := int64(0)
-	for _, k := range keys {
-		if k.key == nil {
-			continue
+	if err := r.load(ctx, func(*string) bool { return true }); err != nil {
+		return err
+	}
+	if arrived := r.report.Archived - r.done.Load(); arrived > 0 { // since the plan, so load has skipped them
+		r.report.Present += arrived
+		r.done.Add(arrived)
+	}
+	keys := slices.DeleteFunc(slices.Clone(r.keys), func(k *lostKey) bool { return k.key == nil })
+	for first := true; len(keys) > 0 || first; first = false {
+		var c chunk
+		n := 0
+		for ; n < len(keys) && !r.full(&c); n++ {
+			c.add(keys[n].events[0])
 		}
-		for placed := 0; placed == 0 && len(k.events) > 0; k.events = k.events[1:] {
-			var err error
-			if placed, err = r.put(ctx, k.events[:1]); err != nil {
-				return err
-			}
-			if err := r.lease.Keep(ctx); err != nil {
-				return err
-			}
+		if err := r.holdKeys(ctx, keys[:n]); err != nil {
+			return err
 		}
-		held++
-		r.tell(PassHold, held, r.report.Keys)
+		if keys = keys[n:]; r.report.Keys > 0 {
+			r.tell(PassHold, max(r.report.Keys-int64(len(keys)), 0), r.report.Keys)
+		}
 	}
 	r.logger.Info("Refill holds all keys", fields)
 	return nil
 }
 
-// fill adds the remaining events key by key, and releases each key when it is complete.
-func (r *refillRun) fill(ctx context.Context, keys []*lostKey) error {
-	for _, k := range keys {
-		if err := r.wait(ctx); err != nil {
-			return err
-		}
-		for len(k.events) > 0 {
-			chunk := k.events[:min(len(k.events), refillChunk)]
-			placed, err := r.put(ctx, chunk)
-			if err != nil {
-				return err
+// holdKeys adds the first event of each key. An event that has taken effect meanwhile holds no key, so then the next ones follow.
+func (r *refillRun) holdKeys(ctx context.Context, keys []*lostKey) error {
+	for {
+		var c chunk
+		for _, k := range keys {
+			if len(k.events) > 0 {
+				c.add(k.events[0])
+				k.events = k.events[1:]
 			}
-			if err := r.lease.Keep(ctx); err != nil {
-				return err
-			}
-			r.room -= placed
-			k.events = k.events[len(chunk):]
-			r.tell(PassRefill, r.report.Refilled+r.report.Present+r.report.Gone, r.report.Found)
 		}
-		if k.key == nil {
-			continue
-		}
-		r.room-- // the first one
-		if err := r.store.ReleaseRefilled(ctx, r.request.Consumer, r.request.Topic, []byte(*k.key)); err != nil {
+		missed := r.report.Present + r.report.Gone
+		if err := r.put(ctx, c); err != nil || r.report.Present+r.report.Gone == missed {
 			return err
 		}
 	}
+}
+
+// fill adds the remaining events key by key, and releases each key when it is complete.
+func (r *refillRun) fill(ctx context.Context, keys []*lostKey) error {
+	var c chunk
+	for _, k := range keys {
+		if r.room <= 0 || r.full(&c) {
+			if err := r.flush(ctx, &c); err != nil {
+				return err
+			}
+			if err := r.wait(ctx); err != nil {
+				return err
+			}
+		}
+		for _, e := range k.events {
+			if r.full(&c) {
+				if err := r.flush(ctx, &c); err != nil {
+					return err
+				}
+			}
+			c.add(e)
+		}
+		if r.room -= len(k.events); k.key != nil {
+			r.room-- // the first one
+			c.complete = append(c.complete, []byte(*k.key))
+		}
+	}
+	return r.flush(ctx, &c)
+}
+
+// flush puts a chunk, reports the progress and empties the chunk.
+func (r *refillRun) flush(ctx context.Context, c *chunk) error {
+	if len(c.events)+len(c.complete) == 0 {
+		return r.lease.Keep(ctx)
+	}
+	if err := r.put(ctx, *c); err != nil {
+		return err
+	}
+	*c = chunk{}
+	r.tell(PassRefill, min(r.report.Refilled+r.report.Present+r.report.Gone, r.report.Found), r.report.Found)
 	return nil
 }
 
-// put adds events of one shard to the inbox and returns how many the inbox lacked.
-func (r *refillRun) put(ctx context.Context, events []lostEvent) (placed int, err error) {
-	places := map[int64]lostEvent{}
-	var positions []int64
-	for _, e := range events {
-		places[e.Position], positions = e, append(positions, e.Position)
+// put adds a chunk to the inbox.
+func (r *refillRun) put(ctx context.Context, c chunk) error {
+	if len(c.events)+len(c.complete) == 0 {
+		return nil
 	}
-	records, err := outbox.Tables{Schema: r.config.Schema}.Records(ctx, r.db, events[0].Shard, positions)
+	records, err := r.records(ctx, c.events)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	r.report.Gone += int64(len(events) - len(records))
-	slices.SortFunc(records, func(a, b outbox.Record) int { return cmp.Compare(places[a.Position].place, places[b.Position].place) })
-	for _, record := range records {
-		outcome, err := r.refill(ctx, record, places[record.Position])
-		if err != nil {
-			return placed, fmt.Errorf("event %s: %w", record.EventID, err)
+	events, places, lacked := make([]inbox.Event, 0, len(records)), make([]int64, 0, len(records)), 0
+	for _, e := range c.events {
+		record, ok := records[eventPlace{e.Shard, e.Position}]
+		switch {
+		case e.Waiting:
+		case ok:
+			lacked++
+		default:
+			r.report.Gone++
 		}
-		r.done.Add(1)
-		if outcome == inbox.Duplicate {
-			r.report.Present++
-			continue
+		if ok {
+			events, places = append(events, r.delivered(record, e)), append(places, r.order.Place(e))
 		}
-		r.report.Refilled++
-		placed++
 	}
-	return placed, nil
+	added, err := r.store.RefillAll(ctx, r.request.Consumer, r.request.Topic, events, places, r.request.Hold, c.complete)
+	if r.report.Refilled += int64(added); err != nil {
+		return err
+	}
+	r.report.Present += int64(max(lacked-added, 0))
+	r.done.Add(int64(lacked))
+	return r.lease.Keep(ctx)
 }
 
-func (r *refillRun) refill(ctx context.Context, record outbox.Record, at lostEvent) (inbox.Outcome, error) {
+// records reads the content of events. It skips those that have left the outbox since the plan.
+func (r *refillRun) records(ctx context.Context, events []refill.Event) (map[eventPlace]outbox.Record, error) {
+	var lines [][]byte
+	positions := map[int16][]int64{}
+	for _, e := range events {
+		if e.Line != nil {
+			lines = append(lines, e.Line)
+		} else {
+			positions[e.Shard] = append(positions[e.Shard], e.Position)
+		}
+	}
+	tables := outbox.Tables{Schema: r.config.Schema}
+	all, err := tables.ArchivedRecords(ctx, r.db, lines)
+	if err != nil {
+		return nil, err
+	}
+	for shard, of := range positions {
+		records, err := tables.Records(ctx, r.db, shard, of)
+		if err != nil {
+			return nil, fmt.Errorf("shard %d: %w", shard, err)
+		}
+		all = append(all, records...)
+	}
+	byPlace := make(map[eventPlace]outbox.Record, len(all))
+	for _, record := range all {
+		byPlace[eventPlace{record.Shard, record.Position}] = record
+	}
+	return byPlace, nil
+}
+
+// delivered returns an event as the topic would have delivered it.
+func (r *refillRun) delivered(record outbox.Record, at refill.Event) inbox.Event {
 	e := inbox.Event{
 		Consumer: r.request.Consumer, ID: record.EventID, Payload: record.Message.Payload, Headers: record.Message.Metadata,
 		Delivery: event.Delivery{Topic: r.request.Topic}, HasDelivery: at.Partition != nil && at.Offset != nil,
@@ -135,11 +251,10 @@ func (r *refillRun) refill(ctx context.Context, record outbox.Record, at lostEve
 	if e.HasDelivery {
 		e.Delivery.Partition, e.Delivery.Offset = *at.Partition, *at.Offset
 	}
-	hold := time.Duration(0)
 	if key, ok := event.Key(record.Message); ok {
-		e.Delivery.Key, hold = []byte(key), r.request.Hold
+		e.Delivery.Key = []byte(key)
 	}
-	return r.store.Refill(ctx, e, at.place, hold)
+	return e
 }
 
 // wait blocks until fewer than MaxWaiting events wait in the inbox.
@@ -157,8 +272,4 @@ func (r *refillRun) wait(ctx context.Context) error {
 		}
 	}
 	return ctx.Err()
-}
-
-func (r *refillRun) tell(pass string, done, total int64) {
-	r.progress(Progress{Pass: pass, Name: r.request.Consumer, Done: done, Total: total})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carried"
 	"github.com/millrace-go/millrace/internal/postgres"
+	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
@@ -170,7 +171,23 @@ func (t Tables) Records(ctx context.Context, db *sql.DB, shard int16, positions 
 	if err != nil {
 		return nil, fmt.Errorf("outbox: records: %w", t.explain(err))
 	}
-	var records []Record
+	return recordsOf(items)
+}
+
+// ArchivedRecords does what Records does, for lines of the files that retention has archived. It skips a line that is marked as
+// erased, but does not know of erasures that have not reached the file.
+func (t Tables) ArchivedRecords(ctx context.Context, db *sql.DB, lines [][]byte) ([]Record, error) {
+	if err := postgres.ValidateSchema(t.schema()); err != nil {
+		return nil, fmt.Errorf("outbox: archived records: %w", err)
+	}
+	items, err := tables.ReadArchived(ctx, db, t.schema(), lines)
+	if err != nil {
+		return nil, fmt.Errorf("outbox: archived records: %w", t.explain(err))
+	}
+	return recordsOf(items)
+}
+
+func recordsOf(items []*engine.Item) (records []Record, err error) {
 	for _, i := range items {
 		if _, erased := i.Erased(); erased {
 			continue

@@ -123,52 +123,23 @@ func writeArchive(dir string, events []Event, lines [][]byte) (string, error) {
 }
 
 // ErrArchive means that an archive is damaged or incomplete.
-var ErrArchive = errors.New("the archive is damaged")
+var ErrArchive = archive.ErrDamaged
 
 // Manifests returns the manifests in dir, sorted by file name and therefore oldest first. It returns ErrArchive for an invalid
 // manifest.
 func Manifests(dir string) ([]Manifest, error) {
-	files, err := os.ReadDir(dir) // in order of their names
+	listing, err := archive.List(dir)
+	if err == nil && len(listing.Invalid) > 0 {
+		err = listing.Invalid[0]
+	}
 	if err != nil {
 		return nil, fmt.Errorf("retention: %w", err)
 	}
-	manifests := make([]Manifest, 0, len(files)/2)
-	for _, file := range files {
-		name := file.Name()
-		if !strings.HasSuffix(name, archive.ManifestSuffix) {
-			continue
-		}
-		content, err := os.ReadFile(filepath.Join(dir, name)) //nolint:gosec // the operator names the directory
-		if err != nil {
-			return nil, fmt.Errorf("retention: %w", err)
-		}
-		var m Manifest
-		if err := json.Unmarshal(content, &m); err != nil || m.File != filepath.Base(m.File) || !strings.HasSuffix(m.File, archive.Suffix) {
-			return nil, fmt.Errorf("retention: %w: %s is not a valid manifest", ErrArchive, name)
-		}
-		manifests = append(manifests, m)
+	manifests := make([]Manifest, len(listing.Manifests))
+	for i, m := range listing.Manifests {
+		manifests[i] = Manifest(m)
 	}
 	return manifests, nil
-}
-
-// readArchive checks a file against its manifest and returns its lines.
-func readArchive(dir string, m Manifest) ([][]byte, error) {
-	path := filepath.Join(dir, m.File)
-	content, err := os.ReadFile(path) //nolint:gosec // the operator names the directory, and the name has none in it
-	if err != nil {
-		return nil, err
-	}
-	if sum := archive.Checksum(content); sum != m.SHA256 && !archive.Vouched(path, sum) { // an erasure may have rewritten it since
-		return nil, fmt.Errorf("%w: %s does not match its manifest", ErrArchive, m.File)
-	}
-	lines, err := archive.Unpack(content)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %s: %w", ErrArchive, m.File, err)
-	}
-	if len(lines) != m.Rows {
-		return nil, fmt.Errorf("%w: %s has %d events, not %d", ErrArchive, m.File, len(lines), m.Rows)
-	}
-	return lines, nil
 }
 
 // Event is an event that is about to be deleted.

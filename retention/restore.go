@@ -172,7 +172,7 @@ type restoring struct {
 const maxRestoreBytes = 8 << 20
 
 func (r *restoring) file(ctx context.Context, m Manifest) error {
-	lines, err := readArchive(r.config.Archive, m)
+	lines, err := archive.Manifest(m).Lines(r.config.Archive)
 	for err == nil && len(lines) > 0 {
 		n, size := 1, len(lines[0])
 		for ; n < min(len(lines), r.config.BatchSize) && size+len(lines[n]) <= maxRestoreBytes; n++ {

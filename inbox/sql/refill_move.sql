@@ -1,8 +1,15 @@
--- Moves an event that was delivered and blocked during a refill to its place among the refilled events.
--- $1 consumer, $2 event_id, $3 topic, $4 SHA-256 of the record key, $5 place. The key's row is locked, or there is nothing to move.
--- Rows affected: 1, or 0. Index: inbox_pkey, inbox_key_idx.
+-- Moves events that were delivered and blocked during a refill to their places among the refilled events. Their keys are locked.
+-- $1 consumer, $2 topic, $3 event_ids, $4 places. No rows. Index: inbox_pkey, inbox_key_idx.
+with moved as materialized (
+  select i.consumer, i.event_id, e.place
+    from unnest($3::text[], $4::bigint[]) as e(id, place)
+   cross join lateral (select * from {{schema}}.inbox where consumer = $1::text and event_id = e.id offset 0) i
+   where i.state = 'blocked' and i.sequence >= 0 and i.topic = $2::text
+     and exists (select from {{schema}}.inbox h
+                  where h.consumer = $1::text and h.topic = $2::text and h.key_hash = i.key_hash and h.state in ('parked', 'blocked') and h.sequence < 0
+                 offset 0)
+)
 update {{schema}}.inbox i
-   set sequence = $5::bigint - 4611686018427387904
- where i.consumer = $1::text and i.event_id = $2::text and i.state = 'blocked' and i.sequence >= 0
-   and exists (select from {{schema}}.inbox h
-                where h.consumer = $1::text and h.topic = $3::text and h.key_hash = $4::bytea and h.state in ('parked', 'blocked') and h.sequence < 0)
+   set sequence = moved.place - 4611686018427387904
+  from moved
+ where i.consumer = moved.consumer and i.event_id = moved.event_id

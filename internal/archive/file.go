@@ -1,4 +1,4 @@
-// Package archive reads and writes the files of an archive, for retention and erasure. A file has one event on each line, as JSON
+// Package archive reads and writes the files of an archive, for retention, erasure and refill. A file has one event on each line, as JSON
 // compressed with gzip. The manifest beside it has its checksum.
 package archive
 

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/millrace-go/millrace/event"
 )
@@ -21,7 +22,7 @@ var KeptKeys = []string{
 	event.IDKey, event.AggregateTypeKey, event.AggregateIDKey, event.OriginalIDKey, event.CorrectsIDKey, OriginalTypeKey, OriginalIDKey, AdoptedRowKey,
 }
 
-// Line is the part of an archived event that erasure reads.
+// Line is the part of an archived event that erasure and refill read.
 type Line struct {
 	EventID       string  `json:"event_id"`
 	Topic         string  `json:"topic"`
@@ -30,9 +31,10 @@ type Line struct {
 	Payload       *string `json:"payload"`  // as PostgreSQL writes bytea; nil = a tombstone
 	Metadata      any     `json:"metadata"` // an object, unless the event was discarded as undecodable
 	Receipts      []struct {
-		Topic     string `json:"topic"` // "" = the event's own
-		Partition *int32 `json:"kafka_partition"`
-		Offset    *int64 `json:"kafka_offset"`
+		Topic     string    `json:"topic"` // "" = the event's own
+		Partition *int32    `json:"kafka_partition"`
+		Offset    *int64    `json:"kafka_offset"`
+		SentAt    time.Time `json:"sent_at"`
 	} `json:"receipts"`
 }
 

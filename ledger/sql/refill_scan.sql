@@ -1,13 +1,12 @@
--- Finds the events in a page of the outbox that were sent to a topic by the watermark and have no inbox row for a consumer.
--- $1 snapshot, $2 shard and $3 position after which the page starts, $4 rows, $5 consumer, $6 topic, $7 partitions, $8 first and $9
--- last offsets of the places that count, null = all.
--- One row: JSON {rows, sent, placed, kept, shard, position, missing}. Sent counts the page's events of the topic, placed those with an
--- offset, and kept their records in the part of the topic that retention has cleaned. Purged ones may have had a row that was
--- deleted. Indexes: outbox_shard_position_key, and of each event outbox_receipt_batch_pkey,
--- ledger_resend_position_idx, inbox_pkey.
+-- Finds the events in a page of the outbox that were sent to a topic by the watermark.
+-- $1 snapshot, $2 shard and $3 position after which the page starts, $4 rows, $5 topic, $6 partitions, $7 first and $8 last offsets of
+-- the places that count, null = all.
+-- One row: JSON {rows, sent, placed, kept, shard, position, events}. Sent counts the page's events of the topic, placed those with an
+-- offset, and kept their records in the part of the topic that retention has cleaned.
+-- Indexes: outbox_shard_position_key, and of each event outbox_receipt_batch_pkey, ledger_resend_position_idx.
 with page as materialized (
-  select o.shard, o.position, o.event_id, o.topic, o.partition_key, o.created_at, o.deliver_at,
-         o.payload is null and jsonb_typeof(o.metadata -> 'millrace_erased') is not distinct from 'object' as erased
+  select o.shard, o.position, o.event_id, o.topic, o.partition_key, o.created_at, o.deliver_at, coalesce(octet_length(o.payload), 0) as bytes,
+         case when o.payload is null then o.metadata -> 'millrace_erased' end as erasure
     from {{schema}}.outbox o
    where (o.shard, o.position) > ($2::smallint, $3::bigint)
    order by o.shard, o.position
@@ -25,15 +24,13 @@ with page as materialized (
     left join lateral (
          select x.kafka_partition, x.kafka_offset from {{schema}}.ledger_resend x
           where x.shard = p.shard and x.position = p.position and x.result = 'sent' order by x.sent_at desc limit 1) x on true
-   where coalesce(r.topic, p.topic) = $6::text
-), missing as (
+   where coalesce(r.topic, p.topic) = $5::text
+), chosen as (
   select s.*
     from sent s
-    left join lateral (select true as there, i.state = 'discarded' and i.attempts = 0 as withheld from {{schema}}.inbox i where i.consumer = $5::text and i.event_id = s.event_id offset 0) i on true
-   where (i.there is null or s.erased and i.withheld)
-     and ($7::integer[] is null
-          or exists (select from unnest($7::integer[], $8::bigint[], $9::bigint[]) c(partition, first, last)
-                      where c.partition = s.partition and s."offset" between c.first and c.last))
+   where $6::integer[] is null
+         or exists (select from unnest($6::integer[], $7::bigint[], $8::bigint[]) c(partition, first, last)
+                     where c.partition = s.partition and s."offset" between c.first and c.last)
 ), final as (
   select shard, position from page order by shard desc, position desc limit 1
 )
@@ -42,8 +39,10 @@ select json_build_object(
          'placed', (select count("offset") from sent),
          'kept', (select count(*)
                     from (select partition, "offset" from sent union select first_partition, first_offset from sent) s
-                    join {{schema}}.outbox_cleaned c on c.topic = $6::text and c.kafka_partition = s.partition and s."offset" < c.judged_below),
-         'missing', coalesce((select json_agg(json_build_object(
-             'purged', (select sent_at < k.consumed_until or created_at < k.restored_until from {{schema}}.ledger_control k), 'shard', shard, 'position', position, 'event_id', event_id, 'key', partition_key, 'partition', partition, 'offset', "offset",
-             'erased', erased, 'sent_at', floor(extract(epoch from sent_at) * 1000000)::bigint, 'scheduled', coalesce(deliver_at > created_at, false))
-             order by shard, position) from missing), '[]'))::text
+                    join {{schema}}.outbox_cleaned c on c.topic = $5::text and c.kafka_partition = s.partition and s."offset" < c.judged_below),
+         'events', coalesce((select json_agg(json_build_object(
+             'shard', shard, 'position', position, 'event_id', event_id, 'key', partition_key, 'partition', partition, 'offset', "offset", 'bytes', bytes,
+             'sent_at', floor(extract(epoch from sent_at) * 1000000)::bigint, 'scheduled', deliver_at > created_at,
+             'restored', created_at < (select restored_until from {{schema}}.ledger_control),
+             'erased', jsonb_typeof(erasure) = 'object', 'hash', erasure ->> 'sha256')
+             order by shard, position) from chosen), '[]'))::text

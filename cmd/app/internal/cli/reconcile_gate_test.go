@@ -151,6 +151,12 @@ func TestReconcileRebuildAndRefillPutEventsIntoInboxes(t *testing.T) {
 	incomplete := []string{"rebuild", "--consumer", "projection.3", "--topic", topic, "--reason", "r"}
 	require.Contains(t, reconcile(0, append(incomplete, "--dry-run")...).stdout, "up to 40 events")
 	require.Contains(t, reconcile(4, append(incomplete, "--yes")...).stderr, "retention has deleted up to 40 events")
+
+	archive := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(archive, "a.manifest.json"), []byte(`{"file": "a.jsonl.gz"}`), 0o600))
+	require.Contains(t, reconcile(4, append(incomplete, "--yes", "--archive", archive)...).stderr, "a.jsonl.gz is missing")
+	require.Contains(t, reconcile(2, append(incomplete, "--yes", "--archive", archive+"x")...).stderr, "is no directory")
+	require.Contains(t, reconcile(5, append(incomplete, "--yes", "--peer", "billing")...).stderr, `peer "billing" is not configured`)
 }
 
 // If a command needed two roles, users would run it as the owner instead.

@@ -174,7 +174,10 @@ command tells you to.
 Count the events with --dry-run, then add its --confirm N and --as-of WATERMARK, or use --yes. After an interruption,
 run the command again. Otherwise the keys stay blocked for an hour.
 
-Exit codes: 4 some events were deleted from the outbox, `
+For a consumer in another service's database, add --peer. Your role there needs "migrate grants --operator".
+
+Exit codes: 4 some events are missing, or an archive file is missing or damaged,
+`
 
 type refillReport struct {
 	ledger.RefillReport
@@ -200,9 +203,9 @@ func newReconcileRebuild(a *app) *cobra.Command {
 	request := &ledger.RefillRequest{New: true}
 	return a.refillCommand(request, &cobra.Command{
 		Use:   "rebuild --consumer CONSUMER --topic TOPIC --reason REASON",
-		Short: "Give a new consumer a topic's events from the outbox",
-		Long: `Gives a new consumer all sent events of a topic that are still in the outbox. To rebuild a projection, use a new name
-such as "projection.2".` + refillLong + `5 the outbox has no sent event of the topic, 6 the count differs.`,
+		Short: "Give a new consumer a topic's events from archive and outbox",
+		Long: `Gives a new consumer all sent events of a topic, from retention's archive and the outbox. To rebuild a projection, use a
+new name such as "projection.2".` + refillLong + `5 there is no sent event of the topic, 6 the count differs.`,
 	}, func() error { return nil })
 }
 
@@ -215,6 +218,9 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 		if f.Confirmed {
 			request.Expect = &f.Count
 		}
+		if request.Archive != "" {
+			err = errors.Join(err, command.Usage(checkArchives([]string{request.Archive})))
+		}
 		if err := errors.Join(err, read(), usageOfFlags(request.Validate())); err != nil || f.DryRun {
 			return err
 		}
@@ -223,7 +229,12 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 	cmd.RunE = a.Run(func(cmd *cobra.Command, _ []string) error {
 		a.Resume = "Run the command again to add the rest, or use \"millrace jobs cancel\". Otherwise their keys stay blocked for an hour."
 		return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-			l, err := ledger.New(db, ledger.Config{Schema: c.Schema, OnProgress: func(p ledger.Progress) {
+			if request.New && request.Archive == "" {
+				request.Archive = c.Retention.Archive
+			}
+			peers := command.OpenPeers(c)
+			defer peers.Close()
+			l, err := ledger.New(db, ledger.Config{Schema: c.Schema, Peers: peers.Ledger(), OnProgress: func(p ledger.Progress) {
 				a.ledgerProgress(p)
 				if p.Pass == ledger.PassHold && p.Done == p.Total {
 					a.Say("All keys are blocked. Start consumer %s if it is not running.", request.Consumer)
@@ -242,7 +253,7 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 			}
 			report, err := bring(ctx, *request)
 			err = errors.Join(err, control.StopOnInterrupt(ctx, db, c.Schema, report.RefillID, request.By.Actor))
-			if errors.Is(err, ledger.ErrNotFound) || errors.Is(err, inbox.ErrNotFound) {
+			if request.Peer == "" && (errors.Is(err, ledger.ErrNotFound) || errors.Is(err, inbox.ErrNotFound)) {
 				a.warnOfUnknownNames(cmd, db, c.Schema)
 			}
 			switch {
@@ -252,9 +263,8 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 				err = errors.Join(command.ErrPartly, err)
 			case report.Gone > 0:
 				err = fmt.Errorf("%w: %d events are no longer in the outbox", command.ErrPartly, report.Gone)
-			case report.DeletedBefore != nil && !f.DryRun:
-				err = fmt.Errorf(`%w: retention has deleted %s. The consumer gets them only if the topic still has them. `+
-					`Otherwise run "millrace retention restore", and rebuild under another name`, command.ErrPartly, deletedEvents(report))
+			case !f.DryRun:
+				err = incomplete(report)
 			}
 			result := refillReport{report, f.DryRun}
 			return errors.Join(err, a.Document(result, result.show))
@@ -264,6 +274,12 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 	flags := cmd.Flags()
 	flags.StringVar(&request.Consumer, "consumer", "", "consumer that receives the events (required)")
 	flags.StringVar(&request.Topic, "topic", "", "topic of the events (required)")
+	flags.StringVar(&request.Peer, "peer", "", "peer whose database has the consumer (default: this database)")
+	archive := "also read this directory of retention's archive"
+	if request.New {
+		archive += " (MILLRACE_RETENTION_ARCHIVE)"
+	}
+	flags.StringVar(&request.Archive, "archive", "", archive)
 	flags.StringVar(&request.AsOf, "as-of", "", "only events sent by this watermark, from a dry run (default: now)")
 	flags.IntVar(&request.MaxWaiting, "max-waiting", 10_000, "pause while this many events wait for the consumer")
 	auditFlags(cmd, &request.By)
@@ -289,6 +305,22 @@ func readRanges(texts []string) (ranges []ledger.OffsetRange, err error) {
 	return ranges, nil
 }
 
+// incomplete returns an error if the consumer has not got the whole past.
+func incomplete(r ledger.RefillReport) error {
+	var unread string
+	for _, why := range r.Unread[:min(len(r.Unread), shownFindings)] {
+		unread += "\n  " + why
+	}
+	switch {
+	case r.DeletedBefore != nil:
+		return fmt.Errorf("%w: retention has deleted %s. The consumer gets them only if the topic still has them. "+
+			"Otherwise give a complete archive with --archive, and rebuild under another name%s", command.ErrPartly, deletedEvents(r), unread)
+	case unread != "":
+		return fmt.Errorf("%w: these parts of the archive could not be read, and may have events of the topic%s", command.ErrPartly, unread)
+	}
+	return nil
+}
+
 // deletedEvents describes the events that a rebuild lacks.
 func deletedEvents(r ledger.RefillReport) string {
 	count := "an unknown number of"
@@ -300,6 +332,15 @@ func deletedEvents(r ledger.RefillReport) string {
 
 func (r refillReport) show(t table.Writer) {
 	t.AppendRows([]table.Row{{"consumer", r.Consumer}, {"topic", r.Topic}, {"as of", r.AsOf}, {"events it does not have", r.Found}, {"keys", r.Keys}})
+	if r.Peer != "" {
+		t.AppendRow(table.Row{"in peer", r.Peer})
+	}
+	if r.Archived > 0 {
+		t.AppendRow(table.Row{"events from the archive", r.Archived})
+	}
+	for _, why := range r.Unread {
+		t.AppendRow(table.Row{"not read", why})
+	}
 	if r.Erased > 0 {
 		t.AppendRow(table.Row{"erased events, left out", r.Erased})
 	}

@@ -30,10 +30,17 @@ func (c Commands) New() []*cobra.Command {
 
 // onDatabase completes a command that needs only the database.
 func (c Commands) onDatabase(cmd *cobra.Command, f func(ctx context.Context, db *sql.DB, schema string, args []string) error) *cobra.Command {
+	return c.withSettings(cmd, func(ctx context.Context, db *sql.DB, settings config.Config, args []string) error {
+		return f(ctx, db, settings.Schema, args)
+	})
+}
+
+// withSettings is onDatabase for a command that needs more settings than the schema.
+func (c Commands) withSettings(cmd *cobra.Command, f func(ctx context.Context, db *sql.DB, settings config.Config, args []string) error) *cobra.Command {
 	cmd.RunE = c.Run(func(cmd *cobra.Command, args []string) error {
 		c.Resume = "Run the command again."
 		return c.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, settings config.Config, _ *command.Services) error {
-			return f(ctx, db, settings.Schema, args)
+			return f(ctx, db, settings, args)
 		})
 	})
 	command.OutputFlags(cmd)

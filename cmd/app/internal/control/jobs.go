@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/job"
@@ -89,8 +90,10 @@ type haltReport struct {
 func (c Commands) newHalt(cmd *cobra.Command, do func(*job.Control, context.Context, string, inbox.By, bool) (job.Job, error)) *cobra.Command {
 	cmd.Args = command.ExactArgs(1)
 	flags := c.defineChange(cmd)
-	return c.onDatabase(cmd, func(ctx context.Context, db *sql.DB, schema string, args []string) error {
-		control, err := job.NewControl(db, job.Config{Schema: schema})
+	return c.withSettings(cmd, func(ctx context.Context, db *sql.DB, settings config.Config, args []string) error {
+		peers := command.OpenPeers(settings)
+		defer peers.Close()
+		control, err := job.NewControl(db, job.Config{Schema: settings.Schema, Peers: peers.Ledger()})
 		if err != nil {
 			return err
 		}

@@ -1,0 +1,156 @@
+// Package refill has the parts of a refill that know nothing of its job: the inbox that it fills, the archive that it reads, and the
+// order of the events.
+package refill
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/postgres"
+)
+
+var (
+	//go:embed sql/known.sql
+	knownSQL string
+	//go:embed sql/rows.sql
+	rowsSQL string
+	//go:embed sql/writable.sql
+	writableSQL string
+	//go:embed sql/withhold.sql
+	withholdSQL string
+	//go:embed sql/begun.sql
+	begunSQL string
+)
+
+// Event is an event that was sent to the topic of a refill.
+type Event struct {
+	Shard     int16   `json:"shard"`
+	Position  int64   `json:"position"`
+	ID        string  `json:"event_id"`
+	Key       *string `json:"key"`
+	Partition *int32  `json:"partition"`
+	Offset    *int64  `json:"offset"`
+	SentAt    int64   `json:"sent_at"` // microseconds
+	Bytes     int     `json:"bytes"`
+	Scheduled bool    `json:"scheduled"`
+	Restored  bool    `json:"restored"` // it may have come back from an archive
+	Erased    bool    `json:"erased"`
+	Hash      string  `json:"hash"` // of an erased event's payload, in hexadecimal; "" = it had none
+
+	// Waiting means that the event is blocked in the inbox, as delivered. It only needs its place.
+	Waiting bool   `json:"-"`
+	Line    []byte `json:"-"` // of an archived event
+}
+
+// Inbox is a consumer's inbox for one topic, in this database or in a peer's.
+type Inbox struct {
+	DB                      *sql.DB
+	Schema, Consumer, Topic string
+}
+
+// History is what an inbox says about its consumer's past.
+type History struct {
+	Known bool // it was seen to read the topic
+	// ConsumedUntil is the time, in microseconds, before which rows of this database's own events may have been deleted.
+	ConsumedUntil int64
+
+	purgedBelow map[int32]int64 // by partition
+}
+
+// History reads the consumer's past.
+func (i Inbox) History(ctx context.Context) (h History, err error) {
+	var until sql.NullTime
+	var purged []byte
+	if err := postgres.QueryRow(ctx, i.DB, i.query(knownSQL), i.Consumer, i.Topic).Scan(&h.Known, &purged, &until); err != nil {
+		return h, err
+	}
+	if until.Valid {
+		h.ConsumedUntil = until.Time.UnixMicro()
+	}
+	err = json.Unmarshal(purged, &h.purgedBelow)
+	return h, err
+}
+
+// Purged reports whether retention has deleted some of the consumer's rows.
+func (h History) Purged() bool { return len(h.purgedBelow) > 0 }
+
+// PurgedUpTo reports whether the deleted rows may include the event's.
+func (h History) PurgedUpTo(e Event) bool {
+	if e.Partition == nil || e.Offset == nil {
+		return h.Purged()
+	}
+	return *e.Offset < h.purgedBelow[*e.Partition]
+}
+
+// CheckWritable returns an error that names the grant if the role may not fill the inbox.
+func (i Inbox) CheckWritable(ctx context.Context) error {
+	var role string
+	var allowed bool
+	if err := postgres.QueryRow(ctx, i.DB, i.query(writableSQL)).Scan(&role, &allowed); err != nil || allowed {
+		return err
+	}
+	return fmt.Errorf("role %s may not write to its inbox, so nothing was changed: "+
+		"its owner can allow that with `millrace migrate grants --peer %[1]s --operator %[1]s`", role)
+}
+
+// Lacking returns the events that have no row, those that are Waiting, and erased ones that the consumer never had.
+func (i Inbox) Lacking(ctx context.Context, events []Event) (lacking []Event, err error) {
+	if len(events) == 0 {
+		return nil, nil
+	}
+	err = postgres.Each(ctx, i.DB, i.query(rowsSQL), []any{i.Consumer, IDs(events)}, func(scan postgres.Scan) error {
+		var n int
+		var waiting, withheld bool
+		if err := scan(&n, &waiting, &withheld); err != nil {
+			return err
+		}
+		e := events[n-1]
+		if e.Waiting = waiting; e.Erased && !waiting || !e.Erased && !withheld {
+			lacking = append(lacking, e)
+		}
+		return nil
+	})
+	return lacking, err
+}
+
+// Withhold closes erased events. Otherwise reconciliation and retention would wait for them for ever.
+func (i Inbox) Withhold(ctx context.Context, erased []Event) error {
+	if len(erased) == 0 {
+		return nil
+	}
+	hashes := make(pq.StringArray, len(erased))
+	for n, e := range erased {
+		hashes[n] = e.Hash
+	}
+	_, err := postgres.Exec(ctx, i.DB, i.query(withholdSQL), i.Consumer, i.Topic, IDs(erased), hashes)
+	return err
+}
+
+// Begun returns the hashes of the keys that a refill may have begun since it was created.
+func (i Inbox) Begun(ctx context.Context, since time.Time) (map[string]bool, error) {
+	begun := map[string]bool{}
+	err := postgres.Each(ctx, i.DB, i.query(begunSQL), []any{since, i.Consumer, i.Topic}, func(scan postgres.Scan) error {
+		var hash []byte
+		err := scan(&hash)
+		begun[string(hash)] = true
+		return err
+	})
+	return begun, err
+}
+
+func (i Inbox) query(statement string) string { return postgres.Statement(statement, i.Schema) }
+
+// IDs returns the ids of events as a parameter.
+func IDs(events []Event) pq.StringArray {
+	ids := make(pq.StringArray, len(events))
+	for n, e := range events {
+		ids[n] = e.ID
+	}
+	return ids
+}
