@@ -25,8 +25,12 @@ var (
 	releaseKeysSQL string
 )
 
-// releaseSettingsSQL undoes an effect's SET LOCAL ROLE, and the short lock limit of a slice.
-const releaseSettingsSQL = "select set_config('role', $1::text, true), set_config('lock_timeout', $2::text, true)"
+// keyOrderSettings make "order by sequence" choose inbox_key_idx. The statistics know nothing of a new consumer, so the planner would
+// otherwise read all its rows through inbox_age_idx, for each key. The cost of a sort that remains would start the JIT compiler.
+const keyOrderSettings = "set_config('enable_sort', 'off', true), set_config('jit', 'off', true)"
+
+// releaseSettingsSQL also undoes an effect's SET LOCAL ROLE, and the short lock limit of a slice.
+const releaseSettingsSQL = "select set_config('role', $1::text, true), set_config('lock_timeout', $2::text, true), " + keyOrderSettings
 
 // takenKeys are the keys whose waiting events a transaction of OnceAll has taken. Their next events are released when it commits.
 type takenKeys struct {
@@ -117,9 +121,9 @@ func (s *Store) inShortTx(ctx context.Context, work func(*sql.Tx) error) error {
 	return commit(ctx, tx)
 }
 
-// limit bounds how long tx may be idle or wait for a lock.
+// limit bounds how long tx may be idle or wait for a lock, and applies keyOrderSettings.
 func (s *Store) limit(ctx context.Context, tx *sql.Tx) error {
 	limit := postgres.Milliseconds(postgres.SettleTimeout)
-	_, err := tx.ExecContext(ctx, s.query("select {{limits}}"), limit, limit)
+	_, err := tx.ExecContext(ctx, s.query("select {{limits}}, "+keyOrderSettings), limit, limit)
 	return err
 }

@@ -273,7 +273,10 @@ func (s *Store) RefillWaiting(ctx context.Context, consumer, topic string, limit
 	if limit < 1 {
 		return 0, errors.New("inbox: waiting: the limit is not above 0")
 	}
-	if err := postgres.QueryRow(ctx, s.db, s.query(refillWaitingSQL), consumer, topic, limit).Scan(&n); err != nil {
+	err = s.inShortTx(ctx, func(tx *sql.Tx) error {
+		return tx.QueryRowContext(ctx, s.query(refillWaitingSQL), consumer, topic, limit).Scan(&n)
+	})
+	if err != nil {
 		return 0, fmt.Errorf("inbox: waiting: %w", err)
 	}
 	return n, nil

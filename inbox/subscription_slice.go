@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"database/sql"
 	_ "embed"
 	"fmt"
 	"time"
@@ -48,13 +49,13 @@ func (s *subscription) offerSlices(ctx, handling context.Context, cutOff func())
 	return nil
 }
 
-// claimSlice returns no record after an error, because a key must have no gap. The claims then expire.
+// claimSlice returns no record after an error, because a key must have no gap.
 func (s *subscription) claimSlice(handling context.Context) (records []slicing.Record, err error) {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
 	chain := 0
 	arguments := []any{s.config.Consumer, s.topic, slicing.MaxEvents, slicing.MaxBytes, s.config.ClaimTime.Milliseconds(), s.depth - 1}
-	err = postgres.Each(ctx, s.store.db, s.store.query(sliceClaimSQL), arguments, func(scan postgres.Scan) error {
+	read := func(scan postgres.Scan) error {
 		var first bool
 		e, err := s.scan(handling, func(columns ...any) error { return scan(append(columns, &first)...) })
 		if err != nil {
@@ -67,7 +68,8 @@ func (s *subscription) claimSlice(handling context.Context) (records []slicing.R
 		d.Topic = s.topic
 		records = append(records, slicing.Record{Message: e.msg, Delivery: d, Chain: chain, Row: &slicing.Row{EventID: e.id, Claim: e.claim}})
 		return nil
-	})
+	}
+	err = s.store.inShortTx(ctx, func(tx *sql.Tx) error { return postgres.Each(ctx, tx, s.store.query(sliceClaimSQL), arguments, read) })
 	if err != nil {
 		return nil, fmt.Errorf("inbox: claim a slice: %w", err)
 	}

@@ -11,11 +11,10 @@ select $1::text, e.id, case when e.first then 'parked' else 'blocked' end,
        0, -1, -- one extra round, because the event has had no attempt yet
        $2::text, e.partition, e."offset", e.time, decode(e.hash, 'base64'), decode(e.key, 'base64'), decode(e.payload, 'base64'), e.headers,
        decode(e.key_hash, 'base64'),
-       case when e.free or exists (
-                 select from {{schema}}.inbox i
-                  where i.consumer = $1::text and i.topic = $2::text and i.key_hash = decode(e.key_hash, 'base64')
-                    and i.state in ('parked', 'blocked') and i.sequence < 0
-                 offset 0)
+       case when e.free or (
+                 select i.sequence < 0 from {{schema}}.inbox i
+                  where i.consumer = $1::text and i.topic = $2::text and i.key_hash = decode(e.key_hash, 'base64') and i.state in ('parked', 'blocked')
+                  order by i.sequence limit 1)
             then e.place - 4611686018427387904 else nextval('{{schema}}.inbox_sequence') end
   from json_to_recordset($4::text::json) as e(id text, partition integer, "offset" bigint, time timestamptz, hash text, key text, payload text,
                                               headers jsonb, key_hash text, place bigint, free boolean, first boolean, held boolean)

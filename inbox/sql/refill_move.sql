@@ -5,9 +5,9 @@ with moved as materialized (
     from unnest($3::text[], $4::bigint[]) as e(id, place)
    cross join lateral (select * from {{schema}}.inbox where consumer = $1::text and event_id = e.id offset 0) i
    where i.state = 'blocked' and i.sequence >= 0 and i.topic = $2::text
-     and exists (select from {{schema}}.inbox h
-                  where h.consumer = $1::text and h.topic = $2::text and h.key_hash = i.key_hash and h.state in ('parked', 'blocked') and h.sequence < 0
-                 offset 0)
+     and (select h.sequence < 0 from {{schema}}.inbox h
+           where h.consumer = $1::text and h.topic = $2::text and h.key_hash = i.key_hash and h.state in ('parked', 'blocked')
+           order by h.sequence limit 1)
 )
 update {{schema}}.inbox i
    set sequence = moved.place - 4611686018427387904

@@ -9,10 +9,10 @@ with next as materialized (
           where i.consumer = $1::text and i.topic = $2::text and i.key_hash = k.key_hash and i.state = 'blocked'
           order by i.sequence limit 1
             for update) n on true
-   where $4::boolean or not exists ( -- due_at marks the parked event. Its state would admit inbox_due_idx, which has no key.
-         select from {{schema}}.inbox i
+   where $4::boolean or ( -- due_at marks the parked event. Its state would admit inbox_due_idx, which has no key.
+         select true from {{schema}}.inbox i
           where i.consumer = $1::text and i.topic = $2::text and i.key_hash = k.key_hash and i.state in ('parked', 'blocked') and i.due_at is not null
-         offset 0)
+          order by i.sequence limit 1) is null
 ), released as (
   update {{schema}}.inbox i
      set state = 'parked', due_at = {{schema}}.clock(), updated_at = {{schema}}.clock()
