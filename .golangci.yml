@@ -361,6 +361,7 @@ linters:
           files: ["${config-path}/ledger/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/backoff
             - github.com/millrace-go/millrace/internal/debezium
             - github.com/millrace-go/millrace/internal/archive
             - github.com/millrace-go/millrace/internal/outage
@@ -382,6 +383,7 @@ linters:
           files: ["${config-path}/retention/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/backoff
             - github.com/millrace-go/millrace/internal/sentinel
             - github.com/millrace-go/millrace/internal/archive
             - github.com/millrace-go/millrace/internal/outage
@@ -417,6 +419,7 @@ linters:
           files: ["${config-path}/router/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/backoff
             - github.com/millrace-go/millrace/internal/debezium/routed
             - github.com/millrace-go/millrace/internal/pause
             - github.com/millrace-go/millrace/internal/packed
@@ -443,6 +446,7 @@ linters:
           files: ["${config-path}/carrier/**", "!$test"]
           deny: *module
           allow:
+            - github.com/millrace-go/millrace/internal/backoff
             - github.com/millrace-go/millrace/event
             - github.com/millrace-go/millrace/outbox
             - github.com/millrace-go/millrace/inbox
@@ -546,6 +550,7 @@ linters:
             - pkg: github.com/millrace-go/millrace/internal
               desc: the lab is given its services
           allow:
+            - github.com/millrace-go/millrace/internal/backoff
             - github.com/millrace-go/millrace/cmd/app/internal/broker
             - github.com/millrace-go/millrace/cmd/app/internal/crash
             - github.com/millrace-go/millrace/internal/postgres
@@ -758,7 +763,7 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/loop/**", "!$test"]
           deny: *module
-          allow: [github.com/millrace-go/millrace/internal/outage]
+          allow: [github.com/millrace-go/millrace/internal/backoff, github.com/millrace-go/millrace/internal/outage]
         lease:
           list-mode: lax
           files: ["${config-path}/internal/lease/**", "!$test"]

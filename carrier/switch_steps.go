@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -173,10 +174,8 @@ func (s *switching) inTransaction(ctx context.Context, step func(context.Context
 		if time.Now().After(s.deadline) {
 			return s.refuse(obstacles{fmt.Sprintf("after %s, %s", s.Timeout, inTheWay)})
 		}
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := backoff.Sleep(ctx, retryPause); err != nil {
+			return err
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/debezium"
 )
 
@@ -199,12 +200,8 @@ func (r *run) gone(ctx context.Context, open map[string]*partition) ([]*partitio
 	if err != nil || len(ended) == 0 {
 		return nil, err
 	}
-	again := time.NewTimer(recordsPoll)
-	defer again.Stop()
-	select {
-	case <-again.C:
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if err := backoff.Sleep(ctx, recordsPoll); err != nil {
+		return nil, err
 	}
 	if ended, err = r.shorter(ctx, ended); err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/guard"
 	"github.com/millrace-go/millrace/internal/logkeys"
 	"github.com/millrace-go/millrace/internal/loop"
@@ -124,30 +125,20 @@ var searchFails = outage.Lines{
 }
 
 func (w *Watch) run(ctx context.Context) {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
 	var failing outage.Log
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-		}
+	for pause := time.Duration(0); backoff.Sleep(ctx, pause) == nil; pause = w.config.Interval {
 		totals, err := postgres.Attend(ctx, w.operator.Stats, w.db)
-		switch {
-		case ctx.Err() != nil:
+		if ctx.Err() != nil {
 			return
-		case err != nil:
-			failing.Failed(w.logger, searchFails, err, nil)
-		default:
-			failing.Ended(w.logger, searchFails, nil)
-			oldest := totals.OldestPending
-			for _, parked := range []string{"retrying", "blocked", "quarantined"} { // not scheduled: those are not due
-				oldest = max(oldest, totals.Oldest[parked])
-			}
-			w.judge(ctx, oldest)
 		}
-		timer.Reset(w.config.Interval)
+		if failing.Note(w.logger, searchFails, err); err != nil {
+			continue
+		}
+		oldest := totals.OldestPending
+		for _, parked := range []string{"retrying", "blocked", "quarantined"} { // not scheduled: those are not due
+			oldest = max(oldest, totals.Oldest[parked])
+		}
+		w.judge(ctx, oldest)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/lease"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
@@ -157,7 +158,7 @@ func (p *pass) readTimes(ctx context.Context, ages []int64) ([]time.Time, error)
 
 // step runs before each page or batch. It pauses, renews the lease, and stops the pass if the database is under pressure.
 func (p *pass) step(ctx context.Context) error {
-	if err := wait(ctx, p.rest()); err != nil {
+	if err := backoff.Sleep(ctx, p.rest()); err != nil {
 		return err
 	}
 	if p.config.OnProgress != nil {
@@ -307,16 +308,4 @@ func (c *Cleaner) uncompiled(ctx context.Context, f func(db postgres.Executor) e
 func lockLost(err error) bool {
 	state := postgres.State(err)
 	return state == postgres.LockNotAvailable || state == postgres.Deadlock
-}
-
-// wait pauses for d. It returns the error of ctx if ctx ends first.
-func wait(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/failure"
 	outagelog "github.com/millrace-go/millrace/internal/outage"
 	"github.com/millrace-go/millrace/internal/postgres"
@@ -117,10 +118,7 @@ func (o *outage) probe() {
 			break
 		}
 		o.report(err)
-		select {
-		case <-time.After(outagePause):
-		case <-ctx.Done():
-		}
+		_ = backoff.Sleep(ctx, outagePause) // the next round looks at ctx
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

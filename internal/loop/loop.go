@@ -12,6 +12,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/outage"
 )
 
@@ -79,20 +80,13 @@ func (l *Loop) Close() {
 // Repeat calls step until ctx ends. After each call it waits for the pause that step returned. It logs errors in a row as one
 // outage.
 func Repeat(ctx context.Context, step func(context.Context) (pause time.Duration, err error), logger watermill.LoggerAdapter, lines outage.Lines) {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
 	var failing outage.Log
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-		}
+	for next := time.Duration(0); backoff.Sleep(ctx, next) == nil; {
 		pause, err := step(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		failing.Note(logger, lines, err)
-		timer.Reset(pause)
+		next = pause
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/relayprocess"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/lab"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -98,7 +99,7 @@ func (b *stage) latencies(ctx context.Context, first, events int, perSecond floa
 		start := time.Now()
 		for n := range total {
 			due := start.Add(time.Duration(float64(n) / perSecond * float64(time.Second)))
-			if err := pause(ctx, time.Until(due)); err != nil {
+			if err := backoff.Sleep(ctx, time.Until(due)); err != nil {
 				return err
 			}
 			if committed[n], err = b.write(ctx, publisher, b.topic("latency"), first+n); err != nil {
@@ -172,14 +173,14 @@ func (b *stage) idleQueries(ctx context.Context) (float64, error) {
 	}
 	b.db.SetMaxIdleConns(0) // what they did before is counted now
 	b.Progress("idle", 0, 1)
-	if err := pause(ctx, idleSettle); err != nil {
+	if err := backoff.Sleep(ctx, idleSettle); err != nil {
 		return 0, err
 	}
 	before, from, err := count()
 	if err != nil {
 		return 0, err
 	}
-	if err := pause(ctx, idleWindow); err != nil {
+	if err := backoff.Sleep(ctx, idleWindow); err != nil {
 		return 0, err
 	}
 	after, to, err := count()

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -137,9 +138,9 @@ func (w *writing) run(ctx context.Context, perSecond float64, duration time.Dura
 			due := start.Add(interval * time.Duration(writer) / Writers)
 			for ; time.Since(start) < duration; due = due.Add(interval) {
 				if due.Sub(start) >= duration {
-					return pause(ctx, time.Until(start.Add(duration)))
+					return backoff.Sleep(ctx, time.Until(start.Add(duration)))
 				}
-				if err := pause(ctx, time.Until(due)); err != nil {
+				if err := backoff.Sleep(ctx, time.Until(due)); err != nil {
 					return err
 				}
 				if err := w.one(ctx, writer); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 )
 
@@ -114,7 +115,7 @@ func sampleWaits(ctx context.Context, db *sql.DB, database string, f func(contex
 		return f(ctx)
 	})
 	both.Go(func() error {
-		for pause(working, waitsInterval) == nil {
+		for backoff.Sleep(working, waitsInterval) == nil {
 			if err := sampleOnce(ctx, db, database, counts); err != nil {
 				return err
 			}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -107,7 +108,7 @@ func (p *projector) await(ctx context.Context, events int) error {
 		if time.Since(moved) > patience {
 			return fmt.Errorf("no event was handled for %s, %d of %d were", patience, done, events)
 		}
-		if err := pause(ctx, 100*time.Millisecond); err != nil {
+		if err := backoff.Sleep(ctx, 100*time.Millisecond); err != nil {
 			return err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/relayprocess"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/lab"
 )
@@ -68,7 +69,7 @@ func (b *stage) awaitRelayed(ctx context.Context, relay *relayprocess.Process, t
 	var last int64 = -1
 	moved := time.Now()
 	return relay.Wait(ctx, func(ctx context.Context) (bool, error) {
-		if err := pause(ctx, 200*time.Millisecond); err != nil {
+		if err := backoff.Sleep(ctx, 200*time.Millisecond); err != nil {
 			return false, err
 		}
 		records, err := appended(ctx, client, topic)

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/relayprocess"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/internal/postgres"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
@@ -192,11 +193,11 @@ func (r *retainRound) live(ctx context.Context, w *writing, p *projector) error 
 	all.Go(func() error {
 		defer over.Store(true)
 		r.Progress("handlers alone", 0, 1)
-		if err := pause(ctx, liveSettle); err != nil {
+		if err := backoff.Sleep(ctx, liveSettle); err != nil {
 			return err
 		}
 		p.take()
-		if err := pause(ctx, r.Baseline); err != nil {
+		if err := backoff.Sleep(ctx, r.Baseline); err != nil {
 			return err
 		}
 		r.did.baseline = p.take()
@@ -222,7 +223,7 @@ func (r *retainRound) awaitCleaned(ctx context.Context, cleaner *relayprocess.Pr
 	var before int64 = -1
 	moved := time.Now()
 	return cleaner.Wait(ctx, func(ctx context.Context) (bool, error) {
-		if err := pause(ctx, time.Second); err != nil {
+		if err := backoff.Sleep(ctx, time.Second); err != nil {
 			return false, err
 		}
 		var left bool
@@ -266,7 +267,7 @@ func (r *retainRound) awaitVacuum(ctx context.Context) (err error) {
 			return nil
 		}
 		r.Progress("waiting for autovacuum", int(time.Since(began).Seconds()), int(vacuumPatience.Seconds()))
-		if err := pause(ctx, time.Second); err != nil {
+		if err := backoff.Sleep(ctx, time.Second); err != nil {
 			return err
 		}
 	}

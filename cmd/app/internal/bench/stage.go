@@ -217,14 +217,3 @@ func (b *stage) deadTuples(ctx context.Context) (dead Tuples, err error) {
 	}
 	return dead, nil
 }
-
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}

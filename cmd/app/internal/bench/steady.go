@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/backoff"
 )
 
 // The workloads of Steady.
@@ -227,7 +228,7 @@ func (t *trial) vacuum(ctx context.Context) error {
 	if t.system == SystemWatermill {
 		tables = stockQueueTable + ", handled"
 	}
-	if pause(ctx, t.Window/2) == nil {
+	if backoff.Sleep(ctx, t.Window/2) == nil {
 		if err := t.execute(ctx, "analyze "+tables); err != nil || t.system == SystemWithoutUpkeep {
 			return err
 		}
@@ -238,7 +239,7 @@ func (t *trial) vacuum(ctx context.Context) error {
 
 // repeat runs a statement after each pause, until ctx ends.
 func (t *trial) repeat(ctx context.Context, interval time.Duration, statement string, args ...any) error {
-	for pause(ctx, interval) == nil {
+	for backoff.Sleep(ctx, interval) == nil {
 		if err := t.execute(ctx, statement, args...); err != nil {
 			return err
 		}
@@ -261,7 +262,7 @@ func (t *trial) execute(ctx context.Context, statement string, args ...any) erro
 // disturb keeps a transaction open and then restarts PostgreSQL, both in the first third of the run.
 func (t *trial) disturb(ctx context.Context) error {
 	restart := time.Now().Add(t.Duration / 4)
-	if err := pause(ctx, t.Duration/9); err != nil {
+	if err := backoff.Sleep(ctx, t.Duration/9); err != nil {
 		return err
 	}
 	hold := min(longestHold, t.Duration/9)
@@ -270,7 +271,7 @@ func (t *trial) disturb(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("hold a transaction: %w", err)
 	}
-	if err := errors.Join(pause(ctx, hold), tx.Rollback(), pause(ctx, time.Until(restart))); err != nil {
+	if err := errors.Join(backoff.Sleep(ctx, hold), tx.Rollback(), backoff.Sleep(ctx, time.Until(restart))); err != nil {
 		return err
 	}
 	t.logger.Info("The benchmark restarts PostgreSQL", nil)
@@ -284,7 +285,7 @@ func (t *trial) disturb(ctx context.Context) error {
 func (t *trial) persist(ctx context.Context, f func() error) error {
 	for began := time.Now(); ; {
 		err := f()
-		if err == nil || t.Restart == nil || time.Since(began) > 2*patience || pause(ctx, 100*time.Millisecond) != nil {
+		if err == nil || t.Restart == nil || time.Since(began) > 2*patience || backoff.Sleep(ctx, 100*time.Millisecond) != nil {
 			return err
 		}
 	}
@@ -301,7 +302,7 @@ func (t *trial) awaitHandled(ctx context.Context) error {
 		if now >= int64(t.writers.total()) || time.Since(moved) > patience {
 			return nil
 		}
-		if err := pause(ctx, 50*time.Millisecond); err != nil {
+		if err := backoff.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return err
 		}
 	}

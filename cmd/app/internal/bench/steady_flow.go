@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/relayprocess"
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -44,7 +45,7 @@ func (t *throttle) closed(written int) bool {
 // commit writes one transaction, as soon as the throttle lets it.
 func (t *trial) commit(ctx context.Context, pool *sql.DB, c contestant, numbers []int) error {
 	for t.throttle.closed(t.writers.total()) {
-		if err := pause(ctx, 10*time.Millisecond); err != nil {
+		if err := backoff.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return err
 		}
 	}
@@ -83,7 +84,7 @@ func (t *trial) observe(ctx context.Context, agesSQL string) error {
 				return err
 			}
 		}
-		if err := pause(ctx, sampleInterval); err != nil {
+		if err := backoff.Sleep(ctx, sampleInterval); err != nil {
 			return err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/backoff"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -98,12 +99,8 @@ func (s *stage) absolve(ctx context.Context) (suspected int, err error) {
 // they died with, and the consumer group would never finish rebalancing.
 func (k kills) strike(ctx context.Context, s *stage, r *rand.Rand) error {
 	for s.kills < k.number {
-		pause := time.NewTimer(time.Duration(r.Int64N(int64(killPause))))
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
-			return ctx.Err()
+		if err := backoff.Sleep(ctx, time.Duration(r.Int64N(int64(killPause)))); err != nil {
+			return err
 		}
 		live := s.live(writerRole, relayRole, relayRole, relayRole, consumerRole)
 		if len(live) == 0 {
