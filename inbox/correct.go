@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -166,11 +167,7 @@ func (s *Store) correction(ctx context.Context, c Correction) (DeadLetter, Corre
 	if (d.Payload == nil) == (c.Payload == nil) && bytes.Equal(d.Payload, c.Payload) {
 		return DeadLetter{}, Corrected{}, ErrUnchanged
 	}
-	corrected := Corrected{EventID: c.NewID, Topic: c.Topic, Diff: DiffPayloads(d.Payload, c.Payload)}
-	if corrected.Topic == "" {
-		corrected.Topic = d.Topic
-	}
-	return d, corrected, nil
+	return d, Corrected{EventID: c.NewID, Topic: cmp.Or(c.Topic, d.Topic), Diff: DiffPayloads(d.Payload, c.Payload)}, nil
 }
 
 // version sets the aggregate_version of msg if the caller gave Correction.Version.

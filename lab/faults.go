@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,9 +83,7 @@ func (f Faults) Validate() error {
 }
 
 func (f *Faults) setDefaults() {
-	if f.MaxDelay == 0 {
-		f.MaxDelay = DefaultMaxDelay
-	}
+	f.MaxDelay = cmp.Or(f.MaxDelay, DefaultMaxDelay)
 	if f.Wait == nil {
 		f.Wait = wait
 	}
@@ -115,10 +114,7 @@ func (f Faults) dice(site string) (*dice, error) {
 
 // throw draws the random numbers for this delivery of the message.
 func (d *dice) throw(msg *message.Message) throw {
-	id := msg.Metadata.Get(event.IDKey)
-	if id == "" {
-		id = msg.UUID
-	}
+	id := cmp.Or(msg.Metadata.Get(event.IDKey), msg.UUID)
 	d.mu.Lock()
 	d.seen[id]++
 	n := d.seen[id]

@@ -94,9 +94,7 @@ type GatherConfig struct {
 }
 
 func (c *GatherConfig) setDefaults() {
-	if c.Schema == "" {
-		c.Schema = DefaultSchema
-	}
+	c.Schema = cmp.Or(c.Schema, DefaultSchema)
 }
 
 // Validate returns an error that names every invalid field. Empty fields take their defaults.

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -44,9 +45,7 @@ type JournalConfig struct {
 }
 
 func (c *JournalConfig) setDefaults() {
-	if c.Schema == "" {
-		c.Schema = DefaultJournalSchema
-	}
+	c.Schema = cmp.Or(c.Schema, DefaultJournalSchema)
 }
 
 // Validate returns an error that names every invalid field. Empty fields take their defaults.
@@ -93,9 +92,7 @@ func (j *Journal) Watch(ctx context.Context, db *sql.DB, schema string) error {
 // Note records an attempt of an operation, or updates the outcome of a recorded attempt. It uses its own transaction, so the row
 // stays when the operation rolls back.
 func (j *Journal) Note(ctx context.Context, db *sql.DB, o Operation) error {
-	if o.Outcome == "" {
-		o.Outcome = Unknown
-	}
+	o.Outcome = cmp.Or(o.Outcome, Unknown)
 	return wrap("note operation", exec(ctx, db, j.sql(noteSQL),
 		o.ID, o.Attempt, o.Aggregate.Type, o.Aggregate.ID, o.Version, pq.Array(o.EventIDs), string(o.Outcome)))
 }

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -105,10 +106,7 @@ func (l *Ledger) intend(ctx context.Context, request IntendRequest, write func(c
 		return report, err
 	}
 	report.RunID = run.id
-	left := request.Limit
-	if left == 0 {
-		left = math.MaxInt64
-	}
+	left := cmp.Or(request.Limit, math.MaxInt64)
 	type found struct {
 		id int64
 		Intent

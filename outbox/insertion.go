@@ -193,7 +193,7 @@ func (in insertion) query(schema string) wsql.Query {
 		}
 		text = append(text, "),"...)
 		args = append(args, s.EventID, s.Topic, s.Kind, orNull(s.AggregateType), orNull(s.AggregateID), orNull(s.AggregateVersion),
-			s.EventType, s.EventVersion, orNull(s.Tenant), s.PartitionKey, bytesOrNull(s.Payload), s.MetadataText(), orNull(s.DeliverAt))
+			s.EventType, s.EventVersion, orNull(s.Tenant), s.PartitionKey, postgres.Nullable(s.Payload), s.MetadataText(), orNull(s.DeliverAt))
 	}
 	return wsql.Query{Query: strings.TrimSuffix(string(text), ","), Args: args}
 }
@@ -204,14 +204,6 @@ func orNull[T comparable](v T) any {
 		return nil
 	}
 	return v
-}
-
-// bytesOrNull turns nil into SQL's null. An empty payload stays empty, because only null is a tombstone.
-func bytesOrNull(b []byte) any {
-	if b == nil {
-		return nil
-	}
-	return b
 }
 
 // unreadable makes Watermill's SQL subscriber fail on each poll. Otherwise it would silently find nothing.

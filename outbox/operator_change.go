@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -106,9 +107,7 @@ func (o *Operator) tryOperate(ctx context.Context, action string, op Operation, 
 	filter := ParkedFilter{Limit: MaxParked}
 	if op.EventIDs == nil {
 		filter = op.Matching
-		if filter.Limit == 0 {
-			filter.Limit = MaxParked + 1
-		}
+		filter.Limit = cmp.Or(filter.Limit, MaxParked+1)
 		if ids, err = o.matching(ctx, filter); err != nil {
 			return nil, err
 		}

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -150,9 +151,7 @@ func scanStoredEvent(scan postgres.Scan) (e storedEvent, err error) {
 	e.Event.Metadata = []byte(metadata.String)
 	if sentAt != nil {
 		receipt.SentAt, receipt.Topic, receipt.Attempts, receipt.ClaimVersion = sentAt.UTC(), topic.String, int(attempts.Int64), version.Int64
-		if receipt.Topic == "" {
-			receipt.Topic = e.Topic
-		}
+		receipt.Topic = cmp.Or(receipt.Topic, e.Topic)
 		if partition.Valid {
 			p := int32(partition.Int64) //nolint:gosec // the column is an integer
 			receipt.Partition = &p

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -21,9 +22,7 @@ var operatorParkedSQL string
 
 // List returns a page of parked events in the order in which they were parked.
 func (o *Operator) List(ctx context.Context, filter ParkedFilter) ([]ParkedEvent, error) {
-	if filter.Limit == 0 {
-		filter.Limit = 100
-	}
+	filter.Limit = cmp.Or(filter.Limit, 100)
 	err := filter.Validate()
 	var page []ParkedEvent
 	if err == nil {

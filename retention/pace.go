@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -65,9 +66,7 @@ func (c *Cleaner) readPace(ctx context.Context) (pace Pace, err error) {
 	for _, one := range all {
 		age, otherBroker = max(age, duration(one.Outbox)), otherBroker || one.OtherBroker
 	}
-	if age == 0 {
-		age = c.config.Outbox
-	}
+	age = cmp.Or(age, c.config.Outbox)
 	pace.Overdue = max(seconds(oldest)-age, 0)
 	if !otherBroker {
 		pace.Unproven = seconds(unproven)

@@ -5,6 +5,7 @@
 package pause
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -43,9 +44,7 @@ type reading struct {
 
 // Of returns the Watch that all users of db and schema share.
 func Of(db *sql.DB, schema string) *Watch {
-	if schema == "" {
-		schema = postgres.DefaultSchema
-	}
+	schema = cmp.Or(schema, postgres.DefaultSchema)
 	fresh := &Watch{schema: schema}
 	fresh.latest.Store(&reading{replaced: make(chan struct{})})
 	schemas, _ := watches.LoadOrStore(db, new(sync.Map))

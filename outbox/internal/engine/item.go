@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -115,9 +116,7 @@ func failureOf(err error) failure {
 	if isLasting(err) {
 		f.Class = ClassUnexplained
 	}
-	if f.Class == "" {
-		f.Class = "refused"
-	}
+	f.Class = cmp.Or(f.Class, "refused")
 	return f
 }
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -103,10 +104,7 @@ func (r dlqReplayReport) show(t table.Writer) {
 		t.AppendRows([]table.Row{{"replay", r.ReplayID}, {"state", r.State}})
 	}
 	for _, part := range r.Parts {
-		what := part.Refusal
-		if what == "" {
-			what = replayed
-		}
+		what := cmp.Or(part.Refusal, replayed)
 		t.AppendRow(table.Row{part.Consumer + ", " + part.Topic, fmt.Sprintf("%d %s: %s", part.Count, part.State, what)})
 	}
 	t.AppendRows([]table.Row{{replayed, r.Replayed}, {"failed again", r.Failed}, {"skipped", r.Skipped}, {"quarantined", r.Quarantined}})

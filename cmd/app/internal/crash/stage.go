@@ -128,9 +128,7 @@ func (s *stage) start(o order) (*process, error) {
 			o.Batch = 0
 		}
 	}
-	if o.MaxBytes == 0 {
-		o.MaxBytes = s.maxBytes
-	}
+	o.MaxBytes = cmp.Or(o.MaxBytes, s.maxBytes)
 	if o.Name == successorName { // Each successor needs a name that no dead relay has.
 		o.Name += "-" + uuid.NewString()[:8]
 	}
