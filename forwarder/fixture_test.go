@@ -117,13 +117,7 @@ func runLogged(t *testing.T, db *sql.DB, publisher message.Publisher, config for
 	t.Helper()
 	f, err := forwarder.NewForwarder(db, publisher, config, logger)
 	require.NoError(t, err)
-	ended := make(chan error, 1)
-	go func() { ended <- f.Run(context.Background()) }()
-	<-f.Running()
-	t.Cleanup(func() {
-		require.NoError(t, f.Close())
-		require.NoError(t, <-ended)
-	})
+	testkit.Run(t, f)
 	return f
 }
 

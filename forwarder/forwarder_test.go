@@ -303,7 +303,7 @@ func TestBatchesOvertakingEachOtherOnTheRouterDoNotReorderEvents(t *testing.T) {
 		config.Outbox.BatchSize, config.Outbox.MaxInFlight = 3, 8
 		_, err := forwarder.NewForwarder(db, publisher, config, nil)
 		require.NoError(t, err)
-		runRouter(t, router)
+		testkit.Run(t, router)
 		settled(t, db)
 		require.Equal(testkit.Promise(t), versions, inOrder(t, wire))
 		once(t, wire)
@@ -317,17 +317,6 @@ func newRouter(t *testing.T) *message.Router {
 	router, err := message.NewRouter(message.RouterConfig{}, nil)
 	require.NoError(t, err)
 	return router
-}
-
-func runRouter(t *testing.T, router *message.Router) {
-	t.Helper()
-	ended := make(chan error, 1)
-	go func() { ended <- router.Run(context.Background()) }()
-	<-router.Running()
-	t.Cleanup(func() {
-		require.NoError(t, router.Close())
-		require.NoError(t, <-ended)
-	})
 }
 
 // The forwarder runs on a router that has other handlers. That router starts and stops it.

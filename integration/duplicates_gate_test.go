@@ -172,7 +172,7 @@ func TestTwoHandlersInOneGroupHaveOneEffectEach(t *testing.T) {
 		require.NoError(t, err)
 		router.AddConsumerHandler(handler, s.topic, subscriber, apply(handler))
 	}
-	run(t, router)
+	testkit.Run(t, router)
 	s.awaitMembers(group, 2) // each has a partition
 	s.produce(copyOf(msg, s.topic, 0), copyOf(msg, s.topic, 1), copyOf(msg, s.topic, 0), copyOf(msg, s.topic, 1))
 	s.awaitCommitted(group, s.topic)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -63,18 +62,6 @@ func TestTwoGroupsHaveOneEffectEach(t *testing.T) {
 		s.awaitCommitted(consumer, s.topic)
 		s.awaitEffects(consumer, msg.UUID)
 	}
-}
-
-// run runs a router until the test ends.
-func run(t *testing.T, router *message.Router) {
-	t.Helper()
-	ended := make(chan error, 1)
-	go func() { ended <- router.Run(context.Background()) }()
-	t.Cleanup(sync.OnceFunc(func() {
-		require.NoError(t, router.Close())
-		require.NoError(t, <-ended)
-	}))
-	<-router.Running()
 }
 
 func TestRecordsWithoutEventIDAreNotOneEvent(t *testing.T) {
@@ -151,7 +138,7 @@ func TestExistingRouterBecomesIdempotent(t *testing.T) {
 	duplicates := make(chan string, 100)
 	router.AddMiddleware(middleware.Dedup{DB: s.db, OnDuplicate: func(msg *message.Message) { duplicates <- msg.UUID }}.Middleware)
 
-	run(t, router)
+	testkit.Run(t, router)
 	messages, ids := orderEvents(10)
 	for _, msg := range messages {
 		s.produce(copyOf(msg, s.topic, 0), copyOf(msg, s.topic, 0), copyOf(msg, s.topic, 0))
@@ -189,7 +176,7 @@ func TestCQRSNeedsNoAdapter(t *testing.T) {
 	require.NoError(t, processor.AddHandlers(cqrs.NewEventHandler("order-projection", func(ctx context.Context, e *orderPaid) error {
 		return effect(ctx, "order-projection", cqrs.OriginalMessageFromCtx(ctx))
 	})))
-	run(t, router)
+	testkit.Run(t, router)
 
 	pay := func(end error) error {
 		return outbox.InTx(context.Background(), s.db, func(ctx context.Context, _ *sql.Tx) error {

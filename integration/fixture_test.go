@@ -146,13 +146,7 @@ func (s *system) forwarder(publisher message.Publisher, config outbox.Subscriber
 func (s *system) relay(publisher message.Publisher, config outbox.SubscriberConfig) *forwarder.Forwarder {
 	s.t.Helper()
 	f := s.forwarder(publisher, config)
-	ended := make(chan error, 1)
-	go func() { ended <- f.Run(context.Background()) }()
-	s.t.Cleanup(func() {
-		require.NoError(s.t, f.Close())
-		require.NoError(s.t, <-ended)
-	})
-	<-f.Running()
+	testkit.Run(s.t, f)
 	return f
 }
 

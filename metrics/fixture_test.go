@@ -92,13 +92,7 @@ func (r *rig) relay(config outbox.SubscriberConfig, logger watermill.LoggerAdapt
 	config.MinHold, config.MaxHold = 10*time.Millisecond, 20*time.Millisecond
 	f, err := forwarder.NewForwarder(r.db, r, forwarder.Config{Outbox: config}, logger)
 	require.NoError(r.t, err)
-	ended := make(chan error, 1)
-	go func() { ended <- f.Run(context.Background()) }()
-	<-f.Running()
-	r.t.Cleanup(func() {
-		require.NoError(r.t, f.Close())
-		require.NoError(r.t, <-ended)
-	})
+	testkit.Run(r.t, f)
 	return r.show(f.Stats)
 }
 

@@ -33,7 +33,7 @@ func (r *rig) replaysWith(
 	require.NoError(r.t, err)
 	router.AddMiddleware(chain...)
 	router.AddConsumerHandler(config.Consumer+".replay", "orders", subscriber, handler)
-	return run(r.t, router)
+	return testkit.Run(r.t, router)
 }
 
 func (r *rig) replay(consumer, eventID string) {

@@ -27,7 +27,7 @@ func TestReturnedMessagesShareTheFateOfTheEffect(t *testing.T) {
 		}
 		return []*message.Message{produced, msg, event.New("order.noted", nil, event.WithID("own"), event.CausedBy("other"))}, nil
 	})
-	run(t, router)
+	testkit.Run(t, router)
 	in := event.New("order.paid", []byte("{}"), event.WithID("e-1"), event.Meta(event.CorrelationIDKey, "c-1"),
 		event.Meta(event.TraceparentKey, "trace"), event.Meta(event.TracestateKey, "state"))
 	r.deliver(in, in)
@@ -145,7 +145,7 @@ func TestWhatAHandlerDoesToItsMessageIsGoneInTheNextAttempt(t *testing.T) {
 				}
 				return []*message.Message{msg}, nil
 			})
-			run(t, router)
+			testkit.Run(t, router)
 			in := message.NewMessage("record-1", []byte("body"))
 			if c.id != "" {
 				in.Metadata.Set(event.IDKey, c.id)
@@ -177,7 +177,7 @@ func TestTheDayOfAnEventIsNotThatOfWhatFollowsFromIt(t *testing.T) {
 		}
 		return []*message.Message{msg, event.New("order.reminded", nil, event.DeliverAt(day.Add(time.Hour)))}, nil
 	})
-	run(t, router)
+	testkit.Run(t, router)
 	scheduled := event.New("order.due", nil, event.WithID("poison"), event.DeliverAt(day))
 	delay.Message(scheduled, delay.Until(day))
 	r.deliver(event.New("order.due", nil, event.DeliverAt(day), event.Meta(delay.DelayedForKey, "1h")), scheduled)

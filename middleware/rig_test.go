@@ -86,7 +86,7 @@ func (r *rig) router(chain []message.HandlerMiddleware, handlers map[string]mess
 	for name, handler := range handlers {
 		router.AddConsumerHandler(name, "orders", r.subscriber(), handler)
 	}
-	return run(r.t, router)
+	return testkit.Run(r.t, router)
 }
 
 // consumer returns a function that delivers a message from a topic to the handler, inside dead and Dedup. The delivery must succeed.
@@ -110,19 +110,6 @@ func from(ctx context.Context, topic string, msg *message.Message) *message.Mess
 	msg = msg.Copy()
 	msg.SetContext(event.ContextWithDelivery(ctx, event.Delivery{Topic: topic, Key: []byte(key)}))
 	return msg
-}
-
-func run(t *testing.T, router *message.Router) (stop func()) {
-	t.Helper()
-	ended := make(chan error, 1)
-	go func() { ended <- router.Run(context.Background()) }()
-	<-router.Running()
-	stop = sync.OnceFunc(func() {
-		require.NoError(t, router.Close())
-		require.NoError(t, <-ended)
-	})
-	t.Cleanup(stop)
-	return stop
 }
 
 // subscriber is one subscription of the source, which closing does not close for others, with coordinates added.

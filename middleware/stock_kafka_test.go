@@ -69,7 +69,7 @@ func TestRecordsOfAPlainProducerThroughTheStockSubscriberAreNotOneEvent(t *testi
 		}
 		return write(msg)
 	})
-	run(t, router)
+	testkit.Run(t, router)
 
 	require.Eventually(t, func() bool { return r.count("select count(*) from millrace.inbox") == 3 }, patience, tick)
 	require.Equal(testkit.Promise(t), 2, r.effects())
@@ -97,7 +97,7 @@ func TestStockSubscriberWithOtherContextKeysIsLogged(t *testing.T) {
 	require.NoError(t, err)
 	router.AddMiddleware(middleware.Dedup{DB: r.db, Logger: logger}.Middleware)
 	router.AddConsumerHandler("projection", "orders", keyless{source}, write)
-	run(t, router)
+	testkit.Run(t, router)
 	require.Eventually(t, func() bool { return r.effects() == 1 }, patience, tick)
 	require.Len(t, logger.Captured()[watermill.ErrorLogLevel], 1)
 	require.ErrorContains(t, logger.Captured()[watermill.ErrorLogLevel][0].Err, "watermill-kafka")

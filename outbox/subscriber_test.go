@@ -147,14 +147,8 @@ func runStock(t *testing.T, s *outbox.Subscriber, publisher message.Publisher) {
 	t.Helper()
 	f, err := forwarder.NewForwarder(s, publisher, nopLogger, forwarder.Config{})
 	require.NoError(t, err)
-	ended := make(chan error, 1)
-	go func() { ended <- f.Run(context.Background()) }()
-	<-f.Running()
-	t.Cleanup(func() {
-		require.NoError(t, f.Close())
-		require.NoError(t, <-ended)
-		require.NoError(t, s.Close())
-	})
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+	testkit.Run(t, f)
 }
 
 func TestStockForwarderWithAPlainPublisherSettlesByAck(t *testing.T) {

@@ -1,7 +1,6 @@
 package router_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -39,13 +38,7 @@ func startPausable(t *testing.T, dsn string) pausable {
 			return nil
 		}))
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- p.Run(context.WithoutCancel(t.Context())) }()
-	t.Cleanup(func() {
-		require.NoError(t, p.Close())
-		require.NoError(t, <-ended)
-	})
-	<-p.Running()
+	testkit.Run(t, p)
 	return p
 }
 
