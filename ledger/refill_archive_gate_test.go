@@ -205,6 +205,23 @@ func TestARebuildReachesAPeerOnlyWithTheRightToWrite(t *testing.T) {
 	require.Zero(t, value[int](s, "select count(*) from millrace.inbox where consumer <> 'projector'"))
 }
 
+func TestEventsWhoseRowsAPeerHasDeletedAreNotGivenAgain(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	billing := s.service()
+	s.sent(1)
+	billing.takes("invoices", s)
+	billing.hadTwice("invoices", 3)
+	billing.aged(400)
+	require.EqualValues(t, 4, billing.clean(retention.Config{}).Deleted["inbox"])
+	l := s.ledger(s.with(billing.as("billing")))
+	for _, rebuild := range []bool{false, true} {
+		plan, err := l.PlanRefill(t.Context(), ledger.RefillRequest{Consumer: "invoices", Peer: "billing", Topic: s.topic, New: rebuild})
+		require.ErrorIs(t, err, ledger.ErrPurged)
+		require.Zero(t, plan.Found)
+	}
+}
+
 func TestAnEventThatArrivedDuringAnInterruptionKeepsItsPlace(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, 1)

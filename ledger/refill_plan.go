@@ -177,7 +177,7 @@ func (p *refillPlan) count(e refill.Event) bool {
 		p.report.Erased++
 		return false
 	case e.Waiting:
-	case !p.request.New && p.mayHaveHad(e):
+	case p.mayHaveHad(e):
 		p.purged++
 		return false
 	default:
@@ -194,10 +194,11 @@ func (p *refillPlan) count(e refill.Event) bool {
 }
 
 // mayHaveHad reports whether an event may lack its row only because that was deleted. A cleaner notes the time of such rows only for
-// the events in its own outbox, so the others are judged by their offsets.
+// the events in its own outbox, so the others are judged by their offsets. Offsets belong to one consumer, so they also show that it
+// is not as new as the request says.
 func (p *refillPlan) mayHaveHad(e refill.Event) bool {
 	foreign := e.Line != nil || p.request.Peer != ""
-	return e.Restored || e.SentAt < p.history.ConsumedUntil || foreign && p.history.PurgedUpTo(e)
+	return foreign && p.history.PurgedUpTo(e) || !p.request.New && (e.Restored || e.SentAt < p.history.ConsumedUntil)
 }
 
 func (p *refillPlan) list(byKey map[string]*lostKey, e refill.Event) {
