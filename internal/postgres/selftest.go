@@ -78,7 +78,9 @@ func waitForPGX(config *pgxpool.Config) func(context.Context) {
 	return func(ctx context.Context) {
 		var pool *pgxpool.Pool
 		config.MaxConns, config.MinConns, config.MinIdleConns = 1, 0, 0
-		config.BeforeConnect = func(context.Context, *pgx.ConnConfig) error { return errors.Join(errors.ErrUnsupported, pool.Ping(ctx)) }
+		config.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
+			return errors.Join(errors.ErrUnsupported, pool.Ping(ctx))
+		}
 		pool, err := pgxpool.NewWithConfig(context.WithoutCancel(ctx), config)
 		if err == nil {
 			defer pool.Close()
