@@ -41,6 +41,7 @@ func (i Item[T]) Fail(err error) error {
 //
 // After an error or a panic, the whole transaction is rolled back. If the error is from Item.Fail, handle runs again without that
 // event and the later ones of its key. Otherwise it runs with each half of the slice, and so on. None of this counts as an attempt.
+// A repeated call gets the same items, so do not change them.
 // The failed event then gets its attempts in a slice of one, and is parked or becomes a dead letter as under On.
 //
 // A slice waits for a lock only as long as an inbox.Batch does, and is then halved too. If handle commits or rolls back, all events of
