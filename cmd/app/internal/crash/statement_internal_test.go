@@ -16,7 +16,7 @@ func TestStatementsAreToldByTheirMarks(t *testing.T) {
 	want := map[statement][]string{
 		claimStatement: {"claim.sql"}, readStatement: {"read.sql"}, receiptStatement: {"settle.sql", "settle_each.sql"},
 		parkStatement: {"park.sql"}, insertStatement: {"insert.sql"}, asideStatement: {"park.sql"}, buryStatement: {"bury.sql"},
-		replayStatement: {"replay.sql"}, purgeStatement: {"inbox.sql"}, takeStatement: {"take.sql"},
+		replayStatement: {"replay.sql"}, purgeStatement: {"inbox.sql"}, takeStatement: {"take.sql", "slice_take.sql"},
 		cleanStatement: {"outbox_delete.sql"}, placeStatement: {"part_store.sql"},
 		markStatement: {"mark.sql", "mark_batch.sql", "mark_plain.sql"},
 	}
