@@ -98,12 +98,19 @@ func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {
 	l.await("millrace_consumer_lost_records_total > 0", "millrace_consumer_crashing_event_timestamp_seconds",
 		"changes(millrace_objective_level[1h]) > 0")
 
-	t.Log("a process dies, and its successor waits for the group and finds another database's offsets")
+	replace := func() {
+		require.NoError(t, l.processes[len(l.processes)-1].cmd.Process.Kill())
+		<-l.processes[len(l.processes)-1].exited
+		l.up("example")
+	}
+	t.Log("a process dies, and its successor waits for the group")
+	replace()
+	l.await("changes(millrace_consumer_joining_seconds[1h]) > 0 and millrace_consumer_joining_seconds > 0")
+
+	t.Log("the next process finds another database's offsets, and does not join")
 	l.execute("update millrace.schema_version set tstamp = tstamp - interval '1 day' where version_id = 0") // the database's id
-	require.NoError(t, l.processes[len(l.processes)-1].cmd.Process.Kill())
-	<-l.processes[len(l.processes)-1].exited
-	l.up("example")
-	l.await("millrace_consumer_joining_seconds > 0", "millrace_consumer_foreign_offset")
+	replace()
+	l.await("millrace_consumer_foreign_offset")
 
 	end, metrics := l.scrape(), named(t)
 	for name, selector := range metrics {
@@ -155,6 +162,8 @@ func TestPodsStopWithinTheirGraceWhileTheirWorkHangs(t *testing.T) {
 			testkit.MakeTopic(t, l.kafka.Brokers(), orders, 1)
 			pods := map[string]pod{"relay": l.pod("Deployment/millrace-relay"), "consumer": l.pod("Deployment/millrace-consumer")}
 			l.processes = []*process{pods["relay"].process, pods["consumer"].process}
+			l.write("handled", orders) // a consumer cannot begin a partition under the lock
+			l.await("millrace_consumer_applied_total > 0")
 			l.lock("inbox")
 			l.write("in the handler", orders)
 			l.await("millrace_consumer_in_flight > 0")
