@@ -17,7 +17,7 @@ import (
 
 var (
 	// ErrRunning means that another process drives a run.
-	ErrRunning = errors.New("another process drives a run")
+	ErrRunning = errors.New("another process drives a run: if it was killed, wait until its lease ends, by default a minute")
 	// ErrStandby means that the database is a standby. A standby's snapshot does not list the transactions in progress.
 	ErrStandby = errors.New("the database is a standby: runs begin on the primary, and Replica takes the standby")
 	// ErrForeign means that outbox rows, receipts or inbox rows carry transaction ids that this database has not assigned yet. A

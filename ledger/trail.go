@@ -159,7 +159,8 @@ func (t *trail) findings() []Finding {
 			Kind: KindSkipped, Subject: fmt.Sprintf("%s/%s/%d/%d-%d", t.consumer, t.Topic, t.Partition, g.from, g.to),
 			Consumer: t.consumer, Topic: t.Topic, Partition: &t.Partition, Offset: &g.from,
 			Detail: fmt.Sprintf("the group is past offsets %d to %d, and the inbox lacks %d of their records: "+
-				"let only this database use the group, stop the consumer, and reset the partition's offset to %d", g.from, g.to, g.records, g.from),
+				"after a restore, start the consumer; otherwise let only this database use the group, stop the consumer, and reset the partition's offset to %d",
+				g.from, g.to, g.records, g.from),
 		})
 	}
 	return list

@@ -27,7 +27,8 @@ select $1::uuid, case g.state when 'lost' then 'behind_log' else 'skipped' end,
        (select o.event_id from {{schema}}.outbox o where g.events = 1 and o.shard = g.shard and o.position = g.position),
        format(case when r.peer is null then 'the topic deleted offsets %s to %s, with %s events, before a run had seen the group past them'
                    when g.state = 'lost' then 'the topic deleted offsets %s to %s, and the consumer lacks %s of their events'
-                   else 'the consumer is past offsets %s to %s, and lacks %s of their events: refill it, or reset its offset to %1$s' end,
+                   else 'the consumer is past offsets %s to %s, and lacks %s of their events: after a restore, start it and do not reset its group; '
+                        'otherwise use reconcile refill --peer' end,
               g.first, g.last, g.events)
   from gap g join reader r using (consumer, topic)
     on conflict (run_id, kind, subject) do nothing

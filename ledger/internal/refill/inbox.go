@@ -96,7 +96,7 @@ func (i Inbox) CheckWritable(ctx context.Context) error {
 		return err
 	}
 	return fmt.Errorf("role %s may not write to its inbox, so nothing was changed: "+
-		"its owner can allow that with `millrace migrate grants --peer %[1]s --operator %[1]s`", role)
+		"its owner can allow that with `millrace migrate grants --peer %[1]s --operator %[1]s --apply`", role)
 }
 
 // Lacking returns the events that have no row, those that are Waiting, and erased ones that the consumer never had.

@@ -348,7 +348,7 @@ func (r refillReport) show(t table.Writer) {
 		t.AppendRow(table.Row{"missing, deleted by retention", deletedEvents(r.RefillReport)})
 	}
 	if r.DryRun {
-		for _, id := range r.First {
+		for _, id := range r.First[:min(len(r.First), 10)] { // more would push the warnings off the screen
 			t.AppendRow(table.Row{"would be put into its inbox", id})
 		}
 		return
