@@ -152,10 +152,7 @@ func run(a *command.App, cmd *cobra.Command, f flags, do step) error {
 	return a.WithDatabase(cmd, need, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) (err error) {
 		j := &job{flags: f, app: a, db: db, config: c, report: newReport(f.confirmation.DryRun)}
 		if need.Kafka {
-			if j.connection, err = command.Connection(c.Kafka); err != nil {
-				return err
-			}
-			if err := command.ReachBrokers(ctx, j.connection); err != nil {
+			if j.connection, err = command.CheckedConnection(ctx, c.Kafka); err != nil {
 				return err
 			}
 			client, err := broker.NewClient(j.connection)

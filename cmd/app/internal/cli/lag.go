@@ -99,11 +99,8 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	brokers, err := command.Connection(c.Kafka)
+	brokers, err := command.CheckedConnection(ctx, c.Kafka)
 	if err != nil {
-		return err
-	}
-	if err := command.ReachBrokers(ctx, brokers); err != nil {
 		return err
 	}
 	for _, topic := range f.topics {

@@ -180,11 +180,8 @@ func beside(ctx context.Context, work []func(context.Context), f func(context.Co
 func (a *app) relayUntil(
 	ctx context.Context, db *sql.DB, c config.Config, standBy bool, logger watermill.LoggerAdapter, more ...prometheus.Collector,
 ) (err error) {
-	brokers, err := command.Connection(c.Kafka)
+	brokers, err := command.CheckedConnection(ctx, c.Kafka)
 	if err != nil {
-		return err
-	}
-	if err := command.ReachBrokers(ctx, brokers); err != nil {
 		return err
 	}
 	publisher, err := newSender(db, c, brokers, logger)

@@ -69,11 +69,8 @@ func newCleaner(
 	for _, reader := range plan.Readers {
 		settings.Readers = append(settings.Readers, reader.Name)
 	}
-	brokers, err := command.Connection(c.Kafka)
+	brokers, err := command.CheckedConnection(ctx, c.Kafka)
 	if err != nil {
-		return nil, err
-	}
-	if err := command.ReachBrokers(ctx, brokers); err != nil {
 		return nil, err
 	}
 	client, err := broker.NewClient(brokers)

@@ -184,6 +184,15 @@ func readKeyPair(certFile, keyFile string) (tls.Certificate, error) {
 	return tls.X509KeyPair(certificate, key)
 }
 
+// CheckedConnection is like Connection, but also fails if ReachBrokers does.
+func CheckedConnection(ctx context.Context, c config.Kafka) (kafka.Connection, error) {
+	connection, err := Connection(c)
+	if err != nil {
+		return kafka.Connection{}, err
+	}
+	return connection, ReachBrokers(ctx, connection)
+}
+
 // ReachBrokers checks that a broker answers within DialTimeout. A refused login or TLS handshake is a UsageError.
 func ReachBrokers(ctx context.Context, c kafka.Connection) error {
 	client, err := broker.NewClient(c)

@@ -124,11 +124,8 @@ func (d dev) serve(ctx context.Context, c config.Config, s *command.Services, ar
 	if err := migrations.Up(ctx, db, migrations.Config{Schema: c.Schema}); err != nil {
 		return 0, err
 	}
-	brokers, err := command.Connection(c.Kafka)
+	brokers, err := command.CheckedConnection(ctx, c.Kafka)
 	if err != nil {
-		return 0, err
-	}
-	if err := command.ReachBrokers(ctx, brokers); err != nil {
 		return 0, err
 	}
 	topics, err := newTopics(db, c.Schema, brokers, d.Logger(c.Log))

@@ -93,10 +93,7 @@ func (a *app) bench(ctx context.Context, db *sql.DB, c config.Config, s *command
 		Environment: a.relayEnvironment(c), RelayLog: log, Progress: bar.At,
 	}
 	if b.kafka {
-		if config.Brokers, err = command.Connection(c.Kafka); err != nil {
-			return err
-		}
-		if err := command.ReachBrokers(ctx, config.Brokers); err != nil {
+		if config.Brokers, err = command.CheckedConnection(ctx, c.Kafka); err != nil {
 			return err
 		}
 	}

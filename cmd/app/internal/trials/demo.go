@@ -132,11 +132,8 @@ func (a *app) demoOn(
 	ctx context.Context, db *sql.DB, c config.Config, s *command.Services, f demoFlags, operations []orders.Operation,
 ) (err error) {
 	started := time.Now()
-	brokers, err := command.Connection(c.Kafka)
+	brokers, err := command.CheckedConnection(ctx, c.Kafka)
 	if err != nil {
-		return err
-	}
-	if err := command.ReachBrokers(ctx, brokers); err != nil {
 		return err
 	}
 	release, err := lockDemo(ctx, db)

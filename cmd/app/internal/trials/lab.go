@@ -135,11 +135,8 @@ func (a *app) lab(cmd *cobra.Command, f labFlags) error {
 }
 
 func (a *app) labOn(ctx context.Context, db *sql.DB, c config.Config, record *labRecord, f labFlags) (err error) {
-	brokers, err := command.Connection(c.Kafka)
+	brokers, err := command.CheckedConnection(ctx, c.Kafka)
 	if err != nil {
-		return err
-	}
-	if err := command.ReachBrokers(ctx, brokers); err != nil {
 		return err
 	}
 	log, err := a.logFile("lab.log")
