@@ -151,10 +151,7 @@ func (f *changeFlags) expect(cmd *cobra.Command, args []string) (*int, error) {
 	if err := f.Check(cmd, len(args) > 0, "can change many events"); err != nil {
 		return nil, err
 	}
-	if f.DryRun {
-		f.by.Reason = cmp.Or(f.by.Reason, dryRunReason)
-	}
-	return f.Expected(), checkBy(f.by)
+	return f.Expected(), completeBy(&f.by, f.DryRun)
 }
 
 // auditFlags adds a required --reason, and --actor.
@@ -162,9 +159,6 @@ func auditFlags(cmd *cobra.Command, by *inbox.By) {
 	cmd.Flags().StringVar(&by.Reason, "reason", "", "reason to record in the audit (required, except in a dry run)")
 	cmd.Flags().StringVar(&by.Actor, "actor", operator(), "name to record in the audit")
 }
-
-// dryRunReason lets a dry run work without --reason. The libraries require a reason, but a dry run stores none.
-const dryRunReason = "dry run"
 
 // nothingMatches is the message of a command whose filters select nothing.
 const nothingMatches = "No event matches, so nothing was changed. Check the filters with: millrace %s list"
@@ -175,6 +169,14 @@ func wouldBe(dryRun bool, done string) string {
 		return "would be " + done
 	}
 	return done
+}
+
+// completeBy is like checkBy, but lets a dry run work without --reason. The libraries require a reason, but a dry run stores none.
+func completeBy(by *inbox.By, dryRun bool) error {
+	if dryRun {
+		by.Reason = cmp.Or(by.Reason, "dry run")
+	}
+	return checkBy(*by)
 }
 
 // checkBy returns an error that names a missing flag that the audit needs.

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -221,10 +220,7 @@ taken.`,
 		}),
 	}
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
-		if c.DryRun {
-			by.Reason = cmp.Or(by.Reason, dryRunReason)
-		}
-		if err := checkBy(by); err != nil {
+		if err := completeBy(&by, c.DryRun); err != nil {
 			return err
 		}
 		switch {

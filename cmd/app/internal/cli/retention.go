@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -289,13 +288,8 @@ consumer from that list, and deletes no event. If the consumer returns, only eve
 
 A consumer in a peer is called PEER/CONSUMER. To retire a whole peer, remove its setting and forget 'PEER/*'.
 To retire a reader, remove it from the plan file and forget the name of its group.`,
-		Args: command.ExactArgs(1),
-		PreRunE: func(*cobra.Command, []string) error {
-			if dryRun {
-				by.Reason = cmp.Or(by.Reason, dryRunReason)
-			}
-			return checkBy(by)
-		},
+		Args:    command.ExactArgs(1),
+		PreRunE: func(*cobra.Command, []string) error { return completeBy(&by, dryRun) },
 	}
 	cmd.RunE = a.Run(func(cmd *cobra.Command, args []string) error {
 		return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 
@@ -29,13 +28,8 @@ func newRetentionForgetCleaner(a *app) *cobra.Command {
 for 35 days after its last pass. This command ends that time. Stop the cleaner first, or it is recorded again.
 
 Exit codes: 5 no cleaner has that name.`,
-		Args: command.ExactArgs(1),
-		PreRunE: func(*cobra.Command, []string) error {
-			if dryRun {
-				by.Reason = cmp.Or(by.Reason, dryRunReason)
-			}
-			return checkBy(by)
-		},
+		Args:    command.ExactArgs(1),
+		PreRunE: func(*cobra.Command, []string) error { return completeBy(&by, dryRun) },
 	}
 	cmd.RunE = a.Run(func(cmd *cobra.Command, args []string) error {
 		return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
