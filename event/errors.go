@@ -51,8 +51,7 @@ func Classify(err error, class string) error {
 
 // Class returns the class that Classify gave to err or to an error that it wraps. It returns "" if there is none.
 func Class(err error) string {
-	var c *classified
-	if errors.As(err, &c) {
+	if c, ok := errors.AsType[*classified](err); ok {
 		return c.class
 	}
 	return ""

@@ -160,11 +160,7 @@ func decodeProto[T any, P generated[T]](payload []byte) (P, error) {
 
 // withoutContent replaces a JSON decoding error that an upcaster returned, because its text may quote the payload.
 func withoutContent(err error) error {
-	var (
-		syntax *json.SyntaxError
-		kind   *json.UnmarshalTypeError
-	)
-	if errors.As(err, &syntax) || errors.As(err, &kind) {
+	if errors.As(err, new(*json.SyntaxError)) || errors.As(err, new(*json.UnmarshalTypeError)) {
 		return errors.New(place(err))
 	}
 	return err
@@ -172,14 +168,10 @@ func withoutContent(err error) error {
 
 // place says where decoding failed. The decoder's own text may quote the payload.
 func place(err error) string {
-	var (
-		syntax *json.SyntaxError
-		kind   *json.UnmarshalTypeError
-	)
-	switch {
-	case errors.As(err, &syntax):
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Sprintf("invalid JSON at byte %d", syntax.Offset)
-	case errors.As(err, &kind):
+	}
+	if kind, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return fmt.Sprintf("field %q does not fit %s, at byte %d", kind.Field, kind.Type, kind.Offset)
 	}
 	return fmt.Sprintf("%T", err)

@@ -28,8 +28,7 @@ const (
 // describe returns an error's text, escaped and cut to maxErrorText. Database errors can quote row data, so only their SQLSTATE
 // and the names of schema objects are kept, and a message that has nothing else.
 func describe(err error) string {
-	var panicked *PanicError
-	if errors.As(err, &panicked) {
+	if panicked, ok := errors.AsType[*PanicError](err); ok {
 		if value, ok := panicked.Value.(error); ok {
 			return escape("handler panicked: "+withoutRowData(failure.Safe(value)), maxErrorText)
 		}
@@ -154,7 +153,6 @@ func escape(s string, limit int) string {
 
 // classify names the class of a failure.
 func classify(err error) string {
-	var panicked *PanicError
 	switch {
 	case errors.Is(err, errCrashes):
 		return inbox.ClassCrash
@@ -162,7 +160,7 @@ func classify(err error) string {
 		return inbox.ClassPermanent
 	case failure.Doubtful(err):
 		return inbox.ClassInfrastructure
-	case errors.As(err, &panicked):
+	case errors.As(err, new(*PanicError)):
 		return inbox.ClassPanic
 	case errors.Is(err, context.DeadlineExceeded): // ErrTimeout is one
 		return inbox.ClassTimeout
@@ -172,8 +170,8 @@ func classify(err error) string {
 
 // stack returns the stack trace of a panic as valid UTF-8, cut to maxStackText.
 func stack(err error) string {
-	var panicked *PanicError
-	if !errors.As(err, &panicked) {
+	panicked, ok := errors.AsType[*PanicError](err)
+	if !ok {
 		return ""
 	}
 	s := string(panicked.Stack)

@@ -163,8 +163,7 @@ func (d DeadLetter) death(msg *message.Message, cause error) (inbox.Event, inbox
 	}
 	e.ID = buryID(e, msg.UUID, cause)
 	first := cause
-	var retried *RetryError
-	if errors.As(cause, &retried) {
+	if retried, ok := errors.AsType[*RetryError](cause); ok {
 		first, e.Attempts = retried.First, retried.Attempts
 	}
 	class := classify(cause)

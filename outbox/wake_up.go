@@ -190,8 +190,7 @@ func (l *listener) connect(ctx context.Context) (*pgconn.HijackedConn, error) {
 		return nil, err
 	}
 	conn, err := pgconn.ConnectConfig(ctx, config)
-	var connecting *pgconn.ConnectError
-	if errors.As(err, &connecting) {
+	if connecting, ok := errors.AsType[*pgconn.ConnectError](err); ok {
 		return nil, connecting.Unwrap() // without user and database
 	}
 	if err != nil {

@@ -182,8 +182,7 @@ func (c *Cleaner) passAlone(ctx context.Context, kind passKind, work func(*pass,
 		}
 	}
 	err := work(p, ctx)
-	var halt stopped
-	if errors.As(err, &halt) {
+	if halt, ok := errors.AsType[stopped](err); ok {
 		p.result.Stopped, err = halt.Error(), faults(err)
 	}
 	if kind.whole && ctx.Err() == nil && p.result.Deleted["outbox"] > 0 {

@@ -139,14 +139,10 @@ func Header(r *kgo.Record, name string) string {
 // refusal. For every other error, such as an unreachable broker, Refusal returns "".
 func Refusal(c kafka.Connection, err error) string {
 	var (
-		authority x509.UnknownAuthorityError
-		host      x509.HostnameError
-		invalid   x509.CertificateInvalidError
-		plain     tls.RecordHeaderError
-		network   *net.OpError
-		answered  *kerr.Error
-		closed    *kgo.ErrFirstReadEOF
-		unusable  *login.Error
+		network  *net.OpError
+		answered *kerr.Error
+		closed   *kgo.ErrFirstReadEOF
+		unusable *login.Error
 	)
 	mechanism, credentials := c.SASL.Mechanism, "kafka.sasl.username and kafka.sasl.password: the broker does not accept them" //nolint:gosec // names of settings
 	if own, ok := c.Login.(*login.Mechanism); ok {
@@ -155,13 +151,13 @@ func Refusal(c kafka.Connection, err error) string {
 	switch {
 	case errors.As(err, &unusable): // first, because the TLS errors of a token endpoint are not the broker's
 		return unusable.Remedy
-	case errors.As(err, &authority):
+	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return "kafka.tls.ca_file: none of its authorities has signed the broker's certificate; name the file of the one that has"
-	case errors.As(err, &host):
+	case errors.As(err, new(x509.HostnameError)):
 		return "kafka.tls.server_name: the broker's certificate is for other names; address the broker in kafka.brokers by one of them, or set this to one"
-	case errors.As(err, &invalid):
+	case errors.As(err, new(x509.CertificateInvalidError)):
 		return "kafka.brokers: the broker's certificate is not valid; renew it"
-	case errors.As(err, &plain):
+	case errors.As(err, new(tls.RecordHeaderError)):
 		return "kafka.tls.enabled: the broker does not speak TLS on this port; name its TLS port in kafka.brokers"
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
 		return credentials + " for " + mechanism

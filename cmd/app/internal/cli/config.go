@@ -91,8 +91,7 @@ func newConfigValidate(a *app) *cobra.Command {
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
 			_, _, err := a.Load(cmd)
 			report := validateReport{Valid: err == nil, Problems: []config.Problem{}}
-			var problems config.Problems
-			if errors.As(err, &problems) {
+			if problems, ok := errors.AsType[config.Problems](err); ok {
 				report.Problems = append(report.Problems, problems...)
 			}
 			return errors.Join(err, a.Document(report, func(t table.Writer) {

@@ -208,8 +208,7 @@ taken.`,
 				return err
 			}
 			corrected, err := d.store.Correct(ctx, c, publisher, by)
-			var conflict *outbox.ConflictError
-			if errors.As(err, &conflict) && conflict.Constraint == "outbox_aggregate_version_key" {
+			if conflict, ok := errors.AsType[*outbox.ConflictError](err); ok && conflict.Constraint == "outbox_aggregate_version_key" {
 				err = fmt.Errorf("%w\nAdd --aggregate-version next, or a free version number.", err)
 			}
 			if err := errors.Join(err, publisher.Close()); err != nil {
@@ -371,8 +370,8 @@ func (s *jsonSchema) Validate(payload []byte) error {
 		return fmt.Errorf("it is %w", input.CheckJSON(payload, 1))
 	}
 	err = s.schema.Validate(value)
-	var invalid *jsonschema.ValidationError
-	if !errors.As(err, &invalid) {
+	invalid, ok := errors.AsType[*jsonschema.ValidationError](err)
+	if !ok {
 		return err
 	}
 	var errs []error

@@ -117,8 +117,8 @@ func asRoot(root *cobra.Command) {
 
 // wanted replaces the text of a strconv error with the kind of value that the flag takes.
 func wanted(err error) error {
-	var value *strconv.NumError
-	if !errors.As(err, &value) {
+	value, ok := errors.AsType[*strconv.NumError](err)
+	if !ok {
 		return err
 	}
 	use := "use a number"
@@ -204,11 +204,6 @@ func (i Interrupted) Error() string { return i.Signal.String() }
 
 // exitCode is the one place where errors become exit codes.
 func exitCode(err error) int {
-	var (
-		wrongUsage UsageError
-		problems   config.Problems
-		stopped    Interrupted
-	)
 	is := func(targets ...error) bool {
 		for _, target := range targets {
 			if errors.Is(err, target) {
@@ -220,9 +215,9 @@ func exitCode(err error) int {
 	switch {
 	case err == nil:
 		return codeOK
-	case errors.As(err, &stopped):
+	case errors.As(err, new(Interrupted)):
 		return codeInterrupted
-	case errors.As(err, &wrongUsage), errors.As(err, &problems):
+	case errors.As(err, new(UsageError)), errors.As(err, new(config.Problems)):
 		return codeUsage
 	case is(ErrTrouble):
 		return codeTrouble

@@ -298,8 +298,7 @@ func connectListener(ctx context.Context, url string) (*pgx.Conn, error) {
 	}
 	config.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
 	conn, err := pgx.ConnectConfig(ctx, config)
-	var connecting *pgconn.ConnectError
-	if errors.As(err, &connecting) {
+	if connecting, ok := errors.AsType[*pgconn.ConnectError](err); ok {
 		return nil, fmt.Errorf("the listener does not connect: %w", connecting.Unwrap()) // without user and database
 	}
 	return conn, err
