@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"strings"
 	"time"
@@ -190,9 +191,7 @@ func reserved(name string) bool {
 // attributes returns all attributes by name, except datacontenttype.
 func (c CloudEvent) attributes() map[string]string {
 	all := map[string]string{"specversion": specVersion, "id": c.ID, "source": c.Source, "type": c.Type}
-	for name, value := range c.Extensions {
-		all[name] = value
-	}
+	maps.Copy(all, c.Extensions)
 	for name, value := range map[string]string{"subject": c.Subject, "dataschema": c.DataSchema} {
 		if value != "" {
 			all[name] = value

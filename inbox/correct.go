@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 
 	"github.com/ThreeDotsLabs/watermill/components/delay"
@@ -184,9 +185,7 @@ func (c Correction) version(ctx context.Context, tx *sql.Tx, msg *message.Messag
 // correctedBy copies the original with another id and payload. It drops metadata that applied only to the original's delivery.
 func (d DeadLetter) correctedBy(c Correction) *message.Message {
 	msg := message.NewMessage(c.NewID, c.Payload)
-	for name, value := range d.Headers {
-		msg.Metadata[name] = value
-	}
+	maps.Copy(msg.Metadata, d.Headers)
 	delete(msg.Metadata, "_watermill_message_uuid") // Watermill's Kafka marshaler adds its own
 	delete(msg.Metadata, event.DeliverAtKey)
 	delete(msg.Metadata, delay.DelayedUntilKey)

@@ -37,13 +37,11 @@ func (s *faultySubscriber) Subscribe(ctx context.Context, topic string) (<-chan 
 	}
 	out := make(chan *message.Message)
 	d := &delivering{faultySubscriber: s, out: out}
-	s.running.Add(1)
-	go func() {
-		defer s.running.Done()
+	s.running.Go(func() {
 		d.run(ctx, in)
 		d.handling.Wait()
 		close(out)
-	}()
+	})
 	return out, nil
 }
 
@@ -117,12 +115,10 @@ func (d *delivering) run(ctx context.Context, in <-chan *message.Message) {
 func (d *delivering) hold(ctx context.Context, msg *message.Message, t throw) *held {
 	ctx, cancel := context.WithCancel(ctx)
 	h := &held{msg: msg, throw: t, late: make(chan struct{}), cancel: cancel}
-	d.handling.Add(1)
-	go func() {
-		defer d.handling.Done()
+	d.handling.Go(func() {
 		_ = t.Wait(ctx, t.MaxDelay) // A cancelled wait also releases the message.
 		close(h.late)
-	}()
+	})
 	return h
 }
 
@@ -143,9 +139,7 @@ func (d *delivering) deliver(msg *message.Message, t throw) {
 		msg.Nack()
 		return
 	}
-	d.handling.Add(1)
-	go func() {
-		defer d.handling.Done()
+	d.handling.Go(func() {
 		acked := d.handled(msg, first)
 		if acked && t.says(duplicate, t.Duplicate) {
 			again := copyOf(msg)
@@ -159,7 +153,7 @@ func (d *delivering) deliver(msg *message.Message, t throw) {
 			return
 		}
 		msg.Nack()
-	}()
+	})
 }
 
 func (d *delivering) send(original, msg *message.Message) bool {

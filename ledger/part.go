@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/lib/pq"
@@ -254,11 +255,7 @@ func (r *run) see(ctx context.Context, tx *sql.Tx, positions []int64) error {
 		within := position & (1<<blockBits - 1)
 		bits[within>>3] |= 1 << (within & 7)
 	}
-	var numbers []int64
-	for number := range blocks {
-		numbers = append(numbers, number)
-	}
-	slices.Sort(numbers)
+	numbers := slices.Sorted(maps.Keys(blocks))
 	type block struct {
 		number int64
 		bits   []byte

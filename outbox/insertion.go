@@ -5,6 +5,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 	"time"
@@ -91,9 +92,7 @@ func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event
 	}
 	if _, ok := msg.Metadata[event.IDKey]; !ok {
 		identified := message.NewMessage(msg.UUID, msg.Payload)
-		for key, value := range msg.Metadata {
-			identified.Metadata[key] = value
-		}
+		maps.Copy(identified.Metadata, msg.Metadata)
 		identified.Metadata[event.IDKey] = msg.UUID
 		msg = identified
 	}

@@ -109,8 +109,7 @@ func inUTC(t *time.Time) *time.Time {
 	if t == nil {
 		return nil
 	}
-	u := t.UTC()
-	return &u
+	return new(t.UTC())
 }
 
 // waitsFor says what a blocked event waits for, and what to do about it.

@@ -81,7 +81,7 @@ func Consume(ctx context.Context, config Config, keys int, profile io.Writer) (a
 		if errors.Is(err, errors.ErrUnsupported) {
 			return nil
 		}
-		all.RSSMiB = some(float64(rss) / (1 << 20))
+		all.RSSMiB = new(float64(rss) / (1 << 20))
 		return err
 	})
 	return all, err

@@ -47,14 +47,14 @@ type consumption struct {
 }
 
 func (f *Figures) used(u consumption) {
-	f.CPUSeconds = some(u.cpu.Seconds())
+	f.CPUSeconds = new(u.cpu.Seconds())
 	if u.rssTold {
-		f.RSSMiB = some(u.rssMiB)
+		f.RSSMiB = new(u.rssMiB)
 	}
 }
 
 func (f *Figures) waited(latencies []time.Duration) {
-	f.P50Milliseconds, f.P99Milliseconds = some(percentile(latencies, 50)), some(percentile(latencies, 99))
+	f.P50Milliseconds, f.P99Milliseconds = new(percentile(latencies, 50)), new(percentile(latencies, 99))
 }
 
 func (f *Figures) counted(t *tally) {
@@ -65,8 +65,6 @@ func (f *Figures) counted(t *tally) {
 func (f *Figures) also(part Figures) {
 	f.Lost, f.Duplicated, f.Reordered = f.Lost+part.Lost, f.Duplicated+part.Duplicated, f.Reordered+part.Reordered
 }
-
-func some(x float64) *float64 { return &x }
 
 // meter measures the rate of records by the broker's clock.
 type meter struct {

@@ -56,7 +56,7 @@ func (b *stage) quiet(ctx context.Context, first, events int, perSecond float64)
 		}
 		f.waited(latencies)
 		idle, err := b.idleQueries(ctx)
-		f.IdleQueriesPerSecond = some(idle)
+		f.IdleQueriesPerSecond = new(idle)
 		return err
 	})
 	if err != nil {

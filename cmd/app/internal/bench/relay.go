@@ -31,7 +31,7 @@ func Relay(ctx context.Context, config Config) (f Figures, err error) {
 		if f, err = b.drain(ctx); err != nil {
 			return err
 		}
-		f.LimitPerSecond = some(limit)
+		f.LimitPerSecond = new(limit)
 		return b.rest(ctx, b.Events, &f)
 	})
 	return f, err
@@ -123,7 +123,7 @@ func HotKey(ctx context.Context, config Config) (f Figures, err error) {
 		if f, err = b.drain(ctx); err != nil {
 			return err
 		}
-		f.LimitPerSecond = some(many.EventsPerSecond)
+		f.LimitPerSecond = new(many.EventsPerSecond)
 		return b.rest(ctx, b.Events, &f)
 	})
 	f.also(many)

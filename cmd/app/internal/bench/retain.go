@@ -96,6 +96,6 @@ func (r *Retained) sum() {
 	}
 	r.BaselineP99 = percentile(baseline, 99)
 	r.waited(latencies)
-	r.CPUSeconds = some(cpu)
+	r.CPUSeconds = new(cpu)
 	r.EventsPerSecond = float64(r.Events) / max(r.Seconds, time.Millisecond.Seconds())
 }

@@ -212,7 +212,7 @@ func (r *retainRound) live(ctx context.Context, w *writing, p *projector) error 
 		r.did.Seconds, r.did.Handled, r.did.CPUSeconds = time.Since(began).Seconds(), len(r.did.latencies), used.cpu.Seconds()
 		r.did.BaselineP99, r.did.P99 = percentile(r.did.baseline, 99), percentile(r.did.latencies, 99)
 		if used.rssTold {
-			r.did.RSSMiB = some(used.rssMiB)
+			r.did.RSSMiB = new(used.rssMiB)
 		}
 		return nil
 	})

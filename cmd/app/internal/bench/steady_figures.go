@@ -196,7 +196,7 @@ func (r *SteadyRun) costs(from, to usage, upkeep time.Duration) {
 		if from == nil || to == nil {
 			return nil
 		}
-		return some(float64((*to - *from).Microseconds()) / events)
+		return new(float64((*to - *from).Microseconds()) / events)
 	}
 	r.WALBytesPerEvent = (to.wal - from.wal) / events
 	r.CPU = *each(&from.own, &to.own) + float64(upkeep.Microseconds())/float64(r.Events)

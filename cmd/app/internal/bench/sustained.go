@@ -44,7 +44,7 @@ func Sustained(ctx context.Context, config Config) (f Figures, backlog Backlog, 
 		if f, backlog, err = b.keepUp(ctx, w); err != nil {
 			return err
 		}
-		f.LimitPerSecond = some(limit)
+		f.LimitPerSecond = new(limit)
 		return b.rest(ctx, w.next(), &f)
 	})
 	return f, backlog, err

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -185,10 +186,7 @@ func (s *stage) ask(operations []int) {
 func (s *stage) open() []int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	rest := map[int]bool{}
-	for operation := range s.asked {
-		rest[operation] = true
-	}
+	rest := maps.Clone(s.asked)
 	for _, a := range s.attempts {
 		if a.Outcome == lab.OK {
 			var operation int
@@ -196,12 +194,7 @@ func (s *stage) open() []int {
 			delete(rest, operation)
 		}
 	}
-	var open []int
-	for operation := range rest {
-		open = append(open, operation)
-	}
-	slices.Sort(open)
-	return open
+	return slices.Sorted(maps.Keys(rest))
 }
 
 // write starts writers until all open operations are acknowledged.
