@@ -9,6 +9,9 @@ import (
 // DefaultSchema holds the tables unless a configuration names another schema.
 const DefaultSchema = "millrace"
 
+// OldestFormat is the newest migration of the first release. A peer whose tables are older cannot be read.
+const OldestFormat = 13
+
 // Name matches the identifiers that PostgreSQL uses unchanged: it neither folds them to lower case nor truncates them.
 var Name = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,62}$`)
 

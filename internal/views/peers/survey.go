@@ -171,9 +171,6 @@ func (c *Contact) Status() Status {
 	return status
 }
 
-// oldestFormat is the newest migration of the first release.
-const oldestFormat = 13
-
 // ErrFormat means that a peer's tables are older than those of any release.
 var ErrFormat = errors.New(`its tables are too old: run "millrace migrate up" there`)
 
@@ -187,7 +184,7 @@ func (c *Contact) greet(ctx context.Context) error {
 		}
 		// The server read its clock during the round trip, so only a time outside the round trip counts.
 		c.Skew = max(time.Until(there), min(there.Sub(began), 0))
-		if c.Format < oldestFormat {
+		if c.Format < postgres.OldestFormat {
 			return ErrFormat
 		}
 		return nil

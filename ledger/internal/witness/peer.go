@@ -31,7 +31,6 @@ var (
 
 // The formats in which a peer's tables changed in a way that matters here.
 const (
-	oldestFormat  = 13
 	offsetsFormat = 15 // inbox_offset
 	purgesFormat  = 19 // inbox_purged and inbox_skip
 )
@@ -77,8 +76,8 @@ func (p *Peer) Open(ctx context.Context, topics map[string]string, then Mark) (A
 	if err := p.read(ctx, &p.facts, formatSQL); err != nil {
 		return Account{}, err
 	}
-	if p.Format < oldestFormat {
-		return Account{}, Unreachable(fmt.Sprintf("its tables have format %d: run millrace migrate up there, to %d or later", p.Format, oldestFormat))
+	if p.Format < postgres.OldestFormat {
+		return Account{}, Unreachable(fmt.Sprintf("its tables have format %d: run millrace migrate up there, to %d or later", p.Format, postgres.OldestFormat))
 	}
 	seals, err := json.Marshal(then.Seals)
 	if err != nil {
