@@ -98,7 +98,7 @@ func (s *switching) prepareSlot(ctx context.Context) error {
 }
 
 // open gives the outbox to Debezium. Its first records are the events that relays have not settled, so a key's events stay in order
-// whatever a relay still has in flight.
+// even if a relay is still sending some of them.
 func (s *switching) open(ctx context.Context, tx *sql.Tx) error {
 	f, err := s.lockAll(ctx, tx)
 	if err != nil || f.carries() {
