@@ -169,8 +169,7 @@ func openTransaction(t *testing.T, s *shop) {
 	// This transaction is older than the switch, and writes its events after it.
 	old, err := s.db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
 	require.NoError(t, err)
-	_, err = old.Exec("select count(*) from millrace.outbox")
-	require.NoError(t, err)
+	testkit.Exec(t, old, "select count(*) from millrace.outbox")
 	s.switchTo(carrier.Debezium)
 	require.NoError(t, s.publish(old, order("old", 1)))
 	require.NoError(t, old.Commit())

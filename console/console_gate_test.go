@@ -26,8 +26,7 @@ func TestALockedTableEndsThePageWithAnError(t *testing.T) {
 	s := newSite(t, 20)
 	tx, err := s.db.Begin()
 	require.NoError(t, err)
-	_, err = tx.Exec("lock table millrace.inbox")
-	require.NoError(t, err)
+	testkit.Exec(t, tx, "lock table millrace.inbox")
 	s.expect(http.StatusServiceUnavailable, "", "")
 	require.NoError(t, tx.Rollback())
 }

@@ -182,8 +182,7 @@ func (s site) lock(table string) (unlock func()) {
 	s.t.Helper()
 	tx, err := s.db.BeginTx(s.t.Context(), nil)
 	require.NoError(s.t, err)
-	_, err = tx.Exec("lock table millrace." + table + " in share mode")
-	require.NoError(s.t, err)
+	testkit.Exec(s.t, tx, "lock table millrace."+table+" in share mode")
 	return func() { require.NoError(s.t, tx.Rollback()) }
 }
 

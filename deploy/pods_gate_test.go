@@ -44,8 +44,7 @@ func newSite(t *testing.T) site {
 
 func (s site) execute(statement string, args ...any) {
 	s.t.Helper()
-	_, err := s.db.Exec(statement, args...)
-	require.NoError(s.t, err)
+	testkit.Exec(s.t, s.db, statement, args...)
 }
 
 func (s site) write(id, topic string) {

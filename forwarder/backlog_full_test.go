@@ -45,8 +45,7 @@ func TestBigLateEventsDoNotFillTheMemory(t *testing.T) {
 	tx, err := db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
 	bigEvents(t, func(statement string, args ...any) {
-		_, err := tx.ExecContext(t.Context(), statement, args...)
-		require.NoError(t, err)
+		testkit.Exec(t, tx, statement, args...)
 	}, events)
 	publish(t, db, "others", firstVersions(1, 300)...)
 	wire := &sendQueues{}

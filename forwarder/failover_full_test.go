@@ -93,8 +93,7 @@ func ageBy(t *testing.T, db *sql.DB, condition string) {
 		`do $$ begin loop for n in 1..500 loop perform pg_current_xact_id(); commit; end loop; exit when ` + condition + `; end loop; end $$`,
 		`reset synchronous_commit`,
 	} {
-		_, err = conn.ExecContext(t.Context(), statement)
-		require.NoError(t, err)
+		testkit.Exec(t, conn, statement)
 	}
 }
 

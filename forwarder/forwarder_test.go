@@ -68,11 +68,10 @@ func publish(t *testing.T, db *sql.DB, topic string, msgs ...*message.Message) {
 	for _, msg := range msgs {
 		e, err := event.Parse(msg)
 		require.NoError(t, err)
-		_, err = tx.ExecContext(t.Context(), `insert into millrace.outbox
+		testkit.Exec(t, tx, `insert into millrace.outbox
 			(event_id, topic, aggregate_type, aggregate_id, aggregate_version, event_type, partition_key, payload)
 			values ($1, $2, $3, $4, $5, $6, $7, $8)`,
 			e.ID, topic, e.AggregateType, e.AggregateID, e.AggregateVersion, e.Type, e.PartitionKey, []byte(msg.Payload))
-		require.NoError(t, err)
 	}
 	require.NoError(t, tx.Commit())
 }
@@ -82,10 +81,9 @@ func orderEvent(order, version int) *message.Message {
 		event.WithID(fmt.Sprintf("order-%d-%d", order, version)), event.Aggregate("order", fmt.Sprint(order), int64(version)))
 }
 
-func pending(t *testing.T, db *sql.DB) (n int) {
+func pending(t *testing.T, db *sql.DB) int {
 	t.Helper()
-	require.NoError(t, db.QueryRowContext(t.Context(), `select count(*) from millrace.outbox_status where state <> 'sent'`).Scan(&n))
-	return n
+	return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_status where state <> 'sent'`)
 }
 
 func newForwarder(t *testing.T, db *sql.DB, publisher message.Publisher, config forwarder.Config) *forwarder.Forwarder {

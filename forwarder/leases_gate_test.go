@@ -115,8 +115,7 @@ func TestASilentPublisherHoldsNoTransactionAndNoLock(t *testing.T) {
 				and (state like 'idle in transaction%' or xact_start < clock_timestamp() - interval '500 ms')`) > 0
 		}, time.Second, 20*time.Millisecond)
 		require.Greater(t, time.Since(began), 500*time.Millisecond)
-		_, err := db.ExecContext(t.Context(), `begin; select from millrace.outbox for update nowait; select from millrace.outbox_receipt_batch for update nowait; rollback`)
-		require.NoError(t, err)
+		testkit.Exec(t, db, `begin; select from millrace.outbox for update nowait; select from millrace.outbox_receipt_batch for update nowait; rollback`)
 		require.Equal(t, 2, pending(t, db))
 		close(answer)
 		settled(t, db)

@@ -2,7 +2,6 @@ package forwarder_test
 
 import (
 	"bytes"
-	"context"
 	"database/sql"
 	"io"
 	"net"
@@ -20,19 +19,10 @@ import (
 )
 
 // shares are the numbers of shards that relays own, the largest first.
-func shares(t *testing.T, db *sql.DB) (shares []int) {
+func shares(t *testing.T, db *sql.DB) []int {
 	t.Helper()
-	rows, err := db.QueryContext(context.Background(), `select count(s.shard) from millrace.outbox_relay r
+	return testkit.Column[int](t, db, `select count(s.shard) from millrace.outbox_relay r
 		left join millrace.outbox_shard s using (relay_id) group by r.relay_id order by 1 desc`)
-	require.NoError(t, err)
-	defer rows.Close()
-	for rows.Next() {
-		var n int
-		require.NoError(t, rows.Scan(&n))
-		shares = append(shares, n)
-	}
-	require.NoError(t, rows.Err())
-	return shares
 }
 
 func sharing(t *testing.T, db *sql.DB, want ...int) {

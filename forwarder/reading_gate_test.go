@@ -226,8 +226,7 @@ func TestEventsWithForgedTransactionIdsAreSweptUpAndSentOnce(t *testing.T) {
 			const forged = 2500 // more than a sweep returns at once
 			tx, err := db.BeginTx(t.Context(), nil)
 			require.NoError(t, err)
-			_, err = tx.ExecContext(t.Context(), insert, forged)
-			require.NoError(t, err)
+			testkit.Exec(t, tx, insert, forged)
 			publish(t, db, "orders", firstVersions(10, 209)...) // lifts the frontier of most shards above the forged events
 			settled(t, db)
 			require.Zero(t, f.Stats().Swept)

@@ -99,8 +99,7 @@ func TestEachIsHandledAloneWhenTheirTransactionIsLost(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			forDrivers(t, func(t *testing.T, driver string) {
 				r := newBatchRig(t, driver, inbox.BatchConfig{Size: 4})
-				_, err := r.db.Exec("create table unique_later (id int unique deferrable initially deferred)")
-				require.NoError(t, err)
+				testkit.Exec(t, r.db, "create table unique_later (id int unique deferrable initially deferred)")
 				var ends atomic.Int32 // once without savepoints, once with
 				results := r.together(some(4), func(ctx context.Context, tx *sql.Tx, place int) error {
 					if place != 2 || ends.Add(1) > 2 {
@@ -137,8 +136,7 @@ func TestAnEffectThatEndsTheTransactionLosesNoOther(t *testing.T) {
 							}
 							return nil
 						})
-						_, err := r.db.Exec("truncate effect, millrace.inbox")
-						require.NoError(t, err)
+						testkit.Exec(t, r.db, "truncate effect, millrace.inbox")
 					}
 					r.together(some(5), func(ctx context.Context, tx *sql.Tx, place int) error {
 						if place == 2 {
@@ -183,8 +181,7 @@ func TestASlowEffectThatEndsTheTransactionLosesNoOther(t *testing.T) {
 func TestALockedRowHoldsUpNoOtherKeyOfItsBatch(t *testing.T) {
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 5, Limits: inbox.Limits{LockTimeout: time.Minute, HandlerTimeout: 2 * time.Minute}})
-		_, err := r.db.Exec("create table account (id int); insert into account values (1)")
-		require.NoError(t, err)
+		testkit.Exec(t, r.db, "create table account (id int); insert into account values (1)")
 		other, err := r.db.Begin()
 		require.NoError(t, err)
 		defer other.Rollback() //nolint:errcheck // the end of the test
@@ -222,8 +219,7 @@ func TestTheQueuedRowsOfAQueryKeepTheOrderOfTheHandlers(t *testing.T) {
 			{[]string{"lolo", "lolo", "o", "l"}, 6},
 		} {
 			r := newQueueRig(t, driver, inbox.BatchConfig{Size: 4})
-			_, err := r.db.Exec("create table other (position serial, n int, statement timestamptz default statement_timestamp())")
-			require.NoError(t, err)
+			testkit.Exec(t, r.db, "create table other (position serial, n int, statement timestamptz default statement_timestamp())")
 			results := r.together(some(4), func(ctx context.Context, _ *sql.Tx, place int) error {
 				var errs []error
 				for n, text := range texts.of[place-1] {

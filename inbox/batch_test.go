@@ -34,8 +34,7 @@ type batchRig struct {
 func newBatchRig(t *testing.T, driver string, config inbox.BatchConfig) *batchRig {
 	t.Helper()
 	db, dsn := testkit.MigratedDatabase(t)
-	_, err := db.Exec("create table effect (event_id text, xid text default pg_current_xact_id()::text, position serial)")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "create table effect (event_id text, xid text default pg_current_xact_id()::text, position serial)")
 	r := &batchRig{t: t, db: db, pool: testkit.Open(t, driver, dsn)}
 	r.rebuild(inbox.Config{}, config)
 	return r
@@ -242,9 +241,8 @@ func TestAnEventThatIsHandledElsewhereDoesNotHoldUpItsBatch(t *testing.T) {
 		holder, err := r.db.Begin()
 		require.NoError(t, err)
 		defer holder.Rollback() //nolint:errcheck // the end of the test
-		_, err = holder.Exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
+		testkit.Exec(t, holder, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
 			values ('projection', 'e-01', 'done', 'orders', sha256('body of e-01'))`)
-		require.NoError(t, err)
 		events := some(3)
 		held := r.once(t.Context(), events[1], nil)
 		others := []<-chan result{r.once(t.Context(), events[0], nil), r.once(t.Context(), events[2], nil)}
@@ -280,17 +278,14 @@ func TestTheTimeLimitsOfABatchAreThoseOfOneEvent(t *testing.T) {
 			require.Equal(t, result{outcome: inbox.Applied}, done)
 		}
 		require.Equal(t, []string{"20s 50ms", "20s 50ms"}, shown)
-		var left string
-		require.NoError(t, r.pool.QueryRow(show).Scan(&left))
-		require.Equal(t, "0 0", left)
+		require.Equal(t, "0 0", testkit.Scan[string](t, r.pool, show))
 	})
 }
 
 func TestAReplayedEventIsNotSharedWithOthers(t *testing.T) {
 	r := newBatchRig(t, "pgx", inbox.BatchConfig{Size: 60})
 	bury(t, r.store, paid("e-1"))
-	_, err := r.db.Exec("update millrace.inbox set state = 'parked', due_at = now()")
-	require.NoError(t, err)
+	testkit.Exec(t, r.db, "update millrace.inbox set state = 'parked', due_at = now()")
 	e := paid("e-1")
 	e.Replayed = true
 	require.Equal(t, result{outcome: inbox.Applied}, r.await(r.once(t.Context(), e, nil)))

@@ -69,9 +69,7 @@ func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T
 			require.NoError(t, err)
 			require.Equal(t, "dead", d.State, "a dry run changes nothing")
 			require.EqualValues(t, 3, planned.AggregateVersion)
-			var traces int
-			require.NoError(t, migrated.QueryRow("select (select count(*) from millrace.outbox) + (select count(*) from millrace.audit)").Scan(&traces))
-			require.Zero(t, traces)
+			require.Zero(t, testkit.Scan[int](t, migrated, "select (select count(*) from millrace.outbox) + (select count(*) from millrace.audit)"))
 
 			c.DryRun = false
 			corrected, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
@@ -92,8 +90,7 @@ func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T
 				event.IDKey: "e-1-corrected", event.CorrectsIDKey: "e-1", event.TypeKey: "order.paid", event.AggregateTypeKey: "order",
 				event.AggregateIDKey: "4711", event.AggregateVersionKey: "3", "colour": "red", event.PartitionKeyKey: "region-4711",
 			}, withoutDefaults(written.Metadata))
-			var detail string
-			require.NoError(t, migrated.QueryRow("select detail::text from millrace.audit where action = 'inbox.correct' and actor = 'ann'").Scan(&detail))
+			detail := testkit.Scan[string](t, migrated, "select detail::text from millrace.audit where action = 'inbox.correct' and actor = 'ann'")
 			require.Contains(t, detail, "e-1-corrected")
 			require.NotContains(t, detail, "lines", "no payload is in the audit")
 
@@ -126,9 +123,7 @@ func TestACorrectionThatCannotBePublishedLeavesTheOriginalDead(t *testing.T) {
 	d, err := store.Show(t.Context(), "projection", "e-1")
 	require.NoError(t, err)
 	require.Equal(t, "dead", d.State)
-	var audits int
-	require.NoError(t, db.QueryRow("select count(*) from millrace.audit").Scan(&audits))
-	require.Zero(t, audits)
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.audit"))
 
 	c.Version = func(_ context.Context, _ *sql.Tx, aggregateType, id string) (int64, error) {
 		require.Equal(t, "order/4711", aggregateType+"/"+id)
@@ -143,9 +138,7 @@ func TestACorrectionThatCannotBePublishedLeavesTheOriginalDead(t *testing.T) {
 	corrected, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
 	require.NoError(t, err)
 	require.Equal(t, planned.AggregateVersion, corrected.AggregateVersion)
-	var version int
-	require.NoError(t, db.QueryRow("select aggregate_version from millrace.outbox where event_id = $1", corrected.EventID).Scan(&version))
-	require.Equal(t, 9, version)
+	require.Equal(t, 9, testkit.Scan[int](t, db, "select aggregate_version from millrace.outbox where event_id = $1", corrected.EventID))
 }
 
 func TestABadCorrectionIsRefused(t *testing.T) {

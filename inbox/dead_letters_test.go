@@ -48,9 +48,7 @@ func TestReplayIsForDeadLettersAlone(t *testing.T) {
 		return true
 	})
 	require.Equal(t, 1, won)
-	var audits int
-	require.NoError(t, db.QueryRow("select count(*) from millrace.audit where detail->>'event_id' = 'e-2'").Scan(&audits))
-	require.Equal(t, 1, audits)
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.audit where detail->>'event_id' = 'e-2'"))
 	d, err := store.Show(t.Context(), "projection", "e-2")
 	require.NoError(t, err)
 	require.Equal(t, "parked", d.State)
@@ -69,8 +67,7 @@ func TestListPagesThroughEveryDeadLetterOnce(t *testing.T) {
 			other := paid("e-0")
 			other.Consumer, other.Delivery.Topic = "mailer", "mails"
 			bury(t, store, other)
-			_, err = migrated.Exec("update millrace.inbox set updated_at = now() where event_id < 'e-4'") // ties
-			require.NoError(t, err)
+			testkit.Exec(t, migrated, "update millrace.inbox set updated_at = now() where event_id < 'e-4'") // ties
 
 			seen := map[string]int{}
 			filter := inbox.Filter{Limit: 3}
@@ -161,8 +158,7 @@ func FuzzFingerprint(f *testing.F) {
 // seen puts a suppressed delivery on record.
 func seen(t *testing.T, db *sql.DB, consumer, id, kind string) {
 	t.Helper()
-	_, err := db.Exec("insert into millrace.inbox_duplicate (consumer, event_id, kind, topic, kafka_partition, kafka_offset) values ($1, $2, $3, 'orders', 1, 9)", consumer, id, kind)
-	require.NoError(t, err)
+	testkit.Exec(t, db, "insert into millrace.inbox_duplicate (consumer, event_id, kind, topic, kafka_partition, kafka_offset) values ($1, $2, $3, 'orders', 1, 9)", consumer, id, kind)
 }
 
 func done(t *testing.T, store *inbox.Store, id string) {

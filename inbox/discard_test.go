@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func state(t *testing.T, store *inbox.Store, id string) string {
@@ -26,8 +27,7 @@ func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
 		`update millrace.inbox set key_hash = sha256(record_key), sequence = 0, state = 'parked', due_at = now() where event_id = 'e-000'`,
 		`insert into millrace.inbox_key (consumer, topic, key_hash) select consumer, topic, key_hash from millrace.inbox where event_id = 'e-000'`,
 	} {
-		_, err := db.Exec(statement)
-		require.NoError(t, err)
+		testkit.Exec(t, db, statement)
 	}
 	named := func(ids ...string) inbox.Operation {
 		op := inbox.Operation{Selection: inbox.Selection{Events: []inbox.Ref{}}}
@@ -57,15 +57,11 @@ func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
 
 	_, err = store.Discard(t.Context(), named("e-010", "e-005"), operator)
 	require.NoError(t, err)
-	var keys int
-	require.NoError(t, db.QueryRow("select count(*) from millrace.inbox_key").Scan(&keys))
-	require.Zero(t, keys, "nothing of the key is moved aside any more")
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"), "nothing of the key is moved aside any more")
 	changes, err = store.Discard(t.Context(), named("e-000"), operator)
 	require.NoError(t, err)
 	require.ErrorIs(t, changes[0].Err, inbox.ErrNotOpen)
-	var audits int
-	require.NoError(t, db.QueryRow("select count(*) from millrace.audit where action = 'inbox.discard'").Scan(&audits))
-	require.Equal(t, 3, audits)
+	require.Equal(t, 3, testkit.Scan[int](t, db, "select count(*) from millrace.audit where action = 'inbox.discard'"))
 	outcome, err := store.Once(t.Context(), paid("e-000"), inbox.Limits{}, func(context.Context, *sql.Tx) error { panic("handled") })
 	require.NoError(t, err)
 	require.Equal(t, inbox.Duplicate, outcome, "a discarded event never takes effect")
@@ -92,9 +88,7 @@ func TestBulkOperationsChangeWhatWasCountedOrNothing(t *testing.T) {
 	require.Len(t, page, 12)
 	_, err = store.Assign(t.Context(), "", inbox.Operation{Selection: inbox.Selection{Events: []inbox.Ref{{Consumer: "projection", EventID: "e-000"}}}}, operator)
 	require.NoError(t, err)
-	var audits int
-	require.NoError(t, db.QueryRow("select count(*) from millrace.audit where action = 'inbox.assign'").Scan(&audits))
-	require.Equal(t, 13, audits)
+	require.Equal(t, 13, testkit.Scan[int](t, db, "select count(*) from millrace.audit where action = 'inbox.assign'"))
 	_, err = store.Discard(t.Context(), inbox.Operation{}, inbox.By{})
 	require.ErrorContains(t, err, "Reason")
 }
@@ -106,11 +100,9 @@ func TestGroupsAreByConsumerTopicAndFingerprint(t *testing.T) {
 		_, err := store.Bury(t.Context(), e, inbox.Death{Class: inbox.ClassPermanent, LastError: fmt.Sprintf("order %d: no such currency", i)}, nil)
 		require.NoError(t, err)
 	}
-	_, err := db.Exec("update millrace.inbox set fingerprint = $1, owner = case when event_id < 'e-2' then 'ann' else 'bob' end where event_id < 'e-4'",
+	testkit.Exec(t, db, "update millrace.inbox set fingerprint = $1, owner = case when event_id < 'e-2' then 'ann' else 'bob' end where event_id < 'e-4'",
 		inbox.Fingerprint(inbox.ClassPermanent, "order 1: no such currency"))
-	require.NoError(t, err)
-	_, err = db.Exec("update millrace.inbox set fingerprint = null where event_id >= 'e-4'")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "update millrace.inbox set fingerprint = null where event_id >= 'e-4'")
 	groups, err := store.Groups(t.Context(), inbox.Filter{})
 	require.NoError(t, err)
 	require.Len(t, groups, 2)

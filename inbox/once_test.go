@@ -20,8 +20,7 @@ func TestRowAndEffectExistTogetherOrNotAtAll(t *testing.T) {
 	for _, name := range []string{"postgres", "pgx"} {
 		t.Run(name, func(t *testing.T) {
 			migrated, dsn := testkit.MigratedDatabase(t)
-			_, err := migrated.Exec("create table effect (n int)")
-			require.NoError(t, err)
+			testkit.Exec(t, migrated, "create table effect (n int)")
 			store, err := inbox.NewStore(testkit.Open(t, name, dsn), inbox.Config{})
 			require.NoError(t, err)
 			once := func(misbehave func() error) (inbox.Outcome, error) {
@@ -35,9 +34,8 @@ func TestRowAndEffectExistTogetherOrNotAtAll(t *testing.T) {
 					return misbehave()
 				})
 			}
-			rows := func() (n int) {
-				require.NoError(t, migrated.QueryRow("select (select count(*) from effect) + (select count(*) from millrace.inbox)").Scan(&n))
-				return n
+			rows := func() int {
+				return testkit.Scan[int](t, migrated, "select (select count(*) from effect) + (select count(*) from millrace.inbox)")
 			}
 			_, err = once(func() error { return errEffect })
 			require.ErrorIs(t, err, errEffect)
@@ -124,11 +122,9 @@ func TestAParkedEventWhoseEffectChangesTheRoleLetsTheNextOneGo(t *testing.T) {
 			store, err := inbox.NewStore(db, inbox.Config{})
 			require.NoError(t, err)
 			app := testkit.Role(t, dsn)
-			_, err = migrated.Exec(strings.NewReplacer("APP", app, "TENANT", tenant).Replace("grant TENANT to APP; grant usage on schema millrace to APP;" +
+			testkit.Exec(t, migrated, strings.NewReplacer("APP", app, "TENANT", tenant).Replace("grant TENANT to APP; grant usage on schema millrace to APP;"+
 				"grant all on all tables in schema millrace to APP; grant all on all sequences in schema millrace to APP"))
-			require.NoError(t, err)
-			_, err = db.Exec("set role " + app) // what the connection was given is what it goes back to
-			require.NoError(t, err)
+			testkit.Exec(t, db, "set role "+app) // what the connection was given is what it goes back to
 			park(t, store, keyed("e-1", "a"))
 			parkBehind(t, store, keyed("e-2", "a"))
 			outcome, err := store.Once(t.Context(), emitted(keyed("e-1", "a")), inbox.Limits{}, func(ctx context.Context, tx *sql.Tx) error {
@@ -138,9 +134,7 @@ func TestAParkedEventWhoseEffectChangesTheRoleLetsTheNextOneGo(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, inbox.Applied, outcome)
 			states(t, store, map[string]string{"e-1": "done", "e-2": "parked"})
-			var role string
-			require.NoError(t, db.QueryRow("select current_user").Scan(&role))
-			require.Equal(t, app, role)
+			require.Equal(t, app, testkit.Scan[string](t, db, "select current_user"))
 		})
 	}
 }
@@ -173,12 +167,10 @@ func TestTheIsolationLevelIsNotTheServersDefault(t *testing.T) {
 	for _, name := range []string{"postgres", "pgx"} {
 		t.Run(name, func(t *testing.T) {
 			migrated, dsn := testkit.MigratedDatabase(t)
-			_, err := migrated.Exec(`do $$ begin
+			testkit.Exec(t, migrated, `do $$ begin
 				execute format('alter database %I set default_transaction_isolation = %L', current_database(), 'serializable'); end $$`)
-			require.NoError(t, err)
 			db := testkit.Open(t, name, dsn)
-			var level string
-			require.NoError(t, db.QueryRow("select current_setting('transaction_isolation')").Scan(&level))
+			level := testkit.Scan[string](t, db, "select current_setting('transaction_isolation')")
 			require.Equal(t, "serializable", level)
 			store, err := inbox.NewStore(db, inbox.Config{})
 			require.NoError(t, err)
@@ -205,8 +197,7 @@ func TestTakingAnEventWaitsForALockedTableAsLongAsItMay(t *testing.T) {
 			lock, err := migrated.BeginTx(t.Context(), nil)
 			require.NoError(t, err)
 			defer lock.Rollback() //nolint:errcheck // the test has failed
-			_, err = lock.ExecContext(t.Context(), "lock table millrace.inbox")
-			require.NoError(t, err)
+			testkit.Exec(t, lock, "lock table millrace.inbox")
 			store, err := inbox.NewStore(testkit.Open(t, name, dsn), inbox.Config{})
 			require.NoError(t, err)
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

@@ -22,8 +22,7 @@ import (
 func TestUnderConcurrencyNoEventIsStrandedOvertakesOrRepeats(t *testing.T) {
 	store, db := newStore(t)
 	db.SetMaxOpenConns(20)
-	_, err := db.Exec("create table effect (n bigint generated always as identity, key text, event_id text)")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "create table effect (n bigint generated always as identity, key text, event_id text)")
 	const keys, events = 6, 40
 	effect := func(e inbox.Event) func(context.Context, *sql.Tx) error {
 		return func(ctx context.Context, tx *sql.Tx) error {

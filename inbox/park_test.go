@@ -250,8 +250,7 @@ func newGate(t *testing.T, db *sql.DB, when, table, condition string) *gate {
 	g := &gate{t: t, db: db}
 	g.tx, err = db.Begin()
 	require.NoError(t, err)
-	_, err = g.tx.Exec("select pg_advisory_xact_lock(1)")
-	require.NoError(t, err)
+	testkit.Exec(t, g.tx, "select pg_advisory_xact_lock(1)")
 	return g
 }
 

@@ -20,8 +20,7 @@ func TestLiteralsArriveAsTheyWere(t *testing.T) {
 		for _, setting := range []string{"on", "off"} {
 			db := testkit.Open(t, driver, dsn)
 			db.SetMaxOpenConns(1)
-			_, err := db.Exec("set standard_conforming_strings = " + setting)
-			require.NoError(t, err)
+			testkit.Exec(t, db, "set standard_conforming_strings = "+setting)
 			for _, text := range []string{"", "it's", `a\b`, `\'; drop table x; --`, "$1 $2", "two\nlines -- no comment", "é€😀", `E'\x00'`, "%s{{schema}}"} {
 				for _, blob := range [][]byte{{}, {0, 255, '\'', '\\'}, nil} {
 					statement := fmt.Sprintf("select %s::text, %s::bytea, %s::bigint, %s::timestamptz, %[5]s::int, %[2]s::bytea is null",

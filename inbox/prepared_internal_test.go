@@ -20,8 +20,7 @@ func TestNoEncodingOfTheSessionLetsATextOutOfItsLiteral(t *testing.T) {
 	for _, encoding := range []string{"UTF8", "GBK", "SJIS", "BIG5", "LATIN1"} {
 		db := testkit.Open(t, "pgx", dsn)
 		db.SetMaxOpenConns(1)
-		_, err := db.Exec("set client_encoding = " + encoding)
-		require.NoError(t, err)
+		testkit.Exec(t, db, "set client_encoding = "+encoding)
 		for _, text := range []string{`€\'; select 'other' --`, `é\`, `a\'`} {
 			var stored []byte
 			require.NoError(t, db.QueryRow(fmt.Sprintf("select convert_to(%s, 'UTF8')", literals(t, text)...)).Scan(&stored), "%s: %s", encoding, text)
@@ -41,8 +40,7 @@ func TestBytesAndExtremeNumbersReachAPreparedStatement(t *testing.T) {
 				require.NoError(t, err)
 				_, err = keep.begin(t.Context(), tx, ReadCommitted, "", blob, int32(math.MinInt32), math.MaxInt32, int64(math.MinInt64), int64(math.MaxInt64))
 				require.NoError(t, err, "%s, %s", driver, setting)
-				var kept string
-				require.NoError(t, tx.QueryRowContext(t.Context(), "show test.kept").Scan(&kept))
+				kept := testkit.Scan[string](t, tx, "show test.kept")
 				require.NoError(t, tx.Rollback())
 				want := fmt.Sprintf("%x -2147483648 2147483647 -9223372036854775808 9223372036854775807", blob)
 				require.Equal(t, want, kept, "%s, %s", driver, setting)
@@ -78,16 +76,14 @@ func TestPreparedStatementsSurviveTheSessionsThatForgetThem(t *testing.T) {
 			db.SetMaxOpenConns(1)
 			exec := func(statement string) {
 				t.Helper()
-				_, err := db.ExecContext(t.Context(), statement)
-				require.NoError(t, err)
+				testkit.Exec(t, db, statement)
 			}
 			exec("create table kept_" + driver + " (n int, isolation text, timeout text)")
 			insert := newPrepared("insert into kept_" + driver +
 				" values ($1::int, current_setting('transaction_isolation'), current_setting('lock_timeout'))")
-			prepared := func() (n int) {
+			prepared := func() int {
 				t.Helper()
-				require.NoError(t, db.QueryRowContext(t.Context(), "select count(*) from pg_prepared_statements where from_sql").Scan(&n))
-				return n
+				return testkit.Scan[int](t, db, "select count(*) from pg_prepared_statements where from_sql")
 			}
 			for n, before := range []string{"select 1", "select 1", "discard all", "deallocate all;" + insert.prepare, "deallocate all"} {
 				exec(before)
@@ -102,9 +98,8 @@ func TestPreparedStatementsSurviveTheSessionsThatForgetThem(t *testing.T) {
 				require.NoError(t, tx.Commit())
 				require.Equal(t, 1, prepared())
 			}
-			var kept int
-			require.NoError(t, db.QueryRowContext(t.Context(), "select count(distinct n) from kept_"+driver+
-				" where isolation = 'read committed' and timeout = '7s'").Scan(&kept))
+			kept := testkit.Scan[int](t, db, "select count(distinct n) from kept_"+driver+
+				" where isolation = 'read committed' and timeout = '7s'")
 			require.Equal(t, 5, kept)
 		})
 	}
@@ -143,9 +138,7 @@ func TestTheFirstTransactionOfASessionMayWriteWhereTheNextMay(t *testing.T) {
 				require.NoError(t, err)
 				_, err = nothing.begin(t.Context(), tx, ReadCommitted, "", n)
 				require.NoError(t, err)
-				var readOnly string
-				require.NoError(t, tx.QueryRowContext(t.Context(), "show transaction_read_only").Scan(&readOnly))
-				require.Equal(t, expected, readOnly)
+				require.Equal(t, expected, testkit.Scan[string](t, tx, "show transaction_read_only"))
 				require.NoError(t, tx.Commit())
 			}
 		})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestManyQueuedRowsAreSeveralStatements(t *testing.T) {
@@ -33,8 +34,7 @@ func TestManyQueuedRowsAreSeveralStatements(t *testing.T) {
 			require.Equal(t, inbox.Applied, outcome)
 			require.Equal(t, rows, r.later())
 			require.Greater(t, r.count("select count(distinct statement) from later"), 1)
-			_, err = r.db.Exec("truncate later")
-			require.NoError(t, err)
+			testkit.Exec(t, r.db, "truncate later")
 		}
 	})
 }
@@ -47,8 +47,7 @@ func TestQueuedRowsOfAWideTableAreInserted(t *testing.T) {
 		for n := range width {
 			columns[n], args[n] = fmt.Sprintf("c%d int", n), n
 		}
-		_, err := r.db.Exec("create table wide (" + strings.Join(columns, ", ") + ")")
-		require.NoError(t, err)
+		testkit.Exec(t, r.db, "create table wide ("+strings.Join(columns, ", ")+")")
 		outcome, err := r.store.Once(t.Context(), paid("e-1"), inbox.Limits{}, func(ctx context.Context, _ *sql.Tx) error {
 			for range 60 { // more parameters than a statement has
 				if err := event.QueueInsert(ctx, "insert into wide values ("+parameters(width)+")", args...); err != nil {

@@ -26,9 +26,8 @@ const laterSQL = "insert into later (event_id, n) values ($1, $2)"
 func newQueueRig(t *testing.T, driver string, config inbox.BatchConfig) *batchRig {
 	t.Helper()
 	r := newBatchRig(t, driver, config)
-	_, err := r.db.Exec(`create table later (position serial, event_id text, n int, xid text default pg_current_xact_id()::text,
+	testkit.Exec(t, r.db, `create table later (position serial, event_id text, n int, xid text default pg_current_xact_id()::text,
 		statement timestamptz default statement_timestamp())`)
-	require.NoError(t, err)
 	return r
 }
 
@@ -61,8 +60,7 @@ func TestQueuedRowsOfABatchAreOneStatementAfterItsHandlers(t *testing.T) {
 func TestTheQueuedTextsOfAnEventKeepTheirOrder(t *testing.T) {
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newQueueRig(t, driver, inbox.BatchConfig{Size: 4})
-		_, err := r.db.Exec("create table head (id text primary key); create table line (head text references head)")
-		require.NoError(t, err)
+		testkit.Exec(t, r.db, "create table head (id text primary key); create table line (head text references head)")
 		results := r.together(some(4), func(ctx context.Context, _ *sql.Tx, place int) error {
 			var errs []error
 			if place%2 == 0 {
@@ -118,9 +116,8 @@ func TestTheErrorOfAQueuedInsertIsTheEvents(t *testing.T) {
 	forDrivers(t, func(t *testing.T, driver string) {
 		t.Parallel() // it waits until time is up
 		r := newQueueRig(t, driver, inbox.BatchConfig{})
-		_, err := r.db.Exec(`create table slow (n int); create function nap() returns trigger language plpgsql as 'begin perform pg_sleep(99); end';
+		testkit.Exec(t, r.db, `create table slow (n int); create function nap() returns trigger language plpgsql as 'begin perform pg_sleep(99); end';
 			create trigger slow before insert on slow for each row execute function nap()`)
-		require.NoError(t, err)
 		once := func(before func(context.Context, *sql.Tx) error, query string) error {
 			_, err := r.store.Once(t.Context(), paid("e-1"), inbox.Limits{HandlerTimeout: time.Second}, func(ctx context.Context, tx *sql.Tx) error {
 				if err := event.QueueInsert(ctx, laterSQL, "a", 1); err != nil {
@@ -136,7 +133,7 @@ func TestTheErrorOfAQueuedInsertIsTheEvents(t *testing.T) {
 			require.ErrorContains(t, err, want)
 			require.False(t, inbox.IsInfrastructure(err), "%v", err)
 		}
-		err = once(func(ctx context.Context, tx *sql.Tx) error { _, _ = tx.ExecContext(ctx, "select 1/0"); return nil }, "insert into later (n) values ($1)")
+		err := once(func(ctx context.Context, tx *sql.Tx) error { _, _ = tx.ExecContext(ctx, "select 1/0"); return nil }, "insert into later (n) values ($1)")
 		require.ErrorContains(t, err, "ignored an error")
 		require.Zero(t, r.rows()+r.later())
 		require.NoError(t, once(nothing, "insert into later (n) values ($1)"))
@@ -250,8 +247,7 @@ type (
 func TestQueuedArgumentsArriveAsTheyWere(t *testing.T) {
 	forDrivers(t, func(t *testing.T, name string) {
 		r := newQueueRig(t, name, inbox.BatchConfig{})
-		_, err := r.db.Exec("create table kind (t text, j jsonb, b bytea, i int, f double precision, o boolean, at timestamptz, u uuid)")
-		require.NoError(t, err)
+		testkit.Exec(t, r.db, "create table kind (t text, j jsonb, b bytea, i int, f double precision, o boolean, at timestamptz, u uuid)")
 		const insert = "insert into kind (t, j, b, i, f, o, at, u) values ($1, $2, $3, $4, $5, $6, $7, $8)"
 		at := time.Date(2026, 1, 2, 3, 4, 5, 6000, time.FixedZone("", 3600))
 		none := (*string)(nil)
@@ -285,8 +281,7 @@ func TestQueuedArgumentsArriveAsTheyWere(t *testing.T) {
 			require.Equal(t, inbox.Applied, outcome)
 			require.Equal(t, 3, r.count("select count(*) from kind"))
 			require.Equal(t, 1, r.count("select count(distinct kind::text) from kind"))
-			_, err = r.db.Exec("truncate kind")
-			require.NoError(t, err)
+			testkit.Exec(t, r.db, "truncate kind")
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestAReplayTakesEffectOnlyWhileItsEventIsParked(t *testing.T) {
@@ -82,8 +83,7 @@ func TestAReplayInProgressElsewhereIsWaitedForAndNotRepeated(t *testing.T) {
 func TestAReplayRefusesWhatIsOlderThanTheDedupWindowUnlessOverridden(t *testing.T) {
 	store, db := newStore(t)
 	ids := buryMany(t, store, 2)
-	_, err := db.Exec("update millrace.inbox set created_at = now() - interval '15 days' where event_id = $1", ids[0])
-	require.NoError(t, err)
+	testkit.Exec(t, db, "update millrace.inbox set created_at = now() - interval '15 days' where event_id = $1", ids[0])
 	named := fast
 	named.Events = []inbox.Ref{{Consumer: "projection", EventID: ids[0]}, {Consumer: "projection", EventID: "absent"}, {Consumer: "projection", EventID: ids[0]}}
 	plan, err := store.PlanReplay(t.Context(), named)
@@ -126,9 +126,7 @@ func TestABadReplayIsRefusedBeforeAnythingIsWritten(t *testing.T) {
 		_, err = store.ReplayJob(t.Context(), id)
 		require.ErrorIs(t, err, inbox.ErrNotFound)
 	}
-	var rows int
-	require.NoError(t, db.QueryRow("select (select count(*) from millrace.replay) + (select count(*) from millrace.audit)").Scan(&rows))
-	require.Zero(t, rows)
+	require.Zero(t, testkit.Scan[int](t, db, "select (select count(*) from millrace.replay) + (select count(*) from millrace.audit)"))
 	_, err = inbox.NewReplayer(nil, inbox.ReplayerConfig{PollInterval: -1, MaxInFlight: -1, Lease: -1, SearchInterval: -1}, nil)
 	for _, field := range []string{"PollInterval", "MaxInFlight", "Lease", "SearchInterval"} {
 		require.ErrorContains(t, err, field)

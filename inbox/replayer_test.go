@@ -118,14 +118,11 @@ func TestAReplayLeavesAloneWhatOthersHaveChangedSinceItWasSelected(t *testing.T)
 	// One event is in another replay, one died there, one is closed and one is gone. Deduplication takes care of events
 	// that are done.
 	require.NoError(t, store.Replay(t.Context(), "projection", ids[0], operator))
-	_, err := db.Exec("update millrace.inbox set deaths = 2, replays = 1 where event_id = $1", ids[1])
+	testkit.Exec(t, db, "update millrace.inbox set deaths = 2, replays = 1 where event_id = $1", ids[1])
+	_, err := store.Discard(t.Context(), inbox.Operation{Selection: inbox.Selection{Events: []inbox.Ref{{Consumer: "projection", EventID: ids[2]}}}}, operator)
 	require.NoError(t, err)
-	_, err = store.Discard(t.Context(), inbox.Operation{Selection: inbox.Selection{Events: []inbox.Ref{{Consumer: "projection", EventID: ids[2]}}}}, operator)
-	require.NoError(t, err)
-	_, err = db.Exec("delete from millrace.inbox where event_id = $1", ids[3])
-	require.NoError(t, err)
-	_, err = db.Exec("update millrace.inbox set state = 'done' where event_id = $1", ids[4])
-	require.NoError(t, err)
+	testkit.Exec(t, db, "delete from millrace.inbox where event_id = $1", ids[3])
+	testkit.Exec(t, db, "update millrace.inbox set state = 'done' where event_id = $1", ids[4])
 	consumer := &projection{}
 	consumer.consume(t, db)
 	report, err := newReplayer(t, db, inbox.ReplayerConfig{}).Drive(t.Context(), job.ID)
@@ -200,9 +197,7 @@ func TestTwoDriversOfOneReplayReleaseNothingTwice(t *testing.T) {
 	require.Equal(t, 40, report.Done)
 	driving.Wait()
 	require.ErrorIs(t, lost, inbox.ErrReplayHeld)
-	var audits int
-	require.NoError(t, db.QueryRow("select count(*) from millrace.audit where action = 'inbox.replay'").Scan(&audits))
-	require.Equal(t, 40, audits)
+	require.Equal(t, 40, testkit.Scan[int](t, db, "select count(*) from millrace.audit where action = 'inbox.replay'"))
 }
 
 func TestResultsNotedByAFormerDriverOfAReplayAreCounted(t *testing.T) {
@@ -219,8 +214,7 @@ func TestResultsNotedByAFormerDriverOfAReplayAreCounted(t *testing.T) {
 	}()
 	// A replayer may still record results just after losing its lease, because it has not noticed the loss yet.
 	require.Eventually(t, func() bool {
-		_, err := db.Exec("update millrace.replay_event set result = 'done' where replay_id = $1 and result = 'released'", job.ID)
-		require.NoError(t, err)
+		testkit.Exec(t, db, "update millrace.replay_event set result = 'done' where replay_id = $1 and result = 'released'", job.ID)
 		select {
 		case err := <-done:
 			require.NoError(t, err)

@@ -23,16 +23,13 @@ func everyWay(t *testing.T, driver, setting, value string, limits inbox.Limits, 
 	plain, err := inbox.NewStore(r.db, inbox.Config{})
 	require.NoError(t, err)
 	park(t, plain, keyed("parked", "a"))
-	_, err = r.db.Exec("create table locked (); create table account as select 1 as n")
-	require.NoError(t, err)
+	testkit.Exec(t, r.db, "create table locked (); create table account as select 1 as n")
 	holder, err := r.db.Begin()
 	require.NoError(t, err)
 	defer holder.Rollback() //nolint:errcheck // the end of the test
-	_, err = holder.Exec("lock table locked; update account set n = 2")
-	require.NoError(t, err)
-	_, err = r.db.Exec(`do $$ begin if current_setting('` + setting + `', true) is not null then
-		execute format('alter database %I set ` + setting + ` = %L', current_database(), '` + value + `'); end if; end $$`)
-	require.NoError(t, err)
+	testkit.Exec(t, holder, "lock table locked; update account set n = 2")
+	testkit.Exec(t, r.db, `do $$ begin if current_setting('`+setting+`', true) is not null then
+		execute format('alter database %I set `+setting+` = %L', current_database(), '`+value+`'); end if; end $$`)
 	unprepared, err := inbox.NewStore(r.pool, inbox.Config{NoPrepare: true})
 	require.NoError(t, err)
 
@@ -166,9 +163,8 @@ func TestOnlyTheFirstOfManyDuplicatesTriesBothInserts(t *testing.T) {
 			require.Equal(t, c.outcome, outcome)
 		}
 		for parameters, expected := range map[int]int{9: c.plain, 10: c.returning} {
-			var executions int
-			require.NoError(t, db.QueryRow(`select generic_plans + custom_plans from pg_prepared_statements
-				where from_sql and cardinality(parameter_types) = $1`, parameters).Scan(&executions))
+			executions := testkit.Scan[int](t, db, `select generic_plans + custom_plans from pg_prepared_statements
+				where from_sql and cardinality(parameter_types) = $1`, parameters)
 			require.Equal(t, expected, executions, "the insert with %d parameters", parameters)
 		}
 	}

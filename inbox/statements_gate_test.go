@@ -30,8 +30,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 	defer conn.Close()
 	exec := func(statement string) {
 		t.Helper()
-		_, err := conn.ExecContext(t.Context(), statement)
-		require.NoError(t, err)
+		testkit.Exec(t, conn, statement)
 	}
 	exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, due_at, headers, record_key, key_hash, sequence)
 		select 'c' || n % 3, 'e' || n, state, 'orders', '', case when state = 'parked' then millrace.clock() end,
@@ -122,16 +121,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		exec("prepare " + name + " as " +
 			strings.NewReplacer("{{filter}}", "\n"+string(conditions), "{{state}}", pq.QuoteLiteral(state)).
 				Replace(postgres.Statement(statement.String(), postgres.DefaultSchema)))
-		rows, err := conn.QueryContext(t.Context(), "explain execute "+name+"("+arguments+")")
-		require.NoError(t, err, files)
-		defer rows.Close()
-		var lines []string
-		for rows.Next() {
-			var line string
-			require.NoError(t, rows.Scan(&line))
-			lines = append(lines, line)
-		}
-		require.NoError(t, rows.Err())
+		lines := testkit.Column[string](t, conn, "explain execute "+name+"("+arguments+")")
 		return strings.Join(lines, "\n")
 	}
 	exec("analyze")
@@ -172,9 +162,7 @@ func TestATimeThatIsNoDateStopsNoEvent(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, inbox.Parked, outcome)
 			}
-			var dates int
-			require.NoError(t, db.QueryRow("select count(record_time) from millrace.inbox").Scan(&dates))
-			require.Equal(t, 4, dates)
+			require.Equal(t, 4, testkit.Scan[int](t, db, "select count(record_time) from millrace.inbox"))
 			var exported bytes.Buffer
 			written, err := store.Export(t.Context(), inbox.Filter{}, &exported)
 			require.NoError(t, err)

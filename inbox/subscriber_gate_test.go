@@ -100,9 +100,8 @@ func TestAStaleClaimChangesNothing(t *testing.T) {
 	_, messages = subscribe(t, db, inbox.SubscriberConfig{PollInterval: time.Millisecond, ClaimTime: time.Hour})
 	current := testkit.Receive(t, messages)
 	require.Equal(t, stale.UUID, current.UUID)
-	row := func() (s string) {
-		require.NoError(t, db.QueryRow("select i::text from millrace.inbox i where event_id = 'e-1'").Scan(&s))
-		return s
+	row := func() string {
+		return testkit.Scan[string](t, db, "select i::text from millrace.inbox i where event_id = 'e-1'")
 	}
 	before := row()
 	for doing, attempt := range map[string]func(e inbox.Event) (inbox.Outcome, error){

@@ -104,8 +104,7 @@ func TestReplaysOfOthersAndOfLaterAreNotEmitted(t *testing.T) {
 		bury(t, store, e)
 		require.NoError(t, store.Replay(t.Context(), e.Consumer, e.ID, operator))
 	}
-	_, err := db.Exec("update millrace.inbox set due_at = millrace.clock() + interval '1 hour' where event_id = 'later'")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "update millrace.inbox set due_at = millrace.clock() + interval '1 hour' where event_id = 'later'")
 	_, messages := subscribe(t, db, inbox.SubscriberConfig{PollInterval: time.Millisecond, ClaimTime: time.Millisecond})
 	for range 3 {
 		msg := <-messages
@@ -147,11 +146,9 @@ func TestASubscriberSurvivesAnOutageOfTheDatabase(t *testing.T) {
 	store, db := newStore(t)
 	bury(t, store, paid("e-1"))
 	require.NoError(t, store.Replay(t.Context(), "projection", "e-1", operator))
-	_, err := db.Exec("alter table millrace.inbox rename to away")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "alter table millrace.inbox rename to away")
 	_, messages := subscribe(t, db, inbox.SubscriberConfig{PollInterval: time.Millisecond})
-	_, err = db.Exec("alter table millrace.away rename to inbox")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "alter table millrace.away rename to inbox")
 	select {
 	case msg := <-messages:
 		msg.Ack()
@@ -237,8 +234,7 @@ func TestEventsThatWaitForNoneAreFoundAndReleased(t *testing.T) {
 			store, db := newStore(t)
 			park(t, store, keyed("e-1", "a"))
 			parkBehind(t, store, keyed("e-2", "a"), keyed("e-3", "a"))
-			_, err := db.Exec(statement)
-			require.NoError(t, err)
+			testkit.Exec(t, db, statement)
 			_, messages := subscribe(t, db, inbox.SubscriberConfig{SweepInterval: 10 * time.Millisecond})
 			for _, id := range []string{"e-2", "e-3"} {
 				msg := testkit.Receive(t, messages)
@@ -255,11 +251,10 @@ func TestAKeyThatNobodyBlocksIsFoundAndFree(t *testing.T) {
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
 	park(t, store, keyed("e-9", "b"))
-	_, err := db.Exec("delete from millrace.inbox where event_id = 'e-1'; update millrace.inbox set due_at = due_at + interval '1 day'")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "delete from millrace.inbox where event_id = 'e-1'; update millrace.inbox set due_at = due_at + interval '1 day'")
 	subscribe(t, db, inbox.SubscriberConfig{SweepInterval: 10 * time.Millisecond})
 	require.Eventually(t, func() bool { return testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key") == 1 }, patience, tick)
 	handle(t, store, keyed("e-2", "a"))
-	_, err = store.Once(t.Context(), keyed("e-10", "b"), inbox.Limits{}, unexpected)
+	_, err := store.Once(t.Context(), keyed("e-10", "b"), inbox.Limits{}, unexpected)
 	require.ErrorIs(t, err, inbox.ErrBlocked, "a key with a parked event stays as it is")
 }

@@ -78,7 +78,6 @@ func TestOneQueryFetchesNoMoreBytesThanAllowed(t *testing.T) {
 		require.NoError(t, db.QueryRow("select count(*) from millrace.inbox where due_at > millrace.clock()").Scan(&n))
 		require.Equal(t, want, n)
 		require.NoError(t, subscriber.Close())
-		_, err := db.Exec("update millrace.inbox set due_at = millrace.clock()")
-		require.NoError(t, err)
+		testkit.Exec(t, db, "update millrace.inbox set due_at = millrace.clock()")
 	}
 }

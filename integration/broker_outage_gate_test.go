@@ -118,8 +118,7 @@ func TestSilentBrokerHoldsNoTransaction(t *testing.T) {
 	s.await(func() bool {
 		require.Zero(t, s.count(`select count(*) from pg_stat_activity where datname = current_database()
 			and pid <> pg_backend_pid() and state <> 'idle' and clock_timestamp() - xact_start > interval '2 seconds'`))
-		_, err := s.db.Exec("select 1 from millrace.outbox for update nowait")
-		require.NoError(t, err)
+		testkit.Exec(t, s.db, "select 1 from millrace.outbox for update nowait")
 		return f.Stats().Failed > 0 // the publisher has given up waiting
 	})
 	require.Equal(t, 2, s.pending())

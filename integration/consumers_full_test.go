@@ -313,8 +313,7 @@ func aThousandEvents(t *testing.T, n int, failing bool) (took time.Duration, rep
 		s.awaitInbox(consumer, "parked", 1)
 		s.awaitInbox(consumer, "blocked", 2)
 		broken.Store(false)
-		_, err := s.db.Exec("update millrace.inbox set due_at = millrace.clock() where state = 'parked'") // time passes
-		require.NoError(t, err)
+		testkit.Exec(t, s.db, "update millrace.inbox set due_at = millrace.clock() where state = 'parked'") // time passes
 		failed := []string{"bad-v1", "bad-v2", "bad-v3"}
 		s.awaitEffects(consumer, append(ids, failed...)...)
 		require.Equal(testkit.Promise(t), failed, s.effects(consumer)[n:])

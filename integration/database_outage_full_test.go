@@ -172,8 +172,7 @@ func TestReceiptsAreNotWrittenTwiceWhereTheAnswerIsLostWhileTheServerIsWriting(t
 	})
 	lock, err := s.db.Begin()
 	require.NoError(t, err)
-	_, err = lock.Exec("select 1 from millrace.outbox_shard for update")
-	require.NoError(t, err)
+	testkit.Exec(t, lock, "select 1 from millrace.outbox_shard for update")
 	s.publish(s.topic, messages...)
 	waiting := func(n int) func() bool {
 		return func() bool {
@@ -216,8 +215,7 @@ func TestAListenerKilledTwentyTimesLosesNoWakeUp(t *testing.T) {
 	for n := range times {
 		tx := s.begin()
 		s.publishIn(tx, fmt.Sprint("order-", n), 1)
-		_, err := tx.Exec("select pg_terminate_backend(pid, 10000) " + listening)
-		require.NoError(t, err)
+		testkit.Exec(t, tx, "select pg_terminate_backend(pid, 10000) "+listening)
 		require.NoError(t, tx.Commit())
 		began := time.Now()
 		s.await(func() bool { return s.pending() == 0 })
@@ -258,15 +256,13 @@ func TestConsumersLeaveAServerThatHasBecomeReadOnly(t *testing.T) {
 	}
 
 	for _, statement := range []string{"alter system set default_transaction_read_only = on", "select pg_reload_conf()"} {
-		_, err := s.db.Exec(statement)
-		require.NoError(t, err)
+		testkit.Exec(t, s.db, statement)
 	}
 	s.await(func() bool {
 		return s.count("select count(*) where current_setting('transaction_read_only')::boolean") == 1
 	})
-	_, err := after.db.Exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers, due_at, sequence, attempts)
+	testkit.Exec(t, after.db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers, due_at, sequence, attempts)
 		values ($1, 'parked', 'parked', $2, sha256('x'), 'x', '{"event_id": "parked"}', millrace.clock(), 1, 0)`, idle, s.topic)
-	require.NoError(t, err)
 	for _, gate := range gates {
 		gate.Lead(t, promoted.DSN())
 	}

@@ -117,8 +117,7 @@ func TestHealthNamesAPartitionThatStandsStill(t *testing.T) {
 func TestBothDriversRecogniseAStandbyAndLeaveIt(t *testing.T) {
 	t.Parallel()
 	server := testkit.StartPostgres(t)
-	var data string
-	require.NoError(t, testkit.Open(t, "postgres", server.DSN()).QueryRow("show data_directory").Scan(&data))
+	data := testkit.Scan[string](t, testkit.Open(t, "postgres", server.DSN()), "show data_directory")
 	require.NoError(t, server.Stop())
 	require.NoError(t, exec.Command("cp", "-a", filepath.Join(data, "PG_VERSION"), filepath.Join(data, "standby.signal")).Run())
 	server = testkit.RestartPostgres(t, server)

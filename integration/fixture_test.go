@@ -75,8 +75,7 @@ func newSystem(t *testing.T, partitions int) *system {
 	t.Helper()
 	db, dsn := testkit.MigratedDatabase(t)
 	db.SetMaxOpenConns(60)
-	_, err := db.Exec(businessTables)
-	require.NoError(t, err)
+	testkit.Exec(t, db, businessTables)
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	require.NoError(t, err)
 	store, err := inbox.NewStore(db, inbox.Config{})
@@ -284,17 +283,7 @@ func (s *system) count(query string, args ...any) int {
 
 func (s *system) column(query string, args ...any) []string {
 	s.t.Helper()
-	rows, err := s.db.Query(query, args...)
-	require.NoError(s.t, err)
-	defer rows.Close()
-	all := []string{}
-	for rows.Next() {
-		var one string
-		require.NoError(s.t, rows.Scan(&one))
-		all = append(all, one)
-	}
-	require.NoError(s.t, rows.Err())
-	return all
+	return testkit.Column[string](s.t, s.db, query, args...)
 }
 
 // dead returns the consumer's dead letters in full.

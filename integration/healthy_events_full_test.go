@@ -50,8 +50,7 @@ func TestRestartsDuringAnOutageBlameNoEvent(t *testing.T) {
 			s.await(func() bool { return s.count("select count(suspect) from millrace.outbox_shard") == 0 })
 		}
 		_ = cmd.Process.Kill() // after SIGTERM it may have ended by itself
-		_, err := s.db.ExecContext(t.Context(), "update millrace.outbox_relay set lease_until = millrace.clock()")
-		require.NoError(t, err)
+		testkit.Exec(t, s.db, "update millrace.outbox_relay set lease_until = millrace.clock()")
 		require.Zero(t, s.count("select count(*) from millrace.outbox_parked"), "round %d", round)
 	}
 	s.relay(s.producer(kafka.PublisherConfig{}), quick())
@@ -70,9 +69,8 @@ func TestThousandsOfRefusedEventsDoNotStopThoseBehindThem(t *testing.T) {
 				_, err := admin.CreateTopic(ctx, 3, 1, map[string]*string{"max.message.bytes": kadm.StringPtr("4096")}, s.topic)
 				return err
 			})
-			_, err := s.db.ExecContext(t.Context(), `insert into millrace.outbox (event_id, topic, partition_key, payload)
+			testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic, partition_key, payload)
 				select 'large-' || n, $1, n, repeat('x', 5000)::bytea from generate_series(1, 2001) n`, s.topic)
-			require.NoError(t, err)
 			messages, ids := orderEvents(1000)
 			s.publish(s.topic, messages...)
 			began := time.Now()
@@ -90,17 +88,15 @@ func TestThousandsOfMissingTopicsDoNotStopAHealthyOne(t *testing.T) {
 	f := s.relay(s.producer(kafka.PublisherConfig{}), outbox.SubscriberConfig{PollInterval: 20 * time.Millisecond})
 	for round, missing := range []int{0, 1000, 10_000} {
 		began := time.Now()
-		_, err := s.db.ExecContext(t.Context(), `insert into millrace.outbox (event_id, topic)
+		testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic)
 			select gen_random_uuid(), $1::text || '-' || n from generate_series(1, $2::int) n`, s.topic, missing)
-		require.NoError(t, err)
 		const lanes = "select count(distinct topic) from millrace.outbox_lane"
 		for least := 1000; least < missing; least += 1000 { // a busy machine needs more than one wait for all of them
 			s.await(func() bool { return s.count(lanes) >= least })
 		}
 		s.await(func() bool { return s.count(lanes) == missing })
 		held := time.Since(began)
-		_, err = s.db.ExecContext(t.Context(), `insert into millrace.outbox (event_id, topic) select gen_random_uuid(), $1 from generate_series(1, 20000)`, s.topic)
-		require.NoError(t, err)
+		testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic) select gen_random_uuid(), $1 from generate_series(1, 20000)`, s.topic)
 		began = time.Now()
 		s.await(func() bool { return f.Stats().Sent == int64(round+1)*20_000 })
 		t.Logf("%d topics were held after %s; then 20,000 events took %s", missing, held, time.Since(began))

@@ -45,8 +45,7 @@ func (s *system) own(limited *system) {
 	s.t.Helper()
 	parsed, err := url.Parse(limited.dsn)
 	require.NoError(s.t, err)
-	_, err = s.db.Exec("grant select, insert, update on orders, effect, balance to " + parsed.User.Username())
-	require.NoError(s.t, err)
+	testkit.Exec(s.t, s.db, "grant select, insert, update on orders, effect, balance to "+parsed.User.Username())
 }
 
 func TestWritersAndRelaysNeedNoMoreThanTheirRights(t *testing.T) {
@@ -207,10 +206,9 @@ func TestOutboxOperatorsNeedNoMoreThanTheirRights(t *testing.T) {
 	s := newSystem(t, 1)
 	operator := s.as(migrations.Operator)
 	s.publish(s.topic, orderEvent("a", 1), orderEvent("a", 2), orderEvent("b", 1), orderEvent("c", 1))
-	_, err := s.db.Exec(`insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, aggregate_type, aggregate_id, state, blocks, attempts, stage, error_class, first_error, last_error)
+	testkit.Exec(t, s.db, `insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, aggregate_type, aggregate_id, state, blocks, attempts, stage, error_class, first_error, last_error)
 		select shard, position, event_id, topic, partition_key, aggregate_type, aggregate_id, case event_id when 'a-v2' then 'blocked' else 'quarantined' end, true, 4, 'publish', 'permanent', 'first', 'last'
 		  from millrace.outbox where event_id <> 'c-v1' order by position`)
-	require.NoError(t, err)
 	o, err := outbox.NewOperator(operator.db, outbox.OperatorConfig{Actor: "ann"})
 	require.NoError(t, err)
 	on := func(id string) outbox.Operation { return outbox.Operation{EventIDs: []string{id}, Reason: "mended"} }

@@ -23,7 +23,7 @@ import (
 // forgotten writes the history of some orders as sent events that the topic no longer has.
 func (s *system) forgotten(orders, versions int) {
 	s.t.Helper()
-	_, err := s.db.Exec(`
+	testkit.Exec(s.t, s.db, `
 		with written as (
 			insert into millrace.outbox (event_id, topic, event_type, partition_key, payload)
 			select 'o' || o || '-v' || v, $1, $2, 'o' || o, convert_to('{"version":' || v || '}', 'UTF8')
@@ -32,7 +32,6 @@ func (s *system) forgotten(orders, versions int) {
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, topic)
 		select shard, position >> 10, array_agg(position), array_agg(-1), array_agg(-1::bigint), array_agg(1), 1, $1 from written group by 1, 2`,
 		s.topic, changedType, orders, versions)
-	require.NoError(s.t, err)
 }
 
 // rebuild calls whenHeld once all keys are blocked.
@@ -65,8 +64,7 @@ func TestARebuildArrivesInLongSlicesAndNoLiveEventOvertakesIt(t *testing.T) {
 			consumer, live := s.name("model"), history(min(c.orders, 5), c.versions+1, c.versions+2)
 			s.forgotten(c.orders, c.versions)
 			s.send(0, live...)
-			_, err := s.db.Exec("grant insert on effect to public")
-			require.NoError(t, err)
+			testkit.Exec(t, s.db, "grant insert on effect to public")
 			limited := *s
 			limited.db = testkit.Open(t, c.driver, testkit.As(t, s.dsn, migrations.Consumer))
 			s.rebuild(consumer, func() {

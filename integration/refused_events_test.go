@@ -32,8 +32,7 @@ func TestARowThatCannotBeReadHoldsUpNothing(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, 3)
 	s.publish(s.topic, orderEvent("bad", 1))
-	_, err := s.db.Exec(`update millrace.outbox set metadata = '{"broken": {"not": "text"}}'`)
-	require.NoError(t, err)
+	testkit.Exec(t, s.db, `update millrace.outbox set metadata = '{"broken": {"not": "text"}}'`)
 	messages, ids := orderEvents(1000)
 	s.publish(s.topic, messages...)
 	config := quick()
@@ -50,8 +49,7 @@ func TestARowThatCannotBeReadHoldsUpNothing(t *testing.T) {
 
 	require.Contains(t, shown.MetadataError, "column metadata")
 
-	_, err = s.db.Exec(`update millrace.outbox set metadata = '{}' where event_id = 'bad-v1'`)
-	require.NoError(t, err)
+	testkit.Exec(t, s.db, `update millrace.outbox set metadata = '{}' where event_id = 'bad-v1'`)
 	changes, err := s.operator().Retry(context.Background(), outbox.Operation{EventIDs: []string{"bad-v1"}, Reason: "repaired"})
 	require.NoError(t, err)
 	require.Len(t, changes, 1)

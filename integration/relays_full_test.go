@@ -85,9 +85,8 @@ func TestSixRelaysRaceQuietly(t *testing.T) {
 
 	name := s.column("select current_database()")[0]
 	s.db.SetMaxIdleConns(0) // what it has done is counted now, and it does nothing from here on
-	queries := func() (n int) {
-		require.NoError(t, elsewhere.QueryRow("select xact_commit + xact_rollback from pg_stat_database where datname = $1", name).Scan(&n))
-		return n
+	queries := func() int {
+		return testkit.Scan[int](t, elsewhere, "select xact_commit + xact_rollback from pg_stat_database where datname = $1", name)
 	}
 	counted := time.NewTimer(12 * time.Second) // until every backend has told the statistics what it did before
 	<-counted.C

@@ -47,8 +47,7 @@ func TestWhatIsDeletedWasProvenAndIsNotMissedAfterwards(t *testing.T) {
 	s.relayOnce()
 	s.awaitInbox(consumer, "done", len(ids))
 	for _, row := range []string{"outbox set created_at = created_at", "outbox_receipt_batch set sent_at = sent_at", "inbox set updated_at = updated_at"} {
-		_, err = s.db.Exec("update millrace." + row + " - interval '30 days'")
-		require.NoError(t, err)
+		testkit.Exec(t, s.db, "update millrace."+row+" - interval '30 days'")
 	}
 
 	require.Zero(t, clean().Deleted["outbox"], "nothing is proven yet")

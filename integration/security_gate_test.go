@@ -56,8 +56,7 @@ func everythingFails(t *testing.T, driver string) {
 	s := newSystem(t, 1)
 	log := &sharedBuffer{}
 	logger := watermill.NewSlogLogger(slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: watermill.LevelTrace})))
-	_, err := s.db.Exec("create table customer (email text primary key); insert into customer values ('" + canary + "-row')")
-	require.NoError(t, err)
+	testkit.Exec(t, s.db, "create table customer (email text primary key); insert into customer values ('"+canary+"-row')")
 	s.limitTopic("2000")
 	db := testkit.Open(t, driver, s.dsn)
 	relay := quick()

@@ -145,11 +145,9 @@ func TestTransactionsOfOthersHoldUpNothing(t *testing.T) {
 	elsewhere, err := testkit.DB(t).Begin()
 	require.NoError(t, err)
 	defer elsewhere.Rollback() //nolint:errcheck // nothing is in it
-	_, err = elsewhere.Exec("select pg_current_xact_id()")
-	require.NoError(t, err)
+	testkit.Exec(t, elsewhere, "select pg_current_xact_id()")
 	reader := s.begin()
-	_, err = reader.Exec("set transaction isolation level repeatable read; select count(*) from millrace.outbox")
-	require.NoError(t, err)
+	testkit.Exec(t, reader, "set transaction isolation level repeatable read; select count(*) from millrace.outbox")
 	f := s.relay(s.producer(kafka.PublisherConfig{}), quick())
 	messages, ids := orderEvents(10)
 	s.publish(s.topic, messages...)
@@ -163,17 +161,14 @@ func TestOrderOfTransactionIDsIsNotTheOrderOfCommits(t *testing.T) {
 	s := newSystem(t, 3)
 	s.relay(s.producer(kafka.PublisherConfig{}), quick())
 	update := func(tx *sql.Tx, version int) {
-		_, err := tx.Exec("update orders set version = $1 where id = '7'", version)
-		require.NoError(t, err)
+		testkit.Exec(t, tx, "update orders set version = $1 where id = '7'", version)
 		s.publishIn(tx, "7", version)
 		require.NoError(t, tx.Commit())
 	}
-	_, err := s.db.Exec("insert into orders values ('7', 'new', 0), ('unrelated', 'new', 0)")
-	require.NoError(t, err)
+	testkit.Exec(t, s.db, "insert into orders values ('7', 'new', 0), ('unrelated', 'new', 0)")
 
 	first := s.begin()
-	_, err = first.Exec("update orders set state = 'touched' where id = 'unrelated'")
-	require.NoError(t, err)
+	testkit.Exec(t, first, "update orders set state = 'touched' where id = 'unrelated'")
 	update(s.begin(), 1)
 	update(first, 2)
 

@@ -200,8 +200,7 @@ func TestStateOfTheTablesIsFound(t *testing.T) {
 			b.consume("")
 			_, violations := b.judge()
 			require.Empty(t, violations)
-			_, err := b.db.Exec(c.sql, b.topic)
-			require.NoError(t, err)
+			testkit.Exec(t, b.db, c.sql, b.topic)
 			_, violations = b.judge()
 			require.Contains(t, kinds(violations), c.kind, "%v", violations)
 		})
@@ -221,8 +220,7 @@ func TestATakeoverIsAFault(t *testing.T) {
 	b := newBench(t)
 	claim := "update millrace.outbox_shard set relay_id = gen_random_uuid(), claim_id = gen_random_uuid(), claim_version = claim_version + 1 where shard = 5"
 	for range 2 {
-		_, err := b.db.Exec(claim)
-		require.NoError(t, err)
+		testkit.Exec(t, b.db, claim)
 	}
 	require.NoError(t, b.journal.Fault(t.Context(), b.db, lab.Fault{What: "kill"}))
 	h, err := b.journal.History(t.Context(), b.db)

@@ -361,8 +361,7 @@ func TestARunDoesNotBeginInTheMiddleOfADeletion(t *testing.T) {
 		`delete from millrace.outbox`,
 		`delete from millrace.outbox_receipt_batch`,
 	} {
-		_, err = cleaner.ExecContext(t.Context(), statement)
-		require.NoError(t, err)
+		testkit.Exec(t, cleaner, statement)
 	}
 	require.NoError(t, cleaner.Commit())
 	require.NoError(t, <-ended)

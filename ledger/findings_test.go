@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -177,8 +178,7 @@ func TestAFindingThatIsExplainedTwiceAtOnceCountsOnce(t *testing.T) {
 	lock, err := s.db.Begin()
 	require.NoError(t, err)
 	defer lock.Rollback() //nolint:errcheck // it only locks
-	_, err = lock.Exec(`select from millrace.ledger_run for update`)
-	require.NoError(t, err)
+	testkit.Exec(t, lock, `select from millrace.ledger_run for update`)
 	ended := make(chan error, 2)
 	for range 2 {
 		go func() { ended <- s.ledger(s.bare()).Explain(context.Background(), "extra_in_topic", place(first), by) }()

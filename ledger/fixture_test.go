@@ -54,8 +54,7 @@ func newShop(t *testing.T, partitions int) *shop {
 	t.Helper()
 	db, dsn := testkit.MigratedDatabase(t)
 	db.SetMaxOpenConns(30)
-	_, err := db.Exec(shopTables)
-	require.NoError(t, err)
+	testkit.Exec(t, db, shopTables)
 	return &shop{t: t, db: db, dsn: dsn, topic: testkit.Topic(t, partitions)}
 }
 

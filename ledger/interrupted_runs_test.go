@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -139,9 +140,8 @@ func TestADriverThatReadsWholeTablesKeepsItsRun(t *testing.T) {
 	s.settled()
 	large, err := s.db.Begin()
 	require.NoError(t, err)
-	defer large.Rollback()                                                             //nolint:errcheck // it only locks
-	_, err = large.Exec(`lock table millrace.outbox_cleaned in access exclusive mode`) // the survey takes as long as this
-	require.NoError(t, err)
+	defer large.Rollback()                                                                //nolint:errcheck // it only locks
+	testkit.Exec(t, large, `lock table millrace.outbox_cleaned in access exclusive mode`) // the survey takes as long as this
 	config := s.bare()
 	config.Lease = 5 * time.Second
 	ended := make(chan error, 1)

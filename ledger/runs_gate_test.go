@@ -78,8 +78,7 @@ func TestPreparedTransactionsAreListedAsOpen(t *testing.T) {
 	tx, err := s.db.Begin()
 	require.NoError(t, err)
 	for _, statement := range []string{`create table other ()`, `prepare transaction 'forgotten'`} {
-		_, err = tx.Exec(statement)
-		require.NoError(t, err)
+		testkit.Exec(t, tx, statement)
 	}
 	_ = tx.Rollback() // there is nothing left of it in the session
 	s.topic = testkit.Topic(t, 1)

@@ -119,8 +119,7 @@ func (r *rig) commit(topic string, messages ...*message.Message) {
 
 func (r *rig) execute(statement string, args ...any) {
 	r.t.Helper()
-	_, err := r.db.ExecContext(r.t.Context(), statement, args...)
-	require.NoError(r.t, err)
+	testkit.Exec(r.t, r.db, statement, args...)
 }
 
 func (r *rig) operator() *outbox.Operator {

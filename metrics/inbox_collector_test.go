@@ -85,17 +85,9 @@ func TestLookingAtTheInboxReadsOnlyWhatIsAside(t *testing.T) {
 	r.execute("vacuum analyze millrace.inbox")
 	statement, err := os.ReadFile("sql/aside.sql")
 	require.NoError(t, err)
-	rows, err := r.db.QueryContext(t.Context(), "explain "+strings.ReplaceAll(strings.ReplaceAll(string(statement), "{{schema}}", "millrace"), "$1::int", "100"))
-	require.NoError(t, err)
-	defer rows.Close()
-	var plan strings.Builder
-	for rows.Next() {
-		var line string
-		require.NoError(t, rows.Scan(&line))
-		plan.WriteString(line + "\n")
-	}
-	require.NoError(t, rows.Err())
-	require.NotContains(t, plan.String(), "Seq Scan on inbox")
+	query := strings.ReplaceAll(strings.ReplaceAll(string(statement), "{{schema}}", "millrace"), "$1::int", "100")
+	plan := strings.Join(testkit.Column[string](t, r.db, "explain "+query), "\n")
+	require.NotContains(t, plan, "Seq Scan on inbox")
 }
 
 func TestBadInboxAndSubscriberConfigurationsAreNamed(t *testing.T) {

@@ -36,8 +36,7 @@ func TestHeldTopicsDoNotMakeAScrapeReadTheOutbox(t *testing.T) {
 
 	settings, err := os.ReadFile("sql/waiting_plan.sql")
 	require.NoError(t, err)
-	_, err = conn.ExecContext(t.Context(), strings.ReplaceAll(string(settings), "true", "false")) // for the session
-	require.NoError(t, err)
+	testkit.Exec(t, conn, strings.ReplaceAll(string(settings), "true", "false")) // for the session
 	waiting, err := os.ReadFile("../internal/views/inspect/sql/waiting.sql")
 	require.NoError(t, err)
 	// One node sees both the events and their receipts.

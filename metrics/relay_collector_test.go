@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -154,8 +155,7 @@ func TestLateEventsAreCounted(t *testing.T) {
 	tx, err := r.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
 	// Of every shard, so that later events are behind them.
-	_, err = tx.ExecContext(t.Context(), `insert into millrace.outbox (event_id, topic, partition_key) select 'late-' || n, 'orders', 'k' || n from generate_series(1, 300) n`)
-	require.NoError(t, err)
+	testkit.Exec(t, tx, `insert into millrace.outbox (event_id, topic, partition_key) select 'late-' || n, 'orders', 'k' || n from generate_series(1, 300) n`)
 	r.execute(`insert into millrace.outbox (event_id, topic, partition_key) select 'early-' || n, 'orders', 'k' || n from generate_series(1, 300) n`)
 	s.become(map[string]float64{"relay_sent_total": 300})
 	require.NoError(t, tx.Commit())
@@ -170,9 +170,8 @@ func TestSweptEventsAreCounted(t *testing.T) {
 	s.become(map[string]float64{"relay_sent_total": 1})
 	tx, err := r.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	_, err = tx.ExecContext(t.Context(), `insert into millrace.outbox (event_id, topic, partition_key, xid)
+	testkit.Exec(t, tx, `insert into millrace.outbox (event_id, topic, partition_key, xid)
 		select 'forged-' || n, 'orders', 'key-' || n, '9000000000'::xid8 from generate_series(1, 300) n`)
-	require.NoError(t, err)
 	r.execute(`insert into millrace.outbox (event_id, topic, partition_key) select 'e-' || n, 'orders', 'key-' || n from generate_series(1, 300) n`)
 	s.become(map[string]float64{"relay_sent_total": 301})
 	require.NoError(t, tx.Commit())

@@ -90,8 +90,7 @@ func TestOnlyTheEventThatCrashesItsProcessBecomesADeadLetter(t *testing.T) {
 		return
 	}
 	r := newRig(t)
-	_, err := r.db.Exec("grant insert on effect to public")
-	require.NoError(t, err)
+	testkit.Exec(t, r.db, "grant insert on effect to public")
 	dsn := testkit.As(t, r.dsn, migrations.Consumer)
 	crashes, alone := 0, 0
 	output, survived := live(t, dsn)

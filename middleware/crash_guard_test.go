@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
 
@@ -31,8 +32,7 @@ func TestOnlyTheFirstEventsOfAPartitionCostANote(t *testing.T) {
 
 func TestEventsTakeEffectWithoutTheTableOfSuspects(t *testing.T) {
 	r, logger := newRig(t), newCaptured()
-	_, err := r.db.Exec("drop table millrace.inbox_suspect")
-	require.NoError(t, err)
+	testkit.Exec(t, r.db, "drop table millrace.inbox_suspect")
 	handle := r.consumer(middleware.DeadLetter{Consumer: "projection", Logger: logger}, write)
 	handle("orders", event.New("order.paid", nil))
 	handle("orders", event.New("order.paid", nil))
@@ -46,9 +46,8 @@ func TestAParkedEventThatCrashesItsProcessBecomesADeadLetter(t *testing.T) {
 	e := inbox.Event{Consumer: "projection", ID: "e-1", Delivery: event.Delivery{Topic: "orders"}}
 	_, err := r.store.Park(t.Context(), e, inbox.Death{}, 0, inbox.Block)
 	require.NoError(t, err)
-	_, err = r.db.Exec(`update millrace.inbox set claim = 8;
+	testkit.Exec(t, r.db, `update millrace.inbox set claim = 8;
 		insert into millrace.inbox_suspect values ('projection', 'e-1', 6, gen_random_uuid())`)
-	require.NoError(t, err)
 	parked, err := inbox.NewSubscriber(r.db, inbox.SubscriberConfig{Consumer: "projection"}, nil)
 	require.NoError(t, err)
 	defer parked.Close()
@@ -65,13 +64,12 @@ func TestAParkedEventThatCrashesItsProcessBecomesADeadLetter(t *testing.T) {
 func TestASuspectDoesNotWaitForItselfUnderTwoDeadLetters(t *testing.T) {
 	r := newRig(t)
 	msg := event.New("order.paid", nil)
-	_, err := r.db.Exec("insert into millrace.inbox_suspect values ('projection', $1, 4, gen_random_uuid())", msg.UUID)
-	require.NoError(t, err)
+	testkit.Exec(t, r.db, "insert into millrace.inbox_suspect values ('projection', $1, 4, gen_random_uuid())", msg.UUID)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	msg.SetContext(ctx)
 	dead := middleware.DeadLetter{DB: r.db, Consumer: "projection"}
-	_, err = dead.Middleware(dead.Middleware(middleware.Dedup{DB: r.db, Consumer: "projection"}.Middleware(withoutEvents(write))))(msg)
+	_, err := dead.Middleware(dead.Middleware(middleware.Dedup{DB: r.db, Consumer: "projection"}.Middleware(withoutEvents(write))))(msg)
 	require.NoError(t, err)
 	require.Equal(t, 1, r.effects())
 	require.Zero(t, r.count("select count(*) from millrace.inbox_suspect"))

@@ -96,9 +96,8 @@ func TestErrorTextsHoldNoRowData(t *testing.T) {
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
-			_, err := r.db.Exec(`create table secret (word text constraint secret_key unique check (word <> ''));
+			testkit.Exec(t, r.db, `create table secret (word text constraint secret_key unique check (word <> ''));
 				create table child (word text constraint child_fkey references secret (word))`)
-			require.NoError(t, err)
 			chain := r.chain()
 			chain[len(chain)-1] = middleware.Dedup{DB: testkit.Open(t, driver, r.dsn)}.Middleware
 			r.router(chain, map[string]message.NoPublishHandlerFunc{"projection": func(msg *message.Message) error {
@@ -161,8 +160,7 @@ func TestARecordIDThatIsTakenDoesNotHoldUpTheDeath(t *testing.T) {
 			}
 			die("a", "b:c")
 			die("a:b", "c")
-			_, err := r.db.Exec("delete from millrace.inbox where consumer = 'a'")
-			require.NoError(t, err)
+			testkit.Exec(t, r.db, "delete from millrace.inbox where consumer = 'a'")
 			die("a", "b:c")
 
 			require.Len(t, r.dead(), 2)

@@ -189,8 +189,7 @@ func TestOneEventCanBeDeadForTwoConsumers(t *testing.T) {
 
 func TestADeadLetterThatCannotBeWrittenIsNotLost(t *testing.T) {
 	r := newRig(t)
-	_, err := r.db.Exec("alter table millrace.outbox add constraint broken check (topic <> 'orders.dlq')")
-	require.NoError(t, err)
+	testkit.Exec(t, r.db, "alter table millrace.outbox add constraint broken check (topic <> 'orders.dlq')")
 	var calls atomicCounter
 	mended := make(chan struct{})
 	chain := append([]message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {

@@ -228,9 +228,8 @@ func TestConstraintsCheckedAtTheCommitAreTheEventsFailure(t *testing.T) {
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
-			_, err := r.db.Exec(`create table unique_later (id int unique deferrable initially deferred); insert into unique_later values (1)`)
-			require.NoError(t, err)
-			_, err = middleware.Dedup{DB: testkit.Open(t, driver, r.dsn), Consumer: "projection"}.Middleware(
+			testkit.Exec(t, r.db, `create table unique_later (id int unique deferrable initially deferred); insert into unique_later values (1)`)
+			_, err := middleware.Dedup{DB: testkit.Open(t, driver, r.dsn), Consumer: "projection"}.Middleware(
 				func(msg *message.Message) ([]*message.Message, error) {
 					tx, _ := event.TxFromContext(msg.Context())
 					_, err := tx.ExecContext(msg.Context(), "insert into unique_later values (1)")
@@ -258,15 +257,12 @@ func TestAMissingSchemaOrConfigurationGivesNoEventUp(t *testing.T) {
 
 func TestTheSchemaMayBeAReservedWord(t *testing.T) {
 	r := newRig(t)
-	_, err := r.db.Exec(`alter schema millrace rename to "order"`)
-	require.NoError(t, err)
+	testkit.Exec(t, r.db, `alter schema millrace rename to "order"`)
 	handle := middleware.Dedup{DB: r.db, Consumer: "projection", Schema: "order"}.Middleware(
 		func(msg *message.Message) ([]*message.Message, error) { return nil, write(msg) })
-	_, err = handle(event.New("order.paid", nil))
+	_, err := handle(event.New("order.paid", nil))
 	require.NoError(t, err)
-	var rows int
-	require.NoError(t, r.db.QueryRow(`select count(*) from "order".inbox`).Scan(&rows))
-	require.Equal(t, 1, rows)
+	require.Equal(t, 1, testkit.Scan[int](t, r.db, `select count(*) from "order".inbox`))
 }
 
 // Package kafka derives an event_id for a record without one, by which only that record is known.

@@ -26,11 +26,9 @@ func TestFailedEventsAreStoredInEveryEncoding(t *testing.T) {
 		t.Run(encoding, func(t *testing.T) {
 			r := newRig(t)
 			admin, name := r.db, "test_"+strings.ToLower(rand.Text())
-			_, err := admin.Exec("create database " + name + " template template0 locale 'C' encoding '" + encoding + "'")
-			require.NoError(t, err)
+			testkit.Exec(t, admin, "create database "+name+" template template0 locale 'C' encoding '"+encoding+"'")
 			t.Cleanup(func() {
-				_, err := admin.Exec("drop database " + name + " with (force)")
-				require.NoError(t, err)
+				testkit.Exec(t, admin, "drop database "+name+" with (force)")
 			})
 			address, err := url.Parse(r.dsn)
 			require.NoError(t, err)

@@ -45,8 +45,7 @@ func TestDerivedIDsAreTheSameAfterARestoreWhateverFailedBefore(t *testing.T) {
 	r := newRig(t)
 	db := testkit.Open(t, "pgx", r.dsn)
 	ids := func(dedup middleware.Dedup, failures int) map[string]string {
-		_, err := r.db.Exec("delete from millrace.inbox; delete from millrace.outbox")
-		require.NoError(t, err)
+		testkit.Exec(t, r.db, "delete from millrace.inbox; delete from millrace.outbox")
 		dedup.DB, dedup.Consumer, dedup.Outbox, dedup.OutboxTopic = db, "billing", r.outbox, "invoices"
 		var calls atomicCounter
 		handle := middleware.Retry{InitialInterval: time.Millisecond}.Middleware(dedup.Middleware(func(msg *message.Message) ([]*message.Message, error) {

@@ -159,11 +159,9 @@ func TestALostAnswerToCommitIsNeitherASecondEffectNorADeadLetter(t *testing.T) {
 func TestAConnectionLostUnderTheHandlerIsAnOutage(t *testing.T) {
 	type lose func(t *testing.T, r *rig, p *proxy, tx *sql.Tx) error
 	killed := func(t *testing.T, r *rig, _ *proxy, tx *sql.Tx) error {
-		var pid int
-		require.NoError(t, tx.QueryRow("select pg_backend_pid()").Scan(&pid))
-		_, err := r.db.Exec("select pg_terminate_backend($1)", pid)
-		require.NoError(t, err)
-		_, err = tx.Exec("select 1")
+		pid := testkit.Scan[int](t, tx, "select pg_backend_pid()")
+		testkit.Exec(t, r.db, "select pg_terminate_backend($1)", pid)
+		_, err := tx.Exec("select 1")
 		require.Error(t, err, "wrote over a dead connection")
 		return err
 	}
@@ -240,9 +238,8 @@ func TestTheWaitForAnotherTransactionIsBounded(t *testing.T) {
 			holder, err := r.db.Begin()
 			require.NoError(t, err)
 			defer holder.Rollback() //nolint:errcheck // the end of the test
-			_, err = holder.Exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
+			testkit.Exec(t, holder, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
 				values ('projection', 'e-1', 'done', 'orders', '')`)
-			require.NoError(t, err)
 
 			handle := middleware.DeadLetter{DB: r.db, Consumer: "projection"}.Middleware(
 				middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond}.Middleware(

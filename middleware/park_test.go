@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
 
@@ -264,8 +265,7 @@ func TestRoundsAreFurtherAndFurtherAwayWithinTheirBounds(t *testing.T) {
 	for rounds, bounds := range [][2]int{{10, 20}, {20, 40}, {30, 60}, {30, 60}} {
 		r.eventually("select count(*) from millrace.inbox where rounds = $1 and due_at - updated_at between $2 * interval '1 s' and $3 * interval '1 s'",
 			rounds, bounds[0], bounds[1])
-		_, err := r.db.Exec("update millrace.inbox set due_at = millrace.clock()")
-		require.NoError(t, err)
+		testkit.Exec(t, r.db, "update millrace.inbox set due_at = millrace.clock()")
 	}
 }
 

@@ -91,9 +91,8 @@ func TestIDsOfReturnedMessagesAreTheSameForTheSameInput(t *testing.T) {
 	ids := map[string]bool{}
 	for range 2 {
 		out := &recorder{}
-		_, err := r.db.Exec("delete from millrace.inbox")
-		require.NoError(t, err)
-		_, err = middleware.Dedup{DB: r.db, Consumer: "projection", Outbox: out, OutboxTopic: "invoices"}.Middleware(
+		testkit.Exec(t, r.db, "delete from millrace.inbox")
+		_, err := middleware.Dedup{DB: r.db, Consumer: "projection", Outbox: out, OutboxTopic: "invoices"}.Middleware(
 			func(*message.Message) ([]*message.Message, error) {
 				return []*message.Message{message.NewMessage("", nil), message.NewMessage("", nil)}, nil
 			})(event.New("order.paid", nil, event.WithID("e-1")))

@@ -52,8 +52,7 @@ type rig struct {
 func newRig(t *testing.T) *rig {
 	t.Helper()
 	db, dsn := testkit.MigratedDatabase(t)
-	_, err := db.Exec("create table effect (consumer text, event_id text, payload bytea)")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "create table effect (consumer text, event_id text, payload bytea)")
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(t, err)
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{MaxRecordBytes: 1_048_588}, nil)

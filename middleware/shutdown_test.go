@@ -124,9 +124,8 @@ func TestAShutdownEndsTheWaitForAnotherTransaction(t *testing.T) {
 			holder, err := r.db.Begin()
 			require.NoError(t, err)
 			defer holder.Rollback() //nolint:errcheck // the end of the test
-			_, err = holder.Exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
+			testkit.Exec(t, holder, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
 				values ('projection', 'e-1', 'done', 'orders', '')`)
-			require.NoError(t, err)
 
 			ctx, cancel := context.WithCancel(context.Background())
 			msg := event.New("order.paid", nil, event.WithID("e-1"))

@@ -68,8 +68,7 @@ func TestNobodysOperatorsRunInTheSchemasFunctions(t *testing.T) {
 		"evil5(numeric, integer) returns numeric", "evil6(bigint, integer) returns bigint", "evil7(double precision, numeric) returns boolean",
 		"evil8(text, numeric) returns text",
 	} {
-		_, err := db.Exec("create function public." + taken + " language plpgsql as $$ begin raise 'it runs: " + taken + "'; end $$")
-		require.NoError(t, err)
+		testkit.Exec(t, db, "create function public."+taken+" language plpgsql as $$ begin raise 'it runs: "+taken+"'; end $$")
 	}
 	for _, operator := range []string{
 		"|| (function = public.evil1, leftarg = text, rightarg = oid)", "|| (function = public.evil2, leftarg = text, rightarg = name)",
@@ -77,11 +76,9 @@ func TestNobodysOperatorsRunInTheSchemasFunctions(t *testing.T) {
 		"* (function = public.evil5, leftarg = numeric, rightarg = integer)", "% (function = public.evil6, leftarg = bigint, rightarg = integer)",
 		"< (function = public.evil7, leftarg = double precision, rightarg = numeric)", "|| (function = public.evil8, leftarg = text, rightarg = numeric)",
 	} {
-		_, err := db.Exec("create operator public." + operator)
-		require.NoError(t, err)
+		testkit.Exec(t, db, "create operator public."+operator)
 	}
-	_, err := db.Exec("insert into millrace.outbox (event_id, topic) values ('e', 'orders')")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e', 'orders')")
 	require.NotEmpty(t, testkit.Scan[string](t, db, "select millrace.anchor()"))
 }
 
@@ -109,8 +106,7 @@ func TestWhatARoleHadTooMuchItLoses(t *testing.T) {
 		if strings.Contains(statement, "%s") {
 			statement = fmt.Sprintf(statement, name)
 		}
-		_, err := db.Exec(statement)
-		require.NoError(t, err)
+		testkit.Exec(t, db, statement)
 	}
 	roles := migrations.Roles{migrations.Writer: {name}}
 	for range 2 { // the second time changes nothing
@@ -129,8 +125,7 @@ func TestWhatARoleHadTooMuchItLoses(t *testing.T) {
 func TestGrantsForRolesThatGrantsDoNotBindAreRefused(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	owner, member := testkit.Role(t, dsn), testkit.Role(t, dsn)
-	_, err := db.Exec(fmt.Sprintf("alter table millrace.outbox owner to %s; grant %[1]s to %s", owner, member))
-	require.NoError(t, err)
+	testkit.Exec(t, db, fmt.Sprintf("alter table millrace.outbox owner to %s; grant %[1]s to %s", owner, member))
 	superuser := testkit.Scan[string](t, db, "select current_user")
 	for _, name := range []string{owner, member, superuser} {
 		tx, err := db.Begin()
@@ -153,11 +148,9 @@ func TestGrantsForRolesThatGrantsDoNotBindAreRefused(t *testing.T) {
 func login(t *testing.T, db *sql.DB, dsn string) *sql.DB {
 	t.Helper()
 	role := testkit.Open(t, "postgres", dsn)
-	_, err := db.Exec("create schema authorization " + testkit.Scan[string](t, role, "select current_user"))
-	require.NoError(t, err)
+	testkit.Exec(t, db, "create schema authorization "+testkit.Scan[string](t, role, "select current_user"))
 	role.SetMaxOpenConns(1)
-	_, err = role.Exec("set lock_timeout = '10s'")
-	require.NoError(t, err)
+	testkit.Exec(t, role, "set lock_timeout = '10s'")
 	return role
 }
 

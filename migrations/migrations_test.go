@@ -81,8 +81,7 @@ func TestUpLooksAtNoOtherSchemaOfTheSearchPath(t *testing.T) {
 	_, dsn := testkit.Database(t)
 	db := testkit.Open(t, "postgres", dsn)
 	db.SetMaxOpenConns(1)
-	_, err := db.Exec("create schema other; create table other.schema_version (id int); set search_path = other")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "create schema other; create table other.schema_version (id int); set search_path = other")
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
 	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from other.schema_version"))
 }
@@ -133,8 +132,7 @@ func TestScriptIsWhatUpDoes(t *testing.T) {
 	byScript, _ := testkit.Database(t)
 	script, err := migrations.SQL(migrations.Config{})
 	require.NoError(t, err)
-	_, err = byScript.Exec(script)
-	require.NoError(t, err)
+	testkit.Exec(t, byScript, script)
 
 	const columns = `select string_agg(concat_ws(' ', table_name, column_name, data_type, column_default, generation_expression, is_nullable),
 		e'\n' order by table_name, ordinal_position) from information_schema.columns where table_schema = 'millrace'`
@@ -166,12 +164,11 @@ func TestScriptGolden(t *testing.T) {
 
 func TestUpSaysWhenTheServerIsTooOld(t *testing.T) {
 	db, dsn := testkit.Database(t)
-	_, err := db.Exec(`create schema old;
+	testkit.Exec(t, db, `create schema old;
 		create function old.current_setting(text) returns text language sql as 'select ''130012''::text';
 		do $$ begin execute format('alter database %I set search_path = old, pg_catalog', current_database()); end $$`)
-	require.NoError(t, err)
 	db = testkit.Open(t, "postgres", dsn)
-	err = migrations.Up(t.Context(), db, migrations.Config{})
+	err := migrations.Up(t.Context(), db, migrations.Config{})
 	require.ErrorIs(t, err, migrations.ErrServerVersion)
 	require.ErrorContains(t, err, "13.12")
 	require.False(t, testkit.Scan[bool](t, db, "select to_regnamespace('millrace') is not null"))
@@ -182,8 +179,7 @@ func TestUpEndsWithItsContext(t *testing.T) {
 	other := testkit.Open(t, "postgres", dsn)
 	tx, err := other.Begin()
 	require.NoError(t, err)
-	_, err = tx.Exec("select pg_advisory_xact_lock(hashtextextended('millrace migrations of millrace', 0))")
-	require.NoError(t, err)
+	testkit.Exec(t, tx, "select pg_advisory_xact_lock(hashtextextended('millrace migrations of millrace', 0))")
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- migrations.Up(ctx, db, migrations.Config{}) }()

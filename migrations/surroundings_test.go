@@ -67,8 +67,7 @@ func TestWritersPassAMigrationThatWaitsForAReader(t *testing.T) {
 	db, _ := databaseAt(t, 12) // the next one alters the outbox
 	reader, err := db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	_, err = reader.Exec("set local application_name = pg_dump; lock table millrace.outbox in access share mode")
-	require.NoError(t, err)
+	testkit.Exec(t, reader, "set local application_name = pg_dump; lock table millrace.outbox in access share mode")
 	logger := watermill.NewCaptureLogger()
 	done := make(chan error, 1)
 	go func() { done <- migrations.Up(t.Context(), db, migrations.Config{Logger: logger}) }()

@@ -76,9 +76,7 @@ func TestDrainKeepsTheOrderOfThousandsOfEvents(t *testing.T) {
 func TestADatabaseNamedByAParameterStaysUntouched(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.Database(t)
-	var name string
-	require.NoError(t, db.QueryRowContext(t.Context(), "select current_database()").Scan(&name))
+	name := testkit.Scan[string](t, db, "select current_database()")
 	millracetest.New(t, millracetest.Config{Setup: tables, ServerURL: " " + dsn + "&dbname=" + name + "\n"})
-	_, err := db.ExecContext(t.Context(), tables)
-	require.NoError(t, err)
+	testkit.Exec(t, db, tables)
 }

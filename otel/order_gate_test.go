@@ -84,8 +84,7 @@ func sendAndKill(t *testing.T, dsn string) (sent span) {
 func TestOneOrderIsOneTraceAcrossAKilledRelayARetryADeadLetterAndItsReplay(t *testing.T) {
 	c := newCollector()
 	db, dsn := testkit.MigratedDatabase(t)
-	_, err := db.Exec("create table customer (name text primary key); create table invoice (customer text references customer)")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "create table customer (name text primary key); create table invoice (customer text references customer)")
 	orders, invoices, dead := testkit.Topic(t, 1), testkit.Topic(t, 1), testkit.Topic(t, 1)
 	billing, mail := testkit.Group(t), testkit.Group(t)
 	p := newPipeline(t, db, pipeline.Config{
@@ -118,8 +117,7 @@ func TestOneOrderIsOneTraceAcrossAKilledRelayARetryADeadLetterAndItsReplay(t *te
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(t, err)
 	by := inbox.By{Actor: "ann", Reason: "repaired"}
-	_, err = db.Exec("insert into customer values ($1)", canary)
-	require.NoError(t, err)
+	testkit.Exec(t, db, "insert into customer values ($1)", canary)
 	require.NoError(t, store.Replay(t.Context(), billing, "order", by))
 	c.await(t, 1, "process "+invoices)
 	correction := inbox.Correction{Ref: inbox.Ref{Consumer: mail, EventID: "invoice"}, Payload: []byte("7")}

@@ -74,9 +74,7 @@ func TestEventsOfOneBatchKeepTheirOwnTracesWithPGX(t *testing.T) {
 		current, _ := inHandler.Load(s.Trace)
 		require.Equal(t, s.ID, current, "%+v", s)
 	}
-	var transactions int
-	require.NoError(t, db.QueryRow("select count(distinct xmin::text) from millrace.inbox").Scan(&transactions))
-	require.Less(t, transactions, events)
+	require.Less(t, testkit.Scan[int](t, db, "select count(distinct xmin::text) from millrace.inbox"), events)
 }
 
 func TestATraceThatIsNotSampledReachesTheHandlerWithoutSpans(t *testing.T) {
@@ -184,8 +182,7 @@ func TestACorrectionStaysInItsTraceAndLinksToTheRequest(t *testing.T) {
 		event.Meta(event.TraceparentKey, "00-"+traceID+"-"+spanID+"-01"), event.Meta(event.TracestateKey, "a=b")))
 	created := c.await(t, 1, "create orders")[0]
 	require.Equal(t, []string{c.await(t, 1, "transaction")[0].ID, spanID}, created.Links)
-	var stored string
-	require.NoError(t, db.QueryRow("select concat_ws(' ', metadata->>'traceparent', metadata->>'tracestate') from millrace.outbox").Scan(&stored))
+	stored := testkit.Scan[string](t, db, "select concat_ws(' ', metadata->>'traceparent', metadata->>'tracestate') from millrace.outbox")
 	require.Equal(t, "00-"+traceID+"-"+created.ID+"-01 a=b", stored)
 }
 
@@ -212,9 +209,7 @@ func TestAMessageWithoutAnIDBecomesOneDeadLetterHoweverOftenItArrives(t *testing
 		_, err := handle(message.NewMessage("", []byte("x")))
 		require.NoError(t, err)
 	}
-	var dead int
-	require.NoError(t, db.QueryRow("select count(*) from millrace.inbox where state = 'dead'").Scan(&dead))
-	require.Equal(t, 1, dead)
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state = 'dead'"))
 }
 
 func TestAParkedEventLinksToTheDeliveryThatStoredIt(t *testing.T) {

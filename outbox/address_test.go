@@ -27,9 +27,7 @@ func TestOneURLServesTheConnectorAndTheListener(t *testing.T) {
 			require.NoError(t, err)
 			db := sql.OpenDB(connector)
 			t.Cleanup(func() { require.NoError(t, db.Close()) })
-			var setting string
-			require.NoError(t, db.QueryRow("select current_setting($1)", "pool_shop.name").Scan(&setting))
-			require.Equal(t, "a", setting)
+			require.Equal(t, "a", testkit.Scan[string](t, db, "select current_setting($1)", "pool_shop.name"))
 
 			s, err := outbox.NewSubscriber(db, outbox.SubscriberConfig{DirectURL: dsn}, nil)
 			subscribe(t, s, err)

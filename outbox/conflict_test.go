@@ -107,15 +107,13 @@ func TestPositionGivenTwiceIsNoConflictOfEvents(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		key := event.PartitionKey("k") // one shard
 		write(t, db, func(p *outbox.Publisher) error { return p.Publish("orders", named("a", key)) })
-		_, err := db.Exec("alter table millrace.outbox alter column position restart")
-		require.NoError(t, err)
-		err = outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
+		testkit.Exec(t, db, "alter table millrace.outbox alter column position restart")
+		err := outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
 			return newPublisher(t, tx).Publish("orders", named("b", key))
 		})
 		require.Error(t, err)
 		require.NotErrorIs(t, err, outbox.ErrConflict)
-		_, err = db.Exec("alter table millrace.outbox alter column position restart")
-		require.NoError(t, err)
+		testkit.Exec(t, db, "alter table millrace.outbox alter column position restart")
 		err = outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
 			_, err := newPublisher(t, tx).PublishNew("orders", named("b", key))
 			return err

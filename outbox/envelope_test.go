@@ -39,9 +39,8 @@ func openTx(t *testing.T, db *sql.DB, config outbox.PublisherConfig) (*sql.Tx, *
 	t.Cleanup(func() { require.NoError(t, tx.Rollback()) })
 	p, err := outbox.NewPublisher(tx, config, nil)
 	require.NoError(t, err)
-	return tx, p, func(expression string) (value string) {
-		require.NoError(t, tx.QueryRow("select "+expression+" from millrace.outbox order by position desc limit 1").Scan(&value))
-		return value
+	return tx, p, func(expression string) string {
+		return testkit.Scan[string](t, tx, "select "+expression+" from millrace.outbox order by position desc limit 1")
 	}
 }
 

@@ -56,8 +56,7 @@ func receipt(t *testing.T, db *sql.DB, id string) {
 		 select shard, position >> 10, array[position], array[1], array[7], array[5], 1 from millrace.outbox where event_id = $1`,
 		`delete from millrace.outbox_parked where event_id = $1`,
 	} {
-		_, err := db.ExecContext(t.Context(), statement, id)
-		require.NoError(t, err)
+		testkit.Exec(t, db, statement, id)
 	}
 }
 

@@ -32,16 +32,7 @@ func TestOperatorLooksAtNoMoreThanWhatWaits(t *testing.T) {
 		content, err := os.ReadFile("sql/" + file)
 		require.NoError(t, err)
 		statement := strings.NewReplacer(append(replacements, "{{schema}}", "millrace")...).Replace(string(content))
-		rows, err := db.QueryContext(t.Context(), "explain "+statement)
-		require.NoError(t, err)
-		defer rows.Close()
-		var lines []string
-		for rows.Next() {
-			var line string
-			require.NoError(t, rows.Scan(&line))
-			lines = append(lines, line)
-		}
-		require.NoError(t, rows.Err())
+		lines := testkit.Column[string](t, db, "explain "+statement)
 		return strings.Join(lines, "\n")
 	}
 	for _, analyzed := range []bool{false, true} {

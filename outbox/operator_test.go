@@ -256,13 +256,11 @@ func TestOperatorWritesAuditAndVersionWithEveryChangeOrNothing(t *testing.T) {
 		func() error { return o.Pause(t.Context(), p, false) },
 		func() error { return o.Resume(t.Context(), p, false) },
 	} {
-		_, err := db.ExecContext(t.Context(), "alter table millrace.audit add constraint broken check (actor <> 'ann') not valid")
-		require.NoError(t, err)
+		testkit.Exec(t, db, "alter table millrace.audit add constraint broken check (actor <> 'ann') not valid")
 		before := everything(t, db)
 		require.Error(t, operate())
 		require.Equal(t, before, everything(t, db))
-		_, err = db.ExecContext(t.Context(), "alter table millrace.audit drop constraint broken")
-		require.NoError(t, err)
+		testkit.Exec(t, db, "alter table millrace.audit drop constraint broken")
 		require.NoError(t, operate())
 		require.Equal(t, n+2, controlVersion(t, db))
 		require.Equal(t, n+1, testkit.Scan[int](t, db, "select count(*) from millrace.audit where actor = 'ann' and reason = 'mended'"))
@@ -283,8 +281,7 @@ func TestOperatorsOnOneEventTakeTurns(t *testing.T) {
 	park(t, db, "a1", "quarantined", true)
 	tx, err := db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	_, err = tx.ExecContext(t.Context(), "select from millrace.outbox_parked where event_id = 'a1' for update")
-	require.NoError(t, err)
+	testkit.Exec(t, tx, "select from millrace.outbox_parked where event_id = 'a1' for update")
 	const operators = 8
 	results := make(chan outbox.Change, operators)
 	for n := range operators {
@@ -326,11 +323,9 @@ func TestOperatorThatComesTooLateIsTold(t *testing.T) {
 			park(t, db, "a1", "quarantined", true)
 			tx, err := db.BeginTx(t.Context(), nil)
 			require.NoError(t, err)
-			_, err = tx.ExecContext(t.Context(), "delete from millrace.outbox_parked")
-			require.NoError(t, err)
-			_, err = tx.ExecContext(t.Context(), `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+			testkit.Exec(t, tx, "delete from millrace.outbox_parked")
+			testkit.Exec(t, tx, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 				select shard, position >> 10, array[position], array[-1], array[-1], array[1], 1 from millrace.outbox`)
-			require.NoError(t, err)
 			done := make(chan []outbox.Change, 1)
 			go func() {
 				changes, _ := o.Discard(context.Background(), op)

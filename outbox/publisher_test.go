@@ -183,12 +183,10 @@ func TestMessageWithoutEventIDIsKnownByItsUUID(t *testing.T) {
 
 func TestRollbackLeavesNoEvent(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		_, err := db.Exec("create table orders (id int)")
-		require.NoError(t, err)
+		testkit.Exec(t, db, "create table orders (id int)")
 		tx, err := db.Begin()
 		require.NoError(t, err)
-		_, err = tx.Exec("insert into orders values (1)")
-		require.NoError(t, err)
+		testkit.Exec(t, tx, "insert into orders values (1)")
 		require.NoError(t, newPublisher(t, tx).Publish("a-topic-never-used-before", named("a")))
 		require.NoError(t, tx.Rollback())
 		require.Zero(t, testkit.Scan[int](t, db, "select count(*) from orders"))
@@ -199,11 +197,9 @@ func TestRollbackLeavesNoEvent(t *testing.T) {
 func TestMissingTablesAreNamedAndNothingIsCommitted(t *testing.T) {
 	for _, driver := range []string{"postgres", "pgx"} {
 		db := testkit.Open(t, driver, testkit.DSN(t))
-		_, err := db.Exec("create table orders (id int)")
-		require.NoError(t, err)
-		err = outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
-			_, err := tx.Exec("insert into orders values (1)")
-			require.NoError(t, err)
+		testkit.Exec(t, db, "create table orders (id int)")
+		err := outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
+			testkit.Exec(t, tx, "insert into orders values (1)")
 			return newPublisher(t, tx).Publish("orders", named("a"))
 		})
 		require.ErrorIs(t, err, outbox.ErrNotMigrated)
@@ -237,8 +233,7 @@ func TestSavepointThatIsRolledBackTakesItsEventsAlong(t *testing.T) {
 
 func TestPublishNothingIsNoStatement(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		_, err := db.Exec("create table orders (id int)")
-		require.NoError(t, err)
+		testkit.Exec(t, db, "create table orders (id int)")
 		require.NoError(t, outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
 			require.NoError(t, newPublisher(t, tx).Publish("orders"))
 			conflicts, err := newPublisher(t, tx).PublishNew("orders")
@@ -374,8 +369,7 @@ func TestContextOfTheMessageEndsAStuckInsert(t *testing.T) {
 		lock, err := db.Begin()
 		require.NoError(t, err)
 		defer lock.Rollback() //nolint:errcheck // the end of the test
-		_, err = lock.Exec("lock table millrace.outbox in exclusive mode")
-		require.NoError(t, err)
+		testkit.Exec(t, lock, "lock table millrace.outbox in exclusive mode")
 		for name, publish := range map[string]func(*message.Message) error{
 			"Publish": func(msg *message.Message) error { return newContextPublisher(t).Publish("orders", msg) },
 			"PublishNew": func(msg *message.Message) error {
@@ -474,8 +468,7 @@ func TestAPreparedInsertIsKeptByTheConnectionAndWritesTheSame(t *testing.T) {
 		}), "a list")
 		require.Equal(t, "a b d e", writtenIDs(t, db))
 
-		var plans int
-		require.NoError(t, db.QueryRow(`select sum(generic_plans + custom_plans) from pg_prepared_statements where statement like '%insert into "millrace".outbox %'`).Scan(&plans))
+		plans := testkit.Scan[int](t, db, `select sum(generic_plans + custom_plans) from pg_prepared_statements where statement like '%insert into "millrace".outbox %'`)
 		require.GreaterOrEqual(t, plans, 4, "a, b, c and a again")
 	})
 }

@@ -75,8 +75,7 @@ func TestTheTimeARenewalTakesIsNotAddedToTheLease(t *testing.T) {
 	gate, err := db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
 	defer gate.Rollback() //nolint:errcheck // the end of the test
-	_, err = gate.ExecContext(t.Context(), `select pg_advisory_xact_lock(7)`)
-	require.NoError(t, err)
+	testkit.Exec(t, gate, `select pg_advisory_xact_lock(7)`)
 	testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language plpgsql volatile as $$ begin
 		perform pg_advisory_xact_lock_shared(7); return clock_timestamp(); end $$`)
 	ended := make(chan error, 1)

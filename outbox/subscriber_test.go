@@ -41,15 +41,13 @@ func insertOrders(t *testing.T, db *sql.DB, key string, from, to int) {
 
 func insertOrder(t *testing.T, db *sql.DB, key string, n int) {
 	t.Helper()
-	_, err := db.ExecContext(t.Context(), `insert into millrace.outbox (event_id, topic, partition_key, payload) values ($1, 'orders', $2, 'x')`,
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload) values ($1, 'orders', $2, 'x')`,
 		fmt.Sprintf("%s-%d", key, n), key)
-	require.NoError(t, err)
 }
 
-func unsettled(t *testing.T, db *sql.DB) (n int) {
+func unsettled(t *testing.T, db *sql.DB) int {
 	t.Helper()
-	require.NoError(t, db.QueryRowContext(context.Background(), `select count(*) from millrace.outbox_status where state <> 'sent'`).Scan(&n))
-	return n
+	return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_status where state <> 'sent'`)
 }
 
 // recording is a plain publisher.
@@ -168,8 +166,7 @@ func TestStockForwarderWithAPlainPublisherSettlesByAck(t *testing.T) {
 		require.Equal(t, "x", string(msg.Payload))
 	}
 	require.Equal(testkit.Promise(t), map[string]int{"a": 20, "b": 20}, last)
-	var places int
-	require.NoError(t, db.QueryRowContext(t.Context(), `select count(kafka_offset) + count(kafka_partition) from millrace.outbox_receipt`).Scan(&places))
+	places := testkit.Scan[int](t, db, `select count(kafka_offset) + count(kafka_partition) from millrace.outbox_receipt`)
 	require.Zero(t, places, "an ack does not tell where")
 }
 

@@ -209,8 +209,7 @@ func TestACancelWaitsForAFiringTimerAndIsTooLate(t *testing.T) {
 	d.set("k", "1", -time.Hour)
 	firing, err := d.relay.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	_, err = firing.Exec("select from millrace.fire_timers(array(select id from millrace.outbox_timer), 0)")
-	require.NoError(t, err)
+	testkit.Exec(t, firing, "select from millrace.fire_timers(array(select id from millrace.outbox_timer), 0)")
 
 	ctx, _ := d.begin(sql.LevelDefault)
 	errTooLate, result := errors.New("too late"), make(chan error)
@@ -282,8 +281,7 @@ func TestFiringScansNoTableThatWasSmallWhenItWasAnalyzed(t *testing.T) {
 	testkit.Exec(t, d.owner, "analyze millrace.outbox_timer")
 	tx, err := d.relay.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	_, err = tx.Exec("select from millrace.fire_timers('{1}', 0)")
-	require.NoError(t, err)
+	testkit.Exec(t, tx, "select from millrace.fire_timers('{1}', 0)")
 	var scans, fired int
 	require.NoError(t, tx.QueryRow("select seq_scan, n_tup_del from pg_stat_xact_user_tables where relname = 'outbox_timer'").Scan(&scans, &fired))
 	require.Equal(t, []int{0, 1}, []int{scans, fired})

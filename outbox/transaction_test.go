@@ -41,8 +41,7 @@ func TestInTxRollsBackOnErrorAndPanic(t *testing.T) {
 
 func TestInTxIsReadCommittedWhateverTheDefault(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		_, err := db.Exec(`do $$ begin execute format('alter database %I set default_transaction_isolation = serializable', current_database()); end $$`)
-		require.NoError(t, err)
+		testkit.Exec(t, db, `do $$ begin execute format('alter database %I set default_transaction_isolation = serializable', current_database()); end $$`)
 		db.SetMaxIdleConns(0)
 		require.NoError(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
 			carried, ok := event.TxFromContext(ctx)
@@ -58,9 +57,8 @@ func TestInTxIsReadCommittedWhateverTheDefault(t *testing.T) {
 
 func TestInTxKnowsACommitThatTheServerRefused(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		_, err := db.Exec("create table parent (id int primary key); create table child (id int references parent deferrable initially deferred)")
-		require.NoError(t, err)
-		err = outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
+		testkit.Exec(t, db, "create table parent (id int primary key); create table child (id int references parent deferrable initially deferred)")
+		err := outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
 			require.NoError(t, newPublisher(t, tx).Publish("orders", named("a")))
 			_, err := tx.Exec("insert into child values (1)")
 			return err
@@ -91,10 +89,8 @@ func TestInTxKnowsACommitThatTheServerRefused(t *testing.T) {
 func TestInTxDoesNotTrustAServerThatIsGoingDown(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		err := outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
-			var pid int
-			require.NoError(t, tx.QueryRow("select pg_backend_pid()").Scan(&pid))
-			_, err := db.Exec("select pg_terminate_backend($1)", pid)
-			require.NoError(t, err)
+			pid := testkit.Scan[int](t, tx, "select pg_backend_pid()")
+			testkit.Exec(t, db, "select pg_terminate_backend($1)", pid)
 			require.Eventually(t, func() bool {
 				return testkit.Scan[int](t, db, "select count(*) from pg_stat_activity where pid = $1", pid) == 0
 			}, testTimeout, pollInterval)

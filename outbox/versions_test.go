@@ -106,8 +106,7 @@ func TestNextVersionRefusesBadNamesAndSparesTheTransaction(t *testing.T) {
 
 func TestUpdateVersionedLetsOneOfTwoWritersThrough(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		_, err := db.Exec("create table orders (id int, version int); insert into orders values (1, 1), (2, 1), (2, 1)")
-		require.NoError(t, err)
+		testkit.Exec(t, db, "create table orders (id int, version int); insert into orders values (1, 1), (2, 1), (2, 1)")
 		update := func(ctx context.Context, tx *sql.Tx, id int) error {
 			return outbox.UpdateVersioned(ctx, tx, "update orders set version = version + 1 where id = $1 and version = $2", id, 1)
 		}

@@ -15,19 +15,16 @@ import (
 func TestAnEventNobodyNotifiesOfFollowsOneSomebodyDoes(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	received := woken(t, db, dsn, "")
-	_, err := db.Exec(`do $f$ begin execute format('create or replace function millrace.clock() returns timestamptz language sql volatile
+	testkit.Exec(t, db, `do $f$ begin execute format('create or replace function millrace.clock() returns timestamptz language sql volatile
 		as $$ select timestamptz %L $$', clock_timestamp()); end $f$`)
-	require.NoError(t, err)
 	first, err := db.Begin()
 	require.NoError(t, err)
 	second, err := db.Begin()
 	require.NoError(t, err)
 	for n, tx := range []*sql.Tx{first, second} {
-		_, err := tx.Exec(`insert into millrace.outbox (event_id, topic, payload) values ($1, 'orders', 'x')`, fmt.Sprint("event-", n))
-		require.NoError(t, err)
+		testkit.Exec(t, tx, `insert into millrace.outbox (event_id, topic, payload) values ($1, 'orders', 'x')`, fmt.Sprint("event-", n))
 	}
-	_, err = db.Exec(`create or replace function millrace.clock() returns timestamptz language sql volatile as 'select clock_timestamp()'`)
-	require.NoError(t, err)
+	testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language sql volatile as 'select clock_timestamp()'`)
 	require.NoError(t, first.Commit())
 	received("event-0")
 	require.NoError(t, second.Commit())

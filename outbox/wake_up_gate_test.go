@@ -21,8 +21,7 @@ func TestAnIdleRelayIsWokenInASchemaOfAnyName(t *testing.T) {
 	schema := strings.Repeat("order_", 10) + "xyz" // as long as it may be
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Schema: schema}))
 	received := woken(t, db, dsn, schema)
-	_, err := db.Exec(fmt.Sprintf(`insert into %q.outbox (event_id, topic, payload) values ('a', 'orders', 'x')`, schema))
-	require.NoError(t, err)
+	testkit.Exec(t, db, fmt.Sprintf(`insert into %q.outbox (event_id, topic, payload) values ('a', 'orders', 'x')`, schema))
 	received("a")
 }
 
@@ -34,10 +33,8 @@ func TestAnEventCommittedWhileTheListenerIsAwayIsRelayed(t *testing.T) {
 	tx, err := db.Begin()
 	require.NoError(t, err)
 	defer func() { _ = tx.Rollback() }()
-	_, err = tx.Exec(`insert into millrace.outbox (event_id, topic, payload) values ('a', 'orders', 'x')`)
-	require.NoError(t, err)
-	_, err = tx.Exec(`select pg_terminate_backend(pid, 10000) from pg_stat_activity where datname = current_database() and application_name = 'millrace wake-up'`)
-	require.NoError(t, err)
+	testkit.Exec(t, tx, `insert into millrace.outbox (event_id, topic, payload) values ('a', 'orders', 'x')`)
+	testkit.Exec(t, tx, `select pg_terminate_backend(pid, 10000) from pg_stat_activity where datname = current_database() and application_name = 'millrace wake-up'`)
 	require.NoError(t, tx.Commit())
 	received("a")
 	require.Eventually(t, func() bool { return listeners(t, db) == 1 }, time.Minute, 5*time.Millisecond)
@@ -54,18 +51,15 @@ func TestTwoPhaseCommitWorksWithTheWakeUpSwitchedOff(t *testing.T) {
 		tx, err := db.Begin()
 		require.NoError(t, err)
 		defer func() { _ = tx.Rollback() }()
-		_, err = tx.Exec(`insert into millrace.outbox (event_id, topic, payload) values ('a', 'orders', 'x')`)
-		require.NoError(t, err)
+		testkit.Exec(t, tx, `insert into millrace.outbox (event_id, topic, payload) values ('a', 'orders', 'x')`)
 		_, err = tx.Exec(`prepare transaction 'a'`)
 		return err
 	}
 	require.ErrorContains(t, prepare(), "NOTIFY")
 
-	_, err := db.Exec(`alter table millrace.outbox disable trigger outbox_wake_up`)
-	require.NoError(t, err)
+	testkit.Exec(t, db, `alter table millrace.outbox disable trigger outbox_wake_up`)
 	require.NoError(t, prepare())
-	_, err = db.Exec(`commit prepared 'a'`)
-	require.NoError(t, err)
+	testkit.Exec(t, db, `commit prepared 'a'`)
 	s, err := outbox.NewSubscriber(db, quickConfig(), nil)
 	testkit.Receive(t, subscribe(t, s, err)).Ack()
 }

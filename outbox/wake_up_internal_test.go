@@ -52,8 +52,7 @@ func begin(t *testing.T, db *sql.DB) *sql.Tx {
 
 func insertIn(t *testing.T, tx *sql.Tx, id string) {
 	t.Helper()
-	_, err := tx.Exec(`insert into millrace.outbox (event_id, topic, payload) values ($1, 'orders', 'x')`, id)
-	require.NoError(t, err)
+	testkit.Exec(t, tx, `insert into millrace.outbox (event_id, topic, payload) values ($1, 'orders', 'x')`, id)
 }
 
 func bucketLocks(t *testing.T, db *sql.DB) int {
@@ -123,11 +122,9 @@ func TestARolledBackSavepointTakesNoWakeUpWithIt(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	l := listen(t, dsn, nil)
 	tx := begin(t, db)
-	_, err := tx.Exec("savepoint s")
-	require.NoError(t, err)
+	testkit.Exec(t, tx, "savepoint s")
 	insertIn(t, tx, "a")
-	_, err = tx.Exec("rollback to savepoint s")
-	require.NoError(t, err)
+	testkit.Exec(t, tx, "rollback to savepoint s")
 	insertIn(t, tx, "b")
 	require.NoError(t, tx.Commit())
 	hear(t, l)

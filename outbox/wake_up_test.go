@@ -35,9 +35,8 @@ func becomesIdle(t *testing.T, db *sql.DB) {
 	t.Helper()
 	var last time.Time
 	require.Eventually(t, func() bool {
-		var read sql.NullTime
-		require.NoError(t, db.QueryRow(`select max(query_start) from pg_stat_activity where datname = current_database()
-			and query like '%-- Reads what no earlier read%' and pid <> pg_backend_pid()`).Scan(&read))
+		read := testkit.Scan[sql.NullTime](t, db, `select max(query_start) from pg_stat_activity where datname = current_database()
+			and query like '%-- Reads what no earlier read%' and pid <> pg_backend_pid()`)
 		if !read.Time.After(last) { // or the connection has done something else meanwhile
 			return false
 		}
@@ -47,11 +46,10 @@ func becomesIdle(t *testing.T, db *sql.DB) {
 	}, time.Minute, 10*time.Millisecond, "the relay looks again and again")
 }
 
-func listeners(t *testing.T, db *sql.DB) (n int) {
+func listeners(t *testing.T, db *sql.DB) int {
 	t.Helper()
-	require.NoError(t, db.QueryRow(`select count(*) from pg_stat_activity where datname = current_database()
-		and application_name = 'millrace wake-up' and query like 'listen %' and state = 'idle'`).Scan(&n))
-	return n
+	return testkit.Scan[int](t, db, `select count(*) from pg_stat_activity where datname = current_database()
+		and application_name = 'millrace wake-up' and query like 'listen %' and state = 'idle'`)
 }
 
 func TestARelayWithoutDirectURLPolls(t *testing.T) {

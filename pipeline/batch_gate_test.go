@@ -20,8 +20,7 @@ import (
 func TestEventsShareTransactionsAndKeepTheOrderOfTheirKeys(t *testing.T) {
 	const events, keys = 600, 60
 	db, topic := testkit.Migrated(t), testkit.Topic(t, 1)
-	_, err := db.Exec("create table effect (key int, event int, position serial, xid text default pg_current_xact_id()::text)")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "create table effect (key int, event int, position serial, xid text default pg_current_xact_id()::text)")
 	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
 	require.NoError(t, err)
 	defer client.Close()
@@ -45,9 +44,8 @@ func TestEventsShareTransactionsAndKeepTheOrderOfTheirKeys(t *testing.T) {
 		return err
 	}))
 	ended := started(context.Background(), t, p)
-	count := func(query string) (n int) {
-		require.NoError(t, db.QueryRow(query).Scan(&n))
-		return n
+	count := func(query string) int {
+		return testkit.Scan[int](t, db, query)
 	}
 	require.Eventually(t, func() bool { return count("select count(*) from effect") >= events }, patience, 10*time.Millisecond)
 	require.NoError(t, p.Close())

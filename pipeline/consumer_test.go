@@ -157,8 +157,7 @@ func TestAParkedEventIsClaimedForAllTheTimeItsRetriesMayTake(t *testing.T) {
 	require.NoError(t, err)
 	ended := started(context.Background(), t, p)
 	<-trying
-	var claimed float64
-	require.NoError(t, db.QueryRow("select extract(epoch from due_at - millrace.clock()) from millrace.inbox").Scan(&claimed))
+	claimed := testkit.Scan[float64](t, db, "select extract(epoch from due_at - millrace.clock()) from millrace.inbox")
 	require.Greater(t, claimed, retry.MaxTime(attempt).Seconds())
 	release()
 	require.NoError(t, p.Close())
@@ -182,7 +181,5 @@ func TestClosingEndsThePausesOfRetry(t *testing.T) {
 	next(t, pausing)
 	require.NoError(t, within(t, "Close", p.Close))
 	require.NoError(t, <-ended)
-	var rows string
-	require.NoError(t, db.QueryRow("select string_agg(concat_ws(' ', event_id, state, attempts), ',') from millrace.inbox").Scan(&rows))
-	require.Equal(t, "e parked 1", rows)
+	require.Equal(t, "e parked 1", testkit.Scan[string](t, db, "select string_agg(concat_ws(' ', event_id, state, attempts), ',') from millrace.inbox"))
 }

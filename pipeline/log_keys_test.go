@@ -27,9 +27,8 @@ import (
 func TestLogLinesNameTheirEventAndShowNoPayloadOrSecret(t *testing.T) {
 	const canary, traceID = "canary-81c3", "4bf92f3577b34da6a3ce929d0e0e4736"
 	db, dsn := testkit.MigratedDatabase(t)
-	_, err := db.Exec(`create sequence deaths;
+	testkit.Exec(t, db, `create sequence deaths;
 		alter table millrace.inbox add check (case when state = 'dead' then nextval('deaths') > 1 else true end)`)
-	require.NoError(t, err)
 	file, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
 	defer file.Close()

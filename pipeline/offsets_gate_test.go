@@ -134,8 +134,7 @@ func TestDeletedGroupStillReadsFromTheOldestRecord(t *testing.T) {
 func TestConsumerWorksWithoutTheTableOfOffsets(t *testing.T) {
 	t.Parallel()
 	r := newReturning(t, kafka.StartNewest)
-	_, err := r.owner.ExecContext(t.Context(), "drop table millrace.inbox_offset")
-	require.NoError(t, err)
+	testkit.Exec(t, r.owner, "drop table millrace.inbox_offset")
 	r.send(0, "old")
 	r.run("a")
 }

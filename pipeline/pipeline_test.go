@@ -118,9 +118,7 @@ func TestEndOfContextEndsRunCleanly(t *testing.T) {
 	ended := started(ctx, t, p)
 	cancel()
 	require.NoError(t, within(t, "Run", func() error { return <-ended }))
-	var relays int
-	require.NoError(t, db.QueryRow("select count(*) from millrace.outbox_relay").Scan(&relays))
-	require.Zero(t, relays, "the relay has left the register")
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_relay"), "the relay has left the register")
 }
 
 func TestConcurrentClosesAllWaitForTheEnd(t *testing.T) {
@@ -167,9 +165,7 @@ func TestConsumeOnlyRelaysNothing(t *testing.T) {
 		}))
 	}
 	write("E")
-	var relays int
-	require.NoError(t, db.QueryRow("select count(*) from millrace.outbox_relay").Scan(&relays))
-	require.Zero(t, relays)
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_relay"))
 	require.Equal(t, outbox.Stats{}, p.RelayStats())
 
 	relay := newPipeline(t, db, pipeline.Config{})

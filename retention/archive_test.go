@@ -83,10 +83,9 @@ const everything = `select coalesce(json_agg(e order by event_id), '[]')::text f
 	  from millrace.outbox o left join millrace.outbox_receipt r using (shard, position) left join millrace.outbox_parked p using (shard, position)
 	 where o.event_id not like 'later%') e`
 
-func (r *rig) text(query string) (text string) {
+func (r *rig) text(query string) string {
 	r.Helper()
-	require.NoError(r, r.db.QueryRowContext(r.Context(), query).Scan(&text))
-	return text
+	return testkit.Scan[string](r, r.db, query)
 }
 
 // settled waits until relays have nothing left to do: every event has a receipt.
@@ -318,8 +317,7 @@ func TestARestoreAndACleanerDoNotLockEachOtherUp(t *testing.T) {
 	cleaner, err := testkit.Open(t, "postgres", r.dsn).BeginTx(t.Context(), nil) // what control_lock.sql and outbox_delete.sql lock
 	require.NoError(t, err)
 	defer cleaner.Rollback() //nolint:errcheck // it only locks
-	_, err = cleaner.Exec("select one from millrace.ledger_control for update")
-	require.NoError(t, err)
+	testkit.Exec(t, cleaner, "select one from millrace.ledger_control for update")
 	restored := make(chan error, 1)
 	go func() {
 		_, err := retention.Restore(t.Context(), r.db, retention.RestoreConfig{Archive: archive}, operator)

@@ -44,10 +44,9 @@ func (r *rig) exec(statement string, args ...any) int64 {
 	return rows
 }
 
-func (r *rig) count(query string, args ...any) (n int64) {
+func (r *rig) count(query string, args ...any) int64 {
 	r.Helper()
-	require.NoError(r, r.db.QueryRowContext(r.Context(), query, args...).Scan(&n))
-	return n
+	return testkit.Scan[int64](r, r.db, query, args...)
 }
 
 // written adds events prefix-1 to prefix-n of an age.
@@ -79,12 +78,11 @@ func (r *rig) consumed(consumer, like string, age time.Duration) {
 }
 
 // reconciled is a reconciliation that has seen everything there is.
-func (r *rig) reconciled() (id string) {
+func (r *rig) reconciled() string {
 	r.Helper()
-	require.NoError(r, r.db.QueryRowContext(r.Context(), `insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
+	return testkit.Scan[string](r, r.db, `insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
 		values (gen_random_uuid(), 'done', pg_current_snapshot(), pg_current_wal_lsn(), millrace.anchor(), clock_timestamp(), '{}',
-		        '{"topics":[{"topic":"orders","partition":0,"start":0,"end":77}]}', true) returning id`).Scan(&id))
-	return id
+		        '{"topics":[{"topic":"orders","partition":0,"start":0,"end":77}]}', true) returning id`)
 }
 
 // found has a reconciliation find something about an event.

@@ -67,11 +67,9 @@ func TestNothingGoesThatAReconciliationBeginsToCountOn(t *testing.T) {
 	begins, err := r.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
 	defer begins.Rollback() //nolint:errcheck // it is committed below
-	_, err = begins.ExecContext(t.Context(), "select one from millrace.ledger_control for update")
-	require.NoError(t, err)
-	_, err = begins.ExecContext(t.Context(), `update millrace.ledger_run
+	testkit.Exec(t, begins, "select one from millrace.ledger_control for update")
+	testkit.Exec(t, begins, `update millrace.ledger_run
 		set state = 'running', report = null, balanced = null, lease_until = clock_timestamp() + interval '1 minute' where id = $1`, running)
-	require.NoError(t, err)
 
 	cleaner := r.cleaner(retention.Config{LockTimeout: time.Minute})
 	ended := make(chan retention.Result, 1)
@@ -92,8 +90,7 @@ func TestItStopsForOthersThatWaitForLocks(t *testing.T) {
 	holder, err := r.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
 	defer holder.Rollback() //nolint:errcheck // the test's end
-	_, err = holder.ExecContext(t.Context(), "lock table millrace.inbox_key in exclusive mode")
-	require.NoError(t, err)
+	testkit.Exec(t, holder, "lock table millrace.inbox_key in exclusive mode")
 	waiting, cancel := context.WithCancel(t.Context())
 	var waiters sync.WaitGroup
 	defer waiters.Wait()
@@ -116,8 +113,7 @@ func TestALockThatCannotBeHadStopsThePass(t *testing.T) {
 	r.provable(5)
 	holder, err := r.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	_, err = holder.ExecContext(t.Context(), "select one from millrace.ledger_control for update")
-	require.NoError(t, err)
+	testkit.Exec(t, holder, "select one from millrace.ledger_control for update")
 	result, err := r.cleaner(retention.Config{LockTimeout: 100 * time.Millisecond}).Clean(t.Context())
 	require.NoError(t, err)
 	require.Contains(t, result.Stopped, "100ms")
@@ -125,8 +121,7 @@ func TestALockThatCannotBeHadStopsThePass(t *testing.T) {
 	// A locked row is left for the next pass.
 	holder, err = r.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	_, err = holder.ExecContext(t.Context(), "select event_id from millrace.outbox where event_id = 'e-1' for key share")
-	require.NoError(t, err)
+	testkit.Exec(t, holder, "select event_id from millrace.outbox where event_id = 'e-1' for key share")
 	result = r.clean(retention.Config{})
 	require.EqualValues(t, 4, result.Deleted["outbox"])
 	require.EqualValues(t, 1, result.Kept[retention.KeptLocked])

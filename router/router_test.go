@@ -48,8 +48,7 @@ func (*flakyPublisher) Close() error { return nil }
 
 func TestHealthNamesFailingSendsUntilTheySucceed(t *testing.T) {
 	db, publisher := testkit.Migrated(t), &flakyPublisher{}
-	_, err := db.Exec("insert into millrace.outbox (event_id, topic) values ('e-1', 'orders')")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e-1', 'orders')")
 	r, err := router.New(db, router.Config{Publisher: publisher}, nil)
 	require.NoError(t, err)
 	ended := make(chan error, 1)

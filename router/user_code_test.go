@@ -39,8 +39,7 @@ func (panickingTracer) StartStep(event.Step, *message.Message) func(event.StepRe
 
 func TestTheRelaySurvivesABrokenErrorAndAPanickingTracer(t *testing.T) {
 	db, publisher := testkit.Migrated(t), &carelessPublisher{}
-	_, err := db.Exec("insert into millrace.outbox (event_id, topic) values ('e-1', 'orders')")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e-1', 'orders')")
 	logger := watermill.NewCaptureLogger()
 	r, err := router.New(db, router.Config{Publisher: publisher, Tracer: panickingTracer{}}, logger)
 	require.NoError(t, err)

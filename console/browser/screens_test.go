@@ -61,8 +61,7 @@ func TestEveryPageFits(t *testing.T) {
 	s.open("/operator/dlq-assign?consumer=billing&event=" + id)
 	s.press("#preview")
 	s.confirm("I will ask the shop team")
-	var job string
-	require.NoError(t, s.db.QueryRow("select id from millrace.replay").Scan(&job))
+	job := testkit.Scan[string](t, s.db, "select id from millrace.replay")
 
 	for name, path := range map[string]string{
 		"overview": "", "failures": "failures", "event": "event?id=" + id, "search": "search?q=4711", "outbox": "outbox", "consumers": "consumers",

@@ -126,8 +126,7 @@ func (s *shop) place(number, currency string) (eventID string) {
 
 func (s *shop) exec(statement string, args ...any) {
 	s.t.Helper()
-	_, err := s.db.Exec(statement, args...)
-	require.NoError(s.t, err)
+	testkit.Exec(s.t, s.db, statement, args...)
 }
 
 // await waits until there are so many rows.

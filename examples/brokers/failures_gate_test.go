@@ -49,8 +49,7 @@ func aParkedEventBlocksOnlyItsKey(t *testing.T, r rig) {
 	r.await("string_agg(state, ' ' order by event_id) is not distinct from 'parked blocked done' from millrace.inbox")
 	fixed.Store(true)
 	r.await("count(*) = 3 from millrace.inbox where state = 'done'")
-	var order string
-	require.NoError(t, r.db.QueryRow("select string_agg(event_id, ' ' order by updated_at) from millrace.inbox").Scan(&order))
+	order := testkit.Scan[string](t, r.db, "select string_agg(event_id, ' ' order by updated_at) from millrace.inbox")
 	require.Equal(testkit.Promise(t), "b1 a1 a2", order)
 }
 
@@ -85,9 +84,8 @@ func anInterruptedEventReturns(t *testing.T, r rig) {
 }
 
 func eventsThatTheBrokerCannotKeepStayInTheOutbox(t *testing.T, r rig) {
-	_, err := r.db.Exec(`insert into millrace.outbox (event_id, topic, partition_key, metadata)
+	testkit.Exec(t, r.db, `insert into millrace.outbox (event_id, topic, partition_key, metadata)
 		values ('large', $1, 'large', jsonb_build_object('note', repeat('x', 1100000)))`, r.topic)
-	require.NoError(t, err)
 	r.write("unknown", "a1")
 	r.write(r.topic, "b1")
 	running := r.run(succeed)

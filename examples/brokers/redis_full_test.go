@@ -65,8 +65,7 @@ func TestSequenceRestoresTheOrderThatWatermillsRedisSubscriberLoses(t *testing.T
 		}
 		return router.New(db, config, logger)
 	}
-	_, err := r.db.Exec("create table account (id text primary key, version bigint not null); create table entry (n serial, version bigint)")
-	require.NoError(t, err)
+	testkit.Exec(t, r.db, "create table account (id text primary key, version bigint not null); create table entry (n serial, version bigint)")
 	r.write(r.topic, "a1", "a2", "a3", "a4", "a5", "a6")
 
 	first := r.run(func(msg *message.Message) error {
@@ -90,8 +89,7 @@ func TestSequenceRestoresTheOrderThatWatermillsRedisSubscriberLoses(t *testing.T
 		return err
 	})
 	r.await("count(*) = 6 from millrace.inbox where state = 'done'")
-	var order string
-	require.NoError(t, r.db.QueryRow("select string_agg(version::text, ' ' order by n) from entry").Scan(&order))
+	order := testkit.Scan[string](t, r.db, "select string_agg(version::text, ' ' order by n) from entry")
 	require.Equal(testkit.Promise(t), "1 2 3 4 5 6", order)
 }
 

@@ -98,10 +98,9 @@ type database struct {
 	db *sql.DB
 }
 
-func (d database) count(from string) (n int) {
+func (d database) count(from string) int {
 	d.t.Helper()
-	require.NoError(d.t, d.db.QueryRow("select count(*) from "+from).Scan(&n))
-	return n
+	return testkit.Scan[int](d.t, d.db, "select count(*) from "+from)
 }
 
 func (d database) await(condition string) {
@@ -119,8 +118,7 @@ func (d database) trap(table string) func(kill func()) {
 	d.t.Helper()
 	tx, err := d.db.BeginTx(d.t.Context(), nil)
 	require.NoError(d.t, err)
-	_, err = tx.Exec("lock table " + table + " in share mode")
-	require.NoError(d.t, err)
+	testkit.Exec(d.t, tx, "lock table "+table+" in share mode")
 	blocked := " from pg_locks where not granted and relation = '" + table + "'::regclass" +
 		" and database = (select oid from pg_database where datname = current_database()) and mode = 'RowExclusiveLock'"
 	return func(kill func()) {

@@ -165,15 +165,14 @@ func TestAnErrorInsideTakesTheEffectBack(t *testing.T) {
 
 func TestAuditSaysWhereAnEventCameFromAndWhetherItWasReplayed(t *testing.T) {
 	db := testkit.Migrated(t)
-	_, err := db.Exec(custom.AuditTable + "; create table effect (event_id text)")
-	require.NoError(t, err)
+	testkit.Exec(t, db, custom.AuditTable+"; create table effect (event_id text)")
 	chain := func(h next) next {
 		return middleware.DeadLetter{DB: db, Consumer: "projection"}.Middleware(
 			middleware.Dedup{DB: db, Consumer: "projection"}.Middleware(custom.Audit(h)))
 	}
 	msg := paid()
 	msg.SetContext(event.ContextWithDelivery(context.Background(), event.Delivery{Topic: "orders", Partition: 3, Offset: 7}))
-	_, err = chain(effect(1))(msg)
+	_, err := chain(effect(1))(msg)
 	require.NoError(t, err)
 
 	store, err := inbox.NewStore(db, inbox.Config{})
@@ -188,9 +187,7 @@ func TestAuditSaysWhereAnEventCameFromAndWhetherItWasReplayed(t *testing.T) {
 	require.NoError(t, err)
 	replayed.Ack()
 	require.NoError(t, replays.Close())
-	var row string
-	require.NoError(t, db.QueryRow("select concat_ws(' ', event_id, came_from, replayed) from audit").Scan(&row))
-	require.Equal(t, "e-1 orders/3/7 t", row)
+	require.Equal(t, "e-1 orders/3/7 t", testkit.Scan[string](t, db, "select concat_ws(' ', event_id, came_from, replayed) from audit"))
 }
 
 func TestATenantIsKnownToTheHandlerAndToPostgreSQLAndGoneAfterwards(t *testing.T) {

@@ -16,10 +16,9 @@ import (
 
 func TestPendingRowsMoveOnceAndInOrder(t *testing.T) {
 	db := testkit.Migrated(t)
-	_, err := db.Exec(`create table old_outbox as
+	testkit.Exec(t, db, `create table old_outbox as
 		select n as position, 'e' || n as id, 'orders' as topic, 'paid' as type, 'k' as key, 'x'::bytea as payload, case n when 1 then now() end as sent_at
 		from generate_series(3, 1, -1) n`)
-	require.NoError(t, err)
 	refusing, err := outbox.NewContextPublisher(outbox.PublisherConfig{MaxRecordBytes: 1}, nil)
 	require.NoError(t, err)
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
@@ -30,7 +29,6 @@ func TestPendingRowsMoveOnceAndInOrder(t *testing.T) {
 		require.NoError(t, move.Transfer(t.Context(), db, publisher))
 	}
 	require.ErrorIs(t, move.Transfer(t.Context(), db, publisher), sql.ErrNoRows)
-	var moved string
-	require.NoError(t, db.QueryRow("select string_agg(event_id || partition_key, ' ' order by position) from millrace.outbox").Scan(&moved))
+	moved := testkit.Scan[string](t, db, "select string_agg(event_id || partition_key, ' ' order by position) from millrace.outbox")
 	require.Equal(testkit.Promise(t), "e2k e3k", moved)
 }

@@ -213,8 +213,7 @@ func TestASharedTopicIsNotHeldAfterRetentionEmptiedTheOutbox(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, 20, sent)
 				publishPlain(t, topic, twentyOrders()...)
-				_, err = db.Exec("delete from millrace.outbox")
-				require.NoError(t, err)
+				testkit.Exec(t, db, "delete from millrace.outbox")
 			}
 		})
 	}
@@ -226,9 +225,7 @@ func TestATopicWhoseKeysWouldMoveIsNotConfirmed(t *testing.T) {
 	publishPlain(t, topic, twentyOrders()...)
 	_, err := relayOrders(t, db, topic, confirming(t, db))
 	require.ErrorIs(t, err, kafka.ErrKeysMove)
-	var confirmed int
-	require.NoError(t, db.QueryRow("select count(*) from millrace.outbox_topic").Scan(&confirmed))
-	require.Zero(t, confirmed, "the next relay would skip the check")
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_topic"), "the next relay would skip the check")
 }
 
 func TestAMarshalerMayNeedWhatTheRelaysMiddlewareAdds(t *testing.T) {
@@ -347,7 +344,6 @@ func TestACQRSHandlerSendsOneCommandForAnEventThatFailsAndComesTwice(t *testing.
 	stop := start(t, router.Run)
 	awaitValue(t, db, "select event_id from millrace.inbox_duplicate", paid.UUID)
 	stop()
-	var written string
-	require.NoError(t, db.QueryRow("select string_agg(topic || ' ' || event_type, ',') from millrace.outbox").Scan(&written))
+	written := testkit.Scan[string](t, db, "select string_agg(topic || ' ' || event_type, ',') from millrace.outbox")
 	require.Equal(testkit.Promise(t), "shipping move_test.shipOrder", written)
 }

@@ -17,8 +17,7 @@ func TestAPoolerGivesOneServerProcessToSeveralConnections(t *testing.T) {
 		conn, err := db.Conn(t.Context())
 		require.NoError(t, err)
 		defer conn.Close()
-		var process int
-		require.NoError(t, conn.QueryRowContext(t.Context(), "select pg_backend_pid()").Scan(&process))
+		process := testkit.Scan[int](t, conn, "select pg_backend_pid()")
 		processes[process] = true
 	}
 	require.Less(t, len(processes), 10)

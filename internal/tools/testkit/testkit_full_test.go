@@ -13,8 +13,7 @@ import (
 func TestAKilledServerComesBackUnderItsAddressWithItsData(t *testing.T) {
 	server := testkit.StartPostgres(t, "max_connections=33")
 	db := testkit.Open(t, "postgres", server.DSN())
-	_, err := db.Exec("create table t as select 7 as id")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "create table t as select 7 as id")
 
 	testkit.Kill(t, server.PID())
 	again := testkit.RestartPostgres(t, server)

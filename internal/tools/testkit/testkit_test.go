@@ -20,25 +20,18 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestDatabasesOfTwoTestsShareNothing(t *testing.T) {
 	first, second := testkit.DB(t), testkit.DB(t)
-	_, err := first.Exec("create table t (id int)")
-	require.NoError(t, err)
-	var tables int
-	require.NoError(t, second.QueryRow("select count(*) from pg_tables where schemaname = 'public'").Scan(&tables))
-	require.Zero(t, tables)
+	testkit.Exec(t, first, "create table t (id int)")
+	require.Zero(t, testkit.Scan[int](t, second, "select count(*) from pg_tables where schemaname = 'public'"))
 }
 
 func TestAMigratedDatabaseHasTheSchema(t *testing.T) {
-	var schemas int
-	require.NoError(t, testkit.Migrated(t).QueryRow("select count(*) from pg_namespace where nspname = 'millrace'").Scan(&schemas))
-	require.Equal(t, 1, schemas)
+	require.Equal(t, 1, testkit.Scan[int](t, testkit.Migrated(t), "select count(*) from pg_namespace where nspname = 'millrace'"))
 }
 
 func TestBothDriversOpenTheDSN(t *testing.T) {
 	dsn := testkit.DSN(t)
 	for _, driver := range []string{"postgres", "pgx"} {
-		var encoding string
-		require.NoError(t, testkit.Open(t, driver, dsn).QueryRow("show server_encoding").Scan(&encoding))
-		require.Equal(t, "UTF8", encoding)
+		require.Equal(t, "UTF8", testkit.Scan[string](t, testkit.Open(t, driver, dsn), "show server_encoding"))
 	}
 }
 

@@ -28,8 +28,7 @@ func TestPeersThatHangHideNoOther(t *testing.T) {
 	tx, err := locked.owner.Begin()
 	require.NoError(t, err)
 	defer func() { require.NoError(t, tx.Rollback()) }()
-	_, err = tx.Exec("lock millrace.inbox")
-	require.NoError(t, err)
+	testkit.Exec(t, tx, "lock millrace.inbox")
 
 	survey := shop.survey(t, 3*time.Second, silent, locked, billing)
 	require.Equal(t, []string{"1 order: written sent billing/received billing/done", "2 invoice: billing/written billing/sent"},

@@ -251,8 +251,7 @@ func checkPlan(t *testing.T, db *sql.DB, mode string, s statement) {
 		call += "(" + literals(t, s.args) + ")"
 	}
 	exec(call) // warm
-	var out string
-	require.NoError(t, tx.QueryRowContext(t.Context(), "explain (analyze, buffers, format json) "+call).Scan(&out))
+	out := testkit.Scan[string](t, tx, "explain (analyze, buffers, format json) "+call)
 	var plans []struct {
 		Plan planNode
 		Time float64 `json:"Execution Time"`

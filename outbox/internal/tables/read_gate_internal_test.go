@@ -81,19 +81,10 @@ func TestPlanMadeWhileTheTablesWereEmptyReadsNoWholeTable(t *testing.T) {
 	testkit.Exec(t, own.db, "execute trap("+args+")")
 	insertEvents(t, db, 1000)
 	testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version) select shard, position >> 10, array[position], array[-1], array[-1], array[1], 1 from millrace.outbox`)
-	rows, err := own.db.QueryContext(t.Context(), "explain execute trap("+args+")")
-	require.NoError(t, err)
-	defer rows.Close()
-	var plan strings.Builder
-	for rows.Next() {
-		var line string
-		require.NoError(t, rows.Scan(&line))
-		plan.WriteString(line + "\n")
-	}
-	require.NoError(t, rows.Err())
-	require.Contains(t, plan.String(), "outbox_receipt_batch_pkey")
-	require.NotRegexp(t, `Seq Scan on (outbox|outbox_receipt_batch|outbox_parked) `, plan.String())
-	require.NotContains(t, plan.String(), `Index Cond: ("position" = `, "all of an index that begins with another column")
+	plan := strings.Join(testkit.Column[string](t, own.db, "explain execute trap("+args+")"), "\n")
+	require.Contains(t, plan, "outbox_receipt_batch_pkey")
+	require.NotRegexp(t, `Seq Scan on (outbox|outbox_receipt_batch|outbox_parked) `, plan)
+	require.NotContains(t, plan, `Index Cond: ("position" = `, "all of an index that begins with another column")
 }
 
 func literals(t *testing.T, args []any) string {

@@ -23,8 +23,7 @@ func TestAForwarderWithoutRowLocksSendsNoMovedRow(t *testing.T) {
 			begin := func(query string) *sql.Tx {
 				tx, err := s.db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelSerializable})
 				require.NoError(t, err)
-				_, err = tx.Exec(query)
-				require.NoError(t, err)
+				testkit.Exec(t, tx, query)
 				return tx
 			}
 			if acknowledged {
@@ -33,8 +32,7 @@ func TestAForwarderWithoutRowLocksSendsNoMovedRow(t *testing.T) {
 			batch, late, want := begin(batchOfV2), begin("select 1"), "a b"
 			require.Contains(t, s.run(6, s.importing("--wait", "0s", "--lock-timeout", "10ms")...).text, "idle in transaction")
 			if acknowledged {
-				_, err := batch.Exec("update " + offsets + ` set (offset_acked, last_processed_transaction_id) = (select 1, transaction_id from ` + table + " limit 1)")
-				require.NoError(t, err)
+				testkit.Exec(t, batch, "update "+offsets+` set (offset_acked, last_processed_transaction_id) = (select 1, transaction_id from `+table+" limit 1)")
 				want = "b"
 			}
 			require.NoError(t, batch.Commit())
@@ -42,8 +40,7 @@ func TestAForwarderWithoutRowLocksSendsNoMovedRow(t *testing.T) {
 
 			s.run(0, s.importing()...)
 			require.Equal(testkit.Promise(t), want, s.outbox())
-			var again int
-			require.NoError(t, late.QueryRow(batchOfV2).Scan(&again))
+			again := testkit.Scan[int](t, late, batchOfV2)
 			require.Zero(testkit.Promise(t), again)
 			require.Equal(t, before, s.value("string_agg(o::text, '') from "+offsets+" o"))
 		})

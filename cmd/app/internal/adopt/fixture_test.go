@@ -219,10 +219,8 @@ func (s *shop) run(code int, args ...string) result {
 func (s *shop) killBehind(statement string, args []string) {
 	s.t.Helper()
 	obstacle := s.begin()
-	_, err := obstacle.Exec(statement)
-	require.NoError(s.t, err)
-	var pid string
-	require.NoError(s.t, obstacle.QueryRow("select pg_backend_pid()").Scan(&pid))
+	testkit.Exec(s.t, obstacle, statement)
+	pid := testkit.Scan[string](s.t, obstacle, "select pg_backend_pid()")
 	cmd := exec.CommandContext(s.t.Context(), os.Args[0], s.arguments(args...)...)
 	cmd.Env = append(os.Environ(), asCommand+"=1")
 	require.NoError(s.t, cmd.Start())

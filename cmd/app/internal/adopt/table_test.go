@@ -21,8 +21,7 @@ func TestImportWaitsForOpenWritersAndSkipsRowsSentMeanwhile(t *testing.T) {
 	s.exec("update " + table + ` set acked = true where "offset" = 1`)
 	open := s.begin()
 	require.NoError(t, s.publish(open, entry("b")))
-	_, err := open.Exec("update " + table + ` set acked = true where "offset" = 2`)
-	require.NoError(t, err)
+	testkit.Exec(t, open, "update "+table+` set acked = true where "offset" = 2`)
 
 	require.Equal(t, 2, s.run(0, s.importing("--dry-run")...).Importable)
 	require.Contains(t, s.run(6, s.importing("--wait", "0s", "--lock-timeout", "10ms")...).text, "idle in transaction")
@@ -50,8 +49,7 @@ func TestOldForwarderWithAnEarlierSnapshotCannotReadMovedRows(t *testing.T) {
 	require.NoError(t, err)
 	tx, err := s.db.BeginTx(t.Context(), &sql.TxOptions{Isolation: schema.SubscribeIsolationLevel()})
 	require.NoError(t, err)
-	_, err = tx.Exec("select 1")
-	require.NoError(t, err)
+	testkit.Exec(t, tx, "select 1")
 
 	require.Equal(t, 1, s.run(0, s.importing()...).Changed)
 	_, err = tx.Exec(read.Query, read.Args...)
@@ -86,8 +84,7 @@ func TestRollbackKeepsOrderForATransactionThatBeganEarlier(t *testing.T) {
 	s.run(5, rollingBack()...)
 	require.Equal(t, 1, s.run(0, s.importing()...).Changed)
 	early := s.begin()
-	_, err := early.Exec("select pg_current_xact_id()")
-	require.NoError(t, err)
+	testkit.Exec(t, early, "select pg_current_xact_id()")
 	s.write(entry("b"))
 
 	s.run(0, "outbox", "pause", "--topic", s.topic, "--reason", "test")

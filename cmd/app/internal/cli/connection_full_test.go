@@ -57,16 +57,14 @@ func TestCommandsWorkWithChannelBinding(t *testing.T) {
 	t.Parallel()
 	server := testkit.StartPostgres(t)
 	db := testkit.Open(t, "postgres", server.DSN())
-	var data string
-	require.NoError(t, db.QueryRow("show data_directory").Scan(&data))
+	data := testkit.Scan[string](t, db, "show data_directory")
 	pair := newAuthority(t, "server's").issue(t, "server", true)
 	for name, content := range map[string][]byte{"server.crt": pair, "server.key": pair, "pg_hba.conf": []byte("host all all all scram-sha-256\n")} {
 		require.NoError(t, exec.Command("cp", "-a", filepath.Join(data, "PG_VERSION"), filepath.Join(data, name)).Run()) // for its owner
 		require.NoError(t, os.WriteFile(filepath.Join(data, name), content, 0o600))
 	}
 	for _, statement := range []string{"alter system set ssl = on", "select pg_reload_conf()"} {
-		_, err := db.Exec(statement)
-		require.NoError(t, err)
+		testkit.Exec(t, db, statement)
 	}
 	dsn := readdressed(t, server.DSN(), func(u *url.URL) { u.RawQuery = "sslmode=require&channel_binding=require" })
 	succeeds := func(line string) string {
@@ -96,10 +94,8 @@ func TestRunReadsAReplacedDatabasePassword(t *testing.T) {
 	require.NoError(t, os.WriteFile(secret, []byte(address.String()), 0o600))
 	r := startRelayWith(t, append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL_FILE="+secret))
 	r.says("ok")
-	_, err = db.Exec("alter role " + role + " password 'second-example'")
-	require.NoError(t, err)
-	_, err = db.Exec("select pg_terminate_backend(pid) from pg_stat_activity where usename = $1", role)
-	require.NoError(t, err)
+	testkit.Exec(t, db, "alter role "+role+" password 'second-example'")
+	testkit.Exec(t, db, "select pg_terminate_backend(pid) from pg_stat_activity where usename = $1", role)
 	r.says("not ready")
 	require.NoError(t, os.WriteFile(secret, []byte(testkit.Login(t, dsn, role, "second-example")+"\n"), 0o600))
 	r.says("ok")
@@ -146,8 +142,7 @@ func TestReadinessFollowsASilentDatabaseAndEmptiedTables(t *testing.T) {
 	r.becomes("/livez", http.StatusOK)
 	back()
 	r.says("ok")
-	_, err := db.Exec("delete from millrace.outbox_control")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "delete from millrace.outbox_control")
 	r.says(`run "millrace migrate up"`)
 	gate.Silence()
 	began := time.Now()

@@ -78,9 +78,7 @@ func TestAStoppedOrInterruptedReplayGoesOn(t *testing.T) {
 	cmd.Stdout, cmd.Stderr = &out, &talk
 	require.NoError(t, cmd.Start())
 	require.Eventually(t, func() bool {
-		var n int
-		require.NoError(t, db.QueryRowContext(t.Context(), "select count(*) from millrace.replay_event where result = 'released'").Scan(&n))
-		return n >= 3
+		return testkit.Scan[int](t, db, "select count(*) from millrace.replay_event where result = 'released'") >= 3
 	}, time.Minute, 5*time.Millisecond)
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))
 	_ = cmd.Wait()
@@ -118,8 +116,7 @@ func TestATraceTellsTheWholeLifeOfAnEvent(t *testing.T) {
 	db, do := outboxFixture(t)
 	bury(t, db, "billing", "sent")
 	bury(t, db, "shipping", "foreign")
-	_, err := db.ExecContext(t.Context(), "insert into millrace.inbox_duplicate (consumer, event_id, kind, topic, kafka_partition, kafka_offset) values ('billing', 'sent', 'duplicate', 'orders', 0, 12)")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "insert into millrace.inbox_duplicate (consumer, event_id, kind, topic, kafka_partition, kafka_offset) values ('billing', 'sent', 'duplicate', 'orders', 0, 12)")
 	do(0, "dlq", "replay", "sent", "--detach", "--reason", "mended")
 	do(0, "dlq", "assign", "sent", "--owner", "ann", "--reason", "on call")
 	type trace struct {
@@ -198,13 +195,10 @@ func TestAKilledReplayIsHeldUntilItsLeaseEndsAndThenGoesOn(t *testing.T) {
 	require.NoError(t, cmd.Process.Kill())
 	_ = cmd.Wait()
 	require.Contains(t, do(6, "dlq", "replay", "--resume", id).stderr, "another process")
-	_, err := db.ExecContext(t.Context(), "update millrace.replay set lease_until = now() - interval '1 second'")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "update millrace.replay set lease_until = now() - interval '1 second'")
 	var d replayDocument
 	do(0, "dlq", "replay", "--resume", id, "--json").document(t, &d)
 	require.Equal(t, []int{30, 30}, []int{d.Count, d.Replayed})
 	require.EqualValues(t, 30, consumer.handled.Load())
-	var most int
-	require.NoError(t, db.QueryRowContext(t.Context(), "select max(replays) from millrace.inbox").Scan(&most))
-	require.Equal(t, 1, most, "each was released once")
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select max(replays) from millrace.inbox"), "each was released once")
 }

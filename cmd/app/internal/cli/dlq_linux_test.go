@@ -17,12 +17,11 @@ func TestAReplaySaysThatNewerVersionsTookEffectAndAsksOnATerminal(t *testing.T) 
 	for _, id := range []string{"v1", "v2", "v3", "v5"} {
 		bury(t, db, "billing", id)
 	}
-	_, err := db.ExecContext(t.Context(), `
+	testkit.Exec(t, db, `
 		insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version)
 		select 'v' || n, 'orders', 'order', '7', n from generate_series(1, 6) n;
 		insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
 		values ('billing', 'v4', 'done', 'orders', ''), ('shipping', 'v6', 'done', 'orders', '')`)
-	require.NoError(t, err)
 	do := operate(t, dsn)
 	var report struct{ Count, Overtaken int }
 	do(0, "dlq", "replay", "--consumer", "billing", "--reason", "r", "--dry-run", "--json").document(t, &report)

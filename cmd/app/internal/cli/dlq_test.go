@@ -43,8 +43,7 @@ func TestATableHoldsNoCharactersThatCannotBeSeen(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	bury(t, db, "billing", "e-1")
-	_, err := db.ExecContext(t.Context(), `update millrace.inbox set last_error = E'a\x1b]52;c;eA==\x07\u202eb\x1b[8m grün'`)
-	require.NoError(t, err)
+	testkit.Exec(t, db, `update millrace.inbox set last_error = E'a\x1b]52;c;eA==\x07\u202eb\x1b[8m grün'`)
 	do := operate(t, dsn)
 	for _, args := range [][]string{{"dlq", "list"}, {"dlq", "groups"}, {"dlq", "show", "e-1"}} {
 		require.Contains(t, do(0, args...).stdout, `a\x1b]52;c;eA==\a\u202eb\x1b[8m grün`)
@@ -147,9 +146,8 @@ func TestDeadLetterCommands(t *testing.T) {
 	require.Contains(t, dlq(2, "replay", "e-1").stderr, "eason")
 	dry := dlq(0, "replay", "e-1", "--reason", "r", "--dry-run", "--json")
 	require.Subset(t, dry.names(t), []string{"consumer", "dry_run", "event_id", "failed", "replayed", "skipped"})
-	state := func(consumer, id string) (state string) {
-		require.NoError(t, db.QueryRowContext(t.Context(), "select state from millrace.inbox where consumer = $1 and event_id = $2", consumer, id).Scan(&state))
-		return state
+	state := func(consumer, id string) string {
+		return testkit.Scan[string](t, db, "select state from millrace.inbox where consumer = $1 and event_id = $2", consumer, id)
 	}
 	require.Equal(t, "dead", state("billing", "e-1"))
 	released := dlq(0, "replay", "e-1", "--reason", "mended", "--actor", "ann").stdout
@@ -333,8 +331,7 @@ func TestInboxIsCountedAndPurgedOutsideTheDedupWindow(t *testing.T) {
 		_, err := store.Once(t.Context(), inbox.Event{Consumer: "billing", ID: id, Delivery: event.Delivery{Topic: "orders"}}, inbox.Limits{}, nothing)
 		require.NoError(t, err)
 	}
-	_, err = db.ExecContext(t.Context(), "update millrace.inbox set updated_at = now() - interval '20 days' where event_id <> 'c'")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "update millrace.inbox set updated_at = now() - interval '20 days' where event_id <> 'c'")
 	stats := do(0, "inbox", "stats", "--json")
 	require.Subset(t, stats.names(t), []string{"rows", "oldest", "suppressed", "mismatches", "dedup_window_ms", "consumers"})
 	var counted struct {
@@ -350,9 +347,8 @@ func TestInboxIsCountedAndPurgedOutsideTheDedupWindow(t *testing.T) {
 	do(0, "inbox", "purge", "--older-than", "400h", "--dry-run", "--json").document(t, &counted)
 	require.Equal(t, 2, counted.Rows)
 	do(6, "inbox", "purge", "--older-than", "400h", "--reason", "r", "--confirm", "3")
-	_, err = db.ExecContext(t.Context(), `update millrace.inbox set updated_at = $1::timestamptz + interval '1 ms' - interval '400 hours'
+	testkit.Exec(t, db, `update millrace.inbox set updated_at = $1::timestamptz + interval '1 ms' - interval '400 hours'
 		where event_id = 'c'`, counted.AsOf)
-	require.NoError(t, err)
 	purge := []string{"inbox", "purge", "--older-than", "400h", "--reason", "r", "--confirm", "2", "--json"}
 	do(6, purge...)
 	do(0, append(purge, "--as-of", counted.AsOf)...).document(t, &counted)

@@ -44,8 +44,7 @@ func outboxFixture(t *testing.T) (db *sql.DB, millraceDo func(code int, args ...
 		`insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		 select shard, position >> 10, array[position], array[0], array[9], array[1], 1 from millrace.outbox where event_id = 'sent'`,
 	} {
-		_, err := db.ExecContext(t.Context(), statement)
-		require.NoError(t, err)
+		testkit.Exec(t, db, statement)
 	}
 	return db, func(code int, args ...string) result {
 		t.Helper()
@@ -55,10 +54,9 @@ func outboxFixture(t *testing.T) (db *sql.DB, millraceDo func(code int, args ...
 	}
 }
 
-func parkedState(t *testing.T, db *sql.DB, id string) (state string) {
+func parkedState(t *testing.T, db *sql.DB, id string) string {
 	t.Helper()
-	require.NoError(t, db.QueryRowContext(t.Context(), "select state from millrace.outbox_parked where event_id = $1", id).Scan(&state))
-	return state
+	return testkit.Scan[string](t, db, "select state from millrace.outbox_parked where event_id = $1", id)
 }
 
 // under puts a path in front of field names.
@@ -97,11 +95,9 @@ func TestOutboxStatsCountsWaitingAndOverdueTimers(t *testing.T) {
 func TestOutboxStatsAndRelayStatusKeepTheirFields(t *testing.T) {
 	t.Parallel()
 	db, do := outboxFixture(t)
-	_, err := db.ExecContext(t.Context(), `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason, last_error)
+	testkit.Exec(t, db, `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason, last_error)
 		select shard, 'absent', '1:1:', 0, true, 'unavailable', 'no such topic' from millrace.outbox_shard`)
-	require.NoError(t, err)
-	_, err = db.ExecContext(t.Context(), `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values (gen_random_uuid(), 'r1', 10000, millrace.clock() + interval '1 h')`)
-	require.NoError(t, err)
+	testkit.Exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values (gen_random_uuid(), 'r1', 10000, millrace.clock() + interval '1 h')`)
 	do(0, "outbox", "pause", "--topic", "orders", "--reason", "why", "--actor", "ann")
 	heldPaused := slices.Concat(
 		under("held[].", "failures", "held", "last_error", "reason", "shards", "since", "topic"),
@@ -201,8 +197,7 @@ func TestOutboxChangesAreAskedForAndAudited(t *testing.T) {
 	require.Equal(t, "quarantined", parkedState(t, db, "head"))
 	do(0, "outbox", "retry", "head", "--reason", "mended", "--actor", "ann")
 	require.Equal(t, "retrying", parkedState(t, db, "head"))
-	var audit string
-	require.NoError(t, db.QueryRowContext(t.Context(), "select concat_ws('/', actor, action, subject, reason) from millrace.audit").Scan(&audit))
+	audit := testkit.Scan[string](t, db, "select concat_ws('/', actor, action, subject, reason) from millrace.audit")
 	require.Equal(t, "ann/outbox.retry/head/mended", audit)
 
 	require.Contains(t, do(6, "outbox", "retry", "second").stderr, "it waits for event head")
@@ -306,8 +301,7 @@ func TestMetricsCountWhatIsNeitherSentNorParked(t *testing.T) {
 	}
 	exec := func(statement string) {
 		t.Helper()
-		_, err := db.ExecContext(t.Context(), statement)
-		require.NoError(t, err)
+		testkit.Exec(t, db, statement)
 	}
 	require.InDelta(t, 1, pending(), 0)
 	exec(`update millrace.outbox_shard set frontier_position = (select max(position) from millrace.outbox)`)
@@ -326,8 +320,7 @@ func TestWhatIsParkedIsNowhereCountedAsSent(t *testing.T) {
 	for n := range 10 {
 		commit(t, db, topic, fmt.Sprint("event-", n))
 	}
-	_, err := db.ExecContext(t.Context(), `update millrace.outbox set metadata = '{"broken": 7}' where event_id in ('event-0', 'event-4', 'event-9')`)
-	require.NoError(t, err)
+	testkit.Exec(t, db, `update millrace.outbox set metadata = '{"broken": 7}' where event_id in ('event-0', 'event-4', 'event-9')`)
 	r := startRelayWith(t, append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL="+dsn, "MILLRACE_RELAY_MAX_ATTEMPTS=1"))
 	require.Eventually(t, func() bool {
 		_, text := r.get("/metrics")

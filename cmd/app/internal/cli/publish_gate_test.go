@@ -29,9 +29,8 @@ func TestPublishKilledAtAnyMomentWritesEachEventOnce(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte(content.String()), 0o600))
 	publish := []string{"publish", "--topic", "orders", "--from", file, "--batch", "20", "--json"}
 	environment := []string{"MILLRACE_DATABASE_URL=" + dsn}
-	rows := func() (n int) {
-		require.NoError(t, db.QueryRowContext(t.Context(), "select count(*) from millrace.outbox").Scan(&n))
-		return n
+	rows := func() int {
+		return testkit.Scan[int](t, db, "select count(*) from millrace.outbox")
 	}
 
 	inTheMiddle := 0

@@ -32,13 +32,11 @@ func TestPublishKeepsThePayloadsBytes(t *testing.T) {
 	done := run(t, cmd)
 	require.Zero(t, done.code, done.stderr)
 	for n, payload := range payloads {
-		var got []byte
-		require.NoError(t, db.QueryRowContext(t.Context(), "select payload from millrace.outbox where event_id = $1", fmt.Sprint(n)).Scan(&got))
+		got := testkit.Scan[[]byte](t, db, "select payload from millrace.outbox where event_id = $1", fmt.Sprint(n))
 		require.Equal(t, payload, string(got))
 		require.True(t, json.Valid(got))
 	}
-	var tombstone []byte
-	require.NoError(t, db.QueryRowContext(t.Context(), "select payload from millrace.outbox where event_id = 'tombstone'").Scan(&tombstone))
+	tombstone := testkit.Scan[[]byte](t, db, "select payload from millrace.outbox where event_id = 'tombstone'")
 	require.Nil(t, tombstone)
 }
 

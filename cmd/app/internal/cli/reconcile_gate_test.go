@@ -28,8 +28,7 @@ func TestReconcileNamesWhatIsMissingUntilItIsExplained(t *testing.T) {
 	require.True(t, report.Balanced)
 	require.Equal(t, []int{3, 3, 3, 3}, []int{report.Operations, report.Sum, report.Categories["published_pending"], report.States["no_consumer"]})
 
-	_, err := db.ExecContext(t.Context(), "delete from millrace.outbox where event_id = 'b'")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "delete from millrace.outbox where event_id = 'b'")
 	reconcile(3, "run", "--json", "--watermark", "now").document(t, &report)
 	require.False(t, report.Balanced)
 	require.Equal(t, []int{2, 2, 1}, []int{report.Operations, report.Sum, report.AnomaliesTotal})
@@ -63,9 +62,8 @@ func TestReconcileNamesWhatIsMissingUntilItIsExplained(t *testing.T) {
 
 func TestReconcileComparesWhatThePlanFileNames(t *testing.T) {
 	db, _, reconcile := reconcilable(t)
-	_, err := db.ExecContext(t.Context(), `create table orders (id bigint primary key, committed_at timestamptz default clock_timestamp());
+	testkit.Exec(t, db, `create table orders (id bigint primary key, committed_at timestamptz default clock_timestamp());
 		insert into orders values (7)`)
-	require.NoError(t, err)
 	plan := func(text string) string {
 		file := filepath.Join(t.TempDir(), "plan.yaml")
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
@@ -101,8 +99,7 @@ sources:
 
 func TestReconcileRebuildAndRefillPutEventsIntoInboxes(t *testing.T) {
 	db, _, reconcile := reconcilable(t)
-	var topic string
-	require.NoError(t, db.QueryRowContext(t.Context(), "select min(topic) from millrace.outbox").Scan(&topic))
+	topic := testkit.Scan[string](t, db, "select min(topic) from millrace.outbox")
 	var report struct {
 		Found, Refilled, Present, Gone int
 		DryRun                         bool   `json:"dry_run"`
@@ -124,11 +121,10 @@ func TestReconcileRebuildAndRefillPutEventsIntoInboxes(t *testing.T) {
 	require.True(t, report.DryRun)
 	require.Equal(t, []int{3, 0}, []int{report.Found, report.Refilled})
 	reconcile(6, with("rebuild", "--confirm", "2")...)
-	_, err := db.ExecContext(t.Context(), `with later as (
+	testkit.Exec(t, db, `with later as (
 		insert into millrace.outbox (event_id, topic) values ('later', $1) returning shard, position)
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 			select shard, position >> 10, array[position], '{0}', '{99}', '{1}', 1 from later`, topic)
-	require.NoError(t, err)
 	reconcile(6, with("rebuild", "--confirm", "3")...)
 	reconcile(2, with("rebuild", "--confirm", "3", "--as-of", "noon")...)
 	reconcile(0, with("rebuild", "--confirm", "3", "--as-of", report.AsOf)...).document(t, &report)
@@ -137,17 +133,15 @@ func TestReconcileRebuildAndRefillPutEventsIntoInboxes(t *testing.T) {
 	require.Equal(t, []int{1, 1}, []int{report.Found, report.Refilled}, "the later one")
 	reconcile(0, with("refill", "--yes")...).document(t, &report)
 	require.Equal(t, []int{0, 0}, []int{report.Found, report.Refilled})
-	_, err = db.ExecContext(t.Context(), "delete from millrace.inbox where event_id = 'a'; delete from millrace.inbox_key")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "delete from millrace.inbox where event_id = 'a'; delete from millrace.inbox_key")
 	reconcile(0, with("refill", "--yes", "--from-offsets", "7:0-9")...).document(t, &report)
 	require.Equal(t, 0, report.Found)
 	reconcile(0, with("refill", "--yes", "--from-offsets", "0:0-9", "--from-offsets", "1:0-9")...).document(t, &report)
 	require.Equal(t, 1, report.Refilled)
 	require.Contains(t, reconcile(0, "refill", "--consumer", "projection.2", "--topic", topic, "--dry-run").stdout, "events it does not have")
 
-	_, err = db.ExecContext(t.Context(), `with cleaned as (update millrace.ledger_control set cleaned_until = now())
+	testkit.Exec(t, db, `with cleaned as (update millrace.ledger_control set cleaned_until = now())
 		insert into millrace.outbox_cleaned (topic, kafka_partition, judged_below) values ($1, 7, 40)`, topic)
-	require.NoError(t, err)
 	incomplete := []string{"rebuild", "--consumer", "projection.3", "--topic", topic, "--reason", "r"}
 	require.Contains(t, reconcile(0, append(incomplete, "--dry-run")...).stdout, "up to 40 events")
 	require.Contains(t, reconcile(4, append(incomplete, "--yes")...).stderr, "retention has deleted up to 40 events")
@@ -171,10 +165,9 @@ func TestEachReconcileCommandNeedsOneRole(t *testing.T) {
 			require.Equal(t, code, done.code, "%s\n%s", done.stdout, done.stderr)
 		}
 	}
-	rows := func(where string) (n int) {
+	rows := func(where string) int {
 		t.Helper()
-		require.NoError(t, db.QueryRowContext(t.Context(), "select count(*) from millrace.inbox where "+where).Scan(&n))
-		return n
+		return testkit.Scan[int](t, db, "select count(*) from millrace.inbox where "+where)
 	}
 	reconcile, operator := as(migrations.Reconcile), as(migrations.Operator)
 	reconcile(3, "run")
@@ -192,8 +185,7 @@ func TestEachReconcileCommandNeedsOneRole(t *testing.T) {
 	reconcile(1, append([]string{"rebuild"}, of...)...)
 	operator(0, append([]string{"rebuild"}, of...)...)
 	require.Equal(t, 5, rows("state = 'parked' and due_at <= clock_timestamp()"))
-	_, err := db.ExecContext(t.Context(), "delete from millrace.inbox where event_id in ('a', 'b')")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "delete from millrace.inbox where event_id in ('a', 'b')")
 	operator(0, append([]string{"refill"}, of...)...)
 	require.Equal(t, 5, rows("true"))
 }

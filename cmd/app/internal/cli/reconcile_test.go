@@ -38,9 +38,7 @@ func reconcilable(t *testing.T) (db *sql.DB, dsn string, reconcile func(code int
 	commit(t, db, topic, "a", "b", "c")
 	r := startRelay(t, dsn)
 	require.Eventually(t, func() bool {
-		var sent int
-		require.NoError(t, db.QueryRowContext(t.Context(), "select count(*) from millrace.outbox_receipt").Scan(&sent))
-		return sent == 3
+		return testkit.Scan[int](t, db, "select count(*) from millrace.outbox_receipt") == 3
 	}, time.Minute, 20*time.Millisecond)
 	r.stop(syscall.SIGTERM, 0)
 	return db, dsn, func(code int, args ...string) result {
@@ -56,16 +54,14 @@ func receiptsWithoutRecords(t *testing.T, db *sql.DB, events ...string) (topic s
 	t.Helper()
 	require.NoError(t, db.QueryRowContext(t.Context(), "select min(topic) from millrace.outbox").Scan(&topic))
 	commit(t, db, topic, events...)
-	_, err := db.ExecContext(t.Context(), `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+	testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		select shard, position >> 10, array[position], '{0}', '{1000}', '{1}', 1 from millrace.outbox where event_id = any($1)`, pq.Array(events))
-	require.NoError(t, err)
 	return topic
 }
 
 func TestRunReconcilesAndShowsWhatItFound(t *testing.T) {
 	db, dsn, _ := reconcilable(t)
-	_, err := db.ExecContext(t.Context(), "delete from millrace.outbox where event_id = 'c'")
-	require.NoError(t, err)
+	testkit.Exec(t, db, "delete from millrace.outbox where event_id = 'c'")
 	r := startRelayOn(t, dsn, "", "--roles", "reconcile")
 	r.becomes("/readyz", http.StatusOK)
 	require.Eventually(t, func() bool {
@@ -82,9 +78,7 @@ func TestRunReconcilesAndShowsWhatItFound(t *testing.T) {
 	}, time.Minute, 50*time.Millisecond, r.text())
 	r.stop(syscall.SIGTERM, 0)
 	require.Contains(t, r.text(), "found differences")
-	var runs int
-	require.NoError(t, db.QueryRowContext(t.Context(), "select count(*) from millrace.ledger_run").Scan(&runs))
-	require.Equal(t, 1, runs, "one an interval")
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.ledger_run"), "one an interval")
 }
 
 type repairDocument struct {

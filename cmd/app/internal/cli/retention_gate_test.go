@@ -33,8 +33,7 @@ func TestRetentionShowsThenDeletesArchivesAndRestores(t *testing.T) {
 		`insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
 			values (gen_random_uuid(), 'done', pg_current_snapshot(), pg_current_wal_lsn(), millrace.anchor(), clock_timestamp(), '{}', '{}', true)`,
 	} {
-		_, err := db.ExecContext(t.Context(), statement)
-		require.NoError(t, err)
+		testkit.Exec(t, db, statement)
 	}
 	var report struct {
 		Deleted, Kept map[string]int64
@@ -53,9 +52,8 @@ func TestRetentionShowsThenDeletesArchivesAndRestores(t *testing.T) {
 	require.EqualValues(t, 1, report.Kept["unsettled"])
 	require.EqualValues(t, 1, report.Kept["not_committed"], "nobody has committed offset 0")
 	do(6, "retention", "run", "--confirm", "1")
-	_, err := db.ExecContext(t.Context(), `insert into millrace.audit (actor, action, subject, reason, at)
+	testkit.Exec(t, db, `insert into millrace.audit (actor, action, subject, reason, at)
 		values ('ann', 'x', 'has grown old since', '', $1::timestamptz + interval '1 ms' - interval '365 days')`, report.AsOf)
-	require.NoError(t, err)
 	do(6, "retention", "run", "--confirm", "2")
 	do(0, "retention", "run", "--confirm", "2", "--as-of", report.AsOf, "--archive", archive, "--json").document(t, &report)
 	require.EqualValues(t, 2, report.Deleted["outbox"])
@@ -82,11 +80,10 @@ func TestRetentionShowsThenDeletesArchivesAndRestores(t *testing.T) {
 
 func TestCommandsOnAnotherBroker(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
-	_, err := db.ExecContext(t.Context(), `
+	testkit.Exec(t, db, `
 		insert into millrace.outbox (event_id, topic, created_at) values ('e-1', 'orders', clock_timestamp() - interval '20 days');
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		select shard, position >> 10, array[position], '{-1}', '{-1}', '{1}', 1 from millrace.outbox`)
-	require.NoError(t, err)
 	do := func(broker string, args ...string) result {
 		return run(t, command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn, "MILLRACE_BROKER=" + broker}, args...))
 	}
@@ -104,7 +101,5 @@ func TestCommandsOnAnotherBroker(t *testing.T) {
 
 	cleaned := do("other", "retention", "run", "--yes")
 	require.Zero(t, cleaned.code, cleaned.stderr)
-	var left int
-	require.NoError(t, db.QueryRowContext(t.Context(), "select count(*) from millrace.outbox").Scan(&left))
-	require.Zero(t, left)
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.outbox"))
 }

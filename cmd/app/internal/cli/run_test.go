@@ -157,9 +157,8 @@ func TestRunRelaysAndTellsHowItIsDoing(t *testing.T) {
 	} {
 		require.Contains(t, metrics, "\n"+line+"\n")
 	}
-	var listening int
-	require.NoError(t, db.QueryRowContext(t.Context(), `select count(*) from pg_stat_activity
-		where datname = current_database() and application_name = 'millrace wake-up'`).Scan(&listening))
+	listening := testkit.Scan[int](t, db, `select count(*) from pg_stat_activity
+		where datname = current_database() and application_name = 'millrace wake-up'`)
 	require.Equal(t, 1, listening)
 	code, _ := r.get("/unknown")
 	require.Equal(t, http.StatusNotFound, code)
@@ -193,9 +192,8 @@ func TestRunIsReadyButDegradedWithoutItsWakeUps(t *testing.T) {
 	r := startRelay(t, dsn)
 	r.becomes("/readyz", http.StatusOK)
 	require.Eventually(t, func() bool {
-		_, err := db.ExecContext(t.Context(), `select pg_terminate_backend(pid) from pg_stat_activity
+		testkit.Exec(t, db, `select pg_terminate_backend(pid) from pg_stat_activity
 			where datname = current_database() and application_name = 'millrace wake-up'`)
-		require.NoError(t, err)
 		code, text := r.get("/readyz")
 		return code == http.StatusOK && strings.HasPrefix(text, "degraded: wake-up: the connection for wake-ups is lost, polling\n")
 	}, time.Minute, time.Millisecond)
@@ -261,9 +259,8 @@ var (
 func exported(t *testing.T) (rows []string) {
 	t.Helper()
 	db := testkit.Migrated(t)
-	_, err := db.ExecContext(t.Context(), `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason)
+	testkit.Exec(t, db, `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason)
 		values (0, 'orders', '1:1:', 0, true, 'paused')`)
-	require.NoError(t, err)
 	ofOutbox, err := metrics.NewOutboxCollector(db, metrics.OutboxConfig{Timeout: time.Minute})
 	require.NoError(t, err)
 	subscriber, err := outbox.NewSubscriber(db, outbox.SubscriberConfig{DirectURL: "postgres://localhost"}, nil)
@@ -276,9 +273,8 @@ func exported(t *testing.T) (rows []string) {
 	consumers.Mismatched("c", msg)
 	consumers.Retried("c", msg, inbox.ClassTransient)
 	consumers.Disposed("c", msg, inbox.Disposition{State: inbox.StateDead, Class: inbox.ClassCrash})
-	_, err = db.ExecContext(t.Context(), `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers)
 		values ('c', 'a', 'dead', 'orders', '', '{}')`)
-	require.NoError(t, err)
 	ofInbox, err := metrics.NewInboxCollector(db, metrics.InboxConfig{Timeout: time.Minute})
 	require.NoError(t, err)
 	subscribers, err := metrics.NewSubscriberCollector(metrics.SubscriberConfig{})

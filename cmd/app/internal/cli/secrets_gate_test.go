@@ -74,9 +74,7 @@ func TestCommandsShowNeitherSecretsNorContents(t *testing.T) {
 	relay := startRelayWith(t, environment)
 	relay.becomes("/readyz", 200)
 	require.Eventually(t, func() bool {
-		var sent int
-		require.NoError(t, db.QueryRow("select count(*) from millrace.outbox_receipt").Scan(&sent))
-		return sent == 2
+		return testkit.Scan[int](t, db, "select count(*) from millrace.outbox_receipt") == 2
 	}, 60*time.Second, 20*time.Millisecond)
 	for _, path := range []string{"/metrics", "/readyz", "/livez"} {
 		_, body := relay.get(path)

@@ -148,7 +148,5 @@ func TestInterruptedLabLeavesNothing(t *testing.T) {
 	require.Equal(t, 130, cmd.ProcessState.ExitCode(), said.String())
 	require.Contains(t, said.String(), "--seed 1")
 	db := testkit.Open(t, "postgres", dsn)
-	var left int
-	require.NoError(t, db.QueryRowContext(t.Context(), `select count(*) from pg_namespace where nspname like 'lab\_%'`).Scan(&left))
-	require.Zero(t, left)
+	require.Zero(t, testkit.Scan[int](t, db, `select count(*) from pg_namespace where nspname like 'lab\_%'`))
 }

@@ -56,8 +56,7 @@ func newPatientOn(t *testing.T, db *sql.DB, dsn string) *patient {
 
 func (p *patient) execute(statement string, args ...any) {
 	p.t.Helper()
-	_, err := p.db.Exec(statement, args...)
-	require.NoError(p.t, err)
+	testkit.Exec(p.t, p.db, statement, args...)
 }
 
 // reopen uses new connections, for settings of the database or role to take effect.

@@ -95,8 +95,7 @@ func TestEachTroubleIsToldByItsOwnCheck(t *testing.T) {
 				tx, err := testkit.Open(p.t, "postgres", p.dsn+"&application_name=nightly").Begin()
 				require.NoError(p.t, err)
 				p.t.Cleanup(func() { _ = tx.Rollback() })
-				_, err = tx.Exec("select pg_current_xact_id()")
-				require.NoError(p.t, err)
+				testkit.Exec(p.t, tx, "select pg_current_xact_id()")
 				require.Eventually(p.t, func() bool {
 					// The check names only the three oldest transactions of the server, which other tests share.
 					var old bool
@@ -116,8 +115,7 @@ func TestEachTroubleIsToldByItsOwnCheck(t *testing.T) {
 		"rows of the outbox were updated": {
 			func(p *patient) {
 				db := testkit.Open(p.t, "postgres", p.dsn)
-				_, err := db.Exec("update millrace.outbox set payload = 'forged'")
-				require.NoError(p.t, err)
+				testkit.Exec(p.t, db, "update millrace.outbox set payload = 'forged'")
 				require.NoError(p.t, db.Close()) // which is when the server counts
 				require.Eventually(p.t, func() bool {
 					var updated int
@@ -332,8 +330,7 @@ func TestAPoolerInTransactionModeIsFoundAndKeepsNobodyFromLooking(t *testing.T) 
 		p.becomes(before, map[string]doctor.Status{"wake_up.listen": doctor.Warning})
 		require.Contains(t, p.examine()["pooler.mode"].Detail, "transaction mode")
 	}
-	var listening int
-	require.NoError(t, p.db.QueryRow("select count(*) from pg_stat_activity where datname = current_database() and query ilike 'listen %' and pid <> pg_backend_pid()").Scan(&listening))
+	listening := testkit.Scan[int](t, p.db, "select count(*) from pg_stat_activity where datname = current_database() and query ilike 'listen %' and pid <> pg_backend_pid()")
 	require.Zero(t, listening, "none of the pool's connections listens")
 
 	p.config.ListenElsewhere = true // the server's own address

@@ -55,10 +55,9 @@ func (p *topic) publish(content string) Report {
 }
 
 // letters returns the topic's events, sorted.
-func (p *topic) letters() (all string) {
-	require.NoError(p.t, p.db.QueryRow(`select coalesce(string_agg(chr(get_byte(payload, 1)), '' order by payload), '')
-		from millrace.outbox where topic = $1`, p.Topic).Scan(&all))
-	return all
+func (p *topic) letters() string {
+	return testkit.Scan[string](p.t, p.db, `select coalesce(string_agg(chr(get_byte(payload, 1)), '' order by payload), '')
+		from millrace.outbox where topic = $1`, p.Topic)
 }
 
 func as(t *testing.T, dsn string, purpose migrations.Purpose) *sql.DB {
@@ -160,9 +159,8 @@ func TestFilesOfTheFirstReleaseAreRecognised(t *testing.T) {
 func TestTheMemoryOfRuns(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
-	runs := func(p *topic) (n int) {
-		require.NoError(p.t, db.QueryRow("select count(*) from millrace.publish_run where topic = $1", p.Topic).Scan(&n))
-		return n
+	runs := func(p *topic) int {
+		return testkit.Scan[int](p.t, db, "select count(*) from millrace.publish_run where topic = $1", p.Topic)
 	}
 	t.Run("survives an interrupt", func(t *testing.T) {
 		p := newTopic(t, db, "interrupted")
@@ -193,8 +191,7 @@ func TestTheMemoryOfRuns(t *testing.T) {
 		p.publish(lines("ab!c"))
 		p.publish(lines("ab!c"))
 		require.Equal(t, 1, runs(p))
-		_, err := db.Exec("delete from millrace.outbox where topic = 'small'")
-		require.NoError(t, err)
+		testkit.Exec(t, db, "delete from millrace.outbox where topic = 'small'")
 		newTopic(t, db, "next").publish(lines("ab!c"))
 		require.Zero(t, runs(p))
 	})

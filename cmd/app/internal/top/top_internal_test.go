@@ -33,12 +33,11 @@ func TestTopShowsAnOperatorWhereEventsWait(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	topic, name := testkit.Topic(t, 1), testkit.Group(t)
 	// Of 13 events, 4 were sent long ago. The receipts of 5 more stay recent however slow the test is.
-	_, err := db.Exec(`
+	testkit.Exec(t, db, `
 		insert into millrace.outbox (event_id, topic, created_at) select n, 'orders', now() - interval '1 hour' from generate_series(1, 13) n;
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, sent_at)
 		select shard, 0, array[position], '{0}', '{0}', '{1}', 1, now() + interval '1 hour' * (position - 4.5) from millrace.outbox where position <= 9;
-		insert into millrace.retention_consumer (consumer, topic) values ('` + name + `', 'orders'), ('without-group', 'orders')`)
-	require.NoError(t, err)
+		insert into millrace.retention_consumer (consumer, topic) values ('`+name+`', 'orders'), ('without-group', 'orders')`)
 	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
 	require.NoError(t, err)
 	defer client.Close()
@@ -82,8 +81,7 @@ func TestAFailedMeasurementIsNeitherZeroNorHealthy(t *testing.T) {
 		{"alter schema millrace rename to away", `(?s)\? sent/s.*! PostgreSQL: `},
 		{"alter schema away rename to millrace; alter table millrace.away rename to outbox_parked", `0 pending`},
 	} {
-		_, err := db.Exec(step.statement)
-		require.NoError(t, err)
+		testkit.Exec(t, db, step.statement)
 		require.Regexp(t, step.shown, strings.Join(s.sample(t.Context()).lines(page{}), "\n"))
 	}
 }
