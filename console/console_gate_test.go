@@ -73,9 +73,7 @@ func TestAConsumersTimeLeftCountsWhatOtherProducersAdd(t *testing.T) {
 	t.Parallel()
 	s := newQuietSite(t)
 	topic, group, brokers := testkit.Topic(t, 1), testkit.Group(t), testkit.Kafka(t)
-	member, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())
-	require.NoError(t, err)
-	defer member.Close()
+	member := testkit.ClientOn(t, brokers, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())
 	produce := func(events int, at time.Time) {
 		var records []*kgo.Record
 		for range events {
@@ -113,9 +111,7 @@ func TestAFailingOrAbsentReaderIsNotCatchingUp(t *testing.T) {
 	t.Parallel()
 	s := newQuietSite(t)
 	topic, other, group, brokers := testkit.Topic(t, 1), testkit.Topic(t, 1), testkit.Group(t), testkit.Kafka(t)
-	member, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic, other), kgo.DisableAutoCommit())
-	require.NoError(t, err)
-	defer member.Close()
+	member := testkit.ClientOn(t, brokers, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic, other), kgo.DisableAutoCommit())
 	var records []*kgo.Record
 	for range 1001 {
 		records = append(records, &kgo.Record{Topic: topic, Timestamp: time.Now().Add(-time.Hour)})

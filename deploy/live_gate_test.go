@@ -40,10 +40,7 @@ func newLive(t *testing.T) *live {
 	t.Helper()
 	// With this lookback, a query sees one scrape only.
 	l := &live{site: newSite(t), storage: teststorage.New(t), engine: promqltest.NewTestEngine(t, false, tick/2, 10_000_000)}
-	var err error
-	l.client, err = kgo.NewClient(kgo.SeedBrokers(l.kafka.Brokers()...))
-	require.NoError(t, err)
-	t.Cleanup(l.client.Close)
+	l.client = testkit.ClientOn(t, l.kafka.Brokers())
 	l.up("migrate")
 	return l
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/erasure"
 	"github.com/millrace-go/millrace/event"
@@ -97,9 +96,7 @@ func TestAfterAnErasureTheLedgerBalancesAndNoRecordTakesEffectAgain(t *testing.T
 	publish("next", "good", "42", other, 5)
 	r.await("1", "select count(*) from effect where event_id = 'next'")
 
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.Client(t)
 	records := testkit.ReadTopic(t, topic)
 	require.Len(testkit.Promise(t), records, 5, "the unsent event stays unsent")
 	require.NoError(t, client.ProduceSync(t.Context(), records...).FirstErr())

@@ -166,9 +166,7 @@ func TestHostileErrorTextHoldsUpNoDeadLetter(t *testing.T) {
 	}))
 	s.start(p)
 
-	client, err := kgo.NewClient(kgo.SeedBrokers(s.brokers...), kgo.ProducerBatchMaxBytes(brokerLimit), kgo.ProducerBatchCompression(kgo.NoCompression()))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.ClientOn(t, s.brokers, kgo.ProducerBatchMaxBytes(brokerLimit), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	payload := []byte(strings.Repeat("x", brokerLimit-1024-100)) // and what a batch and the headers take
 	big := copyOf(event.New("order.paid", payload, event.WithID("big"), event.PartitionKey("4711")), s.topic, 0)
 	require.NoError(t, client.ProduceSync(context.Background(), big, copyOf(orderEvent("7", 1), s.topic, 0)).FirstErr())

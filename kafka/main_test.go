@@ -64,10 +64,7 @@ func faulty(t *testing.T) (*kfake.Cluster, kafka.Connection) {
 
 func admin(t *testing.T, connection kafka.Connection) *kadm.Client {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(connection.Brokers...))
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
-	return kadm.NewClient(client)
+	return kadm.NewClient(testkit.ClientOn(t, connection.Brokers))
 }
 
 func newTopic(t *testing.T, connection kafka.Connection, partitions int32, settings map[string]*string) string {

@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/event"
@@ -339,9 +338,7 @@ func TestAnotherLeaderIsFoundWhenTheLastOneIsSilent(t *testing.T) {
 // leadership while followers copy.
 func appendsAndRefuses(t *testing.T, cluster *kfake.Cluster, connection kafka.Connection, code int16) {
 	t.Helper()
-	direct, err := kgo.NewClient(kgo.SeedBrokers(connection.Brokers...))
-	require.NoError(t, err)
-	t.Cleanup(direct.Close)
+	direct := testkit.ClientOn(t, connection.Brokers)
 	passing := false
 	cluster.ControlKey(int16(kmsg.Produce), func(request kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()

@@ -297,9 +297,7 @@ func joining(t *testing.T, group string) (stop func()) {
 // joinForGood makes a member that never joins again, though the group asks it to.
 func joinForGood(t *testing.T, group string) {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(shared.Brokers...))
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
+	client := testkit.ClientOn(t, shared.Brokers)
 	join, protocol := joinRequest(group)
 	joined, err := join.RequestWith(t.Context(), client)
 	require.NoError(t, err)

@@ -196,9 +196,7 @@ func TestATopicThatIsWaitedForIsInTheLog(t *testing.T) {
 func TestReadCommittedSkipsWhatWasAborted(t *testing.T) {
 	t.Parallel()
 	topic, name := newTopic(t, shared, 1, nil), group()
-	client, err := kgo.NewClient(kgo.SeedBrokers(shared.Brokers...), kgo.TransactionalID(group()), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.ClientOn(t, shared.Brokers, kgo.TransactionalID(group()), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	transaction := func(value string, end kgo.TransactionEndTry) {
 		require.NoError(t, client.BeginTransaction())
 		require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())

@@ -124,7 +124,7 @@ func TestAForeignRecordInATopicMadeAnewIsFlagged(t *testing.T) {
 	s.aged(20)
 	require.Empty(t, found(s.run(s.config())))
 	require.EqualValues(t, 5, s.clean(retention.Config{}).Deleted["outbox"])
-	_, err := s.admin().DeleteTopics(t.Context(), s.topic)
+	_, err := testkit.Admin(t).DeleteTopics(t.Context(), s.topic)
 	require.NoError(t, err)
 	testkit.MakeTopic(t, testkit.Kafka(t), s.topic, 1)
 	s.change("new", 1)

@@ -134,7 +134,7 @@ func TestAnIncrementalRunFindsTheEventsThatARecreatedTopicLost(t *testing.T) {
 	s.run(config)
 	records := testkit.ReadTopic(t, s.topic)
 	lost := string(records[0].Headers[slices.IndexFunc(records[0].Headers, func(h kgo.RecordHeader) bool { return h.Key == "event_id" })].Value)
-	_, err := s.admin().DeleteTopic(t.Context(), s.topic)
+	_, err := testkit.Admin(t).DeleteTopic(t.Context(), s.topic)
 	require.NoError(t, err)
 	testkit.MakeTopic(t, testkit.Kafka(t), s.topic, 1)
 	records[0] = records[1] // the topic gets the same length and the same last record
@@ -155,12 +155,14 @@ func TestAnIncrementalRunFindsWhatExpiredBeforeItWasConsumed(t *testing.T) {
 	s.exec(`update millrace.inbox set consumer = $1`, config.Consumers[0].Name)
 	var at kadm.Offsets
 	at.AddOffset(s.topic, 0, pastEvents+1, -1)
-	require.Eventually(t, func() bool { return s.admin().CommitAllOffsets(t.Context(), config.Consumers[0].Name, at) == nil }, soon, tick)
+	require.Eventually(t, func() bool {
+		return testkit.Admin(t).CommitAllOffsets(t.Context(), config.Consumers[0].Name, at) == nil
+	}, soon, tick)
 	s.changes("lost", 1, 2)
 	s.relay()
 	s.run(config)
 	at.AddOffset(s.topic, 0, pastEvents+3, -1)
-	_, err := s.admin().DeleteRecords(t.Context(), at)
+	_, err := testkit.Admin(t).DeleteRecords(t.Context(), at)
 	require.NoError(t, err)
 	report := s.continued(config)
 	require.Equal(t, []string{fmt.Sprintf("behind_log %s/%s/0/%d", config.Consumers[0].Name, s.topic, pastEvents+1)}, found(report))

@@ -5,7 +5,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
@@ -122,10 +121,7 @@ func newAnalytics(t *testing.T, events int) *analytics {
 	s := newShop(t, 1)
 	s.changes("o", 1, events)
 	s.settled()
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
-	return &analytics{s, "analytics-" + s.topic, kadm.NewClient(client)}
+	return &analytics{s, "analytics-" + s.topic, testkit.Admin(t)}
 }
 
 func (a *analytics) reconcile() ledger.Report {

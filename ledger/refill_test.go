@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
@@ -21,10 +19,7 @@ import (
 // expire deletes all records of the topic, as if they had expired.
 func (s *shop) expire() {
 	s.t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(s.t)...))
-	require.NoError(s.t, err)
-	defer client.Close()
-	admin := kadm.NewClient(client)
+	admin := testkit.Admin(s.t)
 	ends, err := admin.ListEndOffsets(s.t.Context(), s.topic)
 	require.NoError(s.t, err)
 	deleted, err := admin.DeleteRecords(s.t.Context(), ends.Offsets())

@@ -9,7 +9,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
@@ -27,10 +26,7 @@ var operator = inbox.By{Actor: "ann", Reason: "disk lost"}
 func (s *shop) wipe(lost func(*kgo.Record) bool) []string {
 	s.t.Helper()
 	records := testkit.ReadTopic(s.t, s.topic)
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(s.t)...))
-	require.NoError(s.t, err)
-	defer client.Close()
-	admin := kadm.NewClient(client)
+	admin := testkit.Admin(s.t)
 	described, err := admin.ListTopics(s.t.Context(), s.topic)
 	require.NoError(s.t, err)
 	partitions := len(described[s.topic].Partitions)
@@ -226,9 +222,6 @@ func (s *shop) once(name string) {
 // forget removes a group's offsets, as if the broker had lost the topic.
 func (s *shop) forget(group string) {
 	s.t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(s.t)...))
-	require.NoError(s.t, err)
-	defer client.Close()
-	_, err = kadm.NewClient(client).DeleteGroup(s.t.Context(), group)
+	_, err := testkit.Admin(s.t).DeleteGroup(s.t.Context(), group)
 	require.NoError(s.t, err)
 }

@@ -105,7 +105,7 @@ func TestATopicMadeAnewDuringARunDoesNotStopAllRuns(t *testing.T) {
 	for name, end := range map[string]func(*shop){
 		"made anew": func(s *shop) { s.wipe(func(*kgo.Record) bool { return true }) },
 		"deleted": func(s *shop) {
-			_, err := s.admin().DeleteTopic(t.Context(), s.topic)
+			_, err := testkit.Admin(t).DeleteTopic(t.Context(), s.topic)
 			require.NoError(t, err)
 		},
 	} {

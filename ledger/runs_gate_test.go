@@ -62,7 +62,7 @@ func TestRecordsThatExpireDuringTheRunAreNotMissing(t *testing.T) {
 			expired = true
 			offsets := kadm.Offsets{}
 			offsets.AddOffset(s.topic, 0, 10, -1)
-			_, err := s.admin().DeleteRecords(context.Background(), offsets)
+			_, err := testkit.Admin(t).DeleteRecords(context.Background(), offsets)
 			require.NoError(t, err)
 		}
 	}

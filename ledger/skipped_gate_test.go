@@ -199,10 +199,7 @@ type group struct {
 func newGroup(t *testing.T) *group {
 	t.Helper()
 	s := newShop(t, 1)
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
-	return &group{shop: s, name: s.reader("billing"), admin: kadm.NewClient(client), subscriber: kafka.SubscriberConfig{CommitInterval: 100 * time.Millisecond}}
+	return &group{shop: s, name: s.reader("billing"), admin: testkit.Admin(t), subscriber: kafka.SubscriberConfig{CommitInterval: 100 * time.Millisecond}}
 }
 
 // anotherDatabase has an id of its own, unlike a copy of a migrated database.

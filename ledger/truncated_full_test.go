@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -44,9 +43,7 @@ func TestAnIncrementalRunFindsTheEventsThatATruncatedPartitionLost(t *testing.T)
 		require.NoError(t, os.Remove(segment(topic)+".index")) // so the broker reads the log again
 	}
 	testkit.RestartKafka(t, broker)
-	client, err := kgo.NewClient(kgo.SeedBrokers(broker.Brokers()...))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.ClientOn(t, broker.Brokers())
 	require.Eventually(t, func() bool {
 		ends, err := kadm.NewClient(client).ListEndOffsets(t.Context(), "shorter", "refilled")
 		return err == nil && ends.Error() == nil && ends["shorter"][0].Offset == pastEvents+1 && ends["refilled"][0].Offset == pastEvents+1

@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -79,21 +78,13 @@ func TestOperationsWithoutEventAfterTheWatermarkAreNotFound(t *testing.T) {
 	require.EqualValues(t, 1, report.Categories[ledger.KnownFailure])
 }
 
-func (s *shop) admin() *kadm.Client {
-	s.t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(s.t)...))
-	require.NoError(s.t, err)
-	s.t.Cleanup(client.Close)
-	return kadm.NewClient(client)
-}
-
 func TestRecordsThatExpiredAreNotMissing(t *testing.T) {
 	s := newShop(t, 1)
 	s.changes("o", 10, 1)
 	s.settled()
 	offsets := kadm.Offsets{}
 	offsets.AddOffset(s.topic, 0, 5, -1)
-	_, err := s.admin().DeleteRecords(t.Context(), offsets)
+	_, err := testkit.Admin(t).DeleteRecords(t.Context(), offsets)
 	require.NoError(t, err)
 	report := s.run(s.config())
 	require.Empty(t, found(report))
@@ -107,7 +98,7 @@ func TestRecordsThatWereCompactedAreNotMissingButLostOnesAre(t *testing.T) {
 	s.changes("o", 4, 1)
 	s.settled()
 	compact := "compact"
-	_, err := s.admin().AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "cleanup.policy", Value: &compact}}, s.topic)
+	_, err := testkit.Admin(t).AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "cleanup.policy", Value: &compact}}, s.topic)
 	require.NoError(t, err)
 	for order, offset := range map[string]int{"compacted": 2, "lost": 1000} {
 		s.change(order, 1)
@@ -126,7 +117,7 @@ func TestALogThatWasLostIsFoundEventByEvent(t *testing.T) {
 	s.changes("o", 5, 2)
 	s.settled()
 	require.True(t, s.run(s.config()).Balanced)
-	admin := s.admin()
+	admin := testkit.Admin(t)
 	_, err := admin.DeleteTopic(t.Context(), s.topic)
 	require.NoError(t, err)
 	report := s.run(s.bare())

@@ -35,9 +35,7 @@ func TestConsumerIsWatchedWithoutItsProcessUntilItIsForgotten(t *testing.T) {
 		testkit.Commit(t, group, read, 0)
 		r.execute("insert into millrace.retention_consumer (consumer, topic) values ($1, $2), ('on another broker', $2)", group, read)
 	}
-	member, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...), kgo.ConsumerGroup(group), kgo.DisableAutoCommit())
-	require.NoError(t, err)
-	defer member.Close()
+	member := testkit.Client(t, kgo.ConsumerGroup(group), kgo.DisableAutoCommit())
 	require.NoError(t, member.ProduceSync(t.Context(), &kgo.Record{Topic: topic}, &kgo.Record{Topic: topic}, &kgo.Record{Topic: topic}).FirstErr())
 	testkit.Commit(t, group, topic, 1)
 	var s *shown

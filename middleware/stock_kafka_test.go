@@ -35,9 +35,7 @@ func (m *merged) Value(key any) any {
 func TestRecordsOfAPlainProducerThroughTheStockSubscriberAreNotOneEvent(t *testing.T) {
 	r := newRig(t)
 	brokers, topic := testkit.Kafka(t), testkit.Topic(t, 2)
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.ClientOn(t, brokers, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	require.NoError(t, client.ProduceSync(t.Context(),
 		&kgo.Record{Topic: topic, Partition: 1, Value: []byte("first"), Key: []byte("k")},
 		&kgo.Record{Topic: topic, Partition: 1, Value: []byte("second")},

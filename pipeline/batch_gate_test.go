@@ -21,9 +21,7 @@ func TestEventsShareTransactionsAndKeepTheOrderOfTheirKeys(t *testing.T) {
 	const events, keys = 600, 60
 	db, topic := testkit.Migrated(t), testkit.Topic(t, 1)
 	testkit.Exec(t, db, "create table effect (key int, event int, position serial, xid text default pg_current_xact_id()::text)")
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.Client(t)
 	var records []*kgo.Record
 	for n := range events {
 		records = append(records, &kgo.Record{

@@ -55,9 +55,9 @@ func TestHooksAreToldWhatBecomesOfEventsByConsumer(t *testing.T) {
 	require.Equal(t, consumer+" applied a", next(t, told))
 	require.Eventually(t, func() bool { return p.RelayStats().Acknowledged == 1 }, patience, 10*time.Millisecond)
 	record := testkit.ReadTopic(t, topic)[0]
-	produce(t, &kgo.Record{Topic: topic, Key: record.Key, Value: record.Value, Headers: record.Headers})
+	testkit.Produce(t, &kgo.Record{Topic: topic, Key: record.Key, Value: record.Value, Headers: record.Headers})
 	require.Equal(t, consumer+" had a", next(t, told))
-	produce(t, &kgo.Record{Topic: topic, Key: record.Key, Value: []byte("another"), Headers: record.Headers})
+	testkit.Produce(t, &kgo.Record{Topic: topic, Key: record.Key, Value: []byte("another"), Headers: record.Headers})
 	require.Equal(t, consumer+" mismatched a", next(t, told))
 	require.Equal(t, consumer+" dead permanent a", next(t, told))
 	publish(t, db, p, topic, "bad")
@@ -73,15 +73,13 @@ func TestHooksAreToldWhatBecomesOfEventsByConsumer(t *testing.T) {
 func TestConsumersAreNamedWithWhatTheyLostAndHowFarTheyAre(t *testing.T) {
 	topic := testkit.Topic(t, 1)
 	for n := range 4 {
-		produce(t, &kgo.Record{Topic: topic, Value: []byte("x"), Headers: []kgo.RecordHeader{{Key: event.IDKey, Value: fmt.Append(nil, "e-", n)}}})
+		testkit.Produce(t, &kgo.Record{Topic: topic, Value: []byte("x"), Headers: []kgo.RecordHeader{{Key: event.IDKey, Value: fmt.Append(nil, "e-", n)}}})
 	}
 	consumer := testkit.Group(t)
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.Client(t)
 	offsets := kadm.Offsets{}
 	offsets.AddOffset(topic, 0, 1, -1)
-	_, err = kadm.NewClient(client).CommitOffsets(t.Context(), consumer, offsets)
+	_, err := kadm.NewClient(client).CommitOffsets(t.Context(), consumer, offsets)
 	require.NoError(t, err)
 	before := kadm.Offsets{}
 	before.AddOffset(topic, 0, 3, -1)
@@ -114,14 +112,6 @@ func publish(t *testing.T, db *sql.DB, p *pipeline.Pipeline, topic, id string) {
 	require.NoError(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
 		return p.Outbox().Publish(topic, event.InTx(ctx, event.New("x", nil, event.WithID(id)), tx))
 	}))
-}
-
-func produce(t *testing.T, records ...*kgo.Record) {
-	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	defer client.Close()
-	require.NoError(t, client.ProduceSync(t.Context(), records...).FirstErr())
 }
 
 func next(t *testing.T, told <-chan string) string {
@@ -170,7 +160,7 @@ func TestClosingEndsThePausesOfRetry(t *testing.T) {
 	require.NoError(t, err)
 	_, err = store.Park(t.Context(), inbox.Event{Consumer: consumer, ID: "e", Delivery: event.Delivery{Topic: topic}}, inbox.Death{}, 0, inbox.Block)
 	require.NoError(t, err)
-	produce(t, &kgo.Record{Topic: topic})
+	testkit.Produce(t, &kgo.Record{Topic: topic})
 	pausing := make(chan string, 10)
 	p := newPipeline(t, db, pipeline.Config{ConsumeOnly: true, CloseTimeout: patience + time.Second, Retry: middleware.Retry{
 		InitialInterval: time.Hour, MaxInterval: time.Hour, OnRetryHook: func(int, time.Duration) { pausing <- "" },

@@ -30,7 +30,7 @@ func TestRecordsOfDebeziumsRouterTakeEffectOnceOnlyWithTheSetting(t *testing.T) 
 			Headers: []kgo.RecordHeader{{Key: "id", Value: fmt.Append(nil, n/2)}, {Key: "eventType", Value: []byte("Paid")}},
 		})
 	}
-	produce(t, records...)
+	testkit.Produce(t, records...)
 
 	paid := handlers.Event[payment]{Topic: topic, Type: "Paid"}
 	single, sliced, plain := testkit.Group(t), testkit.Group(t), testkit.Group(t)

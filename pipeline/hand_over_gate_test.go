@@ -19,9 +19,7 @@ import (
 func TestAJoiningMemberEndsThePausesOfRetry(t *testing.T) {
 	t.Parallel()
 	db, topic, consumer := testkit.Migrated(t), testkit.Topic(t, 2), testkit.Group(t)
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: topic}, &kgo.Record{Topic: topic, Partition: 1}).FirstErr())
 
 	told := make(chan string, 10)

@@ -31,7 +31,7 @@ func TestADeadLetterKeepsEveryHeader(t *testing.T) {
 		for i := 0; i < len(namesAndValues); i += 2 {
 			record.Headers = append(record.Headers, kgo.RecordHeader{Key: namesAndValues[i], Value: []byte(namesAndValues[i+1])})
 		}
-		produce(t, record)
+		testkit.Produce(t, record)
 		d, err := store.Show(t.Context(), topic, next(t, dead))
 		require.NoError(t, err)
 		require.JSONEq(t, want, d.Headers[event.OtherHeadersKey])

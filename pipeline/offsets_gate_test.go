@@ -34,10 +34,7 @@ func newReturning(t *testing.T, start kafka.StartPosition) *returning {
 	db, err := sql.Open("postgres", testkit.As(t, dsn, migrations.Consumer, migrations.Writer))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...), kgo.MetadataMinAge(10*time.Millisecond))
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
-	return &returning{t, owner, db, kadm.NewClient(client), testkit.Group(t), testkit.Topic(t, 1), start}
+	return &returning{t, owner, db, kadm.NewClient(testkit.Client(t, kgo.MetadataMinAge(10*time.Millisecond))), testkit.Group(t), testkit.Topic(t, 1), start}
 }
 
 func (r *returning) send(partition int32, values ...string) {

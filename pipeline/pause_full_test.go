@@ -25,7 +25,7 @@ func TestAPausedConsumerStaysHealthyAndKeepsItsGroup(t *testing.T) {
 	by := inbox.By{Actor: "ann", Reason: "bad deploy"}
 	require.NoError(t, store.Pause(t.Context(), name, by, false))
 	for _, value := range []string{"first", "second"} {
-		produce(t, &kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte(value)})
+		testkit.Produce(t, &kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte(value)})
 	}
 	handled := make(chan string, 2)
 	p := newPipeline(t, db, pipeline.Config{Subscriber: kafka.SubscriberConfig{SessionTimeout: 10 * time.Second}})
@@ -34,9 +34,7 @@ func TestAPausedConsumerStaysHealthyAndKeepsItsGroup(t *testing.T) {
 		return nil
 	}))
 	started(t.Context(), t, p)
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.Client(t)
 	member := func() string {
 		groups, _ := kadm.NewClient(client).DescribeGroups(t.Context(), name)
 		if g := groups[name]; g.State == "Stable" {

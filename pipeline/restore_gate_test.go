@@ -48,9 +48,7 @@ type books struct {
 func newBooks(t *testing.T, partitions int) (*books, *sql.DB, string) {
 	t.Helper()
 	t.Parallel()
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
+	client := testkit.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, "create table effect (n int); grant insert on effect to public")
 	return &books{

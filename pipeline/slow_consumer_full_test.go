@@ -36,9 +36,7 @@ func TestASlowConsumerDoesNotDelayAnother(t *testing.T) {
 		}
 		return nil
 	}))
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.Client(t)
 	send := func(key int) {
 		record := &kgo.Record{Topic: topic, Key: []byte(strconv.Itoa(key)), Value: []byte(time.Now().Format(time.RFC3339Nano))}
 		require.NoError(t, client.ProduceSync(t.Context(), record).FirstErr())

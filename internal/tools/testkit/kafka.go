@@ -29,6 +29,35 @@ func Kafka(t testing.TB) []string {
 	return slices.Clone(addresses)
 }
 
+// Client returns a client of the test process's broker. The client is closed when the test ends.
+func Client(t testing.TB, options ...kgo.Opt) *kgo.Client {
+	t.Helper()
+	return ClientOn(t, Kafka(t), options...)
+}
+
+// ClientOn works like Client, on the given brokers.
+func ClientOn(t testing.TB, addresses []string, options ...kgo.Opt) *kgo.Client {
+	t.Helper()
+	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(addresses...)}, options...)...)
+	require.NoError(t, err)
+	t.Cleanup(client.Close)
+	return client
+}
+
+// Admin works like Client and returns an administrator's client.
+func Admin(t testing.TB) *kadm.Client {
+	t.Helper()
+	return kadm.NewClient(Client(t))
+}
+
+// Produce writes records to the test process's broker. The client chooses their partitions.
+func Produce(t testing.TB, records ...*kgo.Record) {
+	t.Helper()
+	producer := client(t, Kafka(t))
+	defer producer.Close()
+	require.NoError(t, producer.ProduceSync(t.Context(), records...).FirstErr())
+}
+
 // Topic creates a fresh topic and returns once every partition has a leader.
 func Topic(t testing.TB, partitions int) string {
 	t.Helper()

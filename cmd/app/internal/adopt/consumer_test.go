@@ -170,9 +170,7 @@ func TestAPoisonMessageWithoutAnIDGetsNoGuessedKey(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, queue)
 	poison := testkit.Topic(t, 1)
-	client, err := kgo.NewClient(kgo.SeedBrokers(s.brokers...), kgo.DefaultProduceTopic(s.topic))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.ClientOn(t, s.brokers, kgo.DefaultProduceTopic(s.topic))
 	require.NoError(t, client.ProduceSync(t.Context(), kgo.KeyStringRecord("ann", "close"), kgo.KeyStringRecord("bob", "close")).FirstErr())
 	failed := message.NewMessage("", []byte("close"))
 	failed.Metadata = message.Metadata{"topic_poisoned": s.topic, "handler_poisoned": s.group}

@@ -21,7 +21,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/cli"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -75,10 +74,7 @@ func newShopOn(t *testing.T, kind string, db *sql.DB, dsn string) *shop {
 	t.Helper()
 	s := &shop{t: t, db: db, dsn: dsn, kind: kind, topic: testkit.Topic(t, 3), group: testkit.Group(t), brokers: testkit.Kafka(t), config: t.TempDir() + "/c.yaml"}
 	s.partitioner("sarama")
-	client, err := kgo.NewClient(kgo.SeedBrokers(s.brokers...))
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
-	s.admin, s.kafka = kadm.NewClient(client), s.kafkaPublisher()
+	s.admin, s.kafka = kadm.NewClient(testkit.ClientOn(t, s.brokers)), s.kafkaPublisher()
 	require.NoError(t, s.subscriber().(message.SubscribeInitializer).SubscribeInitialize(sqlTopic))
 	return s
 }

@@ -16,14 +16,6 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-func produce(t *testing.T, records ...*kgo.Record) {
-	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	defer client.Close()
-	require.NoError(t, client.ProduceSync(t.Context(), records...).FirstErr())
-}
-
 func kafkaEnvironment(t *testing.T) []string {
 	t.Helper()
 	return []string{"MILLRACE_KAFKA_BROKERS=" + strings.Join(testkit.Kafka(t), ",")}
@@ -31,7 +23,7 @@ func kafkaEnvironment(t *testing.T) []string {
 
 func TestConsumeShowsRecordsAsTheyAre(t *testing.T) {
 	topic := testkit.Topic(t, 1)
-	produce(t,
+	testkit.Produce(t,
 		&kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte("{\n \"n\": 12345678901234567890,\n \"h\": \"<a>\"\n}"), Headers: []kgo.RecordHeader{
 			{Key: "event_id", Value: []byte("e-1")}, {Key: "raw", Value: []byte{0xff}}, {Key: "none"},
 		}},
@@ -60,7 +52,7 @@ func TestConsumeShowsRecordsAsTheyAre(t *testing.T) {
 
 func TestConsumeSaysWhenItCouldNotReadAsManyAsAsked(t *testing.T) {
 	topic := testkit.Topic(t, 2)
-	produce(t, &kgo.Record{Topic: topic, Value: []byte("1")})
+	testkit.Produce(t, &kgo.Record{Topic: topic, Value: []byte("1")})
 	var few result
 	for timeout := time.Second; few.stdout == "" && timeout < time.Minute; timeout *= 2 { // a busy broker may take long for the first record
 		few = run(t, command(t, millrace, kafkaEnvironment(t), "consume", "--topic", topic, "--max", "2", "--timeout", timeout.String()))
@@ -78,7 +70,7 @@ func TestConsumeSaysWhenItCouldNotReadAsManyAsAsked(t *testing.T) {
 
 func TestAnInterruptSaysSo(t *testing.T) {
 	topic := testkit.Topic(t, 1)
-	produce(t, &kgo.Record{Topic: topic, Value: []byte("1")})
+	testkit.Produce(t, &kgo.Record{Topic: topic, Value: []byte("1")})
 	output, err := os.Create(t.TempDir() + "/out")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, output.Close()) }()
@@ -114,19 +106,11 @@ type lagDocument struct {
 	}
 }
 
-func kafkaAdmin(t *testing.T) *kadm.Client {
-	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
-	return kadm.NewClient(client)
-}
-
 func commitOffset(t *testing.T, group, topic string, partition int32, offset int64) {
 	t.Helper()
 	offsets := kadm.Offsets{}
 	offsets.AddOffset(topic, partition, offset, -1)
-	require.NoError(t, kafkaAdmin(t).CommitAllOffsets(t.Context(), group, offsets))
+	require.NoError(t, testkit.Admin(t).CommitAllOffsets(t.Context(), group, offsets))
 }
 
 // minutesAgo writes n records to partition 0, one for each of the last n minutes.
@@ -192,7 +176,7 @@ func TestLagSaysWhatAGroupHasLost(t *testing.T) {
 	commitOffset(t, group, topic, 0, 2)
 	before := kadm.Offsets{}
 	before.AddOffset(topic, 0, 7, -1)
-	deleted, err := kafkaAdmin(t).DeleteRecords(t.Context(), before)
+	deleted, err := testkit.Admin(t).DeleteRecords(t.Context(), before)
 	require.NoError(t, err)
 	require.NoError(t, deleted.Error())
 
@@ -226,7 +210,7 @@ func TestLagAndDoctorWarnOfOffsetsThatDoNotDescribeTheDatabase(t *testing.T) {
 	} {
 		var commit kadm.Offsets
 		commit.Add(kadm.Offset{Topic: topic, At: 9, LeaderEpoch: -1, Metadata: metadata})
-		require.NoError(t, kafkaAdmin(t).CommitAllOffsets(t.Context(), group, commit))
+		require.NoError(t, testkit.Admin(t).CommitAllOffsets(t.Context(), group, commit))
 		lag := run(t, command(t, millrace, kafkaEnvironment(t), "lag", "--topic", topic, "--database-url", dsn))
 		require.Zero(t, lag.code, lag.stderr)
 		require.Contains(t, lag.stderr, warning)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/examples/orders"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -43,10 +42,7 @@ func demo(t *testing.T, name string, args ...string) *exec.Cmd {
 
 // A user's cluster may have real consumer groups with the order service's names.
 func TestDemoLeavesOtherConsumerGroupsAlone(t *testing.T) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	defer client.Close()
-	admin := kadm.NewClient(client)
+	admin := testkit.Admin(t)
 	topic := testkit.Topic(t, 1)
 	names := []string{orders.ProjectionConsumer, orders.NotificationConsumer}
 	for _, group := range names {

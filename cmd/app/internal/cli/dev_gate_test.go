@@ -51,9 +51,7 @@ func TestDevAloneServesAMigratedDatabaseAndCreatesTopicsUntilItIsStopped(t *test
 
 	db := testkit.Open(t, "pgx", addresses.DatabaseURL)
 	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e', 'deposits')")
-	client, err := kgo.NewClient(kgo.SeedBrokers(addresses.KafkaBrokers...), kgo.MetadataMinAge(10*time.Millisecond))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.ClientOn(t, addresses.KafkaBrokers, kgo.MetadataMinAge(10*time.Millisecond))
 	require.Eventually(t, func() bool {
 		topics, err := kadm.NewClient(client).ListTopics(t.Context())
 		return err == nil && topics.Has("deposits") && topics.Has("deposits.dlq")

@@ -54,7 +54,7 @@ func TestPublishReadsWhatConsumeWrote(t *testing.T) {
 	} {
 		headers = append(headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 	}
-	produce(t,
+	testkit.Produce(t,
 		&kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte(`{ "n": 1 }`), Headers: headers},
 		&kgo.Record{Topic: topic, Value: []byte("{no JSON")}, &kgo.Record{Topic: topic, Key: []byte{}},
 		&kgo.Record{Topic: topic, Value: []byte("null")}, &kgo.Record{Topic: topic, Value: []byte{}},

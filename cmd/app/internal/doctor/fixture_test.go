@@ -11,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"go.uber.org/goleak"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
@@ -38,9 +37,7 @@ func newPatient(t *testing.T) *patient {
 
 func newPatientOn(t *testing.T, db *sql.DB, dsn string) *patient {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
+	client := testkit.Client(t)
 	p := &patient{
 		t: t, db: db, dsn: dsn, topic: testkit.Topic(t, 2),
 		services: doctor.Services{DB: db, Kafka: client}, config: doctor.Config{DirectURL: dsn},

@@ -18,6 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -27,9 +28,7 @@ func cluster(t *testing.T, options ...kfake.Opt) (*kfake.Cluster, *patient) {
 	c, err := kfake.NewCluster(options...)
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
-	client, err := kgo.NewClient(kgo.SeedBrokers(c.ListenAddrs()...), kgo.RetryTimeout(time.Second))
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
+	client := testkit.ClientOn(t, c.ListenAddrs(), kgo.RetryTimeout(time.Second))
 	return c, &patient{t: t, services: doctor.Services{Kafka: client, DatabaseError: errors.New("PostgreSQL is unreachable")}}
 }
 

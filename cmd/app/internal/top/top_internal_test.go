@@ -38,9 +38,7 @@ func TestTopShowsAnOperatorWhereEventsWait(t *testing.T) {
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, sent_at)
 		select shard, 0, array[position], '{0}', '{0}', '{1}', 1, now() + interval '1 hour' * (position - 4.5) from millrace.outbox where position <= 9;
 		insert into millrace.retention_consumer (consumer, topic) values ('`+name+`', 'orders'), ('without-group', 'orders')`)
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.Client(t)
 	for range 3 {
 		require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Timestamp: time.Now().Add(-time.Hour)}).FirstErr())
 	}
