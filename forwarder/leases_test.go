@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"io"
 	"net"
-	"net/url"
 	"slices"
 	"sync"
 	"testing"
@@ -56,7 +55,7 @@ func TestRunBesideARelayIsTurnedAway(t *testing.T) {
 func TestShardsOfAClaimWhoseAnswerWasLostAreAdopted(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	cut := &cutter{when: []byte("set relay_id = $1")}
-	proxied := testkit.Open(t, "postgres", cut.listen(t, dsn))
+	proxied := testkit.Open(t, "postgres", testkit.Proxy(t, dsn, cut.serve))
 	wire := &sendQueues{}
 	publish(t, db, "orders", orderEvent(1, 1), orderEvent(2, 1))
 	f := run(t, proxied, wire, short())
@@ -79,31 +78,6 @@ func (c *cutter) cuts() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.done
-}
-
-func (c *cutter) listen(t *testing.T, dsn string) (proxied string) {
-	t.Helper()
-	address, err := url.Parse(dsn)
-	require.NoError(t, err)
-	server := address.Host
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	var serving sync.WaitGroup
-	serving.Go(func() {
-		for {
-			client, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			serving.Go(func() { c.serve(client, server) })
-		}
-	})
-	t.Cleanup(func() {
-		require.NoError(t, listener.Close())
-		serving.Wait()
-	})
-	address.Host = listener.Addr().String()
-	return address.String()
 }
 
 func (c *cutter) serve(client net.Conn, address string) {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/url"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,11 +23,8 @@ import (
 
 // proxy passes PostgreSQL connections on. Armed, it lets the next COMMIT through and cuts the connection without its answer.
 type proxy struct {
-	listener net.Listener
-	server   string
-	armed    atomic.Bool
-	cut      atomic.Int32
-	running  sync.WaitGroup
+	armed atomic.Bool
+	cut   atomic.Int32
 
 	mu      sync.Mutex
 	away    bool
@@ -54,34 +50,16 @@ func (p *proxy) here(client net.Conn) bool {
 
 func newProxy(t *testing.T, dsn string) (*proxy, string) {
 	t.Helper()
-	address, err := url.Parse(dsn)
-	require.NoError(t, err)
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	p := &proxy{listener: listener, server: address.Host}
-	p.running.Go(func() {
-		for {
-			client, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			p.running.Go(func() { p.serve(client) })
-		}
-	})
-	t.Cleanup(func() {
-		require.NoError(t, listener.Close())
-		p.running.Wait()
-	})
-	address.Host = listener.Addr().String()
-	return p, address.String()
+	p := &proxy{}
+	return p, testkit.Proxy(t, dsn, p.serve)
 }
 
-func (p *proxy) serve(client net.Conn) {
+func (p *proxy) serve(client net.Conn, address string) {
 	defer client.Close()
 	if !p.here(client) {
 		return
 	}
-	server, err := net.Dial("tcp", p.server)
+	server, err := net.Dial("tcp", address)
 	if err != nil {
 		return
 	}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/url"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -149,47 +148,29 @@ const (
 
 // proxy stands between a client and PostgreSQL.
 type proxy struct {
-	dsn    string
-	server string
-	fault  atomic.Value
-	wg     sync.WaitGroup
+	dsn   string
+	fault atomic.Value
 }
 
 func startProxy(t *testing.T, dsn string) *proxy {
 	t.Helper()
-	u, err := url.Parse(dsn)
-	require.NoError(t, err)
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	p := &proxy{server: u.Host}
+	p := &proxy{}
 	p.fault.Store(commitFault(""))
-	u.Host = listener.Addr().String()
-	p.dsn = u.String()
-	p.wg.Go(func() {
-		for {
-			client, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			p.wg.Go(func() { p.serve(client) })
-		}
-	})
-	t.Cleanup(func() {
-		_ = listener.Close()
-		p.wg.Wait()
-	})
+	p.dsn = testkit.Proxy(t, dsn, p.serve)
 	return p
 }
 
-func (p *proxy) serve(client net.Conn) {
+func (p *proxy) serve(client net.Conn, address string) {
+	var answering sync.WaitGroup
+	defer answering.Wait()
 	defer client.Close()
-	server, err := net.Dial("tcp", p.server)
+	server, err := net.Dial("tcp", address)
 	if err != nil {
 		return
 	}
 	defer server.Close()
 	var deaf atomic.Bool
-	p.wg.Go(func() {
+	answering.Go(func() {
 		defer client.Close()
 		buffer := make([]byte, 1<<16)
 		for {
