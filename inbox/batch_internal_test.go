@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 // Only the first waiting event has a timer. If that event leaves, the next event must not wait for ever.
@@ -16,11 +18,7 @@ func TestAnEventDepartsInTimeWhenTheOneBeforeItHasLeft(t *testing.T) {
 	b.join(first)
 	b.join(second)
 	b.leave(first)
-	select {
-	case <-second.settled: // alone, so that no database is needed
-	case <-time.After(20 * time.Second):
-		require.Fail(t, "the second still waits")
-	}
+	testkit.Await(t, second.settled, 20*time.Second, "the second still waits") // alone, so that no database is needed
 }
 
 func TestALoneEventStartsWithoutATimerAndOthersGatherBehindThreeTransactions(t *testing.T) {
@@ -35,9 +33,5 @@ func TestALoneEventStartsWithoutATimerAndOthersGatherBehindThreeTransactions(t *
 	next := newMember(t.Context(), Event{ID: "a"}, Limits{})
 	next.since = next.since.Add(time.Hour) // no timer can start it
 	b.join(next)
-	select {
-	case <-next.settled:
-	case <-time.After(20 * time.Second):
-		require.Fail(t, "the event waits although a transaction has ended")
-	}
+	testkit.Await(t, next.settled, 20*time.Second, "the event waits although a transaction has ended")
 }

@@ -116,13 +116,7 @@ func (r *batchRig) together(events []inbox.Event, f func(ctx context.Context, tx
 
 func (r *batchRig) await(ended <-chan result) result {
 	r.t.Helper()
-	select {
-	case done := <-ended:
-		return done
-	case <-time.After(patience):
-		require.FailNow(r.t, "a call does not end")
-		return result{}
-	}
+	return testkit.Await(r.t, ended, patience, "a call does not end")
 }
 
 func (r *batchRig) count(query string, args ...any) int {

@@ -149,12 +149,7 @@ func TestASubscriberSurvivesAnOutageOfTheDatabase(t *testing.T) {
 	testkit.Exec(t, db, "alter table millrace.inbox rename to away")
 	_, messages := subscribe(t, db, inbox.SubscriberConfig{PollInterval: time.Millisecond})
 	testkit.Exec(t, db, "alter table millrace.away rename to inbox")
-	select {
-	case msg := <-messages:
-		msg.Ack()
-	case <-time.After(patience):
-		require.Fail(t, "nothing is emitted")
-	}
+	testkit.Await(t, messages, patience, "nothing is emitted").Ack()
 }
 
 func TestASubscriberNamesEveryBadField(t *testing.T) {

@@ -189,11 +189,7 @@ func (s *system) start(p *pipeline.Pipeline) (stop func()) {
 		require.NoError(s.t, <-ended)
 	})
 	s.t.Cleanup(stop)
-	select {
-	case <-p.Running():
-	case <-time.After(patience):
-		require.FailNow(s.t, "the pipeline does not start")
-	}
+	testkit.Await(s.t, p.Running(), patience, "the pipeline does not start")
 	return stop
 }
 

@@ -26,6 +26,7 @@ import (
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
@@ -378,11 +379,7 @@ func (s *system) startConsumer(order consumerOrder) *member {
 			close(running)
 		}
 	})
-	select {
-	case <-running:
-	case <-time.After(patience):
-		require.FailNow(s.t, "the consumer does not start")
-	}
+	testkit.Await(s.t, running, patience, "the consumer does not start")
 	return &member{cmd, input}
 }
 

@@ -103,11 +103,7 @@ func TestStaleRelayDisturbsNoSuccessorAtWork(t *testing.T) {
 	require.Len(t, before, 1)
 
 	stale.signal(s, syscall.SIGCONT)
-	select {
-	case <-stale.fenced:
-	case <-time.After(patience):
-		require.FailNow(t, "the stale relay never settled")
-	}
+	testkit.Await(t, stale.fenced, patience, "the stale relay never settled")
 	require.Equal(t, len(ids), s.pending(), "it settled nothing")
 	stale.signal(s, syscall.SIGKILL) // before it is given its share
 	stale.await(s, syscall.SIGKILL)
@@ -146,11 +142,7 @@ func TestStaleRelayChangesNothing(t *testing.T) {
 	before := state()
 
 	stale.signal(s, syscall.SIGCONT)
-	select {
-	case <-stale.fenced: // it tried, and was refused
-	case <-time.After(patience):
-		require.FailNow(t, "the stale relay never settled")
-	}
+	testkit.Await(t, stale.fenced, patience, "the stale relay never settled") // it tried, and was refused
 	require.Subset(t, state(), before[:len(ids)], "every receipt is the successor's")
 	require.Len(testkit.Promise(t), s.column("select event_id from millrace.outbox_receipt join millrace.outbox using (shard, position)"), len(ids))
 	require.Zero(t, f.Stats().Fenced, "the new owner was not disturbed")

@@ -108,9 +108,5 @@ func TestDialerAndTLS(t *testing.T) {
 	require.NoError(t, err)
 	defer p.Close()
 	require.Error(t, p.Publish("orders", message.NewMessage("1", []byte("x"))), "no broker")
-	select {
-	case <-asked:
-	case <-time.After(20 * time.Second):
-		require.FailNow(t, "no handshake was completed")
-	}
+	testkit.Await(t, asked, 20*time.Second, "no handshake was completed")
 }

@@ -149,11 +149,7 @@ func TestLostPartitionIsNotCommitted(t *testing.T) {
 	messages := subscribe(t, subscriber(t, connection, kafka.SubscriberConfig{ConsumerGroup: "g", CommitInterval: 100 * time.Millisecond}), "t")
 	first := testkit.Receive(t, messages)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, TopLevel: true, Err: kerr.UnknownMemberID})
-	select {
-	case <-first.Context().Done():
-	case <-time.After(30 * time.Second):
-		require.FailNow(t, "the handler is not told")
-	}
+	testkit.Await(t, first.Context().Done(), 30*time.Second, "the handler is not told")
 	first.Ack() // too late to count
 	second := testkit.Receive(t, messages)
 	require.Equal(t, first.UUID, second.UUID)

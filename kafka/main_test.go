@@ -164,11 +164,7 @@ func start(
 		t.Helper()
 		done := make(chan struct{})
 		go func() { all.Wait(); close(done) }()
-		select {
-		case <-done:
-		case <-time.After(time.Minute):
-			require.FailNow(t, "results missing")
-		}
+		testkit.Await(t, done, time.Minute, "results missing")
 		mu.Lock()
 		defer mu.Unlock()
 		for i, n := range times {

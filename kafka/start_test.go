@@ -182,12 +182,7 @@ func TestATopicThatIsWaitedForIsInTheLog(t *testing.T) {
 	closed(t, s, err)
 	messages := subscribe(t, s, there)
 	subscribe(t, s, missing)
-	select {
-	case topic := <-logger.topics:
-		require.Equal(t, missing, topic)
-	case <-time.After(30 * time.Second):
-		require.Fail(t, "the log does not say so")
-	}
+	require.Equal(t, missing, testkit.Await(t, logger.topics, 30*time.Second, "the log does not say so"))
 	publish(t, there, keyed("k", 0, 1)...)
 	require.Len(t, bodies(t, messages, 1), 1)
 	require.Empty(t, logger.topics)

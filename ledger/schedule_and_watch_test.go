@@ -135,13 +135,7 @@ func TestAnEventThatWaitsTooLongIsToldOnceAtEachLevel(t *testing.T) {
 	}()
 	next := func() change {
 		t.Helper()
-		select {
-		case c := <-changes:
-			return c
-		case <-time.After(soon):
-			require.FailNow(t, "nothing was told")
-			return change{}
-		}
+		return testkit.Await(t, changes, soon, "nothing was told")
 	}
 	s.change("a", 1)
 	s.exec("update millrace.outbox set created_at = created_at - interval '10 minutes'")

@@ -142,12 +142,7 @@ func (r *rig) deliver(messages ...*message.Message) {
 	r.t.Helper()
 	delivered := make(chan error, 1)
 	go func() { delivered <- r.source.Publish("orders", messages...) }()
-	select {
-	case err := <-delivered:
-		require.NoError(r.t, err)
-	case <-time.After(patience):
-		require.Fail(r.t, "a message is not acknowledged")
-	}
+	require.NoError(r.t, testkit.Await(r.t, delivered, patience, "a message is not acknowledged"))
 }
 
 func (r *rig) effects() int { return r.count("select count(*) from effect") }

@@ -35,11 +35,7 @@ func listen(t *testing.T, dsn string, change func(*listener)) *listener {
 // hear waits for a wake-up.
 func hear(t *testing.T, l *listener) {
 	t.Helper()
-	select {
-	case <-l.C:
-	case <-time.After(30 * time.Second):
-		require.Fail(t, "no wake-up")
-	}
+	testkit.Await(t, l.C, 30*time.Second, "no wake-up")
 }
 
 func begin(t *testing.T, db *sql.DB) *sql.Tx {

@@ -116,13 +116,7 @@ func publish(t *testing.T, db *sql.DB, p *pipeline.Pipeline, topic, id string) {
 
 func next(t *testing.T, told <-chan string) string {
 	t.Helper()
-	select {
-	case line := <-told:
-		return line
-	case <-time.After(patience):
-		require.FailNow(t, "nobody was told")
-		return ""
-	}
+	return testkit.Await(t, told, patience, "nobody was told")
 }
 
 // The retries can take hours. While one replica runs them, the event must not become due for another replica.

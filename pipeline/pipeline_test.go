@@ -42,24 +42,14 @@ func within(t *testing.T, what string, f func() error) error {
 	t.Helper()
 	ended := make(chan error, 1)
 	go func() { ended <- f() }()
-	select {
-	case err := <-ended:
-		return err
-	case <-time.After(patience):
-		require.FailNow(t, what+" does not return")
-		return nil
-	}
+	return testkit.Await(t, ended, patience, what+" does not return")
 }
 
 func started(ctx context.Context, t *testing.T, p *pipeline.Pipeline) (ended chan error) {
 	t.Helper()
 	ended = make(chan error, 1)
 	go func() { ended <- p.Run(ctx) }()
-	select {
-	case <-p.Running():
-	case <-time.After(patience):
-		require.FailNow(t, "the pipeline does not start")
-	}
+	testkit.Await(t, p.Running(), patience, "the pipeline does not start")
 	return ended
 }
 
@@ -170,12 +160,7 @@ func TestConsumeOnlyRelaysNothing(t *testing.T) {
 
 	relay := newPipeline(t, db, pipeline.Config{})
 	relayEnded := started(context.Background(), t, relay)
-	select {
-	case id := <-handled:
-		require.Equal(t, "E", id)
-	case <-time.After(patience):
-		require.FailNow(t, "not handled")
-	}
+	require.Equal(t, "E", testkit.Await(t, handled, patience, "not handled"))
 	require.NoError(t, relay.Close())
 	require.NoError(t, <-relayEnded)
 	require.NoError(t, p.Close())

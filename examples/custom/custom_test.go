@@ -78,12 +78,7 @@ func (s *shop) deliver(msg *message.Message) {
 	s.t.Helper()
 	delivered := make(chan error, 1)
 	go func() { delivered <- s.source.Publish("orders", msg) }()
-	select {
-	case err := <-delivered:
-		require.NoError(s.t, err)
-	case <-time.After(patience):
-		require.Fail(s.t, "the message is not acknowledged")
-	}
+	require.NoError(s.t, testkit.Await(s.t, delivered, patience, "the message is not acknowledged"))
 }
 
 func (s *shop) count(query string) int {

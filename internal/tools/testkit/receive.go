@@ -19,3 +19,15 @@ func Receive[T any](t testing.TB, from <-chan T) (value T) {
 	require.True(t, open, "the channel is closed")
 	return value
 }
+
+// Await waits until the channel has a value or is closed, and returns the value. If that takes longer than patience, it fails the
+// test with the given message.
+func Await[T any](t testing.TB, from <-chan T, patience time.Duration, failure string) (value T) {
+	t.Helper()
+	select {
+	case value = <-from:
+	case <-time.After(patience):
+		require.FailNow(t, failure)
+	}
+	return value
+}
