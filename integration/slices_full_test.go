@@ -55,9 +55,9 @@ func everyOther[T any](all []T, from int) (some []T) {
 func TestAnEventThatCrashesItsSliceBecomesADeadLetter(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, 1)
-	consumer, all := s.name("model"), history(10, 1, 60)
+	consumer, all := s.name("model"), history(10, 1, 200)
 	s.send(0, all...)
-	s.crashUntilDead(consumer, "o7-v50", len(all))
+	s.crashUntilDead(consumer, "o7-v100", len(all))
 }
 
 func TestARefilledEventThatCrashesItsSliceBecomesADeadLetter(t *testing.T) {

@@ -118,6 +118,30 @@ func TestOnlyTheFailedEventOfASliceBecomesADeadLetter(t *testing.T) {
 	}
 }
 
+func TestSlicesPassAKeyThatHangsAtTheStart(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, 1)
+	consumer, release := s.name("model"), make(chan struct{})
+	for version := 1; version <= 100; version++ {
+		s.send(0, orderEvent("slow", version))
+	}
+	s.send(0, history(10, 1, 10)...)
+	s.consumeRoutes(pipeline.Config{}, consumer, handlers.ConsumerConfig{},
+		s.slicer(consumer, changedType, func(ctx context.Context, _ *sql.Tx, items []changeItem) error {
+			if _, slow := itemWithID(items, "slow-v1"); slow {
+				select {
+				case <-release:
+				case <-ctx.Done():
+				}
+			}
+			return ctx.Err()
+		}))
+	s.awaitInbox(consumer, "done", 100)
+	close(release)
+	s.awaitCommitted(consumer, s.topic)
+	s.requireOnceInOrder(consumer, 200)
+}
+
 func TestAParkedEventKeepsItsKeyOutOfSlices(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, 1)

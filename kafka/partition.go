@@ -36,6 +36,7 @@ type partition struct {
 	bytes   int64      // size of the unhandled records
 	full    bool
 	paused  bool
+	window  window
 }
 
 // pending is a record that is not committed.
@@ -180,6 +181,7 @@ func (p *partition) end(c *chain, verdict outcome) {
 			p.resume()
 		}
 		p.proceed(c)
+		p.moveWindow()
 	case refused:
 		time.AfterFunc(p.subscription.config.NackResendDelay, func() { p.subscription.ready.push(c) })
 	case undelivered:

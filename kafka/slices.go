@@ -30,7 +30,7 @@ func (s *subscription) offerSlices() {
 			return
 		}
 		p := first.partition
-		if !p.begin() {
+		if p.holdBack(first) || !p.begin() {
 			continue
 		}
 		chains, parts := p.gather(first, s.taker.Limit(p.number))
@@ -49,14 +49,14 @@ type part struct {
 func (p *partition) gather(first *chain, limit int) (chains []*chain, parts []part) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	bytes, full := int64(0), false
+	bytes, full, end := int64(0), false, p.windowEnd()
 	add := func(c *chain) bool {
 		if full || c.partition != p {
 			return false
 		}
 		before := len(parts)
 		for _, r := range c.records {
-			if r.alone {
+			if r.alone || r.record.Offset >= end {
 				break
 			}
 			bytes += size(r.record)
@@ -122,6 +122,7 @@ func (p *partition) endSlice(chains []*chain, parts []part, records []slicing.Re
 	for _, c := range chains {
 		p.proceed(c)
 	}
+	p.moveWindow()
 }
 
 // remove removes the chains that chosen returns true for. It asks in the queue's order.

@@ -21,7 +21,7 @@ import (
 
 const (
 	// firstAlone is how many new events of a partition are delivered as messages after a start, which gives them crash notes. A
-	// slice is then at most as long as all before it. So each crash at least halves the way to the event that causes it.
+	// slice is then at most as long as all before it, and of the oldest events. So each crash about halves the way to its cause.
 	firstAlone = 16
 	// halvingLogPause is the least time between two log lines about failed slices.
 	halvingLogPause = time.Minute

@@ -1,0 +1,77 @@
+package kafka
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/slicing"
+)
+
+// windowPatience is how long a window may stand still before it is given up, so that one slow key does not stop the others.
+const windowPatience = 3 * time.Second
+
+// window keeps the short slices after a start among the oldest unhandled records of a partition. If a record crashes the process,
+// the records before it are thus handled first, and a few starts later it is among the first, which get crash notes.
+// The partition's mutex guards it.
+type window struct {
+	over   bool
+	beyond []*chain    // ready chains that begin after the window
+	stall  *time.Timer // runs while there are such chains
+}
+
+// windowEnd returns the first offset that no slice may have yet. The caller holds the mutex.
+func (p *partition) windowEnd() int64 {
+	room := p.subscription.taker.Limit(p.number)
+	if p.window.over || room == slicing.MaxEvents {
+		return math.MaxInt64
+	}
+	for _, r := range p.prefix {
+		if r.record == nil {
+			continue
+		}
+		if room--; room < 0 {
+			return r.record.Offset
+		}
+	}
+	return math.MaxInt64
+}
+
+// holdBack keeps a ready chain that begins after the window, and reports whether it did.
+func (p *partition) holdBack(c *chain) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c.records[0].record.Offset < p.windowEnd() {
+		return false
+	}
+	if len(p.window.beyond) == 0 {
+		p.window.stall = time.AfterFunc(windowPatience, p.giveUpWindow)
+	}
+	p.window.beyond = append(p.window.beyond, c)
+	return true
+}
+
+// moveWindow makes the chains ready that the window has reached. The caller holds the mutex.
+func (p *partition) moveWindow() {
+	if len(p.window.beyond) == 0 {
+		return
+	}
+	end := p.windowEnd()
+	p.window.beyond = slices.DeleteFunc(p.window.beyond, func(c *chain) bool {
+		reached := c.records[0].record.Offset < end
+		if reached {
+			p.subscription.enqueue(c)
+		}
+		return reached
+	})
+	if p.window.stall.Stop(); len(p.window.beyond) > 0 {
+		p.window.stall.Reset(windowPatience)
+	}
+}
+
+func (p *partition) giveUpWindow() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.window.over = true
+	p.moveWindow()
+}
