@@ -5,9 +5,7 @@ import (
 	"database/sql"
 	_ "embed"
 	"errors"
-	"fmt"
 	"regexp"
-	"strings"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/postgres"
@@ -212,87 +210,4 @@ func (e *examination) pooled(ctx context.Context) (shared bool, err error) {
 		}
 	}
 	return false, nil
-}
-
-// manyTransactions is the age at which a replica's horizon is too old.
-const manyTransactions = 1_000_000
-
-var (
-	//go:embed sql/slots.sql
-	slotsSQL string
-	//go:embed sql/standbys.sql
-	standbysSQL string
-)
-
-var slots = subject{
-	names: []string{"horizon.slots"},
-	needs: postgresService,
-	look: func(ctx context.Context, e *examination) ([]Check, error) {
-		return e.replicas(ctx, "horizon.slots", slotsSQL, "replication slots",
-			"drop unused slots with pg_drop_replication_slot(), or restart their readers")
-	},
-}
-
-var standbys = subject{
-	names: []string{"horizon.standbys"},
-	needs: postgresService,
-	look: func(ctx context.Context, e *examination) ([]Check, error) {
-		return e.replicas(ctx, "horizon.standbys", standbysSQL, "standbys with feedback",
-			"end the long queries there, or turn hot_standby_feedback off")
-	},
-}
-
-// replicas checks how far replication holds the horizon back. The age is in transactions, and null if nothing is held back.
-func (e *examination) replicas(ctx context.Context, name, statement, what, remedy string) ([]Check, error) {
-	var bad []string
-	holding := 0
-	err := postgres.Each(ctx, e.DB, statement, nil, func(scan postgres.Scan) error {
-		var who string
-		var active bool
-		var age sql.NullInt64
-		if err := scan(&who, &active, &age); err != nil {
-			return err
-		}
-		if !age.Valid {
-			return nil
-		}
-		holding++
-		if !active || age.Int64 > manyTransactions {
-			state := "active"
-			if !active {
-				state = "inactive"
-			}
-			bad = append(bad, fmt.Sprintf("%s (%s, %d transactions behind)", who, state, age.Int64))
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	if len(bad) > 0 {
-		return []Check{warning(name, "dead rows stay because of %s: %s", strings.Join(bad[:min(len(bad), maxHolders)], ", "), remedy)}, nil
-	}
-	return []Check{ok(name, "%s that hold the horizon back: %d", what, holding)}, nil
-}
-
-//go:embed sql/failover.sql
-var failoverSQL string
-
-var failover = subject{
-	names: []string{"postgres.failover"},
-	needs: postgresService,
-	look: func(ctx context.Context, e *examination) ([]Check, error) {
-		const name = "postgres.failover"
-		var connected int
-		var awaited bool
-		switch err := e.DB.QueryRowContext(ctx, failoverSQL).Scan(&connected, &awaited); {
-		case err != nil:
-			return nil, err
-		case awaited:
-			return []Check{ok(name, "commits wait for a synchronous standby")}, nil
-		case connected > 0:
-			return []Check{warning(name, "commits wait for none of %d standbys, so promoting one can lose events and effects: if you fail over to them, set synchronous_standby_names and synchronous_commit=on", connected)}, nil
-		}
-		return []Check{ok(name, "no standby is connected")}, nil
-	},
 }
