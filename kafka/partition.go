@@ -181,7 +181,7 @@ func (p *partition) end(c *chain, verdict outcome) {
 			p.resume()
 		}
 		p.proceed(c)
-		p.moveWindow()
+		p.moveWindow(1)
 	case refused:
 		time.AfterFunc(p.subscription.config.NackResendDelay, func() { p.subscription.ready.push(c) })
 	case undelivered:

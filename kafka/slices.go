@@ -122,7 +122,7 @@ func (p *partition) endSlice(chains []*chain, parts []part, records []slicing.Re
 	for _, c := range chains {
 		p.proceed(c)
 	}
-	p.moveWindow()
+	p.moveWindow(0)
 }
 
 // remove removes the chains that chosen returns true for. It asks in the queue's order.

@@ -16,14 +16,15 @@ const windowPatience = 3 * time.Second
 // The partition's mutex guards it.
 type window struct {
 	over   bool
+	acked  int         // messages widen it too, since a topic's slices may be rare
 	beyond []*chain    // ready chains that begin after the window
 	stall  *time.Timer // runs while there are such chains
 }
 
 // windowEnd returns the first offset that no slice may have yet. The caller holds the mutex.
 func (p *partition) windowEnd() int64 {
-	room := p.subscription.taker.Limit(p.number)
-	if p.window.over || room == slicing.MaxEvents {
+	room := p.subscription.taker.Limit(p.number) + p.window.acked
+	if p.window.over || room >= slicing.MaxEvents {
 		return math.MaxInt64
 	}
 	for _, r := range p.prefix {
@@ -51,8 +52,9 @@ func (p *partition) holdBack(c *chain) bool {
 	return true
 }
 
-// moveWindow makes the chains ready that the window has reached. The caller holds the mutex.
-func (p *partition) moveWindow() {
+// moveWindow counts acknowledged messages, and makes the chains ready that the window has reached. The caller holds the mutex.
+func (p *partition) moveWindow(acked int) {
+	p.window.acked = min(p.window.acked+acked, slicing.MaxEvents)
 	if len(p.window.beyond) == 0 {
 		return
 	}
@@ -73,5 +75,5 @@ func (p *partition) giveUpWindow() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.window.over = true
-	p.moveWindow()
+	p.moveWindow(0)
 }
