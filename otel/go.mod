@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.2
 	github.com/jackc/pgx/v5 v5.13.0
-	github.com/millrace-go/millrace v0.0.0-20261226021130-232a12334495
+	github.com/millrace-go/millrace v0.0.0-20261226080538-46ff3a68a230
 	github.com/stretchr/testify v1.12.1
 	github.com/twmb/franz-go/pkg/kfake v0.0.0-20260918054303-01f206a7e32c
 	go.opentelemetry.io/otel v1.45.0

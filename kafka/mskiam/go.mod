@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/aws/aws-sdk-go-v2 v1.47.3
-	github.com/millrace-go/millrace v0.0.0-20261226021130-232a12334495
+	github.com/millrace-go/millrace v0.0.0-20261226080538-46ff3a68a230
 	github.com/stretchr/testify v1.12.1
 	github.com/twmb/franz-go v1.22.3
 )
