@@ -74,6 +74,11 @@ func (t *topics) start(ctx context.Context, topic string, from time.Time) (err e
 			return err
 		}
 	}
+	// If the search by time finds nothing, kadm asks for the end, which may be past a record that has just come.
+	ends, err := t.ends(ctx, topic)
+	if err != nil {
+		return err
+	}
 	listed, err := kadm.NewClient(t.client).ListOffsetsAfterMilli(ctx, max(from.UnixMilli(), 0), topic)
 	next, err := offsetsOf(topic, listed, err)
 	if err != nil {
@@ -82,10 +87,16 @@ func (t *topics) start(ctx context.Context, topic string, from time.Time) (err e
 	t.followed[topic] = &progress{next: next}
 	starts := map[int32]kgo.Offset{}
 	for partition, offset := range next {
-		starts[partition] = kgo.NewOffset().At(offset)
+		next[partition] = min(offset, ends[partition])
+		starts[partition] = kgo.NewOffset().At(next[partition])
 	}
 	t.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: starts})
 	return nil
+}
+
+func (t *topics) ends(ctx context.Context, topic string) (map[int32]int64, error) {
+	listed, err := kadm.NewClient(t.client).ListEndOffsets(ctx, topic)
+	return offsetsOf(topic, listed, err)
 }
 
 func offsetsOf(topic string, listed kadm.ListedOffsets, err error) (map[int32]int64, error) {
@@ -157,8 +168,7 @@ func (t *topics) readToEnd(ctx context.Context, topics []string) (ended []string
 			continue
 		}
 		if p.ends == nil {
-			listed, err := kadm.NewClient(t.client).ListEndOffsets(ctx, topic)
-			ends, err := offsetsOf(topic, listed, err)
+			ends, err := t.ends(ctx, topic)
 			if t.note(topic, err); err != nil {
 				continue
 			}

@@ -211,6 +211,9 @@ func (s *subscription) startOf(number int32, now ends) start {
 	}
 	if !s.config.StartAt.IsZero() {
 		if at, ok := now.chosen[number]; ok {
+			if known { // if the search finds nothing, kadm asks for the end again, which may be past a record that has just come
+				at = min(at, now.end[number])
+			}
 			return startAt(at)
 		}
 		return start{kgo.NewOffset().AfterMilli(s.config.StartAt.UnixMilli()), -1}

@@ -69,6 +69,13 @@ func TestStartAtATimestampSkipsWhatIsOlder(t *testing.T) {
 	}
 }
 
+func TestStartAtSkipsNoRecordThatComesDuringTheSearch(t *testing.T) {
+	t.Parallel()
+	connection := kafka.Connection{Brokers: testkit.Latecomer(t, &kgo.Record{Topic: "t", Value: []byte("late")})}
+	s := subscriber(t, connection, kafka.SubscriberConfig{StartAt: time.Now().Add(-time.Minute)})
+	require.Equal(t, []string{"late"}, bodies(t, subscribe(t, s, "t"), 1))
+}
+
 func TestStartOffsetsBeginWhereTheySay(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"", group()} {

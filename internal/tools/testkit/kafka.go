@@ -9,10 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // kafkaTimeout bounds one call to the broker, however many records it reads.
@@ -102,6 +105,25 @@ func ledPartitions(topic kadm.TopicDetail) int {
 		}
 	}
 	return led
+}
+
+// Latecomer returns a broker with an empty topic. The record is written just after the first search by time has found nothing.
+func Latecomer(t testing.TB, record *kgo.Record) []string {
+	t.Helper()
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, record.Topic))
+	require.NoError(t, err)
+	t.Cleanup(cluster.Close)
+	producer, searched := ClientOn(t, cluster.ListenAddrs()), false
+	cluster.ControlKey(kmsg.ListOffsets.Int16(), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		if searched {
+			cluster.DropControl()
+			cluster.SleepControl(func() { assert.NoError(t, producer.ProduceSync(t.Context(), record).FirstErr()) })
+		} else if list, ok := request.(*kmsg.ListOffsetsRequest); ok {
+			searched = list.Topics[0].Partitions[0].Timestamp >= 0
+		}
+		return nil, nil, false
+	})
+	return cluster.ListenAddrs()
 }
 
 // Group returns an unused consumer group name, so that members from earlier tests cannot delay the group.
