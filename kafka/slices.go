@@ -49,7 +49,8 @@ type part struct {
 func (p *partition) gather(first *chain, limit int) (chains []*chain, parts []part) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	bytes, full, end := int64(0), false, p.windowEnd()
+	bytes, full := int64(0), false
+	end := max(p.windowEnd(), first.records[0].record.Offset+1) // offsets begin again in a truncated partition
 	add := func(c *chain) bool {
 		if full || c.partition != p {
 			return false

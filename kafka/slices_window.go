@@ -11,12 +11,12 @@ import (
 // windowPatience is how long a window may stand still before it is given up, so that one slow key does not stop the others.
 const windowPatience = 3 * time.Second
 
-// window keeps the short slices after a start among the oldest unhandled records of a partition. If a record crashes the process,
-// the records before it are thus handled first, and a few starts later it is among the first, which get crash notes.
-// The partition's mutex guards it.
+// window keeps the short slices after a start among the oldest unhandled records of a partition. A record that crashes the process
+// thus comes after the records before it. A few starts later, that record is among the first events, which get crash notes.
+// The partition's mutex guards the fields.
 type window struct {
 	over   bool
-	acked  int         // messages widen it too, since a topic's slices may be rare
+	acked  int         // messages widen the window too, since a topic's slices may be rare
 	beyond []*chain    // ready chains that begin after the window
 	stall  *time.Timer // runs while there are such chains
 }

@@ -26,7 +26,7 @@ const (
 
 // Taker takes the slices of one subscription. It is safe for concurrent use.
 type Taker interface {
-	// Limit returns how many records the next slice of a partition may have. It never falls.
+	// Limit returns how many records the next slice of a partition may have. It never falls, and must not block.
 	Limit(partition int32) int
 	// Take sets the Fate of records, which are of one partition or of the inbox. Each chain is in order, and Take handles no record
 	// of it after one that it leaves.
