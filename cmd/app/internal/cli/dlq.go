@@ -66,8 +66,11 @@ func operator() string { return command.Actor() }
 
 // classes lists the error classes of dead letters. states lists the states of events that had no effect.
 var (
-	classes = []string{inbox.ClassTransient, inbox.ClassPermanent, inbox.ClassUndecodable, inbox.ClassPanic, inbox.ClassTimeout, inbox.ClassCrash}
-	states  = []string{"dead", "parked", "blocked"}
+	classes = []string{
+		inbox.ClassTransient, inbox.ClassPermanent, inbox.ClassUndecodable, inbox.ClassPanic, inbox.ClassTimeout, inbox.ClassCrash,
+		inbox.ClassInfrastructure,
+	}
+	states = []string{"dead", "parked", "blocked"}
 )
 
 // deadLetterFlags pick dead letters.
@@ -81,7 +84,7 @@ func (f *deadLetterFlags) define(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.filter.Consumer, "consumer", "", "only events of this consumer")
 	flags.StringVar(&f.filter.Topic, "topic", "", "only events of this topic")
-	flags.StringVar(&f.filter.ErrorClass, "class", "", "only transient, permanent, undecodable, panic, timeout or crash")
+	flags.StringVar(&f.filter.ErrorClass, "class", "", "only transient, permanent, undecodable, panic, timeout, crash or infrastructure")
 	flags.StringVar(&f.filter.Fingerprint, "group", "", `only this group, by its fingerprint from "dlq groups"`)
 	flags.StringVar(&f.since, "since", "", "only events that last failed since this time, such as 2026-12-24 or 2h")
 	flags.StringVar(&f.until, "until", "", "only events that last failed until this time")

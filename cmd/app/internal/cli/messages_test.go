@@ -77,6 +77,7 @@ func TestAValueThatDoesNotExistIsRefusedWithItsFlagWhereverItCanBeGiven(t *testi
 		done := do(2, append(append([]string{"dlq"}, args...), "--class", "fatal")...)
 		require.Contains(t, done.stderr, "transient, permanent, undecodable, panic, timeout")
 	}
+	do(0, "dlq", "list", "--class", "infrastructure")
 	require.Contains(t, do(2, "outbox", "list", "--state", "dead").stderr, "--state \"dead\" is unknown: use one of scheduled,")
 	require.Contains(t, do(2, "outbox", "list", "--limit", "-1").stderr, "--limit")
 	require.Contains(t, do(2, "outbox", "pause", "--reason", "r").stderr, "--topic TOPIC or --aggregate")
