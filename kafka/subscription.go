@@ -90,7 +90,7 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 	options := append(config.Connection.Options(s.symptoms),
 		kgo.WithContext(s.withMetadata(base, savePatience)),
 		kgo.WithHooks(readWatcher{&s.reads}, s.symptoms),
-		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), // for partitions added later; start.go decides for the others
+		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), // for partitions added later; start_offset.go decides for the others
 		// When an offset becomes invalid, only reading from the start is sure to skip no record.
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchMaxWait(500*time.Millisecond), // a resumed partition joins the next fetch

@@ -36,7 +36,7 @@ var bugs = []bug{
 	{
 		name: "a whole batch marked sent", what: "what the broker refused counts as sent because others of its batch were accepted",
 		sample: true,
-		edits: []edit{{"outbox/internal/engine/verdicts.go",
+		edits: []edit{{"outbox/internal/engine/send_results.go",
 			"		if v.Err == nil {\n			i.Receipt = v.receipt",
 			"		if v.Err == nil || acked > 0 {\n			i.Receipt = v.receipt"}},
 		scenarios: []scenario{
@@ -79,7 +79,7 @@ var bugs = []bug{
 	{
 		name: "continue after a failed send in the same aggregate", what: "a later version is on the wire before the one that failed",
 		sample:    true,
-		edits:     []edit{{"kafka/internal/producer/barrier.go", "	return b.blocked && s.generation <= b.generation", "	return false"}},
+		edits:     []edit{{"kafka/internal/producer/block_after_refusal.go", "	return b.blocked && s.generation <= b.generation", "	return false"}},
 		scenarios: []scenario{in("./kafka", "TestRefusedMessageLetsNoSuccessorPass", "TestRefusedBatchIsSentAgainLater", "TestLaneKeepsOrderUnderErrors")},
 	},
 	{
@@ -166,7 +166,7 @@ var bugs = []bug{
 	},
 	{
 		name: "group starting at newest", what: "a consumer that is new misses what is on the topic",
-		edits:     []edit{{"kafka/start.go", "	return startAt(first)\n}\n\n// resume returns", "	return startAt(max(first, now.end[number]))\n}\n\n// resume returns"}},
+		edits:     []edit{{"kafka/start_offset.go", "	return startAt(first)\n}\n\n// resume returns", "	return startAt(max(first, now.end[number]))\n}\n\n// resume returns"}},
 		scenarios: []scenario{in("./kafka", "TestGroupThatStartsLateSkipsNothing"), in("./integration", "TestConsumerBornAfterTheEventsMissesNone")},
 	},
 	{
@@ -232,7 +232,7 @@ var bugs = []bug{
 		name: "a consumer that went on has lost nothing", what: "what a topic deleted before it was read is named only until its group commits again",
 		edits: []edit{
 			{"ledger/sql/behind_log.sql", "f.kind = 'behind_log'", "f.kind = ''"},
-			{"ledger/behind.go", "b.Next = min(b.Next, before)", "b.Next = max(b.Next, before)"},
+			{"ledger/behind_log.go", "b.Next = min(b.Next, before)", "b.Next = max(b.Next, before)"},
 		},
 		scenarios: []scenario{in("./ledger", "TestWhatATopicDeletedBeforeAConsumerHadReadItIsNamedUntilItIsRefilled")},
 	},

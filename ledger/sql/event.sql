@@ -1,5 +1,5 @@
 -- A page of the outbox; with classify.sql and event_counts.sql.
--- $1 to $12: see classifyArguments in plan.go. The page's ranges: $13 shards, $14 first positions, $15 ends. $16 since or null.
+-- $1 to $12: see classifyArguments in run_plan.go. The page's ranges: $13 shards, $14 first positions, $15 ends. $16 since or null.
 -- Indexes: outbox_shard_position_key for the page; of each bucket outbox_receipt_batch_pkey and ledger_resend_position_idx; of each event and
 -- consumer inbox_pkey; of some events outbox_parked_pkey and ledger_exception_pkey.
 with s as materialized (select $1::text::pg_snapshot as snapshot, $11::text::pg_snapshot as proven), e as materialized (
