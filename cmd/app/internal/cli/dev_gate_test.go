@@ -25,7 +25,7 @@ func startDev(t *testing.T, environment []string, args ...string) (*exec.Cmd, *b
 	cmd := command(t, millrace, environment, append([]string{"dev", "--state-dir", testkit.StateDir(t)}, args...)...)
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
-	cmd.Stderr = t.Output()
+	cmd.Stderr, cmd.WaitDelay = t.Output(), time.Minute // a process that survives would keep the pipe open
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	return cmd, bufio.NewReader(stdout)
