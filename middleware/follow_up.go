@@ -24,7 +24,7 @@ var (
 	// ErrNoOutbox means that a handler returned messages and Dedup has no publisher for them. It is permanent.
 	ErrNoOutbox = errors.New("the handler returned messages: set Dedup.Outbox to publish them in its transaction")
 	// ErrNoOutboxTopic means that a handler returned messages and there is no topic for them. It is permanent.
-	ErrNoOutboxTopic = errors.New("the handler returned messages: set Dedup.OutboxTopic or add the handler with a publish topic")
+	ErrNoOutboxTopic = errors.New("the handler returned messages: set Dedup.OutboxTopic, or add it with a publish topic (HandleWithEvents)")
 )
 
 // producedIDs is the namespace of the event_ids derived for follow-ups.
