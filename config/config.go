@@ -67,7 +67,7 @@ type SASL struct {
 	Command    string // prints the token of OAUTHBEARER or the credentials of AWS_MSK_IAM
 	TokenURL   string // exchanges Username and Password for tokens
 	Scope      string // of those tokens, separated by spaces
-	Extensions string // of OAUTHBEARER: name=value, separated by commas; \, is a comma in a value
+	Extensions string // of OAUTHBEARER: name=value, separated by commas; a value may have spaces, and \, is a comma in it
 }
 
 // Relay says how the relay reads the outbox. See outbox.SubscriberConfig for the cost of each setting.

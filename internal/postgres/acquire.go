@@ -26,6 +26,7 @@ const (
 //
 // lib/pq ignores the context during the login, and its socket is out of reach until the login is over. So each request has its
 // own goroutine, which can be left behind. It ends with connect_timeout, with the server's answer, or when TCP gives up.
+// Without connect_timeout, lib/pq can also block when it cancels a prepared statement.
 func acquire(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
 	for ctx.Err() == nil {
 		conn, err := acquireWithinBound(ctx, db)
