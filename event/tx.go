@@ -50,6 +50,8 @@ func ContextWithQueue(ctx context.Context, tx *sql.Tx, queue func(query string, 
 //
 // Statements that handlers run directly on the transaction come first and do not see the row. A failed outbox.JoinTx undoes the
 // row, but a savepoint of your own does not. In a batch, the "set local" settings of the last handler apply to all rows.
+// One statement inserts the rows of several events, so a row trigger can see other events' rows. If that statement fails, or the
+// rows take more than a second, the batch runs again with savepoints.
 //
 // "On conflict do update" works for rows with different keys. If events of a batch queue the same key, they are handled one by
 // one. An event that queues the same key twice fails.

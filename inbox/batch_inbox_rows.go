@@ -90,6 +90,7 @@ func (t *sharedTx) rowsOf(ctx context.Context, on postgres.Executor, consumer st
 }
 
 // tell sorts the members into taken, duplicate and blocked, after the insert has skipped some of them.
+// That costs the batch another round trip.
 func (t *sharedTx) tell(members []*member, ids []string) (taken []*member, err error) {
 	found, err := t.rowsOf(t.ctx, t.tx, members[0].event.Consumer, ids)
 	if err != nil {

@@ -41,7 +41,7 @@ func newMember(ctx context.Context, e Event, limits Limits) *member {
 }
 
 // handle runs the effect at every turn until the member is settled. It returns false if the member's context ends before the
-// first turn.
+// first turn. On the batch's goroutine instead, a panic would lose its stack, and runtime.Goexit would end the whole batch.
 func (m *member) handle(effect func(ctx context.Context, tx *sql.Tx) error) (settled bool) {
 	shutdown := m.ctx.Done()
 	for {

@@ -115,6 +115,7 @@ func (t *sharedTx) share(members []*member) error {
 }
 
 // commit ends a transaction whose effects have all run.
+// Sending the next BEGIN with the COMMIT would let a handler that keeps its transaction write into the next event's transaction.
 func (t *sharedTx) commit(taken []*member) error {
 	if err := t.check(taken); err != nil {
 		return err

@@ -130,6 +130,7 @@ const (
 const skipsAfterMiss = 1000
 
 // insert returns false if the event has a row already or its key is blocked.
+// A plan that was prepared while inbox_key was empty scans that table until the next ANALYZE: 9 to 13 ms with 100,000 blocked keys.
 func (s *Store) insert(ctx context.Context, tx *sql.Tx, e Event, limits Limits, due time.Duration) (bool, error) {
 	effectLock := limits.effectLock(due)
 	if s.noPrepare {

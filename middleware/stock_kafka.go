@@ -16,7 +16,9 @@ import (
 
 // Watermill's Kafka subscriber stores a record's place in the context, under the numbers 1 to 4 of an unexported type
 // (pkg/kafka/context.go). Importing its getters would build a Kafka client into every program. So this file takes the type from the
-// first context that has such a key, and makes equal keys from it.
+// first context that has such a key, and makes equal keys from it. A program whose own context type hides those keys must call
+// event.ContextWithDelivery. An adapter package could replace the reflection, but a program that forgot the adapter would lose the ids
+// derived from Kafka offsets.
 const (
 	stockKafkaPackage = "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	stockKafkaKeyType = "contextKey"

@@ -39,7 +39,7 @@ type SubscriberConfig struct {
 	// they are down, the relay polls through db, which is only slower.
 	//
 	// Give the address of the server itself, never that of a pooler in transaction mode. The string never appears in logs or
-	// errors. RunOnce does not use it.
+	// errors. RunOnce does not use it. Write sslmode in it: pgx opens the first connection, and by default allows plain text.
 	DirectURL string
 
 	// ReadDirectLogin returns the user and password for each connection to DirectURL, like ConnectorConfig.ReadLogin. The default

@@ -75,6 +75,7 @@ func asPGX(c carried.Tx) (pgx.Tx, error) {
 }
 
 // handlerTx is the inbox's transaction, or a savepoint in it, as a pgx.Tx.
+// Reaching the connection through a pgx.QueryRewriter instead would show tracers an extra statement for each call.
 type handlerTx struct {
 	pgx.Tx // closedTx, for methods that a later pgx adds
 

@@ -26,6 +26,8 @@ type Config struct {
 	Schema string
 
 	// Outbox is how long events and their receipts are kept after the event was written. The default is 14 days.
+	// With Forever, or after PurgeConfig.Override, events outlive their inbox rows, and reconciliation can no longer check them.
+	// An open finding about such an event stays until you close it with "millrace reconcile explain".
 	Outbox time.Duration
 	// Inbox is the dedup window: how long an inbox row is kept after it reached a final state. The default is
 	// inbox.DefaultDedupWindow. A row also stays while its event is in the outbox, unless Outbox is Forever.

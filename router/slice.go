@@ -21,6 +21,7 @@ import (
 var errFirstEvents = errors.New("the first events after a start need crash notes")
 
 // slice is one offer of a subscriber. It judges no event: whatever does not simply commit is left to the middleware.
+// A slice does not travel as one Watermill message, because middleware would then see a message that is not an event.
 type slice struct {
 	*sliceTaker
 	members   []*member // as offered

@@ -1,4 +1,5 @@
 -- Takes the reader's lease and all shards, unless another process has the lease.
+-- The reader takes the shards like a relay, so that the alerts about shards without an owner work with Debezium too.
 -- $1 relay_id, $2 name, $3 length in milliseconds. Rows: lease_until and the anchor, or none. Index: outbox_relay_debezium_key.
 with taken as (
   insert into {{schema}}.outbox_relay (relay_id, name, lease_ms, lease_until, carrier)

@@ -18,6 +18,7 @@ const directPause = 10 * time.Second
 
 // Direct is the relay's own connection for reads. It prepares statements, because planning a read takes as long as running it,
 // and it gets rows in binary. It is only an optimisation: after any failure the pool is used instead. A nil Direct is valid.
+// A database function would keep its plan too, but each change to the query would need a migration.
 type Direct struct {
 	db        *sql.DB
 	connector *cuttable

@@ -90,6 +90,7 @@ func (r Reader) Plan(p engine.ReadPlan) func(ctx context.Context) (engine.ReadRe
 }
 
 // readLarge fetches the large events, for which the read returned only shard, position and size.
+// That costs a second round trip, and meanwhile the relay can use twice the memory of one read.
 func (r Reader) readLarge(ctx context.Context, items []*engine.Item) error {
 	var at []int
 	var shards, positions []int64

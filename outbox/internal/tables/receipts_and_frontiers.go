@@ -142,7 +142,7 @@ func (s Settler) settleArgs(items []*engine.Item) []any {
 }
 
 // wait blocks until an earlier write, whose answer was lost, has ended. Otherwise its receipts would be invisible and written
-// twice.
+// twice. A pooler can still deliver the earlier write after its retry, so a query that counts receipts must count distinct positions.
 func (s Settler) wait(ctx context.Context, items []*engine.Item) error {
 	var shards []int64
 	for _, i := range items {

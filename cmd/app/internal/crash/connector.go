@@ -16,6 +16,7 @@ import (
 )
 
 // connector opens connections of lib/pq whose statements the trigger sees.
+// The lab's relays have no DirectURL, because its connections would bypass this connector.
 type connector struct {
 	dsn     string
 	trigger *trigger
