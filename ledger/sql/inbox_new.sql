@@ -1,4 +1,5 @@
 -- A page of the inbox rows that a proof has not seen, in whole seconds; inbox.sql follows.
+-- It finds them by their time, because the inbox has no index by transaction id.
 -- $3 consumer and $4 topic at or after which the page starts, $5 its first second or null, $6 rows, $7 the proof's snapshot and $8 horizon.
 -- Index: inbox_age_idx.
 with pair as materialized (

@@ -1,5 +1,5 @@
 -- Follows outbox_verdict.sql. Deletes the events that qualify, with their receipts and parked rows. A row of receipts stays while it
--- holds receipts of other events.
+-- holds receipts of other events. Locked events are skipped, to avoid deadlocks.
 -- $1 events written before and $2 discarded before; $3 events with a copy sent since this time stay; $4 and $5 name the page. A
 -- page with more than $6 events or, unless it has only one, $7 bytes of payload is left alone.
 -- One row: whether it fits, events in the page, deleted events, receipts and parked rows, as JSON why others stay, and the run that

@@ -127,7 +127,7 @@ func (w *world) unfinished() string {
 // occur in the Promela model and in these histories. "engine" transitions occur only in the histories, which also cover schedules and
 // operators. "model" transitions are required only of the model, because the histories are too short to reach them reliably. The main
 // example is a refused follower. "rare" transitions may occur in the histories but are not required. lab/model/run checks the model in the
-// same way: all its listed transitions occur, and no others.
+// same way: all its listed transitions occur, and no others. The histories do not cover timing or outbox.Subscriber.RunOnce.
 const transitionTable = "../../../lab/model/transitions.txt"
 
 // enoughHistories is how many random histories with a backlog are sure to have every transition.
