@@ -104,6 +104,8 @@ type Limits struct {
 	//
 	// Waiting for a lock does not count as an attempt. So that no other limit ends the wait, your handler's statements wait for at
 	// most a third of the session's statement_timeout. If LockTimeout is above two thirds of the effect's time, they wait one third.
+	// A wait that begins late can still run into one of those limits. It then counts as an attempt, unless the server reports in
+	// English that the statement waited for a row.
 	LockTimeout time.Duration
 }
 

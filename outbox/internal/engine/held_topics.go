@@ -29,7 +29,8 @@ const (
 )
 
 // holding is the engine's state for held topics. The work for them is bounded for each read and each second, however many they
-// are.
+// are. So with 10,000 held topics, each is tried only about every 40 s. If thousands of topics fail at once on an overloaded
+// machine, the relay can still lose its lease and begin another session.
 type holding struct {
 	held        []*topicQueue // held and not on trial
 	open        []*topicQueue // on trial or catching up; they take turns in this order

@@ -69,7 +69,8 @@ func earlierRuns(ctx context.Context, db *sql.DB, config Config) (runs []earlier
 }
 
 // recognise returns the numbers of the file's earlier versions, or nil if there are none. It returns ErrUnsure if the file only
-// resembles an earlier one, and some event's id depends on the answer.
+// resembles an earlier one, and some event's id depends on the answer. Two files resemble each other if they share at least half
+// of the shorter one's events. An excerpt of fewer than headSize events may not be recognised.
 func (m *memory) recognise(ctx context.Context, db *sql.DB, file *input.File, runs []earlierRun) (*numbers, error) {
 	content, whole := file.Preview()
 	s := sample{source: input.NewRecords(content), maxBytes: m.MaxRecordBytes}

@@ -85,7 +85,7 @@ func (e *fileEvent) setKey(fields map[string]json.RawMessage) error {
 	return err
 }
 
-// recordText reads a string, {"base64": ...}, or null for an empty header.
+// recordText reads a string, {"base64": ...}, or null for an empty header. A key or header must be text.
 func recordText(name string, value json.RawMessage) (string, error) {
 	if isNull(value) {
 		return "", nil
