@@ -26,7 +26,8 @@ var ErrOrder = stock.ErrOrder
 // AddMiddleware: the router's middleware, then the handler's.
 //
 // It refuses Watermill's Deduplicator and InstantAck anywhere, and Retry, PoisonQueue and DeadLetter after Dedup. It does not
-// recognise middleware that you wrapped in a function of your own.
+// recognise middleware that you wrapped in a function of your own. Call it although Dedup checks the order at run time: Dedup misses
+// some unsafe orders, for example if a middleware starts a goroutine.
 //
 // It accepts IgnoreErrors and Duplicator after Dedup, but logs them to standard error.
 func CheckOrder(chain ...message.HandlerMiddleware) error {

@@ -166,7 +166,7 @@ func (m *marking) settleAll(ctx context.Context, poison map[identity]*poisoned) 
 		x, y := a.event.Delivery, b.event.Delivery
 		return cmp.Or(cmp.Compare(a.place(), b.place()), x.Timestamp.Compare(y.Timestamp), cmp.Compare(x.Offset, y.Offset))
 	}) {
-		// Watermill lets different messages share a UUID, but each dead letter needs a row of its own.
+		// Watermill lets different messages share a UUID, but each dead letter needs a row of its own. The second gets a derived id.
 		if taken[p.event.ID] {
 			if p.superseded {
 				continue

@@ -30,6 +30,7 @@ var (
 
 // rounds has the deliveries and failures of one message, by how often Watermill's Requeuer had sent it. A requeuer deletes its rows,
 // and every handler of the topic gets every copy. So only these counts show whether the old handler has ever succeeded.
+// If it has, the import marks the message, so that this consumer skips a copy that was requeued for another handler.
 type rounds map[int]*round
 
 type round struct {
