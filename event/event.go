@@ -65,7 +65,8 @@ func New(eventType string, payload []byte, attributes ...Attribute) *message.Mes
 }
 
 // Aggregate names the event's aggregate and the version that the aggregate has after the event. Type and id can each have up to
-// 255 bytes of UTF-8. The id is also the partition key, unless you set PartitionKey.
+// 255 bytes of UTF-8. The id is also the partition key, unless you set PartitionKey. Two events of different types may have the
+// same version.
 func Aggregate(aggregateType, id string, version int64) Attribute {
 	return func(msg *message.Message) {
 		msg.Metadata[AggregateTypeKey] = aggregateType

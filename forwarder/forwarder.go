@@ -174,6 +174,9 @@ func (f *Forwarder) Running() chan struct{} { return f.router.Running() }
 // RunOnce relays at most limit events that are already committed and pending, and tries each once. It returns the number of
 // events that the broker acknowledged and that have a receipt. See [outbox.Subscriber.RunOnce] for its errors. You can call it
 // instead of Run or while Run is running.
+//
+// With one of Watermill's publishers, a single try cannot tell a refusal from an outage. RunOnce then sends no later events of the
+// refused event's topic, until you run "millrace outbox discard ID".
 func (f *Forwarder) RunOnce(ctx context.Context, limit int) (sent int, err error) {
 	return f.subscriber.RunOnce(ctx, limit, func(carrier *message.Message) error {
 		return f.publisher.Publish("", carrier)
