@@ -43,11 +43,16 @@ var (
 // The effect must neither commit nor roll back. If it commits, the event counts as handled, whatever the effect returns. If it ends
 // the transaction with the statement ROLLBACK, Once stores the event as a dead letter, because later statements commit by
 // themselves. Both cases are logged, and their errors are permanent.
+// Once cannot always tell. After ROLLBACK and BEGIN, an effect that returns nil commits without the inbox row, which only
+// reconciliation reports. A retry can repeat writes that followed an unseen ROLLBACK. A crash or an outage can hide a commit.
 //
 // Until ctx ends, Once waits for a connection and for any transaction that handles the same event. The effect's time limit starts
 // after that wait. If the pool has a limit (SetMaxOpenConns), the effects of all its Stores leave two connections free, or one in a
 // pool of two or three. One more connection is kept for consumers that hold none. The commit is durable even if
 // synchronous_commit is off.
+//
+// If an effect times out while it waits for a second connection, the pool runs fewer effects at once for a while. That timeout
+// counts as an attempt only if the limit was already one effect.
 //
 // The error wraps:
 //   - ErrInfrastructure if the database failed, and also ErrOutcomeUnknown if the answer to COMMIT was lost.

@@ -49,6 +49,8 @@ func Handler[T any](handle func(ctx context.Context, tx pgx.Tx, e T) error) func
 //   - Rollback fails the event, so do not defer it. Begin makes a savepoint, which you may commit or roll back.
 //   - Rows or batch results that are still open when the handler returns fail the event.
 //   - Conn is only for reading settings and types. Statements on it can outlast the transaction.
+//
+// If a statement runs out of time, the pool replaces the connection.
 func FromContext(ctx context.Context) (pgx.Tx, error) {
 	tx, err := asPGX(carried.From(ctx))
 	if err != nil {

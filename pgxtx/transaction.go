@@ -92,6 +92,7 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 
 // ContextWithTx returns a context that carries tx. An outbox.ContextPublisher writes events with this context in tx, and
 // event.QueueInsert inserts in it. With a nil tx, the context carries no transaction.
+// If the answer to your own Commit is lost, you get pgx's error and not outbox.ErrOutcomeUnknown.
 func ContextWithTx(ctx context.Context, tx pgx.Tx) context.Context {
 	return carried.With(ctx, carry(tx))
 }
