@@ -250,7 +250,7 @@ func TestConnectionsBeyondTheLimitWaitForAPlace(t *testing.T) {
 }
 
 var (
-	documentedMetric = regexp.MustCompile("(?m)^\\| `(millrace_[a-z_]+)` \\| (\\w+) \\|([^|]*)\\|")
+	documentedMetric = regexp.MustCompile("(?m)^\\| `(millrace_[a-z_]+)\\{?([a-z_,]*)\\}?` \\| (\\w+) \\|")
 	alertName        = regexp.MustCompile(`(?m)^ *- alert: (\w+)$`)
 	metricName       = regexp.MustCompile(`millrace_[a-z_]+`)
 )
@@ -301,7 +301,7 @@ func exported(t *testing.T) (rows []string) {
 	for _, f := range families {
 		var labels []string
 		for _, l := range f.GetMetric()[0].GetLabel() {
-			labels = append(labels, "`"+l.GetName()+"`")
+			labels = append(labels, l.GetName())
 		}
 		slices.Sort(labels)
 		rows = append(rows, strings.Join([]string{f.GetName(), strings.ToLower(f.GetType().String()), strings.Join(labels, ", ")}, " "))
@@ -334,9 +334,9 @@ func file(t *testing.T, path string) string {
 func TestMetricsAreThoseThatAreDocumented(t *testing.T) {
 	var documented []string
 	for _, row := range documentedMetric.FindAllStringSubmatch(file(t, "docs/reference/metrics.md"), -1) {
-		labels := strings.Split(strings.TrimSpace(row[3]), ", ")
+		labels := strings.Split(row[2], ",")
 		slices.Sort(labels)
-		documented = append(documented, strings.Join([]string{row[1], row[2], strings.Join(labels, ", ")}, " "))
+		documented = append(documented, strings.Join([]string{row[1], row[3], strings.Join(labels, ", ")}, " "))
 	}
 	require.ElementsMatch(t, exported(t), documented)
 }
