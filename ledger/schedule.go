@@ -88,8 +88,8 @@ func (s *Schedule) step(ctx context.Context) (time.Duration, error) {
 		s.countFailure()
 		return 0, err
 	}
-	if newest.State == RunDone && s.Stats().Last.RunID != newest.RunID {
-		s.note(func(stats *ScheduleStats) { stats.Last = newest }) // another process made this run
+	if newest.State == RunDone {
+		s.note(func(stats *ScheduleStats) { stats.Last = newest }) // another process may have made this run, or explained a finding
 	}
 	rested, known, err := s.ledger.rested(ctx)
 	if err != nil {
@@ -136,13 +136,16 @@ func (s *Schedule) note(change func(*ScheduleStats)) {
 	change(&s.stats)
 }
 
-// newest is the report of the newest run, the zero value if there was none yet.
+// newest returns the report of the newest run that is done, or the zero value if there is none.
 func (l *Ledger) newest(ctx context.Context) (Report, error) {
-	report, err := l.Report(ctx, "")
+	done, err := l.stored(ctx, "", true)
 	if errors.Is(err, ErrNotFound) {
 		return Report{}, nil
 	}
-	return report, err
+	if err != nil {
+		return Report{}, fmt.Errorf("ledger: report: %w", err)
+	}
+	return l.Report(ctx, done.id)
 }
 
 // rested returns how long ago the newest run ended that did this ledger's work, by the database's clock. It returns false if there is

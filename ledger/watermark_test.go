@@ -212,6 +212,13 @@ func TestExplainedFindingsDoNotCount(t *testing.T) {
 	l := s.ledger(s.config())
 	before := s.run(s.config())
 	require.Equal(t, []string{"extra_in_topic " + place(stray)}, found(before))
+	schedule := ledger.NewSchedule(l, time.Hour, nil)
+	scheduled := func() ledger.Report {
+		_, err := schedule.Step(t.Context())
+		require.NoError(t, err)
+		return schedule.Stats().Last
+	}
+	require.False(t, scheduled().Balanced)
 	require.ErrorIs(t, l.Explain(t.Context(), "extra_in_topic", "nothing/0/0", by), ledger.ErrNotFound)
 	require.ErrorContains(t, l.Explain(t.Context(), "extra_in_topic", place(stray), noReason), "Reason")
 	require.NoError(t, l.Explain(t.Context(), "extra_in_topic", place(stray), by))
@@ -222,6 +229,7 @@ func TestExplainedFindingsDoNotCount(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, same.Balanced)
 	require.EqualValues(t, 1, same.Explained)
+	require.Equal(t, same, scheduled(), "a schedule sees the explanation before the next run")
 	after := s.run(s.config())
 	require.True(t, after.Balanced)
 	require.EqualValues(t, 1, after.Explained)
@@ -231,6 +239,9 @@ func TestExplainedFindingsDoNotCount(t *testing.T) {
 	list, err := l.Findings(t.Context(), "", ledger.FindingFilter{State: ledger.FindingExplained})
 	require.NoError(t, err)
 	require.Len(t, list, 1)
+	s.exec(`update millrace.ledger_run set state = 'failed', balanced = null where id = $1`, after.RunID)
+	schedule = ledger.NewSchedule(l, time.Hour, nil)
+	require.Equal(t, same, scheduled(), "a failed run does not hide the run that Explain changes")
 }
 
 // The record with the wrong id explains the missing event, so the fault is reported once.
