@@ -82,6 +82,6 @@ func TestAConsumerIsPausedListedAndResumed(t *testing.T) {
 	require.Regexp(t, "billing .* ann", do(0, "consumer", "paused").stdout)
 	do(0, "consumer", "resume", "billing", "--actor", "bob")
 	do(5, "consumer", "resume", "billing")
-	lines := do(0, "audit", "--actor", "ann", "--action", "consumer", "--since", "1h", "-o", "jsonl").stdout
+	lines := do(0, "audit", "--actor", "ann", "--action", "Consumer", "--since", "1h", "-o", "jsonl").stdout
 	require.Regexp(t, `^[^\n]*"consumer.pause"[^\n]*\n$`, lines)
 }

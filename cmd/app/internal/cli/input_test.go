@@ -76,6 +76,8 @@ func TestInputOfCommands(t *testing.T) {
 		do(0, "dlq", "list", "--since", "2026-12-24", "--State", "DEAD", "-o", "JSON")
 		do(0, "outbox", "list", "--older-than", "2 weeks", "--limit", "09")
 		require.Contains(t, do(2, "run", "--roles", "Relay, replay").stderr, "MILLRACE_KAFKA_BROKERS")
+		require.Contains(t, do(6, "carrier", "switch", "Relay").stderr, "nothing was changed")
+		require.NotContains(t, do(2, "bench", "steady", "--systems", "Millrace", "--workloads", "Batch", "--rate", "-1").stderr, "choose among")
 		require.Regexp(t, `"1 month".*14d`, do(2, "outbox", "list", "--older-than", "1 month").stderr)
 	})
 }

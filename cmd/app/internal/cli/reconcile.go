@@ -197,7 +197,7 @@ func newReconcileExplain(a *app) *cobra.Command {
 			return checkBy(by)
 		},
 		RunE: a.reconcile(func(ctx context.Context, l *ledger.Ledger, args []string) error {
-			report := explainReport{args[0], args[1], dryRun}
+			report := explainReport{typed.Word(args[0]), args[1], dryRun}
 			var err error
 			if dryRun {
 				err = findFinding(ctx, l, report.Kind, report.Subject)

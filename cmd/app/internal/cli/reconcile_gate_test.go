@@ -46,7 +46,7 @@ func TestReconcileNamesWhatIsMissingUntilItIsExplained(t *testing.T) {
 	require.Contains(t, reconcile(2, "explain", found.Kind, found.Subject).stderr, "--reason")
 	reconcile(5, "explain", found.Kind, "unknown", "--dry-run")
 	reconcile(5, "explain", found.Kind, "unknown", "--reason", "r")
-	require.Contains(t, reconcile(0, "explain", found.Kind, found.Subject, "--dry-run").stdout, "would be explained")
+	require.Contains(t, reconcile(0, "explain", strings.ToUpper(found.Kind), found.Subject, "--dry-run").stdout, "would be explained")
 	reconcile(3, "report")
 	reconcile(0, "explain", found.Kind, found.Subject, "--reason", "deleted by hand")
 	reconcile(0, "report", "--json").document(t, &report)

@@ -14,6 +14,7 @@ import (
 // keywordFlags take words from a fixed list, so their case means nothing. A command's name in front limits an entry to that command.
 var keywordFlags = []string{
 	"output", "kafka", "roles", "for", "state", "class", "error-class", "kind", "case", "driver", "watermark", "aggregate-version", "consume from",
+	"audit action", "steady systems", "steady workloads",
 }
 
 // readAsTyped makes every flag of a command tree read its name and value through package typed.
