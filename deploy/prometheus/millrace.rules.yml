@@ -326,7 +326,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Consumer {{ $labels.consumer }} has not finished a record of {{ $labels.topic }} for {{ humanizeDuration $value }}.
+          summary: Consumer {{ $labels.consumer }} has an unfinished record of {{ $labels.topic }} that is {{ humanizeDuration $value }} old.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumerold
 
       - alert: MillraceConsumerLagGrowing
