@@ -28,7 +28,7 @@ func checkRoles(roles []string) error {
 		}
 	}
 	if len(roles) == 0 {
-		return command.Usage(errors.New("--roles is empty: use relay, replay, reconcile, retention or console"))
+		return command.Usage(fmt.Errorf("--roles is empty: the roles are %s", strings.Join(known, ", ")))
 	}
 	return nil
 }
