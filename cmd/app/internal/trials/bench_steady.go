@@ -57,7 +57,7 @@ only on Linux, and only if the benchmark starts them. The topic keeps all record
 Exit code 3: an effect was lost, duplicated or out of order, a reconciliation found a difference, or a run of millrace
 was not flat. In a flat run, the backlog does not grow, and the size grows by at most 20 % in the last third.` + benchKafkaNote,
 		Example: `  millrace bench steady --workloads batch --systems millrace,without-upkeep
-  millrace bench steady --workloads batch --systems millrace --rate 3000 --duration 20m --window 1m --upkeep-processes 2 --disturb`,
+  millrace bench steady --workloads batch --systems millrace --rate 2100 --duration 20m --window 1m --upkeep-processes 2 --disturb`,
 	}
 	a.benchCommand(cmd, benchmark{kafka: true, check: f.check, measure: f.measure})
 	flags := cmd.Flags()
