@@ -53,6 +53,8 @@ func (i Item[T]) Fail(err error) error {
 // of Watermill's router. These always come in slices of one:
 //   - the events of other subscribers, of router.Mount and of the test kit,
 //   - the events of a consumer with Middleware, which wraps one event in its transaction,
+//   - a record without an event_id, because middleware such as middleware.IDFromUUID or CloudEvents may supply its id;
+//     records that ConsumerConfig.DebeziumRouter identifies share slices, unless they have a Watermill UUID or are CloudEvents,
 //   - an event that has failed and is attempted again; events that have only waited, such as refilled ones, share slices,
 //   - a partition's first 16 events after a start, which get crash notes.
 //

@@ -262,3 +262,24 @@ func TestASliceWhoseHandlerEndsTheTransactionDoublesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestSlicesKeepTheIDsThatTheRoutersMiddlewareSupplies(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, 1)
+	consumer, all := s.name("model"), history(1, 1, 120)
+	for i, msg := range all[30:] { // the first events of a partition are never in a slice
+		msg.Metadata = []message.Metadata{
+			{"_watermill_message_uuid": msg.UUID},
+			{"_watermill_message_uuid": msg.UUID, "id": "7"},
+			{"ce_specversion": "1.0", "ce_source": "s", "ce_type": changedType, "ce_id": "7", "ce_eventid": msg.UUID, "id": "7"},
+		}[i%3]
+		msg.Metadata[event.TypeKey], msg.Metadata[event.PartitionKeyKey] = changedType, "o0"
+	}
+	s.send(0, append(all, all...)...)
+	p := s.pipeline(pipeline.Config{ConsumeOnly: true})
+	p.Router().AddMiddleware(handlers.CloudEvents, middleware.IDFromUUID)
+	require.NoError(t, p.Consume(consumer, handlers.ConsumerConfig{DebeziumRouter: true}, s.slicer(consumer, changedType, nil)))
+	s.start(p)
+	s.awaitCommitted(consumer, s.topic)
+	s.requireOnceInOrder(consumer, len(all))
+}

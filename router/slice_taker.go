@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/debezium/routed"
 	"github.com/millrace-go/millrace/internal/pause"
@@ -108,9 +109,12 @@ func (t *sliceTaker) count(partition int32, n int) int {
 // Take waits for a pause, a turn and the end of an outage, as a message does. Only a shutdown ends these waits early.
 func (t *sliceTaker) Take(ctx context.Context, records []slicing.Record) {
 	r, c := t.router, t.consumer
-	if c.debezium {
-		for _, record := range records {
-			routed.Describe(record.Message, record.Delivery)
+	for i := range records {
+		// Middleware of the router runs before IDFromDebezium, and may take the id from a UUID or a CloudEvent.
+		if msg := records[i].Message; c.debezium && lacksID(&records[i]) && msg.UUID == msg.Metadata[event.IDKey] {
+			if _, err := handlers.ReadCloudEvent(msg); errors.Is(err, handlers.ErrNoCloudEvent) {
+				routed.Describe(msg, records[i].Delivery)
+			}
 		}
 	}
 	s := newSlice(t, records)
