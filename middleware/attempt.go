@@ -26,7 +26,8 @@ import (
 //
 // Put Drain outside all middleware that makes dead letters. Outer middleware that commits on a nil error must check the message's
 // context itself. Put Timeout inside Drain, because an outer deadline looks like a shutdown. If that repeats for 30 s, Drain names the
-// event on standard error.
+// event on standard error. Watermill's Timeout leaves an ended context on the message. Drain replaces it with the delivery's
+// context and keeps its values, so that an outer PoisonQueue can publish the message.
 func Drain(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		growStack(false) // the router starts a goroutine for each message
@@ -34,6 +35,11 @@ func Drain(h message.HandlerFunc) message.HandlerFunc {
 		if ctx.Err() != nil {
 			return nil, nack(ctx, msg, ctx.Err())
 		}
+		defer func() {
+			if left := msg.Context(); left.Err() != nil {
+				msg.SetContext(restored{ctx, context.WithoutCancel(left).Value})
+			}
+		}()
 		produced, err := call(h, msg)
 		if err != nil && (ctx.Err() != nil || errors.Is(err, errStopping)) {
 			return nil, nack(ctx, msg, err)
@@ -41,6 +47,14 @@ func Drain(h message.HandlerFunc) message.HandlerFunc {
 		return produced, err
 	}
 }
+
+// restored is the delivery's context with the values that inner middleware has added. Outer middleware may read them.
+type restored struct {
+	context.Context //nolint:containedctx // it is a context
+	value           func(key any) any
+}
+
+func (r restored) Value(key any) any { return r.value(key) }
 
 func nack(ctx context.Context, msg *message.Message, err error) error {
 	if ctx.Err() != nil { // a real shutdown is over before this logs

@@ -113,5 +113,6 @@ func (d Dedup) notRetried(msg *message.Message, last error) error {
 	}
 	_, e := repeated(d.DB, d.Consumer, msg)
 	return failure.Doubt.Explain(fmt.Errorf("middleware: %w: event %q cannot be retried, because Watermill's Timeout has ended its context: "+
-		"set ResetContextOnRetry in Watermill's Retry, or use middleware.Timeout: %s", inbox.ErrInfrastructure, e.ID, describe(last)))
+		"use middleware.Timeout, or set ResetContextOnRetry in Watermill's Retry and put Drain after PoisonQueue and before Retry: %s",
+		inbox.ErrInfrastructure, e.ID, describe(last)))
 }

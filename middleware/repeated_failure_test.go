@@ -144,6 +144,17 @@ func TestWatermillsTimeoutNeverRepeatsAnEventInSilence(t *testing.T) {
 	require.Equal(t, 1, r.rows("parked"))
 }
 
+func TestDrainRevivesTheContextAfterWatermillsTimeoutAndKeepsItsValues(t *testing.T) {
+	msg := event.New("order.paid", nil)
+	_, err := middleware.Drain(wmiddleware.Timeout(patience)(func(msg *message.Message) ([]*message.Message, error) {
+		msg.SetContext(context.WithValue(msg.Context(), t, "inner"))
+		return nil, errFailed
+	}))(msg)
+	require.ErrorIs(t, err, errFailed)
+	require.NoError(t, msg.Context().Err(), "PoisonQueue publishes with this context")
+	require.Equal(t, "inner", msg.Context().Value(t))
+}
+
 func TestAnEventWhoseDeadLetterCannotBeWrittenIsParked(t *testing.T) {
 	t.Cleanup(repeats.SetPatience(time.Nanosecond))
 	r, logger := newRig(t), newCaptured()
