@@ -114,9 +114,9 @@ func (r *refillRun) hold(ctx context.Context) error {
 		if err := r.holdKeys(ctx, keys[:n]); err != nil {
 			return err
 		}
-		if keys = keys[n:]; r.report.Keys > 0 {
-			r.tell(PassHold, max(r.report.Keys-int64(len(keys)), 0), r.report.Keys)
-		}
+		keys = keys[n:]
+		// The pass is reported even without keys, because callers wait for its end before they start the consumer.
+		r.tell(PassHold, max(r.report.Keys-int64(len(keys)), 0), r.report.Keys)
 	}
 	r.logger.Info("Refill holds all keys", fields)
 	return nil
