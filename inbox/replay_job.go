@@ -31,7 +31,7 @@ var (
 var (
 	// ErrUnexpectedCount means that the number of events differs from Expect. Nothing was changed.
 	ErrUnexpectedCount = sentinel.New(sentinel.UnexpectedCount, "unexpected number of events")
-	// ErrNotStopped means that a replay cannot be resumed: it runs, or is done.
+	// ErrNotStopped means that a replay cannot be resumed: it is done, or it runs and waits for no pause.
 	ErrNotStopped = errors.New("not stopped")
 )
 
@@ -135,8 +135,8 @@ func (s *Store) ReplayEvents(ctx context.Context, id string, after int64, limit 
 	return events, nil
 }
 
-// ResumeReplay continues a stopped replay. The count of failures starts again at zero. If
-// maxErrorRatio is not nil, it replaces the limit. The errors are ErrNotFound and ErrNotStopped.
+// ResumeReplay continues a replay that has stopped or waits for a consumer's pause, and frees its lease. The count of failures starts
+// again at zero. If maxErrorRatio is not nil, it replaces the limit. The errors are ErrNotFound and ErrNotStopped.
 func (s *Store) ResumeReplay(ctx context.Context, id string, maxErrorRatio *float64, by By) error {
 	ratio := -1.0
 	if maxErrorRatio != nil {

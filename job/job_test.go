@@ -50,6 +50,8 @@ func TestAReplayThatWaitsIsStoppedContinuedAndCancelled(t *testing.T) {
 	require.Equal(t, []any{"ann", 2, 0}, []any{replay.StoppedBy, replay.Done, replay.Released}, "results after the stop count")
 
 	require.NoError(t, store.ResumeReplay(ctx, replay.ID, nil, by))
+	require.NoError(t, store.Pause(ctx, "another", by, false))
+	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inbox.ErrNotStopped, "it does not wait for that pause")
 	require.NoError(t, store.Pause(ctx, "billing", by, false))
 	driveUntil("select count(*) from millrace.replay_event where result = 'done'", 2)
 	j, err = control.Cancel(ctx, replay.ID, by, false)

@@ -180,6 +180,11 @@ func TestATraceTellsTheWholeLifeOfAnEvent(t *testing.T) {
 }
 
 func TestAKilledReplayIsHeldUntilItsLeaseEndsAndThenGoesOn(t *testing.T) {
+	t.Run("after its lease", func(t *testing.T) { resumeKilledReplay(t, false) })
+	t.Run("during a later pause", func(t *testing.T) { resumeKilledReplay(t, true) })
+}
+
+func resumeKilledReplay(t *testing.T, paused bool) {
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
 	buryMany(t, db, 30)
@@ -195,7 +200,11 @@ func TestAKilledReplayIsHeldUntilItsLeaseEndsAndThenGoesOn(t *testing.T) {
 	require.NoError(t, cmd.Process.Kill())
 	_ = cmd.Wait()
 	require.Contains(t, do(6, "dlq", "replay", "--resume", id).stderr, "another process")
-	testkit.Exec(t, db, "update millrace.replay set lease_until = now() - interval '1 second'")
+	if paused {
+		do(0, "consumer", "pause", "billing")
+	} else {
+		testkit.Exec(t, db, "update millrace.replay set lease_until = now() - interval '1 second'")
+	}
 	var d replayDocument
 	do(0, "dlq", "replay", "--resume", id, "--json").document(t, &d)
 	require.Equal(t, []int{30, 30}, []int{d.Count, d.Replayed})

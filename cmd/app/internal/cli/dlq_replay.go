@@ -187,6 +187,13 @@ func (r *dlqReplay) resumed(ctx context.Context, a *app, d deadLetters, cmd *cob
 		r.started = true
 	case r.ratioGiven:
 		return command.Usage(fmt.Errorf("--max-error-ratio is for a replay that has stopped; this one is %s", job.State))
+	case job.State == "running": // it needs resuming only if it waits for a pause
+		by := inbox.By{Actor: cmp.Or(r.by.Actor, "unknown"), Reason: cmp.Or(r.by.Reason, job.By.Reason)}
+		err := d.store.ResumeReplay(ctx, job.ID, nil, by)
+		if err != nil && !errors.Is(err, inbox.ErrNotStopped) {
+			return err
+		}
+		r.started = err == nil
 	}
 	return r.drive(ctx, a, d, job.ID)
 }
