@@ -72,8 +72,8 @@ func (x *session) park(rows []engine.ParkedAs) {
 					x.count(r, first[r.Place()])
 				}
 			}
-			if lost := x.engine.ParkedRows(rows, mine, time.Now()); len(lost) > 0 {
-				x.fenced(lost, "Parking refused: another relay has taken the shards over", len(rows))
+			if lost, owned := x.engine.ParkedRows(rows, mine, time.Now()); len(lost) > 0 {
+				x.fenced(lost, "Parking refused: another relay has taken the shards over", len(rows)-owned)
 			}
 		}, err
 	})
@@ -83,8 +83,8 @@ func (x *session) discard(plan []*engine.Discard) {
 	x.parkWork(func() {}, func(ctx context.Context) (func(), error) {
 		mine, err := x.parker.Discard(ctx, plan)
 		return func() {
-			if lost := x.engine.Discarded(plan, mine); len(lost) > 0 {
-				x.fenced(lost, "Discarding refused: another relay has taken the shards over", len(plan))
+			if lost, owned := x.engine.Discarded(plan, mine); len(lost) > 0 {
+				x.fenced(lost, "Discarding refused: another relay has taken the shards over", len(plan)-owned)
 			}
 		}, err
 	})

@@ -129,7 +129,7 @@ type topicQueue struct {
 	ready    []*Item // in the order they were handed out
 	failed   []*Item // wait for the batches in flight to end, then go first
 	inFlight int     // batches
-	sending  int     // events in them
+	sending  Room    // events in them
 	rows     int     // events in memory, also those in flight or without a receipt
 	bytes    int64
 	retries  int  // events in memory that were refused before
@@ -172,12 +172,21 @@ func newTopicQueue(topic string) *topicQueue {
 	return &topicQueue{topic: topic, turns: newTurnstile(), generation: NextGeneration(), allowance: math.MaxInt32}
 }
 
-// next takes the events of the next batch, at most n, or none if the topic has to wait.
-func (q *topicQueue) next(now time.Time, n int) []*Item {
+// next takes the events of the next batch, at most n, or none if the topic has to wait. It counts them as in flight, and keeps the
+// bytes in flight within maxBytes. A larger event is sent alone.
+func (q *topicQueue) next(now time.Time, n int, maxBytes int64) []*Item {
 	if q.waits(now) {
 		return nil
 	}
+	q.retryAt = time.Time{} // a past time would wake the loop constantly while the topic is at its limit
 	n = min(n, len(q.ready))
+	for k, i := range q.ready[:n] {
+		if q.sending.Rows > 0 && q.sending.Bytes+i.Size > maxBytes {
+			n = k
+			break
+		}
+		q.sending = Room{q.sending.Rows + 1, q.sending.Bytes + i.Size}
+	}
 	batch := q.ready[:n:n]
 	q.ready = q.ready[n:]
 	return batch

@@ -53,8 +53,8 @@ func (e *Engine) PlanDiscard() (plan []*Discard) {
 }
 
 // Discarded records that the requests were carried out in the shards in mine. Each of these events now has a receipt or a discarded
-// row. It forgets the requests' other shards and returns them.
-func (e *Engine) Discarded(plan []*Discard, mine map[int16]bool) (lost []*Shard) {
+// row. It forgets the requests' other shards and returns them, with the number of requests in shards that the relay still owns.
+func (e *Engine) Discarded(plan []*Discard, mine map[int16]bool) (lost []*Shard, owned int) {
 	topics := map[*topicQueue]bool{}
 	for _, d := range plan {
 		switch s := d.Owner; {
@@ -63,6 +63,7 @@ func (e *Engine) Discarded(plan []*Discard, mine map[int16]bool) (lost []*Shard)
 			lost = append(lost, s)
 			e.Lose(s)
 		default:
+			owned++
 			d.done, s.discarded[d.Position], topics[e.queue(d.Topic)] = true, true, true
 		}
 	}
@@ -71,7 +72,7 @@ func (e *Engine) Discarded(plan []*Discard, mine map[int16]bool) (lost []*Shard)
 	}
 	e.Version = 0 // an event may have been parked since its request, and its key is free now
 	e.passMarks()
-	return lost
+	return lost, owned
 }
 
 // dropDiscarded forgets an event that this relay has discarded. Reads return it, because they skip parked rows only after a claim.

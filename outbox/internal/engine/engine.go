@@ -268,7 +268,8 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 			e.callWitness(q)
 		}
 		// Events that a stuck publisher holds cannot be freed, so a topic sends at most half of the memory.
-		items := q.next(now, e.unpaused(q, min(size, min(q.allowance, max(e.config.MaxUnsettled/2, 1))-q.sending)))
+		rows := min(size, min(q.allowance, max(e.config.MaxUnsettled/2, 1))-q.sending.Rows)
+		items := q.next(now, e.unpaused(q, rows), e.config.MaxUnsettledBytes/2)
 		if len(items) == 0 {
 			continue
 		}
@@ -286,7 +287,6 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 			q.busySince = now
 		}
 		q.inFlight++
-		q.sending += len(items)
 		e.inFlight++
 		for _, i := range items {
 			i.Shard.inFlight++

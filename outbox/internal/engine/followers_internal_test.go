@@ -51,7 +51,8 @@ func TestFollowersKeepTheirPlaceWhereAnotherKeyIsRefused(t *testing.T) {
 	e := releasing(t)
 	reads(t, e, "T1", testItem(10, "z"))
 	end(e, batch(t, e, someTime, "1", "2", "10"), errAway, event.ErrNotAttempted, errRefused)
-	e.ParkedRows(e.PlanPark(10), map[int16]bool{0: true}, someTime)
+	_, owned := e.ParkedRows(e.PlanPark(10), map[int16]bool{0: true}, someTime)
+	require.Equal(t, 1, owned, "this row must not count as fenced")
 	readFollowers(t, e, false, follower(1, 1), follower(2, 2), follower(3, 3))
 	require.Equal(t, "1", ids(e.NextBatch(someTime.Add(time.Hour)).Items)[0])
 }

@@ -27,6 +27,7 @@ func TestATrialOfATopicLeavesRoomForOthers(t *testing.T) {
 		if len(p.Lanes) == 1 {
 			return // the others go on
 		}
+		require.LessOrEqual(t, p.MaxBytes, e.config.MaxUnsettledBytes/2, "large events would fill the memory")
 		var items []*Item
 		for range p.Wanted[1] {
 			i := testItem(next, "s")
@@ -123,6 +124,25 @@ func TestASilentTopicThatFillsTheMemoryIsHeldSoonIfOthersAreAnswered(t *testing.
 			e.HoldStalled(someTime.Add(time.Second))
 			require.Equal(t, c.held, e.Held())
 		})
+	}
+}
+
+func TestAStuckTopicOfLargeEventsLeavesHalfOfTheBytesToOthers(t *testing.T) {
+	for size, want := range map[int64][]string{250: {"1", "2"}, 600: {"1"}} {
+		e := testEngine(func(c *Config) { c.MaxUnsettledBytes = 1000 })
+		adopt(e, Token{}, Frontier{"1:1:", 0}, 0)
+		var items []*Item
+		for n := int64(0); n*size < 1000; n++ {
+			items = append(items, testItem(n+1, "a"))
+			items[n].Size = size
+		}
+		reads(t, e, "T1", items...)
+		e.queue("orders").retryAt = someTime // the backoff of an earlier failure ends
+		batch(t, e, someTime, want...)
+		require.Nil(t, e.NextBatch(someTime))
+		require.Zero(t, e.WakeAt(), "the loop would spin")
+		e.HoldStalled(someTime.Add(stallAfter + time.Second))
+		reads(t, e, "T2")
 	}
 }
 

@@ -38,6 +38,9 @@ func (w *world) check(*rapid.T) {
 	rows, bytes := 0, int64(0)
 	for _, q := range w.e.order {
 		rows, bytes = rows+q.rows, bytes+q.bytes
+		if s := q.sending; s.Rows > 1 && s.Bytes > w.e.config.MaxUnsettledBytes/2 || q.inFlight == 0 && s != (Room{}) {
+			w.Fatalf("%s has %+v in %d batches", q.topic, s, q.inFlight)
+		}
 	}
 	if w.e.Rows != rows || w.e.Bytes != bytes || rows > w.e.config.MaxUnsettled || w.e.Bytes > w.e.config.MaxUnsettledBytes+1000 {
 		w.Fatalf("%d events, %d bytes in memory, the topics have %d and %d", w.e.Rows, w.e.Bytes, rows, bytes)

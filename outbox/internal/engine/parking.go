@@ -217,8 +217,9 @@ func (e *Engine) PlanPark(n int) []ParkedAs {
 	return rows
 }
 
-// ParkedRows records that the rows were written in the shards in mine. It forgets the rows' other shards and returns them.
-func (e *Engine) ParkedRows(rows []ParkedAs, mine map[int16]bool, now time.Time) (lost []*Shard) {
+// ParkedRows records that the rows were written in the shards in mine. It forgets the rows' other shards and returns them,
+// with the number of rows in shards that the relay still owns.
+func (e *Engine) ParkedRows(rows []ParkedAs, mine map[int16]bool, now time.Time) (lost []*Shard, owned int) {
 	for _, p := range rows {
 		s := p.Shard
 		s.inFlight--
@@ -230,6 +231,7 @@ func (e *Engine) ParkedRows(rows []ParkedAs, mine map[int16]bool, now time.Time)
 			e.uncount(p.Item)
 			e.Lose(s)
 		default:
+			owned++
 			e.forget(p.Item)
 			if p.Item.Parked != nil && p.Item.Parked.version != e.Version {
 				e.Version = 0 // an operator may have changed the row first, so read it again
@@ -251,7 +253,7 @@ func (e *Engine) ParkedRows(rows []ParkedAs, mine map[int16]bool, now time.Time)
 		}
 	}
 	e.passMarks()
-	return lost
+	return lost, owned
 }
 
 // Unpark schedules rows again after their write has failed.

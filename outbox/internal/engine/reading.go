@@ -119,6 +119,9 @@ func (e *Engine) PlanRead() (ReadPlan, bool) {
 			}
 		}
 		trial := l.Topic != "" && !l.tried && e.limit < 0 && e.queue(l.Topic).hold != nil // it will probably not catch up
+		if trial {
+			p.MaxBytes = min(bytes, max(e.config.MaxUnsettledBytes/2, 1)) // a few large events of a stuck topic could fill the memory
+		}
 		if trial && len(e.held)+len(e.open) > e.few {
 			wanted = 1 // the database stops searching at the first event
 		}

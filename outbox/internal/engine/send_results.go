@@ -15,10 +15,10 @@ func (e *Engine) BatchEnded(b *Batch, now time.Time) (failure error) {
 	q := e.topics[b.Topic]
 	e.inFlight--
 	q.inFlight--
-	q.sending -= len(b.Items)
 	acked := 0
 	for n, v := range b.end() {
 		i := b.Items[n]
+		q.sending = Room{q.sending.Rows - 1, q.sending.Bytes - i.Size}
 		i.Shard.inFlight--
 		v.Err = e.weigh(q, i, v.Err)
 		if !errors.Is(v.Err, event.ErrNotAttempted) {
