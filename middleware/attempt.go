@@ -36,8 +36,8 @@ func Drain(h message.HandlerFunc) message.HandlerFunc {
 			return nil, nack(ctx, msg, ctx.Err())
 		}
 		defer func() {
-			if left := msg.Context(); left.Err() != nil {
-				msg.SetContext(restored{ctx, context.WithoutCancel(left).Value})
+			if left := msg.Context(); left.Err() != nil && ctx.Err() == nil {
+				msg.SetContext(&restored{ctx, context.WithoutCancel(left).Value})
 			}
 		}()
 		produced, err := call(h, msg)
@@ -54,7 +54,7 @@ type restored struct {
 	value           func(key any) any
 }
 
-func (r restored) Value(key any) any { return r.value(key) }
+func (r *restored) Value(key any) any { return r.value(key) }
 
 func nack(ctx context.Context, msg *message.Message, err error) error {
 	if ctx.Err() != nil { // a real shutdown is over before this logs
