@@ -15,7 +15,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
@@ -162,19 +161,7 @@ func TestRelaysComingAndGoingLoseAndReorderNothing(t *testing.T) {
 	for _, f := range relays {
 		require.NoError(t, f.Close())
 	}
-	last := map[string]int64{}
-	seen := map[string]bool{}
-	for _, msg := range broker.got {
-		e, err := event.Parse(msg)
-		require.NoError(t, err)
-		if seen[e.ID] {
-			continue
-		}
-		seen[e.ID] = true
-		require.Equal(testkit.Promise(t), last[e.AggregateID]+1, e.AggregateVersion, "key %s", e.AggregateID)
-		last[e.AggregateID] = e.AggregateVersion
-	}
-	require.Len(testkit.Promise(t), seen, keys*versions)
+	require.Equal(testkit.Promise(t), keys*versions, inOrder(t, broker))
 	require.True(t, strings.HasPrefix(broker.ids()[0], "order-"))
 }
 

@@ -48,8 +48,7 @@ func TestAFailureInABatchIsUndoneAlone(t *testing.T) {
 // failsAlone handles five events at once. The effect that runs at the given position fails.
 func (r *batchRig) failsAlone(kind string, position int, fail effect) {
 	t := r.t
-	_, err := r.db.Exec("truncate effect, millrace.inbox")
-	require.NoError(t, err)
+	testkit.Exec(t, r.db, "truncate effect, millrace.inbox")
 	var failed string
 	results := r.together(some(5), func(ctx context.Context, tx *sql.Tx, place int) error {
 		if place == position {
@@ -115,8 +114,7 @@ func TestALostRaceIsRunAgainAlone(t *testing.T) {
 func TestARefusedCommitIsTheFailureOfTheOneThatCausedIt(t *testing.T) {
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 4})
-		_, err := r.db.Exec("create table unique_later (id int unique deferrable initially deferred); insert into unique_later values (1)")
-		require.NoError(t, err)
+		testkit.Exec(t, r.db, "create table unique_later (id int unique deferrable initially deferred); insert into unique_later values (1)")
 		events := some(4)
 		var ended []<-chan result
 		for i, e := range events {

@@ -182,11 +182,8 @@ func TestALockedRowHoldsUpNoOtherKeyOfItsBatch(t *testing.T) {
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 5, Limits: inbox.Limits{LockTimeout: time.Minute, HandlerTimeout: 2 * time.Minute}})
 		testkit.Exec(t, r.db, "create table account (id int); insert into account values (1)")
-		other, err := r.db.Begin()
-		require.NoError(t, err)
-		defer other.Rollback() //nolint:errcheck // the end of the test
-		_, err = other.Exec("select from account for update")
-		require.NoError(t, err)
+		other := testkit.Begin(t, r.db)
+		testkit.Exec(t, other, "select from account for update")
 		ended := map[string]<-chan result{}
 		for _, e := range some(5) {
 			ended[e.ID] = r.once(t.Context(), e, func(ctx context.Context, tx *sql.Tx) error {

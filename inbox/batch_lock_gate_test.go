@@ -23,8 +23,7 @@ func TestABatchGivesWayBeforeTheApplicationBecomesTheVictim(t *testing.T) {
 		testkit.Exec(t, r.db, "create table stock as select generate_series(1, 2) as id")
 		shop, err := r.db.Begin()
 		require.NoError(t, err)
-		_, err = shop.Exec("select from stock where id = 1 for update")
-		require.NoError(t, err)
+		testkit.Exec(t, shop, "select from stock where id = 1 for update")
 		var moving errgroup.Group
 		move := sync.OnceFunc(func() {
 			moving.Go(func() error {

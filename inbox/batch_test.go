@@ -195,8 +195,7 @@ func TestDuplicatesInABatchAreAcknowledgedAndOnRecord(t *testing.T) {
 func TestAnEventOfABlockedKeyIsNotHandledInABatch(t *testing.T) {
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 4})
-		_, err := r.db.Exec("insert into millrace.inbox_key (consumer, topic, key_hash) values ('projection', 'orders', sha256('k-1')), ('projection', 'orders', sha256(''))")
-		require.NoError(t, err)
+		testkit.Exec(t, r.db, "insert into millrace.inbox_key (consumer, topic, key_hash) values ('projection', 'orders', sha256('k-1')), ('projection', 'orders', sha256(''))")
 		events := some(4)
 		for i, key := range [][]byte{[]byte("k-0"), []byte("k-1"), nil, {}} {
 			events[i].Delivery.Key = key
@@ -232,9 +231,7 @@ func TestTwoEventsOfOneIDOrKeyAreNeverInOneTransaction(t *testing.T) {
 func TestAnEventThatIsHandledElsewhereDoesNotHoldUpItsBatch(t *testing.T) {
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 3, Limits: inbox.Limits{LockTimeout: time.Hour}})
-		holder, err := r.db.Begin()
-		require.NoError(t, err)
-		defer holder.Rollback() //nolint:errcheck // the end of the test
+		holder := testkit.Begin(t, r.db)
 		testkit.Exec(t, holder, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
 			values ('projection', 'e-01', 'done', 'orders', sha256('body of e-01'))`)
 		events := some(3)

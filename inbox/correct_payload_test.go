@@ -48,57 +48,55 @@ func order(id string) inbox.Event {
 }
 
 func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T) {
-	for _, driver := range []string{"postgres", "pgx"} {
-		t.Run(driver, func(t *testing.T) {
-			migrated, dsn := testkit.MigratedDatabase(t)
-			db := testkit.Open(t, driver, dsn)
-			store, err := inbox.NewStore(db, inbox.Config{})
-			require.NoError(t, err)
-			bury(t, store, order("e-1"))
-			c := inbox.Correction{
-				Ref: inbox.Ref{Consumer: "projection", EventID: "e-1"}, Payload: []byte(`{"amount":12,"lines":[1,3,4],"new/~":null}`),
-				NewID: "e-1-corrected", Validator: amountValidator{}, DryRun: true,
-			}
-			planned, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
-			require.NoError(t, err)
-			differences, err := json.Marshal(planned.Diff.Differences)
-			require.NoError(t, err)
-			require.JSONEq(t, `[{"path":"/amount","old":"12","new":12},{"path":"/lines/1","old":2,"new":3},{"path":"/lines/2","new":4},
-				{"path":"/new~1~0","new":null},{"path":"/who","old":"x"}]`, string(differences))
-			d, err := store.Show(t.Context(), "projection", "e-1")
-			require.NoError(t, err)
-			require.Equal(t, "dead", d.State, "a dry run changes nothing")
-			require.EqualValues(t, 3, planned.AggregateVersion)
-			require.Zero(t, testkit.Scan[int](t, migrated, "select (select count(*) from millrace.outbox) + (select count(*) from millrace.audit)"))
+	forDrivers(t, func(t *testing.T, driver string) {
+		migrated, dsn := testkit.MigratedDatabase(t)
+		db := testkit.Open(t, driver, dsn)
+		store, err := inbox.NewStore(db, inbox.Config{})
+		require.NoError(t, err)
+		bury(t, store, order("e-1"))
+		c := inbox.Correction{
+			Ref: inbox.Ref{Consumer: "projection", EventID: "e-1"}, Payload: []byte(`{"amount":12,"lines":[1,3,4],"new/~":null}`),
+			NewID: "e-1-corrected", Validator: amountValidator{}, DryRun: true,
+		}
+		planned, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+		require.NoError(t, err)
+		differences, err := json.Marshal(planned.Diff.Differences)
+		require.NoError(t, err)
+		require.JSONEq(t, `[{"path":"/amount","old":"12","new":12},{"path":"/lines/1","old":2,"new":3},{"path":"/lines/2","new":4},
+			{"path":"/new~1~0","new":null},{"path":"/who","old":"x"}]`, string(differences))
+		d, err := store.Show(t.Context(), "projection", "e-1")
+		require.NoError(t, err)
+		require.Equal(t, "dead", d.State, "a dry run changes nothing")
+		require.EqualValues(t, 3, planned.AggregateVersion)
+		require.Zero(t, testkit.Scan[int](t, migrated, "select (select count(*) from millrace.outbox) + (select count(*) from millrace.audit)"))
 
-			c.DryRun = false
-			corrected, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
-			require.NoError(t, err)
-			require.Equal(t, planned, corrected)
-			d, err = store.Show(t.Context(), "projection", "e-1")
-			require.NoError(t, err)
-			require.Equal(t, []string{"superseded", "e-1-corrected"}, []string{d.State, d.CorrectedBy})
+		c.DryRun = false
+		corrected, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+		require.NoError(t, err)
+		require.Equal(t, planned, corrected)
+		d, err = store.Show(t.Context(), "projection", "e-1")
+		require.NoError(t, err)
+		require.Equal(t, []string{"superseded", "e-1-corrected"}, []string{d.State, d.CorrectedBy})
 
-			o, err := outbox.NewOperator(migrated, outbox.OperatorConfig{})
-			require.NoError(t, err)
-			written, err := o.Show(t.Context(), "e-1-corrected", true)
-			require.NoError(t, err)
-			require.Equal(t, "orders", written.Topic)
-			require.Equal(t, c.Payload, written.Payload)
-			require.Equal(t, "region-4711", *written.PartitionKey)
-			require.Equal(t, map[string]string{
-				event.IDKey: "e-1-corrected", event.CorrectsIDKey: "e-1", event.TypeKey: "order.paid", event.AggregateTypeKey: "order",
-				event.AggregateIDKey: "4711", event.AggregateVersionKey: "3", "colour": "red", event.PartitionKeyKey: "region-4711",
-			}, withoutDefaults(written.Metadata))
-			detail := testkit.Scan[string](t, migrated, "select detail::text from millrace.audit where action = 'inbox.correct' and actor = 'ann'")
-			require.Contains(t, detail, "e-1-corrected")
-			require.NotContains(t, detail, "lines", "no payload is in the audit")
+		o, err := outbox.NewOperator(migrated, outbox.OperatorConfig{})
+		require.NoError(t, err)
+		written, err := o.Show(t.Context(), "e-1-corrected", true)
+		require.NoError(t, err)
+		require.Equal(t, "orders", written.Topic)
+		require.Equal(t, c.Payload, written.Payload)
+		require.Equal(t, "region-4711", *written.PartitionKey)
+		require.Equal(t, map[string]string{
+			event.IDKey: "e-1-corrected", event.CorrectsIDKey: "e-1", event.TypeKey: "order.paid", event.AggregateTypeKey: "order",
+			event.AggregateIDKey: "4711", event.AggregateVersionKey: "3", "colour": "red", event.PartitionKeyKey: "region-4711",
+		}, withoutDefaults(written.Metadata))
+		detail := testkit.Scan[string](t, migrated, "select detail::text from millrace.audit where action = 'inbox.correct' and actor = 'ann'")
+		require.Contains(t, detail, "e-1-corrected")
+		require.NotContains(t, detail, "lines", "no payload is in the audit")
 
-			_, err = store.Correct(t.Context(), c, contextPublisher(t), operator)
-			require.ErrorIs(t, err, inbox.ErrNotOpen)
-			require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inbox.ErrNotDead)
-		})
-	}
+		_, err = store.Correct(t.Context(), c, contextPublisher(t), operator)
+		require.ErrorIs(t, err, inbox.ErrNotOpen)
+		require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inbox.ErrNotDead)
+	})
 }
 
 func withoutDefaults(metadata map[string]string) map[string]string {

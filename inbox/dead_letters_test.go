@@ -56,48 +56,46 @@ func TestReplayIsForDeadLettersAlone(t *testing.T) {
 }
 
 func TestListPagesThroughEveryDeadLetterOnce(t *testing.T) {
-	for _, name := range []string{"postgres", "pgx"} {
-		t.Run(name, func(t *testing.T) {
-			migrated, dsn := testkit.MigratedDatabase(t)
-			store, err := inbox.NewStore(testkit.Open(t, name, dsn), inbox.Config{})
-			require.NoError(t, err)
-			for i := range 7 {
-				bury(t, store, paid(fmt.Sprintf("e-%d", i)))
-			}
-			other := paid("e-0")
-			other.Consumer, other.Delivery.Topic = "mailer", "mails"
-			bury(t, store, other)
-			testkit.Exec(t, migrated, "update millrace.inbox set updated_at = now() where event_id < 'e-4'") // ties
+	forDrivers(t, func(t *testing.T, name string) {
+		migrated, dsn := testkit.MigratedDatabase(t)
+		store, err := inbox.NewStore(testkit.Open(t, name, dsn), inbox.Config{})
+		require.NoError(t, err)
+		for i := range 7 {
+			bury(t, store, paid(fmt.Sprintf("e-%d", i)))
+		}
+		other := paid("e-0")
+		other.Consumer, other.Delivery.Topic = "mailer", "mails"
+		bury(t, store, other)
+		testkit.Exec(t, migrated, "update millrace.inbox set updated_at = now() where event_id < 'e-4'") // ties
 
-			seen := map[string]int{}
-			filter := inbox.Filter{Limit: 3}
-			for {
-				page, err := store.List(t.Context(), filter)
-				require.NoError(t, err)
-				if len(page) == 0 {
-					break
-				}
-				for _, d := range page {
-					seen[d.Consumer+d.EventID]++
-					require.Nil(t, d.Payload)
-					require.EqualValues(t, len("body of e-0"), d.PayloadBytes)
-					require.Equal(t, "last", d.LastError)
-				}
-				filter.After = page[len(page)-1].Cursor()
+		seen := map[string]int{}
+		filter := inbox.Filter{Limit: 3}
+		for {
+			page, err := store.List(t.Context(), filter)
+			require.NoError(t, err)
+			if len(page) == 0 {
+				break
 			}
-			require.Len(t, seen, 8)
-			for id, n := range seen {
-				require.Equal(t, 1, n, id)
+			for _, d := range page {
+				seen[d.Consumer+d.EventID]++
+				require.Nil(t, d.Payload)
+				require.EqualValues(t, len("body of e-0"), d.PayloadBytes)
+				require.Equal(t, "last", d.LastError)
 			}
-			for want, filter := range map[int]inbox.Filter{
-				7: {Consumer: "projection"}, 1: {Topic: "mails"}, 2: {EventID: "e-0"}, 8: {ErrorClass: inbox.ClassTransient}, 0: {ErrorClass: "x"},
-			} {
-				page, err := store.List(t.Context(), filter)
-				require.NoError(t, err)
-				require.Len(t, page, want)
-			}
-		})
-	}
+			filter.After = page[len(page)-1].Cursor()
+		}
+		require.Len(t, seen, 8)
+		for id, n := range seen {
+			require.Equal(t, 1, n, id)
+		}
+		for want, filter := range map[int]inbox.Filter{
+			7: {Consumer: "projection"}, 1: {Topic: "mails"}, 2: {EventID: "e-0"}, 8: {ErrorClass: inbox.ClassTransient}, 0: {ErrorClass: "x"},
+		} {
+			page, err := store.List(t.Context(), filter)
+			require.NoError(t, err)
+			require.Len(t, page, want)
+		}
+	})
 	store, _ := newStore(t)
 	_, err := store.List(t.Context(), inbox.Filter{Limit: inbox.MaxPage + 1})
 	require.ErrorContains(t, err, "Limit")

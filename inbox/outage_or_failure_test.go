@@ -160,20 +160,18 @@ func TestAnErrorOfCommitThatProvesNothingLeavesTheOutcomeOpen(t *testing.T) {
 }
 
 func TestALostAnswerToTheCommitOfADeathLeavesTheOutcomeOpen(t *testing.T) {
-	for _, name := range []string{"postgres", "pgx"} {
-		t.Run(name, func(t *testing.T) {
-			_, dsn := testkit.MigratedDatabase(t)
-			store, err := inbox.NewStore(testkit.Open(t, name, dsn), inbox.Config{})
-			require.NoError(t, err)
-			_, err = store.Bury(t.Context(), paid("e-1"), inbox.Death{}, func(ctx context.Context, tx *sql.Tx, _ int) error {
-				_, err := tx.ExecContext(ctx, "select pg_terminate_backend(pg_backend_pid())")
-				require.Error(t, err)
-				return nil
-			})
-			require.ErrorIs(t, err, inbox.ErrOutcomeUnknown)
-			require.True(t, inbox.IsInfrastructure(err))
+	forDrivers(t, func(t *testing.T, name string) {
+		_, dsn := testkit.MigratedDatabase(t)
+		store, err := inbox.NewStore(testkit.Open(t, name, dsn), inbox.Config{})
+		require.NoError(t, err)
+		_, err = store.Bury(t.Context(), paid("e-1"), inbox.Death{}, func(ctx context.Context, tx *sql.Tx, _ int) error {
+			_, err := tx.ExecContext(ctx, "select pg_terminate_backend(pg_backend_pid())")
+			require.Error(t, err)
+			return nil
 		})
-	}
+		require.ErrorIs(t, err, inbox.ErrOutcomeUnknown)
+		require.True(t, inbox.IsInfrastructure(err))
+	})
 }
 
 func TestATextThatTheServerDoesNotTakeIsTheHandlersFault(t *testing.T) {

@@ -69,50 +69,48 @@ func states(t *testing.T, store *inbox.Store, want map[string]string) {
 }
 
 func TestEventsBehindAParkedOneWaitAndGoOnInOrder(t *testing.T) {
-	for _, driver := range []string{"postgres", "pgx"} {
-		t.Run(driver, func(t *testing.T) {
-			_, dsn := testkit.MigratedDatabase(t)
-			db := testkit.Open(t, driver, dsn)
-			store, err := inbox.NewStore(db, inbox.Config{})
-			require.NoError(t, err)
-			head, second, third, fourth := keyed("e-1", "a"), keyed("e-2", "a"), keyed("e-3", "a"), keyed("e-4", "a")
-			park(t, store, head)
-			_, err = store.Once(t.Context(), second, inbox.Limits{}, unexpected)
-			require.ErrorIs(t, err, inbox.ErrBlocked)
-			require.True(t, inbox.IsInfrastructure(err), "whoever does not know it has the event delivered again")
-			parkBehind(t, store, second, third)
+	forDrivers(t, func(t *testing.T, driver string) {
+		_, dsn := testkit.MigratedDatabase(t)
+		db := testkit.Open(t, driver, dsn)
+		store, err := inbox.NewStore(db, inbox.Config{})
+		require.NoError(t, err)
+		head, second, third, fourth := keyed("e-1", "a"), keyed("e-2", "a"), keyed("e-3", "a"), keyed("e-4", "a")
+		park(t, store, head)
+		_, err = store.Once(t.Context(), second, inbox.Limits{}, unexpected)
+		require.ErrorIs(t, err, inbox.ErrBlocked)
+		require.True(t, inbox.IsInfrastructure(err), "whoever does not know it has the event delivered again")
+		parkBehind(t, store, second, third)
 
-			elsewhere, other := keyed("e-2", "a"), keyed("o-2", "a")
-			elsewhere.Consumer, other.Delivery.Topic = "mailer", "others"
-			for _, e := range []inbox.Event{keyed("b-1", "b"), paid("keyless"), elsewhere, other} {
-				handle(t, store, e)
-			}
+		elsewhere, other := keyed("e-2", "a"), keyed("o-2", "a")
+		elsewhere.Consumer, other.Delivery.Topic = "mailer", "others"
+		for _, e := range []inbox.Event{keyed("b-1", "b"), paid("keyless"), elsewhere, other} {
+			handle(t, store, e)
+		}
 
-			_, err = store.Once(t.Context(), emitted(head), inbox.Limits{}, func(context.Context, *sql.Tx) error { return errEffect })
-			require.ErrorIs(t, err, errEffect)
-			outcome, err := store.ParkAgain(t.Context(), emitted(head), failure, 0)
-			require.NoError(t, err)
-			require.Equal(t, inbox.Parked, outcome)
-			states(t, store, map[string]string{"e-1": "parked", "e-2": "blocked", "e-3": "blocked"})
+		_, err = store.Once(t.Context(), emitted(head), inbox.Limits{}, func(context.Context, *sql.Tx) error { return errEffect })
+		require.ErrorIs(t, err, errEffect)
+		outcome, err := store.ParkAgain(t.Context(), emitted(head), failure, 0)
+		require.NoError(t, err)
+		require.Equal(t, inbox.Parked, outcome)
+		states(t, store, map[string]string{"e-1": "parked", "e-2": "blocked", "e-3": "blocked"})
 
-			again := emitted(head)
-			again.Claim = 1 // a round that failed ended the claim before
-			handle(t, store, again)
-			states(t, store, map[string]string{"e-1": "done", "e-2": "parked", "e-3": "blocked"})
-			_, err = store.Once(t.Context(), fourth, inbox.Limits{}, unexpected)
-			require.ErrorIs(t, err, inbox.ErrBlocked)
-			bury(t, store, emitted(second))
-			states(t, store, map[string]string{"e-2": "dead", "e-3": "parked"})
-			handle(t, store, emitted(third))
-			require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
-			outcome, err = store.ParkBehind(t.Context(), fourth)
-			require.NoError(t, err)
-			require.Equal(t, inbox.NotBlocked, outcome)
-			handle(t, store, fourth)
-			require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where event_id = 'e-1' and attempts = 3 and rounds = 1"))
-			require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where consumer = 'projection' and event_id = 'e-2' and attempts = 1 and rounds = -1"))
-		})
-	}
+		again := emitted(head)
+		again.Claim = 1 // a round that failed ended the claim before
+		handle(t, store, again)
+		states(t, store, map[string]string{"e-1": "done", "e-2": "parked", "e-3": "blocked"})
+		_, err = store.Once(t.Context(), fourth, inbox.Limits{}, unexpected)
+		require.ErrorIs(t, err, inbox.ErrBlocked)
+		bury(t, store, emitted(second))
+		states(t, store, map[string]string{"e-2": "dead", "e-3": "parked"})
+		handle(t, store, emitted(third))
+		require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
+		outcome, err = store.ParkBehind(t.Context(), fourth)
+		require.NoError(t, err)
+		require.Equal(t, inbox.NotBlocked, outcome)
+		handle(t, store, fourth)
+		require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where event_id = 'e-1' and attempts = 3 and rounds = 1"))
+		require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where consumer = 'projection' and event_id = 'e-2' and attempts = 1 and rounds = -1"))
+	})
 }
 
 func TestUnderSkipTheEventsOfAKeyPassTheOneThatFailed(t *testing.T) {
@@ -219,12 +217,11 @@ func TestAHandlerThatIgnoresAFailedStatementIsToldSoWithFollowersToo(t *testing.
 
 func TestFailuresThatDifferInDataHaveOneFingerprint(t *testing.T) {
 	store, db := newStore(t)
-	fingerprint := func(id, class, text string) (f string) {
+	fingerprint := func(id, class, text string) string {
 		e := paid(id)
 		_, err := store.Bury(t.Context(), e, inbox.Death{Class: class, LastError: text}, nil)
 		require.NoError(t, err)
-		require.NoError(t, db.QueryRow("select fingerprint from millrace.inbox where event_id = $1", id).Scan(&f))
-		return f
+		return testkit.Scan[string](t, db, "select fingerprint from millrace.inbox where event_id = $1", id)
 	}
 	first := fingerprint("1", inbox.ClassTransient, `order 17 ("ann") of 3fa85f64-5717-4562-b3fc-2c963f66afa6: 'x' is gone, 0xdeadbeef01`)
 	require.Regexp(t, "^[0-9a-f]{16}$", first)

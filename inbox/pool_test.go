@@ -214,10 +214,5 @@ func TestIdleSubscribersShareOneQuery(t *testing.T) {
 	require.NoError(t, err)
 	_, err = store.Park(t.Context(), e, inbox.Death{}, 0, inbox.Block)
 	require.NoError(t, err)
-	select {
-	case msg := <-messages:
-		msg.Ack()
-	case <-time.After(patience / 2): // shorter than the interval of the sweep, which also claims
-		require.FailNow(t, "the due event is not emitted")
-	}
+	testkit.Await(t, messages, patience/2, "the due event is not emitted").Ack() // shorter than the interval of the sweep, which also claims
 }

@@ -55,39 +55,37 @@ func TestAHolderFrozenInItsTransactionDoesNotBlockItsKeyForEver(t *testing.T) {
 
 func TestReplicasTogetherMakeOneAttemptEachTimeAnEventIsDue(t *testing.T) {
 	t.Parallel()
-	for _, driver := range []string{"postgres", "pgx"} {
-		t.Run(driver, func(t *testing.T) {
-			_, dsn := testkit.MigratedDatabase(t)
-			db := testkit.Open(t, driver, dsn)
-			store, err := inbox.NewStore(db, inbox.Config{})
-			require.NoError(t, err)
-			const events, rounds = 30, 3
-			for i := range events {
-				park(t, store, keyed(fmt.Sprintf("e-%d", i), fmt.Sprintf("key-%d", i)))
-			}
-			var attempts atomic.Int64
-			var working sync.WaitGroup
-			for range 6 {
-				_, messages := subscribe(t, db, inbox.SubscriberConfig{PollInterval: time.Millisecond})
-				working.Go(func() {
-					for msg := range messages {
-						attempts.Add(1)
-						delay := 20 * time.Millisecond
-						if mark, _ := inbox.ReplayedFromContext(msg.Context()); mark.Rounds == rounds-1 {
-							delay = time.Hour
-						}
-						_, _ = store.ParkAgain(context.WithoutCancel(msg.Context()), inHand(msg), failure, delay)
-						msg.Ack()
+	forDrivers(t, func(t *testing.T, driver string) {
+		_, dsn := testkit.MigratedDatabase(t)
+		db := testkit.Open(t, driver, dsn)
+		store, err := inbox.NewStore(db, inbox.Config{})
+		require.NoError(t, err)
+		const events, rounds = 30, 3
+		for i := range events {
+			park(t, store, keyed(fmt.Sprintf("e-%d", i), fmt.Sprintf("key-%d", i)))
+		}
+		var attempts atomic.Int64
+		var working sync.WaitGroup
+		for range 6 {
+			_, messages := subscribe(t, db, inbox.SubscriberConfig{PollInterval: time.Millisecond})
+			working.Go(func() {
+				for msg := range messages {
+					attempts.Add(1)
+					delay := 20 * time.Millisecond
+					if mark, _ := inbox.ReplayedFromContext(msg.Context()); mark.Rounds == rounds-1 {
+						delay = time.Hour
 					}
-				})
-			}
-			require.Eventually(t, func() bool {
-				return testkit.Scan[int](t, db, "select count(*) from millrace.inbox where rounds = $1", rounds) == events
-			}, patience, tick)
-			require.EqualValues(t, events*rounds, attempts.Load())
-			t.Cleanup(working.Wait) // the subscriptions end with the test
-		})
-	}
+					_, _ = store.ParkAgain(context.WithoutCancel(msg.Context()), inHand(msg), failure, delay)
+					msg.Ack()
+				}
+			})
+		}
+		require.Eventually(t, func() bool {
+			return testkit.Scan[int](t, db, "select count(*) from millrace.inbox where rounds = $1", rounds) == events
+		}, patience, tick)
+		require.EqualValues(t, events*rounds, attempts.Load())
+		t.Cleanup(working.Wait) // the subscriptions end with the test
+	})
 }
 
 func TestAStaleClaimChangesNothing(t *testing.T) {

@@ -74,9 +74,7 @@ func TestOneQueryFetchesNoMoreBytesThanAllowed(t *testing.T) {
 	for bytes, want := range map[int]int{1: 1, 2 * len("body of e-1"): 2, 1000: 3} {
 		subscriber, messages := subscribe(t, db, inbox.SubscriberConfig{PollInterval: time.Hour, BatchBytes: bytes})
 		<-messages
-		n := 0
-		require.NoError(t, db.QueryRow("select count(*) from millrace.inbox where due_at > millrace.clock()").Scan(&n))
-		require.Equal(t, want, n)
+		require.Equal(t, want, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where due_at > millrace.clock()"))
 		require.NoError(t, subscriber.Close())
 		testkit.Exec(t, db, "update millrace.inbox set due_at = millrace.clock()")
 	}

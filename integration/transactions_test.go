@@ -108,10 +108,7 @@ func TestSavepointRolledBackPublishesNothingOfIt(t *testing.T) {
 
 func (s *system) begin() *sql.Tx {
 	s.t.Helper()
-	tx, err := s.db.Begin()
-	require.NoError(s.t, err)
-	s.t.Cleanup(func() { _ = tx.Rollback() })
-	return tx
+	return testkit.Begin(s.t, s.db)
 }
 
 func (s *system) publishIn(tx *sql.Tx, order string, version int) {

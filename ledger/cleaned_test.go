@@ -338,11 +338,8 @@ func TestARunDoesNotBeginInTheMiddleOfADeletion(t *testing.T) {
 	s.changes("old", 3, 2)
 	s.settled()
 	proof := s.run(s.config())
-	cleaner, err := s.db.BeginTx(t.Context(), nil)
-	require.NoError(t, err)
-	defer cleaner.Rollback() //nolint:errcheck // it is committed below
-	_, err = cleaner.ExecContext(t.Context(), `select one from millrace.ledger_control for update`)
-	require.NoError(t, err)
+	cleaner := testkit.Begin(t, s.db)
+	testkit.Exec(t, cleaner, `select one from millrace.ledger_control for update`)
 
 	l := s.ledger(s.config())
 	var report ledger.Report

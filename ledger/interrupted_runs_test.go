@@ -51,8 +51,7 @@ func TestARunIsNotTakenFromADriverThatRenewsWhileItIsWaitedFor(t *testing.T) {
 	s.exec(`update millrace.ledger_run set lease_until = now() - interval '1 second'`)
 	driver, err := s.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	_, err = driver.ExecContext(t.Context(), `update millrace.ledger_run set lease_until = now() + interval '1 hour'`)
-	require.NoError(t, err)
+	testkit.Exec(t, driver, `update millrace.ledger_run set lease_until = now() + interval '1 hour'`)
 	outcome := make(chan error, 1)
 	book := s.ledger(s.config())
 	go func() {

@@ -39,9 +39,7 @@ func TestWhatCommitsAfterTheWatermarkIsNeitherCountedNorMissed(t *testing.T) {
 	s := newShop(t, 2)
 	s.changes("o", 10, 2)
 	s.settled()
-	late, err := s.db.Begin()
-	require.NoError(t, err)
-	defer late.Rollback() //nolint:errcheck // it is committed below
+	late := testkit.Begin(t, s.db)
 	require.NoError(t, s.write(t.Context(), late, "late", 1, ""))
 	s.change("waiting", 1) // published only after the watermark
 	s.begun(s.config())

@@ -213,9 +213,7 @@ func TestTheWaitForAnotherTransactionIsBounded(t *testing.T) {
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
-			holder, err := r.db.Begin()
-			require.NoError(t, err)
-			defer holder.Rollback() //nolint:errcheck // the end of the test
+			holder := testkit.Begin(t, r.db)
 			testkit.Exec(t, holder, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
 				values ('projection', 'e-1', 'done', 'orders', '')`)
 
@@ -224,7 +222,7 @@ func TestTheWaitForAnotherTransactionIsBounded(t *testing.T) {
 					middleware.Timeout(patience)(middleware.Dedup{
 						DB: testkit.Open(t, driver, r.dsn), Consumer: "projection", LockTimeout: 50 * time.Millisecond,
 					}.Middleware(nil))))
-			_, err = handle(event.New("order.paid", nil, event.WithID("e-1")))
+			_, err := handle(event.New("order.paid", nil, event.WithID("e-1")))
 			require.True(t, inbox.IsInfrastructure(err), "%v", err)
 		})
 	}

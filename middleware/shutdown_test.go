@@ -121,9 +121,7 @@ func TestAShutdownEndsTheWaitForAnotherTransaction(t *testing.T) {
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
-			holder, err := r.db.Begin()
-			require.NoError(t, err)
-			defer holder.Rollback() //nolint:errcheck // the end of the test
+			holder := testkit.Begin(t, r.db)
 			testkit.Exec(t, holder, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
 				values ('projection', 'e-1', 'done', 'orders', '')`)
 

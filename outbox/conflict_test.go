@@ -81,9 +81,7 @@ func TestPublishNewGoesOnAfterConflicts(t *testing.T) {
 
 func TestPublishNewWaitsForTheOtherWriter(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		first, err := db.Begin()
-		require.NoError(t, err)
-		defer first.Rollback() //nolint:errcheck // committed below
+		first := testkit.Begin(t, db)
 		require.NoError(t, newPublisher(t, first).Publish("orders", named("a")))
 		done := make(chan []outbox.Conflict, 1)
 		go func() {

@@ -220,11 +220,9 @@ func TestSavepointThatIsRolledBackTakesItsEventsAlong(t *testing.T) {
 		require.NoError(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
 			publisher := newPublisher(t, tx)
 			require.NoError(t, publisher.Publish("orders", named("e1")))
-			_, err := tx.ExecContext(ctx, "savepoint s")
-			require.NoError(t, err)
+			testkit.Exec(t, tx, "savepoint s")
 			require.NoError(t, publisher.Publish("orders", named("e2")))
-			_, err = tx.ExecContext(ctx, "rollback to savepoint s")
-			require.NoError(t, err)
+			testkit.Exec(t, tx, "rollback to savepoint s")
 			return publisher.Publish("orders", named("e3"))
 		}))
 		require.Equal(t, "e1 e3", writtenIDs(t, db))
@@ -366,9 +364,7 @@ func TestMessagesOfOneCallShareOneTransaction(t *testing.T) {
 
 func TestContextOfTheMessageEndsAStuckInsert(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		lock, err := db.Begin()
-		require.NoError(t, err)
-		defer lock.Rollback() //nolint:errcheck // the end of the test
+		lock := testkit.Begin(t, db)
 		testkit.Exec(t, lock, "lock table millrace.outbox in exclusive mode")
 		for name, publish := range map[string]func(*message.Message) error{
 			"Publish": func(msg *message.Message) error { return newContextPublisher(t).Publish("orders", msg) },

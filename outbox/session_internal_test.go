@@ -72,9 +72,7 @@ func TestTheTimeARenewalTakesIsNotAddedToTheLease(t *testing.T) {
 	k := newKeeper(r, false)
 	defer k.expire(nil)
 	k.extend(time.Now())
-	gate, err := db.BeginTx(t.Context(), nil)
-	require.NoError(t, err)
-	defer gate.Rollback() //nolint:errcheck // the end of the test
+	gate := testkit.Begin(t, db)
 	testkit.Exec(t, gate, `select pg_advisory_xact_lock(7)`)
 	testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language plpgsql volatile as $$ begin
 		perform pg_advisory_xact_lock_shared(7); return clock_timestamp(); end $$`)

@@ -46,9 +46,7 @@ func TestInTxIsReadCommittedWhateverTheDefault(t *testing.T) {
 			carried, ok := event.TxFromContext(ctx)
 			require.True(t, ok)
 			require.Same(t, tx, carried)
-			var level string
-			require.NoError(t, tx.QueryRowContext(ctx, "show transaction_isolation").Scan(&level))
-			require.Equal(t, "read committed", level)
+			require.Equal(t, "read committed", testkit.Scan[string](t, tx, "show transaction_isolation"))
 			return nil
 		}))
 	})
@@ -260,9 +258,7 @@ func TestLookupTellsWhereTheEventIs(t *testing.T) {
 
 func TestLookupEndsWithItsContextAndConcludesNothing(t *testing.T) {
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		tx, err := db.Begin()
-		require.NoError(t, err)
-		defer tx.Rollback() //nolint:errcheck // the end of the test
+		tx := testkit.Begin(t, db)
 		require.NoError(t, newPublisher(t, tx).Publish("orders", named("a")))
 		ctx, cancel := context.WithCancel(t.Context())
 		errs := make(chan error, 1)

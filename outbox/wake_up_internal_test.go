@@ -38,14 +38,6 @@ func hear(t *testing.T, l *listener) {
 	testkit.Await(t, l.C, 30*time.Second, "no wake-up")
 }
 
-func begin(t *testing.T, db *sql.DB) *sql.Tx {
-	t.Helper()
-	tx, err := db.Begin()
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = tx.Rollback() })
-	return tx
-}
-
 func insertIn(t *testing.T, tx *sql.Tx, id string) {
 	t.Helper()
 	testkit.Exec(t, tx, `insert into millrace.outbox (event_id, topic, payload) values ($1, 'orders', 'x')`, id)
@@ -69,7 +61,7 @@ func TestAnEventWakesTheRelayWhenItCommits(t *testing.T) {
 	insertEvents(t, db, 100)
 	hear(t, l)
 	require.Empty(t, l.C, "one statement, one wake-up")
-	tx := begin(t, db)
+	tx := testkit.Begin(t, db)
 	insertIn(t, tx, "a")
 	require.NoError(t, tx.Commit())
 	hear(t, l)
@@ -79,7 +71,7 @@ func TestTwoTransactionsOfOneMomentDoNotWaitForEachOther(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	l := listen(t, dsn, nil)
 	setClock(t, db, `timestamptz '2020-01-01'`)
-	first, second := begin(t, db), begin(t, db)
+	first, second := testkit.Begin(t, db), testkit.Begin(t, db)
 	insertIn(t, first, "first")
 	insertIn(t, second, "second")
 	require.Equal(t, 1, bucketLocks(t, db))
@@ -92,7 +84,7 @@ func TestTwoTransactionsOfOneMomentDoNotWaitForEachOther(t *testing.T) {
 func TestATransactionThatStaysOpenSilencesNobody(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	l := listen(t, dsn, nil)
-	open := begin(t, db)
+	open := testkit.Begin(t, db)
 	setClock(t, db, `timestamptz '2020-01-01 00:00:00.01'`)
 	insertIn(t, open, "open")
 	setClock(t, db, `timestamptz '2020-01-01 00:00:00.06'`)
@@ -104,7 +96,7 @@ func TestATransactionThatStaysOpenSilencesNobody(t *testing.T) {
 func TestATransactionThatWritesForHoursTakesOneLock(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	l := listen(t, dsn, nil)
-	tx := begin(t, db)
+	tx := testkit.Begin(t, db)
 	for n, id := range []string{"a", "b", "c"} {
 		setClock(t, db, `timestamptz '2020-01-01' + interval '1 s' * `+string(rune('0'+n)))
 		insertIn(t, tx, id)
@@ -117,14 +109,14 @@ func TestATransactionThatWritesForHoursTakesOneLock(t *testing.T) {
 func TestARolledBackSavepointTakesNoWakeUpWithIt(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	l := listen(t, dsn, nil)
-	tx := begin(t, db)
+	tx := testkit.Begin(t, db)
 	testkit.Exec(t, tx, "savepoint s")
 	insertIn(t, tx, "a")
 	testkit.Exec(t, tx, "rollback to savepoint s")
 	insertIn(t, tx, "b")
 	require.NoError(t, tx.Commit())
 	hear(t, l)
-	tx = begin(t, db)
+	tx = testkit.Begin(t, db)
 	insertIn(t, tx, "c")
 	require.NoError(t, tx.Rollback())
 	require.Zero(t, bucketLocks(t, db))
@@ -141,7 +133,7 @@ func TestALostConnectionIsReplacedAndSaidOnce(t *testing.T) {
 	hear(t, l) // it is back, and something may have been missed
 	require.Len(t, logger.Captured()[watermill.ErrorLogLevel], 1)
 	require.Len(t, logger.Captured()[watermill.InfoLogLevel], 1)
-	tx := begin(t, db)
+	tx := testkit.Begin(t, db)
 	insertIn(t, tx, "a")
 	require.NoError(t, tx.Commit())
 	hear(t, l)

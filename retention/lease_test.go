@@ -64,9 +64,7 @@ func TestNothingGoesThatAReconciliationBeginsToCountOn(t *testing.T) {
 	r := newRig(t)
 	r.provable(5)
 	running := r.reconciled()
-	begins, err := r.db.BeginTx(t.Context(), nil)
-	require.NoError(t, err)
-	defer begins.Rollback() //nolint:errcheck // it is committed below
+	begins := testkit.Begin(t, r.db)
 	testkit.Exec(t, begins, "select one from millrace.ledger_control for update")
 	testkit.Exec(t, begins, `update millrace.ledger_run
 		set state = 'running', report = null, balanced = null, lease_until = clock_timestamp() + interval '1 minute' where id = $1`, running)
@@ -87,9 +85,7 @@ func TestNothingGoesThatAReconciliationBeginsToCountOn(t *testing.T) {
 func TestItStopsForOthersThatWaitForLocks(t *testing.T) {
 	r := newRig(t)
 	r.provable(5)
-	holder, err := r.db.BeginTx(t.Context(), nil)
-	require.NoError(t, err)
-	defer holder.Rollback() //nolint:errcheck // the test's end
+	holder := testkit.Begin(t, r.db)
 	testkit.Exec(t, holder, "lock table millrace.inbox_key in exclusive mode")
 	waiting, cancel := context.WithCancel(t.Context())
 	var waiters sync.WaitGroup

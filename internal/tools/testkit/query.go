@@ -46,6 +46,15 @@ func Column[T any](t testing.TB, db Querier, query string, args ...any) []T {
 	return values
 }
 
+// Begin starts a transaction. If it is still open at the end of the test, it is rolled back, so that no cleanup waits for its locks.
+func Begin(t testing.TB, db *sql.DB) *sql.Tx {
+	t.Helper()
+	tx, err := db.BeginTx(t.Context(), nil)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = tx.Rollback() }) // the test may have ended it
+	return tx
+}
+
 // AwaitLocks waits until n sessions of the database wait for a lock.
 func AwaitLocks(t testing.TB, db *sql.DB, n int) {
 	t.Helper()

@@ -116,9 +116,7 @@ func commitOffset(t *testing.T, group, topic string, partition int32, offset int
 // minutesAgo writes n records to partition 0, one for each of the last n minutes.
 func minutesAgo(t *testing.T, topic string, n int) {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	for i := range n {
 		record := &kgo.Record{Topic: topic, Value: fmt.Append(nil, i), Timestamp: time.Now().Add(time.Duration(i-n) * time.Minute)}
 		require.NoError(t, client.ProduceSync(t.Context(), record).FirstErr())

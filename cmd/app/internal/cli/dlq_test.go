@@ -169,8 +169,7 @@ func TestDeadLettersAreCorrectedDiscardedAssignedAndExported(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
 	buryMany(t, db, 6)
-	payload := filepath.Join(t.TempDir(), "payload")
-	require.NoError(t, os.WriteFile(payload, []byte(`{"n":2}`), 0o600))
+	payload := savedFile(t, `{"n":2}`)
 	do(2, "dlq", "correct", "e-00", "--reason", "r")
 	do(2, "dlq", "correct", "e-00", "--payload", payload+"-absent", "--reason", "r")
 	do(5, "dlq", "correct", "absent", "--payload", payload, "--reason", "r")
@@ -179,8 +178,7 @@ func TestDeadLettersAreCorrectedDiscardedAssignedAndExported(t *testing.T) {
 		"aggregate_version", "consumer", "corrected_by", "differences", "differences[].new", "differences[].old", "differences[].path", "dry_run", "event_id",
 		"first_byte", "new_bytes", "old_bytes", "topic",
 	}, dry.names(t))
-	schema := filepath.Join(t.TempDir(), "schema.json")
-	require.NoError(t, os.WriteFile(schema, []byte(`{"type":"object","properties":{"n":{"type":"integer","maximum":1}}}`), 0o600))
+	schema := savedFile(t, `{"type":"object","properties":{"n":{"type":"integer","maximum":1}}}`)
 	refused := do(2, "dlq", "correct", "e-00", "--payload", payload, "--reason", "r", "--json-schema", schema)
 	require.Contains(t, refused.stderr, `"/n" breaks "/properties/n/maximum"`)
 	require.NoError(t, os.WriteFile(schema, []byte(`{"$ref":"file:///etc/hostname"}`), 0o600))

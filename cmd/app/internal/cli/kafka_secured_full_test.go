@@ -32,7 +32,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/service"
@@ -78,9 +77,7 @@ func startSecured(t *testing.T) *secured {
 	s.Kafka = testkit.StartKafkaAs(t, service.KafkaConfig{
 		Real: true, Settings: settings, Listeners: map[string]string{"ENCRYPTED": "SSL", "MUTUAL": "SSL", "LOGIN": "SASL_SSL"},
 	})
-	client, err := kgo.NewClient(kgo.SeedBrokers(s.Brokers()...))
-	require.NoError(t, err)
-	defer client.Close()
+	client := testkit.ClientOn(t, s.Brokers())
 	for _, mechanism := range []kadm.ScramMechanism{kadm.ScramSha256, kadm.ScramSha512} { // one at a time
 		altered, err := kadm.NewClient(client).AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{
 			{User: saslUser, Mechanism: mechanism, Iterations: 4096, Password: saslPassword},

@@ -100,13 +100,6 @@ const recorded = `{"at":"2026-01-02T03:04:05Z","commit":"c0ffee","kafka":"real",
 {"bug":"no inbox","scenario":"lab","seed":3,"caught":true,"faults":4}
 `
 
-func recordOf(t *testing.T, lines string) string {
-	t.Helper()
-	name := filepath.Join(t.TempDir(), "record.jsonl")
-	require.NoError(t, os.WriteFile(name, []byte(lines), 0o600))
-	return name
-}
-
 func labSum(t *testing.T, args ...string) result {
 	t.Helper()
 	return run(t, command(t, millrace, nil, append([]string{"lab", "report"}, args...)...))
@@ -115,7 +108,7 @@ func labSum(t *testing.T, args ...string) result {
 // The report adds up several files. N kills without a violation give an upper bound of 3/N.
 func TestLabReportAddsUp(t *testing.T) {
 	t.Parallel()
-	done := labSum(t, "--json", "--from", recordOf(t, recorded), "--from", recordOf(t, recorded))
+	done := labSum(t, "--json", "--from", savedFile(t, recorded), "--from", savedFile(t, recorded))
 	require.Zero(t, done.code, done.stderr)
 	var sum struct {
 		Cases, Kills, Violations int
@@ -150,17 +143,17 @@ func TestLabReportHidesNoFailure(t *testing.T) {
 		`{"case":"c4","action":"kill","passed":false,"reached":false,"kills":0,"violations":["not reached"]}`,
 		`{"bug":"no fence","caught":false,"faults":20}`,
 	} {
-		done := labSum(t, "--from", recordOf(t, recorded+line+"\n"))
+		done := labSum(t, "--from", savedFile(t, recorded+line+"\n"))
 		require.Equal(t, 3, done.code, "%s\n%s", line, done.stdout)
 	}
-	require.Contains(t, labSum(t, "--from", recordOf(t, recorded+`{"case":"c4","passed":false,"kills":1,"violations":["lost"]}`)).stdout, "No bound")
+	require.Contains(t, labSum(t, "--from", savedFile(t, recorded+`{"case":"c4","passed":false,"kills":1,"violations":["lost"]}`)).stdout, "No bound")
 }
 
 func TestLabReportReadsNothingElse(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{
-		{}, {"--from", "/absent"}, {"--from", recordOf(t, "no line of JSON\n")}, {"--from", recordOf(t, "{}\n")},
-		{"--from", recordOf(t, recorded), "--markdown", recordOf(t, "no place for tables")},
+		{}, {"--from", "/absent"}, {"--from", savedFile(t, "no line of JSON\n")}, {"--from", savedFile(t, "{}\n")},
+		{"--from", savedFile(t, recorded), "--markdown", savedFile(t, "no place for tables")},
 	} {
 		done := labSum(t, args...)
 		require.Equal(t, 2, done.code, "%v: %s", args, done.stderr)
@@ -169,8 +162,8 @@ func TestLabReportReadsNothingElse(t *testing.T) {
 
 func TestLabReportReplacesOnlyTheMarkedPartOfAPage(t *testing.T) {
 	t.Parallel()
-	page := recordOf(t, "before\n<!-- lab: begin -->\nstale\n<!-- lab: end -->\nafter\n")
-	done := labSum(t, "--from", recordOf(t, recorded), "--markdown", page)
+	page := savedFile(t, "before\n<!-- lab: begin -->\nstale\n<!-- lab: end -->\nafter\n")
+	done := labSum(t, "--from", savedFile(t, recorded), "--markdown", page)
 	require.Zero(t, done.code, done.stderr)
 	written, err := os.ReadFile(page)
 	require.NoError(t, err)

@@ -19,8 +19,7 @@ import (
 const nobodyThere = "MILLRACE_DATABASE_URL=postgres://nobody@127.0.0.1:1/none"
 
 func TestWrongCommandLinesNameTheFlagBeforeAnythingIsConnected(t *testing.T) {
-	payload := filepath.Join(t.TempDir(), "payload")
-	require.NoError(t, os.WriteFile(payload, []byte(`{}`), 0o600))
+	payload := savedFile(t, `{}`)
 	for message, args := range map[string][]string{
 		"--reason is missing":             {"dlq", "replay", "e"},
 		"--max-error-ratio 7":             {"dlq", "replay", "e", "--reason", "r", "--max-error-ratio", "7"},

@@ -46,12 +46,7 @@ func outboxFixture(t *testing.T) (db *sql.DB, millraceDo func(code int, args ...
 	} {
 		testkit.Exec(t, db, statement)
 	}
-	return db, func(code int, args ...string) result {
-		t.Helper()
-		done := run(t, command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn}, args...))
-		require.Equal(t, code, done.code, "%s\n%s", done.stdout, done.stderr)
-		return done
-	}
+	return db, operate(t, dsn)
 }
 
 func parkedState(t *testing.T, db *sql.DB, id string) string {
@@ -299,16 +294,12 @@ func TestMetricsCountWhatIsNeitherSentNorParked(t *testing.T) {
 		require.Equal(t, n > 0, values["millrace_outbox_oldest_pending_seconds"] > 0)
 		return n
 	}
-	exec := func(statement string) {
-		t.Helper()
-		testkit.Exec(t, db, statement)
-	}
 	require.InDelta(t, 1, pending(), 0)
-	exec(`update millrace.outbox_shard set frontier_position = (select max(position) from millrace.outbox)`)
+	testkit.Exec(t, db, `update millrace.outbox_shard set frontier_position = (select max(position) from millrace.outbox)`)
 	require.InDelta(t, 0, pending(), 0)
-	exec(`insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason) select shard, 'absent', '1:1:', 0, true, 'unavailable' from millrace.outbox_shard`)
+	testkit.Exec(t, db, `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason) select shard, 'absent', '1:1:', 0, true, 'unavailable' from millrace.outbox_shard`)
 	require.InDelta(t, 1, pending(), 0, "the search behind a lane finds unsent events of every topic")
-	exec(`insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason) select shard, 'orders', '1:1:', 0, true, 'paused' from millrace.outbox_shard`)
+	testkit.Exec(t, db, `insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason) select shard, 'orders', '1:1:', 0, true, 'paused' from millrace.outbox_shard`)
 	require.InDelta(t, 1, pending(), 0, "two lanes count an event once")
 }
 

@@ -5,8 +5,6 @@ package cli_test
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -25,8 +23,7 @@ func TestPublishKilledAtAnyMomentWritesEachEventOnce(t *testing.T) {
 	for n := range lines {
 		fmt.Fprintf(&content, "{\"event_type\":\"x\",\"payload\":{\"n\":%d}}\n", n)
 	}
-	file := filepath.Join(t.TempDir(), "events.jsonl")
-	require.NoError(t, os.WriteFile(file, []byte(content.String()), 0o600))
+	file := savedFile(t, content.String())
 	publish := []string{"publish", "--topic", "orders", "--from", file, "--batch", "20", "--json"}
 	environment := []string{"MILLRACE_DATABASE_URL=" + dsn}
 	rows := func() int {

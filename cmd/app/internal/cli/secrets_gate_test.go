@@ -55,8 +55,7 @@ func TestCommandsShowNeitherSecretsNorContents(t *testing.T) {
 			u.RawQuery = q.Encode()
 		})
 	}
-	file := filepath.Join(t.TempDir(), "url")
-	require.NoError(t, os.WriteFile(file, []byte(secretly), 0o600))
+	file := savedFile(t, secretly)
 	environment := append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL_FILE="+file, "MILLRACE_LOG_LEVEL=trace")
 	login := []string{"MILLRACE_KAFKA_SASL_MECHANISM=PLAIN", "MILLRACE_KAFKA_SASL_USERNAME=u", "MILLRACE_KAFKA_SASL_PASSWORD=" + canary}
 	silent := func(code int, environment []string, args ...string) {

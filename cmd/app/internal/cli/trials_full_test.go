@@ -36,9 +36,7 @@ func TestDemo(t *testing.T) {
 func TestBench(t *testing.T) {
 	t.Parallel() // they are idle for most of the time, to measure just that
 	t.Run("reports", testBenchReports)
-	var left int
-	db := testkit.DB(t)
-	require.NoError(t, db.QueryRowContext(t.Context(), "select count(*) from pg_database where datname like 'millrace_bench_%'").Scan(&left))
+	left := testkit.Scan[int](t, testkit.DB(t), "select count(*) from pg_database where datname like 'millrace_bench_%'")
 	require.Zero(t, left)
 }
 

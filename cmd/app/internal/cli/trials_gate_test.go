@@ -72,12 +72,10 @@ func TestCommandsWorkOnWhatADemoKept(t *testing.T) {
 		_, err := os.Stat(filepath.Join(dir, "running-kafka-embedded.json"))
 		return err == nil
 	}, time.Minute, 10*time.Millisecond)
-	line := filepath.Join(t.TempDir(), "line")
-	require.NoError(t, os.WriteFile(line, []byte(`{"event_id":"beside","payload":1}`), 0o600))
+	line := savedFile(t, `{"event_id":"beside","payload":1}`)
 	require.Contains(t, inDir(6, "demo").stderr, "another command is running")
 	inDir(0, "publish", "--topic", "orders", "--from", line)
-	other := filepath.Join(t.TempDir(), "other")
-	require.NoError(t, os.WriteFile(other, []byte(`{"event_id":"beside","event_type":"another","payload":1}`), 0o600))
+	other := savedFile(t, `{"event_id":"beside","event_type":"another","payload":1}`)
 	require.Contains(t, inDir(1, "publish", "--topic", "orders", "--from", other, "--json").stdout, "another type")
 	require.Eventually(t, func() bool {
 		return strings.Contains(inDir(0, "consume", "--topic", "orders", "--timeout", "200ms").stdout, "beside")

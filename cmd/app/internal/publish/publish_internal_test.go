@@ -61,10 +61,7 @@ func (p *topic) letters() string {
 }
 
 func as(t *testing.T, dsn string, purpose migrations.Purpose) *sql.DB {
-	db, err := sql.Open("postgres", testkit.As(t, dsn, purpose))
-	require.NoError(t, err)
-	t.Cleanup(func() { db.Close() })
-	return db
+	return testkit.Open(t, "postgres", testkit.As(t, dsn, purpose))
 }
 
 // A file that begins with M: or N: must stop the run, and is then published as mended or as new.
