@@ -35,17 +35,23 @@ func Drain(h message.HandlerFunc) message.HandlerFunc {
 		if ctx.Err() != nil {
 			return nil, nack(ctx, msg, ctx.Err())
 		}
-		defer func() {
-			if left := msg.Context(); left.Err() != nil && ctx.Err() == nil {
-				msg.SetContext(&restored{ctx, context.WithoutCancel(left).Value})
-			}
-		}()
-		produced, err := call(h, msg)
+		produced, err := callAndRestore(ctx, h, msg)
 		if err != nil && (ctx.Err() != nil || errors.Is(err, errStopping)) {
 			return nil, nack(ctx, msg, err)
 		}
 		return produced, err
 	}
+}
+
+// callAndRestore calls h, and then replaces an ended context of msg, also after a panic. That must precede a nack, after which the
+// subscriber may read the message.
+func callAndRestore(ctx context.Context, h message.HandlerFunc, msg *message.Message) ([]*message.Message, error) {
+	defer func() {
+		if left := msg.Context(); left.Err() != nil && ctx.Err() == nil {
+			msg.SetContext(&restored{ctx, context.WithoutCancel(left).Value})
+		}
+	}()
+	return call(h, msg)
 }
 
 // restored is the delivery's context with the values that inner middleware has added. Outer middleware may read them.
@@ -54,7 +60,12 @@ type restored struct {
 	value           func(key any) any
 }
 
-func (r *restored) Value(key any) any { return r.value(key) }
+func (r *restored) Value(key any) any {
+	if value := r.value(key); value != nil {
+		return value
+	}
+	return r.Context.Value(key) // context.Cause needs this
+}
 
 func nack(ctx context.Context, msg *message.Message, err error) error {
 	if ctx.Err() != nil { // a real shutdown is over before this logs
