@@ -242,7 +242,7 @@ type Progress struct {
 	Pass  string // one of the Pass constants
 	Name  string // the source, target or consumer; empty for the whole pass
 	Done  int64  // rows, records, events or keys looked at in this pass
-	Total int64  // how many there are, for PassTopic, PassRepair, PassArchive, PassHold and PassRefill; 0 = not known
+	Total int64  // how many there are, for PassTopic, PassRepair, PassArchive, PassHold and PassRefill; 0 = not known, or no keys to hold
 }
 
 // Consumer is a consumer and the topics it reads.

@@ -55,7 +55,8 @@ type SubscriberConfig struct {
 	MaxInFlight int
 
 	// MaxUnsettled and MaxUnsettledBytes limit the events in memory, which are read but have no receipt yet. An event larger than
-	// MaxUnsettledBytes is still read, alone. The defaults are 16,000 and 32 MiB.
+	// MaxUnsettledBytes is still read, alone. One topic sends at most half of each limit at a time.
+	// The defaults are 16,000 and 32 MiB.
 	MaxUnsettled      int
 	MaxUnsettledBytes int64
 

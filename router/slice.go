@@ -72,7 +72,7 @@ func (s *slice) prepare() {
 	ids, done := make(map[string]bool, len(s.members)), 0
 	err := guard.Contained(func() error {
 		for _, m := range s.members {
-			if ids[m.id] || !m.ordinary() || lacksID(m.Record) || !s.starting && !s.decode(m) {
+			if ids[m.id] || !m.ordinary() || hasDerivedID(m.Record) || !s.starting && !s.decode(m) {
 				s.leave(m)
 			}
 			ids[m.id] = true
@@ -93,8 +93,8 @@ func (m *member) ordinary() bool {
 	return !renamed && !isPacked && !mayBeReturned && m.Delivery.Undecodable == nil && event.ValidateID(m.id) == nil
 }
 
-// lacksID reports whether a record has only a derived id, which middleware may replace. The id of an inbox row is final.
-func lacksID(r *slicing.Record) bool {
+// hasDerivedID reports whether a record has only a derived id, which middleware may replace. The id of an inbox row is final.
+func hasDerivedID(r *slicing.Record) bool {
 	id := r.Message.Metadata[event.IDKey]
 	return r.Row == nil && strings.HasPrefix(id, "derived:") && id == event.DeriveID(r.Delivery, r.Message.Payload)
 }

@@ -111,7 +111,8 @@ func (t *sliceTaker) Take(ctx context.Context, records []slicing.Record) {
 	r, c := t.router, t.consumer
 	for i := range records {
 		// Middleware of the router runs before IDFromDebezium, and may take the id from a UUID or a CloudEvent.
-		if msg := records[i].Message; c.debezium && lacksID(&records[i]) && msg.UUID == msg.Metadata[event.IDKey] {
+		// Without a UUID of its own, a message has the derived id as its UUID.
+		if msg := records[i].Message; c.debezium && hasDerivedID(&records[i]) && msg.UUID == msg.Metadata[event.IDKey] {
 			if _, err := handlers.ReadCloudEvent(msg); errors.Is(err, handlers.ErrNoCloudEvent) {
 				routed.Describe(msg, records[i].Delivery)
 			}

@@ -179,7 +179,7 @@ func TestATraceTellsTheWholeLifeOfAnEvent(t *testing.T) {
 	}
 }
 
-func TestAKilledReplayIsHeldUntilItsLeaseEndsAndThenGoesOn(t *testing.T) {
+func TestAKilledReplayContinuesAfterItsLeaseOrWhenResumedInAPause(t *testing.T) {
 	t.Run("after its lease", func(t *testing.T) { resumeKilledReplay(t, false) })
 	t.Run("during a later pause", func(t *testing.T) { resumeKilledReplay(t, true) })
 }
