@@ -35,8 +35,8 @@ Each check shows the effective value and what to do. The command wakes the relay
 It checks the topics of the newest events, and those that you name with --topic. Of each peer, it checks the
 connection, the format, the rights and the clock.
 
-A check fails if events cannot be sent: for example, a topic is held, an event is quarantined, or events wait and no
-relay is running. A warning is advice.
+A check fails if events cannot be sent: for example, a topic is unavailable, an event is quarantined, or events wait and
+no relay is running. A warning is advice.
 
 Exit codes: 0 no check failed, 3 a check failed, 7 PostgreSQL or Kafka is unreachable (the other checks still run).`,
 		Args: command.NoArgs,
