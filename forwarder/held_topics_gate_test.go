@@ -212,11 +212,12 @@ func TestWhatALaneHasInFlightIsNotTakenForOverlooked(t *testing.T) {
 	db := testkit.Migrated(t)
 	answers := newGate()
 	defer answers.open()
-	wire := &sendQueues{delay: func(msgs []*message.Message) {
-		if msgs[len(msgs)-1].UUID == "order-1-20" {
+	wire := &sendQueues{}
+	wire.delay = func(msgs []*message.Message) {
+		if msgs[len(msgs)-1].UUID == "order-1-20" && wire.count() == 20 { // a delayed refusal would prevent the hold
 			answers.pass()
 		}
-	}}
+	}
 	wire.set(without("missing"))
 	config := quick()
 	config.SweepInterval = instant

@@ -99,7 +99,9 @@ func TestRandomWritersAreReadExactlyOnce(t *testing.T) {
 	s := newSystem(t, 3)
 	s.db.SetMaxOpenConns(80)
 	f := s.relay(s.producer(kafka.PublisherConfig{}), quick())
-	committed := []string{}
+	require.NoError(t, s.writeHeld("first", "0", 0, false, false))
+	s.awaitSent() // a relay that begins to read after the writers sees no late event
+	committed := []string{"first"}
 	var mutex sync.Mutex
 	var working sync.WaitGroup
 	for writer := range 40 {
