@@ -242,7 +242,12 @@ var (
 // Report returns the report of a run, or ErrNotFound. An empty runID means the newest run. The report includes explanations given
 // after the run ended. It is incomplete if the run is not done.
 func (l *Ledger) Report(ctx context.Context, runID string) (Report, error) {
-	s, err := l.stored(ctx, runID, false)
+	return l.storedReport(ctx, runID, false)
+}
+
+// storedReport returns the report of the run that stored selects.
+func (l *Ledger) storedReport(ctx context.Context, runID string, done bool) (Report, error) {
+	s, err := l.stored(ctx, runID, done)
 	if err != nil {
 		return Report{}, fmt.Errorf("ledger: report: %w", err)
 	}

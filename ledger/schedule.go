@@ -138,14 +138,11 @@ func (s *Schedule) note(change func(*ScheduleStats)) {
 
 // newest returns the report of the newest run that is done, or the zero value if there is none.
 func (l *Ledger) newest(ctx context.Context) (Report, error) {
-	done, err := l.stored(ctx, "", true)
+	report, err := l.storedReport(ctx, "", true)
 	if errors.Is(err, ErrNotFound) {
 		return Report{}, nil
 	}
-	if err != nil {
-		return Report{}, fmt.Errorf("ledger: report: %w", err)
-	}
-	return l.Report(ctx, done.id)
+	return report, err
 }
 
 // rested returns how long ago the newest run ended that did this ledger's work, by the database's clock. It returns false if there is
