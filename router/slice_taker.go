@@ -106,15 +106,23 @@ func (t *sliceTaker) count(partition int32, n int) int {
 	return t.begun[partition]
 }
 
+// hasNoOtherID reports whether only Debezium's header can identify a record. Middleware of the router runs before IDFromDebezium,
+// and may take the id from a UUID or a CloudEvent. A message without a UUID of its own has the derived id as its UUID.
+func hasNoOtherID(r *slicing.Record) bool {
+	if !hasDerivedID(r) || r.Message.UUID != r.Message.Metadata[event.IDKey] {
+		return false
+	}
+	_, err := handlers.ReadCloudEvent(r.Message)
+	return errors.Is(err, handlers.ErrNoCloudEvent)
+}
+
 // Take waits for a pause, a turn and the end of an outage, as a message does. Only a shutdown ends these waits early.
 func (t *sliceTaker) Take(ctx context.Context, records []slicing.Record) {
 	r, c := t.router, t.consumer
-	for i := range records {
-		// Middleware of the router runs before IDFromDebezium, and may take the id from a UUID or a CloudEvent.
-		// Without a UUID of its own, a message has the derived id as its UUID.
-		if msg := records[i].Message; c.debezium && hasDerivedID(&records[i]) && msg.UUID == msg.Metadata[event.IDKey] {
-			if _, err := handlers.ReadCloudEvent(msg); errors.Is(err, handlers.ErrNoCloudEvent) {
-				routed.Describe(msg, records[i].Delivery)
+	if c.debezium {
+		for i := range records {
+			if record := &records[i]; hasNoOtherID(record) {
+				routed.Describe(record.Message, record.Delivery)
 			}
 		}
 	}
