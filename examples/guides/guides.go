@@ -26,8 +26,8 @@ type OrderPaid struct {
 	Version int64
 }
 
-// Pay changes an order and writes its event in one transaction.
-func Pay(ctx context.Context, db *sql.DB, publisher *outbox.ContextPublisher, id string, version int64, payload []byte) error {
+// PayWithMessage is Pay without a declaration, for a table that keeps the version.
+func PayWithMessage(ctx context.Context, db *sql.DB, publisher *outbox.ContextPublisher, id string, version int64, payload []byte) error {
 	return outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 		const pay = "update orders set paid = true, version = version + 1 where id = $1 and version = $2"
 		if err := outbox.UpdateVersioned(ctx, tx, pay, id, version); err != nil {

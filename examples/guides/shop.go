@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"net/http"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
 	"github.com/millrace-go/millrace/pipeline"
 	"github.com/millrace-go/millrace/router"
@@ -49,18 +51,18 @@ func centsFromEuros(payload []byte) ([]byte, error) {
 	return json.Marshal(Payment{Order: old.Order, Cents: 100 * old.Euros})
 }
 
-// TakePayment changes an order and writes its event in one transaction.
-func TakePayment(ctx context.Context, p *pipeline.Pipeline, payment Payment) error {
-	return p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
+// Pay changes an order and writes its event in one transaction.
+func Pay(ctx context.Context, db *sql.DB, events *outbox.ContextPublisher, payment Payment) error {
+	return outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 		if _, err := tx.ExecContext(ctx, "update orders set paid = true where id = $1", payment.Order); err != nil {
 			return err
 		}
-		return paid.Publish(ctx, p.Outbox(), payment)
+		return paid.Publish(ctx, events, payment)
 	})
 }
 
-// TakePaymentWithPgx is TakePayment for pgx.
-func TakePaymentWithPgx(ctx context.Context, p *pipeline.Pipeline, payment Payment) error {
+// PayWithPgx is Pay for pgx.
+func PayWithPgx(ctx context.Context, p *pipeline.Pipeline, payment Payment) error {
 	return pgxtx.Join(ctx, p.Pool(), func(ctx context.Context, tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "update orders set paid = true where id = $1", payment.Order); err != nil {
 			return err
@@ -77,12 +79,34 @@ func Register(r handlers.Registrar) error {
 		}
 		return invoiced.Publish(ctx, r.Outbox(), p)
 	}
-	return r.Consume("billing", handlers.ConsumerConfig{}, paid.On(bill), refunded.On(credit))
+	return r.Consume("billing", handlers.ConsumerConfig{}, paid.On(bill))
 }
 
-func credit(ctx context.Context, tx *sql.Tx, p Payment) error {
-	_, err := tx.ExecContext(ctx, "insert into invoice values ($1, $2)", p.Order, -p.Cents)
-	return err
+// Serve runs the shop until ctx ends.
+func Serve(ctx context.Context, databaseURL string, brokers []string, private *http.ServeMux) (err error) {
+	p, err := pipeline.Open(ctx, databaseURL, pipeline.Config{Brokers: brokers}, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, p.Close()) }()
+	if err := Register(p); err != nil {
+		return err
+	}
+	endpoints, err := p.Endpoints(nil)
+	if err != nil {
+		return err
+	}
+	private.Handle("/", endpoints) // /metrics, /livez and /readyz
+	return p.Run(ctx)
+}
+
+// RegisterRefunds adds a consumer that gets each refund in its current format.
+func RegisterRefunds(r handlers.Registrar) error {
+	credit := func(ctx context.Context, tx *sql.Tx, p Payment) error {
+		_, err := tx.ExecContext(ctx, "insert into invoice values ($1, $2)", p.Order, -p.Cents)
+		return err
+	}
+	return r.Consume("refunds", handlers.ConsumerConfig{}, refunded.On(credit))
 }
 
 // RegisterWithPgx adds a consumer whose handler takes a transaction of pgx.
