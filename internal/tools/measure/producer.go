@@ -20,6 +20,8 @@ const (
 	maxSamples = 10_000
 	// plenty is the number of records that gives a stable rate. A small run sends more records than it has events.
 	plenty = 100_000
+	// Large records reach these sizes before they reach maxSamples and plenty.
+	maxSampleBytes, plentyBytes = 32 << 20, 256 << 20
 )
 
 // PlainRate returns the records a second that the broker accepts from a plain producer. Both topics must be empty, and record
@@ -32,7 +34,12 @@ func PlainRate(
 			err = fmt.Errorf("plain producer: %w", err)
 		}
 	}()
-	samples := make([]kgo.Record, min(maxSamples, events))
+	first, err := record(0)
+	if err != nil {
+		return 0, err
+	}
+	size := max(len(first.Value), 1)
+	samples := make([]kgo.Record, min(maxSamples, maxSampleBytes/size, events))
 	for n := range samples {
 		if samples[n], err = record(n); err != nil {
 			return 0, err
@@ -46,10 +53,10 @@ func PlainRate(
 		return 0, err
 	}
 	defer client.Close()
-	if err := Produce(ctx, client, warm, samples, min(warmUp, events)); err != nil {
+	if err := Produce(ctx, client, warm, samples, min(warmUp, plentyBytes/size, events)); err != nil {
 		return 0, err
 	}
-	count := min(10*events, max(events, plenty))
+	count := min(10*events, max(events, min(plenty, plentyBytes/size)))
 	if err := Produce(ctx, client, topic, samples, count); err != nil {
 		return 0, err
 	}

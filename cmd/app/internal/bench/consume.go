@@ -46,7 +46,7 @@ func Consume(ctx context.Context, config Config, keys int, profile io.Writer) (a
 	if config.Await {
 		write = awaited
 	}
-	err = on(ctx, config, load{keys}, nil, func(b *stage) error {
+	err = on(ctx, config, keys, nil, func(b *stage) error {
 		if err := b.setConsumers(ctx); err != nil {
 			return err
 		}

@@ -46,7 +46,11 @@ func (c *consumer) enter(msg *message.Message) error {
 	if err != nil {
 		return event.Permanent(err)
 	}
-	return c.write(msg.Context(), "insert into entry_"+c.name+" (account, event) values ($1, $2)", n%c.stage.load.aggregates, n)
+	return c.insert(msg.Context(), n)
+}
+
+func (c *consumer) insert(ctx context.Context, n int) error {
+	return c.write(ctx, "insert into entry_"+c.name+" (account, event) values ($1, $2)", n%c.stage.load.aggregates, n)
 }
 
 // awaited is event.QueueInsert for a handler that waits for the answer.
@@ -129,7 +133,7 @@ func (c *consumer) runStock(ctx context.Context) error {
 		return err
 	}
 	router.AddMiddleware(c.timed)
-	router.AddConsumerHandler(c.name, c.stage.topic(consumeTopic), subscriber, c.once)
+	router.AddConsumerHandler(c.name, c.stage.topic(consumeTopic), subscriber, func(msg *message.Message) error { return c.once(msg, c.enter) })
 	return c.until(ctx, router.Run, func() error { return errors.Join(router.Close(), subscriber.Close()) })
 }
 
@@ -154,7 +158,7 @@ func (b *stage) connectStock(config *sarama.Config) error {
 }
 
 // once deduplicates and handles an event in one transaction.
-func (c *consumer) once(msg *message.Message) error {
+func (c *consumer) once(msg *message.Message, handle message.NoPublishHandlerFunc) error {
 	ctx := msg.Context()
 	tx, err := c.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -169,7 +173,7 @@ func (c *consumer) once(msg *message.Message) error {
 		return err
 	}
 	msg.SetContext(event.ContextWithTx(ctx, tx))
-	if err := c.enter(msg); err != nil {
+	if err := handle(msg); err != nil {
 		return err
 	}
 	return tx.Commit()

@@ -1,7 +1,10 @@
 package bench_test
 
 import (
+	"bytes"
+	"compress/gzip"
 	"encoding/json"
+	"math"
 	"testing"
 	"time"
 
@@ -54,12 +57,27 @@ func TestAnAggregateOnTwoPartitionsHasNoOrder(t *testing.T) {
 	require.Equal(t, 1, reordered)
 }
 
-func TestEventsAreJSONOf300Bytes(t *testing.T) {
-	for _, n := range []int{0, 999_999} {
-		value := records(t, n)[0].Value
-		require.Len(t, value, 300)
-		require.True(t, json.Valid(value))
+func TestPayloadsAreJSONOfTheirSize(t *testing.T) {
+	require.Len(t, records(t, 0)[0].Value, 300)
+	for _, size := range []int{bench.MinPayloadBytes, 10_000, bench.MaxPayloadBytes} {
+		for _, n := range []int{0, 999_999, math.MaxInt32} {
+			payload := bench.Payload(size, n)
+			require.Len(t, payload, size)
+			require.True(t, json.Valid(payload))
+		}
 	}
+}
+
+// A letter of the note carries six bits, so no compression gets below three quarters.
+func TestPayloadsDoNotCompressAway(t *testing.T) {
+	var compressed bytes.Buffer
+	w := gzip.NewWriter(&compressed)
+	for n := range 10 {
+		_, err := w.Write(bench.Payload(10_000, n))
+		require.NoError(t, err)
+	}
+	require.NoError(t, w.Close())
+	require.Greater(t, compressed.Len(), 74_000)
 }
 
 func TestTheRateLeavesOutTheFirstAppend(t *testing.T) {

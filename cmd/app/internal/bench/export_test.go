@@ -26,7 +26,7 @@ func Rate(at ...time.Time) (seconds, perSecond float64) {
 
 // Count returns a tally's result for the records. expected is the number of written events.
 func Count(aggregates, expected int, records ...*kgo.Record) (lost, duplicated, reordered int) {
-	t := newTally(load{aggregates}, expected)
+	t := newTally(load{aggregates, DefaultPayloadBytes}, expected)
 	for _, r := range records {
 		t.add(r)
 	}
@@ -35,9 +35,12 @@ func Count(aggregates, expected int, records ...*kgo.Record) (lost, duplicated, 
 
 // Record returns the record that a relay sends for event n.
 func Record(aggregates, n int) (*kgo.Record, error) {
-	r, err := load{aggregates}.record(n)
+	r, err := load{aggregates, DefaultPayloadBytes}.record(n)
 	return &r, err
 }
+
+// Payload returns the payload of event n.
+func Payload(size, n int) []byte { return load{manyAggregates, size}.payload(n) }
 
 // Flat judges a backlog sampled once a second.
 func Flat(backlog []float64, writtenPerSecond float64) bool {

@@ -29,7 +29,7 @@ const (
 
 // Latency measures the time from commit to consumer under a light load. It also counts the queries of an idle relay.
 func Latency(ctx context.Context, config Config) (f Figures, err error) {
-	err = on(ctx, config, load{manyAggregates}, []string{"latency"}, func(b *stage) error {
+	err = on(ctx, config, manyAggregates, []string{"latency"}, func(b *stage) error {
 		f, err = b.quiet(ctx, 0, b.Events, b.Rate)
 		return err
 	})

@@ -3,7 +3,9 @@ package bench
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -16,12 +18,15 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-// batch is how many events one transaction of a preload writes. The server takes most of the time, so that COPY would gain
-// nothing over the publisher.
-const batch = 1000
+// One transaction of a preload writes at most batch events and batchBytes of payload. The server takes most of the time, so that
+// COPY would gain nothing over the publisher.
+const (
+	batch      = 1000
+	batchBytes = 10_000_000
+)
 
 // load derives each event from its number, so that no event has to be kept in memory.
-type load struct{ aggregates int }
+type load struct{ aggregates, payloadBytes int }
 
 const idFormat = "00000000-0000-7000-8000-%012x" // grows, as a UUIDv7 does
 
@@ -40,18 +45,46 @@ func (l load) aggregate(n int) string { return fmt.Sprintf("order-%04d", n%l.agg
 
 func (l load) version(n int) int64 { return int64(n/l.aggregates + 1) }
 
-// payload is JSON of payloadBytes.
-func (l load) payload(n int) []byte {
-	p := make([]byte, 0, payloadBytes)
-	p = fmt.Appendf(p, `{"order_id":%q,"version":%d,"event":%d,"note":"`, l.aggregate(n), l.version(n), n)
-	for len(p) < payloadBytes-2 {
-		p = append(p, 'x')
+// orderChange is the payload of every event.
+type orderChange struct {
+	OrderID string `json:"order_id"`
+	Version int64  `json:"version"`
+	Event   int    `json:"event"`
+	Note    string `json:"note"`
+}
+
+const (
+	eventType     = "order.changed"
+	aggregateType = "order"
+
+	changeFrame = len(`{"order_id":"","version":,"event":,"note":""}`)
+	noteLetters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+)
+
+// change returns the payload of event n. Its note fills the JSON up to payloadBytes. The note is random, because PostgreSQL would
+// compress a repetitive one and then store and log almost nothing.
+func (l load) change(n int) orderChange {
+	c := orderChange{OrderID: l.aggregate(n), Version: l.version(n), Event: n}
+	note := make([]byte, l.payloadBytes-changeFrame-len(c.OrderID)-len(strconv.FormatInt(c.Version, 10))-len(strconv.Itoa(n)))
+	random := rand.NewPCG(uint64(n), 0) //nolint:gosec // n is not negative
+	var bits uint64
+	for i := range note {
+		if i%10 == 0 {
+			bits = random.Uint64()
+		}
+		note[i], bits = noteLetters[bits%64], bits/64
 	}
-	return append(p, `"}`...)
+	c.Note = string(note)
+	return c
+}
+
+func (l load) payload(n int) []byte {
+	p, _ := json.Marshal(l.change(n)) // strings and numbers never fail
+	return p
 }
 
 func (l load) event(n int) *message.Message {
-	return event.New("order.changed", l.payload(n), event.Aggregate("order", l.aggregate(n), l.version(n)), event.WithID(eventID(n)))
+	return event.New(eventType, l.payload(n), event.Aggregate(aggregateType, l.aggregate(n), l.version(n)), event.WithID(eventID(n)))
 }
 
 // preload writes the first events to be relayed to a topic.
@@ -66,14 +99,15 @@ func (b *stage) fill(ctx context.Context, topic string, first, connections int) 
 	if err != nil {
 		return err
 	}
+	size := min(batch, batchBytes/b.load.payloadBytes)
 	var written atomic.Int64
 	all, filling := errgroup.WithContext(ctx)
 	for connection := range connections {
 		all.Go(func() error {
 			for next := connection; next < b.Events; {
-				messages := make([]*message.Message, 0, batch)
+				messages := make([]*message.Message, 0, size)
 				err := outbox.InTx(filling, b.db, func(ctx context.Context, _ *sql.Tx) error {
-					for ; next < b.Events && len(messages) < batch; next += connections {
+					for ; next < b.Events && len(messages) < size; next += connections {
 						msg := b.load.event(first + next)
 						msg.SetContext(ctx)
 						messages = append(messages, msg)

@@ -48,7 +48,7 @@ type Reconciliation struct {
 func Reconcile(ctx context.Context, config Config) (r Reconciliation, err error) {
 	aggregates := max(config.Events/versionsEach/manyAggregates, 1) * manyAggregates
 	config.Events = (config.Events + aggregates - 1) / aggregates * aggregates // whole versions
-	err = on(ctx, config, load{aggregates}, []string{"reconcile"}, func(b *stage) error {
+	err = on(ctx, config, aggregates, []string{"reconcile"}, func(b *stage) error {
 		for _, statement := range []string{operationSQL, projectionSQL} {
 			if _, err := b.db.ExecContext(ctx, statement); err != nil {
 				return fmt.Errorf("make tables: %w", err)

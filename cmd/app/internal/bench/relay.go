@@ -20,7 +20,7 @@ const patience = 30 * time.Second
 
 // Relay compares a relay on a full outbox with a plain producer. It then measures a lightly loaded and an idle relay.
 func Relay(ctx context.Context, config Config) (f Figures, err error) {
-	err = on(ctx, config, load{manyAggregates}, []string{"warm", "raw", "relay", "latency"}, func(b *stage) error {
+	err = on(ctx, config, manyAggregates, []string{"warm", "raw", "relay", "latency"}, func(b *stage) error {
 		if err := b.preload(ctx, b.topic("relay")); err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func (b *stage) awaitRelayed(ctx context.Context, relay *child.Process, topic st
 // of events over a thousand aggregates.
 func HotKey(ctx context.Context, config Config) (f Figures, err error) {
 	var many Figures
-	err = on(ctx, config, load{manyAggregates}, []string{"warm", "raw", "relay"}, func(b *stage) error {
+	err = on(ctx, config, manyAggregates, []string{"warm", "raw", "relay"}, func(b *stage) error {
 		if err := b.preload(ctx, b.topic("relay")); err != nil {
 			return err
 		}
@@ -107,7 +107,7 @@ func HotKey(ctx context.Context, config Config) (f Figures, err error) {
 	if err != nil {
 		return Figures{}, err
 	}
-	err = on(ctx, config, load{1}, []string{"relay", "latency"}, func(b *stage) error {
+	err = on(ctx, config, 1, []string{"relay", "latency"}, func(b *stage) error {
 		if err := b.preload(ctx, b.topic("relay")); err != nil {
 			return err
 		}
@@ -128,7 +128,8 @@ func (b *stage) rawLimit(ctx context.Context) (float64, error) {
 
 // record returns the record that the relay sends for event n.
 func (l load) record(n int) (kgo.Record, error) {
-	marshaled, err := kafka.Marshaler{}.Marshal("", l.event(n))
+	msg := l.event(n)
+	marshaled, err := kafka.Marshaler{}.Marshal("", msg)
 	if err != nil {
 		return kgo.Record{}, err
 	}
@@ -136,7 +137,7 @@ func (l load) record(n int) (kgo.Record, error) {
 	if err != nil {
 		return kgo.Record{}, err
 	}
-	r := kgo.Record{Key: key, Value: l.payload(n)}
+	r := kgo.Record{Key: key, Value: msg.Payload}
 	for _, h := range marshaled.Headers {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
 	}

@@ -49,7 +49,7 @@ type TableSize struct {
 // round includes events that must not be deleted.
 func Retain(ctx context.Context, config Config) (r Retained, err error) {
 	config.Events = (config.Events + manyAggregates - 1) / manyAggregates * manyAggregates // whole versions
-	err = on(ctx, config, load{manyAggregates}, []string{"retention"}, func(b *stage) error {
+	err = on(ctx, config, manyAggregates, []string{"retention"}, func(b *stage) error {
 		for _, statement := range []string{projectionSQL, "alter table millrace.outbox alter created_at set default millrace.clock()"} {
 			if _, err := b.db.ExecContext(ctx, statement); err != nil {
 				return fmt.Errorf("make tables: %w", err)

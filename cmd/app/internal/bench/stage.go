@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
@@ -28,6 +29,8 @@ type Config struct {
 	DB          *sql.DB
 	Brokers     kafka.Connection
 	Events      int
+	// PayloadBytes is the size of each payload, from MinPayloadBytes to MaxPayloadBytes. The default is DefaultPayloadBytes.
+	PayloadBytes int
 
 	// Relays is how many relay processes share the work, default 1. Their processor time is added up.
 	Relays int
@@ -59,7 +62,13 @@ type Config struct {
 const (
 	manyAggregates = 1000
 	partitions     = 6
-	payloadBytes   = 300
+)
+
+// The sizes of a payload.
+const (
+	DefaultPayloadBytes = 300
+	MinPayloadBytes     = 100     // has room for the fields that identify an event
+	MaxPayloadBytes     = 100_000 // the writers of Steady hold 1,600 payloads at a time
 )
 
 // stage is the database and the topics that one measurement works on.
@@ -79,9 +88,10 @@ type stage struct {
 }
 
 // on makes a stage, calls measure, and removes the stage.
-func on(ctx context.Context, config Config, l load, topics []string, measure func(*stage) error) (err error) {
+func on(ctx context.Context, config Config, aggregates int, topics []string, measure func(*stage) error) (err error) {
 	suffix := make([]byte, 4)
 	_, _ = rand.Read(suffix) // never fails
+	l := load{aggregates, cmp.Or(config.PayloadBytes, DefaultPayloadBytes)}
 	b := &stage{Config: config, load: l, name: "millrace_bench_" + hex.EncodeToString(suffix)}
 	for _, topic := range topics {
 		b.topics = append(b.topics, b.topic(topic))

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -73,7 +72,7 @@ func Steady(ctx context.Context, config Config, steady SteadyConfig) (all []Stea
 			if system == SystemTwoConsumers && n < len(steady.Workloads)-1 {
 				continue
 			}
-			err := on(ctx, config, load{manyAggregates}, nil, func(b *stage) error {
+			err := on(ctx, config, manyAggregates, nil, func(b *stage) error {
 				done, err := newTrial(b, steady, workload, system).run(ctx)
 				all = append(all, done)
 				return err
@@ -104,8 +103,8 @@ type trial struct {
 type contestant struct {
 	run   func(context.Context) error
 	close func() error
-	// publish writes events in tx, which ctx also carries. again says that an earlier attempt may have committed them.
-	publish func(ctx context.Context, tx *sql.Tx, numbers []int, again bool) error
+	// commit writes events in one transaction. again says that an earlier attempt may have committed them.
+	commit func(ctx context.Context, numbers []int, again bool) error
 	// agesSQL returns the ages of the newest proof and of the oldest row, in seconds. It is empty without upkeep.
 	agesSQL string
 }
@@ -116,8 +115,9 @@ func newTrial(b *stage, config SteadyConfig, workload, system string) *trial {
 		logger: watermill.NewSlogLogger(slog.New(slog.NewTextHandler(b.RelayLog, nil)).With("workload", workload, "system", system)),
 	}
 	t.writers.topic, t.writers.size = b.topic(consumeTopic), 1
+	write := awaited
 	if workload == WorkloadBatch {
-		t.writers.size = batchEvents
+		t.writers.size, write = batchEvents, event.QueueInsert
 	}
 	names := []string{"first"}
 	switch system {
@@ -130,7 +130,7 @@ func newTrial(b *stage, config SteadyConfig, workload, system string) *trial {
 		t.Restart = nil
 	}
 	for _, name := range names {
-		t.consumers = append(t.consumers, &consumer{stage: b, name: name, write: event.QueueInsert})
+		t.consumers = append(t.consumers, &consumer{stage: b, name: name, write: write})
 	}
 	t.throttle.handled = make([]atomic.Int64, len(names))
 	return t
@@ -140,16 +140,12 @@ func (t *trial) run(ctx context.Context) (SteadyRun, error) {
 	if err := t.prepare(ctx); err != nil {
 		return SteadyRun{}, err
 	}
-	pool, err := new(roundTrips).open(DriverPGX, t.url, 2*Writers)
-	if err != nil {
-		return SteadyRun{}, err
-	}
-	defer pool.Close()
 	var upkeepCPU time.Duration
+	var err error
 	if t.system == SystemWatermill {
-		err = t.runWatermill(ctx, pool)
+		err = t.runWatermill(ctx)
 	} else {
-		upkeepCPU, err = t.runMillrace(ctx, pool)
+		upkeepCPU, err = t.runMillrace(ctx)
 	}
 	if err != nil {
 		return SteadyRun{}, err
@@ -173,9 +169,9 @@ func (t *trial) prepare(ctx context.Context) error {
 	return broker.CreateTopics(ctx, t.Brokers, partitions, map[string]*string{"retention.ms": &forever}, t.writers.topic)
 }
 
-// drive runs a contestant under load until it has handled all events. The writers use pool.
-func (t *trial) drive(ctx context.Context, pool *sql.DB, c contestant) error {
-	t.writers.commit = func(ctx context.Context, numbers []int) error { return t.commit(ctx, pool, c, numbers) }
+// drive runs a contestant under load until it has handled all events.
+func (t *trial) drive(ctx context.Context, c contestant) error {
+	t.writers.commit = func(ctx context.Context, numbers []int) error { return t.commit(ctx, c, numbers) }
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() error { return c.run(ctx) })
 	both.Go(func() (err error) {
@@ -224,7 +220,7 @@ func (t *trial) measure(ctx context.Context, c contestant) error {
 // weigh too much in a short window.
 func (t *trial) vacuum(ctx context.Context) error {
 	tables := "millrace.outbox, millrace.outbox_receipt_batch, millrace.inbox, millrace.ledger_tally, millrace.ledger_exception, " +
-		"millrace.ledger_seen, millrace.ledger_part, millrace.ledger_run, millrace.ledger_proof"
+		"millrace.ledger_seen, millrace.ledger_part, millrace.ledger_run, millrace.ledger_proof, millrace.aggregate_version"
 	if t.system == SystemWatermill {
 		tables = stockQueueTable + ", handled"
 	}

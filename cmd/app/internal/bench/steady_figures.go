@@ -43,6 +43,9 @@ type SteadyRun struct {
 	// Flat says that the backlog did not grow, nor the size if rows are deleted. At a fixed rate, the run also reached it, and
 	// upkeep was not overdue.
 	Flat bool
+	// TooShort says that the run is not flat only because its tables were still filling: they grew no faster than the number of
+	// events that they had to hold.
+	TooShort bool
 
 	// These describe the last third. SizeGrowth is its largest size over the largest size before, minus 1.
 	Bytes, SizeGrowth                             float64
@@ -125,15 +128,30 @@ func judge(all []flow, window time.Duration, fixedRate float64) SteadyRun {
 	}
 	r.SizeGrowth = r.Bytes/before - 1
 	r.BytesPerEvent, r.InboxBytesPerEvent = bytes/max(stored, 1), inboxBytes/max(stored, 1)
-	r.Flat = r.EventsPerSecond > 0 && (r.SizeGrowth <= flatGrowth || !end.upkeep) && flat(backlog, r.EventsPerSecond)
+	keptUp := r.EventsPerSecond > 0 && flat(backlog, r.EventsPerSecond)
 	if fixedRate > 0 {
 		if r.EventsPerSecond >= reachedShare*fixedRate && !overdue {
 			r.Limit = LimitRate
 		} else {
-			r.Flat = false
+			keptUp = false
 		}
 	}
+	r.Flat = keptUp && (r.SizeGrowth <= flatGrowth || !end.upkeep)
+	if keptUp && !r.Flat {
+		needed := mostHeld(all, window) / max(mostHeld(all[:firstAt(all, end.seconds*2/3)], window), 1)
+		r.TooShort = (1+r.SizeGrowth)/needed <= 1+flatGrowth
+	}
 	return r
+}
+
+// mostHeld returns the largest number of events that have taken up space at the same time. A file keeps that size, so it still
+// grows whenever the rate or the delay of upkeep sets a record. A deleted event counts for another window, because an index
+// reuses a page only after two vacuums.
+func mostHeld(all []flow, window time.Duration) (most float64) {
+	for _, f := range all {
+		most = max(most, f.written-all[firstAt(all, f.seconds-window.Seconds())].deleted(all))
+	}
+	return most
 }
 
 // firstAt returns the index of the first sample at or after a time.

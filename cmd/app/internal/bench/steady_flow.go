@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"database/sql"
 	_ "embed"
 	"fmt"
 	"math"
@@ -16,7 +15,6 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/internal/tools/measure"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 //go:embed sql/steady_size.sql
@@ -44,7 +42,7 @@ func (t *throttle) closed(written int) bool {
 }
 
 // commit writes one transaction, as soon as the throttle lets it.
-func (t *trial) commit(ctx context.Context, pool *sql.DB, c contestant, numbers []int) error {
+func (t *trial) commit(ctx context.Context, c contestant, numbers []int) error {
 	for t.throttle.closed(t.writers.total()) {
 		if err := backoff.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return err
@@ -53,7 +51,7 @@ func (t *trial) commit(ctx context.Context, pool *sql.DB, c contestant, numbers 
 	attempts := 0
 	return t.persist(ctx, func() error {
 		attempts++
-		return outbox.InTx(ctx, pool, func(ctx context.Context, tx *sql.Tx) error { return c.publish(ctx, tx, numbers, attempts > 1) })
+		return c.commit(ctx, numbers, attempts > 1)
 	})
 }
 

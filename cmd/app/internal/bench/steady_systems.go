@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -16,8 +17,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/child"
+	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -26,13 +29,13 @@ import (
 var steadyAgesSQL string
 
 // runMillrace drives a pipeline. It returns the processor time of the upkeep processes, if there are any.
-func (t *trial) runMillrace(ctx context.Context, pool *sql.DB) (time.Duration, error) {
+func (t *trial) runMillrace(ctx context.Context) (time.Duration, error) {
 	drive := func(*child.Process) error {
 		c, err := t.newMillrace(ctx)
 		if err != nil {
 			return err
 		}
-		return t.drive(ctx, pool, c)
+		return t.drive(ctx, c)
 	}
 	if t.UpkeepProcesses == 0 || t.system == SystemWithoutUpkeep {
 		return 0, drive(nil)
@@ -45,7 +48,8 @@ func (t *trial) runMillrace(ctx context.Context, pool *sql.DB) (time.Duration, e
 	return used.cpu, err
 }
 
-// newMillrace returns a pipeline with the defaults of a service. Only the ages and intervals of its upkeep are shorter.
+// newMillrace returns a pipeline with the defaults of a service, which writes and handles a declared event. Only the ages and
+// intervals of its upkeep are shorter.
 func (t *trial) newMillrace(ctx context.Context) (contestant, error) {
 	config := pipeline.Config{Connection: t.Brokers, Upkeep: pipeline.UpkeepConfig{Mode: pipeline.UpkeepOff}}
 	if t.UpkeepProcesses == 0 && t.system != SystemWithoutUpkeep {
@@ -66,17 +70,26 @@ func (t *trial) newMillrace(ctx context.Context) (contestant, error) {
 	if err != nil {
 		return contestant{}, err
 	}
+	changed := handlers.Event[orderChange]{
+		Topic: t.writers.topic, Type: eventType, Aggregate: aggregateType, AggregateID: func(c orderChange) string { return c.OrderID },
+	}
 	for _, c := range t.consumers {
-		if err := p.Handle(c.group(), t.writers.topic, c.enter); err != nil {
+		route := changed.On(func(ctx context.Context, _ *sql.Tx, change orderChange) error { return c.insert(ctx, change.Event) })
+		if err := p.Consume(c.group(), handlers.ConsumerConfig{}, route); err != nil {
 			return contestant{}, errors.Join(err, p.Close())
 		}
 	}
-	c := contestant{run: p.Run, close: p.Close, publish: func(ctx context.Context, _ *sql.Tx, numbers []int, again bool) error {
-		if again {
-			_, err := p.Outbox().PublishNew(t.writers.topic, t.messages(ctx, numbers)...)
-			return err
+	c := contestant{run: p.Run, close: p.Close, commit: func(ctx context.Context, numbers []int, again bool) error {
+		err := p.JoinTx(ctx, func(ctx context.Context, _ *sql.Tx) error {
+			if t.workload == WorkloadBatch { // A declaration writes one event for each call. Watermill's writers pass a list too.
+				return p.Outbox().Publish(changed.Topic, t.messages(ctx, numbers)...)
+			}
+			return changed.Publish(ctx, p.Outbox(), t.load.change(numbers[0]), event.WithID(eventID(numbers[0])))
+		})
+		if again && errors.Is(err, outbox.ErrConflict) { // the earlier attempt has committed
+			return nil
 		}
-		return p.Outbox().Publish(t.writers.topic, t.messages(ctx, numbers)...)
+		return err
 	}}
 	if t.system != SystemWithoutUpkeep {
 		c.agesSQL = steadyAgesSQL
@@ -104,8 +117,13 @@ const (
 var stockSchema = wsql.PostgreSQLQueueSchema{SubscribeBatchSize: 1000, GeneratePayloadType: func(string) string { return "bytea" }}
 
 // runWatermill drives Watermill's nearest equivalent: its forwarder on a queue table that deletes acknowledged rows, a handler with
-// an insert-or-ignore for each partition, and a periodic DELETE. It keeps no sent event and proves nothing.
-func (t *trial) runWatermill(ctx context.Context, pool *sql.DB) (err error) {
+// an insert-or-ignore for each partition, and a periodic DELETE. It keeps no sent event, counts no versions and proves nothing.
+func (t *trial) runWatermill(ctx context.Context) (err error) {
+	pool, err := new(roundTrips).open(DriverPGX, t.url, 2*Writers) // nothing waits for a connection
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
 	_, err = t.db.ExecContext(ctx, `create table handled (event_id text collate "C" primary key, handled_at timestamptz not null default now());
 		create index on handled (handled_at)`)
 	if err != nil {
@@ -129,7 +147,10 @@ func (t *trial) runWatermill(ctx context.Context, pool *sql.DB) (err error) {
 	both.Go(func() error { return t.repeat(deleting, t.Interval(), stockDeleteSQL, t.Window.Seconds()) })
 	both.Go(func() error {
 		defer stop()
-		return t.drive(ctx, pool, contestant{run: router.Run, close: router.Close, publish: t.publishStock, agesSQL: stockAgesSQL})
+		commit := func(ctx context.Context, numbers []int, _ bool) error {
+			return outbox.InTx(ctx, pool, func(ctx context.Context, tx *sql.Tx) error { return t.publishStock(ctx, tx, numbers) })
+		}
+		return t.drive(ctx, contestant{run: router.Run, close: router.Close, commit: commit, agesSQL: stockAgesSQL})
 	})
 	return both.Wait()
 }
@@ -170,8 +191,15 @@ func (t *trial) addStockConsumer(router *message.Router, pool *sql.DB) error {
 	if err != nil {
 		return err
 	}
+	handle := func(msg *message.Message) error { // It decodes the payload, as a declared route does.
+		var change orderChange
+		if err := json.Unmarshal(msg.Payload, &change); err != nil {
+			return err
+		}
+		return c.insert(msg.Context(), change.Event)
+	}
 	router.AddConsumerHandler(c.name, t.writers.topic, subscriber, func(msg *message.Message) error {
-		err := c.once(msg)
+		err := c.once(msg, handle)
 		if err == nil {
 			t.throttle.handled[0].Add(1)
 		}
@@ -180,7 +208,7 @@ func (t *trial) addStockConsumer(router *message.Router, pool *sql.DB) error {
 	return nil
 }
 
-func (t *trial) publishStock(ctx context.Context, tx *sql.Tx, numbers []int, _ bool) error {
+func (t *trial) publishStock(ctx context.Context, tx *sql.Tx, numbers []int) error {
 	queue, err := wsql.NewPublisher(wsql.TxFromStdSQL(tx), wsql.PublisherConfig{SchemaAdapter: stockSchema}, nil)
 	if err != nil {
 		return err

@@ -33,7 +33,7 @@ type Backlog struct {
 // Sustained measures a relay while events are written at Rate. If Rate is 0, it uses 80 percent of the rate that the writers
 // reach alone. The throughput counts the events written during the run.
 func Sustained(ctx context.Context, config Config) (f Figures, backlog Backlog, err error) {
-	err = on(ctx, config, load{manyAggregates}, []string{"warm", "raw", "relay", "latency"}, func(b *stage) error {
+	err = on(ctx, config, manyAggregates, []string{"warm", "raw", "relay", "latency"}, func(b *stage) error {
 		limit, err := b.rawLimit(ctx)
 		if err != nil {
 			return err
@@ -53,7 +53,7 @@ func Sustained(ctx context.Context, config Config) (f Figures, backlog Backlog, 
 
 // writersAlone measures the writers' events per second without a relay, in a separate database.
 func writersAlone(ctx context.Context, config Config) (reached float64, err error) {
-	err = on(ctx, config, load{manyAggregates}, nil, func(b *stage) error {
+	err = on(ctx, config, manyAggregates, nil, func(b *stage) error {
 		w, err := newWriting(b, "orders")
 		if err != nil {
 			return err

@@ -49,7 +49,7 @@ func (w Writes) UnpreparedRatio() float64 { return w.Unprepared / w.Stock }
 // without a prepared insert, and Watermill's. The events in the outbox are counted afterwards.
 func Write(ctx context.Context, config Config) (all []Writes, err error) {
 	for _, connections := range []int{1, Writers} {
-		err := on(ctx, config, load{manyAggregates}, nil, func(b *stage) error {
+		err := on(ctx, config, manyAggregates, nil, func(b *stage) error {
 			w, err := b.compareWrites(ctx, connections)
 			all = append(all, w)
 			return err

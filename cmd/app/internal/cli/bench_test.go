@@ -59,7 +59,7 @@ func steady(t *testing.T, environment []string, args ...string) (report map[stri
 }
 
 func testBenchReports(t *testing.T) {
-	relayFields := []string{"dead_tuples", "relay_cpu_us_per_event"}
+	relayFields := []string{"dead_tuples", "payload_bytes", "relay_cpu_us_per_event"}
 	positive := func(t *testing.T, report map[string]any, names ...string) {
 		t.Helper()
 		for _, name := range names {
@@ -72,6 +72,11 @@ func testBenchReports(t *testing.T) {
 		positive(t, report, "cpu_seconds", "rss_mb", "p50_ms", "p99_ms", "idle_queries_per_second", "relay_cpu_us_per_event")
 		require.InDelta(t, 3000, report["events"], 0)
 		require.Zero(t, report["dead_tuples"])
+	})
+	t.Run("relay with large payloads", func(t *testing.T) {
+		t.Parallel()
+		report := benchmark(t, true, relayFields, "relay", "--events", "200", "--payload-bytes", "10000")
+		require.InDelta(t, 10000, report["payload_bytes"], 0)
 	})
 	t.Run("relay sustained", func(t *testing.T) {
 		t.Parallel()
@@ -169,6 +174,14 @@ func testBenchReports(t *testing.T) {
 		}
 		require.Len(t, report["runs"], 4)
 	})
+	t.Run("steady with large payloads", func(t *testing.T) {
+		t.Parallel()
+		_, dsn := testkit.Database(t)
+		report := steady(t, append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL="+dsn),
+			"--workloads", "single", "--systems", "without-upkeep,watermill", "--rate", "50", "--duration", "4s", "--payload-bytes", "10000")
+		require.InDelta(t, 10000, report["payload_bytes"], 0)
+		require.Greater(t, report["bytes_per_event"], 9000.0, "PostgreSQL has compressed the payloads")
+	})
 	t.Run("steady through a restart", func(t *testing.T) {
 		t.Parallel()
 		report := steady(t, kafkaEnvironment(t), "--workloads", "single", "--systems", "millrace", "--duration", "6s", "--disturb")
@@ -208,6 +221,7 @@ func TestBenchRefusesWhatItCanNotMeasure(t *testing.T) {
 		{"retention", "--rounds", "0"}, {"retention", "--rounds", "11"}, {"retention", "--baseline", "10ms"}, {"retention", "--rate", "NaN"},
 		{"steady", "--window", "10ms"}, {"steady", "--duration", "5s"}, {"steady", "--rate", "-1"}, {"steady", "--workloads", "batch,batch"},
 		{"steady", "--systems", "other"}, {"steady", "--upkeep-processes", "2"}, {"steady", "--disturb", "--systems", "watermill"},
+		{"steady", "--payload-bytes", "99"}, {"steady", "--payload-bytes", "0"}, {"relay", "--payload-bytes", "100001"},
 	} {
 		done := run(t, command(t, millrace, nil, append([]string{"bench"}, append(args, "--state-dir", t.TempDir())...)...))
 		require.Equal(t, 2, done.code, "%v: %s", args, done.stderr)

@@ -37,6 +37,7 @@ type benchmark struct {
 	events  int    // the default number of events; 0 = the benchmark has no such flag
 	count   string // the flag that says how many, by default "events"
 	kafka   bool   // the benchmark needs Kafka
+	payload bool   // the benchmark has the flag --payload-bytes
 	check   func() error
 	measure func(ctx context.Context, config bench.Config, s *command.Services) (report, error)
 }
@@ -50,11 +51,15 @@ type report interface {
 // benchCommand adds the common flags and the RunE function of a benchmark to cmd.
 func (a *app) benchCommand(cmd *cobra.Command, b benchmark) *cobra.Command {
 	var events int
+	payloadBytes := bench.DefaultPayloadBytes
 	count := cmp.Or(b.count, "events")
 	cmd.Args = command.NoArgs
 	cmd.RunE = a.Run(func(cmd *cobra.Command, _ []string) error {
 		if b.events > 0 && events < 1 {
 			return command.Usage(fmt.Errorf("--%s %d must be at least 1", count, events))
+		}
+		if payloadBytes < bench.MinPayloadBytes || payloadBytes > bench.MaxPayloadBytes {
+			return command.Usage(fmt.Errorf("--payload-bytes %d must be between %d and %d", payloadBytes, bench.MinPayloadBytes, bench.MaxPayloadBytes))
 		}
 		if b.check != nil {
 			if err := b.check(); err != nil {
@@ -64,11 +69,15 @@ func (a *app) benchCommand(cmd *cobra.Command, b benchmark) *cobra.Command {
 		a.Resume = "Run it again. It starts from the beginning."
 		n := command.Need{Postgres: true, Kafka: b.kafka, Start: true}
 		return a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, s *command.Services) error {
-			return a.bench(ctx, db, c, s, events, b)
+			return a.bench(ctx, db, c, s, events, payloadBytes, b)
 		})
 	})
 	if b.events > 0 {
 		cmd.Flags().IntVar(&events, count, b.events, "number of "+count)
+	}
+	if b.payload {
+		cmd.Flags().IntVar(&payloadBytes, "payload-bytes", payloadBytes,
+			fmt.Sprintf("size of each payload, JSON with random text; %d to %d", bench.MinPayloadBytes, bench.MaxPayloadBytes))
 	}
 	command.OutputFlags(cmd)
 	command.SettingsFlags(cmd)
@@ -81,7 +90,7 @@ func (a *app) benchCommand(cmd *cobra.Command, b benchmark) *cobra.Command {
 	return cmd
 }
 
-func (a *app) bench(ctx context.Context, db *sql.DB, c config.Config, s *command.Services, events int, b benchmark) (err error) {
+func (a *app) bench(ctx context.Context, db *sql.DB, c config.Config, s *command.Services, events, payloadBytes int, b benchmark) (err error) {
 	log, err := a.logFile("bench.log")
 	if err != nil {
 		return err
@@ -89,7 +98,7 @@ func (a *app) bench(ctx context.Context, db *sql.DB, c config.Config, s *command
 	defer func() { err = errors.Join(err, log.Close()) }()
 	bar := a.Progress()
 	config := bench.Config{
-		DatabaseURL: c.DatabaseURL, DB: db, Events: events,
+		DatabaseURL: c.DatabaseURL, DB: db, Events: events, PayloadBytes: payloadBytes,
 		Environment: a.relayEnvironment(c), RelayLog: log, Progress: bar.At,
 	}
 	if b.kafka {
@@ -138,12 +147,33 @@ type benchReport struct {
 	Reordered            int          `json:"reordered"`
 }
 
+func newBenchReport(f bench.Figures, s *command.Services) benchReport {
+	r := benchReport{
+		Services: demoServices{Postgres: s.PostgresSource, Kafka: s.KafkaSource},
+		Events:   f.Events, Seconds: thousandths(f.Seconds), EventsPerSecond: math.Round(f.EventsPerSecond),
+		LimitPerSecond: rounded(f.LimitPerSecond, math.Round),
+		P50:            rounded(f.P50Milliseconds, thousandths), P99: rounded(f.P99Milliseconds, thousandths),
+		RSSMiB: rounded(f.RSSMiB, tenths), CPUSeconds: rounded(f.CPUSeconds, thousandths),
+		IdleQueriesPerSecond: rounded(f.IdleQueriesPerSecond, tenths),
+		Lost:                 f.Lost, Duplicated: f.Duplicated, Reordered: f.Reordered,
+	}
+	if f.EventsPerSecond < 100 {
+		r.EventsPerSecond = tenths(f.EventsPerSecond)
+	}
+	if limit := f.LimitPerSecond; limit != nil && *limit > 0 {
+		ratio := thousandths(f.EventsPerSecond / *limit)
+		r.Ratio = &ratio
+	}
+	return r
+}
+
 // relayReport adds the figures of the benchmarks that run a relay.
 type relayReport struct {
 	benchReport
-	CPUPerEvent *float64         `json:"relay_cpu_us_per_event"`
-	DeadTuples  int64            `json:"dead_tuples"`
-	Sustained   *sustainedReport `json:"sustained,omitempty"`
+	PayloadBytes int              `json:"payload_bytes"`
+	CPUPerEvent  *float64         `json:"relay_cpu_us_per_event"`
+	DeadTuples   int64            `json:"dead_tuples"`
+	Sustained    *sustainedReport `json:"sustained,omitempty"`
 
 	tuples      bench.Tuples
 	what, limit string // in words
@@ -158,26 +188,12 @@ type sustainedReport struct {
 	Flat             bool    `json:"flat"`
 }
 
-// newRelayReport returns a report. The labels what and limit name the measurement and the figure that it is compared with.
-func newRelayReport(f bench.Figures, s *command.Services, what, limit string) relayReport {
+// newRelayReport returns a report. The labels what and limit name the load and the figure that it is compared with.
+func newRelayReport(f bench.Figures, config bench.Config, s *command.Services, what, limit string) relayReport {
 	r := relayReport{
-		benchReport: benchReport{
-			Services: demoServices{Postgres: s.PostgresSource, Kafka: s.KafkaSource},
-			Events:   f.Events, Seconds: thousandths(f.Seconds), EventsPerSecond: math.Round(f.EventsPerSecond),
-			LimitPerSecond: rounded(f.LimitPerSecond, math.Round),
-			P50:            rounded(f.P50Milliseconds, thousandths), P99: rounded(f.P99Milliseconds, thousandths),
-			RSSMiB: rounded(f.RSSMiB, tenths), CPUSeconds: rounded(f.CPUSeconds, thousandths),
-			IdleQueriesPerSecond: rounded(f.IdleQueriesPerSecond, tenths),
-			Lost:                 f.Lost, Duplicated: f.Duplicated, Reordered: f.Reordered,
-		},
-		DeadTuples: f.DeadTuples.Outbox + f.DeadTuples.Receipt, tuples: f.DeadTuples, what: what, limit: limit,
-	}
-	if f.EventsPerSecond < 100 {
-		r.EventsPerSecond = tenths(f.EventsPerSecond)
-	}
-	if limit := f.LimitPerSecond; limit != nil && *limit > 0 {
-		ratio := thousandths(f.EventsPerSecond / *limit)
-		r.Ratio = &ratio
+		benchReport:  newBenchReport(f, s),
+		PayloadBytes: config.PayloadBytes,
+		DeadTuples:   f.DeadTuples.Outbox + f.DeadTuples.Receipt, tuples: f.DeadTuples, what: what, limit: limit,
 	}
 	if cpu := f.CPUSeconds; cpu != nil && f.Events > 0 {
 		each := tenths(1e6 * *cpu / float64(f.Events))
@@ -203,7 +219,7 @@ func (r relayReport) trouble() error {
 
 func (r relayReport) show(t table.Writer) {
 	t.AppendRows([]table.Row{
-		{"events", r.Events, r.what},
+		{"events", r.Events, fmt.Sprintf("%d bytes of JSON, %s", r.PayloadBytes, r.what)},
 		{"events/s", r.EventsPerSecond, fmt.Sprintf("from first to last append, in %.3f s", r.Seconds)},
 	})
 	if r.LimitPerSecond != nil {

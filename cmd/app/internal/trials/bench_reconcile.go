@@ -47,7 +47,7 @@ Exit code 3: the run does not balance.` + benchKafkaNote,
 			config.Rate = rate
 			found, err := bench.Reconcile(ctx, config)
 			return reconcileBenchReport{
-				benchReport:       newRelayReport(found.Figures, s, "", "").benchReport,
+				benchReport:       newBenchReport(found.Figures, s),
 				SecondsPerMillion: thousandths(1e6 * found.Seconds / max(float64(found.Operations), 1)),
 				Operations:        found.Operations, Sum: found.Sum, Balanced: found.Balanced, Findings: found.Findings,
 				WrittenMeanwhile: found.Meanwhile,
@@ -161,7 +161,7 @@ Exit code 3: a row was deleted wrongly, or a deadlock occurred.` + benchKafkaNot
 
 func newRetentionBenchReport(done bench.Retained, s *command.Services) retentionBenchReport {
 	r := retentionBenchReport{
-		benchReport: newRelayReport(done.Figures, s, "", "").benchReport,
+		benchReport: newBenchReport(done.Figures, s),
 		BaselineP99: thousandths(done.BaselineP99), Deadlocks: done.Deadlocks, WronglyDeleted: done.WronglyDeleted,
 	}
 	if r.P99 != nil && r.BaselineP99 > 0 {

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	manyAggregates = "300 bytes of JSON, 1,000 aggregates, 6 partitions"
+	manyAggregates = "1,000 aggregates, 6 partitions"
 	plainProducer  = "a plain producer, same records, same run"
 
 	maxBenchRelays = 16
@@ -31,9 +31,9 @@ func newBenchRelay(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "relay",
 		Short: "Compare the relay with a plain producer",
-		Long: `Writes events of 300 bytes for 1,000 aggregates. It measures a relay process and a plain producer (acks=all, idempotent,
+		Long: `Writes events for 1,000 aggregates. It measures a relay process and a plain producer (acks=all, idempotent,
 asynchronous). It also measures the latency at 10 events a second, and the queries of an idle relay. All events are read
-back and counted.
+back and counted. PostgreSQL and Kafka keep every payload until the end, so lower --events for large payloads.
 
 With --sustained, 16 connections write one event in each transaction while the relay runs. --rate 0 means 80 % of the
 writers' top speed, and --events applies only to the plain producer. A growing backlog gives exit code 3.
@@ -41,7 +41,7 @@ writers' top speed, and --events applies only to the plain producer. A growing b
 With several --relays, CPU is their sum and memory is their maximum.` + benchKafkaNote,
 	}
 	a.benchCommand(cmd, benchmark{
-		kafka: true, events: 20_000,
+		kafka: true, payload: true, events: 20_000,
 		check: func() error {
 			switch {
 			case relays < 1 || relays > maxBenchRelays:
@@ -61,7 +61,7 @@ With several --relays, CPU is their sum and memory is their maximum.` + benchKaf
 				return benchSustained(ctx, config, s)
 			}
 			figures, err := bench.Relay(ctx, config)
-			return newRelayReport(figures, s, manyAggregates, plainProducer), err
+			return newRelayReport(figures, config, s, manyAggregates, plainProducer), err
 		},
 	})
 	cmd.Flags().BoolVar(&hold, "hold-transaction", false, "keep a foreign transaction open for the whole run")
@@ -73,7 +73,7 @@ With several --relays, CPU is their sum and memory is their maximum.` + benchKaf
 
 func benchSustained(ctx context.Context, config bench.Config, s *command.Services) (report, error) {
 	figures, backlog, err := bench.Sustained(ctx, config)
-	r := newRelayReport(figures, s, manyAggregates, plainProducer)
+	r := newRelayReport(figures, config, s, manyAggregates, plainProducer)
 	r.Sustained = &sustainedReport{
 		AskedPerSecond: tenths(backlog.AskedPerSecond), WrittenPerSecond: tenths(backlog.WrittenPerSecond),
 		MaxBacklog: backlog.Max, FinalBacklog: backlog.Final, Flat: backlog.Flat,
@@ -90,7 +90,7 @@ queries of an idle relay. All events are read back and counted.` + benchKafkaNot
 	}
 	return a.benchCommand(cmd, benchmark{kafka: true, events: 20_000, measure: func(ctx context.Context, config bench.Config, s *command.Services) (report, error) {
 		figures, err := bench.HotKey(ctx, config)
-		return newRelayReport(figures, s, "300 bytes of JSON, one aggregate", "the relay with 1,000 aggregates, same run"), err
+		return newRelayReport(figures, config, s, "one aggregate", "the relay with 1,000 aggregates, same run"), err
 	}})
 }
 
@@ -113,7 +113,7 @@ the event, and then the queries of the idle relay. limit_per_second, ratio and r
 		measure: func(ctx context.Context, config bench.Config, s *command.Services) (report, error) {
 			config.Rate = rate
 			figures, err := bench.Latency(ctx, config)
-			r := newRelayReport(figures, s, manyAggregates, "")
+			r := newRelayReport(figures, config, s, manyAggregates, "")
 			r.CPUPerEvent = nil // most processor time is spent between events
 			return r, err
 		},

@@ -41,13 +41,14 @@ unhandled, the newest proof is two windows old, or the oldest row three. The res
 in the last two thirds of a run. With --rate, the writers do not wait. The defaults take about five minutes.
 
 Workloads:
-  single          one event a transaction
-  batch           100 events a transaction, and consumers with batches
+  single          one declared event a transaction, with an automatic version; the handler waits for its insert
+  batch           a list of 100 events a transaction, and consumers with batches and queued inserts
 
 Systems:
-  millrace        pipeline.Open with one consumer, whose handler inserts a row
+  millrace        pipeline.Open with one consumer, whose handler decodes the event and inserts a row
   without-upkeep  the same without proof and deletion, for half of --duration
-  watermill       its forwarder on a self-deleting queue table, a router with an insert-or-ignore, a periodic DELETE
+  watermill       its forwarder on a self-deleting queue table, a router with an insert-or-ignore, a periodic DELETE;
+                  the same payloads and handler, but no versions are counted
   two-consumers   like millrace, to find what a further consumer costs; only under the last workload
 
 The size is that of the files of all tables and indexes, without the handlers' rows. Autovacuum starts once a minute,
@@ -55,11 +56,14 @@ so with a shorter window the benchmark vacuums by itself. WAL is that of the who
 only on Linux, and only if the benchmark starts them. The topic keeps all records until the run ends.
 
 Exit code 3: an effect was lost, duplicated or out of order, a reconciliation found a difference, or a run of millrace
-was not flat. In a flat run, the backlog does not grow, and the size grows by at most 20 % in the last third.` + benchKafkaNote,
-		Example: `  millrace bench steady --workloads batch --systems millrace,without-upkeep
+was not flat. In a flat run, the backlog does not grow, and the size grows by at most 20 % in the last third.
+If the size grew more, but only with the number of stored events, the tables were still filling. The run is then
+reported as too short to judge, and the exit code is 0. Repeat it with a longer --duration, or with a fixed --rate.` + benchKafkaNote,
+		Example: `  millrace bench steady --workloads single --systems millrace,watermill --payload-bytes 10000
+  millrace bench steady --workloads batch --systems millrace,without-upkeep
   millrace bench steady --workloads batch --systems millrace --rate 2100 --duration 20m --window 1m --upkeep-processes 2 --disturb`,
 	}
-	a.benchCommand(cmd, benchmark{kafka: true, check: f.check, measure: f.measure})
+	a.benchCommand(cmd, benchmark{kafka: true, payload: true, check: f.check, measure: f.measure})
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.Workloads, "workloads", steadyWorkloads, "workloads to run")
 	flags.StringSliceVar(&f.Systems, "systems", steadySystems, "systems to measure")
@@ -125,13 +129,16 @@ func (f *steadyFlags) measure(ctx context.Context, config bench.Config, s *comma
 	if err != nil {
 		return nil, err
 	}
-	return newSteadyReport(runs, f.SteadyConfig, s), nil
+	r := newSteadyReport(runs, f.SteadyConfig, s)
+	r.PayloadBytes = config.PayloadBytes
+	return r, nil
 }
 
 // steadyReport begins with the figures of the last workload. A figure is null if its system did not run.
 type steadyReport struct {
-	Services demoServices `json:"services"`
-	Workload string       `json:"workload"`
+	Services     demoServices `json:"services"`
+	Workload     string       `json:"workload"`
+	PayloadBytes int          `json:"payload_bytes"`
 
 	EventsPerSecond        *float64 `json:"events_per_second"`
 	WithoutUpkeepPerSecond *float64 `json:"without_upkeep_per_second"`
@@ -164,6 +171,7 @@ type steadyRun struct {
 	EventsPerSecond  float64  `json:"events_per_second"`
 	Limit            string   `json:"limit"`
 	Flat             bool     `json:"flat"`
+	TooShort         bool     `json:"too_short"`
 	SizeMiB          float64  `json:"size_mb"`
 	SizeGrowth       float64  `json:"size_growth"`
 	Backlog          float64  `json:"max_backlog"`
@@ -185,7 +193,7 @@ type steadyRun struct {
 func newSteadyRun(r bench.SteadyRun) steadyRun {
 	return steadyRun{
 		Workload: r.Workload, System: r.System, Events: r.Events, Seconds: tenths(r.Seconds), EventsPerSecond: math.Round(r.EventsPerSecond),
-		Limit: r.Limit, Flat: r.Flat, SizeMiB: tenths(r.Bytes / (1 << 20)), SizeGrowth: thousandths(r.SizeGrowth), Backlog: r.Backlog,
+		Limit: r.Limit, Flat: r.Flat, TooShort: r.TooShort, SizeMiB: tenths(r.Bytes / (1 << 20)), SizeGrowth: thousandths(r.SizeGrowth), Backlog: r.Backlog,
 		ProofAgeMS: math.Round(1000 * r.ProofAgeSeconds), OldestRowAgeMS: math.Round(1000 * r.OldestRowAgeSeconds),
 		BytesPerEvent: math.Round(r.BytesPerEvent), InboxBytes: math.Round(r.InboxBytesPerEvent), WALBytesPerEvent: math.Round(r.WALBytesPerEvent),
 		CPU: tenths(r.CPU), PostgresCPU: rounded(r.PostgresCPU, tenths), KafkaCPU: rounded(r.KafkaCPU, tenths),
@@ -234,7 +242,7 @@ func (r steadyReport) trouble() error {
 			errs = append(errs, fmt.Errorf("%s: effects lost, duplicated or out of order", name))
 		case run.Unbalanced > 0:
 			errs = append(errs, fmt.Errorf("%s: %d reconciliations found differences or failed", name, run.Unbalanced))
-		case run.System == bench.SystemMillrace && !run.Flat:
+		case run.System == bench.SystemMillrace && !run.Flat && !run.TooShort:
 			errs = append(errs, fmt.Errorf("%s is not flat: the size grew by %.0f %%, and the limit was: %s", name, 100*run.SizeGrowth, run.Limit))
 		}
 	}
@@ -244,7 +252,10 @@ func (r steadyReport) trouble() error {
 func (r steadyReport) show(t table.Writer) {
 	for _, run := range r.Runs {
 		state := "flat"
-		if !run.Flat {
+		switch {
+		case run.TooShort:
+			state = "too short to judge the size: raise --duration"
+		case !run.Flat:
 			state = "not flat"
 		}
 		t.AppendRows([]table.Row{
