@@ -1910,4 +1910,44 @@ $$;
 revoke all on function "acme_events".record_outcome(text, text, text, bytea, text, text) from public;
 
 insert into "acme_events".schema_version (version_id, is_applied) values (32, true);
-comment on table "acme_events".schema_version is 'version 32';
+
+-- The inbox's rules stay the same, and cost an ordinary event less. PostgreSQL parses each CHECK and each trigger's WHEN again for
+-- every statement, but keeps the plans of a PL/pgSQL function. No table is scanned or rewritten.
+
+create function "acme_events".inbox_valid(consumer text, event_id text, state text, due_at timestamptz, headers jsonb)
+returns boolean language plpgsql immutable parallel safe as $$
+begin
+  return octet_length(consumer) between 1 and 100 and octet_length(event_id) between 1 and 255
+     and state = any('{done, parked, blocked, dead, superseded, discarded}'::text[])
+     and (state = 'done' or headers is not null) and (state = 'parked') = (due_at is not null);
+end
+$$;
+grant execute on function "acme_events".inbox_valid(text, text, text, timestamptz, jsonb) to public;
+
+alter table "acme_events".inbox
+  drop constraint inbox_consumer_check, drop constraint inbox_event_id_check, drop constraint inbox_state_check,
+  drop constraint inbox_check, drop constraint inbox_check1,
+  add constraint inbox_valid check ("acme_events".inbox_valid(consumer, event_id, state, due_at, headers)) not valid;
+
+create or replace function "acme_events".keep_erased() returns trigger language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  if new.state not in ('parked', 'blocked', 'dead') then
+    return new;
+  end if;
+  if not exists (select from "acme_events".erased(array[new.event_id, new.headers ->> 'event_id', new.headers ->> 'original_event_id'])) then
+    return new;
+  end if;
+  insert into "acme_events".inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, record_time, payload_hash, attempts, headers)
+  values (new.consumer, new.event_id, 'discarded', new.topic, new.kafka_partition, new.kafka_offset, new.record_time, new.payload_hash,
+          new.attempts, '{"millrace_erased": "true"}')
+      on conflict do nothing;
+  return null;
+end
+$$;
+-- Every row that is not done has headers.
+create or replace trigger keep_erased before insert on "acme_events".inbox
+  for each row when (new.headers is not null) execute function "acme_events".keep_erased();
+
+insert into "acme_events".schema_version (version_id, is_applied) values (33, true);
+comment on table "acme_events".schema_version is 'version 33';
