@@ -95,10 +95,14 @@ func (w *writer) publish(tx txcontext.Tx, topic string, messages []*message.Mess
 	}
 	messages, steps := w.startSteps(topic, followup.Complete(tx.SQL, topic, messages))
 	defer func() { endSteps(steps, nil, err) }()
-	if messages, err = w.number(tx, topic, messages); err != nil {
+	messages, inStatement, err := w.number(tx, topic, messages)
+	if err != nil {
 		return fmt.Errorf("outbox: publish: %w", err)
 	}
 	return w.each(topic, messages, func(ctx context.Context, part insertion) error {
+		if inStatement {
+			part.rows[0].AggregateVersion = nextVersion
+		}
 		if tx.Native != nil {
 			return w.insertNative(ctx, tx.Native, part)
 		}
@@ -316,8 +320,12 @@ func conflictError(err error, rows []stored.Event) error {
 		conflict := &ConflictError{Constraint: constraint, EventIDs: ids, Err: err}
 		if constraint == aggregateVersionConstraint && len(rows) == 1 {
 			row := rows[0]
-			conflict.taken = fmt.Sprintf("aggregate %s/%s, aggregate_version %d, event_type %q and topic %q",
-				row.AggregateType, row.AggregateID, row.AggregateVersion, row.EventType, row.Topic)
+			version := fmt.Sprint("aggregate_version ", row.AggregateVersion)
+			if row.AggregateVersion == nextVersion {
+				version = "its next version"
+			}
+			conflict.taken = fmt.Sprintf("aggregate %s/%s, %s, event_type %q and topic %q",
+				row.AggregateType, row.AggregateID, version, row.EventType, row.Topic)
 		}
 		if constraint == aggregateVersionConstraint && slices.ContainsFunc(rows, func(row stored.Event) bool { return row.Tenant != "" }) {
 			conflict.advice = " (if two tenants can have the same aggregate id, put the tenant into the id)"

@@ -179,6 +179,9 @@ func (in insertion) cut(maxRows int) (part, rest insertion) {
 
 // query builds the statement.
 func (in insertion) query(schema string) wsql.Query {
+	if in.rows[0].AggregateVersion == nextVersion {
+		return insertNext(schema, &in.rows[0])
+	}
 	text := []byte(postgres.Statement(insertSQL, schema))
 	args := make([]any, 0, columnCount*len(in.rows))
 	for i := range in.rows {

@@ -166,8 +166,8 @@ type PublisherConfig struct {
 	// round trips. The default is DefaultMaxRows, and the limit is 5041.
 	MaxRows int
 
-	// Insert is a statement from PrepareInsert. It is used for single events, not for lists. The default is nil, which works
-	// behind every pooler.
+	// Insert is a statement from PrepareInsert. It is used for single events, not for lists. An event that asks for its
+	// aggregate's next version then takes a second statement. The default is nil, which works behind every pooler.
 	Insert *sql.Stmt
 
 	// Tracer records each write, and stores the trace of the message's context with the event. That metadata counts towards
