@@ -16,7 +16,6 @@ import (
 
 const (
 	settleLimit = 5000 // receipts of one statement
-	tightPoll   = 5 * time.Millisecond
 	storePause  = time.Second
 	finalBound  = 5 * time.Second        // for the statements a session ends with
 	stallLook   = 200 * time.Millisecond // between two looks for a stalled topic, while memory is full
@@ -42,11 +41,11 @@ type session struct {
 
 	statements context.Context //nolint:containedctx // ends when closing has used up its time
 
-	done    chan func()
-	abandon chan struct{} // closed when the session stops waiting for work in flight
-	closing <-chan struct{}
-	wake    <-chan struct{} // from the listener; nil without one
-	work    sync.WaitGroup
+	done     chan func()
+	abandon  chan struct{} // closed when the session stops waiting for work in flight
+	closing  <-chan struct{}
+	listener *listener // nil without a DirectURL
+	work     sync.WaitGroup
 
 	once  bool // the session ends when the pending events have been tried once
 	phase phase
@@ -56,8 +55,9 @@ type session struct {
 
 	reads    reads
 	settling chore
-	parking  chore // any statement on parked rows
-	storing  chore // frontiers, or the release of shards
+	settled  time.Time // when the last statement for receipts began
+	parking  chore     // any statement on parked rows
+	storing  chore     // frontiers, or the release of shards
 	sweeping chore
 
 	fullSweep bool // the next sweep must begin at the start, because shards were claimed
@@ -69,12 +69,13 @@ type session struct {
 
 // runSession registers a relay and works until closing is closed, the lease is lost or the anchor changes. If limit is not
 // negative, it also ends when the pending events, at most limit, have been tried once.
-func (s *Subscriber) runSession(closing, wake <-chan struct{}, own *tables.Direct, limit int, emit func(*session, *Batch)) (sent int, err error) {
+func (s *Subscriber) runSession(closing <-chan struct{}, l *listener, own *tables.Direct, limit int, emit func(*session, *Batch)) (sent int, err error) {
 	r := tables.NewRegister(s.db, s.config.Schema, uuid.NewString(), s.config.Lease)
 	k := newKeeper(r, limit >= 0)
 	k.stats, k.checkRows = s.stats, s.checkRows
-	if wake != nil {
+	if l != nil {
 		k.freed = s.freed
+		defer l.mute(false)
 	}
 	defer k.expire(nil)
 	entered := time.Now()
@@ -93,12 +94,12 @@ func (s *Subscriber) runSession(closing, wake <-chan struct{}, own *tables.Direc
 	k.extend(entered)
 	x := &session{
 		sub: s, emit: emit, engine: engine.New(s.config.forEngine(), limit), keeper: k, register: r,
-		reader: tables.NewReader(s.db, own, s.config.Schema, r.Anchor), settler: tables.NewSettler(s.db, s.config.Schema, r.Anchor),
+		reader: tables.NewReader(s.db, own, s.config.Schema, r.Anchor), settler: tables.NewSettler(s.db, own, s.config.Schema, r.Anchor),
 		parker: tables.NewParker(s.db, s.config.Schema, s.config.Name, r.Anchor), lanes: tables.NewLaneStore(s.db, s.config.Schema, r.Anchor),
 		sweeper: tables.NewSweeper(s.db, s.config.Schema, s.config.SweepInterval),
-		done:    make(chan func(), stepBatches), abandon: make(chan struct{}), closing: closing, wake: wake,
+		done:    make(chan func(), stepBatches), abandon: make(chan struct{}), closing: closing, listener: l,
 		once: limit >= 0, began: entered, statements: statements,
-		reads: reads{pause: tightPoll, version: -1}, sweeping: chore{at: entered.Add(s.config.SweepInterval)},
+		reads: reads{pace: pace{pause: tightPoll}, version: -1}, sweeping: chore{at: entered.Add(s.config.SweepInterval)},
 	}
 	defer context.AfterFunc(statements, func() { k.expire(nil) })()
 	x.loop()
@@ -135,7 +136,7 @@ func (x *session) loop() {
 		case u := <-x.keeper.updates:
 			x.take(u)
 		case <-timer.C:
-		case <-x.wake:
+		case <-x.listener.woken():
 			x.woken()
 		case <-closing:
 			closing = nil
@@ -153,13 +154,12 @@ func (x *session) loop() {
 	}
 }
 
-// woken makes the session read soon, and often for a while, because a transaction that commits a moment later may not notify.
-// Reads stay tightPoll apart, so that events can accumulate under load.
+// woken makes the session read soon, and often for a while.
 func (x *session) woken() {
-	if x.reads.failures > 0 {
+	if x.reads.failures > 0 || x.reads.pace.gathering {
 		return
 	}
-	x.reads.pause = tightPoll
+	x.reads.pace.pause = tightPoll
 	if soon := x.reads.began.Add(tightPoll); soon.Before(x.reads.at) {
 		x.reads.at = soon
 	}

@@ -33,9 +33,10 @@ func (c *chore) backOff(config *SubscriberConfig) {
 // reads is the chore of reading the outbox.
 type reads struct {
 	chore
-	intake intake
-	began  time.Time     // of the last read
-	pause  time.Duration // after the next read that reaches the end
+	intake     intake
+	pace       pace
+	began      time.Time // of the last read
+	thoroughAt time.Time // from when the next read searches each shard
 
 	version   int64     // of the control row, as the last read saw it
 	controlAt time.Time // when that row is read by itself, if the intake is full

@@ -10,6 +10,14 @@ import (
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
+const (
+	// thoroughPause is the longest time for which a relay reads only the recent transactions.
+	thoroughPause = time.Second
+
+	// After a read with manyEvents, the next one would probably find too many among the recent transactions.
+	manyEvents = 150
+)
+
 func (x *session) startRead() {
 	r := &x.reads
 	if !x.due(&r.chore) {
@@ -32,7 +40,11 @@ func (x *session) startRead() {
 		return
 	}
 	r.intake, r.running, r.began = intakeOpen, true, x.now
-	read := x.reader.Plan(p)
+	plan := x.reader.PlanRecent
+	if !x.now.Before(r.thoroughAt) {
+		plan, r.thoroughAt = x.reader.Plan, x.now.Add(thoroughPause)
+	}
+	read := plan(p)
 	x.async(func(ctx context.Context) func() {
 		res, err := read(ctx)
 		return func() {
@@ -45,35 +57,45 @@ func (x *session) startRead() {
 				return
 			}
 			r.failures = 0
-			if x.phase == stopping {
-				return
-			}
-			x.sub.timers.Notice(res.LastTimer)
-			r.controlAt = time.Now().Add(max(x.sub.config.PollInterval, storePause))
-			if r.version = res.Version; r.version != x.engine.Version {
-				return // read again after the changes of operators are applied
-			}
-			if lost, late := x.engine.TakenOver(p, res); len(lost) > 0 {
-				x.fenced(lost, "Another relay has taken the shards over", late)
-			}
-			for _, i := range res.Items {
-				if i.Late {
-					x.sub.stats.late.Add(1)
-				}
-			}
-			more := x.engine.Take(p, res)
-			if len(res.Items) > 0 {
-				r.pause = tightPoll
-			}
-			r.at = time.Time{}
-			if !more {
-				r.at, r.pause = time.Now().Add(r.pause), min(r.pause*2, x.sub.config.PollInterval)
-				if x.once {
-					r.intake = intakeDrained
-				}
+			if x.phase != stopping {
+				x.takeRead(p, res)
 			}
 		}
 	})
+}
+
+// takeRead gives the events of a read to the engine, and sets the time of the next read.
+func (x *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
+	r, now := &x.reads, time.Now()
+	x.sub.timers.Notice(res.LastTimer)
+	if res.FreeShards > 0 {
+		nudge(x.sub.freed) // a muted listener misses their announcement
+	}
+	r.controlAt = now.Add(max(x.sub.config.PollInterval, storePause))
+	if r.version = res.Version; r.version != x.engine.Version {
+		return // read again after the changes of operators are applied
+	}
+	if lost, late := x.engine.TakenOver(p, res); len(lost) > 0 {
+		x.fenced(lost, "Another relay has taken the shards over", late)
+	}
+	for _, i := range res.Items {
+		if i.Late {
+			x.sub.stats.late.Add(1)
+		}
+	}
+	found := len(res.Items)
+	if found >= manyEvents {
+		r.thoroughAt = now
+	}
+	if x.engine.Take(p, res) {
+		r.at, r.pace.behind = time.Time{}, r.pace.behind+found
+		return
+	}
+	r.at = now.Add(r.pace.after(found, now, x.sub.config.PollInterval))
+	x.listener.mute(r.pace.gathering)
+	if x.once {
+		r.intake = intakeDrained
+	}
 }
 
 // startBatches sends the batches that are ready.
@@ -96,8 +118,13 @@ func (x *session) startSettle() {
 	if x.engine.Acked[0].Parked != nil && x.parking.running {
 		return // only one statement on parked rows may run at a time
 	}
+	if at := x.settled.Add(receiptPause); x.now.Before(at) && x.reads.pace.gathersReceipts(x.now) && x.engine.ReceiptsCanWait() {
+		x.wakeBy(at)
+		x.release()
+		return
+	}
 	items := x.engine.PlanSettle(settleLimit)
-	x.settling.running = true
+	x.settling.running, x.settled = true, x.now
 	x.parking.running = x.parking.running || items[0].Parked != nil
 	x.async(func(ctx context.Context) func() {
 		mine, err := x.settler.Receipts(ctx, items)

@@ -247,14 +247,13 @@ func (s *Subscriber) start(ctx context.Context, standBy bool) (stop <-chan struc
 
 // relay runs one session after another until stop.
 func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
-	var wake <-chan struct{}
+	var l *listener
 	var own *tables.Direct
 	if s.config.DirectURL != "" {
-		l := newListener(s.config, s.logger)
+		l = newListener(s.config, s.logger)
 		l.stats, l.freed, l.db = s.stats, s.freed, s.db
 		l.start()
 		defer l.Close()
-		wake = l.C
 		own, _ = tables.NewDirect(s.config.DirectURL, s.config.ReadDirectLogin) // validated
 		defer own.Close()
 	}
@@ -263,7 +262,7 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 	for {
 		s.stats.moved()
 		began := time.Now()
-		_, err := s.runSession(stop, wake, own, -1, emit)
+		_, err := s.runSession(stop, l, own, -1, emit)
 		select {
 		case <-stop:
 			return
@@ -274,7 +273,7 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 		}
 		switch {
 		case postgres.State(err) == postgres.WrongCarrier:
-			s.standBy(stop, wake)
+			s.standBy(stop, l.woken())
 		case errors.Is(err, ErrLeaseLost), errors.Is(err, tables.ErrAnchor):
 			s.logger.Info("Starting over", watermill.LogFields{"reason": err.Error()})
 		case err != nil:

@@ -30,13 +30,13 @@ type SubscriberConfig struct {
 	// relay its shards, and events in flight are sent again.
 	Lease time.Duration
 
-	// PollInterval is the longest pause between two reads of an idle outbox. A busy outbox is read without pauses. Each read is
-	// one query for all shards. The default is 1 s.
+	// PollInterval is the longest pause between two reads of an idle outbox. A backlog is read without pauses, and a steady flow
+	// of events every 35 ms, or every PollInterval if that is shorter. Each read is one query for all shards. The default is 1 s.
 	PollInterval time.Duration
 
 	// DirectURL is an optional connection string, in the form that libpq and pgx accept, for two extra connections. The first
-	// gets notifications, so that the relay reads an event within milliseconds. The second reads with a prepared statement. While
-	// they are down, the relay polls through db, which is only slower.
+	// gets notifications, so that the relay reads an event within milliseconds. The second reads and, if its role may, writes
+	// receipts, with prepared statements. While they are down, the relay polls through db, which is only slower.
 	//
 	// Give the address of the server itself, never that of a pooler in transaction mode. The string never appears in logs or
 	// errors. RunOnce does not use it. Write sslmode in it: pgx opens the first connection, and by default allows plain text.

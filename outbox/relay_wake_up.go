@@ -5,7 +5,8 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"net"
+	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -40,17 +41,17 @@ var wakeUpsLost = outage.Lines{
 // listener holds a connection on which PostgreSQL announces committed events. A notification is only a hint: without it, the
 // relay finds the events by polling.
 //
-// The listener speaks the protocol itself, on a connection that pgconn has opened. Waiting and probing are then reads with a
-// deadline in one goroutine, which Close can always end. pq.Listener cannot be closed while it dials or waits for a probe.
+// The listener speaks the protocol itself, on a connection that pgconn has opened, so Close can always end it. pq.Listener cannot
+// be closed while it dials or waits for a probe.
 type listener struct {
-	C <-chan struct{} // notifications that arrive before a receive are combined into one
-
 	config        SubscriberConfig
 	logger        watermill.LoggerAdapter
 	probeInterval time.Duration
 	answerBound   time.Duration
 	wakeUps       chan struct{}
 	freed         chan struct{}
+	muted         atomic.Bool
+	changed       chan struct{} // muted has changed
 	cancel        context.CancelFunc
 	ended         chan struct{}
 	stats         *counters
@@ -58,10 +59,9 @@ type listener struct {
 }
 
 func newListener(config SubscriberConfig, logger watermill.LoggerAdapter) *listener {
-	wakeUps := make(chan struct{}, 1)
 	return &listener{
-		C: wakeUps, config: config, logger: logger, probeInterval: probeInterval, answerBound: answerBound,
-		wakeUps: wakeUps, ended: make(chan struct{}), stats: newCounters(),
+		config: config, logger: logger, probeInterval: probeInterval, answerBound: answerBound,
+		wakeUps: make(chan struct{}, 1), changed: make(chan struct{}, 1), ended: make(chan struct{}), stats: newCounters(),
 	}
 }
 
@@ -70,6 +70,22 @@ func (l *listener) start() {
 	var ctx context.Context
 	ctx, l.cancel = context.WithCancel(context.Background())
 	go l.run(ctx)
+}
+
+// woken returns the channel of wake-ups. Those that arrive before a receive are combined into one. A nil listener has none.
+func (l *listener) woken() <-chan struct{} {
+	if l == nil {
+		return nil
+	}
+	return l.wakeUps
+}
+
+// mute stops or resumes listening, because each notification costs the server a process switch and a transaction. When the server
+// listens again, the listener wakes the relay once.
+func (l *listener) mute(muted bool) {
+	if l != nil && l.muted.Swap(muted) != muted {
+		nudge(l.changed)
+	}
 }
 
 // Close ends the listener and waits for it.
@@ -90,7 +106,6 @@ func (l *listener) run(ctx context.Context) {
 			lost.Ended(l.logger, wakeUpsLost, nil)
 			connected = true
 			l.stats.connected.Add(1)
-			l.wake() // something may have been missed
 		})
 		if connected {
 			l.stats.connected.Add(-1)
@@ -118,9 +133,6 @@ func (l *listener) databaseAway(ctx context.Context) bool {
 	return l.db != nil && postgres.Ping(ctx, l.db) != nil
 }
 
-// wake signals C.
-func (l *listener) wake() { nudge(l.wakeUps) }
-
 // nudge sends a signal, unless a signal is waiting.
 func nudge(c chan<- struct{}) {
 	select {
@@ -129,31 +141,58 @@ func nudge(c chan<- struct{}) {
 	}
 }
 
-// listen connects, calls listening once the server listens, and wakes the relay with each notification until the connection
-// is lost or ctx ends.
-func (l *listener) listen(ctx context.Context, listening func()) error {
+// listen connects, calls connected once the server has answered, and listens unless it is muted. It ends when the connection is lost
+// or ctx ends.
+func (l *listener) listen(ctx context.Context, connected func()) error {
 	conn, err := l.connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer conn.Conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Conn.Close() })()
-	listens, asked := false, true
+	ctx, fail := context.WithCancelCause(ctx)
+	context.AfterFunc(ctx, func() { conn.Conn.Close() })
+	answers, received := make(chan struct{}, 1), make(chan struct{})
+	go func() {
+		defer close(received)
+		fail(l.receive(conn, answers))
+	}()
+	defer func() { fail(nil); <-received }()
+
 	// A listening session counts as idle, so the server would end it after idle_session_timeout.
-	if err := l.ask(conn, "listen "+postgres.Quote(wakeUpChannel(l.config.Schema))+"; set idle_session_timeout = 0"); err != nil {
+	listen := "listen " + postgres.Quote(wakeUpChannel(l.config.Schema)) + "; set idle_session_timeout = 0"
+	if err := l.ask(ctx, conn, listen, answers); err != nil {
 		return err
 	}
+	connected()
+	for statement, listens := listen, true; ; {
+		if statement == listen {
+			nudge(l.wakeUps) // something may have been missed
+		}
+		switch muted := l.muted.Load(); {
+		case muted && listens:
+			statement, listens = "unlisten *", false
+		case !muted && !listens:
+			statement, listens = listen, true
+		default:
+			statement = ""
+			select {
+			case <-l.changed:
+				continue
+			case <-time.After(l.probeInterval):
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			}
+		}
+		if err := l.ask(ctx, conn, statement, answers); err != nil {
+			return err
+		}
+	}
+}
+
+// receive passes on the server's notifications, and signals each answer, until the connection fails.
+func (l *listener) receive(conn *pgconn.HijackedConn, answers chan<- struct{}) error {
 	for {
 		msg, err := conn.Frontend.Receive()
-		var timeout net.Error
-		switch {
-		case errors.As(err, &timeout) && timeout.Timeout() && !asked:
-			asked = true
-			if err := l.ask(conn, ""); err != nil {
-				return err
-			}
-			continue
-		case err != nil:
+		if err != nil {
 			return err
 		}
 		switch msg := msg.(type) {
@@ -163,18 +202,11 @@ func (l *listener) listen(ctx context.Context, listening func()) error {
 				continue
 			}
 			l.stats.wakeUps.Add(1)
-			l.wake()
+			nudge(l.wakeUps)
 		case *pgproto3.ErrorResponse:
 			return pgconn.ErrorResponseToPgError(msg)
 		case *pgproto3.ReadyForQuery:
-			if !listens {
-				listens = true
-				listening()
-			}
-			asked = false
-			if err := conn.Conn.SetReadDeadline(time.Now().Add(l.probeInterval)); err != nil {
-				return err
-			}
+			nudge(answers)
 		}
 	}
 }
@@ -199,13 +231,23 @@ func (l *listener) connect(ctx context.Context) (*pgconn.HijackedConn, error) {
 	return conn.Hijack()
 }
 
-// ask sends a statement that has to be answered in time.
-func (l *listener) ask(conn *pgconn.HijackedConn, statement string) error {
-	if err := conn.Conn.SetDeadline(time.Now().Add(l.answerBound)); err != nil {
+// ask sends a statement and waits for its answer. It does not use conn.Frontend, which belongs to receive.
+func (l *listener) ask(ctx context.Context, conn *pgconn.HijackedConn, statement string, answers <-chan struct{}) error {
+	query, err := (&pgproto3.Query{String: statement}).Encode(nil)
+	if err != nil {
 		return err
 	}
-	conn.Frontend.Send(&pgproto3.Query{String: statement})
-	return conn.Frontend.Flush()
+	if _, err := conn.Conn.Write(query); err != nil { // it fits into the socket's buffer
+		return err
+	}
+	select {
+	case <-answers:
+		return nil
+	case <-time.After(l.answerBound):
+		return fmt.Errorf("no answer in %s: %w", l.answerBound, os.ErrDeadlineExceeded)
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }
 
 // listenConfig parses a DirectURL. The error does not repeat it: it may hold a password.

@@ -35,7 +35,7 @@ func listen(t *testing.T, dsn string, change func(*listener)) *listener {
 // hear waits for a wake-up.
 func hear(t *testing.T, l *listener) {
 	t.Helper()
-	testkit.Await(t, l.C, 30*time.Second, "no wake-up")
+	testkit.Await(t, l.wakeUps, 30*time.Second, "no wake-up")
 }
 
 func insertIn(t *testing.T, tx *sql.Tx, id string) {
@@ -60,7 +60,7 @@ func TestAnEventWakesTheRelayWhenItCommits(t *testing.T) {
 	l := listen(t, dsn, nil)
 	insertEvents(t, db, 100)
 	hear(t, l)
-	require.Empty(t, l.C, "one statement, one wake-up")
+	require.Empty(t, l.wakeUps, "one statement, one wake-up")
 	tx := testkit.Begin(t, db)
 	insertIn(t, tx, "a")
 	require.NoError(t, tx.Commit())
@@ -76,7 +76,7 @@ func TestTwoTransactionsOfOneMomentDoNotWaitForEachOther(t *testing.T) {
 	insertIn(t, second, "second")
 	require.Equal(t, 1, bucketLocks(t, db))
 	require.NoError(t, second.Commit())
-	require.Empty(t, l.C)
+	require.Empty(t, l.wakeUps)
 	require.NoError(t, first.Commit())
 	hear(t, l)
 }
@@ -120,7 +120,7 @@ func TestARolledBackSavepointTakesNoWakeUpWithIt(t *testing.T) {
 	insertIn(t, tx, "c")
 	require.NoError(t, tx.Rollback())
 	require.Zero(t, bucketLocks(t, db))
-	require.Empty(t, l.C)
+	require.Empty(t, l.wakeUps)
 }
 
 func TestALostConnectionIsReplacedAndSaidOnce(t *testing.T) {
@@ -270,4 +270,24 @@ func (p *silentProxy) silence() {
 		c.mute = true
 		c.mu.Unlock()
 	}
+}
+
+func TestAMutedListenerHearsNothingAndWakesTheRelayWhenItListensAgain(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	l := listen(t, dsn, nil)
+	l.mute(true)
+	require.Eventually(t, func() bool {
+		return testkit.Scan[bool](t, db, `select exists (select from pg_stat_activity where datname = current_database()
+			and query = 'unlisten *' and state = 'idle')`)
+	}, 30*time.Second, 5*time.Millisecond)
+	insertEvents(t, db, 1)
+
+	l.mute(false)
+	hear(t, l)
+	require.Zero(t, l.stats.wakeUps.Load())
+	tx := testkit.Begin(t, db)
+	insertIn(t, tx, "a")
+	require.NoError(t, tx.Commit())
+	hear(t, l)
+	require.EqualValues(t, 1, l.stats.wakeUps.Load())
 }

@@ -36,7 +36,7 @@ func becomesIdle(t *testing.T, db *sql.DB) {
 	var last time.Time
 	require.Eventually(t, func() bool {
 		read := testkit.Scan[sql.NullTime](t, db, `select max(query_start) from pg_stat_activity where datname = current_database()
-			and query like '%-- Reads what no earlier read%' and pid <> pg_backend_pid()`)
+			and query ~ '^-- Reads (what no earlier read|the events that have committed)' and pid <> pg_backend_pid()`)
 		if !read.Time.After(last) { // or the connection has done something else meanwhile
 			return false
 		}

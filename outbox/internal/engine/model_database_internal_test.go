@@ -63,7 +63,7 @@ func (w *world) item(e *modelEvent) *Item {
 func (w *world) away(position int64) bool { return w.receipts[position] || w.rows[position] != nil }
 
 // read is read.sql.
-func (w *world) read(*rapid.T) {
+func (w *world) read(t *rapid.T) {
 	if w.plan != nil || w.seen != w.e.Version || w.e.Version == 0 {
 		return
 	}
@@ -91,6 +91,9 @@ func (w *world) read(*rapid.T) {
 			}
 			if l.Topic != "" && l.Topic != e.topic || slices.Contains(excluded, e.topic) {
 				continue
+			}
+			if p.CaughtUp && e.position > l.Read.Position && w.snapshots[l.Read.Snapshot][e.tx] {
+				t.Fatalf("the plan says that the relay has caught up, but position %d is unread", e.position)
 			}
 			i := w.item(e)
 			i.Lane = n

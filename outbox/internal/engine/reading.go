@@ -20,6 +20,9 @@ type ReadPlan struct {
 	MaxLate       int
 	DrainAfter    int64
 	DrainSnapshot string
+
+	// CaughtUp means that the lanes are main lanes with one snapshot, and that every event visible in it has been read.
+	CaughtUp bool
 }
 
 // ReadResult is the answer to a ReadPlan.
@@ -32,7 +35,8 @@ type ReadResult struct {
 	Cut      bool    // events were dropped because memory was short
 	Items    []*Item
 
-	LastTimer int64 // the last id that a timer has taken; 0 if unknown
+	LastTimer  int64 // the last id that a timer has taken; 0 if unknown
+	FreeShards int
 }
 
 // Visible returns the highest visible position in the n-th lane's shard, up to the lane's window.
@@ -142,6 +146,9 @@ func (e *Engine) PlanRead() (ReadPlan, bool) {
 			p.Wanted[n] = 0
 		}
 	}
+	p.CaughtUp = e.drain == nil && e.limit < 0 && !slices.ContainsFunc(lanes, func(l *lane) bool {
+		return l.Read != l.end || l.Read.Snapshot != lanes[0].Read.Snapshot || l.Window(e.Window) != Unbounded
+	})
 	return p, true
 }
 
@@ -244,6 +251,9 @@ func (e *Engine) takeAll(p ReadPlan, r ReadResult) (more bool) {
 			if to.Position >= l.ResumeTo {
 				l.ResumeTo = 0
 			}
+		}
+		if exhausted && p.Upto[n] == Unbounded {
+			l.end = to
 		}
 		l.adapt(p.Wanted[n], fresh, e.config.MaxUnsettled)
 		l.empty = l.empty || p.Wanted[n] > 0 && exhausted && fresh == 0 && l.ResumeTo == 0 &&

@@ -198,6 +198,21 @@ func (e *Engine) parkRefused(q *topicQueue) (parked bool) {
 	return parked
 }
 
+// gatheredReceipts is how many receipts are worth a statement at any time.
+const gatheredReceipts = 1000
+
+// ReceiptsCanWait reports whether nothing waits for the receipts of the acknowledged events: no parked key, guard, lane, discard
+// or hand-over, and no read that needs their memory.
+func (e *Engine) ReceiptsCanWait() bool {
+	if e.limit >= 0 || len(e.discards) > 0 || len(e.Acked) >= gatheredReceipts ||
+		e.Rows > e.config.MaxUnsettled/4 || e.Bytes > e.config.MaxUnsettledBytes/4 {
+		return false
+	}
+	return !slices.ContainsFunc(e.Acked, func(i *Item) bool {
+		return i.Parked != nil || i.Doubtful || i.Shard.leaving || i.Shard.guard != nil || i.Shard.laneOf(i.Topic) != i.Shard.Main
+	})
+}
+
 // PlanSettle takes at most n acknowledged events. Either all of them have a parked row, or none has.
 func (e *Engine) PlanSettle(n int) []*Item {
 	n = min(n, len(e.Acked))

@@ -71,6 +71,7 @@ type lane struct {
 	Topic string // "" = the main lane
 
 	Read     Frontier // events have been read up to here
+	end      Frontier // of the last read that left no visible event unread
 	ResumeTo int64    // up to here events may be settled already; 0 when passed
 	epoch    int      // grows with each rewind, which voids a running read
 

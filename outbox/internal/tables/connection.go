@@ -13,10 +13,15 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// directPause is how long the direct connection stays unused after a failure.
-const directPause = 10 * time.Second
+const (
+	// directPause is how long the direct connection stays unused after a failure.
+	directPause = 10 * time.Second
 
-// Direct is the relay's own connection for reads. It prepares statements, because planning a read takes as long as running it,
+	// writePause is how long it only reads after a write has failed. Its role may lack the rights, and the server logs each try.
+	writePause = 10 * time.Minute
+)
+
+// Direct is the relay's own connection for its frequent statements. It prepares them, because planning takes as long as running,
 // and it gets rows in binary. It is only an optimisation: after any failure the pool is used instead. A nil Direct is valid.
 // A database function would keep its plan too, but each change to the query would need a migration.
 type Direct struct {
@@ -26,6 +31,7 @@ type Direct struct {
 	mu         sync.Mutex
 	statements map[string]*sql.Stmt
 	again      time.Time // not to be used before
+	writeAgain time.Time
 }
 
 // NewDirect checks the address but does not connect. Errors omit the address, because it may contain a password.
@@ -61,6 +67,50 @@ func (d *Direct) query(ctx context.Context, query string, args []any) (*sql.Rows
 		return nil, false
 	}
 	return rows, true
+}
+
+// write runs a statement that changes rows, and calls row for each row of its result. It returns false if the caller should use the
+// pool. If tried is true then, the statement may have been carried out.
+//
+// It does not wait for a running read, and so leaves a busy relay's writes to the pool.
+func (d *Direct) write(ctx context.Context, query string, args []any, row func(postgres.Scan) error) (ok, tried bool) {
+	if d == nil || !d.mayWrite() {
+		return false, false
+	}
+	stmt, err := d.statement(ctx, query) //nolint:sqlclosecheck // kept until the connection closes
+	if err != nil {
+		return false, false
+	}
+	if err := eachRow(ctx, stmt, args, row); err != nil {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.writeAgain = time.Now().Add(writePause)
+		return false, true
+	}
+	return true, true
+}
+
+func (d *Direct) mayWrite() bool {
+	if d.db.Stats().Idle == 0 {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return !time.Now().Before(d.writeAgain)
+}
+
+func eachRow(ctx context.Context, stmt *sql.Stmt, args []any, row func(postgres.Scan) error) error {
+	rows, err := stmt.QueryContext(ctx, args...)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		if err := row(rows.Scan); err != nil {
+			return err
+		}
+	}
+	return rows.Err()
 }
 
 func (d *Direct) statement(ctx context.Context, query string) (*sql.Stmt, error) {

@@ -42,13 +42,14 @@ type Reader struct {
 	direct      *Direct // nil = none
 	query, late string
 	large       string
+	recent      string
 	anchor      string
 }
 
 // NewReader returns a Reader whose reads fail with ErrAnchor if the database has another anchor. own may be nil.
 func NewReader(db *sql.DB, own *Direct, schema, anchor string) Reader {
 	return Reader{db: db, direct: own, query: loadSQL(readSQL, schema), late: loadSQL(readLateSQL, schema),
-		large: loadSQL(readLargeSQL, schema), anchor: anchor}
+		large: loadSQL(readLargeSQL, schema), recent: loadSQL(readRecentSQL, schema), anchor: anchor}
 }
 
 // Plan returns a function that runs the read. It copies the lanes' state first, so the engine may change them while the read
@@ -80,13 +81,18 @@ func (r Reader) Plan(p engine.ReadPlan) func(ctx context.Context) (engine.ReadRe
 		query, args = r.late, append(args, p.DrainSnapshot, p.DrainAfter, p.MaxLate, p.MaxBytes, pq.Array(topics), pq.Array(excluded), pq.Array(highest))
 	}
 	return func(ctx context.Context) (engine.ReadResult, error) {
-		res, err := r.ask(ctx, query, args, p.Rows)
+		a, err := r.ask(ctx, query, args, p.Rows)
 		if err != nil {
 			return engine.ReadResult{}, err
 		}
-		res.Fit(p.MaxBytes)
-		return res, r.readLarge(ctx, res.Items)
+		return r.complete(ctx, a.ReadResult, p.MaxBytes)
 	}
+}
+
+// complete drops the events that do not fit into memory, and fetches the large ones among the others.
+func (r Reader) complete(ctx context.Context, res engine.ReadResult, maxBytes int64) (engine.ReadResult, error) {
+	res.Fit(maxBytes)
+	return res, r.readLarge(ctx, res.Items)
 }
 
 // readLarge fetches the large events, for which the read returned only shard, position and size.
@@ -117,7 +123,14 @@ func (r Reader) readLarge(ctx context.Context, items []*engine.Item) error {
 	return nil
 }
 
-func (r Reader) ask(ctx context.Context, query string, args []any, expected int) (engine.ReadResult, error) {
+// answer is what one statement has returned.
+type answer struct {
+	engine.ReadResult
+	shards []int16 // to which the Claims belong; nil if they are in the order of the lanes
+	passed int     // rows without an event
+}
+
+func (r Reader) ask(ctx context.Context, query string, args []any, expected int) (answer, error) {
 	if rows, ok := r.direct.query(ctx, query, args); ok { //nolint:rowserrcheck // scan checks it
 		res, err := r.scan(&postgres.Rows{Rows: rows}, expected)
 		if err == nil {
@@ -127,36 +140,39 @@ func (r Reader) ask(ctx context.Context, query string, args []any, expected int)
 	}
 	rows, err := postgres.Query(ctx, r.db, query, args...)
 	if err != nil {
-		return engine.ReadResult{}, fmt.Errorf("read: %w", err)
+		return answer{}, fmt.Errorf("read: %w", err)
 	}
 	return r.scan(rows, expected)
 }
 
-func (r Reader) scan(rows *postgres.Rows, expected int) (engine.ReadResult, error) {
+func (r Reader) scan(rows *postgres.Rows, expected int) (answer, error) {
 	defer rows.Close()
-	res := engine.ReadResult{Items: make([]*engine.Item, 0, min(expected, 4096))}
+	res := answer{ReadResult: engine.ReadResult{Items: make([]*engine.Item, 0, min(expected, 4096))}}
 	for rows.Next() {
 		var head sql.NullString
 		var raw sql.RawBytes
 		if err := rows.Scan(&head, &raw); err != nil {
-			return engine.ReadResult{}, fmt.Errorf("read: %w", err)
+			return answer{}, fmt.Errorf("read: %w", err)
 		}
 		if head.Valid {
 			if err := readHead(&res, head.String, r.anchor); err != nil {
-				return engine.ReadResult{}, err
+				return answer{}, err
 			}
 		}
 		if raw == nil {
+			if !head.Valid {
+				res.passed++
+			}
 			continue
 		}
 		i, err := readItem(raw)
 		if err != nil {
-			return engine.ReadResult{}, fmt.Errorf("read: %w", err)
+			return answer{}, fmt.Errorf("read: %w", err)
 		}
 		res.Items = append(res.Items, i)
 	}
 	if err := rows.Err(); err != nil {
-		return engine.ReadResult{}, fmt.Errorf("read: %w", err)
+		return answer{}, fmt.Errorf("read: %w", err)
 	}
 	return res, nil
 }
@@ -184,12 +200,13 @@ func readItem(raw []byte) (i *engine.Item, err error) {
 }
 
 // readHead decodes the row that describes the whole read, and checks the anchor.
-func readHead(r *engine.ReadResult, head, anchor string) error {
+func readHead(r *answer, head, anchor string) error {
 	var h struct {
 		Snapshot, Anchor string
 		Version, Timer   int64
 		Claims, Highest  []int64
-		Late             int
+		Shards           []int16
+		Late, Free       int
 	}
 	if err := json.Unmarshal([]byte(head), &h); err != nil {
 		return fmt.Errorf("read: %w", err)
@@ -198,7 +215,7 @@ func readHead(r *engine.ReadResult, head, anchor string) error {
 		return ErrAnchor
 	}
 	r.Snapshot, r.Version, r.Claims, r.Highest, r.Late = h.Snapshot, h.Version, h.Claims, h.Highest, h.Late
-	r.LastTimer = h.Timer
+	r.LastTimer, r.FreeShards, r.shards = h.Timer, h.Free, h.Shards
 	return nil
 }
 

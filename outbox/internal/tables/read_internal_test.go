@@ -223,7 +223,7 @@ func FuzzReadHead(f *testing.F) {
 	f.Add(`{"snapshot": "1:5:2,3", "anchor": "there", "claims": [1, null], "highest": [7]}`, "here")
 	f.Add(`[]`, "")
 	f.Fuzz(func(t *testing.T, head, anchor string) {
-		var r engine.ReadResult
+		var r answer
 		if readHead(&r, head, anchor) != nil && (r.Snapshot != "" || r.Claims != nil) {
 			t.Fatal("something of what was refused is used")
 		}

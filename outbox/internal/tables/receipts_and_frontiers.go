@@ -30,6 +30,7 @@ var (
 // Settler writes receipts and frontiers. The owner's tokens fence every write.
 type Settler struct {
 	db                 *sql.DB
+	direct             *Direct // nil = none
 	settle, settleEach string
 	settleWait         string
 	storeFrontiers     string
@@ -37,26 +38,26 @@ type Settler struct {
 	anchor             string
 }
 
-// NewSettler returns a Settler that writes only while the database has this anchor.
-func NewSettler(db *sql.DB, schema, anchor string) Settler {
+// NewSettler returns a Settler that writes only while the database has this anchor. own may be nil.
+func NewSettler(db *sql.DB, own *Direct, schema, anchor string) Settler {
 	return Settler{
-		db: db, settle: loadSQL(settleSQL, schema), settleEach: loadSQL(settleEachSQL, schema),
+		db: db, direct: own, settle: loadSQL(settleSQL, schema), settleEach: loadSQL(settleEachSQL, schema),
 		settleWait: loadSQL(settleWaitSQL, schema), storeFrontiers: loadSQL(storeSQL, schema),
 		releaseShards: loadSQL(releaseSQL, schema), anchor: anchor,
 	}
 }
 
+// directReceipts is the most receipts that the direct connection writes. More would keep the next read waiting, and are worth a plan.
+const directReceipts = 500
+
 // Receipts writes the receipts of acknowledged events. Either all events have a parked row, or none has. It returns the shards
 // that the relay still owns, and writes nothing in the others.
 func (s Settler) Receipts(ctx context.Context, items []*engine.Item) (mine map[int16]bool, err error) {
 	if slices.ContainsFunc(items, func(i *engine.Item) bool { return i.Parked != nil || i.Doubtful }) {
-		if err := s.wait(ctx, items); err != nil {
-			return nil, err
-		}
-		return s.each(ctx, items)
+		return s.again(ctx, items, func(i *engine.Item) bool { return i.Doubtful })
 	}
 	mine, doubtful := map[int16]bool{}, map[int16]bool{}
-	err = postgres.Each(ctx, s.db, s.settle, s.settleArgs(items), func(scan postgres.Scan) error {
+	args, row := s.settleArgs(items), func(scan postgres.Scan) error {
 		var shard int16
 		var written bool
 		err := scan(&shard, &written)
@@ -65,9 +66,18 @@ func (s Settler) Receipts(ctx context.Context, items []*engine.Item) (mine map[i
 			doubtful[shard] = true
 		}
 		return err
-	})
-	if err != nil {
-		return nil, fmt.Errorf("settle: %w", err)
+	}
+	var ok, tried bool
+	if len(items) <= directReceipts {
+		ok, tried = s.direct.write(ctx, s.settle, args, row)
+	}
+	switch {
+	case !tried:
+		if err := postgres.Each(ctx, s.db, s.settle, args, row); err != nil {
+			return nil, fmt.Errorf("settle: %w", err)
+		}
+	case !ok || len(mine) == 0: // the direct connection may have reached another server
+		return s.again(ctx, items, func(*engine.Item) bool { return !ok })
 	}
 	if len(doubtful) == 0 {
 		return mine, nil
@@ -141,22 +151,22 @@ func (s Settler) settleArgs(items []*engine.Item) []any {
 		pq.Array(attempts), pq.Array(highest), pq.Array(ids))
 }
 
-// wait blocks until an earlier write, whose answer was lost, has ended. Otherwise its receipts would be invisible and written
-// twice. A pooler can still deliver the earlier write after its retry, so a query that counts receipts must count distinct positions.
-func (s Settler) wait(ctx context.Context, items []*engine.Item) error {
+// again writes the receipts that do not exist yet. First it waits until an earlier write of the doubtful events, whose answer was
+// lost, has ended. Otherwise its receipts would be invisible and written twice. A pooler can still deliver the earlier write after
+// its retry, so a query that counts receipts must count distinct positions.
+func (s Settler) again(ctx context.Context, items []*engine.Item, doubtful func(*engine.Item) bool) (mine map[int16]bool, err error) {
 	var shards []int64
 	for _, i := range items {
-		if i.Doubtful {
+		if doubtful(i) {
 			shards = append(shards, int64(i.Event.Shard))
 		}
 	}
-	if len(shards) == 0 {
-		return nil
+	if len(shards) > 0 {
+		if _, err := postgres.Exec(ctx, s.db, s.settleWait, pq.Array(shards)); err != nil {
+			return nil, fmt.Errorf("settle: wait for an earlier write: %w", err)
+		}
 	}
-	if _, err := postgres.Exec(ctx, s.db, s.settleWait, pq.Array(shards)); err != nil {
-		return fmt.Errorf("settle: wait for an earlier write: %w", err)
-	}
-	return nil
+	return s.each(ctx, items)
 }
 
 // each writes receipts with a separate check for every event.
@@ -219,15 +229,15 @@ func shardSet(ctx context.Context, db *sql.DB, query string, args ...any) (map[i
 
 // Store writes the settled frontiers, where the next owner resumes.
 func (s Settler) Store(ctx context.Context, shards []engine.TokenFrontier) error {
-	return s.exec(ctx, "store frontiers", s.storeFrontiers, shards)
+	return s.exec(ctx, s.direct, "store frontiers", s.storeFrontiers, shards)
 }
 
 // Release gives shards back.
 func (s Settler) Release(ctx context.Context, shards []engine.TokenFrontier) error {
-	return s.exec(ctx, "release shards", s.releaseShards, shards)
+	return s.exec(ctx, nil, "release shards", s.releaseShards, shards)
 }
 
-func (s Settler) exec(ctx context.Context, what, query string, of []engine.TokenFrontier) error {
+func (s Settler) exec(ctx context.Context, direct *Direct, what, query string, of []engine.TokenFrontier) error {
 	if len(of) == 0 {
 		return nil
 	}
@@ -236,8 +246,11 @@ func (s Settler) exec(ctx context.Context, what, query string, of []engine.Token
 	for n, t := range of {
 		tokens[n], snapshots[n], positions[n], well[n] = t.Token, t.Snapshot, t.Position, t.Well
 	}
-	_, err := postgres.Exec(ctx, s.db, query, append(tokenArgs(tokens), pq.Array(snapshots), pq.Array(positions), s.anchor, pq.Array(well))...)
-	if err != nil {
+	args := append(tokenArgs(tokens), pq.Array(snapshots), pq.Array(positions), s.anchor, pq.Array(well))
+	if ok, _ := direct.write(ctx, query, args, nil); ok { // writing a frontier twice does no harm
+		return nil
+	}
+	if _, err := postgres.Exec(ctx, s.db, query, args...); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil

@@ -23,7 +23,7 @@ func TestReceiptsUnderAnOldTokenAreNotWritten(t *testing.T) {
 	now := claimAll(t, second, first.RelayID)
 	require.Len(t, now, 64)
 
-	settler := NewSettler(db, postgres.DefaultSchema, first.Anchor)
+	settler := NewSettler(db, nil, postgres.DefaultSchema, first.Anchor)
 	mine, err := settler.Receipts(t.Context(), items(t, db, old))
 	require.NoError(t, err)
 	require.Empty(t, mine)
@@ -43,7 +43,7 @@ func TestFrontiersOfAStaleOwnerAreNotStored(t *testing.T) {
 	old := claimAll(t, first)
 	second := enterRelay(t, db)
 	claimAll(t, second, first.RelayID)
-	settler := NewSettler(db, postgres.DefaultSchema, first.Anchor)
+	settler := NewSettler(db, nil, postgres.DefaultSchema, first.Anchor)
 	var ahead []engine.TokenFrontier
 	for _, s := range old {
 		ahead = append(ahead, engine.TokenFrontier{Token: s.Token, Frontier: engine.Frontier{Snapshot: "9:9:", Position: 99}, Well: true})
@@ -61,7 +61,7 @@ func TestReceiptsThatMeetATakeoverInProgressAreNotWritten(t *testing.T) {
 	first := enterRelay(t, db)
 	acked := items(t, db, claimAll(t, first))
 	require.Empty(t, duringTakeover(t, db, first, func() (map[int16]bool, error) {
-		return NewSettler(db, postgres.DefaultSchema, first.Anchor).Receipts(context.Background(), acked)
+		return NewSettler(db, nil, postgres.DefaultSchema, first.Anchor).Receipts(context.Background(), acked)
 	}))
 	require.Zero(t, receiptCount(t, db))
 }
@@ -101,7 +101,7 @@ func TestAClaimIsHeldUnderItsOwnTokenWhoeverTookOverSince(t *testing.T) {
 	for _, c := range got {
 		stale.Adopt(c)
 	}
-	mine, err := NewSettler(db, postgres.DefaultSchema, first.Anchor).Receipts(t.Context(), items(t, db, stale.Shards))
+	mine, err := NewSettler(db, nil, postgres.DefaultSchema, first.Anchor).Receipts(t.Context(), items(t, db, stale.Shards))
 	require.NoError(t, err)
 	require.Empty(t, mine)
 	require.Zero(t, receiptCount(t, db))
@@ -189,7 +189,7 @@ func TestReceiptsWrittenTwiceAreHarmless(t *testing.T) {
 	insertEvents(t, db, 20)
 	r := enterRelay(t, db)
 	acked := items(t, db, claimAll(t, r))
-	settler := NewSettler(db, postgres.DefaultSchema, r.Anchor)
+	settler := NewSettler(db, nil, postgres.DefaultSchema, r.Anchor)
 	for range 2 {
 		mine, err := settler.Receipts(t.Context(), acked)
 		require.NoError(t, err)
@@ -205,7 +205,7 @@ func TestReceiptIsNotWrittenForAnotherEventAtThePosition(t *testing.T) {
 	r := enterRelay(t, db)
 	acked := items(t, db, claimAll(t, r))
 	testkit.Exec(t, db, `update millrace.outbox set event_id = 'another' where event_id = 'id-2'`)
-	mine, err := NewSettler(db, postgres.DefaultSchema, r.Anchor).Receipts(t.Context(), acked)
+	mine, err := NewSettler(db, nil, postgres.DefaultSchema, r.Anchor).Receipts(t.Context(), acked)
 	require.NoError(t, err)
 	require.NotEmpty(t, mine)
 	require.Equal(t, 1, receiptCount(t, db))
@@ -218,7 +218,7 @@ func TestNothingWorksUnderAnotherIncarnation(t *testing.T) {
 	r := enterRelay(t, db)
 	shards := claimAll(t, r)
 	acked := items(t, db, shards)
-	settler := NewSettler(db, postgres.DefaultSchema, r.Anchor)
+	settler := NewSettler(db, nil, postgres.DefaultSchema, r.Anchor)
 	promote(t, db)
 
 	_, err := NewReader(db, nil, postgres.DefaultSchema, r.Anchor).read(t.Context(), plan(shards, 10))

@@ -11,7 +11,7 @@
 -- Limits: $7 bytes of a new event and $13 of a late one, $8 late rows, $9 rows searched in each transaction or range of them.
 --
 -- Rows come in any order. One has JSON: snapshot T, anchor, control version, each lane's claim_version and highest position (null
--- without exclusions), and the number of late rows. The others have a record: the lane's number (negative if late), the
+-- without exclusions), and the numbers of late rows and free shards. The others have a record: the lane's number (negative if late), the
 -- milliseconds until due or null, and the event. An event above its byte limit has only lane, shard, position and size, and
 -- read_large.sql fetches it. Bytes are limited for each row, because a running sum would copy every event twice.
 --
@@ -64,6 +64,7 @@ with t as materialized (
 select json_build_object(
          'snapshot', t.now::text, 'anchor', t.anchor, 'version', (select version from {{schema}}.outbox_control),
          'timer', (select pg_sequence_last_value(s) from to_regclass('{{schema}}.outbox_timer_id_seq') s where has_sequence_privilege(s, 'select')),
+         'free', (select count(*) from {{schema}}.outbox_shard where relay_id is null),
          'claims', (select json_agg((select s.claim_version from {{schema}}.outbox_shard s where s.shard = f.shard) order by lane) from f),
          'highest', (select json_agg((select coalesce(max(o.position), 0) from {{schema}}.outbox o where o.shard = f.shard) order by lane)
                        from f where exists (select from f where excluded <> '{}')),

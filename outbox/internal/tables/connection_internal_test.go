@@ -1,0 +1,46 @@
+package tables
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+)
+
+func TestReceiptsAreWrittenOnceWhereverTheDirectConnectionLeads(t *testing.T) {
+	_, elsewhere := testkit.MigratedDatabase(t)
+	for name, c := range map[string]struct {
+		address, setting string
+		plans            int // executions of a kept plan that have written receipts
+	}{
+		"to the database":     {plans: 1},
+		"to another database": {address: elsewhere},
+		"to a reader":         {setting: "set default_transaction_read_only = on"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db, dsn := testkit.MigratedDatabase(t)
+			if c.address != "" {
+				dsn = c.address
+			}
+			own, err := NewDirect(dsn, nil)
+			require.NoError(t, err)
+			defer own.Close()
+			testkit.Exec(t, own.db, c.setting)
+			insertEvents(t, db, 20)
+			r := enterRelay(t, db)
+			acked := items(t, db, claimAll(t, r))
+
+			mine, err := NewSettler(db, own, postgres.DefaultSchema, r.Anchor).Receipts(t.Context(), acked)
+			require.NoError(t, err)
+			for _, i := range acked {
+				require.True(t, mine[i.Event.Shard])
+			}
+			require.Equal(t, 20, receiptCount(t, db))
+			if c.plans > 0 {
+				require.Equal(t, c.plans, testkit.Scan[int](t, own.db, "select generic_plans from pg_prepared_statements where statement like '%as intact%'"))
+			}
+		})
+	}
+}
