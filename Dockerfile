@@ -1,21 +1,27 @@
 # syntax=docker/dockerfile:1
 
-FROM golang:1.26 AS build
+# Go compiles for the target by itself, so another platform needs no emulator.
+FROM --platform=$BUILDPLATFORM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN --mount=type=cache,target=/go/pkg/mod go mod download
 COPY . .
 # The build context has the repository's references, but not its history. Without them, pass --build-arg REVISION=...
 ARG REVISION
+# "millrace version" shows this tag.
+ARG VERSION
+ARG TARGETARCH
+ENV CGO_ENABLED=0 GOARCH=$TARGETARCH
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
     revision="${REVISION:-$(mkdir -p .git/objects .git/refs && git rev-parse --quiet --verify HEAD || true)}" && \
-    CGO_ENABLED=0 go build -trimpath -buildvcs=false -o /image/bin/millrace \
-      -ldflags="-s -w -X github.com/millrace-go/millrace/cmd/app/internal/command.revision=$revision" ./cmd/app && \
+    identity=github.com/millrace-go/millrace/cmd/app/internal/command && \
+    go build -trimpath -buildvcs=false -o /image/bin/millrace \
+      -ldflags="-s -w -X $identity.version=$VERSION -X $identity.revision=$revision" ./cmd/app && \
     ln -s bin/millrace /image/millrace
 
 FROM build AS build-example
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
-    CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags="-s -w" -o /service ./examples/service
+    go build -trimpath -buildvcs=false -ldflags="-s -w" -o /service ./examples/service
 
 # The example consumer: docker build --target example .
 FROM scratch AS example

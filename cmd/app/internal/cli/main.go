@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"runtime"
-	"runtime/debug"
 
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/spf13/cobra"
@@ -85,10 +84,7 @@ func newVersion(a *app) *cobra.Command {
 		Short: "Print the version",
 		Args:  command.NoArgs,
 		RunE: a.Run(func(*cobra.Command, []string) error {
-			r := versionReport{Version: "(devel)", Revision: command.Revision(), Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
-			if info, ok := debug.ReadBuildInfo(); ok {
-				r.Version = info.Main.Version
-			}
+			r := versionReport{Version: command.Version(), Revision: command.Revision(), Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 			return a.Document(r, func(t table.Writer) {
 				t.AppendRows([]table.Row{{"millrace", r.Version}, {"revision", r.Revision}, {"go", r.Go}, {"platform", r.Platform}})
 			})

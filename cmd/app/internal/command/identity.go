@@ -9,8 +9,16 @@ import (
 	_ "time/tzdata" // an image may have no time zones, and times may name one
 )
 
-// revision is set by the linker, for a build without the repository's history.
-var revision string
+// The linker sets these for a release, and for a build without the repository's history. See .ci/binaries and the Dockerfile.
+var version, revision string
+
+// Version returns the tag that this executable was built from, or else the version that Go gave its module.
+func Version() string {
+	if info, ok := debug.ReadBuildInfo(); ok && version == "" {
+		return info.Main.Version
+	}
+	return cmp.Or(version, "(devel)")
+}
 
 // Revision returns the commit that this executable was built from, or "" if it is unknown.
 func Revision() string {
