@@ -2,7 +2,6 @@
 version: "2"
 
 run:
-  timeout: 15m
   build-tags: [gate, full]
   modules-download-mode: readonly
 

@@ -10,6 +10,10 @@ help: ## show this list
 build: ## build the millrace binary into bin/
 	go build -o bin/millrace ./cmd/app
 
+.PHONY: quick
+quick: ## check the packages that your change touches
+	@.ci/run quick
+
 .PHONY: test
 test: ## the quick tests, which need Go alone
 	go test ./...
