@@ -9,6 +9,23 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
+// A handler's error says what happens next: the event is retried, unless the error is permanent.
+func Example() {
+	book := func(_ context.Context, _ *sql.Tx, cents int) error {
+		if cents <= 0 {
+			return event.Permanent(errors.New("the deposit has no amount"))
+		}
+		return errors.New("the bank does not answer")
+	}
+	for _, cents := range []int{0, 500} {
+		err := book(context.Background(), nil, cents)
+		fmt.Printf("%v; dead letter at once: %t\n", err, event.IsPermanent(err))
+	}
+	// Output:
+	// the deposit has no amount; dead letter at once: true
+	// the bank does not answer; dead letter at once: false
+}
+
 func ExampleNew() {
 	msg := event.New("order.paid", []byte(`{"amount":12}`),
 		event.WithID("payment-7"), event.Aggregate("order", "4711", 3), event.CausedBy("checkout-1"))

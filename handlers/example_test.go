@@ -2,23 +2,75 @@ package handlers_test
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
 	"fmt"
+	"net/url"
+	"os"
 	"strings"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	_ "github.com/lib/pq"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/millracetest"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pipeline"
 )
 
-// A body that does not decode is named by type and place, never by content.
+// One declaration serves the writer and the consumer.
+// Run it with "millrace dev -- go run .", which sets DATABASE_URL and KAFKA_BROKER.
+func Example() {
+	type Deposit struct {
+		Account string
+		Cents   int
+	}
+	deposited := handlers.Event[Deposit]{
+		Topic: "example.deposits", Type: "account.deposited",
+		Aggregate: "account", AggregateID: func(d Deposit) string { return d.Account },
+	}
+	book := func(ctx context.Context, tx *sql.Tx, d Deposit) error {
+		e, err := handlers.EventFromContext(ctx)
+		if err != nil {
+			return err
+		}
+		fmt.Println(e.Type, "adds", d.Cents, "to", e.AggregateType, e.AggregateID) // book it through tx
+		return nil
+	}
+
+	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{
+		Brokers:   []string{os.Getenv("KAFKA_BROKER")},
+		OnApplied: func(string, *message.Message) { stop() }, // this example ends after one event
+	}, nil)
+	if err != nil {
+		panic(err)
+	}
+	defer p.Close()
+
+	if err := p.Consume("example-bookkeeping", handlers.ConsumerConfig{}, deposited.On(book)); err != nil {
+		panic(err)
+	}
+	err = p.JoinTx(ctx, func(ctx context.Context, _ *sql.Tx) error {
+		return deposited.Publish(ctx, p.Outbox(), Deposit{Account: "ann", Cents: 500})
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := p.Run(ctx); err != nil {
+		panic(err)
+	}
+	// Output: account.deposited adds 500 to account ann
+}
+
+// A payload that does not decode fails permanently, so its event becomes a dead letter at once.
 func ExampleJSON() {
 	type OrderPaid struct {
 		Order  string `json:"order"`
@@ -32,11 +84,11 @@ func ExampleJSON() {
 	tx := &sql.Tx{} // middleware.Dedup puts a real one there
 	fmt.Println(handle(event.InTx(context.Background(), event.New("order.paid", []byte(`{"order":"4711","amount":12}`)), tx)))
 	err := handle(event.InTx(context.Background(), event.New("order.paid", []byte(`{"order":"4711","amount":"twelve"}`)), tx))
-	fmt.Println(err, event.IsPermanent(err))
+	fmt.Println(errors.Is(err, handlers.ErrUndecodable), event.IsPermanent(err))
 	// Output:
 	// paid: 4711 12
 	// <nil>
-	// handlers: payload cannot be decoded into handlers_test.OrderPaid: field "amount" does not fit int64, at byte 33 true
+	// true true
 }
 
 func ExampleRaw() {
@@ -52,7 +104,7 @@ func ExampleRaw() {
 	// <nil>
 }
 
-// A topic has events of several types. Others are left out here; without "" they would be dead letters.
+// ByType chooses a handler for each type. The handler under "" ignores all other types, which would otherwise become dead letters.
 func ExampleByType() {
 	type Order struct{ ID string }
 	handle := handlers.ByType(map[string]message.NoPublishHandlerFunc{
@@ -74,7 +126,7 @@ func ExampleByType() {
 	// sent: 4711
 }
 
-// The type comes from the function.
+// Proto takes the payload's type from your function.
 func ExampleProto() {
 	handle := handlers.Proto(func(ctx context.Context, tx *sql.Tx, e *wrapperspb.StringValue) error {
 		fmt.Println("paid:", e.GetValue())
@@ -87,10 +139,10 @@ func ExampleProto() {
 	// <nil>
 }
 
-// A handler that knows one version of a payload gets old ones in that version.
+// The handler knows only format 2, and gets older payloads converted to it.
 func ExampleUpcasters() {
 	var upcasters handlers.Upcasters
-	upcasters.Add("order.paid", 1, func(payload []byte) ([]byte, error) { // version 2 says "order" for "id"
+	upcasters.Add("order.paid", 1, func(payload []byte) ([]byte, error) { // format 2 says "order" for "id"
 		return []byte(strings.Replace(string(payload), `"id"`, `"order"`, 1)), nil
 	})
 	handle := upcasters.Middleware(func(msg *message.Message) ([]*message.Message, error) {
@@ -109,7 +161,7 @@ func ExampleUpcasters() {
 	// handlers: event_version is newer than this handler knows: "order.paid" has version 3, known up to 2: deploy a newer handler and replay the event, or call Upcasters.Current
 }
 
-// Both content modes come to the handler as its data, with one identity.
+// In binary and in structured mode, the handler gets the CloudEvent's data as its payload.
 func ExampleCloudEvents() {
 	handle := handlers.CloudEvents( // before Drain
 		handlers.CloudEventData( // after Dedup
@@ -133,7 +185,7 @@ func ExampleCloudEvents() {
 	// /orders 8 | com.example.paid | 4712 | {"amount":13}
 }
 
-// An event on its way to systems that speak CloudEvents.
+// NewCloudEvent converts an event for systems that read CloudEvents.
 func ExampleNewCloudEvent() {
 	msg := event.New("order.paid", []byte(`{"amount":12}`), event.WithID("e-1"), event.Aggregate("order", "4711", 3))
 	c := handlers.NewCloudEvent(msg, "/services/orders")
@@ -147,8 +199,8 @@ func ExampleNewCloudEvent() {
 
 // Version 1 comes after version 2: it does not overwrite the status, but is still counted.
 func ExampleProjection() {
-	db, done := exampleDatabase("create table order_view (order_id text primary key, status text, status_version bigint, events int not null default 0)")
-	defer done()
+	db, drop := exampleDatabase("create table order_view (order_id text primary key, status text, status_version bigint, events int not null default 0)")
+	defer drop()
 	status := handlers.Projection{Table: "order_view", Key: []string{"order_id"}, Version: "status_version"}
 	project := func(ctx context.Context, tx *sql.Tx, version int64, value string) error {
 		applied, err := status.Apply(ctx, tx, []any{"4711"}, version, func(ctx context.Context, tx *sql.Tx) error {
@@ -163,8 +215,8 @@ func ExampleProjection() {
 		return err
 	}
 
-	_ = commit(db, func(ctx context.Context, tx *sql.Tx) error { return project(ctx, tx, 2, "shipped") })
-	_ = commit(db, func(ctx context.Context, tx *sql.Tx) error { return project(ctx, tx, 1, "paid") })
+	_ = outbox.JoinTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error { return project(ctx, tx, 2, "shipped") })
+	_ = outbox.JoinTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error { return project(ctx, tx, 1, "paid") })
 	var view string
 	_ = db.QueryRow("select concat_ws(' ', status, status_version, events) from order_view").Scan(&view)
 	fmt.Println(view)
@@ -174,13 +226,13 @@ func ExampleProjection() {
 	// shipped 2 2
 }
 
-// Version 3 comes before version 2: it fails, and is parked, until that has come.
+// Version 3 comes before version 2: it fails until version 2 has been applied.
 func ExampleSequence() {
-	db, done := exampleDatabase("create table balance (account text primary key, cents bigint not null default 0, version bigint)")
-	defer done()
+	db, drop := exampleDatabase("create table balance (account text primary key, cents bigint not null default 0, version bigint)")
+	defer drop()
 	balance := handlers.Sequence{Projection: handlers.Projection{Table: "balance", Key: []string{"account"}, Version: "version"}}
 	book := func(version, cents int64) error {
-		return commit(db, func(ctx context.Context, tx *sql.Tx) error {
+		return outbox.JoinTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
 			_, err := balance.Apply(ctx, tx, []any{"4711"}, version, func(ctx context.Context, tx *sql.Tx) error {
 				_, err := tx.ExecContext(ctx, "update balance set cents = cents + $1 where account = '4711'", cents)
 				return err
@@ -199,8 +251,8 @@ func ExampleSequence() {
 
 // The handler fails after it has charged the card; the next attempt does not charge it again.
 func ExampleExternal() {
-	db, done := exampleDatabase("create table receipt (number text)")
-	defer done()
+	db, drop := exampleDatabase("create table receipt (number text)")
+	defer drop()
 	effects := handlers.External{DB: db}
 	attempt := 0
 	handler := handlers.JSON(func(ctx context.Context, tx *sql.Tx, _ struct{}) error {
@@ -219,8 +271,13 @@ func ExampleExternal() {
 		_, err = tx.ExecContext(ctx, "insert into receipt values ($1)", string(receipt))
 		return err
 	})
+	// Dedup stands in for a consumer, which makes such attempts itself.
+	deliver := middleware.Dedup{DB: db, Consumer: "billing"}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, handler(msg)
+	})
 	for range 2 {
-		fmt.Println(deliver(db, handler, event.New("order.paid", []byte(`{}`), event.WithID("e-1"))))
+		_, err := deliver(event.New("order.paid", []byte(`{}`), event.WithID("e-1")))
+		fmt.Println(err)
 	}
 	// Output:
 	// charging, once for this key
@@ -230,42 +287,29 @@ func ExampleExternal() {
 	// <nil>
 }
 
-func exampleDatabase(table string) (db *sql.DB, done func()) {
-	t := &testkit.Example{}
-	db = testkit.Migrated(t)
-	if _, err := db.Exec(table); err != nil {
-		panic(err)
+// exampleDatabase creates a database with Millrace's tables on the server of DATABASE_URL, and runs the statements in it.
+// "millrace dev -- go run ." starts such a server. drop removes the database.
+func exampleDatabase(statements ...string) (db *sql.DB, drop func()) {
+	must := func(err error) {
+		if err != nil {
+			panic(err)
+		}
 	}
-	return db, t.Done
-}
-
-func ExampleEvent() {
-	t := &testkit.Example{}
-	defer t.Done()
-	service := millracetest.New(t, millracetest.Config{ServerURL: testkit.DSN(t)}) // or pipeline.Open
-
-	type Deposit struct {
-		Account string
-		Cents   int
+	address, err := url.Parse(os.Getenv("DATABASE_URL"))
+	must(err)
+	server, err := sql.Open("postgres", address.String())
+	must(err)
+	address.Path = "example_" + strings.ToLower(rand.Text())
+	_, err = server.Exec("create database " + address.Path)
+	must(err)
+	db, err = sql.Open("postgres", address.String())
+	must(err)
+	must(migrations.Up(context.Background(), db, migrations.Config{}))
+	_, err = db.Exec(strings.Join(statements, ";"))
+	must(err)
+	return db, func() {
+		must(db.Close())
+		_, err := server.Exec("drop database " + address.Path + " with (force)")
+		must(errors.Join(err, server.Close()))
 	}
-	deposited := handlers.Event[Deposit]{
-		Topic: "accounts", Type: "account.deposited",
-		Aggregate: "account", AggregateID: func(d Deposit) string { return d.Account },
-	}
-	err := service.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(func(ctx context.Context, _ *sql.Tx, d Deposit) error {
-		e, err := handlers.EventFromContext(ctx)
-		fmt.Println("version", e.AggregateVersion, "of", d.Account, "adds", d.Cents)
-		return err
-	}))
-	if err != nil {
-		panic(err)
-	}
-	err = outbox.JoinTx(context.Background(), service.DB(), func(ctx context.Context, _ *sql.Tx) error {
-		return deposited.Publish(ctx, service.Outbox(), Deposit{Account: "ann", Cents: 500})
-	})
-	if err != nil {
-		panic(err)
-	}
-	service.Drain()
-	// Output: version 1 of ann adds 500
 }

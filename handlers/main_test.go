@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 		crash(dsn)
 		return
 	}
-	goleak.VerifyTestMain(m)
+	goleak.VerifyTestMain(testkit.WithExamples(m, "example.deposits"))
 }
 
 // drivers runs the test on a migrated database through each driver.

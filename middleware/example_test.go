@@ -2,25 +2,76 @@ package middleware_test
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
 	"fmt"
+	"net/url"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+	_ "github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/pipeline"
 )
+
+// A pipeline adds the middleware itself, and you only choose the settings. This handler fails its two attempts, so the event is
+// parked. It takes effect in the next round.
+// Run it with "millrace dev -- go run .", which sets DATABASE_URL and KAFKA_BROKER.
+func Example() {
+	type Invoice struct{ Number int }
+	invoiced := handlers.Event[Invoice]{Topic: "example.invoices", Type: "invoice.written"}
+	settings := handlers.ConsumerConfig{
+		Retry: &middleware.Retry{MaxRetries: 1},
+		Park:  &middleware.Park{MaxRounds: 10, MinDelay: 100 * time.Millisecond},
+	}
+
+	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{
+		Brokers:   []string{os.Getenv("KAFKA_BROKER")},
+		OnApplied: func(string, *message.Message) { stop() }, // this example ends after one event
+	}, nil)
+	if err != nil {
+		panic(err)
+	}
+	defer p.Close()
+
+	attempts := 0
+	err = p.Consume("example-mails", settings, invoiced.On(func(_ context.Context, _ *sql.Tx, i Invoice) error {
+		if attempts++; attempts <= 2 {
+			return errors.New("the mail server is busy")
+		}
+		fmt.Println("invoice", i.Number, "is sent in attempt", attempts)
+		return nil
+	}))
+	if err != nil {
+		panic(err)
+	}
+	err = p.JoinTx(ctx, func(ctx context.Context, _ *sql.Tx) error {
+		return invoiced.Publish(ctx, p.Outbox(), Invoice{Number: 17})
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := p.Run(ctx); err != nil {
+		panic(err)
+	}
+	// Output: invoice 17 is sent in attempt 3
+}
 
 // An existing router takes one line. Handlers then write through the transaction in their message's context.
 func ExampleDedup() {
-	db, done := exampleDatabase()
-	defer done()
-	_, _ = db.Exec("create table payment (order_id text)")
+	db, drop := exampleDatabase("create table payment (order_id text)")
+	defer drop()
 	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	router, _ := message.NewRouter(message.RouterConfig{}, nil)
 	router.AddConsumerHandler("order-projection", "orders", pubsub, func(msg *message.Message) error {
@@ -41,10 +92,10 @@ func ExampleDedup() {
 	// Output: deliveries: 3, payments: 1
 }
 
-// A handler that keeps failing ends as a dead letter, which is replayed once it is mended.
+// A handler that keeps failing ends as a dead letter, which is replayed after the handler is fixed.
 func ExampleDeadLetter() {
-	db, done := exampleDatabase()
-	defer done()
+	db, drop := exampleDatabase()
+	defer drop()
 	chain := []message.HandlerMiddleware{
 		middleware.Drain,
 		middleware.DeadLetter{DB: db}.Middleware,
@@ -65,16 +116,16 @@ func ExampleDeadLetter() {
 	fmt.Println(dead.State, dead.ErrorClass, dead.LastError)
 
 	replays, _ := inbox.NewSubscriber(db, inbox.SubscriberConfig{Consumer: "order-projection"}, nil)
-	mended := make(chan string)
+	fixed := make(chan string)
 	router, _ = message.NewRouter(message.RouterConfig{}, nil)
 	router.AddMiddleware(chain...)
 	router.AddConsumerHandler("order-projection.replay", "orders", replays, func(msg *message.Message) error {
-		mended <- msg.Metadata[event.IDKey]
+		fixed <- msg.Metadata[event.IDKey]
 		return nil
 	})
-	_ = store.Replay(context.Background(), "order-projection", "e-1", inbox.By{Actor: "ann", Reason: "handler mended"})
+	_ = store.Replay(context.Background(), "order-projection", "e-1", inbox.By{Actor: "ann", Reason: "handler fixed"})
 	stop = start(router)
-	fmt.Println("replayed", <-mended)
+	fmt.Println("replayed", <-fixed)
 	stop()
 	// Output:
 	// dead panic handler panicked: not yet
@@ -133,7 +184,29 @@ func start(router *message.Router) (stop func()) {
 	}
 }
 
-func exampleDatabase() (db *sql.DB, done func()) {
-	t := &testkit.Example{}
-	return testkit.Migrated(t), t.Done
+// exampleDatabase creates a database with Millrace's tables on the server of DATABASE_URL, and runs the statements in it.
+// "millrace dev -- go run ." starts such a server. drop removes the database.
+func exampleDatabase(statements ...string) (db *sql.DB, drop func()) {
+	must := func(err error) {
+		if err != nil {
+			panic(err)
+		}
+	}
+	address, err := url.Parse(os.Getenv("DATABASE_URL"))
+	must(err)
+	server, err := sql.Open("postgres", address.String())
+	must(err)
+	address.Path = "example_" + strings.ToLower(rand.Text())
+	_, err = server.Exec("create database " + address.Path)
+	must(err)
+	db, err = sql.Open("postgres", address.String())
+	must(err)
+	must(migrations.Up(context.Background(), db, migrations.Config{}))
+	_, err = db.Exec(strings.Join(statements, ";"))
+	must(err)
+	return db, func() {
+		must(db.Close())
+		_, err := server.Exec("drop database " + address.Path + " with (force)")
+		must(errors.Join(err, server.Close()))
+	}
 }

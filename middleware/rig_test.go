@@ -26,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) {
 	// The stock subscriber's client keeps one goroutine for the metrics of the whole process.
-	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/rcrowley/go-metrics.(*meterArbiter).tick"))
+	goleak.VerifyTestMain(testkit.WithExamples(m, "example.invoices"), goleak.IgnoreTopFunction("github.com/rcrowley/go-metrics.(*meterArbiter).tick"))
 }
 
 const (

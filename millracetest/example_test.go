@@ -4,14 +4,12 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"log"
+	"slices"
+	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/stretchr/testify/require"
-
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/millracetest"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -21,16 +19,6 @@ const tables = "create table invoice (order_id text)"
 type OrderPaid struct{ Order string }
 
 var orderPaid = handlers.Event[OrderPaid]{Topic: "orders", Type: "order.paid"}
-
-func paid(order string, attributes ...event.Attribute) *message.Message {
-	return event.New("order.paid", fmt.Appendf(nil, `{"Order": %q}`, order), attributes...)
-}
-
-func pay(db *sql.DB, publisher message.Publisher, order string, attributes ...event.Attribute) error {
-	return outbox.InTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
-		return publisher.Publish("orders", event.InTx(ctx, paid(order, attributes...), tx))
-	})
-}
 
 func bill(ctx context.Context, tx *sql.Tx, e OrderPaid) error {
 	_, err := tx.ExecContext(ctx, "insert into invoice values ($1)", e.Order)
@@ -45,26 +33,54 @@ func invoices(kit *millracetest.Kit) (orders string) {
 	return orders
 }
 
-func ExampleNew() {
-	t := &testkit.Example{} // your *testing.T
-	defer t.Done()
+// The kit relays a committed event to its consumer. With RollBackFirst, the handler runs twice, and must still bill once.
+func Example() {
+	t := &exampleT{} // in a test, use its *testing.T
+	defer t.end()
 
-	kit := millracetest.New(t, millracetest.Config{Setup: tables})
-	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(bill)))
-	msg := paid("4711")
-	kit.Deliver("orders", msg, msg)
+	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
+	if err := kit.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(bill)); err != nil {
+		panic(err)
+	}
+	kit.Commits(func() error {
+		return outbox.JoinTx(context.Background(), kit.DB(), func(ctx context.Context, _ *sql.Tx) error {
+			return orderPaid.Publish(ctx, kit.Outbox(), OrderPaid{Order: "4711"})
+		})
+	}, "order.paid")
+	kit.Drain()
 	fmt.Println(invoices(kit))
 	// Output: 4711
 }
 
-func ExampleKit_Advance() {
-	t := &testkit.Example{} // your *testing.T
-	defer t.Done()
+// The events come from another service, so they are not in your outbox.
+func ExampleDeliver() {
+	t := &exampleT{} // in a test, use its *testing.T
+	defer t.end()
 
 	kit := millracetest.New(t, millracetest.Config{Setup: tables})
-	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(bill)))
-	tomorrow := event.DeliverAt(kit.Now().Add(24 * time.Hour))
-	kit.Commits(func() error { return pay(kit.DB(), kit.Outbox(), "4711", tomorrow) }, "order.paid")
+	if err := kit.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(bill)); err != nil {
+		panic(err)
+	}
+	millracetest.Deliver(kit, orderPaid, OrderPaid{Order: "4711"}, OrderPaid{Order: "4712"})
+	fmt.Println(invoices(kit))
+	// Output: 4711 4712
+}
+
+// A timer fires when the kit's clock reaches its time.
+func ExampleKit_Advance() {
+	t := &exampleT{} // in a test, use its *testing.T
+	defer t.end()
+
+	kit := millracetest.New(t, millracetest.Config{Setup: tables})
+	if err := kit.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(bill)); err != nil {
+		panic(err)
+	}
+	err := outbox.JoinTx(context.Background(), kit.DB(), func(ctx context.Context, _ *sql.Tx) error {
+		return orderPaid.Schedule(ctx, kit.Outbox(), "4711", kit.Now().Add(24*time.Hour), OrderPaid{Order: "4711"})
+	})
+	if err != nil {
+		panic(err)
+	}
 	kit.Advance(23 * time.Hour)
 	fmt.Println(invoices(kit))
 	kit.Advance(time.Hour)
@@ -72,4 +88,23 @@ func ExampleKit_Advance() {
 	// Output:
 	// none
 	// 4711
+}
+
+// exampleT lets the examples run outside a test. Your tests do not need it.
+type exampleT struct {
+	testing.TB
+	cleanups []func()
+}
+
+func (*exampleT) Name() string                   { return "example" }
+func (*exampleT) Helper()                        {}
+func (*exampleT) Logf(string, ...any)            {}
+func (*exampleT) Errorf(format string, a ...any) { log.Panicf(format, a...) }
+func (*exampleT) FailNow()                       { log.Panic("the example failed") }
+func (t *exampleT) Cleanup(f func())             { t.cleanups = append(t.cleanups, f) }
+
+func (t *exampleT) end() {
+	for _, cleanup := range slices.Backward(t.cleanups) {
+		cleanup()
+	}
 }

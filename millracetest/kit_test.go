@@ -29,6 +29,16 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+func paid(order string, attributes ...event.Attribute) *message.Message {
+	return event.New("order.paid", fmt.Appendf(nil, `{"Order": %q}`, order), attributes...)
+}
+
+func pay(db *sql.DB, publisher message.Publisher, order string, attributes ...event.Attribute) error {
+	return outbox.InTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
+		return publisher.Publish("orders", event.InTx(ctx, paid(order, attributes...), tx))
+	})
+}
+
 func TestAdvanceRunsEveryRoundAndFollowsTheEventsOfHandlers(t *testing.T) {
 	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{Setup: tables, Driver: "postgres", Router: router.Config{

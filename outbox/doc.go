@@ -1,18 +1,16 @@
 // Package outbox writes events in your own PostgreSQL transaction and relays them after it has committed.
 // An event exists if and only if its transaction commits.
 //
-// A service needs [JoinTx] and [NewContextPublisher], and [NextVersion] if it keeps no versions of its own. A pipeline has the first
-// two as its methods JoinTx and Outbox.
+// A service needs only [JoinTx]. Inside it, publish a declaration of package handlers to your pipeline's outbox:
 //
-//	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil) // once for the process
-//	...
-//	err = outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
-//		if _, err := tx.ExecContext(ctx, "update orders set state = 'paid' where id = $1", id); err != nil {
+//	err := outbox.JoinTx(ctx, p.DB(), func(ctx context.Context, tx *sql.Tx) error {
+//		if _, err := tx.ExecContext(ctx, "update orders set paid = true where id = $1", payment.Order); err != nil {
 //			return err
 //		}
-//		return publisher.Publish("orders", event.InTx(ctx, event.New("order.paid", payload), tx))
+//		return paid.Publish(ctx, p.Outbox(), payment)
 //	})
 //
+// Without a pipeline, [NewContextPublisher] returns the outbox's publisher. docs/guides/other-ways.md compares JoinTx with [InTx].
 // For a transaction of pgx, use package pgxtx.
 //
 // Create the tables with package migrations first. Only an erasure updates an event's row. With the default settings, everything

@@ -2,25 +2,77 @@ package outbox_test
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
+	"os"
 	"strings"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	"github.com/ThreeDotsLabs/watermill/message"
+	_ "github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pipeline"
 )
+
+// An event exists only if its transaction commits: the consumer never sees the first payment.
+// Run it with "millrace dev -- go run .", which sets DATABASE_URL and KAFKA_BROKER.
+func Example() {
+	type Payment struct{ Order string }
+	paid := handlers.Event[Payment]{Topic: "example.orders", Type: "order.paid"}
+
+	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{
+		Brokers:   []string{os.Getenv("KAFKA_BROKER")},
+		OnApplied: func(string, *message.Message) { stop() }, // this example ends after one event
+	}, nil)
+	if err != nil {
+		panic(err)
+	}
+	defer p.Close()
+
+	pay := func(order string, failure error) error {
+		return outbox.JoinTx(ctx, p.DB(), func(ctx context.Context, tx *sql.Tx) error {
+			// Change the order through tx.
+			if err := paid.Publish(ctx, p.Outbox(), Payment{Order: order}); err != nil {
+				return err
+			}
+			return failure
+		})
+	}
+	fmt.Println("4711:", pay("4711", errors.New("out of stock")))
+	fmt.Println("4712:", pay("4712", nil))
+
+	err = p.Consume("example-shipping", handlers.ConsumerConfig{}, paid.On(func(_ context.Context, _ *sql.Tx, payment Payment) error {
+		fmt.Println("shipping", payment.Order)
+		return nil
+	}))
+	if err != nil {
+		panic(err)
+	}
+	if err := p.Run(ctx); err != nil {
+		panic(err)
+	}
+	// Output:
+	// 4711: out of stock
+	// 4712: <nil>
+	// shipping 4712
+}
 
 // One transaction pays the order and writes the event: both happen or neither does.
 func ExampleInTx() {
 	ctx := context.Background()
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase("create table orders as select '4711' as id, 'open' as state, 1 as version")
+	defer drop()
 
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil) // once, for the life of the process
 	if err != nil {
@@ -46,10 +98,10 @@ func ExampleInTx() {
 	// orders order.paid 4711 v2 {"amount":100}
 }
 
-// With the transaction at hand, a publisher can be bound to it.
+// NewPublisher returns a publisher for one transaction that you began yourself.
 func ExampleNewPublisher() {
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase()
+	defer drop()
 
 	tx, err := db.Begin()
 	if err != nil {
@@ -73,11 +125,11 @@ func ExampleNewPublisher() {
 // OrderPaid is an event of Watermill's cqrs component.
 type OrderPaid struct{ ID string }
 
-// A cqrs.EventBus made once writes in the transaction that the context carries.
+// One cqrs.EventBus serves the whole process. It writes in the transaction that the context carries.
 func ExampleContextPublisher_eventBus() {
 	ctx := context.Background()
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase()
+	defer drop()
 
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	if err != nil {
@@ -102,11 +154,11 @@ func ExampleContextPublisher_eventBus() {
 	// orders OrderPaid {"ID":"4711"}
 }
 
-// Events that may have been written before, by an import that is run again, say, leave the transaction alive.
+// PublishNew skips an event that the outbox already has, and the transaction continues. So you can run an import twice.
 func ExamplePublisher_PublishNew() {
 	ctx := context.Background()
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase()
+	defer drop()
 
 	for range 2 {
 		err := outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
@@ -129,11 +181,31 @@ func ExamplePublisher_PublishNew() {
 	// orders order.imported {}
 }
 
+// WithKeys stores the key that a partitioning marshaler would compute.
+func ExampleWithKeys() {
+	db, drop := exampleDatabase()
+	defer drop()
+	events, _ := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
+	publisher := outbox.WithKeys(events, func(_ string, msg *message.Message) (string, error) { return msg.Metadata.Get("order"), nil })
+
+	var key string
+	err := outbox.InTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
+		msg := message.NewMessageWithContext(ctx, "4711-paid", nil)
+		msg.Metadata.Set("order", "4711")
+		if err := publisher.Publish("orders", msg); err != nil {
+			return err
+		}
+		return tx.QueryRow("select partition_key from millrace.outbox").Scan(&key)
+	})
+	fmt.Println(key, err)
+	// Output: 4711 <nil>
+}
+
 // When the answer to COMMIT is lost, the event tells whether the transaction took effect.
 func ExampleLookup() {
 	ctx := context.Background()
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase()
+	defer drop()
 
 	msg := event.New("order.paid", []byte(`{}`))
 	write := func() error {
@@ -167,8 +239,8 @@ func ExampleLookup() {
 // Aggregates whose tables keep no version get one from the outbox.
 func ExampleNextVersion() {
 	ctx := context.Background()
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase()
+	defer drop()
 
 	for range 2 {
 		err := outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
@@ -192,11 +264,11 @@ func ExampleNextVersion() {
 	// invoices invoice.changed I-1 v2
 }
 
-// The broker is being moved: hold the orders back, and let them go again.
+// An operator pauses a topic while its broker is moved, and resumes it.
 func ExampleOperator() {
 	ctx := context.Background()
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase()
+	defer drop()
 
 	operator, err := outbox.NewOperator(db, outbox.OperatorConfig{Actor: "ann"})
 	if err != nil {
@@ -222,11 +294,11 @@ func ExampleOperator() {
 	// outbox: resume: topic orders: not paused
 }
 
-// A customer's events go nowhere because their topic was closed: send them to another one.
+// A dry run shows which quarantined events of a closed topic would move to another topic.
 func ExampleOperator_Edit() {
 	ctx := context.Background()
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase()
+	defer drop()
 	operator, err := outbox.NewOperator(db, outbox.OperatorConfig{Actor: "ann"})
 	if err != nil {
 		panic(err)
@@ -249,8 +321,8 @@ func ExampleOperator_Edit() {
 // With lib/pq, a prepared statement saves one round trip for each event.
 func ExamplePrepareInsert() {
 	ctx := context.Background()
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase()
+	defer drop()
 
 	insert, err := outbox.PrepareInsert(ctx, db, outbox.DefaultSchema)
 	if err != nil {
@@ -274,8 +346,8 @@ func ExamplePrepareInsert() {
 // RunOnce relays the pending events and returns. Each message is an envelope of Watermill's forwarder.
 func ExampleSubscriber_RunOnce() {
 	ctx := context.Background()
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase()
+	defer drop()
 
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	if err != nil {
@@ -308,8 +380,8 @@ func ExampleSubscriber_RunOnce() {
 
 // The first number of partitions counts as confirmed. Any other number needs Operator.ConfirmPartitions.
 func ExamplePartitions() {
-	db, end := exampleDatabase()
-	defer end()
+	db, drop := exampleDatabase()
+	defer drop()
 
 	partitions, err := outbox.NewPartitions(db, outbox.DefaultSchema)
 	if err != nil {
@@ -322,14 +394,31 @@ func ExamplePartitions() {
 	// true
 }
 
-// exampleDatabase is a migrated database with a table of orders, and the function that ends it.
-func exampleDatabase() (db *sql.DB, end func()) {
-	e := &testkit.Example{}
-	db = testkit.Migrated(e)
-	if _, err := db.Exec("create table orders (id text primary key, state text, version bigint); insert into orders values ('4711', 'open', 1)"); err != nil {
-		panic(err)
+// exampleDatabase creates a database with Millrace's tables on the server of DATABASE_URL, and runs the statements in it.
+// "millrace dev -- go run ." starts such a server. drop removes the database.
+func exampleDatabase(statements ...string) (db *sql.DB, drop func()) {
+	must := func(err error) {
+		if err != nil {
+			panic(err)
+		}
 	}
-	return db, e.Done
+	address, err := url.Parse(os.Getenv("DATABASE_URL"))
+	must(err)
+	server, err := sql.Open("postgres", address.String())
+	must(err)
+	address.Path = "example_" + strings.ToLower(rand.Text())
+	_, err = server.Exec("create database " + address.Path)
+	must(err)
+	db, err = sql.Open("postgres", address.String())
+	must(err)
+	must(migrations.Up(context.Background(), db, migrations.Config{}))
+	_, err = db.Exec(strings.Join(statements, ";"))
+	must(err)
+	return db, func() {
+		must(db.Close())
+		_, err := server.Exec("drop database " + address.Path + " with (force)")
+		must(errors.Join(err, server.Close()))
+	}
 }
 
 // printOutbox shows what a relay will send.

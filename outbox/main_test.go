@@ -7,8 +7,10 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"go.uber.org/goleak"
+
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(testkit.WithExamples(m, "example.orders")) }
 
 var nopLogger = watermill.NopLogger{}

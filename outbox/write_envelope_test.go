@@ -2,7 +2,6 @@ package outbox_test
 
 import (
 	"bytes"
-	"context"
 	"database/sql"
 	"encoding/gob"
 	"errors"
@@ -108,23 +107,4 @@ func TestEnvelopesStayClosedOnRequestOrInAnEvent(t *testing.T) {
 	require.NoError(t, p.Publish("audit", event.New("envelope.seen", envelope)))
 	require.Equal(t, "audit", last("topic"))
 	require.ErrorContains(t, p.Publish("forwarder_topic", event.New("a", nil), message.NewMessage("2", envelope)), "one call for each destination")
-}
-
-func ExampleWithKeys() {
-	example := &testkit.Example{}
-	defer example.Done()
-	events, _ := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
-	publisher := outbox.WithKeys(events, func(_ string, msg *message.Message) (string, error) { return msg.Metadata.Get("order"), nil })
-
-	var key string
-	err := outbox.InTx(context.Background(), testkit.Migrated(example), func(ctx context.Context, tx *sql.Tx) error {
-		msg := message.NewMessageWithContext(ctx, "4711-paid", nil)
-		msg.Metadata.Set("order", "4711")
-		if err := publisher.Publish("orders", msg); err != nil {
-			return err
-		}
-		return tx.QueryRow("select partition_key from millrace.outbox").Scan(&key)
-	})
-	fmt.Println(key, err)
-	// Output: 4711 <nil>
 }

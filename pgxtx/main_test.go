@@ -27,7 +27,7 @@ import (
 	"github.com/millrace-go/millrace/pgxtx"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(testkit.WithExamples(m, "example.refunds")) }
 
 const addEntry = "insert into entry (id) values ($1)"
 

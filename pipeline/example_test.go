@@ -4,39 +4,51 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"os"
+	"time"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/ThreeDotsLabs/watermill/message"
+
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// The whole way: an event committed with its business transaction, relayed, and handled in a transaction with its effect.
+// An event commits with its transaction, passes through Kafka, and is handled once.
+// Run it with "millrace dev -- go run .", which sets DATABASE_URL and KAFKA_BROKER.
 func Example() {
-	t := &testkit.Example{}
-	defer t.Done()
-	db, brokers, topic := testkit.Migrated(t), testkit.Kafka(t), testkit.Topic(t, 1)
+	type Payment struct{ Order string }
+	paid := handlers.Event[Payment]{
+		Topic: "example.payments", Type: "order.paid",
+		Aggregate: "order", AggregateID: func(p Payment) string { return p.Order },
+	}
 
-	type orderPaid struct{ Order string }
-	paid := make(chan string)
-	p, _ := pipeline.New(db, pipeline.Config{Brokers: brokers}, nil)
-	_ = p.Handle("order-projection", topic, handlers.JSON(func(_ context.Context, _ *sql.Tx, e orderPaid) error {
-		paid <- e.Order
+	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{
+		Brokers:   []string{os.Getenv("KAFKA_BROKER")},
+		OnApplied: func(string, *message.Message) { stop() }, // this example ends after one event
+	}, nil)
+	if err != nil {
+		panic(err)
+	}
+	defer p.Close()
+
+	err = p.Consume("example-billing", handlers.ConsumerConfig{}, paid.On(func(ctx context.Context, tx *sql.Tx, payment Payment) error {
+		fmt.Println("billing order", payment.Order) // write the invoice through tx
 		return nil
 	}))
-	ended := make(chan error)
-	go func() { ended <- p.Run(context.Background()) }()
-
-	_ = outbox.InTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
-		// business writes on tx
-		msg := event.New("order.paid", []byte(`{"Order":"4711"}`), event.Aggregate("order", "4711", 1))
-		return p.Outbox().Publish(topic, event.InTx(ctx, msg, tx))
+	if err != nil {
+		panic(err)
+	}
+	err = p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		// Change the order through tx.
+		return paid.Publish(ctx, p.Outbox(), Payment{Order: "4711"})
 	})
-	fmt.Println("paid:", <-paid)
-	_ = p.Close()
-	fmt.Println(<-ended)
-	// Output:
-	// paid: 4711
-	// <nil>
+	if err != nil {
+		panic(err)
+	}
+	if err := p.Run(ctx); err != nil {
+		panic(err)
+	}
+	// Output: billing order 4711
 }

@@ -21,7 +21,8 @@ import (
 
 func TestMain(m *testing.M) {
 	// A Watermill router that could not start leaves the goroutine behind that waits for its handlers.
-	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/ThreeDotsLabs/watermill/message.(*Router).watchAllHandlersStopped.func1"))
+	goleak.VerifyTestMain(testkit.WithExamples(m, "example.payments"),
+		goleak.IgnoreAnyFunction("github.com/ThreeDotsLabs/watermill/message.(*Router).watchAllHandlersStopped.func1"))
 }
 
 const patience = 30 * time.Second

@@ -8,7 +8,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
@@ -25,15 +24,15 @@ func Example() {
 		Publisher:             broker,
 		SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return broker, nil },
 	}, nil)
-	type orderPaid struct{ Order string }
+	type Payment struct{ Order string }
+	orderPaid := handlers.Event[Payment]{Topic: "orders", Type: "order.paid"}
 	paid := make(chan string)
-	_ = r.Handle("order-projection", "orders", handlers.JSON(func(_ context.Context, _ *sql.Tx, e orderPaid) error {
-		paid <- e.Order
+	_ = r.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(func(_ context.Context, _ *sql.Tx, p Payment) error {
+		paid <- p.Order
 		return nil
 	}))
-	_ = outbox.InTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
-		msg := event.New("order.paid", []byte(`{"Order":"4711"}`), event.Aggregate("order", "4711", 1))
-		return r.Outbox().Publish("orders", event.InTx(ctx, msg, tx))
+	_ = outbox.JoinTx(context.Background(), db, func(ctx context.Context, _ *sql.Tx) error {
+		return orderPaid.Publish(ctx, r.Outbox(), Payment{Order: "4711"})
 	})
 
 	ended := make(chan error)

@@ -1,9 +1,15 @@
 package testkit
 
 import (
+	"flag"
 	"fmt"
 	"os"
+	"regexp"
 	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/tools/service"
 )
 
 // Example stands in for a test, which runnable examples do not have. Defer Done after you create one.
@@ -38,4 +44,33 @@ func (e *Example) Done() {
 		e.cleanups = e.cleanups[:last]
 		cleanup()
 	}
+}
+
+// Suite is a package's tests, as TestMain runs them.
+type Suite struct {
+	m     *testing.M
+	topic string
+}
+
+// WithExamples gives a package's examples what "millrace dev" gives a user's copy of them: a migrated database in DATABASE_URL, and
+// a broker in KAFKA_BROKER. The broker has the topic, and belongs to this process, because the examples' names are not unique.
+func WithExamples(m *testing.M, topic string) Suite { return Suite{m, topic} }
+
+// noExample matches the patterns of -run that name only tests, or nothing. Such a run need not wait for the examples' servers.
+var noExample = regexp.MustCompile(`^\^?(\$|\(?Test[^|]*(\|Test[^|]*)*)$`)
+
+// Run runs the tests and examples, and returns the exit code.
+func (s Suite) Run() int {
+	flag.Parse()
+	if noExample.MatchString(flag.Lookup("test.run").Value.String()) || flag.Lookup("test.list").Value.String() != "" {
+		return s.m.Run()
+	}
+	e := &Example{}
+	defer e.Done()
+	_, dsn := MigratedDatabase(e)
+	broker := StartKafkaAs(e, service.KafkaConfig{}).Brokers()
+	MakeTopic(e, broker, s.topic, 1)
+	require.NoError(e, os.Setenv("DATABASE_URL", dsn))
+	require.NoError(e, os.Setenv("KAFKA_BROKER", broker[0]))
+	return s.m.Run()
 }

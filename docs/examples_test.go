@@ -1,0 +1,37 @@
+package docs_test
+
+import (
+	"go/doc"
+	"go/parser"
+	"go/token"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// The documentation shows an example as a whole program only if the example's file has everything that it uses.
+func TestAUserCanCopyTheExamples(t *testing.T) {
+	packages := []string{"pipeline", "handlers", "outbox", "middleware", "millracetest"}
+	var introduced []string
+	for name, source := range read(t, "_test.go") {
+		if !slices.Contains(packages, path.Dir(name)) || !strings.Contains(source, "\nfunc Example") {
+			continue
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.ParseComments)
+		require.NoError(t, err)
+		for _, imported := range file.Imports {
+			assert.NotContains(t, imported.Path.Value, "/internal/", "%s: a user cannot import this package", name)
+		}
+		for _, example := range doc.Examples(file) {
+			assert.NotNil(t, example.Play, "%s: Example%s uses a name from another file", name, example.Name)
+			if example.Name == "" {
+				introduced = append(introduced, path.Dir(name))
+			}
+		}
+	}
+	assert.ElementsMatch(t, packages, introduced, "each package begins with an example of the whole way")
+}
