@@ -58,13 +58,13 @@ func (t *effectTx) extend(d time.Duration) {
 	}
 }
 
-// effectRun is the state of one run of an effect, in one allocation. The effect gets witness as its context.
+// effectRun is the state of one run of an effect, in one allocation. The effect gets watch as its context.
 type effectRun struct {
-	later   queue
-	scope   txcontext.Scope
-	witness postgres.Witness
+	later queue
+	scope txcontext.Scope
+	watch postgres.PoolWatch
 
-	ctx     context.Context //nolint:containedctx // the context under the witness, or that of the insert of the queued rows
+	ctx     context.Context //nolint:containedctx // the context under the watch, or that of the insert of the queued rows
 	done    context.CancelFunc
 	allowed time.Duration
 	late    bool // waiting has left the effect less than half its time
@@ -81,7 +81,7 @@ func (t *effectTx) newRun(ctx context.Context, consumer string, due time.Duratio
 	}
 	run.scope.Pool, run.scope.Rows, run.scope.Handler.Consumer = t.store.db, &run.later, consumer
 	run.ctx, run.done = context.WithTimeout(run.scope.Begin(ctx, own), run.allowed)
-	run.witness.Context = run.ctx
+	run.watch.Context = run.ctx
 	return run
 }
 

@@ -47,7 +47,7 @@ func (t *effectTx) observe(run *effectRun, err error) (failure.Facts, error) {
 		Error: failure.KindOf(err), Excused: run.late,
 		TimedOut: errors.Is(ended, context.DeadlineExceeded), Stopped: errors.Is(ended, context.Canceled),
 	}
-	f.Starved, err = t.slot.explain(&run.witness, err, run.allowed)
+	f.Starved, err = t.slot.explain(&run.watch, err, run.allowed)
 	return f, err
 }
 

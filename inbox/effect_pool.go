@@ -66,7 +66,7 @@ func (s slot) release() {
 
 // explain names the pool in the error of an effect that timed out while it waited for a connection. The attempt does not count, and
 // the number of slots is halved. With a single slot the attempt counts, or the event could be delivered for ever.
-func (s slot) explain(effect *postgres.Witness, err error, allowed time.Duration) (starved bool, _ error) {
+func (s slot) explain(effect *postgres.PoolWatch, err error, allowed time.Duration) (starved bool, _ error) {
 	if s.pool == nil || !errors.Is(effect.Context.Err(), context.DeadlineExceeded) {
 		return false, err
 	}

@@ -108,7 +108,7 @@ func (t *sharedTx) applyAll(taken []*member, effect func(ctx context.Context, tx
 		first := taken[0]
 		run := t.newRun(first.ctx, first.event.Consumer, first.due)
 		defer run.done()
-		_, err = t.returned(run, guard.Contained(func() error { return effect(&run.witness, t.tx) }))
+		_, err = t.returned(run, guard.Contained(func() error { return effect(&run.watch, t.tx) }))
 		t.queues, first.later = []*queue{&run.later}, &run.later
 		for _, m := range taken {
 			if m.wrote = true; err == nil {

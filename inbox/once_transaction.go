@@ -90,7 +90,7 @@ func (t *soleTx) call(ctx context.Context, run *effectRun, effect func(ctx conte
 			err = t.failed(run, err)
 		}
 	}()
-	result, returned = effect(&run.witness, t.tx), true
+	result, returned = effect(&run.watch, t.tx), true
 	return queued, err
 }
 

@@ -8,18 +8,18 @@ import (
 	"sync/atomic"
 )
 
-// Witness is a context that finds out whether its end interrupted a wait for a pool.
+// PoolWatch is a context that finds out whether its end interrupted a wait for a pool.
 //
-// No pool says who waits, and each returns the context's own error. But a pool gets that error by calling Err, so Witness looks at
+// No pool says who waits, and each returns the context's own error. But a pool gets that error by calling Err, so PoolWatch looks at
 // who calls. It does so only after the context has ended. A self-test notices if a pool renames its function.
-type Witness struct {
+type PoolWatch struct {
 	context.Context //nolint:containedctx // it is a context
 
 	asked, tooLate, inSQL, inPGX atomic.Bool
 }
 
 // Done notes a call that reaches database/sql after the end. That call asks for Err too, but has not waited.
-func (w *Witness) Done() <-chan struct{} {
+func (w *PoolWatch) Done() <-chan struct{} {
 	if w.Context.Err() != nil && strings.HasPrefix(callers(), sqlPool) {
 		w.tooLate.Store(true)
 	}
@@ -27,7 +27,7 @@ func (w *Witness) Done() <-chan struct{} {
 }
 
 // Err notes who asks for the error.
-func (w *Witness) Err() error {
+func (w *PoolWatch) Err() error {
 	err := w.Context.Err()
 	if err == nil {
 		return nil
@@ -46,7 +46,7 @@ func (w *Witness) Err() error {
 //
 // A context that the work has derived with its own cancellation answers Err itself. The error decides then: a pool returns the
 // context's error, and a network client returns a timeout of its own type.
-func (w *Witness) WaitedForSQL(err error) bool {
+func (w *PoolWatch) WaitedForSQL(err error) bool {
 	if w.asked.Load() {
 		return w.inSQL.Load()
 	}
@@ -58,7 +58,7 @@ func (w *Witness) WaitedForSQL(err error) bool {
 }
 
 // WaitedForPGX reports whether the work was waiting for a full pgxpool.Pool when the context ended.
-func (w *Witness) WaitedForPGX() bool { return w.inPGX.Load() }
+func (w *PoolWatch) WaitedForPGX() bool { return w.inPGX.Load() }
 
 // The functions that wait for a connection, as callers lists them.
 const (
@@ -67,8 +67,8 @@ const (
 	pgxPool = "semaphore.(*Weighted).Acquire github.com/jackc/puddle/"
 )
 
-// callers lists the functions that called a method of Witness, innermost first, each followed by a space. The runtime omits the
-// generated methods of contexts that embed the Witness.
+// callers lists the functions that called a method of PoolWatch, innermost first, each followed by a space. The runtime omits the
+// generated methods of contexts that embed the PoolWatch.
 func callers() string {
 	var counters [2]uintptr
 	var names strings.Builder

@@ -23,19 +23,19 @@ import (
 const selfTestBound = 5 * time.Second
 
 var selfTests = []func(watermill.LoggerAdapter){
-	guard.SelfTest("a handler that waits for a connection of database/sql uses up its attempts", func() bool { return witnessed(waitForSQL).inSQL.Load() }),
+	guard.SelfTest("a handler that waits for a connection of database/sql uses up its attempts", func() bool { return watched(waitForSQL).inSQL.Load() }),
 	guard.SelfTest("a handler that waits for a connection of pgxpool uses up its attempts", func() bool {
 		config, err := pgxpool.ParseConfig("sslmode=disable")
-		return err != nil || witnessed(waitForPGX(config)).inPGX.Load() // invalid PG variables prove nothing
+		return err != nil || watched(waitForPGX(config)).inPGX.Load() // invalid PG variables prove nothing
 	}),
 	guard.SelfTest("a call of lib/pq that hangs cannot be ended", func() bool { return findsSocket(pq.DialOpen) }),
 }
 
-// witnessed calls wait with a Witness that ends when wait begins to wait. A pool looks at its context once before that.
-func witnessed(wait func(context.Context)) *Witness {
+// watched calls wait with a PoolWatch that ends when wait begins to wait. A pool looks at its context once before that.
+func watched(wait func(context.Context)) *PoolWatch {
 	ctx, cancel := context.WithTimeout(context.Background(), selfTestBound)
 	defer cancel()
-	w := &Witness{Context: &endsInWait{Context: ctx, end: cancel}}
+	w := &PoolWatch{Context: &endsInWait{Context: ctx, end: cancel}}
 	wait(w)
 	return w
 }

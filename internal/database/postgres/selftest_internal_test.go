@@ -14,9 +14,9 @@ import (
 func TestSelfTestFailsForAPoolOfAnotherName(t *testing.T) {
 	config, err := pgxpool.ParseConfig("")
 	require.NoError(t, err)
-	require.True(t, witnessed(waitForSQL).inSQL.Load())
-	require.True(t, witnessed(waitForPGX(config)).inPGX.Load())
-	w := witnessed(func(ctx context.Context) {
+	require.True(t, watched(waitForSQL).inSQL.Load())
+	require.True(t, watched(waitForPGX(config)).inPGX.Load())
+	w := watched(func(ctx context.Context) {
 		ctx.Done()
 		<-ctx.Done()
 		require.Error(t, ctx.Err())

@@ -265,7 +265,7 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 			continue
 		}
 		if q.doubt.ask && q.inFlight == 0 && !q.waits(now) {
-			e.callWitness(q)
+			e.sendCanaryFirst(q)
 		}
 		// Events that a stuck publisher holds cannot be freed, so a topic sends at most half of the memory.
 		rows := min(size, min(q.allowance, max(e.config.MaxUnsettled/2, 1))-q.sending.Rows)

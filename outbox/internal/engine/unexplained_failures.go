@@ -12,27 +12,27 @@ import (
 const ClassUnexplained = "unexplained"
 
 const (
-	doubtAfter = 3 // failures of one event before a witness goes first
-	witnesses  = 2 // acknowledgements, each followed by a failure of the event, before it is parked
+	doubtAfter = 3 // failures of one event before a canary goes first
+	canaries   = 2 // acknowledgements, each followed by a failure of the event, before it is parked
 )
 
 // doubt is a topic's search for the cause of unexplained failures. A stock publisher returns the same error for an outage and for
-// an event that it will never take. So the relay sends a witness, an event of another key, and then the failing event again. In an
-// outage the witness fails too, and nothing is parked.
+// an event that it will never take. So the relay sends a canary, an event of another key, and then the failing event again. In an
+// outage the canary fails too, and nothing is parked.
 //
-// Two accepted witnesses park the event, or one if there is no other. Without any witness, other topics count as evidence, but only
+// Two accepted canaries park the event, or one if there is no other. Without any canary, other topics count as evidence, but only
 // for one event until the topic accepts another.
 //
 // The state names events by their place, so that it survives the trials of a held topic.
 type doubt struct {
-	of, witness Place
-	key         OrderKey
-	keyed       bool
-	failures    int
-	generation  uint64 // of the last failure: only the first failure of a generation counts
-	ask         bool   // the next batch begins with a witness
-	alone       bool   // the last search found no witness
-	searches    int
+	of, canary Place
+	key        OrderKey
+	keyed      bool
+	failures   int
+	generation uint64 // of the last failure: only the first failure of a generation counts
+	ask        bool   // the next batch begins with a canary
+	alone      bool   // the last search found no canary
+	searches   int
 
 	own, all evidence // from the acknowledgements of this topic, and of all topics
 }
@@ -76,22 +76,22 @@ func (e *Engine) weigh(q *topicQueue, i *Item, err error) error {
 		return lastingError{err} // the row has its own pause, and the topic must not wait for it
 	case d.generation == q.generation:
 		return err
-	case d.failures > 0 && d.witness == i.Place():
-		d.generation, d.witness = q.generation, Place{}
+	case d.failures > 0 && d.canary == i.Place():
+		d.generation, d.canary = q.generation, Place{}
 		return err
 	case d.of != i.Place():
 		*d = doubt{of: i.Place(), key: i.orderKey(), keyed: i.keyed()}
 	}
 	if d.failures > 0 && q.acks > d.own.acks {
-		q.failures = 0 // the broker answers, so the next witness need not wait long
+		q.failures = 0 // the broker answers, so the next canary need not wait long
 	}
 	d.own.note(q.acks, d.failures >= doubtAfter)
 	d.all.note(e.acks, d.failures >= doubtAfter)
 	d.failures++
 	d.generation, d.ask = q.generation, d.failures >= doubtAfter
 	switch {
-	case d.own.times >= witnesses, d.alone && d.own.times > 0:
-	case d.alone && d.all.times >= witnesses && !q.blamedAlone:
+	case d.own.times >= canaries, d.alone && d.own.times > 0:
+	case d.alone && d.all.times >= canaries && !q.blamedAlone:
 		q.blamedAlone = true
 	default:
 		return err
@@ -100,11 +100,11 @@ func (e *Engine) weigh(q *topicQueue, i *Item, err error) error {
 	return lastingError{err}
 }
 
-// callWitness moves an event of another key to the front of the queue. It is the first waiting event of its key and nothing is in
+// sendCanaryFirst moves an event of another key to the front of the queue. It is the first waiting event of its key and nothing is in
 // flight, so every key keeps its order.
 //
 // It takes an event with the fewest attempts. Bad events often come in a row, so it takes the newest and a random one in turn.
-func (e *Engine) callWitness(q *topicQueue) {
+func (e *Engine) sendCanaryFirst(q *topicQueue) {
 	d := &q.doubt
 	seen := map[OrderKey]bool{d.key: d.keyed}
 	best, equal := -1, 0
@@ -129,7 +129,7 @@ func (e *Engine) callWitness(q *topicQueue) {
 	if d.ask, d.alone = false, best < 0; d.alone {
 		return
 	}
-	witness := q.ready[best]
+	canary := q.ready[best]
 	copy(q.ready[1:best+1], q.ready[:best])
-	q.ready[0], d.witness = witness, witness.Place()
+	q.ready[0], d.canary = canary, canary.Place()
 }
