@@ -41,7 +41,8 @@ type scenario struct {
 	want []line
 }
 
-// line is one observation. Whatever is observed must have a line. Entries are in the order in which they began, with "; " between them.
+// line states what a scenario must show for one kind of observation. The test fails if it observes a kind that has no line.
+// want lists the expected entries in the order in which they began, separated by "; ". what is one of these kinds:
 //
 //	calls      the calls of the handler; a+b is one slice
 //	effects    the committed writes of the handler
