@@ -1,0 +1,40 @@
+package cli_test
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestCommandsAreThoseThatAreDocumented(t *testing.T) {
+	t.Parallel()
+	// below asks the shell's completion, which prints a name, a tab and a description for each command.
+	below := func(parent ...string) (names []string) {
+		done := run(t, command(t, millrace, nil, append(append([]string{"__complete"}, parent...), "")...))
+		for line := range strings.Lines(done.stdout) {
+			if name, _, ok := strings.Cut(line, "\t"); ok && name != "help" {
+				names = append(names, strings.Join(append(parent, name), " "))
+			}
+		}
+		return names
+	}
+	commands := []string{"lab"} // it runs by itself, and also has a command below it
+	for _, name := range below() {
+		if children := below(name); len(children) > 0 && name != "completion" {
+			commands = append(commands, children...)
+		} else {
+			commands = append(commands, name)
+		}
+	}
+
+	var documented []string
+	for _, table := range strings.Split(file(t, "docs/reference/commands.md"), "| Command | Purpose |\n")[1:] {
+		rows, _, _ := strings.Cut(table, "\n\n")
+		for _, row := range regexp.MustCompile("(?m)^\\| `([a-z -]+)` \\| \\S").FindAllStringSubmatch(rows, -1) {
+			documented = append(documented, row[1])
+		}
+	}
+	require.ElementsMatch(t, commands, documented)
+}
