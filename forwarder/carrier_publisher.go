@@ -10,8 +10,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -109,7 +109,7 @@ func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
 	complete := make(chan struct{})
 	traced := p.startSends(b.Topic(), msgs...)
 	p.producer.Produce(b.Context(), b.Topic(), b.Generation(), outgoing, func(i int, receipt event.Receipt, err error) {
-		err = failure.Safe(err)
+		err = guard.Safe(err)
 		traced.end(i, receipt, err)
 		b.Report(i, receipt, err)
 		if results.Add(1) == int64(len(msgs)) {
@@ -166,7 +166,7 @@ func (p *carrierPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (ev
 	_, err := p.wrap(func(msg *message.Message) ([]*message.Message, error) {
 		traced := p.startSends(b.Topic(), msg)
 		receipt, published = p.publish(b, msg)
-		published = failure.Safe(published)
+		published = guard.Safe(published)
 		traced.end(0, receipt, published)
 		return nil, published
 	})(msg)
@@ -177,7 +177,7 @@ func (p *carrierPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (ev
 		}
 		return receipt, published
 	}
-	return receipt, failure.Safe(err)
+	return receipt, guard.Safe(err)
 }
 
 func (p *carrierPublisher) publish(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/base/txcontext"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
 // effectTx is a transaction in which effects run, for one event or for a batch.
@@ -88,7 +88,7 @@ func (t *effectTx) newRun(ctx context.Context, consumer string, due time.Duratio
 // returned takes the result of an effect. It reports whether the effect has queued rows.
 func (t *effectTx) returned(run *effectRun, result error) (queued bool, err error) {
 	t.idle = t.held.Idle()
-	return run.later.close(failure.Safe(result))
+	return run.later.close(guard.Safe(result))
 }
 
 // insertRowsOf inserts the queued rows of a successful effect. The insert has the effect's remaining time, at least insertTime, and

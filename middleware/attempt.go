@@ -7,9 +7,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/order"
+	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
 // Drain keeps a shutdown from counting as a failure. Closing a router cancels the contexts of its messages, so running handlers
@@ -50,7 +50,7 @@ func callAndRestore(ctx context.Context, h message.HandlerFunc, msg *message.Mes
 		}
 	}()
 	produced, err := h(msg)
-	return produced, failure.Safe(err)
+	return produced, guard.Safe(err)
 }
 
 // restored is the delivery's context with the values that inner middleware has added. Outer middleware may read them.
@@ -80,7 +80,7 @@ func Timeout(d time.Duration) message.HandlerMiddleware {
 			limit := delivery.Limit(msg, d)
 			defer limit.End()
 			produced, err := h(msg)
-			if err = limit.Explain(failure.Safe(err)); errors.Is(err, ErrTimeout) {
+			if err = limit.Explain(guard.Safe(err)); errors.Is(err, ErrTimeout) {
 				return nil, err
 			}
 			return produced, err

@@ -13,7 +13,6 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
@@ -83,7 +82,7 @@ func Recover[T any](argument T, f func(T) error) (err error) {
 				err = &PanicError{Value: recover(), Stack: debug.Stack()}
 			}
 		}()
-		err = failure.Safe(f(argument))
+		err = guard.Safe(f(argument))
 		returned = true
 	}()
 	<-done

@@ -9,8 +9,8 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 )
 
@@ -53,7 +53,7 @@ func Next(h message.HandlerFunc) Step {
 			d.Message.SetContext(&handover{d.Message.Context(), d.progress})
 		}
 		d.Produced, err = h(d.Message)
-		return failure.Safe(err)
+		return guard.Safe(err)
 	}
 }
 

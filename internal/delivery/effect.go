@@ -141,7 +141,7 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 			produced, err = f.handler(msg)
 		}
 		if err != nil {
-			return withoutVerdict(failure.Safe(err))
+			return withoutVerdict(guard.Safe(err))
 		}
 		if err := skipped.end(ctx, tx, e.ID); err != nil {
 			return err

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 func Describe(err error) string {
 	if panicked, ok := errors.AsType[*PanicError](err); ok {
 		if value, ok := panicked.Value.(error); ok {
-			return escape("handler panicked: "+withoutRowData(failure.Safe(value)), maxErrorText)
+			return escape("handler panicked: "+withoutRowData(guard.Safe(value)), maxErrorText)
 		}
 	}
 	return escape(withoutRowData(err), maxErrorText)

@@ -16,8 +16,8 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
 // ErrMissingEventID means that a record has no event_id, and that none can or may be derived.
@@ -101,7 +101,7 @@ func (d *Delivery) refusal(requireID bool) error {
 	case d.badName != nil:
 		return d.badName
 	case d.event.Delivery.Undecodable != nil:
-		return event.Permanent(fmt.Errorf("middleware: undecodable record: %w", failure.Safe(d.event.Delivery.Undecodable)))
+		return event.Permanent(fmt.Errorf("middleware: undecodable record: %w", guard.Safe(d.event.Delivery.Undecodable)))
 	case stillPacked:
 		return event.Permanent(fmt.Errorf("middleware: undecodable record: %w", header.ErrMalformedPack))
 	case requireID && d.derived:

@@ -1,4 +1,4 @@
-package failure_test
+package guard_test
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
 type wrapping struct{ cause error }
@@ -28,19 +29,19 @@ func TestSafeReplacesAnErrorThatCannotBeInspected(t *testing.T) {
 		err  error
 		text string
 	}{
-		{(*wrapping)(nil), "*failure_test.wrapping panics"},
+		{(*wrapping)(nil), "*guard_test.wrapping panics"},
 		{fmt.Errorf("charge: %w", error((*pq.Error)(nil))), "*pq.Error panics"},
 		{badIs{errors.New("x")}, "badIs panics"},
 		{cycle, "wraps itself"},
 	} {
-		safe := failure.Safe(c.err)
+		safe := guard.Safe(c.err)
 		require.ErrorContains(t, safe, c.text)
 		require.Equal(t, failure.Plain, failure.KindOf(safe))
 	}
 }
 
 func TestSafeKeepsASoundError(t *testing.T) {
-	require.NoError(t, failure.Safe(nil))
+	require.NoError(t, guard.Safe(nil))
 	sound := event.Permanent(errors.Join(&wrapping{}, &pq.Error{Code: "23505"}))
-	require.Same(t, sound, failure.Safe(sound))
+	require.Same(t, sound, guard.Safe(sound))
 }
