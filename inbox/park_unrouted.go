@@ -11,7 +11,6 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -58,11 +57,6 @@ func (s *Store) Leave(ctx context.Context, e Event, eventType string) (Outcome, 
 		return outcome, nil
 	})
 }
-
-// Declared is for Millrace's own packages.
-//
-// It makes the Subscriber leave the events that only another living process has a route for. Call it before Subscribe.
-func (s *Subscriber) Declared(by *roster.Process) { s.process = by }
 
 // routedHere completes a claim statement, whose arguments are $1 to $6. A process that could not declare itself claims every event.
 func (s *subscription) routedHere(ctx context.Context, statement string, arguments ...any) (string, []any, error) {

@@ -33,10 +33,9 @@ var ErrClosed = sentinel.New(sentinel.Closed, "subscriber is closed")
 // The Subscriber claims each event that it emits, so only one replica attempts the event each time it is due. If a claim expires
 // while the handler runs, the event still takes effect only once.
 type Subscriber struct {
-	store   *Store
-	config  SubscriberConfig
-	logger  watermill.LoggerAdapter
-	process *roster.Process // nil in a hand-built chain
+	store  *Store
+	config SubscriberConfig
+	logger watermill.LoggerAdapter
 
 	mu      sync.Mutex
 	closed  bool
@@ -74,7 +73,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	}
 	sub := &subscription{
 		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), delays: delays{},
-		answers: make(chan answer), interval: s.config.PollInterval, process: s.process,
+		answers: make(chan answer), interval: s.config.PollInterval, process: roster.From(ctx),
 		slicer: slicer{taker: transport.TakerOf(ctx, s), ended: make(chan []transport.Record), depth: transport.MaxSliceEvents},
 	}
 	s.running.Go(func() {

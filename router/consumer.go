@@ -130,7 +130,6 @@ func (r *Router) add(c *consumer) error {
 	if err != nil {
 		return fmt.Errorf("consumer %s: %w", c.name, err)
 	}
-	replays.Declared(r.process)
 	subscribers, err := r.subscribe(c)
 	if err != nil {
 		return errors.Join(fmt.Errorf("consumer %s: %w", c.name, err), replays.Close())
@@ -147,7 +146,7 @@ func (r *Router) add(c *consumer) error {
 		name, source := c.handlerName(topic), r.source(c, topic, subscribers[i])
 		r.sources = append(r.sources, subscribers[i])
 		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, source)})
-		handle(name+replaySuffix, inboxSource(source, replays))
+		handle(name+replaySuffix, declaredSource{inboxSource(source, replays), r.process})
 	}
 	r.sources = append(r.sources, replays)
 	r.process.Add(c.declared...)

@@ -9,12 +9,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// kafkaSubscriber is Watermill's name for the subscriber that offers slices. This package must not import it.
-const kafkaSubscriber = "kafka.Subscriber"
+// Watermill's names for the subscribers that offer slices. This package must not import kafka.
+const kafkaSubscriber, inboxSubscriber = "kafka.Subscriber", "inbox.Subscriber"
 
 var errSlicesOfOne = errors.New("Middleware wraps one event in its transaction, so OnSlice gets one event at a time: remove it for longer slices")
 
@@ -69,4 +70,17 @@ func (s sliceSource) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	}
 	taker.Script, _ = s.Subscriber.(transport.Scripted)
 	return s.Subscriber.Subscribe(transport.AskForSlices(ctx, s.Subscriber, taker), topic)
+}
+
+// declaredSource tells the inbox's subscriber its process, so that it leaves the events that only another process has a route for.
+type declaredSource struct {
+	message.Subscriber
+	process *roster.Process
+}
+
+// String keeps the subscriber's name in the contexts of its messages.
+func (declaredSource) String() string { return inboxSubscriber }
+
+func (s declaredSource) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	return s.Subscriber.Subscribe(s.process.Into(ctx), topic)
 }

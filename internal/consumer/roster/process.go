@@ -215,3 +215,16 @@ func (p *Process) sign(ctx context.Context) error {
 func refusal(err error) bool {
 	return postgres.Class(err) == "42" || postgres.State(err) == postgres.UndefinedSchema || postgres.Unencodable(err)
 }
+
+type processKey struct{}
+
+// Into returns a context for a subscription of this process.
+func (p *Process) Into(ctx context.Context) context.Context {
+	return context.WithValue(ctx, processKey{}, p)
+}
+
+// From returns the process of a subscription, or nil in a hand-built chain.
+func From(ctx context.Context) *Process {
+	p, _ := ctx.Value(processKey{}).(*Process)
+	return p
+}
