@@ -74,11 +74,14 @@ func (l *Ledger) Run(ctx context.Context) (Report, error) { return l.attend(ctx,
 // unsent, unconsumed or flagged then, and a rolling slice of the past. Its report covers the same events as that of Run, and lists all
 // findings. Damage to an event that was already proven is found when the slice reaches it: see Report.SliceSeconds.
 //
-// It reads everything if there is no proof to continue. That is so at first, after a failover or a restore, after a run of an older
-// program, when a topic was recreated or truncated, when the consumers of a topic have changed, and after a peer's restart.
-// It also reads everything when Config.Producers has changed, or when a Reader's committed offset has gone back or expired.
-// So does a run whose slice does not find an event at its offset, and the first run after a cleaner has stopped keeping events for ever.
-// On a server that refuses WAL functions such as pg_current_wal_insert_lsn, each restart of PostgreSQL also causes a full run.
+// It reads everything if there is no proof to continue:
+//   - at first, and after a run of an older program
+//   - after a failover, a restore, or a peer's restart
+//   - after any restart of PostgreSQL, if the server refuses WAL functions such as pg_current_wal_insert_lsn
+//   - when a topic was recreated or truncated, or an event of the slice is not at its offset
+//   - when the consumers of a topic or Config.Producers have changed
+//   - when a Reader's committed offset has gone back or expired
+//   - when a cleaner has stopped keeping events forever
 func (l *Ledger) RunIncremental(ctx context.Context) (Report, error) { return l.attend(ctx, true) }
 
 func (l *Ledger) attend(ctx context.Context, incremental bool) (Report, error) {

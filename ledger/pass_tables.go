@@ -76,10 +76,13 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 		found.findings, found.staged, missing = append(found.findings, half.Lost...), append(found.staged, half.staged), append(missing, half.Missing...)
 		unseen = append(unseen, half.Unseen...)
 	}
-	switch read, err := r.readEarlier(ctx, slices.Concat(missing, unseen)); {
-	case err != nil:
+	read, err := r.readEarlier(ctx, slices.Concat(missing, unseen))
+	if err != nil {
 		return page{}, err
-	case read:
+	}
+	// A proven event keeps its state when its record is found again. So an intact slice costs no second classification.
+	unseen = slices.DeleteFunc(unseen, read.has)
+	if slices.ContainsFunc(missing, read.has) || len(read) > 0 && len(unseen) > 0 {
 		return r.classify(ctx, g)
 	}
 	if err := r.checkUnseen(ctx, unseen); err != nil {

@@ -148,11 +148,19 @@ func (r *run) follow(records []record) error {
 	return nil
 }
 
+// recorded is a set of events that have a record in a topic.
+type recorded map[topicEvent]bool
+
+type topicEvent struct{ topic, eventID string }
+
+func (s recorded) has(m missingEvent) bool { return s[topicEvent{m.Topic, m.EventID}] }
+
 // readEarlier looks for the records of events below the offsets that the run has read. Such an event is in the slice, was restored, or
-// has a wrong receipt. It returns false if there was nothing left to read.
-func (r *run) readEarlier(ctx context.Context, missing []missingEvent) (bool, error) {
+// has a wrong receipt. It returns the events whose records it has read, and reads no offset twice.
+func (r *run) readEarlier(ctx context.Context, missing []missingEvent) (recorded, error) {
+	read := recorded{}
 	if r.plan.Base == nil || len(missing) == 0 {
-		return false, nil
+		return read, nil
 	}
 	open := map[string]*partition{}
 	for _, t := range r.plan.Topics {
@@ -176,12 +184,18 @@ func (r *run) readEarlier(ctx context.Context, missing []missingEvent) (bool, er
 		}
 	}
 	if len(open) == 0 {
-		return false, nil
+		return read, nil
 	}
-	if err := r.readRecords(ctx, open, func(records []record, _ []*partition) error { return r.lookUp(ctx, records, nil) }); err != nil {
-		return false, err
+	err := r.readRecords(ctx, open, func(records []record, _ []*partition) error {
+		for _, rec := range records {
+			read[topicEvent{rec.in.Topic, rec.eventID}], read[topicEvent{rec.in.Topic, rec.adoptedRow}] = true, true
+		}
+		return r.lookUp(ctx, records, nil)
+	})
+	if err != nil {
+		return nil, err
 	}
-	return true, r.caughtUp(ctx)
+	return read, r.caughtUp(ctx)
 }
 
 func newRecord(p *partition, k *kgo.Record) record {

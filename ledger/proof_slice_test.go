@@ -1,9 +1,15 @@
 package ledger_test
 
 import (
+	"context"
 	"fmt"
+	"slices"
+	"strings"
+	"sync"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -89,4 +95,37 @@ func TestAnExpiredSealAndSliceLeaveTheProof(t *testing.T) {
 	s, config := provenShop(t, (*shop).bare)
 	s.expire()
 	require.Empty(t, found(s.continued(config)))
+}
+
+// classifications notes the arguments of each statement that classifies a page of events.
+type classifications struct {
+	mu    sync.Mutex
+	pages []string
+}
+
+func (c *classifications) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.TraceQueryStartData) context.Context {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if strings.Contains(query.SQL, "'unseen'") {
+		c.pages = append(c.pages, fmt.Sprint(query.Args...))
+	}
+	return ctx
+}
+
+func (*classifications) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func TestAnIntactSliceIsClassifiedOnce(t *testing.T) {
+	t.Parallel()
+	s, config := provenShop(t, (*shop).bare)
+	// The slice of events is then far from the slice of records, so its records must be read apart.
+	s.exec(`update millrace.ledger_proof set xid = pg_current_xact_id(), marks = marks || '{"slice": 1}'`)
+	settings, err := pgx.ParseConfig(s.dsn)
+	require.NoError(t, err)
+	var noted classifications
+	settings.Tracer = &noted
+	s.db = stdlib.OpenDB(*settings)
+	defer s.db.Close()
+	require.Empty(t, found(s.continued(config)))
+	require.NotEmpty(t, noted.pages)
+	require.Len(t, slices.Compact(slices.Sorted(slices.Values(noted.pages))), len(noted.pages))
 }
