@@ -31,7 +31,7 @@ type behindLog struct {
 
 // behind finds consumers whose group offset is below the start of a partition. The offset hides a gap once the consumer has skipped
 // it, so earlier findings are checked again until nothing is missing. If a consumer advanced since the previous run, or the broker
-// forgot its offsets, the check starts at the offset of that run.
+// forgot its offsets, the check starts at the offset of that run. In a consumer's first run, it starts where the consumer began.
 func (r *run) behind(ctx context.Context) ([]behindLog, error) {
 	scan := func(b *behindLog) []any { return []any{&b.Consumer, &b.Topic, &b.Partition, &b.Next} }
 	list, err := postgres.Collect(ctx, r.db, scan, r.query(behindLogSQL))

@@ -67,6 +67,21 @@ func TestWhatATopicDeletedBeforeAConsumerHadReadItIsNamedUntilItIsRefilled(t *te
 	require.True(t, report.Balanced)
 }
 
+func TestTheFirstRunFindsWhatADeclaredConsumerHasPassedUnread(t *testing.T) {
+	s := newShop(t, 1)
+	name := s.reader("projection")
+	s.exec(`insert into millrace.inbox_subscription (consumer, topic, new_at, starts) values ($1, $2, millrace.clock(), '{"0": 0}')`, name, s.topic)
+	s.changes("o", 2, 2)
+	s.relay()
+	s.expire()
+	s.change("later", 1)
+	s.relay()
+	c := s.consume(name)
+	s.has(name, 1)
+	c.stopped()
+	require.Equal(t, []string{fmt.Sprintf("behind_log %s/%s/0/0", name, s.topic)}, found(s.run(ledger.Config{Connection: s.connection()})))
+}
+
 // A finding stays until its fault is fixed, regardless of the rows that retention has deleted since.
 
 func kept() retention.Config {
