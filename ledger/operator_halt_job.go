@@ -198,7 +198,7 @@ func (l *Ledger) finishRefill(ctx context.Context, id string) error {
 	if err != nil {
 		return errors.Join(err, p.end(ctx, done, false))
 	}
-	run, err := newRefillRun(p)
+	run, err := newRefillRun(ctx, p)
 	if err != nil {
 		return err
 	}

@@ -192,7 +192,7 @@ func (p *refillPlan) carryOut(ctx context.Context) error {
 	if err := p.inbox.Withhold(ctx, p.erased); err != nil {
 		return err
 	}
-	run, err := newRefillRun(p)
+	run, err := newRefillRun(ctx, p)
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"context"
+	_ "embed"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/lease"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -24,6 +26,9 @@ const (
 	refillPoll = 200 * time.Millisecond
 )
 
+//go:embed sql/refill_ends.sql
+var refillEndsSQL string
+
 // refillRun is one refill under way.
 //
 // It adds the archive's events first and keeps their keys held, so the inbox sorts them and no list of them is needed. It then holds
@@ -32,20 +37,33 @@ type refillRun struct {
 	*refillPlan
 	stored storedRefill
 	store  *inbox.Store
+	ends   []partitionEnd
 	room   int          // events that may be added before the waiting ones are counted again
 	lease  *lease.Lease // the hold on the keys
 	done   atomic.Int64 // events of this job that are in the inbox
 }
 
-func newRefillRun(p *refillPlan) (*refillRun, error) {
+// partitionEnd is where a partition ended at some time.
+type partitionEnd struct {
+	partition int32
+	offset    int64
+	at        time.Time
+}
+
+func newRefillRun(ctx context.Context, p *refillPlan) (*refillRun, error) {
 	store, err := inbox.NewStore(p.inbox.DB, inbox.Config{Schema: p.inbox.Schema})
 	if err != nil {
 		return nil, err
 	}
+	ends, err := postgres.Collect(ctx, p.db, func(e *partitionEnd) []any { return []any{&e.partition, &e.offset, &e.at} },
+		p.query(refillEndsSQL), p.request.Topic)
+	if err != nil {
+		return nil, fmt.Errorf("ends of the topic: %w", err)
+	}
 	hold := lease.New(p.request.Hold, func(ctx context.Context) error {
 		return store.HoldRefilled(ctx, p.request.Consumer, p.request.Topic, p.request.Hold)
 	})
-	return &refillRun{refillPlan: p, store: store, lease: hold}, nil
+	return &refillRun{refillPlan: p, store: store, ends: ends, lease: hold}, nil
 }
 
 // chunk is the work of one transaction.
@@ -253,7 +271,7 @@ func (r *refillRun) records(ctx context.Context, events []refill.Event) (map[eve
 func (r *refillRun) delivered(record outbox.Record, at refill.Event) inbox.Event {
 	e := inbox.Event{
 		Consumer: r.request.Consumer, ID: record.EventID, Payload: record.Message.Payload, Headers: record.Message.Metadata,
-		Delivery: event.Delivery{Topic: r.request.Topic}, HasDelivery: at.Partition != nil && at.Offset != nil,
+		Delivery: event.Delivery{Topic: r.request.Topic}, HasDelivery: r.hasOffset(at),
 	}
 	if e.HasDelivery {
 		e.Delivery.Partition, e.Delivery.Offset = *at.Partition, *at.Offset
@@ -262,6 +280,14 @@ func (r *refillRun) delivered(record outbox.Record, at refill.Event) inbox.Event
 		e.Delivery.Key = []byte(key)
 	}
 	return e
+}
+
+// hasOffset reports whether the offset of the event's receipt can be one of the present topic. After a move to a mirror, it may lie
+// far past the end. An inbox row with that offset would wait for a commit that never comes, and then raise the purge mark too far.
+func (r *refillRun) hasOffset(e refill.Event) bool {
+	return e.Partition != nil && e.Offset != nil && !slices.ContainsFunc(r.ends, func(end partitionEnd) bool {
+		return end.partition == *e.Partition && end.offset <= *e.Offset && time.UnixMicro(e.SentAt).Before(end.at)
+	})
 }
 
 // wait blocks until fewer than MaxWaiting events wait in the inbox.

@@ -85,6 +85,20 @@ func TestARebuiltConsumerTakesEachEventOnceInOrderAlsoWhereTheTopicHasIt(t *test
 	s.once(name)
 }
 
+func TestARefilledRowGetsNoOffsetPastTheEndOfItsPartition(t *testing.T) {
+	s := newShop(t, 1)
+	s.changes("o", 2, 1)
+	s.relay()
+	// As after a move to a mirror, whose offsets are lower.
+	s.exec(`update millrace.outbox_receipt_batch set kafka_offsets = array_replace(kafka_offsets, 1, 1000)`)
+	s.run(s.bare())
+	s.change("later", 1)
+	s.relay()
+	_, err := s.ledger(s.bare()).Refill(t.Context(), ledger.RefillRequest{Consumer: "new", Topic: s.topic, New: true, By: operator})
+	require.NoError(t, err)
+	require.Equal(t, "{0,2,NULL}", value[string](s, `select array_agg(kafka_offset order by kafka_offset)::text from millrace.inbox`))
+}
+
 func TestAnInterruptedRefillGoesOnWithoutBreakingTheOrder(t *testing.T) {
 	s := newShop(t, 1)
 	s.changes("o", 5, 6)

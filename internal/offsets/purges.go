@@ -58,22 +58,28 @@ func (p Purges) MayInclude(e Sent) bool {
 // Include reports whether a purge explains that the event has no inbox row, in the topic that has this id now. Ask it before you
 // count the event as handled. passed is the offset that the consumer has reached.
 //
-// The offsets of a mark without a certain id may be those of a deleted topic. That mark counts only for events that were sent before
-// its purge. Purges continue long after a topic is recreated, so the event must also be as old as the deleted rows.
+// A mark's offsets may be those of a deleted topic, unless it has a certain id, or those of records that a truncation has removed. So
+// the event must have been sent before the purge. Purges continue long after a topic is recreated, so the event must also be as old
+// as the deleted rows. A receipt can be later than the handling, but an event can also be sent long after it was written. So the time
+// of writing counts only where the consumer has passed the offset.
 func (p Purges) Include(topicID string, e Sent, passed int64) bool {
 	return slices.ContainsFunc(p, func(m Mark) bool {
 		switch {
 		case !m.reaches(e) || m.TopicID != topicID && !Anonymous(m.TopicID):
 			return false
-		case !Anonymous(m.TopicID) && m.MovedBy == nil:
+		case !Anonymous(m.TopicID) && m.MovedBy == nil && (e.Offset < passed || len(m.Steps) == 0):
 			return true
 		case len(m.Steps) == 0:
 			return e.Offset < passed
 		}
+		since := e.SentAt
+		if e.Offset < passed {
+			since = e.CreatedAt
+		}
 		// A consumer that stores no offsets may store no record times either. Its position then makes up for a clock that is behind.
 		reached := m.TopicID == "" && e.Offset < passed
 		return m.hasStep(e, func(s Purge) bool {
-			return e.SentAt.Before(s.Purged) && (reached || e.CreatedAt.Before(s.Handled.Add(narrowSkew)))
+			return e.SentAt.Before(s.Purged) && (reached || since.Before(s.Handled.Add(narrowSkew)))
 		})
 	})
 }
