@@ -106,7 +106,7 @@ func TestWhatWasRestoredGoesAgain(t *testing.T) {
 	require.EqualValues(t, 5, s.clean(retention.Config{}).Deleted["outbox"])
 }
 
-func TestAForeignRecordStaysFlaggedWhenOthersAreCleaned(t *testing.T) {
+func TestAForeignRecordStaysFlaggedWhenOthersAreCleanedUntilItIsExplained(t *testing.T) {
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -115,6 +115,9 @@ func TestAForeignRecordStaysFlaggedWhenOthersAreCleaned(t *testing.T) {
 	require.Equal(t, []string{"extra_in_topic " + s.topic + "/0/5"}, found(s.run(s.config())))
 	require.EqualValues(t, 5, s.clean(retention.Config{}).Deleted["outbox"])
 	require.Equal(t, []string{"extra_in_topic " + s.topic + "/0/5"}, found(s.run(s.config())))
+	require.NoError(t, s.ledger(s.config()).Explain(t.Context(), ledger.KindExtraInTopic, s.topic+"/0/5", by))
+	require.Empty(t, s.run(s.config()).Anomalies)
+	require.Equal(t, "explained", value[string](s, `select string_agg(distinct coalesce(outcome, 'current'), ' ') from millrace.ledger_history`))
 }
 
 func TestAForeignRecordInATopicMadeAnewIsFlagged(t *testing.T) {

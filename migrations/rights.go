@@ -255,7 +255,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_receipt_batch", "UPDATE", "positions kafka_partitions kafka_offsets attempts"), // to remove some receipts of a row
 		on("outbox_parked", "SELECT DELETE"),
 		on("inbox", "SELECT", inboxFacts, "ctid"), on("inbox", "DELETE"), on("inbox", "UPDATE", "consumer"), on("inbox_topic", "SELECT"),
-		on("inbox_offset", "SELECT", "consumer topic"), on("inbox_pause", "SELECT", "consumer"), // for the metrics of consumers
+		on("inbox_offset", "SELECT", "consumer topic kafka_partition recreated_at"), on("inbox_pause", "SELECT", "consumer"),
 		on("inbox_duplicate", "SELECT DELETE"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"), on("external_effect", "DELETE"),
 		on("replay", "SELECT DELETE"), on("replay_event", "SELECT DELETE"),
 		on("ledger_control", "SELECT"), on("ledger_control", "UPDATE", "cleaned_until consumed_until"),

@@ -22,6 +22,8 @@ var (
 	inboxNextSQL string
 	//go:embed sql/inbox.sql
 	inboxSQL string
+	//go:embed sql/inbox_replaced.sql
+	inboxReplacedSQL string
 	//go:embed sql/consumer_note.sql
 	consumerNoteSQL string
 	//go:embed sql/consumed_until.sql
@@ -63,6 +65,7 @@ type readPair struct{ consumer, topic string }
 type offsets struct {
 	partitions []int32
 	offsets    []int64
+	replaced   string // the result of inbox_replaced.sql
 }
 
 // cleanInbox deletes the inbox rows that neither deduplication nor reconciliation needs.
@@ -98,12 +101,16 @@ func (p *pass) cleanPairs(ctx context.Context, rules inboxRules) error {
 }
 
 func (p *pass) cleanPair(ctx context.Context, pair readPair, rules inboxRules) error {
+	next := offsets{[]int32{}, []int64{}, "{}"}
 	if rules.window {
-		if err := p.covered(ctx, pair.topic); err != nil {
+		expires, err := p.covered(ctx, pair.topic)
+		if err == nil && expires {
+			next.replaced, err = p.replaced(ctx, pair, rules.before)
+		}
+		if err != nil {
 			return fmt.Errorf("inbox: topic %s: %w", pair.topic, err)
 		}
 	}
-	next := offsets{[]int32{}, []int64{}}
 	if p.config.Committed != nil {
 		committed, err := guard.Ask(p.logger, "Committed", func() (map[int32]int64, error) {
 			return p.config.Committed(ctx, pair.consumer, pair.topic)
@@ -112,7 +119,7 @@ func (p *pass) cleanPair(ctx context.Context, pair readPair, rules inboxRules) e
 			return fmt.Errorf("inbox: offsets of consumer %s in %s: %w", pair.consumer, pair.topic, err)
 		}
 		for partition, offset := range committed {
-			next = offsets{append(next.partitions, partition), append(next.offsets, offset)}
+			next.partitions, next.offsets = append(next.partitions, partition), append(next.offsets, offset)
 		}
 	}
 	p.result.Deleted["inbox"] += 0 // the result also lists a count of zero
@@ -149,6 +156,7 @@ func (p *pass) deleteRows(ctx context.Context, pair readPair, rules inboxRules, 
 		err := postgres.QueryRow(ctx, db, strings.ReplaceAll(p.query(inboxSQL), "{{lock}}", lock),
 			pair.consumer, pair.topic, pq.Array(places), p.belowFloor(rules.before), pq.Array(rules.states),
 			p.config.Committed != nil, pq.Array(next.partitions), pq.Array(next.offsets), rules.keepEvents, rules.duplicates, p.dry, rules.keepUnsent,
+			next.replaced,
 		).Scan(&rows, &duplicates, &stay)
 		if err != nil || rows == 0 || p.dry || !rules.record {
 			return err
@@ -165,16 +173,26 @@ func (p *pass) deleteRows(ctx context.Context, pair readPair, rules inboxRules, 
 	return err
 }
 
-// covered checks the window against the topic's current retention, which may have been raised since the start.
-func (p *pass) covered(ctx context.Context, topic string) error {
+// covered checks the window against the topic's current retention, which may have been raised since the start. It reports whether
+// the topic is known to delete its records within the window.
+func (p *pass) covered(ctx context.Context, topic string) (expires bool, err error) {
 	if p.config.Retained == nil {
-		return nil
+		return false, nil
 	}
 	kept, err := guard.Ask(p.logger, "Retained", func() (time.Duration, error) { return p.config.Retained(ctx, topic) })
 	if err != nil {
-		return fmt.Errorf("retention of the topic: %w", err)
+		return false, fmt.Errorf("retention of the topic: %w", err)
 	}
-	return p.config.Window().Check(kept)
+	return kept != Forever, p.config.Window().Check(kept)
+}
+
+// replaced runs inbox_replaced.sql. A role with the grants of an earlier release gets no partition, so its pass keeps those rows.
+func (p *pass) replaced(ctx context.Context, pair readPair, before time.Time) (times string, err error) {
+	err = postgres.QueryRow(ctx, p.db, p.query(inboxReplacedSQL), pair.consumer, pair.topic, before).Scan(&times)
+	if postgres.State(err) == postgres.InsufficientPrivilege {
+		return "{}", nil
+	}
+	return times, err
 }
 
 // cleanAged cleans the tables whose rows are deleted mainly by age.

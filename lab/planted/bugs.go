@@ -206,7 +206,7 @@ var bugs = []bug{
 	},
 	{
 		name: "the window judged at the start alone", what: "the inbox forgets what a topic keeps since it was told to keep records for longer",
-		edits:     []edit{{"retention/inbox.go", "	return p.config.Window().Check(kept)\n", "	return p.config.Window().Check(min(kept, 1))\n"}},
+		edits:     []edit{{"retention/inbox.go", "p.config.Window().Check(kept)\n", "p.config.Window().Check(min(kept, 1))\n"}},
 		scenarios: []scenario{in("./retention", "TestNoRowGoesOnceItsTopicKeepsRecordsForLongerThanTheWindow")},
 	},
 	{

@@ -42,9 +42,9 @@ with s as materialized (
     left join lateral (select true as there from {{schema}}.outbox o where o.event_id = u.event_id offset 0) k on true
    where k.there is null
      and (not exists (select from {{schema}}.outbox_cleaned c where c.topic = u.topic and c.kafka_partition = u.partition and u."offset" < c.judged_below)
-          -- A finding stays, even if retention has since deleted the events around it.
+          -- Until it is explained, a finding stays, even if retention has since deleted the events around it.
           or exists (select from {{schema}}.ledger_current f
-                      where f.kind in ('extra_in_topic', 'second_id')
+                      where f.kind in ('extra_in_topic', 'second_id') and f.state <> 'explained'
                         and f.subject = u.topic || '/' || u.partition || '/' || u."offset" offset 0))
 ), findings as (
   select case when k.here then 'payload_mismatch' else 'extra_in_topic' end as kind, k.topic, k.partition, k."offset", k.event_id, k.aggregate_type, k.aggregate_id,

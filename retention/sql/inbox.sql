@@ -4,20 +4,24 @@
 -- $6 whether to check offsets, $7 partitions, $8 the first offset to keep in each.
 -- $9 keeps rows whose event is in the outbox, $10 also deletes the entries about duplicates, $11 only counts.
 -- $12 keeps rows whose event was unsent at $4, because they must recognise its later record.
+-- $13 the result of inbox_replaced.sql.
 -- {{lock}} locks the rows, except in a dry run.
 -- One row: rows deleted, duplicates deleted, and JSON with the reasons for keeping rows.
 -- Indexes: outbox_pkey, outbox_receipt_batch_pkey, inbox_duplicate_event_idx.
 with page as materialized (
-  select ctid as tid, consumer, topic, event_id, state, updated_at, kafka_partition, kafka_offset
+  select ctid as tid, consumer, topic, event_id, state, created_at, updated_at, kafka_partition, kafka_offset
     from {{schema}}.inbox where ctid = any($3::text::tid[])
 ), judged as materialized (
   select p.tid, p.event_id,
          case when p.updated_at >= $4::timestamptz then 'too_young'
               when p.state <> all($5::text[]) then 'not_final'
-              -- Kafka deletes a group's offsets with their topic.
+              -- No commit will come for a retired topic or consumer, or for the offsets of a topic that has been replaced.
               when $6::boolean and p.kafka_offset is not null
                    and p.updated_at > (select coalesce(max(retired_at), '-infinity') from {{schema}}.retention_topic where topic = $2::text)
-                   and (p.kafka_offset < ($8::bigint[])[array_position($7::integer[], p.kafka_partition)]) is not true then 'not_committed'
+                   and (p.created_at < ($13::text::jsonb ->> p.kafka_partition::text)::timestamptz) is not true
+                   and (p.kafka_offset < ($8::bigint[])[array_position($7::integer[], p.kafka_partition)]) is not true
+                   and (select gone and waived_until < $4::timestamptz from {{schema}}.inbox_consumer
+                         where consumer = $1::text and topic = $2::text) is not true then 'not_committed'
               when $9::boolean and exists (select from {{schema}}.outbox o where o.event_id = p.event_id offset 0) then 'event_kept'
               when $12::boolean and exists (
                      select from {{schema}}.outbox o
