@@ -5,7 +5,6 @@ package year_test
 import (
 	"fmt"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -19,17 +18,17 @@ const (
 	rounds = 4
 )
 
-// clearUp checks the third rule. An operator waits until all rows are old, asks why they stay, and runs the commands for the
-// reasons shown. In the end no table may mention an event.
+// clearUp checks the third rule. An operator waits until all rows are old, asks why they stay, and runs the commands that Millrace
+// shows. In the end no table may mention an event.
 func (w *world) clearUp() {
 	for _, name := range consumers {
 		w.setPaused(w.consumers[name], false)
 	}
 	w.take("work")
-	if w.keep == retention.Forever {
+	if w.keep == retention.Forever { // no event would ever be old
 		w.take("upkeep")
 		w.take("keep 60")
-		w.oracle.purged(shop) // the events have outlived their inbox rows, as after a purge
+		w.oracle.outlived = true
 	}
 	for round := 1; ; round++ {
 		w.log("round %d of clearing up", round)
@@ -41,11 +40,14 @@ func (w *world) clearUp() {
 		if len(left) == 0 {
 			return
 		}
-		reasons := w.reasonsShown()
-		if round > rounds {
-			fail(eternalRow, "rows %v stay, with the reasons %v and the findings %v", left, reasons, open)
+		shown := w.reasonsShown()
+		if len(open) > 0 {
+			shown[openFinding] = w.reportsShown()
 		}
-		w.remedy(reasons, len(open) > 0, round > 1)
+		if round > rounds {
+			fail(eternalRow, "rows %v stay, with the reasons %v and the findings %v", left, sorted(shown), open)
+		}
+		w.remedy(shown, round > 1)
 	}
 }
 
@@ -64,11 +66,23 @@ func (w *world) leftOver() (left []string) {
 	return left
 }
 
+// advice is what Millrace tells the operator to do, for each reason to keep rows.
+type advice map[string]string
+
+// openFinding is the reason that a reconciliation gives.
+const openFinding = "open finding"
+
+// names reports whether the advice for a reason names a command.
+func (a advice) names(reason, command string) bool {
+	return regexp.MustCompile(`millrace ` + command + `([ .]|$)`).MatchString(a[reason])
+}
+
 var keptLine = regexp.MustCompile(`kept: (\w+)\W+(\d+)`)
 
 // reasonsShown returns the reasons that a dry run gives for keeping rows. It must have one for each event, and name a command for
 // each reason that does not end by itself.
-func (w *world) reasonsShown() (reasons []string) {
+func (w *world) reasonsShown() advice {
+	shown := advice{}
 	for _, home := range w.inUse() {
 		own := ""
 		if home == shop {
@@ -78,8 +92,8 @@ func (w *world) reasonsShown() (reasons []string) {
 		kept := 0
 		for _, match := range keptLine.FindAllStringSubmatch(out, -1) {
 			reason := match[1]
-			reasons, kept = append(reasons, reason), kept+must(strconv.Atoi(match[2]))
-			if reason != retention.KeptEvent && reason != retention.KeptTooYoung && !regexp.MustCompile(reason+`: .*millrace `).MatchString(out) {
+			shown[reason], kept = regexp.MustCompile(reason+`: .*millrace .*`).FindString(out), kept+must(strconv.Atoi(match[2]))
+			if shown[reason] == "" && reason != retention.KeptEvent && reason != retention.KeptTooYoung {
 				fail(eternalRow, "no command is shown for %s:\n%s", reason, out)
 			}
 		}
@@ -87,34 +101,52 @@ func (w *world) reasonsShown() (reasons []string) {
 			fail(eternalRow, "%d old events stay, and reasons are shown for %d rows:\n%s", len(w.oracle.outbox), kept, out)
 		}
 	}
-	return reasons
+	return shown
 }
 
-// remedy does what the manual says for each reason. A consumer that still runs is forgotten only if events may wait for it.
-func (w *world) remedy(reasons []string, findings, giveUp bool) {
-	if findings && giveUp {
+func (w *world) reportsShown() (all string) {
+	for _, home := range w.inUse() {
+		out, _ := w.millrace(home, "reconcile report")
+		all += out
+	}
+	return all
+}
+
+// remedy runs a command only if the advice names it, and only in the case that the advice names it for. It overrides nothing, and
+// does not touch the broker. Afterwards the services run as on any day.
+func (w *world) remedy(shown advice, giveUp bool) {
+	if giveUp && shown.names(openFinding, "reconcile explain") {
 		w.take("explain")
-	} else if findings {
+	} else if shown.names(openFinding, "reconcile repair") {
 		w.take("repair")
 	}
-	for _, topic := range topics {
-		if giveUp { // a finding about a record stays for as long as the record, also when it is explained
-			w.broker.expire(topic, w.now)
-		}
-		// Inbox rows with the offsets of a topic that is gone, or has been replaced, wait for a commit that may never come.
-		if giveUp && w.oracle.disturbed[topic] && slices.Contains(reasons, retention.KeptNotCommitted) {
-			w.forgetTopic(topic)
+	for _, name := range consumers {
+		if c := w.consumers[name]; c.topic != "" {
+			w.remedyConsumer(c, shown, giveUp)
 		}
 	}
-	for _, name := range consumers {
-		switch c := w.consumers[name]; {
-		case c.topic == "" || !slices.Contains(reasons, retention.KeptNotConsumed) && !slices.Contains(reasons, retention.KeptNotCommitted):
-		case !c.deployed, giveUp && w.oracle.mayHold(name):
-			w.forget(c)
-		case w.oracle.mayHold(name):
-			w.take("refill " + name)
+	for _, topic := range topics {
+		if giveUp && w.oracle.disturbed[topic] && shown.names(retention.KeptNotCommitted, "retention forget-topic") {
+			for _, home := range w.inUse() {
+				w.millrace(home, "retention forget-topic %s --reason year", topic)
+			}
 		}
 	}
 	w.take("work")
 	w.take("reconcile")
+}
+
+// remedyConsumer forgets a consumer that still runs only if the history gives events a reason to wait for it, and a refill refuses.
+func (w *world) remedyConsumer(c *consumer, shown advice, giveUp bool) {
+	const forget = "retention forget"
+	switch {
+	case !c.deployed:
+		if shown.names(retention.KeptNotConsumed, forget) || shown.names(retention.KeptNotCommitted, forget) {
+			w.forget(c)
+		}
+	case w.oracle.mayHold(c.name) && shown.names(retention.KeptNotConsumed, "reconcile refill"):
+		if w.refill("refill", c) == refused && giveUp && shown.names(retention.KeptNotConsumed, forget) {
+			w.forget(c)
+		}
+	}
 }

@@ -82,10 +82,6 @@ func (w *world) retireTopic(topic string) {
 	}
 	w.broker.remove(topic)
 	w.oracle.disturbed[topic] = true
-	w.forgetTopic(topic)
-}
-
-func (w *world) forgetTopic(topic string) {
 	for _, home := range homes {
 		w.millrace(home, "retention forget-topic %s --override --reason year", topic)
 	}
@@ -98,7 +94,7 @@ func (w *world) erase(topic string) {
 	w.oracle.gaveUp(func(e *fact) bool { return e.topic == topic && e.customer == customer })
 }
 
-func (w *world) refill(verb string, c *consumer) {
+func (w *world) refill(verb string, c *consumer) (code int) {
 	line := map[string]string{"refill": "refill", "refill-skips": "refill --skipped", "rebuild": "rebuild"}[verb]
 	if homeOf(c.name) == peer {
 		line += " --peer " + peer
@@ -106,7 +102,8 @@ func (w *world) refill(verb string, c *consumer) {
 	if w.archive != "" && verb != "refill" {
 		line += " --archive " + w.archive
 	}
-	w.millrace(shop, "reconcile %s --consumer %s --topic %s --reason year --yes", line, c.name, c.topic)
+	_, code = w.millrace(shop, "reconcile %s --consumer %s --topic %s --reason year --yes", line, c.name, c.topic)
+	return code
 }
 
 func (w *world) repair() {
@@ -231,8 +228,8 @@ func (w *world) ownSettings() settings {
 	return settings{w.keep, w.archived}
 }
 
-// cleanByHand runs the command with no settings, or with another age. What it leaves unset must obey the service's own cleaner,
-// for the 35 days that Millrace remembers that one.
+// cleanByHand runs "retention run" without settings, or with another age of events. For each unset setting, the command must keep the
+// rows that the service's own cleaner keeps. Millrace remembers that cleaner for 35 days.
 func (w *world) cleanByHand(verb string) {
 	s, variable := settings{keep: defaultKeep}, ""
 	if w.cleanedAt > 0 && w.now-w.cleanedAt < 34*day {

@@ -29,6 +29,7 @@ type oracle struct {
 	debts     map[pair]*debt
 	disturbed map[string]bool // topics that have lost records or were replaced
 	stale     bool            // the peer has changed since the shop's last reconciliation
+	outlived  bool            // the shop has kept its events forever, but not its inbox rows
 
 	sight
 }
@@ -206,7 +207,7 @@ func (o *oracle) cleaned(before map[string]bool, s settings) {
 // mayHold reports whether the history gives a reason to keep one of the outbox's events for a consumer.
 func (o *oracle) mayHold(consumer string) (may bool) {
 	o.owed(consumer, func(e *fact, d *debt) {
-		may = may || o.outbox[e.id] && (o.effects[pair{consumer, e.id}] == 0 || d.purged)
+		may = may || o.outbox[e.id] && (o.effects[pair{consumer, e.id}] == 0 || d.purged || o.outlived && homeOf(consumer) == shop)
 	})
 	return may || o.disturbed[o.readers[consumer].topic]
 }

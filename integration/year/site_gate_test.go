@@ -34,13 +34,19 @@ const (
 		alter table millrace.outbox alter created_at set default millrace.clock()`
 )
 
-func newSite(t *testing.T) *site {
+// buildCommand returns the path of the millrace command.
+func buildCommand(t *testing.T) string {
 	t.Helper()
-	s := &site{t: t, server: testkit.StartPostgres(t, "fsync=off", "jit=off", "autovacuum=off", "shared_buffers=32MB"), dir: testkit.StateDir(t)}
-	s.command = filepath.Join(t.TempDir(), "millrace")
-	out, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s", "-o", s.command, "github.com/millrace-go/millrace/cmd/app").CombinedOutput()
+	command := filepath.Join(t.TempDir(), "millrace")
+	out, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s", "-o", command, "github.com/millrace-go/millrace/cmd/app").CombinedOutput()
 	require.NoError(t, err, "%s", out)
+	return command
+}
 
+func newSite(t *testing.T, command string) *site {
+	t.Helper()
+	server := testkit.StartPostgres(t, "fsync=off", "jit=off", "autovacuum=off", "shared_buffers=32MB")
+	s := &site{t: t, server: server, dir: testkit.StateDir(t), command: command}
 	s.copyDatabase("template1", blank)
 	db := s.open(blank)
 	defer db.Close()
@@ -55,7 +61,11 @@ func (s *site) address(database string) string {
 	return address.String()
 }
 
-func (s *site) open(database string) *sql.DB { return must(sql.Open("pgx", s.address(database))) }
+func (s *site) open(database string) *sql.DB {
+	db := must(sql.Open("pgx", s.address(database)))
+	db.SetMaxIdleConns(8) // a new connection costs more than most statements
+	return db
+}
 
 // copyDatabase replaces the database to.
 func (s *site) copyDatabase(from, to string) {

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"strconv"
 	"testing"
@@ -18,7 +19,7 @@ import (
 
 // Each of these seeds begins with the steps that need the behaviour it is named after.
 func TestYearsThatNeedAMend(t *testing.T) {
-	s := newSite(t)
+	s := newSite(t, buildCommand(t))
 	for _, year := range []struct {
 		needs string
 		seed  uint64
@@ -33,16 +34,25 @@ func TestYearsThatNeedAMend(t *testing.T) {
 	}
 }
 
-// TestYears plays YEARS histories from the seed YEAR_SEED on, or else YEAR_HISTORY.
+// TestYears plays YEARS histories from the seed YEAR_SEED on, one on each core, or else YEAR_HISTORY.
 func TestYears(t *testing.T) {
-	s := newSite(t)
+	command := buildCommand(t)
 	if text := os.Getenv("YEAR_HISTORY"); text != "" {
-		s.check(t, parse(text), t.Logf)
+		newSite(t, command).check(t, parse(text), t.Logf)
 		return
 	}
-	first := setting(t, "YEAR_SEED", 1)
-	for n := range setting(t, "YEARS", 1) {
-		t.Run(fmt.Sprint("seed ", first+n), func(t *testing.T) { s.check(t, generate(first+n), silent) })
+	first, years := setting(t, "YEAR_SEED", 1), setting(t, "YEARS", 1)
+	free := make(chan *site, min(years, uint64(runtime.GOMAXPROCS(0))))
+	for range cap(free) {
+		free <- newSite(t, command)
+	}
+	for n := range years {
+		t.Run(fmt.Sprint("seed ", first+n), func(t *testing.T) {
+			t.Parallel()
+			s := <-free
+			defer func() { free <- s }()
+			s.check(t, generate(first+n), silent)
+		})
 	}
 }
 
