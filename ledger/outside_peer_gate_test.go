@@ -57,6 +57,7 @@ func TestExactlyTheFaultsPlantedInAPeerAreReported(t *testing.T) {
 	s.sent(3)
 	for _, name := range []string{deleted, moved, late} {
 		billing.takes(name, s)
+		testkit.Commit(t, name, s.topic, 12)
 	}
 	billing.exec(`delete from millrace.inbox where consumer = $1 and kafka_offset = 2 or consumer in ($2, $3) and kafka_offset between 4 and 7`, deleted, moved, late)
 	billing.has(dead, 12)
