@@ -113,6 +113,32 @@ func TestAnExplainedFaultStaysExplainedWhenItsRecordExpires(t *testing.T) {
 	require.Empty(t, found(s.run(s.config())))
 }
 
+// After a restore, the operator explains the lost events first. Their effects and their gaps appear once the services run.
+func TestTheExplanationOfALostEventCoversTheEffectAndTheGapThatFollow(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 2, 1)
+	s.settled()
+	lost := s.record("o0-v2", "x", event.AggregateTypeKey, "order", event.AggregateIDKey, "o0", event.AggregateVersionKey, "2")
+	s.produce(lost)
+	require.Equal(t, []string{"extra_in_topic " + place(lost)}, found(s.run(s.bare())))
+	require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), ledger.KindExtraInTopic, place(lost), by))
+
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('projector', 'o0-v2', 'done', $1, '')`, s.topic)
+	s.change("o0", 3)
+	s.settled()
+	require.Empty(t, found(s.run(s.bare())))
+	s.expire()
+	require.Empty(t, found(s.run(s.bare())))
+	require.Empty(t, found(s.run(s.bare())), "the record's own finding has ended")
+
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('projector', 'phantom', 'done', $1, '')`, s.topic)
+	s.change("o0", 5)
+	s.change("o1", 3)
+	s.settled()
+	require.Equal(t, []string{"effect_without_event projector/phantom", "version_gap order/o0/4", "version_gap order/o1/2"}, found(s.run(s.bare())))
+}
+
 // An operation that failed needs no event, so its version is no gap.
 func TestTheVersionOfAFailedOperationIsNoGap(t *testing.T) {
 	s := newShop(t, 1)
