@@ -24,9 +24,9 @@ var tablesSQL string
 
 // table holds PostgreSQL's statistics for one table.
 type table struct {
-	name                               string
-	autovacuum, unlogged               bool
-	live, dead, updated, deleted, size int64
+	name                                         string
+	autovacuum, unlogged                         bool
+	live, dead, inserted, updated, deleted, size int64
 }
 
 var tables = subject{
@@ -35,7 +35,7 @@ var tables = subject{
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		running := false
 		all, err := postgres.Collect(ctx, e.DB, func(t *table) []any {
-			return []any{&running, &t.name, &t.autovacuum, &t.live, &t.dead, &t.updated, &t.deleted, &t.size, &t.unlogged}
+			return []any{&running, &t.name, &t.autovacuum, &t.live, &t.dead, &t.inserted, &t.updated, &t.deleted, &t.size, &t.unlogged}
 		}, tablesSQL, e.config.Schema)
 		if err != nil {
 			return nil, err
@@ -81,19 +81,20 @@ func autovacuum(running bool, all []table) Check {
 	return ok(name, "enabled for every table")
 }
 
-// deletedEvents returns how many rows were ever deleted from the outbox.
-func deletedEvents(all []table) int64 {
+// named returns the statistics of one table, or zeros if there is no such table.
+func named(all []table, name string) table {
 	for _, t := range all {
-		if t.name == "outbox" {
-			return t.deleted
+		if t.name == name {
+			return t
 		}
 	}
-	return 0
+	return table{}
 }
 
 func updated(all []table) Check {
 	// Retention shortens a row of receipts when it deletes some of its events, so at most once for each deleted event.
-	own := map[string]int64{"outbox_receipt_batch": deletedEvents(all)}
+	// An erasure updates each of its events once.
+	own := map[string]int64{"outbox_receipt_batch": named(all, "outbox").deleted, "outbox": named(all, "erased_event").inserted}
 	changed := listed(all, func(t table) string {
 		if !isLog(t) || t.updated <= own[t.name] {
 			return ""
@@ -103,7 +104,7 @@ func updated(all []table) Check {
 	if changed != "" {
 		return warning("tables.updated", "rows that were updated: %s. Find the program that updates them, because the relay may send the old content", changed)
 	}
-	return ok("tables.updated", "no event was updated, and no more receipts than retention explains")
+	return ok("tables.updated", "no more events and receipts were updated than erasures and retention explain")
 }
 
 func deadRows(all []table) Check {
@@ -113,7 +114,7 @@ func deadRows(all []table) Check {
 		}
 		return fmt.Sprintf("%s %d beside %d", t.name, t.dead, t.live)
 	})
-	if many != "" && deletedEvents(all) >= manyDeadRows {
+	if many != "" && named(all, "outbox").deleted >= manyDeadRows {
 		return warning("tables.dead_rows", "dead rows: %s; retention leaves them until the next vacuum: if they stay, see horizon.*", many)
 	}
 	if many != "" {

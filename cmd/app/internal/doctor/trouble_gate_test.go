@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
+	"github.com/millrace-go/millrace/erasure"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -259,6 +261,20 @@ func TestTheUpdatesOfRetentionAreNoTrouble(t *testing.T) {
 		var counted int
 		return p.db.QueryRow(`select count(*) from pg_stat_user_tables
 			where relname = 'outbox_receipt_batch' and n_tup_upd > 0 or relname = 'outbox' and n_tup_del > 0`).Scan(&counted) == nil && counted == 2
+	}, time.Minute, 10*time.Millisecond)
+	require.Equal(t, doctor.OK, p.examine()["tables.updated"].Status)
+}
+
+func TestTheUpdatesOfAnErasureAreNoTrouble(t *testing.T) {
+	p := newPatient(t)
+	db := testkit.Open(t, "postgres", p.dsn)
+	_, err := erasure.Erase(t.Context(), db, erasure.Request{EventIDs: []string{"a", "b"}}, inbox.By{Actor: "ann", Reason: "request 1"})
+	require.NoError(t, err)
+	require.NoError(t, db.Close()) // which is when the server counts
+	require.Eventually(t, func() bool {
+		var counted int
+		return p.db.QueryRow(`select count(*) from pg_stat_user_tables
+			where relname = 'outbox' and n_tup_upd > 0 or relname = 'erased_event' and n_tup_ins > 0`).Scan(&counted) == nil && counted == 2
 	}, time.Minute, 10*time.Millisecond)
 	require.Equal(t, doctor.OK, p.examine()["tables.updated"].Status)
 }
