@@ -186,6 +186,7 @@ type RepairReport struct {
 	Waiting  int64         // not sent, where the repair was interrupted
 	Events   []RepairEvent // the first 1000 that were to be sent
 	AtRisk   int64         // how many of Skipped are at risk of a second effect
+	Count    int64         // events that were to be sent
 }
 
 // The values of RepairEvent.Result.
@@ -309,9 +310,9 @@ func (l *Ledger) beginRepair(ctx context.Context, request RepairRequest, picked 
 	if err := tx.Commit(); err != nil {
 		return err
 	}
-	r.report.Waiting = count
+	r.report.Count, r.report.Waiting = count, count
 	if until.Valid {
-		r.id, r.total = id, count
+		r.id = id
 		r.lease.ID, r.lease.Until = id, until.Time
 	}
 	return nil

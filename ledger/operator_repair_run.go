@@ -39,7 +39,6 @@ type repairRun struct {
 	id        string
 	publisher Publisher
 	perSecond float64
-	total     int64
 	report    *RepairReport
 
 	lease *lease.Row
@@ -47,7 +46,7 @@ type repairRun struct {
 }
 
 func (r *repairRun) drive(ctx context.Context) error {
-	fields := watermill.LogFields{"repair_id": r.id, "run_id": r.report.RunID, "events": r.total}
+	fields := watermill.LogFields{"repair_id": r.id, "run_id": r.report.RunID, "events": r.report.Count}
 	r.logger.Info("Repair begins", fields)
 	for after := int64(0); ; {
 		page, err := postgres.Collect(ctx, r.db, func(e *RepairEvent) []any { return []any{&e.N, &e.EventID, &e.Shard, &e.Position} },
@@ -63,7 +62,7 @@ func (r *repairRun) drive(ctx context.Context) error {
 				return fmt.Errorf("event %s: %w", e.EventID, err)
 			}
 			after = e.N
-			r.progress(Progress{RunID: r.report.RunID, Pass: PassRepair, Done: r.total - r.report.Waiting, Total: r.total})
+			r.progress(Progress{RunID: r.report.RunID, Pass: PassRepair, Done: r.report.Count - r.report.Waiting, Total: r.report.Count})
 		}
 		if len(page) < repairPage {
 			r.logger.Info("Repair has ended", fields)

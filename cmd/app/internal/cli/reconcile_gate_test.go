@@ -3,6 +3,7 @@
 package cli_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
 )
 
@@ -199,4 +201,22 @@ func TestEachReconcileCommandNeedsOneRole(t *testing.T) {
 	testkit.Exec(t, db, "delete from millrace.inbox where event_id in ('a', 'b')")
 	operator(0, append([]string{"refill"}, of...)...)
 	require.Equal(t, 5, rows("true"))
+}
+
+func TestARepairCountsTheEventsThatItCannotSendBeyondThoseThatItLists(t *testing.T) {
+	t.Parallel()
+	db, _, reconcile := reconcilable(t)
+	var lost []string
+	for i := range ledger.MaxPage + 1 {
+		lost = append(lost, fmt.Sprint("lost-", i))
+	}
+	receiptsWithoutRecords(t, db, lost...)
+	reconcile(3, "run")
+	testkit.Exec(t, db, "delete from millrace.outbox where event_id like 'lost-%'")
+
+	var report repairDocument
+	done := reconcile(4, "repair", "--yes", "--reason", "r", "--rate", "10000", "--json")
+	done.document(t, &report)
+	require.Equal(t, len(lost), report.Count)
+	require.Contains(t, done.stderr, "1001 events were erased or are no longer in the outbox")
 }

@@ -43,7 +43,7 @@ After an interruption, run the command again: it sends only the rest. Check the 
 
 For an operation without an event, call ledger.Intend in your program. To accept a finding, use "reconcile explain".
 
-Exit codes: 4 an event could not be sent or was deleted from the outbox, 5 no such run or finding, 6 the count differs,
+Exit codes: 4 an event could not be sent, or was erased or deleted, 5 no such run or finding, 6 the count differs,
 or another process is repairing.`,
 		Args: command.NoArgs,
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
@@ -124,21 +124,13 @@ func (a *app) repair(ctx context.Context, db *sql.DB, l *ledger.Ledger, c config
 	if done.RepairID == "" && err != nil {
 		return err
 	}
-	report := repairReport{
-		done.RepairID, done.RunID, done.Found, done.Sent + done.Failed + done.Waiting, done.Sent, done.Skipped, done.Failed, false, done.Events, done.AtRisk,
-	}
-	left := 0
-	for _, e := range done.Events {
-		if e.Result == ledger.ResendSkipped {
-			left++
-			report.Count++
-		}
-	}
+	report := repairReport{done.RepairID, done.RunID, done.Found, done.Count, done.Sent, done.Skipped, done.Failed, false, done.Events, done.AtRisk}
 	switch {
 	case err != nil && (done.Sent > 0 || errors.Is(err, ledger.ErrRefused)):
 		err = errors.Join(command.ErrPartly, err)
-	case err == nil && left > 0:
-		err = fmt.Errorf("%w: %d events are no longer in the outbox", command.ErrPartly, left)
+	case err == nil && done.Sent < done.Count:
+		err = fmt.Errorf(`%w: %d events were erased or are no longer in the outbox: end their findings with "millrace reconcile explain"`,
+			command.ErrPartly, done.Count-done.Sent)
 	}
 	return errors.Join(err, a.repaired(report))
 }
