@@ -55,22 +55,24 @@ func TestTheStepsAfterALossOfKafkaOfARegionAndOfTheProducersDatabase(t *testing.
 	restoreEast = s.backUp("east")
 	s.workUpTo(66)
 	restoreEast()
-	found := s.reconcile("east").Anomalies
-	require.Len(t, found, 2)
-	for _, finding := range found {
-		require.Equal(t, "extra_in_topic", finding.Kind)
-		s.run("east", new(any), "reconcile", "explain", finding.Kind, finding.Subject, "--reason", "lost in the restore")
-	}
-	s.allBalanced()
+	require.Len(t, s.reconcile("east").Anomalies, 2)
+	testkit.Exec(t, s.db["east"], continueVersions)
 
-	// The same orders are placed again. They get new ids and the lost events' versions, so billing handles them again.
+	// The same orders are placed again. They get new ids, so billing handles them again, but no version is used twice.
 	defer s.start("east", 66)()
 	defer s.start("billing", 0)()
 	s.await("billing", "select count(*) from invoice where number = 66", 4)
-	found = s.reconcile("east").Anomalies
-	require.Len(t, found, 2)
-	require.Equal(t, "second_id", found[0].Kind)
+	s.await("east", "select count(*) from millrace.outbox where aggregate_version = 67", 2)
+	s.reconcile("east")
+	s.run("east", new(any), "reconcile", "explain", "extra_in_topic", "--topic", "orders.east", "--confirm", "2", "--reason", "lost in the restore")
+	s.allBalanced()
 }
+
+const continueVersions = `
+insert into millrace.aggregate_version as counter (aggregate_type, aggregate_id, version)
+select aggregate_type, aggregate_id, max(aggregate_version) from millrace.ledger_current
+ where kind = 'extra_in_topic' and aggregate_type in ('tenant') group by 1, 2
+    on conflict (aggregate_type, aggregate_id) do update set version = greatest(counter.version, excluded.version)`
 
 // workUpTo runs both services until each of east's tenants has this many orders with their invoices.
 func (s *system) workUpTo(orders int) {

@@ -2,7 +2,8 @@
 // docs/production/capacity.md explains it.
 //
 // Start it three times, as "shards east", "shards west" and "shards billing". Each reads its own DATABASE_URL, and KAFKA_BROKERS.
-// East and west also read BILLING_DATABASE_URL. Migrate the three databases and create the topics orders.east and orders.west first.
+// East and west also read BILLING_DATABASE_URL. Migrate the three databases and create the topics orders.east and orders.west first,
+// with their .dlq topics.
 package main
 
 import (
