@@ -13,7 +13,7 @@ import (
 	"github.com/millrace-go/millrace/pgxtx"
 )
 
-func TestADeclaredEventCostsTheRoundTripsOfNextVersionAndPublish(t *testing.T) {
+func TestADeclaredEventCostsOneRoundTripWhereNextVersionAndPublishCostTwo(t *testing.T) {
 	s, w := newShop(t), &wire{}
 	s.connect(s.dsn+"&pool_max_conns=1", w)
 	declared := handlers.Event[OrderPaid]{Topic: "orders", Type: "order.paid", Aggregate: "order", AggregateID: func(e OrderPaid) string { return e.Order }}
@@ -31,7 +31,7 @@ func TestADeclaredEventCostsTheRoundTripsOfNextVersionAndPublish(t *testing.T) {
 		version, err := pgxtx.NextVersion(ctx, tx, "order", "4711")
 		return errors.Join(err, s.publisher.Publish("orders", pgxtx.InTx(ctx, event.New("order.paid", nil, event.Aggregate("order", "4711", version)), tx)))
 	}))
-	require.EqualValues(t, 2, trips(func(ctx context.Context, _ pgx.Tx) error {
+	require.EqualValues(t, 1, trips(func(ctx context.Context, _ pgx.Tx) error {
 		return declared.Publish(ctx, s.publisher, OrderPaid{"4711"})
 	}))
 }

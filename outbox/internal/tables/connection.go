@@ -77,7 +77,7 @@ func (d *Direct) write(ctx context.Context, query string, args []any, row func(p
 	if d == nil || !d.mayWrite() {
 		return false, false
 	}
-	stmt, err := d.statement(ctx, query) //nolint:sqlclosecheck // kept until the connection closes
+	stmt, err := d.statement(ctx, query)
 	if err != nil {
 		return false, false
 	}
