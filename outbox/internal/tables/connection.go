@@ -72,7 +72,7 @@ func (d *Direct) query(ctx context.Context, query string, args []any) (*sql.Rows
 // write runs a statement that changes rows, and calls row for each row of its result. It returns false if the caller should use the
 // pool. If tried is true then, the statement may have been carried out.
 //
-// It does not wait for a running read, and so leaves a busy relay's writes to the pool.
+// It does not wait for a running read, and so leaves a busy relay's writes to the pool. The next read does wait for its commit.
 func (d *Direct) write(ctx context.Context, query string, args []any, row func(postgres.Scan) error) (ok, tried bool) {
 	if d == nil || !d.mayWrite() {
 		return false, false

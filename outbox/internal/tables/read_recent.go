@@ -15,7 +15,8 @@ var readRecentSQL string
 // PlanRecent is Plan for a relay that has caught up. The read looks only at the transactions that have committed since the last
 // one. If they have written too many events, or if the plan is not CaughtUp, it is the read of Plan.
 //
-// It cannot see a row that was inserted with the transaction id of another cluster, so use Plan from time to time.
+// It cannot see a row that was inserted with the transaction id of another cluster, so use Plan from time to time. Once a later
+// event has moved the frontier past such a row, only the sweep finds it.
 func (r Reader) PlanRecent(p engine.ReadPlan) func(ctx context.Context) (engine.ReadResult, error) {
 	thorough := r.Plan(p)
 	if !p.CaughtUp || p.MaxLate < rangeLimit {
