@@ -139,6 +139,23 @@ func TestTheExplanationOfALostEventCoversTheEffectAndTheGapThatFollow(t *testing
 	require.Equal(t, []string{"effect_without_event projector/phantom", "version_gap order/o0/4", "version_gap order/o1/2"}, found(s.run(s.bare())))
 }
 
+func TestTheExplanationOfASecondIDDoesNotCoverTheLossOfTheFirst(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 1, 3)
+	s.settled()
+	second := s.record("copy", "x", event.AggregateTypeKey, "order", event.AggregateIDKey, "o0", event.AggregateVersionKey, "2", event.TypeKey, "order.changed")
+	s.produce(second)
+	require.Equal(t, []string{"second_id " + place(second)}, found(s.run(s.bare())))
+	require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), ledger.KindSecondID, place(second), by))
+
+	s.expire()
+	s.exec(`with lost as (delete from millrace.outbox where aggregate_version = 2 returning event_id)
+		delete from millrace.inbox where event_id in (select event_id from lost)`)
+	s.exec(`delete from millrace.outbox_receipt_batch`)
+	require.Contains(t, found(s.run(s.bare())), "version_gap order/o0/2")
+}
+
 // An operation that failed needs no event, so its version is no gap.
 func TestTheVersionOfAFailedOperationIsNoGap(t *testing.T) {
 	s := newShop(t, 1)

@@ -82,6 +82,21 @@ func TestTheFirstRunFindsWhatADeclaredConsumerHasPassedUnread(t *testing.T) {
 	require.Equal(t, []string{fmt.Sprintf("behind_log %s/%s/0/0", name, s.topic)}, found(s.run(ledger.Config{Connection: s.connection()})))
 }
 
+func TestAnExplainedGapIsNotFoundAgainFromTheConsumersStart(t *testing.T) {
+	s := newShop(t, 1)
+	name := s.reader("projection")
+	s.exec(`insert into millrace.inbox_subscription (consumer, topic, new_at, starts) values ($1, $2, millrace.clock(), '{"0": 0}')`, name, s.topic)
+	all := ledger.Config{Connection: s.connection()}
+	s.leave(name, all)
+	s.expire()
+	lost := fmt.Sprintf("%s/%s/0/4", name, s.topic)
+	require.Equal(t, []string{"behind_log " + lost}, found(s.run(all)))
+	require.NoError(t, s.ledger(all).Explain(t.Context(), ledger.KindBehindLog, lost, by))
+
+	s.run(s.bare()) // it names another consumer
+	require.Empty(t, found(s.run(all)))
+}
+
 // A finding stays until its fault is fixed, regardless of the rows that retention has deleted since.
 
 func kept() retention.Config {

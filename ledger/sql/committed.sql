@@ -1,6 +1,7 @@
--- Reads the consumers' offsets at the start of the newest run that is done. Where that run has none, the consumer's start counts.
+-- Reads the consumers' offsets at the start of the newest run that is done. Where that run has none, the first explained loss
+-- counts, so that it keeps its subject, and otherwise the consumer's start.
 -- No parameters.
--- Rows: consumer, topic, partition, the first offset they had yet to read. Index: ledger_run_watermark_idx.
+-- Rows: consumer, topic, partition, the first offset they had yet to read. Indexes: ledger_run_watermark_idx, ledger_explanation_pkey.
 with known as materialized (
   select consumer, topic, gone, starts from {{schema}}.inbox_consumer
 ), offsets as (
@@ -9,7 +10,11 @@ with known as materialized (
    cross join lateral jsonb_to_recordset(case jsonb_typeof(r.plan -> 'committed') when 'array' then r.plan -> 'committed' else '[]' end)
          c(consumer text, topic text, partition integer, next bigint)
    union all
-  select consumer, topic, s.key::integer, s.value::bigint, 2 from known cross join lateral jsonb_each_text(starts) s
+  select consumer, topic, s.key::integer, greatest(s.value::bigint, explained.first), 2
+    from known cross join lateral jsonb_each_text(starts) s
+   cross join lateral (select min(split_part(e.subject, '/', -1)::bigint) as first from {{schema}}.ledger_explanation e
+                        where e.kind = 'behind_log'
+                          and e.subject = concat_ws('/', consumer, topic, s.key, split_part(e.subject, '/', -1))) explained
 )
 select distinct on (consumer, topic, partition) consumer, topic, partition, next
   from offsets

@@ -9,6 +9,7 @@ with traces as materialized (
    cross join lateral (values ('effect_without_event', h.event_id),
                               ('version_gap', h.aggregate_type || '/' || h.aggregate_id || '/' || h.aggregate_version)) t(kind, key)
    where e.kind in ('extra_in_topic', 'second_id')
+     and (e.kind, t.kind) <> ('second_id', 'version_gap') -- the outbox had that version, so its gap is a new loss
      and exists (select from {{schema}}.ledger_finding where run_id = $1::uuid and kind in ('effect_without_event', 'version_gap') and state = 'open')
 ), known as (
   select f.id, h.id as first_id, h.found_at, e.kind is not null or t.kind is not null as explained
