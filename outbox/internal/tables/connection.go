@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -81,6 +82,8 @@ func (d *Direct) write(ctx context.Context, query string, args []any, row func(p
 	if err != nil {
 		return false, false
 	}
+	d.connector.writes.Add(1)
+	defer d.connector.writes.Add(-1)
 	if err := eachRow(ctx, stmt, args, row); err != nil {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -156,13 +159,18 @@ func (d *Direct) Close() {
 // closePatience limits closing the connection. The driver first closes each prepared statement, and waits for the answer.
 const closePatience = 250 * time.Millisecond
 
-// cuttable remembers the socket of its latest connection.
+// cuttable remembers the socket of its latest connection. It opens no connection during a write: database/sql repeats a statement
+// whose connection has ended, although the server may have committed it.
 type cuttable struct {
 	driver.Connector
 	socket atomic.Pointer[net.Conn]
+	writes atomic.Int32 // that are running
 }
 
 func (c *cuttable) Connect(ctx context.Context) (driver.Conn, error) {
+	if c.writes.Load() > 0 {
+		return nil, errors.New("the connection has ended during a write")
+	}
 	conn, err := c.Connector.Connect(ctx)
 	if socket := postgres.Socket(conn); socket != nil {
 		c.socket.Store(&socket)

@@ -1,6 +1,9 @@
 package tables
 
 import (
+	"io"
+	"net"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -43,4 +46,43 @@ func TestReceiptsAreWrittenOnceWhereverTheDirectConnectionLeads(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestReceiptsAreWrittenOnceIfTheDirectConnectionLosesTheAnswer(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	var deaf atomic.Bool
+	own, err := NewDirect(testkit.Proxy(t, dsn, func(client net.Conn, address string) {
+		defer client.Close()
+		server, err := net.Dial("tcp", address)
+		if err != nil {
+			return
+		}
+		go func() {
+			defer server.Close()
+			_, _ = io.Copy(server, client) // it ends with the client
+		}()
+		for answer := make([]byte, 1<<16); ; {
+			n, err := server.Read(answer)
+			if err != nil || deaf.Swap(false) {
+				return
+			}
+			if _, err := client.Write(answer[:n]); err != nil {
+				return
+			}
+		}
+	}), nil)
+	require.NoError(t, err)
+	defer own.Close()
+	insertEvents(t, db, 20)
+	r := enterRelay(t, db)
+	acked := items(t, db, claimAll(t, r))
+	settler := NewSettler(db, own, postgres.DefaultSchema, r.Anchor)
+	_, err = own.statement(t.Context(), settler.settle) //nolint:sqlclosecheck // kept until the connection closes
+	require.NoError(t, err)
+
+	deaf.Store(true)
+	_, err = settler.Receipts(t.Context(), acked)
+	require.NoError(t, err)
+	require.False(t, deaf.Load(), "an answer was lost")
+	require.Equal(t, 20, receiptCount(t, db))
 }
