@@ -37,6 +37,7 @@ type reads struct {
 	pace       pace
 	began      time.Time // of the last read
 	thoroughAt time.Time // from when the next read searches each shard
+	freeShards int       // as the last read counted them
 
 	version   int64     // of the control row, as the last read saw it
 	controlAt time.Time // when that row is read by itself, if the intake is full

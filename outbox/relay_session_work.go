@@ -32,6 +32,7 @@ func (x *session) startRead() {
 	p, ok := x.engine.PlanRead()
 	if !ok {
 		r.intake = intakeFull
+		x.listener.mute(false) // no read counts the free shards now
 		// Without reads the session would miss the changes of operators, which may free memory.
 		if !x.once && x.parking.ready(x.now) && !x.now.Before(r.controlAt) {
 			r.controlAt = x.now.Add(max(x.sub.config.PollInterval, storePause))
@@ -68,9 +69,10 @@ func (x *session) startRead() {
 func (x *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
 	r, now := &x.reads, time.Now()
 	x.sub.timers.Notice(res.LastTimer)
-	if res.FreeShards > 0 {
+	if res.FreeShards > r.freeShards {
 		nudge(x.sub.freed) // a muted listener misses their announcement
 	}
+	r.freeShards = res.FreeShards
 	r.controlAt = now.Add(max(x.sub.config.PollInterval, storePause))
 	if r.version = res.Version; r.version != x.engine.Version {
 		return // read again after the changes of operators are applied
