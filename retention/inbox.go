@@ -190,6 +190,9 @@ func (p *pass) covered(ctx context.Context, topic string) (expires bool, err err
 func (p *pass) replaced(ctx context.Context, pair readPair, before time.Time) (times string, err error) {
 	err = postgres.QueryRow(ctx, p.db, p.query(inboxReplacedSQL), pair.consumer, pair.topic, before).Scan(&times)
 	if postgres.State(err) == postgres.InsufficientPrivilege {
+		p.lacksRight.Do(func() {
+			p.logger.Error("Inbox rows of replaced topics stay: apply the grants of this release", err, nil)
+		})
 		return "{}", nil
 	}
 	return times, err
