@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -96,9 +97,18 @@ func (b *stage) latencies(ctx context.Context, first, events int, perSecond floa
 	total := settleEvents + events
 	committed, arrived := make([]time.Time, total), make([]time.Time, total)
 	both, ctx := errgroup.WithContext(ctx)
+	warm := make(chan struct{})
 	both.Go(func() error {
 		start := time.Now()
 		for n := range total {
+			if n == settleEvents { // otherwise the relay's start would count as delay
+				select {
+				case <-warm:
+					start = time.Now().Add(-time.Duration(settleEvents / perSecond * float64(time.Second)))
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
 			due := start.Add(time.Duration(float64(n) / perSecond * float64(time.Second)))
 			if err := backoff.Sleep(ctx, time.Until(due)); err != nil {
 				return err
@@ -109,7 +119,7 @@ func (b *stage) latencies(ctx context.Context, first, events int, perSecond floa
 		}
 		return nil
 	})
-	both.Go(func() error { return b.arrivals(ctx, client, first, arrived) })
+	both.Go(func() error { return b.arrivals(ctx, client, first, arrived, sync.OnceFunc(func() { close(warm) })) })
 	if err := both.Wait(); err != nil {
 		return nil, err
 	}
@@ -136,8 +146,8 @@ func (b *stage) write(ctx context.Context, publisher *outbox.ContextPublisher, t
 	return time.Now(), err
 }
 
-// arrivals waits for every event.
-func (b *stage) arrivals(ctx context.Context, client *kgo.Client, first int, arrived []time.Time) error {
+// arrivals waits for every event. It calls warm once those of the warm-up have arrived.
+func (b *stage) arrivals(ctx context.Context, client *kgo.Client, first int, arrived []time.Time, warm func()) error {
 	for left := len(arrived); left > 0; {
 		poll, cancel := context.WithTimeout(ctx, patience)
 		fetches := client.PollFetches(poll)
@@ -156,6 +166,9 @@ func (b *stage) arrivals(ctx context.Context, client *kgo.Client, first int, arr
 				left--
 			}
 		})
+		if len(arrived)-left >= settleEvents {
+			warm()
+		}
 		b.Progress("at a pace", len(arrived)-left, len(arrived))
 	}
 	return nil
