@@ -157,7 +157,7 @@ func KafkaFlags(cmd *cobra.Command, kind string) {
 
 // StateFlags adds --state-dir to a command that starts services only if the flag is given.
 func StateFlags(cmd *cobra.Command) {
-	cmd.Flags().String("state-dir", "", "work on the services and data that \"demo --keep\" left in this directory")
+	cmd.Flags().String("state-dir", "", "work on the services and data that \"dev\" or \"demo --keep\" keeps in this directory")
 }
 
 // OwnStateFlags adds --state-dir, with a default, to a command that starts missing services itself.

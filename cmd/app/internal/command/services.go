@@ -75,7 +75,7 @@ func (a *App) services(ctx context.Context, c *config.Config, n Need) (_ *Servic
 			}
 		}
 		if len(missing) > 0 {
-			return nil, Usage(errors.Join(append(missing, errors.New(`To use the data of "demo --keep", add --state-dir DIR instead.`))...))
+			return nil, Usage(errors.Join(append(missing, errors.New(`To use the data of "dev" or "demo --keep", add --state-dir DIR instead.`))...))
 		}
 		return s, nil
 	}
