@@ -51,7 +51,7 @@ func (r *Router) declare(ctx context.Context) {
 			living, cancel := r.untilClosing(context.WithoutCancel(ctx))
 			defer cancel()
 			r.life.running.Go(func() { r.series.Run(living, r.logger) })
-			r.process.Live(living, func() bool { return r.mounted && r.router.IsClosed() })
+			r.process.Live(living, func() bool { return r.mounted && r.router.IsClosed() }, r.outage.Wait)
 		})
 	})
 }

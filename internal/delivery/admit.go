@@ -36,7 +36,7 @@ func (c *Config) awaitTurn(ctx context.Context) error {
 	if err := c.Turns.take(ctx); err != nil {
 		return err
 	}
-	err := c.Outage.wait(ctx)
+	err := c.Outage.Wait(ctx)
 	if err != nil {
 		c.Turns.give()
 	}

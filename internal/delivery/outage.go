@@ -52,8 +52,8 @@ func NewOutage(db *sql.DB, closing <-chan struct{}, logger watermill.LoggerAdapt
 	return &Outage{db: db, logger: logger, closing: closing}
 }
 
-// wait blocks during an outage, until it is over, ctx ends, the partition moves or the router closes.
-func (o *Outage) wait(ctx context.Context) error {
+// Wait blocks during an outage, until it is over, ctx ends, the partition moves or the router closes.
+func (o *Outage) Wait(ctx context.Context) error {
 	o.mu.Lock()
 	over := o.over
 	o.mu.Unlock()

@@ -125,8 +125,9 @@ func (p *Process) Declared(ctx context.Context, consumer, topic string) (Subscri
 	return p.subscriptions[i], true, nil
 }
 
-// Live gives signs of life until ctx ends or ended reports true. It also repeats a declaration that failed.
-func (p *Process) Live(ctx context.Context, ended func() bool) {
+// Live gives signs of life until ctx ends or ended reports true. It also repeats a declaration that failed. Each sign first calls
+// await, which blocks while somebody else probes an unavailable database.
+func (p *Process) Live(ctx context.Context, ended func() bool, await func(context.Context) error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	fresh := p.settled()
@@ -136,6 +137,8 @@ func (p *Process) Live(ctx context.Context, ended func() bool) {
 			cancel()
 		case fresh:
 			fresh = false
+		case await(ctx) != nil: // the process is closing
+			cancel()
 		default:
 			if err := p.inTurn(ctx, p.sign); err != nil {
 				return retryInterval, err
