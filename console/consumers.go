@@ -25,6 +25,9 @@ type consumer struct {
 	pace             pace
 }
 
+// hasRows is false for a consumer that has only declared itself.
+func (c consumer) hasRows() bool { return c.LastActive != nil }
+
 // Capped reports whether consumers.sql stopped counting the waiting events.
 func (c consumer) Capped() bool { return c.Parked+c.Blocked >= 10_000 }
 

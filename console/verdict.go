@@ -77,7 +77,7 @@ func judge(out *outflow, in *consumersPage, others peersPage) (v verdict) {
 	switch {
 	case len(all) > 0:
 		v.Headline, v.Others = all[0], all[1:]
-	case f.LastSent == nil && len(f.Consumers) == 0 && len(out.sample.events) == 0 && f.Pending == 0:
+	case f.LastSent == nil && !slices.ContainsFunc(f.Consumers, consumer.hasRows) && len(out.sample.events) == 0 && f.Pending == 0:
 		v.Headline, v.Steps = firstSteps(f)
 	default:
 		v.Headline = calm(in)
@@ -109,7 +109,7 @@ func firstSteps(f *flow) (concern, []firstStep) {
 	return c, []firstStep{
 		{f.LiveRelays > 0, "Start a relay: your program with its pipeline, or", "millrace run"},
 		{false, "Write an event: from your program, or to a topic that exists with", `echo '{"payload": {"hello": "world"}}' | millrace publish --topic TOPIC`},
-		{false, "Handle it. A consumer appears here after its first event. To see a whole shop at work, run", "millrace demo --console"},
+		{false, "Handle it in a consumer. To see a whole shop at work, run", "millrace demo --console"},
 	}
 }
 
