@@ -158,8 +158,8 @@ func (x *session) startSettle() {
 
 // fenced counts and logs events that this relay may not settle because it has lost their shards.
 func (x *session) fenced(lost []*engine.Shard, what string, events int) {
-	x.sub.stats.fenced.Add(int64(events))
 	x.sub.logger.Info(what, watermill.LogFields{"shards": shardNumbers(lost), "events": events})
+	x.sub.stats.fenced.Add(int64(events))
 }
 
 // release gives back the leaving shards that have nothing in flight.
