@@ -3,6 +3,7 @@
 package doctor_test
 
 import (
+	"database/sql"
 	"fmt"
 	"net/url"
 	"os"
@@ -256,12 +257,7 @@ func TestTheUpdatesOfRetentionAreNoTrouble(t *testing.T) {
 	result, err := cleaner.Clean(t.Context())
 	require.NoError(t, err)
 	require.EqualValues(t, 1, result.Deleted["outbox"], result.Kept)
-	require.NoError(t, db.Close()) // which is when the server counts
-	require.Eventually(t, func() bool {
-		var counted int
-		return p.db.QueryRow(`select count(*) from pg_stat_user_tables
-			where relname = 'outbox_receipt_batch' and n_tup_upd > 0 or relname = 'outbox' and n_tup_del > 0`).Scan(&counted) == nil && counted == 2
-	}, time.Minute, 10*time.Millisecond)
+	p.awaitTwoTablesCounted(t, db, `relname = 'outbox_receipt_batch' and n_tup_upd > 0 or relname = 'outbox' and n_tup_del > 0`)
 	require.Equal(t, doctor.OK, p.examine()["tables.updated"].Status)
 }
 
@@ -270,13 +266,18 @@ func TestTheUpdatesOfAnErasureAreNoTrouble(t *testing.T) {
 	db := testkit.Open(t, "postgres", p.dsn)
 	_, err := erasure.Erase(t.Context(), db, erasure.Request{EventIDs: []string{"a", "b"}}, inbox.By{Actor: "ann", Reason: "request 1"})
 	require.NoError(t, err)
-	require.NoError(t, db.Close()) // which is when the server counts
+	p.awaitTwoTablesCounted(t, db, `relname = 'outbox' and n_tup_upd > 0 or relname = 'erased_event' and n_tup_ins > 0`)
+	require.Equal(t, doctor.OK, p.examine()["tables.updated"].Status)
+}
+
+// awaitTwoTablesCounted closes db, which is when the server counts its work, and waits until two tables meet the condition.
+func (p *patient) awaitTwoTablesCounted(t *testing.T, db *sql.DB, condition string) {
+	t.Helper()
+	require.NoError(t, db.Close())
 	require.Eventually(t, func() bool {
 		var counted int
-		return p.db.QueryRow(`select count(*) from pg_stat_user_tables
-			where relname = 'outbox' and n_tup_upd > 0 or relname = 'erased_event' and n_tup_ins > 0`).Scan(&counted) == nil && counted == 2
+		return p.db.QueryRow("select count(*) from pg_stat_user_tables where "+condition).Scan(&counted) == nil && counted == 2
 	}, time.Minute, 10*time.Millisecond)
-	require.Equal(t, doctor.OK, p.examine()["tables.updated"].Status)
 }
 
 func only(name string, status doctor.Status) func(*patient) map[string]doctor.Status {
