@@ -41,8 +41,8 @@ func (r *run) behind(ctx context.Context) ([]behindLog, error) {
 	if len(r.plan.Topics) == 0 || len(r.plan.Consumers) == 0 {
 		return list, nil
 	}
-	committedThen, err := postgres.Collect(ctx, r.db, scan, r.query(committedSQL))
-	if err != nil {
+	var committedThen []behindLog
+	if err := r.read(ctx, r.db, untimedSQL, &committedThen, committedSQL); err != nil {
 		return nil, fmt.Errorf("read the consumers' earlier offsets: %w", err)
 	}
 	then := map[behindLog]int64{}

@@ -252,3 +252,23 @@ func TestAnExplanationIsNotOfAnotherRecordInATopicMadeAnew(t *testing.T) {
 	require.Equal(t, place(known), place(other))
 	require.Contains(t, found(s.run(s.bare())), "extra_in_topic "+place(other))
 }
+
+// The planner expects thousands of earlier offsets, and compiling for them takes longer than the rest of a small run.
+func TestEarlierOffsetsAreReadWithoutJIT(t *testing.T) {
+	s := newShop(t, 1)
+	config := s.bare()
+	config.Consumers = []ledger.Consumer{{Name: s.reader("projection"), Topics: []string{s.topic}}}
+	s.changes("o", 1, 1)
+	s.relay()
+	// The planner calls an immutable function for each statement that reads the view.
+	_, err := s.db.ExecContext(t.Context(), `
+		create function uncompiled() returns boolean language plpgsql immutable as $$
+		begin
+		  if current_setting('jit')::boolean then raise 'a plan may be compiled'; end if;
+		  return true;
+		end $$;
+		alter table millrace.ledger_explanation rename to explained;
+		create view millrace.ledger_explanation as select * from millrace.explained where uncompiled()`)
+	require.NoError(t, err)
+	require.Empty(t, found(s.run(config)))
+}

@@ -1,7 +1,8 @@
 -- Reads the consumers' offsets at the start of the newest run that is done. Where that run has none, the first explained loss
 -- counts, so that it keeps its subject, and otherwise the consumer's start.
 -- No parameters.
--- Rows: consumer, topic, partition, the first offset they had yet to read. Indexes: ledger_run_watermark_idx, ledger_explanation_pkey.
+-- One JSON array: consumer, topic, partition, and as next the first offset they had yet to read.
+-- Indexes: ledger_run_watermark_idx, ledger_explanation_pkey.
 with known as materialized (
   select consumer, topic, gone, starts from {{schema}}.inbox_consumer
 ), offsets as (
@@ -15,8 +16,10 @@ with known as materialized (
    cross join lateral (select min(split_part(e.subject, '/', -1)::bigint) as first from {{schema}}.ledger_explanation e
                         where e.kind = 'behind_log'
                           and e.subject = concat_ws('/', consumer, topic, s.key, split_part(e.subject, '/', -1))) explained
+), chosen as (
+  select distinct on (consumer, topic, partition) consumer, topic, partition, next
+    from offsets
+   where (consumer, topic) not in (select consumer, topic from known where gone)
+   order by consumer, topic, partition, rank
 )
-select distinct on (consumer, topic, partition) consumer, topic, partition, next
-  from offsets
- where (consumer, topic) not in (select consumer, topic from known where gone)
- order by consumer, topic, partition, rank
+select coalesce(json_agg(chosen), '[]') from chosen
