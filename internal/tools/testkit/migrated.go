@@ -66,16 +66,8 @@ var migratedTemplate = sync.OnceValues(func() (string, error) {
 	return name, execute(server, "drop database "+pq.QuoteIdentifier(draft))
 })
 
-func databaseExists(server, name string) (exists bool, err error) {
-	db, err := sql.Open("postgres", server)
-	if err != nil {
-		return false, err
-	}
-	defer db.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), statementTimeout)
-	defer cancel()
-	err = db.QueryRowContext(ctx, "select exists (select from pg_database where datname = $1)", name).Scan(&exists)
-	return exists, err
+func databaseExists(server, name string) (bool, error) {
+	return holds(server, "exists (select from pg_database where datname = $1)", name)
 }
 
 func migrate(server, name string) error {

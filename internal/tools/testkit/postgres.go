@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -53,6 +54,9 @@ func copyOf(t testing.TB, template string, options ...string) string {
 	t.Helper()
 	server, err := serverDSN()
 	require.NoError(t, err, "PostgreSQL for tests")
+	strategy, err := copyStrategy()
+	require.NoError(t, err, "PostgreSQL for tests")
+	options = append(options, strategy)
 	name := uniqueName(t, "test", 63)
 	quoted := pq.QuoteIdentifier(name)
 	require.NoError(t, execute(server, fmt.Sprintf("create database %s template %s %s", quoted, pq.QuoteIdentifier(template), strings.Join(options, " "))))
@@ -63,6 +67,19 @@ func copyOf(t testing.TB, template string, options ...string) string {
 	require.NoError(t, err, "MILLRACE_TEST_DATABASE_URL must be a URL")
 	return databaseDSN(*dsn, name)
 }
+
+// copyStrategy is the option that makes the server copy a template's files. From version 15, it would write each block to the WAL instead.
+var copyStrategy = sync.OnceValues(func() (string, error) {
+	server, err := serverDSN()
+	if err != nil {
+		return "", err
+	}
+	choosable, err := holds(server, "current_setting('server_version_num')::integer >= 150000")
+	if err != nil || !choosable {
+		return "", err
+	}
+	return "strategy file_copy", nil
+})
 
 func databaseDSN(server url.URL, name string) string {
 	server.Path = "/" + name
@@ -83,6 +100,19 @@ func execute(dsn, statement string) error {
 	defer db.Close()
 	_, err = db.ExecContext(ctx, statement)
 	return err
+}
+
+// holds evaluates a condition on a connection of its own.
+func holds(dsn, condition string, args ...any) (answer bool, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), statementTimeout)
+	defer cancel()
+	db, err := sql.Open("postgres", dsn)
+	if err != nil {
+		return false, err
+	}
+	defer db.Close()
+	err = db.QueryRowContext(ctx, "select "+condition, args...).Scan(&answer)
+	return answer, err
 }
 
 // uniqueName makes a name of at most limit bytes that is legal for databases, topics and groups and names the test.
