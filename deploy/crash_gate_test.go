@@ -28,7 +28,9 @@ func TestWithAUnitsEnvironmentACrashEndsBySignal(t *testing.T) {
 		require.NoError(t, p.cmd.Process.Signal(syscall.SIGSEGV)) // to Go, a fatal error
 		require.Eventually(t, func() bool { return !p.runs() }, patience, tick)
 		status := p.cmd.ProcessState.Sys().(syscall.WaitStatus)
-		require.Equal(t, syscall.SIGABRT, status.Signal(), "%s: %s", unit, p.cmd.ProcessState)
+		require.Contains(t, read(t, p.log), "SIGSEGV: segmentation violation", "Go handled the signal")
+		// Go prints the stacks and then aborts, but sometimes it faults instead. systemd restarts after both signals.
+		require.Contains(t, []syscall.Signal{syscall.SIGABRT, syscall.SIGSEGV}, status.Signal(), "%s: %s", unit, p.cmd.ProcessState)
 	}
 }
 
