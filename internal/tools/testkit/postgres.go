@@ -19,6 +19,9 @@ import (
 // statementTimeout bounds creating and dropping a database.
 const statementTimeout = time.Minute
 
+// idleConnections is what a test's pool keeps. With the default of two, concurrent tests spend most of their time on connecting.
+const idleConnections = 16
+
 // DB opens a fresh, empty database with lib/pq. It is closed and dropped when the test ends.
 func DB(t testing.TB) *sql.DB {
 	t.Helper()
@@ -38,6 +41,7 @@ func Open(t testing.TB, driver, dsn string) *sql.DB {
 	t.Helper()
 	db, err := sql.Open(driver, dsn)
 	require.NoError(t, err)
+	db.SetMaxIdleConns(idleConnections)
 	t.Cleanup(func() { _ = db.Close() }) // a test may have broken the connections on purpose
 	return db
 }
