@@ -78,7 +78,6 @@ var bugs = []bug{
 	},
 	{
 		name: "continue after a failed send in the same aggregate", what: "a later version is on the wire before the one that failed",
-		sample:    true,
 		edits:     []edit{{"kafka/internal/producer/block_after_refusal.go", "	return b.blocked && s.generation <= b.generation", "	return false"}},
 		scenarios: []scenario{in("./kafka", "TestRefusedMessageLetsNoSuccessorPass", "TestRefusedBatchIsSentAgainLater", "TestLaneKeepsOrderUnderErrors")},
 	},
@@ -99,8 +98,7 @@ var bugs = []bug{
 	},
 	{
 		name: "no inbox", what: "a redelivery takes effect again",
-		sample: true,
-		edits:  []edit{{"inbox/once.go", "	if !taken {\n", "	if !taken && e.Replayed {\n"}},
+		edits: []edit{{"inbox/once.go", "	if !taken {\n", "	if !taken && e.Replayed {\n"}},
 		scenarios: []scenario{
 			in("./middleware", "TestAnEventDeliveredThreeTimesActsOnce"), millrace("demo", "--orders=100"),
 		},
@@ -177,7 +175,6 @@ var bugs = []bug{
 	},
 	{
 		name: "offset committed before the transaction", what: "a consumer that dies skips what it had in hand",
-		sample: true,
 		edits: []edit{{"kafka/partition.go",
 			"	for n < len(p.prefix) && p.prefix[n].record == nil {\n",
 			"	for n < len(p.prefix) {\n"}},
@@ -211,13 +208,11 @@ var bugs = []bug{
 	},
 	{
 		name: "a dry run that discards", what: "dlq discard --dry-run gives the events up",
-		sample:    true,
 		edits:     []edit{{"cmd/app/internal/cli/dlq_change.go", "Expect: expect, DryRun: flags.DryRun}", "Expect: expect}"}},
 		scenarios: []scenario{in("./cmd/app/internal/cli", "TestDeadLettersAreCorrectedDiscardedAssignedAndExported")},
 	},
 	{
 		name: "a count that confirms anything", what: "a purge deletes more rows than --confirm names",
-		sample:    true,
 		edits:     []edit{{"cmd/app/internal/command/confirmation.go", "if !f.Confirmed || f.DryRun {", "if !f.Yes || f.DryRun {"}},
 		scenarios: []scenario{in("./cmd/app/internal/cli", "TestInboxIsCountedAndPurgedOutsideTheDedupWindow")},
 	},
