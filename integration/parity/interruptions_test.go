@@ -4,8 +4,6 @@ package parity_test
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -20,11 +18,7 @@ import (
 // sendDuringPause pauses the consumer, and checks that it leaves the event a alone.
 func sendDuringPause(r *run) {
 	require.NoError(r.t, r.store.Pause(r.t.Context(), r.name, operator, false))
-	r.until("the consumer to notice its pause", func() bool {
-		return slices.ContainsFunc(r.logger.Captured()[watermill.InfoLogLevel], func(m watermill.CapturedMessage) bool {
-			return strings.HasPrefix(m.Msg, "Consumer is paused")
-		})
-	})
+	r.until("the consumer to notice its pause", func() bool { return r.logged(watermill.InfoLogLevel, "Consumer is paused") })
 	r.send(record("a"))
 	require.Never(r.t, func() bool { return r.seen.line("calls") != "" }, 200*time.Millisecond, tick)
 }
@@ -97,7 +91,11 @@ var interruptions = []scenario{
 		},
 		play: func(r *run) {
 			r.send(record("a"))
-			r.await("hooks a", "retried infrastructure")
+			if r.way == onSlice { // the poll for parked events may notice the outage first, and the event then waits without an attempt
+				r.until("the consumer to notice the outage", func() bool { return r.logged(watermill.ErrorLogLevel, "The database is away") })
+			} else {
+				r.await("hooks a", "retried infrastructure")
+			}
 			r.look()
 			r.settle(1, r.network.mend)
 		},

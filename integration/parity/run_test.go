@@ -162,6 +162,11 @@ func (r *run) await(what, text string) {
 	r.until(what+": "+text, func() bool { return strings.Contains(r.seen.line(what), text) })
 }
 
+// logged reports whether the consumer has logged a line that begins with the text.
+func (r *run) logged(level watermill.LogLevel, text string) bool {
+	return slices.ContainsFunc(r.logger.Captured()[level], func(m watermill.CapturedMessage) bool { return strings.HasPrefix(m.Msg, text) })
+}
+
 func (r *run) until(what string, done func() bool) {
 	r.t.Helper()
 	require.Eventually(r.t, done, patience, tick, "waiting for %s, after %v", what, &r.seen)
