@@ -179,8 +179,7 @@ func (r *Receipts) begin(ctx context.Context) (*reading, error) {
 	x.counted = map[string]int32{}
 	x.lease = lease.OnRow(r.db, r.query(leaseRenewSQL), r.config.Lease, errLeaseLost)
 	x.lease.ID = uuid.NewString()
-	err := postgres.QueryRow(ctx, r.db, r.query(leaseTakeSQL), x.lease.ID, r.config.Name, r.config.Lease.Milliseconds()).
-		Scan(&x.lease.Until, &x.anchor)
+	err := lease.Write(ctx, r.db, []any{&x.lease.Until, &x.anchor}, r.query(leaseTakeSQL), x.lease.ID, r.config.Name, r.config.Lease.Milliseconds())
 	switch {
 	case errors.Is(err, sql.ErrNoRows), postgres.State(err) == postgres.WrongCarrier:
 		return nil, nil

@@ -183,7 +183,7 @@ func (r *Replayer) drive(ctx context.Context, id string) error {
 	run := &replayRun{store: r.store, config: r.config, id: id}
 	run.lease = lease.OnRow(r.store.db, r.store.query(replayRenewSQL), r.config.Lease, ErrReplayHeld)
 	run.lease.ID = id
-	err := postgres.QueryRow(ctx, r.store.db, r.store.query(replayClaimSQL), id, r.config.Lease.Milliseconds()).Scan(&run.lease.Until)
+	err := lease.Write(ctx, r.store.db, []any{&run.lease.Until}, r.store.query(replayClaimSQL), id, r.config.Lease.Milliseconds())
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return ErrReplayHeld

@@ -254,6 +254,38 @@ func TestTheEndOfItsContextLeavesAReplayForOthersAtOnce(t *testing.T) {
 	require.Equal(t, 3, report.Done)
 }
 
+func TestAReplayerThatIsStoppedWhileItWritesItsLeaseGivesItBack(t *testing.T) {
+	for name, before := range map[string]string{"taking": "null", "renewing": "not null"} {
+		t.Run(name, func(t *testing.T) {
+			store, db := newStore(t)
+			buryMany(t, store, 1)
+			job := begin(t, store, fast)
+			// The trigger ignores a cancellation, so the statement commits although its context has ended.
+			testkit.Exec(t, db, `
+				create function hold() returns trigger language plpgsql as $$
+				begin perform pg_advisory_xact_lock(1); return new; exception when query_canceled then return new; end $$;
+				create trigger hold before update on millrace.replay for each row
+				when (old.lease_until is `+before+` and new.lease_until > coalesce(old.lease_until, '-infinity')) execute function hold()`)
+			holder := testkit.Begin(t, db)
+			testkit.Exec(t, holder, "select pg_advisory_xact_lock(1)")
+
+			ctx, cancel := context.WithCancel(t.Context())
+			done := make(chan error, 1)
+			replayer := newReplayer(t, db, inbox.ReplayerConfig{Lease: 300 * time.Millisecond})
+			go func() {
+				_, err := replayer.Drive(ctx, job.ID)
+				done <- err
+			}()
+			testkit.AwaitLocks(t, db, 1)
+			cancel() // from now on, the replayer waits only postgres.LastWords
+			require.NoError(t, holder.Rollback())
+
+			require.ErrorIs(t, <-done, context.Canceled)
+			require.True(t, testkit.Scan[bool](t, db, "select lease_until is null from millrace.replay for update"))
+		})
+	}
+}
+
 // After Close, the next replayer must not have to wait for a lease to expire.
 func TestClosingAReplayerWaitsUntilItsReplaysAreGivenBack(t *testing.T) {
 	store, db := newStore(t)

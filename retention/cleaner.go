@@ -237,7 +237,7 @@ func faults(err error) error {
 
 func (c *Cleaner) acquire(ctx context.Context) error {
 	var succeeded sql.NullTime
-	err := postgres.QueryRow(ctx, c.db, c.query(acquireSQL), c.id, c.name, c.config.Lease.Milliseconds()).Scan(&succeeded)
+	err := lease.Write(ctx, c.db, []any{&succeeded}, c.query(acquireSQL), c.id, c.name, c.config.Lease.Milliseconds())
 	if err == nil { // a first pass may take long
 		c.mu.Lock()
 		defer c.mu.Unlock()

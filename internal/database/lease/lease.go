@@ -77,6 +77,18 @@ func (l *Lease) While(ctx context.Context, step func(context.Context) error) err
 	}
 }
 
+// Write runs a statement that takes or renews a lease, and scans its row into places. If ctx ends meanwhile, Write waits up to
+// postgres.LastWords for the answer, because a cancelled statement can still commit. So it can succeed after ctx has ended, and the
+// caller must then give the lease back. If no answer comes, the lease ends by itself.
+func Write(ctx context.Context, db postgres.Executor, places []any, statement string, args ...any) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	ctx, cancel := postgres.Outlast(ctx, postgres.LastWords)
+	defer cancel()
+	return postgres.QueryRow(ctx, db, statement, args...).Scan(places...)
+}
+
 // Row is a Lease on one row, whose column lease_until also identifies the holder.
 type Row struct {
 	*Lease
@@ -92,7 +104,7 @@ type Row struct {
 func OnRow(db postgres.Executor, statement string, length time.Duration, lost error) *Row {
 	r := &Row{}
 	r.Lease = New(length, func(ctx context.Context) error {
-		err := postgres.QueryRow(ctx, db, statement, r.ID, r.Until, length.Milliseconds()).Scan(&r.Until)
+		err := Write(ctx, db, []any{&r.Until}, statement, r.ID, r.Until, length.Milliseconds())
 		if errors.Is(err, sql.ErrNoRows) {
 			return lost
 		}
