@@ -1,7 +1,7 @@
 -- Reads the consumers' offsets at the start of the newest run that is done. Where that run has none, the first explained loss
 -- counts, so that it keeps its subject, and otherwise the consumer's start.
 -- No parameters.
--- One JSON array: consumer, topic, partition, and as next the first offset they had yet to read.
+-- One JSON array of objects: consumer, topic, partition and next, the first offset that the consumer had not read.
 -- Indexes: ledger_run_watermark_idx, ledger_explanation_pkey.
 with known as materialized (
   select consumer, topic, gone, starts from {{schema}}.inbox_consumer

@@ -72,7 +72,8 @@ func copyOf(t testing.TB, template string, options ...string) string {
 	return databaseDSN(*dsn, name)
 }
 
-// copyStrategy is the option that makes the server copy a template's files. From version 15, it would write each block to the WAL instead.
+// copyStrategy returns the option that makes PostgreSQL copy a template's files. From version 15, the default writes each block to
+// the WAL, which is slower.
 var copyStrategy = sync.OnceValues(func() (string, error) {
 	server, err := serverDSN()
 	if err != nil {
