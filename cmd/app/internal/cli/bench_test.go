@@ -41,7 +41,7 @@ func benchmark(t *testing.T, kafka bool, moreFields []string, args ...string) ma
 	return report
 }
 
-// steady runs "bench steady" with a window of a second, and returns its report. On a busy machine, so short a run need not be flat.
+// steady runs "bench steady" and returns its report. The default window is a second. On a busy machine, a short run need not be flat.
 func steady(t *testing.T, environment []string, args ...string) (report map[string]any) {
 	t.Helper()
 	args = append([]string{"bench", "steady", "--window", "1s", "--json", "--state-dir", testkit.StateDir(t)}, args...)
@@ -184,7 +184,9 @@ func testBenchReports(t *testing.T) {
 	})
 	t.Run("steady through a restart", func(t *testing.T) {
 		t.Parallel()
-		report := steady(t, kafkaEnvironment(t), "--workloads", "single", "--systems", "millrace", "--duration", "6s", "--disturb")
+		// The relay resends events after the restart. They take effect once only if the consumer reads them within the window.
+		report := steady(t, kafkaEnvironment(t),
+			"--workloads", "single", "--systems", "millrace", "--rate", "100", "--window", "15s", "--duration", "45s", "--disturb")
 		require.Nil(t, report["stock_events_per_second"])
 		run := report["runs"].([]any)[0].(map[string]any)
 		require.NotNil(t, run["postgres_cpu_us_per_event"])
