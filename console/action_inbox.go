@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/outbox"
@@ -41,7 +42,7 @@ func (ch *change) selection() (s inbox.Selection, err error) {
 
 // describe sets the summary and the command for a selection.
 func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
-	ch.Summary = count(ch.Count, "event")
+	ch.Summary = prose.Count(ch.Count, "event")
 	if s.Events != nil {
 		consumer, ids := s.Events[0].Consumer, []string(nil)
 		for _, e := range s.Events {
@@ -90,7 +91,7 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 	ch.Count, ch.Errors = plan.Count, listErrors(plan.Errors)
 	ch.describe("dlq replay", selection, "override", override)
 	for _, part := range plan.Parts {
-		note := count(part.Count, "event")
+		note := prose.Count(part.Count, "event")
 		if part.Refusal != "" {
 			note += " skipped: " + part.Refusal
 		}
@@ -106,7 +107,7 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 	overtaken, total, err := c.store.Overtaken(ctx, request)
 	if total > 0 {
 		ch.Warnings = append(ch.Warnings, fmt.Sprintf("For %s, the consumer has handled a newer version, such as of %s/%s. The replay can overwrite newer data.",
-			count(total, "event"), overtaken[0].AggregateType, overtaken[0].AggregateID))
+			prose.Count(total, "event"), overtaken[0].AggregateType, overtaken[0].AggregateID))
 	}
 	return err
 }
@@ -135,7 +136,7 @@ func (c *console) resumeReplay(ctx context.Context, ch *change) error {
 	if job.State != "stopped" {
 		return fmt.Errorf("The replay is %s. Only a stopped replay can be continued.", job.State)
 	}
-	ch.Count, ch.Summary = 1, count(job.Waiting, "remaining event")
+	ch.Count, ch.Summary = 1, prose.Count(job.Waiting, "remaining event")
 	ch.command("dlq replay", nil, "resume", job.ID)
 	if ch.apply {
 		if err := c.store.ResumeReplay(ctx, job.ID, nil, ch.by); err != nil {
@@ -232,7 +233,7 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 func (c *console) askVersion(ctx context.Context, ch *change, e *outbox.EventDetail, correction *inbox.Correction) (string, error) {
 	var counted bool
 	if err := c.read(ctx, func(r *reader) {
-		r.row(ctx, r.file("versioned"), []any{e.AggregateType, e.AggregateID, e.AggregateVersion}, &counted)
+		r.Row(ctx, r.File("versioned"), []any{e.AggregateType, e.AggregateID, e.AggregateVersion}, &counted)
 	}); err != nil {
 		return "", err
 	}

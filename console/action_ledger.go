@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -24,7 +25,7 @@ func (c *console) repair(ctx context.Context, ch *change) error {
 			err = errors.New("the others have left the outbox")
 		}
 		if err != nil {
-			return fmt.Errorf("%s sent: %w", count(report.Sent, "event"), err)
+			return fmt.Errorf("%s sent: %w", prose.Count(report.Sent, "event"), err)
 		}
 		return nil
 	}
@@ -32,7 +33,7 @@ func (c *console) repair(ctx context.Context, ch *change) error {
 	for _, e := range plan.Events {
 		ch.add(e.EventID, "missing in its topic", nil)
 	}
-	ch.Summary = count(ch.Count, "event")
+	ch.Summary = prose.Count(ch.Count, "event")
 	if ch.Count == repairLimit {
 		ch.Warnings = append(ch.Warnings, "One repair sends at most "+ch.Summary+". Repeat it for the rest.")
 	}
@@ -72,7 +73,7 @@ func (c *console) explainKind(ctx context.Context, ch *change, kind string) erro
 	for _, f := range first {
 		ch.add(f.Subject, kind, nil)
 	}
-	ch.Count, ch.Summary = int(n), count(n, "finding")
+	ch.Count, ch.Summary = int(n), prose.Count(n, "finding")
 	ch.command("reconcile explain", []string{kind}, "confirm", strconv.Itoa(ch.Count))
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -59,7 +60,7 @@ func (c *console) confirm(ctx context.Context, ch *change) error {
 	if err != nil {
 		return err
 	}
-	ch.Count, ch.Summary = 1, count(partitions, "partition")+" for "+topic
+	ch.Count, ch.Summary = 1, prose.Count(partitions, "partition")+" for "+topic
 	ch.command(ch.outboxCommand(), nil, "topic", topic, "partitions", fmt.Sprint(partitions))
 	return operator.ConfirmPartitions(ctx, topic, int32(partitions), ch.by.Reason, !ch.apply)
 }
@@ -75,7 +76,7 @@ func (c *console) parked(do func(*outbox.Operator, context.Context, outbox.Opera
 		for _, one := range changes {
 			ch.add(one.EventID, "will be "+one.State, one.Err)
 		}
-		ch.Summary = count(ch.Count, "event")
+		ch.Summary = prose.Count(ch.Count, "event")
 		var flags []string
 		if op.EventIDs == nil {
 			flags = []string{"state", op.Matching.State, "topic", op.Matching.Topic, "confirm", strconv.Itoa(ch.Count)}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/internal/views/inspection"
+	"github.com/millrace-go/millrace/internal/views/reading"
 )
 
 // period is the time that a chart covers: the number of bars and the seconds of each.
@@ -46,7 +46,7 @@ type activity struct {
 	Partial bool // some bars are not counted yet
 }
 
-func (a activity) unfinished() bool { return a.Partial }
+func (a activity) Unfinished() bool { return a.Partial }
 
 type chart struct {
 	Name        string
@@ -81,9 +81,9 @@ func (c *console) activity(ctx context.Context, of period) (activity, error) {
 	all, finished := map[int64]counted{}, map[int64]counted{}
 	err := c.read(ctx, func(r *reader) {
 		for n := range of.bars {
-			starts = append(starts, (r.now.Unix()/of.seconds-of.bars+1+n)*of.seconds)
+			starts = append(starts, (r.Now.Unix()/of.seconds-of.bars+1+n)*of.seconds)
 		}
-		failed = rows(ctx, r, r.file("failed"), column[int64], pq.Array(starts), of.seconds)
+		failed = reading.Rows(ctx, r.Reader, r.File("failed"), reading.Column[int64], pq.Array(starts), of.seconds)
 		var missing []int64
 		for _, start := range starts {
 			if b, known := c.bars.of[of][start]; known {
@@ -96,7 +96,7 @@ func (c *console) activity(ctx context.Context, of period) (activity, error) {
 		if len(all) == 0 {
 			budget = firstEvents
 		}
-		over := r.now.Unix() - of.seconds - 60 // rows get their time before they commit
+		over := r.Now.Unix() - of.seconds - 60 // rows get their time before they commit
 		maps.Copy(all, r.count(ctx, missing, of.seconds, over, budget))
 		for start, b := range all {
 			if start < over {
@@ -126,11 +126,11 @@ func (c *console) activity(ctx context.Context, of period) (activity, error) {
 // count counts bars, the newest first, until the budget is spent. It always counts one bar that starts before over, so that every
 // reading makes progress.
 func (r *reader) count(ctx context.Context, starts []int64, seconds, over, budget int64) map[int64]counted {
-	bars, written, began := map[int64]counted{}, r.written(ctx, seconds, starts...), time.Now()
+	bars, written, began := map[int64]counted{}, r.Written(ctx, seconds, starts...), time.Now()
 	for _, start := range slices.Backward(starts) {
 		b := counted{written: written[start]}
-		for _, h := range r.handled(ctx, start, min(start+seconds, r.now.Unix()+1)) {
-			b.handled, b.estimated = b.handled+h.events, b.estimated || h.estimated
+		for _, h := range r.Handled(ctx, start, min(start+seconds, r.Now.Unix()+1)) {
+			b.handled, b.estimated = b.handled+h.Events, b.estimated || h.Estimated
 		}
 		bars[start], budget = b, budget-b.handled
 		if start < over && (budget <= 0 || time.Since(began) > countingTime) {
@@ -138,35 +138,4 @@ func (r *reader) count(ctx context.Context, starts []int64, seconds, over, budge
 		}
 	}
 	return bars
-}
-
-// written returns the number of positions used in the seconds after each start. That includes writes that were rolled back. The
-// periods must be in order and must not overlap.
-func (r *reader) written(ctx context.Context, seconds int64, starts ...int64) map[int64]int64 {
-	var times []int64
-	for _, start := range starts {
-		times = append(times, start, start+seconds)
-	}
-	times = slices.Compact(times)
-	positions := r.positions(ctx, times...)
-	written := map[int64]int64{}
-	for n := 1; n < len(positions); n++ {
-		written[times[n-1]] = max(0, positions[n]-positions[n-1])
-	}
-	return written
-}
-
-// positions returns how far the outbox had come at each of the times, which must be in order.
-func (r *reader) positions(ctx context.Context, times ...int64) []int64 {
-	return rows(ctx, r, inspection.PositionsSQL, column[int64], pq.Array(times))
-}
-
-type handledCount struct {
-	consumer, topic string
-	events          int64
-	estimated       bool
-}
-
-func (r *reader) handled(ctx context.Context, from, to int64) []handledCount {
-	return rows(ctx, r, r.file("handled"), func(h *handledCount) []any { return []any{&h.consumer, &h.topic, &h.events, &h.estimated} }, from, to)
 }

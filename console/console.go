@@ -24,6 +24,8 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/views/reading"
+	"github.com/millrace-go/millrace/internal/views/verdict"
 	"github.com/millrace-go/millrace/job"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
@@ -31,7 +33,7 @@ import (
 )
 
 const (
-	readTimeout   = 5 * time.Second
+	readTimeout   = reading.Timeout
 	changeTimeout = 30 * time.Second
 	maxRequests   = 4 // at work at the same time, because the pool may be the application's
 	maxForm       = 8 << 20
@@ -51,6 +53,7 @@ type console struct {
 	operator  *outbox.Operator // has no actor, so it only reads
 	ledger    *ledger.Ledger
 	cleaner   *retention.Cleaner // only plans
+	source    *verdict.Source
 	templates *template.Template
 	routes    map[string]route
 	origins   http.CrossOriginProtection
@@ -79,7 +82,7 @@ func New(db *sql.DB, config Config) (http.Handler, error) {
 		config.Logger.Error("A setting is ignored", ignored, nil)
 	}
 	c := &console{db: db, config: config, working: make(chan struct{}, maxRequests)}
-	var errs [7]error
+	var errs [8]error
 	c.store, errs[0] = inbox.NewStore(db, inbox.Config{Schema: config.Schema})
 	c.replayer, errs[1] = inbox.NewReplayer(db, inbox.ReplayerConfig{Schema: config.Schema}, config.Logger)
 	c.operator, errs[2] = outbox.NewOperator(db, outbox.OperatorConfig{Schema: config.Schema})
@@ -87,6 +90,7 @@ func New(db *sql.DB, config Config) (http.Handler, error) {
 	c.cleaner, errs[4] = retention.NewCleaner(db, config.Retention, config.Logger)
 	c.templates, errs[5] = template.New("").Funcs(functions).ParseFS(files, "templates/*.html")
 	c.control, errs[6] = job.NewControl(db, job.Config{Schema: config.Schema})
+	c.source, errs[7] = verdict.NewSource(db, config.Schema)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("console: %w", err)
 	}

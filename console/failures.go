@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/views/calls"
+	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
 // failureFilter reads the filters of the failures page. They have the names of the flags of "millrace dlq".
@@ -134,7 +135,7 @@ type failuresPage struct {
 	Events            []inbox.DeadLetter
 	Next              string
 	Consumers, Topics []string
-	Replays           []listedReplay
+	Replays           []verdict.Replay
 	Calls             []calls.Call
 }
 

@@ -14,12 +14,13 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/millrace-go/millrace/retention"
+	"github.com/millrace-go/millrace/internal/format/prose"
 )
 
 var functions = template.FuncMap{
-	"link": link, "number": number, "rounded": rounded, "count": count, "span": span, "tone": tone, "short": short, "visible": visible,
-	"ago":   func(t time.Time) string { return span(max(time.Since(t), time.Second)) + " ago" },
+	"link": link, "number": prose.Number, "rounded": prose.Rounded, "count": prose.Count, "span": prose.Span,
+	"tone": tone, "short": short, "visible": visible,
+	"ago":   func(t time.Time) string { return prose.Span(max(time.Since(t), time.Second)) + " ago" },
 	"words": func(name any) string { return strings.ReplaceAll(fmt.Sprint(name), "_", " ") },
 	"tick":  tick,
 	"list":  func(values ...string) []string { return values },
@@ -37,40 +38,6 @@ func linkWith(name string, query url.Values, pairs []any) string {
 		}
 	}
 	return strings.TrimSuffix("./"+name+"?"+query.Encode(), "?")
-}
-
-// number groups the digits of a count.
-func number(n any) string {
-	text := fmt.Sprint(n)
-	for i := len(text) - 3; i > 0; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
-}
-
-// count returns a number with its noun, such as "2 events".
-func count(n any, noun string) string {
-	if number(n) != "1" {
-		noun += "s"
-	}
-	return number(n) + " " + noun
-}
-
-// span returns a duration in one unit.
-func span(d time.Duration) string {
-	switch {
-	case d == retention.Forever:
-		return "forever"
-	case d < time.Second:
-		return fmt.Sprintf("%d ms", max(d.Milliseconds(), 0))
-	case d < 2*time.Minute:
-		return fmt.Sprintf("%.0f s", d.Seconds())
-	case d < 2*time.Hour:
-		return fmt.Sprintf("%.0f min", d.Minutes())
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%.0f h", d.Hours())
-	}
-	return fmt.Sprintf("%.0f days", d.Hours()/24)
 }
 
 // tone returns the style of a state.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/job"
 )
 
@@ -20,7 +21,7 @@ func (c *console) halt(do func(*job.Control, context.Context, string, inbox.By, 
 		if err != nil {
 			return err
 		}
-		ch.Count, ch.Summary = 1, fmt.Sprintf("the %s of %s, at %s of %s", j.Kind, j.Subject, number(j.Done), count(j.Total, "event"))
+		ch.Count, ch.Summary = 1, fmt.Sprintf("the %s of %s, at %s of %s", j.Kind, j.Subject, prose.Number(j.Done), prose.Count(j.Total, "event"))
 		ch.Rows = []previewRow{{j.Actor, j.Reason}}
 		ch.command("jobs "+verb, []string{j.ID})
 		switch {

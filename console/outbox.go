@@ -10,13 +10,15 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/timers"
+	"github.com/millrace-go/millrace/internal/views/verdict"
 	"github.com/millrace-go/millrace/outbox"
 )
 
 type outboxPage struct {
-	Flow     flow
-	Concerns []concern // why nothing is sent, or when a backlog will be gone
+	Flow     verdict.Flow
+	Concerns []verdict.Concern // why nothing is sent, or when a backlog will be gone
 	Topics   []topic
 	Parked   []outbox.ParkedEvent
 	Next     string
@@ -50,7 +52,7 @@ func (c *console) outbox(ctx context.Context, p *page) (err error) {
 			return v, err
 		}
 		err = c.read(ctx, func(r *reader) {
-			v.Topics = rows(ctx, r, r.file("topics"), func(t *topic) []any { return []any{&t.Name, &t.Partitions} })
+			v.Topics = reading.Rows(ctx, r.Reader, r.File("topics"), func(t *topic) []any { return []any{&t.Name, &t.Partitions} })
 		})
 		return v, err
 	})
@@ -62,13 +64,13 @@ func (c *console) outbox(ctx context.Context, p *page) (err error) {
 		return err
 	}
 	state := "sending"
-	switch v.Flow, v.Concerns = out.Flow, out.stopped(); {
+	switch v.Flow, v.Concerns = out.Flow, out.Stopped(); {
 	case v.Flow.LiveRelays == 0:
 		state = "no relay"
 	case v.Concerns != nil:
 		state = "not sending"
 	default:
-		v.Concerns = out.catchingUp(behind{})
+		v.Concerns = out.Backlog()
 	}
 	var more bool
 	if v.Parked, more = firstPage(v.Parked); more {
@@ -80,7 +82,7 @@ func (c *console) outbox(ctx context.Context, p *page) (err error) {
 }
 
 // topicStates gives the known topics a state, and adds holds and pauses. Waiting topics come first.
-func topicStates(known []topic, f flow, state string) []topic {
+func topicStates(known []topic, f verdict.Flow, state string) []topic {
 	topics := map[string]topic{}
 	for _, t := range known {
 		t.State = state

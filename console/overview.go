@@ -9,14 +9,16 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
 // maxErrors is how many dead letters the overview reads to name their errors. For more, it only links to the failures.
 const maxErrors = 20_000
 
 type overviewPage struct {
-	consumersPage
-	verdict
+	verdict.Inflow
+	verdict.Verdict
 	Unsent, Unread waitingChart
 	Activity       activity
 	Hours          string
@@ -34,7 +36,7 @@ func (c *console) overview(ctx context.Context, p *page) (err error) {
 	if !ok {
 		return refusal{http.StatusBadRequest, fmt.Sprintf("hours %q must be 1, 6 or 24.", v.Hours)}
 	}
-	// The groups of dead letters can take as long as all other readings together. readConsumers finds them, or their error, in the cache.
+	// The groups of dead letters can take as long as all other readings together. inflow finds them, or their error, in the cache.
 	var early sync.WaitGroup
 	defer early.Wait()
 	early.Go(func() { _, _ = c.currentGroups(ctx, &page{}) })
@@ -49,14 +51,14 @@ func (c *console) overview(ctx context.Context, p *page) (err error) {
 		return err
 	}
 	early.Wait()
-	if v.consumersPage, err = c.readConsumers(ctx, p); err != nil {
+	if v.Inflow, err = c.inflow(ctx, p); err != nil {
 		return err
 	}
 	v.Flow = out.Flow
 	awaitPeers()
-	v.verdict = judge(&out, &v.consumersPage, p.Peers)
-	if of := v.Headline.errors; of != nil && of.most <= maxErrors {
-		if v.Headline.Symptoms, err = c.errorLines(ctx, p, *of, v.Flow.now); err != nil {
+	v.Verdict = verdict.Judge(&out, &v.Inflow, p.Peers.All)
+	if of := v.Headline.Errors; of != nil && of.Most <= maxErrors {
+		if v.Headline.Symptoms, err = c.errorLines(ctx, p, *of, v.Flow.Now); err != nil {
 			return err
 		}
 	}
@@ -66,34 +68,43 @@ func (c *console) overview(ctx context.Context, p *page) (err error) {
 }
 
 // errorLines names the most frequent errors of dead letters.
-func (c *console) errorLines(ctx context.Context, p *page, of errorsOf, now time.Time) ([]string, error) {
+func (c *console) errorLines(ctx context.Context, p *page, of verdict.ErrorsOf, now time.Time) ([]string, error) {
 	return shared(ctx, c, p, fmt.Sprint("errors ", of), longer, func(ctx context.Context) (lines []string, err error) {
 		var selection inbox.Selection
-		if of.recent {
+		if of.Recent {
 			selection.Filter.Since = now.Add(-time.Minute)
 		}
 		counts, err := c.store.Errors(ctx, selection)
 		for _, e := range counts {
-			lines = append(lines, number(e.Count)+" in "+e.Consumer+": "+cmp.Or(e.Pattern, "no error text"))
+			lines = append(lines, prose.Number(e.Count)+" in "+e.Consumer+": "+cmp.Or(e.Pattern, "no error text"))
 		}
-		return few(lines), err
+		return verdict.Few(lines), err
 	})
 }
 
-func (v *overviewPage) drawWaiting(out *outflow) {
-	v.Unsent = waitingChart{Now: number(v.Flow.Pending) + " in the outbox"}
-	v.Unread = waitingChart{Now: number(v.Lag) + " unread in Kafka"}
-	v.Unsent.chart, v.Unread.chart = out.sample.charts(v.Consumers)
-	if all := out.sample.count(func(e sampled) bool { return e.sent == 0 }); v.Flow.AtLeast && all > v.Flow.Pending {
-		v.Unsent.Now = "≈ " + rounded(all) + " in the outbox"
+func (v *overviewPage) drawWaiting(out *verdict.Outflow) {
+	v.Unsent = waitingChart{Now: prose.Number(v.Flow.Pending) + " in the outbox"}
+	v.Unread = waitingChart{Now: prose.Number(v.Lag) + " unread in Kafka"}
+	unsent, unread := out.Sample.Levels(v.Consumers)
+	v.Unsent.chart, v.Unread.chart = draw("unsent", unsent), draw("unread", unread)
+	if all := out.Sample.Pending(); v.Flow.AtLeast && all > v.Flow.Pending {
+		v.Unsent.Now = "≈ " + prose.Rounded(all) + " in the outbox"
 	}
 	if !v.Kafka {
 		v.Unread.Now = "Unread in Kafka: unknown"
 	}
-	if left, ok := out.unsent.left(); ok && out.unsent.oldest > present {
-		v.Unsent.Outlook = "about " + span(left) + " left"
+	if left := out.Left(); left > 0 {
+		v.Unsent.Outlook = "about " + prose.Span(left) + " left"
 	}
-	if v.readingLeft > 0 {
-		v.Unread.Outlook = "about " + span(v.readingLeft) + " left"
+	if v.ReadingLeft > 0 {
+		v.Unread.Outlook = "about " + prose.Span(v.ReadingLeft) + " left"
 	}
+}
+
+func draw(name string, levels []verdict.Level) chart {
+	c := chart{Name: name}
+	for _, level := range levels {
+		c.add(level.At, level.Events, true)
+	}
+	return c
 }

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/peers"
+	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
 const (
@@ -21,33 +23,9 @@ const (
 
 // peersPage is the part of a page that shows the peers.
 type peersPage struct {
-	All        []peerView
+	All        []verdict.Peer
 	Err        error // of the own database
 	KafkaError error
-}
-
-type peerView struct {
-	peers.Inbox
-	Lines []consumer // Inbox.Consumers, with what Kafka knows
-}
-
-// concerns keeps the overview from saying that all is well while a peer needs a person, or may need one.
-func (v peersPage) concerns() (found []concern) {
-	for _, peer := range v.All {
-		add := func(title, detail, page string) {
-			found = append(found, concern{Tone: "warn", Title: title, Detail: detail, Link: link(page), Outlook: "When the people of that service have mended it."})
-		}
-		if peer.State == peers.Unknown {
-			add("The peer "+peer.Name+" is unknown", "Its consumers cannot be read: "+peer.Detail+".", "consumers")
-		}
-		if n := slices.IndexFunc(peer.Lines, func(c consumer) bool { return c.State == "lost events" || c.State == "away" && c.Lag > 0 }); n >= 0 {
-			add(peer.Lines[n].Name+" in the peer "+peer.Name+": "+peer.Lines[n].State, "It has not read all events of its topic.", "consumers")
-		}
-		if peer.Dead > 0 {
-			add(count(peer.Dead, "dead letter")+" in the peer "+peer.Name, "They are repaired in that service's console.", "failures")
-		}
-	}
-	return found
 }
 
 // Awaiting names the peers' consumers of an event's topic that have no result for it.
@@ -111,34 +89,7 @@ func (c *console) beginPeers(ctx context.Context, p *page) (await func()) {
 func (c *console) readPeers(ctx context.Context, p *page) (v peersPage) {
 	var inboxes []peers.Inbox
 	inboxes, v.Err = surveyed(ctx, c, p, "peers", func(ctx context.Context, s *peers.Survey) ([]peers.Inbox, error) { return s.Inboxes(ctx) })
-	var all []consumer
-	for _, in := range inboxes {
-		if in.State == peers.Same {
-			continue
-		}
-		view := peerView{Inbox: in}
-		for _, one := range in.Consumers {
-			view.Lines = append(view.Lines, consumer{
-				Name: one.Name, Topic: one.Topic, State: "unknown", LastActive: one.LastActive, Parked: one.Parked, Blocked: one.Blocked, Dead: one.Dead,
-			})
-		}
-		v.All, all = append(v.All, view), append(all, view.Lines...)
-	}
-	var k kafkaReading
-	if len(all) > 0 {
-		k, v.KafkaError = c.kafka(ctx, p, "peers' kafka", all)
-	}
-	for _, view := range v.All {
-		for n := range view.Lines {
-			one := &view.Lines[n]
-			if k.answered {
-				one.compare(k.groups, k.members, one.LastActive != nil && time.Since(*one.LastActive) < standstill)
-			}
-			if view.Consumers[n].Paused && one.State != "lost events" {
-				one.State = "paused"
-			}
-		}
-	}
+	v.All, v.KafkaError = verdict.NewPeers(inboxes, func(all []verdict.Consumer) (verdict.Kafka, error) { return c.kafka(ctx, p, "peers' kafka", all) })
 	return v
 }
 
@@ -233,7 +184,7 @@ func (c *console) searchPeers(ctx context.Context, p *page, v *searchPage, text 
 		p.redirect = link("event", "id", text)
 	}
 	if len(found.ids) > 0 {
-		v.Heading = count(len(found.ids), "event") + " in peers for “" + text + "”"
+		v.Heading = prose.Count(len(found.ids), "event") + " in peers for “" + text + "”"
 	}
 	return err
 }

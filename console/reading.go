@@ -2,13 +2,12 @@ package console
 
 import (
 	"context"
-	"database/sql"
 	"maps"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/views/reading"
 )
 
 // A reading is reused for restFactor times as long as it took, so a large database is asked less often. The other durations bound
@@ -25,11 +24,11 @@ const (
 // cache holds the readings that all screens share.
 type cache struct {
 	mu       sync.Mutex
-	readings map[string]*reading
+	readings map[string]*cached
 }
 
-// reading is the latest answer to one question. Its lock makes concurrent requests wait for a single answer.
-type reading struct {
+// cached is the latest answer to one question. Its lock makes concurrent requests wait for a single answer.
+type cached struct {
 	mu        sync.Mutex
 	value     any
 	err       error
@@ -59,7 +58,7 @@ func sharedWithin[T any](
 		if r.err != nil {
 			rest = min(rest, briefly)
 		}
-		if partial, ok := r.value.(interface{ unfinished() bool }); ok && partial.unfinished() {
+		if partial, ok := r.value.(interface{ Unfinished() bool }); ok && partial.Unfinished() {
 			rest = shortestRest
 		}
 		r.until = time.Now().Add(min(max(restFactor*time.Since(r.at), shortestRest), rest))
@@ -71,14 +70,14 @@ func sharedWithin[T any](
 	return value, r.err
 }
 
-func (c *cache) get(key string) *reading {
+func (c *cache) get(key string) *cached {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.readings[key] == nil {
 		if c.readings == nil || len(c.readings) >= maxReadings {
-			c.readings = map[string]*reading{}
+			c.readings = map[string]*cached{}
 		}
-		c.readings[key] = &reading{}
+		c.readings[key] = &cached{}
 	}
 	return c.readings[key]
 }
@@ -94,54 +93,13 @@ func (c *cache) forget() {
 func (c *cache) expire(prefix string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.readings, func(key string, _ *reading) bool { return strings.HasPrefix(key, prefix) })
+	maps.DeleteFunc(c.readings, func(key string, _ *cached) bool { return strings.HasPrefix(key, prefix) })
 }
 
-// reader runs the console's own statements in one read-only transaction. After an error it runs no further statement.
-type reader struct {
-	tx     *sql.Tx
-	schema string
-	now    time.Time // by the database's clock
-	err    error
-}
+// reader runs the console's own statements.
+type reader struct{ *reading.Reader }
 
 // read calls f with a reader and returns the reader's first error.
 func (c *console) read(ctx context.Context, f func(*reader)) error {
-	tx, end, err := postgres.Begin(ctx, c.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
-	if err != nil {
-		return err
-	}
-	defer end()
-	r := &reader{tx: tx, schema: c.config.Schema}
-	r.row(ctx, r.file("limits"), []any{postgres.Milliseconds(readTimeout)}, &r.now)
-	f(r)
-	if r.err != nil {
-		return r.err
-	}
-	return tx.Commit()
+	return reading.Run(ctx, c.db, c.config.Schema, files, func(r *reading.Reader) { f(&reader{r}) })
 }
-
-// file returns a statement of the folder sql.
-func (r *reader) file(name string) string {
-	text, err := files.ReadFile("sql/" + name + ".sql")
-	if r.err == nil {
-		r.err = err
-	}
-	return string(text)
-}
-
-func (r *reader) row(ctx context.Context, statement string, args []any, places ...any) {
-	if r.err == nil {
-		r.err = postgres.QueryRow(ctx, r.tx, postgres.Statement(statement, r.schema), args...).Scan(places...)
-	}
-}
-
-func rows[T any](ctx context.Context, r *reader, statement string, places func(*T) []any, args ...any) (list []T) {
-	if r.err == nil {
-		list, r.err = postgres.Collect(ctx, r.tx, places, postgres.Statement(statement, r.schema), args...)
-	}
-	return list
-}
-
-// column scans a row that has one column.
-func column[T any](place *T) []any { return []any{place} }

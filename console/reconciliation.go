@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/views/verdict"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/retention"
 )
 
 type reconciliationPage struct {
-	Flow    flow
+	Flow    verdict.Flow
 	Report  ledger.Report
 	Missing bool     // a finding can be repaired by sending its event again
 	Crowded []string // the kinds with several open findings
@@ -24,7 +26,7 @@ func (c *console) reconciliation(ctx context.Context, p *page) (err error) {
 	if v.Flow, err = c.flow(ctx, p); err != nil {
 		return err
 	}
-	if run := v.Flow.lastRun(); run != nil {
+	if run := v.Flow.LastRun(); run != nil {
 		v.Report, err = shared(ctx, c, p, "report "+run.ID, longer, func(ctx context.Context) (ledger.Report, error) { return c.ledger.Report(ctx, run.ID) })
 	}
 	v.Missing = slices.ContainsFunc(v.Report.Anomalies, func(f ledger.Finding) bool {
@@ -66,7 +68,7 @@ func (c *console) retention(ctx context.Context, p *page) (err error) {
 		result, err := c.cleaner.Plan(ctx)
 		switch {
 		case err != nil && ctx.Err() != nil && !result.AsOf.IsZero():
-			result.Stopped, err = "the time limit of "+span(readTimeout)+" is reached", nil
+			result.Stopped, err = "the time limit of "+prose.Span(readTimeout)+" is reached", nil
 		case postgres.State(err) == postgres.InsufficientPrivilege: // other tables are counted by the statements that delete
 			result.Stopped, err = "an operator's database role can count only the outbox. Run the command below as the retention role", nil
 		case errors.Is(err, retention.ErrWindow), errors.Is(err, retention.ErrUnlimited):

@@ -14,8 +14,10 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/peers"
+	"github.com/millrace-go/millrace/internal/views/reading"
 )
 
 // tracePattern matches a trace id, alone or in a W3C traceparent.
@@ -68,7 +70,7 @@ func (c *console) search(ctx context.Context, p *page) error {
 		if !listed && by == "" && !slices.ContainsFunc(v.Events, func(e foundEvent) bool { return strings.EqualFold(e.ID, text) }) {
 			s.addStarting(ctx)
 		}
-		v.Heading = cmp.Or(v.Heading, count(len(v.Events), "event")+" for “"+text+"”")
+		v.Heading = cmp.Or(v.Heading, prose.Count(len(v.Events), "event")+" for “"+text+"”")
 	})
 	if len(v.Events) == 1 && by == "" && strings.EqualFold(v.Events[0].ID, text) {
 		p.redirect = link("event", "id", v.Events[0].ID)
@@ -78,6 +80,9 @@ func (c *console) search(ctx context.Context, p *page) error {
 	}
 	return err
 }
+
+// offer is a link that continues a search.
+type offer struct{ Label, Link string }
 
 // searcher is one search.
 type searcher struct {
@@ -99,7 +104,7 @@ func (s searcher) list(ctx context.Context, by string) []string {
 	var ids pq.StringArray
 	var next int64
 	s.page.Heading = "Recent events"
-	if s.row(ctx, s.file("search_recent"), []any{s.before, pageRows}, &ids, &next); next > 0 {
+	if s.Row(ctx, s.File("search_recent"), []any{s.before, pageRows}, &ids, &next); next > 0 {
 		s.page.Next = link("search", "after", next)
 	}
 	return ids
@@ -120,7 +125,7 @@ func (s searcher) find(ctx context.Context, by string, p *page) (ids []string) {
 		}
 		ids = append(ids, s.text, p.Query.Get("q"), strings.ToLower(s.text))
 		content := sql.NullString{String: s.text, Valid: p.Contents}
-		ids = append(ids, rows(ctx, s.reader, s.file("search_dead"), column[string], s.text, content, wanted.Trace, pageRows)...)
+		ids = append(ids, reading.Rows(ctx, s.Reader, s.File("search_dead"), reading.Column[string], s.text, content, wanted.Trace, pageRows)...)
 	case "id":
 		ids = s.starting(ctx)
 	case "cause":
@@ -132,7 +137,7 @@ func (s searcher) find(ctx context.Context, by string, p *page) (ids []string) {
 	var next int64
 	if p.Contents && (by == "" || by == "key") {
 		var found pq.StringArray
-		s.row(ctx, s.file("search_key"), []any{s.text, s.before, pageRows}, &found, &next)
+		s.Row(ctx, s.File("search_key"), []any{s.text, s.before, pageRows}, &found, &next)
 		ids = append(ids, found...)
 		s.continueAt(next, "key")
 	}
@@ -184,15 +189,15 @@ func (s searcher) starting(ctx context.Context) (ids []string) {
 
 // ids runs a search that the commands have too.
 func (r *reader) ids(find func(inspection.Search) ([]string, error)) (ids []string) {
-	if r.err == nil {
-		ids, r.err = find(inspection.Search{DB: r.tx, Schema: r.schema})
+	if r.Err == nil {
+		ids, r.Err = find(inspection.Search{DB: r.Tx, Schema: r.Schema})
 	}
 	return ids
 }
 
 // describe leaves out unknown ids. Unless it keeps their order, dead letters come first, and then the newest events.
 func (r *reader) describe(ctx context.Context, ids []string, keepOrder bool) []foundEvent {
-	return rows(ctx, r, r.file("search_results"), func(e *foundEvent) []any {
+	return reading.Rows(ctx, r.Reader, r.File("search_results"), func(e *foundEvent) []any {
 		return []any{&e.ID, &e.Topic, &e.Type, &e.Aggregate, &e.Version, &e.At, &e.State, &e.Consumers, &e.States}
 	}, pq.Array(ids), keepOrder)
 }
@@ -200,12 +205,12 @@ func (r *reader) describe(ctx context.Context, ids []string, keepOrder bool) []f
 // aggregateEvents returns the newest events of an aggregate, given as ID or TYPE/ID. An id may itself contain a slash.
 func (r *reader) aggregateEvents(ctx context.Context, text string) []string {
 	find := func(types []string, id string) []string {
-		return rows(ctx, r, inspection.AggregateEventsSQL, func(eventID *string) []any {
+		return reading.Rows(ctx, r.Reader, inspection.AggregateEventsSQL, func(eventID *string) []any {
 			var unused any
 			return []any{&unused, eventID, &unused, &unused, &unused, &unused, &unused, &unused}
-		}, "", "", time.Time{}, r.now.AddDate(100, 0, 0), "{}", pq.Array(types), id, pageRows)
+		}, "", "", time.Time{}, r.Now.AddDate(100, 0, 0), "{}", pq.Array(types), id, pageRows)
 	}
-	types := rows(ctx, r, inspection.AggregateNamesSQL, column[string], text)
+	types := reading.Rows(ctx, r.Reader, inspection.AggregateNamesSQL, reading.Column[string], text)
 	for n := range types {
 		types[n] = strings.TrimSuffix(types[n], "/"+text)
 	}

@@ -9,25 +9,6 @@ import (
 	"github.com/millrace-go/millrace/internal/views/timers"
 )
 
-// maxTimers is where the console stops counting the timers of a state.
-const maxTimers = 10_000
-
-// stuckTimers returns the concerns of timers that should have fired.
-func (f *flow) stuckTimers() (found []concern) {
-	t, page := f.Timers, link("outbox")+"#timers"
-	if t.Refused > 0 {
-		found = append(found, concern{Tone: "bad", Title: count(t.Refused, "refused timer"), Link: page,
-			Detail:  "The outbox does not take their events. The oldest was due " + span(t.RefusedFor) + " ago.",
-			Outlook: "When you remove the cause, or cancel them. The relays keep trying."})
-	}
-	if t.Late() {
-		found = append(found, concern{Tone: "bad", Title: count(t.Overdue, "overdue timer"), Link: page,
-			Detail:  "The oldest was due " + span(t.OverdueFor) + ` ago. Check that a relay runs, and look for long transactions with "millrace doctor".`,
-			Outlook: "When a relay can fire them."})
-	}
-	return found
-}
-
 func (c *console) cancelTimer(ctx context.Context, ch *change) error {
 	ch.Back = link("outbox")
 	text := ch.page.filter("id")

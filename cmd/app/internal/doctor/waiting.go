@@ -5,6 +5,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/timers"
+	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
 // maxCounted is where a check stops counting rows.
@@ -27,6 +28,31 @@ var stuckTimers = subject{
 				t.Overdue, rounded(t.OverdueFor))}, nil
 		}
 		return []Check{ok(name, "none is refused or late; waiting (up to %d): %d", maxCounted, t.Waiting)}, nil
+	},
+}
+
+var deadLetters = subject{
+	names: []string{"inbox.dead_letters"},
+	needs: postgresService,
+	look: func(ctx context.Context, e *examination) ([]Check, error) {
+		const name = "inbox.dead_letters"
+		groups, more, err := verdict.DeadLetters(ctx, e.DB, e.config.Schema)
+		switch {
+		case err != nil:
+			return nil, err
+		case len(groups) == 0:
+			return []Check{ok(name, "none")}, nil
+		}
+		var all int64
+		for _, g := range groups {
+			all += g.Count
+		}
+		var atLeast string
+		if more {
+			atLeast = "at least "
+		}
+		return []Check{warning(name, "dead letters: %s%d, of which consumer %s has %d from topic %s. See their errors with: millrace dlq groups",
+			atLeast, all, groups[0].Consumer, groups[0].Count, groups[0].Topic)}, nil
 	},
 }
 

@@ -3,9 +3,11 @@ package top
 import (
 	"fmt"
 	"time"
+
+	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
-// oldAfter is the age at which a waiting event is a problem. The alert rules use the same.
+// oldAfter is the age at which a waiting event moves its consumer to the top of the table.
 const oldAfter = 5 * time.Minute
 
 // overview is the state of the whole path at one moment. A figure that could not be measured is nil, never 0.
@@ -23,8 +25,9 @@ type overview struct {
 	Consumers        []consumer          `json:"consumers"`
 	Problems         []problem           `json:"problems"`
 
-	databaseErr, kafkaErr error
-	incomplete            bool // PostgreSQL answers, but a count failed
+	verdict                           verdict.Verdict
+	databaseErr, kafkaErr, verdictErr error
+	incomplete                        bool // PostgreSQL answers, but a count failed
 }
 
 type heldTopic struct {
@@ -50,7 +53,7 @@ type problem struct {
 	Command string `json:"command"` // what to run next
 }
 
-// problems lists what needs a person, the most urgent first.
+// problems lists the measurements that failed, and then the verdict.
 func (o overview) problems() []problem {
 	all := []problem{}
 	add := func(applies bool, command, format string, args ...any) {
@@ -61,20 +64,10 @@ func (o overview) problems() []problem {
 	add(o.databaseErr != nil, "doctor", "PostgreSQL: %v", o.databaseErr)
 	add(o.kafkaErr != nil, "doctor", "Kafka: %v", o.kafkaErr)
 	add(o.incomplete, "doctor", "Some counts failed or took over %s.", timeout)
-	add(o.Relays != nil && *o.Relays == 0, "run", "No relay is running.")
-	add(positive(o.Relays) && positive(o.UnownedShards), "relay status", "Shards without a relay: %s.", number(o.UnownedShards))
-	add(old(o.OldestPendingMS), "outbox stats", "An event has been pending for %s.", age(o.OldestPendingMS))
-	add(positive(o.Parked["quarantined"]), "outbox list", "Quarantined events: %s.", number(o.Parked["quarantined"]))
-	for _, h := range o.Held {
-		add(true, "outbox stats", "Topic %s for %s: %s", h.Reason, age(&h.HeldMS), h.Topic)
+	add(o.verdictErr != nil, "doctor", "Problems may be missing: %v", o.verdictErr)
+	for _, line := range o.verdict.Lines() {
+		add(true, line.Command, "%s", line.Text)
 	}
-	for _, c := range o.Consumers {
-		add(c.BehindLog, "lag", "Records were deleted unread: %s", c.Name)
-		add(c.missed(), "lag", "Consumer is not running: %s", c.Name)
-		add(!c.Stopped && old(c.OldestMS), "lag", "Consumer is %s behind: %s", age(c.OldestMS), c.Name)
-	}
-	dead := o.sum(func(c consumer) *float64 { return c.Dead })
-	add(positive(dead), "dlq groups", "Dead letters: %s.", number(dead))
 	return all
 }
 

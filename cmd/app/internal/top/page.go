@@ -9,6 +9,7 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/format/prose"
 )
 
 // page is the room for an overview. The zero value cuts nothing, for pipes and files.
@@ -31,7 +32,7 @@ const (
 
 	// These are the columns that a name or a problem leaves to the rest of its line.
 	figuresWidth = 50
-	commandWidth = 25
+	commandWidth = 29
 
 	countLimit = 100_000 // the collectors stop counting here
 )
@@ -163,14 +164,5 @@ func age(milliseconds *int64) string {
 	if milliseconds == nil {
 		return "?"
 	}
-	switch s := *milliseconds / 1000; {
-	case s < 60:
-		return fmt.Sprintf("%ds", s)
-	case s < 3600:
-		return fmt.Sprintf("%dm%02ds", s/60, s%60)
-	case s < 86400:
-		return fmt.Sprintf("%dh%02dm", s/3600, s/60%60)
-	default:
-		return fmt.Sprintf("%dd%02dh", s/86400, s/3600%24)
-	}
+	return prose.Age(time.Duration(*milliseconds) * time.Millisecond)
 }

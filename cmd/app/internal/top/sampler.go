@@ -11,8 +11,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/views/verdict"
 	"github.com/millrace-go/millrace/metrics"
 )
 
@@ -36,6 +38,7 @@ type sampler struct {
 	registry *prometheus.Registry
 	groups   *groups // nil without Kafka
 	written  meter
+	judge    judge
 }
 
 func newSampler(db *sql.DB, c config.Config) (*sampler, error) {
@@ -49,13 +52,20 @@ func newSampler(db *sql.DB, c config.Config) (*sampler, error) {
 	}
 	s := &sampler{db: db, schema: c.Schema, registry: prometheus.NewRegistry()}
 	s.registry.MustRegister(outbox, inbox)
-	if len(c.Kafka.Brokers) > 0 {
-		s.groups, err = newGroups(c.Kafka)
+	if s.judge.source, err = verdict.NewSource(db, c.Schema); err != nil {
+		return nil, err
 	}
-	return s, err
+	if len(c.Kafka.Brokers) > 0 {
+		if s.groups, err = newGroups(c.Kafka); err != nil {
+			return nil, err
+		}
+	}
+	s.judge.peers = command.OpenPeers(c)
+	return s, nil
 }
 
 func (s *sampler) close() {
+	s.judge.peers.Close()
 	if s.groups != nil {
 		s.groups.client.Close()
 	}
@@ -69,6 +79,9 @@ func (s *sampler) sample(ctx context.Context) overview {
 	}
 	if s.groups != nil {
 		o.kafkaErr = s.groups.read(ctx, o.Consumers)
+	}
+	if o.databaseErr == nil {
+		o.verdict, o.verdictErr = s.verdict(ctx, o)
 	}
 	// A small screen shows the first consumers only. Lag changes too fast to sort by.
 	slices.SortFunc(o.Consumers, func(a, b consumer) int {
@@ -138,9 +151,9 @@ func (s *sampler) readMetrics(o *overview) error {
 }
 
 // meter turns the readings of a growing number into a rate.
-type meter struct{ readings []reading }
+type meter struct{ readings []point }
 
-type reading struct {
+type point struct {
 	at    time.Time
 	total int64
 }
@@ -151,7 +164,7 @@ func (m *meter) rate(at time.Time, total int64) *float64 {
 	if n := len(m.readings); n > 0 && (total < m.readings[n-1].total || total > 0 && m.readings[n-1].total == 0) {
 		m.readings = nil
 	}
-	m.readings = append(m.readings, reading{at, total})
+	m.readings = append(m.readings, point{at, total})
 	for len(m.readings) > 2 && at.Sub(m.readings[1].at) >= window {
 		m.readings = m.readings[1:]
 	}

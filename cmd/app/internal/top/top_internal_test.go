@@ -89,8 +89,8 @@ func TestTheOverviewFitsEveryScreen(t *testing.T) {
 	o := overview{WrittenPerSecond: huge, Pending: new(100000.0), Relays: new(0.0)}
 	for n := range 500 {
 		o.Consumers = append(o.Consumers, consumer{Name: fmt.Sprint(n, "\x1b[31m\n", strings.Repeat("注文", 20)), Lag: huge, Stopped: true})
+		o.Problems = append(o.Problems, problem{"Consumer is not running: " + o.Consumers[n].Name, "millrace lag"})
 	}
-	o.Problems = o.problems()
 	for _, p := range []page{{width: 80, height: 24}, {width: 200, height: 60}, {width: 40, height: 12}, {width: 2, height: 1}} {
 		lines := o.lines(p)
 		require.Len(t, lines, p.height)
@@ -99,7 +99,7 @@ func TestTheOverviewFitsEveryScreen(t *testing.T) {
 			require.NotRegexp(t, "[\x1b\n]", line)
 		}
 	}
-	require.Regexp(t, `(?s)100000\+ pending.*123\.5G.*494 more consumers.*millrace lag\n495 more problems`,
+	require.Regexp(t, `(?s)100000\+ pending.*123\.5G.*494 more consumers.*millrace lag\n494 more problems`,
 		strings.Join(o.lines(page{width: 80, height: 24}), "\n"))
 }
 
@@ -120,7 +120,28 @@ func TestAScreenKeepsTheCauseOfAnOutage(t *testing.T) {
 	require.Regexp(t, `! Kafka: .*connection refused +millrace doctor`, strings.Join(o.lines(page{width: 80, height: 24}), "\n"))
 }
 
-func TestAStoppedConsumerWithParkedEventsIsAProblem(t *testing.T) {
-	o := overview{Consumers: []consumer{{Name: "idle", Stopped: true}, {Name: "billing", Stopped: true, Lag: new(0.0), Parked: new(1.0)}}}
-	require.Equal(t, []problem{{"Consumer is not running: billing", "millrace lag"}}, o.problems())
+func TestTopNamesWhatTheConsoleNames(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	operator := testkit.As(t, dsn, migrations.Operator)
+	testkit.Exec(t, db, "insert into millrace.outbox_relay values (gen_random_uuid(), 'relay', 1, now() + interval '1 hour')")
+	shown, _ := run(t, 0, operator)
+	require.Contains(t, shown, "No problem found.")
+
+	testkit.Exec(t, db, `
+		insert into millrace.outbox (event_id, topic, created_at) values ('old', 'orders', now() - interval '1 hour');
+		insert into millrace.outbox_pause (topic, reason, actor) values ('mails', 'why', 'ann');
+		insert into millrace.outbox_timer (topic, event_type, key, event_id, due_at, failures, last_error) values ('orders', 't', 'k', 'a', now(), 2, 'no');
+		insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced, anomalies)
+		values (gen_random_uuid(), 'done', '1:1:', '0/0', '', now(), '{}', '{}', false, 3);
+		insert into millrace.inbox (consumer, event_id, topic, state, payload_hash, skip, unrouted_type) values ('billing', 's', 'orders', 'done', '', 'open', 'paid');
+		insert into millrace.inbox_process (consumer, topic, process, name, types, others) values ('billing', 'orders', gen_random_uuid(), 'p', '{paid}', false);
+		insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state, begun_at)
+		values ('billing', 'gone', 'charge', 'k', 'begun', now() - interval '1 day')`)
+	shown, _ = run(t, 0, operator)
+	for _, line := range []string{
+		`Shards without a relay: \d+. +millrace relay status`, "1 refused timer. +millrace timers list", "3 open findings. +millrace reconcile report",
+		"1 skipped event with a route. +millrace inbox stats", "1 external call with an unknown outcome. +millrace calls list", "Topic paused for .*: mails",
+	} {
+		require.Regexp(t, line, shown)
+	}
 }

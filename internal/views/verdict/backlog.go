@@ -1,12 +1,12 @@
-package console
+package verdict
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"slices"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -30,12 +30,12 @@ func (b backlog) left() (time.Duration, bool) {
 // outlook says when the backlog will be gone. The verb is what happens to an event that leaves it.
 func (b backlog) outlook(verb string) string {
 	if left, ok := b.left(); ok {
-		return fmt.Sprintf("In about %s, at %s %s a minute.", span(max(left, time.Second)), perMinute(b.out), verb)
+		return fmt.Sprintf("In about %s, at %s %s a minute.", prose.Span(max(left, time.Second)), perMinute(b.out), verb)
 	}
 	return fmt.Sprintf("Not at this pace: %s events a minute arrive, and %s are %s.", perMinute(b.in), perMinute(b.out), verb)
 }
 
-func perMinute(perSecond float64) string { return number(int64(math.Round(60 * perSecond))) }
+func perMinute(perSecond float64) string { return prose.Number(int64(math.Round(60 * perSecond))) }
 
 // waiting says how many events wait, such as "2 events wait".
 func (b backlog) waiting() string {
@@ -45,38 +45,24 @@ func (b backlog) waiting() string {
 	case b.events == 1:
 		return "1 event waits"
 	case b.estimated:
-		return "about " + rounded(b.events) + " events wait"
+		return "about " + prose.Rounded(b.events) + " events wait"
 	}
-	return number(b.events) + " events wait"
+	return prose.Number(b.events) + " events wait"
 }
 
-// rounded keeps three digits of an estimate.
-func rounded(n int64) string {
-	unit := int64(1)
-	for n/unit >= 1000 {
-		unit *= 10
-	}
-	return number((n + unit/2) / unit * unit)
-}
+// Outflow is the state of the way from the outbox to the broker.
+type Outflow struct {
+	Flow   Flow // with the sample's estimate where a count is incomplete
+	Sample Sample
 
-// outflow is the state of the way from the outbox to the broker.
-type outflow struct {
-	Flow flow // with the sample's estimate where a count is incomplete
-
-	sample     sample
 	kafkaError error
 	unsent     backlog // leaves out the topics that wait for a reason of their own
 }
 
-func (c *console) outflow(ctx context.Context, p *page, hours string) (o outflow, err error) {
-	if o.Flow, err = c.flow(ctx, p); err != nil {
-		return o, err
-	}
-	if o.sample, err = c.sample(ctx, p, hours); err != nil {
-		return o, err
-	}
-	_, o.kafkaError = c.kafka(ctx, p, "kafka", o.Flow.Consumers)
-	f, s := &o.Flow, o.sample
+// NewOutflow combines the counts with the sample. kafkaError is the error of ReadKafka.
+func NewOutflow(counted Flow, s Sample, kafkaError error) Outflow {
+	o := Outflow{Flow: counted, Sample: s, kafkaError: kafkaError}
+	f := &o.Flow
 	o.unsent = s.unsent(func(topic string) bool { return !f.apart(topic) })
 	// The sample replaces the count only where it proves that the count has missed receipts.
 	var sent, coarsest int64
@@ -100,37 +86,45 @@ func (c *console) outflow(ctx context.Context, p *page, hours string) (o outflow
 	default:
 		o.unsent.events, o.unsent.oldest, o.unsent.estimated = f.Pending, f.Oldest, false
 	}
-	return o, nil
+	return o
+}
+
+// Left returns the time until the relays have sent their backlog. It is 0 without a backlog, or if that does not shrink.
+func (o *Outflow) Left() time.Duration {
+	if left, ok := o.unsent.left(); ok && o.unsent.oldest > present {
+		return left
+	}
+	return 0
 }
 
 // apart reports whether a topic is paused or unavailable. Its events say nothing about the relays or the broker.
-func (f *flow) apart(topic string) bool {
+func (f *Flow) apart(topic string) bool {
 	return slices.ContainsFunc(f.Paused, func(p outbox.Pause) bool { return p.Topic == topic }) ||
 		slices.ContainsFunc(f.Held, func(h outbox.HeldTopic) bool { return h.Topic == topic && h.Held && h.Reason != "stalled" })
 }
 
 // silence returns the time since an event was last sent.
-func (f *flow) silence() time.Duration {
+func (f *Flow) silence() time.Duration {
 	if f.LastSent == nil {
 		return math.MaxInt64
 	}
-	return f.now.Sub(*f.LastSent)
+	return f.Now.Sub(*f.LastSent)
 }
 
 // sends reports whether the relays send at present.
-func (o *outflow) sends() bool { return o.unsent.out > 0 || o.Flow.silence() < present }
+func (o *Outflow) sends() bool { return o.unsent.out > 0 || o.Flow.silence() < present }
 
 // unread returns a consumer's backlog. It includes the events that are still in the outbox, because the consumer needs time for them too.
-func (o *outflow) unread(c consumer, arriving float64) backlog {
+func (o *Outflow) unread(c Consumer, arriving float64) backlog {
 	b := backlog{events: c.Lag, in: arriving, out: c.pace.perSecond()}
 	// While the relays catch up, events arrive in Kafka faster than they are written. The writers' pace is the one that lasts.
-	if slices.ContainsFunc(o.sample.events, func(e sampled) bool { return e.topic == c.Topic }) && !o.Flow.apart(c.Topic) {
-		unsent := o.sample.unsent(func(topic string) bool { return topic == c.Topic })
+	if slices.ContainsFunc(o.Sample.events, func(e sampled) bool { return e.topic == c.Topic }) && !o.Flow.apart(c.Topic) {
+		unsent := o.Sample.unsent(func(topic string) bool { return topic == c.Topic })
 		b.events, b.in = b.events+unsent.events, unsent.in
 	}
-	for _, e := range o.sample.events {
+	for _, e := range o.Sample.events {
 		if e.unreadBy(c) {
-			b.oldest, b.inKafka = max(b.oldest, seconds(o.sample.now-e.due)), max(b.inKafka, seconds(o.sample.now-e.sent))
+			b.oldest, b.inKafka = max(b.oldest, seconds(o.Sample.now-e.due)), max(b.inKafka, seconds(o.Sample.now-e.sent))
 		}
 	}
 	return b

@@ -1,44 +1,31 @@
-package console
+package verdict
 
 import (
 	"context"
 	"fmt"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/views/progress"
 )
 
-// kafkaTimeout is how long a page waits for Kafka. The console is needed most while Kafka is down.
+// kafkaTimeout is how long a reading waits for Kafka. A verdict is needed most while Kafka is down.
 const kafkaTimeout = 2 * time.Second
 
-// kafkaReading is what Kafka knows about the consumers. It is empty without a connection.
-type kafkaReading struct {
+// Kafka is what Kafka knows about the consumers. It is empty without a connection.
+type Kafka struct {
 	answered bool
 	groups   []progress.Group
 	members  progress.Members
 	arriving map[string]float64 // records a second, by topic
 }
 
-func (c *console) kafka(ctx context.Context, p *page, key string, consumers []consumer) (kafkaReading, error) {
-	if len(c.config.Connection.Brokers) == 0 {
-		return kafkaReading{}, nil
-	}
-	return shared(ctx, c, p, key, eachUpdate, func(ctx context.Context) (kafkaReading, error) { return c.readKafka(ctx, consumers) })
-}
-
-// readKafka uses a client for one reading, because a handler has no Close.
-func (c *console) readKafka(ctx context.Context, consumers []consumer) (k kafkaReading, err error) {
+// ReadKafka reads the groups that have the consumers' names.
+func ReadKafka(ctx context.Context, client *kgo.Client, consumers []Consumer) (k Kafka, err error) {
 	ctx, cancel := context.WithTimeout(ctx, kafkaTimeout)
 	defer cancel()
-	client, err := c.config.Connection.NewClient(watermill.NopLogger{})
-	if err != nil {
-		return k, err
-	}
-	defer client.Close()
 	// A ping is not retried, so a refused connection ends the reading at once, with its own error.
 	if err = client.Ping(ctx); err == nil && len(consumers) > 0 {
 		var names []string

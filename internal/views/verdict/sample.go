@@ -1,4 +1,4 @@
-package console
+package verdict
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/views/reading"
 )
 
 const (
@@ -20,9 +21,9 @@ const (
 	shortestWait = 3 * time.Second
 )
 
-// sample follows some events of the outbox on their way. Their times tell how many events waited at any moment, so the console needs
+// Sample follows some events of the outbox on their way. Their times tell how many events waited at any moment, so a verdict needs
 // no history of its own. The cost does not depend on the size of the outbox.
-type sample struct {
+type Sample struct {
 	events    []sampled
 	from, now float64 // Unix seconds, like all its times
 }
@@ -38,27 +39,20 @@ type sampled struct {
 	received  pq.Float64Array // by each of consumers
 }
 
-// unfinished keeps the reading fresh while the outbox has a backlog, and for a minute after that, while the consumers take it up.
-func (s sample) unfinished() bool {
+// Unfinished keeps the reading fresh while the outbox has a backlog, and for a minute after that, while the consumers take it up.
+func (s Sample) Unfinished() bool {
 	return slices.ContainsFunc(s.events, func(e sampled) bool {
 		until := cmp.Or(e.sent, s.now)
 		return until-e.due > shortestWait.Seconds() && until > s.now-60
 	})
 }
 
-func (c *console) sample(ctx context.Context, p *page, hours string) (sample, error) {
-	return shared(ctx, c, p, "sample "+hours, briefly, func(ctx context.Context) (s sample, err error) {
-		err = c.read(ctx, func(r *reader) { s.read(ctx, r, periods[hours]) })
-		return s, err
-	})
-}
-
 // read samples three ranges: the events before the period, which may still have waited in it, the period, and the present.
-func (s *sample) read(ctx context.Context, r *reader, of period) {
-	s.now = float64(r.now.UnixMicro()) / 1e6
-	s.from = s.now - float64(of.bars*of.seconds)
-	edges := r.positions(ctx, 0, int64(s.from), r.now.Add(-present).Unix(), r.now.Add(time.Hour).Unix())
-	if r.err != nil {
+func (s *Sample) read(ctx context.Context, r *reading.Reader, period time.Duration) {
+	s.now = float64(r.Now.UnixMicro()) / 1e6
+	s.from = s.now - period.Seconds()
+	edges := r.Positions(ctx, 0, int64(s.from), r.Now.Add(-present).Unix(), r.Now.Add(time.Hour).Unix())
+	if r.Err != nil {
 		return
 	}
 	slices.Sort(edges) // a clock that was set back can disorder them
@@ -67,23 +61,16 @@ func (s *sample) read(ctx context.Context, r *reader, of period) {
 		// A power of two changes seldom, so that two readings choose the same events.
 		strides = append(strides, 1<<bits.Len64(uint64((edges[n+1]-edges[n])/most))) //nolint:gosec // the edges are sorted
 	}
-	s.events = rows(ctx, r, r.file("sample"), func(e *sampled) []any {
+	s.events = reading.Rows(ctx, r, r.File("sample"), func(e *sampled) []any {
 		return []any{&e.weight, &e.topic, &e.due, &e.sent, &e.partition, &e.offset, &e.consumers, &e.received}
 	}, pq.Array(edges[:3]), pq.Array(edges[1:]), pq.Array(strides))
 }
 
-// count estimates how many events match.
-func (s sample) count(match func(sampled) bool) (n int64) {
-	for _, e := range s.events {
-		if match(e) {
-			n += e.weight
-		}
-	}
-	return n
-}
+// Pending estimates how many events are not sent.
+func (s Sample) Pending() int64 { return s.unsent(func(string) bool { return true }).events }
 
 // unsent returns the backlog of some topics in the outbox, with the paces at which their events come and go.
-func (s sample) unsent(topics func(string) bool) (b backlog) {
+func (s Sample) unsent(topics func(string) bool) (b backlog) {
 	var out pace
 	for _, e := range s.events {
 		if !topics(e.topic) {
@@ -104,7 +91,7 @@ func (s sample) unsent(topics func(string) bool) (b backlog) {
 }
 
 // unreadBy reports whether the event is in Kafka, and the consumer has yet to read it.
-func (e sampled) unreadBy(c consumer) bool {
+func (e sampled) unreadBy(c Consumer) bool {
 	return e.topic == c.Topic && !slices.Contains(e.consumers, c.Name) && slices.ContainsFunc(c.Partitions, func(p progress.Partition) bool {
 		return p.Partition == e.partition && e.offset >= p.Next()
 	})
@@ -116,9 +103,12 @@ type wait struct {
 	from, until float64
 }
 
-// charts returns how many events waited in the outbox, and how many waited in Kafka for each of the consumers. They begin shortly
+// Level is the number of events that waited at a time in Unix seconds.
+type Level struct{ At, Events int64 }
+
+// Levels returns how many events waited in the outbox, and how many waited in Kafka for each of the consumers. They begin shortly
 // before the first wait of the period, so that an incident of five minutes is more than a sliver.
-func (s sample) charts(consumers []consumer) (unsent, unread chart) {
+func (s Sample) Levels(consumers []Consumer) (unsent, unread []Level) {
 	var inOutbox, inKafka []wait
 	first := s.now
 	add := func(to *[]wait, w wait) {
@@ -144,11 +134,10 @@ func (s sample) charts(consumers []consumer) (unsent, unread chart) {
 	if first < s.now {
 		length = min(length, max(1.25*(s.now-first), shortestChart.Seconds()))
 	}
-	return s.draw("unsent", inOutbox, length), s.draw("unread", inKafka, length)
+	return s.levels(inOutbox, length), s.levels(inKafka, length)
 }
 
-func (s sample) draw(name string, waits []wait, length float64) chart {
-	c := chart{Name: name}
+func (s Sample) levels(waits []wait, length float64) (all []Level) {
 	for n := range levels {
 		at, events := s.now-length*float64(levels-1-n)/(levels-1), int64(0)
 		for _, w := range waits {
@@ -156,7 +145,7 @@ func (s sample) draw(name string, waits []wait, length float64) chart {
 				events += w.events
 			}
 		}
-		c.add(int64(at), events, true)
+		all = append(all, Level{int64(at), events})
 	}
-	return c
+	return all
 }

@@ -1,0 +1,31 @@
+package doctor_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+// checkAsRelay returns one check, as a relay's role sees it.
+func checkAsRelay(t *testing.T, dsn, name string) string {
+	t.Helper()
+	db := testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Relay))
+	checks, err := doctor.Examine(t.Context(), doctor.Services{DB: db, KafkaError: errors.New("none")}, doctor.Config{Timeout: time.Minute})
+	require.NoError(t, err)
+	found := checks[slices.IndexFunc(checks, func(c doctor.Check) bool { return c.Name == name })]
+	return string(found.Status) + ": " + found.Detail
+}
+
+func TestDeadLettersAreAWarning(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers)
+		select case when n > 7 then 'mail' else 'billing' end, n, 'dead', 'orders', '', '{}' from generate_series(1, 177) n`)
+	require.Contains(t, checkAsRelay(t, dsn, "inbox.dead_letters"), "warning: dead letters: 177, of which consumer mail has 170 from topic orders")
+}

@@ -1,0 +1,110 @@
+package verdict
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/ledger"
+)
+
+// findings returns what relays and reconciliation have left to a person.
+func (f *Flow) findings() (found []Concern) {
+	if run := f.LastRun(); run != nil && run.Anomalies > 0 {
+		found = append(found, Concern{Tone: "bad", Title: prose.Count(run.Anomalies, "open finding"), Link: link("reconciliation"), Command: "reconcile report",
+			Detail: "The last reconciliation found differences.", Outlook: "When you repair or explain them."})
+	}
+	if f.Quarantined > 0 {
+		found = append(found, Concern{Tone: "bad", Title: prose.Count(f.Quarantined, "quarantined event"), Link: link("outbox", "state", "quarantined"),
+			lines:  []Line{{fmt.Sprintf("Quarantined events: %d.", f.Quarantined), "outbox list"}},
+			Detail: "The relay has given up sending.", Outlook: "When you retry, skip or discard them."})
+	}
+	if len(f.Runs) > 0 && f.Runs[0].State == ledger.RunFailed {
+		found = append(found, Concern{Tone: "warn", Title: "The last reconciliation failed", Link: link("reconciliation"), Command: "reconcile report",
+			Detail: f.Runs[0].Error, Outlook: "When the next one succeeds."})
+	}
+	return found
+}
+
+// stuckTimers returns the concerns of timers that should have fired.
+func (f *Flow) stuckTimers() (found []Concern) {
+	t, page := f.Timers, link("outbox")+"#timers"
+	if t.Refused > 0 {
+		found = append(found, Concern{Tone: "bad", Title: prose.Count(t.Refused, "refused timer"), Link: page, Command: "timers list",
+			Detail:  "The outbox does not take their events. The oldest was due " + prose.Span(t.RefusedFor) + " ago.",
+			Outlook: "When you remove the cause, or cancel them. The relays keep trying."})
+	}
+	if t.Late() {
+		found = append(found, Concern{Tone: "bad", Title: prose.Count(t.Overdue, "overdue timer"), Link: page, Command: "timers list",
+			Detail:  "The oldest was due " + prose.Span(t.OverdueFor) + ` ago. Check that a relay runs, and look for long transactions with "millrace doctor".`,
+			Outlook: "When a relay can fire them."})
+	}
+	return found
+}
+
+// skipped returns the concern of events that were skipped before their consumer had its route.
+func (f *Flow) skipped() []Concern {
+	var all int64
+	var lines []string
+	capped := len(f.Skips) == maxSkipTypes
+	for _, s := range f.Skips {
+		all, capped = all+s.Events, capped || s.Events == maxSkips
+		lines = append(lines, prose.Number(s.Events)+" of type "+s.Type+" in "+s.Consumer+".")
+	}
+	if all == 0 {
+		return nil
+	}
+	c := Concern{Tone: "bad", Title: prose.Count(all, "skipped event") + " with a route", Link: link("consumers"), Command: "inbox stats", Symptoms: Few(lines),
+		Detail:  `They came before their consumer had its route, so they have had no effect. See them with "millrace inbox stats".`,
+		Outlook: "When you refill or dismiss them."}
+	if capped {
+		c.Title = "At least " + c.Title
+	}
+	return []Concern{c}
+}
+
+// unknownCalls returns the concern of external calls that may or may not have taken effect.
+func (f *Flow) unknownCalls() []Concern {
+	var all int64
+	var lines []string
+	for _, t := range f.Calls {
+		all, lines = all+t.Calls, append(lines, prose.Number(t.Calls)+" in "+t.Consumer+".")
+	}
+	if all == 0 {
+		return nil
+	}
+	return []Concern{{Tone: "bad", Title: prose.Count(all, "external call") + " with an unknown outcome", Link: link("failures") + "#calls",
+		Command: "calls list", Symptoms: Few(lines),
+		Detail: "They may have taken effect. Ask the other system about their idempotency keys.", Outlook: "When you record their outcomes, or replay their events."}}
+}
+
+// choices lists the pauses. They are no faults, but must not be forgotten.
+func choices(in *Inflow) (found []Concern) {
+	by := func(actor, reason string, since time.Time) string {
+		return actor + ", " + prose.Span(max(in.Flow.Now.Sub(since), time.Second)) + " ago: " + reason
+	}
+	for _, p := range in.Flow.PausedConsumers {
+		var lag backlog
+		for _, c := range in.Consumers {
+			if c.Name == p.Consumer {
+				lag.events += c.Lag
+			}
+		}
+		c := Concern{Tone: "plain", Title: "Consumer " + p.Consumer + " is paused", Detail: by(p.By.Actor, p.By.Reason, p.Since), Link: link("consumers")}
+		if lag.events > 0 {
+			c.Title, c.Command = c.Title+"; "+lag.waiting(), "lag"
+		}
+		found = append(found, c)
+	}
+	for n, p := range in.Flow.Paused {
+		if n == maxSymptoms {
+			return append(found, Concern{Tone: "plain", Title: prose.Count(len(in.Flow.Paused)-n, "more pause"), Link: link("outbox"), Command: "outbox stats"})
+		}
+		c := Concern{Tone: "plain", Title: "The " + p.String() + " is paused", Detail: by(p.Actor, p.Reason, p.PausedAt), Link: link("outbox")}
+		if p.Topic != "" {
+			c.lines = []Line{in.Flow.heldLine(p.Topic, "paused", p.PausedAt)}
+		}
+		found = append(found, c)
+	}
+	return found
+}

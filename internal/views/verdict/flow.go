@@ -1,0 +1,122 @@
+package verdict
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/views/calls"
+	"github.com/millrace-go/millrace/internal/views/inspection"
+	"github.com/millrace-go/millrace/internal/views/reading"
+	"github.com/millrace-go/millrace/internal/views/timers"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+const (
+	// present is the time over which a pace is measured. An event that has waited longer belongs to a backlog.
+	present = 10 * time.Second
+	// standstill is how long a consumer may do nothing before the verdict asks for a person.
+	standstill = time.Minute
+	// tooOld is the age at which a waiting event needs a person at any pace. The alert rules use the same.
+	tooOld = 5 * time.Minute
+	// maxPending is where inspection.WaitingSQL stops counting.
+	maxPending = 100_000
+)
+
+// Flow is the state of the whole path, read at a bounded cost.
+type Flow struct {
+	Written, Sent, Handled, Failed  int64 // in the last minute
+	SentEstimated, HandledEstimated bool
+
+	Pending, Quarantined  int64
+	AtLeast               bool // more events may be pending
+	Oldest                time.Duration
+	LastSent, LastCleaned *time.Time
+	LiveRelays            int
+	Relays                []outbox.RelayStatus
+	Held                  []outbox.HeldTopic
+	Paused                []outbox.Pause
+	PausedConsumers       []inbox.Pause
+	Consumers             []Consumer
+	Replays               []Replay
+	Runs                  []ledger.Summary
+	Timers                timers.Totals
+	Calls                 []calls.Total
+	Skips                 []roster.Skipped // of types that have a route now
+	Now                   time.Time        // by the database's clock
+
+	sending pace
+	unowned int // shards
+}
+
+// pace is the events of the present, and the seconds since the first of them. So work that has just begun shows its full speed.
+type pace struct {
+	events  int64
+	seconds float64
+}
+
+func (p pace) perSecond() float64 { return float64(p.events) / max(p.seconds, 1) }
+
+// Replay is one of the latest replays.
+type Replay struct {
+	ID, State, Actor, Reason string
+	At                       time.Time
+
+	stopReason string
+}
+
+func (f *Flow) read(ctx context.Context, r *reading.Reader) {
+	var oldest float64
+	var complete bool
+	end := r.Now.Unix() + 1
+	r.Row(ctx, r.File("sent"), []any{r.Now, present.Seconds()}, &f.Sent, &complete, &f.LastSent, &f.sending.events, &f.sending.seconds)
+	f.readConsumers(ctx, r)
+	r.Row(ctx, inspection.WaitingSQL, nil, &f.Pending, &oldest, new(bool))
+	f.Now, f.Oldest, f.SentEstimated = r.Now, seconds(oldest), !complete
+	r.Row(ctx, r.File("control"), nil, &f.Quarantined, &f.LastCleaned, &f.unowned)
+	f.Written = r.Written(ctx, 60, end-60)[end-60]
+	f.Replays = reading.Rows(ctx, r, r.File("replays"), func(j *Replay) []any {
+		return []any{&j.ID, &j.State, &j.Actor, &j.Reason, &j.At, &j.stopReason}
+	})
+}
+
+func (f *Flow) readConsumers(ctx context.Context, r *reading.Reader) {
+	paces := reading.Rows(ctx, r, r.File("pace"), func(c *Consumer) []any {
+		return []any{&c.Name, &c.Topic, &c.pace.events, &c.pace.seconds}
+	}, r.Now, present.Seconds())
+	failing := reading.Rows(ctx, r, r.File("failing"), func(c *Consumer) []any { return []any{&c.Name, &c.Topic, &c.failed} }, r.Now)
+	f.Consumers = reading.Rows(ctx, r, r.File("consumers"), func(c *Consumer) []any {
+		return []any{&c.Name, &c.Topic, &c.LastActive, &c.Parked, &c.Blocked, &c.forgotten}
+	})
+	listed := map[[2]string]*Consumer{}
+	for n, c := range f.Consumers {
+		listed[[2]string{c.Name, c.Topic}] = &f.Consumers[n]
+	}
+	of := func(name, topic string) *Consumer { return cmp.Or(listed[[2]string{name, topic}], new(Consumer)) }
+	for _, c := range paces {
+		of(c.Name, c.Topic).pace = c.pace
+	}
+	for _, c := range failing {
+		of(c.Name, c.Topic).failed = c.failed
+		f.Failed += c.failed
+	}
+	for _, h := range r.Handled(ctx, r.Now.Unix()-59, r.Now.Unix()+1) {
+		of(h.Consumer, h.Topic).Handled, of(h.Consumer, h.Topic).Estimated = h.Events, h.Estimated
+		f.Handled, f.HandledEstimated = f.Handled+h.Events, f.HandledEstimated || h.Estimated
+	}
+}
+
+// LastRun returns the newest of the listed reconciliations that is done, or nil.
+func (f *Flow) LastRun() *ledger.Summary {
+	for i := range f.Runs {
+		if f.Runs[i].State == ledger.RunDone {
+			return &f.Runs[i]
+		}
+	}
+	return nil
+}
+
+func seconds(n float64) time.Duration { return time.Duration(n * float64(time.Second)) }

@@ -1,0 +1,93 @@
+package verdict
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"embed"
+	"fmt"
+	"time"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/views/calls"
+	"github.com/millrace-go/millrace/internal/views/reading"
+	"github.com/millrace-go/millrace/internal/views/timers"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+// The readings stop counting at these numbers.
+const (
+	maxTimers    = 10_000 // of one state
+	maxCallers   = 1000   // consumers with unknown calls
+	maxDead      = 100_000
+	maxSkips     = 10_000 // of one type
+	maxSkipTypes = 10
+)
+
+//go:embed sql
+var files embed.FS
+
+//go:embed sql/dead.sql
+var deadSQL string
+
+// Source reads the facts of a verdict from PostgreSQL, with the operator's rights. The cost of each reading has a bound.
+type Source struct {
+	db       *sql.DB
+	schema   string
+	operator *outbox.Operator
+	store    *inbox.Store
+	ledger   *ledger.Ledger
+}
+
+// NewSource runs no statement.
+func NewSource(db *sql.DB, schema string) (*Source, error) {
+	s := &Source{db: db, schema: schema}
+	var errs [3]error
+	s.operator, errs[0] = outbox.NewOperator(db, outbox.OperatorConfig{Schema: schema})
+	s.store, errs[1] = inbox.NewStore(db, inbox.Config{Schema: schema})
+	s.ledger, errs[2] = ledger.New(db, ledger.Config{Schema: schema}, nil)
+	return s, cmp.Or(errs[:]...)
+}
+
+// Flow reads the present state.
+func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
+	if err = reading.Run(ctx, s.db, s.schema, files, func(r *reading.Reader) { f.read(ctx, r) }); err != nil {
+		return f, err
+	}
+	var errs [8]error
+	f.Relays, errs[0] = s.operator.Relays(ctx)
+	f.Held, errs[1] = s.operator.Held(ctx)
+	f.Paused, errs[2] = s.operator.Paused(ctx)
+	f.Runs, errs[3] = s.ledger.Runs(ctx, 10)
+	f.PausedConsumers, errs[4] = s.store.Pauses(ctx)
+	f.Timers, errs[5] = timers.Count(ctx, s.db, s.schema, maxTimers)
+	f.Calls, errs[6] = calls.Count(ctx, s.db, s.schema, maxCallers)
+	f.Skips, errs[7] = roster.Skips(ctx, s.db, s.schema, roster.SkipFilter{Routed: true, Most: maxSkips, Types: maxSkipTypes})
+	for _, relay := range f.Relays {
+		if relay.Live {
+			f.LiveRelays++
+		}
+	}
+	f.AtLeast = f.Pending >= maxPending || len(f.Held) > 0
+	return f, cmp.Or(errs[:]...)
+}
+
+// Sample samples the events of a period that ends now.
+func (s *Source) Sample(ctx context.Context, period time.Duration) (taken Sample, err error) {
+	err = reading.Run(ctx, s.db, s.schema, files, func(r *reading.Reader) { taken.read(ctx, r, period) })
+	return taken, err
+}
+
+// DeadLetters counts the dead letters by consumer and topic, the largest group first. more says that it has stopped counting. It is
+// cheaper than inbox.Store.Groups, and a relay's rights suffice.
+func DeadLetters(ctx context.Context, db postgres.Querier, schema string) (groups []inbox.Group, more bool, err error) {
+	groups, err = postgres.Collect(ctx, db, func(g *inbox.Group) []any { return []any{&g.Consumer, &g.Topic, &g.Count, &g.Oldest, &more} },
+		postgres.Statement(deadSQL, schema), maxDead)
+	if err != nil {
+		return nil, false, fmt.Errorf("count dead letters: %w", err)
+	}
+	return groups, more, nil
+}
