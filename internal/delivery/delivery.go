@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
@@ -24,6 +25,8 @@ type Delivery struct {
 	identity
 	progress
 	inherited progress // as the previous link of a user's chain left it
+
+	elsewhere *roster.Unrouted // set by the attempt that finds that only another process has a route for the event
 }
 
 // progress is the part of a Delivery that outer steps tell inner ones.
@@ -90,6 +93,7 @@ func (d *Delivery) asArrived(a arrival) *Delivery {
 	if others := header.Others(d.ctx); others != "" {
 		a.metadata[event.OtherHeadersKey] = others
 	}
+	kept.elsewhere = d.elsewhere
 	kept.failures = d.inherited.failures // a RetryError has the number of this delivery's own attempts
 	kept.Identify(d.event.Consumer)
 	return kept

@@ -16,7 +16,6 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -93,8 +92,8 @@ func (f *Effect) ReportDeduplicator(d *Delivery) {
 	f.looked.Do(func() { f.watch.LookAround(d.ctx, d.event.Consumer) })
 }
 
-// Apply makes one attempt. It returns nil if the effect has committed, or if the event is a duplicate. The handler does
-// not run for a duplicate, nor if the error is one of these:
+// Apply makes one attempt. It returns nil if the effect has committed, if the event is a duplicate, or if it has set
+// Delivery.elsewhere. The handler does not run for a duplicate, nor if the error is one of these:
 //   - inbox.ErrBlocked: an event of the same record key is parked.
 //   - inbox.ErrPayloadMismatch, which is permanent: the event_id is known with another payload.
 //   - The permanent errors of Delivery.refusal: the record cannot be decoded or identified.
@@ -160,8 +159,10 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 	if errors.Is(err, order.ErrPoisoned) {
 		return nil // the effect is rolled back, and the poison topic has the event
 	}
-	if _, left := leftType(err, e.ID); left && !event.IsPermanent(err) {
-		return failure.Infrastructure("leave", errors.Join(inbox.ErrBlocked, err)) // like a blocked key, it ends the attempts and counts none
+	if left := leftEvent(err, e.ID); left != nil && !event.IsPermanent(err) {
+		d.elsewhere = left
+		d.trace.setOutcome(inbox.StateBlocked, "")
+		return nil
 	}
 	f.report(d, outcome, err)
 	return err

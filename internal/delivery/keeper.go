@@ -76,8 +76,9 @@ func (k *Keeper) Deliver(d *Delivery, attempts Step) (err error) {
 	defer func() { pass.leave(err) }()
 	for tries := 1; ; tries++ {
 		d.Message.SetContext(d.ctx)
+		d.elsewhere = nil
 		failed := attempts(d)
-		if failed == nil {
+		if failed == nil && d.elsewhere == nil {
 			return nil
 		}
 		d.Produced = nil

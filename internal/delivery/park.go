@@ -24,29 +24,12 @@ type Park struct {
 	Policy    inbox.Policy // whether later events of the key wait; by default they do
 }
 
-// retryAfterRounds limits the rounds of event.RetryAfter if Park has no limit.
-const retryAfterRounds = 100
-
 // WithDefaults fills in the zero fields.
 func (p Park) WithDefaults() Park {
 	p.MinDelay = cmp.Or(p.MinDelay, time.Second)
 	p.MaxDelay = cmp.Or(p.MaxDelay, 5*time.Minute)
 	return p
 }
-
-// hasRound reports whether a failed event gets another round. A dead letter that is replayed or returned gets none.
-func (p Park) hasRound(d *Delivery) bool {
-	wasDead := d.event.Returned.Own || d.row.Deaths > 0
-	return !wasDead && d.rounds() < p.MaxRounds
-}
-
-// takesRetryAfter reports whether an event that asks to wait has a round left. A replayed dead letter may ask too.
-func (p Park) takesRetryAfter(d *Delivery) bool {
-	return d.rounds() < cmp.Or(p.MaxRounds, retryAfterRounds)
-}
-
-// takesStuck reports whether a stuck event is parked. Without MaxRounds, its rounds have no limit.
-func (p Park) takesStuck(d *Delivery) bool { return p.MaxRounds == 0 || p.hasRound(d) }
 
 // canPark reports whether the event would come back if it were parked. The row of a returned dead-letter record is still dead.
 func (k *Keeper) canPark(d *Delivery) bool {

@@ -1,6 +1,7 @@
 package delivery
 
-// This file has every way in which a delivery ends. The first row that applies wins.
+// This file has every way in which a delivery ends. The first row that applies wins. failure.Judge has decided whose fault each
+// failed attempt was, fate.Choose picks the row of an event that has not taken effect, and Keeper.settle carries it out.
 //
 //	result of the attempts                        inbox row                   message  hook
 //	--------------------------------------------  --------------------------  -------  ----------------------------
@@ -32,6 +33,7 @@ package delivery
 // (1) A stuck event always blocks its key. It is dead if Park has a limit and no round is left, or if it is a dead letter's record.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,6 +44,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/delivery/fate"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
@@ -65,35 +68,33 @@ func (c *EffectConfig) report(d *Delivery, outcome inbox.Outcome, err error) {
 	}
 }
 
-// settle stores an event whose attempts have failed, or returns the error under which it is delivered again. unblocked means that
-// the event's key has become free meanwhile, so the event needs its attempts again.
+// settle stores an event that has not taken effect, or returns the error under which it is delivered again. failed is nil if the
+// event is left to another process. unblocked means that the event's key has become free meanwhile, so the event needs its attempts again.
 func (k *Keeper) settle(d *Delivery, failed error) (unblocked bool, err error) {
-	keep := k.bury
-	eventType, left := leftType(failed, d.event.ID)
-	switch {
-	case d.ctx.Err() != nil:
-		return false, fmt.Errorf("middleware: %w: %w: %w", event.ErrNotAttempted, d.ctx.Err(), failed)
-	case left:
-		keep = func(d *Delivery, cause error) error { return k.leave(d, cause, eventType) }
-	case errors.Is(failed, inbox.ErrBlocked) && k.store != nil:
+	facts := fate.Facts{
+		Result: k.result(d, failed), CanPark: k.canPark(d), WasDead: d.event.Returned.Own || d.row.Deaths > 0,
+		Rounds: d.rounds(), MaxRounds: k.Park.MaxRounds,
+	}
+	switch fate.Choose(facts) {
+	case fate.Again:
+		if d.ctx.Err() != nil {
+			return false, fmt.Errorf("middleware: %w: %w: %w", event.ErrNotAttempted, d.ctx.Err(), cmp.Or(failed, errStopping))
+		}
+		return false, failed
+	case fate.ParkBehind:
 		if unblocked, err = k.parkBehind(d); err != nil {
 			return false, errors.Join(failed, err)
 		}
 		return unblocked, nil
-	case errors.Is(failed, errStopping):
-		return false, failed
-	case inbox.IsInfrastructure(failed):
-		if stuck := k.noteFailure(d, failed, failure.Doubtful(failed)); !stuck {
-			return false, failed
-		}
-		if k.canPark(d) && k.Park.takesStuck(d) {
-			keep = k.parkStuck
-		}
-	case classify(failed) == inbox.ClassRetryAfter && k.canPark(d) && k.Park.takesRetryAfter(d),
-		!event.IsPermanent(failed) && k.Park.hasRound(d):
-		keep = k.park
+	case fate.Leave:
+		err = k.leave(d)
+	case fate.Park:
+		err = k.park(d, failed)
+	case fate.ParkStuck:
+		err = k.parkStuck(d, failed)
+	case fate.Bury:
+		err = k.bury(d, failed)
 	}
-	err = keep(d, failed)
 	if err != nil && !event.IsPermanent(failed) { // a parked event runs again, which an event with a permanent error must not
 		if stuck := k.noteFailure(d, err, !inbox.IsInfrastructure(err)); stuck {
 			err = k.parkStuck(d, errors.Join(failed, err))
@@ -103,6 +104,28 @@ func (k *Keeper) settle(d *Delivery, failed error) (unblocked bool, err error) {
 		return false, errors.Join(failed, err)
 	}
 	return false, nil
+}
+
+// result names the end of a delivery's attempts. Their failures are errors, because they pass through the middleware of a user's chain.
+func (k *Keeper) result(d *Delivery, failed error) fate.Result {
+	switch {
+	case isStop(d.ctx, failed):
+		return fate.Stopped
+	case d.elsewhere != nil:
+		return fate.Elsewhere
+	case errors.Is(failed, inbox.ErrBlocked) && k.store != nil:
+		return fate.Blocked
+	case inbox.IsInfrastructure(failed):
+		if stuck := k.noteFailure(d, failed, failure.Doubtful(failed)); stuck {
+			return fate.Stuck
+		}
+		return fate.Outage
+	case event.IsPermanent(failed):
+		return fate.Permanent
+	case classify(failed) == inbox.ClassRetryAfter:
+		return fate.Postponed
+	}
+	return fate.Failed
 }
 
 // settleCrashes makes a dead letter of an event that the crash guard has refused.

@@ -179,7 +179,7 @@ func (s *slice) commit(ctx context.Context, members []*member) {
 		s.committed(members, outcomes)
 	case errors.As(err, new(routedElsewhere)):
 		for _, m := range members {
-			if _, left := leftType(err, m.event.ID); left {
+			if leftEvent(err, m.event.ID) != nil {
 				s.leave(m)
 			}
 		}

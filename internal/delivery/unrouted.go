@@ -100,22 +100,22 @@ func (u *unrouted) end(ctx context.Context, tx *sql.Tx, eventID string) error {
 	return u.routes.skip(ctx, tx, roster.Unrouted{EventID: eventID, Type: *u.eventType.Load()})
 }
 
-// leftType returns the type of the event, if err says that another process has a route for it.
-func leftType(err error, eventID string) (eventType string, left bool) {
+// leftEvent returns the event if err says that another process has a route for it, and otherwise nil.
+func leftEvent(err error, eventID string) *roster.Unrouted {
 	routed, _ := errors.AsType[routedElsewhere](err)
-	for _, e := range routed {
-		if e.EventID == eventID {
-			return e.Type, true
+	for i := range routed {
+		if routed[i].EventID == eventID {
+			return &routed[i]
 		}
 	}
-	return "", false
+	return nil
 }
 
 // leave parks an event for the process that has a route for its type.
-func (k *Keeper) leave(d *Delivery, cause error, eventType string) error {
+func (k *Keeper) leave(d *Delivery) error {
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
-	e, _ := d.death(cause)
+	e, eventType := d.stored(nil), d.elsewhere.Type
 	outcome, err := k.store.Leave(ctx, e, eventType)
 	if err != nil {
 		return fmt.Errorf("middleware: park: %w", err)
