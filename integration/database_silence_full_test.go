@@ -93,7 +93,7 @@ func TestEventsFlowAgainAfterTheDatabaseWasSilent(t *testing.T) {
 func TestHealthNamesAPartitionThatStandsStill(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, 1)
-	p := s.pipeline(pipeline.Config{HandlerTimeout: 2 * patience})
+	p := s.pipeline(pipeline.Config{HandlerTimeout: 5 * time.Second})
 	blocked := make(chan struct{})
 	release := sync.OnceFunc(func() { close(blocked) })
 	defer release()

@@ -45,6 +45,10 @@ type PartitionStats struct {
 	// the time of reading if it has none. It is 0 if no record is in memory; Lag shows whether records wait in Kafka.
 	OldestUnfinished time.Duration
 
+	// BusyUntil is the last moment at which the records in memory had a good reason to wait: a slow handler within its time limit, a
+	// rate limit or a circuit breaker. Only the time after it is a stall. It is zero unless package pipeline or router runs the consumer.
+	BusyUntil time.Time
+
 	// Start is the offset at which this member began to read the partition. It is set only with an OffsetStore.
 	Start int64
 
@@ -171,6 +175,9 @@ func (s *subscription) stats(ctx context.Context) ([]PartitionStats, error) {
 		}
 		if p, ok := s.partitions[number]; ok {
 			p.fill(&stats)
+		}
+		if stats.InFlight > 0 {
+			stats.BusyUntil = s.activity.BusyUntil(s.topic, number)
 		}
 		stats.End = max(stats.End, stats.Handled) // more may have been read since the brokers answered
 		stats.Lag = stats.End - stats.Handled

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka/internal/contact"
@@ -37,9 +38,11 @@ type subscription struct {
 	logger watermill.LoggerAdapter
 	client *kgo.Client
 	// abandon cancels all requests of the client.
-	abandon context.CancelFunc
-	output  chan *message.Message
-	ready   *chainQueue
+	abandon  context.CancelFunc
+	output   chan *message.Message
+	ready    *chainQueue
+	activity *activity.Consumer // nil in a hand-built chain
+
 	// taker is nil unless the consumer takes slices. Chains then wait in sliceable, and in ready only for a record that a slice has left.
 	taker     transport.Taker
 	sliceable *chainQueue

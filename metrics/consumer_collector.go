@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/activity"
 )
 
 // ConsumerCollector exports what consumers did. Pass its methods as the hooks of a pipeline:
@@ -24,7 +25,12 @@ import (
 // takes Retried, and DeadLetter takes Disposed. The methods are safe for concurrent use.
 //
 // The first 30 error classes get their own label value. Further classes, and those longer than 50 bytes, count as "other".
+//
+// Pipeline.Endpoints and router.Router.Observe set all hooks. Only then does the collector also export the pool and the running handlers.
 type ConsumerCollector struct {
+	monitorSlot
+
+	activity   activityMetrics
 	effect     *prometheus.HistogramVec
 	applied    *prometheus.CounterVec
 	duplicates *prometheus.CounterVec
@@ -50,7 +56,8 @@ var endings = []string{inbox.StateParked, inbox.StateBlocked, inbox.StateDead}
 func NewConsumerCollector() *ConsumerCollector {
 	consumer := []string{"consumer"}
 	return &ConsumerCollector{
-		classes: map[string]bool{},
+		activity: newActivityMetrics(),
+		classes:  map[string]bool{},
 		effect: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "millrace_consumer_published_to_effect_seconds",
 			Help:    "From a record's timestamp to the commit of its effect, however long it was parked, without replays of dead letters.",
@@ -147,6 +154,7 @@ func (c *ConsumerCollector) class(class string) string {
 
 // Describe implements prometheus.Collector.
 func (c *ConsumerCollector) Describe(out chan<- *prometheus.Desc) {
+	c.activity.describe(out)
 	c.effect.Describe(out)
 	c.applied.Describe(out)
 	c.duplicates.Describe(out)
@@ -158,6 +166,7 @@ func (c *ConsumerCollector) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *ConsumerCollector) Collect(out chan<- prometheus.Metric) {
+	c.activity.collect(activity.Monitors(c), gaugesTo(out))
 	c.effect.Collect(out)
 	c.applied.Collect(out)
 	c.duplicates.Collect(out)

@@ -105,7 +105,7 @@ func NewSubscriberCollector(config SubscriberConfig) (*SubscriberCollector, erro
 		}, labels),
 		lag:      name("lag", "Records that are not handled, or come after one that is not."),
 		oldest:   name("oldest_unfinished_seconds", "Age of the oldest record in memory that is not handled; 0 without any."),
-		stalled:  name("stalled_seconds", "For how long scrapes have found records waiting at the same offset."),
+		stalled:  name("stalled_seconds", "For how long scrapes have found records waiting at the same offset, without a good reason."),
 		measured: describe("consumer_measured", "1 if the brokers answered this scrape for all partitions of the consumer.", "consumer"),
 		joining:  describe("consumer_joining_seconds", "For how long the consumer has waited to join its group; 0 for a member.", "consumer", "topic"),
 		reread:   name("reread_records", "Records that are read again since the partition was assigned, because the database had lost their effects."),
@@ -242,7 +242,7 @@ func (c *SubscriberCollector) stalledFor(consumer string, answer []kafka.Partiti
 		if p.Lag > 0 {
 			at := place{p.Topic, p.Partition, p.Handled}
 			standing[at] = cmp.Or(c.standing[consumer][at], now)
-			stalled[i] = now.Sub(standing[at])
+			stalled[i] = min(now.Sub(standing[at]), now.Sub(p.BusyUntil))
 		}
 	}
 	c.standing[consumer] = standing

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
@@ -20,7 +21,7 @@ const (
 	healthTimeout = 2 * time.Second
 
 	// maxStandstill is how long a partition may have records waiting at one offset, and how long a send may be open.
-	maxStandstill = 15 * time.Second
+	maxStandstill = activity.MaxStandstill
 )
 
 // Health returns nil while events flow, and otherwise an error that names each problem:
@@ -29,7 +30,8 @@ const (
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A send of the relay has had no answer for 15 s.
 //   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s. A paused consumer
-//     is healthy.
+//     is healthy. A handler's time within its limit does not count, and neither does a wait for a rate limit or circuit breaker.
+//   - A consumer's parked events have been due for 15 s, and it has not worked on any of them in that time.
 //   - A consumer has waited 15 s to join its group. A member without partitions and a wait for a missing topic are healthy.
 //   - A consumer has been reading lost events again for 15 s, or has stood for 15 s at an offset that another database committed.
 //
@@ -114,7 +116,7 @@ func (s *standstills) check(consumer string, stats []kafka.PartitionStats, now t
 		}
 		at := offset{p.Topic, p.Partition, p.Handled}
 		waiting[at] = cmp.Or(s.since[consumer][at], now)
-		if lasted := now.Sub(waiting[at]); lasted >= maxStandstill {
+		if lasted := now.Sub(waiting[at]); min(lasted, now.Sub(p.BusyUntil)) >= maxStandstill {
 			errs = append(errs, fmt.Errorf("partition %d of %s has stood at offset %d for %s%s", p.Partition, p.Topic, p.Handled, lasted.Round(time.Second), why))
 		}
 	}

@@ -145,11 +145,12 @@ func (r *Router) add(c *consumer) error {
 		}
 		name, source := c.handlerName(topic), r.source(c, topic, subscribers[i])
 		r.sources = append(r.sources, subscribers[i])
-		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, source)})
+		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, r.monitored(c, source, subscribers[i]))})
 		handle(name+replaySuffix, declaredSource{inboxSource(source, replays), r.process})
 	}
 	r.sources = append(r.sources, replays)
 	r.process.Add(c.declared...)
+	r.declared = append(r.declared, c.declared...)
 	r.asksLevel = r.asksLevel || c.config.Isolation == ""
 	return nil
 }

@@ -27,7 +27,7 @@ func subscriptionsOf(name string, routes []handlers.Route) (list []roster.Subscr
 	return list
 }
 
-// life is the goroutines that give a router's signs of life and tick its series. They end when the router begins to close.
+// life is the goroutines that give a router's signs of life, tick its series and monitor it. They end when it begins to close.
 type life struct {
 	begin   sync.Once
 	running sync.WaitGroup
@@ -51,6 +51,7 @@ func (r *Router) declare(ctx context.Context) {
 			living, cancel := r.untilClosing(context.WithoutCancel(ctx))
 			defer cancel()
 			r.life.running.Go(func() { r.series.Run(living, r.logger) })
+			r.life.running.Go(func() { r.monitor.Run(living) })
 			r.process.Live(living, func() bool { return r.mounted && r.router.IsClosed() }, r.outage.Wait)
 		})
 	})

@@ -2,31 +2,41 @@ package router
 
 import (
 	"context"
+	_ "embed"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/consumer/pause"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// healthTimeout limits the question that Health asks PostgreSQL.
+// healthTimeout limits the questions that Health asks PostgreSQL.
 const healthTimeout = 2 * time.Second
+
+//go:embed sql/standing.sql
+var standingSQL string
 
 // Health returns nil while events can flow, and otherwise an error that names each problem:
 //   - The router is not running.
 //   - PostgreSQL does not answer, or Millrace's tables were emptied.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A subscriber has ended its subscription.
+//   - A consumer's parked events have been due for 15 s, and it has not worked on any of them in that time.
 //   - The publisher or a subscriber has a method "Health() error", and it returns an error. That method must not block.
 //
 // Health returns within 3 s and is safe for concurrent use. Use it as a readiness probe, not as a liveness probe.
 func (r *Router) Health(ctx context.Context) error {
 	r.mu.Lock()
-	stopped, subscriptions := r.stopped, r.subscriptions
+	stopped, subscriptions, declared := r.stopped, r.subscriptions, r.declared
 	r.mu.Unlock()
 	switch {
 	case stopped:
@@ -39,6 +49,8 @@ func (r *Router) Health(ctx context.Context) error {
 	var errs []error
 	if err := postgres.CheckRows(ctx, r.db, r.config.Schema); err != nil {
 		errs = append(errs, fmt.Errorf("database: %w", err))
+	} else {
+		errs = append(errs, r.parkedHealth(ctx, declared))
 	}
 	errs = append(errs, r.relayHealth())
 	for _, s := range subscriptions {
@@ -47,6 +59,40 @@ func (r *Router) Health(ctx context.Context) error {
 		}
 	}
 	return prefixed(errors.Join(errs...))
+}
+
+// parkedHealth names the parked events that stand still. It asks the database only about subscriptions that show no activity.
+func (r *Router) parkedHealth(ctx context.Context, declared []roster.Subscription) error {
+	patience := activity.MaxStandstill + r.config.ReplayInterval
+	idle := slices.DeleteFunc(slices.Clone(declared), func(s roster.Subscription) bool {
+		consumer := r.monitor.Consumer(s.Consumer)
+		if pause.Of(r.db, r.config.Schema).Has(s.Consumer) {
+			consumer.Excuse()
+		}
+		return time.Since(consumer.ParkedBusyUntil(s.Topic)) < patience
+	})
+	if len(idle) == 0 {
+		return nil
+	}
+	document, err := json.Marshal(idle)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	err = postgres.Each(ctx, r.db, postgres.Statement(standingSQL, r.config.Schema), []any{string(document), patience.Milliseconds()}, func(scan postgres.Scan) error {
+		var consumer, topic string
+		var seconds int64
+		if err := scan(&consumer, &topic, &seconds); err != nil {
+			return err
+		}
+		errs = append(errs, fmt.Errorf("consumer %s: parked events of %s stand still, and the first has been due for %s; handlers past their time limit: %d",
+			consumer, topic, time.Duration(seconds)*time.Second, r.monitor.Consumer(consumer).Stats().Overdue))
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("database: look for parked events: %w", err)
+	}
+	return errors.Join(errs...)
 }
 
 func (r *Router) relayHealth() error {

@@ -50,7 +50,7 @@ func (r *Router) steps(c *consumer, topic string) delivery.Config {
 	retry.OnRetried = both(retry.OnRetried, bindDetail(config.OnRetried, c.name))
 	return delivery.Config{
 		Name: c.name, Routes: c.routes[topic], Retry: retry, Turns: c.turns, Outage: r.outage, Timeout: config.HandlerTimeout,
-		Trace: delivery.Trace{Tracer: config.Tracer, Consumer: c.name, Logger: r.logger},
+		Trace: delivery.Trace{Tracer: config.Tracer, Consumer: c.name, Logger: r.logger}, Activity: r.monitor.Consumer(c.name),
 		Keeper: delivery.KeeperConfig{
 			DB: r.db, Schema: config.Schema, Publisher: r.outbox, Topic: config.DeadLetterTopic, MaxBytes: config.MaxMessageBytes,
 			Park: delivery.Park(config.Park), MaxCrashes: config.MaxCrashes, Logger: r.logger, OnDisposed: bindDetail(config.OnDisposed, c.name),

@@ -31,6 +31,7 @@ func (r *Router) Observe(observer Observer) error {
 		return prefixed(errors.New("it is running already: add metrics and other observers before Run"))
 	}
 	r.observers = append(r.observers, observer)
+	r.monitor.ShowTo(observer)
 	return nil
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
@@ -50,6 +51,7 @@ type Router struct {
 	cleaner   *retention.Cleaner // nil without upkeep
 	upkeep    loop.Group
 	process   *roster.Process
+	monitor   *activity.Monitor
 	series    *series.Set
 	life      life
 
@@ -57,6 +59,7 @@ type Router struct {
 	started, stopped bool
 	sources          []io.Closer // the handlers' subscribers
 	subscriptions    []subscription
+	declared         []roster.Subscription
 	observers        []Observer
 	asksLevel        bool          // a consumer has no Isolation
 	stop             chan struct{} // closed when closing begins
@@ -86,7 +89,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 	config.setDefaults()
 	r := &Router{
 		db: db, config: config, logger: logger, process: roster.NewProcess(db, config.Schema, logger),
-		stop: make(chan struct{}), ended: make(chan struct{}),
+		monitor: activity.NewMonitor(db, logger), stop: make(chan struct{}), ended: make(chan struct{}),
 	}
 	r.outage = delivery.NewOutage(db, r.stop, logger)
 	if err := r.compose(); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -83,4 +84,25 @@ func (declaredSource) String() string { return inboxSubscriber }
 
 func (s declaredSource) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	return s.Subscriber.Subscribe(s.process.Into(ctx), topic)
+}
+
+// monitoredSource tells Kafka's subscriber what its consumer is doing, for kafka.PartitionStats.BusyUntil.
+type monitoredSource struct {
+	message.Subscriber
+	activity *activity.Consumer
+}
+
+// monitored wraps the source if it stands for Kafka's subscriber.
+func (r *Router) monitored(c *consumer, source, subscriber message.Subscriber) message.Subscriber {
+	if nameOf(subscriber) != kafkaSubscriber {
+		return source
+	}
+	return monitoredSource{source, r.monitor.Consumer(c.name)}
+}
+
+// String keeps the subscriber's name in the contexts of its messages.
+func (monitoredSource) String() string { return kafkaSubscriber }
+
+func (s monitoredSource) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	return s.Subscriber.Subscribe(s.activity.Into(ctx), topic)
 }

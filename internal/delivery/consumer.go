@@ -4,6 +4,9 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/activity"
 )
 
 // Config has the settings of a consumer's steps.
@@ -17,6 +20,8 @@ type Config struct {
 	// Turns belongs to all topics of the consumer, and Outage to all consumers of a router.
 	Turns  Turns
 	Outage *Outage
+	// Activity is told of each attempt, call and wait at the gate.
+	Activity *activity.Consumer
 	// Timeout limits one attempt, without its wait for a turn or for the end of an outage.
 	Timeout time.Duration
 }
@@ -80,7 +85,9 @@ func (c *Consumer) attempt(d *Delivery) error {
 	defer c.config.Turns.give()
 	limit := Limit(d.Message, c.config.Timeout)
 	defer limit.End()
+	span := c.config.Activity.Run(d.watched(), c.config.Timeout)
 	err := limit.Explain(Recover(d, c.effect.Apply))
+	span.EndAttempt(err != nil && inbox.IsInfrastructure(err))
 	c.config.Outage.Notice(err)
 	return err
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
@@ -158,4 +159,9 @@ func digest(parts ...string) string {
 		h.Write([]byte(part))
 	}
 	return hex.EncodeToString(h.Sum(nil)[:16])
+}
+
+// watched names the event for package activity.
+func (d *Delivery) watched() activity.Event {
+	return activity.Event{Event: logKeysOf(d.event), Partition: d.event.Delivery.Partition, Parked: d.event.Replayed}
 }

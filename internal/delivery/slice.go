@@ -249,7 +249,9 @@ func (s *slice) park(m *member, cause error) {
 }
 
 // attempt runs one transaction.
-func (s *slice) attempt(ctx context.Context, members []*member) ([]inbox.Outcome, error) {
+func (s *slice) attempt(ctx context.Context, members []*member) (_ []inbox.Outcome, err error) {
+	span := s.config.Activity.Run(members[0].watched(), s.config.Timeout)
+	defer func() { span.EndAttempt(err != nil && inbox.IsInfrastructure(err)) }()
 	events := make([]inbox.Event, len(members))
 	for i, m := range members {
 		events[i], m.passed = m.event, false

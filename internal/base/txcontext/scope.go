@@ -124,10 +124,11 @@ func SharePool(db *sql.DB, pool any) {
 
 // SamePool reports whether two values of Scope.Pool are the same pool.
 func SamePool(a, b any) bool {
-	return reflect.ValueOf(a).Comparable() && (a == b || source(a) == source(b)) // == panics on a struct with a slice or a function
+	return reflect.ValueOf(a).Comparable() && (a == b || Source(a) == Source(b)) // == panics on a struct with a slice or a function
 }
 
-func source(pool any) any {
+// Source returns the pool of pgx that stands behind a pool, or else the pool itself.
+func Source(pool any) any {
 	if db, ok := pool.(*sql.DB); ok {
 		if shared, ok := sources.Load(db); ok {
 			return shared

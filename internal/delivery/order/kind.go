@@ -24,7 +24,7 @@ import (
 var ErrOrder = errors.New("unsafe order of middleware")
 
 // Kind is a middleware whose place matters. Kinds are bits, so a Kind can also be a set.
-type Kind uint8
+type Kind uint16
 
 // Retry is Watermill's or Millrace's. DeadLetter and Dedup are Millrace's, and the others are Watermill's.
 const (
@@ -36,10 +36,19 @@ const (
 	Dedup
 	IgnoreErrors
 	Duplicator
+	Throttle
 )
 
 // Misplaced returns the error that tells the user what to do with the middleware.
 func (k Kind) Misplaced() error { return fmt.Errorf("%w: %s", ErrOrder, remedies[k]) }
+
+// harm is the log line for a misplaced middleware.
+func (k Kind) harm() string {
+	if k == Throttle {
+		return "Throttle inside an attempt can turn healthy events into dead letters"
+	}
+	return "Middleware can lose events or double their effects"
+}
 
 var remedies = map[Kind]string{
 	Retry:        "move Retry before Dedup in AddMiddleware, because a retry in the transaction repeats the writes of the failed attempt",
@@ -49,6 +58,8 @@ var remedies = map[Kind]string{
 	InstantAck:   "remove InstantAck from AddMiddleware, and any msg.Ack, because an event that is acknowledged before its commit can be lost",
 	IgnoreErrors: "move IgnoreErrors before Dedup, because after it the writes of a failed handler are committed",
 	Duplicator:   "move Duplicator before Dedup, because after it each effect is committed twice",
+	Throttle: "replace Throttle with handlers.ConsumerConfig.RateLimit, or move it before Timeout and Dedup in your own chain, " +
+		"because an event that waits inside its attempt holds a connection and uses up its time limit",
 }
 
 // These functions of package delivery pause between two attempts, and open the handler's transaction.
@@ -69,6 +80,7 @@ var signs = []struct {
 	{InstantAck, "/message/router/middleware.InstantAck", "/message/router/middleware/instant_ack.go"},
 	{IgnoreErrors, "/message/router/middleware.IgnoreErrors.", "/message/router/middleware/ignore_errors.go"},
 	{Duplicator, "/message/router/middleware.Duplicator", "/message/router/middleware/duplicator.go"},
+	{Throttle, "/message/router/middleware.Throttle.", "/message/router/middleware/throttle.go"},
 	{Retry, retryFunction, ""},
 	{Retry, "/millrace/middleware.Retry.", ""},
 	{DeadLetter, "/delivery.(*Keeper).Deliver", ""},

@@ -59,10 +59,10 @@ func (w *Watch) LookAround(ctx context.Context, consumer string) {
 
 // Report logs each misplaced kind once.
 func (w *Watch) Report(kinds Kind, consumer string) {
-	kinds &^= Kind(w.reported.Or(uint32(kinds)) & math.MaxUint8)
+	kinds &^= Kind(w.reported.Or(uint32(kinds)) & math.MaxUint16)
 	for kind := range remedies {
 		if kinds&kind != 0 {
-			w.logger.Error("Middleware can lose events or double their effects", kind.Misplaced(), watermill.LogFields{"consumer": consumer})
+			w.logger.Error(kind.harm(), kind.Misplaced(), watermill.LogFields{"consumer": consumer})
 		}
 	}
 }
@@ -95,10 +95,10 @@ func (w *Watch) watched(msg *message.Message, e inbox.Event) (produced []*messag
 	defer func() { // a handler that panics has passed the Deduplicator too
 		p.mu.Lock()
 		defer p.mu.Unlock()
+		w.Report(p.kinds, e.Consumer)
 		switch {
-		case p.kinds != 0:
+		case p.kinds&^Throttle != 0: // Throttle changes no result, so it needs no further watching
 			w.found.Store(true)
-			w.Report(p.kinds, e.Consumer)
 		case p.hadTx && err == nil:
 			w.calls.Store(idleCalls)
 		case w.calls.Load() < idleCalls:

@@ -23,6 +23,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/cli"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
@@ -266,6 +267,9 @@ func exported(t *testing.T) (rows []string) {
 	subscriber, err := outbox.NewSubscriber(db, outbox.SubscriberConfig{DirectURL: "postgres://localhost"}, nil)
 	require.NoError(t, err)
 	consumers := metrics.NewConsumerCollector()
+	monitor := activity.NewMonitor(db, nil)
+	monitor.Consumer("c")
+	monitor.ShowTo(consumers)
 	msg := message.NewMessage("a", nil)
 	msg.SetContext(event.ContextWithDelivery(t.Context(), event.Delivery{Timestamp: time.Now()}))
 	consumers.Applied("c", msg)

@@ -1,0 +1,166 @@
+package activity_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/process/logkeys"
+)
+
+const limit = 30 * time.Second
+
+// idleDriver gives connections that nobody uses. The tests need only the pool of database/sql.
+type idleDriver struct {
+	driver.Connector
+	driver.Conn
+}
+
+func (d idleDriver) Connect(context.Context) (driver.Conn, error) { return d, nil }
+func (idleDriver) Close() error                                   { return nil }
+
+type rig struct {
+	*activity.Consumer
+	monitor *activity.Monitor
+	db      *sql.DB
+	log     *watermill.CaptureLoggerAdapter
+}
+
+// monitored runs a test in simulated time.
+func monitored(t *testing.T, test func(*testing.T, rig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := rig{db: sql.OpenDB(idleDriver{}), log: watermill.NewCaptureLogger()}
+		defer r.db.Close()
+		r.monitor = activity.NewMonitor(r.db, r.log)
+		r.Consumer = r.monitor.Consumer("mail")
+		go r.monitor.Run(t.Context())
+		test(t, r)
+	})
+}
+
+func pass(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+func record(id string, partition int32) activity.Event {
+	return activity.Event{Event: logkeys.Event{ID: id, Topic: "orders"}, Partition: partition}
+}
+
+func parked(id string) activity.Event {
+	return activity.Event{Event: logkeys.Event{ID: id, Topic: "orders"}, Parked: true}
+}
+
+func (r rig) stalled(partition int32) time.Duration {
+	return time.Since(r.BusyUntil("orders", partition))
+}
+func (r rig) standing() time.Duration { return time.Since(r.ParkedBusyUntil("orders")) }
+
+func TestAStallBeginsAtTheTimeLimit(t *testing.T) {
+	monitored(t, func(t *testing.T, r rig) {
+		hung := r.Run(record("hung", 0), limit)
+		pass(limit)
+		require.Zero(t, r.stalled(0)+r.stalled(1)+r.standing())
+		require.Empty(t, r.log.Captured())
+
+		r.Call(record("slow", 1), limit)
+		pass(20 * time.Second)
+		require.Equal(t, 20*time.Second, r.stalled(0))
+		require.Zero(t, r.stalled(1))
+		require.Equal(t, 1, r.Stats().Overdue)
+		hung.End()
+		require.Zero(t, r.Stats().Overdue)
+
+		pass(time.Hour)
+		lines := r.log.Captured()[watermill.ErrorLogLevel]
+		require.Len(t, lines, 2)
+		require.Equal(t, []any{"hung", "slow"}, []any{lines[0].Fields["event_id"], lines[1].Fields["event_id"]})
+	})
+}
+
+func TestAWaitAtTheGateIsNoStandstill(t *testing.T) {
+	monitored(t, func(t *testing.T, r rig) {
+		wait := r.Wait(record("a", 0))
+		pass(time.Hour)
+		require.Zero(t, r.stalled(0)+r.stalled(1)+r.standing())
+		require.Empty(t, r.log.Captured())
+		wait.End()
+		pass(time.Minute)
+		require.Equal(t, time.Minute, r.stalled(0))
+	})
+}
+
+func TestQuickOrHinderedAttemptsHideNoStall(t *testing.T) {
+	monitored(t, func(t *testing.T, r rig) {
+		first := r.Run(record("locked", 0), limit)
+		pass(limit)
+		first.EndAttempt(true)
+		r.Run(record("locked", 0), limit)
+		pass(limit)
+		r.Run(record("quick", 0), limit).End()
+		require.Equal(t, 2*limit, r.stalled(0))
+	})
+}
+
+func TestParkedEventsStandBehindAHungOneUnlessOthersMove(t *testing.T) {
+	monitored(t, func(t *testing.T, r rig) {
+		r.Run(parked("hung"), limit)
+		r.Wait(record("first delivery", 0))
+		pass(limit + time.Minute)
+		require.Equal(t, time.Minute, r.standing())
+		require.Zero(t, r.stalled(0))
+		r.Run(parked("quick"), limit).End()
+		require.Zero(t, r.standing())
+	})
+}
+
+func TestASpanAllocatesNothing(t *testing.T) {
+	c := activity.NewMonitor(nil, nil).Consumer("mail")
+	require.Zero(t, testing.AllocsPerRun(10, func() { c.Run(record("a", 0), limit).End() }))
+}
+
+func TestAPoolIsUsedUpOnlyIfCallersWaitLong(t *testing.T) {
+	for name, c := range map[string]struct {
+		callers int
+		hold    time.Duration
+		usedUp  bool
+	}{
+		"full, and nobody waits": {2, time.Minute, false},
+		"short waits":            {4, 7 * time.Millisecond, false},
+		"long waits":             {20, 70 * time.Millisecond, true},
+		"no wait ends":           {3, time.Minute, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			monitored(t, func(t *testing.T, r rig) {
+				r.db.SetMaxOpenConns(2)
+				r.Run(record("a", 0), time.Hour)
+				ctx, stop := context.WithCancel(t.Context())
+				for range c.callers {
+					go func() {
+						for conn, err := r.db.Conn(ctx); err == nil; conn, err = r.db.Conn(ctx) {
+							<-time.After(c.hold)
+							conn.Close()
+						}
+					}()
+				}
+				pass(10 * time.Second)
+				usedUp, lines := r.monitor.PoolUsedUp(), r.log.Captured()[watermill.ErrorLogLevel]
+				stop()
+				pass(2 * time.Minute)
+				require.Equal(t, c.usedUp, usedUp)
+				require.False(t, r.monitor.PoolUsedUp())
+				if c.usedUp {
+					require.Len(t, lines, 1)
+					require.Equal(t, "mail: 1", lines[0].Fields["running_attempts"])
+				}
+			})
+		})
+	}
+}

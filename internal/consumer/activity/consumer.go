@@ -1,0 +1,252 @@
+// Package activity knows what the consumers of a router are doing now. So log, Health and metrics can tell a slow handler, or a wait on
+// purpose, from a standstill.
+//
+//	span := consumer.Run(event, timeLimit)
+//	defer span.End()
+package activity
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/process/logkeys"
+)
+
+const (
+	// slow is the time from which a handler explains why other events wait.
+	slow = time.Second
+	// grace is the time that a handler has to return after its context has ended.
+	grace = 2 * time.Second
+	// memory is how long an event counts as hindered without another attempt.
+	memory = 10 * time.Minute
+)
+
+// Event names the event of a Span. A slice goes by its first event.
+type Event struct {
+	logkeys.Event
+
+	Partition int32
+	Parked    bool // it comes from the inbox
+}
+
+// Consumer has the spans of one consumer. It is safe for concurrent use. A nil Consumer notes nothing.
+type Consumer struct {
+	mu       sync.Mutex
+	spans    []span // their places are reused, so that an event costs no allocation
+	free     []int
+	busy     time.Time            // the end of the last span that explained a wait
+	parked   map[string]time.Time // by topic: the end of the last span of a parked event
+	hindered map[string]time.Time // by id: when the database last failed the event's attempt
+}
+
+type kind uint8
+
+const (
+	unused kind = iota
+	handling
+	calling
+	waiting
+)
+
+type span struct {
+	Event
+
+	kind     kind
+	began    time.Time
+	limit    time.Duration
+	futile   bool // the database has failed the event's previous attempt, so this one is no sign of progress
+	reported bool
+}
+
+// until returns how far the span has come within its time limit.
+func (s *span) until(now time.Time) time.Time {
+	if s.kind != waiting && now.Sub(s.began) > s.limit {
+		return s.began.Add(s.limit)
+	}
+	return now
+}
+
+func (s *span) overdue(now time.Time) bool { return s.kind != unused && now.Sub(s.until(now)) >= grace }
+
+func (s *span) counts() bool { return s.kind != unused && !s.futile }
+
+// explains reports whether the span is a good reason for other events to wait. They may need its key, its turn or its connection.
+func (s *span) explains(now time.Time) bool { return s.counts() && now.Sub(s.began) >= slow }
+
+// Span is an attempt, a call or a wait that has begun. Call End once.
+type Span struct {
+	consumer *Consumer
+	place    int
+}
+
+// Run begins an attempt, which holds a connection.
+func (c *Consumer) Run(e Event, limit time.Duration) Span {
+	return c.begin(span{Event: e, kind: handling, limit: limit})
+}
+
+// Call begins a call of another system, which holds no connection.
+func (c *Consumer) Call(e Event, limit time.Duration) Span {
+	return c.begin(span{Event: e, kind: calling, limit: limit})
+}
+
+// Wait begins a wait at the gate, which has no time limit.
+func (c *Consumer) Wait(e Event) Span { return c.begin(span{Event: e, kind: waiting}) }
+
+func (c *Consumer) begin(s span) Span {
+	if c == nil {
+		return Span{}
+	}
+	s.began = time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s.kind == handling {
+		_, s.futile = c.hindered[s.ID]
+	}
+	if len(c.free) == 0 {
+		c.spans, c.free = append(c.spans, span{}), append(c.free, len(c.spans))
+	}
+	place := c.free[len(c.free)-1]
+	c.spans[place], c.free = s, c.free[:len(c.free)-1]
+	return Span{c, place}
+}
+
+// End ends the span.
+func (s Span) End() { s.EndAttempt(false) }
+
+// EndAttempt is End with the attempt's result. hindered means that the database has failed it. Such attempts are repeated without a
+// limit, so they must not hide a standstill.
+func (s Span) EndAttempt(hindered bool) {
+	c := s.consumer
+	if c == nil {
+		return
+	}
+	now := time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ended := &c.spans[s.place]
+	if ended.futile = hindered; hindered {
+		c.hindered[strings.Clone(ended.ID)] = now // the id may share its memory with the whole record
+	} else if ended.kind == handling {
+		delete(c.hindered, ended.ID)
+	}
+	if ended.explains(now) {
+		c.busy = now
+	}
+	if ended.Parked && ended.counts() {
+		c.parked[ended.Topic] = now
+	}
+	*ended, c.free = span{}, append(c.free, s.place)
+}
+
+// Excuse notes a reason outside the consumer for which its events have waited until now, such as a pause.
+func (c *Consumer) Excuse() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.busy = time.Now()
+}
+
+// BusyUntil returns the last moment at which a partition's records had a good reason to wait: a slow handler within its time limit, or
+// the gate. Only the time after it is a standstill.
+func (c *Consumer) BusyUntil(topic string, partition int32) time.Time {
+	if c == nil {
+		return time.Time{}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.busyUntil(time.Now(), func(e *Event) bool { return !e.Parked && e.Topic == topic && e.Partition == partition })
+}
+
+// ParkedBusyUntil is BusyUntil for the parked events of a topic. Any work on one of them counts too, because they have no offset that
+// would show progress.
+func (c *Consumer) ParkedBusyUntil(topic string) time.Time {
+	own := func(e *Event) bool { return e.Parked && e.Topic == topic }
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	until := later(c.parked[topic], c.busyUntil(now, own))
+	for i := range c.spans {
+		if s := &c.spans[i]; s.counts() && own(&s.Event) {
+			until = later(until, s.until(now))
+		}
+	}
+	return until
+}
+
+// busyUntil accepts no other reason while the handler of an own event is overdue. The caller holds mu.
+func (c *Consumer) busyUntil(now time.Time, own func(*Event) bool) time.Time {
+	busy, hung := c.busy, now
+	for i := range c.spans {
+		s := &c.spans[i]
+		if s.explains(now) {
+			busy = later(busy, s.until(now))
+		}
+		if s.overdue(now) && own(&s.Event) && s.until(now).Before(hung) {
+			hung = s.until(now)
+		}
+	}
+	if hung.Before(busy) {
+		return hung
+	}
+	return busy
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// Stats counts the spans of a consumer.
+type Stats struct {
+	Attempts int
+	Overdue  int // attempts and calls that have outlived their time limit
+	Waiting  int
+}
+
+// Stats returns the present counts.
+func (c *Consumer) Stats() (stats Stats) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	for i := range c.spans {
+		switch s := &c.spans[i]; {
+		case s.overdue(now):
+			stats.Overdue++
+		case s.kind == handling:
+			stats.Attempts++
+		case s.kind == waiting:
+			stats.Waiting++
+		}
+	}
+	return stats
+}
+
+// sweep returns each overdue span once. It also forgets hindered events that have gone to another process.
+func (c *Consumer) sweep(now time.Time) (overdue []span) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.hindered, func(_ string, at time.Time) bool { return now.Sub(at) > memory })
+	for i := range c.spans {
+		if s := &c.spans[i]; s.overdue(now) && !s.reported {
+			s.reported, overdue = true, append(overdue, *s)
+		}
+	}
+	return overdue
+}
+
+type consumerKey struct{}
+
+// Into returns a context for a subscription of this consumer.
+func (c *Consumer) Into(ctx context.Context) context.Context {
+	return context.WithValue(ctx, consumerKey{}, c)
+}
+
+// From returns the consumer of a subscription, or nil in a hand-built chain.
+func From(ctx context.Context) *Consumer {
+	c, _ := ctx.Value(consumerKey{}).(*Consumer)
+	return c
+}
