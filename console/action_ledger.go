@@ -34,6 +34,10 @@ func (c *console) repair(ctx context.Context, ch *change) error {
 		ch.add(e.EventID, "missing in its topic", nil)
 	}
 	ch.Summary = prose.Count(ch.Count, "event")
+	if plan.AtRisk > 0 {
+		ch.Warnings = append(ch.Warnings, "The repair leaves out "+prose.Count(int(plan.AtRisk), "event")+
+			" near or past the end of a dedup window, which could take effect twice. To send one anyway, give the command --event.")
+	}
 	if ch.Count == repairLimit {
 		ch.Warnings = append(ch.Warnings, "One repair sends at most "+ch.Summary+". Repeat it for the rest.")
 	}

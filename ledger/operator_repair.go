@@ -117,7 +117,7 @@ type RepairPlan struct {
 	RunID   string
 	Found   int64         // findings that were picked
 	Count   int64         // events that would be sent
-	Skipped int64         // already resent, or at risk of a second effect because inbox rows were deleted
+	Skipped int64         // already resent, or at risk of a second effect: see Repair
 	Events  []RepairEvent // those that would be sent, the first 1000
 	AtRisk  int64         // how many of Skipped are at risk of a second effect
 }
@@ -132,42 +132,42 @@ func (l *Ledger) PlanRepair(ctx context.Context, request RepairRequest) (RepairP
 	return plan, nil
 }
 
-// planRepair also returns the arguments of repair_pick.sql.
-func (l *Ledger) planRepair(ctx context.Context, request *RepairRequest) (plan RepairPlan, args []any, err error) {
+// planRepair also returns the events that it leaves out as at risk.
+func (l *Ledger) planRepair(ctx context.Context, request *RepairRequest) (plan RepairPlan, risky risk, err error) {
 	request.setDefaults()
 	if err := request.Validate(); err != nil {
-		return plan, args, err
+		return plan, risky, err
 	}
 	run, err := l.stored(ctx, request.RunID, request.RunID == "")
 	if err != nil {
-		return plan, args, err
+		return plan, risky, err
 	}
 	if run.state != RunDone {
-		return plan, args, fmt.Errorf("run %s: %w: it is %s, but only a finished run has usable findings", run.id, ErrNotFound, run.state)
+		return plan, risky, fmt.Errorf("run %s: %w: it is %s, but only a finished run has usable findings", run.id, ErrNotFound, run.state)
 	}
 	request.RunID = run.id
 	plan = RepairPlan{RunID: run.id, Events: []RepairEvent{}}
-	atRisk, err := l.atRisk(ctx, *request)
-	if err != nil {
-		return plan, args, err
+	if risky, err = l.assess(ctx, *request); err != nil {
+		return plan, risky, err
 	}
-	args, plan.AtRisk = request.arguments(atRisk), int64(len(atRisk))
+	plan.AtRisk = int64(len(risky.ids))
+	args := request.arguments(risky.ids)
 	if err := postgres.QueryRow(ctx, l.db, l.query(repairPickSQL+repairCountSQL), args...).Scan(&plan.Found, &plan.Count); err != nil {
-		return plan, args, err
+		return plan, risky, err
 	}
 	plan.Skipped = plan.Found - plan.Count
 	if request.Limit > 0 {
 		plan.Count = min(plan.Count, request.Limit)
 	}
 	if plan.Found < int64(len(request.EventIDs)) {
-		return plan, args, fmt.Errorf("%d of the %d named events: %w among the missing_in_topic findings of run %s", int64(len(request.EventIDs))-plan.Found,
+		return plan, risky, fmt.Errorf("%d of the %d named events: %w among the missing_in_topic findings of run %s", int64(len(request.EventIDs))-plan.Found,
 			len(request.EventIDs), ErrNotFound, run.id)
 	}
 	plan.Events, err = postgres.Collect(ctx, l.db, func(e *RepairEvent) []any {
 		e.Result = ResendWaiting
 		return []any{&e.N, &e.EventID, &e.Shard, &e.Position, &e.Topic}
 	}, l.query(repairPickSQL+repairFirstSQL), append(args, min(request.limit(), MaxPage))...)
-	return plan, args, err
+	return plan, risky, err
 }
 
 // arguments are $1 to $3 of repair_pick.sql.
@@ -219,8 +219,9 @@ type RepairEvent struct {
 // process, sends the rest. After a crash, only the event in flight may be sent twice. Repair skips events that were resent after
 // the run's watermark, so an extra call sends nothing.
 //
-// Repair also skips events whose inbox rows may have been deleted, here or in one of Config.Peers, because they could take effect
-// twice. Name them in RepairRequest.EventIDs to send them anyway.
+// Repair also skips events that could take effect twice, because their inbox rows may be deleted before the copy arrives. It asks
+// this database and Config.Peers. For other services it assumes the dedup window of this database's cleaners, 14 days by default, and
+// skips the events that have used up about 95 % of it. Name them in RepairRequest.EventIDs to send them anyway.
 //
 // Repair can return ErrNotFound, inbox.ErrUnexpectedCount, ErrRepairHeld, ErrRepairLost, ErrRefused, ErrStopped and ErrCancelled. A
 // refusal or a connection error names its event.
@@ -240,14 +241,14 @@ func (l *Ledger) repair(ctx context.Context, publisher Publisher, request Repair
 	if err != nil {
 		return report, err
 	}
-	plan, picked, err := l.planRepair(ctx, &request)
+	plan, risky, err := l.planRepair(ctx, &request)
 	if err != nil {
 		return report, err
 	}
 	report = RepairReport{RunID: plan.RunID, Found: plan.Found, Skipped: plan.Skipped, AtRisk: plan.AtRisk, Events: []RepairEvent{}}
-	r := &repairRun{Ledger: l, publisher: publisher, perSecond: request.PerSecond, report: &report}
+	r := &repairRun{Ledger: l, publisher: publisher, request: request, risk: risky, report: &report}
 	r.lease = lease.OnRow(l.db, l.query(repairRenewSQL), l.config.Lease, ErrRepairLost)
-	if err := l.beginRepair(ctx, request, picked, r); err != nil || r.id == "" {
+	if err := l.beginRepair(ctx, request, r); err != nil || r.id == "" {
 		return report, err
 	}
 	report.RepairID = r.id
@@ -270,7 +271,7 @@ func (l *Ledger) repair(ctx context.Context, publisher Publisher, request Repair
 }
 
 // beginRepair stores the events to send. If there are none, it leaves r.id empty.
-func (l *Ledger) beginRepair(ctx context.Context, request RepairRequest, picked []any, r *repairRun) error {
+func (l *Ledger) beginRepair(ctx context.Context, request RepairRequest, r *repairRun) error {
 	tx, endTx, err := postgres.Begin(ctx, l.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return err
@@ -299,7 +300,7 @@ func (l *Ledger) beginRepair(ctx context.Context, request RepairRequest, picked 
 	id := uuid.Must(uuid.NewV7()).String()
 	var until sql.NullTime
 	var found, count int64
-	err = tx.QueryRowContext(ctx, l.query(repairPickSQL+repairBeginSQL), append(picked, request.limit(), id, request.By.Actor,
+	err = tx.QueryRowContext(ctx, l.query(repairPickSQL+repairBeginSQL), append(request.arguments(r.risk.ids), request.limit(), id, request.By.Actor,
 		request.By.Reason, request.PerSecond, l.config.Lease.Milliseconds())...).Scan(&found, &count, &until)
 	switch {
 	case err != nil:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 
@@ -20,18 +21,48 @@ var (
 	repairConsumersSQL string
 )
 
-// atRisk returns the ids of a repair's events that could take effect twice. A repair reaches every consumer of a topic, so it asks
-// the inbox of each. Naming events overrides the guard.
-func (l *Ledger) atRisk(ctx context.Context, request RepairRequest) (ids []string, err error) {
+// risk says which events of a repair could take effect twice.
+type risk struct {
+	ids    []string      // sorted
+	window refill.Window // of this database, when the events were judged
+}
+
+// assess judges the events of a repair. Naming events overrides the guard.
+func (l *Ledger) assess(ctx context.Context, request RepairRequest) (r risk, err error) {
 	if request.EventIDs != nil {
-		return nil, nil
+		return r, nil
 	}
+	if r.window, err = (refill.Inbox{DB: l.db, Schema: l.config.Schema}).Window(ctx); err != nil {
+		return r, err
+	}
+	r.ids, err = l.atRisk(ctx, request, r.window.Edge())
+	return r, err
+}
+
+// agedOut reports whether an event has come to be at risk since the repair began. A repair can take longer than the window's margin,
+// so it judges its events again whenever the edge has moved.
+func (r *repairRun) agedOut(ctx context.Context, eventID string, now time.Time) (is bool, err error) {
+	if later := (refill.Window{Now: now, Length: r.risk.window.Length}); later.Edge().After(r.risk.window.Edge()) {
+		r.risk, err = r.assess(ctx, r.request)
+	}
+	_, is = slices.BinarySearch(r.risk.ids, eventID)
+	return is, err
+}
+
+// atRisk returns the ids of the events that could take effect twice. A repair reaches every consumer of a topic, so it asks the inbox
+// of each. It also reaches services that nobody has named, so every event from before the edge is at risk.
+func (l *Ledger) atRisk(ctx context.Context, request RepairRequest, edge time.Time) (ids []string, err error) {
 	byTopic := map[string][]refill.Event{}
-	err = postgres.Each(ctx, l.db, l.query(repairPickSQL+repairSentSQL), request.arguments(nil), func(scan postgres.Scan) error {
+	err = postgres.Each(ctx, l.db, l.query(repairPickSQL+repairSentSQL), append(request.arguments(nil), edge), func(scan postgres.Scan) error {
 		var topic string
 		var e refill.Event
-		err := scan(&topic, &e.ID, &e.Partition, &e.Offset, &e.SentAt, &e.Restored)
-		byTopic[topic] = append(byTopic[topic], e)
+		var old bool
+		err := scan(&topic, &e.ID, &e.Partition, &e.Offset, &e.SentAt, &e.Restored, &old)
+		if old {
+			ids = append(ids, e.ID)
+		} else {
+			byTopic[topic] = append(byTopic[topic], e)
+		}
 		return err
 	})
 	if err != nil {
@@ -73,8 +104,13 @@ func (l *Ledger) atRiskFor(ctx context.Context, reader topicReader, events []ref
 func (l *Ledger) atRiskIn(ctx context.Context, inbox refill.Inbox, events []refill.Event) (ids []string, err error) {
 	for some := range slices.Chunk(events, l.config.PageSize) {
 		err := l.askInbox(ctx, inbox, func(ctx context.Context) error {
+			// In this order, a row that is deleted meanwhile is in one of the answers.
+			expiring, err := inbox.Expiring(ctx, some)
+			if err != nil {
+				return err
+			}
 			found, err := inbox.AtRisk(ctx, some)
-			ids = append(ids, refill.IDs(found)...)
+			ids = append(append(ids, expiring...), refill.IDs(found)...)
 			return err
 		})
 		if err != nil {

@@ -38,7 +38,8 @@ type repairRun struct {
 	*Ledger
 	id        string
 	publisher Publisher
-	perSecond float64
+	request   RepairRequest
+	risk      risk
 	report    *RepairReport
 
 	lease *lease.Row
@@ -74,7 +75,7 @@ func (r *repairRun) drive(ctx context.Context) error {
 // wait keeps the lease until the next event may be sent.
 func (r *repairRun) wait(ctx context.Context) error {
 	err := r.lease.Wait(ctx, time.Until(r.next))
-	r.next = time.Now().Add(time.Duration(float64(time.Second) / r.perSecond))
+	r.next = time.Now().Add(time.Duration(float64(time.Second) / r.request.PerSecond))
 	return err
 }
 
@@ -96,12 +97,21 @@ func (r *repairRun) resend(ctx context.Context, e RepairEvent) error {
 	record := records[0]
 	metadata := record.Message.Metadata
 	var paused bool
-	err = postgres.QueryRow(ctx, r.db, r.query(repairPausedSQL), record.Topic, metadata[event.AggregateTypeKey], metadata[event.AggregateIDKey]).Scan(&paused)
+	var now time.Time
+	err = postgres.QueryRow(ctx, r.db, r.query(repairPausedSQL), record.Topic, metadata[event.AggregateTypeKey], metadata[event.AggregateIDKey]).
+		Scan(&paused, &now)
 	switch {
 	case err != nil:
 		return err
 	case paused:
 		return errPaused
+	}
+	if old, err := r.agedOut(ctx, e.EventID, now); err != nil {
+		return err
+	} else if old {
+		e.Result, e.Detail = ResendSkipped, "could take effect twice by now"
+		r.report.AtRisk++
+		return r.note(ctx, e)
 	}
 	receipt, err := r.publish(ctx, record)
 	switch {

@@ -240,6 +240,7 @@ var rights = map[Purpose][]Right{
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("ledger_control", "SELECT"), on("retention_consumer", "SELECT"),
 		on("inbox_consumer", "SELECT"), on("inbox_process", "SELECT"), on("inbox", "SELECT", "unrouted_type skip"),
+		on("retention_cleaner", "SELECT", "policy"), // a repair stays within the dedup window
 		// A trace follows an event to those that it caused. Their metadata names the cause.
 		on("outbox", "SELECT", "position xid shard event_id topic aggregate_type aggregate_id aggregate_version event_type metadata created_at"),
 		on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT"), on("outbox_shard", "SELECT", "shard"),

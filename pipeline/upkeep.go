@@ -33,8 +33,8 @@ type UpkeepConfig struct {
 	// Mode turns upkeep on or off. The zero value leaves the choice to the constructor: with New, upkeep is off.
 	Mode router.UpkeepMode
 
-	// Retention has the ages, 14 days by default. The pipeline sets its Schema and Yield. Its Committed and Retained ask Kafka by
-	// default, so inbox rows stay for as long as their records can come again.
+	// Retention has the ages, 14 days by default. The pipeline sets its Schema and Yield. Its Committed, UnreadSince and Retained
+	// ask Kafka by default, so inbox rows stay for as long as their records can come again.
 	Retention retention.Config
 
 	// Ledger says what a reconciliation compares. The pipeline sets its Schema. Its Connection defaults to the pipeline's.
@@ -64,6 +64,9 @@ func (p *Pipeline) composeUpkeep() error {
 	config, brokers := p.config.cleaner(), brokerFacts{p.config.Connection, p.logger}
 	if config.Committed == nil {
 		config.Committed = brokers.committed
+	}
+	if config.UnreadSince == nil {
+		config.UnreadSince = brokers.unreadSince
 	}
 	if config.Retained == nil {
 		config.Retained = brokers.retained
@@ -148,6 +151,15 @@ func (b brokerFacts) committed(ctx context.Context, consumer, topic string) (map
 	}
 	defer client.Close()
 	return topicinfo.NextOffsets(ctx, client, consumer, topic)
+}
+
+func (b brokerFacts) unreadSince(ctx context.Context, topic string, committed map[int32]int64) (time.Time, error) {
+	client, err := b.connection.NewClient(b.logger)
+	if err != nil {
+		return time.Time{}, err
+	}
+	defer client.Close()
+	return topicinfo.UnreadSince(ctx, client, topic, committed)
 }
 
 func (b brokerFacts) retained(ctx context.Context, topic string) (time.Duration, error) {

@@ -110,13 +110,17 @@ type Config struct {
 	// Committed returns the committed offsets of a consumer's group: the next offset of each partition. Inbox rows stay if they are
 	// at or above that offset, or if their partition is not listed. If Committed is nil, offsets are not checked.
 	Committed func(ctx context.Context, consumer, topic string) (map[int32]int64, error)
+	// UnreadSince returns the time of a topic's oldest record from the offsets of Committed on, or the zero time if it has none. An
+	// unread record can be a copy that a repair has sent, so the consumer's dedup window is counted back from that time. If
+	// UnreadSince or Committed is nil, it is counted back from the present.
+	UnreadSince func(ctx context.Context, topic string, committed map[int32]int64) (time.Time, error)
 	// Retained returns a topic's current retention: a duration, Forever, or 0 for unknown. Each pass calls it before deleting inbox
 	// rows. If Inbox is too short, the topic's rows stay and the pass returns ErrWindow or ErrUnlimited. If Retained is nil, only
 	// TopicRetention is checked, once at the start.
 	Retained func(ctx context.Context, topic string) (time.Duration, error)
 	// Referenced is optional and is called before events are deleted. Return an error to keep them. Use it for payloads that are
-	// stored elsewhere and must outlive their events. A panic in Committed, Retained or Referenced counts as its error, so the
-	// rows stay.
+	// stored elsewhere and must outlive their events. A panic in Committed, UnreadSince, Retained or Referenced counts as its
+	// error, so the rows stay.
 	Referenced func(ctx context.Context, events []Event) error
 	// OnProgress is optional. A pass calls it before each batch, with the number of rows that it has deleted or kept so far.
 	// A panic in it is logged.

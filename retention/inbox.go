@@ -2,6 +2,7 @@ package retention
 
 import (
 	"context"
+	"database/sql"
 	_ "embed"
 	"errors"
 	"fmt"
@@ -47,6 +48,9 @@ var (
 // searchedRows is how many inbox rows one search finds, before it completes the last second.
 const searchedRows = 4 * defaultSpan
 
+// usualLag is the lag that keeps no rows, so that the count of a dry run holds beside a busy consumer. A repair's margin covers it.
+const usualLag = time.Minute
+
 // inboxRules decide which inbox rows are deleted.
 type inboxRules struct {
 	before     time.Time
@@ -54,7 +58,7 @@ type inboxRules struct {
 	keepEvents bool // rows stay whose event is in the outbox
 	keepUnsent bool // rows stay whose event is in the outbox and was unsent at the cut
 	duplicates bool // also delete the entries about their duplicates
-	window     bool // skip topics whose retention exceeds the window
+	window     bool // keep the rows whose records can come again: see covered and copiedSince
 	record     bool // record the deletion for reconciliations
 }
 
@@ -65,7 +69,8 @@ type readPair struct{ consumer, topic string }
 type offsets struct {
 	partitions []int32
 	offsets    []int64
-	replaced   string // the result of inbox_replaced.sql
+	replaced   string       // the result of inbox_replaced.sql
+	copied     sql.NullTime // an unread record may be the copy of a row from this time on
 }
 
 // cleanInbox deletes the inbox rows that neither deduplication nor reconciliation needs.
@@ -101,7 +106,7 @@ func (p *pass) cleanPairs(ctx context.Context, rules inboxRules) error {
 }
 
 func (p *pass) cleanPair(ctx context.Context, pair readPair, rules inboxRules) error {
-	next := offsets{[]int32{}, []int64{}, "{}"}
+	next := offsets{partitions: []int32{}, offsets: []int64{}, replaced: "{}"}
 	if rules.window {
 		expires, err := p.covered(ctx, pair.topic)
 		if err == nil && expires {
@@ -120,6 +125,11 @@ func (p *pass) cleanPair(ctx context.Context, pair readPair, rules inboxRules) e
 		}
 		for partition, offset := range committed {
 			next.partitions, next.offsets = append(next.partitions, partition), append(next.offsets, offset)
+		}
+		if rules.window {
+			if next.copied, err = p.copiedSince(ctx, pair.topic, committed); err != nil {
+				return fmt.Errorf("inbox: unread records of consumer %s in %s: %w", pair.consumer, pair.topic, err)
+			}
 		}
 	}
 	p.result.Deleted["inbox"] += 0 // the result also lists a count of zero
@@ -156,7 +166,7 @@ func (p *pass) deleteRows(ctx context.Context, pair readPair, rules inboxRules, 
 		err := postgres.QueryRow(ctx, db, strings.ReplaceAll(p.query(inboxSQL), "{{lock}}", lock),
 			pair.consumer, pair.topic, pq.Array(places), p.belowFloor(rules.before), pq.Array(rules.states),
 			p.config.Committed != nil, pq.Array(next.partitions), pq.Array(next.offsets), rules.keepEvents, rules.duplicates, p.dry, rules.keepUnsent,
-			next.replaced,
+			next.replaced, next.copied,
 		).Scan(&rows, &duplicates, &stay)
 		if err != nil || rows == 0 || p.dry || !rules.record {
 			return err
@@ -184,6 +194,16 @@ func (p *pass) covered(ctx context.Context, topic string) (expires bool, err err
 		return false, fmt.Errorf("retention of the topic: %w", err)
 	}
 	return kept != Forever, p.config.Window().Check(kept)
+}
+
+// copiedSince returns the time of the oldest inbox row whose copy may be among a consumer's unread records. A repair sends a copy
+// only within the dedup window.
+func (p *pass) copiedSince(ctx context.Context, topic string, committed map[int32]int64) (sql.NullTime, error) {
+	if p.config.UnreadSince == nil {
+		return sql.NullTime{}, nil
+	}
+	since, err := guard.Ask(p.logger, "UnreadSince", func() (time.Time, error) { return p.config.UnreadSince(ctx, topic, committed) })
+	return sql.NullTime{Time: since.Add(-p.config.Inbox), Valid: !since.IsZero() && p.result.AsOf.Sub(since) > usualLag}, err
 }
 
 // replaced runs inbox_replaced.sql. A role with the grants of an earlier release gets no partition, so its pass keeps those rows.

@@ -174,6 +174,7 @@ func (p *pass) probe(ctx context.Context, planned cuts, rows *rowKind, parts []p
 		return found, err
 	}
 	probe := &pass{Cleaner: p.Cleaner, dry: true, probing: true, cuts: cuts{copies: planned.copies, parked: planned.parked}, result: newResult()}
+	probe.result.AsOf = p.result.AsOf
 	*rows.cut(&probe.cuts) = *rows.cut(&planned)
 	// A probe that fails cannot rule such a row out. Its error is about rows that stay anyway, so it must not end the pass.
 	failed := probe.runParts(ctx, parts) != nil

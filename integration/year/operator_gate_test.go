@@ -204,6 +204,9 @@ func (w *world) upkeep() {
 				Committed: func(ctx context.Context, consumer, topic string) (map[int32]int64, error) {
 					return topicinfo.NextOffsets(ctx, client, consumer, topic)
 				},
+				UnreadSince: func(ctx context.Context, topic string, committed map[int32]int64) (time.Time, error) {
+					return topicinfo.UnreadSince(ctx, client, topic, committed)
+				},
 				Retained: func(ctx context.Context, topic string) (time.Duration, error) {
 					return topicinfo.Retained(ctx, client, topic)
 				},

@@ -1,12 +1,12 @@
 -- Says where the events of a repair were sent. Parameters and indexes: see repair_pick.sql, which comes first.
--- Rows: topic, event_id, partition, offset, the earliest time at which a consumer can have had it, in microseconds, and whether it may
--- have come back from an archive.
+-- Rows: topic, event_id, partition, offset, the earliest time at which a consumer can have had it, in microseconds, whether it may
+-- have come back from an archive, and whether it was first sent before the time $4.
 select p.topic, p.event_id, r.partition, r."offset", floor(extract(epoch from greatest(o.created_at, 'epoch')) * 1000000)::bigint,
-       o.created_at < (select restored_until from {{schema}}.ledger_control) is true
+       o.created_at < (select restored_until from {{schema}}.ledger_control) is true, coalesce(r.sent_at, o.created_at) < $4::timestamptz
   from picked p
  cross join lateral (select o.created_at from {{schema}}.outbox o where o.shard = p.shard and o.position = p.position offset 0) o
   left join lateral (
-       select nullif(b.kafka_partitions[a.i], -1) as partition, nullif(b.kafka_offsets[a.i], -1) as "offset"
+       select nullif(b.kafka_partitions[a.i], -1) as partition, nullif(b.kafka_offsets[a.i], -1) as "offset", b.sent_at
          from {{schema}}.outbox_receipt_batch b
         cross join lateral (select array_position(b.positions, p.position) as i) a
         where b.shard = p.shard and b.bucket = p.position >> 10 and a.i is not null

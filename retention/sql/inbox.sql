@@ -5,6 +5,7 @@
 -- $9 keeps rows whose event is in the outbox, $10 also deletes the entries about duplicates, $11 only counts.
 -- $12 keeps rows whose event was unsent at $4, because they must recognise its later record.
 -- $13 the result of inbox_replaced.sql.
+-- $14 the time from which rows may have an unread copy, or null.
 -- {{lock}} locks the rows, except in a dry run.
 -- One row: rows deleted, duplicates deleted, and JSON with the reasons for keeping rows.
 -- Indexes: outbox_pkey, outbox_receipt_batch_pkey, inbox_duplicate_event_idx.
@@ -16,10 +17,12 @@ with page as materialized (
          case when p.updated_at >= $4::timestamptz then 'too_young'
               when p.state <> all($5::text[]) then 'not_final'
               -- No commit will come for a retired topic or consumer, or for the offsets of a topic that has been replaced.
-              when $6::boolean and p.kafka_offset is not null
+              when $6::boolean
                    and p.updated_at > (select coalesce(max(retired_at), '-infinity') from {{schema}}.retention_topic where topic = $2::text)
-                   and (p.created_at < ($13::text::jsonb ->> p.kafka_partition::text)::timestamptz) is not true
-                   and (p.kafka_offset < ($8::bigint[])[array_position($7::integer[], p.kafka_partition)]) is not true
+                   and (p.updated_at >= $14::timestamptz
+                        or p.kafka_offset is not null
+                           and (p.created_at < ($13::text::jsonb ->> p.kafka_partition::text)::timestamptz) is not true
+                           and (p.kafka_offset < ($8::bigint[])[array_position($7::integer[], p.kafka_partition)]) is not true)
                    and (select gone and waived_until < $4::timestamptz from {{schema}}.inbox_consumer
                          where consumer = $1::text and topic = $2::text) is not true then 'not_committed'
               when $9::boolean and exists (select from {{schema}}.outbox o where o.event_id = p.event_id offset 0) then 'event_kept'

@@ -37,6 +37,7 @@ func newReconcileRepair(a *app) *cobra.Command {
 		Short: "Send events again that are missing in their topic",
 		Long: `Sends the events again that a reconciliation found missing in their topic. They keep their event_id, key, headers and
 payload, and their order for each key. A consumer that already has an event skips it as a duplicate.
+Events near or past the end of the dedup window could take effect twice, and are sent only if you name them.
 
 Count the events with --dry-run, then add --confirm N, or use --yes. Events named with --event need no confirmation.
 After an interruption, run the command again: it sends only the rest. Check the result with "millrace reconcile run".
@@ -129,7 +130,7 @@ func (a *app) repair(ctx context.Context, db *sql.DB, l *ledger.Ledger, c config
 	case err != nil && (done.Sent > 0 || errors.Is(err, ledger.ErrRefused)):
 		err = errors.Join(command.ErrPartly, err)
 	case err == nil && done.Sent < done.Count:
-		err = fmt.Errorf(`%w: %d events were erased or are no longer in the outbox: end their findings with "millrace reconcile explain"`,
+		err = fmt.Errorf(`%w: %d events were erased or are no longer in the outbox, or grew too old meanwhile: end their findings with "millrace reconcile explain"`,
 			command.ErrPartly, done.Count-done.Sent)
 	}
 	return errors.Join(err, a.repaired(report))
@@ -138,7 +139,8 @@ func (a *app) repair(ctx context.Context, db *sql.DB, l *ledger.Ledger, c config
 func (a *app) repaired(r repairReport) error {
 	switch {
 	case r.AtRisk > 0:
-		a.Say("%d events are left out: their inbox rows may be deleted, so they could take effect twice. To send one anyway, name it with --event.", r.AtRisk)
+		a.Say("%d events are left out: they are near or past the end of a dedup window, so they could take effect twice. "+
+			`Give them to a consumer that lacks them with "millrace reconcile refill". To send one anyway, name it with --event.`, r.AtRisk)
 	case r.Found == 0:
 		a.Say("Nothing to send: run %s has no open finding of an event that is missing in its topic.", r.RunID)
 	case r.Count == 0:

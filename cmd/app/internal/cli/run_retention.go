@@ -124,6 +124,9 @@ func newCleaner(
 	settings.Committed = func(ctx context.Context, consumer, topic string) (map[int32]int64, error) {
 		return topicinfo.NextOffsets(ctx, client, consumer, topic)
 	}
+	settings.UnreadSince = func(ctx context.Context, topic string, committed map[int32]int64) (time.Time, error) {
+		return topicinfo.UnreadSince(ctx, client, topic, committed)
+	}
 	settings.Retained = func(ctx context.Context, topic string) (time.Duration, error) {
 		kept, err := topicinfo.Retentions(ctx, kadm.NewClient(client), topic)
 		return kept[topic].Age, err

@@ -1,0 +1,57 @@
+package refill
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"time"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+var (
+	//go:embed sql/window.sql
+	windowSQL string
+	//go:embed sql/handled_before.sql
+	handledBeforeSQL string
+)
+
+// Window is the dedup window of a database, at a time of its clock.
+type Window struct {
+	Now    time.Time
+	Length time.Duration
+}
+
+// Edge returns the time before which a copy of an event is unsafe: its inbox row may be deleted before the copy arrives. The margin
+// is a twentieth of the window. The edge moves in steps, so that the count of a dry run usually holds.
+func (w Window) Edge() time.Time {
+	margin := w.Length / 20
+	return w.Now.Truncate(min(margin/4, time.Hour)).Add(margin - w.Length)
+}
+
+// Window reads the shortest window of the database's cleaners. Without a recorded cleaner, it is the default.
+func (i Inbox) Window(ctx context.Context) (Window, error) {
+	w := Window{Length: inbox.DefaultDedupWindow}
+	var milliseconds sql.NullInt64
+	err := postgres.QueryRow(ctx, i.DB, i.query(windowSQL)).Scan(&w.Now, &milliseconds)
+	if milliseconds.Valid {
+		w.Length = time.Duration(milliseconds.Int64) * time.Millisecond
+	}
+	return w, err
+}
+
+// Expiring returns the ids of the events whose rows a peer may soon delete. A peer with the tables or grants of an earlier release
+// does not tell its window, and has no such events. Neither has the producer's own inbox, whose rows stay with their events.
+func (i Inbox) Expiring(ctx context.Context, events []Event) ([]string, error) {
+	if !i.Peer {
+		return nil, nil
+	}
+	w, err := i.Window(ctx)
+	if state := postgres.State(err); state == postgres.InsufficientPrivilege || state == postgres.UndefinedTable {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	return postgres.Collect(ctx, i.DB, func(id *string) []any { return []any{id} }, i.query(handledBeforeSQL), i.Consumer, IDs(events), w.Edge())
+}
