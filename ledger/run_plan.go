@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/ledger/internal/lives"
 )
 
 var (
@@ -45,6 +46,7 @@ type plan struct {
 
 	Ready     bool            `json:"ready"` // prepare has set the fields below
 	Topics    []TopicReport   `json:"topics"`
+	Lives     []lives.Life    `json:"lives"` // of these topics, before this run
 	Consumers []Consumer      `json:"consumers"`
 	Bounds    json.RawMessage `json:"bounds,omitempty"`   // which events do not wait for a consumer: see plan_facts.sql
 	Hearings  []hearing       `json:"hearings,omitempty"` // in the order of the witnesses' names
@@ -106,6 +108,9 @@ func (r *run) prepare(ctx context.Context) error {
 	}
 	if r.plan.Topics, err = r.partitions(ctx, topics); err != nil {
 		return err
+	}
+	if r.plan.Lives, err = lives.Load(ctx, r.db, r.config.Schema, r.plan.Proof.Topics); err != nil {
+		return fmt.Errorf("earlier runs: %w", err)
 	}
 	if err := r.listOutside(ctx); err != nil {
 		return fmt.Errorf("outside readers: %w", err)
@@ -310,8 +315,8 @@ func (r *run) storePlan(ctx context.Context) error {
 	return err
 }
 
-// classifyArguments returns $1 to $12 of classify.sql: the watermark, the run, the partitions, the readers, what witnesses have said,
-// and the base's snapshot and run.
+// classifyArguments returns $1 to $12 of classify.sql: the watermark, the run, the partitions, the readers and lives, what witnesses
+// have said, and the base's snapshot and run.
 func (r *run) classifyArguments(heard []outsideEvent) ([]any, error) {
 	var (
 		topics             []string
@@ -323,7 +328,7 @@ func (r *run) classifyArguments(heard []outsideEvent) ([]any, error) {
 		topics, partitions = append(topics, p.Topic), append(partitions, int64(p.Partition))
 		starts, ends, compact = append(starts, p.Start), append(ends, p.End), append(compact, p.Compacted)
 	}
-	readers, err := json.Marshal(map[string]any{"readers": r.plan.Proof.Readers, "bounds": r.plan.Bounds})
+	readers, err := json.Marshal(map[string]any{"readers": r.plan.Proof.Readers, "bounds": r.plan.Bounds, "lives": r.plan.Lives})
 	if err != nil {
 		return nil, err
 	}

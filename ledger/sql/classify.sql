@@ -5,6 +5,9 @@
     from jsonb_to_recordset(nullif($8::text::jsonb -> 'readers', 'null')) c(consumer text, topic text, witness text, forgotten boolean)
     left join jsonb_to_recordset(nullif($8::text::jsonb -> 'bounds', 'null'))
               b(consumer text, topic text, waived_until timestamptz, new_at timestamptz, starts jsonb) using (consumer, topic)
+), lives as materialized (
+  select * from jsonb_to_recordset(nullif($8::text::jsonb -> 'lives', 'null'))
+                l(topic text, starts jsonb, since timestamptz, until timestamptz, ended timestamptz, again boolean)
 ), heard as materialized (
   -- What witnesses say about each event, by outside reader.
   select event_id, states::jsonb from unnest($9::text[], $10::text[]) h(event_id, states)
@@ -36,6 +39,7 @@
   select e.*, r.sent_at, r.shard is not null or x.shard is not null as acknowledged, coalesce(x.topic, r.topic, e.topic) as sent_topic,
          case when x.shard is not null then x.partition else r.partition end as partition,
          case when x.shard is not null then x."offset" else r."offset" end as "offset",
+         coalesce(x.sent_at, r.sent_at) as placed_at,
          coalesce(get_bit(z.bits, e.position & 8191) = 1, false) as seen_now
     from e
     left join receipts r on r.shard = e.shard and r.position = e.position
@@ -60,11 +64,24 @@
                     where k.shard = e.shard and k.position = e.position and pg_visible_in_snapshot(k.xid, (select snapshot from s))), 'pending')
               when e.seen_now then 'published'
               when e.sent_at <= (select t.retired_at from {{schema}}.retention_topic t where t.topic = e.sent_topic) then 'expired'
+              -- A run has seen its offset expire in another life of the topic, and had not missed it.
+              when exists (
+                     select from lives l
+                      where l.topic = e.sent_topic and not l.again and e.placed_at > l.since and e.placed_at <= l.until
+                        and case when e.partition is null then jsonb_path_exists(l.starts, '$.* ? (@ > 0)')
+                                 else e."offset" < (l.starts ->> e.partition::text)::bigint end
+                        and not exists (select from {{schema}}.ledger_current f
+                                         where f.kind = 'missing_in_topic' and f.subject = e.event_id and f.state <> 'explained'
+                                           and f.found_at <= l.ended offset 0)) then 'expired'
               -- The expiry of its offset does not bring a lost event back. Only a copy at another offset can have expired unseen.
               when not e.seen and exists (
                      select from {{schema}}.ledger_current f
                       where f.kind = 'missing_in_topic' and f.subject = e.event_id and f.state <> 'explained'
-                        and (e.partition is null or (f.kafka_partition, f.kafka_offset) = (e.partition, e."offset")) offset 0) then 'missing'
+                        and (e.partition is null or (f.kafka_partition, f.kafka_offset) = (e.partition, e."offset"))
+                        -- If the last run on this life did not miss the event, the finding is from a run on the wrong broker.
+                        and not exists (select from lives l
+                                         where l.topic = e.sent_topic and l.again and e.placed_at > l.since and e.placed_at <= l.until and l.ended < f.found_at)
+                     offset 0) then 'missing'
               when e.partition is null and exists (select from places p where p.topic = e.sent_topic and (p.compacted or p.first > 0)) then 'expired'
               when e."offset" < e.first then 'expired'
               when e.compacted and e."offset" < e.behind then 'compacted'
