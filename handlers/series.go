@@ -20,7 +20,8 @@ import (
 // ran, one tick catches up, for the last missed instant. A new series begins with its next instant. The role needs a writer's rights.
 //
 // The key names the series among those of this declaration, in 1 to 255 bytes of UTF-8. Keep it when you change the schedule. It is
-// also the partition key, unless the event has an aggregate or a key of its own.
+// also the partition key, unless the event has an aggregate or a key of its own. If several databases send the series to one
+// topic, give each its own key or event.Tenant. Otherwise their ticks have one event_id, and consumers drop all but the first.
 //
 // The expression has the five fields of crontab, or is a name such as @daily. The day L is a month's last. The zone is a name such as
 // "UTC". A time of day that daylight saving skips ticks after the change, 02:30 at 03:30. A time that it repeats ticks the first
@@ -48,7 +49,7 @@ func (e Event[T]) Every(r Registrar, key, cron, zone string, value func(at time.
 				if err != nil {
 					return err
 				}
-				event.WithID(tick.EventID)(msg)
+				event.WithID(tick.EventID(msg.Metadata[event.TenantKey]))(msg)
 				msg.Metadata[event.TimeKey] = tick.Now.UTC().Format(time.RFC3339Nano)
 				if _, keyed := event.Key(msg); !keyed {
 					msg.Metadata[event.PartitionKeyKey] = key

@@ -50,7 +50,7 @@ type Series struct {
 
 // Tick is one event of a series.
 type Tick struct {
-	EventID string
+	Name
 	At, Now time.Time // its instant, and the database's time
 }
 

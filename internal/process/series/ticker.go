@@ -87,7 +87,7 @@ func (t *ticker) advance(ctx context.Context) error {
 	if !last.IsZero() {
 		// The row gets the time and not the instant. So of two schedules, only one catches up.
 		tickedUntil = now
-		if err := t.publish(event.ContextWithTx(ctx, tx), Tick{EventID: t.eventID(last), At: last, Now: now}); err != nil {
+		if err := t.publish(event.ContextWithTx(ctx, tx), Tick{Name: t.Name, At: last, Now: now}); err != nil {
 			return err
 		}
 	}
@@ -113,8 +113,14 @@ func (t *ticker) publish(ctx context.Context, tick Tick) (err error) {
 	return t.Publish(ctx, tick)
 }
 
-func (t *ticker) eventID(at time.Time) string {
-	return uuid.NewSHA1(tickSpace, fmt.Appendf(nil, "%s\x00%s\x00%s\x00%d", t.Topic, t.Type, t.Key, at.Unix())).String()
+// EventID returns the id of the tick's event. It includes the tenant, if there is one, because the databases of several tenants can
+// send the same series to one topic.
+func (t Tick) EventID(tenant string) string {
+	name := fmt.Appendf(nil, "%s\x00%s\x00%s\x00%d", t.Topic, t.Type, t.Key, t.At.Unix())
+	if tenant != "" {
+		name = fmt.Appendf(name, "\x00%s", tenant)
+	}
+	return uuid.NewSHA1(tickSpace, name).String()
 }
 
 func (t *ticker) statement(template string) string { return postgres.Statement(template, t.schema) }
