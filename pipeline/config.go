@@ -88,6 +88,10 @@ type Config struct {
 	// DeadLetterTopic receives a record of each dead letter. Default: the event's topic with the suffix ".dlq".
 	DeadLetterTopic string
 
+	// NoDeadLetterRecords turns those records off. The inbox still keeps each dead letter for a replay. Set it if nobody reads
+	// them, and you want no dead-letter topics.
+	NoDeadLetterRecords bool
+
 	// ReplayInterval is the longest wait before a due parked event or a replayed dead letter reaches its handler. After each nack
 	// the event waits longer, up to a minute. Default 1 s.
 	ReplayInterval time.Duration
@@ -163,7 +167,7 @@ func (c Config) Validate() error {
 func (c Config) shared() router.Config {
 	return router.Config{
 		Schema: c.Schema, ConsumeOnly: c.ConsumeOnly, Forwarder: c.Forwarder, Tracer: c.Tracer,
-		Retry: c.Retry, Park: c.Park, MaxCrashes: c.MaxCrashes, DeadLetterTopic: c.DeadLetterTopic,
+		Retry: c.Retry, Park: c.Park, MaxCrashes: c.MaxCrashes, DeadLetterTopic: c.DeadLetterTopic, NoDeadLetterRecords: c.NoDeadLetterRecords,
 		NoPrepare: c.NoPrepare, Isolation: c.Isolation, Batch: c.Batch,
 		JoinTransactions: c.JoinTransactions, Middleware: c.Middleware,
 		HandlerTimeout: c.HandlerTimeout, ReplayInterval: c.ReplayInterval, CloseTimeout: c.CloseTimeout,

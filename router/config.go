@@ -90,6 +90,10 @@ type Config struct {
 	// DeadLetterTopic receives a record of each dead letter. Default: the event's topic with the suffix ".dlq".
 	DeadLetterTopic string
 
+	// NoDeadLetterRecords turns those records off. The inbox still keeps each dead letter for a replay. Set it if your broker
+	// cannot take their ids, which can be longer than a UUID.
+	NoDeadLetterRecords bool
+
 	// ReplayInterval is the longest wait before a due parked event or a replayed dead letter reaches its handler. After each nack
 	// the event waits longer, up to a minute. Default 1 s.
 	ReplayInterval time.Duration
@@ -161,7 +165,9 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("Middleware: one is nil"))
 	}
 	errs = append(errs, middleware.DeadLetter{Publisher: &outbox.ContextPublisher{}, MaxCrashes: c.MaxCrashes}.Validate())
-	if c.DeadLetterTopic != "" {
+	if c.DeadLetterTopic != "" && c.NoDeadLetterRecords {
+		field("DeadLetterTopic", errors.New("it would get no record: leave it empty, or unset NoDeadLetterRecords"))
+	} else if c.DeadLetterTopic != "" {
 		field("DeadLetterTopic", event.ValidateTopic(c.DeadLetterTopic))
 	}
 	if c.Forwarder.Router != nil {

@@ -48,11 +48,15 @@ func (r *Router) steps(c *consumer, topic string) delivery.Config {
 	r.mu.Unlock()
 	retry := delivery.Retry(config.Retry)
 	retry.OnRetried = both(retry.OnRetried, bindDetail(config.OnRetried, c.name))
+	var records message.Publisher
+	if !config.NoDeadLetterRecords {
+		records = r.outbox
+	}
 	return delivery.Config{
 		Name: c.name, Routes: c.routes[topic], Retry: retry, Turns: c.turns, Outage: r.outage, Timeout: config.HandlerTimeout,
 		Trace: delivery.Trace{Tracer: config.Tracer, Consumer: c.name, Logger: r.logger}, Activity: r.monitor.Consumer(c.name),
 		Keeper: delivery.KeeperConfig{
-			DB: r.db, Schema: config.Schema, Publisher: r.outbox, Topic: config.DeadLetterTopic, MaxBytes: config.MaxMessageBytes,
+			DB: r.db, Schema: config.Schema, Publisher: records, Topic: config.DeadLetterTopic, MaxBytes: config.MaxMessageBytes,
 			Park: delivery.Park(config.Park), MaxCrashes: config.MaxCrashes, Logger: r.logger, OnDisposed: bindDetail(config.OnDisposed, c.name),
 		},
 		Effect: delivery.EffectConfig{
