@@ -46,7 +46,7 @@ func TestALostEventStaysOpenAndStoredAfterItsOffsetHasExpired(t *testing.T) {
 	require.Zero(t, report.Repaired)
 	require.EqualValues(testkit.Promise(t), 3, s.clean(retention.Config{}).Deleted["outbox"])
 
-	require.EqualValues(t, 2, s.repair(config, ledger.RepairRequest{RunID: report.RunID}).Sent)
+	require.EqualValues(t, 2, s.repair(config, ledger.RepairRequest{RunID: report.RunID, EventIDs: missing(report)}).Sent)
 	report = s.run(config)
 	require.True(t, report.Balanced)
 	require.EqualValues(t, 2, report.Repaired)
@@ -98,7 +98,7 @@ func TestADatabaseOfFormat26KeepsItsFindings(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, before.Anomalies, listed)
 	require.EqualValues(testkit.Promise(t), 4, s.clean(retention.Config{}).Deleted["outbox"])
-	require.EqualValues(t, 1, s.repair(config, ledger.RepairRequest{}).Sent)
+	require.EqualValues(t, 1, s.repair(config, ledger.RepairRequest{EventIDs: missing(report)}).Sent)
 	require.True(t, s.run(config).Balanced)
 }
 
@@ -195,7 +195,7 @@ func TestOlderRunsListTheirFindingsWithoutStoringThem(t *testing.T) {
 	require.Equal(t, 2, value[int](s, `select count(*) from millrace.ledger_finding`), "the newest run's, and the one that was explained after its run")
 	require.Equal(t, 4, value[int](s, `select count(*) from millrace.ledger_history`))
 	require.Equal(t, 1, value[int](s, `select sum(jsonb_array_length(report -> 'anomalies')) from millrace.ledger_run`))
-	require.EqualValues(t, 1, s.repair(config, ledger.RepairRequest{RunID: reports[1].RunID}).Sent)
+	require.EqualValues(t, 1, s.repair(config, ledger.RepairRequest{RunID: reports[1].RunID, EventIDs: []string{"lost1-v1"}}).Sent)
 
 	s.exec(`update millrace.ledger_history set ended_at = ended_at - interval '91 days';
 	        update millrace.ledger_explanation set explained_at = explained_at - interval '91 days'`)
