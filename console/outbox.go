@@ -23,6 +23,7 @@ type outboxPage struct {
 	Parked   []outbox.ParkedEvent
 	Next     string
 	Timers   []timers.Timer
+	Series   []timers.Series
 }
 
 type topic struct {
@@ -49,6 +50,9 @@ func (c *console) outbox(ctx context.Context, p *page) (err error) {
 			return v, err
 		}
 		if v.Timers, err = timers.List(ctx, c.db, c.config.Schema, timers.Filter{}, previewRows); err != nil {
+			return v, err
+		}
+		if v.Series, err = timers.ListSeries(ctx, c.db, c.config.Schema, timers.Filter{}, previewRows); err != nil {
 			return v, err
 		}
 		err = c.read(ctx, func(r *reader) {

@@ -168,3 +168,12 @@ func TestARefusedTimerIsShownAndCanBeCancelled(t *testing.T) {
 	require.Contains(t, s.expect(http.StatusConflict, "timers-cancel?id=1", "confirm=1&reason=why"), "Timer 1 has fired")
 	require.NotContains(t, s.get(""), "refused timer")
 }
+
+func TestAnOverdueSeriesIsShown(t *testing.T) {
+	s := newQuietSite(t)
+	s.exec(`insert into millrace.outbox_series (topic, event_type, key, next_at)
+		values ('days', 'day.ended', 'nightly', now() - interval '3 days'), ('days', 'hour.ended', 'hourly', now())`)
+	require.Contains(t, s.says("bad: 1 overdue series"), "due 3 days ago")
+	require.Regexp(t, `(?s)id="series".*key nightly.*overdue.*key hourly.*waiting`, s.get("outbox"))
+	require.NotContains(t, s.send(console.Viewer, "outbox", "").Body.String(), "nightly")
+}

@@ -48,6 +48,10 @@ func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {
 	l.execute("insert into millrace.outbox_timer (topic, event_type, key, event_id, due_at) values ('history', 'x', 'k', 'late', now())")
 	l.await(`millrace_outbox_timers{state="refused"} > 0`, "changes(millrace_outbox_oldest_timer_seconds[1m]) > 0")
 
+	t.Log("no process declares a series")
+	l.execute("insert into millrace.outbox_series (topic, event_type, key, next_at) values ('history', 'x', 'k', now() - interval '1 day')")
+	l.await("millrace_outbox_series_overdue_seconds > 0")
+
 	t.Log("two external calls have no outcome")
 	for n, step := range []string{"charge", "mail"} {
 		l.execute(`insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state, begun_at)

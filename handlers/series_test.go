@@ -109,6 +109,16 @@ func TestAChangedScheduleDoesNotTickForThePast(t *testing.T) {
 	require.Equal(t, []string{"01 03:00", "02 04:00", "03 05:00"}, w.ticks())
 }
 
+func TestARolledBackScheduleLeavesNoOverdueSeries(t *testing.T) {
+	t.Parallel()
+	w := newTower(t, "01 12:30")
+	daily := w.start("0 3 * * *")
+	w.start("@hourly")
+	w.at("01 13:30", daily)
+	require.Equal(t, "02 03:00", dayAndTime(testkit.Scan[time.Time](t, w.db, "select next_at from millrace.outbox_series").UTC()))
+	require.Empty(t, w.ticks())
+}
+
 func TestATickThatIsRepeatedAfterARestoreHasTheSameID(t *testing.T) {
 	t.Parallel()
 	var ids []string

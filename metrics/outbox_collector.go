@@ -76,7 +76,7 @@ type OutboxCollector struct {
 	live, shards, unowned, takeovers                *prometheus.Desc
 	paused, held, heldFor                           *prometheus.Desc
 	upkeepAt, balanced                              *prometheus.Desc
-	timers, oldestTimer                             *prometheus.Desc
+	timers, oldestTimer, series, overdueSeries      *prometheus.Desc
 }
 
 // maxPending is the count at which waiting.sql stops. The count of timers stops there too.
@@ -99,22 +99,24 @@ func NewOutboxCollector(db *sql.DB, config OutboxConfig) (*OutboxCollector, erro
 		db: db, config: config,
 		waiting: statement(inspection.WaitingSQL), waitingHeld: statement(waitingHeldSQL),
 		parked: statement(parkedSQL), fleet: statement(fleetSQL), top: statement(heldSQL), upkeep: statement(upkeepSQL),
-		up:           describe("database_up", "1 if PostgreSQL answered this scrape."),
-		pending:      describe("outbox_pending", "Committed events that are neither sent nor parked, of all relays. A lower bound: at most 100000 are counted, and of a held topic possibly only the first."),
-		oldest:       describe("outbox_oldest_pending_seconds", "Age of the oldest committed event that is neither sent nor parked, as far as the search for millrace_outbox_pending reaches."),
-		parkedEvents: describe("outbox_parked", "Parked events, by state.", "state"),
-		oldestParked: describe("outbox_oldest_parked_seconds", "For how long the oldest event has been parked, by state; 0 without any.", "state"),
-		live:         describe("outbox_live_relays", "Relays with a lease."),
-		shards:       describe("outbox_shards", "Shards there are."),
-		unowned:      describe("outbox_unowned_shards", "Shards without a live owner: nobody relays their events."),
-		takeovers:    describe("outbox_takeovers_without_progress", "Takeovers in a row after which nothing was sent, of the shard with the most."),
-		paused:       describe("outbox_paused", "What operators have paused, by kind.", "kind"),
-		held:         describe("outbox_held_topics", "Topics nothing is sent to: paused, unavailable or stalled."),
-		heldFor:      describe("outbox_topic_held_seconds", "For how long a topic has been held, for those held longest.", "topic", "reason"),
-		upkeepAt:     describe("upkeep_last_success_timestamp_seconds", "The last reconciliation's watermark, or the end of the last retention pass, in any process; absent if never.", "role"),
-		balanced:     describe("upkeep_balanced", "1 if the newest reconciliation of any process balanced."),
-		timers:       describe("outbox_timers", "Timers that have not fired, by state, among 100000 of each state.", "state"),
-		oldestTimer:  describe("outbox_oldest_timer_seconds", "How long ago the oldest overdue or refused timer was due, by state; 0 without any.", "state"),
+		up:            describe("database_up", "1 if PostgreSQL answered this scrape."),
+		pending:       describe("outbox_pending", "Committed events that are neither sent nor parked, of all relays. A lower bound: at most 100000 are counted, and of a held topic possibly only the first."),
+		oldest:        describe("outbox_oldest_pending_seconds", "Age of the oldest committed event that is neither sent nor parked, as far as the search for millrace_outbox_pending reaches."),
+		parkedEvents:  describe("outbox_parked", "Parked events, by state.", "state"),
+		oldestParked:  describe("outbox_oldest_parked_seconds", "For how long the oldest event has been parked, by state; 0 without any.", "state"),
+		live:          describe("outbox_live_relays", "Relays with a lease."),
+		shards:        describe("outbox_shards", "Shards there are."),
+		unowned:       describe("outbox_unowned_shards", "Shards without a live owner: nobody relays their events."),
+		takeovers:     describe("outbox_takeovers_without_progress", "Takeovers in a row after which nothing was sent, of the shard with the most."),
+		paused:        describe("outbox_paused", "What operators have paused, by kind.", "kind"),
+		held:          describe("outbox_held_topics", "Topics nothing is sent to: paused, unavailable or stalled."),
+		heldFor:       describe("outbox_topic_held_seconds", "For how long a topic has been held, for those held longest.", "topic", "reason"),
+		upkeepAt:      describe("upkeep_last_success_timestamp_seconds", "The last reconciliation's watermark, or the end of the last retention pass, in any process; absent if never.", "role"),
+		balanced:      describe("upkeep_balanced", "1 if the newest reconciliation of any process balanced."),
+		timers:        describe("outbox_timers", "Timers that have not fired, by state, among 100000 of each state.", "state"),
+		series:        describe("outbox_series", "Series of recurring events, by state.", "state"),
+		overdueSeries: describe("outbox_series_overdue_seconds", "How long ago the oldest overdue series should have ticked; 0 without any."),
+		oldestTimer:   describe("outbox_oldest_timer_seconds", "How long ago the oldest overdue or refused timer was due, by state; 0 without any.", "state"),
 	}, nil
 }
 
@@ -122,7 +124,7 @@ func NewOutboxCollector(db *sql.DB, config OutboxConfig) (*OutboxCollector, erro
 func (c *OutboxCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.up, c.pending, c.oldest, c.parkedEvents, c.oldestParked, c.live, c.shards, c.unowned, c.takeovers, c.paused, c.held, c.heldFor,
-		c.upkeepAt, c.balanced, c.timers, c.oldestTimer,
+		c.upkeepAt, c.balanced, c.timers, c.oldestTimer, c.series, c.overdueSeries,
 	} {
 		out <- d
 	}
@@ -153,6 +155,7 @@ func (c *OutboxCollector) Collect(out chan<- prometheus.Metric) {
 	c.collectHeld(ctx, gauge)
 	c.collectParked(ctx, gauge)
 	c.collectTimers(ctx, gauge)
+	c.collectSeries(ctx, gauge)
 }
 
 // collectUpkeep repeats what reconciliation and retention export, because their own metrics end with their process.
@@ -227,6 +230,16 @@ func (c *OutboxCollector) collectTimers(ctx context.Context, gauge gauge) {
 	gauge(c.timers, float64(t.Refused), timers.Refused)
 	gauge(c.oldestTimer, t.OverdueFor.Seconds(), timers.Overdue)
 	gauge(c.oldestTimer, t.RefusedFor.Seconds(), timers.Refused)
+}
+
+func (c *OutboxCollector) collectSeries(ctx context.Context, gauge gauge) {
+	t, err := timers.CountSeries(ctx, c.db, c.config.Schema)
+	if err != nil {
+		return
+	}
+	gauge(c.series, float64(t.Waiting), timers.Waiting)
+	gauge(c.series, float64(t.Overdue), timers.Overdue)
+	gauge(c.overdueSeries, t.OverdueFor.Seconds())
 }
 
 func (c *OutboxCollector) collectHeld(ctx context.Context, gauge gauge) {

@@ -113,10 +113,13 @@ func TestTimersAreCountedByStateWithARelaysRights(t *testing.T) {
 	r.execute(`insert into millrace.outbox_timer (topic, event_type, key, event_id, due_at, failures, retry_at)
 		values ('orders', 'x', 'a', 'a', now() + interval '1 h', 0, null), ('orders', 'x', 'b', 'b', now() + interval '2 h', 0, null),
 		       ('orders', 'x', 'c', 'c', now() - interval '1 h', 0, null), ('orders', 'x', 'd', 'd', now() - interval '2 h', 3, now() + interval '4 min')`)
+	r.execute("insert into millrace.outbox_series (topic, event_type, key, next_at) values ('t', 'x', 'a', now() - interval '3 h'), ('t', 'x', 'b', now())")
 	r.db = testkit.Open(t, "pgx", testkit.As(t, r.dsn, migrations.Relay))
 	s := r.show(func() outbox.Stats { return outbox.Stats{} })
 	s.become(map[string]float64{"outbox_timers{state=waiting}": 2, "outbox_timers{state=overdue}": 1, "outbox_timers{state=refused}": 1})
+	s.become(map[string]float64{"outbox_series{state=waiting}": 1, "outbox_series{state=overdue}": 1})
 	values := s.values()
 	require.InDelta(t, 3600, values["outbox_oldest_timer_seconds{state=overdue}"], 60)
+	require.InDelta(t, 3*3600, values["outbox_series_overdue_seconds"], 60)
 	require.InDelta(t, 7200, values["outbox_oldest_timer_seconds{state=refused}"], 60)
 }

@@ -124,6 +124,7 @@ var rights = map[Purpose][]Right{
 	),
 	Relay: slices.Concat(
 		on("outbox_timer", "SELECT", "id due_at retry_at failures"), on("outbox_timer_id_seq", "SELECT"), on("fire_timers(bigint[], bigint)", "EXECUTE"),
+		on("outbox_series", "SELECT", "next_at"), // for the metrics
 		on("outbox", "SELECT"),
 		on("outbox_receipt_batch", "SELECT"),
 		on("outbox_receipt_batch", "INSERT", "shard bucket positions kafka_partitions kafka_offsets attempts topic claim_version"),
@@ -184,7 +185,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_relay", "SELECT"), on("outbox_shard", "SELECT"), on("outbox_lane", "SELECT"),
 		on("outbox_parked", "SELECT"),
 		on("outbox_parked", "UPDATE", "state blocks attempts due_at topic_override metadata_override owner revision updated_at"),
-		on("outbox_discard", "INSERT"), on("outbox_carrier", "SELECT"), on("outbox_series", "SELECT"),
+		on("outbox_discard", "INSERT"), on("outbox_carrier", "SELECT"), on("outbox_series", "SELECT DELETE"),
 		on("outbox_timer", "SELECT DELETE"),
 		on("outbox_pause", "SELECT DELETE"), on("outbox_pause", "INSERT", "topic aggregate_type aggregate_id reason actor"),
 		on("outbox_control", "SELECT"), on("outbox_control", "UPDATE", "version"),

@@ -102,6 +102,16 @@ groups:
           summary: The outbox of {{ $labels.job }} refuses the events of {{ $value }} timers.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracetimersrefused
 
+      - alert: MillraceSeriesOverdue
+        expr: |
+          max by (job) (millrace_outbox_series_overdue_seconds) > 0
+            unless on (job) millrace:outage == 2
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: A series of {{ $labels.job }} should have ticked {{ humanizeDuration $value }} ago.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceseriesoverdue
+
       - alert: MillraceTopicHeld
         expr: |
           max by (job, topic, reason) (millrace_outbox_topic_held_seconds{reason!="paused"}) >= 45

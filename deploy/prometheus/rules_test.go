@@ -267,6 +267,7 @@ func TestEachAlertRingsForItsTroubleAndForNothingElse(t *testing.T) {
 		{"MillraceEventsQuarantined", 11, []string{of("outbox_parked", "0x39 2x300", `,state="quarantined"`)}},
 		{"MillraceCallsUnknown", 11, []string{of("inbox_unknown_calls", "_x40 1x300", mails)}},
 		{"MillraceTimersOverdue", 15, []string{of("outbox_oldest_timer_seconds", "2x39 400x300", `,state="overdue"`)}},
+		{"MillraceSeriesOverdue", 11, []string{of("outbox_series_overdue_seconds", "0x39 600+15x300")}},
 		{"MillraceTimersRefused", 15, []string{
 			of("outbox_timers", "0x39 1x300", `,state="refused"`), of("outbox_oldest_timer_seconds", "0x39 3600x300", `,state="refused"`),
 		}},

@@ -23,6 +23,13 @@ const (
 
 	// clockTolerance is how far the database's clock may go back without an error. No two instants are closer.
 	clockTolerance = time.Minute
+
+	// lookInterval is the longest time between two looks at a row. A process with another schedule may have left an instant there for
+	// which nobody ticks, and the series would seem overdue.
+	lookInterval = 5 * time.Minute
+
+	// Patience is how long after its next instant a series is overdue. By then, any process that declares it has looked at its row.
+	Patience = 2 * lookInterval
 )
 
 var (
@@ -48,7 +55,9 @@ type ticker struct {
 }
 
 // due also reports a clock that went back, because next may then be far too late.
-func (t *ticker) due(now time.Time) bool { return !now.Before(t.next) || now.Before(t.looked) }
+func (t *ticker) due(now time.Time) bool {
+	return !now.Before(t.next) || now.Before(t.looked) || now.Sub(t.looked) >= lookInterval
+}
 
 // advance publishes the last instant that has passed since the series' last tick, if there is one. It is safe to repeat after any
 // error, also if the answer to COMMIT was lost.
@@ -91,7 +100,7 @@ func (t *ticker) advance(ctx context.Context) error {
 			return err
 		}
 	}
-	if starting || !last.IsZero() {
+	if starting || !last.IsZero() || expected.Before(now) {
 		if _, err := tx.ExecContext(ctx, t.statement(advanceSQL), t.Topic, t.Type, t.Key, tickedUntil.UTC(), next.UTC()); err != nil {
 			return err
 		}

@@ -1,5 +1,5 @@
-// Package timers counts, lists and cancels the timers that have not fired. Metrics, commands, console and test kit share it, so that
-// all give the same answer.
+// Package timers counts, lists and cancels the timers that have not fired, and the series. Metrics, commands, console and test kit
+// share it, so that all give the same answer.
 package timers
 
 import (

@@ -26,7 +26,7 @@ func (f *Flow) findings() (found []Concern) {
 	return found
 }
 
-// stuckTimers returns the concerns of timers that should have fired.
+// stuckTimers returns the concerns of timers and series that should have fired.
 func (f *Flow) stuckTimers() (found []Concern) {
 	t, page := f.Timers, link("outbox")+"#timers"
 	if t.Refused > 0 {
@@ -38,6 +38,11 @@ func (f *Flow) stuckTimers() (found []Concern) {
 		found = append(found, Concern{Tone: "bad", Title: prose.Count(t.Overdue, "overdue timer"), Link: page, Command: "timers list",
 			Detail:  "The oldest was due " + prose.Span(t.OverdueFor) + ` ago. Check that a relay runs, and look for long transactions with "millrace doctor".`,
 			Outlook: "When a relay can fire them."})
+	}
+	if s := f.Series; s.Overdue > 0 {
+		found = append(found, Concern{Tone: "bad", Title: prose.Number(s.Overdue) + " overdue series", Link: link("outbox") + "#series", Command: "timers list",
+			Detail:  "A tick was due " + prose.Span(s.OverdueFor) + " ago. Check that a running process declares the series, and read its log.",
+			Outlook: `When a process ticks. If you have removed the series, run "millrace timers forget".`})
 	}
 	return found
 }

@@ -44,6 +44,7 @@ type Flow struct {
 	Replays               []Replay
 	Runs                  []ledger.Summary
 	Timers                timers.Totals
+	Series                timers.SeriesTotals
 	Calls                 []calls.Total
 	Skips                 []roster.Skipped // of types that have a route now
 	Now                   time.Time        // by the database's clock

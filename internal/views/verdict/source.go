@@ -57,7 +57,7 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 	if err = reading.Run(ctx, s.db, s.schema, files, func(r *reading.Reader) { f.read(ctx, r) }); err != nil {
 		return f, err
 	}
-	var errs [8]error
+	var errs [9]error
 	f.Relays, errs[0] = s.operator.Relays(ctx)
 	f.Held, errs[1] = s.operator.Held(ctx)
 	f.Paused, errs[2] = s.operator.Paused(ctx)
@@ -66,6 +66,7 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 	f.Timers, errs[5] = timers.Count(ctx, s.db, s.schema, maxTimers)
 	f.Calls, errs[6] = calls.Count(ctx, s.db, s.schema, maxCallers)
 	f.Skips, errs[7] = roster.Skips(ctx, s.db, s.schema, roster.SkipFilter{Routed: true, Most: maxSkips, Types: maxSkipTypes})
+	f.Series, errs[8] = timers.CountSeries(ctx, s.db, s.schema)
 	for _, relay := range f.Relays {
 		if relay.Live {
 			f.LiveRelays++

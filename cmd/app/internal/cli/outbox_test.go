@@ -372,3 +372,24 @@ func TestWhatIsParkedIsNowhereCountedAsSent(t *testing.T) {
 	require.Len(t, testkit.ReadTopic(t, topic), 7)
 	r.stop(syscall.SIGTERM, 0)
 }
+
+func TestAnOverdueSeriesIsListedAndCanBeForgotten(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, testkit.As(t, dsn, migrations.Operator))
+	testkit.Exec(t, db, `insert into millrace.outbox_series (topic, event_type, key, next_at)
+		values ('days', 'day.ended', 'nightly', now() - interval '3 days'), ('days', 'hour.ended', 'hourly', now()), ('other', 'x', 'nightly', now() - interval '1 day')`)
+	require.Regexp(t, `(?s)nightly\W+overdue.*hourly\W+waiting`, do(0, "timers", "list").stdout)
+	var report struct{ Series []struct{ Key string } }
+	do(0, "timers", "list", "--state", "waiting", "--json").document(t, &report)
+	require.Equal(t, []struct{ Key string }{{"hourly"}}, report.Series)
+	require.Empty(t, do(0, "timers", "list", "-o", "jsonl").stdout)
+
+	do(5, "timers", "forget", "hourly")
+	do(2, "timers", "forget", "nightly")
+	do(2, "timers", "forget", "", "--topic", "days")
+	do(0, "timers", "forget", "nightly", "--topic", "days", "--dry-run")
+	do(0, "timers", "forget", "nightly", "--topic", "days", "--actor", "ann")
+	require.Equal(t, 2, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_series"))
+	require.Equal(t, "ann series.forget day.ended", testkit.Scan[string](t, db, "select concat_ws(' ', actor, action, detail ->> 'event_type') from millrace.audit"))
+}

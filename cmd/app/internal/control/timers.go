@@ -20,7 +20,7 @@ import (
 )
 
 func (c Commands) newTimers() *cobra.Command {
-	return command.Group("timers", "List or cancel timers that have not fired", c.newTimersList(), c.newTimersCancel())
+	return command.Group("timers", "List or remove timers and series", c.newTimersList(), c.newTimersCancel(), c.newTimersForget())
 }
 
 func defineTimerFilter(cmd *cobra.Command) *timers.Filter {
@@ -32,13 +32,20 @@ func defineTimerFilter(cmd *cobra.Command) *timers.Filter {
 	return f
 }
 
-// findTimers returns up to limit timers, and whether more match.
-func findTimers(ctx context.Context, db *sql.DB, schema string, f timers.Filter, limit int) (found []timers.Timer, more bool, err error) {
+func checkTimerFilter(f timers.Filter) error {
 	switch {
 	case !slices.Contains([]string{"", timers.Waiting, timers.Overdue, timers.Refused}, f.State):
-		return nil, false, command.Usage(fmt.Errorf("--state %q is unknown: use waiting, overdue or refused", f.State))
+		return command.Usage(fmt.Errorf("--state %q is unknown: use waiting, overdue or refused", f.State))
 	case !postgres.IsText(f.Topic + " " + f.EventType + " " + f.Key):
-		return nil, false, command.Usage(errors.New("--topic, --type and --key must be UTF-8 without U+0000"))
+		return command.Usage(errors.New("--topic, --type and --key must be UTF-8 without U+0000"))
+	}
+	return nil
+}
+
+// findTimers returns up to limit timers, and whether more match.
+func findTimers(ctx context.Context, db *sql.DB, schema string, f timers.Filter, limit int) (found []timers.Timer, more bool, err error) {
+	if err := checkTimerFilter(f); err != nil {
+		return nil, false, err
 	}
 	found, err = timers.List(ctx, db, schema, f, limit+1)
 	return found[:min(len(found), limit)], len(found) > limit, err
@@ -53,12 +60,15 @@ type timersReport struct {
 func (c Commands) newTimersList() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List timers: the refused ones, then the others by time",
+		Short: "List timers and series",
 		Long: `Lists the timers that have not fired: first the refused ones, then the others in the order of their times.
 
   waiting  its time has not come
   overdue  no relay runs, or a transaction holds the timer or its aggregate
-  refused  the outbox did not take its event; a relay tries again at least every five minutes`,
+  refused  the outbox did not take its event; a relay tries again at least every five minutes
+
+The series of recurring events follow, except with --output jsonl. The filters apply to them too. A series is overdue
+ten minutes after a missing tick: no running process declares it, or its tick fails.`,
 		Args: command.NoArgs,
 	}
 	filter := defineTimerFilter(cmd)
@@ -74,8 +84,18 @@ func (c Commands) newTimersList() *cobra.Command {
 		if more {
 			c.Say("More timers match. Add a filter, or raise --limit.")
 		}
-		report := timersReport{len(found), more, found}
-		return command.Listing(c.App, found, report, report.show)
+		series, err := findSeries(ctx, db, schema, *filter, *limit)
+		if err != nil {
+			return err
+		}
+		if series.MoreSeries {
+			c.Say("More series match. Add a filter, or raise --limit.")
+		}
+		report := struct {
+			timersReport
+			seriesReport
+		}{timersReport{len(found), more, found}, series}
+		return command.Listing(c.App, found, report, report.timersReport.show, series.show)
 	})
 }
 

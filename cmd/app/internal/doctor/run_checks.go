@@ -174,7 +174,7 @@ type subject struct {
 var subjects = []subject{
 	reachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, wakeUp, horizon, prepared, slots,
 	standbys, failover, debezium, movedKeys, relays, shards, overlooked, parked, held, skippedEvents, stuckTimers,
-	deadLetters, unknownCalls, retentionWindow, upkeepPace, tables,
+	overdueSeries, deadLetters, unknownCalls, retentionWindow, upkeepPace, tables,
 	brokerVersion, topicIDs, brokerSettings, producer, idempotence, consumer, committedOffsets, consumerMembers, topics,
 }
 

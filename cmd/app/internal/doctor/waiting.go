@@ -31,6 +31,23 @@ var stuckTimers = subject{
 	},
 }
 
+var overdueSeries = subject{
+	names: []string{"outbox.series"},
+	needs: postgresService,
+	look: func(ctx context.Context, e *examination) ([]Check, error) {
+		const name = "outbox.series"
+		t, err := timers.CountSeries(ctx, e.DB, e.config.Schema)
+		switch {
+		case err != nil:
+			return nil, err
+		case t.Overdue > 0:
+			return []Check{warning(name, "overdue series: %d, the oldest due %s ago. Check that a running process declares them, and see: millrace timers list",
+				t.Overdue, rounded(t.OverdueFor))}, nil
+		}
+		return []Check{ok(name, "none is overdue; waiting: %d", t.Waiting)}, nil
+	},
+}
+
 var deadLetters = subject{
 	names: []string{"inbox.dead_letters"},
 	needs: postgresService,

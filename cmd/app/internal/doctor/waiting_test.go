@@ -29,3 +29,10 @@ func TestDeadLettersAreAWarning(t *testing.T) {
 		select case when n > 7 then 'mail' else 'billing' end, n, 'dead', 'orders', '', '{}' from generate_series(1, 177) n`)
 	require.Contains(t, checkAsRelay(t, dsn, "inbox.dead_letters"), "warning: dead letters: 177, of which consumer mail has 170 from topic orders")
 }
+
+func TestAnOverdueSeriesIsAWarning(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, `insert into millrace.outbox_series (topic, event_type, key, next_at)
+		values ('days', 'day.ended', 'nightly', now() - interval '3 days'), ('days', 'hour.ended', 'hourly', now())`)
+	require.Contains(t, checkAsRelay(t, dsn, "outbox.series"), "warning: overdue series: 1, the oldest due 72h")
+}
