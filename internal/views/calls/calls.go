@@ -59,12 +59,13 @@ type Call struct {
 type Filter struct {
 	Consumer, Step string
 	EventIDs       []string
+	Since, Until   time.Time // of BegunAt; Until is excluded
 }
 
 // List returns up to limit unknown calls, the oldest first.
 func List(ctx context.Context, db postgres.Querier, schema string, f Filter, limit int) ([]Call, error) {
 	list, err := postgres.Collect(ctx, db, func(c *Call) []any { return []any{&c.Consumer, &c.EventID, &c.Step, &c.Key, &c.BegunAt, &c.EventState} },
-		postgres.Statement(listSQL, schema), f.Consumer, f.Step, pq.Array(f.EventIDs), limit)
+		postgres.Statement(listSQL, schema), f.Consumer, f.Step, pq.Array(f.EventIDs), limit, f.Since, sql.NullTime{Time: f.Until, Valid: !f.Until.IsZero()})
 	if err != nil {
 		return nil, fmt.Errorf("list unknown calls: %w", err)
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -396,4 +397,23 @@ func TestAnOperatorRecordsOnlyTheMissingOutcomeOfACall(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, outcome)
 	}
+}
+
+func TestOutcomesAreRecordedByFilter(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, testkit.As(t, dsn, migrations.Operator))
+	testkit.Exec(t, db, `insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state, begun_at)
+		select 'billing', n, step, 'k', 'begun', now() - n * interval '10 h' from generate_series(1, 4) n, unnest('{charge,mail}'::text[]) step`)
+	record := []string{"calls", "record", "--outcome", "sent", "--reason", "why"}
+	some := slices.Clip(append(record, "--step", "mail", "--since", "35h", "--until", "15h"))
+	do(2, append(record, "--yes")...)
+	do(2, append(record, "1", "2", "--step", "mail")...)
+	do(2, some...)
+	do(6, append(some, "--confirm", "3")...)
+	require.Contains(t, do(0, append(some, "--dry-run")...).stdout, "would be recorded: 2")
+	require.Contains(t, do(0, append(some, "--confirm", "2", "--json")...).stdout, `"count": 2`)
+	do(5, append(some, "--yes")...)
+	require.Equal(t, []string{"2mail", "3mail"}, testkit.Column[string](t, db, "select event_id || step from millrace.external_effect where outcome = 'sent' order by 1"))
+	require.Equal(t, 2, testkit.Scan[int](t, db, "select count(*) from millrace.audit"))
 }

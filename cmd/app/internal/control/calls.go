@@ -20,21 +20,32 @@ import (
 )
 
 func (c Commands) newCalls() *cobra.Command {
-	return command.Group("calls", "List external calls whose outcome is unknown, or record one", c.newCallsList(), c.newCallsRecord())
+	return command.Group("calls", "List external calls whose outcome is unknown, or record their outcomes", c.newCallsList(), c.newCallsRecord())
 }
 
-func defineCallFilter(cmd *cobra.Command) *calls.Filter {
-	f := &calls.Filter{}
+// callFilter holds the flags that select calls.
+type callFilter struct {
+	calls.Filter
+	since, until string
+}
+
+func defineCallFilter(cmd *cobra.Command) *callFilter {
+	f := &callFilter{}
 	cmd.Flags().StringVar(&f.Consumer, "consumer", "", "only calls of this consumer")
 	cmd.Flags().StringVar(&f.Step, "step", "", "only calls of this step")
+	cmd.Flags().StringVar(&f.since, "since", "", "only calls begun since this time, or this long ago")
+	cmd.Flags().StringVar(&f.until, "until", "", "only calls begun before this time, or this long ago")
 	return f
 }
 
-func findCalls(ctx context.Context, db *sql.DB, schema string, f calls.Filter, limit int) ([]calls.Call, error) {
+func findCalls(ctx context.Context, db *sql.DB, schema string, f callFilter, limit int) (_ []calls.Call, err error) {
+	if f.Since, f.Until, err = command.Period(f.since, f.until); err != nil {
+		return nil, err
+	}
 	if !postgres.IsText(f.Consumer + " " + f.Step + " " + strings.Join(f.EventIDs, " ")) {
 		return nil, command.Usage(errors.New("--consumer, --step and the event's id must be UTF-8 without U+0000"))
 	}
-	return calls.List(ctx, db, schema, f, limit)
+	return calls.List(ctx, db, schema, f.Filter, limit)
 }
 
 type callsReport struct {
@@ -94,45 +105,118 @@ type recordReport struct {
 
 func (c Commands) newCallsRecord() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "record EVENT_ID --outcome TEXT --reason TEXT",
-		Short: "Record the missing outcome of a call",
+		Use:   "record [EVENT_ID] --outcome TEXT --reason TEXT",
+		Short: "Record the missing outcome of a call, or of many",
 		Long: `Records the outcome of a call from "calls list". If the event is handled again, its handler gets this outcome and does
 not make the call. So give the bytes that the handler's call would have returned. You cannot change them afterwards.
 
 If the call did not take effect and you still want it made, record nothing: replay the event with "dlq replay".
 If the event has several unknown calls, choose one with --consumer and --step.
 
-Exit codes: 5 no such unknown call, 6 the call has changed meanwhile.`,
-		Args: command.ExactArgs(1),
+Without an id, it records the same outcome for all calls that match the filters. Count them with --dry-run, then add
+--confirm N. A call that is still running is never changed.
+
+Exit codes: 4 some calls are left or have changed meanwhile, 5 no such unknown call, 6 the call has changed meanwhile,
+or the number differs from --confirm.`,
 	}
 	filter, outcome := defineCallFilter(cmd), defineOutcome(cmd)
 	by := c.defineAuthor(cmd, "")
-	dryRun := cmd.Flags().Bool("dry-run", false, "check the change, but do not make it")
+	var confirmation command.Confirmation
+	confirmation.Define(cmd, "calls")
 	return c.onDatabase(cmd, func(ctx context.Context, db *sql.DB, schema string, args []string) error {
 		content, err := outcome()
 		if err != nil {
 			return command.Usage(err)
 		}
-		filter.EventIDs = args
-		found, err := findCalls(ctx, db, schema, *filter, 2)
-		switch {
-		case err != nil:
-			return err
-		case len(found) == 0:
-			return fmt.Errorf("a matching unknown call of event %q was %w. It may have an outcome, or still be attempted.\nSee: millrace calls list", args[0], command.ErrNotFound)
-		case len(found) > 1:
-			return command.Usage(fmt.Errorf(`event %q has several unknown calls: choose one from "calls list" with --consumer and --step`, args[0]))
-		case !*dryRun:
-			err = found[0].Record(ctx, db, schema, content, *by)
+		if len(args) > 1 || len(args) == 0 && filter.Consumer+filter.Step+filter.since+filter.until == "" {
+			return command.Usage(errors.New("name one event, or select calls with --consumer, --step, --since or --until"))
 		}
-		if errors.Is(err, calls.ErrChanged) {
-			return fmt.Errorf("%w: %w", command.ErrConflict, err)
-		} else if err != nil {
+		if err := confirmation.Check(cmd, len(args) == 1, "records one outcome for all calls that match"); err != nil {
 			return err
 		}
-		report := recordReport{found[0], len(content), *dryRun}
-		return c.Document(report, report.show)
+		r := recording{c.App, db, schema, *filter, content, *by, confirmation}
+		if len(args) == 1 {
+			return r.one(ctx, args[0])
+		}
+		return r.all(ctx)
 	})
+}
+
+// recording is one run of "calls record".
+type recording struct {
+	app     *command.App
+	db      *sql.DB
+	schema  string
+	filter  callFilter
+	outcome []byte
+	by      inbox.By
+	command.Confirmation
+}
+
+const noUnknownCall = "It may have an outcome, or still be running or attempted.\nSee: millrace calls list"
+
+func (r recording) one(ctx context.Context, eventID string) error {
+	r.filter.EventIDs = []string{eventID}
+	found, err := findCalls(ctx, r.db, r.schema, r.filter, 2)
+	switch {
+	case err != nil:
+		return err
+	case len(found) == 0:
+		return fmt.Errorf("a matching unknown call of event %q was %w. %s", eventID, command.ErrNotFound, noUnknownCall)
+	case len(found) > 1:
+		return command.Usage(fmt.Errorf(`event %q has several unknown calls: choose one from "calls list" with --consumer and --step`, eventID))
+	}
+	recorded, err := r.record(ctx, found)
+	if err != nil {
+		return err
+	} else if len(recorded) == 0 {
+		return fmt.Errorf("%w: %w", command.ErrConflict, calls.ErrChanged)
+	}
+	report := recordReport{found[0], len(r.outcome), r.DryRun}
+	return r.app.Document(report, report.show)
+}
+
+func (r recording) all(ctx context.Context) error {
+	found, err := findCalls(ctx, r.db, r.schema, r.filter, inbox.MaxSelection+1)
+	if err != nil {
+		return err
+	} else if len(found) == 0 {
+		return fmt.Errorf("a matching unknown call was %w. %s", command.ErrNotFound, noUnknownCall)
+	}
+	more := len(found) > inbox.MaxSelection
+	found = found[:min(len(found), inbox.MaxSelection)]
+	recorded, err := r.record(ctx, found)
+	switch {
+	case err != nil && len(recorded) == 0:
+		return err
+	case err != nil:
+		err = fmt.Errorf("%w: %w", command.ErrPartly, err)
+	case more:
+		err = fmt.Errorf("%w: more calls match, so run the command again after these", command.ErrPartly)
+	case len(recorded) < len(found):
+		err = fmt.Errorf("%w: %d calls have changed meanwhile", command.ErrPartly, len(found)-len(recorded))
+	}
+	report := recordAllReport{callsReport{len(recorded), more, recorded}, len(r.outcome), r.DryRun}
+	return errors.Join(err, r.app.Document(report, report.show))
+}
+
+// record returns the calls that have got the outcome, also with an error. It leaves out a call that has changed.
+func (r recording) record(ctx context.Context, found []calls.Call) ([]calls.Call, error) {
+	if r.DryRun {
+		return found, nil
+	}
+	if err := r.Compare("calls", func() (int64, error) { return int64(len(found)), nil }); err != nil {
+		return nil, err
+	}
+	recorded := []calls.Call{}
+	for _, call := range found {
+		if err := call.Record(ctx, r.db, r.schema, r.outcome, r.by); err == nil {
+			recorded = append(recorded, call)
+		} else if !errors.Is(err, calls.ErrChanged) {
+			return recorded, err
+		}
+	}
+	return recorded, nil
 }
 
 // defineOutcome adds the three ways to give an outcome, and returns the function that reads it.
@@ -164,5 +248,18 @@ func (r recordReport) show(t table.Writer) {
 		t.SetCaption(`The outcome is recorded. The event is still a dead letter: finish it with "millrace dlq replay".`)
 	default:
 		t.SetCaption("The outcome is recorded.")
+	}
+}
+
+type recordAllReport struct {
+	callsReport
+	OutcomeBytes int  `json:"outcome_bytes"`
+	DryRun       bool `json:"dry_run"`
+}
+
+func (r recordAllReport) show(t table.Writer) {
+	r.callsReport.show(t)
+	if t.SetCaption(`Outcomes recorded: %d. Finish the dead letters among them with "millrace dlq replay".`, r.Count); r.DryRun {
+		t.SetCaption("Outcomes that would be recorded: %d.", r.Count)
 	}
 }
