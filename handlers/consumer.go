@@ -2,6 +2,8 @@ package handlers
 
 import (
 	"database/sql"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -36,15 +38,27 @@ type Registrar interface {
 // ConsumerConfig has the settings of one consumer. A zero field takes the value of the pipeline's or router's Config.
 type ConsumerConfig struct {
 	// Retry configures the retries within a delivery, and Park the later rounds. Each replaces the whole shared setting.
+	//
+	// A route of Call has other defaults. It parks a failed call at once, unless Retry has MaxRetries. It has rounds for a day, unless Park
+	// has MaxRounds. To turn its parking off, set Park to an empty middleware.Park.
 	Retry *middleware.Retry
 	Park  *middleware.Park
 
-	// HandlerTimeout bounds one attempt.
+	// HandlerTimeout bounds one attempt. In a route of Call, the call and each transaction have this time.
 	HandlerTimeout time.Duration
 
 	// Parallelism is how many events the consumer handles at the same time in one process, over all its topics. Events of one key
-	// still wait for each other. On other brokers than Kafka, it only limits what the subscriber delivers.
+	// still wait for each other. On other brokers than Kafka, it only limits what the subscriber delivers. Parked events may
+	// use all of it. Without it, four parked events of each topic run at the same time.
 	Parallelism int
+
+	// RateLimit limits how often the consumer's handlers and calls run, in all its processes together. Default: no limit.
+	RateLimit RateLimit
+
+	// NoCircuitBreaker turns off the circuit breaker that each route of Call has in each process. A breaker opens when the first tries of
+	// five keys fail in a row. The route then makes one call a second until one succeeds. Permanent errors do not count.
+	// Set this if the route calls many systems, such as the webhooks of your customers. Default: false.
+	NoCircuitBreaker bool
 
 	// Batch is how many events may share one transaction, at most Parallelism. Set 1 to turn a shared Batch off.
 	Batch int
@@ -59,4 +73,27 @@ type ConsumerConfig struct {
 	// Middleware wraps the routes in each attempt, inside the transaction. It also sees the events that are skipped. With it, a
 	// route of Event.OnSlice gets one event at a time.
 	Middleware []message.HandlerMiddleware
+}
+
+// RateLimit allows Events runs of a consumer's handlers and calls in each period Per. The zero value sets no limit.
+//
+// The runs begin at even gaps, about 5 % below the rate, and idle time earns no burst. Retries and replays count. Duplicates, skipped
+// events and events that wait behind their key do not. Waiting uses up no attempt, time limit or connection. Each event has a
+// transaction of its own, so a route of Event.OnSlice gets one event at a time, and the consumer cannot have a Batch.
+type RateLimit struct {
+	Events int
+	// Per is at most a day. Default: 1 s.
+	Per time.Duration
+}
+
+// Validate returns an error that names every invalid field.
+func (l RateLimit) Validate() error {
+	var errs []error
+	if l.Events < 0 || l.Events == 0 && l.Per != 0 {
+		errs = append(errs, fmt.Errorf("RateLimit.Events: %d is too low: use at least 1", l.Events))
+	}
+	if l.Per < 0 || l.Per > 24*time.Hour {
+		errs = append(errs, fmt.Errorf("RateLimit.Per: %s is not between 0 and 24h", l.Per))
+	}
+	return errors.Join(errs...)
 }

@@ -3,31 +3,21 @@ package handlers
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"database/sql"
-	_ "embed"
-	"encoding/binary"
 	"errors"
 	"fmt"
 
-	"github.com/google/uuid"
-
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-var (
-	//go:embed sql/external_begin.sql
-	externalBeginSQL string
-	//go:embed sql/external_end.sql
-	externalEndSQL string
-)
-
 // External makes a call outside the database, such as a payment or an email, and records the outcome. A handler that runs again
-// gets the recorded outcome and does not repeat the call.
+// gets the recorded outcome and does not repeat the call. The handler's transaction stays open meanwhile, so prefer Call for one
+// call of a declared event.
 //
 // If the process crashes between the call and the record, the next attempt calls again with the same idempotency key. The other
 // system must honour that key, or the call can take effect twice. Millrace cannot prevent this. If the event ends without a
@@ -68,7 +58,7 @@ func (x External) Validate() error {
 // and step. After call returns, Do takes up to 10 s to record the outcome, even if ctx has ended.
 //
 // If the other system refuses the call permanently, return the refusal as an outcome, so the next attempt finds it. An error of
-// call is returned unchanged and not recorded, so the next attempt calls again.
+// call is returned unchanged and not recorded, so the next attempt calls again. Mark it with Refused if nothing has happened.
 //
 // Such an error uses up an attempt, even if the other system is down. Use Park to wait for the system. Or wrap the error in
 // inbox.ErrInfrastructure: the event is then delivered again until the system is back, and its partition waits. Database and
@@ -85,23 +75,22 @@ func (x External) Do(ctx context.Context, step string, call func(ctx context.Con
 	if err := ctx.Err(); err != nil { // the handler timed out, which is not an outage
 		return nil, fmt.Errorf("handlers: external effect %s: %w", step, err)
 	}
-	key := x.key(step)
-	done, outcome, err := x.record(ctx, externalBeginSQL, step, key)
-	if err != nil {
-		return nil, notRecorded(step, "begin", err)
+	record := external.Record{Schema: cmp.Or(x.Schema, postgres.DefaultSchema), Consumer: x.Consumer, EventID: x.EventID, Step: step}
+	done, outcome, err := record.Begin(ctx, x.DB)
+	if err != nil || done {
+		return outcome, err
 	}
-	if done {
-		return outcome, nil
-	}
-	if outcome, err = call(ctx, key); err != nil {
-		return nil, err
-	}
+	outcome, err = call(ctx, record.Key())
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), postgres.SettleTimeout)
 	defer cancel()
-	if _, outcome, err = x.record(ctx, externalEndSQL, step, postgres.Nullable(outcome)); err != nil {
-		return nil, notRecorded(step, "record the outcome", err)
+	if err != nil {
+		return nil, record.Fail(ctx, x.DB, err)
 	}
-	return outcome, nil
+	recorded, err := record.End(ctx, x.DB, outcome)
+	if errors.Is(err, external.ErrErased) { // the caller has the event's content anyway, and only the table must not keep it
+		return outcome, nil
+	}
+	return recorded, err
 }
 
 // identify sets the default EventID. A replay uses the id of its inbox row, which can differ from the message's event_id.
@@ -150,37 +139,9 @@ func (x External) check(step string) error {
 	return err
 }
 
-func notRecorded(step, doing string, err error) error {
-	err = fmt.Errorf("handlers: external effect %s: %s: %w: %w", step, doing, inbox.ErrInfrastructure, err)
-	if postgres.Class(err) == postgres.DataClass || postgres.State(err) == postgres.ProgramLimitExceeded { // the database refuses a value
-		return failure.Doubt.Explain(err)
-	}
-	return err
-}
-
 func validateStep(step string) error {
 	if inbox.ValidateConsumer(step) != nil { // the same rules
 		return fmt.Errorf("step %q is not 1 to %d bytes of UTF-8 without control characters", step, inbox.MaxConsumerLength)
 	}
 	return nil
-}
-
-// key returns the idempotency key. It is a UUID, because APIs commonly accept that format.
-func (x External) key(step string) string {
-	var parts []byte
-	for _, part := range []string{x.Consumer, x.EventID, step} {
-		parts = binary.BigEndian.AppendUint64(parts, uint64(len(part)))
-		parts = append(parts, part...)
-	}
-	return uuid.NewHash(sha256.New(), uuid.Nil, parts, 8).String()
-}
-
-func (x External) record(ctx context.Context, statement, step string, value any) (done bool, outcome []byte, err error) {
-	query := postgres.Statement(statement, cmp.Or(x.Schema, postgres.DefaultSchema))
-	var null bool
-	err = postgres.QueryRow(ctx, x.DB, query, x.Consumer, x.EventID, step, value).Scan(&done, &outcome, &null)
-	if outcome == nil && !null {
-		outcome = []byte{} // lib/pq reads both as nil where bytea_output is escape
-	}
-	return done, outcome, err
 }

@@ -1,13 +1,15 @@
 package handlers
 
 import (
+	"fmt"
+
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/delivery"
 )
 
-// Route sends one type of event on one topic to a handler. Event.On, Event.OnSlice, CQRSEvent and CQRSCommand return routes. Write one yourself for
+// Route sends one type of event on one topic to a handler. Event.On, Event.OnSlice, Call, CQRSEvent and CQRSCommand return routes. Write one yourself for
 // any other Watermill handler.
 type Route struct {
 	Topic string
@@ -32,6 +34,9 @@ func ByRoute(routes []Route, logger watermill.LoggerAdapter) (map[string]message
 	}
 	handlers := make(map[string]message.NoPublishHandlerFunc, len(topics))
 	for topic, routes := range topics {
+		if routes.HasCalls() {
+			return nil, fmt.Errorf("topic %q: %w", topic, errCallNeedsConsume)
+		}
 		handlers[topic] = func(msg *message.Message) error {
 			if err := undecodable(msg.Context()); err != nil {
 				return err

@@ -91,7 +91,7 @@ type PayloadValidator interface {
 // publisher too: it does all the work and rolls back, so it fails where a real run would. Payloads appear neither in errors nor
 // in the audit.
 //
-// Correct returns ErrNotFound, ErrNotOpen, ErrUnchanged, ErrInvalidPayload or the publisher's error.
+// Correct returns ErrNotFound, ErrNotOpen, ErrCalling, ErrUnchanged, ErrInvalidPayload or the publisher's error.
 func (s *Store) Correct(ctx context.Context, c Correction, publisher message.Publisher, by By) (Corrected, error) {
 	err := errors.Join(c.Validate(), by.Validate())
 	if publisher == nil {

@@ -6,16 +6,22 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
 // ErrNotOpen means that an event cannot be changed any more: it took effect, or was closed.
 var ErrNotOpen = errors.New("neither dead nor parked nor blocked")
+
+// ErrCalling means that an event cannot be discarded or corrected now, because handlers.Call is calling another system for it.
+var ErrCalling = errors.New("a call is running")
 
 // Operation selects the events that Discard or Assign changes.
 type Operation struct {
@@ -90,12 +96,15 @@ var (
 	assignSQL string
 	//go:embed sql/states.sql
 	statesSQL string
+	//go:embed sql/calling.sql
+	callingSQL string
 )
 
 // Discard closes dead, parked or blocked events, so they never take effect. Events that they blocked continue. The rows and their
 // content stay, so a later delivery is a duplicate.
 //
 // Discard uses one transaction and writes an audit row for each event. Check Change.Err for events that could not be discarded.
+// It waits up to 10 s while one of the events is in a call. After that, it changes nothing and returns ErrCalling.
 func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, error) {
 	changes, err := s.change(ctx, op, by, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
 		return s.close(ctx, tx, consumers, eventIDs, "discarded", "", by, "inbox.discard", "{}")
@@ -237,6 +246,9 @@ func (s *Store) close(
 	if err != nil {
 		return nil, err
 	}
+	if err := s.refuseCalling(ctx, tx, consumers, eventIDs); err != nil {
+		return nil, err
+	}
 	for _, c := range closed {
 		if c.state != StateParked {
 			continue
@@ -248,6 +260,15 @@ func (s *Store) close(
 	return closed, nil
 }
 
+// refuseCalling returns ErrCalling if one of the events is in a call. The caller has locked their rows, so no other call can begin.
+func (s *Store) refuseCalling(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) error {
+	calling, err := postgres.Collect(ctx, tx, func(r *Ref) []any { return []any{&r.Consumer, &r.EventID} }, s.query(callingSQL), consumers, eventIDs)
+	if err != nil || len(calling) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w for event %q: try again, or pause consumer %q first", ErrCalling, calling[0].EventID, calling[0].Consumer)
+}
+
 //go:embed sql/operate_limits.sql
 var operateLimitsSQL string
 
@@ -256,14 +277,17 @@ var operateLimitsSQL string
 const operateTries = 5
 
 // operate runs f in a transaction, which f's context carries. Time limits keep a frozen process from keeping locks. If f loses a
-// race for locks, it runs again.
-func (s *Store) operate(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) (err error) {
-	for range operateTries {
-		if err = s.operateOnce(ctx, f); !failure.LostRace(err) {
-			break
+// race for locks, it runs again. It also runs again for a while after ErrCalling, because the call needs the locks to finish.
+func (s *Store) operate(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
+	began := time.Now()
+	return backoff.Retry(ctx, func() (again bool, err error) {
+		for range operateTries {
+			if err = s.operateOnce(ctx, f); !failure.LostRace(err) {
+				break
+			}
 		}
-	}
-	return err
+		return errors.Is(err, ErrCalling) && time.Since(began) < external.LeaseTime, err
+	})
 }
 
 func (s *Store) operateOnce(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {

@@ -82,7 +82,7 @@ var (
 		"outbox_control", "outbox_lane", "outbox_parked", "outbox_pause", "outbox_receipt", "outbox_receipt_batch", "outbox_relay",
 		"outbox_series", "outbox_shard", "outbox_status", "outbox_timer", "outbox_topic", "replay", "replay_event", "retention_consumer", "retention_control", "schema_version",
 		"incarnation", "publish_number", "publish_run", "outbox_discard", "inbox_identity", "inbox_purged", "inbox_skip",
-		"inbox_pause", "job_halt", "ledger_refill",
+		"inbox_call", "inbox_rate", "inbox_pause", "job_halt", "ledger_refill",
 		"inbox_consumer", "inbox_process", "inbox_route", "inbox_subscription", "retention_topic",
 		"retention_archive", "retention_cleaner", "retention_pace", "outbox_carrier",
 		"ledger_exception", "ledger_failure", "ledger_operation", "ledger_proof", "ledger_tally",
@@ -177,7 +177,8 @@ var rights = map[Purpose][]Right{
 		on("inbox_suspect", "SELECT DELETE"), on("inbox_suspect", "INSERT", "consumer event_id crashes process"),
 		on("inbox_suspect", "UPDATE", "crashes process noted_at"),
 		on("external_effect", "SELECT"), on("external_effect", "INSERT", "consumer event_id step idempotency_key state"),
-		on("external_effect", "UPDATE", "state outcome done_at repeated_at"),
+		on("external_effect", "UPDATE", "state outcome done_at repeated_at"), on("external_effect", "DELETE"), // a refused call
+		on("inbox_call", "SELECT INSERT UPDATE DELETE"), on("inbox_rate", "SELECT INSERT UPDATE"),
 		on("schema_version", "SELECT"), on("clock()", "EXECUTE"),
 	),
 	Operator: slices.Concat(
@@ -208,7 +209,7 @@ var rights = map[Purpose][]Right{
 		on("inbox", "UPDATE", "skip"), on("unskip(text, text[])", "EXECUTE"), // it dismisses skipped events, or refills them
 		on("inbox_key", "SELECT DELETE"), on("inbox_key", "INSERT", "consumer topic key_hash"), on("inbox_key", "UPDATE", "since"), // to lock it
 		on("inbox_duplicate", "SELECT"), on("inbox_sequence", "USAGE"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"),
-		on("external_unknown", "SELECT"), on(recordOutcome, "EXECUTE"),
+		on("external_unknown", "SELECT"), on(recordOutcome, "EXECUTE"), on("inbox_call", "SELECT"),
 		on("replay", "SELECT"), on("replay", "INSERT", "id state filter actor reason override per_second max_error_ratio"),
 		on("replay", "UPDATE", "state max_error_ratio stop_reason lease_until updated_at"),
 		on("replay_event", "SELECT"), on("replay_event", "INSERT", "replay_id n consumer event_id deaths result detail at"),

@@ -3,6 +3,7 @@ package millracetest
 import (
 	"context"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -14,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/visit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/router"
 )
@@ -30,11 +32,15 @@ type process struct {
 }
 
 // Consume adds a consumer, like Consume of a pipeline. So your function that adds consumers to a handlers.Registrar takes a Kit too.
-// A consumer that you add after a Drain reads its topics from their beginning.
+// A consumer that you add after a Drain reads its topics from their beginning. No event waits for RateLimit or for a circuit breaker.
 func (k *Kit) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
 	k.t.Helper()
 	if config.Retry != nil {
 		config.Retry = new(hurried(*config.Retry))
+	}
+	config.NoCircuitBreaker = true
+	if config.RateLimit.Events > 0 && config.RateLimit.Validate() == nil {
+		config.RateLimit = handlers.RateLimit{Events: math.MaxInt32} // the limit's other rules stay
 	}
 	before := len(k.broker.subscriptions)
 	err := k.unstarted().Consume(name, config, routes...)
@@ -124,7 +130,7 @@ func (k *Kit) watch(h message.HandlerFunc) message.HandlerFunc {
 		produced, err := h(msg)
 		if err != nil {
 			k.failures.Store(key, err)
-		} else if k.config.RollBackFirst {
+		} else if k.config.RollBackFirst && !visit.From(msg.Context()).Report().Unfinished() {
 			if _, again := k.rolledBack.LoadOrStore(key, true); !again {
 				return nil, errRolledBack
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/gate"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -35,6 +36,7 @@ type consumer struct {
 	inner        []message.HandlerMiddleware
 	config       Config
 	turns        delivery.Turns
+	errand       delivery.ErrandConfig
 	debezium     bool
 }
 
@@ -56,11 +58,31 @@ func (r *Router) Consume(name string, config handlers.ConsumerConfig, routes ...
 	for topic, routes := range byTopic {
 		routes.Declare(name, r.process)
 		c.handlers[topic] = routes.Handle
+		if !config.NoCircuitBreaker {
+			routes.AddBreakers()
+		}
 	}
 	if config.Parallelism > 0 {
 		c.turns = make(delivery.Turns, config.Parallelism)
 	}
+	c.errand = r.errandOf(c, config)
 	return prefixed(r.add(c))
+}
+
+// errandOf returns the settings of a consumer's rate limit and calls.
+func (r *Router) errandOf(c *consumer, own handlers.ConsumerConfig) delivery.ErrandConfig {
+	parkingOff := own.Park != nil && *own.Park == middleware.Park{}
+	errand := delivery.ErrandConfig{
+		ClaimTime: c.claimTime(), Patient: c.config.Park.MaxRounds == 0 && !parkingOff, RetryCalls: c.config.Retry.MaxRetries > 0 || parkingOff,
+	}
+	if limit := own.RateLimit; limit.Events > 0 {
+		errand.Rate = gate.NewRate(r.db, cmp.Or(c.config.Schema, inbox.DefaultSchema), c.name, limit.Events, cmp.Or(limit.Per, time.Second))
+	}
+	return errand
+}
+
+func (c *consumer) claimTime() time.Duration {
+	return c.config.Retry.MaxTime(c.config.HandlerTimeout) + claimMargin
 }
 
 // of returns the settings of a consumer that Consume adds.
@@ -74,12 +96,16 @@ func (c Config) of(own handlers.ConsumerConfig) (Config, error) {
 	switch {
 	case own.Parallelism < 0:
 		err = fmt.Errorf("Parallelism: %d is negative", own.Parallelism)
+	case own.RateLimit.Events > 0 && own.Batch > 1:
+		err = fmt.Errorf("Batch: %d would never fill, because RateLimit lets one event pass at a time", own.Batch)
+	case own.RateLimit.Events > 0:
+		c.Batch = 1
 	case own.Parallelism > 0 && own.Batch > own.Parallelism:
 		err = fmt.Errorf("Batch: %d would never fill, because Parallelism is %d", own.Batch, own.Parallelism)
 	case own.Parallelism > 0:
 		c.Batch = min(c.Batch, own.Parallelism)
 	}
-	return c, errors.Join(err, c.validateConsumer())
+	return c, errors.Join(err, own.RateLimit.Validate(), c.validateConsumer())
 }
 
 // Handle adds a consumer whose handler gets every event of the topic, and takes effect once for each. The handler must write through
@@ -125,7 +151,7 @@ func (r *Router) add(c *consumer) error {
 	}
 	replays, err := inbox.NewSubscriber(r.db, inbox.SubscriberConfig{
 		Schema: c.config.Schema, Consumer: c.name, PollInterval: c.config.ReplayInterval, CloseTimeout: c.config.CloseTimeout,
-		ClaimTime: c.config.Retry.MaxTime(c.config.HandlerTimeout) + claimMargin, OnUnreadable: r.outage.Notice,
+		Parallelism: cap(c.turns), ClaimTime: c.claimTime(), OnUnreadable: r.outage.Notice,
 	}, r.logger)
 	if err != nil {
 		return fmt.Errorf("consumer %s: %w", c.name, err)

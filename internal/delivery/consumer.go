@@ -16,6 +16,7 @@ type Config struct {
 	Keeper KeeperConfig
 	Retry  Retry
 	Effect EffectConfig
+	Errand ErrandConfig
 	Routes *Routes // nil for a handler that takes every event
 	// Turns belongs to all topics of the consumer, and Outage to all consumers of a router.
 	Turns  Turns
@@ -69,6 +70,9 @@ func (c *Consumer) Handle(msg *message.Message) error {
 func (c *Consumer) deliver(d *Delivery) error {
 	d.Identify(c.config.Name)
 	c.effect.ReportDeduplicator(d)
+	if d.errand = c.newErrand(d); d.errand != nil {
+		defer c.release(d) // only after the event is settled, or another delivery would call again at once
+	}
 	if err := c.keeper.Deliver(d, c.attempts); err != nil {
 		return c.keeper.GiveBack(d, c.attempts, err)
 	}
@@ -79,10 +83,18 @@ func (c *Consumer) attempts(d *Delivery) error { return c.config.Retry.Run(d, c.
 
 // attempt calls the handler once, unless the event is a duplicate or must wait behind its key.
 func (c *Consumer) attempt(d *Delivery) error {
+	if d.errand != nil {
+		return c.attemptWithErrand(d)
+	}
 	if err := c.config.awaitTurn(d.Message.Context()); err != nil {
 		return err
 	}
 	defer c.config.Turns.give()
+	return c.transact(d)
+}
+
+// transact runs the event's transaction within the time limit.
+func (c *Consumer) transact(d *Delivery) error {
 	limit := Limit(d.Message, c.config.Timeout)
 	defer limit.End()
 	span := c.config.Activity.Run(d.watched(), c.config.Timeout)

@@ -49,6 +49,8 @@ type crashGuard struct {
 type pass struct {
 	weight int64           // of running; a note's watch has the weight instead
 	noted  func(err error) // ends the note's watch; nil without a note
+
+	withdrawn bool // the delivery has had a note before a wait
 }
 
 // leave ends a pass. err is the result of the delivery.
@@ -60,17 +62,23 @@ func (p pass) leave(err error) {
 	}
 }
 
+// suspend ends a pass for a wait, during which the event cannot cause a crash. The next admit writes the note again.
+func (p *pass) suspend() {
+	p.leave(errStopping)
+	*p = pass{withdrawn: p.noted != nil}
+}
+
 // admit waits while a suspect runs alone, and writes a note if the delivery needs one. A nil guard admits every delivery at once.
 func (g *crashGuard) admit(d *Delivery) (pass, error) {
-	if g == nil || d.ctx.Value(aloneKey{}) != nil {
+	if g == nil || d.ctx.Value(aloneKey{}) != nil && !d.pass.withdrawn {
 		return pass{}, nil
 	}
 	if !enter(d.ctx, 1, noLimit) {
 		return pass{}, errStopping
 	}
-	if g.notes != nil && d.badName == nil && g.notes.wanted(d.event) {
+	if g.notes != nil && d.badName == nil && (d.pass.withdrawn || g.notes.wanted(d.event)) {
 		e := d.stored(nil)
-		switch g.notes.writeIfWanted(d.ctx, e, g.limit-CrashesAlone) {
+		switch g.notes.writeIfWanted(d.ctx, e, g.limit-CrashesAlone, d.pass.withdrawn) {
 		case atLimit:
 			running.Release(1)
 			return g.isolate(d, e)
@@ -147,7 +155,7 @@ func (g *crashGuard) watch(ctx context.Context, e inbox.Event, weight int64) pas
 	return pass{noted: func(err error) {
 		close(returned)
 		watching.Wait()
-		if err != nil && stopping(ctx) { // an interrupted delivery does not disprove the earlier crashes
+		if errors.Is(err, errStopping) || err != nil && stopping(ctx) { // an interrupted delivery does not disprove the earlier crashes
 			withdraw()
 		} else {
 			g.notes.clear(ctx, e)

@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -74,7 +73,7 @@ type budget struct {
 
 func newCrashNotes(c KeeperConfig) *crashNotes {
 	return &crashNotes{
-		db: c.DB, schema: cmp.Or(c.Schema, inbox.DefaultSchema), logger: c.Logger,
+		db: c.DB, schema: c.Schema, logger: c.Logger,
 		writing: make(chan struct{}, 1), ending: make(chan struct{}, 1), budgets: map[partition]*budget{},
 	}
 }
@@ -101,11 +100,14 @@ func (n *crashNotes) budget(d event.Delivery) *budget {
 	return b
 }
 
-// writeIfWanted writes a note unless earlier deliveries have used up the partition's budget meanwhile.
-func (n *crashNotes) writeIfWanted(ctx context.Context, e inbox.Event, limit int) noteResult {
+// writeIfWanted writes a note unless earlier deliveries have used up the partition's budget meanwhile. again means that the
+// delivery has withdrawn its note for a wait, and so needs no budget.
+func (n *crashNotes) writeIfWanted(ctx context.Context, e inbox.Event, limit int, again bool) noteResult {
 	result := notNoted
 	n.inTurn(ctx, func() {
-		if n.wanted(e) {
+		if again {
+			result, _ = n.write(ctx, e, limit)
+		} else if n.wanted(e) {
 			var crashes int
 			result, crashes = n.write(ctx, e, limit)
 			n.spend(e, result, crashes)

@@ -26,7 +26,10 @@ type Delivery struct {
 	progress
 	inherited progress // as the previous link of a user's chain left it
 
-	elsewhere *roster.Unrouted // set by the attempt that finds that only another process has a route for the event
+	pass        pass
+	errand      *errand          // nil unless the consumer has a rate limit or a call
+	lastAttempt bool             // set by a failed attempt that only a later round may repeat
+	elsewhere   *roster.Unrouted // set by the attempt that finds that only another process has a route for the event
 }
 
 // progress is the part of a Delivery that outer steps tell inner ones.
@@ -93,7 +96,7 @@ func (d *Delivery) asArrived(a arrival) *Delivery {
 	if others := header.Others(d.ctx); others != "" {
 		a.metadata[event.OtherHeadersKey] = others
 	}
-	kept.elsewhere = d.elsewhere
+	kept.errand, kept.elsewhere = d.errand, d.elsewhere
 	kept.failures = d.inherited.failures // a RetryError has the number of this delivery's own attempts
 	kept.Identify(d.event.Consumer)
 	return kept

@@ -6,6 +6,7 @@
 //	          attempt.go   Each has a time limit, and survives a panic.
 //	          effect.go    Each runs the handler in the transaction of the event's inbox row. routes.go finds that handler.
 //	          unrouted.go  Without a handler, the event is skipped, or left to another process.
+//	          errand.go    A rate limit or a call puts a wait or the call between two transactions.
 //	settle    settle.go    Every way in which a delivery can end. Package fate chooses among them.
 //
 // Begin with [Consumer.Handle], which calls the steps in order. A [Delivery] carries the state from step to step. Package router

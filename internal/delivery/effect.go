@@ -58,6 +58,7 @@ func (c *EffectConfig) newStore() (*inbox.Store, error) {
 type Effect struct {
 	EffectConfig
 	batch   *inbox.Batch // one for each handler, because consumers never share a transaction
+	store   *inbox.Store
 	handler message.HandlerFunc
 	routes  *Routes // of the handler, unless it has none or is part of a user's chain
 	pool    *postgres.PoolState
@@ -82,7 +83,7 @@ func NewEffect(config EffectConfig, handler message.HandlerFunc, wrapped bool) (
 	order.SelfTest(config.Logger)
 	order.ReportHiding(config.Logger, config.Consumer, handler)
 	return &Effect{
-		EffectConfig: config, batch: batch, handler: handler, pool: postgres.StateOf(config.DB),
+		EffectConfig: config, batch: batch, store: store, handler: handler, pool: postgres.StateOf(config.DB),
 		watch: order.NewWatch(handler, config.Logger), wrapped: wrapped,
 	}, nil
 }
@@ -92,8 +93,8 @@ func (f *Effect) ReportDeduplicator(d *Delivery) {
 	f.looked.Do(func() { f.watch.LookAround(d.ctx, d.event.Consumer) })
 }
 
-// Apply makes one attempt. It returns nil if the effect has committed, if the event is a duplicate, or if it has set
-// Delivery.elsewhere. The handler does not run for a duplicate, nor if the error is one of these:
+// Apply makes one attempt. It returns nil if the effect has committed, if the event is a duplicate, if it has set
+// Delivery.elsewhere, or if the visit of its errand is unfinished. The handler does not run for a duplicate, nor with these errors:
 //   - inbox.ErrBlocked: an event of the same record key is parked.
 //   - inbox.ErrPayloadMismatch, which is permanent: the event_id is known with another payload.
 //   - The permanent errors of Delivery.refusal: the record cannot be decoded or identified.
@@ -119,7 +120,11 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 	}
 	msg.Metadata = withID(e.Headers, e.ID)
 	metadata := msg.Metadata
-	outcome, err := f.batch.Once(ctx, e, func(ctx context.Context, tx *sql.Tx) error {
+	outcome, err := f.once(ctx, d, e, func(ctx context.Context, tx *sql.Tx) error {
+		ctx, err := d.errand.beginVisit(ctx)
+		if err != nil {
+			return err
+		}
 		inherited := handled(e, metadata)
 		f.describeHandler(ctx, inherited)
 		msg.SetContext(ctx)
@@ -139,7 +144,7 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 		} else {
 			produced, err = f.handler(msg)
 		}
-		if err != nil {
+		if err := d.errand.endVisit(err); err != nil {
 			return withoutVerdict(guard.Safe(err))
 		}
 		if err := skipped.end(ctx, tx, e.ID); err != nil {
@@ -156,6 +161,9 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 	if outcome == inbox.Applied && f.wrapped {
 		f.watch.Applied(e)
 	}
+	if errors.Is(err, errUnfinished) && !event.IsPermanent(err) {
+		return nil
+	}
 	if errors.Is(err, order.ErrPoisoned) {
 		return nil // the effect is rolled back, and the poison topic has the event
 	}
@@ -166,6 +174,17 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 	}
 	f.report(d, outcome, err)
 	return err
+}
+
+// once runs the effect in the event's transaction. An event of a call shares none, because its first transaction rolls back.
+func (f *Effect) once(ctx context.Context, d *Delivery, e inbox.Event, effect func(context.Context, *sql.Tx) error) (inbox.Outcome, error) {
+	if d.errand != nil {
+		d.errand.route, _, _ = f.routes.Lookup(d.Message) // Routes.Handle returns the error
+	}
+	if f.Batch > 1 && d.errand.isCall() {
+		return f.store.Once(ctx, e, f.BatchConfig().Limits, effect)
+	}
+	return f.batch.Once(ctx, e, effect)
 }
 
 // checkSurroundings logs a driver, a subscriber or a default isolation level that does not suit.

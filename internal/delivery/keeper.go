@@ -40,6 +40,7 @@ type Keeper struct {
 
 // NewKeeper returns the Keeper of one handler.
 func NewKeeper(config KeeperConfig) (_ *Keeper, err error) {
+	config.Schema = cmp.Or(config.Schema, inbox.DefaultSchema)
 	config.MaxBytes = cmp.Or(config.MaxBytes, 1_048_588)
 	config.MaxCrashes = cmp.Or(config.MaxCrashes, 7)
 	config.Park = config.Park.WithDefaults()
@@ -67,13 +68,14 @@ func (k *Keeper) Deliver(d *Delivery, attempts Step) (err error) {
 		d.Message.SetContext(ctx)
 	}()
 	d.parkable = k.canPark(d)
-	pass, err := k.admit(d)
+	d.pass = pass{}
+	d.pass, err = k.admit(d)
 	if errors.Is(err, errCrashes) {
 		return k.settleCrashes(d.asArrived(arrived), err)
 	} else if err != nil {
 		return err
 	}
-	defer func() { pass.leave(err) }()
+	defer func() { d.pass.leave(err) }()
 	for tries := 1; ; tries++ {
 		d.Message.SetContext(d.ctx)
 		d.elsewhere = nil

@@ -79,7 +79,10 @@ func (k *Keeper) schedule(d *Delivery, cause error, policy inbox.Policy) (outcom
 	defer cancel()
 	e, death := d.death(cause)
 	delay, asked := sentinel.WaitOf(cause)
-	if !asked {
+	switch {
+	case !asked: // a round that has asked to wait counts no attempt, so the attempts tell how many rounds have failed
+		delay = k.Park.delay(min(d.rounds(), d.row.Attempts/max(e.Attempts, 1)))
+	case delay <= 0:
 		delay = k.Park.delay(d.rounds())
 	}
 	if e.Replayed {

@@ -76,7 +76,7 @@ func (r Retry) Run(d *Delivery, attempt Step) error {
 		default:
 			err = attempt(d)
 		}
-		if err == nil || ctx.Err() != nil || errors.Is(err, inbox.ErrBlocked) {
+		if err == nil || isStop(ctx, err) || errors.Is(err, inbox.ErrBlocked) {
 			return err
 		}
 		d.Produced = nil
@@ -92,7 +92,7 @@ func (r Retry) Run(d *Delivery, attempt Step) error {
 			if first == nil {
 				first = err
 			}
-			if d.failures > limit || event.IsPermanent(err) || d.parkable && class == inbox.ClassRetryAfter {
+			if d.failures > limit || d.lastAttempt || event.IsPermanent(err) || d.parkable && class == inbox.ClassRetryAfter {
 				return &RetryError{Attempts: d.failures, First: first, Last: err}
 			}
 		}

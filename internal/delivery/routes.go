@@ -14,7 +14,9 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/delivery/gate"
 	"github.com/millrace-go/millrace/internal/delivery/order"
+	"github.com/millrace-go/millrace/internal/delivery/visit"
 )
 
 const (
@@ -32,6 +34,8 @@ type Route struct {
 	Topic, Type string
 	Handler     message.NoPublishHandlerFunc
 	Declaration
+
+	breaker *gate.Breaker // nil unless the route makes calls
 }
 
 func (r *Route) validate() error {
@@ -53,7 +57,9 @@ type Declaration struct {
 	// Encode returns the message for a value of the declared type. The test kit plays another service with it.
 	Encode func(value any) (*message.Message, error)
 	// Slice is nil unless the route takes slices.
-	Slice   *SliceRoute
+	Slice *SliceRoute
+	// Calls means that the route comes from handlers.Call.
+	Calls   bool
 	Invalid error
 }
 
@@ -132,6 +138,23 @@ func (t *Routes) TakeSlices() bool {
 	return slices.ContainsFunc(t.all, func(r *Route) bool { return r.Slice != nil })
 }
 
+// HasCalls reports whether one of the routes makes calls. t may be nil.
+func (t *Routes) HasCalls() bool {
+	return t != nil && slices.ContainsFunc(t.all, func(r *Route) bool { return r.Calls })
+}
+
+// AddBreakers gives each route that makes calls a circuit breaker, and returns them by type. Call it before the first delivery.
+func (t *Routes) AddBreakers() map[string]*gate.Breaker {
+	breakers := map[string]*gate.Breaker{}
+	for _, route := range t.all {
+		if route.Calls {
+			route.breaker = gate.NewBreaker(t.logger.With(watermill.LogFields{"event_type": route.Type}))
+			breakers[route.Type] = route.breaker
+		}
+	}
+	return breakers
+}
+
 // Wrapped reports whether foreign middleware may be part of a route's handler.
 func (t *Routes) Wrapped() bool {
 	return slices.ContainsFunc(t.all, func(r *Route) bool { return order.Wraps(r.Handler, r.Own) })
@@ -179,6 +202,11 @@ func (t *Routes) Handle(msg *message.Message) ([]*message.Message, error) {
 		return nil, nil
 	case followed != nil:
 		followed.handled.Store(true)
+	}
+	if v := visit.From(msg.Context()); route.Calls {
+		v.EnterCall(route.breaker)
+	} else if !v.EnterHandler() {
+		return nil, nil
 	}
 	return nil, route.Handler(msg)
 }

@@ -28,6 +28,7 @@ package delivery
 // "again" returns an error to the router, which logs it and nacks the message. GiveBack has the one exception. "again" also follows
 // if the event cannot be stored, or if its key changes between blocked and free maxUnblocked times.
 // If a dead letter is refused for 30 s and its error is not permanent, the event is parked instead.
+// By default, an event of handlers.Call has a round left until a day after its first try.
 // The panic of a hook in this table is only logged.
 //
 // (1) A stuck event always blocks its key. It is dead if Park has a limit and no round is left, or if it is a dead letter's record.
@@ -44,6 +45,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/fate"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -71,9 +73,9 @@ func (c *EffectConfig) report(d *Delivery, outcome inbox.Outcome, err error) {
 // settle stores an event that has not taken effect, or returns the error under which it is delivered again. failed is nil if the
 // event is left to another process. unblocked means that the event's key has become free meanwhile, so the event needs its attempts again.
 func (k *Keeper) settle(d *Delivery, failed error) (unblocked bool, err error) {
-	facts := fate.Facts{
-		Result: k.result(d, failed), CanPark: k.canPark(d), WasDead: d.event.Returned.Own || d.row.Deaths > 0,
-		Rounds: d.rounds(), MaxRounds: k.Park.MaxRounds,
+	facts, err := k.facts(d, failed)
+	if err != nil {
+		return false, errors.Join(failed, err)
 	}
 	switch fate.Choose(facts) {
 	case fate.Again:
@@ -104,6 +106,20 @@ func (k *Keeper) settle(d *Delivery, failed error) (unblocked bool, err error) {
 		return false, errors.Join(failed, err)
 	}
 	return false, nil
+}
+
+// facts collects what fate.Choose needs. Only a later round of a call costs a statement.
+func (k *Keeper) facts(d *Delivery, failed error) (f fate.Facts, err error) {
+	f = fate.Facts{
+		Result: k.result(d, failed), CanPark: k.canPark(d), WasDead: d.event.Returned.Own || d.row.Deaths > 0,
+		Rounds: d.rounds(), MaxRounds: k.Park.MaxRounds, Patient: d.errand != nil && d.errand.patient,
+	}
+	if f.Patient && d.event.Replayed && (f.Result == fate.Failed || f.Result == fate.Postponed) {
+		ctx, cancel := postgres.Settling(d.ctx)
+		defer cancel()
+		f.Tried, err = d.errand.lease.Tried(ctx)
+	}
+	return f, err
 }
 
 // result names the end of a delivery's attempts. Their failures are errors, because they pass through the middleware of a user's chain.

@@ -40,6 +40,11 @@ type key struct{}
 // With returns a context that carries tx instead of any earlier transaction.
 func With(ctx context.Context, tx Tx) context.Context { return context.WithValue(ctx, key{}, tx) }
 
+// Without returns a context that carries neither a transaction nor a Scope.
+func Without(ctx context.Context) context.Context {
+	return context.WithValue(With(ctx, Tx{}), scopeKey{}, nil)
+}
+
 // From returns the transaction that ctx carries.
 func From(ctx context.Context) Tx {
 	tx, _ := ctx.Value(key{}).(Tx)

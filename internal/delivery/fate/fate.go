@@ -4,7 +4,10 @@
 // After the last attempt, [Choose] decides whether the event is parked, becomes a dead letter, or is delivered again.
 package fate
 
-import "cmp"
+import (
+	"cmp"
+	"time"
+)
 
 // Result says how the attempts of a delivery have ended.
 type Result int
@@ -30,6 +33,9 @@ type Facts struct {
 	WasDead bool
 	// Rounds counts the rounds since the event was parked, with this one. MaxRounds is that of middleware.Park.
 	Rounds, MaxRounds int
+	// Patient means that a time limits the rounds instead, as for a call. Tried is the time since the first try, or since a replay.
+	Patient bool
+	Tried   time.Duration
 }
 
 // Fate is what becomes of the event.
@@ -45,8 +51,12 @@ const (
 	Bury                   // as a dead letter
 )
 
-// postponedRounds limits the rounds of event.RetryAfter if MaxRounds is 0.
-const postponedRounds = 100
+const (
+	// postponedRounds limits the rounds of event.RetryAfter if MaxRounds is 0.
+	postponedRounds = 100
+	// patience limits the rounds of a patient event.
+	patience = 24 * time.Hour
+)
 
 // Choose returns the fate of an event. The first rule that applies wins.
 func Choose(f Facts) Fate {
@@ -62,7 +72,9 @@ func Choose(f Facts) Fate {
 		return Bury
 	case f.Result == Stuck && (hasRound || f.MaxRounds == 0):
 		return ParkStuck
-	case hasRound, f.Result == Postponed && f.Rounds < cmp.Or(f.MaxRounds, postponedRounds):
+	case f.Patient && f.Tried >= patience:
+		return Bury
+	case f.Patient, hasRound, f.Result == Postponed && f.Rounds < cmp.Or(f.MaxRounds, postponedRounds):
 		return Park
 	}
 	return Bury

@@ -2,6 +2,7 @@ package fate_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 
@@ -29,6 +30,13 @@ func TestChoose(t *testing.T) {
 		"wait in the last round": {fate.Facts{Result: fate.Postponed, CanPark: true, Rounds: 3, MaxRounds: 3}, fate.Bury},
 		"wait of a replay":       {fate.Facts{Result: fate.Postponed, CanPark: true, WasDead: true, Rounds: 1}, fate.Park},
 		"wait that cannot park":  {fate.Facts{Result: fate.Postponed}, fate.Bury},
+
+		"call within its day":      {fate.Facts{Result: fate.Failed, CanPark: true, Patient: true, Rounds: 400, Tried: 23 * time.Hour}, fate.Park},
+		"call after its day":       {fate.Facts{Result: fate.Failed, CanPark: true, Patient: true, Rounds: 2, Tried: 24 * time.Hour}, fate.Bury},
+		"call that waits often":    {fate.Facts{Result: fate.Postponed, CanPark: true, Patient: true, Rounds: 5000, Tried: time.Hour}, fate.Park},
+		"call that waits too long": {fate.Facts{Result: fate.Postponed, CanPark: true, Patient: true, Rounds: 1, Tried: 24 * time.Hour}, fate.Bury},
+		"call of a replay":         {fate.Facts{Result: fate.Failed, CanPark: true, Patient: true, WasDead: true, Rounds: 1}, fate.Park},
+		"call that fails for good": {fate.Facts{Result: fate.Permanent, CanPark: true, Patient: true}, fate.Bury},
 
 		"stuck without Park":      {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 1000}, fate.ParkStuck},
 		"stuck with a round left": {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 2, MaxRounds: 3}, fate.ParkStuck},

@@ -1,0 +1,2 @@
+// Package calls tests handlers.Call and the rate limit from outside, with several processes on one database.
+package calls

@@ -1,0 +1,116 @@
+package calls_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/erasure"
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+)
+
+// waiting selects the events whose deliveries have withdrawn their crash notes for a wait.
+const waiting = "millrace.inbox_suspect where process is null"
+
+func TestCallsHoldNoConnection(t *testing.T) {
+	const calls = 20
+	s := newSystem(t)
+	p, entered, answers := slowProvider()
+	process := s.start(handlers.ConsumerConfig{Parallelism: calls, Batch: 4, NoCircuitBreaker: true}, p.route())
+	for n := range calls {
+		process.deliver(fmt.Sprint(n), fmt.Sprint(n))
+	}
+	for _, answer := range []error{event.RetryAfter(errDown, time.Millisecond), nil} { // first deliveries, then parked events
+		for range calls {
+			testkit.Receive(t, entered)
+		}
+		assert.Zero(t, s.count("pg_stat_activity where datname = current_database() and state = 'idle in transaction'"))
+		for range calls {
+			answers <- answer
+		}
+	}
+	s.await("paid", calls)
+	s.await("millrace.inbox_call", 0)
+}
+
+func TestSecondDeliveryWaitsForTheCall(t *testing.T) {
+	s := newSystem(t)
+	p, entered, answers := slowProvider()
+	first := s.start(handlers.ConsumerConfig{}, p.route()).deliver("a1", "ann")
+	testkit.Receive(t, entered)
+	second := s.start(handlers.ConsumerConfig{}, p.route()).deliver("a1", "ann")
+	s.await(waiting, 1)
+	answers <- nil
+	acked(t, first)
+	acked(t, second)
+	assert.Len(t, p.seen(), 1)
+	assert.Equal(testkit.Promise(t), []string{"a1"}, paid(t, s.db))
+}
+
+func TestExpiredLeaseRepeatsTheKey(t *testing.T) {
+	s := newSystem(t)
+	frozen, entered, answers := slowProvider()
+	first := s.start(handlers.ConsumerConfig{}, frozen.route()).deliver("a1", "ann")
+	testkit.Receive(t, entered)
+	testkit.Exec(t, s.db, "update millrace.inbox_call set holder = gen_random_uuid(), lease_until = millrace.clock()")
+	successor := &provider{}
+	acked(t, s.start(handlers.ConsumerConfig{}, successor.route()).deliver("a1", "ann"))
+	answers <- nil
+	acked(t, first)
+	assert.Equal(t, frozen.keys, successor.keys)
+	assert.Equal(testkit.Promise(t), []string{"a1"}, paid(t, s.db))
+}
+
+func TestDiscardWaitsForTheCall(t *testing.T) {
+	s := newSystem(t)
+	p, entered, answers := slowProvider()
+	answers <- event.RetryAfter(errDown, time.Millisecond)
+	s.start(handlers.ConsumerConfig{}, p.route()).deliver("a1", "ann")
+	testkit.Receive(t, entered)
+	testkit.Receive(t, entered)
+	discard := inbox.Operation{Selection: inbox.Selection{Events: []inbox.Ref{{Consumer: "billing", EventID: "a1"}}}}
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		_, err := s.store.Discard(ctx, discard, operator)
+		assert.ErrorIs(c, err, inbox.ErrCalling)
+	}, 20*time.Second, time.Millisecond)
+
+	answers <- event.RetryAfter(errDown, time.Hour)
+	changes, err := s.store.Discard(t.Context(), discard, operator)
+	require.NoError(t, err)
+	assert.NoError(t, changes[0].Err)
+}
+
+func TestErasureDuringTheCall(t *testing.T) {
+	s := newSystem(t)
+	p, entered, answers := slowProvider()
+	msg := s.start(handlers.ConsumerConfig{}, p.route()).deliver("a1", "ann")
+	testkit.Receive(t, entered)
+	_, err := erasure.Erase(t.Context(), s.db, erasure.Request{EventIDs: []string{"a1"}, Discard: true}, operator)
+	require.NoError(t, err)
+	answers <- nil
+	acked(t, msg)
+	assert.Empty(t, paid(t, s.db))
+	assert.Equal(t, 1, s.count("millrace.external_effect where state = 'done' and outcome is null"))
+	assert.Equal(t, 1, s.count("millrace.inbox where state = 'discarded' and payload is null"))
+}
+
+func TestUnrecordedOutcomeIsKept(t *testing.T) {
+	s := newSystem(t)
+	testkit.Exec(t, s.db, `create sequence tries; grant all on tries to public;
+		create function fail_once() returns trigger language plpgsql as $$ begin
+			if nextval('tries') = 1 then raise disk_full; end if; return new; end $$;
+		create trigger fail_once before update on millrace.external_effect for each row execute function fail_once()`)
+	p := &provider{}
+	acked(t, s.start(handlers.ConsumerConfig{}, p.route()).deliver("a1", "ann"))
+	assert.Len(t, p.seen(), 1)
+	assert.Equal(t, []string{"a1"}, paid(t, s.db))
+}

@@ -1,0 +1,103 @@
+// Package external stores the calls that handlers make to other systems.
+//
+// A [Record] is a row of external_effect: it has begun before the call, and has the outcome afterwards. handlers.External and
+// handlers.Call write the same records. Call runs outside its event's transaction, so it also holds a [Lease].
+package external
+
+import (
+	"context"
+	"crypto/sha256"
+	_ "embed"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+var (
+	//go:embed sql/begin.sql
+	beginSQL string
+	//go:embed sql/end.sql
+	endSQL string
+	//go:embed sql/withdraw.sql
+	withdrawSQL string
+)
+
+// ErrErased ends the attempts of an erased event. The inbox stores no dead letter for such an event.
+var ErrErased = event.Permanent(errors.New("handlers: the event was erased"))
+
+// Refusal is the error of handlers.Refused.
+type Refusal struct{ Err error }
+
+func (r *Refusal) Error() string { return r.Err.Error() }
+func (r *Refusal) Unwrap() error { return r.Err }
+
+// Record names one step of an event. The database's errors from its methods are infrastructure errors.
+type Record struct {
+	Schema, Consumer, EventID, Step string
+}
+
+// Key returns the idempotency key. It is a UUID, because APIs commonly accept that format.
+func (r Record) Key() string {
+	var parts []byte
+	for _, part := range []string{r.Consumer, r.EventID, r.Step} {
+		parts = binary.BigEndian.AppendUint64(parts, uint64(len(part)))
+		parts = append(parts, part...)
+	}
+	return uuid.NewHash(sha256.New(), uuid.Nil, parts, 8).String()
+}
+
+// Begin records that a try begins. If the step is done, it returns the outcome, and no call is needed.
+func (r Record) Begin(ctx context.Context, db postgres.Executor) (done bool, outcome []byte, err error) {
+	done, outcome, err = r.write(ctx, db, beginSQL, r.Key())
+	return done, outcome, r.failed("begin", err)
+}
+
+// End records an outcome, and returns the outcome that was recorded first. If the event is erased, it records no content and returns ErrErased.
+func (r Record) End(ctx context.Context, db postgres.Executor, outcome []byte) ([]byte, error) {
+	erased, outcome, err := r.write(ctx, db, endSQL, postgres.Nullable(outcome))
+	if erased {
+		return nil, ErrErased
+	}
+	return outcome, r.failed("record the outcome", err)
+}
+
+// Fail ends a try that has failed with cause, and returns cause. After a Refusal, the step no longer counts as begun.
+func (r Record) Fail(ctx context.Context, db postgres.Executor, cause error) error {
+	if !errors.As(cause, new(*Refusal)) {
+		return cause
+	}
+	if _, err := postgres.Exec(ctx, db, postgres.Statement(withdrawSQL, r.Schema), r.Consumer, r.EventID, r.Step); err != nil {
+		return fmt.Errorf("%w (the refusal is not recorded: %s)", cause, err.Error()) // only cause decides the event's fate
+	}
+	return cause
+}
+
+func (r Record) write(ctx context.Context, db postgres.Executor, statement string, value any) (answer bool, outcome []byte, err error) {
+	var null bool
+	err = postgres.QueryRow(ctx, db, postgres.Statement(statement, r.Schema), r.Consumer, r.EventID, r.Step, value).Scan(&answer, &outcome, &null)
+	if err != nil {
+		return false, nil, err
+	}
+	if outcome == nil && !null {
+		outcome = []byte{} // lib/pq reads both as nil where bytea_output is escape
+	}
+	return answer, outcome, nil
+}
+
+// failed returns nil if err is nil.
+func (r Record) failed(doing string, err error) error {
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("handlers: external effect %s: %s: %w: %w", r.Step, doing, failure.ErrInfrastructure, err)
+	if postgres.Class(err) == postgres.DataClass || postgres.State(err) == postgres.ProgramLimitExceeded { // the database refuses a value
+		return failure.Doubt.Explain(err)
+	}
+	return err
+}

@@ -1,0 +1,259 @@
+package delivery
+
+// A consumer with a rate limit or with a route of handlers.Call has work to do between an event's transactions: an errand.
+//
+//	transaction   The inbox finds duplicates and blocked keys, and middleware runs. If the route needs something, it rolls back.
+//	gate          The delivery waits for the breaker and the rate limit, without a turn, a time limit or a crash note.
+//	call          Only for handlers.Call: lease, call and record. errand_call.go has that.
+//	transaction   The handler, or the function then, runs and commits.
+//
+// All of that is one attempt. Package visit carries the route's needs through the middleware.
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/external"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery/gate"
+	"github.com/millrace-go/millrace/internal/delivery/visit"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+)
+
+//go:embed sql/claim_extend.sql
+var claimExtendSQL string
+
+const (
+	// busyPause is the time between two looks at an event that another delivery is calling.
+	busyPause = 250 * time.Millisecond
+	// renewalGap leaves time for a second try before a lease ends.
+	renewalGap = external.LeaseTime / 3
+	// firstRenewal is when a claim becomes as short as a lease. A quick call so needs no further statement.
+	firstRenewal = 50 * time.Millisecond
+)
+
+// errUnfinished rolls back a transaction whose route needs something. The visit says what that is.
+var errUnfinished = errors.New("the route needs a token or a call")
+
+// ErrandConfig has the settings of a consumer's rate limit and calls.
+type ErrandConfig struct {
+	// Rate belongs to all topics of the consumer. It is nil without a limit.
+	Rate *gate.Rate
+	// ClaimTime is that of the consumer's inbox.Subscriber.
+	ClaimTime time.Duration
+	// Patient gives an event of a call rounds for a day. RetryCalls repeats a failed call within its round.
+	Patient, RetryCalls bool
+}
+
+// errand is what a delivery keeps between its transactions and attempts.
+type errand struct {
+	gate   gate.Gate
+	ticket gate.Ticket
+	lease  *external.Lease
+	visit  *visit.Visit // of the latest transaction; nil if that has not reached the middleware
+
+	route        *Route // as the message arrived; nil without one
+	patient      bool
+	despitePause bool
+
+	request    *visit.Request
+	unrecorded *visit.Outcome // waits for the database, so that an outage causes no second call
+	outcome    *visit.Outcome
+}
+
+// obstacle is what a delivery must wait for before its attempt can continue.
+type obstacle int
+
+const (
+	noObstacle obstacle = iota
+	closedGate
+	busyEvent
+)
+
+// newErrand returns nil for a consumer that has neither a rate limit nor a call.
+func (c *Consumer) newErrand(d *Delivery) *errand {
+	if c.config.Errand.Rate == nil && !c.config.Routes.HasCalls() {
+		return nil
+	}
+	e := &errand{gate: gate.Gate{Rate: c.config.Errand.Rate}}
+	e.despitePause = d.firstAfterReplay() && c.keeper.pauses.Has(d.event.Consumer)
+	e.lease = external.NewLease(c.keeper.DB, c.keeper.Schema, external.Event{
+		Consumer: d.event.Consumer, ID: d.ID(), Topic: d.event.Delivery.Topic, Key: d.event.Delivery.Key, Deaths: d.row.Deaths,
+		Claim: sql.NullInt64{Int64: d.event.Claim, Valid: d.event.Replayed}, Returned: d.event.Returned.Own, DespitePause: e.despitePause,
+	})
+	return e
+}
+
+// attemptWithErrand makes one attempt, and waits wherever that meets an obstacle.
+func (c *Consumer) attemptWithErrand(d *Delivery) error {
+	e := d.errand
+	e.request, d.lastAttempt = nil, false
+	for {
+		blocking, err := c.advance(d)
+		e.gate.Return(&e.ticket)
+		if err == nil && blocking != noObstacle {
+			err = c.await(d, blocking)
+		}
+		if err != nil || blocking == noObstacle {
+			e.patient = c.config.Errand.Patient && (e.patient || e.isCall())
+			return err
+		}
+	}
+}
+
+// advance takes an attempt as far as it gets in one turn. So no recorded outcome waits behind the calls of other events.
+func (c *Consumer) advance(d *Delivery) (obstacle, error) {
+	if err := c.config.awaitTurn(d.Message.Context()); err != nil {
+		return noObstacle, err
+	}
+	defer c.config.Turns.give()
+	for e := d.errand; ; {
+		if blocking, err := c.obtainOutcome(d); blocking != noObstacle || err != nil {
+			return blocking, err
+		}
+		e.visit = nil
+		err := c.transact(d)
+		report := e.visit.Report()
+		if report.Ran {
+			e.ticket.Spend()
+		}
+		if err != nil || !report.Unfinished() {
+			return noObstacle, err
+		}
+		if e.request = report.Request; e.request == nil {
+			return closedGate, nil
+		}
+		e.gate.Breaker = e.request.Breaker
+	}
+}
+
+// isCall reports whether the event belongs to a route of handlers.Call. e may be nil.
+func (e *errand) isCall() bool {
+	return e != nil && (e.request != nil || e.outcome != nil || e.route != nil && e.route.Calls)
+}
+
+// beginVisit returns the context for the middleware. It returns errUnfinished for a handler that has no token, so that its
+// middleware runs only once. e may be nil.
+func (e *errand) beginVisit(ctx context.Context) (context.Context, error) {
+	if e == nil {
+		return ctx, nil
+	}
+	admitted := e.visit.Report().Ran || e.gate.Admits(&e.ticket) // the inbox repeats a transaction that fails to serialize
+	ctx, e.visit = visit.Begin(ctx, admitted, e.outcome)
+	if e.route != nil && !e.isCall() && !admitted {
+		e.visit.EnterHandler()
+		return ctx, errUnfinished
+	}
+	return ctx, nil
+}
+
+// endVisit takes the middleware's result, and returns that of the transaction. e may be nil.
+func (e *errand) endVisit(err error) error {
+	switch {
+	case e == nil:
+		return err
+	case e.visit.Report().Unfinished():
+		return errUnfinished
+	}
+	return e.visit.End(err)
+}
+
+// await waits for an obstacle, and admits the delivery again. Meanwhile the delivery holds only its claim.
+func (c *Consumer) await(d *Delivery, blocking obstacle) (err error) {
+	e, k := d.errand, c.keeper
+	c.release(d)
+	d.pass.suspend()
+	ctx, cancel := c.untilStopping(d.ctx)
+	defer cancel()
+	c.holding(ctx, d, nil, func() {
+		if blocking == closedGate {
+			err = e.gate.Wait(ctx, d.untried(), &e.ticket)
+		} else {
+			err = backoff.Sleep(ctx, busyPause)
+		}
+	})
+	switch {
+	case ctx.Err() != nil:
+		return errStopping
+	case err != nil:
+		c.config.Outage.Notice(err)
+		return err
+	case d.event.Replayed && !e.despitePause && k.pauses.Has(d.event.Consumer):
+		return errStopping // this ends the claim, and the next claim waits for the pause
+	}
+	if d.pass, err = k.admit(d); err != nil {
+		return errStopping // if the event has crashed other processes meanwhile, its next delivery settles that
+	}
+	return nil
+}
+
+// untilStopping returns a context that also ends at a rebalance, and when a shutdown begins.
+func (c *Consumer) untilStopping(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		defer cancel()
+		select {
+		case <-event.Stopping(ctx):
+		case <-c.config.Outage.closing:
+		case <-ctx.Done():
+		}
+	})
+	return ctx, func() { cancel(); watching.Wait() }
+}
+
+// holding runs work, and renews the delivery's claim and the lease until ctx ends. lease may be nil. The claim is as short as a lease
+// meanwhile, so that another process soon gets the event after a kill. Afterwards the claim has its whole time again.
+func (c *Consumer) holding(ctx context.Context, d *Delivery, lease *external.Lease, work func()) {
+	claimed, gap := d.event.Replayed, renewalGap
+	if claimed {
+		gap = firstRenewal
+	}
+	extend := func(ctx context.Context, length time.Duration) error {
+		statement := postgres.Statement(claimExtendSQL, c.keeper.Schema)
+		_, err := postgres.Exec(ctx, c.keeper.DB, statement, d.event.Consumer, d.event.ID, d.event.Claim, length.Milliseconds())
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var renewing sync.WaitGroup
+	shortened := false
+	renewing.Go(func() {
+		for ; backoff.Sleep(ctx, gap) == nil; gap = renewalGap {
+			if lease != nil {
+				c.try(d, "Cannot renew the lease of a call", lease.Renew)
+			}
+			if shortened = claimed; claimed {
+				c.try(d, claimNotRenewed, func(ctx context.Context) error { return extend(ctx, external.LeaseTime) })
+			}
+		}
+	})
+	work()
+	cancel()
+	renewing.Wait()
+	if shortened {
+		c.try(d, claimNotRenewed, func(ctx context.Context) error { return extend(ctx, c.config.Errand.ClaimTime) })
+	}
+}
+
+const claimNotRenewed = "Cannot renew the claim of a parked event"
+
+// release ends the lease of a delivery's call, if it has one.
+func (c *Consumer) release(d *Delivery) {
+	c.try(d, "Cannot release the lease of a call; it ends by itself", d.errand.lease.Release)
+}
+
+// try runs a statement whose failure is only logged, because the idempotency key and the inbox row still protect the event.
+func (c *Consumer) try(d *Delivery, failed string, statement func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(d.ctx), renewalGap)
+	defer cancel()
+	if err := statement(ctx); err != nil {
+		c.keeper.Logger.Info(failed, logFields(d.event, watermill.LogFields{"error": Describe(err)}))
+	}
+}

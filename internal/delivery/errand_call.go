@@ -1,0 +1,118 @@
+package delivery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/consumer/external"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery/visit"
+)
+
+// obtainOutcome gets the outcome that the route has asked for: from its record, or else by the call. Without a request it does nothing.
+func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
+	e := d.errand
+	switch {
+	case e.unrecorded != nil:
+		return noObstacle, c.record(d)
+	case e.request == nil:
+		return noObstacle, nil
+	case stopping(d.ctx):
+		return noObstacle, errStopping
+	}
+	ctx, cancel := postgres.Settling(d.ctx)
+	answer, outcome, err := e.lease.Take(ctx, e.request.Step, func() bool { return e.gate.Admits(&e.ticket) })
+	cancel()
+	if err != nil {
+		c.config.Outage.Notice(err)
+		return noObstacle, err
+	}
+	switch answer {
+	case external.Busy:
+		return busyEvent, nil
+	case external.Changed:
+		e.request = nil // the next transaction finds out what has changed
+		return busyEvent, nil
+	case external.NotAdmitted:
+		return closedGate, nil
+	case external.Recorded:
+		e.outcome = &visit.Outcome{Step: e.request.Step, Bytes: outcome}
+		return noObstacle, nil
+	case external.Begun:
+	}
+	e.ticket.Spend()
+	if outcome, err = c.call(d); err != nil {
+		return noObstacle, c.callFailed(d, err)
+	}
+	e.gate.Breaker.Succeeded()
+	e.unrecorded = &visit.Outcome{Step: e.request.Step, Bytes: outcome}
+	return noObstacle, c.record(d)
+}
+
+// call makes the call within a time limit of its own. A call that outlives the limit loses its lease, as a handler loses its locks.
+func (c *Consumer) call(d *Delivery) (outcome []byte, err error) {
+	e := d.errand
+	limit := Limit(d.Message, c.config.Timeout)
+	defer limit.End()
+	leased, cancel := context.WithTimeout(context.WithoutCancel(d.ctx), c.config.Timeout)
+	defer cancel()
+	var ctx context.Context = callContext{d.Message.Context(), txcontext.Without(context.WithoutCancel(e.request.Values))}
+	c.holding(leased, d, e.lease, func() {
+		err = Recover(ctx, func(ctx context.Context) (err error) {
+			outcome, err = e.request.Call(ctx, e.lease.Record(e.request.Step).Key())
+			return err
+		})
+	})
+	if err == nil {
+		return outcome, nil
+	}
+	settling, cancel := postgres.Settling(d.ctx)
+	defer cancel()
+	err = withoutVerdict(e.lease.Record(e.request.Step).Fail(settling, c.keeper.DB, err))
+	if inbox.IsInfrastructure(err) { // such as a refused connection: it is an outage of the other system, not of the inbox's database
+		err = errors.New(Describe(err))
+	}
+	return nil, limit.Explain(err)
+}
+
+// callContext ends with its attempt, and has the values of a context that has ended with its transaction.
+type callContext struct {
+	context.Context                 //nolint:containedctx // it is a context
+	values          context.Context //nolint:containedctx // the same
+}
+
+func (c callContext) Value(key any) any { return c.values.Value(key) }
+
+// callFailed tells the breaker of a call's error, and returns that error.
+func (c *Consumer) callFailed(d *Delivery, err error) error {
+	if !event.IsPermanent(err) && d.ctx.Err() == nil {
+		d.errand.gate.Breaker.Failed(cmp.Or(string(d.event.Delivery.Key), d.event.ID), d.untried(), errors.New(Describe(err)))
+	}
+	d.lastAttempt = d.parkable && !c.config.Errand.RetryCalls
+	return err
+}
+
+// record stores the outcome of a call, also after a shutdown has begun.
+func (c *Consumer) record(d *Delivery) error {
+	e := d.errand
+	ctx, cancel := postgres.Settling(d.ctx)
+	defer cancel()
+	first, err := e.lease.End(ctx, e.unrecorded.Step, e.unrecorded.Bytes)
+	if err != nil {
+		c.config.Outage.Notice(err)
+		return err
+	}
+	e.outcome, e.unrecorded = &visit.Outcome{Step: e.unrecorded.Step, Bytes: first}, nil
+	return nil
+}
+
+// untried reports whether the event has not failed since it arrived or was replayed.
+func (d *Delivery) untried() bool {
+	return d.failures == 0 && (d.rounds() == 0 || d.firstAfterReplay())
+}
+
+func (d *Delivery) firstAfterReplay() bool { return d.row.Deaths > 0 && d.row.Rounds == 0 }
