@@ -1950,4 +1950,36 @@ create or replace trigger keep_erased before insert on "acme_events".inbox
   for each row when (new.headers is not null) execute function "acme_events".keep_erased();
 
 insert into "acme_events".schema_version (version_id, is_applied) values (33, true);
-comment on table "acme_events".schema_version is 'version 33';
+
+-- Calls that run outside their event's transaction, and rate limits that all processes of a consumer share. No table is locked.
+
+-- One row for each event of handlers.Call that is being called, or waits for another round.
+create table "acme_events".inbox_call (
+  consumer    text collate "C" not null,
+  event_id    text collate "C" not null,
+  holder      uuid,                 -- the delivery that has the lease; null = none
+  lease_until timestamptz not null default "acme_events".clock(),
+  deaths      integer not null,     -- as in inbox; another number means that the event was replayed
+  since       timestamptz not null default "acme_events".clock(), -- the first try with that number
+  primary key (consumer, event_id)
+);
+create index inbox_call_since_idx on "acme_events".inbox_call (since);
+
+-- One row for each consumer that has had a rate limit.
+create table "acme_events".inbox_rate (
+  consumer text collate "C" primary key,
+  last_at  timestamptz not null -- when the newest token may be used
+);
+
+-- A call that holds its lease is running, whatever has become of its event.
+create or replace view "acme_events".external_unknown as
+select e.consumer, e.event_id, e.step, e.idempotency_key, e.begun_at, i.state as event_state
+  from "acme_events".external_effect e
+  left join lateral (select state from "acme_events".inbox where consumer = e.consumer and event_id = e.event_id offset 0) i on true
+ where e.state = 'begun'
+   and coalesce(i.state not in ('parked', 'blocked'), coalesce(e.repeated_at, e.begun_at) < (select "acme_events".clock()) - interval '1 hour')
+   and not exists (select from "acme_events".inbox_call c
+                    where c.consumer = e.consumer and c.event_id = e.event_id and c.lease_until > (select "acme_events".clock()) offset 0);
+
+insert into "acme_events".schema_version (version_id, is_applied) values (34, true);
+comment on table "acme_events".schema_version is 'version 34';
