@@ -11,6 +11,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -51,28 +52,14 @@ type inserted struct {
 // insertAll inserts the rows of one consumer's events. Later statements wait for a lock for at most effectLock milliseconds.
 func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limits Limits, effectLock int64) (rows inserted, err error) {
 	n := len(events)
-	ids, topics, times := make([]string, n), make([]string, n), make([]string, n)
-	attempts, partitions, offsets := make([]int64, n), make([]int64, n), make([]int64, n)
-	hashes, keys, sums := make(pq.ByteaArray, n), make(pq.ByteaArray, n), make([][2][sha256.Size]byte, n)
+	c, topics, attempts := columns.For(n), make(pq.StringArray, n), make(pq.Int64Array, n)
 	for i, e := range events {
-		ids[i], topics[i], attempts[i] = e.ID, e.Delivery.Topic, int64(e.attempts())
-		partitions[i], offsets[i], times[i] = -1, -1, "-infinity"
-		if e.HasDelivery {
-			partitions[i], offsets[i] = int64(e.Delivery.Partition), e.Delivery.Offset
-			if nullTime(e.Delivery.Timestamp) != nil {
-				times[i] = e.Delivery.Timestamp.Format(time.RFC3339Nano)
-			}
-		}
-		sums[i][0] = sha256.Sum256(e.Payload)
-		hashes[i], keys[i] = sums[i][0][:], sums[i][1][:0]
-		if e.Delivery.Key != nil {
-			sums[i][1] = sha256.Sum256(e.Delivery.Key)
-			keys[i] = sums[i][1][:]
-		}
+		c.Set(i, e.ID, e.Delivery, e.HasDelivery, e.Payload)
+		topics[i], attempts[i] = e.Delivery.Topic, int64(e.attempts())
 	}
 	err = tx.QueryRowContext(ctx, s.query(markBatchSQL), postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout),
-		events[0].Consumer, pq.Array(ids), pq.Array(attempts), pq.Array(topics), pq.Array(partitions), pq.Array(offsets),
-		pq.Array(times), hashes, keys, effectLock, n > 1).Scan(&rows.count, &rows.xid, &rows.deadlockMS, new(string))
+		events[0].Consumer, c.IDs, attempts, topics, c.Partitions, c.Offsets,
+		c.Times, c.PayloadHashes, c.KeyHashes, effectLock, n > 1).Scan(&rows.count, &rows.xid, &rows.deadlockMS, new(string))
 	return rows, err
 }
 

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -133,10 +134,9 @@ func present(value []byte, null bool) []byte {
 	return value
 }
 
-// nullTime returns nil for the zero time and for a time outside the years 1 to 9999. A producer can set any timestamp, but
-// PostgreSQL and JSON accept only a limited range.
+// nullTime returns nil for a time that cannot be stored.
 func nullTime(t time.Time) any {
-	if year := t.UTC().Year(); t.IsZero() || year < 1 || year > 9999 {
+	if !columns.Storable(t) {
 		return nil
 	}
 	return t

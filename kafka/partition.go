@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // maxUncommitted is how many handled records may wait behind an unhandled record before fetching pauses. It limits how many
@@ -28,7 +29,7 @@ type partition struct {
 	mu      sync.Mutex
 	stopped bool
 	dropped bool
-	active  int           // messages a worker has
+	active  int           // messages that a worker has, or that have stepped aside
 	idle    chan struct{} // closed after stop, once no message is active
 	chains  map[chainKey]*chain
 	prefix  []*pending // in offset order, from the first that is not handled
@@ -37,14 +38,17 @@ type partition struct {
 	full    bool
 	paused  bool
 	window  window
+
+	lastAside transport.Aside // nil once it was hurried
 }
 
 // pending is a record that is not committed.
 type pending struct {
-	next   kgo.EpochOffset // the offset after the record
-	record *kgo.Record     // nil once handled
-	since  time.Time       // its timestamp, or when it was read
-	alone  bool            // a slice has left it, so it is delivered as a message
+	next    kgo.EpochOffset // the offset after the record
+	record  *kgo.Record     // nil once handled
+	since   time.Time       // its timestamp, or when it was read
+	fetched time.Time
+	alone   bool // a slice has left it, so it is delivered as a message
 }
 
 // size returns the bytes of a record that count towards MaxInFlightBytes.
@@ -78,7 +82,7 @@ func (p *partition) add(records []*kgo.Record) {
 	defer p.mu.Unlock()
 	now := time.Now()
 	for _, record := range records {
-		r := &pending{record: record, next: kgo.EpochOffset{Epoch: record.LeaderEpoch, Offset: record.Offset + 1}, since: record.Timestamp}
+		r := &pending{record: record, next: kgo.EpochOffset{Epoch: record.LeaderEpoch, Offset: record.Offset + 1}, since: record.Timestamp, fetched: now}
 		p.prefix = append(p.prefix, r)
 		if record.Attrs.IsControl() {
 			r.record = nil // nothing to handle
@@ -91,7 +95,9 @@ func (p *partition) add(records []*kgo.Record) {
 		p.bytes += size(record)
 		key := p.chainKey(record)
 		if c, busy := p.chains[key]; busy {
-			c.records = append(c.records, r)
+			if c.records = append(c.records, r); c.resting {
+				p.proceed(c)
+			}
 			continue
 		}
 		c := &chain{partition: p, key: key, records: []*pending{r}}
@@ -100,6 +106,7 @@ func (p *partition) add(records []*kgo.Record) {
 	}
 	p.advance()
 	p.full = p.full || p.open >= p.subscription.config.MaxInFlight || len(p.prefix) >= maxUncommitted || p.bytes >= p.subscription.share.Load()
+	p.hurry()
 }
 
 // hasRoom says whether a full partition may be read from again.
@@ -166,43 +173,66 @@ func (p *partition) begin() bool {
 func (p *partition) end(c *chain, verdict outcome) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.active--
-	if p.stopped && p.active == 0 {
-		defer close(p.idle)
-	}
+	defer p.deactivate()
 	if p.dropped {
 		return
 	}
 	switch verdict {
 	case handled:
 		p.shift(c)
-		p.advance()
-		if p.full && p.hasRoom() {
-			p.resume()
-		}
 		p.proceed(c)
-		p.moveWindow(1)
+		p.progress(1)
 	case refused:
-		time.AfterFunc(p.subscription.config.NackResendDelay, func() { p.subscription.ready.push(c) })
+		c.refused = true
+		p.proceed(c)
 	case undelivered:
+	}
+}
+
+// deactivate undoes begin. The caller holds the mutex.
+func (p *partition) deactivate() {
+	if p.active--; p.stopped && p.active == 0 {
+		close(p.idle)
 	}
 }
 
 // shift removes the first record of a chain, which is handled.
 func (p *partition) shift(c *chain) {
-	p.open--
-	p.bytes -= size(c.records[0].record)
-	c.records[0].record = nil
+	p.finish(c.records[0])
 	c.records = c.records[1:]
 }
 
-// proceed makes a chain ready again, or forgets an empty one.
+func (p *partition) finish(r *pending) {
+	p.open--
+	p.bytes -= size(r.record)
+	r.record = nil
+}
+
+// proceed makes a chain ready again, lets it rest, or forgets an empty one. No worker or queue may have the chain.
 func (p *partition) proceed(c *chain) {
-	if len(c.records) == 0 {
-		delete(p.chains, c.key)
-		return
+	if c.unanswered == 0 {
+		c.rejoin()
 	}
-	p.subscription.enqueue(c)
+	c.resting = c.unanswered > 0 && (c.refused || len(c.records) == 0)
+	switch {
+	case c.resting:
+	case c.refused:
+		c.refused = false
+		time.AfterFunc(p.subscription.config.NackResendDelay, func() { p.subscription.ready.push(c) })
+	case len(c.records) == 0:
+		delete(p.chains, c.key)
+	default:
+		p.subscription.enqueue(c)
+	}
+}
+
+// progress moves the commit, the fetching and the window on, after records were handled. acked is how many of them were messages.
+func (p *partition) progress(acked int) {
+	p.advance()
+	if p.full && p.hasRoom() {
+		p.resume()
+	}
+	p.moveWindow(acked)
 }
 
 // advance marks all records before the first unhandled record for the next commit.
@@ -233,6 +263,7 @@ func (p *partition) stop() {
 	}
 	p.stopped = true
 	close(p.stopping)
+	p.hurry()
 	if p.active == 0 {
 		close(p.idle)
 	}
@@ -275,12 +306,20 @@ type chain struct {
 	partition *partition
 	key       chainKey
 	records   []*pending
+	refused   bool // a message was nacked, and is not yet on its way back
+
+	// See partition_delivery.go.
+	aside      []*pending // in order, from the first that is not handled
+	unanswered int        // of aside
+	last       transport.Aside
+	resting    bool // the chain waits for answers or records, outside the queues
 }
 
-func (c *chain) head() *kgo.Record {
+// head returns the first record, and the message before it if that has stepped aside.
+func (c *chain) head() (pending, transport.Aside) {
 	c.partition.mu.Lock()
 	defer c.partition.mu.Unlock()
-	return c.records[0].record
+	return *c.records[0], c.last
 }
 
 // chainQueue gives workers the chains whose first record is ready for delivery, in order of arrival.

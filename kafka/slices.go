@@ -15,7 +15,7 @@ const slicedInFlight = 4 * transport.SlicesAtOnce * transport.MaxSliceEvents
 
 // enqueue gives a chain to the workers that its first record needs. The caller holds the partition's mutex.
 func (s *subscription) enqueue(c *chain) {
-	if s.taker != nil && !c.records[0].alone {
+	if s.taker != nil && !c.records[0].alone && c.unanswered == 0 { // a slice would overtake a message that has stepped aside
 		s.sliceable.push(c)
 		return
 	}
@@ -103,10 +103,7 @@ func (s *subscription) offer(p *partition, parts []part) []transport.Record {
 func (p *partition) endSlice(chains []*chain, parts []part, records []transport.Record) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.active--
-	if p.stopped && p.active == 0 {
-		defer close(p.idle)
-	}
+	defer p.deactivate()
 	if p.dropped {
 		return
 	}
@@ -116,14 +113,10 @@ func (p *partition) endSlice(chains []*chain, parts []part, records []transport.
 			p.shift(c)
 		}
 	}
-	p.advance()
-	if p.full && p.hasRoom() {
-		p.resume()
-	}
 	for _, c := range chains {
 		p.proceed(c)
 	}
-	p.moveWindow(0)
+	p.progress(0)
 }
 
 // remove removes the chains that chosen returns true for. It asks in the queue's order.

@@ -13,7 +13,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -43,6 +42,9 @@ type subscription struct {
 	ready    *chainQueue
 	activity *activity.Consumer // nil in a hand-built chain
 
+	// aside waits for the answers to messages that have stepped aside, and spare is their transport.Place.Spare.
+	aside sync.WaitGroup
+	spare chan struct{}
 	// taker is nil unless the consumer takes slices. Chains then wait in sliceable, and in ready only for a record that a slice has left.
 	taker     transport.Taker
 	sliceable *chainQueue
@@ -77,6 +79,7 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 		logger:      logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
 		output:      make(chan *message.Message),
 		ready:       newChainQueue(),
+		spare:       make(chan struct{}, config.Parallelism),
 		sliceable:   newChainQueue(),
 		drained:     make(chan struct{}, 1),
 		late:        make(chan struct{}),
@@ -168,6 +171,7 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 	s.ready.close()
 	s.sliceable.close()
 	workers.Wait()
+	s.aside.Wait()
 	s.commitLast()
 	workers.Go(stopKeeping) // a slow store must not delay the hand-over
 	s.leave()
@@ -271,51 +275,6 @@ func (s *subscription) dispatch(ctx context.Context, fetches kgo.Fetches) {
 		s.mu.Unlock()
 		p.add(fetched.Records)
 	})
-}
-
-// work delivers the next message of whichever chain is ready, one at a time.
-func (s *subscription) work() {
-	for {
-		c, ok := s.ready.pop()
-		if !ok {
-			return
-		}
-		if !c.partition.begin() {
-			continue
-		}
-		c.partition.end(c, s.deliver(c.partition, c.head()))
-	}
-}
-
-type outcome int
-
-const (
-	handled outcome = iota
-	refused
-	undelivered
-)
-
-// deliver gives one record to a handler. It waits for the ack or nack, or until the partition is dropped.
-func (s *subscription) deliver(p *partition, record *kgo.Record) outcome {
-	msg, d := decode(s.config.Unmarshaler, record)
-	ctx, cancel := context.WithCancel(event.ContextWithDelivery(withOtherHeaders(p.ctx, record, msg, d), d))
-	defer cancel()
-	msg.SetContext(ctx)
-	select {
-	case s.output <- msg:
-	case <-p.stopping:
-		return undelivered
-	case <-p.ending:
-		return undelivered
-	}
-	select {
-	case <-msg.Acked():
-		return handled
-	case <-msg.Nacked():
-		return refused
-	case <-p.gone:
-		return undelivered
-	}
 }
 
 // revoked hands partitions over to other members. It waits for running handlers and commits their offsets.

@@ -173,7 +173,7 @@ var rights = map[Purpose][]Right{
 		on("inbox_pause", "SELECT"),
 		// It declares itself, and leaves an event that it has no route for to a process that has one.
 		on("declare_consumers(uuid, text, jsonb)", "EXECUTE"), on("inbox_process", "SELECT"), on("inbox_route", "SELECT"),
-		on("inbox", "UPDATE", "unrouted_type skip"),
+		on("inbox", "INSERT UPDATE", "unrouted_type skip"),
 		on("inbox_suspect", "SELECT DELETE"), on("inbox_suspect", "INSERT", "consumer event_id crashes process"),
 		on("inbox_suspect", "UPDATE", "crashes process noted_at"),
 		on("external_effect", "SELECT"), on("external_effect", "INSERT", "consumer event_id step idempotency_key state"),

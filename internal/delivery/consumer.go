@@ -32,6 +32,7 @@ type Consumer struct {
 	config Config
 	keeper *Keeper
 	effect *Effect
+	skips  *gatherer // nil unless skips can share a statement
 }
 
 // NewConsumer returns the consumer for a handler. wrapped says whether foreign middleware may be part of that handler.
@@ -46,7 +47,7 @@ func NewConsumer(config Config, handler message.HandlerFunc, wrapped bool) (*Con
 		return nil, err
 	}
 	effect.routes = config.Routes
-	return &Consumer{config: config, keeper: keeper, effect: effect}, nil
+	return &Consumer{config: config, keeper: keeper, effect: effect, skips: newGatherer(config.Routes, handler)}, nil
 }
 
 // Handle is the whole way of a message. After nil, the router acknowledges the message, unless Interrupted has nacked it. After an
@@ -66,10 +67,15 @@ func (c *Consumer) Handle(msg *message.Message) error {
 	return Interrupted(ctx, msg, err)
 }
 
-// deliver identifies the event. The keeper then admits it, runs its attempts, and settles their result.
+// deliver identifies the event. A skip may then share a statement with others.
 func (c *Consumer) deliver(d *Delivery) error {
 	d.Identify(c.config.Name)
 	c.effect.ReportDeduplicator(d)
+	return c.gatherOr(d, c.deliverAlone)
+}
+
+// deliverAlone has the keeper admit the event, run its attempts, and settle their result.
+func (c *Consumer) deliverAlone(d *Delivery) error {
 	if d.errand = c.newErrand(d); d.errand != nil {
 		defer c.release(d) // only after the event is settled, or another delivery would call again at once
 	}

@@ -62,6 +62,7 @@ type Process struct {
 
 	turn    chan struct{} // held during a statement
 	refused atomic.Bool   // a migration or a grant is missing
+	inserts inserts
 
 	mu            sync.Mutex
 	subscriptions []Subscription

@@ -1,0 +1,106 @@
+package roster
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/columns"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+const (
+	// skipsLockTimeout is short, because one locked row delays all skips of a subscription.
+	skipsLockTimeout = 250 * time.Millisecond
+
+	// deniedFor is how long no skip is inserted after the database has denied the right to do so.
+	deniedFor = 10 * time.Minute
+)
+
+//go:embed sql/insert_skips.sql
+var insertSkipsSQL string
+
+// inserts is what a process has learnt about inserting skips.
+type inserts struct {
+	strict atomic.Bool // the sessions' default level is above read committed
+	denied atomic.Pointer[time.Time]
+}
+
+// Arrival is a Kafka record that a process has no route for.
+type Arrival struct {
+	EventID, Type string
+	Delivery      event.Delivery
+	Payload       []byte
+}
+
+// InsertsSkip reports whether the row of an event without a route may be inserted as a skip. If not, Skip knows what to do.
+func (p *Process) InsertsSkip(consumer, topic, eventType string) bool {
+	if denied := p.inserts.denied.Load(); p.refused.Load() || denied != nil && time.Since(*denied) < deniedFor {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return storedType(eventType) == eventType && !p.unencodable[eventType] &&
+		slices.ContainsFunc(p.subscriptions[:p.confirmed], func(s Subscription) bool {
+			return s.Consumer == consumer && s.Topic == topic && !slices.Contains(s.Types, eventType)
+		})
+}
+
+// InsertSkips records skips with one statement at read committed, and returns the ids of those that have committed.
+// insert_skips.sql says which events it leaves out. The ids must differ.
+func (p *Process) InsertSkips(ctx context.Context, consumer, topic string, events []Arrival) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
+	defer cancel()
+	rows, types := columns.For(len(events)), make(pq.StringArray, len(events))
+	for i, e := range events {
+		rows.Set(i, e.EventID, e.Delivery, true, e.Payload)
+		types[i] = e.Type
+	}
+	var inserted pq.StringArray
+	err := p.atReadCommitted(ctx, func(on postgres.Querier) (ran bool, err error) {
+		err = postgres.QueryRow(ctx, on, postgres.Statement(insertSkipsSQL, p.schema),
+			postgres.Milliseconds(postgres.SettleTimeout), postgres.Milliseconds(skipsLockTimeout), consumer, topic,
+			rows.IDs, types, rows.Partitions, rows.Offsets, rows.Times, rows.PayloadHashes, rows.KeyHashes).Scan(&ran, &inserted)
+		return ran, err
+	})
+	if err != nil {
+		p.noticeDenial(err)
+		return nil, err
+	}
+	return inserted, nil
+}
+
+// atReadCommitted spends BEGIN and COMMIT only once the statement has refused to run at the sessions' default level.
+func (p *Process) atReadCommitted(ctx context.Context, statement func(on postgres.Querier) (ran bool, err error)) error {
+	if !p.inserts.strict.Load() {
+		if ran, err := statement(p.db); ran || err != nil {
+			return err
+		}
+		p.inserts.strict.Store(true)
+	}
+	tx, end, err := postgres.Begin(ctx, p.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if err != nil {
+		return err
+	}
+	defer end()
+	if _, err := statement(tx); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+// noticeDenial keeps a consumer running whose role has the grants of an earlier release.
+func (p *Process) noticeDenial(err error) {
+	if postgres.State(err) != postgres.InsufficientPrivilege {
+		return
+	}
+	if before := p.inserts.denied.Swap(new(time.Now())); before == nil || time.Since(*before) >= deniedFor {
+		p.logger.Error(`Each skipped event costs a transaction and an update. Apply "millrace migrate grants"`, err, nil)
+	}
+}

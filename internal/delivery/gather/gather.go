@@ -1,0 +1,223 @@
+// Package gather lets the deliveries of one subscription share a statement, and keeps the order of each key meanwhile.
+//
+// Deliveries join the open group. Its first member writes for all, when the group is due and the group before it is written.
+// A member that the statement leaves out does its work alone, after the member before it has finished.
+package gather
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// fullGroup is the number of members at which a group is due.
+	fullGroup = 500
+	// maxMembers bounds the unfinished members, each of which has a goroutine. One group can fill while another is written.
+	maxMembers = 2 * fullGroup
+)
+
+// Write stores rows, which are in order for each key. It returns the ids of those that have committed.
+type Write[Row any] func(ctx context.Context, rows []Row) (written []string)
+
+// Gatherer forms the groups. It is safe for concurrent use.
+type Gatherer[Row any] struct {
+	write         Write[Row]
+	room, writing chan struct{} // semaphores
+
+	mu   sync.Mutex
+	open *group[Row] // nil while no member waits
+}
+
+type group[Row any] struct {
+	members []*Member[Row]
+	byID    map[string]*Member[Row]
+	due     time.Time
+	timer   *time.Timer // fires at due
+	over    chan struct{}
+}
+
+// Member is one delivery. Its owner calls Written and then Finish.
+type Member[Row any] struct {
+	gatherer *Gatherer[Row]
+	leads    bool
+	finished chan struct{}
+	failed   atomic.Bool
+
+	// The gatherer's mutex guards these.
+	row    Row
+	group  *group[Row]
+	before *Member[Row]
+	fate   fate
+}
+
+type fate int
+
+const (
+	waiting fate = iota
+	written
+	leftOut
+)
+
+// New returns a Gatherer. It starts no goroutine.
+func New[Row any](write Write[Row]) *Gatherer[Row] {
+	return &Gatherer[Row]{write: write, room: make(chan struct{}, maxMembers), writing: make(chan struct{}, 1)}
+}
+
+// Join adds a row to the open group, which is then written by the time due. before is the previous member of the row's key, or nil.
+// Join returns nil if the group has that id already, if before has failed, or if ctx ends.
+func (g *Gatherer[Row]) Join(ctx context.Context, id string, row Row, before *Member[Row], due time.Time) *Member[Row] {
+	select {
+	case g.room <- struct{}{}:
+	case <-ctx.Done():
+		return nil
+	}
+	m := &Member[Row]{gatherer: g, finished: make(chan struct{}), row: row}
+	// A member that was left out may yet block the key, and the statement must see that.
+	if g.add(m, id, before, due) || before.Await(ctx) && g.add(m, id, nil, due) {
+		return m
+	}
+	<-g.room
+	return nil
+}
+
+func (g *Gatherer[Row]) add(m *Member[Row], id string, before *Member[Row], due time.Time) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case before != nil && (before.fate == leftOut || before.failed.Load()):
+		return false
+	case g.open == nil:
+		m.leads = true
+		g.open = &group[Row]{byID: map[string]*Member[Row]{}, due: due, timer: time.NewTimer(time.Until(due)), over: make(chan struct{})}
+	case g.open.byID[id] != nil:
+		return false
+	}
+	m.group, m.before = g.open, before
+	g.open.members, g.open.byID[id] = append(g.open.members, m), m
+	if len(g.open.members) == fullGroup {
+		due = time.Now()
+	}
+	g.open.advance(due)
+	return true
+}
+
+// advance makes a group due by that time. The group may be nil.
+func (p *group[Row]) advance(due time.Time) {
+	if p != nil && due.Before(p.due) {
+		p.due = due
+		p.timer.Reset(time.Until(due))
+	}
+}
+
+// Hurry makes the open group due now.
+func (m *Member[Row]) Hurry() {
+	m.gatherer.mu.Lock()
+	defer m.gatherer.mu.Unlock()
+	m.gatherer.open.advance(time.Now())
+}
+
+// Written waits for the member's group, and reports whether its row is known to have committed.
+func (m *Member[Row]) Written(ctx context.Context) bool {
+	if m.leads {
+		m.gatherer.lead(ctx, m.group)
+	}
+	select {
+	case <-m.group.over:
+		return m.fate == written
+	case <-ctx.Done():
+		m.gatherer.mu.Lock()
+		defer m.gatherer.mu.Unlock()
+		m.fate = leftOut
+		return false
+	}
+}
+
+// lead writes a group. If ctx ends first, all members are left out.
+func (g *Gatherer[Row]) lead(ctx context.Context, p *group[Row]) {
+	select {
+	case <-p.timer.C:
+	case <-ctx.Done():
+	}
+	select {
+	case g.writing <- struct{}{}:
+		defer func() { <-g.writing }()
+	case <-ctx.Done():
+	}
+	var ids []string
+	defer func() { g.end(p, ids) }()
+	if rows := g.seal(p); len(rows) > 0 && ctx.Err() == nil {
+		ids = g.write(ctx, rows)
+	}
+}
+
+// seal closes the open group, and returns the rows that follow no member that is left out.
+func (g *Gatherer[Row]) seal(p *group[Row]) []Row {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.open = nil
+	p.leaveFollowers()
+	rows := make([]Row, 0, len(p.members))
+	for _, m := range p.members {
+		if m.fate == waiting {
+			rows = append(rows, m.row)
+		}
+	}
+	return rows
+}
+
+func (p *group[Row]) leaveFollowers() (some bool) {
+	for _, m := range p.members {
+		if m.before != nil && m.before.fate == leftOut {
+			m.fate, some = leftOut, true
+		}
+	}
+	return some
+}
+
+// end gives the members of a group their fates.
+func (g *Gatherer[Row]) end(p *group[Row], ids []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, m := range p.members {
+		m.fate = leftOut
+	}
+	for _, id := range ids {
+		if m := p.byID[id]; m != nil { // the database's encoding may have changed the id
+			m.fate = written
+		}
+	}
+	// Without this, a busy key would always end with a waiting member, and all its later members would be left out too.
+	if g.open != nil && g.open.leaveFollowers() {
+		g.open.advance(time.Now())
+	}
+	close(p.over)
+}
+
+// Finish lets the key's next delivery continue. Unless ok, this delivery or an earlier one of its key must be repeated first.
+func (m *Member[Row]) Finish(ok bool) {
+	m.gatherer.mu.Lock()
+	m.row, m.group, m.before = *new(Row), nil, nil // or a busy key would keep all its rows in memory
+	m.gatherer.mu.Unlock()
+	m.failed.Store(!ok)
+	close(m.finished)
+	<-m.gatherer.room
+}
+
+// Await has the member written at once, and waits until it has finished. It reports whether the key's next delivery may continue.
+// The member may be nil.
+func (m *Member[Row]) Await(ctx context.Context) bool {
+	if m == nil {
+		return true
+	}
+	m.gatherer.mu.Lock()
+	m.group.advance(time.Now())
+	m.gatherer.mu.Unlock()
+	select {
+	case <-m.finished:
+		return !m.failed.Load()
+	case <-ctx.Done():
+		return false
+	}
+}

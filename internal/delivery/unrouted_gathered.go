@@ -1,0 +1,132 @@
+package delivery
+
+// No handler runs for a skip, so skips can share one INSERT. Their messages wait here, unanswered, and step aside for the later
+// messages of their keys. The INSERT takes only the plain cases. Every other event takes the way of unrouted.go afterwards.
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/delivery/gather"
+	"github.com/millrace-go/millrace/internal/delivery/order"
+	"github.com/millrace-go/millrace/internal/process/guard"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+// gatherTime is how long a skip waits for others. It counts from the fetch, so that the waits do not add up behind router
+// middleware that passes one message at a time.
+const gatherTime = 100 * time.Millisecond
+
+// errOutOfTurn nacks a message as quietly as a shutdown does.
+var errOutOfTurn = fmt.Errorf("an earlier event of the key must be delivered again: %w", errStopping)
+
+type (
+	gatherer = gather.Gatherer[roster.Arrival]
+	gathered = gather.Member[roster.Arrival]
+)
+
+// newGatherer returns nil if no event is skipped, or if middleware must see each event in its transaction.
+func newGatherer(routes *Routes, handler message.HandlerFunc) *gatherer {
+	if routes == nil || routes.process == nil || order.Wraps(handler, routes.Handle) {
+		return nil
+	}
+	return gather.New(func(ctx context.Context, events []roster.Arrival) []string {
+		written, err := routes.process.InsertSkips(ctx, routes.consumer, routes.topic, events)
+		if err != nil { // if the cause lasts, each event's own transaction meets and reports it
+			routes.logger.Debug("Skips could not share a statement", watermill.LogFields{"events": len(events), "error": err.Error()})
+		}
+		return written
+	})
+}
+
+// gatherOr records a skip together with others. Any other delivery takes the step alone, after the earlier skips of its key.
+func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
+	place := transport.PlaceOf(d.ctx)
+	// A subscriber that wraps Millrace's has another name, and may await each ack.
+	if c.skips == nil || place == nil || message.SubscriberNameFromCtx(d.ctx) != "kafka.Subscriber" {
+		return alone(d)
+	}
+	before, _ := place.Before.(*gathered)
+	if eventType, ok := c.plainSkip(d); ok && place.Claim(d.Message) {
+		if !c.keeper.awaitResume(d.ctx, c.config.Name) || c.config.Outage.Wait(d.ctx) != nil {
+			return errStopping
+		}
+		row := roster.Arrival{EventID: d.event.ID, Type: eventType, Delivery: d.event.Delivery, Payload: d.event.Payload}
+		if m := c.skips.Join(d.ctx, row.EventID, row, before, place.Fetched.Add(gatherTime)); m != nil {
+			place.StepAside <- m
+			return c.finishGathered(d, m, before, place.Spare, eventType, alone)
+		}
+	}
+	if !before.Await(d.ctx) {
+		place.Message.Nack() // d may have a copy, whose nack the subscriber would not see
+		return errOutOfTurn
+	}
+	return alone(d)
+}
+
+// plainSkip returns the type of an event that has no route, and no other reason for a transaction of its own.
+func (c *Consumer) plainSkip(d *Delivery) (eventType string, ok bool) {
+	if d.event.Replayed || d.event.Returned.RecordID != "" || d.refusal(c.effect.RequireEventID) != nil {
+		return "", false
+	}
+	return c.config.Routes.skippedType(d.Message)
+}
+
+// skippedType returns the type of a message whose inbox row can be inserted as a skip.
+func (t *Routes) skippedType(msg *message.Message) (eventType string, ok bool) {
+	_ = guard.Catch("TypeOf", func() { // a marshaler that panics does so again in the attempt
+		route, name, err := t.Lookup(msg)
+		eventType, ok = name, route == nil && err == nil
+	})
+	return eventType, ok && t.process.InsertsSkip(t.consumer, t.topic, eventType)
+}
+
+// finishGathered waits for the shared statement. In the order of the key, it then calls the hooks, or takes the step alone.
+func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, spare Turns, eventType string, alone Step) (err error) {
+	ok := false
+	defer func() { m.Finish(ok) }()
+	written := m.Written(d.ctx)
+	inTurn := before.Await(d.ctx)
+	if !written && (!inTurn || stopping(d.ctx)) {
+		return errOutOfTurn
+	}
+	select {
+	case spare <- struct{}{}:
+		defer spare.give()
+	case <-d.ctx.Done():
+		return d.ctx.Err()
+	}
+	if written {
+		c.config.Routes.logSkipped(eventType)
+		err = c.reportSkip(d)
+	}
+	if !written || err != nil {
+		err = alone(d)
+	}
+	ok = inTurn && err == nil
+	return err
+}
+
+// reportSkip shows hooks and Tracer what the skip's own attempt would have shown them. Only their code can make it fail.
+func (c *Consumer) reportSkip(d *Delivery) error {
+	if d.trace == nil && c.effect.OnApplied == nil {
+		return nil
+	}
+	d.Message.Metadata = withID(d.Message.Metadata, d.event.ID)
+	report := func(d *Delivery) error {
+		return Recover(d, func(d *Delivery) error {
+			c.effect.report(d, inbox.Applied, nil)
+			return nil
+		})
+	}
+	if d.trace != nil {
+		return d.trace.runAttempt(d, report)
+	}
+	return report(d)
+}

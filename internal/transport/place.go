@@ -1,0 +1,52 @@
+package transport
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// Place is a message's place in the order of its key. With it, a subscriber offers to deliver the key's next message before this one
+// is answered. It is the message's context.
+type Place struct {
+	context.Context //nolint:containedctx // it is a context
+
+	Message *message.Message
+	Fetched time.Time
+	// Before is the key's latest message that has stepped aside, or nil. The consumer must not let this message overtake it.
+	Before Aside
+	// StepAside has room for one value. Sending it, after Claim, frees the message's worker. The offset still waits for the ack.
+	StepAside chan Aside
+	// Spare is a semaphore that stands in for the workers, when messages continue after they have stepped aside.
+	Spare chan struct{}
+
+	claimed atomic.Bool
+}
+
+// Claim reports whether msg may step aside. Only the subscriber's own message may, and once: middleware in front of the consumer can
+// repeat a message, or split it into several.
+func (p *Place) Claim(msg *message.Message) bool { return msg == p.Message && !p.claimed.Swap(true) }
+
+// Aside is a message that waits for others, to share a statement with them.
+type Aside interface {
+	// Hurry ends that wait, for all messages of the subscription. It does not block.
+	Hurry()
+}
+
+type placeKey struct{}
+
+// Value makes the place visible to PlaceOf.
+func (p *Place) Value(key any) any {
+	if key == (placeKey{}) {
+		return p
+	}
+	return p.Context.Value(key)
+}
+
+// PlaceOf returns the place of the message that ctx comes from, or nil.
+func PlaceOf(ctx context.Context) *Place {
+	p, _ := ctx.Value(placeKey{}).(*Place)
+	return p
+}

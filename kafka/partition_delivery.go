@@ -1,0 +1,131 @@
+package kafka
+
+// Workers deliver the first record of each ready chain, and wait for its answer.
+//
+// A message can also step aside (transport.Place). Its record then moves from its chain's records to the chain's aside, and the chain
+// continues. The record stays unhandled, so no commit passes it. The consumer keeps the order from then on.
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+type outcome int
+
+const (
+	handled outcome = iota
+	refused
+	undelivered
+)
+
+// work delivers the next message of whichever chain is ready, one at a time.
+func (s *subscription) work() {
+	for {
+		c, ok := s.ready.pop()
+		if !ok {
+			return
+		}
+		if c.partition.begin() {
+			s.deliver(c.partition, c)
+		}
+	}
+}
+
+// deliver gives a chain's first record to a handler. It returns when the message has its outcome, or has stepped aside.
+func (s *subscription) deliver(p *partition, c *chain) {
+	head, before := c.head()
+	msg, d := decode(s.config.Unmarshaler, head.record)
+	ctx, cancel := context.WithCancel(event.ContextWithDelivery(withOtherHeaders(p.ctx, head.record, msg, d), d))
+	steps := make(chan transport.Aside, 1)
+	msg.SetContext(&transport.Place{Context: ctx, Message: msg, Fetched: head.fetched, Before: before, StepAside: steps, Spare: s.spare})
+	verdict, aside := undelivered, transport.Aside(nil)
+	select {
+	case s.output <- msg:
+		verdict, aside = p.await(msg, steps)
+	case <-p.stopping:
+	case <-p.ending:
+	}
+	if aside == nil {
+		cancel()
+		p.end(c, verdict)
+		return
+	}
+	r := p.stepAside(c, aside)
+	s.aside.Go(func() {
+		verdict, _ := p.await(msg, nil)
+		cancel()
+		p.endAside(c, r, verdict)
+	})
+}
+
+// await waits for the ack or nack, for a step aside, or until the partition is dropped.
+func (p *partition) await(msg *message.Message, steps <-chan transport.Aside) (outcome, transport.Aside) {
+	select {
+	case <-msg.Acked():
+		return handled, nil
+	case <-msg.Nacked():
+		return refused, nil
+	case aside := <-steps:
+		return undelivered, aside
+	case <-p.gone:
+		return undelivered, nil
+	}
+}
+
+// stepAside lets a chain continue behind its first record, and returns that. The message stays active until endAside.
+func (p *partition) stepAside(c *chain, aside transport.Aside) *pending {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r := c.records[0]
+	c.records, c.aside = c.records[1:], append(c.aside, r)
+	c.unanswered++
+	c.last, p.lastAside = aside, aside
+	p.hurry()
+	p.proceed(c)
+	return r
+}
+
+// hurry ends the wait of the messages that have stepped aside, if no further record can join them. The caller holds the mutex.
+func (p *partition) hurry() {
+	if p.lastAside != nil && (p.full || p.stopped) {
+		p.lastAside.Hurry()
+		p.lastAside = nil
+	}
+}
+
+// endAside records the outcome for a record that has stepped aside.
+func (p *partition) endAside(c *chain, r *pending, verdict outcome) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer p.deactivate()
+	if p.dropped {
+		return
+	}
+	if verdict == handled {
+		p.finish(r)
+		p.progress(1)
+	} else {
+		c.refused = true
+	}
+	for len(c.aside) > 0 && c.aside[0].handled() {
+		c.aside = c.aside[1:]
+	}
+	if c.unanswered--; c.resting {
+		p.proceed(c)
+	}
+}
+
+// rejoin puts the refused records back in front of the chain. All messages that have stepped aside must have their answers.
+func (c *chain) rejoin() {
+	if refused := slices.DeleteFunc(c.aside, (*pending).handled); len(refused) > 0 {
+		c.records = append(refused, c.records...)
+	}
+	c.aside, c.last = nil, nil
+}
+
+func (r *pending) handled() bool { return r.record == nil }
