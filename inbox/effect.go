@@ -18,6 +18,7 @@ type effectTx struct {
 	ctx      context.Context //nolint:containedctx // the transaction's own; ends with it
 	cancel   context.CancelFunc
 	slot     slot
+	opening  *postgres.Opening // sent with BEGIN if the pool can; may be nil
 	tx       *sql.Tx
 	held     *postgres.Held
 	endTx    func()
@@ -31,7 +32,11 @@ func (t *effectTx) begin(consumer string) (err error) {
 	if t.slot, err = t.store.pool.acquire(t.ctx, t.store.db, consumer); err != nil {
 		return err
 	}
-	if t.tx, t.held, t.endTx, err = postgres.Hold(t.ctx, t.store.db, t.store.isolation.options()); err != nil {
+	ctx := t.ctx
+	if t.opening != nil {
+		ctx = t.opening
+	}
+	if t.tx, t.held, t.endTx, err = postgres.Hold(ctx, t.store.db, t.store.isolation.options()); err != nil {
 		return infrastructure("begin", err)
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/millrace-go/millrace/event"
@@ -83,7 +84,7 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func(ctx context.Context, tx *sql.Tx) error) (Outcome, error) {
 	due := limits.handlerTime(ctx)
 	if limits.IdleTimeout == 0 {
-		limits.IdleTimeout = due + idleMargin
+		limits.IdleTimeout = (due + idleMargin).Round(time.Second) // sessions prepare a statement for each value
 	}
 	// The transaction must outlive ctx to commit during a shutdown. Until the event is taken, ctx still cancels it, so a shutdown
 	// never waits for a connection or a lock. After that, the transaction has its own time limit.
@@ -92,6 +93,7 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 	defer t.end()
 	detach := context.AfterFunc(ctx, t.cancel)
 	defer detach()
+	t.prepareOpening(due)
 	if err := t.begin(e.Consumer); err != nil {
 		return 0, err
 	}
@@ -134,25 +136,52 @@ const (
 // every event in a session with its own settings, would need both statements.
 const skipsAfterMiss = 1000
 
-// insert returns false if the event has a row already or its key is blocked.
+// prepareOpening chooses the prepared statement that inserts the event's row, if one does.
 // A plan that was prepared while inbox_key was empty scans that table until the next ANALYZE: 9 to 13 ms with 100,000 blocked keys.
-func (s *Store) insert(ctx context.Context, tx *sql.Tx, e Event, limits Limits, due time.Duration) (bool, error) {
-	effectLock := limits.effectLock(due)
-	if s.noPrepare {
-		rows, err := s.insertAll(ctx, tx, []*Event{new(e)}, limits, effectLock)
-		return rows.count == 1, err
+func (t *soleTx) prepareOpening(due time.Duration) {
+	s, e, effectLock := t.store, t.event, t.limits.effectLock(due)
+	if s.noPrepare || e.Replayed {
+		return
 	}
 	hash := sha256.Sum256(e.Payload)
-	args := slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], postgres.Nullable(e.keyHash())})
-	limit := "set local idle_in_transaction_session_timeout = '" + postgres.Milliseconds(limits.IdleTimeout) +
-		"'; set local lock_timeout = '" + postgres.Milliseconds(limits.LockTimeout) + "';"
-	if effectLock == limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0 { // only mark.sql gives the effect its own lock limit
-		if n, err := postgres.Affected(s.markPlain.begin(ctx, tx, s.isolation, limit, args...)); n == 1 || err != nil {
-			return n == 1, err
-		}
-		s.skipPlain.Store(skipsAfterMiss)
+	t.opening = &postgres.Opening{
+		Context: t.ctx,
+		Setup: []string{
+			s.isolation.begin(),
+			"set local idle_in_transaction_session_timeout = '" + postgres.Milliseconds(t.limits.IdleTimeout) + "'",
+			"set local lock_timeout = '" + postgres.Milliseconds(t.limits.LockTimeout) + "'",
+		},
+		Statement: s.query(markPlainSQL),
+		Args:      slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], postgres.Nullable(e.keyHash())}),
 	}
-	n, err := postgres.Affected(s.mark.begin(ctx, tx, s.isolation, limit, append(args, effectLock)...))
+	// Only mark.sql gives the effect its own lock limit.
+	if t.plain = effectLock == t.limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0; !t.plain {
+		t.opening.Statement, t.opening.Args = s.query(markSQL), append(t.opening.Args, effectLock)
+	}
+}
+
+// insert returns false if the event has a row already or its key is blocked.
+func (t *soleTx) insert(due time.Duration) (bool, error) {
+	s, o, effectLock := t.store, t.opening, t.limits.effectLock(due)
+	if o == nil {
+		rows, err := s.insertAll(t.ctx, t.tx, []*Event{t.event}, t.limits, effectLock)
+		return rows.count == 1, err
+	}
+	execute := func(statement prepared, args []any) (int64, error) {
+		return postgres.Affected(statement.begin(t.ctx, t.tx, s.isolation, strings.Join(o.Setup[1:], "; ")+";", args...))
+	}
+	n, err := o.Rows, o.Failure
+	switch {
+	case o.Sent:
+	case t.plain:
+		n, err = execute(s.markPlain, o.Args)
+	default:
+		n, err = execute(s.mark, o.Args)
+	}
+	if t.plain && n == 0 && err == nil {
+		s.skipPlain.Store(skipsAfterMiss)
+		n, err = execute(s.mark, append(o.Args, effectLock))
+	}
 	return n == 1, err
 }
 

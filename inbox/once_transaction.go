@@ -29,6 +29,7 @@ var (
 type soleTx struct {
 	effectTx
 	event *Event
+	plain bool // the opening has mark_plain.sql
 
 	intact bool // after the effect, the server confirmed that the session is still in this transaction
 
@@ -43,7 +44,7 @@ func (t *soleTx) take(due time.Duration) (taken bool, err error) {
 	e, limits := t.event, t.limits
 	var returned []byte
 	if !e.Replayed {
-		taken, err = t.store.insert(t.ctx, t.tx, *e, limits, due)
+		taken, err = t.insert(due)
 		if taken || err != nil || !e.Returned.Own {
 			return taken, err
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/nesting"
@@ -20,12 +19,14 @@ import (
 )
 
 // OpenDB returns a *sql.DB that takes its connections from pool, for migrations, relay and consumers. Unlike
-// stdlib.OpenDBFromPool, it passes on the pool's size, so the transactions of handlers leave connections free for others.
+// stdlib.OpenDBFromPool, it passes on the pool's size, so the transactions of handlers leave connections free for others. It also
+// saves each event a round trip: BEGIN and the inbox row travel in one pgx.Batch.
 //
 // Call it once for a pool. To shut down, stop relay and consumers, then close the *sql.DB, then close the pool.
 func OpenDB(pool *pgxpool.Pool) *sql.DB {
 	selfTest(nil)
-	db := stdlib.OpenDBFromPool(pool)
+	db := sql.OpenDB(postgres.Pipelined(pool))
+	db.SetMaxIdleConns(0) // idle connections belong to pool
 	db.SetMaxOpenConns(int(pool.Stat().MaxConns()))
 	txcontext.SharePool(db, pool)
 	return db
