@@ -55,12 +55,10 @@ func (s *subscription) deliver(p *partition, c *chain) {
 		p.end(c, verdict)
 		return
 	}
-	r := p.stepAside(c, aside)
-	s.aside.Go(func() {
-		verdict, _ := p.await(msg, nil)
-		cancel()
-		p.endAside(c, r, verdict)
-	})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stepAside(c, aside, msg, cancel)
+	p.proceed(c)
 }
 
 // await waits for the ack or nack, for a step aside, or until the partition is dropped.
@@ -77,17 +75,18 @@ func (p *partition) await(msg *message.Message, steps <-chan transport.Aside) (o
 	}
 }
 
-// stepAside lets a chain continue behind its first record, and returns that. The message stays active until endAside.
-func (p *partition) stepAside(c *chain, aside transport.Aside) *pending {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// stepAside moves a chain's first record aside. Its message stays active until it is answered. The caller holds the mutex.
+func (p *partition) stepAside(c *chain, aside transport.Aside, msg *message.Message, answered func()) {
 	r := c.records[0]
 	c.records, c.aside = c.records[1:], append(c.aside, r)
 	c.unanswered++
 	c.last, p.lastAside = aside, aside
 	p.hurry()
-	p.proceed(c)
-	return r
+	p.subscription.aside.Go(func() {
+		verdict, _ := p.await(msg, nil)
+		answered()
+		p.endAside(c, r, verdict)
+	})
 }
 
 // hurry ends the wait of the messages that have stepped aside, if no further record can join them. The caller holds the mutex.
@@ -110,7 +109,7 @@ func (p *partition) endAside(c *chain, r *pending, verdict outcome) {
 		p.finish(r)
 		p.progress(1)
 	} else {
-		c.refused = true
+		c.refused, r.alone = true, true
 	}
 	for len(c.aside) > 0 && c.aside[0].handled() {
 		c.aside = c.aside[1:]

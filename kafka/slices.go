@@ -15,7 +15,7 @@ const slicedInFlight = 4 * transport.SlicesAtOnce * transport.MaxSliceEvents
 
 // enqueue gives a chain to the workers that its first record needs. The caller holds the partition's mutex.
 func (s *subscription) enqueue(c *chain) {
-	if s.taker != nil && !c.records[0].alone && c.unanswered == 0 { // a slice would overtake a message that has stepped aside
+	if s.taker != nil && !c.records[0].alone {
 		s.sliceable.push(c)
 		return
 	}
@@ -43,6 +43,7 @@ type part struct {
 	pending *pending
 	record  *kgo.Record
 	chain   int
+	before  transport.Aside
 }
 
 // gather fills a slice from first and other ready chains of the partition. No other worker gets these chains until endSlice.
@@ -64,7 +65,7 @@ func (p *partition) gather(first *chain, limit int) (chains []*chain, parts []pa
 			if full = len(parts) == limit || len(parts) > 0 && bytes > transport.MaxSliceBytes; full {
 				break
 			}
-			parts = append(parts, part{r, r.record, len(chains)})
+			parts = append(parts, part{r, r.record, len(chains), c.last})
 		}
 		if len(parts) == before { // the chain keeps its place in the queue
 			return false
@@ -86,7 +87,7 @@ func (s *subscription) offer(p *partition, parts []part) []transport.Record {
 		for i, part := range parts {
 			msg, d := decode(s.config.Unmarshaler, part.record)
 			msg.SetContext(withOtherHeaders(event.ContextWithDelivery(p.ctx, d), part.record, msg, d))
-			records[i] = transport.Record{Message: msg, Delivery: d, Chain: part.chain}
+			records[i] = transport.Record{Message: msg, Delivery: d, Chain: part.chain, Fetched: part.pending.fetched, Before: part.before}
 		}
 		s.taker.Take(p.ctx, records)
 		taken <- records
@@ -109,8 +110,13 @@ func (p *partition) endSlice(chains []*chain, parts []part, records []transport.
 	}
 	for i, part := range parts {
 		part.pending.alone = records[i].Fate == transport.Alone
-		if c := chains[part.chain]; records[i].Fate == transport.Handled && c.records[0] == part.pending {
+		switch c := chains[part.chain]; {
+		case c.records[0] != part.pending:
+		case records[i].Fate == transport.Handled:
 			p.shift(c)
+		case records[i].Aside != nil:
+			p.active++
+			p.stepAside(c, records[i].Aside, records[i].Message, func() {})
 		}
 	}
 	for _, c := range chains {

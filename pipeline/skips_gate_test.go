@@ -120,18 +120,39 @@ func TestSkipsShareStatements(t *testing.T) {
 	}
 }
 
+func alsoInSlices(t *testing.T, test func(s *skipper)) {
+	t.Parallel()
+	for name, mode := range map[string]release{"single": {}, "slices": {slices: true}} {
+		t.Run(name, func(t *testing.T) { test(newSkipper(t, mode)) })
+	}
+}
+
 func TestASkipWaitsBehindAnEventForAnotherProcess(t *testing.T) {
-	s := newSkipper(t, release{})
-	_, stop := s.start("placed", "refunded")
-	stop()
-	s.send(1, "viewed", "refunded", "viewed", "placed")
+	alsoInSlices(t, func(s *skipper) {
+		_, stop := s.start("placed", "refunded")
+		stop()
+		s.send(6, "placed") // slices begin after these
+		s.run()
+		s.await("done 36")
+		s.send(1, "viewed", "refunded", "viewed")
+		s.send(1, "placed")
+		s.await("blocked 12, done 36, parked 6, skipped viewed open 6")
+		s.send(1, "viewed")
+		s.await("blocked 18, done 36, parked 6, skipped viewed open 6")
+		s.start("placed", "refunded")
+		s.await("done 48, skipped viewed open 18")
+		s.requireEffects(48, "true")
+	})
+}
+
+func TestAFewSkipsNeedNoSlice(t *testing.T) {
+	s := newSkipper(t, release{slices: true, config: handlers.ConsumerConfig{Isolation: inbox.RepeatableRead}})
+	s.send(6, "placed")
 	s.run()
-	s.await("blocked 12, parked 6, skipped viewed open 6")
-	s.send(1, "viewed")
-	s.await("blocked 18, parked 6, skipped viewed open 6")
-	s.start("placed", "refunded")
-	s.await("done 12, skipped viewed open 18")
-	s.requireEffects(12, "true")
+	s.await("done 36")
+	s.send(4, "viewed")
+	s.await("done 36, skipped viewed open 24")
+	require.Equal(t, 24, testkit.Scan[int](t, s.db, "select count(*) from written where level = 'read committed'"))
 }
 
 func TestTheCopiesOfASkipAreCompared(t *testing.T) {
@@ -165,38 +186,34 @@ func TestNoOffsetPassesAnUnwrittenSkip(t *testing.T) {
 }
 
 func TestOrderSurvivesNacksAroundSkips(t *testing.T) {
-	t.Parallel()
-	for name, mode := range map[string]release{"single": {}, "slices": {slices: true}} {
-		t.Run(name, func(t *testing.T) {
-			s := newSkipper(t, mode)
-			_, stop := s.start("placed", "refunded")
-			stop()
-			s.service.Subscriber.NackResendDelay = time.Millisecond
-			s.outer = append(s.outer, func(h message.HandlerFunc) message.HandlerFunc {
-				return func(msg *message.Message) ([]*message.Message, error) {
-					switch rand.N(12) {
-					case 0:
-						return nil, context.Canceled
-					case 1:
-						defer msg.Nack()
-					case 2, 3:
-						ctx, cancel := context.WithTimeout(msg.Context(), rand.N(5*time.Millisecond))
-						defer cancel()
-						msg.SetContext(ctx)
-					}
-					return h(msg)
+	alsoInSlices(t, func(s *skipper) {
+		_, stop := s.start("placed", "refunded")
+		stop()
+		s.service.Subscriber.NackResendDelay = time.Millisecond
+		s.outer = append(s.outer, func(h message.HandlerFunc) message.HandlerFunc {
+			return func(msg *message.Message) ([]*message.Message, error) {
+				switch rand.N(12) {
+				case 0:
+					return nil, context.Canceled
+				case 1:
+					defer msg.Nack()
+				case 2, 3:
+					ctx, cancel := context.WithTimeout(msg.Context(), rand.N(5*time.Millisecond))
+					defer cancel()
+					msg.SetContext(ctx)
 				}
-			})
-			s.send(5, "viewed", "viewed", "placed")
-			s.send(3, "viewed", "refunded", "refunded", "placed")
-			p := s.run()
-			s.await("blocked 60, done 30, parked 6, skipped viewed open 66")
-			require.NoError(t, p.Close())
-			s.start("placed", "refunded")
-			s.await("done 84, skipped viewed open 78")
-			s.requireEffects(84, "true")
+				return h(msg)
+			}
 		})
-	}
+		s.send(5, "viewed", "viewed", "placed")
+		s.send(3, "viewed", "refunded", "refunded", "placed")
+		p := s.run()
+		s.await("blocked 60, done 30, parked 6, skipped viewed open 66")
+		require.NoError(s, p.Close())
+		s.start("placed", "refunded")
+		s.await("done 84, skipped viewed open 78")
+		s.requireEffects(84, "true")
+	})
 }
 
 func TestRouterMiddlewareSeesEachSkipOnce(t *testing.T) {

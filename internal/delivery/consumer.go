@@ -7,6 +7,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/delivery/order"
 )
 
 // Config has the settings of a consumer's steps.
@@ -32,7 +33,8 @@ type Consumer struct {
 	config Config
 	keeper *Keeper
 	effect *Effect
-	skips  *gatherer // nil unless skips can share a statement
+
+	gathers bool // skips share statements, because no middleware must see them in a transaction
 }
 
 // NewConsumer returns the consumer for a handler. wrapped says whether foreign middleware may be part of that handler.
@@ -47,7 +49,8 @@ func NewConsumer(config Config, handler message.HandlerFunc, wrapped bool) (*Con
 		return nil, err
 	}
 	effect.routes = config.Routes
-	return &Consumer{config: config, keeper: keeper, effect: effect, skips: newGatherer(config.Routes, handler)}, nil
+	gathers := config.Routes != nil && !order.Wraps(handler, config.Routes.Handle)
+	return &Consumer{config: config, keeper: keeper, effect: effect, gathers: gathers}, nil
 }
 
 // Handle is the whole way of a message. After nil, the router acknowledges the message, unless Interrupted has nacked it. After an

@@ -117,6 +117,7 @@ type Routes struct {
 
 	consumer string
 	process  *roster.Process // nil in a user's chain
+	gatherer *gatherer
 
 	mu      sync.Mutex
 	skipped map[string]bool

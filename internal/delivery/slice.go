@@ -18,9 +18,6 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// minSkips is how many skips are worth the statements of a slice.
-const minSkips = 32
-
 var errFirstEvents = errors.New("the first events after a start need crash notes")
 
 // SliceFailure is the error by which the handler of a slice names the event that has failed.
@@ -68,11 +65,6 @@ func newSlice(t *SliceTaker, records []transport.Record) *slice {
 func (s *slice) handle(ctx context.Context) {
 	s.prepare()
 	waiting := s.free(s.members)
-	if s.fewSkips(waiting) {
-		s.count(s.partition, len(waiting))
-		s.leave(waiting...)
-		return
-	}
 	if s.config.Trace.Tracer != nil {
 		defer s.trace(waiting)()
 	}
@@ -82,12 +74,6 @@ func (s *slice) handle(ctx context.Context) {
 		s.commit(ctx, next)
 		waiting = s.free(waiting)
 	}
-}
-
-// fewSkips reports whether the members are only a few skips. A slice never waits for more, but the Consumer gathers them.
-func (s *slice) fewSkips(members []*member) bool {
-	return !s.starting && s.Script == nil && len(members) < minSkips &&
-		!slices.ContainsFunc(members, func(m *member) bool { return m.route != nil || m.event.Replayed })
 }
 
 // prepare identifies and decodes the members, and leaves those that cannot share a transaction.

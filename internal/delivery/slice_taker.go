@@ -33,6 +33,8 @@ type SliceTaker struct {
 	// Script is nil, except in the test kit.
 	Script transport.Scripted
 
+	reporting sync.Mutex // held for the hooks of a gathered skip
+
 	mu     sync.Mutex
 	begun  map[int32]int // new events of each partition since the start, up to transport.MaxSliceEvents
 	logged time.Time
@@ -55,9 +57,10 @@ func NewSliceTaker(config Config, debezium bool) (*SliceTaker, error) {
 // Take admits a slice as a whole, and handles it.
 func (t *SliceTaker) Take(ctx context.Context, records []transport.Record) {
 	s := newSlice(t, records)
-	if !t.keeper.awaitResume(ctx, t.config.Name) {
+	if !t.keeper.awaitResume(ctx, t.config.Name) || s.gather(ctx) {
 		return
 	}
+	s.awaitGathered(ctx)
 	if t.config.awaitTurn(ctx) != nil {
 		if !stopping(ctx) { // the router is closing, but the subscriber still runs and would offer the records again at once
 			s.leave(s.members...)

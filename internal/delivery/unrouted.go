@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery/gather"
 )
 
 const (
@@ -34,7 +35,7 @@ func (routedElsewhere) Error() string {
 
 // Declare makes the routes record their skips, and leave events to other processes of the consumer. Call it before the first delivery.
 func (t *Routes) Declare(consumer string, process *roster.Process) {
-	t.consumer, t.process = consumer, process
+	t.consumer, t.process, t.gatherer = consumer, process, gather.New(t.insertSkips)
 }
 
 // skip records that events are skipped, or returns routedElsewhere. A process that could not declare itself records nothing.

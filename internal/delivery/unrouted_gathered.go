@@ -4,6 +4,7 @@ package delivery
 // messages of their keys. The INSERT takes only the plain cases. Every other event takes the way of unrouted.go afterwards.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -14,7 +15,6 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery/gather"
-	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/transport"
 )
@@ -22,6 +22,9 @@ import (
 // gatherTime is how long a skip waits for others. It counts from the fetch, so that the waits do not add up behind router
 // middleware that passes one message at a time.
 const gatherTime = 100 * time.Millisecond
+
+// minSkips is how many skips are worth the statements of a slice.
+const minSkips = 32
 
 // errOutOfTurn nacks a message as quietly as a shutdown does.
 var errOutOfTurn = fmt.Errorf("an earlier event of the key must be delivered again: %w", errStopping)
@@ -31,25 +34,25 @@ type (
 	gathered = gather.Member[roster.Arrival]
 )
 
-// newGatherer returns nil if no event is skipped, or if middleware must see each event in its transaction.
-func newGatherer(routes *Routes, handler message.HandlerFunc) *gatherer {
-	if routes == nil || routes.process == nil || order.Wraps(handler, routes.Handle) {
-		return nil
+// join adds a skip to the next statement. It returns nil if the event must take its way alone.
+func (t *Routes) join(d *Delivery, eventType string, before *gathered, fetched time.Time) *gathered {
+	row := roster.Arrival{EventID: d.event.ID, Type: eventType, Delivery: d.event.Delivery, Payload: d.event.Payload}
+	return t.gatherer.Join(d.ctx, row.EventID, row, before, fetched.Add(gatherTime))
+}
+
+func (t *Routes) insertSkips(ctx context.Context, events []roster.Arrival) []string {
+	written, err := t.process.InsertSkips(ctx, t.consumer, t.topic, events)
+	if err != nil { // if the cause lasts, each event's own transaction meets and reports it
+		t.logger.Debug("Skips could not share a statement", watermill.LogFields{"events": len(events), "error": err.Error()})
 	}
-	return gather.New(func(ctx context.Context, events []roster.Arrival) []string {
-		written, err := routes.process.InsertSkips(ctx, routes.consumer, routes.topic, events)
-		if err != nil { // if the cause lasts, each event's own transaction meets and reports it
-			routes.logger.Debug("Skips could not share a statement", watermill.LogFields{"events": len(events), "error": err.Error()})
-		}
-		return written
-	})
+	return written
 }
 
 // gatherOr records a skip together with others. Any other delivery takes the step alone, after the earlier skips of its key.
 func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 	place := transport.PlaceOf(d.ctx)
 	// A subscriber that wraps Millrace's has another name, and may await each ack.
-	if c.skips == nil || place == nil || message.SubscriberNameFromCtx(d.ctx) != "kafka.Subscriber" {
+	if place == nil || message.SubscriberNameFromCtx(d.ctx) != "kafka.Subscriber" {
 		return alone(d)
 	}
 	before, _ := place.Before.(*gathered)
@@ -57,8 +60,7 @@ func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 		if !c.keeper.awaitResume(d.ctx, c.config.Name) || c.config.Outage.Wait(d.ctx) != nil {
 			return errStopping
 		}
-		row := roster.Arrival{EventID: d.event.ID, Type: eventType, Delivery: d.event.Delivery, Payload: d.event.Payload}
-		if m := c.skips.Join(d.ctx, row.EventID, row, before, place.Fetched.Add(gatherTime)); m != nil {
+		if m := c.config.Routes.join(d, eventType, before, place.Fetched); m != nil {
 			place.StepAside <- m
 			return c.finishGathered(d, m, before, place.Spare, eventType, alone)
 		}
@@ -72,7 +74,7 @@ func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 
 // plainSkip returns the type of an event that has no route, and no other reason for a transaction of its own.
 func (c *Consumer) plainSkip(d *Delivery) (eventType string, ok bool) {
-	if d.event.Replayed || d.event.Returned.RecordID != "" || d.refusal(c.effect.RequireEventID) != nil {
+	if !c.gathers || d.event.Replayed || d.event.Returned.RecordID != "" || d.refusal(c.effect.RequireEventID) != nil {
 		return "", false
 	}
 	return c.config.Routes.skippedType(d.Message)
@@ -129,4 +131,66 @@ func (c *Consumer) reportSkip(d *Delivery) error {
 		return d.trace.runAttempt(d, report)
 	}
 	return report(d)
+}
+
+// gather takes a slice that has only a few skips, and reports whether it did. Its records step aside. One that the statement leaves
+// out is nacked, and returns as a message.
+func (s *slice) gather(ctx context.Context) bool {
+	if s.starting || len(s.members) >= minSkips || s.members[0].record.Fetched.IsZero() {
+		return false
+	}
+	for _, m := range s.members {
+		plain := s.identify(m)
+		if plain {
+			m.skippedType, plain = s.routes.skippedType(m.Message)
+		}
+		if !plain {
+			return false
+		}
+	}
+	last := map[int]transport.Aside{}
+	for _, m := range s.members {
+		if !s.isFree(m) {
+			continue
+		}
+		before, _ := cmp.Or(last[m.record.Chain], m.record.Before).(*gathered)
+		joined := s.routes.join(&m.Delivery, m.skippedType, before, m.record.Fetched)
+		if joined == nil {
+			s.leave(m)
+			continue
+		}
+		m.record.Aside, last[m.record.Chain] = joined, joined
+		go s.finishGathered(ctx, m, joined, before) // the subscriber waits for its answer
+	}
+	return true
+}
+
+func (s *slice) finishGathered(ctx context.Context, m *member, joined, before *gathered) {
+	ok := false
+	defer m.Message.Nack() // unless it is acked
+	defer func() { joined.Finish(ok) }()
+	if !joined.Written(ctx) {
+		return
+	}
+	ok = before.Await(ctx)
+	s.reporting.Lock()
+	defer s.reporting.Unlock()
+	s.routes.logSkipped(m.skippedType)
+	endTrace := func() {}
+	if s.config.Trace.Tracer != nil {
+		endTrace = s.trace([]*member{m})
+	}
+	s.config.Effect.report(&m.Delivery, inbox.Applied, nil)
+	endTrace()
+	s.count(s.partition, 1)
+	m.Message.Ack()
+}
+
+// awaitGathered keeps the members from overtaking the skips of their keys.
+func (s *slice) awaitGathered(ctx context.Context) {
+	for _, m := range s.members {
+		if before, _ := m.record.Before.(*gathered); s.isFree(m) && !before.Await(ctx) {
+			s.leave(m)
+		}
+	}
 }

@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"database/sql"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -46,6 +47,10 @@ type Record struct {
 	Fate  Fate
 	// Row is set if the event has waited in the inbox.
 	Row *Row
+
+	// Fetched and Before are those of a Place. If Fetched is set, Take may set Aside instead of Fate, and answer Message later.
+	Fetched       time.Time
+	Before, Aside Aside
 }
 
 // Row names an inbox row, and the claim under which it may be changed.
