@@ -188,7 +188,10 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 	if err != nil {
 		return err
 	}
-	if original.State == "done" {
+	if original.Skipped() {
+		return errors.New("The consumer has skipped this event, so it has no payload to correct.")
+	}
+	if original.TookEffect() {
 		return errors.New("The consumer has handled this event, so there is nothing to correct.")
 	}
 	history, err := inspection.ReadHistory(ctx, c.db, c.config.Schema, ref.EventID)
@@ -196,7 +199,7 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 		return err
 	}
 	for _, row := range history.Rows {
-		if row.State == "done" {
+		if row.TookEffect() {
 			ch.Warnings = append(ch.Warnings, row.Consumer+" has handled the original, and will handle the correction too.")
 		}
 		if row.CorrectedBy != "" {

@@ -53,6 +53,7 @@ var keptBecause = map[string]string{
 	retention.KeptFlagged:      "They have an open finding",
 	retention.KeptNotConsumed:  "A consumer has not finished them",
 	retention.KeptNotFinal:     "Dead, parked or blocked",
+	retention.KeptSkipped:      "A consumer has skipped them, and now has their route",
 	retention.KeptNotCommitted: "Their offsets are not committed, or their copies may be unread",
 	retention.KeptEvent:        "Their events are still in the outbox",
 }

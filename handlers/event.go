@@ -41,7 +41,8 @@ type Event[T any] struct {
 	AggregateID func(T) string
 
 	// Version is the version of the payload's schema. The default is 1. Raise it when a field is removed or changes its type, and
-	// deploy the consumers first: an event of a newer version becomes a dead letter with ErrNewerVersion.
+	// deploy the consumers first, or in the same release. An event of a newer version waits for a living process of its consumer
+	// that knows the version. Without one, it becomes a dead letter with ErrNewerVersion.
 	Version int
 
 	// Upcasters has, under each earlier version, the function that converts its payload to the next version. Upcasters.Add has
@@ -145,7 +146,7 @@ func (e Event[T]) message(ctx context.Context, value T, attributes []event.Attri
 //
 // An event becomes a dead letter at once if its payload is missing, does not decode, or cannot be brought to Version.
 func (e Event[T]) On(handle func(ctx context.Context, tx *sql.Tx, value T) error) Route {
-	route := delivery.Declaration{Invalid: e.Validate(), Encode: func(value any) (*message.Message, error) {
+	route := delivery.Declaration{Invalid: e.Validate(), Format: e.version(), Encode: func(value any) (*message.Message, error) {
 		typed, _ := value.(T)
 		return e.message(context.Background(), typed, nil)
 	}}
@@ -172,7 +173,7 @@ func (e Event[T]) decode(msg *message.Message) (value T, err error) {
 	}
 	if version > e.version() {
 		return value, event.Permanent(fmt.Errorf("handlers: %w: %q has version %d, its declaration has %d: deploy a newer consumer and replay the event",
-			ErrNewerVersion, e.Type, version, e.version()))
+			newerFormat(version, e.version()), e.Type, version, e.version()))
 	}
 	payload, err := convert(e.Type, version, e.version(), msg.Payload, func(from int) upcaster { return e.Upcasters[from] })
 	if err != nil {

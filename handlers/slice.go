@@ -63,7 +63,7 @@ func (i Item[T]) Fail(err error) error {
 // The context belongs to no single event. So EventFromContext fails, and events that handle writes inherit nothing and keep their
 // generated ids. Set their cause and their id yourself.
 func (e Event[T]) OnSlice(handle func(ctx context.Context, tx *sql.Tx, items []Item[T]) error) Route {
-	route := delivery.Declaration{Invalid: e.Validate()}
+	route := delivery.Declaration{Invalid: e.Validate(), Format: e.version()}
 	if handle == nil {
 		return declare(e.Topic, e.Type, route)
 	}

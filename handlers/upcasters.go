@@ -9,11 +9,13 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/delivery"
 )
 
 var (
 	// ErrNewerVersion means that the payload's version is newer than the handler knows. It is permanent. Deploy a handler that
-	// knows the version, then replay the event.
+	// knows the version, then replay the event. If another living process of the consumer knows the version, packages router and
+	// pipeline park the event for that process instead.
 	ErrNewerVersion = errors.New("event_version is newer than this handler knows")
 	// ErrNoUpcaster means that the upcaster from one version to the next is missing. It is permanent.
 	ErrNoUpcaster = errors.New("upcaster is missing")
@@ -118,13 +120,19 @@ func (u *Upcasters) Middleware(h message.HandlerFunc) message.HandlerFunc {
 func (u *Upcasters) Upcast(eventType string, version int, payload []byte) (upcasted []byte, current int, err error) {
 	current = max(u.current[eventType], 1)
 	if version > current {
-		return nil, 0, event.Permanent(fmt.Errorf("handlers: %w: %q has version %d, known up to %d: deploy a newer handler and replay the event, or call Upcasters.Current", ErrNewerVersion, eventType, version, current))
+		return nil, 0, event.Permanent(fmt.Errorf("handlers: %w: %q has version %d, known up to %d: deploy a newer handler and replay the event, or call Upcasters.Current",
+			newerFormat(version, current), eventType, version, current))
 	}
 	payload, err = convert(eventType, version, current, payload, func(from int) upcaster { return u.steps[upcast{eventType, from}] })
 	if err != nil {
 		return nil, 0, err
 	}
 	return payload, current, nil
+}
+
+// newerFormat returns ErrNewerVersion with the numbers that the consumer needs to look for another process.
+func newerFormat(version, known int) error {
+	return &delivery.NewerFormat{Format: version, Known: known, Err: ErrNewerVersion}
 }
 
 type upcaster = func(payload []byte) ([]byte, error)

@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
-// ErrNotOpen means that an event cannot be changed any more: it took effect, or was closed.
+// ErrNotOpen means that an event cannot be changed any more: it took effect, was skipped, or was closed.
 var ErrNotOpen = errors.New("neither dead nor parked nor blocked")
 
 // ErrCalling means that an event cannot be discarded or corrected now, because handlers.Call is calling another system for it.

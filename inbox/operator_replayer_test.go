@@ -141,6 +141,23 @@ func TestAReplayLeavesAloneWhatOthersHaveChangedSinceItWasSelected(t *testing.T)
 	require.Equal(t, []any{"dead", 1}, []any{d.State, d.Replays})
 }
 
+// A process of 0.4.0 skips a replayed event that it has no route for.
+func TestAReplayDoesNotCountASkipAsDone(t *testing.T) {
+	store, db := newStore(t)
+	buryMany(t, store, 1)
+	job := begin(t, store, fast)
+	testkit.Exec(t, db, "update millrace.inbox set state = 'done', skip = 'open', replay_id = $1", job.ID)
+	testkit.Exec(t, db, "update millrace.replay_event set result = 'released', at = now(); update millrace.replay set state = 'stopped'")
+	job, err := store.ReplayJob(t.Context(), job.ID)
+	require.NoError(t, err)
+	require.EqualValues(t, 1, job.Skipped)
+
+	testkit.Exec(t, db, "update millrace.replay set state = 'running'")
+	job, err = newReplayer(t, db, inbox.ReplayerConfig{}).Drive(t.Context(), job.ID)
+	require.NoError(t, err)
+	require.EqualValues(t, 1, job.Skipped)
+}
+
 func TestAReplayReleasesNoFasterThanItMay(t *testing.T) {
 	store, db := newStore(t)
 	buryMany(t, store, 11)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -25,15 +27,24 @@ var (
 	dismissSQL string
 )
 
+// attemptedSQL is true for a claimed row that a handler has had. The counters cannot tell, because event.RetryAfter uses no attempt.
+const attemptedSQL = "(i.error_class is not null or i.deaths > 0) and i.stack is distinct from '" + roster.NoHandler + "'"
+
 // The values of DeadLetter.Skip. The row of a skipped event has the state "done", although no handler has run.
 const (
 	SkipOpen      = "open"      // a refill can still deliver the event
 	SkipDismissed = "dismissed" // an operator has given it up
 )
 
+// TookEffect reports whether a handler has committed for an event that Show has returned.
+func (d DeadLetter) TookEffect() bool { return d.State == "done" && !d.Skipped() }
+
+// Skipped reports whether the consumer has skipped an event that Show has returned, because it had no route for it.
+func (d DeadLetter) Skipped() bool { return d.Skip != "" }
+
 // Leave is for Millrace's own packages.
 //
-// It parks an event for another process of its consumer, which has a route for the type. The event blocks its key, is due at once,
+// It parks an event for another process of its consumer, which knows its type and format. The event blocks its key, is due at once,
 // and uses no attempt or round. The outcomes and errors are those of Park.
 func (s *Store) Leave(ctx context.Context, e Event, eventType string) (Outcome, error) {
 	return s.settle(ctx, e, "leave", func(tx *sql.Tx, e Event) (Outcome, error) {
@@ -66,10 +77,19 @@ func (s *subscription) routedHere(ctx context.Context, statement string, argumen
 		if err != nil {
 			return "", nil, err
 		}
-		if declared && !own.Others {
-			condition, arguments = routedHereSQL, append(arguments, pq.Array(own.Types))
+		if own.Others {
+			own.Types = nil
+		}
+		if declared && (!own.Others || len(own.Formats) > 0) {
+			formats, err := json.Marshal(own.Formats)
+			if err != nil {
+				return "", nil, err
+			}
+			condition = strings.Replace(routedHereSQL, "{{format_elsewhere}}", roster.FormatElsewhereSQL, 1)
+			arguments = append(arguments, pq.Array(own.Types), string(formats), s.process.ID())
 		}
 	}
+	statement = strings.Replace(statement, "{{attempted}}", attemptedSQL, 1)
 	return s.store.query(strings.ReplaceAll(statement, "{{routed_here}}", condition)), arguments, nil
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -111,6 +112,8 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 	require.NoError(t, err)
 	routed, err := os.ReadFile("sql/routed_here.sql")
 	require.NoError(t, err)
+	claims := strings.NewReplacer("{{attempted}}", "false",
+		"{{routed_here}}", strings.Replace(string(routed), "{{format_elsewhere}}", roster.FormatElsewhereSQL, 1))
 	n := 0
 	plan := func(files, arguments, state string) string {
 		t.Helper()
@@ -124,7 +127,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		name := fmt.Sprint("statement_", n)
 		exec("prepare " + name + " as " +
 			strings.NewReplacer("{{filter}}", "\n"+string(conditions), "{{state}}", pq.QuoteLiteral(state)).
-				Replace(postgres.Statement(strings.ReplaceAll(statement.String(), "{{routed_here}}", string(routed)), postgres.DefaultSchema)))
+				Replace(postgres.Statement(claims.Replace(statement.String()), postgres.DefaultSchema)))
 		lines := testkit.Column[string](t, conn, "explain execute "+name+"("+arguments+")")
 		return strings.Join(lines, "\n")
 	}

@@ -283,11 +283,11 @@ func (s *subscription) scan(ctx context.Context, scan postgres.Scan) (claimed, e
 		key, headers []byte
 		payload      []byte
 
-		keyless, tombstone, undecodable bool
+		keyless, tombstone, undecodable, attempted bool
 	)
 	mark := Replayed{Consumer: s.config.Consumer}
 	err := scan(&mark.EventID, &mark.Claim, &mark.Rounds, &mark.Deaths, &mark.Attempts, &partition, &offset, &recordTime,
-		&key, &keyless, &payload, &tombstone, &headers, &undecodable)
+		&key, &keyless, &payload, &tombstone, &headers, &undecodable, &attempted)
 	if err != nil {
 		return claimed{}, err
 	}
@@ -297,6 +297,9 @@ func (s *subscription) scan(ctx context.Context, scan postgres.Scan) (claimed, e
 		return claimed{}, fmt.Errorf("event %q: %w", mark.EventID, err)
 	}
 	ctx = context.WithValue(ctx, replayedKey{}, mark)
+	if attempted {
+		ctx = roster.WithAttempted(ctx)
+	}
 	if partition.Valid && offset.Valid {
 		d := event.Delivery{Topic: s.topic, Partition: partition.Int32, Offset: offset.Int64, Key: key, Timestamp: recordTime.Time}
 		if undecodable {

@@ -81,6 +81,7 @@ func (l *Ledger) Run(ctx context.Context) (Report, error) { return l.attend(ctx,
 //   - when a topic was recreated or truncated, or an event of the slice is not at its offset
 //   - when the consumers of a topic or Config.Producers have changed
 //   - when a Reader's committed offset has gone back or expired
+//   - when a peer's consumer has got a route for events that it has skipped
 //   - when a cleaner has stopped keeping events forever
 func (l *Ledger) RunIncremental(ctx context.Context) (Report, error) { return l.attend(ctx, true) }
 
@@ -121,7 +122,7 @@ const outboxSource = "outbox"
 type Config struct {
 	// Schema holds the tables. The default is DefaultSchema.
 	Schema string
-	// Connection is how to reach the brokers whose topics the outbox writes.
+	// Connection is how to reach the brokers whose topics the outbox writes. A refill of skipped events also uses it, if it is set.
 	Connection kafka.Connection
 
 	// Sources list your application's operations. By default there are none, and every event counts as one operation.

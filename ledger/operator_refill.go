@@ -33,7 +33,10 @@ type RefillRequest struct {
 	// including those with an unknown offset.
 	Ranges []OffsetRange
 	// Skipped selects the events that the consumer has skipped because it had no route for them, instead of those that it never
-	// received. It excludes New and Ranges. Later events of their keys may have taken effect already.
+	// received. It excludes New and Ranges. Later events of their keys may have taken effect already. Erased events are dismissed.
+	//
+	// If neither outbox nor archive has an event, and Config.Connection is set, Refill reads the record at the offset of the skip.
+	// That record must have the event's id and payload. For a record without an event_id, its time must match instead of the id.
 	Skipped bool
 	// Type limits Skipped to one type of event. The default is the types that the consumer now has a route for.
 	Type string
@@ -114,7 +117,9 @@ type RefillReport struct {
 	First    []string `json:"first"`    // event_ids of the first ones, at most 100
 	Erased   int64    `json:"erased"`   // left out, because their content is erased
 
-	// Unavailable counts the skipped events that neither this outbox nor the archive has. It needs RefillRequest.Skipped. Another
+	// FromTopic is how many of the Found events only Kafka has. It needs RefillRequest.Skipped.
+	FromTopic int64 `json:"from_topic,omitempty"`
+	// Unavailable counts the skipped events that this outbox, the archive and the topic lack. It needs RefillRequest.Skipped. Another
 	// service may have written them: then refill from there, with RefillRequest.Peer.
 	Unavailable int64 `json:"unavailable,omitempty"`
 
@@ -124,7 +129,8 @@ type RefillReport struct {
 	DeletedBefore *time.Time `json:"deleted_before,omitempty"`
 	Deleted       int64      `json:"deleted"`
 	// Unread has a sentence for each file of the archive that is missing or damaged. The events of these files are left out. If
-	// DeletedBefore is set, it also names files without a manifest, and says why an archive was not read at all.
+	// DeletedBefore is set, it also names files without a manifest, and says why an archive was not read at all. It also
+	// says why Kafka could not be read.
 	Unread []string `json:"unread,omitempty"`
 
 	RefillID string `json:"refill_id,omitempty"` // names the job; "" = a plan, or nothing to add

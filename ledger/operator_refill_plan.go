@@ -27,7 +27,7 @@ var (
 	refillCleanedSQL string
 )
 
-// refillPlan is what a consumer lacks. It lists the events of the outbox, but only counts those of the archive.
+// refillPlan is what a consumer lacks. It lists the events of the outbox, but only counts those of the archive and the topic.
 type refillPlan struct {
 	*Ledger
 	request RefillRequest
@@ -38,6 +38,8 @@ type refillPlan struct {
 	keys    []*lostKey      // in the outbox order of their first events
 	erased  []refill.Event  // of the outbox
 	archive *refill.Archive // nil if it has nothing for the consumer
+	topic   *refill.Topic   // nil if it has nothing for the consumer
+	found   map[string]bool // the ids of the skipped events that have been counted
 	order   refill.Order
 
 	distinct refill.Distinct
@@ -118,6 +120,7 @@ func (p *refillPlan) find(ctx context.Context) error {
 	}
 	var skipped int64
 	if request.Skipped {
+		p.found = map[string]bool{}
 		if skipped, err = p.inbox.SelectSkipped(ctx, request.Type); err != nil {
 			return err
 		}
@@ -132,6 +135,11 @@ func (p *refillPlan) find(ctx context.Context) error {
 	doubts, err := p.surveyArchive(ctx, cleaned)
 	if err != nil {
 		return err
+	}
+	if skipped > p.report.Found+p.report.Erased && len(p.config.Connection.Brokers) > 0 {
+		if err := p.surveyTopic(ctx); err != nil {
+			return err
+		}
 	}
 	p.report.Keys, p.report.Unavailable = p.distinct.Count(), max(skipped-p.report.Found-p.report.Erased, 0)
 	if request.New && len(request.Ranges) == 0 && p.countDeleted(cleaned) {
@@ -183,6 +191,9 @@ func (p *refillPlan) scanOutbox(ctx context.Context) error {
 
 // count adds an event that the inbox lacks to the report, and reports whether it goes into the inbox.
 func (p *refillPlan) count(e refill.Event) bool {
+	if p.request.Skipped {
+		p.found[e.ID] = true
+	}
 	switch {
 	case e.Erased:
 		p.report.Erased++
@@ -254,6 +265,35 @@ func (p *refillPlan) surveyArchive(ctx context.Context, cleaned cleanedPart) (do
 	})
 	p.report.Archived, p.report.Unread = p.report.Found-before, archive.Damaged
 	return archive.Doubts, err
+}
+
+// surveyTopic counts the skipped events that only Kafka has. If Kafka fails, the report says so, and the other events are refilled.
+func (p *refillPlan) surveyTopic(ctx context.Context) error {
+	skips, err := p.inbox.Skips(ctx, p.request.AsOf)
+	if skips = slices.DeleteFunc(skips, func(s refill.Skip) bool { return p.found[s.ID] }); err != nil || len(skips) == 0 {
+		return err
+	}
+	topic := &refill.Topic{Name: p.request.Topic, Connection: p.config.Connection, Timeout: p.config.ReadTimeout, Logger: p.logger}
+	partitions, err := p.partitions(ctx, []string{topic.Name})
+	if err == nil {
+		topic.Want(skips, func(s refill.Skip) bool {
+			return slices.ContainsFunc(partitions, func(t TopicReport) bool { return t.Partition == s.Partition && t.Start <= s.Offset && s.Offset < t.End })
+		})
+		err = topic.Walk(ctx, func(events []refill.Event) error {
+			lacking, err := p.inbox.Lacking(ctx, events)
+			for _, e := range lacking {
+				if p.topic = topic; p.count(e) {
+					p.report.FromTopic++
+				}
+			}
+			return err
+		})
+	}
+	if err != nil {
+		p.report.Unread = append(p.report.Unread, "the search in the topic has failed: "+err.Error())
+	}
+	topic.Want(skips, func(s refill.Skip) bool { return p.found[s.ID] })
+	return ctx.Err()
 }
 
 // selected returns the archived events that the request selects.

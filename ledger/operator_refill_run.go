@@ -31,7 +31,7 @@ var refillEndsSQL string
 
 // refillRun is one refill under way.
 //
-// It adds the archive's events first and keeps their keys held, so the inbox sorts them and no list of them is needed. It then holds
+// It adds the events of topic and archive first and keeps their keys held, so the inbox sorts them and no list of them is needed. It then holds
 // the keys of the outbox, and completes and releases these one after another. At the end it releases all other keys.
 type refillRun struct {
 	*refillPlan
@@ -80,12 +80,9 @@ func (r *refillRun) full(c *chunk) bool {
 	return int64(max(len(c.events), len(c.complete))) >= min(max(r.done.Load(), 1), chunkEvents) || c.bytes >= chunkBytes
 }
 
-// load adds the archived events of the keys that wanted accepts, and leaves these keys held.
+// load adds the events of topic and archive whose keys wanted accepts, and leaves these keys held.
 func (r *refillRun) load(ctx context.Context, wanted func(key *string) bool) error {
-	if r.archive == nil {
-		return nil
-	}
-	return r.archive.Walk(ctx, func(events []refill.Event, _, _ int64) error {
+	add := func(events []refill.Event) error {
 		lacking, err := r.inbox.Lacking(ctx, r.selected(events))
 		if err != nil {
 			return err
@@ -111,7 +108,29 @@ func (r *refillRun) load(ctx context.Context, wanted func(key *string) bool) err
 			return err
 		}
 		return r.flush(ctx, &c)
+	}
+	if r.topic != nil {
+		if err := r.loadTopic(ctx, add); err != nil {
+			return err
+		}
+	}
+	if r.archive == nil {
+		return nil
+	}
+	return r.archive.Walk(ctx, func(events []refill.Event, _, _ int64) error { return add(events) })
+}
+
+// loadTopic also counts the events whose records Kafka has deleted since the plan.
+func (r *refillRun) loadTopic(ctx context.Context, add func([]refill.Event) error) error {
+	missing := r.topic.Wanted()
+	err := r.topic.Walk(ctx, func(events []refill.Event) error {
+		missing -= int64(len(events))
+		return add(events)
 	})
+	if err == nil {
+		r.report.Unavailable, r.report.FromTopic = r.report.Unavailable+missing, r.report.FromTopic-missing
+	}
+	return err
 }
 
 // hold adds the first event of each key to the inbox, which blocks later records of that key.
@@ -121,7 +140,7 @@ func (r *refillRun) hold(ctx context.Context) error {
 	if err := r.load(ctx, func(*string) bool { return true }); err != nil {
 		return err
 	}
-	if arrived := r.report.Archived - r.done.Load(); arrived > 0 { // since the plan, so load has skipped them
+	if arrived := r.report.Archived + r.report.FromTopic - r.done.Load(); arrived > 0 { // since the plan, so load has skipped them
 		r.report.Present += arrived
 		r.done.Add(arrived)
 	}
@@ -212,6 +231,10 @@ func (r *refillRun) put(ctx context.Context, c chunk) error {
 	}
 	events, places, lacked := make([]inbox.Event, 0, len(records)), make([]int64, 0, len(records)), 0
 	for _, e := range c.events {
+		if e.Record != nil {
+			events, places, lacked = append(events, *e.Record), append(places, r.order.Place(e)), lacked+1
+			continue
+		}
 		record, ok := records[eventPlace{e.Shard, e.Position}]
 		switch {
 		case e.Waiting:
@@ -244,7 +267,7 @@ func (r *refillRun) records(ctx context.Context, events []refill.Event) (map[eve
 	for _, e := range events {
 		if e.Line != nil {
 			lines = append(lines, e.Line)
-		} else {
+		} else if e.Record == nil {
 			positions[e.Shard] = append(positions[e.Shard], e.Position)
 		}
 	}

@@ -147,6 +147,9 @@ func (r *run) listOutside(ctx context.Context) error {
 		if accounts[name].Changed {
 			return doubt(name + " has restarted, was restored or has lost a row or an offset")
 		}
+		if accounts[name].Mark.OwesMore(p.Proof.Witnesses[name]) {
+			return doubt(name + " now has a route for events that it has skipped")
+		}
 		p.Proof.Witnesses[name], p.hearing(name).Format = accounts[name].Mark, accounts[name].Format
 	}
 	if err := r.remember(ctx, accounts); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -65,6 +66,9 @@ func (r *run) end(ctx context.Context) (Report, error) {
 		report = r.report(parts, tallies, next)
 		if report.Inputs, err = r.inputs(ctx, tx, next); err != nil {
 			return fmt.Errorf("inputs: %w", err)
+		}
+		if report.Skips, err = r.owedSkips(ctx, tx); err != nil {
+			return fmt.Errorf("skipped events: %w", err)
 		}
 		if err := checkSum(report, parts); err != nil {
 			return err
@@ -152,6 +156,20 @@ func (r *run) report(parts map[string]*part, tallies map[string]counts, next pro
 		report.SliceSeconds = float64(report.SliceRuns) * r.watermark.Time.Sub(r.plan.Base.Watermark).Seconds()
 	}
 	return report
+}
+
+// owedSkips lists the owed skips of this database, and then those of the peers that have answered.
+func (r *run) owedSkips(ctx context.Context, tx *sql.Tx) (list []SkipReport, err error) {
+	owed, err := roster.Owed(ctx, tx, r.config.Schema)
+	for _, h := range r.plan.Hearings {
+		if h.Error == "" && h.SameAs == "" {
+			owed = append(owed, r.plan.Proof.Witnesses[h.Witness].Owed...)
+		}
+	}
+	for _, s := range owed {
+		list = append(list, SkipReport{s.Consumer, s.Topic, s.Type, s.Events})
+	}
+	return list, err
 }
 
 // everyConsumer lists the consumers of this database, and then the outside readers.

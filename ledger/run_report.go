@@ -34,6 +34,10 @@ type Report struct {
 	Inputs     []InputReport      `json:"inputs,omitempty"`
 	Peers      []PeerReport       `json:"peers,omitempty"`
 
+	// Skips counts the events that consumers have skipped, and whose type has a route now. They have not taken effect: refill or dismiss
+	// them. They do not change Balanced. In States, they are done at a consumer of this database, and unfinished at that of a peer.
+	Skips []SkipReport `json:"skips,omitempty"`
+
 	OpenTransactions []OpenTransaction `json:"open_transactions"`
 	Anomalies        []Finding         `json:"anomalies"`       // open and explained ones, the first 1000
 	AnomaliesTotal   int64             `json:"anomalies_total"` // open ones
@@ -194,6 +198,14 @@ type ConsumerReport struct {
 	Peer   string           `json:"peer,omitempty"`
 	Events int64            `json:"events"`
 	States map[string]int64 `json:"states"`
+}
+
+// SkipReport counts the events of one type that a consumer has skipped, and that nobody has refilled or dismissed.
+type SkipReport struct {
+	Consumer string `json:"consumer"` // in a peer: "PEER/CONSUMER"
+	Topic    string `json:"topic"`
+	Type     string `json:"event_type"`
+	Events   int64  `json:"events"` // at most 100,000
 }
 
 // Objective is your goal for the time from an event's commit to its acknowledgement.

@@ -83,7 +83,7 @@ var (
 		"outbox_series", "outbox_shard", "outbox_status", "outbox_timer", "outbox_topic", "replay", "replay_event", "retention_consumer", "retention_control", "schema_version",
 		"incarnation", "publish_number", "publish_run", "outbox_discard", "inbox_identity", "inbox_purged", "inbox_skip",
 		"inbox_call", "inbox_rate", "inbox_pause", "job_halt", "ledger_refill",
-		"inbox_consumer", "inbox_process", "inbox_route", "inbox_subscription", "retention_topic",
+		"inbox_consumer", "inbox_gaps", "inbox_process", "inbox_route", "inbox_subscription", "retention_topic",
 		"retention_archive", "retention_cleaner", "retention_pace", "outbox_carrier",
 		"ledger_exception", "ledger_failure", "ledger_operation", "ledger_proof", "ledger_tally",
 		"ledger_current", "ledger_history", "ledger_listing",
@@ -271,6 +271,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_cleaned", "UPDATE", "judged_below xid"),
 		on("retention_control", "SELECT UPDATE"), on("retention_consumer", "SELECT INSERT UPDATE"),
 		on("inbox_consumer", "SELECT"), on("retention_topic", "SELECT INSERT UPDATE"),
+		on("inbox_process", "SELECT"), on("inbox", "SELECT", "unrouted_type skip"), // it keeps owed skips
 		on("ledger_explanation", "INSERT", "kind subject reason actor"), // for the missing records of a retired topic
 		on("retention_cleaner", "SELECT INSERT UPDATE DELETE"), on("retention_pace", "SELECT INSERT UPDATE DELETE"),
 		on("retention_archive", "SELECT DELETE"),                                                        // a trigger inserts
@@ -284,6 +285,7 @@ var rights = map[Purpose][]Right{
 		on("retention_consumer", "INSERT", "consumer topic witness"), on("retention_consumer", "DELETE"), // outside readers
 		on("retention_consumer", "UPDATE", "returned witness forgotten_at"),
 		on("inbox_consumer", "SELECT"), on("retention_topic", "SELECT"),
+		on("inbox_process", "SELECT"), on("inbox", "SELECT", "unrouted_type skip"), // it counts owed skips
 		on("aggregate_version", "SELECT"),
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("inbox", "SELECT", inboxFacts), on("inbox_duplicate", "SELECT"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"),

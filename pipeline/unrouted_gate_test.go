@@ -37,6 +37,8 @@ type release struct {
 	config        handlers.ConsumerConfig
 	slices        bool
 	failing       string // a type whose handler fails, in the processes that start from now on
+	failure       error  // of that handler
+	format        int    // the newest that those processes know
 }
 
 func inEachMode(t *testing.T, test func(r *release)) {
@@ -51,7 +53,7 @@ func newRelease(t *testing.T, r release) *release {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, "create table effect (id serial, n int); grant all on effect, effect_id_seq to public")
-	r.installation, r.dsn, r.consumer = installation{t, db, testkit.Topic(t, 1)}, testkit.As(t, dsn, migrations.Relay, migrations.Consumer), testkit.Group(t)
+	r.installation, r.dsn, r.consumer = installation{t, db, testkit.Topic(t, 1)}, testkit.As(t, dsn, migrations.Writer, migrations.Relay, migrations.Consumer), testkit.Group(t)
 	r.config.Park = &middleware.Park{Policy: inbox.Skip} // it must not apply to an event without a route
 	return &r
 }
@@ -61,15 +63,18 @@ func (r *release) start(types ...string) (log *watermill.CaptureLoggerAdapter, s
 	r.Helper()
 	var routes []handlers.Route
 	for _, name := range types {
-		failing := name == r.failing
+		failing, failure := name == r.failing, r.failure
 		note := func(ctx context.Context, tx *sql.Tx, n int) error {
 			if failing {
-				return errors.New("not now")
+				return failure
 			}
 			_, err := tx.ExecContext(ctx, "insert into effect (n) values ($1)", n)
 			return err
 		}
-		declared := handlers.Event[int]{Topic: r.topic, Type: name}
+		declared := handlers.Event[int]{Topic: r.topic, Type: name, Version: r.format}
+		if r.format == 2 {
+			declared.Upcasters = map[int]func([]byte) ([]byte, error){1: unchanged}
+		}
 		route := declared.On(note)
 		if r.slices {
 			route = declared.OnSlice(func(ctx context.Context, tx *sql.Tx, items []handlers.Item[int]) (err error) {
@@ -93,11 +98,17 @@ func (r *release) start(types ...string) (log *watermill.CaptureLoggerAdapter, s
 	return log, stop
 }
 
-func (r *release) write() {
+func unchanged(payload []byte) ([]byte, error) { return payload, nil }
+
+func (r *release) write() { r.writeFormat(1) }
+
+// writeFormat gives the events of the type refunded a format.
+func (r *release) writeFormat(format int) {
 	r.Helper()
-	testkit.Exec(r, r.db, `insert into millrace.outbox (event_id, topic, partition_key, event_type, payload)
-		select 'e-' || n, $1, (n % $3)::text, case n / $3 % 2 when 0 then 'placed' else 'refunded' end, n::text::bytea
-		  from generate_series(0, $2::int - 1) g(n) order by g.n`, r.topic, releaseEvents, releaseKeys)
+	testkit.Exec(r, r.db, `insert into millrace.outbox (event_id, topic, partition_key, event_type, payload, event_version)
+		select 'e-' || n, $1, (n % $3)::text, case n / $3 % 2 when 0 then 'placed' else 'refunded' end, n::text::bytea,
+		       case n / $3 % 2 when 0 then 1 else $4::int end
+		  from generate_series(0, $2::int - 1) g(n) order by g.n`, r.topic, releaseEvents, releaseKeys, format)
 }
 
 // await waits until the inbox has these rows, counted by their state or skip.
@@ -111,9 +122,9 @@ func (r *release) await(want string) {
 	require.Equal(r, want, got)
 }
 
-// aMinutePasses ends the life of the processes that have a route for refunded.
+// aMinutePasses ends the life of the processes that have stopped.
 func (r *release) aMinutePasses() {
-	testkit.Exec(r, r.db, "update millrace.inbox_process set seen_at = seen_at - interval '61 seconds' where 'refunded' = any(types)")
+	testkit.Exec(r, r.db, "update millrace.inbox_process set seen_at = seen_at - interval '61 seconds' where stopped")
 }
 
 // requireEffects checks that n events have taken effect once each, and that those selected by a condition are in order by key.
@@ -183,8 +194,9 @@ func TestAfterARollbackEventsAreRecordedSkipsThatARefillDeliversOnce(t *testing.
 	})
 }
 
-func TestTheRetriesOfARemovedRouteAreLeftToItsProcessAndThenSkipped(t *testing.T) {
+func TestTheRetriesOfARemovedRouteAreLeftToItsProcessAndThenDead(t *testing.T) {
 	inEachMode(t, func(r *release) {
+		r.failure = event.RetryAfter(errors.New("not now"), time.Hour) // it counts no attempt
 		r.failing, r.config.Retry = "refunded", &middleware.Retry{MaxRetries: middleware.NoRetries}
 		r.config.Park = &middleware.Park{MaxRounds: 5, MinDelay: time.Hour, MaxDelay: time.Hour}
 		_, stop := r.start("placed", "refunded")
@@ -199,9 +211,92 @@ func TestTheRetriesOfARemovedRouteAreLeftToItsProcessAndThenSkipped(t *testing.T
 		r.await("blocked 108, done 7, parked 6") // its claims have passed the six
 		require.Zero(r, testkit.Scan[int](r, r.db, "select max(claim) from millrace.inbox where state = 'parked'"))
 		r.aMinutePasses()
-		r.await("done 61, skipped refunded open 60")
+		r.await("dead 6, done 61, skipped refunded open 54")
 		r.requireEffects(61, "n < 1000")
+
+		store, err := inbox.NewStore(r.db, inbox.Config{})
+		require.NoError(r, err)
+		require.NoError(r, store.Replay(r.Context(), r.consumer, "e-6", ann))
+		r.await("dead 6, done 61, skipped refunded open 54")
+		letter, err := store.Show(r.Context(), r.consumer, "e-6")
+		require.NoError(r, err)
+		require.Equal(r, "6", string(letter.Payload))
+		require.Contains(r, letter.FirstError, "not now")
+		require.Contains(r, letter.LastError, `no longer has a route for type "refunded"`)
 	})
+}
+
+func TestAnEventThatOnlyMiddlewareHasPostponedIsStillSkipped(t *testing.T) {
+	r := newRelease(t, release{})
+	r.config.Middleware = []message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			if row, _ := inbox.ReplayedFromContext(msg.Context()); msg.UUID == "e-6" && row.Rounds < 1 {
+				return nil, event.RetryAfter(errors.New("not now"), time.Hour)
+			}
+			return h(msg)
+		}
+	}}
+	r.config.Park = nil
+	r.start("placed")
+	r.write()
+	require.Eventually(t, func() bool {
+		testkit.Exec(t, r.db, "update millrace.inbox set due_at = now() where due_at > now() + interval '50 minutes'")
+		return testkit.Scan[int](t, r.db, "select count(*) from millrace.inbox where state in ('done', 'dead')") == releaseEvents
+	}, patience, 20*time.Millisecond)
+	r.await("done 60, skipped refunded open 60")
+}
+
+// beforeFormat2 leaves a process that knows only format 1 with events of format 2, while a newer process restarts.
+func (r *release) beforeFormat2() {
+	r.Helper()
+	r.format = 2
+	_, stop := r.start("placed", "refunded")
+	stop()
+	r.format = 1
+	r.start("placed", "refunded")
+	r.writeFormat(2)
+	r.await("blocked 108, done 6, parked 6")
+}
+
+func TestANewFormatWaitsInOrderForTheProcessThatKnowsIt(t *testing.T) {
+	inEachMode(t, func(r *release) {
+		r.beforeFormat2()
+		r.format = 2
+		r.start("placed", "refunded")
+		r.await("done 120")
+		r.requireEffects(releaseEvents, "true")
+		require.Equal(r, 1, testkit.Scan[int](r, r.db, "select max(claim) from millrace.inbox where unrouted_type is not null"), "the old process has claimed none")
+	})
+}
+
+func TestAFormatThatNoLivingProcessKnowsIsDead(t *testing.T) {
+	r := newRelease(t, release{})
+	r.beforeFormat2()
+	r.start("placed", "refunded")
+	r.aMinutePasses()
+	r.await("dead 60, done 60")
+}
+
+func TestUpcastersLeaveANewFormatToAProcessThatHasNotRefusedIt(t *testing.T) {
+	r := newRelease(t, release{})
+	start := func(format int) *pipeline.Pipeline {
+		var upcasters handlers.Upcasters
+		upcasters.Current("refunded", format)
+		p, err := pipeline.New(r.db, pipeline.Config{Brokers: testkit.Kafka(t), ReplayInterval: 20 * time.Millisecond}, nil)
+		require.NoError(t, err)
+		require.NoError(t, p.Handle(r.consumer, r.topic, func(*message.Message) error { return nil }, upcasters.Middleware))
+		started(t.Context(), t, p)
+		t.Cleanup(func() { require.NoError(t, p.Close()) })
+		return p
+	}
+	require.NoError(t, start(2).Close())
+	old := start(1)
+	r.writeFormat(2)
+	r.await("blocked 108, done 6, parked 6")
+	require.NoError(t, old.Close())
+	require.Equal(t, []string{`{"refunded": 1}`}, testkit.Column[string](t, r.db, "select formats::text from millrace.inbox_process where formats <> '{}'"))
+	start(2)
+	r.await("done 120")
 }
 
 func TestMiddlewareMayRenameATypeOrSetARole(t *testing.T) {

@@ -315,6 +315,7 @@ const (
 	KeptNotConsumed  = "not_consumed"  // a consumer of its topic has not finished it
 	KeptReferenced   = "referenced"    // Config.Referenced returned an error, or an event is too large to archive
 	KeptNotFinal     = "not_final"     // dead, parked or blocked at its consumer, or a call without outcome
+	KeptSkipped      = "skipped"       // a consumer has skipped the event, and now has a route for its type
 	KeptNotCommitted = "not_committed" // its consumer has not committed its offset, or a record that may be its copy
 	KeptEvent        = "event_kept"    // its event is still in the outbox
 	KeptLocked       = "locked"        // somebody else had it locked, or changed it

@@ -8,6 +8,7 @@ import (
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/delivery"
 )
 
 // subscriptionsOf returns what a process declares for a consumer with these routes.
@@ -16,9 +17,13 @@ func subscriptionsOf(name string, routes []handlers.Route) (list []roster.Subscr
 	for _, route := range routes {
 		if _, known := places[route.Topic]; !known {
 			places[route.Topic] = len(list)
-			list = append(list, roster.Subscription{Consumer: name, Topic: route.Topic})
+			list = append(list, roster.Subscription{Consumer: name, Topic: route.Topic, Formats: map[string]int{}})
 		}
-		if s := &list[places[route.Topic]]; route.Type == "" {
+		s := &list[places[route.Topic]]
+		if format := delivery.DeclarationOf(route).Format; format > 0 {
+			s.Formats[route.Type] = format
+		}
+		if route.Type == "" {
 			s.Others = true
 		} else {
 			s.Types = append(s.Types, route.Type)

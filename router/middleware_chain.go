@@ -53,7 +53,7 @@ func (r *Router) steps(c *consumer, topic string) delivery.Config {
 		records = r.outbox
 	}
 	return delivery.Config{
-		Name: c.name, Routes: c.routes[topic], Retry: retry, Errand: c.errand, Turns: c.turns, Outage: r.outage, Timeout: config.HandlerTimeout,
+		Name: c.name, Routes: c.routes[topic], Process: r.process, Retry: retry, Errand: c.errand, Turns: c.turns, Outage: r.outage, Timeout: config.HandlerTimeout,
 		Trace: delivery.Trace{Tracer: config.Tracer, Consumer: c.name, Logger: r.logger}, Activity: r.monitor.Consumer(c.name),
 		Keeper: delivery.KeeperConfig{
 			DB: r.db, Schema: config.Schema, Publisher: records, Topic: config.DeadLetterTopic, MaxBytes: config.MaxMessageBytes,

@@ -11,6 +11,8 @@ select e.id, coalesce(o.topic, i.topic), coalesce(o.event_type, ''), coalesce(o.
        select min(topic) as topic, min(created_at) as at,
               array_agg(k.consumer order by k.consumer) as consumers, array_agg(state order by k.consumer) as states
          from known k
-        cross join lateral (select topic, created_at, state from {{schema}}.inbox where consumer = k.consumer and event_id = e.id limit 1) r) i
+        cross join lateral (
+              select topic, created_at, case when {{skipped}} then 'skipped' else state end as state
+                from {{schema}}.inbox i where consumer = k.consumer and event_id = e.id limit 1) r) i
  where coalesce(o.topic, i.topic) is not null
  order by case when $2::boolean then e.n end, ('dead' = any(i.states)) is not true, 6 desc, 1

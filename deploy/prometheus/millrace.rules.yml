@@ -403,6 +403,14 @@ groups:
           summary: "{{ $value }} external calls of consumer {{ $labels.consumer }} may or may not have taken effect."
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracecallsunknown
 
+      - alert: MillraceSkippedEvents
+        expr: max by (job, consumer, topic, event_type) (millrace_inbox_skipped_events{routed="true"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: Consumer {{ $labels.consumer }} has skipped {{ $value }} events of type {{ $labels.event_type }}, and now has a route for it.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceskippedevents
+
       - alert: MillraceParkedOld
         expr: |
           max by (job, consumer) (millrace_inbox_oldest_seconds{state=~"parked|blocked"}) > 3600

@@ -74,6 +74,7 @@ millrace_upkeep_delay_seconds{job="relay",instance="a",stage="proving"} 30000x60
 millrace_upkeep_delay_seconds{job="relay",instance="a",stage="deleting"} 0x600
 millrace_role_running{job="relay",instance="a",role="reconcile"} 1x600
 millrace_group_measured{job="relay",instance="a"} 1x600
+millrace_inbox_skipped_events{job="relay",instance="a",consumer="mails",topic="orders",event_type="viewed",routed="false"} 0+5x600
 millrace_group_lag{job="relay",instance="a",consumer="mails",topic="orders"} 5x600
 millrace_group_members{job="relay",instance="a",consumer="mails",topic="orders"} 2x600
 millrace_group_committed_offsets{job="relay",instance="a",consumer="mails",topic="orders"} 0+100x600
@@ -265,6 +266,7 @@ func TestEachAlertRingsForItsTroubleAndForNothingElse(t *testing.T) {
 		{"MillraceBacklogGrowing", 40, []string{of("outbox_pending", "0x39 1500+50x300")}},
 		{"MillraceBacklogGrowing", 40, []string{of("outbox_pending", "0x39 100000x300"), of("outbox_oldest_pending_seconds", "0x39 0+0.5x300")}}, // too many to be counted
 		{"MillraceEventsQuarantined", 11, []string{of("outbox_parked", "0x39 2x300", `,state="quarantined"`)}},
+		{"MillraceSkippedEvents", 11, []string{of("inbox_skipped_events", "_x40 40x300", group+`,event_type="paid",routed="true"`)}},
 		{"MillraceCallsUnknown", 11, []string{of("inbox_unknown_calls", "_x40 1x300", mails)}},
 		{"MillraceTimersOverdue", 15, []string{of("outbox_oldest_timer_seconds", "2x39 400x300", `,state="overdue"`)}},
 		{"MillraceSeriesOverdue", 11, []string{of("outbox_series_overdue_seconds", "0x39 600+15x300")}},

@@ -1,7 +1,7 @@
 -- Claims parked events that are due, oldest first. No other subscriber gets them until the claim expires, and a handler's change
 -- must name the claim. This is one statement, so no lock outlives it. A paused consumer gets only events replayed during its pause.
 -- $1 consumer, $2 topic, $3 most rows, $4 most bytes of payload, which only the first row may exceed, $5 milliseconds of the claim,
--- $6 whether to leave to slice_claim.sql the events that it takes. routed_here.sql adds $7.
+-- $6 whether to leave to slice_claim.sql the events that it takes. routed_here.sql adds $7 to $9.
 -- Indexes: inbox_due_idx, inbox_pause_pkey.
 with due as materialized (
   select consumer, event_id, due_at, coalesce(octet_length(payload), 0) as bytes
@@ -24,8 +24,9 @@ with due as materialized (
    where i.consumer = counted.consumer and i.event_id = counted.event_id and (counted.bytes <= $4::bigint or counted.n = 1)
   returning counted.n, i.event_id, i.claim, i.rounds, i.deaths, i.attempts, i.kafka_partition, i.kafka_offset, i.record_time,
             i.record_key, i.record_key is null as keyless, i.payload, i.payload is null as tombstone, i.headers,
-            i.error_class is not distinct from 'undecodable' as undecodable
+            i.error_class is not distinct from 'undecodable' as undecodable, {{attempted}} as attempted
 )
-select event_id, claim, rounds, deaths, attempts, kafka_partition, kafka_offset, record_time, record_key, keyless, payload, tombstone, headers, undecodable
+select event_id, claim, rounds, deaths, attempts, kafka_partition, kafka_offset, record_time, record_key, keyless, payload, tombstone, headers, undecodable,
+       attempted
   from claimed
  order by n

@@ -5,12 +5,13 @@ with seen as (
   select e.n,
          case when i.deaths > e.deaths then 'failed'
               when i.replay_id is distinct from e.replay_id then 'skipped'
-              when i.state = 'done' then 'done'
+              when {{took_effect}} then 'done'
               when i.state not in ('parked', 'blocked') then 'skipped'
          end as result,
          case when i.event_id is null then 'unknown'
               when i.deaths > e.deaths then coalesce(i.error_class, '')
               when i.replay_id is distinct from e.replay_id then 'replayed by somebody else'
+              when {{skipped}} then 'has no route'
               when i.state <> 'done' then 'is ' || i.state
          end as detail
     from {{schema}}.replay_event e

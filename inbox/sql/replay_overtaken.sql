@@ -1,4 +1,4 @@
--- Names the events of a replay whose consumer has already done a newer version of their aggregate, up to 1000.
+-- Names the events of a replay whose consumer has already handled a newer version of their aggregate, up to 1000.
 -- Parameters: see replay_pick.sql, which comes first.
 -- Rows: consumer, event_id, aggregate type and id, version, newest version done, how many such events there are.
 -- Indexes: outbox_pkey, outbox_aggregate_version_key, inbox_pkey.
@@ -16,7 +16,7 @@
    cross join lateral (
          select o.aggregate_version from {{schema}}.outbox o
           where o.aggregate_type = r.aggregate_type and o.aggregate_id = r.aggregate_id and o.aggregate_version > r.lowest
-            and (select i.state from {{schema}}.inbox i where i.consumer = r.consumer and i.event_id = o.event_id) = 'done'
+            and (select {{took_effect}} from {{schema}}.inbox i where i.consumer = r.consumer and i.event_id = o.event_id)
           order by o.aggregate_version desc limit 1) newest
 )
 select r.consumer, e.event_id, r.aggregate_type, r.aggregate_id, e.version, r.done, count(*) over ()

@@ -2,7 +2,8 @@
 -- $1 replay_id. Rows: at most 1. Index: replay_pkey, replay_event_pkey, inbox_pkey, job_halt_pkey.
 select r.id::text, r.state, r.filter, r.actor, r.reason, coalesce(r.override, ''), r.per_second, r.max_error_ratio,
        coalesce(r.stop_reason, ''), coalesce(r.lease_until > {{schema}}.clock(), false), r.created_at, r.updated_at,
-       e.total, e.waiting, e.released - late.done - late.failed, e.done + late.done, e.failed + late.failed, e.skipped, e.quarantined,
+       e.total, e.waiting, e.released - late.done - late.failed - late.skipped,
+       e.done + late.done, e.failed + late.failed, e.skipped + late.skipped, e.quarantined,
        coalesce((select h.actor from {{schema}}.job_halt h where h.job_id = r.id and h.at = r.updated_at and r.state <> 'running'), '')
   from {{schema}}.replay r
  cross join lateral (
@@ -13,7 +14,8 @@ select r.id::text, r.state, r.filter, r.actor, r.reason, coalesce(r.override, ''
      from {{schema}}.replay_event
     where replay_id = r.id) e
  cross join lateral (
-   select count(*) filter (where i.deaths > x.deaths) as failed, count(*) filter (where i.deaths <= x.deaths and i.state = 'done') as done
+   select count(*) filter (where i.deaths > x.deaths) as failed, count(*) filter (where i.deaths <= x.deaths and {{took_effect}}) as done,
+          count(*) filter (where i.deaths <= x.deaths and {{skipped}}) as skipped
      from {{schema}}.replay_event x
      join {{schema}}.inbox i on i.consumer = x.consumer and i.event_id = x.event_id
     where r.state <> 'running' and e.released > 0 and x.replay_id = r.id and x.result = 'released') late

@@ -2,7 +2,7 @@
 -- $1 replay_id, $2 the last one of the page before, $3 most rows. Indexes: replay_pkey, replay_event_pkey, inbox_pkey.
 select e.n, e.consumer, e.event_id,
        coalesce(case when e.result = 'released' and r.state <> 'running'
-                     then coalesce((select case when i.deaths > e.deaths then 'failed' when i.state = 'done' then 'done' end
+                     then coalesce((select case when i.deaths > e.deaths then 'failed' when {{took_effect}} then 'done' when {{skipped}} then 'skipped' end
                                       from {{schema}}.inbox i where i.consumer = e.consumer and i.event_id = e.event_id), e.result)
                      else e.result end, 'waiting'),
        coalesce(e.detail, ''), e.at

@@ -2,7 +2,7 @@
 -- never claimed, and has only waited or was replayed. So the events of a slice whose process has died come back one by one, with
 -- crash notes. A paused consumer gets none.
 -- $1 consumer, $2 topic, $3 most rows, $4 most bytes of payload, which only the first row may exceed, $5 milliseconds of the claim,
--- $6 most followers of one event. routed_here.sql adds $7.
+-- $6 most followers of one event. routed_here.sql adds $7 to $9.
 -- Rows: the columns of claim.sql, and whether the event is the first of its key. Indexes: inbox_due_idx, inbox_key_idx, inbox_pause_pkey.
 with head as materialized ( -- it is read on demand, so it locks only the rows that the slice has room for
   select consumer, event_id, topic, key_hash, octet_length(payload) as bytes
@@ -40,9 +40,9 @@ with head as materialized ( -- it is read on demand, so it locks only the rows t
     from counted
    where i.consumer = counted.consumer and i.event_id = counted.event_id and (counted.bytes <= $4::bigint or counted.n = 1)
   returning counted.n, counted.first, i.event_id, i.claim, i.rounds, i.deaths, i.attempts, i.kafka_partition, i.kafka_offset, i.record_time,
-            i.record_key, i.payload, i.headers, i.error_class
+            i.record_key, i.payload, i.headers, i.error_class, {{attempted}} as attempted
 )
 select event_id, claim, rounds, deaths, attempts, kafka_partition, kafka_offset, record_time, record_key, record_key is null,
-       payload, payload is null, coalesce(headers, '{}'), error_class is not distinct from 'undecodable', first
+       payload, payload is null, coalesce(headers, '{}'), error_class is not distinct from 'undecodable', attempted, first
   from claimed
  order by n

@@ -7,6 +7,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 )
 
@@ -19,6 +20,8 @@ type Config struct {
 	Effect EffectConfig
 	Errand ErrandConfig
 	Routes *Routes // nil for a handler that takes every event
+	// Process knows the other processes of the consumer.
+	Process *roster.Process
 	// Turns belongs to all topics of the consumer, and Outage to all consumers of a router.
 	Turns  Turns
 	Outage *Outage
@@ -48,7 +51,7 @@ func NewConsumer(config Config, handler message.HandlerFunc, wrapped bool) (*Con
 	if err != nil {
 		return nil, err
 	}
-	effect.routes = config.Routes
+	effect.routes, effect.process = config.Routes, config.Process
 	gathers := config.Routes != nil && !order.Wraps(handler, config.Routes.Handle)
 	return &Consumer{config: config, keeper: keeper, effect: effect, gathers: gathers}, nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -77,7 +78,11 @@ func (d *Delivery) death(cause error) (inbox.Event, inbox.Death) {
 	if e.Delivery.Undecodable != nil {
 		class = inbox.ClassUndecodable
 	}
-	return e, inbox.Death{Class: class, FirstError: Describe(first), LastError: Describe(cause), Stack: stack(cause)}
+	death := inbox.Death{Class: class, FirstError: Describe(first), LastError: Describe(cause), Stack: stack(cause)}
+	if death.Stack == "" && d.metNoHandler() {
+		death.Stack = roster.NoHandler
+	}
+	return e, death
 }
 
 // feedsItself reports whether the record of a dead letter would come back to the consumer, which would then write another.

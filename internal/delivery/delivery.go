@@ -29,7 +29,8 @@ type Delivery struct {
 	pass        pass
 	errand      *errand          // nil unless the consumer has a rate limit or a call
 	lastAttempt bool             // set by a failed attempt that only a later round may repeat
-	elsewhere   *roster.Unrouted // set by the attempt that finds that only another process has a route for the event
+	elsewhere   *roster.Unrouted // set by the attempt that finds that only another process knows the type or the format
+	unrouted    *unrouted        // set by an attempt for an event without a route
 }
 
 // progress is the part of a Delivery that outer steps tell inner ones.
@@ -96,7 +97,7 @@ func (d *Delivery) asArrived(a arrival) *Delivery {
 	if others := header.Others(d.ctx); others != "" {
 		a.metadata[event.OtherHeadersKey] = others
 	}
-	kept.errand, kept.elsewhere = d.errand, d.elsewhere
+	kept.errand, kept.elsewhere, kept.unrouted = d.errand, d.elsewhere, d.unrouted
 	kept.failures = d.inherited.failures // a RetryError has the number of this delivery's own attempts
 	kept.Identify(d.event.Consumer)
 	return kept

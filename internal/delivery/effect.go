@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -60,7 +61,8 @@ type Effect struct {
 	batch   *inbox.Batch // one for each handler, because consumers never share a transaction
 	store   *inbox.Store
 	handler message.HandlerFunc
-	routes  *Routes // of the handler, unless it has none or is part of a user's chain
+	routes  *Routes         // of the handler, unless it has none or is part of a user's chain
+	process *roster.Process // nil in a user's chain
 	pool    *postgres.PoolState
 
 	watch   *order.Watch
@@ -138,6 +140,7 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 		if err != nil {
 			return err
 		}
+		d.unrouted = skipped
 		var produced []*message.Message
 		if f.wrapped {
 			produced, err = f.watch.Call(msg, e)
@@ -147,7 +150,7 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 		if err := d.errand.endVisit(err); err != nil {
 			return withoutVerdict(guard.Safe(err))
 		}
-		if err := skipped.end(ctx, tx, e.ID); err != nil {
+		if err := skipped.end(ctx, tx, e.ID, d.attempted()); err != nil {
 			return err
 		}
 		return f.publish(ctx, e, metadata, produced, follow)
@@ -167,8 +170,7 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 	if errors.Is(err, order.ErrPoisoned) {
 		return nil // the effect is rolled back, and the poison topic has the event
 	}
-	if left := leftEvent(err, e.ID); left != nil && !event.IsPermanent(err) {
-		d.elsewhere = left
+	if d.elsewhere, err = f.elsewhere(ctx, e, err); d.elsewhere != nil {
 		d.trace.setOutcome(inbox.StateBlocked, "")
 		return nil
 	}

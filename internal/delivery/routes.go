@@ -56,6 +56,8 @@ type Declaration struct {
 	TypeOf func(*message.Message) string
 	// Encode returns the message for a value of the declared type. The test kit plays another service with it.
 	Encode func(value any) (*message.Message, error)
+	// Format is the newest format that Own knows, or 0 if it does not say.
+	Format int
 	// Slice is nil unless the route takes slices.
 	Slice *SliceRoute
 	// Calls means that the route comes from handlers.Call.
@@ -198,6 +200,8 @@ func (t *Routes) Handle(msg *message.Message) ([]*message.Message, error) {
 	case route == nil && followed != nil:
 		followed.eventType.Store(new(eventType))
 		return nil, nil
+	case route == nil && roster.Attempted(msg.Context()):
+		return nil, routeRemoved(eventType)
 	case route == nil:
 		t.logSkipped(eventType)
 		return nil, nil

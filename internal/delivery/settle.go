@@ -7,11 +7,12 @@ package delivery
 //	--------------------------------------------  --------------------------  -------  ----------------------------
 //	the event has crashed MaxCrashes processes    dead                        ack      OnDisposed
 //	the effect has committed                      done                        ack      OnApplied
+//	no route is left for an attempted event       dead                        ack      OnDisposed
 //	no living process has a route for the event   done, as a skip             ack      OnApplied
 //	the inbox has this id and payload already     unchanged                   ack      OnDuplicate
 //	a misplaced PoisonQueue has taken the event   unchanged                   ack
 //	the delivery's context has ended              unchanged                   nack
-//	only another process has a route              parked, blocks its key      ack      OnDisposed
+//	only another process knows its type or format parked, blocks its key      ack      OnDisposed
 //	an event of its key is parked                 blocked, behind that event  ack      OnDisposed
 //	the subscriber stops while the event waits    unchanged                   nack
 //	a doubtful error for 30 s: the event is stuck parked, or dead (1)         ack      OnDisposed

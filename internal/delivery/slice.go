@@ -110,7 +110,7 @@ func (s *slice) identify(m *member) bool {
 func (s *slice) decode(m *member) bool {
 	route, eventType, err := s.routes.Lookup(m.Message)
 	switch {
-	case err != nil, route != nil && route.Slice == nil:
+	case err != nil, route != nil && route.Slice == nil, route == nil && m.attempted():
 		return false
 	case route == nil:
 		m.skippedType = eventType

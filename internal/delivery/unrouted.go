@@ -3,17 +3,21 @@ package delivery
 // An event without a route takes the ordinary way up to its handler's place. There it is recorded as skipped, in the transaction of
 // its inbox row. But if another living process of the consumer has a route, that transaction rolls back, and the event is parked for
 // that process. So duplicates, blocked keys, batches and claims need no second set of rules.
+//
+// An event that a handler has attempted is never skipped, because that would delete its payload and its errors. It becomes a dead letter.
 
 import (
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+	"strconv"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
@@ -38,7 +42,8 @@ func (t *Routes) Declare(consumer string, process *roster.Process) {
 	t.consumer, t.process, t.gatherer = consumer, process, gather.New(t.insertSkips)
 }
 
-// skip records that events are skipped, or returns routedElsewhere. A process that could not declare itself records nothing.
+// skip records that events are skipped, or returns routedElsewhere or routeRemoved. A process that could not declare itself
+// records nothing.
 func (t *Routes) skip(ctx context.Context, tx *sql.Tx, events ...roster.Unrouted) error {
 	if len(events) == 0 {
 		return nil
@@ -55,9 +60,27 @@ func (t *Routes) skip(ctx context.Context, tx *sql.Tx, events ...roster.Unrouted
 		return routed
 	}
 	for _, e := range events {
+		if e.Attempted {
+			return routeRemoved(e.Type)
+		}
 		t.logSkipped(e.Type)
 	}
 	return nil
+}
+
+// routeRemoved is the error of an event that a handler has attempted, and that has no route now.
+func routeRemoved(eventType string) error {
+	return event.Permanent(fmt.Errorf("handlers: the consumer no longer has a route for type %q: deploy one and replay the event, or discard it", eventType))
+}
+
+// attempted reports whether a handler had the event before this delivery.
+func (d *Delivery) attempted() bool {
+	return d.event.Returned.Own || d.event.Replayed && roster.Attempted(d.ctx)
+}
+
+// metNoHandler reports whether the event has no route here, and no handler has ever had it.
+func (d *Delivery) metNoHandler() bool {
+	return d.unrouted != nil && !d.unrouted.handled.Load() && !d.attempted()
 }
 
 // unrouted follows an event that arrived without a route through the consumer's middleware. That may still give it a type that has one.
@@ -89,7 +112,7 @@ func (t *Routes) follow(ctx context.Context, tx *sql.Tx, msg *message.Message, w
 }
 
 // end records the skip, unless the middleware has led the event to a handler, or has kept it from the routes.
-func (u *unrouted) end(ctx context.Context, tx *sql.Tx, eventID string) error {
+func (u *unrouted) end(ctx context.Context, tx *sql.Tx, eventID string, attempted bool) error {
 	if u == nil || u.handled.Load() || u.eventType.Load() == nil {
 		return nil
 	}
@@ -98,7 +121,37 @@ func (u *unrouted) end(ctx context.Context, tx *sql.Tx, eventID string) error {
 			return fmt.Errorf("record a skip: %w", err) // the middleware may have aborted the transaction
 		}
 	}
-	return u.routes.skip(ctx, tx, roster.Unrouted{EventID: eventID, Type: *u.eventType.Load()})
+	return u.routes.skip(ctx, tx, roster.Unrouted{EventID: eventID, Type: *u.eventType.Load(), Attempted: attempted})
+}
+
+// NewerFormat is the error of a handler that knows a type only up to the format Known.
+type NewerFormat struct {
+	Format, Known int
+	Err           error
+}
+
+func (n *NewerFormat) Error() string { return n.Err.Error() }
+func (n *NewerFormat) Unwrap() error { return n.Err }
+
+// elsewhere returns the event if its attempt has failed for a type or a format that another living process knows. Otherwise it returns
+// the attempt's error.
+func (f *Effect) elsewhere(ctx context.Context, e inbox.Event, failed error) (*roster.Unrouted, error) {
+	if left := leftEvent(failed, e.ID); left != nil && !event.IsPermanent(failed) {
+		return left, nil
+	}
+	// A claim reads the format from the stored header. If middleware has set another, this process would claim the event for ever.
+	newer, ok := errors.AsType[*NewerFormat](failed)
+	if !ok || f.process == nil || e.Headers[event.VersionKey] != strconv.Itoa(newer.Format) {
+		return nil, failed
+	}
+	eventType := TypeOf(&message.Message{Metadata: e.Headers})
+	switch known, err := f.process.FormatElsewhere(ctx, e.Consumer, e.Delivery.Topic, eventType, newer.Format, newer.Known); {
+	case err != nil:
+		return nil, failure.Infrastructure("look for a process that knows the format", err)
+	case known:
+		return &roster.Unrouted{EventID: e.ID, Type: eventType}, nil
+	}
+	return nil, failed
 }
 
 // leftEvent returns the event if err says that another process has a route for it, and otherwise nil.
@@ -112,7 +165,7 @@ func leftEvent(err error, eventID string) *roster.Unrouted {
 	return nil
 }
 
-// leave parks an event for the process that has a route for its type.
+// leave parks an event for the process that knows its type and format.
 func (k *Keeper) leave(d *Delivery) error {
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
@@ -124,7 +177,7 @@ func (k *Keeper) leave(d *Delivery) error {
 	k.forget(d)
 	switch outcome {
 	case inbox.Parked:
-		k.Logger.Debug("Event is parked for a process that has a route for its type", logFields(e, watermill.LogFields{"event_type": eventType}))
+		k.Logger.Debug("Event is parked for a process that knows its type and format", logFields(e, watermill.LogFields{"event_type": eventType}))
 		k.disposed(d, inbox.StateParked, "")
 	case inbox.Blocked:
 		k.disposed(d, inbox.StateBlocked, "")

@@ -105,7 +105,7 @@
    where state <> '' or not before_start
    union all
   select n, position, relay, consumer, forgotten, heard,
-         case when heard in ('skipped', 'lost', 'earlier') or heard = 'unknown' and forgotten then '' else heard end
+         case when heard in ('skipped', 'lost', 'earlier', 'owed') or heard = 'unknown' and forgotten then '' else heard end
     from (select e.n, e.position, e.relay, c.consumer, c.forgotten or (e.sent_at <= c.waived_until) is true as forgotten,
                  coalesce(h.states ->> c.consumer, 'unknown') as heard
             from relayed e

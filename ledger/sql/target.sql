@@ -1,4 +1,5 @@
--- Finds the highest version of each aggregate that a consumer has done by the watermark and by now.
+-- Finds the highest version of each aggregate that has taken effect in a consumer by the watermark, and the highest that is done by now.
+-- The second includes skips, because middleware may raise a projection's version for them.
 -- $1 snapshot, $2 aggregate type, $3 aggregate ids, $4 consumer, $5 since or null.
 -- One row: a JSON array of {id, event_id, shard, position, done, done_now, kept_from}: of the versions above done_now, none from kept_from on can have been deleted. Indexes: outbox_aggregate_version_key; of
 -- each aggregate inbox_pkey, from its highest version down to the first that is done.
@@ -10,7 +11,7 @@ select coalesce(json_agg(json_build_object('id', ids.aggregate_id, 'event_id', d
          from {{schema}}.outbox o
         cross join lateral (
               select from {{schema}}.inbox i
-               where i.consumer = $4::text and i.event_id = o.event_id and i.state = 'done' and pg_visible_in_snapshot(i.xid, $1::text::pg_snapshot) offset 0) i
+               where i.consumer = $4::text and i.event_id = o.event_id and {{took_effect}} and pg_visible_in_snapshot(i.xid, $1::text::pg_snapshot) offset 0) i
         where o.aggregate_type = $2::text and o.aggregate_id = ids.aggregate_id
         order by o.aggregate_version desc limit 1) d on true
   left join lateral (

@@ -10,12 +10,14 @@
 -- One row: rows deleted, duplicates deleted, and JSON with the reasons for keeping rows.
 -- Indexes: outbox_pkey, outbox_receipt_batch_pkey, inbox_duplicate_event_idx.
 with page as materialized (
-  select ctid as tid, consumer, topic, event_id, state, created_at, updated_at, kafka_partition, kafka_offset
-    from {{schema}}.inbox where ctid = any($3::text::tid[])
+  select ctid as tid, consumer, topic, event_id, state, created_at, updated_at, kafka_partition, kafka_offset, {{owed}} as owed
+    from {{schema}}.inbox i where ctid = any($3::text::tid[])
 ), judged as materialized (
   select p.tid, p.event_id,
          case when p.updated_at >= $4::timestamptz then 'too_young'
               when p.state <> all($5::text[]) then 'not_final'
+              when p.owed and p.updated_at > (select coalesce(max(waived_until), '-infinity') from {{schema}}.inbox_consumer
+                                               where consumer = $1::text and topic = $2::text) then 'skipped'
               -- No commit will come for a retired topic or consumer, or for the offsets of a topic that has been replaced.
               when $6::boolean
                    and p.updated_at > (select coalesce(max(retired_at), '-infinity') from {{schema}}.retention_topic where topic = $2::text)

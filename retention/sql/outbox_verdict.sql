@@ -87,6 +87,7 @@ with proof as materialized (
     select e.tid,
            -- An event handled long before its receipt has two copies. The old inbox row must stay to recognise the second.
            (e.sent_at >= $3::timestamptz and i.updated_at < e.sent_at - interval '1 hour') is true as copied,
+           coalesce(e.sent_at > e.waived_until, true) and i.owed as owed,
            coalesce(e.sent_at > e.waived_until, true)
            and coalesce(i.state not in ('done', 'discarded', 'superseded'),
                         -- A restored event shares its transaction with its receipt. It was consumed, but its inbox rows may be gone.
@@ -98,8 +99,9 @@ with proof as materialized (
              where e.first is not null and not e.young
              order by e.position offset 0) e
       left join lateral (
-           select i.state, i.updated_at from {{schema}}.inbox i where i.consumer = e.consumer and i.event_id = e.known_as offset 0) i on true) a
-   where copied or unfinished
+           select i.state, i.updated_at, {{owed}} as owed
+             from {{schema}}.inbox i where i.consumer = e.consumer and i.event_id = e.known_as offset 0) i on true) a
+   where copied or unfinished or owed
 ), vouched as materialized (
   -- Only runs know what a reader outside this database has done. The run that checked an event must vouch for the reader. The newest
   -- run must vouch too, and still be the proof, because only the proof keeps its exceptions.
@@ -130,6 +132,7 @@ with proof as materialized (
               when e.record and not (select witnesses @> {{witnesses}} from proof) then 'unreconciled'
               when (e.run_id, e.shard, e.position) in (table flagged) or (e.shard, e.position) in (table still_open) then 'flagged'
               when e.tid in (select tid from awaited where unfinished union all table awaited_outside) then 'not_consumed'
+              when e.tid in (select tid from awaited where owed) then 'skipped'
               else '' end as verdict
     from checked e
 )

@@ -25,5 +25,6 @@ func InFormat(template string, format int) string {
 		offsets = "(select null::text as consumer, null::text as topic where false)"
 	}
 	inferred := strings.ReplaceAll(inferredSQL, "{{offsets}}", offsets)
-	return strings.NewReplacer("{{skip}}", "null", "{{unrouted_type}}", "null", "{{schema}}.inbox_consumer", "(\n"+inferred+")").Replace(template)
+	return strings.NewReplacer("{{skip}}", "null", "{{unrouted_type}}", "null", "{{owed}}", "false",
+		"{{schema}}.inbox_consumer", "(\n"+inferred+")").Replace(template)
 }

@@ -24,7 +24,8 @@ import (
 )
 
 const (
-	// signInterval lets several signs of life fail within the minute for which the view inbox_route trusts one.
+	// signInterval lets several signs of life fail within the minute for which the view inbox_route trusts one. It must stay
+	// below the 15 seconds after which the view inbox_gaps suspects an outage.
 	signInterval = 10 * time.Second
 
 	// retryInterval follows a sign that the database did not answer.
@@ -32,6 +33,9 @@ const (
 
 	// answerTimeout limits one statement.
 	answerTimeout = 5 * time.Second
+
+	// signOffTimeout is short, because a shutdown waits for the last sign.
+	signOffTimeout = 500 * time.Millisecond
 )
 
 //go:embed sql/declare.sql
@@ -43,6 +47,9 @@ type Subscription struct {
 	Topic    string   `json:"topic"`
 	Types    []string `json:"types"`
 	Others   bool     `json:"others"` // a route takes all other types
+
+	// Formats has the newest format that the process knows of each type. It may know any format of the other types.
+	Formats map[string]int `json:"formats,omitempty"`
 }
 
 // declaration is an element of the argument of declare_consumers.
@@ -50,6 +57,7 @@ type declaration struct {
 	Subscription
 
 	Starting bool `json:"starting"` // the database has not confirmed it yet
+	Stopped  bool `json:"stopped"`
 }
 
 // Process declares the subscriptions of one process, and gives signs of life. It is safe for concurrent use.
@@ -70,6 +78,7 @@ type Process struct {
 	confirmed     int
 	counted       int             // how many have had their skipped events counted
 	unencodable   map[string]bool // types that the database's encoding has refused
+	stopped       bool
 }
 
 // NewProcess returns a process without subscriptions. It does not contact the database.
@@ -119,11 +128,16 @@ func (p *Process) Declared(ctx context.Context, consumer, topic string) (Subscri
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	i := slices.IndexFunc(p.subscriptions, func(s Subscription) bool { return s.Consumer == consumer && s.Topic == topic })
+	i := p.indexOf(consumer, topic)
 	if i < 0 {
 		return Subscription{}, false, nil
 	}
 	return p.subscriptions[i], true, nil
+}
+
+// indexOf returns the place of a subscription, or -1. The caller holds mu.
+func (p *Process) indexOf(consumer, topic string) int {
+	return slices.IndexFunc(p.subscriptions, func(s Subscription) bool { return s.Consumer == consumer && s.Topic == topic })
 }
 
 // Live gives signs of life until ctx ends or ended reports true. It also repeats a declaration that failed. Each sign first calls
@@ -131,6 +145,7 @@ func (p *Process) Declared(ctx context.Context, consumer, topic string) (Subscri
 func (p *Process) Live(ctx context.Context, ended func() bool, await func(context.Context) error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	defer p.signOff(ctx)
 	fresh := p.settled()
 	loop.Repeat(ctx, func(ctx context.Context) (time.Duration, error) {
 		switch {
@@ -154,6 +169,22 @@ func (p *Process) Live(ctx context.Context, ended func() bool, await func(contex
 		Lasts:  "The consumers still cannot declare themselves",
 		Ends:   "The consumers have declared themselves again",
 	})
+}
+
+// signOff gives the last sign of life, which says that the silence after it is no outage. If it fails, the process counts as killed.
+func (p *Process) signOff(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), signOffTimeout)
+	defer cancel()
+	p.mu.Lock()
+	p.stopped = true
+	declared := p.confirmed > 0
+	p.mu.Unlock()
+	if !declared {
+		return
+	}
+	if err := p.inTurn(ctx, p.sign); err != nil {
+		p.logger.Debug("The consumers could not say that they stop", watermill.LogFields{"error": err.Error()})
+	}
 }
 
 // uncounted returns each confirmed subscription once.
@@ -186,14 +217,14 @@ func (p *Process) inTurn(ctx context.Context, f func(context.Context) error) err
 // sign declares all subscriptions. The caller has the turn.
 func (p *Process) sign(ctx context.Context) error {
 	p.mu.Lock()
-	subscriptions, confirmed := slices.Clone(p.subscriptions), p.confirmed
+	subscriptions, confirmed, stopped := slices.Clone(p.subscriptions), p.confirmed, p.stopped
 	p.mu.Unlock()
 	if len(subscriptions) == 0 {
 		return nil
 	}
 	declarations := make([]declaration, len(subscriptions))
 	for i, s := range subscriptions {
-		declarations[i] = declaration{s, i >= confirmed}
+		declarations[i] = declaration{s, i >= confirmed, stopped}
 	}
 	document, err := json.Marshal(declarations)
 	if err == nil {

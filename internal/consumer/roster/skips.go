@@ -64,6 +64,14 @@ func Skips(ctx context.Context, db postgres.Querier, schema string, f SkipFilter
 		postgres.Statement(skipsSQL, schema), f.Consumer, f.Topic, f.Type, f.Routed, f.Most, cmp.Or(f.Types, maxSkippedTypes))
 }
 
+// maxOwed keeps the count quick for callers that repeat it.
+const maxOwed = 100_000
+
+// Owed counts the skipped events whose type has a route now, up to maxOwed of each type.
+func Owed(ctx context.Context, db postgres.Querier, schema string) ([]Skipped, error) {
+	return Skips(ctx, db, schema, SkipFilter{Routed: true, Most: maxOwed})
+}
+
 // logSkips tells of the skipped events that this process has routes for.
 func (p *Process) logSkips(ctx context.Context, subscriptions []Subscription) {
 	ctx, cancel := context.WithTimeout(ctx, signInterval)
@@ -91,8 +99,25 @@ func storedType(name string) string {
 	return strings.ReplaceAll(strings.ToValidUTF8(name[:min(len(name), event.MaxIDLength)], "?"), "\x00", "?")
 }
 
-// Unrouted is an event that a process has no route for.
-type Unrouted struct{ EventID, Type string }
+// NoHandler is the column stack of an event that has failed before any handler had it: it had no route, and middleware has failed.
+// Such an event may still be skipped. Every release overwrites that column at the next failure.
+const NoHandler = "No handler has run: the process had no route for the event."
+
+type attemptedKey struct{}
+
+// WithAttempted returns the context for a claimed event that a handler has attempted. Such an event is never skipped.
+func WithAttempted(ctx context.Context) context.Context {
+	return context.WithValue(ctx, attemptedKey{}, true)
+}
+
+// Attempted reports whether the context comes from WithAttempted.
+func Attempted(ctx context.Context) bool { return ctx.Value(attemptedKey{}) != nil }
+
+// Unrouted is an event that a process has no route for, or whose format it does not know.
+type Unrouted struct {
+	EventID, Type string
+	Attempted     bool // a handler has had it
+}
 
 // Skip marks the rows of events as skipped, in the transaction that has made them done. It returns the events that a living process
 // has a route for, with their types as the tables name them. If there are any, roll tx back.

@@ -53,7 +53,11 @@ const (
 // the commit durable and turns transaction_timeout off. {{lock_share}} is the longest lock_timeout, in milliseconds, that ends a wait
 // before statement_timeout does. It is null without a statement_timeout. {{plain_session}} is true if the session needs neither
 // {{overrides}} nor {{lock_share}}. {{handling}} turns the setting millrace.handling on until the transaction ends.
+// inbox_terms.go explains {{took_effect}}, {{skipped}} and {{owed}}.
 func Statement(template, schema string) string {
+	template = strings.ReplaceAll(template, "{{took_effect}}", tookEffect)
+	template = strings.ReplaceAll(template, "{{skipped}}", skipped)
+	template = strings.ReplaceAll(template, "{{owed}}", owed)
 	template = strings.ReplaceAll(template, "{{limits}}", limits)
 	template = strings.ReplaceAll(template, "{{overrides}}", overrides)
 	template = strings.ReplaceAll(template, "{{lock_share}}", lockShare)

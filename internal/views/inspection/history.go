@@ -229,14 +229,14 @@ func resultOf(d inbox.DeadLetter) Step {
 		Class: d.ErrorClass, Error: d.LastError, Owner: d.Owner, ReplayID: d.ReplayID,
 	}
 	switch {
-	case d.Skip != "":
+	case d.Skipped():
 		step.What, step.Attempts, step.why = "skipped", 0, fmt.Sprintf("no route for type %q", d.UnroutedType)
 		step.Detail = map[string]any{"event_type": d.UnroutedType, "dismissed": d.Skip == inbox.SkipDismissed}
 		if d.Skip == inbox.SkipDismissed {
 			step.why += ", dismissed by an operator"
 		}
 	case d.UnroutedType != "" && d.State == inbox.StateParked:
-		step.why, step.Detail = fmt.Sprintf("it waits for a process with a route for type %q", d.UnroutedType), map[string]any{"event_type": d.UnroutedType}
+		step.why, step.Detail = fmt.Sprintf("it waits for a process with a route for type %q in its format", d.UnroutedType), map[string]any{"event_type": d.UnroutedType}
 	}
 	return step
 }

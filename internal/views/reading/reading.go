@@ -98,14 +98,15 @@ func (r *Reader) Positions(ctx context.Context, times ...int64) []int64 {
 	return Rows(ctx, r, inspection.PositionsSQL, Column[int64], pq.Array(times))
 }
 
-// Handled is the number of events that a consumer has finished in one topic.
+// Handled is the number of events of one topic that have taken effect in a consumer.
 type Handled struct {
 	Consumer, Topic string
 	Events          int64
 	Estimated       bool
+	Skipping        bool // it has also skipped events
 }
 
-// Handled counts the finished events between two times in Unix seconds.
+// Handled counts the effects between two times in Unix seconds.
 func (r *Reader) Handled(ctx context.Context, from, to int64) []Handled {
-	return Rows(ctx, r, handledSQL, func(h *Handled) []any { return []any{&h.Consumer, &h.Topic, &h.Events, &h.Estimated} }, from, to)
+	return Rows(ctx, r, handledSQL, func(h *Handled) []any { return []any{&h.Consumer, &h.Topic, &h.Events, &h.Estimated, &h.Skipping} }, from, to)
 }

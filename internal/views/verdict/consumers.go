@@ -20,6 +20,7 @@ type Consumer struct {
 	Oldest                              time.Duration // the age of its first unread record, if the caller has fetched that
 
 	forgotten, stuck bool
+	working          bool  // it has handled or skipped an event in the last minute
 	elsewhere        bool  // it is away from this topic, and reads others
 	failed           int64 // in the last minute
 	pace             pace
@@ -62,7 +63,7 @@ func NewInflow(f Flow, groups []inbox.Group, k Kafka) Inflow {
 		if one.forgotten {
 			one.State = "forgotten"
 		} else if v.Kafka {
-			one.compare(k.groups, k.members, one.Handled > 0)
+			one.compare(k.groups, k.members, one.working)
 		}
 		if n := slices.IndexFunc(v.Flow.PausedConsumers, func(p inbox.Pause) bool { return p.Consumer == one.Name }); n >= 0 {
 			one.Pause, one.stuck = &v.Flow.PausedConsumers[n], false

@@ -105,7 +105,8 @@ func (f *Flow) readConsumers(ctx context.Context, r *reading.Reader) {
 		f.Failed += c.failed
 	}
 	for _, h := range r.Handled(ctx, r.Now.Unix()-59, r.Now.Unix()+1) {
-		of(h.Consumer, h.Topic).Handled, of(h.Consumer, h.Topic).Estimated = h.Events, h.Estimated
+		c := of(h.Consumer, h.Topic)
+		c.Handled, c.Estimated, c.working = h.Events, h.Estimated, h.Events > 0 || h.Skipping
 		f.Handled, f.HandledEstimated = f.Handled+h.Events, f.HandledEstimated || h.Estimated
 	}
 }

@@ -112,7 +112,7 @@ func calm(in *Inflow) Concern {
 	switch f := in.Flow; {
 	case len(f.Paused)+len(f.PausedConsumers) > 0:
 		c.Detail = "Some events wait, because an operator has paused them."
-	case f.Written+f.Sent+f.Handled == 0:
+	case f.Written+f.Sent+f.Handled == 0 && !slices.ContainsFunc(f.Consumers, func(c Consumer) bool { return c.working }):
 		c.Detail = "No event has come in the last minute."
 	case len(f.Consumers) == 0:
 		c.Detail = "Events are sent as they are written. No consumer has used this database yet."

@@ -1,5 +1,5 @@
-// Package refill has the parts of a refill that know nothing of its job: the inbox that it fills, the archive that it reads, and the
-// order of the events.
+// Package refill has the parts of a refill that know nothing of its job: the inbox that it fills, the archive and the topic that it
+// reads, and the order of the events.
 package refill
 
 import (
@@ -11,6 +11,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -45,6 +46,8 @@ type Event struct {
 	// MayHaveHad means that the event may lack its inbox row only because that was deleted. It could take effect twice.
 	MayHaveHad bool   `json:"-"`
 	Line       []byte `json:"-"` // of an archived event
+	// Record is the content of an event that only the topic has. Such an event has no shard and no position.
+	Record *inbox.Event `json:"-"`
 }
 
 // Inbox is a consumer's inbox for one topic, in this database or in a peer's.
@@ -98,6 +101,10 @@ func (i Inbox) Lacking(ctx context.Context, events []Event) (lacking []Event, er
 func (i Inbox) Withhold(ctx context.Context, erased []Event) error {
 	if len(erased) == 0 {
 		return nil
+	}
+	if i.skippedTypes != nil {
+		_, err := postgres.Exec(ctx, i.DB, i.query(dismissSQL), i.Consumer, IDs(erased))
+		return err
 	}
 	hashes := make(pq.StringArray, len(erased))
 	for n, e := range erased {

@@ -10,6 +10,9 @@ import (
 // placeBits leaves room after each position, for scheduled events.
 const placeBits = 16
 
+// firstRecord is the place of offset 0. Events that only the topic has come before those of the outbox, which loses its oldest first.
+const firstRecord = -1 << 61
+
 // Order gives events their places. A key's events take effect in the order of their positions, but a scheduled event follows those
 // that were sent before it. Only scheduled events need memory.
 //
@@ -77,6 +80,9 @@ func (o *Order) Settle() {
 
 // Place returns an event's place. A scheduled event needs its ID.
 func (o *Order) Place(e Event) int64 {
+	if e.Record != nil {
+		return firstRecord + e.Record.Delivery.Offset
+	}
 	if place, ok := o.places[e.ID]; ok {
 		return place
 	}

@@ -10,6 +10,8 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
+const dismissSQL = "update {{schema}}.inbox set skip = 'dismissed' where consumer = $1::text and event_id = any($2::text[]) and skip = 'open'"
+
 //go:embed sql/skipped.sql
 var skippedSQL string
 
@@ -25,9 +27,16 @@ func (i *Inbox) SelectSkipped(ctx context.Context, eventType string) (events int
 }
 
 func (i Inbox) skipped(ctx context.Context, events []Event) (skipped []Event, err error) {
-	places, err := postgres.Collect(ctx, i.DB, func(n *int) []any { return []any{n} }, i.query(skippedSQL), i.Consumer, IDs(events), i.skippedTypes)
-	for _, n := range places {
-		skipped = append(skipped, events[n-1])
-	}
+	err = postgres.Each(ctx, i.DB, i.query(skippedSQL), []any{i.Consumer, IDs(events), i.skippedTypes}, func(scan postgres.Scan) error {
+		var n int
+		var erased bool
+		if err := scan(&n, &erased); err != nil {
+			return err
+		}
+		e := events[n-1]
+		e.Erased = e.Erased || erased // its record still has the content
+		skipped = append(skipped, e)
+		return nil
+	})
 	return skipped, err
 }

@@ -106,7 +106,23 @@ func (p *Peer) Open(ctx context.Context, topics map[string]string, then Mark) (A
 			account.Mark.Seals = append(account.Mark.Seals, *r.Seal)
 		}
 	}
-	return account, nil
+	account.Mark.Owed, err = p.owed(ctx, account.Readers)
+	return account, err
+}
+
+// owed counts the events that these readers have skipped, and now have a route for.
+func (p *Peer) owed(ctx context.Context, readers []Reader) (owed []roster.Skipped, err error) {
+	if p.Format < roster.Format {
+		return nil, nil
+	}
+	all, err := inPeer(ctx, p, func(ctx context.Context, tx *sql.Tx) ([]roster.Skipped, error) { return roster.Owed(ctx, tx, p.Schema) })
+	for _, s := range all {
+		s.Consumer = p.Name + "/" + s.Consumer
+		if slices.ContainsFunc(readers, func(r Reader) bool { return r.Name == s.Consumer && r.Topic == s.Topic }) {
+			owed = append(owed, s)
+		}
+	}
+	return owed, err
 }
 
 // States implements Witness. The order of its reads matters. A row commits before the offset passes it, and a purge is recorded when
@@ -150,34 +166,46 @@ func (p *Peer) States(ctx context.Context, reader Reader, events []Event) ([]str
 	return states, nil
 }
 
-// read runs a statement that returns one JSON document, in a read-only transaction.
+// read runs a statement that returns one JSON document.
 func (p *Peer) read(ctx context.Context, into any, statement string, args ...any) error {
+	document, err := inPeer(ctx, p, func(ctx context.Context, tx *sql.Tx) (document []byte, err error) {
+		err = tx.QueryRowContext(ctx, p.query(statement), args...).Scan(&document)
+		return document, err
+	})
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(document, into)
+}
+
+// inPeer asks a question in a read-only transaction.
+func inPeer[T any](ctx context.Context, p *Peer, question func(context.Context, *sql.Tx) (T, error)) (none T, err error) {
 	bounded, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
 	// With an Attend of its own, a lost connection to the peer does not end the caller's work.
-	document, err := postgres.Attend(bounded, func(ctx context.Context) (document []byte, err error) {
+	answer, err := postgres.Attend(bounded, func(ctx context.Context) (answer T, err error) {
 		tx, endTx, err := postgres.Begin(ctx, p.DB, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
 		if err != nil {
-			return nil, err
+			return answer, err
 		}
 		defer endTx()
 		if _, err := tx.ExecContext(ctx, limitsSQL, postgres.Milliseconds(p.Timeout)); err != nil {
-			return nil, err
+			return answer, err
 		}
-		if err := tx.QueryRowContext(ctx, p.query(statement), args...).Scan(&document); err != nil {
-			return nil, err
+		if answer, err = question(ctx, tx); err != nil {
+			return answer, err
 		}
-		return document, tx.Commit()
+		return answer, tx.Commit()
 	})
 	switch {
 	case err == nil:
-		return json.Unmarshal(document, into)
+		return answer, nil
 	case ctx.Err() != nil:
-		return ctx.Err()
+		return none, ctx.Err()
 	case bounded.Err() != nil:
-		return Unreachable(fmt.Sprintf("it did not answer within %s", p.Timeout))
+		return none, Unreachable(fmt.Sprintf("it did not answer within %s", p.Timeout))
 	}
-	return Unreachable(postgres.DescribePeer(err))
+	return none, Unreachable(postgres.DescribePeer(err))
 }
 
 // absent stands in for the tables that older formats lack.

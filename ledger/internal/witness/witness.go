@@ -6,7 +6,10 @@ package witness
 
 import (
 	"context"
+	"slices"
 	"time"
+
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 )
 
 // Witness answers for some outside readers during one run. It need not be safe for concurrent use. An error that is [Unreachable]
@@ -14,7 +17,7 @@ import (
 type Witness interface {
 	// Open lists the readers of the topics, which map each name to Kafka's id. then is the Mark of the proof, or the zero value.
 	Open(ctx context.Context, topics map[string]string, then Mark) (Account, error)
-	// States returns a state for each event: that of an inbox row, Committed, Awaiting, Skipped, Lost or Earlier.
+	// States returns a state for each event: that of an inbox row, Committed, Awaiting, Skipped, Lost, Earlier or Owed.
 	States(ctx context.Context, reader Reader, events []Event) ([]string, error)
 }
 
@@ -46,6 +49,16 @@ type Mark struct {
 	Seals    []Seal `json:"seals,omitempty"`
 
 	Passages map[string]Passages `json:"passages,omitempty"` // of a Group, by topic
+	Owed     []roster.Skipped    `json:"owed,omitempty"`     // of a Peer: skipped events whose type has a route now
+}
+
+// OwesMore reports whether a reader has got a route for skipped events, which counted as finished under the earlier mark.
+func (m Mark) OwesMore(then Mark) bool {
+	return then.Identity != "" && slices.ContainsFunc(m.Owed, func(now roster.Skipped) bool {
+		return !slices.ContainsFunc(then.Owed, func(s roster.Skipped) bool {
+			return s.Consumer == now.Consumer && s.Topic == now.Topic && s.Type == now.Type
+		})
+	})
 }
 
 // Seal is a recent inbox row. After a restore it is missing, or was written again.
@@ -79,6 +92,7 @@ const (
 	Skipped  = "skipped" // the reader is past the record, and has not handled it
 	Lost     = "lost"    // the topic deleted the record before the reader had read it
 	Earlier  = "earlier" // the reader began after the record, on purpose
+	Owed     = "owed"    // the reader had no route for the event, and has one now
 	Unknown  = "unknown" // its witness is unreachable
 
 	BeforeStart = "before_start" // it is older than the reader, and does not wait for it

@@ -50,6 +50,9 @@ func (d deadLetters) consumer(ctx context.Context, given, eventID string) (strin
 		return given, nil
 	}
 	consumers, err := d.store.Consumers(ctx, eventID)
+	if err == nil && len(consumers) > 1 {
+		consumers, err = d.withoutSkips(ctx, consumers, eventID)
+	}
 	switch {
 	case err != nil:
 		return "", err
@@ -59,6 +62,23 @@ func (d deadLetters) consumer(ctx context.Context, given, eventID string) (strin
 		return "", command.Usage(fmt.Errorf("several consumers know event %s: add --consumer %s", eventID, strings.Join(consumers, ", or ")))
 	}
 	return consumers[0], nil
+}
+
+// withoutSkips leaves out the consumers that have skipped the event, unless all have.
+func (d deadLetters) withoutSkips(ctx context.Context, consumers []string, eventID string) (rest []string, err error) {
+	for _, name := range consumers {
+		row, err := d.store.Show(ctx, name, eventID)
+		if err != nil {
+			return nil, err
+		}
+		if !row.Skipped() {
+			rest = append(rest, name)
+		}
+	}
+	if len(rest) == 0 {
+		return consumers, nil
+	}
+	return rest, nil
 }
 
 // operator returns the default for --actor, the name that the audit records.

@@ -253,6 +253,7 @@ type dlqShowReport struct {
 	Key        any               `json:"key"`
 	Headers    map[string]string `json:"headers"`
 	Stack      string            `json:"stack"`
+	Skip       string            `json:"skip,omitempty"` // if it is set, the state is done although no handler has run
 	command.PayloadJSON
 }
 
@@ -283,7 +284,7 @@ func newDLQShow(a *app) *cobra.Command {
 func newDLQShowReport(d inbox.DeadLetter) dlqShowReport {
 	r := dlqShowReport{
 		deadLetterReport: newDeadLetterReport(d), RecordTime: utc(d.RecordTime), DueAt: utc(d.DueAt), Key: command.TextOrBase64(d.Key),
-		Headers: d.Headers, Stack: d.Stack,
+		Headers: d.Headers, Stack: d.Stack, Skip: d.Skip,
 	}
 	if d.Headers[event.ErasedKey] != "" {
 		r.Erased = true
@@ -301,6 +302,9 @@ func utc(t *time.Time) *time.Time {
 }
 
 func (r dlqShowReport) show(t table.Writer) {
+	if r.Skip != "" {
+		r.State = "skipped (" + r.Skip + ")"
+	}
 	t.AppendRows([]table.Row{
 		{"consumer", r.Consumer}, {"event_id", r.EventID}, {"state", r.State}, {"topic", r.Topic},
 		{"attempts", r.Attempts}, {"deaths", r.Deaths}, {"replays", r.Replays}, {"class", r.ErrorClass}, {"group", r.Fingerprint}, {"owner", r.Owner}, {"corrected by", r.CorrectedBy}, {"replay", r.ReplayID},

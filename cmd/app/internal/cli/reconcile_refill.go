@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/control"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -46,8 +47,8 @@ func newReconcileRefill(a *app) *cobra.Command {
 		Long: `Gives a consumer the events that Kafka deleted before the consumer read them. The events come from the outbox.
 
 With --skipped, it instead delivers the events that the consumer skipped, if their type has a route now. It also reads
-retention's archive, counts the events that it cannot find, and then exits with 4. If another service wrote the events,
-run the command there, with --peer.` + refillLong + `5 the consumer has never read the topic (use "reconcile rebuild"),
+retention's archive and, if brokers are configured, the topic. It counts the events that it cannot find, and then exits
+with 4. If another service wrote those events, run the command there, with --peer.` + refillLong + `5 the consumer has never read the topic (use "reconcile rebuild"),
 6 the count differs, or inbox rows were deleted and events could take effect twice.`,
 	}, func() (err error) {
 		request.Ranges, err = readRanges(ranges)
@@ -56,6 +57,7 @@ run the command there, with --peer.` + refillLong + `5 the consumer has never re
 	cmd.Flags().StringSliceVar(&ranges, "from-offsets", nil, "only these offsets, PARTITION:FIRST-LAST (may be repeated)")
 	cmd.Flags().BoolVar(&request.Skipped, "skipped", false, "deliver the events that the consumer skipped because it had no route")
 	cmd.Flags().StringVar(&request.Type, "type", "", "with --skipped: only this type of event, even without a route")
+	cmd.Flags().String("kafka-brokers", "", "with --skipped: also read the topic, at host:port,host:port (MILLRACE_KAFKA_BROKERS)")
 	return cmd
 }
 
@@ -93,9 +95,13 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 			if (request.New || request.Skipped) && request.Archive == "" {
 				request.Archive = c.Retention.Archive
 			}
+			brokers, err := brokersOfRefill(*request, c)
+			if err != nil {
+				return err
+			}
 			peers := command.OpenPeers(c)
 			defer peers.Close()
-			l, err := ledger.New(db, ledger.Config{Schema: c.Schema, Peers: peers.Ledger(), OnProgress: func(p ledger.Progress) {
+			l, err := ledger.New(db, ledger.Config{Schema: c.Schema, Connection: brokers, Peers: peers.Ledger(), OnProgress: func(p ledger.Progress) {
 				a.ledgerProgress(p)
 				if p.Pass == ledger.PassHold && p.Done == p.Total {
 					a.Say("All keys are blocked. Start consumer %s if it is not running.", request.Consumer)
@@ -151,6 +157,14 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 	return cmd
 }
 
+// brokersOfRefill returns no brokers unless the refill can use them.
+func brokersOfRefill(request ledger.RefillRequest, c config.Config) (kafka.Connection, error) {
+	if !request.Skipped || len(c.Kafka.Brokers) == 0 {
+		return kafka.Connection{}, nil
+	}
+	return command.Connection(c.Kafka)
+}
+
 var rangePattern = regexp.MustCompile(`^(\d+):(\d+)-(\d+)$`)
 
 // readRanges reads PARTITION:FIRST-LAST.
@@ -201,8 +215,9 @@ func incomplete(r ledger.RefillReport) error {
 		return fmt.Errorf("%w: retention has deleted %s. The consumer gets them only if the topic still has them. "+
 			"Otherwise give a complete archive with --archive, and rebuild under another name%s", command.ErrPartly, deletedEvents(r), unread)
 	case r.Unavailable > 0:
-		return fmt.Errorf("%w: %d skipped events are in neither the outbox nor the archive. If another service wrote them, run the command there "+
-			"with --peer. Otherwise give them up with: millrace inbox dismiss%s", command.ErrPartly, r.Unavailable, unread)
+		return fmt.Errorf("%w: %d skipped events were not found. The topic is searched only if Kafka's brokers are configured. "+
+			"If another service wrote them, run the command there with --peer. Otherwise give them up with: millrace inbox dismiss%s",
+			command.ErrPartly, r.Unavailable, unread)
 	case unread != "":
 		return fmt.Errorf("%w: these parts of the archive could not be read, and may have events of the topic%s", command.ErrPartly, unread)
 	}
@@ -225,6 +240,9 @@ func (r refillReport) show(t table.Writer) {
 	}
 	if r.Archived > 0 {
 		t.AppendRow(table.Row{"events from the archive", r.Archived})
+	}
+	if r.FromTopic > 0 {
+		t.AppendRow(table.Row{"events from the topic", r.FromTopic})
 	}
 	for _, why := range r.Unread {
 		t.AppendRow(table.Row{"not read", why})

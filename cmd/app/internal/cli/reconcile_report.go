@@ -157,6 +157,9 @@ func (r reconcileTable) show(t table.Writer) {
 	for _, c := range r.Consumers {
 		t.AppendRow(table.Row{"consumer " + c.Name, c.Events, inWords(c.States)})
 	}
+	for _, s := range r.Skips {
+		t.AppendRow(table.Row{"skipped by " + s.Consumer, s.Events, fmt.Sprintf("type %q of %s has a route now: use reconcile refill --skipped, or inbox dismiss", s.Type, s.Topic)})
+	}
 	for _, input := range r.Inputs {
 		t.AppendRow(inputRow(input))
 	}

@@ -145,6 +145,8 @@ var keptRemedies = map[string]string{
 	retention.KeptNotConsumed: "check the consumer and its dead letters, and reconcile if it is in a peer. If it has missed events, run: millrace reconcile refill. " +
 		"If it is retired, or the refill refuses because inbox rows were deleted, run: millrace retention forget CONSUMER",
 	retention.KeptNotFinal: "replay or discard the events of: millrace dlq list",
+	retention.KeptSkipped: "a consumer has skipped these events, and now has a route for them. See: millrace doctor. " +
+		"Deliver them with: millrace reconcile refill --skipped. Or give them up with: millrace inbox dismiss",
 	retention.KeptNotCommitted: "the consumer has not committed these offsets, or records that may be their copies. See: millrace lag. For a retired consumer, run: millrace retention forget CONSUMER. " +
 		"For a topic that was deleted, replaced or truncated, run: millrace retention forget-topic TOPIC",
 }

@@ -48,6 +48,25 @@ func TestAnOperatorSeesRefillsAndDismissesSkippedEvents(t *testing.T) {
 	require.NotContains(t, doctor(), "refill --skipped")
 }
 
+func TestDeadLetterCommandsTakeNoSkipForAnEffect(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, partition_key)
+		values ('v1', 'orders', 'order', '7', 1, '7'), ('v2', 'orders', 'order', '7', 2, '7');
+		insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, deaths) values ('billing', 'v1', 'dead', 'orders', '', '{}', 1);
+		insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, skip, unrouted_type)
+		values ('audit', 'v1', 'done', 'orders', '', 'open', 'paid'), ('billing', 'v2', 'done', 'orders', '', 'dismissed', 'viewed')`)
+	do := operate(t, testkit.As(t, dsn, migrations.Operator))
+	require.Regexp(t, `consumer +billing`, do(0, "dlq", "show", "v1").stdout)
+	require.Regexp(t, `state +skipped`, do(0, "dlq", "show", "v2").stdout)
+	var shown struct{ State, Skip string }
+	do(0, "dlq", "show", "v2", "--json").document(t, &shown)
+	require.Equal(t, []string{"done", "dismissed"}, []string{shown.State, shown.Skip})
+
+	require.NotContains(t, do(0, "dlq", "replay", "v1", "--dry-run").stdout, "took effect")
+	testkit.Exec(t, db, "update millrace.inbox set skip = null where event_id = 'v2'")
+	require.Contains(t, do(0, "dlq", "replay", "v1", "--dry-run").stdout, "took effect")
+}
+
 func TestForgetTopicRefusesATopicInUse(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('unsent', 'orders')")

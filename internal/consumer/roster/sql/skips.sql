@@ -1,5 +1,4 @@
 -- Counts skipped events by consumer, topic and type. It steps from one type to the next, and counts only those that are wanted.
--- A route counts if its process was living at the consumer's last sign of life, so the answer also holds for a stopped consumer.
 -- $1 consumer, $2 topic, $3 type, each '' for all. $4 only types with a route, $5 most events to count of a type or 0, $6 most rows.
 -- Rows: consumer, topic, type, whether it has a route, events. Indexes: inbox_skipped_idx, inbox_process_pkey.
 with recursive kind as (
@@ -11,14 +10,11 @@ with recursive kind as (
          select i.consumer, i.topic, i.unrouted_type from {{schema}}.inbox i
           where i.skip = 'open' and (i.consumer, i.topic, i.unrouted_type) > (k.consumer, k.topic, k.unrouted_type) order by 1, 2, 3 limit 1) n
    where $1::text in ('', k.consumer)
-), latest as materialized (
-  select * from (select *, max(seen_at) over (partition by consumer) as last from {{schema}}.inbox_process) p where seen_at > last - interval '1 minute'
 ), wanted as materialized (
   select *
-    from (select k.*, exists (select from latest p
-                               where p.consumer = k.consumer and p.topic = k.topic and (p.others or k.unrouted_type = any(p.types))) as routed
-            from kind k
-           where $1::text in ('', k.consumer) and $2::text in ('', k.topic) and $3::text in ('', k.unrouted_type)) k
+    from (select consumer, topic, unrouted_type, {{owed}} as routed
+            from (select *, 'open' as skip from kind) i
+           where $1::text in ('', consumer) and $2::text in ('', topic) and $3::text in ('', unrouted_type)) k
    where routed or not $4::boolean
    order by routed desc
    limit $6::integer

@@ -4,6 +4,6 @@ select floor(date_part('epoch', created_at))::bigint from {{schema}}.outbox wher
  union
 (select floor(date_part('epoch', i.updated_at))::bigint
    from (select distinct consumer from {{schema}}.inbox_topic) k
-  cross join lateral (select updated_at from {{schema}}.inbox where consumer = k.consumer and event_id = $1 and state = 'done' limit 1) i
+  cross join lateral (select updated_at from {{schema}}.inbox i where consumer = k.consumer and event_id = $1 and {{took_effect}} limit 1) i
   limit 10)
  order by 1

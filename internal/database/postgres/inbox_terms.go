@@ -1,0 +1,18 @@
+package postgres
+
+// The row of a skipped event has the state 'done', because released programs know no other. So that state alone means only that the
+// consumer is finished with the event. A statement that means more uses one of these conditions on an inbox row with the alias i.
+// They are no SQL functions, because they also run in the databases of peers, which may have an older format.
+const (
+	// tookEffect is {{took_effect}}: a handler has committed for the event.
+	tookEffect = `(i.state = 'done' and not {{skipped}})`
+
+	// skipped is {{skipped}}: the row is done, but no handler has run.
+	skipped = `(i.skip is not null)`
+
+	// owed is {{owed}}: nobody has refilled or dismissed the skip, and its type has a route now. A route counts if its process was
+	// seen within a minute of the consumer's last sign of life, so the answer also holds for a stopped consumer.
+	owed = `(i.skip is not distinct from 'open' and exists (select from {{schema}}.inbox_process route ` +
+		`where route.consumer = i.consumer and route.topic = i.topic and (route.others or i.unrouted_type = any(route.types)) ` +
+		`and route.seen_at > (select max(seen_at) from {{schema}}.inbox_process where consumer = i.consumer) - interval '1 minute' offset 0))`
+)

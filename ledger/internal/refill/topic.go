@@ -1,0 +1,159 @@
+package refill
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	_ "embed"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/debezium"
+	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/format/outboxrouter"
+	"github.com/millrace-go/millrace/kafka"
+)
+
+// leap is the distance to the next wanted offset from which a new fetch is cheaper than reading on.
+const leap = 2000
+
+//go:embed sql/skipped_offsets.sql
+var skippedOffsetsSQL string
+
+// Skip is the inbox row of a skipped event.
+type Skip struct {
+	ID        string
+	Partition int32
+	Offset    int64
+
+	eventType string
+	time      sql.NullTime
+	hash      []byte
+}
+
+// Skips lists the rows that SelectSkipped has selected and that name a record. asOf is a snapshot of the outbox's database, so it
+// does not limit the rows of a peer.
+func (i Inbox) Skips(ctx context.Context, asOf string) ([]Skip, error) {
+	if i.Peer {
+		asOf = ""
+	}
+	return postgres.Collect(ctx, i.DB, func(s *Skip) []any { return []any{&s.ID, &s.eventType, &s.Partition, &s.Offset, &s.time, &s.hash} },
+		i.query(skippedOffsetsSQL), i.Consumer, i.Topic, i.skippedTypes, asOf)
+}
+
+// Topic reads skipped events from their Kafka records.
+type Topic struct {
+	Name       string
+	Connection kafka.Connection
+	Timeout    time.Duration // for which a partition may deliver nothing
+	Logger     watermill.LoggerAdapter
+
+	skips map[int32][]Skip // by partition
+}
+
+// Want chooses the events for Walk from a result of Inbox.Skips. Walk would wait in vain for an offset that its partition lacks.
+func (t *Topic) Want(skips []Skip, wanted func(Skip) bool) {
+	t.skips = map[int32][]Skip{}
+	for _, s := range skips {
+		if wanted(s) {
+			t.skips[s.Partition] = append(t.skips[s.Partition], s)
+		}
+	}
+}
+
+// Wanted returns how many events Want has chosen.
+func (t *Topic) Wanted() (events int64) {
+	for _, skips := range t.skips {
+		events += int64(len(skips))
+	}
+	return events
+}
+
+// Walk gives the events to visit, one fetch at a time. It leaves out an event whose record is gone, or whose offset has another record.
+func (t *Topic) Walk(ctx context.Context, visit func([]Event) error) error {
+	for _, partition := range slices.Sorted(maps.Keys(t.skips)) {
+		if err := t.walk(ctx, partition, visit); err != nil {
+			return fmt.Errorf("topic %s, partition %d: %w", t.Name, partition, err)
+		}
+	}
+	return nil
+}
+
+func (t *Topic) walk(ctx context.Context, partition int32, visit func([]Event) error) error {
+	skips := t.skips[partition]
+	// After compaction, a transaction's marker may be the only record that shows that an offset has been passed.
+	client, err := t.Connection.NewClient(t.Logger, kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.Name: {partition: kgo.NewOffset().At(skips[0].Offset)}}))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	for len(skips) > 0 {
+		waiting, cancel := context.WithTimeout(ctx, t.Timeout)
+		fetches := client.PollFetches(waiting)
+		cancel()
+		if err := fetches.Err(); err != nil {
+			return fmt.Errorf("offset %d: %w", skips[0].Offset, err)
+		}
+		var events []Event
+		var last int64
+		for record := range fetches.RecordsAll() {
+			for last = record.Offset; len(skips) > 0 && skips[0].Offset <= last; skips = skips[1:] {
+				if e, same := skips[0].in(record); same {
+					events = append(events, e)
+				}
+			}
+		}
+		if err := visit(events); err != nil {
+			return err
+		}
+		if len(skips) > 0 && skips[0].Offset-last > leap {
+			client.SetOffsets(map[string]map[int32]kgo.EpochOffset{t.Name: {partition: {Epoch: -1, Offset: skips[0].Offset}}})
+		}
+	}
+	return nil
+}
+
+// in returns the event in a record, and whether it is the skipped one. A recreated topic or a mirror has other records at the same offsets.
+func (s Skip) in(record *kgo.Record) (e Event, same bool) {
+	if record.Offset != s.Offset || record.Attrs.IsControl() {
+		return Event{}, false
+	}
+	msg, d := unmarshal(debezium.Restored(record))
+	if outboxrouter.ID(d.Topic, msg.Metadata[outboxrouter.IDHeader]) == s.ID {
+		outboxrouter.Describe(msg, d)
+	}
+	// Without an event_id, the consumer's middleware may have given the event any id. The record's time then stands in for the id.
+	id, hash := msg.Metadata[event.IDKey], sha256.Sum256(msg.Payload)
+	if named := id == s.ID || id == "" && d.Timestamp.Equal(s.time.Time); !named || !slices.Equal(hash[:], s.hash) {
+		return Event{}, false
+	}
+	msg.Metadata[event.IDKey], msg.Metadata[event.TypeKey] = s.ID, cmp.Or(msg.Metadata[event.TypeKey], s.eventType)
+	e = Event{ID: s.ID, Bytes: len(msg.Payload), Record: &inbox.Event{ID: s.ID, Payload: msg.Payload, Headers: msg.Metadata, Delivery: d, HasDelivery: true}}
+	if d.Key != nil {
+		e.Key = new(string(d.Key))
+	}
+	return e, true
+}
+
+// unmarshal reads a record as kafka.Marshaler does, but derives no id.
+func unmarshal(record *kgo.Record) (*message.Message, event.Delivery) {
+	msg := message.NewMessage("", record.Value)
+	for _, h := range record.Headers {
+		msg.Metadata[h.Key] = string(h.Value)
+	}
+	delete(msg.Metadata, wkafka.UUIDHeaderKey)
+	header.Unpack(msg)
+	return msg, event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Key: record.Key, Timestamp: record.Timestamp}
+}
