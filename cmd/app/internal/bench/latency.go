@@ -134,10 +134,8 @@ func (b *stage) latencies(ctx context.Context, first, events int, perSecond floa
 // write commits one event and returns the time at which the commit returned.
 func (b *stage) write(ctx context.Context, publisher *outbox.ContextPublisher, topic string, n int) (time.Time, error) {
 	err := outbox.InTx(ctx, b.db, func(ctx context.Context, tx *sql.Tx) error {
-		if b.change != nil {
-			if err := b.change(ctx, tx, n); err != nil {
-				return err
-			}
+		if err := b.business(ctx, tx, n); err != nil {
+			return err
 		}
 		msg := b.load.event(n)
 		msg.SetContext(ctx)

@@ -149,6 +149,14 @@ func holdTransaction(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
 	return tx, nil
 }
 
+// business makes the business change of an event, if the measurement has one.
+func (b *stage) business(ctx context.Context, tx *sql.Tx, n int) error {
+	if b.change == nil {
+		return nil
+	}
+	return b.change(ctx, tx, n)
+}
+
 func (b *stage) topic(name string) string { return b.name + "." + name }
 
 func (b *stage) remove(ctx context.Context) error {

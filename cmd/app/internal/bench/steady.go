@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
@@ -85,7 +86,7 @@ func Steady(ctx context.Context, config Config, steady SteadyConfig) (all []Stea
 	return all, nil
 }
 
-// trial is one run of Steady.
+// trial is one run of Steady or Everyday.
 type trial struct {
 	*stage
 	SteadyConfig
@@ -93,6 +94,9 @@ type trial struct {
 	workload, system string
 	logger           watermill.LoggerAdapter
 	consumers        []*consumer
+	batch            int // of Millrace's consumers
+	skippers         int // further consumers, which want another type
+	measure          func(context.Context, contestant) error
 	writers          writing
 	throttle         throttle
 	samples          []flow
@@ -115,9 +119,10 @@ func newTrial(b *stage, config SteadyConfig, workload, system string) *trial {
 		logger: watermill.NewSlogLogger(slog.New(slog.NewTextHandler(b.RelayLog, nil)).With("workload", workload, "system", system)),
 	}
 	t.writers.topic, t.writers.size = b.topic(consumeTopic), 1
+	t.measure = t.sustain
 	write := awaited
 	if workload == WorkloadBatch {
-		t.writers.size, write = batchEvents, event.QueueInsert
+		t.writers.size, t.batch, write = batchEvents, inbox.MaxBatchSize, event.QueueInsert
 	}
 	names := []string{"first"}
 	switch system {
@@ -194,8 +199,8 @@ func (t *trial) drive(ctx context.Context, c contestant) error {
 	return both.Wait()
 }
 
-// measure runs the writers for the trial's duration, with everything that accompanies them.
-func (t *trial) measure(ctx context.Context, c contestant) error {
+// sustain runs the writers for the trial's duration, with everything that accompanies them.
+func (t *trial) sustain(ctx context.Context, c contestant) error {
 	all, ctx := errgroup.WithContext(ctx)
 	beside, stop := context.WithCancel(ctx)
 	defer stop()

@@ -18,7 +18,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
@@ -51,21 +50,22 @@ func (t *trial) runMillrace(ctx context.Context) (time.Duration, error) {
 // newMillrace returns a pipeline with the defaults of a service, which writes and handles a declared event. Only the ages and
 // intervals of its upkeep are shorter.
 func (t *trial) newMillrace(ctx context.Context) (contestant, error) {
-	config := pipeline.Config{Connection: t.Brokers, Upkeep: pipeline.UpkeepConfig{Mode: pipeline.UpkeepOff}}
+	config := pipeline.Config{Connection: t.Brokers, Batch: t.batch, Upkeep: pipeline.UpkeepConfig{Mode: pipeline.UpkeepOff}}
 	if t.UpkeepProcesses == 0 && t.system != SystemWithoutUpkeep {
 		config.Upkeep = pipeline.UpkeepConfig{
 			Interval:  t.Interval(),
 			Retention: retention.Config{Outbox: t.Window, Inbox: t.Window, Interval: t.Interval(), AcceptUnlimitedTopics: true},
 		}
 	}
-	if t.workload == WorkloadBatch {
-		config.Batch = inbox.MaxBatchSize
-	}
 	places := map[string]int{}
 	for n, c := range t.consumers {
 		places[c.group()] = n
 	}
-	config.OnApplied = func(consumer string, _ *message.Message) { t.throttle.handled[places[consumer]].Add(1) }
+	config.OnApplied = func(consumer string, _ *message.Message) {
+		if place, counts := places[consumer]; counts {
+			t.throttle.handled[place].Add(1)
+		}
+	}
 	p, err := pipeline.Open(ctx, t.url, config, t.logger)
 	if err != nil {
 		return contestant{}, err
@@ -79,8 +79,14 @@ func (t *trial) newMillrace(ctx context.Context) (contestant, error) {
 			return contestant{}, errors.Join(err, p.Close())
 		}
 	}
+	if err := t.addSkippers(p); err != nil {
+		return contestant{}, errors.Join(err, p.Close())
+	}
 	c := contestant{run: p.Run, close: p.Close, commit: func(ctx context.Context, numbers []int, again bool) error {
-		err := p.JoinTx(ctx, func(ctx context.Context, _ *sql.Tx) error {
+		err := p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
+			if err := t.business(ctx, tx, numbers[0]); err != nil {
+				return err
+			}
 			if t.workload == WorkloadBatch { // A declaration writes one event for each call. Watermill's writers pass a list too.
 				return p.Outbox().Publish(changed.Topic, t.messages(ctx, numbers)...)
 			}
@@ -209,6 +215,9 @@ func (t *trial) addStockConsumer(router *message.Router, pool *sql.DB) error {
 }
 
 func (t *trial) publishStock(ctx context.Context, tx *sql.Tx, numbers []int) error {
+	if err := t.business(ctx, tx, numbers[0]); err != nil {
+		return err
+	}
 	queue, err := wsql.NewPublisher(wsql.TxFromStdSQL(tx), wsql.PublisherConfig{SchemaAdapter: stockSchema}, nil)
 	if err != nil {
 		return err

@@ -162,6 +162,21 @@ func testBenchReports(t *testing.T) {
 			require.Equal(t, []any{"outbox_receipt_batch", "outbox", "inbox"}, tables)
 		}
 	})
+	t.Run("everyday", func(t *testing.T) {
+		t.Parallel()
+		_, dsn := testkit.Database(t)
+		done := run(t, command(t, millrace, append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL="+dsn),
+			"bench", "everyday", "--rounds", "1", "--duration", "1s", "--json", "--state-dir", testkit.StateDir(t)))
+		require.Zero(t, done.code, done.stderr)
+		var report map[string]any
+		done.document(t, &report)
+		require.Len(t, report["systems"], 4)
+		for _, one := range report["systems"].([]any) {
+			cost := one.(map[string]any)
+			require.Nil(t, cost["postgres_cpu_us_per_event"], "the benchmark has not started the server")
+			require.Contains(t, cost["wal_bytes_per_event"], "median")
+		}
+	})
 	t.Run("steady", func(t *testing.T) {
 		t.Parallel()
 		_, dsn := testkit.Database(t)
@@ -221,6 +236,7 @@ func TestBenchRefusesWhatItCanNotMeasure(t *testing.T) {
 		{"relay", "--sustained", "2s", "--rate", "-1"}, {"latency", "--rate", "0"}, {"latency", "--rate", "NaN"}, {"write", "--rate", "1"},
 		{"consume", "--keys", "0"}, {"reconcile", "--rate", "0"}, {"reconcile", "--events", "0"}, {"retention", "--rows", "0"},
 		{"retention", "--rounds", "0"}, {"retention", "--rounds", "11"}, {"retention", "--baseline", "10ms"}, {"retention", "--rate", "NaN"},
+		{"everyday", "--rounds", "0"}, {"everyday", "--duration", "0s"}, {"everyday", "--rate", "0"}, {"everyday", "--systems", "application"},
 		{"steady", "--window", "10ms"}, {"steady", "--duration", "5s"}, {"steady", "--rate", "-1"}, {"steady", "--workloads", "batch,batch"},
 		{"steady", "--systems", "other"}, {"steady", "--upkeep-processes", "2"}, {"steady", "--disturb", "--systems", "watermill"},
 		{"steady", "--payload-bytes", "99"}, {"steady", "--payload-bytes", "0"}, {"relay", "--payload-bytes", "100001"},

@@ -29,7 +29,7 @@ Without --kafka-brokers, it starts Apache Kafka. The embedded broker is a fake, 
 
 func newBench(a *app) *cobra.Command {
 	return command.Group("bench", "Measure speed on your own hardware", newBenchWrite(a), newBenchRelay(a), newBenchHotKey(a), newBenchLatency(a), newBenchConsume(a),
-		newBenchReconcile(a), newBenchRetention(a), newBenchSteady(a))
+		newBenchReconcile(a), newBenchRetention(a), newBenchSteady(a), newBenchEveryday(a))
 }
 
 // benchmark is a command that measures.

@@ -116,7 +116,19 @@ func (f *steadyFlags) measure(ctx context.Context, config bench.Config, s *comma
 		}
 		f.Restart = s.RestartPostgres
 	}
-	f.Servers = func() (postgres, kafka int) {
+	f.Servers = serverIDs(s)
+	runs, err := bench.Steady(ctx, config, f.SteadyConfig)
+	if err != nil {
+		return nil, err
+	}
+	r := newSteadyReport(runs, f.SteadyConfig, s)
+	r.PayloadBytes = config.PayloadBytes
+	return r, nil
+}
+
+// serverIDs returns the function for bench.SteadyConfig.Servers.
+func serverIDs(s *command.Services) func() (postgres, kafka int) {
+	return func() (postgres, kafka int) {
 		if s.Postgres != nil {
 			postgres = s.Postgres.PID()
 		}
@@ -125,13 +137,6 @@ func (f *steadyFlags) measure(ctx context.Context, config bench.Config, s *comma
 		}
 		return postgres, kafka
 	}
-	runs, err := bench.Steady(ctx, config, f.SteadyConfig)
-	if err != nil {
-		return nil, err
-	}
-	r := newSteadyReport(runs, f.SteadyConfig, s)
-	r.PayloadBytes = config.PayloadBytes
-	return r, nil
 }
 
 // steadyReport begins with the figures of the last workload. A figure is null if its system did not run.
