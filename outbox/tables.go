@@ -219,6 +219,8 @@ func explain(err error) error {
 	switch postgres.State(err) {
 	case postgres.UndefinedTable, postgres.UndefinedSchema:
 		return fmt.Errorf("%w: %w", ErrNotMigrated, err)
+	case postgres.UndefinedFunction:
+		return fmt.Errorf(`if you have upgraded Millrace, run "millrace migrate up": %w`, err)
 	case postgres.WrongCarrier:
 		return event.Permanent(fmt.Errorf("%w: %w", ErrCarrier, err))
 	case postgres.Untranslatable:

@@ -2041,4 +2041,56 @@ end
 $$;
 
 insert into "acme_events".schema_version (version_id, is_applied) values (35, true);
-comment on table "acme_events".schema_version is 'version 35';
+
+-- Lookups that a writer can repeat many times in one transaction use their index, whatever size the table had when they were planned.
+--
+-- A session keeps a plan until the table is analysed again, and autovacuum does not see the rows of an open transaction. So a plan
+-- for a small table would scan all that the transaction has written, for each event. Only a function can have a setting of the
+-- planner without changing the caller's.
+--
+-- These functions can do only what their caller can, so they are everybody's. Their operators fit exactly, so they need no search_path.
+
+-- Returns an aggregate's highest version in the outbox, or null. Only outbox_aggregate_version_key gives that without a sort.
+create function "acme_events".last_version(of_type text, of_id text) returns bigint language plpgsql stable set enable_sort = off as $$
+declare
+  version bigint;
+begin
+  select aggregate_version into version from "acme_events".outbox
+   where aggregate_type = of_type and aggregate_id = of_id order by aggregate_version desc limit 1;
+  return version;
+end
+$$;
+
+-- Returns the id of the stored event that an event conflicts with, or null. A conflict on event_id takes precedence.
+create function "acme_events".conflicting_event(id text, of_type text, of_id text, version bigint, in_topic text, named text) returns text
+language plpgsql stable set enable_seqscan = off as $$
+begin
+  return coalesce(
+    (select event_id from "acme_events".outbox where event_id = id),
+    (select event_id from "acme_events".outbox
+      where aggregate_type = of_type and aggregate_id = of_id and aggregate_version = version and topic = in_topic and event_type = named));
+end
+$$;
+
+-- These two report whether the timer was waiting. They wait while it is being fired, and then find no row.
+create function "acme_events".move_timer(in_topic text, named text, of_key text, due timestamptz) returns boolean
+language plpgsql set enable_seqscan = off as $$
+begin
+  update "acme_events".outbox_timer set id = default, due_at = due, failures = 0, retry_at = null, last_error = null
+   where topic = in_topic and event_type = named and key = of_key;
+  return found;
+end
+$$;
+create function "acme_events".cancel_timer(in_topic text, named text, of_key text) returns boolean language plpgsql set enable_seqscan = off as $$
+begin
+  delete from "acme_events".outbox_timer where topic = in_topic and event_type = named and key = of_key;
+  return found;
+end
+$$;
+grant execute on function "acme_events".last_version, "acme_events".conflicting_event, "acme_events".move_timer, "acme_events".cancel_timer to public;
+
+alter function "acme_events".publish set enable_sort = off; -- it has the query of last_version
+alter function "acme_events".erased set enable_seqscan = off;
+
+insert into "acme_events".schema_version (version_id, is_applied) values (36, true);
+comment on table "acme_events".schema_version is 'version 36';

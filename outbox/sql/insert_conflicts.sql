@@ -3,15 +3,8 @@
 -- bigint[], $6 event_type text[], $7 whether to read in a serializable transaction too; otherwise it gets no rows.
 -- One row for each event, in the order given: the conflicting event_id, or null. A conflict on event_id takes precedence.
 -- Indexes: outbox_pkey, outbox_aggregate_version_key.
-select c.event_id
+select {{schema}}.conflicting_event(u.event_id, u.aggregate_type, u.aggregate_id, u.aggregate_version, $2::text, u.event_type)
   from unnest($1::text[], $3::text[], $4::text[], $5::bigint[], $6::text[])
        with ordinality u(event_id, aggregate_type, aggregate_id, aggregate_version, event_type, n)
-  left join lateral (
-       select o.event_id from {{schema}}.outbox o where o.event_id = u.event_id
-       union all
-       select o.event_id from {{schema}}.outbox o
-        where o.aggregate_type = u.aggregate_type and o.aggregate_id = u.aggregate_id
-          and o.aggregate_version = u.aggregate_version and o.topic = $2 and o.event_type = u.event_type
-       limit 1) c on true
  where $7::boolean or current_setting('transaction_isolation') <> 'serializable'
  order by u.n

@@ -4,9 +4,6 @@
 -- $1 aggregate_type, $2 aggregate_id. One row.
 -- Index: aggregate_version_pkey; outbox_aggregate_version_key, one probe from its end.
 insert into {{schema}}.aggregate_version as v (aggregate_type, aggregate_id, version)
-values ($1, $2, 1 + coalesce((select o.aggregate_version
-                                from {{schema}}.outbox o
-                               where o.aggregate_type = $1::text and o.aggregate_id = $2::text
-                               order by o.aggregate_version desc limit 1), 0))
+values ($1, $2, 1 + coalesce({{schema}}.last_version($1::text, $2::text), 0))
     on conflict (aggregate_type, aggregate_id) do update set version = greatest(v.version + 1, excluded.version)
 returning version

@@ -14,13 +14,13 @@ import (
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
 
-var (
-	//go:embed sql/schedule.sql
-	scheduleSQL string
-	//go:embed sql/move.sql
-	moveSQL string
-	//go:embed sql/cancel.sql
-	cancelSQL string
+//go:embed sql/schedule.sql
+var scheduleSQL string
+
+// Each returns one row if the timer was waiting.
+const (
+	moveSQL   = "select 1 where {{schema}}.move_timer($1::text, $2::text, $3::text, $4::timestamptz)"
+	cancelSQL = "select 1 where {{schema}}.cancel_timer($1::text, $2::text, $3::text)"
 )
 
 // Table is the timers of one schema, as one transaction sees them.
