@@ -35,8 +35,8 @@ type Config struct {
 	// migration fixes the number. After that, pass the same number or 0.
 	Shards int
 
-	// Logger gets a message when a migration waits for a table, when Up puts rows back, and when the database's encoding is
-	// not UTF8. It may be nil.
+	// Logger gets a message when a migration waits for a table, when Up puts rows back, when an index is invalid, and when the
+	// database's encoding is not UTF8. It may be nil.
 	Logger watermill.LoggerAdapter
 }
 
@@ -81,7 +81,11 @@ var (
 // the rows that Millrace needs. Any number of processes may call Up at once: one works, and the others wait.
 //
 // A migration waits at most 200 ms for a table that is in use, so that it does not block your writers. It then rolls back and tries
-// again, as long as ctx allows. Up can return ErrShardCount and ErrServerVersion.
+// again, as long as ctx allows. It takes the consumers' tables before all others, and that wait grows to 5 s, so that running
+// handlers can end.
+//
+// Up fails if you have built the index of a pending migration yourself, and that index is invalid. It can return
+// ErrShardCount and ErrServerVersion.
 func Up(ctx context.Context, db *sql.DB, config Config) error {
 	if err := up(ctx, db, config); err != nil {
 		return fmt.Errorf("migrations: up: %w", err)
@@ -95,7 +99,7 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 		return err
 	}
 	for done := false; !done; {
-		err := m.step(ctx, func(tx *sql.Tx) error {
+		err := m.step(ctx, func(tx *sql.Tx, p *patience) error {
 			f, err := m.inspect(ctx, tx)
 			if err != nil {
 				return err
@@ -110,13 +114,13 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 			if done = version >= int64(len(m.scripts)); done {
 				return m.restoreRows(ctx, tx, f)
 			}
-			return m.apply(ctx, tx, m.scripts[version])
+			return m.apply(ctx, tx, m.scripts[version], p)
 		})
 		if err != nil {
 			return err
 		}
 	}
-	return m.warnOfEncoding(ctx)
+	return errors.Join(m.warnOfEncoding(ctx), m.warnOfIndexes(ctx))
 }
 
 // Down undoes the newest applied migration and does nothing when none is applied. It drops the tables of that migration
@@ -136,7 +140,7 @@ func down(ctx context.Context, db *sql.DB, config Config) error {
 	if err != nil {
 		return err
 	}
-	return m.step(ctx, func(tx *sql.Tx) error {
+	return m.step(ctx, func(tx *sql.Tx, p *patience) error {
 		f, err := m.inspect(ctx, tx)
 		if err != nil || !f.versions {
 			return err
@@ -148,7 +152,7 @@ func down(ctx context.Context, db *sql.DB, config Config) error {
 		if version > int64(len(m.scripts)) {
 			return fmt.Errorf("version %d is newer than this program's %d: use the program that applied it", version, len(m.scripts))
 		}
-		return m.undo(ctx, tx, m.scripts[version-1])
+		return m.undo(ctx, tx, m.scripts[version-1], p)
 	})
 }
 

@@ -16,11 +16,6 @@ import (
 )
 
 const (
-	// lockTimeout limits the wait for one table, because all later statements on that table queue behind the waiting one. It is
-	// below the default deadlock_timeout, so in a deadlock the migration gives way and the business transaction continues.
-	lockTimeout = 200 * time.Millisecond
-	// maxPause is the longest time between two attempts.
-	maxPause = 2 * time.Second
 	// logEvery is the time between two log lines about one wait.
 	logEvery = 30 * time.Second
 
@@ -33,6 +28,8 @@ var (
 	limitsSQL string
 	//go:embed sql/holders.sql
 	holdersSQL string
+	//go:embed sql/holding.sql
+	holdingSQL string
 	//go:embed sql/kept_tables.sql
 	keptTablesSQL string
 	//go:embed sql/status.sql
@@ -62,31 +59,43 @@ func newMigrator(db *sql.DB, config Config) (*migrator, error) {
 }
 
 // step runs change in one transaction under the migration lock. While a table is in use, it rolls back and tries again.
-func (m *migrator) step(ctx context.Context, change func(*sql.Tx) error) error {
+func (m *migrator) step(ctx context.Context, change func(*sql.Tx, *patience) error) error {
 	var logged time.Time
-	for failures := 0; ; failures++ {
+	var p patience
+	for {
 		refusal := m.inTx(ctx, false, func(tx *sql.Tx) error {
 			if err := m.lock(ctx, tx); err != nil {
 				return err
 			}
-			return change(tx)
+			return change(tx, &p)
 		})
 		if state := postgres.State(refusal); state != postgres.LockNotAvailable && state != postgres.Deadlock {
 			return refusal
 		}
-		var holders string
-		err := m.inTx(ctx, true, func(tx *sql.Tx) error { return tx.QueryRowContext(ctx, holdersSQL, m.config.Schema).Scan(&holders) })
+		holders, holding, err := m.holders(ctx, p.tables)
 		if err != nil {
 			return fmt.Errorf("%w; looking for the lock's holder: %w", refusal, err)
 		}
 		if time.Since(logged) > logEvery {
 			logged = time.Now()
-			m.config.Logger.Info("A table is in use; trying again until it is free", watermill.LogFields{"used_by": holders})
+			m.config.Logger.Info("A table is in use; trying again until it is free", watermill.LogFields{"used_by": holders, "remedy": pauseRemedy})
 		}
-		if backoff.Sleep(ctx, backoff.Doubled(failures, lockTimeout, maxPause)) != nil {
+		if backoff.Sleep(ctx, p.failed(holding, time.Now())) != nil {
 			return fmt.Errorf("%w while waiting for tables that are used by %s", ctx.Err(), holders)
 		}
 	}
+}
+
+// holders names the oldest sessions that use the schema, and lists the transactions that hold these tables.
+func (m *migrator) holders(ctx context.Context, tables []string) (sessions string, holding []string, err error) {
+	err = m.inTx(ctx, true, func(tx *sql.Tx) error {
+		if err := tx.QueryRowContext(ctx, holdersSQL, m.config.Schema).Scan(&sessions); err != nil {
+			return err
+		}
+		holding, err = postgres.Collect(ctx, tx, func(id *string) []any { return []any{id} }, holdingSQL, m.config.Schema, pq.Array(tables))
+		return err
+	})
+	return sessions, holding, err
 }
 
 // inTx runs fn in a transaction. Reads need one too: outside a transaction, a pooler may send the two halves of a lib/pq statement
@@ -116,12 +125,12 @@ func (m *migrator) lock(ctx context.Context, tx *sql.Tx) error {
 }
 
 // apply runs a migration and puts back the rows that undo kept.
-func (m *migrator) apply(ctx context.Context, tx *sql.Tx, s script) error {
+func (m *migrator) apply(ctx context.Context, tx *sql.Tx, s script, p *patience) error {
 	drop, err := m.dropKept(ctx, tx, s)
 	if err != nil {
 		return err
 	}
-	statements := []string{s.up, fmt.Sprintf(versionComment, s.version)}
+	statements := []string{requireValidIndexes(s.up), p.lock(s.up), s.up, fmt.Sprintf(versionComment, s.version)}
 	if drop != "" {
 		statements = append(statements, s.putBack, drop)
 	}
@@ -132,12 +141,12 @@ func (m *migrator) apply(ctx context.Context, tx *sql.Tx, s script) error {
 }
 
 // undo keeps people's decisions and undoes a migration.
-func (m *migrator) undo(ctx context.Context, tx *sql.Tx, s script) error {
+func (m *migrator) undo(ctx context.Context, tx *sql.Tx, s script, p *patience) error {
 	drop, err := m.dropKept(ctx, tx, s)
 	if err != nil {
 		return err
 	}
-	if err := m.execute(ctx, tx, drop, s.keep, s.down, fmt.Sprintf(versionComment, s.version-1)); err != nil {
+	if err := m.execute(ctx, tx, p.lock(s.down), drop, s.keep, s.down, fmt.Sprintf(versionComment, s.version-1)); err != nil {
 		return fmt.Errorf("%s: %w", s.name, err)
 	}
 	return m.execute(ctx, tx, fmt.Sprintf(deleteVersion, s.version))

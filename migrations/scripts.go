@@ -8,8 +8,6 @@ import (
 	"path"
 	"strconv"
 	"strings"
-
-	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
 // SQL returns one script with everything that Up does in an empty database, for use with your own migration tool. Run it once, in
@@ -25,14 +23,15 @@ func SQL(config Config) (string, error) {
 	return m.config.substitute(b.String()), nil
 }
 
-//go:embed sql/script_start.sql
-var scriptStartSQL string
+//go:embed sql/script.sql
+var scriptSQL string
 
 // SQLFrom returns the migrations after a version as one file that goose or golang-migrate runs as it is. Version 0 is an empty
 // database. It is an error if no migration follows. With psql, run the file like that of SQL.
 //
-// The script is one transaction, and fails unless the database has exactly that version. Like Up, it waits at most 200 ms for each
-// table. Unlike Up, it does not try again, and keeps each lock until its last migration has ended. It has no part that undoes it.
+// The script is one transaction. It does nothing if the database has all its migrations. Otherwise it fails unless the database has
+// exactly that version. It waits up to 5 s for each table of the consumers, and then at most 200 ms for each other table. Unlike Up,
+// it does not try again, and keeps each lock until its last migration has ended. It has no part that undoes it.
 func SQLFrom(config Config, version int) (string, error) {
 	m, err := newMigrator(nil, config)
 	switch {
@@ -47,14 +46,21 @@ func SQLFrom(config Config, version int) (string, error) {
 	fmt.Fprintf(&b, "-- +goose Up\n-- +goose StatementBegin\n-- Takes Millrace's tables from version %d to %d, in one transaction.\n\n", version, len(m.scripts))
 	b.WriteString(strings.TrimSpace(limitsSQL) + ";\n\n")
 	lock := strings.ReplaceAll(lockKey, "$1", "'"+m.config.Schema+"'") // Validate allows no quote in the name
-	b.WriteString(strings.NewReplacer("{{from}}", strconv.Itoa(version), "{{lock}}", lock).Replace(scriptStartSQL))
-	fmt.Fprintf(&b, "\nset local lock_timeout = '%s';\n", postgres.Milliseconds(lockTimeout))
-	if version == 0 {
-		b.WriteString("\n" + emptyDatabaseSQL)
-	}
-	writeSteps(&b, m.scripts[version:])
+	b.WriteString(strings.NewReplacer("{{from}}", strconv.Itoa(version), "{{to}}", strconv.Itoa(len(m.scripts)), "{{lock}}", lock,
+		"{{migrations}}", m.after(version)).Replace(scriptSQL))
 	b.WriteString("-- +goose StatementEnd\n")
 	return m.config.substitute(b.String()), nil
+}
+
+// after returns the migrations that follow a version, with the checks and locks that must come first.
+func (m *migrator) after(version int) string {
+	var b strings.Builder
+	writeSteps(&b, m.scripts[version:])
+	steps := b.String()
+	if version == 0 {
+		return emptyDatabaseSQL + steps
+	}
+	return requireValidIndexes(steps) + locksOf(steps).take(consumersTimeout) + steps
 }
 
 // emptyDatabaseSQL comes before the first migration.

@@ -58,3 +58,16 @@ func TestAScriptGivesWayToATableInUse(t *testing.T) {
 	require.NoError(t, writer.Rollback())
 	require.Equal(t, released, testkit.Scan[int](t, db, newestVersion))
 }
+
+func TestAScriptWhoseVersionIsReachedDoesNothing(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	hold(t, db, "inbox")
+	for n, driver := range []string{"postgres", "pgx"} { // the second finds the tables of a later release
+		for _, from := range []int{0, released, newest - 1} {
+			testkit.Exec(t, testkit.Open(t, driver, dsn), scriptFrom(t, from))
+		}
+		require.Equal(t, newest+n+1, testkit.Scan[int](t, db, "select count(*) from millrace.schema_version"))
+		testkit.Exec(t, db, "insert into millrace.schema_version (version_id, is_applied) values ($1, true)", newest+n+1)
+	}
+}

@@ -13,8 +13,11 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-// released is the oldest version that users have.
-const released = 13
+// Users can have any version from released to lastReleased.
+const (
+	released     = 13 // 0.1.0
+	lastReleased = 33 // 0.4.0
+)
 
 func TestUpgradeFromEachVersionKeepsEveryRow(t *testing.T) {
 	t.Parallel()

@@ -45,7 +45,8 @@ func newMigrateUp(a *app) *cobra.Command {
 		Use:   "up",
 		Short: "Apply the pending migrations",
 		Long: `Applies pending migrations. If tables were emptied, it puts back the rows that Millrace needs. Several processes may run
-it at once, also through a pooler. While a table is in use, it lets writers pass and tries again.
+it at once, also through a pooler. While a table is in use, it lets writers pass and tries again. It waits up to
+5 seconds for running handlers. If yours take longer, run "consumer pause" first and "consumer resume" afterwards.
 
 To upgrade, run this command with the new binary. Repeat "migrate grants" if you use it. Then restart your relays and
 programs one at a time.`,
@@ -110,7 +111,8 @@ transaction:
   psql -1 -v ON_ERROR_STOP=1 -f FILE
 
 With --from, it prints the migrations after that version, as a file that goose or golang-migrate runs as it is. That script
-fails unless the database has the version, and waits at most 200 ms for each table.`,
+does nothing if the database has all its migrations, and otherwise fails unless the database has the version. It waits up
+to 5 seconds for a table of the consumers, and at most 200 ms for any other.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
 			c, _, err := a.Load(cmd)

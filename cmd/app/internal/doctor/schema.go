@@ -10,6 +10,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/database/indexes"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -22,7 +23,7 @@ var (
 )
 
 var schema = subject{
-	names: []string{"schema.version", "schema.shards", "schema.rows"},
+	names: []string{"schema.version", "schema.shards", "schema.rows", "schema.indexes"},
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		version, err := e.schemaVersion(ctx)
@@ -33,7 +34,7 @@ var schema = subject{
 		if err != nil {
 			shards = skipped("schema.shards", "%s", e.reason(ctx, err))
 		}
-		return []Check{version, shards, e.ownRows(ctx)}, nil
+		return []Check{version, shards, e.ownRows(ctx), e.validIndexes(ctx)}, nil
 	},
 }
 
@@ -83,6 +84,18 @@ func (e *examination) ownRows(ctx context.Context) Check {
 		return failed(name, "%v", &postgres.EmptiedError{Schema: e.config.Schema, Tables: tables})
 	}
 	return ok(name, "the control tables have their rows")
+}
+
+func (e *examination) validIndexes(ctx context.Context) Check {
+	const name = "schema.indexes"
+	problems, err := indexes.Invalid(ctx, e.DB, e.config.Schema)
+	switch {
+	case err != nil:
+		return skipped(name, "%s", e.reason(ctx, err))
+	case len(problems) > 0:
+		return warning(name, "%s", strings.Join(problems, "; "))
+	}
+	return ok(name, "no index is invalid")
 }
 
 // shardCount compares the three places that know how many shards there are: rows, their constraint, and the expression that

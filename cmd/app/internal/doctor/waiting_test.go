@@ -36,3 +36,10 @@ func TestAnOverdueSeriesIsAWarning(t *testing.T) {
 		values ('days', 'day.ended', 'nightly', now() - interval '3 days'), ('days', 'hour.ended', 'hourly', now())`)
 	require.Contains(t, checkAsRelay(t, dsn, "outbox.series"), "warning: overdue series: 1, the oldest due 72h")
 }
+
+func TestAnInvalidIndexIsAWarning(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	_, err := db.ExecContext(t.Context(), "create unique index concurrently shard_ccnew on millrace.outbox_shard (frontier_position)")
+	require.Error(t, err)
+	require.Regexp(t, "^warning: .* DROP INDEX CONCURRENTLY millrace.shard_ccnew$", checkAsRelay(t, dsn, "schema.indexes"))
+}

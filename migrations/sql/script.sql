@@ -1,5 +1,5 @@
--- Refuses a database that is not at version {{from}}. The lock keeps "millrace migrate up" out meanwhile.
-do $$
+-- Does nothing from version {{to}} on, and refuses any other version than {{from}}. The lock keeps "millrace migrate up" out meanwhile.
+do $script$
 declare
   version bigint := 0;
   kept    text;
@@ -7,6 +7,10 @@ begin
   perform pg_advisory_xact_lock({{lock}});
   if to_regclass('{{schema}}.schema_version') is not null then
     select coalesce(max(version_id), 0) into version from {{schema}}.schema_version;
+  end if;
+  if version >= {{to}} then
+    raise notice 'Millrace''s tables have version % already', version;
+    return;
   end if;
   if version <> {{from}} then
     raise exception 'Millrace''s tables have version %, but this script starts from {{from}}', version
@@ -18,5 +22,9 @@ begin
     raise exception 'table % holds decisions that "millrace migrate down" has kept', kept
       using hint = 'Run "millrace migrate up" instead, which puts them back.';
   end if;
+  execute $migrations$
+
+{{migrations}}
+$migrations$;
 end
-$$;
+$script$;
