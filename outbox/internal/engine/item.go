@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -134,4 +135,43 @@ func shorten(text string) string {
 		text = strings.ToValidUTF8(text[:maxErrorLength-3], "") + "..."
 	}
 	return text
+}
+
+// inVersionOrder sorts each aggregate's events by version, within the slots that they occupy. A cached sequence can assign
+// positions against the order of commits.
+func inVersionOrder(items []*Item) []*Item {
+	var last map[string]*Item // by id only: equal ids of different types just cause a needless sort
+	sorted := true
+	for _, i := range items {
+		if i.AggregateVersion == 0 {
+			continue
+		}
+		if last == nil {
+			last = make(map[string]*Item, len(items))
+		}
+		if before := last[i.AggregateID]; before != nil && i.AggregateVersion < before.AggregateVersion {
+			sorted = false
+			break
+		}
+		last[i.AggregateID] = i
+	}
+	if sorted {
+		return items
+	}
+	places := map[Aggregate][]int{}
+	for n, i := range items {
+		if i.AggregateVersion != 0 {
+			a := Aggregate{i.AggregateType, i.AggregateID}
+			places[a] = append(places[a], n)
+		}
+	}
+	out := slices.Clone(items)
+	for _, at := range places {
+		ordered := slices.Clone(at)
+		slices.SortStableFunc(ordered, func(a, b int) int { return int(items[a].AggregateVersion - items[b].AggregateVersion) })
+		for n, from := range ordered {
+			out[at[n]] = items[from]
+		}
+	}
+	return out
 }

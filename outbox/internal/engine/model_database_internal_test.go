@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -25,14 +26,18 @@ func (w *world) write(*rapid.T) {
 	}
 	w.open[tx], w.locked[key] = true, tx
 	shard := int16(key[len(key)-1]-'0') % w.shards
-	e := &modelEvent{position: int64(len(w.events) + 1), tx: tx, key: key, shard: shard, topic: fmt.Sprint("topic-", key[len(key)-1]/2%2)}
+	w.sequence++
+	if w.pick(7, "gap") == 7 { // positions of other relays' shards
+		w.sequence += 1 << w.pick(32, "size of the gap")
+	}
+	e := &modelEvent{position: w.sequence, tx: tx, key: key, shard: shard, topic: fmt.Sprint("topic-", key[len(key)-1]/2%2)}
 	if w.pick(9, "scheduled") == 0 {
 		e.due, e.excused = w.now.Add(time.Minute), true
 	}
 	e.aggregate = fmt.Sprint(key, "/", w.pick(w.aggregates-1, "aggregate"))
 	e.broken = w.faults && w.pick(9, "broken") == 0
 	e.stubborn = w.faults && w.pick(9, "stubborn") == 0
-	w.events = append(w.events, e)
+	w.events, w.at[e.position] = append(w.events, e), e
 }
 
 func (w *world) end(*rapid.T) {
@@ -80,7 +85,7 @@ func (w *world) read(t *rapid.T) {
 	var late, fresh []*Item
 	for n, l := range p.Lanes {
 		got := 0
-		highest := int64(0)
+		highest, gapEnd := int64(0), int64(math.MaxInt64)
 		excluded := strings.Split(l.Excluded(), ",")
 		for _, e := range w.events {
 			if e.shard != l.Shard.Token.Shard {
@@ -88,6 +93,9 @@ func (w *world) read(t *rapid.T) {
 			}
 			if w.committed[e.tx] {
 				highest = e.position
+				if e.position > p.Upto[n] {
+					gapEnd = min(gapEnd, e.position-1)
+				}
 			}
 			if l.Topic != "" && l.Topic != e.topic || slices.Contains(excluded, e.topic) {
 				continue
@@ -112,7 +120,7 @@ func (w *world) read(t *rapid.T) {
 				fresh = append(fresh, i)
 			}
 		}
-		r.Highest = append(r.Highest, highest)
+		r.Highest, r.GapEnds = append(r.Highest, highest), append(r.GapEnds, gapEnd)
 		r.Claims = append(r.Claims, w.version[l.Shard.Token.Shard])
 	}
 	byPosition := func(a, b *Item) int { return int(a.Position - b.Position) }
@@ -162,7 +170,7 @@ func (w *world) rowsDo(*rapid.T) {
 			c.Keys = append(c.Keys, w.keys(n)...)
 		}
 		for position := range w.requests {
-			asked := w.events[position-1]
+			asked := w.at[position]
 			c.Discards = append(c.Discards, Discard{Place: Place{asked.shard, position}, Topic: asked.topic})
 		}
 		claims := w.claims
@@ -216,11 +224,11 @@ func (w *world) park(rows []ParkedAs) {
 		}
 		row.ParkedAs, row.due, row.updated = r, time.Time{}, w.now
 		if r.Skipped {
-			w.events[r.Position-1].excused = true
+			w.at[r.Position].excused = true
 		}
 		switch r.State {
 		case StateScheduled:
-			row.due = w.events[r.Position-1].due
+			row.due = w.at[r.Position].due
 		case StateRetrying:
 			row.due = w.now.Add(r.Delay)
 		}
@@ -269,7 +277,7 @@ func (w *world) revive(shards []*Shard) {
 }
 
 func (w *world) load(r *modelRow) *Item {
-	i := w.item(w.events[r.Position-1])
+	i := w.item(w.at[r.Position])
 	i.Delay = 0
 	i.Parked = &Parked{State: r.State, Blocks: r.Blocks, Attempts: r.Attempts, Revision: r.revision, Entry: int64(r.entry), Topic: r.override}
 	i.Parked.Unexplained = r.Failure.Class == ClassUnexplained

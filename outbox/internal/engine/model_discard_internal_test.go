@@ -15,7 +15,7 @@ func (w *world) discard(plan []*Discard) {
 		if w.receipts[d.Position] {
 			continue
 		}
-		e, r := w.events[d.Position-1], w.rows[d.Position]
+		e, r := w.at[d.Position], w.rows[d.Position]
 		if w.exact && w.wire[d.Position] && (r == nil || r.revision == 0) {
 			w.Fatalf("event %d counts as discarded although it was sent", d.Position)
 		}

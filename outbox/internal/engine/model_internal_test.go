@@ -28,8 +28,10 @@ type world struct {
 	e      *Engine
 	now    time.Time
 
-	events    []*modelEvent // the n-th has position n+1
-	open      map[int]bool  // transactions
+	events    []*modelEvent // in the order of their positions
+	at        map[int64]*modelEvent
+	sequence  int64        // the last position taken
+	open      map[int]bool // transactions
 	committed map[int]bool
 	locked    map[string]int // key -> transaction
 	snapshots map[string]map[int]bool
@@ -106,7 +108,7 @@ func newWorld(t *rapid.T, faults bool, seen transitions) *world {
 		keyCount: rapid.SampledFrom([]int{1, 2, 4}).Draw(t, "keys"), rate: rapid.SampledFrom([]int{3, 11}).Draw(t, "rate"), aggregates: rapid.IntRange(1, 2).Draw(t, "aggregates"),
 		T: t, transitions: seen, exact: !faults, shards: int16(rapid.IntRange(1, 3).Draw(t, "shards")), faults: faults, e: New(config, -1), now: time.Unix(1, 0),
 		open: map[int]bool{}, committed: map[int]bool{}, locked: map[string]int{}, snapshots: map[string]map[int]bool{"1:1:": {}},
-		requests: map[int64]bool{}, dropped: map[int64]bool{},
+		at: map[int64]*modelEvent{}, requests: map[int64]bool{}, dropped: map[int64]bool{},
 		receipts: map[int64]bool{}, rows: map[int64]*modelRow{}, control: 1, version: map[int16]int64{}, stored: map[int16]Frontier{},
 		lanes: map[int16]map[string]LaneRow{}, settled: map[*Shard]int64{}, missing: map[string]bool{},
 		verdicts: map[*Batch][]error{}, shut: map[string]uint64{}, wire: map[int64]bool{},
@@ -145,7 +147,7 @@ func (w *world) adopt(n int16) {
 	c.Takeovers, c.Suspect, c.SuspectTries = w.takeovers[n], w.suspects[n].suspect, w.suspects[n].tries
 	if c.SuspectTries >= crashTries {
 		w.deadly[c.Suspect] = true
-		if e := w.events[c.Suspect-1]; w.e.config.Skip[e.topic] {
+		if e := w.at[c.Suspect]; w.e.config.Skip[e.topic] {
 			e.excused = true // its followers may pass before its row is written
 		}
 	}
@@ -230,17 +232,17 @@ func (w *world) operate(*rapid.T) {
 			if r.override == r.Topic {
 				r.override = ""
 			}
-			w.events[r.Position-1].excused = true
+			w.at[r.Position].excused = true
 		case action == 0 && r.State != StateBlocked && r.State != StateDiscarded:
 			r.State, r.due, r.Attempts = StateRetrying, w.now, 0
 			w.moved("retry")
 		case action == 1 && r.Blocks && r.State != StateBlocked:
 			r.State, r.Blocks, r.due = StateQuarantined, false, time.Time{}
-			w.events[r.Position-1].excused = true
+			w.at[r.Position].excused = true
 			w.moved("pass")
 		case action == 2:
 			r.State, r.Blocks, r.due = StateDiscarded, false, time.Time{}
-			w.events[r.Position-1].excused = true
+			w.at[r.Position].excused = true
 			w.moved("discard")
 		}
 	}
@@ -263,7 +265,7 @@ func (w *world) send(*rapid.T) {
 		}
 		lane := b.Topic + i.orderKey().Key
 		err := w.broker(b.Topic)
-		if w.faults && w.events[i.Position-1].stubborn {
+		if w.faults && w.at[i.Position].stubborn {
 			err = errUnexplained
 		}
 		if w.dropped[i.Position] && i.Destination() == i.Topic && i.Shard.ClaimVersion == w.version[i.Event.Shard] {
@@ -272,7 +274,7 @@ func (w *world) send(*rapid.T) {
 		switch {
 		case w.shut[b.Topic] >= b.Generation:
 			err = event.ErrNotAttempted
-		case w.faults && w.events[i.Position-1].broken: // before it is sent, and nothing after it is
+		case w.faults && w.at[i.Position].broken: // before it is sent, and nothing after it is
 			err = event.Permanent(errDecode)
 			w.shut[b.Topic] = b.Generation
 		case w.shut[lane] >= b.Generation:
@@ -283,7 +285,7 @@ func (w *world) send(*rapid.T) {
 			w.arrived(i)
 		}
 		if event.IsPermanent(err) && w.e.config.Skip[i.Topic] {
-			w.events[i.Position-1].excused = true
+			w.at[i.Position].excused = true
 		}
 		w.verdicts[b] = append(w.verdicts[b], err)
 	}
@@ -342,11 +344,11 @@ func (w *world) arrived(i *Item) {
 		return
 	}
 	w.wire[i.Position] = true
-	if w.events[i.Position-1].excused {
+	if w.at[i.Position].excused {
 		return
 	}
-	for _, e := range w.events[:i.Position-1] {
-		if e.key == i.orderKey().Key && w.committed[e.tx] && !w.wire[e.position] && !e.excused {
+	for _, e := range w.events {
+		if e.position < i.Position && e.key == i.orderKey().Key && w.committed[e.tx] && !w.wire[e.position] && !e.excused {
 			w.Fatalf("event %d of %s was sent before event %d", i.Position, e.key, e.position)
 		}
 	}

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"math"
 	"slices"
 )
 
@@ -14,6 +15,7 @@ type ReadPlan struct {
 	Lanes         []*lane
 	Wanted        []int
 	Upto          []int64
+	bounds        []int64
 	epochs        []int
 	Rows          int
 	MaxBytes      int64
@@ -30,7 +32,8 @@ type ReadResult struct {
 	Snapshot string
 	Version  int64   // of the control row
 	Claims   []int64 // claim_version of each lane's shard
-	Highest  []int64 // position in each lane's shard, up to its window; nil if no lane was asked for it
+	Highest  []int64 // position in each lane's shard; nil if no lane was asked for it
+	GapEnds  []int64 // the position before the first event above each lane's window; nil if no lane has a window
 	Late     int     // number of late events that exist, at most MaxLate
 	Cut      bool    // events were dropped because memory was short
 	Items    []*Item
@@ -39,12 +42,21 @@ type ReadResult struct {
 	FreeShards int
 }
 
-// Visible returns the highest visible position in the n-th lane's shard, up to the lane's window.
+// Visible returns the highest visible position in the n-th lane's shard.
 func (r ReadResult) Visible(n int) int64 {
 	if n < len(r.Highest) {
 		return r.Highest[n]
 	}
 	return 0
+}
+
+// reach returns how far a read has searched the n-th lane: its window, and the gap in the shard's positions that follows. All shards
+// share one sequence, so a gap can span any number of windows. An event that commits in the gap afterwards is a late one.
+func (p ReadPlan) reach(n int, r ReadResult) int64 {
+	if n < len(r.GapEnds) {
+		return min(r.GapEnds[n], p.bounds[n])
+	}
+	return p.Upto[n]
 }
 
 // Fit drops events until the result has about this many bytes, and sorts each lane's events by position. It drops fresh events
@@ -139,6 +151,7 @@ func (e *Engine) PlanRead() (ReadPlan, bool) {
 		p.Rows += wanted
 		p.Wanted = append(p.Wanted, wanted)
 		p.Upto = append(p.Upto, l.Window(e.Window))
+		p.bounds = append(p.bounds, l.bound())
 		p.epochs = append(p.epochs, l.epoch)
 	}
 	for n, l := range lanes {
@@ -180,15 +193,21 @@ func (m *mark) closed(l *lane) bool { return !slices.Contains(l.marks, m) }
 // Window returns the highest position for the next read, which then skips settled events. It returns Unbounded if nothing needs
 // skipping.
 func (l *lane) Window(size int64) int64 {
-	switch {
-	case l.Topic != "": // never past the main lane
-		return min(l.Read.Position+size, l.Shard.Main.Read.Position)
-	case l.ResumeTo > 0:
-		return min(l.Read.Position+size, l.ResumeTo)
-	case l.Excluded() != "":
-		return l.Read.Position + size
+	if l.Topic == "" && l.ResumeTo == 0 && l.Excluded() == "" {
+		return Unbounded
 	}
-	return Unbounded
+	return min(l.Read.Position+size, l.bound())
+}
+
+// bound returns the position that the next read must not pass.
+func (l *lane) bound() int64 {
+	switch {
+	case l.Topic != "":
+		return l.Shard.Main.Read.Position
+	case l.ResumeTo > 0:
+		return l.ResumeTo
+	}
+	return math.MaxInt64
 }
 
 // TakenOver forgets and returns the shards that belonged to another relay during the read. Such a read lacks the events that the
@@ -241,9 +260,9 @@ func (e *Engine) takeAll(p ReadPlan, r ReadResult) (more bool) {
 		}
 		exhausted := fresh < p.Wanted[n] && !r.Cut // everything up to the window was looked at
 		if exhausted && p.Upto[n] != Unbounded {
-			to.Position = max(to.Position, min(p.Upto[n], r.Visible(n)))
+			to.Position = max(to.Position, min(p.reach(n, r), r.Visible(n)))
 			if l.ResumeTo > 0 || l.Topic != "" {
-				to.Position = max(to.Position, p.Upto[n])
+				to.Position = max(to.Position, p.reach(n, r))
 			}
 		}
 		if p.Upto[n] != Unbounded {
@@ -340,43 +359,4 @@ func (e *Engine) enqueue(l *lane, m *mark, i *Item) {
 	}
 	e.admit(l.Shard, m, i)
 	e.place(i)
-}
-
-// inVersionOrder sorts each aggregate's events by version, within the slots that they occupy. A cached sequence can assign
-// positions against the order of commits.
-func inVersionOrder(items []*Item) []*Item {
-	var last map[string]*Item // by id only: equal ids of different types just cause a needless sort
-	sorted := true
-	for _, i := range items {
-		if i.AggregateVersion == 0 {
-			continue
-		}
-		if last == nil {
-			last = make(map[string]*Item, len(items))
-		}
-		if before := last[i.AggregateID]; before != nil && i.AggregateVersion < before.AggregateVersion {
-			sorted = false
-			break
-		}
-		last[i.AggregateID] = i
-	}
-	if sorted {
-		return items
-	}
-	places := map[Aggregate][]int{}
-	for n, i := range items {
-		if i.AggregateVersion != 0 {
-			a := Aggregate{i.AggregateType, i.AggregateID}
-			places[a] = append(places[a], n)
-		}
-	}
-	out := slices.Clone(items)
-	for _, at := range places {
-		ordered := slices.Clone(at)
-		slices.SortStableFunc(ordered, func(a, b int) int { return int(items[a].AggregateVersion - items[b].AggregateVersion) })
-		for n, from := range ordered {
-			out[at[n]] = items[from]
-		}
-	}
-	return out
 }

@@ -189,7 +189,7 @@ func hotStatements(t *testing.T, db *sql.DB, end int64) []statement {
 		{"blocked keys", keysSQL, []any{shards}, nil, 0, 2000},
 		{"control", controlSQL, nil, nil, 0, 10},
 		{"sweep", sweepSQL, []any{shards, snapshots, from, 0, sweepWindow, engine.ParkLimit, 1 << 30, all, none}, []string{position, receipt}, sweepWindow + 64, sweepWindow}, // with every receipt in a row of its own, the worst case
-		{"sweep: lowest position", sweepLowestSQL, []any{shards}, []string{position}, 64, 1000},
+		{"sweep: lowest position", sweepLowestSQL, []any{shards, 0}, []string{position}, 64, 1000},
 		{"claim: highest position", highestSQL, []any{shards}, []string{position, receipt}, 1000, 3000}, // likewise
 		{"claim", claimSQL, []any{relay, uuid.NewString(), 64, []string{}, anchor}, nil, 0, 2000},
 		{"claim: lanes", claimLanesSQL, []any{shards}, nil, 0, 100},

@@ -205,6 +205,7 @@ func readHead(r *answer, head, anchor string) error {
 		Snapshot, Anchor string
 		Version, Timer   int64
 		Claims, Highest  []int64
+		Gaps             []int64
 		Shards           []int16
 		Late, Free       int
 	}
@@ -215,7 +216,7 @@ func readHead(r *answer, head, anchor string) error {
 		return ErrAnchor
 	}
 	r.Snapshot, r.Version, r.Claims, r.Highest, r.Late = h.Snapshot, h.Version, h.Claims, h.Highest, h.Late
-	r.LastTimer, r.FreeShards, r.shards = h.Timer, h.Free, h.Shards
+	r.GapEnds, r.LastTimer, r.FreeShards, r.shards = h.Gaps, h.Timer, h.Free, h.Shards
 	return nil
 }
 

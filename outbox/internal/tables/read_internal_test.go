@@ -108,7 +108,7 @@ func TestStoredFrontierOfAnotherClusterIsNotTrusted(t *testing.T) {
 func TestAGapInPositionsEndsNoReadingWhileATopicIsHeld(t *testing.T) {
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('before', 'orders', 'key')`)
-	testkit.Exec(t, db, `select setval('millrace.outbox_position_seq', $1)`, 3*engine.ResumeWindow)
+	testkit.Exec(t, db, `select setval('millrace.outbox_position_seq', $1)`, int64(1)<<40)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('held', 'refunds', 'key'), ('behind', 'orders', 'key')`)
 	shards := claimAll(t, enterRelay(t, db))
 	n := testkit.Scan[int16](t, db, `select min(shard) from millrace.outbox`)
@@ -130,6 +130,24 @@ func TestAGapInPositionsEndsNoReadingWhileATopicIsHeld(t *testing.T) {
 		}
 	}
 	require.Equal(testkit.Promise(t), []string{"before", "behind"}, sent)
+}
+
+func TestASweepJumpsOverAGap(t *testing.T) {
+	db := testkit.Migrated(t)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('before', 'orders', 'key');
+		select setval('millrace.outbox_position_seq', 1::bigint << 40);
+		insert into millrace.outbox (event_id, topic, partition_key) values ('behind', 'orders', 'key')`)
+	var passed engine.LaneFrontier
+	passed.Shard, passed.Position = testkit.Scan[int16](t, db, `select min(shard) from millrace.outbox`), 1<<41
+	passed.Snapshot = testkit.Scan[string](t, db, `select pg_current_snapshot()::text`)
+	sweeper := NewSweeper(db, postgres.DefaultSchema, time.Hour)
+	var found []string
+	for range 3 {
+		items, err := sweeper.Sweep(t.Context(), []engine.LaneFrontier{passed}, false, engine.Room{Rows: 10, Bytes: 1 << 20})
+		require.NoError(t, err)
+		found = append(found, ids(items)...)
+	}
+	require.Equal(t, []string{"before", "behind"}, found)
 }
 
 // A failure of the direct connection causes a delay but loses no event.

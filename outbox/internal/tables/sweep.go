@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -58,13 +59,16 @@ func (s *Sweeper) Sweep(ctx context.Context, of []engine.LaneFrontier, full bool
 	}
 	start := time.Now()
 	if full || start.Sub(s.begun) > s.full {
-		var lowest int64
-		if err := postgres.QueryRow(ctx, s.db, s.lowest, pq.Array(shards)).Scan(&lowest); err != nil {
-			return nil, fmt.Errorf("sweep: %w", err)
-		}
-		s.position, s.begun = lowest-1, start
+		s.position, s.begun = -1, start
 	}
 	for s.position < highest && time.Since(start) < sweepBudget {
+		if highest-s.position > sweepWindow { // a gap may span many windows
+			var lowest sql.NullInt64
+			if err := postgres.QueryRow(ctx, s.db, s.lowest, pq.Array(shards), s.position).Scan(&lowest); err != nil {
+				return nil, fmt.Errorf("sweep: %w", err)
+			}
+			s.position = min(cmp.Or(lowest.Int64, highest), highest) - 1
+		}
 		to := min(s.position+sweepWindow, highest)
 		items, err := s.window(ctx, pq.Array(shards), pq.Array(snapshots), pq.Array(positions), s.position, to, limit.Rows, limit.Bytes, pq.Array(topics), pq.Array(excluded))
 		if err != nil {

@@ -18,6 +18,7 @@
 -- If a limit cuts late events, the caller must ignore the new ones and use read_late.sql. If $9 cuts, the late events found are
 -- not the lowest. Then none is returned, and the number of late rows is $8.
 -- The JSON also has the last id of a timer, which spares an idle relay a second poll. It is null for a role without that right.
+-- If any lane has a bound, the JSON says for each lane where the gap after $6 ends: before the shard's next event.
 -- Indexes: outbox_xid_position_idx for late events, outbox_shard_position_key for new ones, outbox_receipt_batch_pkey.
 --
 -- Statistics can mislead the planner: after a bulk import every row has the same xid. Four things prevent a whole-table scan:
@@ -68,6 +69,9 @@ select json_build_object(
          'claims', (select json_agg((select s.claim_version from {{schema}}.outbox_shard s where s.shard = f.shard) order by lane) from f),
          'highest', (select json_agg((select coalesce(max(o.position), 0) from {{schema}}.outbox o where o.shard = f.shard) order by lane)
                        from f where exists (select from f where excluded <> '{}')),
+         'gaps', (select json_agg((select coalesce(min(o.position) - 1, 9223372036854775807) from {{schema}}.outbox o
+                                    where o.shard = f.shard and o.position > f.upto) order by lane)
+                    from f where exists (select from f where skip)),
          'late', case when exists (select from committed group by n having count(*) >= $9::int) then $8::int else (select count(*) from late_key) end)::text,
        null
   from t
