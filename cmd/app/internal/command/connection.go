@@ -109,18 +109,19 @@ func OpenMigrated(ctx context.Context, c config.Config) (*sql.DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := requireMigrated(ctx, db, c.Schema); err != nil {
+	if err := requireMigrated(ctx, db, c.Schema, 0); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	return db, nil
 }
 
-func requireMigrated(ctx context.Context, db *sql.DB, schema string) error {
+// requireMigrated accepts pending migrations only from the version since on, and never if that is 0.
+func requireMigrated(ctx context.Context, db *sql.DB, schema string, since int64) error {
 	status, err := migrations.Status(ctx, db, migrations.Config{Schema: schema})
 	if err != nil {
 		return err
 	}
-	if _, pending := Versions(status); pending > 0 {
+	if version, pending := Versions(status); pending > 0 && (since == 0 || version < since) {
 		return fmt.Errorf(`schema %s lacks %d of %d migrations: run "millrace migrate up" first`, schema, pending, len(status))
 	}
 	err = postgres.CheckRows(ctx, db, schema)

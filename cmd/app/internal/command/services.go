@@ -22,6 +22,7 @@ import (
 type Need struct {
 	Postgres, Kafka bool
 	Tables          bool
+	Since           int64 // with Tables: the oldest version that serves; 0 is the newest
 	Start           bool
 	AnyBroker       bool // with the setting broker=other, the command works without Kafka
 }
@@ -240,15 +241,16 @@ func (a *App) WithDatabase(
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	open := OpenDatabase
-	if n.Tables {
-		open = OpenMigrated
-	}
-	db, err := open(ctx, c)
+	db, err := OpenDatabase(ctx, c)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
+	if n.Tables {
+		if err := requireMigrated(ctx, db, c.Schema, n.Since); err != nil {
+			return err
+		}
+	}
 	return f(ctx, db, c, s)
 }
 

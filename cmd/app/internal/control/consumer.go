@@ -12,7 +12,11 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 )
 
+// pausesSince is the migration that adds pauses. These commands need no later one, because an upgrade can need a pause.
+const pausesSince = 20
+
 func (c Commands) newConsumer() *cobra.Command {
+	c.since = pausesSince
 	return command.Group("consumer", "Pause or resume a consumer",
 		c.newPausing(&cobra.Command{
 			Use:   "pause NAME",
@@ -23,6 +27,8 @@ resume before the broker deletes them.
 
 Parked events and earlier replays wait too. A replay that you begin or continue during the pause does run, so you can
 try a fix on the dead letters first.
+
+Pause and resume also work before "migrate up", on the tables of 0.3.0 or newer.
 
 Exit code 6: already paused.`,
 		}, (*inbox.Store).Pause),

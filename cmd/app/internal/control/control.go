@@ -21,6 +21,8 @@ type Commands struct {
 	Actor string
 	// WarnIfUnknown warns of a name that may be misspelt.
 	WarnIfUnknown func(ctx context.Context, db *sql.DB, schema, kind, name string)
+
+	since int64 // see command.Need
 }
 
 // New returns the commands.
@@ -39,7 +41,7 @@ func (c Commands) onDatabase(cmd *cobra.Command, f func(ctx context.Context, db 
 func (c Commands) withSettings(cmd *cobra.Command, f func(ctx context.Context, db *sql.DB, settings config.Config, args []string) error) *cobra.Command {
 	cmd.RunE = c.Run(func(cmd *cobra.Command, args []string) error {
 		c.Resume = "Run the command again."
-		return c.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, settings config.Config, _ *command.Services) error {
+		return c.WithDatabase(cmd, command.Need{Postgres: true, Tables: true, Since: c.since}, func(ctx context.Context, db *sql.DB, settings config.Config, _ *command.Services) error {
 			return f(ctx, db, settings, args)
 		})
 	})
