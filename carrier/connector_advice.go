@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 //go:embed sql/topics_in_use.sql
@@ -83,7 +84,7 @@ func (s *switching) sizeLimits(ctx context.Context, topics []string) (limits []s
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	described, err := kadm.NewClient(client).DescribeTopicConfigs(ctx, topics...)
+	described, err := ask.Kafka(client).DescribeTopicConfigs(ctx, topics...)
 	if err != nil {
 		return nil, err
 	}

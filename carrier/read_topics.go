@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -80,7 +81,7 @@ func (t *topics) start(ctx context.Context, topic string, from time.Time) (err e
 	if err != nil {
 		return err
 	}
-	listed, err := kadm.NewClient(t.client).ListOffsetsAfterMilli(ctx, max(from.UnixMilli(), 0), topic)
+	listed, err := ask.Kafka(t.client).ListOffsetsAfterMilli(ctx, max(from.UnixMilli(), 0), topic)
 	next, err := offsetsOf(topic, listed, err)
 	if err != nil {
 		return err
@@ -116,7 +117,7 @@ func (t *topics) recount(ctx context.Context) (grown map[string]int32) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	names := slices.Sorted(maps.Keys(read))
-	listed, err := kadm.NewClient(t.client).ListTopics(ctx, names...)
+	listed, err := ask.Kafka(t.client).ListTopics(ctx, names...)
 	t.note(names[0], err)
 	grown = map[string]int32{}
 	for topic, detail := range listed {
@@ -131,7 +132,7 @@ func (t *topics) recount(ctx context.Context) (grown map[string]int32) {
 }
 
 func (t *topics) ends(ctx context.Context, topic string) (map[int32]int64, error) {
-	listed, err := kadm.NewClient(t.client).ListEndOffsets(ctx, topic)
+	listed, err := ask.Kafka(t.client).ListEndOffsets(ctx, topic)
 	return offsetsOf(topic, listed, err)
 }
 

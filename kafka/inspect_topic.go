@@ -22,6 +22,7 @@ import (
 	"github.com/millrace-go/millrace/internal/format/debezium"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 const (
@@ -170,11 +171,11 @@ func readNewest(
 		return 0, err
 	}
 	defer client.Close()
-	starts, err := topicOffsets(ctx, kadm.NewClient(client).ListStartOffsets, topic)
+	starts, err := topicOffsets(ctx, ask.Kafka(client).ListStartOffsets, topic)
 	if err != nil {
 		return 0, err
 	}
-	ends, err := topicOffsets(ctx, kadm.NewClient(client).ListEndOffsets, topic)
+	ends, err := topicOffsets(ctx, ask.Kafka(client).ListEndOffsets, topic)
 	if err != nil {
 		return 0, err
 	}

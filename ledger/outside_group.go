@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
 
@@ -72,7 +72,7 @@ func (l *Ledger) lookAtGroup(ctx context.Context, group string, topics []string)
 		return nil, err
 	}
 	defer client.Close()
-	committed, err := groupOffsets(ctx, kadm.NewClient(client), group)
+	committed, err := groupOffsets(ctx, ask.Kafka(client), group)
 	if errors.Is(err, kerr.GroupAuthorizationFailed) {
 		return nil, forbidden
 	}

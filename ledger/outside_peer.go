@@ -9,10 +9,10 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
 
@@ -88,7 +88,7 @@ func (l *Ledger) committedInPeer(ctx context.Context, group, topic string) (map[
 		return nil, err
 	}
 	defer client.Close()
-	committed, err := groupOffsets(ctx, kadm.NewClient(client), group)
+	committed, err := groupOffsets(ctx, ask.Kafka(client), group)
 	if err != nil && !errors.Is(err, kerr.GroupAuthorizationFailed) {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/process/coordinator"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 var (
@@ -58,7 +58,7 @@ func (r *run) behind(ctx context.Context) ([]behindLog, error) {
 		return nil, err
 	}
 	defer client.Close()
-	admin := kadm.NewClient(client)
+	admin := ask.Kafka(client)
 	for _, consumer := range r.plan.Consumers {
 		committed, err := groupOffsets(ctx, admin, consumer.Name)
 		if err != nil {
@@ -92,11 +92,8 @@ func (r *run) behind(ctx context.Context) ([]behindLog, error) {
 }
 
 // groupOffsets returns the offsets of the group that has the consumer's name. A group that does not exist has none.
-func groupOffsets(ctx context.Context, admin *kadm.Client, consumer string) (committed kadm.OffsetResponses, err error) {
-	err = coordinator.Await(ctx, func() (err error) {
-		committed, err = admin.FetchOffsets(ctx, consumer)
-		return err
-	})
+func groupOffsets(ctx context.Context, admin *ask.Admin, consumer string) (committed kadm.OffsetResponses, err error) {
+	committed, err = admin.FetchOffsets(ctx, consumer)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return nil, fmt.Errorf("offsets of consumer %s: %w", consumer, err)
 	}

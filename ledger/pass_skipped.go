@@ -12,12 +12,12 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/lib/pq"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/offsets"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 var (
@@ -100,11 +100,11 @@ func (r *run) passSkipped(ctx context.Context) error {
 			if r.plan.Base != nil {
 				check.proven, check.sliceSize = r.plan.Base.Trails[topic], partsOf(r.plan.SliceSize, int64(len(byTopic)))
 			}
-			found, err := r.skippedIn(ctx, kadm.NewClient(client), check)
+			found, err := r.skippedIn(ctx, ask.Kafka(client), check)
 			// Without the offsets of old inbox rows, a record whose id the consumer made up looks skipped. So all rows confirm a new gap.
 			if err == nil && check.proven.TopicID != "" && !among(found.findings, before) {
 				check.proven = trailMarks{}
-				found, err = r.skippedIn(ctx, kadm.NewClient(client), check)
+				found, err = r.skippedIn(ctx, ask.Kafka(client), check)
 			}
 			// Roles that were granted only the outbox's topics must still be able to reconcile those.
 			if errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.GroupAuthorizationFailed) {
@@ -132,7 +132,7 @@ func among(findings, earlier []Finding) bool {
 }
 
 // skippedIn checks one topic for all its consumers, so that it is read at most once.
-func (r *run) skippedIn(ctx context.Context, admin *kadm.Client, check skipCheck) (page, error) {
+func (r *run) skippedIn(ctx context.Context, admin *ask.Admin, check skipCheck) (page, error) {
 	topicID, partitions, err := r.decided(ctx, admin, check.topic)
 	if err != nil {
 		return page{}, err
@@ -187,7 +187,7 @@ func (r *run) skippedIn(ctx context.Context, admin *kadm.Client, check skipCheck
 }
 
 // trailsOf returns a trail for each partition in which the consumer has begun to read.
-func trailsOf(ctx context.Context, admin *kadm.Client, consumer, topicID string, partitions []TopicReport, stored []storedOffset) (map[int32]*trail, error) {
+func trailsOf(ctx context.Context, admin *ask.Admin, consumer, topicID string, partitions []TopicReport, stored []storedOffset) (map[int32]*trail, error) {
 	committed, err := groupOffsets(ctx, admin, consumer)
 	if err != nil {
 		return nil, err
@@ -232,7 +232,7 @@ func reopened(earlier []Finding) []Finding {
 }
 
 // decided returns the topic's id and its partitions. Each ends before its first open transaction, which may still be aborted.
-func (r *run) decided(ctx context.Context, admin *kadm.Client, topic string) (id string, partitions []TopicReport, err error) {
+func (r *run) decided(ctx context.Context, admin *ask.Admin, topic string) (id string, partitions []TopicReport, err error) {
 	if partitions, err = r.partitions(ctx, []string{topic}); err != nil || len(partitions) == 0 {
 		return "", nil, err
 	}

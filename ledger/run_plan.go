@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/ledger/internal/lives"
 )
 
@@ -189,7 +190,7 @@ func (r *run) topicIDs(ctx context.Context, topics []string) (map[string]string,
 		return nil, err
 	}
 	defer client.Close()
-	details, err := kadm.NewClient(client).ListTopics(ctx, topics...)
+	details, err := ask.Kafka(client).ListTopics(ctx, topics...)
 	if err != nil {
 		return nil, fmt.Errorf("ends of the topics: %w", err)
 	}
@@ -217,7 +218,7 @@ func (l *Ledger) partitions(ctx context.Context, topics []string) ([]TopicReport
 		return nil, err
 	}
 	defer client.Close()
-	admin := kadm.NewClient(client)
+	admin := ask.Kafka(client)
 	ends, err := admin.ListEndOffsets(ctx, topics...)
 	if err != nil {
 		return nil, fmt.Errorf("ends of the topics: %w", err)
@@ -247,7 +248,7 @@ func (l *Ledger) partitions(ctx context.Context, topics []string) ([]TopicReport
 }
 
 // compacted marks the partitions of topics that are compacted.
-func compacted(ctx context.Context, admin *kadm.Client, partitions []TopicReport) error {
+func compacted(ctx context.Context, admin *ask.Admin, partitions []TopicReport) error {
 	var topics []string
 	for _, p := range partitions {
 		topics = append(topics, p.Topic)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	groups "github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -95,7 +96,7 @@ func (c *KafkaCollector) Collect(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
 	defer cancel()
 	gauge := gaugesTo(out)
-	up := c.client.Ping(ctx) == nil
+	up := ask.Ping(ctx, c.client) == nil
 	gauge(c.up, truth(up))
 	if !up {
 		gauge(c.measured, 0)

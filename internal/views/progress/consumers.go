@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 //go:embed sql/consumers.sql
@@ -52,7 +53,7 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 		return nil, nil
 	}
 	// Listing the groups would need every broker, and would silently omit the groups that this login may not describe.
-	admin := kadm.NewClient(client)
+	admin := ask.Kafka(client)
 	committed := admin.FetchManyOffsets(ctx, distinct(known, func(c Consumer) string { return c.Name })...)
 	var errs []error
 	known = slices.DeleteFunc(known, func(c Consumer) bool {
@@ -118,7 +119,7 @@ func MembersOf(ctx context.Context, client *kgo.Client, groups []Group) (Members
 	for _, g := range groups {
 		names = append(names, g.Group)
 	}
-	described, err := kadm.NewClient(client).DescribeGroups(ctx, names...)
+	described, err := ask.Kafka(client).DescribeGroups(ctx, names...)
 	if err != nil {
 		return Members{}, fmt.Errorf("describe groups: %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 // Partition says how far a consumer group has read a partition.
@@ -45,7 +46,7 @@ type Group struct {
 // Groups returns the progress of consumer groups on the topics for which they have committed offsets. An empty list of names or
 // topics selects all of them. Deleted topics are left out. If a named group does not exist, the error is ErrNoGroup.
 func Groups(ctx context.Context, client *kgo.Client, names, topics []string) ([]Group, error) {
-	admin := kadm.NewClient(client)
+	admin := ask.Kafka(client)
 	listed, err := admin.ListGroups(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list groups: %w", err)
@@ -90,7 +91,7 @@ func Groups(ctx context.Context, client *kgo.Client, names, topics []string) ([]
 
 // Existing returns the progress of those named groups that exist.
 func Existing(ctx context.Context, client *kgo.Client, names []string) ([]Group, error) {
-	listed, err := kadm.NewClient(client).ListGroups(ctx)
+	listed, err := ask.Kafka(client).ListGroups(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list groups: %w", err)
 	}
@@ -101,7 +102,7 @@ func Existing(ctx context.Context, client *kgo.Client, names []string) ([]Group,
 	return Groups(ctx, client, existing, nil)
 }
 
-func bothEnds(ctx context.Context, admin *kadm.Client, topics []string) (starts, ends kadm.ListedOffsets, err error) {
+func bothEnds(ctx context.Context, admin *ask.Admin, topics []string) (starts, ends kadm.ListedOffsets, err error) {
 	if len(topics) == 0 {
 		return nil, nil, nil
 	}

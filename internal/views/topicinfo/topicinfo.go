@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/internal/process/coordinator"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -25,7 +25,7 @@ type Retention struct {
 }
 
 // Retentions returns the retention of each topic. It leaves out topics that do not exist or that the broker does not describe.
-func Retentions(ctx context.Context, admin *kadm.Client, topics ...string) (map[string]Retention, error) {
+func Retentions(ctx context.Context, admin *ask.Admin, topics ...string) (map[string]Retention, error) {
 	kept := map[string]Retention{}
 	if len(topics) == 0 {
 		return kept, nil
@@ -56,7 +56,7 @@ func Retentions(ctx context.Context, admin *kadm.Client, topics ...string) (map[
 
 // Retained returns one topic's retention, or 0 if the topic does not exist. It returns an error if the broker does not tell.
 func Retained(ctx context.Context, client *kgo.Client, topic string) (time.Duration, error) {
-	admin := kadm.NewClient(client)
+	admin := ask.Kafka(client)
 	kept, err := Retentions(ctx, admin, topic)
 	if told, ok := kept[topic]; ok || err != nil {
 		return told.Age, err
@@ -94,16 +94,13 @@ func milliseconds(setting string) (time.Duration, error) {
 // NextOffsets returns the offset that a group reads next in each partition: its committed offset, or else the start of the log. The
 // result is empty if the topic does not exist.
 func NextOffsets(ctx context.Context, client *kgo.Client, group, topic string) (map[int32]int64, error) {
-	admin := kadm.NewClient(client)
+	admin := ask.Kafka(client)
 	starts, err := admin.ListStartOffsets(ctx, topic)
 	if err != nil {
 		return nil, fmt.Errorf("first offsets: %w", err)
 	}
-	var committed kadm.OffsetResponses
-	if err := coordinator.Await(ctx, func() (err error) {
-		committed, err = admin.FetchOffsets(ctx, group)
-		return err
-	}); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+	committed, err := admin.FetchOffsets(ctx, group)
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return nil, fmt.Errorf("committed offsets: %w", err)
 	}
 	next := map[int32]int64{}

@@ -9,12 +9,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 // UnreadSince returns the second in which a topic got the oldest record from the offsets in next on. It returns the zero time if
 // there is no such record. It searches with ListOffsets, because a cleaner may lack the right to read records.
 func UnreadSince(ctx context.Context, client *kgo.Client, topic string, next map[int32]int64) (time.Time, error) {
-	admin := kadm.NewClient(client)
+	admin := ask.Kafka(client)
 	unread, err := firstUnread(ctx, admin, topic, next)
 	if err != nil || len(unread) == 0 {
 		return time.Time{}, err
@@ -37,7 +39,7 @@ func UnreadSince(ctx context.Context, client *kgo.Client, topic string, next map
 }
 
 // firstUnread returns the first unread offset of each partition that has one.
-func firstUnread(ctx context.Context, admin *kadm.Client, topic string, next map[int32]int64) (map[int32]int64, error) {
+func firstUnread(ctx context.Context, admin *ask.Admin, topic string, next map[int32]int64) (map[int32]int64, error) {
 	starts, err := byPartition(admin.ListStartOffsets(ctx, topic))
 	if err != nil {
 		return nil, fmt.Errorf("first offsets: %w", err)

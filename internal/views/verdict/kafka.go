@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/views/progress"
 )
 
@@ -27,7 +28,7 @@ func ReadKafka(ctx context.Context, client *kgo.Client, consumers []Consumer) (k
 	ctx, cancel := context.WithTimeout(ctx, kafkaTimeout)
 	defer cancel()
 	// A ping is not retried, so a refused connection ends the reading at once, with its own error.
-	if err = client.Ping(ctx); err == nil && len(consumers) > 0 {
+	if err = ask.Ping(ctx, client); err == nil && len(consumers) > 0 {
 		var names []string
 		for _, one := range consumers {
 			names = append(names, one.Name)
@@ -62,7 +63,7 @@ func arriving(ctx context.Context, client *kgo.Client, groups []progress.Group) 
 	if topics == nil {
 		return paces, nil
 	}
-	firsts, err := kadm.NewClient(client).ListOffsetsAfterMilli(ctx, time.Now().Add(-present).UnixMilli(), topics...)
+	firsts, err := ask.Kafka(client).ListOffsetsAfterMilli(ctx, time.Now().Add(-present).UnixMilli(), topics...)
 	if err != nil {
 		return nil, fmt.Errorf("recent offsets: %w", err)
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 const (
@@ -109,7 +111,7 @@ func (l *lookups) send(ctx context.Context, topics map[string]*kmsg.MetadataResp
 	for name := range topics {
 		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 	}
-	response, err := request.RequestWith(ctx, l.producer.client)
+	response, err := ask.Metadata(ctx, l.producer.client, request)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
@@ -23,6 +22,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 // New returns the command adopt.
@@ -160,7 +160,7 @@ func run(a *command.App, cmd *cobra.Command, f flags, do step) error {
 				return err
 			}
 			defer client.Close()
-			j.admin = kadm.NewClient(client)
+			j.admin = ask.Kafka(client)
 		}
 		r, err := postgres.Attend(ctx, func(ctx context.Context) (*report, error) { return j.report, do(j, ctx) }, db)
 		if postgres.State(err) == postgres.InsufficientPrivilege {

@@ -17,7 +17,6 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/process/coordinator"
 )
 
 var (
@@ -48,27 +47,24 @@ type group struct {
 }
 
 func (j *job) readGroup(ctx context.Context, name string) (g group, err error) {
-	err = coordinator.Await(ctx, func() error {
-		g = group{name: name, next: map[int32]int64{}}
-		// The members come first: once they are gone, the offsets are final.
-		described, err := j.admin.DescribeGroups(ctx, name)
-		if err = errors.Join(err, described[name].Err); err != nil {
-			return err
+	g = group{name: name, next: map[int32]int64{}}
+	// The members come first: once they are gone, the offsets are final.
+	described, err := j.admin.DescribeGroups(ctx, name)
+	if err = errors.Join(err, described[name].Err); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return g, fmt.Errorf("group %s: %w", name, err)
+	}
+	for _, member := range described[name].Members {
+		joined, known := member.Join.AsConsumer() // unknown during a rebalance
+		g.members, g.millrace = true, described[name].Protocol == kgo.CooperativeStickyBalancer().ProtocolName()
+		g.reading = g.reading || !known || len(joined.Topics) == 0 || slices.Contains(joined.Topics, j.topics[0])
+	}
+	committed, err := j.admin.FetchOffsets(ctx, name)
+	for n, o := range committed[j.topics[0]] {
+		if o.At >= 0 {
+			g.next[n] = o.At
 		}
-		for _, member := range described[name].Members {
-			joined, known := member.Join.AsConsumer() // unknown during a rebalance
-			g.members, g.millrace = true, described[name].Protocol == kgo.CooperativeStickyBalancer().ProtocolName()
-			g.reading = g.reading || !known || len(joined.Topics) == 0 || slices.Contains(joined.Topics, j.topics[0])
-		}
-		committed, err := j.admin.FetchOffsets(ctx, name)
-		for n, o := range committed[j.topics[0]] {
-			if o.At >= 0 {
-				g.next[n] = o.At
-			}
-		}
-		return errors.Join(err, committed.Error())
-	})
-	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+	}
+	if err = errors.Join(err, committed.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return g, fmt.Errorf("group %s: %w", name, err)
 	}
 	return g, nil
@@ -90,7 +86,7 @@ func (j *job) advance(ctx context.Context, from, to group) error {
 	if len(offsets) == 0 {
 		return nil
 	}
-	if err := coordinator.Await(ctx, func() error { return j.admin.CommitAllOffsets(ctx, to.name, offsets) }); err != nil {
+	if err := j.admin.CommitAllOffsets(ctx, to.name, offsets); err != nil {
 		return fmt.Errorf("copy the offsets of group %s to group %s: %w", from.name, to.name, err)
 	}
 	return nil

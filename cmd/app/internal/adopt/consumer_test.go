@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/internal/process/coordinator"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 // commitEnds makes a group look as if it had handled the whole topic.
@@ -16,7 +16,7 @@ func (s *shop) commitEnds(group string) {
 	ctx := s.t.Context()
 	ends, err := s.admin.ListEndOffsets(ctx, s.topic)
 	require.NoError(s.t, err)
-	require.NoError(s.t, coordinator.Await(ctx, func() error { return s.admin.CommitAllOffsets(ctx, group, ends.Offsets()) }))
+	require.NoError(s.t, ask.Kafka(testkit.Client(s.t)).CommitAllOffsets(ctx, group, ends.Offsets()))
 }
 
 func (s *shop) committed(group string) (sum int64) {

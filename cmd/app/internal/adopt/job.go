@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/jedib0t/go-pretty/v6/table"
-	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -37,7 +37,7 @@ type job struct {
 	db         *sql.DB
 	config     config.Config
 	connection kafka.Connection
-	admin      *kadm.Client
+	admin      *ask.Admin
 	report     *report
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/login"
 	"github.com/millrace-go/millrace/internal/format/debezium"
 	"github.com/millrace-go/millrace/internal/process/backoff"
-	"github.com/millrace-go/millrace/internal/process/coordinator"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/lab"
 )
@@ -87,7 +87,7 @@ func DeleteTopics(ctx context.Context, connection kafka.Connection, groups, topi
 	// With leftover offsets, a group would start past the end of a later topic of the same name. Only existing groups are deleted,
 	// because a broker that never had a group has no coordinator to ask.
 	if len(groups) > 0 {
-		err := coordinator.Await(ctx, func() error { return deleteGroups(ctx, admin, groups) })
+		err := ask.Repeat(ctx, client, func() error { return deleteGroups(ctx, admin, groups) })
 		if err != nil {
 			return err
 		}

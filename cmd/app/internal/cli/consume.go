@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/format/debezium"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -105,12 +105,12 @@ func findTopic(ctx context.Context, brokers kafka.Connection, topic string) erro
 		return err
 	}
 	defer client.Close()
-	topics, err := kadm.NewClient(client).ListTopics(ctx, topic)
+	topics, err := ask.Kafka(client).ListTopics(ctx, topic)
 	if err != nil {
 		return err
 	}
 	if !topics.Has(topic) {
-		all, err := kadm.NewClient(client).ListTopics(ctx)
+		all, err := ask.Kafka(client).ListTopics(ctx)
 		return errors.Join(fmt.Errorf("topic %q: %w in Kafka.%s", topic, command.ErrNotFound, command.DidYouMean(topic, all.Names())), err)
 	}
 	return nil

@@ -22,6 +22,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox"
@@ -189,7 +190,7 @@ func (h *health) ask(ctx context.Context) (r readiness) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	broker := make(chan error, 1)
-	go func() { broker <- h.client.Ping(ctx) }()
+	go func() { broker <- ask.Ping(ctx, h.client) }()
 	answers := r.addDatabase(ctx, h.db, h.schema)
 	var held int
 	var quarantined bool

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/views/topicinfo"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -128,7 +128,7 @@ func newCleaner(
 		return topicinfo.UnreadSince(ctx, client, topic, committed)
 	}
 	settings.Retained = func(ctx context.Context, topic string) (time.Duration, error) {
-		kept, err := topicinfo.Retentions(ctx, kadm.NewClient(client), topic)
+		kept, err := topicinfo.Retentions(ctx, ask.Kafka(client), topic)
 		return kept[topic].Age, err
 	}
 	made, err := retention.NewCleaner(db, settings, logger)
@@ -156,7 +156,7 @@ func (c *cleaner) checkWindow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	kept, err := topicinfo.Retentions(ctx, kadm.NewClient(c.client), topics...)
+	kept, err := topicinfo.Retentions(ctx, ask.Kafka(c.client), topics...)
 	if err != nil {
 		return err
 	}

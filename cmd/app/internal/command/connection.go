@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -203,7 +204,7 @@ func ReachBrokers(ctx context.Context, c kafka.Connection) error {
 	defer client.Close()
 	dial, cancel := context.WithTimeout(ctx, DialTimeout)
 	defer cancel()
-	if err := client.Ping(dial); err != nil {
+	if err := ask.Ping(dial, client); err != nil {
 		if remedy := broker.Refusal(c, err); remedy != "" {
 			return Usage(fmt.Errorf("%s: %w", remedy, err))
 		}

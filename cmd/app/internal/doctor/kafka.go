@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -17,7 +18,7 @@ var brokerVersion = subject{
 	names: []string{"broker.version"},
 	needs: kafkaService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
-		versions, err := e.admin.ApiVersions(ctx)
+		versions, err := kadm.NewClient(e.Kafka).ApiVersions(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -57,14 +58,20 @@ var brokerSettings = subject{
 
 // brokerSetting returns the value that a setting has on some broker.
 func (e *examination) brokerSetting(ctx context.Context, key string) (string, error) {
-	metadata, err := e.admin.BrokerMetadata(ctx)
+	admin := kadm.NewClient(e.Kafka)
+	metadata, err := admin.BrokerMetadata(ctx)
 	if err != nil {
 		return "", err
 	}
 	if len(metadata.Brokers) == 0 {
 		return "", errors.New("the cluster names no broker")
 	}
-	described, err := e.admin.DescribeBrokerConfigs(ctx, metadata.Brokers[0].NodeID)
+	var described kadm.ResourceConfigs
+	for _, broker := range metadata.Brokers { // the cluster lists a dead broker for some seconds
+		if described, err = admin.DescribeBrokerConfigs(ctx, broker.NodeID); err == nil {
+			break
+		}
+	}
 	if err != nil {
 		return "", err
 	}

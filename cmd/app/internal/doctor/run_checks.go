@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/views/peers"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
@@ -183,7 +183,7 @@ type examination struct {
 	Services
 	config   Config
 	operator *outbox.Operator
-	admin    *kadm.Client
+	admin    *ask.Admin
 	debezium bool // it is the carrier; set by its subject, for the later ones
 }
 
@@ -202,7 +202,7 @@ func Examine(ctx context.Context, s Services, c Config) ([]Check, error) {
 		}
 	}
 	if s.Kafka != nil {
-		e.admin = kadm.NewClient(s.Kafka)
+		e.admin = ask.Kafka(s.Kafka)
 	}
 	checks := []Check{}
 	for _, one := range subjects {
@@ -282,7 +282,7 @@ var reachable = subject{
 			return []Check{database, skipped("kafka.reachable", "%s", e.whyNoKafka())}, nil
 		}
 		return []Check{database, e.reach(ctx, "kafka.reachable", e.KafkaError, func(ctx context.Context) error {
-			return e.Kafka.Ping(ctx)
+			return ask.Ping(ctx, e.Kafka)
 		})}, nil
 	},
 }

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -45,7 +45,7 @@ func newGroups(c config.Kafka) (*groups, error) {
 func (g *groups) read(ctx context.Context, consumers []consumer) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	listed, err := kadm.NewClient(g.client).ListGroups(ctx)
+	listed, err := ask.Kafka(g.client).ListGroups(ctx)
 	if err != nil {
 		return err
 	}
