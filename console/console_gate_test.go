@@ -137,3 +137,28 @@ func TestAFailingOrAbsentReaderIsNotCatchingUp(t *testing.T) {
 	member.PurgeTopicsFromConsuming(topic)
 	shows("Consumer " + group + " does not read " + topic + "; 1,000 events wait")
 }
+
+func TestADeadMemberIsNotBlamedOnTheHandler(t *testing.T) {
+	t.Parallel()
+	s := newQuietSite(t)
+	topic, group := testkit.Topic(t, 1), testkit.Group(t)
+	testkit.Commit(t, group, topic, 0)
+	testkit.KillMember(t, group, topic, "killed", 5*time.Minute)
+	testkit.Exec(t, s.db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, updated_at)
+		values ($1, 'e', 'done', $2, '', millrace.clock() - interval '77 s')`, group, topic)
+	s.serve(s.db, console.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}})
+	says := func(want string) {
+		t.Helper()
+		require.EventuallyWithT(t, func(t *assert.CollectT) {
+			headline, _ := s.headline()
+			assert.Contains(t, headline, want)
+		}, time.Minute, 200*time.Millisecond)
+	}
+	testkit.Exec(t, s.db, `insert into millrace.inbox_process (consumer, topic, process, name, types, others, seen_at)
+		values ($1, $2, gen_random_uuid(), '', '{}', true, millrace.clock() - interval '20 s')`, group, topic)
+	says("waits for a dead member")
+	s.exec("update millrace.inbox_process set seen_at = millrace.clock()")
+	says("makes no progress")
+	testkit.Client(t, kgo.WithContext(t.Context()), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic)) // its successor
+	says("waits for a dead member")
+}

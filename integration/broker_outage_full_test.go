@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -61,6 +63,7 @@ func TestFrozenBrokerLosesNothing(t *testing.T) {
 
 // Three brokers hold three replicas, of which two must be in sync. While writers run, leaders are killed in turn, with planned
 // leader changes in between. Every receipt points to its event's record, and in the end all events are on the topic in order.
+// A last leader freezes. A consumer handles each event once, and a reconciliation that begins with each fault succeeds.
 func TestWhatIsSentSurvivesItsLeaders(t *testing.T) {
 	t.Parallel()
 	kills := scale(t)
@@ -93,11 +96,31 @@ func TestWhatIsSentSurvivesItsLeaders(t *testing.T) {
 		from := f.Stats().Sent
 		s.awaitFor(2*patience, func() bool { return f.Stats().Sent > from+200 })
 	}
+	consumer := s.name("projection")
+	s.consume(consumer, s.topic, apply(consumer))
+	s.awaitFor(2*patience, func() bool { return s.disposed(consumer) > 0 })
+	l, err := ledger.New(s.db, ledger.Config{Connection: kafka.Connection{Brokers: s.brokers}}, s.logs)
+	require.NoError(t, err)
+	withTwoOfThree := func(fault string) {
+		t.Helper()
+		began, reconciled := time.Now(), make(chan error, 1)
+		go func() {
+			_, err := l.Run(t.Context())
+			reconciled <- err
+		}()
+		progress()
+		written := s.count("select max(position) from millrace.outbox")
+		s.awaitFor(2*patience, func() bool {
+			return s.count("select count(*) from millrace.outbox_status where position <= $1 and state <> 'sent'", written) == 0
+		})
+		t.Logf("the relay has caught up %s after a leader was %s", time.Since(began).Round(time.Second), fault)
+		require.NoError(t, <-reconciled, fault)
+	}
 	for kill := range kills {
 		progress()
 		leader := s.leader(int32(kill % 6))
 		testkit.Kill(t, nodes[leader-1].PID())
-		progress() // with two of three
+		withTwoOfThree("killed")
 		nodes[leader-1] = testkit.RestartKafka(t, nodes[leader-1])
 		s.awaitFor(2*patience, func() bool { return s.inSync() == 18 })
 		s.administer(func(ctx context.Context, admin *kadm.Client) error { // back to where it was planned to be
@@ -106,6 +129,13 @@ func TestWhatIsSentSurvivesItsLeaders(t *testing.T) {
 		})
 	}
 	progress()
+	frozen := nodes[s.leader(0)-1].PID()
+	thaw := sync.OnceFunc(func() { require.NoError(t, syscall.Kill(frozen, syscall.SIGCONT)) })
+	defer thaw()
+	require.NoError(t, syscall.Kill(frozen, syscall.SIGSTOP))
+	withTwoOfThree("frozen")
+	thaw()
+	s.awaitFor(2*patience, func() bool { return s.inSync() == 18 })
 	close(stop)
 	<-stopped
 	s.awaitFor(2*patience, func() bool { return s.pending() == 0 })
@@ -115,7 +145,10 @@ func TestWhatIsSentSurvivesItsLeaders(t *testing.T) {
 	slices.Sort(wire)
 	require.Len(testkit.Promise(t), slices.Compact(wire), s.count("select count(*) from millrace.outbox"))
 	require.Zero(t, s.count("select count(*) from millrace.outbox_parked"))
-	t.Logf("%d leaders killed, %d events, %d records", kills, s.count("select count(*) from millrace.outbox"), len(wire))
+	events := s.count("select count(*) from millrace.outbox")
+	s.awaitFor(3*patience, func() bool { return s.disposed(consumer) == events })
+	s.requireOnceInOrder(consumer, events)
+	t.Logf("%d leaders killed, %d events, %d records", kills, events, len(wire))
 }
 
 // inSync counts the in-sync replicas of all partitions.

@@ -3,7 +3,6 @@
 package pipeline_test
 
 import (
-	"context"
 	"slices"
 	"testing"
 	"time"
@@ -11,24 +10,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/pipeline"
 )
-
-// killMember leaves a member in the group that answers no more. franz-go closes a static member without a word.
-func killMember(t *testing.T, group, topic, instance string, session time.Duration) {
-	t.Helper()
-	joined := make(chan struct{}, 1)
-	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic),
-		kgo.InstanceID(instance), kgo.SessionTimeout(session),
-		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { joined <- struct{}{} }))
-	require.NoError(t, err)
-	defer client.Close()
-	testkit.Receive(t, joined)
-	require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr())
-}
 
 func TestHealthAndTheLogNameAConsumerThatWaitsForAKilledMember(t *testing.T) {
 	t.Parallel()
@@ -38,7 +23,7 @@ func TestHealthAndTheLogNameAConsumerThatWaitsForAKilledMember(t *testing.T) {
 	defer p.Close()
 	require.NoError(t, p.Handle(consumer, topic, nothing))
 	require.NoError(t, p.Handle(testkit.Group(t), topic+"-missing", nothing))
-	killMember(t, consumer, topic, "killed", 25*time.Second)
+	testkit.KillMember(t, consumer, topic, "killed", 25*time.Second)
 	started(t.Context(), t, p)
 	require.NoError(t, p.Health(t.Context()))
 
@@ -58,7 +43,7 @@ func TestHealthAndTheLogNameAConsumerThatWaitsForAKilledMember(t *testing.T) {
 func TestAConsumerWithAnInstanceIDDoesNotWaitForItsKilledPredecessor(t *testing.T) {
 	t.Parallel()
 	topic, consumer, applied := testkit.Topic(t, 1), testkit.Group(t), make(chan struct{}, 1)
-	killMember(t, consumer, topic, "pod-0."+topic, 5*time.Minute)
+	testkit.KillMember(t, consumer, topic, "pod-0."+topic, 5*time.Minute)
 	config := pipeline.Config{ConsumeOnly: true, OnApplied: func(string, *message.Message) { applied <- struct{}{} }}
 	config.Subscriber.InstanceID = "pod-0"
 	p := newPipeline(t, testkit.Migrated(t), config)

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"os"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -84,7 +85,9 @@ func Register(r handlers.Registrar) error {
 
 // Serve runs the shop until ctx ends.
 func Serve(ctx context.Context, databaseURL string, brokers []string, private *http.ServeMux) (err error) {
-	p, err := pipeline.Open(ctx, databaseURL, pipeline.Config{Brokers: brokers}, nil)
+	config := pipeline.Config{Brokers: brokers}
+	config.Subscriber.InstanceID = os.Getenv("INSTANCE_ID") // differs between replicas, and survives a restart
+	p, err := pipeline.Open(ctx, databaseURL, config, nil)
 	if err != nil {
 		return err
 	}

@@ -160,3 +160,16 @@ func ReadTopicOn(t testing.TB, addresses []string, topic string) []*kgo.Record {
 	slices.SortStableFunc(records, func(a, b *kgo.Record) int { return cmp.Compare(a.Partition, b.Partition) })
 	return records
 }
+
+// KillMember leaves a member in the group that answers no more, and a record for it. franz-go closes a static member without a word.
+func KillMember(t testing.TB, group, topic, instance string, session time.Duration) {
+	t.Helper()
+	joined := make(chan struct{}, 1)
+	client, err := kgo.NewClient(kgo.SeedBrokers(Kafka(t)...), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic),
+		kgo.InstanceID(instance), kgo.SessionTimeout(session),
+		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { joined <- struct{}{} }))
+	require.NoError(t, err)
+	defer client.Close()
+	Receive(t, joined)
+	require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr())
+}

@@ -26,6 +26,7 @@ type Consumer struct {
 	Paused      bool
 	Members     int // of its group that read this topic, with or without partitions
 	Partitions  []Partition
+	Group       Members
 }
 
 // Lag returns the number of offsets that the consumer has not committed.
@@ -80,7 +81,7 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 		if group.Err != nil {
 			errs = append(errs, fmt.Errorf("describe group %s: %w", c.Name, group.Err))
 		}
-		c.Members = members(group, c.Topic)
+		c.Members, c.Group = members(group, c.Topic), Members{groups}
 		c.Partitions = progress(kadm.OffsetResponses{c.Topic: committed[c.Name].Fetched[c.Topic]}, starts, ends)
 		if described && group.Err == nil && len(c.Partitions) > 0 {
 			all = append(all, c)

@@ -94,6 +94,18 @@ func (v *Inflow) absent(tone string) []Concern {
 	return []Concern{c}
 }
 
+func (v *Inflow) deadMembers() []Concern {
+	waiting := v.where(func(c Consumer) bool { return c.deadMember })
+	if waiting == nil {
+		return nil
+	}
+	lag, lines := v.lags(waiting)
+	return []Concern{{Tone: "warn", Title: who(waiting, "waits", "wait") + " for a dead member; " + lag.waiting(), Link: link("consumers"), Symptoms: lines,
+		lines:   each(waiting, "Group waits for a dead member", "doctor"),
+		Detail:  "The Kafka group waits for a process that was killed, or is slow to answer. With an InstanceID, a restarted process continues at once.",
+		Outlook: "When Kafka removes that member, by default after 45 s. Another kill starts the wait again."}}
+}
+
 // behind describes the consumers that run and have a backlog.
 type behind struct {
 	stuck     []Concern
@@ -107,7 +119,7 @@ func findBehind(out *Outflow, in *Inflow) (b behind) {
 	var stuck []Consumer
 	gains := true
 	// The backlog of a failing consumer shrinks too, but into dead letters.
-	for _, c := range in.where(func(c Consumer) bool { return c.State == "behind" && !c.failing() }) {
+	for _, c := range in.where(func(c Consumer) bool { return c.State == "behind" && !c.deadMember && !c.failing() }) {
 		unread := out.unread(c, in.arriving[c.Topic])
 		switch {
 		case unread.oldest > 0 && unread.oldest < present && c.Oldest <= tooOld: // the events have only just been written

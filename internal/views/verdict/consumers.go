@@ -21,6 +21,7 @@ type Consumer struct {
 
 	forgotten, stuck bool
 	working          bool  // it has handled or skipped an event in the last minute
+	deadMember       bool  // its events wait, because its group waits for a member
 	elsewhere        bool  // it is away from this topic, and reads others
 	failed           int64 // in the last minute
 	pace             pace
@@ -64,9 +65,10 @@ func NewInflow(f Flow, groups []inbox.Group, k Kafka) Inflow {
 			one.State = "forgotten"
 		} else if v.Kafka {
 			one.compare(k.groups, k.members, one.working)
+			one.deadMember = one.waitsForMember(&f, k.members)
 		}
 		if n := slices.IndexFunc(v.Flow.PausedConsumers, func(p inbox.Pause) bool { return p.Consumer == one.Name }); n >= 0 {
-			one.Pause, one.stuck = &v.Flow.PausedConsumers[n], false
+			one.Pause, one.stuck, one.deadMember = &v.Flow.PausedConsumers[n], false, false
 			if one.State != "lost events" {
 				one.State = "paused"
 			}
@@ -104,4 +106,10 @@ func (c *Consumer) compare(groups []progress.Group, members progress.Members, at
 	case len(c.Partitions) > 0:
 		c.State = "up to date"
 	}
+}
+
+// waitsForMember reports whether a dead member delays the consumer's events. A rebalance that delays little does not count.
+func (c *Consumer) waitsForMember(f *Flow, members progress.Members) bool {
+	idle := c.LastActive == nil || f.Now.Sub(*c.LastActive) > present/2
+	return c.State == "behind" && (members.Dead(c.Name, c.Topic, f.signs) || members.Rebalancing(c.Name) && (idle || c.Lag >= smallLag))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/inspection"
+	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/timers"
 	"github.com/millrace-go/millrace/ledger"
@@ -51,6 +52,7 @@ type Flow struct {
 
 	sending pace
 	unowned int // shards
+	signs   []progress.Signs
 }
 
 // pace is the events of the present, and the seconds since the first of them. So work that has just begun shows its full speed.
@@ -92,6 +94,7 @@ func (f *Flow) readConsumers(ctx context.Context, r *reading.Reader) {
 	f.Consumers = reading.Rows(ctx, r, r.File("consumers"), func(c *Consumer) []any {
 		return []any{&c.Name, &c.Topic, &c.LastActive, &c.Parked, &c.Blocked, &c.forgotten}
 	})
+	f.signs = reading.Rows(ctx, r, progress.SignsSQL, (*progress.Signs).Fields)
 	listed := map[[2]string]*Consumer{}
 	for n, c := range f.Consumers {
 		listed[[2]string{c.Name, c.Topic}] = &f.Consumers[n]

@@ -83,7 +83,7 @@ func Judge(out *Outflow, in *Inflow, others []Peer) (v Verdict) {
 	if in.where(Consumer.failing) != nil {
 		failing, dead = dead, nil
 	}
-	all := slices.Concat(stopped, failing, out.held(), in.lost(), in.absent("bad"), behind.stuck)
+	all := slices.Concat(stopped, failing, out.held(), in.lost(), in.absent("bad"), behind.stuck, in.deadMembers())
 	if catchingUp := out.catchingUp(behind); len(stopped) == 0 && catchingUp != nil {
 		all = append(all, catchingUp...)
 	} else {

@@ -1,14 +1,17 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	kafkabroker "github.com/millrace-go/millrace/cmd/app/internal/broker"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	offsettables "github.com/millrace-go/millrace/internal/offsets/tables"
 	"github.com/millrace-go/millrace/internal/views/progress"
 )
@@ -75,16 +78,30 @@ var consumerMembers = subject{
 			return nil, errors.New("PostgreSQL is unreachable")
 		}
 		consumers, err := progress.Consumers(ctx, e.DB, e.config.Schema, e.Kafka)
-		var absent []string
+		signs, unread := postgres.Collect(ctx, e.DB, (*progress.Signs).Fields, e.sql(progress.SignsSQL))
+		err = cmp.Or(err, unread)
+		var absent, waiting []string
 		for _, c := range consumers {
+			if c.Group.Dead(c.Name, c.Topic, signs) || c.Group.Rebalancing(c.Name) {
+				waiting = append(waiting, c.Name)
+			}
 			if c.Members == 0 && !c.Paused {
 				absent = append(absent, fmt.Sprintf("%s on %s (waiting records: %d)", c.Name, c.Topic, c.Lag()))
 			}
 		}
+		var problems []string
+		if len(absent) > 0 {
+			problems = append(problems, fmt.Sprintf("consumers that no process runs: %d, such as %s. Start them; for one that is gone for good, run: millrace retention forget",
+				len(absent), strings.Join(absent[:min(len(absent), maxHolders)], "; ")))
+		}
+		if waiting = slices.Compact(waiting); len(waiting) > 0 {
+			problems = append(problems, fmt.Sprintf("groups that wait for a dead member, or a slow one: %d, such as %s. A killed process stays in its group "+
+				"for SessionTimeout, 45s by default. Set SubscriberConfig.InstanceID, so that a restarted process continues at once",
+				len(waiting), strings.Join(waiting[:min(len(waiting), maxHolders)], ", ")))
+		}
 		switch {
-		case len(absent) > 0:
-			return []Check{warning(name, "consumers that no process runs: %d, such as %s. Start them; for one that is gone for good, run: millrace retention forget",
-				len(absent), strings.Join(absent[:min(len(absent), maxHolders)], "; "))}, nil
+		case len(problems) > 0:
+			return []Check{warning(name, "%s", strings.Join(problems, "; "))}, nil
 		case err != nil:
 			return nil, err
 		}

@@ -1,7 +1,9 @@
 package doctor_test
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -32,4 +34,22 @@ func TestConsumerWithoutAProcessIsWarnedOfUnlessItIsPaused(t *testing.T) {
 
 	p.execute("insert into millrace.inbox_pause (consumer, actor, reason) values ($1, 'test', 'test')", group)
 	require.Equal(t, doctor.OK, p.examine()["consumer.members"].Status)
+}
+
+func TestADeadMemberIsNamed(t *testing.T) {
+	p, group := newPatient(t), testkit.Group(t)
+	p.role(doctor.ForRelay)
+	testkit.Commit(t, group, p.topic, 0)
+	testkit.KillMember(t, group, p.topic, "killed", 5*time.Minute)
+	p.execute("insert into millrace.retention_consumer (consumer, topic) values ($1, $2)", group, p.topic)
+	p.execute("insert into millrace.inbox_process (consumer, topic, process, name, types, others) values ($1, $2, gen_random_uuid(), '', '{}', true)", group, p.topic)
+	named := func(silence string) bool {
+		p.execute("update millrace.inbox_process set seen_at = now() - $1::interval", silence)
+		return strings.Contains(p.examine()["consumer.members"].Detail, "dead member")
+	}
+	require.False(t, named("-1 hour"))
+	require.True(t, named("20 seconds"))
+
+	testkit.Client(t, kgo.WithContext(t.Context()), kgo.ConsumerGroup(group), kgo.ConsumeTopics(p.topic)) // its successor
+	require.Eventually(t, func() bool { return named("-1 hour") }, time.Minute, 50*time.Millisecond)
 }
