@@ -6,18 +6,22 @@ import (
 	"database/sql"
 	_ "embed"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
 var (
 	//go:embed sql/mark_batch.sql
 	markBatchSQL string
+	//go:embed sql/mark_skips.sql
+	markSkipsSQL string
 	//go:embed sql/taken_batch.sql
 	takenBatchSQL string
 	//go:embed sql/duplicates_batch.sql
@@ -29,6 +33,7 @@ func (t *sharedTx) take(members []*member) (taken []*member, err error) {
 	events, ids := make([]*Event, len(members)), make([]string, len(members))
 	effectLock := batchTime.Milliseconds()
 	for i, m := range members {
+		m.event.skip = roster.PresumedIn(m.ctx, m.event.Consumer, m.event.ID)
 		events[i], ids[i] = &m.event, m.event.ID
 		effectLock = min(effectLock, t.limits.effectLock(m.due))
 	}
@@ -57,10 +62,37 @@ func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limi
 		c.Set(i, e.ID, e.Delivery, e.HasDelivery, e.Payload)
 		topics[i], attempts[i] = e.Delivery.Topic, int64(e.attempts())
 	}
-	err = tx.QueryRowContext(ctx, s.query(markBatchSQL), postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout),
-		events[0].Consumer, c.IDs, attempts, topics, c.Partitions, c.Offsets,
-		c.Times, c.PayloadHashes, c.KeyHashes, effectLock, n > 1).Scan(&rows.count, &rows.xid, &rows.deadlockMS, new(string))
+	args := []any{
+		postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout), events[0].Consumer,
+		c.IDs, attempts, topics, c.Partitions, c.Offsets, c.Times, c.PayloadHashes, c.KeyHashes, effectLock, n > 1,
+	}
+	results := []any{&rows.count, &rows.xid, &rows.deadlockMS, new(string)}
+	if slices.ContainsFunc(events, func(e *Event) bool { return e.skip != nil }) {
+		err = s.insertWithSkips(ctx, tx, events, args, results)
+	} else {
+		err = tx.QueryRowContext(ctx, s.query(markBatchSQL), args...).Scan(results...)
+	}
 	return rows, err
+}
+
+// insertWithSkips runs mark_skips.sql in the place of mark_batch.sql, and tells each presumed skip how its row was inserted.
+func (s *Store) insertWithSkips(ctx context.Context, tx *sql.Tx, events []*Event, args, results []any) error {
+	types := make(pq.StringArray, len(events))
+	for i, e := range events {
+		if e.skip != nil {
+			types[i] = e.skip.Type
+		}
+	}
+	var skipped pq.StringArray
+	err := tx.QueryRowContext(ctx, s.query(markSkipsSQL), append(args, types)...).Scan(append(results, &skipped)...)
+	slices.Sort(skipped)
+	for _, e := range events {
+		if e.skip != nil {
+			_, found := slices.BinarySearch(skipped, e.ID)
+			e.skip.Note(found, err)
+		}
+	}
+	return err
 }
 
 // rowsOf returns the ids that have a row, and for each whether this transaction has inserted it.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -42,7 +43,8 @@ type Event struct {
 	// Returned is set if the event arrived as a dead-letter record that was put back on the event's topic.
 	Returned Returned
 
-	ascii bool // headers and error texts are stored in ASCII, because the database's encoding has refused them
+	skip  *roster.Presumed // nil unless its row may be inserted as a skip
+	ascii bool             // headers and error texts are stored in ASCII, because the database's encoding has refused them
 }
 
 // Returned describes a dead-letter record that was put back on the topic of its event, for Millrace's own packages.

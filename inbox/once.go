@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -71,6 +72,7 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 	if err != nil {
 		return 0, err
 	}
+	e.skip = roster.PresumedIn(ctx, e.Consumer, e.ID)
 	due := limits.handlerTime(ctx)
 	for repeats := 0; ; repeats++ {
 		outcome, err := s.attempt(ctx, e, limits, effect)
@@ -140,7 +142,7 @@ const skipsAfterMiss = 1000
 // A plan that was prepared while inbox_key was empty scans that table until the next ANALYZE: 9 to 13 ms with 100,000 blocked keys.
 func (t *soleTx) prepareOpening(due time.Duration) {
 	s, e, effectLock := t.store, t.event, t.limits.effectLock(due)
-	if s.noPrepare || e.Replayed {
+	if s.noPrepare || e.Replayed || e.skip != nil {
 		return
 	}
 	hash := sha256.Sum256(e.Payload)

@@ -5,6 +5,7 @@ package pipeline_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -153,6 +154,67 @@ func TestAFewSkipsNeedNoSlice(t *testing.T) {
 	s.send(4, "viewed")
 	s.await("done 36, skipped viewed open 24")
 	require.Equal(t, 24, testkit.Scan[int](t, s.db, "select count(*) from written where level = 'read committed'"))
+}
+
+func TestASkipInATransactionUpdatesNoRow(t *testing.T) {
+	t.Parallel()
+	passOn := []message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) { return h(msg) }
+	}}
+	for name, mode := range map[string]release{
+		"middleware": {config: handlers.ConsumerConfig{Middleware: passOn}},
+		"batches":    {config: handlers.ConsumerConfig{Middleware: passOn, Batch: 4}},
+		"slices":     {slices: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSkipper(t, mode)
+			s.send(1, "viewed", "placed")
+			s.run()
+			s.await("done 6, skipped viewed open 6")
+			first := s.updates()
+			s.send(10, "viewed", "placed")
+			s.await("done 66, skipped viewed open 66")
+			s.requireEffects(66, "true")
+			require.Equal(t, first, s.updates())
+
+			testkit.Exec(t, s.db, `insert into millrace.inbox_process (consumer, topic, process, name, types, others)
+				values ($1, $2, gen_random_uuid(), 'newer', '{placed, viewed}', false)`, s.consumer, s.topic)
+			s.send(1, "viewed", "placed")
+			s.await("blocked 6, done 66, parked 6, skipped viewed open 66")
+		})
+	}
+}
+
+func TestMiddlewareOverrulesAPresumedSkip(t *testing.T) {
+	s := newSkipper(t, release{})
+	tenant := testkit.Role(t, testkit.DSN(t))
+	testkit.Exec(t, s.db, "alter table effect add role text default current_user; grant "+tenant+" to "+
+		testkit.Scan[string](t, testkit.Open(t, "pgx", s.dsn), "select current_user"))
+	s.config.Middleware = []message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			tx, _ := event.TxFromContext(msg.Context())
+			if _, err := tx.ExecContext(msg.Context(), "set local role "+tenant); err != nil {
+				return nil, err
+			}
+			switch string(msg.Payload) {
+			case "6":
+				return nil, nil
+			case "7":
+				msg.Metadata[event.TypeKey] = "placed"
+			case "8":
+				msg.Metadata[event.TypeKey] = "liked"
+			case "9":
+				msg.Metadata[event.TypeKey] = "placed"
+				_, err := h(msg)
+				return nil, errors.Join(err, tx.Commit())
+			}
+			return h(msg)
+		}
+	}}
+	s.send(2, "viewed")
+	s.run()
+	s.await("done 3, skipped liked open 1, skipped viewed open 8")
+	require.Equal(t, []string{tenant, tenant}, testkit.Column[string](t, s.db, "select role from effect"))
 }
 
 func TestTheCopiesOfASkipAreCompared(t *testing.T) {

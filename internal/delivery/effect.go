@@ -122,7 +122,7 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 	}
 	msg.Metadata = withID(e.Headers, e.ID)
 	metadata := msg.Metadata
-	outcome, err := f.once(ctx, d, e, func(ctx context.Context, tx *sql.Tx) error {
+	outcome, err := f.once(f.routes.presume(ctx, d), d, e, func(ctx context.Context, tx *sql.Tx) error {
 		ctx, err := d.errand.beginVisit(ctx)
 		if err != nil {
 			return err
@@ -136,7 +136,7 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 			followup.Begin(tx, follow.complete)
 			defer followup.End(tx)
 		}
-		skipped, err := f.routes.follow(ctx, tx, msg, f.wrapped)
+		skipped, err := f.routes.follow(ctx, tx, msg, e.ID, f.wrapped)
 		if err != nil {
 			return err
 		}

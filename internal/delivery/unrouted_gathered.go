@@ -74,19 +74,22 @@ func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 
 // plainSkip returns the type of an event that has no route, and no other reason for a transaction of its own.
 func (c *Consumer) plainSkip(d *Delivery) (eventType string, ok bool) {
-	if !c.gathers || d.event.Replayed || d.event.Returned.RecordID != "" || d.refusal(c.effect.RequireEventID) != nil {
+	if !c.gathers || d.refusal(c.effect.RequireEventID) != nil {
 		return "", false
 	}
-	return c.config.Routes.skippedType(d.Message)
+	return c.config.Routes.skippedType(d)
 }
 
-// skippedType returns the type of a message whose inbox row can be inserted as a skip.
-func (t *Routes) skippedType(msg *message.Message) (eventType string, ok bool) {
+// skippedType returns the type of an event whose inbox row can be inserted as a skip.
+func (t *Routes) skippedType(d *Delivery) (eventType string, ok bool) {
+	if d.event.Replayed || d.event.Returned.RecordID != "" { // a handler may have attempted it
+		return "", false
+	}
 	_ = guard.Catch("TypeOf", func() { // a marshaler that panics does so again in the attempt
-		route, name, err := t.Lookup(msg)
+		route, name, err := t.Lookup(d.Message)
 		eventType, ok = name, route == nil && err == nil
 	})
-	return eventType, ok && t.process.InsertsSkip(t.consumer, t.topic, eventType)
+	return eventType, ok && t.process.InsertsSkip(t.consumer, t.topic, roster.Unrouted{EventID: d.event.ID, Type: eventType})
 }
 
 // finishGathered waits for the shared statement. In the order of the key, it then calls the hooks, or takes the step alone.
@@ -142,7 +145,7 @@ func (s *slice) gather(ctx context.Context) bool {
 	for _, m := range s.members {
 		plain := s.identify(m)
 		if plain {
-			m.skippedType, plain = s.routes.skippedType(m.Message)
+			m.skippedType, plain = s.routes.skippedType(&m.Delivery)
 		}
 		if !plain {
 			return false

@@ -184,9 +184,7 @@ func (g *Gatherer[Row]) end(p *group[Row], ids []string) {
 		m.fate = leftOut
 	}
 	for _, id := range ids {
-		if m := p.byID[id]; m != nil { // the database's encoding may have changed the id
-			m.fate = written
-		}
+		p.byID[id].fate = written
 	}
 	// Without this, a busy key would always end with a waiting member, and all its later members would be left out too.
 	if g.open != nil && g.open.leaveFollowers() {

@@ -18,7 +18,7 @@ func TestStatementsAreToldByTheirMarks(t *testing.T) {
 		parkStatement: {"park.sql"}, insertStatement: {"insert.sql"}, asideStatement: {"park.sql"}, buryStatement: {"bury.sql"},
 		replayStatement: {"replay.sql"}, purgeStatement: {"inbox.sql"}, takeStatement: {"take.sql", "slice_take.sql"},
 		cleanStatement: {"outbox_delete.sql"}, placeStatement: {"part_store.sql"},
-		markStatement: {"mark.sql", "mark_batch.sql", "mark_plain.sql"},
+		markStatement: {"mark.sql", "mark_batch.sql", "mark_plain.sql", "mark_skips.sql"},
 	}
 	got := map[statement][]string{}
 	for _, folder := range []string{"inbox", "outbox", "outbox/internal/tables", "retention", "ledger"} {
