@@ -50,6 +50,7 @@ type Member[Row any] struct {
 	group  *group[Row]
 	before *Member[Row]
 	fate   fate
+	behind bool // it is written, but follows a member that is left out
 }
 
 type fate int
@@ -74,7 +75,6 @@ func (g *Gatherer[Row]) Join(ctx context.Context, id string, row Row, before *Me
 		return nil
 	}
 	m := &Member[Row]{gatherer: g, finished: make(chan struct{}), row: row}
-	// A member that was left out may yet block the key, and the statement must see that.
 	if g.add(m, id, before, due) || before.Await(ctx) && g.add(m, id, nil, due) {
 		return m
 	}
@@ -86,7 +86,7 @@ func (g *Gatherer[Row]) add(m *Member[Row], id string, before *Member[Row], due 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
-	case before != nil && (before.fate == leftOut || before.failed.Load()):
+	case before.blocks(), before != nil && before.failed.Load():
 		return false
 	case g.open == nil:
 		m.leads = true
@@ -102,6 +102,9 @@ func (g *Gatherer[Row]) add(m *Member[Row], id string, before *Member[Row], due 
 	g.open.advance(due)
 	return true
 }
+
+// blocks reports whether the next member must wait. Work that is done alone may yet block a key, and the statement must see that.
+func (m *Member[Row]) blocks() bool { return m != nil && (m.fate == leftOut || m.behind) }
 
 // advance makes a group due by that time. The group may be nil.
 func (p *group[Row]) advance(due time.Time) {
@@ -169,7 +172,7 @@ func (g *Gatherer[Row]) seal(p *group[Row]) []Row {
 
 func (p *group[Row]) leaveFollowers() (some bool) {
 	for _, m := range p.members {
-		if m.before != nil && m.before.fate == leftOut {
+		if m.before.blocks() {
 			m.fate, some = leftOut, true
 		}
 	}
@@ -185,6 +188,9 @@ func (g *Gatherer[Row]) end(p *group[Row], ids []string) {
 	}
 	for _, id := range ids {
 		p.byID[id].fate = written
+	}
+	for _, m := range p.members {
+		m.behind = m.before.blocks()
 	}
 	// Without this, a busy key would always end with a waiting member, and all its later members would be left out too.
 	if g.open != nil && g.open.leaveFollowers() {

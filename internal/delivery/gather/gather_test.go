@@ -84,6 +84,11 @@ func TestGroups(t *testing.T) {
 			<-time.After(10 * time.Millisecond)
 			b.join(t.Context(), "c", m)
 		}, "100ms [!a], 110ms !a, 120ms b, 215ms [c]"},
+		"a written member does not hide one that is left out": {func(t *testing.T, b *table) {
+			m := b.join(t.Context(), "b", b.join(t.Context(), "!a", nil))
+			<-time.After(105 * time.Millisecond)
+			b.join(t.Context(), "c", m)
+		}, "100ms [!a b], 110ms !a, 120ms c"},
 		"nothing overtakes a failure": {func(t *testing.T, b *table) {
 			m := b.join(t.Context(), "!b", b.join(t.Context(), "!fails", nil))
 			require.False(t, m.Await(t.Context()))
