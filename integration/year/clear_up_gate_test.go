@@ -139,6 +139,14 @@ func (w *world) remedy(shown advice, giveUp bool) {
 // remedyConsumer forgets a consumer that still runs only if the history gives events a reason to wait for it, and a refill refuses.
 func (w *world) remedyConsumer(c *consumer, shown advice, giveUp bool) {
 	const forget = "retention forget"
+	if shown.names(retention.KeptNotFinal, "dlq list") {
+		w.discard(c)
+	}
+	if (giveUp || !c.deployed) && shown.names(retention.KeptSkipped, "inbox dismiss") {
+		w.dismiss(c)
+	} else if shown.names(retention.KeptSkipped, "reconcile refill --skipped") {
+		w.refill("refill-skips", c)
+	}
 	switch {
 	case !c.deployed:
 		if shown.names(retention.KeptNotConsumed, forget) || shown.names(retention.KeptNotCommitted, forget) {

@@ -32,6 +32,10 @@ var episodes = []string{
 
 	"rollback C; canary C N; ~; route|rollback C; upkeep",
 	"rollback C; write T N; ~; route C; reconcile; refill-skips C",
+	"rollback C; write T N; upkeep; route C; ~; days 16|70; upkeep; upkeep; refill-skips|dismiss C",
+	"rollback C; outage C N; ~; route|rollback C; upkeep",
+	"new-format C N; ~; work; upkeep",
+	"faulty C N; rollback C; replay C; ~; days 1|16; upkeep; route C; replay|discard C",
 	"write T N; days 1|9; add C T; days 16; upkeep",
 	"pause C; add C T; write T N; ~; days 3|16|70; upkeep; resume C",
 	"remove C; write T N; days 3|16; upkeep; ~; add C T",
@@ -40,6 +44,8 @@ var episodes = []string{
 
 	"send|write T N; expire T; ~; work; upkeep",
 	"truncate|truncate-read T N; reconcile|work; ~; write T N; days 1|9|16; upkeep; repair|explain|work",
+	"truncate-read T N; reconcile; write T 8; days 13|14; repair; days 0|2; upkeep; work",
+	"truncate-read T N; reconcile; write T 8; days 9|13; pause C; repair; ~; days 2|6; upkeep; resume C; work",
 	"send|write T N; recreate T; write T N; upkeep; ~; days 9|16; upkeep; repair|explain|work",
 	"write T N; mirror|renumber T; ~; write T N; upkeep",
 	"write T N; backup D; write T N; mirror|renumber T; restore D; write T N; upkeep",

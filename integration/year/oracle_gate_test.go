@@ -38,6 +38,7 @@ type oracle struct {
 type sight struct {
 	now     time.Duration
 	effects map[pair]int
+	stored  map[pair]bool // dead or waiting, with the payload
 	outbox  map[string]bool
 	inTopic map[string]bool
 }
@@ -66,10 +67,15 @@ type debt struct {
 	due     bool          // the consumer has since read all that it could
 	logged  bool          // and it logged an error while it did
 	skipped time.Duration // when it first had no route for the event; 0 = never
+	lapsed  bool          // it still had no route when the skip was old enough to be deleted
+	failed  bool          // a faulty handler has attempted it, so it must never be skipped
 	waived  bool          // a person has decided that the effect may be missing
 	purged  bool          // a person has decided that it may happen again
 	repeats int           // further effects that Millrace has reported
 }
+
+// skipGone reports whether the event was skipped, and Millrace may have deleted that row.
+func (d *debt) skipGone() bool { return d.lapsed || d.skipped > 0 && d.purged }
 
 func newOracle() *oracle {
 	return &oracle{readers: map[string]reader{}, debts: map[pair]*debt{}, disturbed: map[string]bool{}}
@@ -77,8 +83,19 @@ func newOracle() *oracle {
 
 func (o *oracle) wrote(e *fact) { o.events = append(o.events, e) }
 
+func (o *oracle) saw(s sight) {
+	o.sight = s
+	for p, d := range o.debts {
+		d.lapsed = d.lapsed || d.skipped > 0 && !o.readers[p.consumer].second && o.now-d.skipped > skipsAreKept
+	}
+}
+
+func (o *oracle) failed(consumer string, ids []string) {
+	o.owed(consumer, func(e *fact, d *debt) { d.failed = d.failed || e.second && slices.Contains(ids, e.id) })
+}
+
 func (o *oracle) declared(consumer, topic string, second bool) {
-	if known, ok := o.readers[consumer]; (!ok || known.forgotten) && homeOf(consumer) == peer {
+	if known, ok := o.readers[consumer]; (!ok || known.forgotten || second && !known.second) && homeOf(consumer) == peer {
 		o.stale = true
 	}
 	o.readers[consumer] = reader{topic: topic, second: second}
@@ -127,7 +144,7 @@ func (o *oracle) ran(consumer string, caughtUp, loggedError bool) {
 		if caughtUp && !d.due {
 			d.due, d.logged = true, loggedError
 		}
-		if caughtUp && effects == 0 && e.second && !r.second && d.skipped == 0 {
+		if caughtUp && effects == 0 && e.second && !r.second && d.skipped == 0 && !d.failed {
 			d.skipped = o.now
 		}
 	})
@@ -163,7 +180,8 @@ func (o *oracle) reconciled(open []finding, namesSkips func(consumer string) boo
 			case !d.due || !o.lacks(consumer, e, d):
 			case slices.ContainsFunc(open, func(f finding) bool { return f.covers(consumer, e) }):
 			case d.logged && !o.outbox[e.id]: // no run can know of it
-			case d.skipped > 0 && (o.now-d.skipped > skipsAreKept || d.purged):
+			case (d.failed || d.skipped > 0) && o.stored[pair{consumer, e.id}]: // it is a dead letter, or was refilled
+			case d.skipGone():
 			case d.skipped > 0 && (skipsNamed || namesSkips(consumer)):
 				skipsNamed = true
 			default:
@@ -197,7 +215,7 @@ func (o *oracle) cleaned(before map[string]bool, s settings) {
 			fail(earlyDelete, "%s was the last copy of a record that a run had reported lost", e.id)
 		}
 		for consumer := range o.readers {
-			if d := o.debts[pair{consumer, e.id}]; d != nil && d.skipped == 0 && o.lacks(consumer, e, d) && (homeOf(consumer) == shop || !o.stale) {
+			if d := o.debts[pair{consumer, e.id}]; d != nil && !d.skipGone() && o.lacks(consumer, e, d) && (homeOf(consumer) == shop || !o.stale) {
 				fail(earlyDelete, "%s has not handled %s", consumer, e.id)
 			}
 		}
@@ -215,6 +233,10 @@ func (o *oracle) mayHold(consumer string) (may bool) {
 // The rest are the decisions of a person.
 
 func (o *oracle) waive(consumer string) { o.owed(consumer, func(_ *fact, d *debt) { d.waived = true }) }
+
+func (o *oracle) waiveEvents(consumer string, ids []string) {
+	o.owed(consumer, func(e *fact, d *debt) { d.waived = d.waived || slices.Contains(ids, e.id) })
+}
 
 func (o *oracle) forgot(consumer string) {
 	if r, ok := o.readers[consumer]; ok {
@@ -250,10 +272,13 @@ func (o *oracle) purged(home string) {
 // backUp returns the function to call when the database is restored to this moment. Millrace then no longer knows what it has
 // learnt since, and its consumers need another shift.
 func (o *oracle) backUp(home string) (restored func()) {
-	readers := maps.Clone(o.readers)
+	readers, failed := maps.Clone(o.readers), map[*debt]bool{}
+	for _, d := range o.debts {
+		failed[d] = d.failed
+	}
 	return func() {
 		for _, consumer := range consumersOf(home) {
-			o.owed(consumer, func(_ *fact, d *debt) { d.due = false })
+			o.owed(consumer, func(_ *fact, d *debt) { d.due, d.failed = false, failed[d] })
 			if then, ok := readers[consumer]; ok {
 				o.readers[consumer] = then
 				continue

@@ -5,6 +5,7 @@ package year_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -28,9 +29,10 @@ const patience = time.Minute
 type shift struct {
 	topic  string
 	events int // written to the topic once the consumers have their partitions
+	format int // of those events; the default is 1
 
 	relayOnly bool
-	lacking   string // this consumer runs a release without the second route, while one with that route is alive
+	releases  map[string]release // by consumer
 }
 
 // process is a service during a shift.
@@ -69,7 +71,7 @@ func (w *world) work(s shift) {
 	w.readTopics(ctx)
 	w.observe()
 	for _, c := range running {
-		w.oracle.ran(c.name, !c.paused && c.name != s.lacking, complained[c.name])
+		w.oracle.ran(c.name, !c.paused && !s.releases[c.name].leavesEvents(), complained[c.name])
 	}
 }
 
@@ -95,7 +97,7 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 		}, logger))
 		defer p.Close()
 		for _, c := range p.consumers {
-			check(c.mount(p.Pipeline, c.routes && c.name != s.lacking))
+			check(c.mount(p.Pipeline, s.releases[c.name]))
 		}
 		ended := make(chan error, 1)
 		go func() { ended <- p.Run(context.WithoutCancel(ctx)) }()
@@ -110,19 +112,21 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 	for _, p := range processes {
 		await(ctx, func() string { return p.behind(ctx, w.broker, false) })
 	}
-	w.write(s.topic, s.events)
-	await(ctx, func() string {
+	w.write(s.topic, s.events, s.format)
+	unsent := func() string {
 		return some("unsent", w.db[shop].column("select event_id from millrace.outbox_status where state not in ('sent', 'discarded')"))
-	})
+	}
+	await(ctx, unsent)
 	for _, p := range processes {
 		await(ctx, func() string { return p.behind(ctx, w.broker, true) })
 		for _, c := range p.consumers {
-			if !c.paused && c.name != s.lacking {
+			if !c.paused && !s.releases[c.name].leavesEvents() {
 				await(ctx, func() string {
 					return some("parked for "+c.name, p.db.column("select event_id from millrace.inbox where consumer = $1 and state in ('parked', 'blocked')", c.name))
 				})
 			}
 		}
+		await(ctx, unsent) // the records of dead letters
 		check(p.Close())
 	}
 }
@@ -172,7 +176,7 @@ type consumer struct {
 }
 
 // mount adds the consumer to a process. Each of the shop's consumers takes another way through Millrace.
-func (c *consumer) mount(p *pipeline.Pipeline, bothTypes bool) error {
+func (c *consumer) mount(p *pipeline.Pipeline, r release) error {
 	apply := func(ctx context.Context, tx *sql.Tx, id string) error {
 		_, err := tx.ExecContext(ctx, "insert into effect values ($1, $2)", c.name, id)
 		return err
@@ -186,13 +190,20 @@ func (c *consumer) mount(p *pipeline.Pipeline, bothTypes bool) error {
 		return nil
 	}
 	route := func(eventType string) handlers.Route {
-		if c.name == search {
-			return declaration(c.topic, eventType, "").OnSlice(applyAll)
+		declared := declaration(c.topic, eventType, "", 2)
+		if r.firstFormatOnly {
+			declared = declaration(c.topic, eventType, "", 1)
 		}
-		return declaration(c.topic, eventType, "").On(apply)
+		switch {
+		case r.faulty && eventType == secondType:
+			return declared.On(func(context.Context, *sql.Tx, string) error { return event.Permanent(errors.New("a bug")) })
+		case c.name == search:
+			return declared.OnSlice(applyAll)
+		}
+		return declared.On(apply)
 	}
 	routes := []handlers.Route{route(firstType)}
-	if bothTypes {
+	if c.routes && !r.firstTypeOnly {
 		routes = append(routes, route(secondType))
 	}
 	var config handlers.ConsumerConfig
@@ -203,12 +214,16 @@ func (c *consumer) mount(p *pipeline.Pipeline, bothTypes bool) error {
 }
 
 // declaration declares the events of one customer. Their payload is their id.
-func declaration(topic, eventType, customer string) handlers.Event[string] {
-	return handlers.Event[string]{Topic: topic, Type: eventType, Aggregate: topic, AggregateID: func(string) string { return customer }}
+func declaration(topic, eventType, customer string, format int) handlers.Event[string] {
+	e := handlers.Event[string]{Topic: topic, Type: eventType, Version: format, Aggregate: topic, AggregateID: func(string) string { return customer }}
+	if format == 2 {
+		e.Upcasters = map[int]func([]byte) ([]byte, error){1: func(payload []byte) ([]byte, error) { return payload, nil }}
+	}
+	return e
 }
 
 // write commits events of both types and of several customers.
-func (w *world) write(topic string, events int) {
+func (w *world) write(topic string, events, format int) {
 	if events == 0 {
 		return
 	}
@@ -222,7 +237,7 @@ func (w *world) write(topic string, events int) {
 			if e.second {
 				eventType = secondType
 			}
-			if err := declaration(topic, eventType, e.customer).Publish(ctx, publisher, e.id, event.WithID(e.id)); err != nil {
+			if err := declaration(topic, eventType, e.customer, format).Publish(ctx, publisher, e.id, event.WithID(e.id)); err != nil {
 				return err
 			}
 			w.oracle.wrote(e)

@@ -117,12 +117,16 @@ func (w *world) changeConsumer(verb string, c *consumer, topic string, n int) {
 	case "route", "rollback":
 		c.routes = verb == "route"
 		w.work(shift{})
-	case "canary": // a process with the second route starts, and one without it gets the events
-		stable := c.routes
-		c.routes = true
-		w.work(shift{})
-		w.work(shift{topic: c.topic, events: n, lacking: c.name})
-		c.routes = stable
+	case "canary", "outage", "new-format":
+		w.deploy(verb, c, n)
+	case "faulty":
+		w.deployFaulty(c, n)
+	case "replay":
+		w.replay(c)
+	case "discard":
+		w.discard(c)
+	case "dismiss":
+		w.dismiss(c)
 	case "pause", "resume":
 		w.setPaused(c, verb == "pause")
 	case "remove":
@@ -152,7 +156,7 @@ func (w *world) changeTopic(verb, topic string, n int) {
 	case "send":
 		w.work(shift{topic: topic, events: n, relayOnly: true})
 	case "queue":
-		w.write(topic, n)
+		w.write(topic, n, 1)
 	case "expire":
 		w.broker.expire(topic, w.now)
 	case "truncate", "truncate-read":
@@ -268,11 +272,15 @@ func (w *world) backUp(home string) {
 
 // observe shows the oracle what is there now.
 func (w *world) observe() {
-	s := sight{now: w.now, effects: map[pair]int{}, outbox: map[string]bool{}, inTopic: map[string]bool{}}
+	s := sight{now: w.now, effects: map[pair]int{}, stored: map[pair]bool{}, outbox: map[string]bool{}, inTopic: map[string]bool{}}
 	for _, db := range w.db {
 		for _, effect := range db.column("select consumer || ' ' || event_id from effect") {
 			consumer, id, _ := strings.Cut(effect, " ")
 			s.effects[pair{consumer, id}]++
+		}
+		for _, row := range db.column("select consumer || ' ' || event_id from millrace.inbox where state in ('dead', 'parked', 'blocked') and payload is not null") {
+			consumer, id, _ := strings.Cut(row, " ")
+			s.stored[pair{consumer, id}] = true
 		}
 	}
 	for _, id := range w.db[shop].column("select event_id from millrace.outbox") {
@@ -283,5 +291,5 @@ func (w *world) observe() {
 			s.inTopic[r.eventID] = true
 		}
 	}
-	w.oracle.sight = s
+	w.oracle.saw(s)
 }

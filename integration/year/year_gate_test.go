@@ -17,20 +17,25 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-// Each of these seeds begins with the steps that need the behaviour it is named after.
+// Each of these histories fails without the behaviour that it is named after.
 func TestYearsThatNeedAMend(t *testing.T) {
 	s := newSite(t, buildCommand(t))
-	for _, year := range []struct {
-		needs string
-		seed  uint64
-	}{
-		{"a new type waits for the process with its route", 2587},
-		{"a consumer counts from its declaration", 303},
-		{"a finding outlives its evidence", 1344},
-		{"the command leaves what a service keeps", 2226},
-		{"a rebuild repeats no effect", 557},
+	for _, year := range []struct{ needs, history string }{
+		{"a new type waits for the process with its route", "add mail orders; rollback mail; canary mail 4; route mail; upkeep"},
+		{"a consumer counts from its declaration", "add books payments; pause search; add search payments; write payments 7; days 70; upkeep"},
+		{"a finding outlives its evidence", "send orders 5; recreate orders; write orders 8; upkeep; days 16; upkeep"},
+		{"the command leaves what a service keeps", "keep 60; add books payments; upkeep; write payments 4; days 16; reconcile; clean"},
+		{"a rebuild repeats no effect", "keep forever; add search payments; write payments 4; days 16; upkeep; upkeep; rebuild search; work"},
+		{"a new format waits for the process that knows it", "add search orders; new-format search 4; work; upkeep"},
+		{"an outage makes no process look dead", "add billing orders; rollback billing; outage billing 4; route billing; upkeep"},
+		{"a rollback keeps dead letters", "add mail orders; faulty mail 4; rollback mail; replay mail; route mail; upkeep"},
+		{"an owed skip keeps its event", "add books orders; rollback books; write orders 4; upkeep; route books; days 16; upkeep; upkeep"},
+		{
+			"a late repair repeats no effect in a peer",
+			"add books orders; truncate-read orders 4; reconcile; write orders 8; days 13; pause books; repair; days 2; upkeep; resume books; work",
+		},
 	} {
-		t.Run(fmt.Sprint("seed ", year.seed, ": ", year.needs), func(t *testing.T) { s.check(t, generate(year.seed), silent) })
+		t.Run(year.needs, func(t *testing.T) { s.check(t, parse(year.history), silent) })
 	}
 }
 
