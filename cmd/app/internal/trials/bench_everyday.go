@@ -42,6 +42,7 @@ Systems:
   skips      like millrace, and three more consumers that want another type of the topic
 
 No row is old enough to be deleted: "bench steady" includes that work. WAL is that of the whole server.
+The size includes dead rows, such as those of Watermill's queue, until autovacuum frees them.
 PostgreSQL's CPU is known only on Linux, and only if the benchmark starts it, so give no database URL.
 
 Exit code 3: Millrace lost, duplicated or reordered an effect.` + benchKafkaNote,
