@@ -1,6 +1,6 @@
 // Package parity tests that all ways to consume an event follow the same rules, and records where they differ.
 //
-// Each scenario runs through five ways: Event.On, the same with Batch, Event.OnSlice, Router.Handle, and a chain of package
+// Each scenario runs through six ways: Event.On, the same with Batch, Event.OnSlice, handlers.Call, Router.Handle, and a chain of package
 // middleware on a plain Watermill router. The tests use only the exported API, so a changed line is a change that users can see.
 //
 //	go test -tags gate ./integration/parity

@@ -99,7 +99,7 @@ var usersCode = []scenario{
 			see("steps a", "deliver TOPIC inner-sees-each-attempt kafka; attempt TOPIC inner-sees-each-attempt kafka; "+
 				"attempt TOPIC inner-sees-each-attempt kafka"),
 			see("outer a", "topic nil"),
-			see("inner a", "error handler's; nil"),
+			see("inner a", "error handler's; nil", but(viaCall, "nil; error handler's; nil")), // it also runs before the call
 			see("context-of-handler a", "attempt-span deadline delivery handler-name message outer-value stopping tx; "+
 				"attempt-span deadline delivery handler-name message outer-value stopping tx",
 				but(onSlice, "attempt-span deadline delivery handler-name outer-value stopping tx; "+
@@ -107,10 +107,12 @@ var usersCode = []scenario{
 			see("context-of-hook a", "deliver-span delivery handler-name outer-value stopping; "+
 				"attempt-span deadline delivery handler-name outer-value stopping"),
 			see("context-of-inner a", "attempt-span deadline delivery handler-name outer-value stopping tx; "+
-				"attempt-span deadline delivery handler-name outer-value stopping tx"),
+				"attempt-span deadline delivery handler-name outer-value stopping tx",
+				but(viaCall, thrice("attempt-span deadline delivery handler-name outer-value stopping tx"))),
 			see("context-of-outer a", "delivery handler-name outer-value stopping; delivery handler-name outer-value stopping"),
 			see("metadata-of-hook a", "event_id event_type label traceparent; added event_id event_type label traceparent"),
-			see("metadata-of-inner a", "event_id event_type label traceparent; event_id event_type label traceparent"),
+			see("metadata-of-inner a", "event_id event_type label traceparent; event_id event_type label traceparent",
+				but(viaCall, thrice("event_id event_type label traceparent"))),
 			see("metadata-of-outer a", "event_id event_type label; event_id event_type label traceparent"),
 		},
 	},
@@ -128,11 +130,12 @@ var usersCode = []scenario{
 			see("spans b", "deliver applied; attempt applied"),
 			see("outer a", "topic nil; topic nil"),
 			see("outer b", "topic nil"),
-			see("inner a", "nil"),
+			see("inner a", "nil", but(viaCall, "nil; nil")),
 			see("inner b", "nil"),
 		},
 	},
 	{
+		// After a call, only a successful then commits.
 		name: "inner-hides-an-error", play: deliverA, handle: fails("a", errBroken),
 		inner: func(*run) message.HandlerMiddleware {
 			return func(h message.HandlerFunc) message.HandlerFunc {
@@ -143,12 +146,13 @@ var usersCode = []scenario{
 			}
 		},
 		want: []line{
-			see("calls", "a"),
-			see("effects", "a"),
-			see("inbox", "a done attempts=1"),
+			see("calls", "a", but(viaCall, "a; a; a")),
+			see("effects", "a", but(viaCall, "")),
+			see("inbox", "a done attempts=1", but(viaCall, "a dead attempts=3 deaths=1 transient")),
+			see("outbox", "", but(viaCall, "dlq:inner-hides-an-error:a:1 transient attempts=3")),
 			see("committed", "1"),
-			see("hooks a", "applied"),
-			see("spans a", "deliver applied; attempt applied"),
+			see("hooks a", "applied", but(viaCall, "retried transient; retried transient; dead transient")),
+			see("spans a", "deliver applied; attempt applied", but(viaCall, "deliver dead transient; "+thrice("attempt transient"))),
 			see("outer a", "topic nil"),
 		},
 	},
@@ -173,3 +177,5 @@ var usersCode = []scenario{
 		},
 	},
 }
+
+func thrice(entry string) string { return entry + "; " + entry + "; " + entry }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/handlers"
@@ -32,12 +33,13 @@ const (
 	onSlice
 	handle
 	chain
+	viaCall
 )
 
-var ways = []way{on, batch, onSlice, handle, chain}
+var ways = []way{on, batch, onSlice, handle, chain, viaCall}
 
 func (w way) String() string {
-	return map[way]string{on: "On", batch: "Batch", onSlice: "OnSlice", handle: "Handle", chain: "chain"}[w]
+	return map[way]string{on: "On", batch: "Batch", onSlice: "OnSlice", handle: "Handle", chain: "chain", viaCall: "Call"}[w]
 }
 
 const (
@@ -56,7 +58,7 @@ func (r *run) start() {
 	r.stopConsumer = testkit.Run(r.t, build())
 }
 
-// onRouter builds the four ways of package router.
+// onRouter builds the five ways of package router.
 func (r *run) onRouter() testkit.Component {
 	rt, err := router.New(r.db, router.Config{
 		ConsumeOnly: true, SubscriberConstructor: r.subscriber, ReplayInterval: pollInterval,
@@ -80,11 +82,25 @@ func (r *run) onRouter() testkit.Component {
 		err = rt.Consume(r.name, config, r.declared().On(r.handleOne))
 	case onSlice:
 		err = rt.Consume(r.name, config, r.declared().OnSlice(r.handleSlice))
+	case viaCall:
+		config.Park = &r.park // instead of the day
+		err = rt.Consume(r.name, config, r.callRoute())
 	default:
 		err = r.withoutRoutes(rt)
 	}
 	require.NoError(r.t, err)
 	return rt
+}
+
+// callRoute runs the scenario's handler as then. Whatever becomes of an event, its call must not be repeated.
+func (r *run) callRoute() handlers.Route {
+	return handlers.Call(r.declared(), "step", func(_ context.Context, key string, e thing) (string, error) {
+		assert.Equal(r.t, 1, r.count(key), "calls for %s", e.Name)
+		return e.Name, nil
+	}, func(ctx context.Context, tx *sql.Tx, e thing, result string) error {
+		assert.Equal(r.t, e.Name, result)
+		return r.handleOne(ctx, tx, e)
+	})
 }
 
 func (r *run) withoutRoutes(rt *router.Router) error {
