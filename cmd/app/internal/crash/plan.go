@@ -113,6 +113,7 @@ type Point struct {
 
 	role    role
 	actions []Action
+	calls   bool   // consumers have a route of handlers.Call
 	fail    string // how consumers fail
 	mend    string // the operator's repair after all other work: "", retry or replay
 	nothing bool   // unacknowledged operations must have left no rows at the crash
@@ -159,8 +160,8 @@ var (
 	byPanic = []Action{Kill, Stop, Reset, Error, Panic}
 )
 
-// Points returns all crash points, in the order of an event's way. A case has three events for each key, so a consumer begins at
-// least three transactions with any batch size.
+// Points returns all crash points, in the order of an event's way, and then those of a call.
+// A case has three events for each key, so a consumer begins at least three transactions with any batch size.
 func Points() []Point {
 	return []Point{
 		{Name: "c0", What: "before the business transaction", Expected: "nothing exists, and the operation may be repeated",
@@ -213,6 +214,14 @@ func Points() []Point {
 			role: reconcileRole, actions: always, where: around(placeStatement, 15)},
 		{Name: migrateCase, What: "while the schema is migrated", Expected: "safe to run again, and it works then",
 			role: migrateRole, actions: []Action{Kill, Reset, Error}, where: alone(anyStatement, 25)},
+		{Name: "call-begun", What: "lease taken, call not made", Expected: "called later; one key and one effect each",
+			role: consumerRole, actions: always, calls: true, where: at(onAnswer, leaseStatement.commit(), 30)},
+		{Name: "call-made", What: "call made, outcome not recorded", Expected: "recorded later, or called again with the same key",
+			role: consumerRole, actions: always, calls: true, where: at(beforeStatement, outcomeStatement, 30)},
+		{Name: "call-recorded", What: "outcome recorded, no effect", Expected: "no second call, one effect",
+			role: consumerRole, actions: always, calls: true, where: at(onAnswer, outcomeStatement.commit(), 30)},
+		{Name: "call-committed", What: "a call's effect committed, offset not", Expected: "no second call, no second effect",
+			role: consumerRole, actions: always, calls: true, where: at(afterCommit, "", 30)},
 	}
 }
 

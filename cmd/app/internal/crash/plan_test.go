@@ -54,7 +54,7 @@ func TestNamesHaveCases(t *testing.T) {
 	names := crash.Names()
 	for _, name := range []string{
 		"rollback", "committed", "send-before-mark", "mark-before-send", "stale-claim", "batch", "restored", "two-databases",
-		"c0", "c1", "c1u", "c2", "c2c", "c3", "c3b", "c4", "c5", "c5m", "c6", "c7a", "c7u", "c7", "c8", "c9", crash.BoundariesCase,
+		"c0", "c1", "c1u", "c2", "c2c", "c3", "c3b", "c4", "c5", "c5m", "c6", "c7a", "c7u", "c7", "c8", "c9", "call", crash.BoundariesCase,
 	} {
 		require.True(t, slices.Contains(names, name), name)
 	}

@@ -190,7 +190,12 @@ func (w *worker) consume(ctx context.Context) error {
 		return err
 	}
 	c := &consumer{worker: w, journal: journal}
-	if err := p.Handle(w.Group, w.Topic, handlers.Raw(c.handle)); err != nil {
+	if w.Calls {
+		err = p.Consume(w.Group, handlers.ConsumerConfig{}, c.callRoute())
+	} else {
+		err = p.Handle(w.Group, w.Topic, handlers.Raw(c.handle))
+	}
+	if err != nil {
 		return err
 	}
 	go func() {

@@ -226,9 +226,13 @@ func (s *stage) perTransaction() int {
 }
 
 func (s *stage) count(ctx context.Context, query string, args ...any) (n int, err error) {
-	names := strings.NewReplacer("{{schema}}", s.schema, "{{journal}}", pq.QuoteIdentifier(s.name+journalSuffix))
-	err = s.db.QueryRowContext(ctx, names.Replace(query), args...).Scan(&n)
+	err = s.db.QueryRowContext(ctx, inSchema(s.name, query), args...).Scan(&n)
 	return n, err
+}
+
+// inSchema puts the names of a stage's schema and of its journal into a statement.
+func inSchema(name, query string) string {
+	return strings.NewReplacer("{{schema}}", pq.QuoteIdentifier(name), "{{journal}}", pq.QuoteIdentifier(name+journalSuffix)).Replace(query)
 }
 
 // is says whether a count is n.
@@ -261,8 +265,7 @@ func (w *worker) clean(ctx context.Context) error {
 
 // crashCleaner proves all events, crashes a cleaner and checks that its successor deletes them. It then writes more events.
 func (t *turn) crashCleaner(ctx context.Context) error {
-	names := strings.NewReplacer("{{schema}}", t.schema, "{{journal}}", pq.QuoteIdentifier(t.name+journalSuffix))
-	if _, err := t.db.ExecContext(ctx, names.Replace(cleanedWatchSQL)); err != nil {
+	if _, err := t.db.ExecContext(ctx, inSchema(t.name, cleanedWatchSQL)); err != nil {
 		return err
 	}
 	t.watched = true

@@ -17,11 +17,11 @@ func TestStatementsAreToldByTheirMarks(t *testing.T) {
 		claimStatement: {"claim.sql"}, readStatement: {"read.sql"}, receiptStatement: {"settle.sql", "settle_each.sql"},
 		parkStatement: {"park.sql"}, insertStatement: {"insert.sql"}, asideStatement: {"park.sql"}, buryStatement: {"bury.sql"},
 		replayStatement: {"replay.sql"}, purgeStatement: {"inbox.sql"}, takeStatement: {"take.sql", "slice_take.sql"},
-		cleanStatement: {"outbox_delete.sql"}, placeStatement: {"part_store.sql"},
+		cleanStatement: {"outbox_delete.sql"}, placeStatement: {"part_store.sql"}, leaseStatement: {"take.sql"}, outcomeStatement: {"end.sql"},
 		markStatement: {"mark.sql", "mark_batch.sql", "mark_plain.sql", "mark_skips.sql"},
 	}
 	got := map[statement][]string{}
-	for _, folder := range []string{"inbox", "outbox", "outbox/internal/tables", "retention", "ledger"} {
+	for _, folder := range []string{"inbox", "outbox", "outbox/internal/tables", "retention", "ledger", "internal/consumer/external"} {
 		files, err := filepath.Glob(filepath.Join("..", "..", "..", "..", folder, "sql", "*.sql"))
 		require.NoError(t, err)
 		require.NotEmpty(t, files)

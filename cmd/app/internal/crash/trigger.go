@@ -123,6 +123,8 @@ const (
 	takeStatement    statement = "take"    // of a parked event, in the inbox
 	asideStatement   statement = "aside"   // a failed event is parked in the inbox
 	buryStatement    statement = "bury"    // a failed event is dead-lettered
+	leaseStatement   statement = "lease"   // of a call
+	outcomeStatement statement = "outcome" // of a call
 	replayStatement  statement = "replay"
 	purgeStatement   statement = "purge"
 	cleanStatement   statement = "clean" // of the outbox
@@ -149,6 +151,8 @@ var marks = []struct {
 	{insertStatement, []string{".outbox (event_id, topic, kind"}},
 	{asideStatement, []string{"place as materialized", "nullif($9::text, '')", "parked as ("}},
 	{buryStatement, []string{"'dead', $5::integer, 1"}},
+	{leaseStatement, []string{".inbox_call as c (consumer, event_id, holder"}},
+	{outcomeStatement, []string{".external_effect e", "when event.erased"}},
 	{replayStatement, []string{"'inbox.replay'"}},
 	{cleanStatement, []string{"unparked as (", "shrunk as ("}},
 	{purgeStatement, []string{"chosen as materialized", ".inbox where ctid = any(array(table chosen))"}},

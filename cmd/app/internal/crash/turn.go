@@ -37,7 +37,11 @@ func (c cell) play(ctx context.Context, s *stage, r *rand.Rand, result *Result) 
 		s.maxBytes = 3000
 	}
 	t := &turn{cell: c, stage: s, fault: &f, result: result}
-	if err := t.run(ctx); err != nil {
+	run := t.run
+	if c.calls {
+		run = t.crashCaller
+	}
+	if err := run(ctx); err != nil {
 		return err
 	}
 	return s.judge(ctx, result)
@@ -157,7 +161,7 @@ func (t *turn) crashConsumer(ctx context.Context) error {
 		return err
 	}
 	var writing errgroup.Group
-	err := t.crashWhile(ctx, order{Role: consumerRole}, func(*process) error {
+	err := t.crashWhile(ctx, order{Role: consumerRole, Calls: t.calls}, func(*process) error {
 		writing.Go(func() error { return t.write(ctx) })
 		return nil
 	})
