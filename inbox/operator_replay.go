@@ -21,7 +21,7 @@ var replaySQL string
 var ErrNotDead = errors.New("not a dead letter")
 
 // Replay makes one dead letter due again, for its own consumer only. That consumer's Subscriber emits it with the same event_id,
-// payload and headers. The event gets one round: if it fails, it is dead again.
+// payload and headers. The event gets one round: if it fails, it is dead again. By default, handlers.Call gives it another day.
 //
 // Deliveries with the same record key wait for the event. If you replay several events of one key, the first is handled and the
 // others wait in the order they failed. The change and its audit row are atomic. Unlike BeginReplay, Replay limits neither the
