@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -126,15 +127,16 @@ type process struct {
 	messages chan *message.Message
 	closed   sync.Once
 	stop     func()
+	log      *watermill.CaptureLoggerAdapter
 }
 
 func (s *system) start(config handlers.ConsumerConfig, routes ...handlers.Route) *process {
-	p := &process{db: testkit.Open(s.t, "postgres", s.dsn), messages: make(chan *message.Message)}
+	p := &process{db: testkit.Open(s.t, "postgres", s.dsn), messages: make(chan *message.Message), log: watermill.NewCaptureLogger()}
 	p.db.SetMaxOpenConns(2)
 	r, err := router.New(p.db, router.Config{
 		ConsumeOnly: true, ReplayInterval: 20 * time.Millisecond,
 		SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return p, nil },
-	}, nil)
+	}, p.log)
 	require.NoError(s.t, err)
 	require.NoError(s.t, r.Consume("billing", config, routes...))
 	p.stop = testkit.Run(s.t, r)

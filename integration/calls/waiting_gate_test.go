@@ -6,9 +6,11 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -89,6 +91,24 @@ func TestPauseIsCheckedAfterTheWait(t *testing.T) {
 		require.NoError(t, s.store.Resume(t.Context(), "billing", operator, false))
 		s.await("paid", 1)
 	})
+}
+
+// A suspect stops all handlers of its process when it is admitted. It must not do so for each look at the lease that its crash has left.
+func TestSuspectWaitsOnceForTheLease(t *testing.T) {
+	s, p := newSystem(t), &provider{}
+	process := s.start(handlers.ConsumerConfig{}, p.route())
+	testkit.Exec(t, s.db, `insert into millrace.inbox_suspect (consumer, event_id, crashes) values ('billing', 'a1', 4);
+		insert into millrace.inbox_call (consumer, event_id, holder, lease_until, deaths)
+		values ('billing', 'a1', gen_random_uuid(), millrace.clock() + '2 s', 0)`)
+	acked(t, process.deliver("a1", "ann"))
+	alone := 0
+	for _, line := range process.log.Captured()[watermill.InfoLogLevel] {
+		if strings.HasPrefix(line.Msg, "Event runs alone") {
+			alone++
+		}
+	}
+	assert.Contains(t, []int{1, 2}, alone)
+	assert.Equal(t, []string{"a1"}, paid(t, s.db))
 }
 
 func TestProcessesShareTheRate(t *testing.T) {

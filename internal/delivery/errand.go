@@ -31,8 +31,6 @@ import (
 var claimExtendSQL string
 
 const (
-	// busyPause is the time between two looks at an event that another delivery is calling.
-	busyPause = 250 * time.Millisecond
 	// renewalGap leaves time for a second try before a lease ends.
 	renewalGap = external.LeaseTime / 3
 	// firstRenewal is when a claim becomes as short as a lease. A quick call so needs no further statement.
@@ -176,7 +174,7 @@ func (c *Consumer) await(d *Delivery, blocking obstacle) (err error) {
 		if blocking == closedGate {
 			err = e.gate.Wait(ctx, d.untried(), &e.ticket)
 		} else {
-			err = backoff.Sleep(ctx, busyPause)
+			err = e.lease.Wait(ctx)
 		}
 	})
 	switch {

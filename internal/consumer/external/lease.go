@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
 var (
@@ -29,6 +30,11 @@ var (
 
 // LeaseTime is how long a lease lasts without a renewal, and so how long the event of a killed process waits.
 const LeaseTime = 10 * time.Second
+
+// busyPause is the time between two looks at an event that another delivery is calling.
+const busyPause = 250 * time.Millisecond
+
+const heldSQL = "select exists (select from {{schema}}.inbox_call where consumer = $1::text and event_id = $2::text and lease_until > {{schema}}.clock())"
 
 // Event is an event as its delivery has found it in the inbox.
 type Event struct {
@@ -109,6 +115,23 @@ func (l *Lease) Take(ctx context.Context, step string, admitted func() bool) (an
 	}
 	l.stored = true
 	return answer, outcome, record.failed("take the lease", tx.Commit())
+}
+
+// Wait pauses at least once, and until no delivery has the lease. Call it between two tries of Take. Each try passes the crash guard,
+// where a suspect stops all other handlers of its process.
+func (l *Lease) Wait(ctx context.Context) error {
+	for held := true; held; {
+		if err := backoff.Sleep(ctx, busyPause); err != nil {
+			return err
+		}
+		looking, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
+		err := postgres.QueryRow(looking, l.db, l.query(heldSQL), l.event.Consumer, l.event.ID).Scan(&held)
+		cancel()
+		if err != nil {
+			return failure.Infrastructure("wait for the lease of a call", err)
+		}
+	}
+	return nil
 }
 
 // End works like Record.End. It records the outcome even if the lease has ended.
