@@ -50,6 +50,10 @@ type DeadLetter struct {
 	// of an event that a process had no route for: the event was skipped, or left to another process.
 	Skip, UnroutedType string
 
+	// Rounds counts the finished rounds since the event was parked or last replayed. It includes those that event.RetryAfter ended,
+	// which add nothing to Attempts. Only Show sets it.
+	Rounds int
+
 	CreatedAt time.Time
 	UpdatedAt time.Time
 }
@@ -147,7 +151,7 @@ func (s *Store) Show(ctx context.Context, consumer, eventID string) (DeadLetter,
 	if !postgres.IsText(consumer) || !postgres.IsText(eventID) {
 		return DeadLetter{}, fmt.Errorf("inbox: show: %w", ErrNotFound)
 	}
-	err := d.scan(postgres.QueryRow(ctx, s.db, s.query(showSQL), consumer, eventID).Scan, &d.Payload, &tombstone, &headers, &stack, &d.Skip, &d.UnroutedType)
+	err := d.scan(postgres.QueryRow(ctx, s.db, s.query(showSQL), consumer, eventID).Scan, &d.Payload, &tombstone, &headers, &stack, &d.Skip, &d.UnroutedType, &d.Rounds)
 	if errors.Is(err, sql.ErrNoRows) {
 		err = ErrNotFound
 	}

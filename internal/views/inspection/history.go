@@ -72,6 +72,7 @@ type Step struct {
 	Partition *int32    `json:"partition,omitempty"`
 	Offset    *int64    `json:"offset,omitempty"`
 	Attempts  int       `json:"attempts,omitempty"`
+	Rounds    int       `json:"rounds,omitempty"`
 	Deaths    int       `json:"deaths,omitempty"`
 	Replays   int       `json:"replays,omitempty"`
 	Class     string    `json:"error_class,omitempty"`
@@ -226,7 +227,7 @@ func (r *History) consumed(t inbox.Trace) {
 func resultOf(d inbox.DeadLetter) Step {
 	step := Step{
 		At: d.UpdatedAt.UTC(), Source: "inbox", What: d.State, Consumer: d.Consumer, Attempts: d.Attempts, Deaths: d.Deaths, Replays: d.Replays,
-		Class: d.ErrorClass, Error: d.LastError, Owner: d.Owner, ReplayID: d.ReplayID,
+		Rounds: d.Rounds, Class: d.ErrorClass, Error: d.LastError, Owner: d.Owner, ReplayID: d.ReplayID,
 	}
 	switch {
 	case d.Skipped():
@@ -265,6 +266,9 @@ func (s Step) Details() string {
 	}
 	if s.Attempts > 0 {
 		add("attempts %d", s.Attempts)
+	}
+	if s.Rounds > 0 {
+		add("rounds %d", s.Rounds)
 	}
 	if s.Deaths > 0 {
 		add("deaths %d, replays %d", s.Deaths, s.Replays)
