@@ -26,6 +26,11 @@ var constant = map[string]string{
 	"millrace_relay_alive":             "only a bug blocks the relay's loop",
 	"millrace_role_running":            "it ends with its process",
 	"millrace_consumer_foreign_offset": "it is 1 or absent",
+
+	"millrace_consumer_breaker_open":     "the example makes no calls",
+	"millrace_consumer_gate_waiting":     "the example has no rate limit",
+	"millrace_consumer_overdue_handlers": "the example's handler obeys its context",
+	"millrace_pool_used_up":              "the example needs fewer connections than it has",
 }
 
 func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {

@@ -12,17 +12,19 @@ import (
 type monitorSlot = activity.Slot
 
 // activityMetrics show what the consumers of a process are doing at the moment of a scrape.
-type activityMetrics struct{ usedUp, overdue *prometheus.Desc }
+type activityMetrics struct{ usedUp, overdue, waiting, breaker *prometheus.Desc }
 
 func newActivityMetrics() activityMetrics {
 	return activityMetrics{
 		usedUp:  describe("pool_used_up", "1 while all connections of the pool are in use, and callers wait long for one."),
 		overdue: describe("consumer_overdue_handlers", "Handlers and calls that still run after their time limit.", "consumer"),
+		waiting: describe("consumer_gate_waiting", "Deliveries that wait for the rate limit or for a circuit breaker.", "consumer"),
+		breaker: describe("consumer_breaker_open", "1 while a circuit breaker of the consumer is open in this process.", "consumer"),
 	}
 }
 
 func (a activityMetrics) describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{a.usedUp, a.overdue} {
+	for _, d := range []*prometheus.Desc{a.usedUp, a.overdue, a.waiting, a.breaker} {
 		out <- d
 	}
 }
@@ -33,15 +35,18 @@ func (a activityMetrics) collect(monitors []*activity.Monitor, gauge gauge) {
 		return
 	}
 	gauge(a.usedUp, truth(slices.ContainsFunc(monitors, (*activity.Monitor).PoolUsedUp)))
-	sums := map[string]activity.Stats{}
+	overdue, waiting, open := map[string]int{}, map[string]int{}, map[string]bool{}
 	for _, m := range monitors {
 		for name, consumer := range m.Consumers() {
-			sum, stats := sums[name], consumer.Stats()
-			sum.Overdue += stats.Overdue
-			sums[name] = sum
+			stats := consumer.Stats()
+			overdue[name] += stats.Overdue
+			waiting[name] += stats.Waiting
+			open[name] = open[name] || consumer.BreakerOpen()
 		}
 	}
-	for name, sum := range sums {
-		gauge(a.overdue, float64(sum.Overdue), name)
+	for name := range open {
+		gauge(a.overdue, float64(overdue[name]), name)
+		gauge(a.waiting, float64(waiting[name]), name)
+		gauge(a.breaker, truth(open[name]), name)
 	}
 }

@@ -26,7 +26,8 @@ import (
 //
 // The first 30 error classes get their own label value. Further classes, and those longer than 50 bytes, count as "other".
 //
-// Pipeline.Endpoints and router.Router.Observe set all hooks. Only then does the collector also export the pool and the running handlers.
+// Pipeline.Endpoints and router.Router.Observe set all hooks. Only then does the collector also export the pool, overdue
+// handlers and circuit breakers.
 type ConsumerCollector struct {
 	monitorSlot
 

@@ -3,6 +3,7 @@
 package pipeline_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -34,12 +35,18 @@ func TestHealthTellsSlowHandlersFromHungOnes(t *testing.T) {
 	}}
 	slow, hung, paused := testkit.Group(t)+"-slow", testkit.Group(t)+"-hung", testkit.Group(t)+"-paused"
 	testkit.Exec(t, db, "insert into millrace.inbox_pause (consumer, actor, reason) values ($1, 'ann', 'why')", paused)
-	for name, limit := range map[string]time.Duration{slow: time.Hour, hung: 3 * time.Second, paused: time.Hour} {
-		require.NoError(t, p.Consume(name, handlers.ConsumerConfig{HandlerTimeout: limit}, hang))
+	limited, calling := testkit.Group(t)+"-limited", testkit.Group(t)+"-calling"
+	testkit.Exec(t, db, "insert into millrace.inbox_rate (consumer, last_at) values ($1, now())", limited)
+	require.NoError(t, p.Consume(calling, handlers.ConsumerConfig{HandlerTimeout: 3 * time.Second},
+		handlers.Call(handlers.Event[int]{Topic: topic, Type: "asked"}, "send", func(context.Context, string, int) (int, error) { return 0, hang.Handler(nil) }, nil)))
+	for name, config := range map[string]handlers.ConsumerConfig{
+		slow: {HandlerTimeout: time.Hour}, hung: {HandlerTimeout: 3 * time.Second}, paused: {}, limited: {RateLimit: handlers.RateLimit{Events: 1, Per: time.Hour}},
+	} {
+		require.NoError(t, p.Consume(name, config, hang))
 		testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, due_at)
 			select $1, 'parked-' || n, 'parked', $2, '', '{"event_type": "asked"}', now() - interval '1 hour' from generate_series(1, 5) n`, name, topic)
 	}
-	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic, event_type) values ('first', $1, 'asked')", topic)
+	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic, event_type, payload) values ('first', $1, 'asked', '1')", topic)
 	endpoints, err := p.Endpoints(nil)
 	require.NoError(t, err)
 	ended := make(chan error, 1)
@@ -50,7 +57,7 @@ func TestHealthTellsSlowHandlersFromHungOnes(t *testing.T) {
 		endpoints.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 		return response.Body.String()
 	}
-	require.Eventually(t, func() bool { return running.Load() == 10 }, time.Minute, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return running.Load() == 11 }, time.Minute, 10*time.Millisecond)
 	scrape()
 
 	var health string
@@ -60,9 +67,12 @@ func TestHealthTellsSlowHandlersFromHungOnes(t *testing.T) {
 	}, 2*time.Minute, time.Second)
 	require.NotContains(t, health, slow)
 	require.NotContains(t, health, paused)
+	require.NotContains(t, health, limited)
 	shown := scrape()
+	require.Contains(t, shown, `millrace_consumer_gate_waiting{consumer="`+limited+`"} 5`)
+	require.Contains(t, shown, `millrace_consumer_overdue_handlers{consumer="`+calling+`"} 1`)
 	require.Contains(t, shown, `millrace_consumer_overdue_handlers{consumer="`+hung+`"} 5`)
-	require.NotRegexp(t, `stalled_seconds.*-slow.*} \d\d`, shown)
+	require.NotRegexp(t, `stalled_seconds.*-(slow|limited).*} \d\d`, shown)
 	require.Contains(t, shown, "millrace_pool_used_up 0")
 	var named []any
 	for _, line := range logger.Captured()[watermill.ErrorLogLevel] {
@@ -70,5 +80,5 @@ func TestHealthTellsSlowHandlersFromHungOnes(t *testing.T) {
 			named = append(named, line.Fields["event_id"])
 		}
 	}
-	require.ElementsMatch(t, []any{"first", "parked-1", "parked-2", "parked-3", "parked-4"}, named)
+	require.ElementsMatch(t, []any{"first", "first", "parked-1", "parked-2", "parked-3", "parked-4"}, named)
 }

@@ -35,6 +35,7 @@ type consumer struct {
 	publishTopic string
 	inner        []message.HandlerMiddleware
 	config       Config
+	breakers     []*gate.Breaker
 	turns        delivery.Turns
 	errand       delivery.ErrandConfig
 	debezium     bool
@@ -59,7 +60,7 @@ func (r *Router) Consume(name string, config handlers.ConsumerConfig, routes ...
 		routes.Declare(name, r.process)
 		c.handlers[topic] = routes.Handle
 		if !config.NoCircuitBreaker {
-			routes.AddBreakers()
+			c.breakers = slices.AppendSeq(c.breakers, maps.Values(routes.AddBreakers()))
 		}
 	}
 	if config.Parallelism > 0 {
@@ -176,6 +177,9 @@ func (r *Router) add(c *consumer) error {
 	}
 	r.sources = append(r.sources, replays)
 	r.process.Add(c.declared...)
+	for _, breaker := range c.breakers {
+		r.monitor.Consumer(c.name).AddBreaker(breaker.Failing)
+	}
 	r.declared = append(r.declared, c.declared...)
 	r.asksLevel = r.asksLevel || c.config.Isolation == ""
 	return nil

@@ -39,6 +39,7 @@ func TestOneCauseNotifiesOnce(t *testing.T) {
 		return of("outbox_topic_held_seconds", "_x4 0+15x50 stale", `,reason="stalled",topic="`+topic+`"`)
 	}
 	service := in("service", "d", "consumer_measured", always, mails)
+	gated := in("service", "d", "consumer_gate_waiting", "0x3 16x50 0x40", mails)
 	for name, c := range map[string]struct {
 		series [][]string
 		want   []string
@@ -67,6 +68,10 @@ func TestOneCauseNotifiesOnce(t *testing.T) {
 		},
 		"a handler hangs":      {[][]string{stalled, {service}}, []string{"MillracePartitionStalled service"}},
 		"a consumer is paused": {[][]string{stalled, {service, of("inbox_paused_seconds", "_x4 0+15x47 stale", mails)}}, nil},
+		"a rate limit is low":  {[][]string{stalled[2:], {service, gated}}, nil},
+		"a provider is down": {
+			[][]string{stalled[2:], {service, gated, in("service", "d", "consumer_breaker_open", "0x3 1x50 0x40", mails)}}, []string{"MillraceBreakerOpen service"},
+		},
 		"two jobs see a dead consumer": {[][]string{{
 			of("group_members", away, group), stalled[3], in("upkeep", "c", "kafka_up", always),
 			in("upkeep", "c", "group_members", away, group), in("upkeep", "c", "group_lag", "5x100", group),

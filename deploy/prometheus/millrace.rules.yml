@@ -45,6 +45,10 @@ groups:
           millrace:own_paused
             or group by (job, consumer) (millrace_consumer_measured) and on (job) millrace:without_relay and on (consumer) millrace:own_paused
 
+      # A consumer whose events wait on purpose, for its rate limit or a circuit breaker.
+      - record: millrace:gated
+        expr: group by (job, consumer) (max_over_time(millrace_consumer_gate_waiting[2m]) > 0)
+
       # A consumer's lag as other processes see it. If several jobs watch a consumer, those with a relay speak for it.
       - record: millrace:group_lag
         expr: |
@@ -299,6 +303,7 @@ groups:
         expr: |
           sum by (job, consumer) (millrace:group_lag and max by (job, consumer, topic) (changes(millrace_group_committed_offsets[2m])) == 0) > 0
             unless on (consumer) ALERTS{alertname=~"Millrace(ConsumerDown|PartitionStalled|ConsumerOld)", alertstate="firing"}
+            unless on (consumer) millrace:gated
             unless on (job, consumer) millrace:paused
             unless on (job) millrace:outage == 2
         for: 5m
@@ -349,6 +354,7 @@ groups:
         expr: |
           max by (job, consumer, topic) (millrace_consumer_oldest_unfinished_seconds) > 300
             unless on (job, consumer, topic) ALERTS{alertname="MillracePartitionStalled", alertstate="firing"}
+            unless on (job, consumer) millrace:gated
             unless on (job, consumer) millrace:paused
             unless on (job) millrace:outage == 2
         for: 5m
@@ -394,6 +400,16 @@ groups:
         annotations:
           summary: Consumer {{ $labels.consumer }} gives events up.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracedeadlettersgrowing
+
+      - alert: MillraceBreakerOpen
+        expr: |
+          max by (job, consumer) (max_over_time(millrace_consumer_breaker_open[1m])) == 1
+            unless on (job, consumer) millrace:paused
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: The calls of consumer {{ $labels.consumer }} keep failing, so its circuit breaker is open and its events wait.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracebreakeropen
 
       - alert: MillraceCallsUnknown
         expr: max by (job, consumer) (millrace_inbox_unknown_calls) > 0

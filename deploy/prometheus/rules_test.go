@@ -267,6 +267,7 @@ func TestEachAlertRingsForItsTroubleAndForNothingElse(t *testing.T) {
 		{"MillraceBacklogGrowing", 40, []string{of("outbox_pending", "0x39 100000x300"), of("outbox_oldest_pending_seconds", "0x39 0+0.5x300")}}, // too many to be counted
 		{"MillraceEventsQuarantined", 11, []string{of("outbox_parked", "0x39 2x300", `,state="quarantined"`)}},
 		{"MillraceSkippedEvents", 11, []string{of("inbox_skipped_events", "_x40 40x300", group+`,event_type="paid",routed="true"`)}},
+		{"MillraceBreakerOpen", 13, []string{of("consumer_breaker_open", "0x39 1x300", mails)}},
 		{"MillraceCallsUnknown", 11, []string{of("inbox_unknown_calls", "_x40 1x300", mails)}},
 		{"MillraceTimersOverdue", 15, []string{of("outbox_oldest_timer_seconds", "2x39 400x300", `,state="overdue"`)}},
 		{"MillraceSeriesOverdue", 11, []string{of("outbox_series_overdue_seconds", "0x39 600+15x300")}},

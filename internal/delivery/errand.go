@@ -172,6 +172,7 @@ func (c *Consumer) await(d *Delivery, blocking obstacle) (err error) {
 	defer cancel()
 	c.holding(ctx, d, nil, func() {
 		if blocking == closedGate {
+			defer c.config.Activity.Wait(d.watched()).End()
 			err = e.gate.Wait(ctx, d.untried(), &e.ticket)
 		} else {
 			err = e.lease.Wait(ctx)

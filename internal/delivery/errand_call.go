@@ -62,6 +62,7 @@ func (c *Consumer) call(d *Delivery) (outcome []byte, err error) {
 	defer cancel()
 	var ctx context.Context = callContext{d.Message.Context(), txcontext.Without(context.WithoutCancel(e.request.Values))}
 	c.holding(leased, d, e.lease, func() {
+		defer c.config.Activity.Call(d.watched(), c.config.Timeout).End()
 		err = Recover(ctx, func(ctx context.Context) (err error) {
 			outcome, err = e.request.Call(ctx, e.lease.Record(e.request.Step).Key())
 			return err

@@ -1968,7 +1968,8 @@ create index inbox_call_since_idx on "acme_events".inbox_call (since);
 -- One row for each consumer that has had a rate limit.
 create table "acme_events".inbox_rate (
   consumer text collate "C" primary key,
-  last_at  timestamptz not null -- when the newest token may be used
+  last_at  timestamptz not null, -- when the newest token may be used
+  last_gap interval not null default '0' -- the time from that token to the next; it tells an operator's views why nothing runs
 );
 
 -- A call that holds its lease is running, whatever has become of its event.

@@ -158,7 +158,7 @@ func TestAPoolIsUsedUpOnlyIfCallersWaitLong(t *testing.T) {
 				require.False(t, r.monitor.PoolUsedUp())
 				if c.usedUp {
 					require.Len(t, lines, 1)
-					require.Equal(t, "mail: 1", lines[0].Fields["running_attempts"])
+					require.Regexp(t, `^mail: 1 for up to \ds$`, lines[0].Fields["running_attempts"])
 				}
 			})
 		})

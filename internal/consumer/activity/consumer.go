@@ -8,6 +8,7 @@ package activity
 import (
 	"context"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -40,6 +41,7 @@ type Consumer struct {
 	busy     time.Time            // the end of the last span that explained a wait
 	parked   map[string]time.Time // by topic: the end of the last span of a parked event
 	hindered map[string]time.Time // by id: when the database last failed the event's attempt
+	breakers []func() bool
 }
 
 type kind uint8
@@ -200,10 +202,26 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
+// AddBreaker adds the function that tells whether a circuit breaker is open.
+func (c *Consumer) AddBreaker(open func() bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.breakers = append(c.breakers, open)
+}
+
+// BreakerOpen reports whether one of the consumer's circuit breakers is open.
+func (c *Consumer) BreakerOpen() bool {
+	c.mu.Lock()
+	breakers := c.breakers
+	c.mu.Unlock()
+	return slices.ContainsFunc(breakers, func(open func() bool) bool { return open() })
+}
+
 // Stats counts the spans of a consumer.
 type Stats struct {
 	Attempts int
-	Overdue  int // attempts and calls that have outlived their time limit
+	Longest  time.Duration // of those attempts
+	Overdue  int           // attempts and calls that have outlived their time limit
 	Waiting  int
 }
 
@@ -218,6 +236,7 @@ func (c *Consumer) Stats() (stats Stats) {
 			stats.Overdue++
 		case s.kind == handling:
 			stats.Attempts++
+			stats.Longest = max(stats.Longest, now.Sub(s.began))
 		case s.kind == waiting:
 			stats.Waiting++
 		}

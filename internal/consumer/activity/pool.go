@@ -63,8 +63,8 @@ func (m *Monitor) lookAtPool() {
 	}
 	var attempts []string
 	for name, c := range m.Consumers() {
-		if n := c.Stats().Attempts; n > 0 {
-			attempts = append(attempts, fmt.Sprintf("%s: %d", name, n))
+		if stats := c.Stats(); stats.Attempts > 0 {
+			attempts = append(attempts, fmt.Sprintf("%s: %d for up to %s", name, stats.Attempts, stats.Longest.Round(100*time.Millisecond)))
 		}
 	}
 	slices.Sort(attempts)

@@ -152,7 +152,9 @@ func (b behind) concerns() []Concern {
 		lines:  each(b.consumers, "Consumer is behind", "lag"),
 		Detail: "Look for a slow handler, or start more processes.", Outlook: b.slowest.outlook("handled")}
 	switch {
-	case b.slowest.out == 0:
+	case b.left == 0 && !slices.ContainsFunc(b.consumers, func(c Consumer) bool { return !c.limited }):
+		c.Detail = "The consumer keeps to a rate limit. More processes do not raise that."
+	case b.slowest.out == 0 && !slices.ContainsFunc(b.consumers, func(c Consumer) bool { return c.calling }):
 		c.Detail = "Nothing was handled in the last " + prose.Span(present) + ". Check that the program runs: a killed process stays in its Kafka group for a while."
 	case b.left > 0:
 		c.Title = who(b.consumers, "is", "are") + " catching up; " + lag.waiting() + ", about " + prose.Span(b.left) + " left"

@@ -22,6 +22,7 @@ type Consumer struct {
 	forgotten, stuck bool
 	working          bool  // it has handled or skipped an event in the last minute
 	deadMember       bool  // its events wait, because its group waits for a member
+	limited, calling bool  // it takes the tokens of a rate limit; a call of it runs within its time limit
 	elsewhere        bool  // it is away from this topic, and reads others
 	failed           int64 // in the last minute
 	pace             pace
@@ -102,7 +103,7 @@ func (c *Consumer) compare(groups []progress.Group, members progress.Members, at
 	case len(c.Partitions) > 0 && members.Ignore(c.Name, c.Topic):
 		c.State, c.elsewhere = "away", true
 	case c.Lag > 0:
-		c.State, c.stuck = "behind", c.LastActive == nil || time.Since(*c.LastActive) > standstill
+		c.State, c.stuck = "behind", !c.limited && !c.calling && (c.LastActive == nil || time.Since(*c.LastActive) > standstill)
 	case len(c.Partitions) > 0:
 		c.State = "up to date"
 	}

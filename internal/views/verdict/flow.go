@@ -3,6 +3,7 @@ package verdict
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
@@ -95,9 +96,15 @@ func (f *Flow) readConsumers(ctx context.Context, r *reading.Reader) {
 		return []any{&c.Name, &c.Topic, &c.LastActive, &c.Parked, &c.Blocked, &c.forgotten}
 	})
 	f.signs = reading.Rows(ctx, r, progress.SignsSQL, (*progress.Signs).Fields)
+	type reason struct {
+		consumer string
+		limited  bool
+	}
+	occupied := reading.Rows(ctx, r, r.File("occupied"), func(o *reason) []any { return []any{&o.consumer, &o.limited} }, r.Now, present.Seconds())
 	listed := map[[2]string]*Consumer{}
 	for n, c := range f.Consumers {
 		listed[[2]string{c.Name, c.Topic}] = &f.Consumers[n]
+		f.Consumers[n].limited, f.Consumers[n].calling = slices.Contains(occupied, reason{c.Name, true}), slices.Contains(occupied, reason{c.Name, false})
 	}
 	of := func(name, topic string) *Consumer { return cmp.Or(listed[[2]string{name, topic}], new(Consumer)) }
 	for _, c := range paces {

@@ -404,9 +404,11 @@ func TestOutcomesAreRecordedByFilter(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, testkit.As(t, dsn, migrations.Operator))
 	testkit.Exec(t, db, `insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state, begun_at)
-		select 'billing', n, step, 'k', 'begun', now() - n * interval '10 h' from generate_series(1, 4) n, unnest('{charge,mail}'::text[]) step`)
+		select 'billing', n, step, 'k', 'begun', now() - n * interval '10 h' from generate_series(1, 5) n, unnest('{charge,mail}'::text[]) step`)
+	testkit.Exec(t, db, "insert into millrace.inbox_call (consumer, event_id, holder, lease_until, deaths) values ('billing', '4', gen_random_uuid(), now() + interval '1 h', 0)")
 	record := []string{"calls", "record", "--outcome", "sent", "--reason", "why"}
-	some := slices.Clip(append(record, "--step", "mail", "--since", "35h", "--until", "15h"))
+	require.Contains(t, do(5, append(record, "4", "--step", "mail")...).stderr, "still be running")
+	some := slices.Clip(append(record, "--step", "mail", "--since", "45h", "--until", "15h"))
 	do(2, append(record, "--yes")...)
 	do(2, append(record, "1", "2", "--step", "mail")...)
 	do(2, some...)

@@ -6,10 +6,11 @@ with asked as materialized (
   select $2::bigint * interval '1 microsecond' as gap, $2::bigint * ($3::integer - 1) * interval '1 microsecond' as span,
          $4::bigint * interval '1 microsecond' as horizon, set_config('synchronous_commit', 'off', true)
 ), reserved as (
-  insert into {{schema}}.inbox_rate as r (consumer, last_at)
-  select $1::text, {{schema}}.clock() + span from asked
+  insert into {{schema}}.inbox_rate as r (consumer, last_at, last_gap)
+  select $1::text, {{schema}}.clock() + span, gap from asked
       on conflict (consumer) do update
-     set last_at = (select greatest(least(r.last_at + gap, {{schema}}.clock() + horizon), {{schema}}.clock()) + span from asked)
+     set last_at = (select greatest(least(r.last_at + gap, {{schema}}.clock() + horizon), {{schema}}.clock()) + span from asked),
+         last_gap = excluded.last_gap
    where (select r.last_at + gap <= {{schema}}.clock() + horizon or r.last_at > {{schema}}.clock() + 2 * horizon from asked)
   returning last_at
 )

@@ -1,0 +1,32 @@
+package verdict
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+func TestOnlyAnUnexplainedWaitIsNoProgress(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	var groups []progress.Group
+	for _, name := range []string{"limited", "token unused", "calling", "call hangs"} {
+		testkit.Exec(t, db, "insert into millrace.inbox_subscription (consumer, topic) values ($1, 'orders')", name)
+		groups = append(groups, progress.Group{Group: name, State: "Stable", Partitions: []progress.Partition{{Topic: "orders", End: 100}}})
+	}
+	testkit.Exec(t, db, `
+		insert into millrace.inbox_rate values ('limited', now() - interval '5 min', '1 h'), ('token unused', now() - interval '5 min', '1 s');
+		insert into millrace.inbox_call (consumer, event_id, deaths, lease_until) values ('calling', 'e', 0, now() + interval '1 h'), ('call hangs', 'e', 0, now())`)
+	source, err := NewSource(testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Operator)), "millrace")
+	require.NoError(t, err)
+	f, err := source.Flow(t.Context())
+	require.NoError(t, err)
+	out, in := NewOutflow(f, Sample{}, nil), NewInflow(f, nil, Kafka{answered: true, groups: groups})
+	require.Equal(t, []Line{
+		{"Consumer makes no progress: call hangs", "lag"}, {"Consumer makes no progress: token unused", "lag"},
+		{"Consumer is behind: calling", "lag"}, {"Consumer is behind: limited", "lag"},
+	}, Judge(&out, &in, nil).Lines())
+}
