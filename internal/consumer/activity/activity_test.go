@@ -102,6 +102,8 @@ func TestQuickOrHinderedAttemptsHideNoStall(t *testing.T) {
 		first := r.Run(record("locked", 0), limit)
 		pass(limit)
 		first.EndAttempt(true)
+		r.Run(record("next key", 0), limit)
+		r.Run(record("quick", 0), limit).End()
 		r.Run(record("locked", 0), limit)
 		pass(limit)
 		r.Run(record("quick", 0), limit).End()

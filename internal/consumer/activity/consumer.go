@@ -41,6 +41,7 @@ type Consumer struct {
 	busy     time.Time            // the end of the last span that explained a wait
 	parked   map[string]time.Time // by topic: the end of the last span of a parked event
 	hindered map[string]time.Time // by id: when the database last failed the event's attempt
+	troubled bool                 // the database has failed the latest attempt
 	breakers []func() bool
 }
 
@@ -59,7 +60,7 @@ type span struct {
 	kind     kind
 	began    time.Time
 	limit    time.Duration
-	futile   bool // the database has failed the event's previous attempt, so this one is no sign of progress
+	futile   bool // the database has failed the previous attempt of the event or the consumer, so this one shows no progress
 	reported bool
 }
 
@@ -105,7 +106,7 @@ func (c *Consumer) begin(s span) Span {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s.kind == handling {
-		_, s.futile = c.hindered[s.ID]
+		s.futile = c.troubled || !c.hindered[s.ID].IsZero()
 	}
 	if len(c.free) == 0 {
 		c.spans, c.free = append(c.spans, span{}), append(c.free, len(c.spans))
@@ -130,8 +131,10 @@ func (s Span) EndAttempt(hindered bool) {
 	defer c.mu.Unlock()
 	ended := &c.spans[s.place]
 	if ended.futile = hindered; hindered {
+		c.troubled = true
 		c.hindered[strings.Clone(ended.ID)] = now // the id may share its memory with the whole record
 	} else if ended.kind == handling {
+		c.troubled = false
 		delete(c.hindered, ended.ID)
 	}
 	if ended.explains(now) {
