@@ -67,7 +67,7 @@ func (r *Router) parkedHealth(ctx context.Context, declared []roster.Subscriptio
 	idle := slices.DeleteFunc(slices.Clone(declared), func(s roster.Subscription) bool {
 		consumer := r.monitor.Consumer(s.Consumer)
 		if pause.Of(r.db, r.config.Schema).Has(s.Consumer) {
-			consumer.Excuse()
+			consumer.ExcuseParked(s.Topic)
 		}
 		return time.Since(consumer.ParkedBusyUntil(s.Topic)) < patience
 	})

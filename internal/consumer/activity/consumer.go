@@ -146,11 +146,11 @@ func (s Span) EndAttempt(hindered bool) {
 	*ended, c.free = span{}, append(c.free, s.place)
 }
 
-// Excuse notes a reason outside the consumer for which its events have waited until now, such as a pause.
-func (c *Consumer) Excuse() {
+// ExcuseParked notes a reason outside the consumer for which parked events have waited until now, such as a pause.
+func (c *Consumer) ExcuseParked(topic string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.busy = time.Now()
+	c.parked[topic] = time.Now()
 }
 
 // BusyUntil returns the last moment at which a partition's records had a good reason to wait: a slow handler within its time limit, or
