@@ -171,8 +171,8 @@ func (c *Consumer) await(d *Delivery, blocking obstacle) (err error) {
 	ctx, cancel := c.untilStopping(d.ctx)
 	defer cancel()
 	c.holding(ctx, d, nil, func() {
+		defer c.config.Activity.Wait(d.watched()).End()
 		if blocking == closedGate {
-			defer c.config.Activity.Wait(d.watched()).End()
 			err = e.gate.Wait(ctx, d.untried(), &e.ticket)
 		} else {
 			err = e.lease.Wait(ctx)

@@ -95,7 +95,7 @@ func (c *Consumer) Call(e Event, limit time.Duration) Span {
 	return c.begin(span{Event: e, kind: calling, limit: limit})
 }
 
-// Wait begins a wait at the gate, which has no time limit.
+// Wait begins a wait at the gate, or for the call of another delivery. It has no time limit.
 func (c *Consumer) Wait(e Event) Span { return c.begin(span{Event: e, kind: waiting}) }
 
 func (c *Consumer) begin(s span) Span {
