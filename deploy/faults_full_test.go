@@ -64,6 +64,14 @@ func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {
 		l.await("millrace_inbox_unknown_calls > " + strconv.Itoa(n))
 	}
 
+	t.Log("two events were skipped before their route came")
+	l.execute("insert into millrace.inbox_process (consumer, topic, process, name, types, others) values ('mail', 'mails', gen_random_uuid(), 'p', '{asked}', false)")
+	for n := range 2 {
+		l.execute(`insert into millrace.inbox (consumer, event_id, topic, state, payload_hash, skip, unrouted_type)
+			values ('mail', gen_random_uuid(), 'mails', 'done', '', 'open', 'asked')`)
+		l.await(`millrace_inbox_skipped_events{routed="true"} > ` + strconv.Itoa(n))
+	}
+
 	t.Log("the relay loses PostgreSQL")
 	letIn := l.lockOut(role)
 	l.await("millrace_database_up == 0", "millrace_relay_wake_up_connected == 0", "millrace_relay_lease_losses_total > 0")
