@@ -38,7 +38,8 @@ type oracle struct {
 type sight struct {
 	now     time.Duration
 	effects map[pair]int
-	stored  map[pair]bool // dead or waiting, with the payload
+	dead    map[pair]int
+	waiting map[pair]int // parked or blocked
 	outbox  map[string]bool
 	inTopic map[string]bool
 }
@@ -180,7 +181,8 @@ func (o *oracle) reconciled(open []finding, namesSkips func(consumer string) boo
 			case !d.due || !o.lacks(consumer, e, d):
 			case slices.ContainsFunc(open, func(f finding) bool { return f.covers(consumer, e) }):
 			case d.logged && !o.outbox[e.id]: // no run can know of it
-			case (d.failed || d.skipped > 0) && o.stored[pair{consumer, e.id}]: // it is a dead letter, or was refilled
+			case o.waiting[pair{consumer, e.id}] > 0: // for the next shift, as after a refill
+			case d.failed && o.dead[pair{consumer, e.id}] > 0:
 			case d.skipGone():
 			case d.skipped > 0 && (skipsNamed || namesSkips(consumer)):
 				skipsNamed = true

@@ -272,16 +272,9 @@ func (w *world) backUp(home string) {
 
 // observe shows the oracle what is there now.
 func (w *world) observe() {
-	s := sight{now: w.now, effects: map[pair]int{}, stored: map[pair]bool{}, outbox: map[string]bool{}, inTopic: map[string]bool{}}
-	for _, db := range w.db {
-		for _, effect := range db.column("select consumer || ' ' || event_id from effect") {
-			consumer, id, _ := strings.Cut(effect, " ")
-			s.effects[pair{consumer, id}]++
-		}
-		for _, row := range db.column("select consumer || ' ' || event_id from millrace.inbox where state in ('dead', 'parked', 'blocked') and payload is not null") {
-			consumer, id, _ := strings.Cut(row, " ")
-			s.stored[pair{consumer, id}] = true
-		}
+	s := sight{
+		now: w.now, effects: w.count("effect"), outbox: map[string]bool{}, inTopic: map[string]bool{},
+		dead: w.count("millrace.inbox where state = 'dead' and payload is not null"), waiting: w.count("millrace.inbox where state in ('parked', 'blocked')"),
 	}
 	for _, id := range w.db[shop].column("select event_id from millrace.outbox") {
 		s.outbox[id] = true
@@ -292,4 +285,16 @@ func (w *world) observe() {
 		}
 	}
 	w.oracle.saw(s)
+}
+
+// count counts rows of both databases by consumer and event.
+func (w *world) count(rows string) map[pair]int {
+	counts := map[pair]int{}
+	for _, db := range w.db {
+		for _, row := range db.column("select consumer || ' ' || event_id from " + rows) {
+			consumer, id, _ := strings.Cut(row, " ")
+			counts[pair{consumer, id}]++
+		}
+	}
+	return counts
 }
