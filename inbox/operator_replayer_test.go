@@ -150,12 +150,12 @@ func TestAReplayDoesNotCountASkipAsDone(t *testing.T) {
 	testkit.Exec(t, db, "update millrace.replay_event set result = 'released', at = now(); update millrace.replay set state = 'stopped'")
 	job, err := store.ReplayJob(t.Context(), job.ID)
 	require.NoError(t, err)
-	require.EqualValues(t, 1, job.Skipped)
+	require.Equal(t, 1, job.Skipped)
 
 	testkit.Exec(t, db, "update millrace.replay set state = 'running'")
 	job, err = newReplayer(t, db, inbox.ReplayerConfig{}).Drive(t.Context(), job.ID)
 	require.NoError(t, err)
-	require.EqualValues(t, 1, job.Skipped)
+	require.Equal(t, 1, job.Skipped)
 }
 
 func TestAReplayReleasesNoFasterThanItMay(t *testing.T) {
