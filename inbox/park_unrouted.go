@@ -27,7 +27,7 @@ var (
 	dismissSQL string
 )
 
-// attemptedSQL is true for a claimed row that a handler has had. The counters cannot tell, because event.RetryAfter uses no attempt.
+// attemptedSQL is true for a claimed row that a handler has attempted. The counters cannot tell, because event.RetryAfter uses no attempt.
 const attemptedSQL = "(i.error_class is not null or i.deaths > 0) and i.stack is distinct from '" + roster.NoHandler + "'"
 
 // The values of DeadLetter.Skip. The row of a skipped event has the state "done", although no handler has run.

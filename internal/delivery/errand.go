@@ -33,7 +33,7 @@ var claimExtendSQL string
 const (
 	// renewalGap leaves time for a second try before a lease ends.
 	renewalGap = external.LeaseTime / 3
-	// firstRenewal is when a claim becomes as short as a lease. A quick call so needs no further statement.
+	// firstRenewal is when a claim becomes as short as a lease. A call that ends sooner needs no renewal.
 	firstRenewal = 50 * time.Millisecond
 )
 

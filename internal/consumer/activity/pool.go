@@ -20,7 +20,7 @@ const (
 	// longWait is the mean wait for a connection from which a full pool does harm. A busy pool is often full for a moment.
 	longWait = 100 * time.Millisecond
 
-	// So many looks in a row change the verdict on a pool. The end takes longer, so that a pool at its limit logs few lines.
+	// These numbers of readings in a row change the verdict on a pool. The end takes longer, so that a pool at its limit logs few lines.
 	looksToBegin, looksToEnd = 3, 10
 )
 

@@ -49,7 +49,7 @@ func (e *Presumed) Note(insertedAsSkip bool, err error) {
 // Inserted reports whether the running transaction has inserted the row as a skip. e may be nil.
 func (e *Presumed) Inserted() bool { return e != nil && e.inserted.Load() }
 
-// Retract makes the row that of an event which has taken effect.
+// Retract undoes the skip, so the row says that the event has taken effect.
 func (e *Presumed) Retract(ctx context.Context, tx *sql.Tx) error {
 	_, err := tx.ExecContext(ctx, postgres.Statement(retractSQL, e.process.schema), e.consumer, e.eventID)
 	return err

@@ -2,7 +2,7 @@ package postgres
 
 // The row of a skipped event has the state 'done', because released programs know no other. So that state alone means only that the
 // consumer is finished with the event. A statement that means more uses one of these conditions on an inbox row with the alias i.
-// They are no SQL functions, because they also run in the databases of peers, which may have an older format.
+// They are not SQL functions, because they also run in the databases of peers, which may have older tables.
 const (
 	// tookEffect is {{took_effect}}: a handler has committed for the event.
 	tookEffect = `(i.state = 'done' and not {{skipped}})`

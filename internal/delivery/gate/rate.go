@@ -40,7 +40,7 @@ type Rate struct {
 	reserved int64
 }
 
-// NewRate returns the limit of so many events for each period.
+// NewRate returns a Rate that allows the given number of events in each period.
 func NewRate(db *sql.DB, schema, consumer string, events int, per time.Duration) *Rate {
 	return &Rate{
 		db: db, statement: postgres.Statement(reserveSQL, schema), consumer: consumer,

@@ -1,4 +1,4 @@
-// Package calls finds the calls of handlers.External whose outcome is unknown, and records what an operator has learned of them.
+// Package calls finds the calls of handlers.Call and handlers.External whose outcome is unknown, and records an operator's outcome.
 //
 // The view external_unknown decides which calls count: those that have begun, and whose event is no longer being attempted.
 package calls
