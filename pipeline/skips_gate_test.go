@@ -327,3 +327,28 @@ func TestSkipsWorkWithEarlierGrants(t *testing.T) {
 	require.Len(t, lines, 1)
 	require.Contains(t, lines[0].Msg, "migrate grants")
 }
+
+func TestAShutdownLosesNoEventBehindMiddlewareThatCopies(t *testing.T) {
+	s := newSkipper(t, release{})
+	arrived := make(chan struct{}, 1)
+	s.outer = []message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) { return h(msg.CopyWithContext()) }
+	}}
+	s.config.Middleware = []message.HandlerMiddleware{func(message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			arrived <- struct{}{}
+			<-event.Stopping(msg.Context())
+			return nil, errors.New("try again")
+		}
+	}}
+	p := s.run()
+	testkit.Produce(t, s.record(0, "placed"), s.record(releaseKeys, "placed"))
+	testkit.Receive(t, arrived)
+	require.NoError(t, p.Close())
+
+	applied := make(chan string, 2)
+	s.config.Middleware = nil
+	s.service.OnApplied = func(_ string, msg *message.Message) { applied <- string(msg.Payload) }
+	s.run()
+	require.Equal(testkit.Promise(t), "0", testkit.Receive(t, applied))
+}

@@ -50,6 +50,7 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery/fate"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/internal/process/guard"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // report tells the trace and the hooks what the inbox has made of an attempt, or of a member of a slice.
@@ -187,6 +188,9 @@ func Interrupted(ctx context.Context, msg *message.Message, err error) error {
 		d.Identify("")
 		logRepeats(guard.OrStandardError(nil), nil, &d,
 			fmt.Errorf("its context ends before each delivery does: move Timeout after Drain, and look at the subscriber's own limit: %w", err))
+	}
+	if place := transport.PlaceOf(ctx); place != nil {
+		place.Message.Nack() // msg may be a copy, whose nack the subscriber would not see
 	}
 	if msg.Nack() {
 		return nil

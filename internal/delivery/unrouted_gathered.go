@@ -66,7 +66,6 @@ func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 		}
 	}
 	if !before.Await(d.ctx) {
-		place.Message.Nack() // d may have a copy, whose nack the subscriber would not see
 		return errOutOfTurn
 	}
 	return alone(d)
