@@ -20,7 +20,7 @@ func (c *console) recordCall(ctx context.Context, ch *change) error {
 	}
 	call := found[0]
 	ch.Rows = []previewRow{{"Idempotency key", call.Key}}
-	text := ch.ask("outcome", "The outcome, as the handler's call would have returned it; empty for nil", "")
+	text := ch.ask("outcome", "The outcome, as the handler's call would have returned it, usually as JSON; empty for nil", "")
 	if !ch.answered() {
 		return nil
 	}

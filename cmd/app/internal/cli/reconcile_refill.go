@@ -219,7 +219,7 @@ func incomplete(r ledger.RefillReport) error {
 			"If another service wrote them, run the command there with --peer. Otherwise give them up with: millrace inbox dismiss%s",
 			command.ErrPartly, r.Unavailable, unread)
 	case unread != "":
-		return fmt.Errorf("%w: these parts of the archive could not be read, and may have events of the topic%s", command.ErrPartly, unread)
+		return fmt.Errorf("%w: these parts of the archive or of Kafka could not be read, and may have events of the topic%s", command.ErrPartly, unread)
 	}
 	return nil
 }

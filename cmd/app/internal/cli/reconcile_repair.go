@@ -130,7 +130,8 @@ func (a *app) repair(ctx context.Context, db *sql.DB, l *ledger.Ledger, c config
 	case err != nil && (done.Sent > 0 || errors.Is(err, ledger.ErrRefused)):
 		err = errors.Join(command.ErrPartly, err)
 	case err == nil && done.Sent < done.Count:
-		err = fmt.Errorf(`%w: %d events were erased or are no longer in the outbox, or grew too old meanwhile: end their findings with "millrace reconcile explain"`,
+		err = fmt.Errorf(`%w: %d events were erased or are no longer in the outbox, or grew too old meanwhile: `+
+			`deliver the old ones with "millrace reconcile refill", then end their findings with "millrace reconcile explain"`,
 			command.ErrPartly, done.Count-done.Sent)
 	}
 	return errors.Join(err, a.repaired(report))

@@ -58,7 +58,7 @@ func (c Commands) newCallsList() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List calls whose outcome is unknown, oldest first",
-		Long: `Lists the calls of handlers.External that have begun, have no recorded outcome, and whose event is no longer being
+		Long: `Lists the external calls that have begun, have no recorded outcome, and whose event is no longer being
 attempted. Such a call may or may not have taken effect. Ask the other system about its idempotency key.
 
 If the event has no inbox row, its call is listed an hour after the last attempt.`,
@@ -109,6 +109,7 @@ func (c Commands) newCallsRecord() *cobra.Command {
 		Short: "Record the missing outcome of a call, or of many",
 		Long: `Records the outcome of a call from "calls list". If the event is handled again, its handler gets this outcome and does
 not make the call. So give the bytes that the handler's call would have returned. You cannot change them afterwards.
+For handlers.Call, give the result as JSON, unless it is a []byte or a protobuf message.
 
 If the call did not take effect and you still want it made, record nothing: replay the event with "dlq replay".
 If the event has several unknown calls, choose one with --consumer and --step.
