@@ -9,7 +9,7 @@ import (
 )
 
 // monitorSlot holds the monitors of the routers that a collector observes.
-type monitorSlot = activity.Slot
+type monitorSlot = activity.Slot //nolint:unused // package activity calls its unexported method
 
 // activityMetrics show what the consumers of a process are doing at the moment of a scrape.
 type activityMetrics struct{ usedUp, overdue, waiting, breaker *prometheus.Desc }

@@ -29,7 +29,7 @@ import (
 // Pipeline.Endpoints and router.Router.Observe set all hooks. Only then does the collector also export the pool, overdue
 // handlers and circuit breakers.
 type ConsumerCollector struct {
-	monitorSlot
+	monitorSlot //nolint:unused // it makes the collector an activity.Holder
 
 	activity   activityMetrics
 	effect     *prometheus.HistogramVec

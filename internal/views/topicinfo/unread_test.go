@@ -16,8 +16,8 @@ func TestUnreadSince(t *testing.T) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(testkit.Kafka(t)...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	require.NoError(t, err)
 	defer client.Close()
-	hoursAgo := func(n time.Duration) time.Time { return now.Add(-n * time.Hour) }
-	for partition, ages := range [][]time.Duration{{90, 50, 1}, {70, 0}} {
+	hoursAgo := func(n int) time.Time { return now.Add(-time.Duration(n) * time.Hour) }
+	for partition, ages := range [][]int{{90, 50, 1}, {70, 0}} {
 		for _, age := range ages {
 			record := &kgo.Record{Topic: topic, Partition: int32(partition), Timestamp: hoursAgo(age)}
 			require.NoError(t, client.ProduceSync(t.Context(), record).FirstErr())

@@ -59,7 +59,7 @@ func (s *Sample) read(ctx context.Context, r *reading.Reader, period time.Durati
 	var strides []int64
 	for n, most := range []int64{128, 1024, 256} {
 		// A power of two changes seldom, so that two readings choose the same events.
-		strides = append(strides, 1<<bits.Len64(uint64((edges[n+1]-edges[n])/most))) //nolint:gosec // the edges are sorted
+		strides = append(strides, 1<<bits.Len64(uint64((edges[n+1]-edges[n])/most)))
 	}
 	s.events = reading.Rows(ctx, r, r.File("sample"), func(e *sampled) []any {
 		return []any{&e.weight, &e.topic, &e.due, &e.sent, &e.partition, &e.offset, &e.consumers, &e.received}

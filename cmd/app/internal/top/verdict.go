@@ -51,7 +51,7 @@ func (s *sampler) readVerdict(ctx context.Context, o overview) (verdict.Verdict,
 	dead, more, deadErr := verdict.DeadLetters(limited, s.db, s.schema)
 	ask := func(consumers []verdict.Consumer) (verdict.Kafka, error) {
 		if s.groups == nil || o.kafkaErr != nil {
-			return verdict.Kafka{}, nil
+			return verdict.Kafka{}, nil //nolint:nilerr // the outflow reports that error
 		}
 		return verdict.ReadKafka(ctx, s.groups.client, consumers)
 	}
