@@ -113,7 +113,11 @@ func (w *world) repair() {
 		}
 	}
 	w.millrace(shop, "reconcile repair --rate 10000 --reason year --yes")
-	w.readTopics(w.t.Context())
+	for _, topic := range topics {
+		for _, r := range w.broker.read(w.t.Context(), topic, w.now) {
+			w.oracle.resent(r.eventID)
+		}
+	}
 }
 
 func (w *world) purge(home string, override bool) {

@@ -128,6 +128,16 @@ func (o *oracle) owed(consumer string, visit func(*fact, *debt)) {
 	}
 }
 
+// resent follows a repair's copy. A consumer that lacks the event can read that copy only in its next shift.
+func (o *oracle) resent(id string) {
+	o.sent(id)
+	for consumer := range o.readers {
+		if d := o.debts[pair{consumer, id}]; d != nil && o.effects[pair{consumer, id}] == 0 {
+			d.due = false
+		}
+	}
+}
+
 // ran follows a shift of the consumer. It checks the first rule for doubled effects.
 func (o *oracle) ran(consumer string, caughtUp, loggedError bool) {
 	r := o.readers[consumer]
