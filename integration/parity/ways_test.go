@@ -92,7 +92,7 @@ func (r *run) onRouter() testkit.Component {
 	return rt
 }
 
-// callRoute runs the scenario's handler as then. Whatever becomes of an event, its call must not be repeated.
+// callRoute runs the scenario's handler as the function then. No scenario may repeat the call of an event.
 func (r *run) callRoute() handlers.Route {
 	return handlers.Call(r.declared(), "step", func(_ context.Context, key string, e thing) (string, error) {
 		assert.Equal(r.t, 1, r.count(key), "calls for %s", e.Name)
