@@ -61,7 +61,7 @@ func TestWrongImportsAreFound(t *testing.T) {
 		{graph{"./inbox": {"./internal/new"}, "./internal/new": {"github.com/twmb/franz-go/pkg/kgo"}}, "another broker"},
 		{graph{"./outbox/internal/engine": {"net/http"}}, "no I/O"},
 		{graph{"./lab": {"./event", "./inbox"}}, "trusts nothing"},
-		{graph{"./cmd/app/internal/crash": {"./internal/new"}}, "public packages"},
+		{graph{"./cmd/app/internal/trials/crash": {"./internal/new"}}, "public packages"},
 		{graph{"./otel": {"./internal/new"}}, "apart from the root module"},
 	} {
 		if found := c.imports.violations(); assert.Len(t, found, 1, "%v", c.imports) {

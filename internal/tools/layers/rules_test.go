@@ -51,9 +51,9 @@ var bans = []ban{
 		never: ". github.com/spf13", but: "./event ./lab",
 	},
 	{
-		why: "the lab's processes are a program on the public packages", in: "./cmd/app/internal/crash",
+		why: "the lab's processes are a program on the public packages", in: "./cmd/app/internal/trials/crash",
 		never: "./internal ./cmd/app/internal",
-		but:   "./internal/process/backoff ./internal/database/postgres ./internal/tools/child ./cmd/app/internal/broker ./cmd/app/internal/crash",
+		but:   "./internal/process/backoff ./internal/database/postgres ./internal/tools/child ./cmd/app/internal/broker ./cmd/app/internal/trials/crash",
 	},
 	{
 		why: "users download this module apart from the root module, whose internal packages may change", in: "./otel ./kafka/mskiam",

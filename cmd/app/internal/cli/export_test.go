@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/cmd/app/internal/demo"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/demo"
 	"github.com/millrace-go/millrace/lab"
 )
 

@@ -13,10 +13,10 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/adopt"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/control"
-	"github.com/millrace-go/millrace/cmd/app/internal/crash"
 	"github.com/millrace-go/millrace/cmd/app/internal/dev"
 	"github.com/millrace-go/millrace/cmd/app/internal/top"
 	"github.com/millrace-go/millrace/cmd/app/internal/trials"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/crash"
 )
 
 // Main runs one command and returns its exit code. The first interrupt stops it cleanly, a second one at once.

@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/demo"
 	"github.com/millrace-go/millrace/cmd/app/internal/input"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/demo"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/tools/service"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/spf13/cobra"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/bench"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/bench"
 )
 
 // consumeReport begins with the figures for one transaction per event. Its limit is Watermill's stock router.

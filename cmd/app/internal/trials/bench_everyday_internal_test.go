@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/bench"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/bench"
 )
 
 func TestEverydayComparesWithinEachRound(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/cmd/app/internal/demo"
 	"github.com/millrace-go/millrace/cmd/app/internal/input"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/demo"
 	"github.com/millrace-go/millrace/cmd/app/internal/web"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/console"

@@ -7,7 +7,7 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/cmd/app/internal/demo"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/demo"
 )
 
 // demoReport is the result of the demo. The field names are a contract.

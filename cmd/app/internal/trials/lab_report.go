@@ -11,7 +11,7 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/cmd/app/internal/crash"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/crash"
 )
 
 // labReport is the result of the lab. The field names are a contract.

@@ -19,7 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/cmd/app/internal/crash"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/crash"
 )
 
 type labSumFlags struct {

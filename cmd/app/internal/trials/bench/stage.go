@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
-	"github.com/millrace-go/millrace/cmd/app/internal/relayprocess"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/relayprocess"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/kafka"

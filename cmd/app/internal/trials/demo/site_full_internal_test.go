@@ -34,7 +34,7 @@ import (
 )
 
 const (
-	root = "../../../.."
+	root = "../../../../.."
 
 	// sitePatience covers the start of a JVM on a busy machine.
 	sitePatience = 4 * time.Minute

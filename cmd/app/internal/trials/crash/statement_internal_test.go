@@ -22,7 +22,7 @@ func TestStatementsAreToldByTheirMarks(t *testing.T) {
 	}
 	got := map[statement][]string{}
 	for _, folder := range []string{"inbox", "outbox", "outbox/internal/tables", "retention", "ledger", "internal/consumer/external"} {
-		files, err := filepath.Glob(filepath.Join("..", "..", "..", "..", folder, "sql", "*.sql"))
+		files, err := filepath.Glob(filepath.Join("..", "..", "..", "..", "..", folder, "sql", "*.sql"))
 		require.NoError(t, err)
 		require.NotEmpty(t, files)
 		for _, file := range files {

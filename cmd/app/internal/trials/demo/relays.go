@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/relayprocess"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/relayprocess"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/child"
 )

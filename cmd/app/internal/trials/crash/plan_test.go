@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/crash"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/crash"
 )
 
 // Seeds one after the other try every action of every point, so that a few runs of all cases leave none out.

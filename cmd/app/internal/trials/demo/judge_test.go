@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/demo"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/demo"
 	"github.com/millrace-go/millrace/examples/orders"
 	"github.com/millrace-go/millrace/lab"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/bench"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/bench"
 )
 
 func records(t *testing.T, numbers ...int) []*kgo.Record {

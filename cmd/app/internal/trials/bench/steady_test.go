@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/bench"
+	"github.com/millrace-go/millrace/cmd/app/internal/trials/bench"
 )
 
 func TestASteadyRunHasTheRateOfItsSlowestStage(t *testing.T) {
