@@ -13,7 +13,7 @@ import (
 type Config struct {
 	DatabaseURL string // "" = none given
 	Schema      string
-	Broker      string // "kafka" or OtherBroker
+	Broker      string // "kafka", PostgresBroker or OtherBroker
 	Kafka       Kafka
 	Relay       Relay
 	Inbox       Inbox
@@ -27,6 +27,9 @@ type Config struct {
 
 	DatabaseURLFile string // the file that DatabaseURL came from, or ""
 }
+
+// PostgresBroker is the value of Config.Broker if PostgreSQL itself carries the events to the consumers.
+const PostgresBroker = "postgres"
 
 // OtherBroker is the value of Config.Broker if your own program relays the events to a broker other than Kafka.
 const OtherBroker = "other"

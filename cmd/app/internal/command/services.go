@@ -24,7 +24,11 @@ type Need struct {
 	Tables          bool
 	Since           int64 // with Tables: the oldest version that serves; 0 is the newest
 	Start           bool
-	AnyBroker       bool // with the setting broker=other, the command works without Kafka
+
+	// A command that needs Kafka refuses other brokers, unless it sets one of these.
+	Alone     bool // it also works on PostgreSQL alone, and follows the broker that the database has stored
+	AnyBroker bool // like Alone, and it also works with the setting broker=other
+	AsSet     bool // like Alone, but only the setting counts
 }
 
 // Services says where a command's PostgreSQL and Kafka come from. Close stops those that the command started.
