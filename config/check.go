@@ -190,7 +190,7 @@ func together(c Config) []Problem {
 		wrong("retention.external_effects", "make it at least inbox.dedup_window: without them calls would be made again")
 	}
 	if c.Retention.Findings < c.Retention.Outbox {
-		wrong("retention.findings", "make it at least retention.outbox: they are the proof by which events go")
+		wrong("retention.findings", "make it at least retention.outbox: retention deletes an event only if a stored reconciliation has checked it")
 	}
 	return problems
 }

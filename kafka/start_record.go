@@ -78,7 +78,7 @@ func (s *subscription) storeStarts(ctx context.Context, r recalled, starts map[i
 			return struct{}{}, s.stored.table.Recover(ctx, topic, recoveries)
 		})
 		if unsupported(err) { // the partitions still start at the right offsets
-			s.logger.Error("Reconciliation and purge marks do not learn of this restore or change of the topic's id", err, nil)
+			s.logger.Error("Cannot record this restore or change of the topic's id, so reconciliation and refills can misjudge older records", err, nil)
 		} else if err != nil {
 			return err
 		}

@@ -111,7 +111,7 @@ func NewOutboxCollector(db *sql.DB, config OutboxConfig) (*OutboxCollector, erro
 		paused:        describe("outbox_paused", "What operators have paused, by kind.", "kind"),
 		held:          describe("outbox_held_topics", "Topics nothing is sent to: paused, unavailable or stalled."),
 		heldFor:       describe("outbox_topic_held_seconds", "For how long a topic has been held, for those held longest.", "topic", "reason"),
-		upkeepAt:      describe("upkeep_last_success_timestamp_seconds", "The last reconciliation's watermark, or the end of the last retention pass, in any process; absent if never.", "role"),
+		upkeepAt:      describe("upkeep_last_success_timestamp_seconds", "The start of the last finished reconciliation, or the end of the last retention pass, in any process; absent if never.", "role"),
 		balanced:      describe("upkeep_balanced", "1 if the newest reconciliation of any process balanced."),
 		timers:        describe("outbox_timers", "Timers that have not fired, by state, among 100000 of each state.", "state"),
 		series:        describe("outbox_series", "Series of recurring events, by state.", "state"),

@@ -245,7 +245,7 @@ func (x *session) startSweep() {
 			if len(found) > 0 {
 				x.sweeping.at = time.Now().Add(storePause)
 				x.sub.stats.swept.Add(int64(len(found)))
-				x.sub.logger.Error("Events below the frontier had not been sent; sending them now",
+				x.sub.logger.Error("The relay had read past unsent events; sending them now, possibly out of order",
 					errors.New("the reader overlooked events: their transaction ids or positions are not this cluster's"),
 					found[0].LogFields().Add(watermill.LogFields{"events": len(found), "first_event_id": found[0].EventID}))
 			}

@@ -49,7 +49,7 @@ func (s LaneStore) Write(ctx context.Context, save, drop []engine.LaneRow) error
 			_, err = shardSet(ctx, s.db, s.save, args...)
 		}
 		if err != nil {
-			return fmt.Errorf("save lanes: %w", err)
+			return fmt.Errorf("store how far held topics are read: %w", err)
 		}
 	}
 	if len(drop) > 0 {
@@ -58,7 +58,7 @@ func (s LaneStore) Write(ctx context.Context, save, drop []engine.LaneRow) error
 			topics = append(topics, l.Topic)
 		}
 		if _, err := postgres.Exec(ctx, s.db, s.drop, append(laneTokens(drop), s.anchor, pq.Array(topics))...); err != nil {
-			return fmt.Errorf("drop lanes: %w", err)
+			return fmt.Errorf("end the hold of topics: %w", err)
 		}
 	}
 	return nil

@@ -229,7 +229,7 @@ func shardSet(ctx context.Context, db *sql.DB, query string, args ...any) (map[i
 
 // Store writes the settled frontiers, where the next owner resumes.
 func (s Settler) Store(ctx context.Context, shards []engine.TokenFrontier) error {
-	return s.exec(ctx, s.direct, "store frontiers", s.storeFrontiers, shards)
+	return s.exec(ctx, s.direct, "store how far the shards are read", s.storeFrontiers, shards)
 }
 
 // Release gives shards back.

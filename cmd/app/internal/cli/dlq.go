@@ -104,7 +104,7 @@ func (f *deadLetterFlags) define(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.filter.Consumer, "consumer", "", "only events of this consumer")
 	flags.StringVar(&f.filter.Topic, "topic", "", "only events of this topic")
-	flags.StringVar(&f.filter.ErrorClass, "class", "", "only transient, permanent, undecodable, panic, timeout, crash or infrastructure")
+	flags.StringVar(&f.filter.ErrorClass, "class", "", "only transient, permanent, undecodable, panic, timeout, crash, retry_after or infrastructure")
 	flags.StringVar(&f.filter.Fingerprint, "group", "", `only this group, by its fingerprint from "dlq groups"`)
 	flags.StringVar(&f.since, "since", "", "only events that last failed since this time, such as 2026-12-24 or 2h")
 	flags.StringVar(&f.until, "until", "", "only events that last failed until this time")

@@ -104,7 +104,7 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 			l, err := ledger.New(db, ledger.Config{Schema: c.Schema, Connection: brokers, Peers: peers.Ledger(), OnProgress: func(p ledger.Progress) {
 				a.ledgerProgress(p)
 				if p.Pass == ledger.PassHold && p.Done == p.Total {
-					a.Say("All keys are blocked. Start consumer %s if it is not running.", request.Consumer)
+					a.Say("Ready for the consumer: newer events now wait behind the older ones of their keys. Start %s if it is not running.", request.Consumer)
 				}
 			}}, nil)
 			if err != nil {
@@ -150,7 +150,7 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 		archive += " (MILLRACE_RETENTION_ARCHIVE)"
 	}
 	flags.StringVar(&request.Archive, "archive", "", archive)
-	flags.StringVar(&request.AsOf, "as-of", "", "only events sent by this watermark, from a dry run (default: now)")
+	flags.StringVar(&request.AsOf, "as-of", "", "only the events that a dry run counted: pass the watermark that it printed (default: now)")
 	flags.IntVar(&request.MaxWaiting, "max-waiting", 10_000, "pause while this many events wait for the consumer")
 	auditFlags(cmd, &request.By)
 	storeFlags(cmd)

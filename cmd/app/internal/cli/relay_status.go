@@ -43,7 +43,7 @@ func newRelayStatus(a *app) *cobra.Command {
 		Use:   "status",
 		Short: "Show relays, shards and their last errors",
 		Long: `Shows the relays, their leases and their shards. A shard's lag counts the events that are neither sent nor parked, among
-the next 1000. The rate covers the last 10 seconds.`,
+the next 1000. The rate covers the last 10 seconds. The frontier is the position in the outbox up to which the shard is read.`,
 		Args: command.NoArgs,
 		RunE: a.operate(func(ctx context.Context, o *outbox.Operator, _ []string) error {
 			relays, err := o.Relays(ctx)

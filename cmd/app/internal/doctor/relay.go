@@ -114,7 +114,7 @@ var overlooked = subject{
 			return nil, err
 		}
 		if events > 0 {
-			return []Check{warning("outbox.overlooked", "%d below the frontier are neither sent nor parked. A running relay finds them within its sweep interval. If they stay, their rows were copied from another cluster", events)}, nil
+			return []Check{warning("outbox.overlooked", "the relays have read past events that are neither sent nor parked (%d). A running relay finds them within relay.sweep_interval. If they stay, their rows were copied from another cluster", events)}, nil
 		}
 		return []Check{ok("outbox.overlooked", "none among the newest 1000 settled positions of each shard")}, nil
 	},

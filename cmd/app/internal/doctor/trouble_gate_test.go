@@ -195,7 +195,7 @@ func TestEachTroubleIsToldByItsOwnCheck(t *testing.T) {
 				p.execute("delete from millrace.outbox_receipt_batch where positions = '{2}'")
 				p.execute("update millrace.outbox_shard set frontier_snapshot = pg_current_snapshot(), frontier_position = 3")
 			},
-			only("outbox.overlooked", doctor.Warning), "1 below the frontier",
+			only("outbox.overlooked", doctor.Warning), "neither sent nor parked (1)",
 		},
 		"topic is missing": {
 			func(p *patient) { p.config.Topics = []string{"absent.topic"} },
