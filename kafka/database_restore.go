@@ -109,7 +109,7 @@ func (s *subscription) seek() (refuse bool) {
 	refuse, s.stored.refusing = s.stored.refusing, false
 	s.stored.mu.Unlock()
 
-	s.release(s.take(slices.Collect(maps.Keys(moved))), s.config.HandOverTimeout)
+	s.workers.Release(s.config.HandOverTimeout, s.take(slices.Collect(maps.Keys(moved)))...)
 	s.stored.track(moved)
 	starts := map[int32]kgo.EpochOffset{}
 	for number, p := range moved {

@@ -113,11 +113,8 @@ func (s *subscription) setReadOffset(number int32, next int64) {
 		return
 	}
 	s.readOffsets[number] = &readOffset{next: next, committed: -1}
-	s.divide()
-	select {
-	case s.drained <- struct{}{}: // makeRoom must stop waiting without a limit, because there is another partition to read
-	default:
-	}
+	s.workers.Divide(len(s.readOffsets))
+	s.workers.Wake() // makeRoom must stop waiting without a limit, because there is another partition to read
 }
 
 func (s *subscription) setCommitted(number int32, committed int64) {
@@ -126,11 +123,6 @@ func (s *subscription) setCommitted(number int32, committed int64) {
 	if at, ok := s.readOffsets[number]; ok {
 		at.committed = committed
 	}
-}
-
-// divide gives each partition its share of the bytes in flight.
-func (s *subscription) divide() {
-	s.share.Store(max(1, s.config.MaxInFlightBytes/int64(max(1, len(s.readOffsets)))))
 }
 
 // stats combines the brokers' end offsets with the state in memory.
@@ -174,7 +166,7 @@ func (s *subscription) stats(ctx context.Context) ([]PartitionStats, error) {
 			stats.Start, stats.Reread, stats.Foreign = max(stored.start, 0), stored.reread, stored.foreign
 		}
 		if p, ok := s.partitions[number]; ok {
-			p.fill(&stats)
+			stats.add(p.Backlog())
 		}
 		if stats.InFlight > 0 {
 			stats.BusyUntil = s.activity.BusyUntil(s.topic, number)

@@ -20,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/transport/chains"
 )
 
 // initializeTimeout bounds SubscribeInitialize, which has no context.
@@ -69,7 +70,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if err := config.ignored(); err != nil {
 		logger.Error("A setting is ignored", err, nil)
 	}
-	sliced := cmp.Or(config.MaxInFlight, slicedInFlight)
+	sliced := cmp.Or(config.MaxInFlight, chains.SlicedInFlight)
 	config.setDefaults()
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("kafka: invalid SubscriberConfig: %w", err)
@@ -107,12 +108,11 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	if taker != nil {
 		config.MaxInFlight = s.slicedInFlight
 	}
-	sub, err := newSubscription(config, topic, s.logger)
+	sub, err := newSubscription(config, topic, taker, s.logger)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: subscribe to %q: %w", topic, err)
 	}
 	sub.activity = activity.From(ctx)
-	sub.taker = taker
 	s.live[sub] = struct{}{}
 	s.subscriptions.Go(func() {
 		defer close(sub.output) // last, so that the receiver can subscribe again

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/transport/chains"
 	"github.com/millrace-go/millrace/kafka/internal/contact"
 )
 
@@ -39,20 +40,8 @@ type subscription struct {
 	// abandon cancels all requests of the client.
 	abandon  context.CancelFunc
 	output   chan *message.Message
-	ready    *chainQueue
+	workers  *chains.Workers
 	activity *activity.Consumer // nil in a hand-built chain
-
-	// aside waits for the answers to messages that have stepped aside, and spare is their transport.Place.Spare.
-	aside sync.WaitGroup
-	spare chan struct{}
-	// taker is nil unless the consumer takes slices. Chains then wait in sliceable, and in ready only for a record that a slice has left.
-	taker     transport.Taker
-	sliceable *chainQueue
-	// drained wakes fetching when a full partition has room again.
-	drained chan struct{}
-
-	// late is closed when Close stops waiting for handlers.
-	late chan struct{}
 
 	reads    failures // for Health
 	logged   failures
@@ -61,34 +50,31 @@ type subscription struct {
 	member   membership
 
 	began   atomic.Int64 // see learnBeginning; -1 = not known
-	share   atomic.Int64 // bytes a partition may have in flight
 	renewed time.Time    // owned by poll
 
 	mu          sync.Mutex
-	id          [16]byte              // of the topic that was fetched from last
-	newest      map[int32]int64       // end offsets when the subscription began
-	initial     map[int32]int64       // for OffsetStore.LoadOffsets; replaced, never changed
-	partitions  map[int32]*partition  // assigned partitions that have returned records
-	readOffsets map[int32]*readOffset // all assigned partitions
+	id          [16]byte                    // of the topic that was fetched from last
+	newest      map[int32]int64             // end offsets when the subscription began
+	initial     map[int32]int64             // for OffsetStore.LoadOffsets; replaced, never changed
+	partitions  map[int32]*chains.Partition // assigned partitions that have returned records
+	readOffsets map[int32]*readOffset       // all assigned partitions
 }
 
-func newSubscription(config SubscriberConfig, topic string, logger watermill.LoggerAdapter) (*subscription, error) {
+func newSubscription(config SubscriberConfig, topic string, taker transport.Taker, logger watermill.LoggerAdapter) (*subscription, error) {
 	s := &subscription{
 		config:      config,
 		topic:       topic,
 		logger:      logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
 		output:      make(chan *message.Message),
-		ready:       newChainQueue(),
-		spare:       make(chan struct{}, config.Parallelism),
-		sliceable:   newChainQueue(),
-		drained:     make(chan struct{}, 1),
-		late:        make(chan struct{}),
-		partitions:  map[int32]*partition{},
+		partitions:  map[int32]*chains.Partition{},
 		stored:      newStoredOffsets(config),
 		readOffsets: map[int32]*readOffset{},
 	}
 	s.symptoms = &contact.Logger{LoggerAdapter: s.logger}
-	s.share.Store(config.MaxInFlightBytes)
+	s.workers = chains.NewWorkers(chains.Config{
+		Output: s.output, Taker: taker, Logger: s.logger, Parallelism: config.Parallelism,
+		MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
+	})
 	s.began.Store(-1)
 	base, abandon := context.WithCancel(context.Background())
 	s.abandon = abandon
@@ -135,15 +121,7 @@ func newSubscription(config SubscriberConfig, topic string, logger watermill.Log
 // run serves the subscription until ctx is done or closing is closed.
 func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 	s.logger.Info("Subscribed", nil)
-	var workers sync.WaitGroup
-	for range s.config.Parallelism {
-		workers.Go(s.work)
-	}
-	if s.taker != nil {
-		for range min(transport.SlicesAtOnce, s.config.Parallelism) {
-			workers.Go(s.offerSlices)
-		}
-	}
+	stopWorkers := s.workers.Start()
 	polling, stop := context.WithCancel(ctx)
 	var stopper sync.WaitGroup
 	stopper.Go(func() {
@@ -152,7 +130,7 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 		case <-polling.Done():
 		}
 		stop()
-		time.AfterFunc(s.config.CloseTimeout, func() { close(s.late) })
+		time.AfterFunc(s.config.CloseTimeout, s.workers.GiveUp)
 		time.AfterFunc(s.config.CloseTimeout+closeOvertime, s.abandon)
 	})
 	stopper.Go(func() { s.logIfMissing(polling) })
@@ -167,15 +145,12 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 	stopper.Wait()
 
 	// The partitions stay in s.partitions, because a rebalance during Close must also wait for their handlers.
-	s.release(s.allPartitions(), s.config.CloseTimeout)
-	s.ready.close()
-	s.sliceable.close()
-	workers.Wait()
-	s.aside.Wait()
+	s.workers.Release(s.config.CloseTimeout, s.allPartitions()...)
+	stopWorkers()
 	s.commitLast()
-	workers.Go(stopKeeping) // a slow store must not delay the hand-over
+	stopper.Go(stopKeeping) // a slow store must not delay the hand-over
 	s.leave()
-	workers.Wait()
+	stopper.Wait()
 	s.abandon()
 	s.logger.Info("Unsubscribed", nil)
 }
@@ -221,10 +196,10 @@ func (s *subscription) makeRoom(ctx context.Context) {
 			late = time.After(patience)
 		}
 		select {
-		case <-s.drained:
+		case <-s.workers.Drained():
 		case <-late:
 			for _, p := range full {
-				p.pause()
+				s.pause(p)
 			}
 		case <-ctx.Done():
 			return
@@ -232,12 +207,12 @@ func (s *subscription) makeRoom(ctx context.Context) {
 	}
 }
 
-func (s *subscription) full() []*partition {
+func (s *subscription) full() []*chains.Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var full []*partition
+	var full []*chains.Partition
 	for _, p := range s.partitions {
-		if p.isFull() {
+		if p.IsFull() {
 			full = append(full, p)
 		}
 	}
@@ -245,7 +220,7 @@ func (s *subscription) full() []*partition {
 }
 
 // hasOthers reports whether the member may have partitions that are not full.
-func (s *subscription) hasOthers(full []*partition) bool {
+func (s *subscription) hasOthers(full []*chains.Partition) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(full) != len(s.readOffsets)
@@ -269,17 +244,17 @@ func (s *subscription) dispatch(ctx context.Context, fetches kgo.Fetches) {
 		s.mu.Lock()
 		p, ok := s.partitions[fetched.Partition]
 		if !ok {
-			p = newPartition(ctx, s, fetched.Partition)
+			p = s.newPartition(ctx, fetched.Partition)
 			s.partitions[fetched.Partition] = p
 		}
 		s.mu.Unlock()
-		p.add(fetched.Records)
+		p.Add(chained(fetched.Records))
 	})
 }
 
 // revoked hands partitions over to other members. It waits for running handlers and commits their offsets.
 func (s *subscription) revoked(_ context.Context, _ *kgo.Client, revoked map[string][]int32) {
-	s.release(s.take(revoked[s.topic]), s.config.HandOverTimeout)
+	s.workers.Release(s.config.HandOverTimeout, s.take(revoked[s.topic])...)
 	if err := s.commit(commitTimeout); err != nil {
 		s.notCommitted(err)
 	}
@@ -288,16 +263,15 @@ func (s *subscription) revoked(_ context.Context, _ *kgo.Client, revoked map[str
 // lost drops partitions without a commit, because they may already belong to other members.
 func (s *subscription) lost(_ context.Context, _ *kgo.Client, lost map[string][]int32) {
 	for _, p := range s.take(lost[s.topic]) {
-		p.stop()
-		p.drop()
+		p.Drop()
 	}
 }
 
 // take removes the partitions from the subscription and returns them.
-func (s *subscription) take(numbers []int32) []*partition {
+func (s *subscription) take(numbers []int32) []*chains.Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var taken []*partition
+	var taken []*chains.Partition
 	for _, number := range numbers {
 		if p, ok := s.partitions[number]; ok {
 			taken = append(taken, p)
@@ -305,35 +279,13 @@ func (s *subscription) take(numbers []int32) []*partition {
 		}
 		delete(s.readOffsets, number)
 	}
-	s.divide()
+	s.workers.Divide(len(s.readOffsets))
 	s.stored.leave(numbers)
 	return taken
 }
 
-func (s *subscription) allPartitions() []*partition {
+func (s *subscription) allPartitions() []*chains.Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.partitions))
-}
-
-// release stops the partitions, waits up to timeout for their running handlers, and then drops the partitions.
-func (s *subscription) release(partitions []*partition, timeout time.Duration) {
-	for _, p := range partitions {
-		p.stop()
-	}
-	late := time.After(timeout)
-	unfinished := 0
-	for _, p := range partitions {
-		select {
-		case <-p.idle:
-		case <-late:
-			late = time.After(0)
-		case <-s.late:
-		}
-		unfinished += p.drop()
-	}
-	if unfinished > 0 {
-		s.logger.Error("Messages not finished in time, they will be delivered again", context.DeadlineExceeded,
-			watermill.LogFields{"messages": unfinished, "timeout": timeout.String()})
-	}
 }

@@ -1,10 +1,10 @@
-package kafka
+package chains
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/transport"
 )
@@ -15,11 +15,11 @@ type shortSlices struct{ transport.Taker }
 func (shortSlices) Limit(int32) int { return 2 }
 
 // withOffsets returns a partition and its chains, which workers have taken from the queue.
-func withOffsets(offsets ...int64) (p *partition, chains []*chain) {
-	p = &partition{subscription: &subscription{taker: shortSlices{}, sliceable: newChainQueue()}, chains: map[chainKey]*chain{}}
+func withOffsets(offsets ...int64) (p *Partition, chains []*chain) {
+	p = &Partition{workers: NewWorkers(Config{Taker: shortSlices{}}), chains: map[chainKey]*chain{}}
 	for _, offset := range offsets {
-		p.add([]*kgo.Record{{Offset: offset}})
-		c, _ := p.subscription.sliceable.pop()
+		p.Add(slices.Values([]Record{{Position: Position{Offset: offset}, Content: offset}}))
+		c, _ := p.workers.sliceable.pop()
 		chains = append(chains, c)
 	}
 	return p, chains
@@ -32,7 +32,7 @@ func TestAcknowledgedMessagesWidenTheWindowOfSlices(t *testing.T) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.moveWindow(1)
-	require.Equal(t, chains[2:3], p.subscription.sliceable.chains)
+	require.Equal(t, chains[2:3], p.workers.sliceable.chains)
 }
 
 func TestASliceHasItsFirstRecordAlsoWhenOffsetsBeginAgain(t *testing.T) {

@@ -1,4 +1,4 @@
-package kafka
+package chains
 
 // Workers deliver the first record of each ready chain, and wait for its answer.
 //
@@ -11,7 +11,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
@@ -24,28 +23,28 @@ const (
 )
 
 // work delivers the next message of whichever chain is ready, one at a time.
-func (s *subscription) work() {
+func (w *Workers) work() {
 	for {
-		c, ok := s.ready.pop()
+		c, ok := w.ready.pop()
 		if !ok {
 			return
 		}
 		if c.partition.begin() {
-			s.deliver(c.partition, c)
+			w.deliver(c.partition, c)
 		}
 	}
 }
 
 // deliver gives a chain's first record to a handler. It returns when the message has its outcome, or has stepped aside.
-func (s *subscription) deliver(p *partition, c *chain) {
+func (w *Workers) deliver(p *Partition, c *chain) {
 	head, before := c.head()
-	msg, d := decode(s.config.Unmarshaler, head.record)
-	ctx, cancel := context.WithCancel(event.ContextWithDelivery(withOtherHeaders(p.ctx, head.record, msg, d), d))
+	msg, _ := p.source.Decode(p.ctx, head.record)
+	ctx, cancel := context.WithCancel(msg.Context())
 	steps := make(chan transport.Aside, 1)
-	msg.SetContext(&transport.Place{Context: ctx, Message: msg, Fetched: head.fetched, Before: before, StepAside: steps, Spare: s.spare})
+	msg.SetContext(&transport.Place{Context: ctx, Message: msg, Fetched: head.fetched, Before: before, StepAside: steps, Spare: w.spare})
 	verdict, aside := undelivered, transport.Aside(nil)
 	select {
-	case s.output <- msg:
+	case w.config.Output <- msg:
 		verdict, aside = p.await(msg, steps)
 	case <-p.stopping:
 	case <-p.ending:
@@ -62,7 +61,7 @@ func (s *subscription) deliver(p *partition, c *chain) {
 }
 
 // await waits for the ack or nack, for a step aside, or until the partition is dropped.
-func (p *partition) await(msg *message.Message, steps <-chan transport.Aside) (outcome, transport.Aside) {
+func (p *Partition) await(msg *message.Message, steps <-chan transport.Aside) (outcome, transport.Aside) {
 	select {
 	case <-msg.Acked():
 		return handled, nil
@@ -76,13 +75,13 @@ func (p *partition) await(msg *message.Message, steps <-chan transport.Aside) (o
 }
 
 // stepAside moves a chain's first record aside. Its message stays active until it is answered. The caller holds the mutex.
-func (p *partition) stepAside(c *chain, aside transport.Aside, msg *message.Message, answered func()) {
+func (p *Partition) stepAside(c *chain, aside transport.Aside, msg *message.Message, answered func()) {
 	r := c.records[0]
 	c.records, c.aside = c.records[1:], append(c.aside, r)
 	c.unanswered++
 	c.last, p.lastAside = aside, aside
 	p.hurry()
-	p.subscription.aside.Go(func() {
+	p.workers.aside.Go(func() {
 		verdict, _ := p.await(msg, nil)
 		answered()
 		p.endAside(c, r, verdict)
@@ -90,7 +89,7 @@ func (p *partition) stepAside(c *chain, aside transport.Aside, msg *message.Mess
 }
 
 // hurry ends the wait of the messages that have stepped aside, if no further record can join them. The caller holds the mutex.
-func (p *partition) hurry() {
+func (p *Partition) hurry() {
 	if p.lastAside != nil && (p.full || p.stopped) {
 		p.lastAside.Hurry()
 		p.lastAside = nil
@@ -98,7 +97,7 @@ func (p *partition) hurry() {
 }
 
 // endAside records the outcome for a record that has stepped aside.
-func (p *partition) endAside(c *chain, r *pending, verdict outcome) {
+func (p *Partition) endAside(c *chain, r *pending, verdict outcome) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer p.deactivate()

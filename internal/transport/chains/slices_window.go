@@ -1,4 +1,4 @@
-package kafka
+package chains
 
 import (
 	"math"
@@ -22,8 +22,8 @@ type window struct {
 }
 
 // windowEnd returns the first offset that no slice may have yet. The caller holds the mutex.
-func (p *partition) windowEnd() int64 {
-	room := p.subscription.taker.Limit(p.number) + p.window.acked
+func (p *Partition) windowEnd() int64 {
+	room := p.workers.config.Taker.Limit(p.number) + p.window.acked
 	if p.window.over || room >= transport.MaxSliceEvents {
 		return math.MaxInt64
 	}
@@ -32,17 +32,17 @@ func (p *partition) windowEnd() int64 {
 			continue
 		}
 		if room--; room < 0 {
-			return r.record.Offset
+			return r.Offset
 		}
 	}
 	return math.MaxInt64
 }
 
 // holdBack keeps a ready chain that begins after the window, and reports whether it did.
-func (p *partition) holdBack(c *chain) bool {
+func (p *Partition) holdBack(c *chain) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c.records[0].record.Offset < p.windowEnd() {
+	if c.records[0].Offset < p.windowEnd() {
 		return false
 	}
 	if len(p.window.beyond) == 0 {
@@ -53,16 +53,16 @@ func (p *partition) holdBack(c *chain) bool {
 }
 
 // moveWindow counts acknowledged messages, and makes the chains ready that the window has reached. The caller holds the mutex.
-func (p *partition) moveWindow(acked int) {
+func (p *Partition) moveWindow(acked int) {
 	p.window.acked = min(p.window.acked+acked, transport.MaxSliceEvents)
 	if len(p.window.beyond) == 0 {
 		return
 	}
 	end := p.windowEnd()
 	p.window.beyond = slices.DeleteFunc(p.window.beyond, func(c *chain) bool {
-		reached := c.records[0].record.Offset < end
+		reached := c.records[0].Offset < end
 		if reached {
-			p.subscription.enqueue(c)
+			p.workers.enqueue(c)
 		}
 		return reached
 	})
@@ -71,7 +71,7 @@ func (p *partition) moveWindow(acked int) {
 	}
 }
 
-func (p *partition) giveUpWindow() {
+func (p *Partition) giveUpWindow() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.window.over = true

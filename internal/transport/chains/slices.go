@@ -1,31 +1,28 @@
-package kafka
+package chains
 
 import (
 	"cmp"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// slicedInFlight is the default of MaxInFlight for slices. Fetching resumes at half of it, which still fills the next slices.
-const slicedInFlight = 4 * transport.SlicesAtOnce * transport.MaxSliceEvents
+// SlicedInFlight is the default of MaxInFlight for slices. Fetching resumes at half of it, which still fills the next slices.
+const SlicedInFlight = 4 * transport.SlicesAtOnce * transport.MaxSliceEvents
 
 // enqueue gives a chain to the workers that its first record needs. The caller holds the partition's mutex.
-func (s *subscription) enqueue(c *chain) {
-	if s.taker != nil && !c.records[0].alone {
-		s.sliceable.push(c)
+func (w *Workers) enqueue(c *chain) {
+	if w.config.Taker != nil && !c.records[0].alone {
+		w.sliceable.push(c)
 		return
 	}
-	s.ready.push(c)
+	w.ready.push(c)
 }
 
 // offerSlices offers the records that are ready, one slice at a time. It never waits for a slice to fill.
-func (s *subscription) offerSlices() {
+func (w *Workers) offerSlices() {
 	for {
-		first, ok := s.sliceable.pop()
+		first, ok := w.sliceable.pop()
 		if !ok {
 			return
 		}
@@ -33,35 +30,35 @@ func (s *subscription) offerSlices() {
 		if p.holdBack(first) || !p.begin() {
 			continue
 		}
-		chains, parts := p.gather(first, s.taker.Limit(p.number))
-		p.endSlice(chains, parts, s.offer(p, parts))
+		chains, parts := p.gather(first, w.config.Taker.Limit(p.number))
+		p.endSlice(chains, parts, w.offer(p, parts))
 	}
 }
 
 // part is a record in a slice.
 type part struct {
 	pending *pending
-	record  *kgo.Record
+	record  any
 	chain   int
 	before  transport.Aside
 }
 
 // gather fills a slice from first and other ready chains of the partition. No other worker gets these chains until endSlice.
-func (p *partition) gather(first *chain, limit int) (chains []*chain, parts []part) {
+func (p *Partition) gather(first *chain, limit int) (chains []*chain, parts []part) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	bytes, full := int64(0), false
-	end := max(p.windowEnd(), first.records[0].record.Offset+1) // offsets begin again in a truncated partition
+	end := max(p.windowEnd(), first.records[0].Offset+1) // offsets begin again in a truncated partition
 	add := func(c *chain) bool {
 		if full || c.partition != p {
 			return false
 		}
 		before := len(parts)
 		for _, r := range c.records {
-			if r.alone || r.record.Offset >= end {
+			if r.alone || r.Offset >= end {
 				break
 			}
-			bytes += size(r.record)
+			bytes += r.size
 			if full = len(parts) == limit || len(parts) > 0 && bytes > transport.MaxSliceBytes; full {
 				break
 			}
@@ -74,22 +71,21 @@ func (p *partition) gather(first *chain, limit int) (chains []*chain, parts []pa
 		return true
 	}
 	add(first)
-	p.subscription.sliceable.remove(add)
-	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.record.Offset, b.record.Offset) })
+	p.workers.sliceable.remove(add)
+	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.pending.Offset, b.pending.Offset) })
 	return chains, parts
 }
 
 // offer returns the records with their fates, or nil if the partition was dropped first.
-func (s *subscription) offer(p *partition, parts []part) []transport.Record {
+func (w *Workers) offer(p *Partition, parts []part) []transport.Record {
 	taken := make(chan []transport.Record, 1)
 	go func() { // like the goroutine of a message, it may outlive the partition
 		records := make([]transport.Record, len(parts))
 		for i, part := range parts {
-			msg, d := decode(s.config.Unmarshaler, part.record)
-			msg.SetContext(withOtherHeaders(event.ContextWithDelivery(p.ctx, d), part.record, msg, d))
+			msg, d := p.source.Decode(p.ctx, part.record)
 			records[i] = transport.Record{Message: msg, Delivery: d, Chain: part.chain, Fetched: part.pending.fetched, Before: part.before}
 		}
-		s.taker.Take(p.ctx, records)
+		w.config.Taker.Take(p.ctx, records)
 		taken <- records
 	}()
 	select {
@@ -101,7 +97,7 @@ func (s *subscription) offer(p *partition, parts []part) []transport.Record {
 }
 
 // endSlice records the fates of a slice, and makes the rest of its chains ready.
-func (p *partition) endSlice(chains []*chain, parts []part, records []transport.Record) {
+func (p *Partition) endSlice(chains []*chain, parts []part, records []transport.Record) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer p.deactivate()

@@ -1,0 +1,135 @@
+// Package chains delivers the records of a subscription: those of one key in order, and different keys at the same time. A broker's
+// subscriber adds the records that it has read, and learns how far they are handled.
+package chains
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+// Position is a record's place in its partition.
+type Position struct {
+	Offset int64
+	Epoch  int32 // of Kafka's leader
+}
+
+// Record is a record that a subscriber has read.
+type Record struct {
+	Position
+	Content any    // for Source.Decode; nil if there is nothing to handle
+	Key     []byte // nil = no key, and so no order
+	Size    int64
+	Time    time.Time
+}
+
+// Source is the broker's side of a partition.
+type Source interface {
+	// Decode returns a fresh message for a record's content. Its context derives from ctx, and has the delivery.
+	Decode(ctx context.Context, content any) (*message.Message, event.Delivery)
+	// Passed says that all records up to and including this one are handled. It must not call the partition.
+	Passed(last Position)
+}
+
+// Config configures Workers. kafka.SubscriberConfig explains the limits.
+type Config struct {
+	Output chan<- *message.Message
+	Taker  transport.Taker // nil unless the consumer takes slices
+	Logger watermill.LoggerAdapter
+
+	Parallelism      int
+	MaxInFlight      int
+	MaxInFlightBytes int64
+	NackResendDelay  time.Duration
+}
+
+// Workers deliver the records of all partitions of one subscription.
+type Workers struct {
+	config Config
+	// With a Taker, chains wait in sliceable, and in ready only for a record that a slice has left.
+	ready, sliceable *chainQueue
+	// aside waits for the answers to messages that have stepped aside, and spare is their transport.Place.Spare.
+	aside sync.WaitGroup
+	spare chan struct{}
+
+	share   atomic.Int64 // bytes that a partition may have in flight
+	drained chan struct{}
+	late    chan struct{} // closed by GiveUp
+}
+
+// NewWorkers returns workers that deliver nothing before Start.
+func NewWorkers(config Config) *Workers {
+	w := &Workers{
+		config: config, ready: newChainQueue(), sliceable: newChainQueue(),
+		spare: make(chan struct{}, config.Parallelism), drained: make(chan struct{}, 1), late: make(chan struct{}),
+	}
+	w.Divide(1)
+	return w
+}
+
+// Start starts the workers. Call stop after all partitions have ended.
+func (w *Workers) Start() (stop func()) {
+	var running sync.WaitGroup
+	for range w.config.Parallelism {
+		running.Go(w.work)
+	}
+	if w.config.Taker != nil {
+		for range min(transport.SlicesAtOnce, w.config.Parallelism) {
+			running.Go(w.offerSlices)
+		}
+	}
+	return func() {
+		w.ready.close()
+		w.sliceable.close()
+		running.Wait()
+		w.aside.Wait()
+	}
+}
+
+// Divide gives each partition its share of the bytes in flight.
+func (w *Workers) Divide(partitions int) {
+	w.share.Store(max(1, w.config.MaxInFlightBytes/int64(max(1, partitions))))
+}
+
+// Drained gets a signal when a full partition has room again.
+func (w *Workers) Drained() <-chan struct{} { return w.drained }
+
+// Wake sends the signal of Drained.
+func (w *Workers) Wake() {
+	select {
+	case w.drained <- struct{}{}:
+	default:
+	}
+}
+
+// Release stops the partitions, waits up to timeout for their running handlers, and then drops the partitions.
+func (w *Workers) Release(timeout time.Duration, partitions ...*Partition) {
+	for _, p := range partitions {
+		p.stop()
+	}
+	late := time.After(timeout)
+	unfinished := 0
+	for _, p := range partitions {
+		select {
+		case <-p.idle:
+		case <-late:
+			late = time.After(0)
+		case <-w.late:
+		}
+		unfinished += p.Drop()
+	}
+	if unfinished > 0 {
+		w.config.Logger.Error("Messages not finished in time, they will be delivered again", context.DeadlineExceeded,
+			watermill.LogFields{"messages": unfinished, "timeout": timeout.String()})
+	}
+}
+
+// GiveUp ends the wait of every Release, also of later ones. Call it at most once.
+func (w *Workers) GiveUp() { close(w.late) }
