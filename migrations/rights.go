@@ -87,15 +87,23 @@ var (
 		"retention_archive", "retention_cleaner", "retention_pace", "outbox_carrier",
 		"ledger_exception", "ledger_failure", "ledger_operation", "ledger_proof", "ledger_tally",
 		"ledger_current", "ledger_history", "ledger_listing",
+		"outbox_log", "inbox_cursor", "inbox_lag",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "ledger_tally_id_seq", "outbox_parked_entry_seq",
 		"outbox_position_seq", "outbox_receipt_batch_id_seq", "outbox_timer_id_seq", "schema_version_id_seq", "ledger_run_number_seq",
 	}
-	functions = []string{"anchor()", "clock()", "lineage()", "fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome}
+	functions = []string{
+		"anchor()", "clock()", "lineage()", "fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome,
+		"require_broker(text)", appendLog, readLog,
+	}
 )
 
-const recordOutcome = "record_outcome(text, text, text, bytea, text, text)"
+const (
+	recordOutcome = "record_outcome(text, text, text, bytea, text, text)"
+	appendLog     = "append_log(text, text[], bigint, timestamp with time zone, boolean, text)"
+	readLog       = "read_log(text, bigint, integer, bigint, text)"
+)
 
 // Columns that several purposes share.
 const (
@@ -128,7 +136,7 @@ var rights = map[Purpose][]Right{
 		on("outbox", "SELECT"),
 		on("outbox_receipt_batch", "SELECT"),
 		on("outbox_receipt_batch", "INSERT", "shard bucket positions kafka_partitions kafka_offsets attempts topic claim_version"),
-		on("outbox_relay", "SELECT DELETE"), on("outbox_relay", "INSERT", "relay_id name lease_ms lease_until carrier"), on("outbox_relay", "UPDATE", "lease_until"),
+		on("outbox_relay", "SELECT DELETE"), on("outbox_relay", "INSERT", "relay_id name lease_ms lease_until carrier broker"), on("outbox_relay", "UPDATE", "lease_until"),
 		on("outbox_shard", "SELECT"),
 		on("outbox_shard", "UPDATE", "relay_id claim_id claim_version frontier_snapshot frontier_position anchor takeovers suspect suspect_tries"),
 		on("outbox_parked", "SELECT DELETE"),
@@ -141,6 +149,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_lane", "UPDATE", "frontier_snapshot frontier_position held reason last_error failures since"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"),
 		on("outbox_pause", "SELECT"), on("outbox_control", "SELECT"), on("schema_version", "SELECT"),
+		on("require_broker(text)", "EXECUTE"), on(appendLog, "EXECUTE"), on("inbox_lag", "SELECT"), // if PostgreSQL is the broker
 		// Under Debezium it reads the receipts from the topics, and those of lost events from their repair.
 		on("outbox_carrier", "SELECT"),
 		on("ledger_resend", "SELECT", "event_id shard position result topic kafka_partition kafka_offset"),
@@ -171,6 +180,9 @@ var rights = map[Purpose][]Right{
 		on("inbox_skip", "SELECT"), on("inbox_purged", "INSERT"), on("inbox_purged", "UPDATE", "below duplicates_below steps moved_by moved_since"),
 		on("inbox_sequence", "USAGE"),
 		on("inbox_pause", "SELECT"),
+		// If PostgreSQL is the broker, it reads the sent events of every topic.
+		on("require_broker(text)", "EXECUTE"), on(readLog, "EXECUTE"), on("outbox_log", "SELECT", "topic first events at"),
+		on("inbox_cursor", "SELECT INSERT"), on("inbox_cursor", "UPDATE", "next owner owner_name lease_until"),
 		// It declares itself, and leaves an event that it has no route for to a process that has one.
 		on("declare_consumers(uuid, text, jsonb)", "EXECUTE"), on("inbox_process", "SELECT"), on("inbox_route", "SELECT"),
 		on("inbox", "INSERT UPDATE", "unrouted_type skip"),
@@ -196,6 +208,7 @@ var rights = map[Purpose][]Right{
 		// A correction is a new event.
 		on("outbox", "INSERT", "event_id topic kind aggregate_type aggregate_id aggregate_version event_type event_version tenant partition_key payload metadata deliver_at"),
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
+		on("outbox_log", "SELECT"), on("inbox_cursor", "SELECT"), on("inbox_lag", "SELECT"),
 		// The console lists consumers and counts what retention would delete.
 		on("inbox_topic", "SELECT"), on("retention_control", "SELECT"), on("anchor()", "EXECUTE"),
 		on("retention_cleaner", "SELECT"), on("retention_pace", "SELECT"), on("ledger_proof", "SELECT", "run_id"), on("ledger_exception", "SELECT"),

@@ -2094,4 +2094,191 @@ alter function "acme_events".publish set enable_sort = off; -- it has the query 
 alter function "acme_events".erased set enable_seqscan = off;
 
 insert into "acme_events".schema_version (version_id, is_applied) values (36, true);
-comment on table "acme_events".schema_version is 'version 36';
+
+-- PostgreSQL as the broker: the log of sent events, the consumers' cursors, and the stored choice of broker.
+
+alter table "acme_events".outbox_carrier
+  add column broker        text collate "C" not null default 'outside' check (broker in ('outside', 'postgres')),
+  add column broker_chosen boolean not null default false, -- by the first program that has named its broker
+  add column log_closed_at timestamptz,                    -- the switch from PostgreSQL to Kafka
+  add constraint outbox_carrier_log_check check (broker = 'outside' or carrier = 'relay');
+alter table "acme_events".outbox_relay add column broker text collate "C" not null default 'outside';
+
+-- The events of each topic in the order of their sending. They are numbered from 0, and a row is never updated.
+create table "acme_events".outbox_log (
+  topic         text collate "C" not null,
+  first         bigint not null,                                 -- the number of its first event
+  events        integer not null check (events > 0),
+  bytes         bigint not null,
+  event_ids     text[] collate "C" not null,
+  at            timestamptz not null default "acme_events".clock(),
+  written_until timestamptz not null default "acme_events".clock(), -- a younger event has only reused the id of a deleted one
+  edited        boolean not null default false,                  -- an operator has changed the metadata of one of the events
+  primary key (topic, first)
+);
+alter table "acme_events".outbox_log alter column event_ids set storage external; -- ids hardly compress
+
+-- How far each consumer has read each topic. A row is never deleted, because its consumer would then start again.
+create table "acme_events".inbox_cursor (
+  consumer    text collate "C" not null,
+  topic       text collate "C" not null,
+  next        bigint not null default 0, -- the number of its first unfinished event
+  owner       uuid,
+  owner_name  text,
+  lease_until timestamptz,
+  primary key (consumer, topic)
+) with (fillfactor = 50);
+
+-- Every role may ask for the broker.
+create function "acme_events".broker() returns text language plpgsql stable
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  return coalesce((select c.broker from "acme_events".outbox_carrier c), 'outside');
+end
+$$;
+grant execute on function "acme_events".broker() to public;
+
+-- Fails unless wanted is the broker. The first caller chooses. It writes the row, so two first callers conflict at any isolation level.
+create function "acme_events".require_broker(wanted text) returns void language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  if wanted = 'postgres' and not exists (select from "acme_events".outbox_carrier) then
+    insert into "acme_events".outbox_carrier default values on conflict do nothing;
+  end if;
+  update "acme_events".outbox_carrier c set broker = wanted, broker_chosen = true
+   where not c.broker_chosen and c.broker = 'outside' and c.carrier = 'relay'
+     and not exists (select from "acme_events".outbox_relay) and not exists (select from "acme_events".outbox_shard where claim_version > 0);
+  if "acme_events".broker() <> wanted then
+    raise exception using errcode = 'MR002', message = case
+      when wanted <> 'postgres' then
+        'PostgreSQL is the broker of this outbox: set the broker to postgres, which needs Millrace 0.5.0, or run "millrace broker switch kafka"'
+      when exists (select from "acme_events".outbox_carrier where log_closed_at is not null) then
+        'this outbox was switched to Kafka: remove the broker setting postgres, and give the addresses of Kafka'
+      else 'relays of another broker have used this outbox, so PostgreSQL cannot become its broker: keep that broker, or use a fresh database or schema' end;
+  end if;
+end
+$$;
+revoke all on function "acme_events".require_broker(text) from public;
+
+-- A trigger also binds older programs. The first check may write the row, and two holders of the share lock would deadlock there.
+-- The second sees the result of a switch that the lock has waited for.
+create function "acme_events".obey_broker() returns trigger language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  perform "acme_events".require_broker(new.broker);
+  perform from "acme_events".outbox_carrier for share;
+  perform "acme_events".require_broker(new.broker);
+  return new;
+end
+$$;
+revoke all on function "acme_events".obey_broker() from public;
+create trigger obey_broker before insert on "acme_events".outbox_relay for each row execute function "acme_events".obey_broker();
+
+-- The number of a topic's next event. If somebody has emptied the log, the numbers continue after the cursors.
+create function "acme_events".log_end(of_topic text) returns bigint language plpgsql stable
+security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set enable_sort = off set jit = off as $$
+begin
+  return coalesce((select l.first + l.events from "acme_events".outbox_log l where l.topic = of_topic order by l.first desc limit 1),
+                  (select max(c.next) from "acme_events".inbox_cursor c where c.topic = of_topic), 0);
+end
+$$;
+grant execute on function "acme_events".log_end(text) to public;
+
+-- A failover can lose appends, and their numbers are then used again. So a number means something only under one anchor.
+create function "acme_events".require_anchor(wanted text) returns void language plpgsql as $$
+begin
+  if "acme_events".anchor() is distinct from wanted then
+    raise exception using errcode = 'MR003', message = 'the database was restarted or replaced';
+  end if;
+end
+$$;
+
+-- Appends a row and returns the topic's end. A number follows only a committed row, so no row appears behind a reader. Of two
+-- appends that collide, the loser tries again.
+--
+-- The commit does not wait for the disk. A receipt or cursor that relies on the row comes later in the WAL, and is lost with it.
+create function "acme_events".append_log(of_topic text, ids text[], size bigint, youngest timestamptz, has_edits boolean, under_anchor text)
+returns bigint language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+  reached bigint;
+begin
+  perform "acme_events".require_anchor(under_anchor), set_config('synchronous_commit', 'off', true);
+  if "acme_events".broker() <> 'postgres' then
+    perform "acme_events".require_broker('postgres');
+  end if;
+  while reached is null loop
+    insert into "acme_events".outbox_log (topic, first, events, bytes, event_ids, written_until, edited)
+    values (of_topic, "acme_events".log_end(of_topic), cardinality(ids), size, ids, youngest, has_edits)
+        on conflict do nothing
+    returning first + events into reached;
+  end loop;
+  return reached;
+end
+$$;
+revoke all on function "acme_events".append_log(text, text[], bigint, timestamptz, boolean, text) from public;
+
+-- Returns a topic's events from a number on, until a row of the log has reached one of the limits. A deleted event is null.
+-- Consumers read through this function, so they see no event that was not sent.
+create function "acme_events".read_log(of_topic text, start bigint, max_events integer, max_bytes bigint, under_anchor text)
+returns table (number bigint, sent_at timestamptz, edits jsonb, event "acme_events".outbox) language plpgsql
+security definer set search_path = pg_catalog, pg_temp
+set enable_seqscan = off set enable_bitmapscan = off set jit = off set plan_cache_mode = force_generic_plan as $$
+declare
+  r "acme_events".outbox_log;
+begin
+  perform "acme_events".require_anchor(under_anchor);
+  for r in select * from "acme_events".outbox_log l
+            where l.topic = of_topic and l.first + l.events > start
+              and l.first >= coalesce((select b.first from "acme_events".outbox_log b
+                                        where b.topic = of_topic and b.first <= start order by b.first desc limit 1), 0)
+            order by l.first loop
+    return query
+    select r.first + u.n - 1, r.at, case when r.edited then "acme_events".edits_of(u.id) end,
+           (select o from "acme_events".outbox o where o.event_id = u.id and (o.created_at <= r.written_until) is true)
+      from unnest(r.event_ids) with ordinality u(id, n)
+     where r.first + u.n > start
+     order by u.n;
+    max_events := max_events - r.events;
+    max_bytes := max_bytes - r.bytes;
+    exit when max_events <= 0 or max_bytes <= 0;
+  end loop;
+end
+$$;
+revoke all on function "acme_events".read_log(text, bigint, integer, bigint, text) from public;
+
+-- What operators have changed in an event's metadata. The last value of each key wins.
+create function "acme_events".edits_of(event_id text) returns jsonb language sql stable as $$
+  select jsonb_object_agg(substr(d ->> 'field', length('metadata.') + 1), d -> 'after' order by a.id)
+    from "acme_events".audit a cross join lateral jsonb_array_elements(a.detail -> 'differences') d
+   where a.detail ->> 'event_id' = $1 collate "C" and a.action = 'outbox.edit' and d ->> 'field' like 'metadata.%'
+$$;
+
+-- A cursor starts at the oldest event. So its consumer has no start, and retention waits for it with every event.
+create function "acme_events".note_cursor() returns trigger language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  insert into "acme_events".inbox_subscription (consumer, topic) values (new.consumer, new.topic)
+      on conflict (consumer, topic) do update set new_at = null;
+  insert into "acme_events".retention_consumer (consumer, topic) values (new.consumer, new.topic) on conflict do nothing;
+  return null;
+end
+$$;
+revoke all on function "acme_events".note_cursor() from public;
+create trigger note_cursor after insert on "acme_events".inbox_cursor for each row execute function "acme_events".note_cursor();
+
+-- What waits for each cursor.
+create view "acme_events".inbox_lag as
+select c.consumer, c.topic, c.next, e.log_end,
+       case when u.first is null then 0 else e.log_end - greatest(c.next, u.first) end as lag,
+       u.at as unread_since,                                                    -- null = nothing waits
+       case when c.lease_until > "acme_events".clock() then c.owner_name end as reader -- null = no process reads
+  from "acme_events".inbox_cursor c
+ cross join lateral "acme_events".log_end(c.topic) e(log_end)
+  left join lateral (
+       select l.first, l.at from "acme_events".outbox_log l
+        where l.topic = c.topic and l.first + l.events > c.next
+          and l.first >= coalesce((select max(b.first) from "acme_events".outbox_log b where b.topic = c.topic and b.first <= c.next), 0)
+        order by l.first limit 1) u on true;
+
+insert into "acme_events".schema_version (version_id, is_applied) values (37, true);
+comment on table "acme_events".schema_version is 'version 37';

@@ -42,8 +42,12 @@ const (
 	IdleSessionTimeout       = "57P05"
 )
 
-// WrongCarrier is the SQLSTATE with which Millrace's triggers refuse what the outbox's carrier cannot do.
-const WrongCarrier = "MR001"
+// The SQLSTATEs of Millrace's own triggers and functions.
+const (
+	WrongCarrier = "MR001" // the outbox's carrier cannot do that
+	WrongBroker  = "MR002" // the program's broker is not the stored one
+	WrongAnchor  = "MR003" // the database was restarted or replaced
+)
 
 // Classes of SQLSTATEs: their first two characters.
 const (
@@ -124,4 +128,10 @@ func RolledBack(err error) bool {
 		return false
 	}
 	return State(err) != CompletionUnknown
+}
+
+// Demoted reports whether the error comes from a read-only server, such as a demoted or fenced primary. The connection
+// itself works, so a pool would keep it for ever.
+func Demoted(err error) bool {
+	return ReadOnly(err) || State(err) == NotInPrerequisiteState
 }

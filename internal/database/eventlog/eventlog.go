@@ -1,0 +1,66 @@
+// Package eventlog says whether PostgreSQL is an outbox's broker, and how far the consumers have read its log. Package pgbroker
+// writes and reads that log.
+package eventlog
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+const (
+	inUseSQL   = `select {{schema}}.broker() = 'postgres'`
+	requireSQL = `select true from {{schema}}.require_broker('postgres')`
+)
+
+//go:embed sql/lags.sql
+var lagsSQL string
+
+// ErrOtherBroker means that a program's broker is not the one that the database has stored.
+var ErrOtherBroker = errors.New("wrong broker")
+
+// InUse reports whether PostgreSQL is the broker. Every role may ask. For an older format or a missing schema the answer is no, but
+// the failed statement aborts a transaction.
+func InUse(ctx context.Context, db postgres.Querier, schema string) (inUse bool, err error) {
+	err = postgres.QueryRow(ctx, db, postgres.Statement(inUseSQL, schema)).Scan(&inUse)
+	if state := postgres.State(err); state == postgres.UndefinedFunction || state == postgres.UndefinedSchema {
+		return false, nil
+	}
+	return inUse, err
+}
+
+// Require returns ErrOtherBroker unless InUse equals wanted. If no relay has used the outbox yet, it first stores a wanted PostgreSQL.
+func Require(ctx context.Context, db postgres.Querier, schema string, wanted bool) error {
+	inUse, err := InUse(ctx, db, schema)
+	if err != nil || inUse == wanted {
+		return err
+	}
+	if inUse {
+		return fmt.Errorf(`%w: PostgreSQL is the broker of this outbox: set the broker to postgres, or run "millrace broker switch kafka" first`, ErrOtherBroker)
+	}
+	err = postgres.QueryRow(ctx, db, postgres.Statement(requireSQL, schema)).Scan(&inUse)
+	if postgres.State(err) == postgres.WrongBroker {
+		return fmt.Errorf("%w: %s", ErrOtherBroker, postgres.Message(err))
+	}
+	return err
+}
+
+// Lag is what waits for a consumer on one topic.
+type Lag struct {
+	Consumer, Topic string
+	Next, End       int64 // the numbers of its first unfinished event, and of the topic's next event
+	Events          int64
+	Age             time.Duration // since the first unfinished event was sent
+	Reader          string        // the process that has the cursor, or ""
+}
+
+// Lags returns the lag of each cursor, sorted by consumer and topic.
+func Lags(ctx context.Context, db postgres.Querier, schema string) ([]Lag, error) {
+	return postgres.Collect(ctx, db, func(l *Lag) []any {
+		return []any{&l.Consumer, &l.Topic, &l.Next, &l.End, &l.Events, &l.Age, &l.Reader}
+	}, postgres.Statement(lagsSQL, schema))
+}
