@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Delivery describes the record that a consumed message came from.
+// Delivery describes the record that a consumed message came from. If PostgreSQL is the broker, Partition and Offset are -1, and
+// Timestamp is the time of the sending.
 type Delivery struct {
 	Topic     string
 	Partition int32

@@ -75,6 +75,22 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
+// validateForLog refuses what cannot work if PostgreSQL is the broker.
+func (c Config) validateForLog(schema string) error {
+	const reason = "PostgreSQL is the broker, so consumers read each event as the outbox has it"
+	var errs []error
+	if len(c.Middlewares) > 0 {
+		errs = append(errs, errors.New("Middlewares: "+reason+": change events where you write or handle them"))
+	}
+	if c.PackMetadata {
+		errs = append(errs, errors.New("PackMetadata: "+reason+": remove it"))
+	}
+	if own := cmp.Or(c.Outbox.Schema, outbox.DefaultSchema); own != schema {
+		errs = append(errs, fmt.Errorf("Outbox.Schema: %q differs from the broker's schema %q", own, schema))
+	}
+	return errors.Join(errs...)
+}
+
 // Forwarder relays the outbox to a publisher.
 type Forwarder struct {
 	router     *message.Router
@@ -109,6 +125,12 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 			_, err := broker.Partitions(transport.OnlyLook(ctx), topic)
 			return err
 		})
+	}
+	if log, ok := publisher.(appender); ok {
+		if err := config.validateForLog(log.LogSchema()); err != nil {
+			return nil, fmt.Errorf("forwarder: invalid Config: %w", err)
+		}
+		subscriber.SendToLog()
 	}
 	carriers := newCarrierPublisher(subscriber, publisher, config.Middlewares)
 	carriers.tracer, carriers.logger, carriers.pack = config.Tracer, logger, config.PackMetadata
@@ -203,6 +225,9 @@ func (f *Forwarder) Close() error {
 	}
 	return nil
 }
+
+// appender is pgbroker.Publisher, or a type that embeds it.
+type appender interface{ LogSchema() string }
 
 // partitioned is a publisher that can ask the broker about a topic without sending an event, such as kafka.Publisher.
 type partitioned interface {

@@ -26,7 +26,7 @@ type Event struct {
 	Consumer string
 	// ID is the event's identity within the consumer, usually its event_id.
 	ID string
-	// Delivery says where the event came from. Topic and Key are always used. Partition, Offset and Timestamp are used only if
+	// Delivery says where the event came from. Topic, Key and Timestamp are always used. Partition and Offset are used only if
 	// HasDelivery is set.
 	Delivery    event.Delivery
 	HasDelivery bool
@@ -91,7 +91,7 @@ func (e Event) attempts() int { return max(e.Attempts, 1) }
 // coordinates are the columns topic, kafka_partition, kafka_offset and record_time.
 func (e Event) coordinates() []any {
 	if !e.HasDelivery {
-		return []any{e.Delivery.Topic, nil, nil, nil}
+		return []any{e.Delivery.Topic, nil, nil, nullTime(e.Delivery.Timestamp)}
 	}
 	return []any{e.Delivery.Topic, e.Delivery.Partition, e.Delivery.Offset, nullTime(e.Delivery.Timestamp)}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/process/outage"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 var (
@@ -300,8 +301,11 @@ func (s *subscription) scan(ctx context.Context, scan postgres.Scan) (claimed, e
 	if attempted {
 		ctx = roster.WithAttempted(ctx)
 	}
-	if partition.Valid && offset.Valid {
+	if located := partition.Valid && offset.Valid; located || recordTime.Valid {
 		d := event.Delivery{Topic: s.topic, Partition: partition.Int32, Offset: offset.Int64, Key: key, Timestamp: recordTime.Time}
+		if !located {
+			d.Partition, d.Offset = transport.Nowhere, transport.Nowhere
+		}
 		if undecodable {
 			d.Undecodable = errRaw
 		}

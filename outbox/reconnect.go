@@ -57,9 +57,3 @@ func writable(ctx context.Context, c *sql.Conn) error {
 	}
 	return err
 }
-
-// needsReconnect reports whether the error comes from a read-only server, such as a demoted or fenced primary. The connection
-// itself works, so a pool would keep it for ever.
-func needsReconnect(err error) bool {
-	return postgres.ReadOnly(err) || postgres.State(err) == postgres.NotInPrerequisiteState
-}

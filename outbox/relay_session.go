@@ -71,6 +71,7 @@ type session struct {
 // negative, it also ends when the pending events, at most limit, have been tried once.
 func (s *Subscriber) runSession(closing <-chan struct{}, l *listener, own *tables.Direct, limit int, emit func(*session, *Batch)) (sent int, err error) {
 	r := tables.NewRegister(s.db, s.config.Schema, uuid.NewString(), s.config.Lease)
+	r.ToLog = s.toLog
 	k := newKeeper(r, limit >= 0)
 	k.stats, k.checkRows = s.stats, s.checkRows
 	if l != nil {
@@ -275,7 +276,7 @@ func (x *session) send(b *engine.Batch) {
 		}
 		began := time.Now()
 		if !b.Reported() {
-			x.emit(x, &Batch{events: b, ctx: transport.WithPartitions(x.keeper.lease, b.Partitions)})
+			x.emit(x, &Batch{events: b, ctx: x.contextOf(b)})
 		}
 		survived()
 		x.post(func() {
@@ -305,4 +306,12 @@ func (x *session) finish() {
 	if err := errors.Join(x.settler.Release(ctx, left), x.register.Leave(ctx), x.announce(ctx)); err != nil {
 		x.failed(err)
 	}
+}
+
+// contextOf returns the context in which the publisher gets a batch.
+func (x *session) contextOf(b *engine.Batch) context.Context {
+	if x.sub.toLog {
+		return tables.Sending{Anchor: x.register.Anchor, Items: b.Items}.Into(x.keeper.lease)
+	}
+	return transport.WithPartitions(x.keeper.lease, b.Partitions)
 }

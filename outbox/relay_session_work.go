@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/outbox/internal/engine"
+	"github.com/millrace-go/millrace/outbox/internal/wakeup"
 )
 
 const (
@@ -70,7 +71,7 @@ func (x *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
 	r, now := &x.reads, time.Now()
 	x.sub.timers.Notice(res.LastTimer)
 	if res.FreeShards > r.freeShards {
-		nudge(x.sub.freed) // a muted listener misses their announcement
+		wakeup.Nudge(x.sub.freed) // a muted listener misses their announcement
 	}
 	r.freeShards = res.FreeShards
 	r.controlAt = now.Add(max(x.sub.config.PollInterval, storePause))

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -27,8 +28,14 @@ var ErrCarrier = errors.New("outbox: refused because of the carrier")
 
 // checkStart returns the reason why a relay may not start, if there is one.
 func (s *Subscriber) checkStart(ctx context.Context, standBy bool) error {
-	if err := s.checkSequence(ctx); err != nil || standBy {
+	if err := s.checkSequence(ctx); err != nil {
 		return err
+	}
+	if err := eventlog.Require(ctx, s.db, s.config.Schema, s.toLog); err != nil {
+		return fmt.Errorf("outbox: %w", explain(err))
+	}
+	if standBy {
+		return nil
 	}
 	return requireRelays(ctx, s.db, s.config.Schema, "no relay starts. For timers and receipts, use the role carrier, a pipeline, or StandBy")
 }

@@ -41,6 +41,7 @@ type Subscriber struct {
 	config SubscriberConfig
 	logger watermill.LoggerAdapter
 	byRef  bool
+	toLog  bool // PostgreSQL is the broker
 	timers *timers.Firer
 
 	brokerCheck func(ctx context.Context, topic string) error // nil = none
@@ -99,6 +100,9 @@ func newSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerA
 	s.closed, s.close = context.WithCancel(context.Background())
 	return s, nil
 }
+
+// SendToLog declares that PostgreSQL is this relay's broker, for Millrace's own packages. Call it before Subscribe or RunOnce.
+func (s *Subscriber) SendToLog() { s.toLog = true }
 
 // Subscribe starts a relay. It ignores the topic: the channel carries the events of all topics. After ctx ends or Close is
 // called, the relay settles the events in flight and closes the channel.
@@ -251,7 +255,7 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 	var own *tables.Direct
 	if s.config.DirectURL != "" {
 		l = newListener(s.config, s.logger)
-		l.stats, l.freed, l.db = s.stats, s.freed, s.db
+		l.stats, l.freed, l.config.DB = s.stats, s.freed, s.db
 		l.start()
 		defer l.Close()
 		own, _ = tables.NewDirect(s.config.DirectURL, s.config.ReadDirectLogin) // validated
@@ -268,7 +272,7 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 			return
 		default:
 		}
-		if needsReconnect(err) {
+		if postgres.Demoted(err) {
 			reconnect(s.closed, s.db)
 		}
 		switch {

@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
+	"github.com/millrace-go/millrace/outbox/internal/wakeup"
 )
 
 // SubscriberConfig configures a relay: the reading side of the outbox. The zero value is ready for production.
@@ -133,7 +134,7 @@ func (c SubscriberConfig) Validate() error {
 	check(c.Lease >= 500*time.Millisecond, "Lease %s is shorter than 500ms", c.Lease)
 	check(c.PollInterval > 0, "PollInterval %s is not positive", c.PollInterval)
 	if c.DirectURL != "" {
-		_, err := listenConfig(c.DirectURL)
+		_, err := wakeup.Parse(c.DirectURL)
 		if err == nil {
 			var own *tables.Direct
 			own, err = tables.NewDirect(c.DirectURL, nil)

@@ -126,7 +126,7 @@ func TestARolledBackSavepointTakesNoWakeUpWithIt(t *testing.T) {
 func TestALostConnectionIsReplacedAndSaidOnce(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	logger := watermill.NewCaptureLogger()
-	l := listen(t, dsn, func(l *listener) { l.logger = logger })
+	l := listen(t, dsn, func(l *listener) { l.config.Logger = logger })
 	insertEvents(t, db, 1)
 	hear(t, l)
 	testkit.Exec(t, db, `select pg_terminate_backend(pid) from pg_stat_activity where datname = current_database() and application_name = 'millrace wake-up'`)
@@ -143,7 +143,7 @@ func TestALostConnectionIsReplacedAndSaidOnce(t *testing.T) {
 func TestAConnectionThatFallsSilentIsNoticed(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	proxy := newSilentProxy(t, dsn)
-	l := listen(t, proxy.url, func(l *listener) { l.probeInterval, l.answerBound = 20*time.Millisecond, time.Second })
+	l := listen(t, proxy.url, func(l *listener) { l.config.ProbeInterval, l.config.AnswerBound = 20*time.Millisecond, time.Second })
 	require.Eventually(t, func() bool {
 		return testkit.Scan[bool](t, db, `select exists (select from pg_stat_activity where datname = current_database()
 			and application_name = 'millrace wake-up' and query = '')`)
@@ -159,7 +159,7 @@ func TestCloseWaitsForNoAnswer(t *testing.T) {
 	require.NoError(t, err)
 	defer silent.Close()
 	l := newListener(SubscriberConfig{DirectURL: "postgres://u:s3cret@" + silent.Addr().String() + "/d?sslmode=disable"}, watermill.NopLogger{})
-	l.answerBound = time.Hour
+	l.config.AnswerBound = time.Hour
 	l.start()
 	conn, err := silent.Accept()
 	require.NoError(t, err)
@@ -177,8 +177,14 @@ func TestTheConnectionStringIsNeverShown(t *testing.T) {
 	gone, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	require.NoError(t, gone.Close())
-	l := newListener(SubscriberConfig{DirectURL: "postgres://" + secret + ":" + secret + "@" + gone.Addr().String() + "/" + secret}, watermill.NopLogger{})
-	err = l.listen(t.Context(), func() {})
+	logger := watermill.NewCaptureLogger()
+	config := SubscriberConfig{DirectURL: "postgres://" + secret + ":" + secret + "@" + gone.Addr().String() + "/" + secret}
+	config.setDefaults()
+	l := newListener(config, logger)
+	l.start()
+	require.Eventually(t, func() bool { return len(logger.Captured()[watermill.ErrorLogLevel]) > 0 }, time.Minute, 5*time.Millisecond)
+	l.Close()
+	err = logger.Captured()[watermill.ErrorLogLevel][0].Err
 	require.ErrorContains(t, err, "refused")
 	require.NotContains(t, err.Error(), secret)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// Watermill's names for the subscribers that offer slices. This package must not import kafka.
-const kafkaSubscriber, inboxSubscriber = "kafka.Subscriber", "inbox.Subscriber"
+// inboxSubscriber is Watermill's name for that subscriber.
+const inboxSubscriber = "inbox.Subscriber"
 
 var errSlicesOfOne = errors.New("Middleware wraps one event in its transaction, so OnSlice gets one event at a time: remove it for longer slices")
 
@@ -35,7 +35,7 @@ func (r *Router) source(c *consumer, topic string, subscriber message.Subscriber
 	case c.routes == nil, !c.routes[topic].TakeSlices(), c.errand.Rate != nil:
 		return subscriber
 	case scripted: // the test kit knows which middleware is its own
-	case nameOf(subscriber) != kafkaSubscriber:
+	case !transport.HasChains(nameOf(subscriber)):
 		return subscriber
 	case r.mounted: // slices would bypass the middleware of a user's router
 		return subscriber
@@ -86,22 +86,23 @@ func (s declaredSource) Subscribe(ctx context.Context, topic string) (<-chan *me
 	return s.Subscriber.Subscribe(s.process.Into(ctx), topic)
 }
 
-// monitoredSource tells Kafka's subscriber what its consumer is doing, for kafka.PartitionStats.BusyUntil.
+// monitoredSource tells a subscriber what its consumer is doing, for BusyUntil in its stats.
 type monitoredSource struct {
 	message.Subscriber
+	name     string
 	activity *activity.Consumer
 }
 
-// monitored wraps the source if it stands for Kafka's subscriber.
+// monitored wraps the source if it stands for one of Millrace's subscribers.
 func (r *Router) monitored(c *consumer, source, subscriber message.Subscriber) message.Subscriber {
-	if nameOf(subscriber) != kafkaSubscriber {
+	if !transport.HasChains(nameOf(subscriber)) {
 		return source
 	}
-	return monitoredSource{source, r.monitor.Consumer(c.name)}
+	return monitoredSource{source, nameOf(subscriber), r.monitor.Consumer(c.name)}
 }
 
 // String keeps the subscriber's name in the contexts of its messages.
-func (monitoredSource) String() string { return kafkaSubscriber }
+func (s monitoredSource) String() string { return s.name }
 
 func (s monitoredSource) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	return s.Subscriber.Subscribe(s.activity.Into(ctx), topic)

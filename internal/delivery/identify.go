@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // ErrMissingEventID means that a record has no event_id, and that none can or may be derived.
@@ -84,7 +85,7 @@ func (d *Delivery) current() inbox.Event {
 }
 
 // Locate returns where a message came from. It supports Millrace's subscribers and Watermill's Kafka subscriber. For other
-// subscribers, it returns only the topic, and false.
+// subscribers, it returns only the topic, and false. An event from the log in PostgreSQL has a key and a time, but no offset either.
 func Locate(ctx context.Context) (d event.Delivery, ok bool) {
 	if d, ok = event.DeliveryFromContext(ctx); !ok {
 		d, ok = stockKafkaDelivery(ctx)
@@ -92,7 +93,7 @@ func Locate(ctx context.Context) (d event.Delivery, ok bool) {
 	if d.Topic == "" {
 		d.Topic = message.SubscribeTopicFromCtx(ctx)
 	}
-	return d, ok
+	return d, ok && (d.Partition != transport.Nowhere || d.Offset != transport.Nowhere)
 }
 
 // refusal returns why no handler may get the event. With requireID, a derived id is a reason too.

@@ -51,8 +51,7 @@ func (t *Routes) insertSkips(ctx context.Context, events []roster.Arrival) []str
 // gatherOr records a skip together with others. Any other delivery takes the step alone, after the earlier skips of its key.
 func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 	place := transport.PlaceOf(d.ctx)
-	// A subscriber that wraps Millrace's has another name, and may await each ack.
-	if place == nil || message.SubscriberNameFromCtx(d.ctx) != "kafka.Subscriber" {
+	if place == nil || !transport.HasChains(message.SubscriberNameFromCtx(d.ctx)) {
 		return alone(d)
 	}
 	before, _ := place.Before.(*gathered)

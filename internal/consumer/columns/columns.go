@@ -27,14 +27,14 @@ func For(n int) Arrays {
 	}
 }
 
-// Set fills in event i. located says whether the delivery has a partition, an offset and a time.
+// Set fills in event i. located says whether the delivery has a partition and an offset.
 func (a *Arrays) Set(i int, id string, d event.Delivery, located bool, payload []byte) {
 	a.IDs[i], a.Partitions[i], a.Offsets[i], a.Times[i] = id, -1, -1, "-infinity"
 	if located {
 		a.Partitions[i], a.Offsets[i] = int64(d.Partition), d.Offset
-		if Storable(d.Timestamp) {
-			a.Times[i] = d.Timestamp.Format(time.RFC3339Nano)
-		}
+	}
+	if Storable(d.Timestamp) {
+		a.Times[i] = d.Timestamp.Format(time.RFC3339Nano)
 	}
 	sums := &a.sums[i]
 	sums[0] = sha256.Sum256(payload)

@@ -83,12 +83,8 @@ type Process struct {
 
 // NewProcess returns a process without subscriptions. It does not contact the database.
 func NewProcess(db *sql.DB, schema string, logger watermill.LoggerAdapter) *Process {
-	host, err := os.Hostname()
-	if err != nil {
-		host = "unknown"
-	}
 	return &Process{
-		db: db, schema: schema, logger: logger, id: uuid.NewString(), name: fmt.Sprintf("%s/%d", host, os.Getpid()), turn: make(chan struct{}, 1),
+		db: db, schema: schema, logger: logger, id: uuid.NewString(), name: ProcessName(), turn: make(chan struct{}, 1),
 		skip: postgres.Statement(skipSQL, schema), unencodable: map[string]bool{},
 	}
 }
@@ -262,4 +258,13 @@ func (p *Process) Into(ctx context.Context) context.Context {
 func From(ctx context.Context) *Process {
 	p, _ := ctx.Value(processKey{}).(*Process)
 	return p
+}
+
+// ProcessName returns the name under which operators see this process.
+func ProcessName() string {
+	host, err := os.Hostname()
+	if err != nil {
+		host = "unknown"
+	}
+	return fmt.Sprintf("%s/%d", host, os.Getpid())
 }

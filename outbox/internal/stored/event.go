@@ -128,6 +128,11 @@ func (s *Event) Message() (*message.Message, error) {
 	return msg, err
 }
 
+// IsRowOf reports whether msg can be a result of Message.
+func (s *Event) IsRowOf(msg *message.Message) bool {
+	return msg.UUID == s.EventID || msg.Metadata[adoptedRowKey] == s.EventID
+}
+
 // Erased reports whether the event has lost its content. Its mark is an object, so Message fails, also in older programs. The
 // metadata is what the row still has.
 func (s *Event) Erased() (metadata message.Metadata, erased bool) {

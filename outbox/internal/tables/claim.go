@@ -18,6 +18,8 @@ import (
 var (
 	//go:embed sql/relay_register.sql
 	registerSQL string
+	//go:embed sql/relay_register_log.sql
+	registerLogSQL string
 	//go:embed sql/relay_renew.sql
 	renewSQL string
 	//go:embed sql/relay_leave.sql
@@ -45,6 +47,7 @@ type Register struct {
 	schema  string
 	RelayID string
 	Lease   time.Duration
+	ToLog   bool // PostgreSQL is the broker
 	Anchor  string
 }
 
@@ -74,7 +77,11 @@ func NewRegister(db *sql.DB, schema, relayID string, lease time.Duration) *Regis
 
 // Enter registers the relay under a lease and sets Anchor.
 func (r *Register) Enter(ctx context.Context, name string) error {
-	err := postgres.QueryRow(ctx, r.db, loadSQL(registerSQL, r.schema), r.RelayID, name, r.Lease.Milliseconds()).Scan(&r.Anchor)
+	statement := registerSQL
+	if r.ToLog {
+		statement = registerLogSQL
+	}
+	err := postgres.QueryRow(ctx, r.db, loadSQL(statement, r.schema), r.RelayID, name, r.Lease.Milliseconds()).Scan(&r.Anchor)
 	if err != nil {
 		return fmt.Errorf("register relay: %w", err)
 	}

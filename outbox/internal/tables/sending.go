@@ -1,0 +1,40 @@
+package tables
+
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/outbox/internal/engine"
+)
+
+// Sending is what an append to the log must know beyond a batch's messages: their rows, and the anchor under which those were read.
+type Sending struct {
+	Anchor string
+	Items  []*engine.Item
+}
+
+// ItemsOf returns the item of each message, up to the first message that has none. A wrapper of the publisher may pass only some
+// of the batch's messages.
+func (s Sending) ItemsOf(msgs []*message.Message) []*engine.Item {
+	items := make([]*engine.Item, 0, len(msgs))
+	for _, item := range s.Items {
+		if len(items) < len(msgs) && item.IsRowOf(msgs[len(items)]) {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+type sendingKey struct{}
+
+// Into returns a context for the batch.
+func (s Sending) Into(ctx context.Context) context.Context {
+	return context.WithValue(ctx, sendingKey{}, s)
+}
+
+// SendingOf returns the value of Into, or the zero value.
+func SendingOf(ctx context.Context) Sending {
+	s, _ := ctx.Value(sendingKey{}).(Sending)
+	return s
+}

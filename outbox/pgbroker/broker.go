@@ -1,0 +1,147 @@
+package pgbroker
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/outbox/internal/wakeup"
+)
+
+const (
+	// statementTimeout limits an append, and a statement on a cursor.
+	statementTimeout = 10 * time.Second
+
+	// minBackoff and maxBackoff bound the pause before the connection for wake-ups is opened again.
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 10 * time.Second
+)
+
+// Config configures a Broker. The zero value is ready for use.
+type Config struct {
+	// Schema holds Millrace's tables. Default "millrace".
+	Schema string
+
+	// DirectURL is an address of the database without a pooler in between. The subscribers share one connection to it, on which the
+	// relays of other processes wake them. Default: none, so those relays' events wait for up to SubscriberConfig.SaveInterval.
+	DirectURL string
+
+	// ReadDirectLogin returns the user and password for each connection to DirectURL. Default: those of the address.
+	ReadDirectLogin func(ctx context.Context) (user, password string, err error)
+}
+
+// Validate names every bad field.
+func (c Config) Validate() error {
+	var err error
+	if c.DirectURL != "" {
+		_, err = wakeup.Parse(c.DirectURL)
+	}
+	return errors.Join(postgres.ValidateSchema(cmp.Or(c.Schema, outbox.DefaultSchema)), err)
+}
+
+// Broker makes the publisher and the subscribers of one process. It needs no Close, and is safe for concurrent use.
+//
+// The first relay or subscriber stores PostgreSQL as the outbox's broker. That fails if a relay of another broker has used the outbox.
+type Broker struct {
+	db     *sql.DB
+	config Config
+	logger watermill.LoggerAdapter
+
+	mu            sync.Mutex
+	subscriptions map[*subscription]struct{}
+	listener      *wakeup.Listener // nil without subscriptions or DirectURL
+}
+
+// New returns the broker of the outbox in db. It does not connect. The logger may be nil.
+func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Broker, error) {
+	if err := config.Validate(); err != nil {
+		return nil, fmt.Errorf("pgbroker: invalid Config: %w", err)
+	}
+	if db == nil {
+		return nil, errors.New("pgbroker: db is nil")
+	}
+	if logger == nil {
+		logger = watermill.NopLogger{}
+	}
+	config.Schema = cmp.Or(config.Schema, outbox.DefaultSchema)
+	return &Broker{db: db, config: config, logger: logger, subscriptions: map[*subscription]struct{}{}}, nil
+}
+
+func (b *Broker) statement(template string) string {
+	return postgres.Statement(template, b.config.Schema)
+}
+
+// ask runs a short statement that returns one row.
+func (b *Broker) ask(ctx context.Context, template string, args []any, places ...any) error {
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	return postgres.QueryRow(ctx, b.db, b.statement(template), args...).Scan(places...)
+}
+
+func (b *Broker) channel() string { return wakeup.Channel("outbox_log_", b.config.Schema) }
+
+// join makes a subscription hear of appends, until leave.
+func (b *Broker) join(s *subscription) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.subscriptions[s] = struct{}{}
+	if b.listener == nil && b.config.DirectURL != "" {
+		b.listener = wakeup.Listen(wakeup.Config{
+			URL: b.config.DirectURL, ReadLogin: b.config.ReadDirectLogin, Channel: b.channel(), Logger: b.logger, DB: b.db,
+			MinBackoff: minBackoff, MaxBackoff: maxBackoff, OnNotified: b.notified,
+		})
+	}
+}
+
+func (b *Broker) leave(s *subscription) {
+	var unused *wakeup.Listener
+	b.mu.Lock()
+	if delete(b.subscriptions, s); len(b.subscriptions) == 0 {
+		unused, b.listener = b.listener, nil
+	}
+	b.mu.Unlock()
+	if unused != nil {
+		unused.Close() // it may be waiting for mu
+	}
+}
+
+// notified takes the payload of append.sql. Any session may notify, so other payloads are ignored.
+func (b *Broker) notified(payload string) {
+	topic, number, _ := strings.Cut(payload, " ")
+	if end, err := strconv.ParseInt(number, 10, 64); err == nil {
+		b.announce(topic, end)
+	}
+}
+
+// announce tells this process's readers of a topic where its log ends.
+func (b *Broker) announce(topic string, end int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for s := range b.subscriptions {
+		if t := s.tenure.Load(); t != nil && s.topic == topic {
+			t.hear(end)
+		}
+	}
+}
+
+// subscriptionsOf returns a subscriber's running subscriptions.
+func (b *Broker) subscriptionsOf(subscriber *Subscriber) (list []*subscription) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for s := range b.subscriptions {
+		if s.subscriber == subscriber {
+			list = append(list, s)
+		}
+	}
+	return list
+}

@@ -1,0 +1,100 @@
+package pgbroker
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"strings"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/outbox/internal/engine"
+	"github.com/millrace-go/millrace/outbox/internal/stored"
+)
+
+// A read ends after so many events or bytes, which the server holds in memory.
+const (
+	readEvents  = 2 * rowEvents
+	readBytes   = 2 * rowBytes
+	readTimeout = 30 * time.Second
+)
+
+//go:embed sql/read.sql
+var readSQL string
+
+// entry is an event of the log, as the relay has sent it.
+type entry struct {
+	item     engine.Item
+	delivery event.Delivery
+	first    *message.Message // nil after the first delivery
+}
+
+// read returns the events from a number on. The record of a deleted or erased event has no content.
+func (s *subscription) read(ctx context.Context, anchor string, from int64) (records []chains.Record, err error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	b := s.subscriber.broker
+	args := []any{s.topic, from, min(s.config.MaxInFlight, readEvents), min(s.config.MaxInFlightBytes, readBytes), anchor}
+	var row sql.RawBytes
+	err = postgres.Each(ctx, b.db, b.statement(strings.Replace(readSQL, "{{event}}", stored.Columns, 1)), args, func(scan postgres.Scan) error {
+		var r chains.Record
+		var edits []byte
+		err := scan(&r.Offset, &r.Time, &edits, &row)
+		if err == nil && row != nil {
+			err = s.fill(&r, row, edits)
+		}
+		records = append(records, r)
+		return err
+	})
+	return records, err
+}
+
+// fill gives a record its event. The key comes from the message, as on every other broker.
+func (s *subscription) fill(r *chains.Record, row, edits []byte) error {
+	wire, err := stored.ReadWire(row)
+	if err != nil {
+		return err
+	}
+	e := &entry{delivery: event.Delivery{Topic: s.topic, Partition: transport.Nowhere, Offset: transport.Nowhere, Timestamp: r.Time}}
+	wire.Read(&e.item.Event)
+	if _, erased := e.item.Erased(); erased || wire.End() != nil {
+		return wire.End()
+	}
+	if edits != nil {
+		e.item.Parked = &engine.Parked{Metadata: edits}
+	}
+	e.first = e.message()
+	if key, ok := event.Key(e.first); ok {
+		e.delivery.Key = []byte(key)
+	}
+	r.Content, r.Key, r.Size = e, e.delivery.Key, int64(len(row))
+	return nil
+}
+
+// message decodes the event. That fails only if somebody has damaged its row since it was sent.
+func (e *entry) message() *message.Message {
+	msg, err := e.item.Outgoing()
+	if err != nil {
+		msg, e.delivery.Undecodable = message.NewMessage(e.item.EventID, e.item.Payload), err
+	}
+	if msg.Metadata[event.IDKey] == "" {
+		msg.Metadata[event.IDKey] = e.item.EventID
+	}
+	return msg
+}
+
+// Decode implements chains.Source. Only one worker at a time has an entry.
+func (*tenure) Decode(ctx context.Context, content any) (*message.Message, event.Delivery) {
+	e := content.(*entry)
+	msg := e.first
+	if e.first = nil; msg == nil {
+		msg = e.message()
+	}
+	msg.SetContext(event.ContextWithDelivery(ctx, e.delivery))
+	return msg, e.delivery
+}

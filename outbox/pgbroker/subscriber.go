@@ -1,0 +1,182 @@
+package pgbroker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/transport/chains"
+)
+
+// ErrClosed is returned by Subscribe after Close.
+var ErrClosed = sentinel.New(sentinel.Closed, "pgbroker: subscriber is closed")
+
+// SubscriberConfig configures a Subscriber. The limits apply to each topic.
+type SubscriberConfig struct {
+	// Consumer names the cursor, which starts at the oldest event that the log has. Use the name of the consumer's inbox rows:
+	// retention keeps each event until that consumer has finished it.
+	//
+	// Without a name, the subscriber is a listener. It stores nothing, and gets the events that are sent after NewSubscriber.
+	Consumer string
+
+	// Parallelism is how many events of different keys are delivered at the same time, up to 10,000. With 1, all events of the topic
+	// come in order. Default 16.
+	Parallelism int
+
+	// MaxInFlight and MaxInFlightBytes limit the unfinished events in memory. When one slow key fills them, the topic waits. The last
+	// read can exceed them. Defaults: 4 times Parallelism but at least 4,000, and 64 MiB.
+	MaxInFlight      int
+	MaxInFlightBytes int64
+
+	// NackResendDelay is the pause before a nacked event is delivered again. Default 100 ms.
+	NackResendDelay time.Duration
+
+	// Lease is how long a topic waits for a process that has died. Default 10 s.
+	Lease time.Duration
+
+	// SaveInterval is how often the cursor is stored, and how often other processes ask for it. It is at most a third of Lease.
+	// Default 1 s.
+	SaveInterval time.Duration
+
+	// CloseTimeout is how long closing waits for running handlers. Default 30 s.
+	CloseTimeout time.Duration
+}
+
+func (c *SubscriberConfig) setDefaults() {
+	c.Parallelism = cmp.Or(c.Parallelism, 16)
+	c.MaxInFlight = cmp.Or(c.MaxInFlight, max(4*c.Parallelism, chains.SlicedInFlight))
+	c.MaxInFlightBytes = cmp.Or(c.MaxInFlightBytes, 64<<20)
+	c.NackResendDelay = cmp.Or(c.NackResendDelay, 100*time.Millisecond)
+	c.Lease = cmp.Or(c.Lease, 10*time.Second)
+	c.SaveInterval = min(cmp.Or(c.SaveInterval, time.Second), c.Lease/3)
+	c.CloseTimeout = cmp.Or(c.CloseTimeout, 30*time.Second)
+}
+
+// Validate names every bad field.
+func (c SubscriberConfig) Validate() error {
+	var errs []error
+	refuse := func(bad bool, format string, value any) {
+		if bad {
+			errs = append(errs, fmt.Errorf(format, value))
+		}
+	}
+	refuse(c.Parallelism < 0 || c.Parallelism > 10_000, "Parallelism: %d is not between 1 and 10,000", c.Parallelism)
+	refuse(c.MaxInFlight < 0, "MaxInFlight: %d is negative", c.MaxInFlight)
+	refuse(c.MaxInFlightBytes < 0, "MaxInFlightBytes: %d is negative", c.MaxInFlightBytes)
+	refuse(c.NackResendDelay < 0, "NackResendDelay: %s is negative", c.NackResendDelay)
+	refuse(c.Lease != 0 && c.Lease < 100*time.Millisecond, "Lease: %s is below 100 ms", c.Lease)
+	refuse(c.SaveInterval < 0, "SaveInterval: %s is negative", c.SaveInterval)
+	refuse(c.CloseTimeout < 0, "CloseTimeout: %s is negative", c.CloseTimeout)
+	return errors.Join(errs...)
+}
+
+// Subscriber delivers the events of the log. It is safe for concurrent use.
+//
+// The events of one key come in order: each waits until the previous one is acked. The cursor never passes an event that is not
+// acked, so events can come again after a crash or a hand-over. Erased and deleted events are left out.
+//
+// One subscription at a time reads a consumer's topic, and the others wait for its lease. A process that was frozen can deliver
+// beside its successor for a moment. The inbox still lets each event take effect once, and in order.
+type Subscriber struct {
+	broker *Broker
+	config SubscriberConfig
+	made   time.Time
+
+	closed  context.Context //nolint:containedctx // ends with Close, not with a call
+	close   context.CancelFunc
+	running sync.WaitGroup
+	mu      sync.Mutex // guards closed against running
+}
+
+// NewSubscriber returns a subscriber. It does not connect.
+func (b *Broker) NewSubscriber(config SubscriberConfig) (*Subscriber, error) {
+	if err := config.Validate(); err != nil {
+		return nil, fmt.Errorf("pgbroker: invalid SubscriberConfig: %w", err)
+	}
+	config.setDefaults()
+	s := &Subscriber{broker: b, config: config, made: time.Now()}
+	s.closed, s.close = context.WithCancel(context.Background())
+	return s, nil
+}
+
+// Subscribe returns the events of a topic, which needs no creation. Their contexts carry the event.Delivery and the values of ctx.
+// The subscription outlasts outages of the database. When ctx ends or you call Close, it waits for running handlers, hands the
+// cursor over and closes the channel.
+func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	if err := event.ValidateTopic(topic); err != nil {
+		return nil, fmt.Errorf("pgbroker: subscribe: %w", err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed.Err() != nil {
+		return nil, ErrClosed
+	}
+	output := make(chan *message.Message)
+	sub := s.newSubscription(ctx, topic, output)
+	s.broker.join(sub)
+	s.running.Go(func() {
+		defer close(output)
+		defer s.broker.leave(sub)
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(s.closed, cancel)()
+		sub.run(ctx)
+	})
+	return output, nil
+}
+
+// Close ends all subscriptions and waits for them. A second call waits for the first.
+func (s *Subscriber) Close() error {
+	s.mu.Lock()
+	s.close()
+	s.mu.Unlock()
+	s.running.Wait()
+	return nil
+}
+
+// Health returns why a subscription cannot read or cannot store its cursor. Waiting for another process's lease is healthy.
+func (s *Subscriber) Health() error {
+	var errs []error
+	for _, sub := range s.broker.subscriptionsOf(s) {
+		if err := errors.Join(sub.reads.last(), sub.saves.last()); err != nil {
+			errs = append(errs, fmt.Errorf("topic %s: %w", sub.topic, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// TopicStats is the progress on a topic. The log numbers each topic's events from 0.
+type TopicStats struct {
+	Topic string
+
+	// End is the number of the topic's next event, Handled that of the first unfinished event, and Saved the stored cursor.
+	End, Handled, Saved int64
+
+	// InFlight and InFlightBytes measure the unfinished events in memory. OldestUnfinished is the time since the first was sent.
+	InFlight         int
+	InFlightBytes    int64
+	OldestUnfinished time.Duration
+
+	// BusyUntil is the last moment at which those events had a good reason to wait, such as a rate limit. It is zero unless package
+	// pipeline or router runs the consumer.
+	BusyUntil time.Time
+}
+
+// Stats returns the progress on the topics that this subscriber reads now, sorted by topic. It does not ask the database.
+func (s *Subscriber) Stats() (all []TopicStats) {
+	for _, sub := range s.broker.subscriptionsOf(s) {
+		if t := sub.tenure.Load(); t != nil {
+			all = append(all, t.stats())
+		}
+	}
+	slices.SortFunc(all, func(a, b TopicStats) int { return cmp.Compare(a.Topic, b.Topic) })
+	return all
+}

@@ -1,0 +1,215 @@
+package pgbroker_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/outbox/pgbroker"
+)
+
+func TestANackedEventComesAgainUnchanged(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1", "a2")
+	r := s.read(billing)
+	first := r.hold("a1")
+	first.Metadata.Set("touched", "yes")
+	first.Nack()
+	again := r.hold("a1")
+	require.Equal(t, "a1", string(again.Payload))
+	require.NotContains(t, again.Metadata, "touched")
+	d, _ := event.DeliveryFromContext(again.Context())
+	sent := testkit.Scan[time.Time](t, s.db, `select min(at) from millrace.outbox_log`)
+	require.WithinDuration(t, sent, d.Timestamp, 0)
+	require.Equal(t, event.Delivery{Topic: "orders", Partition: -1, Offset: -1, Key: []byte("a"), Timestamp: d.Timestamp}, d)
+}
+
+func TestCloseHandsOverAtTheFirstUnfinishedEvent(t *testing.T) {
+	s := newSystem(t)
+	config := pgbroker.SubscriberConfig{Consumer: "billing", Lease: time.Hour}
+	s.send("a1", "a2")
+	first := s.read(config)
+	first.gets("a1")
+	first.hold("a2")
+	config.Parallelism = 1
+	second := s.read(config)
+	s.send("b1")
+	first.gets("b1")
+	first.awaitHandled(1)
+	lags, err := eventlog.Lags(t.Context(), s.db, "millrace")
+	require.NoError(t, err)
+	require.EqualValues(t, 2, lags[0].Events)
+	require.Positive(t, lags[0].Age)
+	require.NotEmpty(t, lags[0].Reader)
+	require.Empty(t, second.Stats())
+	require.NoError(t, second.Health())
+
+	require.NoError(t, first.Close())
+	second.gets("a2", "b1")
+	_, err = first.Subscribe(t.Context(), "orders")
+	require.ErrorIs(t, err, pgbroker.ErrClosed)
+}
+
+func TestALostCursorIsTakenBackAfterItsLease(t *testing.T) {
+	for name, end := range map[string]string{"ended": "now()", "before the clock was set back": "now() + '1 day'"} {
+		t.Run(name, func(t *testing.T) {
+			s := newSystem(t)
+			s.send("a1")
+			r := s.read(pgbroker.SubscriberConfig{Consumer: "billing", Lease: time.Hour})
+			held := r.hold("a1")
+			testkit.Exec(t, s.db, `update millrace.inbox_cursor set owner = gen_random_uuid()`)
+			testkit.Await(t, held.Context().Done(), time.Minute, "the old reader goes on")
+			held.Ack()
+			testkit.Exec(t, s.db, `update millrace.inbox_cursor set lease_until = `+end)
+			r.gets("a1")
+		})
+	}
+}
+
+func TestAnAppendWakesAnotherProcess(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1")
+	r := s.read(pgbroker.SubscriberConfig{Consumer: "billing", Lease: time.Hour, SaveInterval: time.Hour})
+	r.gets("a1")
+	s.await(`exists (select from pg_stat_activity where datname = current_database() and query like 'listen%outbox_log%' and state = 'idle')`)
+	s.send("a2")
+	r.gets("a2")
+}
+
+func TestAnOpenTransactionStopsNothing(t *testing.T) {
+	s := newSystem(t)
+	r, open := s.read(billing), testkit.Begin(t, s.db)
+	s.write(open, "a1")
+	s.send("b1")
+	r.gets("b1")
+	require.NoError(t, open.Commit())
+	s.send()
+	r.gets("a1")
+}
+
+func TestAFailoverThatReusesNumbersLosesNothing(t *testing.T) {
+	s := newSystem(t)
+	readers := []reader{s.read(billing), s.read(pgbroker.SubscriberConfig{})}
+	s.send("a1")
+	s.send("a2", "a3")
+	for _, r := range readers {
+		r.gets("a1", "a2", "a3")
+		r.awaitHandled(3)
+	}
+	// The promoted standby has had only the first append, and has gone on.
+	tx := testkit.Begin(t, s.db)
+	testkit.Exec(t, tx, `lock table millrace.inbox_cursor; update millrace.inbox_cursor set next = 1;
+		delete from millrace.outbox_log where first > 0; update millrace.incarnation set id = default`)
+	for _, id := range numbered("b", 3) {
+		s.write(tx, id)
+		testkit.Exec(t, tx, appendOne, id, nil)
+	}
+	require.NoError(t, tx.Commit())
+	for _, r := range readers {
+		r.gets(numbered("b", 3)...)
+	}
+}
+
+func TestTheCursorPassesErasedAndDeletedEvents(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1", "a2")
+	s.send("a3")
+	s.send("a4", "a5")
+	testkit.Exec(t, s.db, `delete from millrace.outbox where event_id in ('a1', 'a3'); delete from millrace.outbox_log where first = 2;
+		update millrace.outbox set payload = null, metadata = '{"millrace_erased": {}}' where event_id = 'a5'`)
+	r := s.read(billing)
+	r.gets("a2", "a4")
+	r.awaitHandled(5)
+}
+
+func TestAReusedIDKeepsItsOwnPlace(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1", "a2")
+	testkit.Exec(t, s.db, `delete from millrace.outbox where event_id = 'a1'`)
+	s.send("a1")
+	s.read(billing).gets("a2", "a1")
+}
+
+func TestAClockThatWasSetBackHidesNoEvent(t *testing.T) {
+	s := newSystem(t)
+	s.write(s.db, "a1")
+	testkit.Exec(t, s.db, `update millrace.outbox set created_at = now() + '1 hour'`)
+	s.send("a2")
+	s.read(billing).gets("a1", "a2")
+}
+
+func TestAnEmptiedLogContinuesAfterTheCursors(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1", "a2")
+	r := s.read(billing)
+	r.gets("a1", "a2")
+	r.awaitHandled(2)
+	testkit.Exec(t, s.db, `delete from millrace.outbox_log`)
+	s.send("a3")
+	r.gets("a3")
+}
+
+func TestAConsumerGetsAnOperatorsEdits(t *testing.T) {
+	s := newSystem(t)
+	testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic, metadata, deliver_at) values ('a1', 'odrers', '{"draft": "yes"}', now() + '1 day')`)
+	s.send()
+	operator, err := outbox.NewOperator(s.db, outbox.OperatorConfig{Actor: "ann"})
+	require.NoError(t, err)
+	for _, edit := range []outbox.Edit{
+		{Metadata: map[string]*string{"draft": nil, "region": new("north")}},
+		{Topic: "orders", Metadata: map[string]*string{"region": new("south")}, Retry: new(true)},
+	} {
+		_, err = operator.Edit(t.Context(), edit, outbox.Operation{EventIDs: []string{"a1"}, Reason: "a typo"})
+		require.NoError(t, err)
+	}
+	s.send()
+	msg := s.read(billing).hold("a1")
+	require.Equal(t, "south", msg.Metadata["region"])
+	require.NotContains(t, msg.Metadata, "draft")
+	require.Nil(t, msg.Payload)
+}
+
+func TestAListenerStartsWhenItWasMade(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1")
+	testkit.Exec(t, s.db, `update millrace.outbox_log set at = at - interval '1 minute'`)
+	listener := s.subscriber(pgbroker.SubscriberConfig{})
+	s.send("a2")
+	s.subscribe(listener).gets("a2")
+	require.Empty(t, testkit.Column[string](t, s.db, `select consumer from millrace.inbox_consumer`))
+}
+
+func TestASlowKeyFillsMaxInFlightAndNoMore(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1", "a2")
+	s.send("b1")
+	r := s.read(pgbroker.SubscriberConfig{Consumer: "billing", MaxInFlight: 2, Parallelism: 1})
+	slow := r.hold("a1")
+	s.send("b2")
+	require.Eventually(t, func() bool { return r.Stats()[0].End == 4 }, time.Minute, often)
+	require.Equal(t, 2, r.Stats()[0].InFlight)
+	slow.Ack()
+	r.gets("a2", "b1", "b2")
+}
+
+func TestAReadThatFailsIsUnhealthyAndRepeated(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1")
+	testkit.Exec(t, s.db, `alter function millrace.read_log rename to hidden`)
+	r := s.read(billing)
+	require.ErrorContains(t, r.awaitTrouble(), "read_log")
+	testkit.Exec(t, s.db, `alter function millrace.hidden rename to read_log`)
+	r.gets("a1")
+	require.NoError(t, r.Health())
+}
+
+func TestValidateNamesEveryBadField(t *testing.T) {
+	t.Parallel()
+	require.Regexp(t, "(?s)Parallelism.*MaxInFlight.*Lease", pgbroker.SubscriberConfig{Parallelism: -1, MaxInFlight: -1, Lease: 10}.Validate())
+	require.Regexp(t, "(?s)Schema.*DirectURL", pgbroker.Config{Schema: "A b", DirectURL: "postgres://h:port"}.Validate())
+}

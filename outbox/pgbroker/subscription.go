@@ -1,0 +1,107 @@
+package pgbroker
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/process/outage"
+	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+var (
+	readsFail = outage.Lines{
+		Begins: "The topic cannot be read; trying again",
+		Lasts:  "The topic still cannot be read",
+		Ends:   "The topic can be read again",
+	}
+	savesFail = outage.Lines{
+		Begins: "The consumer cannot take or store its place in the topic; trying again",
+		Lasts:  "The consumer still cannot take or store its place in the topic",
+		Ends:   "The consumer can take and store its place in the topic again",
+	}
+)
+
+// subscription waits for a topic's cursor, and reads the topic whenever it has the cursor.
+type subscription struct {
+	subscriber *Subscriber
+	config     SubscriberConfig
+	topic      string
+	logger     watermill.LoggerAdapter
+	activity   *activity.Consumer // nil in a hand-built chain
+	cursor     cursor
+	workers    *chains.Workers
+
+	tenure       atomic.Pointer[tenure] // nil while it waits
+	reads, saves trouble
+}
+
+func (s *Subscriber) newSubscription(ctx context.Context, topic string, output chan<- *message.Message) *subscription {
+	config := s.config
+	logger := s.broker.logger.With(watermill.LogFields{"consumer": config.Consumer, "topic": topic})
+	return &subscription{
+		subscriber: s, config: config, topic: topic, logger: logger, activity: activity.From(ctx), cursor: s.newCursor(topic),
+		reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
+		workers: chains.NewWorkers(chains.Config{
+			Output: output, Taker: transport.TakerOf(ctx, s), Logger: logger, Parallelism: config.Parallelism,
+			MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
+		}),
+	}
+}
+
+func (s *subscription) run(ctx context.Context) {
+	defer s.workers.Start()()
+	// A cancelled take could still commit, and nobody would give its lease back.
+	taking, cancel := postgres.Outlast(ctx, postgres.LastWords)
+	defer cancel()
+	for {
+		start, err := s.cursor.take(taking)
+		if s.note(ctx, &s.saves, err); err == nil {
+			s.serve(ctx, start)
+		}
+		if backoff.Sleep(ctx, s.config.SaveInterval) != nil {
+			return
+		}
+	}
+}
+
+// endsTenure reports whether err means that the numbers in memory are void, or that another process reads.
+func endsTenure(err error) bool {
+	return errors.Is(err, errTaken) || postgres.State(err) == postgres.WrongAnchor
+}
+
+// trouble is the state of one kind of statement.
+type trouble struct {
+	lines outage.Lines
+	log   outage.Log
+	err   atomic.Pointer[error]
+}
+
+func (t *trouble) last() error {
+	if err := t.err.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// note records a statement's result for the log and for Health.
+func (s *subscription) note(ctx context.Context, t *trouble, err error) {
+	switch {
+	case ctx.Err() != nil:
+		return
+	case endsTenure(err):
+		err = nil
+	case postgres.Demoted(err):
+		err = errors.Join(err, outbox.Reconnect(ctx, s.subscriber.broker.db))
+	}
+	t.err.Store(&err)
+	t.log.Note(s.logger, t.lines, err)
+}

@@ -1,0 +1,148 @@
+package pgbroker
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/outbox/internal/wakeup"
+)
+
+// tenure lasts while a subscription has its cursor and the database keeps its anchor. One goroutine reads, and another saves.
+type tenure struct {
+	sub       *subscription
+	partition *chains.Partition
+	grown     chan struct{} // the topic's end has moved
+	saved     atomic.Int64
+
+	mu    sync.Mutex
+	place place
+}
+
+// serve reads from start until ctx or the tenure ends.
+func (s *subscription) serve(ctx context.Context, start place) {
+	t := &tenure{sub: s, grown: make(chan struct{}, 1), place: start}
+	t.saved.Store(start.next)
+	t.partition = s.workers.NewPartition(ctx, transport.Nowhere, t)
+	s.tenure.Store(t)
+	defer s.tenure.Store(nil)
+	defer s.reads.err.Store(nil)
+	s.logger.Debug("Reading the topic", watermill.LogFields{"from": start.next})
+
+	// Saving outlasts ctx, so that the lease holds while the last handlers finish.
+	saving, stopSaving := context.WithCancel(context.WithoutCancel(ctx))
+	reading, lose := context.WithCancelCause(ctx)
+	var saver sync.WaitGroup
+	saver.Go(func() { lose(t.keep(saving)) })
+	lose(t.follow(reading))
+
+	if cause := context.Cause(reading); endsTenure(cause) {
+		t.partition.Drop()
+		s.logger.Info("Starting over", watermill.LogFields{"reason": cause.Error()})
+	} else {
+		s.workers.Release(s.config.CloseTimeout, t.partition)
+	}
+	stopSaving()
+	saver.Wait()
+	last, cancel := postgres.Settling(ctx)
+	defer cancel()
+	if err := s.cursor.release(last, t.current()); err != nil && !endsTenure(err) {
+		s.logger.Error("The topic was not handed over; another process continues when the lease has ended", err, nil)
+	}
+}
+
+// follow reads whenever the topic has more events and the partition has room. It returns why it has stopped.
+func (t *tenure) follow(ctx context.Context) error {
+	for next := t.current().next; ctx.Err() == nil; {
+		at := t.current()
+		if next >= at.end || t.partition.IsFull() {
+			select {
+			case <-t.grown:
+			case <-t.sub.workers.Drained():
+			case <-ctx.Done():
+			}
+			continue
+		}
+		records, err := t.sub.read(ctx, at.anchor, next)
+		t.sub.note(ctx, &t.sub.reads, err)
+		switch {
+		case endsTenure(err):
+			return err
+		case err != nil:
+			_ = backoff.Sleep(ctx, t.sub.config.SaveInterval) // the loop's condition looks at ctx
+		case len(records) == 0: // the end was only a hint, and the next save corrects it
+			t.change(func(p *place) { p.end = next })
+		default:
+			last := records[len(records)-1]
+			next = last.Offset + 1
+			t.change(func(p *place) { p.readUntil = last.Time })
+			t.partition.Add(slices.Values(records))
+		}
+	}
+	return ctx.Err()
+}
+
+// keep saves the cursor at each interval. That is also the poll for appends without a wake-up. It returns why it has stopped.
+func (t *tenure) keep(ctx context.Context) error {
+	// A cancelled save could renew the lease after its release.
+	statements, cancel := postgres.Outlast(ctx, postgres.LastWords)
+	defer cancel()
+	for ctx.Err() == nil {
+		at := t.current()
+		end, err := t.sub.cursor.save(statements, at)
+		if t.sub.note(ctx, &t.sub.saves, err); endsTenure(err) {
+			return err
+		}
+		if err == nil {
+			t.saved.Store(at.next)
+			t.hear(end)
+		}
+		select {
+		case <-time.After(t.sub.config.SaveInterval):
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}
+
+// hear notes that the topic's log reaches end.
+func (t *tenure) hear(end int64) {
+	t.change(func(p *place) { p.end = max(p.end, end) })
+	wakeup.Nudge(t.grown)
+}
+
+// Passed implements chains.Source.
+func (t *tenure) Passed(last chains.Position) { t.change(func(p *place) { p.next = last.Offset + 1 }) }
+
+func (t *tenure) change(f func(*place)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f(&t.place)
+}
+
+func (t *tenure) current() place {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.place
+}
+
+func (t *tenure) stats() TopicStats {
+	saved := t.saved.Load()
+	at, backlog := t.current(), t.partition.Backlog()
+	stats := TopicStats{
+		Topic: t.sub.topic, End: max(at.end, at.next), Handled: at.next, Saved: saved,
+		InFlight: backlog.Records, InFlightBytes: backlog.Bytes, OldestUnfinished: backlog.Age,
+	}
+	if backlog.Records > 0 {
+		stats.BusyUntil = t.sub.activity.BusyUntil(t.sub.topic, transport.Nowhere)
+	}
+	return stats
+}
