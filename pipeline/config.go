@@ -20,8 +20,16 @@ import (
 // defaultParallelism is the default of kafka.SubscriberConfig.Parallelism.
 const defaultParallelism = 16
 
-// Config configures a Pipeline. Only Brokers is required.
+// Config configures a Pipeline. Either Brokers or Broker is required.
 type Config struct {
+	// Broker is Postgres for a service without Kafka. Default: Kafka. The database stores the broker at the first start, and only
+	// "millrace broker switch kafka" changes it.
+	//
+	// With Postgres, Subscriber's limits apply to each topic, SessionTimeout is the lease and CommitInterval the SaveInterval: see
+	// pgbroker.SubscriberConfig. Publisher.MaxMessageBytes still limits an event. Marshalers, start settings, an OffsetStore, peers and
+	// the forwarder's Middlewares are refused. Kafka's other settings are unused until the switch.
+	Broker Broker
+
 	// Brokers lists Kafka brokers as host:port. It is short for Connection.Brokers.
 	Brokers []string
 
@@ -148,9 +156,14 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
 	}
-	if len(c.Connection.Brokers) == 0 {
-		errs = append(errs, errors.New("Brokers: missing"))
-	} else {
+	switch {
+	case c.Broker == Postgres:
+		errs = append(errs, c.validatePostgres())
+	case c.Broker != "":
+		errs = append(errs, fmt.Errorf("Broker: %q is unknown: use pipeline.Postgres, or leave it empty for Kafka", c.Broker))
+	case len(c.Connection.Brokers) == 0:
+		errs = append(errs, errors.New("Brokers: missing: list Kafka's addresses, or set Broker to pipeline.Postgres"))
+	default:
 		field("Publisher", c.Publisher.Validate())
 		field("Subscriber", sizedFor(c.Subscriber, c.Batch).Validate())
 	}

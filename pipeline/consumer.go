@@ -2,9 +2,9 @@ package pipeline
 
 import (
 	"cmp"
+	"context"
 	"maps"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/handlers"
@@ -59,25 +59,22 @@ func (p *Pipeline) add(subscriber kafka.SubscriberConfig, batch int, toRouter fu
 	return nil
 }
 
+// source is a consumer's subscriber on either broker.
+type source struct {
+	Subscriber message.Subscriber
+	Stats      func(context.Context) ([]kafka.PartitionStats, error)
+}
+
 // newSubscriber returns the same subscriber for all topics of a consumer. The caller holds mu.
 func (p *Pipeline) newSubscriber(consumer, _ string) (message.Subscriber, error) {
 	if subscriber, ok := p.consumers[consumer]; ok {
-		return subscriber, nil
+		return subscriber.Subscriber, nil
 	}
-	config, before := p.adding, p.adding.OnLost
-	config.ConsumerGroup = consumer
-	config.OnLost = func(lost kafka.Lost) {
-		if before != nil {
-			before(lost)
-		}
-		if p.config.OnLost != nil {
-			p.config.OnLost(consumer, lost)
-		}
-		if collector := p.subscriberMetrics.Load(); collector != nil {
-			collector.Lost(consumer, lost)
-		}
+	newSource := p.kafkaSource
+	if p.config.Broker == Postgres {
+		newSource = p.postgresSource
 	}
-	subscriber, err := kafka.NewSubscriber(config, p.logger.With(watermill.LogFields{"consumer": consumer}))
+	subscriber, err := newSource(consumer)
 	if err != nil {
 		return nil, err
 	}
@@ -87,10 +84,10 @@ func (p *Pipeline) newSubscriber(consumer, _ string) (message.Subscriber, error)
 		}
 	}
 	p.consumers[consumer] = subscriber
-	return subscriber, nil
+	return subscriber.Subscriber, nil
 }
 
-func (p *Pipeline) subscribers() map[string]*kafka.Subscriber {
+func (p *Pipeline) subscribers() map[string]source {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return maps.Clone(p.consumers)

@@ -9,5 +9,5 @@
 //	err = p.Run(ctx)
 //
 // A [Pipeline] puts the middleware in the right order and stops its parts in the right order. It is optional: every part also
-// works alone on your own router. A Pipeline uses Kafka; package router does the same on any broker.
+// works alone on your own router. A Pipeline uses Kafka, or [Postgres] alone; package router does the same on any broker.
 package pipeline

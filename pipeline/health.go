@@ -82,6 +82,8 @@ func (p *Pipeline) Health(ctx context.Context) error {
 // standstills remembers since when records have waited at each offset. The age of a record cannot tell, because a consumer that
 // catches up handles old records too.
 type standstills struct {
+	wholeTopics bool // the broker has no partitions
+
 	mu    sync.Mutex
 	since map[string]map[offset]time.Time // by consumer
 }
@@ -117,7 +119,7 @@ func (s *standstills) check(consumer string, stats []kafka.PartitionStats, now t
 		at := offset{p.Topic, p.Partition, p.Handled}
 		waiting[at] = cmp.Or(s.since[consumer][at], now)
 		if lasted := now.Sub(waiting[at]); min(lasted, now.Sub(p.BusyUntil)) >= maxStandstill {
-			errs = append(errs, fmt.Errorf("partition %d of %s has stood at offset %d for %s%s", p.Partition, p.Topic, p.Handled, lasted.Round(time.Second), why))
+			errs = append(errs, fmt.Errorf("%s for %s%s", s.describe(p), lasted.Round(time.Second), why))
 		}
 	}
 	if s.since == nil {
@@ -125,4 +127,11 @@ func (s *standstills) check(consumer string, stats []kafka.PartitionStats, now t
 	}
 	s.since[consumer] = waiting
 	return errors.Join(errs...)
+}
+
+func (s *standstills) describe(p kafka.PartitionStats) string {
+	if s.wholeTopics {
+		return fmt.Sprintf("topic %s has stood at the same event", p.Topic)
+	}
+	return fmt.Sprintf("partition %d of %s has stood at offset %d", p.Partition, p.Topic, p.Handled)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
@@ -34,7 +35,7 @@ const (
 // Open connects to PostgreSQL and returns a pipeline with the settings that a service should have. Add consumers with Consume, then
 // call Run, and Close at the end. ctx limits only this call. With a nil logger, the pipeline logs through slog's default.
 //
-// Open fails if the database does not answer or lacks a migration. It differs from New in these defaults:
+// Open fails if the database does not answer, lacks a migration or has stored another broker. It differs from New in these defaults:
 //   - It opens a pool of pgx with 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
 //   - A commit wakes the relay at once, because the URL is also its DirectURL.
 //   - Upkeep is on: the process reconciles, and deletes events and inbox rows after 14 days. See UpkeepConfig.
@@ -63,7 +64,7 @@ func Open(ctx context.Context, databaseURL string, config Config, logger watermi
 		return nil, errors.Join(err, closePool(db, pool))
 	}
 	p.pool = pool
-	if err := checkMigrated(ctx, db, p.config.Schema); err != nil {
+	if err := p.checkDatabase(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("pipeline: open: %w", err), p.Close())
 	}
 	return p, nil
@@ -113,6 +114,17 @@ func behindPooler(ctx context.Context, config *pgx.ConnConfig) (bool, error) {
 	var process uint32
 	err = conn.QueryRow(ctx, "select pg_backend_pid()", pgx.QueryExecModeExec).Scan(&process)
 	return process != conn.PgConn().PID(), errors.Join(err, conn.Close(ctx))
+}
+
+func (p *Pipeline) checkDatabase(ctx context.Context) error {
+	err := checkMigrated(ctx, p.db, p.config.Schema)
+	if err == nil {
+		err = eventlog.Require(ctx, p.db, p.config.Schema, p.config.Broker == Postgres)
+	}
+	if postgres.State(err) == postgres.InsufficientPrivilege {
+		return nil // a role that may only write cannot store the broker, and needs none
+	}
+	return err
 }
 
 func checkMigrated(ctx context.Context, db *sql.DB, schema string) error {

@@ -12,15 +12,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/millrace-go/millrace/carrier"
-	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/outbox/pgbroker"
 	"github.com/millrace-go/millrace/router"
 )
 
@@ -36,14 +34,15 @@ type Pipeline struct {
 	logger watermill.LoggerAdapter
 
 	router            *router.Router
+	log               *pgbroker.Broker // nil on Kafka
 	standstills       standstills
 	subscriberMetrics atomic.Pointer[metrics.SubscriberCollector] // nil before Endpoints
 	stopping          atomic.Bool
 	upkeep            upkeep
-	receipts          loop.Group // empty with ConsumeOnly
+	receipts          loop.Group // empty with ConsumeOnly or Postgres
 
 	mu           sync.Mutex
-	consumers    map[string]*kafka.Subscriber
+	consumers    map[string]source
 	adding       kafka.SubscriberConfig  // of the consumer that is being added
 	transactions int                     // how many the consumers could have open at once
 	kafkaMetrics *metrics.KafkaCollector // nil before Endpoints
@@ -68,20 +67,21 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 		logger.Error("A setting is ignored", err, nil)
 	}
 	config.setDefaults()
-	p := &Pipeline{db: db, config: config, logger: logger, consumers: map[string]*kafka.Subscriber{}}
+	p := &Pipeline{db: db, config: config, logger: logger, consumers: map[string]source{}}
+	p.standstills.wholeTopics = config.Broker == Postgres
 	if err := p.composeUpkeep(); err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
 	}
 	if err := p.composeReceipts(); err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
 	}
-	onKafka, err := p.routerConfig()
+	onBroker, err := p.routerConfig()
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
 	}
-	if p.router, err = router.New(db, onKafka, logger); err != nil {
-		if onKafka.Publisher != nil {
-			return nil, errors.Join(prefixed(err), onKafka.Publisher.Close())
+	if p.router, err = router.New(db, onBroker, logger); err != nil {
+		if onBroker.Publisher != nil {
+			return nil, errors.Join(prefixed(err), onBroker.Publisher.Close())
 		}
 		return nil, prefixed(err)
 	}
@@ -92,53 +92,17 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 	return p, nil
 }
 
-// composeReceipts makes the relay follow the carrier. Under Debezium it only fires timers, and the receipts come from the topics.
-func (p *Pipeline) composeReceipts() error {
-	if p.config.ConsumeOnly {
-		return nil
-	}
-	relay := &p.config.Forwarder.Outbox
-	relay.StandBy = true
-	receipts, err := carrier.NewReceipts(p.db, carrier.ReceiptsConfig{
-		Schema: p.config.Schema, Kafka: p.config.Connection, Name: relay.Name, Lease: relay.Lease, RelayStats: p.RelayStats,
-	}, p.logger)
-	p.receipts = loop.Group{receipts}
-	return err
-}
-
-// routerConfig adds Kafka's publisher and subscribers to the shared settings.
+// routerConfig adds the broker's publisher and subscribers to the shared settings.
 func (p *Pipeline) routerConfig() (config router.Config, err error) {
 	config = p.config.shared()
-	if config.Tracer != nil {
-		config.Tracer = kafkaTracer{config.Tracer}
-	}
 	config.SubscriberConstructor, config.SubscriberCloseTimeout = p.newSubscriber, p.config.Subscriber.CloseTimeout
 	config.MaxMessageBytes = p.config.Publisher.MaxMessageBytes
-	if p.config.Subscriber.OffsetStore == nil {
-		if p.config.Subscriber.OffsetStore, err = inbox.NewStore(p.db, inbox.Config{Schema: p.config.Schema}); err != nil {
-			return config, err
-		}
+	if p.config.Broker == Postgres {
+		err = p.onPostgres(&config)
+	} else {
+		err = p.onKafka(&config)
 	}
-	if p.config.ConsumeOnly {
-		return config, nil
-	}
-	if p.config.Publisher.CheckPartitions == nil {
-		partitions, err := outbox.NewPartitions(p.db, p.config.Schema)
-		if err != nil {
-			return config, err
-		}
-		p.config.Publisher.CheckPartitions = partitions.Check
-	}
-	config.Publisher, err = kafka.NewPublisher(p.config.Publisher, p.logger)
 	return config, err
-}
-
-// kafkaTracer names the broker in every step, also in writes and replays, which cannot know it.
-type kafkaTracer struct{ event.Tracer }
-
-func (t kafkaTracer) StartStep(step event.Step, msg *message.Message) func(event.StepResult) {
-	step.System = "kafka"
-	return t.Tracer.StartStep(step, msg)
 }
 
 // Outbox returns the long-lived publisher that writes events in the transaction of their message's context.
@@ -151,7 +115,8 @@ func (p *Pipeline) Router() *message.Router { return p.router.Router() }
 func (p *Pipeline) RelayStats() outbox.Stats { return p.router.RelayStats() }
 
 // ConsumerStats returns each consumer's kafka.Subscriber.Stats function, which reports the progress on the partitions of this
-// process. Call it after Handle, and pass the functions to metrics.SubscriberCollector.Add.
+// process. Call it after Handle, and pass the functions to metrics.SubscriberCollector.Add. With Postgres, each topic that this
+// process reads counts as partition 0.
 func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka.PartitionStats, error) {
 	stats := map[string]func(context.Context) ([]kafka.PartitionStats, error){}
 	for consumer, subscriber := range p.subscribers() {

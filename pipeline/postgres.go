@@ -1,0 +1,85 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/outbox/pgbroker"
+	"github.com/millrace-go/millrace/router"
+)
+
+// Broker says what takes events from the relay to the consumers. The zero value is Kafka.
+type Broker string
+
+// Postgres makes the outbox's database its broker. See package pgbroker.
+const Postgres Broker = "postgres"
+
+// validatePostgres refuses the settings that would change which events a consumer gets, or what is in them.
+func (c Config) validatePostgres() error {
+	const (
+		asWritten   = "consumers read each event as the outbox has it"
+		oldest      = "a consumer starts at the oldest event, and keeps its place in the database"
+		oneDatabase = "only consumers of this database can read the events"
+	)
+	s := c.Subscriber
+	var errs []error
+	for _, setting := range []struct {
+		name   string
+		set    bool
+		reason string
+	}{
+		{"Brokers", len(c.Connection.Brokers) > 0, "a pipeline has one broker"},
+		{"Publisher.Marshaler", c.Publisher.Marshaler != nil, asWritten},
+		{"Subscriber.Unmarshaler", s.Unmarshaler != nil, asWritten},
+		{"Subscriber.Start", s.Start != "" && s.Start != kafka.StartOldest, oldest},
+		{"Subscriber.StartAt", !s.StartAt.IsZero(), oldest},
+		{"Subscriber.StartOffsets", len(s.StartOffsets) > 0, oldest},
+		{"Subscriber.OffsetStore", s.OffsetStore != nil, oldest},
+		{"Upkeep.Ledger.Peers", len(c.Upkeep.Ledger.Peers) > 0, oneDatabase},
+		{"Upkeep.Ledger.Readers", len(c.Upkeep.Ledger.Readers) > 0, oneDatabase},
+	} {
+		if setting.set {
+			errs = append(errs, fmt.Errorf("%s: remove it or Broker: with Postgres, %s", setting.name, setting.reason))
+		}
+	}
+	if err := forPostgres("", s).Validate(); err != nil {
+		errs = append(errs, fmt.Errorf("Subscriber: %w", err))
+	}
+	return errors.Join(errs...)
+}
+
+// forPostgres translates the settings that both brokers have.
+func forPostgres(consumer string, c kafka.SubscriberConfig) pgbroker.SubscriberConfig {
+	return pgbroker.SubscriberConfig{
+		Consumer: consumer, Parallelism: c.Parallelism, MaxInFlight: c.MaxInFlight, MaxInFlightBytes: c.MaxInFlightBytes,
+		NackResendDelay: c.NackResendDelay, Lease: c.SessionTimeout, SaveInterval: c.CommitInterval, CloseTimeout: c.CloseTimeout,
+	}
+}
+
+// onPostgres completes the router's settings for PostgreSQL as the broker.
+func (p *Pipeline) onPostgres(config *router.Config) (err error) {
+	relay := p.config.Forwarder.Outbox
+	p.log, err = pgbroker.New(p.db, pgbroker.Config{Schema: p.config.Schema, DirectURL: relay.DirectURL, ReadDirectLogin: relay.ReadDirectLogin}, p.logger)
+	if err == nil && !p.config.ConsumeOnly {
+		config.Publisher = p.log.Publisher()
+	}
+	return err
+}
+
+// postgresSource reports each topic as one partition, so that Health and the metrics serve both brokers. The caller holds mu.
+func (p *Pipeline) postgresSource(consumer string) (source, error) {
+	config := forPostgres(consumer, p.adding)
+	config.MaxInFlight = p.config.Subscriber.MaxInFlight // the default of sizedFor is meant for one of many partitions
+	subscriber, err := p.log.NewSubscriber(config)
+	return source{subscriber, func(context.Context) (all []kafka.PartitionStats, _ error) {
+		for _, s := range subscriber.Stats() {
+			all = append(all, kafka.PartitionStats{
+				Topic: s.Topic, Partitions: 1, End: s.End, Committed: s.Saved, Handled: s.Handled, Lag: s.End - s.Handled,
+				InFlight: s.InFlight, InFlightBytes: s.InFlightBytes, OldestUnfinished: s.OldestUnfinished, BusyUntil: s.BusyUntil,
+			})
+		}
+		return all, nil
+	}}, err
+}
