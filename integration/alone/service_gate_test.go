@@ -129,7 +129,7 @@ func TestAHangingKeyIsParkedAndItsTopicContinues(t *testing.T) {
 	db, dsn := newDatabase(t)
 	config := onPostgres
 	config.Subscriber.MaxInFlight, config.HandlerTimeout = 2, 500*time.Millisecond
-	config.Retry, config.Park = middleware.Retry{MaxRetries: 1}, middleware.Park{MaxRounds: 100, InitialInterval: 100 * time.Millisecond}
+	config.Retry, config.Park = middleware.Retry{MaxRetries: 1}, middleware.Park{MaxRounds: 100}
 	p := open(t, dsn, config)
 	var mended atomic.Bool
 	require.NoError(t, p.Consume("books", handlers.ConsumerConfig{}, deposited.On(func(ctx context.Context, tx *sql.Tx, d deposit) error {
