@@ -40,7 +40,7 @@ type ConsumerConfig struct {
 	// Retry configures the retries within a delivery, and Park the later rounds. Each replaces the whole shared setting.
 	//
 	// A route of Call has other defaults. It parks a failed call at once, unless Retry has MaxRetries. It has rounds for a day, unless Park
-	// has MaxRounds. To turn its parking off, set Park to an empty middleware.Park.
+	// has MaxRounds. To turn its parking off, set Park to an empty middleware.Park. One with only Policy: inbox.Block is empty too.
 	Retry *middleware.Retry
 	Park  *middleware.Park
 
@@ -48,7 +48,7 @@ type ConsumerConfig struct {
 	HandlerTimeout time.Duration
 
 	// Parallelism is how many events the consumer handles at the same time in one process, over all its topics. Events of one key
-	// still wait for each other. On other brokers than Kafka, it only limits what the subscriber delivers. Parked events may
+	// still wait for each other. Outside package pipeline, it only limits what the subscriber delivers. Parked events may
 	// use all of it. Without it, four parked events of each topic run at the same time.
 	Parallelism int
 

@@ -95,17 +95,10 @@ func enter(ctx context.Context, weight int64, limit time.Duration) bool {
 	if running.TryAcquire(weight) {
 		return true
 	}
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	waiting, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	watching.Go(func() {
-		select {
-		case <-event.Stopping(waiting):
-			cancel()
-		case <-waiting.Done():
-		}
-	})
+	waiting, stop := untilStopping(ctx, nil)
+	defer stop()
 	return running.Acquire(waiting, weight) == nil
 }
 

@@ -168,7 +168,7 @@ func (c *Consumer) await(d *Delivery, blocking obstacle) (err error) {
 	e, k := d.errand, c.keeper
 	c.release(d)
 	d.pass.suspend()
-	ctx, cancel := c.untilStopping(d.ctx)
+	ctx, cancel := untilStopping(d.ctx, c.config.Outage.closing)
 	defer cancel()
 	c.holding(ctx, d, nil, func() {
 		defer c.config.Activity.Wait(d.watched()).End()
@@ -193,15 +193,15 @@ func (c *Consumer) await(d *Delivery, blocking obstacle) (err error) {
 	return nil
 }
 
-// untilStopping returns a context that also ends at a rebalance, and when a shutdown begins.
-func (c *Consumer) untilStopping(ctx context.Context) (context.Context, context.CancelFunc) {
+// untilStopping returns a context that also ends at a rebalance, and when a shutdown begins. closing may be nil.
+func untilStopping(ctx context.Context, closing <-chan struct{}) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		defer cancel()
 		select {
 		case <-event.Stopping(ctx):
-		case <-c.config.Outage.closing:
+		case <-closing:
 		case <-ctx.Done():
 		}
 	})

@@ -1,10 +1,13 @@
 package main
 
 // The statement that runs before a batch is handed to its publisher.
-const beforeSending = "		if !b.Reported() {\n			x.emit(x, &Batch{events: b, ctx: transport.WithPartitions(x.keeper.lease, b.Partitions)})\n		}\n"
+const beforeSending = "		if !b.Reported() {\n			x.emit(x, &Batch{events: b, ctx: x.contextOf(b)})\n		}\n"
 
 // The fence of receipts and of parked rows: the same lines in two statements.
 const fence = "on s.shard = t.shard and s.claim_id = t.claim_id and s.claim_version = t.claim_version"
+
+// The migration with the functions of the log.
+const eventLog = "migrations/sql/00037_event_log.sql"
 
 // bugs are faults that systems like this one have had, or were close to having.
 var bugs = []bug{
@@ -230,5 +233,20 @@ var bugs = []bug{
 			{"ledger/pass_behind_log.go", "b.Next = min(b.Next, before)", "b.Next = max(b.Next, before)"},
 		},
 		scenarios: []scenario{in("./ledger", "TestWhatATopicDeletedBeforeAConsumerHadReadItIsNamedUntilItIsRefilled")},
+	},
+	{
+		name: "a log without an anchor", what: "a reader skips the events that got its numbers after a failover",
+		edits:     []edit{{eventLog, "if {{schema}}.anchor() is distinct from wanted then", "if false then"}},
+		scenarios: []scenario{in("./outbox/pgbroker", "TestAFailoverThatReusesNumbersLosesNothing")},
+	},
+	{
+		name: "a reused id in the log", what: "an event takes the place of a deleted one, and overtakes its key",
+		edits:     []edit{{eventLog, " and (o.created_at <= r.written_until) is true", ""}},
+		scenarios: []scenario{in("./outbox/pgbroker", "TestAReusedIDKeepsItsOwnPlace")},
+	},
+	{
+		name: "appends after a failed one", what: "later events enter the log first",
+		edits:     []edit{{"outbox/pgbroker/publisher.go", " && !p.hasFailed(topic, generation)", ""}},
+		scenarios: []scenario{in("./outbox/pgbroker", "TestNothingOvertakesAFailedAppend")},
 	},
 }
