@@ -27,13 +27,14 @@ const (
 	step = 20_000
 )
 
-var (
-	//go:embed sql/next.sql
-	nextSQL string
-	//go:embed sql/entries.sql
-	entriesSQL string
-	//go:embed sql/replayed.sql
-	replayedSQL string
+//go:embed sql/entries.sql
+var entriesSQL string
+
+const (
+	// nextSQL finds where reading continues.
+	nextSQL = `select coalesce(max(id), 0) from {{schema}}.audit where id < $1::bigint`
+	// replayedSQL counts the events of a replay, or 0 once retention has deleted it.
+	replayedSQL = `select count(*) from {{schema}}.replay_event where replay_id = $1::uuid`
 )
 
 // Entry is one action of an operator. It omits the rows' details, which may hold edited metadata.

@@ -16,9 +16,9 @@ var (
 	unsettledSQL string
 	//go:embed sql/waiting.sql
 	waitingSQL string
-	//go:embed sql/topics.sql
-	topicsSQL string
 )
+
+const topicsSQL = `select topic, partitions from {{schema}}.outbox_topic order by topic`
 
 // maxHandOver is the most events that are handed to Debezium while a relay could send them. Writers wait meanwhile.
 const maxHandOver = 50_000

@@ -13,38 +13,40 @@ import (
 )
 
 var (
-	//go:embed sql/limits.sql
-	limitsSQL string
-	//go:embed sql/lock_writers.sql
-	lockWritersSQL string
 	//go:embed sql/lock_carrier.sql
 	lockCarrierSQL string
 	//go:embed sql/name.sql
 	nameSQL string
 	//go:embed sql/publication.sql
 	publicationSQL string
-	//go:embed sql/publish.sql
-	publishSQL string
-	//go:embed sql/slot_create.sql
-	slotCreateSQL string
-	//go:embed sql/slot_create_failover.sql
-	slotCreateFailoverSQL string
-	//go:embed sql/slot_drop.sql
-	slotDropSQL string
-	//go:embed sql/slot_dropped.sql
-	slotDroppedSQL string
 	//go:embed sql/evict.sql
 	evictSQL string
 	//go:embed sql/free_shards.sql
 	freeShardsSQL string
 	//go:embed sql/hand_over.sql
 	handOverSQL string
-	//go:embed sql/schedules_refuse.sql
-	refuseSchedulesSQL string
-	//go:embed sql/schedules_allow.sql
-	allowSchedulesSQL string
 	//go:embed sql/record.sql
 	recordSQL string
+)
+
+const (
+	// limitsSQL limits a transaction of the switch: $1 idle time and $2 wait for a lock, in milliseconds.
+	limitsSQL = `select {{limits}}, set_config('jit', 'off', true)`
+	// lockWritersSQL waits for every transaction that has written an event, and makes later ones wait. Readers continue.
+	lockWritersSQL = `lock table {{schema}}.outbox in share row exclusive mode`
+	// publishSQL adds the outbox to the recorded publication, or takes it out.
+	publishSQL = `select {{schema}}.publish_outbox($1::boolean)`
+	// slotCreateSQL makes the slot. It waits for all transactions of the cluster that have written something.
+	slotCreateSQL = `select from pg_create_logical_replication_slot($1::text, 'pgoutput')`
+	// slotCreateFailoverSQL creates a failover slot, on PostgreSQL 17 and newer. Only a failover slot obeys synchronized_standby_slots,
+	// and is copied to standbys.
+	slotCreateFailoverSQL = `select from pg_create_logical_replication_slot($1::text, 'pgoutput', failover => true)`
+	// slotDropSQL drops a slot of this database, if it exists. It fails while a connector reads the slot.
+	slotDropSQL    = `select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = $1::text and database = current_database()`
+	slotDroppedSQL = `insert into {{schema}}.audit (actor, action, subject, reason) values ($2::text, 'carrier.drop_slot', $1::text, $3::text)`
+	// refuseSchedulesSQL makes the outbox refuse a deliver_at in the future.
+	refuseSchedulesSQL = `alter table {{schema}}.outbox enable trigger obey_carrier`
+	allowSchedulesSQL  = `alter table {{schema}}.outbox disable trigger obey_carrier`
 )
 
 const (

@@ -21,6 +21,9 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
+// versionedSQL says whether outbox.NextVersion has counted an aggregate up to a version.
+const versionedSQL = `select exists (select from {{schema}}.aggregate_version where aggregate_type = $1::text and aggregate_id = $2::text and version >= $3::bigint)`
+
 // driveTime is how long a request drives a replay. Any inbox.Replayer continues it.
 const driveTime = 3 * time.Second
 
@@ -236,7 +239,7 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 func (c *console) askVersion(ctx context.Context, ch *change, e *outbox.EventDetail, correction *inbox.Correction) (string, error) {
 	var counted bool
 	if err := c.read(ctx, func(r *reader) {
-		r.Row(ctx, r.File("versioned"), []any{e.AggregateType, e.AggregateID, e.AggregateVersion}, &counted)
+		r.Row(ctx, versionedSQL, []any{e.AggregateType, e.AggregateID, e.AggregateVersion}, &counted)
 	}); err != nil {
 		return "", err
 	}

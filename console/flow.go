@@ -10,6 +10,8 @@ import (
 	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
+const deadSQL = `select count(*) from {{schema}}.inbox where state = 'dead'`
+
 // This file shares the readings of package verdict between the pages.
 
 func (c *console) flow(ctx context.Context, p *page) (verdict.Flow, error) {
@@ -51,7 +53,7 @@ func (c *console) inflow(ctx context.Context, p *page) (verdict.Inflow, error) {
 // currentGroups returns all groups of dead letters. They are costly and rest long, so a cheap count tells whether they still hold.
 func (c *console) currentGroups(ctx context.Context, p *page) ([]inbox.Group, error) {
 	dead, err := shared(ctx, c, p, "dead", eachUpdate, func(ctx context.Context) (n int64, err error) {
-		err = c.read(ctx, func(r *reader) { r.Row(ctx, r.File("dead"), nil, &n) })
+		err = c.read(ctx, func(r *reader) { r.Row(ctx, deadSQL, nil, &n) })
 		return n, err
 	})
 	if err != nil {

@@ -16,6 +16,8 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
+const topicsSQL = `select topic, partitions from {{schema}}.outbox_topic order by topic limit 100`
+
 type outboxPage struct {
 	Flow     verdict.Flow
 	Concerns []verdict.Concern // why nothing is sent, or when a backlog will be gone
@@ -56,7 +58,7 @@ func (c *console) outbox(ctx context.Context, p *page) (err error) {
 			return v, err
 		}
 		err = c.read(ctx, func(r *reader) {
-			v.Topics = reading.Rows(ctx, r.Reader, r.File("topics"), func(t *topic) []any { return []any{&t.Name, &t.Partitions} })
+			v.Topics = reading.Rows(ctx, r.Reader, topicsSQL, func(t *topic) []any { return []any{&t.Name, &t.Partitions} })
 		})
 		return v, err
 	})

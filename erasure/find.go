@@ -15,16 +15,18 @@ import (
 )
 
 var (
-	//go:embed sql/adopted.sql
-	adoptedSQL string
-	//go:embed sql/archives.sql
-	archivesSQL string
 	//go:embed sql/consumers.sql
 	consumersSQL string
 	//go:embed sql/find.sql
 	findSQL string
 	//go:embed sql/survey.sql
 	surveySQL string
+)
+
+const (
+	// adoptedSQL says whether adopt has written to the outbox. A rollback drops its function and leaves its rows.
+	adoptedSQL  = `select to_regproc('{{schema}}.adopt_write') is not null or exists (select from {{schema}}.audit where action = 'adopt_import')`
+	archivesSQL = `select directory from {{schema}}.retention_archive order by directory`
 )
 
 // These are the states of survey.sql that no table has, and that of an archived event.

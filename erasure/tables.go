@@ -20,8 +20,6 @@ var (
 	limitsSQL string
 	//go:embed sql/lock.sql
 	lockSQL string
-	//go:embed sql/lock_archives.sql
-	lockArchivesSQL string
 	//go:embed sql/withhold.sql
 	withholdSQL string
 	//go:embed sql/blank_events.sql
@@ -33,6 +31,9 @@ var (
 	//go:embed sql/in_relays.sql
 	inRelaysSQL string
 )
+
+// lockArchivesSQL waits for other erasures that rewrite archives.
+const lockArchivesSQL = `select pg_advisory_xact_lock('{{schema}}.erased_event'::regclass::oid::integer, 1)`
 
 // lockTimeout limits each wait for a lock, because consumers that store a failed event wait behind an erasure.
 const lockTimeout = 500 * time.Millisecond

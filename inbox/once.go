@@ -30,9 +30,9 @@ var (
 	markPlainSQL string
 	//go:embed sql/duplicate.sql
 	duplicateSQL string
-	//go:embed sql/known.sql
-	knownSQL string
 )
+
+const knownSQL = `select exists (select from {{schema}}.inbox where consumer = $1::text and event_id = $2::text)`
 
 // Once runs effect in the transaction that writes the event's inbox row. The event therefore takes effect once for its consumer,
 // despite redeliveries, crashes and takeovers. Once records duplicates and mismatches without running effect. When a parked event

@@ -19,11 +19,12 @@ import (
 var (
 	//go:embed sql/take.sql
 	takeSQL string
-	//go:embed sql/done.sql
-	doneSQL string
 	//go:embed sql/own_row.sql
 	ownRowSQL string
 )
+
+// doneSQL says whether an event's transaction has committed, with an effect or as a skip.
+const doneSQL = `select exists (select from {{schema}}.inbox where consumer = $1::text and event_id = $2::text and state = 'done')`
 
 // soleTx is the transaction of one event.
 type soleTx struct {

@@ -269,8 +269,8 @@ func (s *Store) refuseCalling(ctx context.Context, tx *sql.Tx, consumers, eventI
 	return fmt.Errorf("%w for event %q: try again, or pause consumer %q first", ErrCalling, calling[0].EventID, calling[0].Consumer)
 }
 
-//go:embed sql/operate_limits.sql
-var operateLimitsSQL string
+// operateLimitsSQL bounds the transaction of an operator.
+const operateLimitsSQL = `select {{limits}}`
 
 // operateTries is how often an operation is tried when it loses a race for locks. Such races are expected, because an operation
 // locks the rows and keys of many events.

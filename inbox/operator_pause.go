@@ -16,9 +16,9 @@ var (
 	pauseSQL string
 	//go:embed sql/resume.sql
 	resumeSQL string
-	//go:embed sql/pauses.sql
-	pausesSQL string
 )
+
+const pausesSQL = `select consumer, actor, reason, since from {{schema}}.inbox_pause order by consumer`
 
 var (
 	// ErrPaused means that the consumer is paused already.

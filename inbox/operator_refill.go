@@ -34,9 +34,10 @@ var (
 	refillRenewSQL string
 	//go:embed sql/refill_waiting.sql
 	refillWaitingSQL string
-	//go:embed sql/unskip.sql
-	unskipSQL string
 )
+
+// unskipSQL deletes the rows of skipped events, so that refill.sql stores these events.
+const unskipSQL = `select count(*) from {{schema}}.unskip($1::text, $2::text[])`
 
 // Refill is for Millrace's own packages.
 //

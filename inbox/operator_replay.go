@@ -167,13 +167,14 @@ var (
 	replayPickSQL string
 	//go:embed sql/replay_plan.sql
 	replayPlanSQL string
-	//go:embed sql/replay_errors.sql
-	replayErrorsSQL string
 	//go:embed sql/replay_refused.sql
 	replayRefusedSQL string
 	//go:embed sql/replay_overtaken.sql
 	replayOvertakenSQL string
 )
+
+// replayErrorsSQL continues replay_pick.sql.
+const replayErrorsSQL = `select consumer, topic, coalesce(fingerprint, 'none'), coalesce(last_error, '') from picked where refusal is null`
 
 // ReplayPlan is what BeginReplay would do.
 type ReplayPlan struct {

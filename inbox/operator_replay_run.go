@@ -25,8 +25,6 @@ var (
 	replayCheckSQL string
 	//go:embed sql/replay_renew.sql
 	replayRenewSQL string
-	//go:embed sql/replay_in_flight.sql
-	replayInFlightSQL string
 	//go:embed sql/replay_next.sql
 	replayNextSQL string
 	//go:embed sql/replay_released.sql
@@ -36,6 +34,8 @@ var (
 	//go:embed sql/replay_collect.sql
 	replayCollectSQL string
 )
+
+const replayInFlightSQL = `select n from {{schema}}.replay_event where replay_id = $1::uuid and result = 'released'`
 
 // errNotSelected means that an event has changed since the selection was frozen.
 var errNotSelected = errors.New("not what was selected")

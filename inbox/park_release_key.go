@@ -9,8 +9,6 @@ import (
 )
 
 var (
-	//go:embed sql/lock_key.sql
-	lockKeySQL string
 	//go:embed sql/release.sql
 	releaseSQL string
 	//go:embed sql/stranded.sql
@@ -18,6 +16,10 @@ var (
 	//go:embed sql/restore_key.sql
 	restoreKeySQL string
 )
+
+// lockKeySQL locks the row of a key, so no event of the key can be parked until this transaction ends. It waits for parking that has
+// begun.
+const lockKeySQL = `select 1 from {{schema}}.inbox_key where consumer = $1::text and topic = $2::text and key_hash = $3::bytea for update`
 
 const roleSQL = "select set_config('role', $1::text, true)"
 

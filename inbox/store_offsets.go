@@ -13,11 +13,11 @@ import (
 var (
 	//go:embed sql/offsets_begin.sql
 	offsetsBeginSQL string
-	//go:embed sql/offsets_load.sql
-	offsetsLoadSQL string
 	//go:embed sql/offsets_save.sql
 	offsetsSaveSQL string
 )
+
+const offsetsLoadSQL = `select kafka_partition, next_offset from {{schema}}.inbox_offset where consumer = $1::text and topic = $2::text and topic_id = $3::text`
 
 // LoadOffsets returns the consumer's offsets in the topic with this id, by partition. If the consumer has none for a topic of
 // this name, LoadOffsets first stores initial. With SaveOffsets it implements kafka.OffsetStore.

@@ -120,6 +120,10 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		t.Helper()
 		var statement strings.Builder
 		for _, file := range strings.Fields(files) {
+			if text, ok := inbox.Statements[file]; ok {
+				statement.WriteString(text)
+				continue
+			}
 			content, err := os.ReadFile("sql/" + file + ".sql")
 			require.NoError(t, err)
 			statement.Write(content)

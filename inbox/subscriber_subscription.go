@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -21,12 +22,8 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-var (
-	//go:embed sql/claim.sql
-	claimSQL string
-	//go:embed sql/unclaim.sql
-	unclaimSQL string
-)
+//go:embed sql/claim.sql
+var claimSQL string
 
 // cutOffTimeout is how long a cancelled handler has to return. After that, its event waits for the claim to expire.
 const cutOffTimeout = time.Second
@@ -204,7 +201,7 @@ func (s *subscription) settle(ctx context.Context, a answer) {
 	}
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
-	_, err := postgres.Exec(ctx, s.store.db, s.store.query(unclaimSQL), s.config.Consumer, a.id, a.claim, length.Milliseconds())
+	_, err := postgres.Exec(ctx, s.store.db, s.store.query(claim.EndSQL), s.config.Consumer, a.id, a.claim, length.Milliseconds())
 	if err != nil {
 		s.logger.Info("Cannot release a parked event; it waits until its claim expires", a.logged.Fields().Add(watermill.LogFields{"error": err.Error()}))
 	}

@@ -41,11 +41,13 @@ var (
 	refillsSQL string
 	//go:embed sql/halt_replay.sql
 	haltReplaySQL string
-	//go:embed sql/halt_ledger.sql
-	haltLedgerSQL string
 	//go:embed sql/halt.sql
 	haltSQL string
 )
+
+// haltLedgerSQL precedes halt.sql for a repair or a refill. The process that drives the job reads the order, so that it can record the
+// event that it is sending.
+const haltLedgerSQL = `with job as (select $1::uuid as id, {{schema}}.clock() as at)`
 
 var (
 	// ErrNotFound means that no job has the id.

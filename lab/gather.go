@@ -19,8 +19,6 @@ import (
 )
 
 var (
-	//go:embed sql/tables_outbox.sql
-	outboxSQL string
 	//go:embed sql/tables_receipts.sql
 	receiptsSQL string
 	//go:embed sql/tables_quarantined.sql
@@ -30,6 +28,8 @@ var (
 	//go:embed sql/tables_unfinished.sql
 	unfinishedSQL string
 )
+
+const outboxSQL = `select event_id from {{schema}}.outbox where topic = any($1::text[]) order by position`
 
 // Gather reads a whole history: first Millrace's tables, then the topics, then the journal. With this order you can judge the
 // history at any time. Set Running on the result if events are still being processed.

@@ -19,18 +19,25 @@ var (
 	journalTablesSQL string
 	//go:embed sql/journal_watch.sql
 	journalWatchSQL string
-	//go:embed sql/journal_drop.sql
-	journalDropSQL string
 	//go:embed sql/journal_note.sql
 	noteSQL string
-	//go:embed sql/journal_change.sql
-	changeSQL string
 	//go:embed sql/journal_event.sql
 	eventSQL string
 	//go:embed sql/journal_apply.sql
 	applySQL string
-	//go:embed sql/journal_fault.sql
-	faultSQL string
+)
+
+const (
+	// journalDropSQL removes the journal, and with its functions the triggers of journal_watch.sql.
+	journalDropSQL = `drop schema if exists {{schema}} cascade`
+	// changeSQL refuses an operation that was carried out before.
+	changeSQL      = `insert into {{schema}}.change (operation_id) values ($1::text)`
+	faultSQL       = `insert into {{schema}}.fault (from_at, until_at, what) values ($1::timestamptz, $2::timestamptz, $3::text)`
+	operationsSQL  = `select id, attempt, aggregate_type, aggregate_id, version, event_ids, outcome from {{schema}}.operation order by id, attempt`
+	effectsSQL     = `select consumer, event_id, aggregate_type, aggregate_id, version from {{schema}}.effect order by n`
+	balancesSQL    = `select consumer, aggregate_type, aggregate_id, amount from {{schema}}.balance order by consumer, aggregate_type, aggregate_id`
+	faultsSQL      = `select from_at, until_at, what from {{schema}}.fault order by n`
+	settlementsSQL = `select shard, token, claim_version, claim, what from {{schema}}.settlement order by n`
 )
 
 // DefaultJournalSchema is the schema of a journal's tables unless JournalConfig names another.
@@ -160,20 +167,8 @@ func validateSchema(field, schema string) error {
 	return nil
 }
 
-var (
-	//go:embed sql/journal_operations.sql
-	operationsSQL string
-	//go:embed sql/journal_events.sql
-	eventsSQL string
-	//go:embed sql/journal_effects.sql
-	effectsSQL string
-	//go:embed sql/journal_balances.sql
-	balancesSQL string
-	//go:embed sql/journal_faults.sql
-	faultsSQL string
-	//go:embed sql/journal_settlements.sql
-	settlementsSQL string
-)
+//go:embed sql/journal_events.sql
+var eventsSQL string
 
 // History reads the whole journal from one snapshot.
 func (j *Journal) History(ctx context.Context, db *sql.DB) (h History, err error) {

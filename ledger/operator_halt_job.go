@@ -32,11 +32,12 @@ var (
 	refillBeginSQL string
 	//go:embed sql/refill_progress.sql
 	refillProgressSQL string
-	//go:embed sql/refill_end.sql
-	refillEndSQL string
 	//go:embed sql/refill_claim.sql
 	refillClaimSQL string
 )
+
+// refillEndSQL gives the lease on a refill back.
+const refillEndSQL = `update {{schema}}.ledger_refill set done = $2::bigint, ended = ended or $3::boolean, lease_until = null where id = $1::uuid`
 
 var (
 	// ErrStopped means that an operator has stopped a repair or a refill, through package job. The same call continues it.

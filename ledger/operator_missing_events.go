@@ -20,13 +20,14 @@ import (
 var (
 	//go:embed sql/intend_next.sql
 	intendNextSQL string
-	//go:embed sql/intend_lock.sql
-	intendLockSQL string
 	//go:embed sql/intend_written.sql
 	intendWrittenSQL string
 	//go:embed sql/intend_audit.sql
 	intendAuditSQL string
 )
+
+// intendLockSQL locks a run, so that the event of each finding is written once.
+const intendLockSQL = `select true from {{schema}}.ledger_run where id = $1::uuid for no key update`
 
 // ErrNotIntended means that the function passed to Intend returned without writing the operation's event.
 var ErrNotIntended = errors.New("the hook has not written the event of this aggregate and version")

@@ -20,24 +20,26 @@ import (
 )
 
 var (
-	//go:embed sql/repair_running.sql
-	repairRunningSQL string
 	//go:embed sql/repair_supersede.sql
 	repairSupersedeSQL string
 	//go:embed sql/repair_begin.sql
 	repairBeginSQL string
-	//go:embed sql/repair_halt.sql
-	repairHaltSQL string
 	//go:embed sql/repair_end.sql
 	repairEndSQL string
 	//go:embed sql/repair_results.sql
 	repairResultsSQL string
 	//go:embed sql/repair_pick.sql
 	repairPickSQL string
-	//go:embed sql/repair_count.sql
-	repairCountSQL string
 	//go:embed sql/repair_first.sql
 	repairFirstSQL string
+)
+
+const (
+	// repairRunningSQL locks the repair that has not ended, and says whether a process drives it.
+	repairRunningSQL = `select id::text, coalesce(lease_until > {{schema}}.clock(), false) from {{schema}}.ledger_repair where state = 'running' for update`
+	repairHaltSQL    = `select cancel, actor, reason from {{schema}}.job_halt where job_id = $1::uuid`
+	// repairCountSQL continues repair_pick.sql.
+	repairCountSQL = `select count(*), count(*) filter (where not left_out) from found`
 )
 
 var (

@@ -2,13 +2,11 @@ package ledger
 
 import (
 	"context"
-	_ "embed"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-//go:embed sql/repair_gone.sql
-var repairGoneSQL string
+const repairGoneSQL = `select case when exists (select from {{schema}}.erased(array[$1::text])) then 'erased' else 'no longer in the outbox' end`
 
 // whyGone says why a repair finds nothing to send.
 func (l *Ledger) whyGone(ctx context.Context, eventID string) (why string, err error) {

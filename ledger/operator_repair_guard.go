@@ -14,12 +14,11 @@ import (
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 )
 
-var (
-	//go:embed sql/repair_sent.sql
-	repairSentSQL string
-	//go:embed sql/repair_consumers.sql
-	repairConsumersSQL string
-)
+//go:embed sql/repair_sent.sql
+var repairSentSQL string
+
+// repairConsumersSQL leaves out forgotten consumers. A consumer of this database has no witness.
+const repairConsumersSQL = `select consumer, coalesce(witness, '') from {{schema}}.inbox_consumer where topic = $1::text and awaited`
 
 // risk says which events of a repair could take effect twice.
 type risk struct {

@@ -14,12 +14,10 @@ import (
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
-var (
-	//go:embed sql/behind_log.sql
-	behindLogSQL string
-	//go:embed sql/committed.sql
-	committedSQL string
-)
+//go:embed sql/committed.sql
+var committedSQL string
+
+const behindLogSQL = `select consumer, topic, kafka_partition, kafka_offset from {{schema}}.ledger_current where kind = 'behind_log'`
 
 // behindLog is the offset from which a consumer may lack records that the topic has deleted.
 type behindLog struct {

@@ -17,18 +17,20 @@ import (
 )
 
 var (
-	//go:embed sql/parts.sql
-	partsSQL string
 	//go:embed sql/part_store.sql
 	partStoreSQL string
 	//go:embed sql/findings_store.sql
 	findingsStoreSQL string
 	//go:embed sql/fence.sql
 	fenceSQL string
-	//go:embed sql/seen_load.sql
-	seenLoadSQL string
 	//go:embed sql/seen_store.sql
 	seenStoreSQL string
+)
+
+const (
+	partsSQL = `select pass, name, place::text, counts::text, finished from {{schema}}.ledger_part where run_id = $1::uuid and $2::text in ('', pass) order by pass, name`
+	// seenLoadSQL reads blocks of bits. Only the holder of the run's lease, which it has locked, writes them.
+	seenLoadSQL = `select block, bits from {{schema}}.ledger_seen where run_id = $1::uuid and block = any($2::bigint[])`
 )
 
 // part holds the progress and counts of one piece of a pass, such as a partition or a source.

@@ -29,11 +29,11 @@ var (
 	proofSumsSQL string
 	//go:embed sql/proof_store.sql
 	proofStoreSQL string
-	//go:embed sql/proof_missed.sql
-	proofMissedSQL string
 	//go:embed sql/proof_drop.sql
 	proofDropSQL string
 )
+
+const proofMissedSQL = `select exists (select from {{schema}}.ledger_finding where run_id = $1::uuid and kind = 'missing_in_topic' and subject = $2::text)`
 
 // proof says how far a run that is done has checked everything. Each event in its snapshot is either counted in ledger_tally or
 // listed in ledger_exception. The fields named Slice say where the next run continues to read the past again.

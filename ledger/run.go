@@ -22,20 +22,10 @@ const replicaPoll = 50 * time.Millisecond
 var (
 	//go:embed sql/renew.sql
 	renewSQL string
-	//go:embed sql/release.sql
-	releaseSQL string
-	//go:embed sql/replayed.sql
-	replayedSQL string
 	//go:embed sql/limits.sql
 	limitsSQL string
 	//go:embed sql/untimed.sql
 	untimedSQL string
-	//go:embed sql/standby.sql
-	standbySQL string
-	//go:embed sql/wal_end.sql
-	walEndSQL string
-	//go:embed sql/begin_lock.sql
-	beginLockSQL string
 	//go:embed sql/begin_running.sql
 	beginRunningSQL string
 	//go:embed sql/begin_abandon.sql
@@ -44,8 +34,19 @@ var (
 	beginSQL string
 	//go:embed sql/begin_resume.sql
 	beginResumeSQL string
-	//go:embed sql/run.sql
-	runSQL string
+)
+
+const (
+	// releaseSQL gives a run's lease back. It changes no row if the lease was lost.
+	releaseSQL = `update {{schema}}.ledger_run set lease_until = null, updated_at = {{schema}}.clock() where id = $1::uuid and state = 'running' and lease_until = $2::timestamptz`
+	// replayedSQL checks that a replica has replayed every commit from before a transaction got its id. That holds once this transaction
+	// or a later one has ended there. It needs no WAL function, which some providers refuse. A server that is not a standby always passes.
+	replayedSQL = `select not pg_is_in_recovery() or pg_snapshot_xmax(pg_current_snapshot()) > $1::text::xid8`
+	standbySQL  = `select pg_is_in_recovery()`
+	walEndSQL   = `select pg_current_wal_insert_lsn()::text`
+	// beginLockSQL takes the lock that runs and retention share.
+	beginLockSQL = `select one from {{schema}}.ledger_control for update`
+	runSQL       = `select snapshot::text, lsn::text, anchor, watermark, since, events_since, floor, plan::text, lease_until from {{schema}}.ledger_run where id = $1::uuid`
 )
 
 // run is the state of a run while this process has its lease.

@@ -32,11 +32,12 @@ var (
 	mergePartSQL string
 	//go:embed sql/merge_known.sql
 	mergeKnownSQL string
-	//go:embed sql/merge_failures.sql
-	mergeFailuresSQL string
 	//go:embed sql/merge_no_gap.sql
 	mergeNoGapSQL string
 )
+
+// mergeFailuresSQL forgets the failed operations that are too old, or whose source the run has not continued.
+const mergeFailuresSQL = `delete from {{schema}}.ledger_failure where source <> all($1::text[]) or committed_at < $2::timestamptz`
 
 // end adds up the counts of the passes, merges their findings with those that remain from earlier runs, and makes the run the
 // proof.

@@ -51,8 +51,6 @@ func (c OutboxConfig) Validate() error {
 }
 
 var (
-	//go:embed sql/waiting_plan.sql
-	waitingPlanSQL string
 	//go:embed sql/parked.sql
 	parkedSQL string
 	//go:embed sql/fleet.sql
@@ -62,6 +60,10 @@ var (
 	//go:embed sql/upkeep.sql
 	upkeepSQL string
 )
+
+// waitingPlanSQL keeps waiting.sql on its indexes whatever the statistics say, until the transaction ends. Compiling that statement
+// would take far longer than running it.
+const waitingPlanSQL = `select set_config('jit', 'off', true), set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true)`
 
 // OutboxCollector exports the state of the outbox, and when it was last reconciled and cleaned. Each scrape queries the database and
 // omits the metrics of failed or slow queries. All processes on one database report the same values, so aggregate them

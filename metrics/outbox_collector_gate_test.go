@@ -34,9 +34,7 @@ func TestHeldTopicsDoNotMakeAScrapeReadTheOutbox(t *testing.T) {
 	require.NoError(t, err)
 	testkit.NoNodeLooksAtMore(t, conn, postgres.Statement(string(totals), "millrace"), 500_000)
 
-	settings, err := os.ReadFile("sql/waiting_plan.sql")
-	require.NoError(t, err)
-	testkit.Exec(t, conn, strings.ReplaceAll(string(settings), "true", "false")) // for the session
+	testkit.Exec(t, conn, strings.ReplaceAll(metrics.WaitingPlanSQL, "true", "false")) // for the session
 	waiting, err := os.ReadFile("../internal/views/inspection/sql/waiting.sql")
 	require.NoError(t, err)
 	// One node sees both the events and their receipts.

@@ -30,11 +30,11 @@ var (
 	holdersSQL string
 	//go:embed sql/holding.sql
 	holdingSQL string
-	//go:embed sql/kept_tables.sql
-	keptTablesSQL string
 	//go:embed sql/status.sql
 	statusSQL string
 )
+
+const keptTablesSQL = `select relname::text from pg_class where relnamespace = to_regnamespace(quote_ident($1)) and relkind = 'r' and relname = any($2::text[])`
 
 // migrator changes a schema step by step. Its lock belongs to a transaction: behind a pooler, a session's lock would stay on a
 // connection that nobody can reach.

@@ -14,8 +14,6 @@ import (
 )
 
 var (
-	//go:embed sql/applied.sql
-	appliedSQL string
 	//go:embed sql/prepare.sql
 	prepareSQL string
 	//go:embed sql/version_table.sql
@@ -25,6 +23,8 @@ var (
 	//go:embed sql/restore_rows.sql
 	restoreRowsSQL string
 )
+
+const appliedSQL = `select coalesce(max(version_id), -1), count(distinct version_id) filter (where version_id > 0) from {{schema}}.schema_version`
 
 // found describes the state of a database before a step.
 type found struct {

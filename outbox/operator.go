@@ -13,13 +13,14 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-var (
-	//go:embed sql/operator_audit.sql
-	operatorAuditSQL string
-	//go:embed sql/operator_control.sql
-	operatorControlSQL string
-	//go:embed sql/operator_uncompiled.sql
-	operatorUncompiledSQL string
+//go:embed sql/operator_audit.sql
+var operatorAuditSQL string
+
+const (
+	// operatorControlSQL makes the relays read parked rows and pauses again after the transaction commits.
+	operatorControlSQL = `update {{schema}}.outbox_control set version = version + 1`
+	// operatorUncompiledSQL turns JIT off for the transaction. Compiling the operator's statements takes longer than running them.
+	operatorUncompiledSQL = `set local jit = off`
 )
 
 var (

@@ -18,12 +18,11 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-var (
-	//go:embed sql/operator_lock.sql
-	operatorLockSQL string
-	//go:embed sql/operator_change.sql
-	operatorChangeSQL string
-)
+//go:embed sql/operator_change.sql
+var operatorChangeSQL string
+
+// operatorLockSQL locks parked events until the end of the transaction, in the order in which every operation locks them.
+const operatorLockSQL = `select from {{schema}}.outbox_parked where event_id = any($1::text[]) order by entry for update`
 
 // Operation selects the parked events to change and gives the reason.
 type Operation struct {

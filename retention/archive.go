@@ -24,12 +24,11 @@ import (
 	"github.com/millrace-go/millrace/internal/format/archive"
 )
 
-var (
-	//go:embed sql/erased.sql
-	erasedSQL string
-	//go:embed sql/archive_forget.sql
-	archiveForgetSQL string
-)
+//go:embed sql/archive_forget.sql
+var archiveForgetSQL string
+
+// erasedSQL finds the erased events among some, and makes erasures wait until this transaction has ended.
+const erasedSQL = `select {{schema}}.erased($1::text[])`
 
 // Manifest describes an archive file and is stored beside it. If a file has no manifest, its events were not deleted.
 type Manifest struct {

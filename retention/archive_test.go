@@ -314,7 +314,7 @@ func TestARestoreAndACleanerDoNotLockEachOtherUp(t *testing.T) {
 	archive := t.TempDir()
 	require.EqualValues(t, 3, from.clean(retention.Config{Archive: archive}).Deleted["outbox"])
 	r := newRig(t)
-	cleaner, err := testkit.Open(t, "postgres", r.dsn).BeginTx(t.Context(), nil) // what control_lock.sql and outbox_delete.sql lock
+	cleaner, err := testkit.Open(t, "postgres", r.dsn).BeginTx(t.Context(), nil) // what controlLockSQL and outbox_delete.sql lock
 	require.NoError(t, err)
 	defer cleaner.Rollback() //nolint:errcheck // it only locks
 	testkit.Exec(t, cleaner, "select one from millrace.ledger_control for update")

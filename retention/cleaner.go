@@ -33,9 +33,9 @@ var (
 	acquireSQL string
 	//go:embed sql/release.sql
 	releaseSQL string
-	//go:embed sql/succeeded.sql
-	succeededSQL string
 )
+
+const succeededSQL = `select succeeded_at from {{schema}}.retention_control`
 
 // ErrHeld means that another cleaner has the lease.
 var ErrHeld = errors.New("another cleaner has the lease")

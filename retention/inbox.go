@@ -17,8 +17,6 @@ import (
 )
 
 var (
-	//go:embed sql/inbox_pairs.sql
-	inboxPairsSQL string
 	//go:embed sql/inbox_next.sql
 	inboxNextSQL string
 	//go:embed sql/inbox.sql
@@ -27,8 +25,6 @@ var (
 	inboxReplacedSQL string
 	//go:embed sql/consumer_note.sql
 	consumerNoteSQL string
-	//go:embed sql/consumed_until.sql
-	consumedUntilSQL string
 	//go:embed sql/duplicates.sql
 	duplicatesSQL string
 	//go:embed sql/audit.sql
@@ -43,6 +39,12 @@ var (
 	findingsSQL string
 	//go:embed sql/repairs.sql
 	repairsSQL string
+)
+
+const (
+	inboxPairsSQL = `select consumer, topic from {{schema}}.inbox_topic order by consumer, topic`
+	// consumedUntilSQL tells reconciliations that events written before a time may have lost their inbox rows.
+	consumedUntilSQL = `update {{schema}}.ledger_control set consumed_until = $1::timestamptz where consumed_until is null or consumed_until < $1::timestamptz`
 )
 
 // searchedRows is how many inbox rows one search finds, before it completes the last second.

@@ -2,7 +2,6 @@ package retention
 
 import (
 	"context"
-	_ "embed"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,8 +11,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-//go:embed sql/discarded_before.sql
-var discardedBeforeSQL string
+const discardedBeforeSQL = `select exists (select from {{schema}}.outbox_parked where state = 'discarded' and updated_at < $1::timestamptz)`
 
 var (
 	// errYields ends the pass of a cleaner with Config.Yield.

@@ -17,11 +17,13 @@ var (
 	outboxVerdictSQL string
 	//go:embed sql/outbox_next.sql
 	outboxNextSQL string
-	//go:embed sql/outbox_look.sql
-	outboxLookSQL string
 	//go:embed sql/outbox_records.sql
 	outboxRecordsSQL string
 )
+
+// outboxLookSQL continues outbox_verdict.sql. An event with an empty verdict may go. $1 events written before and $2 discarded before;
+// $3 events with a copy sent since this time stay; $4 to $7 are in outbox_next.sql.
+const outboxLookSQL = `select shard, position, bytes, verdict, young from judged order by position, shard`
 
 // youngRun is how many too young events in a row end the search. Positions follow age, except among events written at about the
 // same time. Old events restored from another database may come later, and wait until the events before them are old.

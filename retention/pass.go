@@ -21,20 +21,24 @@ import (
 const pressureInterval = 500 * time.Millisecond
 
 var (
-	//go:embed sql/cuts.sql
-	cutsSQL string
 	//go:embed sql/renew.sql
 	renewSQL string
 	//go:embed sql/pressure.sql
 	pressureSQL string
 	//go:embed sql/limits.sql
 	limitsSQL string
-	//go:embed sql/uncompiled.sql
-	uncompiledSQL string
-	//go:embed sql/control_lock.sql
-	controlLockSQL string
 	//go:embed sql/run_abandon.sql
 	runAbandonSQL string
+)
+
+const (
+	// cutsSQL subtracts ages in milliseconds from $2, or from the current time if $2 is null or later.
+	cutsSQL = `select least({{schema}}.clock(), $2::timestamptz) - age * interval '1 millisecond' from unnest($1::bigint[]) with ordinality u(age, n) order by n`
+	// uncompiledSQL sets the planner for reading a page. Rows are looked up one by one, so JIT and repeated scans of small tables cost
+	// more than they save. The role's time limits are lifted, because a page that exceeds them would stop every pass at the same place.
+	uncompiledSQL = `select set_config('jit', 'off', true), set_config('enable_seqscan', 'off', true), set_config('statement_timeout', '0', true), {{overrides}}`
+	// controlLockSQL keeps reconciliations from beginning until this transaction has ended.
+	controlLockSQL = `select one from {{schema}}.ledger_control for update`
 )
 
 // stopped is a reason to end a pass early. It is not a failure.

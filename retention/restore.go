@@ -22,28 +22,31 @@ import (
 )
 
 var (
-	//go:embed sql/restore_audit.sql
-	restoreAuditSQL string
 	//go:embed sql/restore_check.sql
 	restoreCheckSQL string
 	//go:embed sql/restore.sql
 	restoreSQL string
 	//go:embed sql/restore_guard.sql
 	restoreGuardSQL string
-	//go:embed sql/restored_until.sql
-	restoredUntilSQL string
-	//go:embed sql/restore_last.sql
-	restoreLastSQL string
-	//go:embed sql/restore_lock.sql
-	restoreLockSQL string
-	//go:embed sql/restore_write.sql
-	restoreWriteSQL string
-	//go:embed sql/restore_hide.sql
-	restoreHideSQL string
-	//go:embed sql/restore_show.sql
-	restoreShowSQL string
 	//go:embed sql/restore_sequence.sql
 	restoreSequenceSQL string
+)
+
+const (
+	restoreAuditSQL = `insert into {{schema}}.audit (actor, action, subject, reason) values ($1::text, 'retention.restore', $3::text, $2::text)`
+	// restoredUntilSQL records that events written up to a time may be restored ones. A consumer may have handled them although it has no
+	// inbox row.
+	restoredUntilSQL = `update {{schema}}.ledger_control set restored_until = $1::timestamptz where restored_until is null or restored_until < $1::timestamptz`
+	// restoreLastSQL reads the highest position that was handed out.
+	restoreLastSQL = `select coalesce(pg_sequence_last_value(pg_get_serial_sequence('{{schema}}.outbox', 'position')::regclass), 0)`
+	// restoreLockSQL blocks writers while the position sequence moves past an archive's positions.
+	restoreLockSQL = `lock table {{schema}}.outbox in share row exclusive mode`
+	// restoreWriteSQL takes a writer's lock, which keeps the carrier as it is until the transaction ends.
+	restoreWriteSQL = `lock table {{schema}}.outbox in row exclusive mode`
+	// restoreHideSQL takes the outbox out of Debezium's publication, so that no restored event is sent, and says whether it was in. Other
+	// transactions see no change, because restoreShowSQL undoes it before the commit. A row filter would need PostgreSQL 15.
+	restoreHideSQL = `select {{schema}}.publish_outbox(false) from set_config('millrace.restoring', 'on', true)`
+	restoreShowSQL = `select {{schema}}.publish_outbox(true)`
 )
 
 var (

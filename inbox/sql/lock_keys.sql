@@ -1,4 +1,4 @@
--- Does what lock_key.sql does for several keys, in the order of their hashes.
+-- Does what lockKeySQL does for several keys, in the order of their hashes.
 -- $1 consumer, $2 topic, $3 SHA-256 of the record keys. Rows: the hashes that have a row. Index: inbox_key_pkey.
 select k.key_hash
   from (select unnest($3::bytea[]) as key_hash order by 1) wanted

@@ -1,5 +1,5 @@
 -- Makes the next blocked event of a key parked and due, unless the key has a parked event. Deletes the key's row if no event
--- waits. Runs after lock_key.sql, because only a separate statement sees the transactions that the lock waited for.
+-- waits. Runs after lockKeySQL, because only a separate statement sees the transactions that the lock waited for.
 -- $1 consumer, $2 topic, $3 SHA-256 of the record key. Rows: 1, whether an event was released and whether the key's row was deleted.
 -- Index: inbox_key_idx, inbox_key_pkey.
 with head as materialized (

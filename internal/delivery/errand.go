@@ -12,7 +12,6 @@ package delivery
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"errors"
 	"sync"
 	"time"
@@ -20,15 +19,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/gate"
 	"github.com/millrace-go/millrace/internal/delivery/visit"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
-
-//go:embed sql/claim_extend.sql
-var claimExtendSQL string
 
 const (
 	// renewalGap leaves time for a second try before a lease ends.
@@ -216,7 +213,7 @@ func (c *Consumer) holding(ctx context.Context, d *Delivery, lease *external.Lea
 		gap = firstRenewal
 	}
 	extend := func(ctx context.Context, length time.Duration) error {
-		statement := postgres.Statement(claimExtendSQL, c.keeper.Schema)
+		statement := postgres.Statement(claim.EndSQL, c.keeper.Schema)
 		_, err := postgres.Exec(ctx, c.keeper.DB, statement, d.event.Consumer, d.event.ID, d.event.Claim, length.Milliseconds())
 		return err
 	}

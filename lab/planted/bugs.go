@@ -229,7 +229,7 @@ var bugs = []bug{
 	{
 		name: "a consumer that went on has lost nothing", what: "what a topic deleted before it was read is named only until its group commits again",
 		edits: []edit{
-			{"ledger/sql/behind_log.sql", "where kind = 'behind_log'", "where kind = ''"},
+			{"ledger/pass_behind_log.go", "where kind = 'behind_log'", "where kind = ''"},
 			{"ledger/pass_behind_log.go", "b.Next = min(b.Next, before)", "b.Next = max(b.Next, before)"},
 		},
 		scenarios: []scenario{in("./ledger", "TestWhatATopicDeletedBeforeAConsumerHadReadItIsNamedUntilItIsRefilled")},

@@ -1,5 +1,5 @@
 -- Reads one page of each shard between its oldest lane and its frontier, about 16,000 events in all. It finds up to 32 pending events
--- a shard. It needs the settings of waiting_plan.sql.
+-- a shard. It needs the settings of waitingPlanSQL.
 -- $1 a JSON object with the position to continue after, by shard. A position beyond the frontier is from before a restore.
 -- Rows: one for each shard with a lane, (shard, frontier, position to continue after, pending events, age of the oldest in seconds
 -- or 0). Indexes: outbox_lane_pkey, outbox_shard_position_key, outbox_receipt_batch_pkey, outbox_parked_pkey.

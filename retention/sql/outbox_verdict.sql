@@ -1,5 +1,5 @@
 -- Gives each event a verdict: '' allows deleting it, and any other value is the reason to keep it. The caller fills in the page of
--- events. outbox_look.sql and outbox_delete.sql continue this statement and describe $1 to $3.
+-- events. outboxLookSQL and outbox_delete.sql continue this statement and describe $1 to $3.
 -- Each reason is one set for the whole page, read by ranges. Only the inbox is probed for each event.
 -- $1 to $3 as there.
 with proof as materialized (

@@ -8,7 +8,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	_ "embed"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,8 +20,7 @@ import (
 // maxAge is how long a reading is trusted, and so the longest time until a pause takes effect. It also limits the query.
 const maxAge = 3 * time.Second
 
-//go:embed sql/paused.sql
-var pausedSQL string
+const pausedSQL = `select consumer from {{schema}}.inbox_pause`
 
 var watches attachment.Map[sql.DB, *sync.Map] // by schema
 

@@ -6,7 +6,6 @@ package roster
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -38,8 +37,8 @@ const (
 	signOffTimeout = 500 * time.Millisecond
 )
 
-//go:embed sql/declare.sql
-var declareSQL string
+// declareSQL declares the subscriptions of a process, and gives a sign of life.
+const declareSQL = `select {{schema}}.declare_consumers($1::uuid, $2::text, $3::text::jsonb)`
 
 // Subscription is one topic of a consumer, with the routes that a process has for it.
 type Subscription struct {

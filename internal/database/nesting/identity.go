@@ -3,14 +3,14 @@ package nesting
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"fmt"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-//go:embed sql/identity.sql
-var identitySQL string
+// identitySQL describes where a session's statements take effect: the running server, the database, the role and the search path. A
+// copy of a cluster has the same system identifier, but another start time.
+const identitySQL = `select concat_ws('/', extract(epoch from pg_postmaster_start_time()), current_database(), session_user, current_setting('search_path'))`
 
 // ErrOtherDatabase refuses a transaction that the application began elsewhere.
 var ErrOtherDatabase = fmt.Errorf("%w: it has another database, role or search_path: call outbox.IndependentTx or pgxtx.Independent", ErrCannotJoin)

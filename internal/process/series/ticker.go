@@ -32,12 +32,11 @@ const (
 	Patience = 2 * lookInterval
 )
 
-var (
-	//go:embed sql/lock.sql
-	lockSQL string
-	//go:embed sql/advance.sql
-	advanceSQL string
-)
+//go:embed sql/lock.sql
+var lockSQL string
+
+// advanceSQL advances a series whose row the transaction has locked.
+const advanceSQL = `update {{schema}}.outbox_series set ticked_until = $4, next_at = $5 where topic = $1 and event_type = $2 and key = $3`
 
 // tickSpace is the namespace of the ticks' ids. With another value, a tick that is repeated after a restore would take effect twice.
 var tickSpace = uuid.MustParse("6b0f3c1e-52d7-4a39-9c64-0e8a7d21b5f3")

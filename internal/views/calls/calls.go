@@ -17,12 +17,10 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-var (
-	//go:embed sql/count.sql
-	countSQL string
-	//go:embed sql/list.sql
-	listSQL string
-)
+//go:embed sql/list.sql
+var listSQL string
+
+const countSQL = `select consumer, count(*) from (select consumer from {{schema}}.external_unknown limit 100000) u group by consumer order by consumer limit $1::integer`
 
 // Format is the first format that has the view.
 const Format = 32

@@ -9,6 +9,8 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
+const pausedSQL = `select consumer from {{schema}}.inbox_pause`
+
 const (
 	// maxCounted is how many dead letters, and how many waiting events, a reading counts in one peer.
 	maxCounted = 100_000
@@ -58,7 +60,7 @@ func (s *Survey) Inboxes(ctx context.Context) ([]Inbox, error) {
 func (in *Inbox) readConsumers(ctx context.Context, r *reader) (err error) {
 	var paused []string
 	if r.Format >= pausesSince {
-		if paused, err = postgres.Collect(ctx, r.tx, func(name *string) []any { return []any{name} }, r.statement("paused")); err != nil {
+		if paused, err = postgres.Collect(ctx, r.tx, func(name *string) []any { return []any{name} }, postgres.Statement(pausedSQL, r.Schema)); err != nil {
 			return err
 		}
 	}

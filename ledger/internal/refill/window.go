@@ -10,12 +10,11 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-var (
-	//go:embed sql/window.sql
-	windowSQL string
-	//go:embed sql/handled_before.sql
-	handledBeforeSQL string
-)
+//go:embed sql/handled_before.sql
+var handledBeforeSQL string
+
+// windowSQL reads the time and the shortest dedup window of the recorded cleaners.
+const windowSQL = `select {{schema}}.clock(), min((policy ->> 'inbox_ms')::bigint) from {{schema}}.retention_cleaner`
 
 // Window is the dedup window of a database, at a time of its clock.
 type Window struct {

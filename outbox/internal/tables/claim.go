@@ -24,10 +24,6 @@ var (
 	renewSQL string
 	//go:embed sql/relay_leave.sql
 	leaveSQL string
-	//go:embed sql/claim_abandon.sql
-	abandonSQL string
-	//go:embed sql/relay_announce.sql
-	announceSQL string
 	//go:embed sql/claim.sql
 	claimSQL string
 	//go:embed sql/claim_lookup.sql
@@ -36,6 +32,14 @@ var (
 	highestSQL string
 	//go:embed sql/claim_lanes.sql
 	claimLanesSQL string
+)
+
+const (
+	// abandonSQL frees the shards that a leaving relay still has, at their stored frontiers. They have unanswered events, or were claimed
+	// on another incarnation of the database. The relay has not crashed, so the next claim counts no takeover and finds no suspect.
+	abandonSQL = `update {{schema}}.outbox_shard set relay_id = null, claim_id = null, suspect = null, suspect_tries = 0 where relay_id = $1::text::uuid`
+	// announceSQL notifies the listening relays, unless the queue is half full: a full queue would fail the statement.
+	announceSQL = `select pg_notify($1::text, $2::text) where pg_notification_queue_usage() < 0.5`
 )
 
 // ErrLeaseLost means that the shards of this relay may belong to another relay.

@@ -34,11 +34,11 @@ var (
 	clearSuspectSQL string
 	//go:embed sql/parked_revive.sql
 	reviveSQL string
-	//go:embed sql/discards.sql
-	discardsSQL string
 	//go:embed sql/discard.sql
 	discardSQL string
 )
+
+const discardsSQL = `select shard, position, topic from {{schema}}.outbox_discard where shard = any($1::smallint[])`
 
 // Parker reads and writes parked rows for one session.
 type Parker struct {

@@ -19,13 +19,15 @@ var (
 	settleSQL string
 	//go:embed sql/settle_each.sql
 	settleEachSQL string
-	//go:embed sql/settle_wait.sql
-	settleWaitSQL string
 	//go:embed sql/frontier_store.sql
 	storeSQL string
 	//go:embed sql/claim_release.sql
 	releaseSQL string
 )
+
+// settleWaitSQL waits for receipts that a statement is still writing after its connection was lost, so that settle_each.sql sees them.
+// Every writer of receipts holds the key share lock that this statement conflicts with.
+const settleWaitSQL = `select 1 from {{schema}}.outbox_shard where shard = any($1::smallint[]) order by shard for update`
 
 // Settler writes receipts and frontiers. The owner's tokens fence every write.
 type Settler struct {

@@ -15,13 +15,14 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-var (
-	//go:embed sql/next.sql
-	nextSQL string
-	//go:embed sql/limits.sql
-	limitsSQL string
-	//go:embed sql/fire.sql
-	fireSQL string
+//go:embed sql/next.sql
+var nextSQL string
+
+const (
+	// limitsSQL keeps a frozen process from holding timers and aggregates.
+	limitsSQL = `select {{limits}}`
+	// fireSQL fires the timers $1, and waits only for the aggregate of $2. It returns the timers that remain; an empty error means busy.
+	fireSQL = `select timer_id, coalesce(error, '') from {{schema}}.fire_timers($1::bigint[], $2::bigint)`
 )
 
 const (

@@ -24,9 +24,10 @@ var (
 	inboxStateSQL string
 	//go:embed sql/last_group.sql
 	lastGroupSQL string
-	//go:embed sql/unmark_topic.sql
-	unmarkTopicSQL string
 )
+
+// unmarkTopicSQL deletes the marks and dead letters that an import wrote and nobody has changed.
+const unmarkTopicSQL = `delete from {{schema}}.inbox where consumer = $1 and topic = $2 and {{imported}}`
 
 // importedStack takes the place of a stack trace in an imported dead letter, and identifies it.
 const importedStack = "imported from a poison topic"

@@ -3,7 +3,6 @@ package adopt
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -18,8 +17,7 @@ import (
 	"github.com/millrace-go/millrace/kafka"
 )
 
-//go:embed sql/audit.sql
-var auditSQL string
+const auditSQL = `insert into {{schema}}.audit (actor, action, subject, reason, detail) values ($1, $2, $3, $4, $5::text::jsonb)`
 
 // idleLimit is how long a frozen command keeps its locks.
 const idleLimit = 15 * time.Second

@@ -27,10 +27,13 @@ var (
 	markSQL string
 	//go:embed sql/mark_missing.sql
 	markMissingSQL string
-	//go:embed sql/event_state.sql
-	eventStateSQL string
-	//go:embed sql/unmark_event.sql
-	unmarkEventSQL string
+)
+
+const (
+	// eventStateSQL also says whether an import may replace the row.
+	eventStateSQL = `select state, {{imported}} from {{schema}}.inbox where consumer = $1 and event_id = $2`
+	// unmarkEventSQL deletes the inbox row of an event, if an import wrote it and nobody has changed it.
+	unmarkEventSQL = `delete from {{schema}}.inbox where consumer = $1 and event_id = $2 and {{imported}}`
 )
 
 // markBatch is how many marks one statement takes.

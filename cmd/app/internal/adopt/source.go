@@ -20,11 +20,12 @@ import (
 var (
 	//go:embed sql/tables.sql
 	tablesSQL string
-	//go:embed sql/adopted.sql
-	adoptedSQL string
 	//go:embed sql/holders.sql
 	holdersSQL string
 )
+
+// adoptedSQL also finds a disabled trigger.
+const adoptedSQL = `select exists (select from pg_trigger where tgrelid = $1::text::regclass and tgname = 'millrace_adopt')`
 
 // Kinds of tables, as tables.sql names them.
 const (

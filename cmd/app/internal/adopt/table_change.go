@@ -20,8 +20,6 @@ import (
 var (
 	//go:embed sql/function_write.sql
 	functionWriteSQL string
-	//go:embed sql/copied_table.sql
-	copiedTableSQL string
 	//go:embed sql/copy.sql
 	copySQL string
 	//go:embed sql/take.sql
@@ -34,8 +32,12 @@ var (
 	unsentCountsSQL string
 	//go:embed sql/give_back.sql
 	giveBackSQL string
-	//go:embed sql/carrier.sql
-	carrierSQL string
+)
+
+const (
+	// copiedTableSQL creates the table in which copy.sql lists the rows that it has read, for take.sql.
+	copiedTableSQL = `create temporary table adopt_copied ("offset" bigint primary key, topic text, problem text, event_id text collate "C") on commit drop`
+	carrierSQL     = `select exists (select from {{schema}}.outbox_carrier where carrier = 'debezium')`
 )
 
 // endsTimeout limits the one question to Kafka that is asked while writers wait.

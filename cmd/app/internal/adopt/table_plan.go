@@ -22,10 +22,12 @@ var (
 	functionReadSQL string
 	//go:embed sql/survey.sql
 	surveySQL string
-	//go:embed sql/poison_counts.sql
-	poisonCountsSQL string
-	//go:embed sql/last_import.sql
-	lastImportSQL string
+)
+
+const (
+	// poisonCountsSQL counts the pending rows, and those that Watermill's PoisonQueue has written without an envelope.
+	poisonCountsSQL = `select count(*), count(*) filter (where strpos(m.metadata::text, '"topic_poisoned"') > 0) from {{table}} m where {{pending}}`
+	lastImportSQL   = `select detail::text from {{schema}}.audit where action = $1 and subject = $2 order by id desc limit 1`
 )
 
 // maxRowProblems limits how many different problems of rows a report lists.

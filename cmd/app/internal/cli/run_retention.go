@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"fmt"
 	"time"
 
@@ -21,8 +20,7 @@ import (
 // roleRetention deletes old rows that a reconciliation has accounted for.
 const roleRetention = "retention"
 
-//go:embed sql/topics_read.sql
-var topicsReadSQL string
+const topicsReadSQL = `select distinct topic from {{schema}}.inbox_topic order by topic`
 
 // retentionConfig converts the settings. It leaves out the fields that need the brokers.
 func retentionConfig(c config.Config) retention.Config {

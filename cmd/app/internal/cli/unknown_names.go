@@ -21,12 +21,11 @@ import (
 	"github.com/millrace-go/millrace/retention"
 )
 
-var (
-	//go:embed sql/names_topic.sql
-	topicNamesSQL string
-	//go:embed sql/names_consumer.sql
-	consumerNamesSQL string
-)
+//go:embed sql/names_topic.sql
+var topicNamesSQL string
+
+// consumerNamesSQL lists the consumers that events wait for, or have waited for.
+const consumerNamesSQL = `select distinct consumer from {{schema}}.inbox_consumer where awaited or gone order by consumer`
 
 // warnOfUnknownNames checks the topics, the consumer and the aggregate on the command line. It only warns, because a topic may be
 // paused before its first event.

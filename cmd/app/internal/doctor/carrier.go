@@ -12,12 +12,10 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-var (
-	//go:embed sql/carrier_slot.sql
-	carrierSlotSQL string
-	//go:embed sql/confirmed_partitions.sql
-	confirmedPartitionsSQL string
-)
+//go:embed sql/carrier_slot.sql
+var carrierSlotSQL string
+
+const confirmedPartitionsSQL = `select topic, partitions from {{schema}}.outbox_topic order by topic`
 
 // debezium has checks only while Debezium is the carrier, or has left something behind.
 var debezium = subject{

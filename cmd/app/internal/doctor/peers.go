@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	_ "embed"
 	"errors"
 	"slices"
 	"strings"
@@ -14,8 +13,7 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-//go:embed sql/peer_tables.sql
-var peerTablesSQL string
+const peerTablesSQL = `select c.relname from pg_class c join pg_namespace n on n.oid = c.relnamespace where n.nspname = $1::text and c.relkind in ('r', 'v')`
 
 // peerChecks examines all peers at the same time. Each has Config.Timeout for itself, so a silent one hides no other.
 func (e *examination) peerChecks(ctx context.Context) ([]Check, error) {

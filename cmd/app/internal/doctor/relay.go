@@ -55,11 +55,14 @@ var relays = subject{
 	},
 }
 
-var (
-	//go:embed sql/overlooked.sql
-	overlookedSQL string
-	//go:embed sql/by_index.sql
-	byIndexSQL string
+//go:embed sql/overlooked.sql
+var overlookedSQL string
+
+const (
+	// byIndexSQL makes this transaction read rows in index order, even if the statistics expect few rows. It also turns off JIT, which
+	// does not pay for a statement that runs once.
+	byIndexSQL = `select set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`
+	parkedSQL  = `select state, count(*), (extract(epoch from {{schema}}.clock() - min(created_at)) * 1000)::bigint from {{schema}}.outbox_parked group by state`
 )
 
 var shards = subject{
@@ -162,9 +165,6 @@ var held = subject{
 		return append(found, ok("outbox.paused", "nothing")), nil
 	},
 }
-
-//go:embed sql/parked.sql
-var parkedSQL string
 
 var parked = subject{
 	names: []string{"outbox.quarantined", "outbox.retrying"}, ofRelays: true,

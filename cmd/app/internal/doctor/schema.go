@@ -15,12 +15,11 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-var (
-	//go:embed sql/newest.sql
-	newestSQL string
-	//go:embed sql/shards.sql
-	shardsSQL string
-)
+//go:embed sql/shards.sql
+var shardsSQL string
+
+// newestSQL reads the newest applied migration, even if this program does not know it.
+const newestSQL = `select coalesce(max(version_id) filter (where is_applied), 0) from {{schema}}.schema_version`
 
 var schema = subject{
 	names: []string{"schema.version", "schema.shards", "schema.rows", "schema.indexes"},

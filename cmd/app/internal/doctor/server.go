@@ -122,8 +122,8 @@ func milliseconds(n int64) time.Duration { return time.Duration(n) * time.Millis
 // maxSkew is how far clocks may be apart.
 const maxSkew = time.Second
 
-//go:embed sql/clock.sql
-var clockSQL string
+// clockSQL reads how far the schema's clock is ahead of the server's, in milliseconds.
+const clockSQL = `select (extract(epoch from {{schema}}.clock() - clock_timestamp()) * 1000)::bigint`
 
 var databaseClock = subject{
 	names: []string{"clock.database"},

@@ -13,11 +13,11 @@ import (
 // manyTransactions is the age at which a replica's horizon is too old.
 const manyTransactions = 1_000_000
 
-var (
-	//go:embed sql/slots.sql
-	slotsSQL string
-	//go:embed sql/standbys.sql
-	standbysSQL string
+const (
+	// slotsSQL reads by how many transactions each replication slot holds dead rows back.
+	slotsSQL = `select slot_name, active, greatest(age(xmin), age(catalog_xmin)) from pg_replication_slots order by 3 desc nulls last limit 100`
+	// standbysSQL lists the standbys that report their horizon without a slot.
+	standbysSQL = `select coalesce(nullif(application_name, ''), 'pid ' || pid), true, age(backend_xmin) from pg_stat_replication order by 3 desc nulls last limit 100`
 )
 
 var slots = subject{

@@ -157,12 +157,11 @@ func logged(all []table) Check {
 // maxHolders limits how many of the transactions that block vacuum a check names.
 const maxHolders = 3
 
-var (
-	//go:embed sql/horizon.sql
-	horizonSQL string
-	//go:embed sql/prepared.sql
-	preparedSQL string
-)
+//go:embed sql/horizon.sql
+var horizonSQL string
+
+// preparedSQL lists the prepared transactions of every database, with their age in milliseconds.
+const preparedSQL = `select gid, database, (extract(epoch from clock_timestamp() - prepared) * 1000)::bigint from pg_prepared_xacts order by prepared limit 100`
 
 // holder is a session or a prepared transaction that holds the horizon back.
 type holder struct {

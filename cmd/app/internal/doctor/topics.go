@@ -22,12 +22,10 @@ import (
 // maxTopics bounds how many topics were checked.
 const maxTopics = 100
 
-var (
-	//go:embed sql/topics.sql
-	topicsSQL string
-	//go:embed sql/topics_read.sql
-	topicsReadSQL string
-)
+//go:embed sql/topics.sql
+var topicsSQL string
+
+const topicsReadSQL = `select distinct topic from {{schema}}.inbox_topic order by topic`
 
 var topicChecks = []string{
 	"topic.exists", "topic.replication", "topic.min_insync_replicas", "topic.max_message_bytes", "topic.cleanup_policy", "topic.timestamp_type",

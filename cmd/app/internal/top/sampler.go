@@ -24,12 +24,11 @@ const (
 	maxConsumers = 10_000
 )
 
-var (
-	//go:embed sql/flow.sql
-	flowSQL string
-	//go:embed sql/consumers.sql
-	consumersSQL string
-)
+//go:embed sql/flow.sql
+var flowSQL string
+
+// consumersSQL lists the consumers that have inbox rows, or that retention waits for.
+const consumersSQL = `select distinct consumer from {{schema}}.inbox_consumer where has_rows or awaited and witness is null`
 
 // sampler measures overviews. It uses the collectors of /metrics, so its figures are those of the dashboards.
 type sampler struct {

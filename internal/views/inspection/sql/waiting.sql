@@ -1,7 +1,7 @@
 -- Counts pending events and finds the oldest, at a cost that depends neither on the size of the outbox nor on the held topics.
 -- Pending events follow the frontier of a shard or a lane, so it misses the few late commits below. No index leads to a topic's
 -- events, because writers would pay for it. The search therefore reads one page after each frontier, round after round, until it has
--- counted 100,000 pending events or skipped 16,000 others. It needs the settings of waiting_plan.sql.
+-- counted 100,000 pending events or skipped 16,000 others. It needs the settings of waitingPlanSQL in package metrics.
 -- Counting 100,000 events takes about 100 ms, and 28 ms after a vacuum, when PostgreSQL need not visit each row.
 -- No parameters. Rows: one, (count, age of the oldest in seconds or 0, whether lanes exist and none of their events was found).
 -- Indexes: outbox_lane_pkey, outbox_shard_position_key, outbox_receipt_batch_pkey, outbox_parked_pkey.

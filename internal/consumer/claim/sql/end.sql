@@ -1,5 +1,5 @@
--- Sets the end of a claim that is still the event's current one.
--- $1 consumer, $2 event_id, $3 claim, $4 milliseconds. Index: inbox_pkey.
+-- Sets the end of a claim that is still the event's current one. The event is due then, and no round counts.
+-- $1 consumer, $2 event_id, $3 claim, $4 milliseconds from now. Index: inbox_pkey.
 update {{schema}}.inbox
    set due_at = {{schema}}.clock() + $4::bigint * interval '1 millisecond'
  where consumer = $1::text and event_id = $2::text and state = 'parked' and claim = $3::bigint

@@ -1,3 +1,0 @@
--- Says whether an event has a row.
--- $1 consumer, $2 event_id. One row. Index: inbox_pkey.
-select exists (select from {{schema}}.inbox where consumer = $1::text and event_id = $2::text)

@@ -1,2 +1,0 @@
--- Lists the paused consumers. No parameters. Rows: consumer. The table is small and read whole.
-select consumer from {{schema}}.inbox_pause

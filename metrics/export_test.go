@@ -1,0 +1,3 @@
+package metrics
+
+const WaitingPlanSQL = waitingPlanSQL
