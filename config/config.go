@@ -123,6 +123,8 @@ type Reconcile struct {
 	PlanFile string        // what else is compared: sources, targets, consumers, readers, producers; "" = nothing
 	Interval time.Duration // from one run to the next
 	Margin   time.Duration // how far the clocks of operations and events may be apart
+
+	ReceiveWithin time.Duration // with OtherBroker: how long a sent event may take to reach a consumer
 }
 
 // Objective says how soon events should be published.

@@ -95,6 +95,7 @@ var keys = []key{
 
 	{name: "reconcile.plan_file", initial: "", target: func(c *Config) any { return &c.Reconcile.PlanFile }, check: readable},
 	{name: "reconcile.interval", initial: time.Hour, target: func(c *Config) any { return &c.Reconcile.Interval }, check: wholeMilliseconds(time.Second)},
+	{name: "reconcile.receive_within", initial: time.Hour, target: func(c *Config) any { return &c.Reconcile.ReceiveWithin }, check: wholeMilliseconds(time.Millisecond)},
 	{name: "reconcile.margin", initial: time.Hour, target: func(c *Config) any { return &c.Reconcile.Margin }, check: wholeMilliseconds(time.Millisecond)},
 
 	{name: "objective.target", initial: 0.999, target: func(c *Config) any { return &c.Objective.Target }, check: share},

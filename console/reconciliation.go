@@ -16,8 +16,9 @@ import (
 type reconciliationPage struct {
 	Flow    verdict.Flow
 	Report  ledger.Report
-	Missing bool     // a finding can be repaired by sending its event again
-	Crowded []string // the kinds with several open findings
+	Missing bool            // a finding can be repaired by sending its event again
+	Lacking *ledger.Finding // the first open finding that a refill repairs
+	Crowded []string        // the kinds with several open findings
 	Window  time.Duration
 }
 
@@ -37,6 +38,9 @@ func (c *console) reconciliation(ctx context.Context, p *page) (err error) {
 		if f.State != ledger.FindingOpen || f.Kind == ledger.KindPeerUnreachable {
 			continue
 		}
+		if f.Kind == ledger.KindNotReceived && v.Lacking == nil {
+			v.Lacking = &f
+		}
 		if open[f.Kind]++; open[f.Kind] == 2 {
 			v.Crowded = append(v.Crowded, f.Kind)
 		}
@@ -54,7 +58,7 @@ var keptBecause = map[string]string{
 	retention.KeptNotConsumed:  "A consumer has not finished them",
 	retention.KeptNotFinal:     "Dead, parked or blocked",
 	retention.KeptSkipped:      "A consumer has skipped them, and now has their route",
-	retention.KeptNotCommitted: "Their offsets are not committed, or their copies may be unread",
+	retention.KeptNotCommitted: "Their consumer has not passed them, or their copies may be unread",
 	retention.KeptEvent:        "Their events are still in the outbox",
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -102,6 +103,7 @@ type erasing struct {
 	by       inbox.By
 	archives *archives
 	adopted  bool // the outbox may have copies that adopt wrote
+	logged   bool // PostgreSQL is the broker, and its log has only ids
 	report   Report
 }
 
@@ -131,6 +133,9 @@ func (e *erasing) run(ctx context.Context) error {
 
 // plan finds the events and checks the request against them. For a dry run it completes the report.
 func (e *erasing) plan(ctx context.Context) (found events, err error) {
+	if e.logged, err = eventlog.InUse(ctx, e.db, e.Schema); err != nil {
+		return found, err
+	}
 	err = e.transact(ctx, func(tx *sql.Tx) error {
 		if found, err = e.findEverywhere(ctx, tx); err != nil {
 			return err

@@ -44,7 +44,7 @@ func (o Open) String() string {
 
 // Remainder is a place that may still have content of the events.
 type Remainder struct {
-	// Where is "kafka", which stands for any broker, "relay", "original", "archives", "backups", "ids" or "elsewhere".
+	// Where is "kafka", which stands for any broker but PostgreSQL, "relay", "original", "archives", "backups", "ids" or "elsewhere".
 	Where string `json:"where"`
 	// Topic and Events are set for "kafka".
 	Topic  string `json:"topic,omitempty"`
@@ -74,7 +74,7 @@ func (e *erasing) describe(found events) {
 			r.Open = append(r.Open, o)
 		}
 	}
-	r.Remains = slices.Concat(inTopics(found), e.originals(found), e.unsearched(), []Remainder{
+	r.Remains = slices.Concat(e.inTopics(found), e.originals(found), e.unsearched(), []Remainder{
 		{Where: "backups", Detail: "Backups, WAL and copies of archives keep the content until they expire. Erase again after you restore a backup. " +
 			"PostgreSQL's files keep old rows until VACUUM reuses their space."},
 		{Where: "ids", Detail: "Event ids, aggregate ids, keys, tenants and payload hashes stay."},
@@ -82,10 +82,10 @@ func (e *erasing) describe(found events) {
 	})
 }
 
-func inTopics(found events) (remains []Remainder) {
+func (e *erasing) inTopics(found events) (remains []Remainder) {
 	topics := map[string]int{}
 	for _, s := range found.places() {
-		if s.OnBroker {
+		if s.OnBroker && !e.logged {
 			topics[s.Topic]++
 		}
 	}

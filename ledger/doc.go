@@ -16,6 +16,9 @@
 // Each run that is done stores what it has proven. [Ledger.RunIncremental] and [Schedule] continue from there, so their cost follows
 // the new events and not the size of the tables.
 //
+// If PostgreSQL is the broker, or with Config.OtherBroker, a run reads no topic. It reports each event that a consumer should have
+// received by now as [KindNotReceived].
+//
 // The consumers of other services count too, if you name their databases as a [Peer].
 //
 // A run cannot see how often a handler called an external system, or a change that no Source lists. If a topic deleted a record by

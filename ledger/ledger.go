@@ -79,16 +79,13 @@ func (l *Ledger) Run(ctx context.Context) (Report, error) { return l.attend(ctx,
 //   - after a failover, a restore, or a peer's restart
 //   - after any restart of PostgreSQL, if the server refuses WAL functions such as pg_current_wal_insert_lsn
 //   - when a topic was recreated or truncated, or an event of the slice is not at its offset
-//   - when the consumers of a topic or Config.Producers have changed
+//   - when the consumers of a topic, the broker or Config.Producers have changed
 //   - when a Reader's committed offset has gone back or expired
 //   - when a peer's consumer has got a route for events that it has skipped
 //   - when a cleaner has stopped keeping events forever
 func (l *Ledger) RunIncremental(ctx context.Context) (Report, error) { return l.attend(ctx, true) }
 
 func (l *Ledger) attend(ctx context.Context, incremental bool) (Report, error) {
-	if err := l.config.Connection.Validate(); err != nil {
-		return Report{}, fmt.Errorf("ledger: begin: Connection: %w", err)
-	}
 	return postgres.Attend(ctx, func(ctx context.Context) (Report, error) { return l.reconcile(ctx, incremental) }, l.db, l.config.Replica)
 }
 
@@ -118,12 +115,18 @@ const DefaultSchema = postgres.DefaultSchema
 // outboxSource is the name of the source that is the outbox itself.
 const outboxSource = "outbox"
 
-// Config says what is compared and how. Only Connection is required, and only by Run.
+// Config says what is compared and how. Run requires Connection or OtherBroker, unless PostgreSQL is the broker.
 type Config struct {
 	// Schema holds the tables. The default is DefaultSchema.
 	Schema string
 	// Connection is how to reach the brokers whose topics the outbox writes. A refill of skipped events also uses it, if it is set.
 	Connection kafka.Connection
+	// OtherBroker says that the relay sends to a broker such as NATS, which a run cannot read. A receipt then counts as published, and a
+	// lost event is KindNotReceived. Peers, Readers and Repair need Kafka. If PostgreSQL is the broker, a run notices that itself.
+	OtherBroker bool
+	// ReceiveWithin is how long an event may take from its receipt to a consumer's inbox with OtherBroker. After that it is
+	// KindNotReceived, unless the consumer is paused. So a longer backlog looks like a loss until it is read. The default is 1 hour.
+	ReceiveWithin time.Duration
 
 	// Sources list your application's operations. By default there are none, and every event counts as one operation.
 	Sources []Source
@@ -174,6 +177,7 @@ func (c *Config) setDefaults() {
 	c.Schema = cmp.Or(c.Schema, DefaultSchema)
 	c.ReplicaWait = cmp.Or(c.ReplicaWait, time.Minute)
 	c.PeerTimeout = cmp.Or(c.PeerTimeout, 10*time.Second)
+	c.ReceiveWithin = cmp.Or(c.ReceiveWithin, time.Hour)
 	c.Margin = cmp.Or(c.Margin, time.Hour)
 	c.Lease = cmp.Or(c.Lease, time.Minute)
 	c.Patience = cmp.Or(c.Patience, time.Hour)
@@ -188,6 +192,9 @@ func (c Config) Validate() error {
 	errs := []error{c.Objective.Validate(), producers(c.Producers).validate()}
 	if len(c.Connection.Brokers) > 0 {
 		errs = append(errs, c.Connection.Validate())
+	}
+	if c.OtherBroker {
+		errs = append(errs, c.suits(otherBroker))
 	}
 	bad := func(format string, a ...any) { errs = append(errs, fmt.Errorf(format, a...)) }
 	errs = append(errs, postgres.ValidateSchema(c.Schema), validatePeers(c.Peers), c.validateReaders())
@@ -229,6 +236,7 @@ func (c Config) Validate() error {
 	}
 	for name, d := range map[string]time.Duration{
 		"PeerTimeout": c.PeerTimeout, "ReplicaWait": c.ReplicaWait, "Margin": c.Margin, "ReadTimeout": c.ReadTimeout, "Patience": c.Patience,
+		"ReceiveWithin": c.ReceiveWithin,
 	} {
 		if d < 0 {
 			bad("%s is negative", name)

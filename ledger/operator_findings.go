@@ -29,6 +29,7 @@ const (
 	KindSkipped            = "skipped"              // records below a group's offset that have no inbox row: reset the group, or Ledger.Refill
 	KindUncertainRestore   = "uncertain_restore"    // records whose effects a restore may have lost, and that the consumer could not safely read again
 	KindPeerUnreachable    = "peer_unreachable"     // the run could not ask a Peer or about a Reader; it cannot be explained
+	KindNotReceived        = "not_received"         // without Kafka: a sent event that a consumer should have by now, and lacks: Ledger.Refill
 )
 
 // The states of findings.

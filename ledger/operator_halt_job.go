@@ -83,9 +83,10 @@ func (l *Ledger) untilHalted(ctx context.Context, work func(context.Context) err
 
 // storedRefill is the part of a RefillRequest that finds the same events again.
 type storedRefill struct {
-	Ranges []OffsetRange `json:"ranges"`
-	AsOf   string        `json:"as_of"`
-	New    bool          `json:"new"`
+	Ranges      []OffsetRange `json:"ranges"`
+	NotReceived bool          `json:"not_received,omitempty"`
+	AsOf        string        `json:"as_of"`
+	New         bool          `json:"new"`
 
 	Skipped bool   `json:"skipped,omitempty"`
 	Type    string `json:"type,omitempty"`
@@ -96,7 +97,10 @@ type storedRefill struct {
 
 // begin records the refill as a job, if it has events.
 func (r *refillRun) begin(ctx context.Context) error {
-	request := storedRefill{Ranges: r.request.Ranges, AsOf: r.request.AsOf, New: r.request.New, Peer: r.request.Peer, Skipped: r.request.Skipped, Type: r.request.Type}
+	request := storedRefill{
+		Ranges: r.request.Ranges, AsOf: r.request.AsOf, New: r.request.New, Peer: r.request.Peer,
+		Skipped: r.request.Skipped, Type: r.request.Type, NotReceived: r.request.NotReceived,
+	}
 	if r.archive != nil {
 		dir, err := filepath.Abs(r.request.Archive)
 		if err != nil {
@@ -190,7 +194,7 @@ func (l *Ledger) finishRefill(ctx context.Context, id string) error {
 		return err
 	}
 	request.Ranges, request.AsOf, request.New, request.Peer, request.Archive = stored.Ranges, stored.AsOf, stored.New, stored.Peer, stored.Archive
-	request.Skipped, request.Type = stored.Skipped, stored.Type
+	request.Skipped, request.Type, request.NotReceived = stored.Skipped, stored.Type, stored.NotReceived
 	if stored.Peer != "" {
 		request.Consumer = strings.TrimPrefix(request.Consumer, stored.Peer+"/")
 	}

@@ -14,9 +14,10 @@ import (
 )
 
 // ErrPurged means that the inbox rows of some events to refill may have been deleted, so the events could take effect twice. Set
-// RefillRequest.Ranges to the more recent lost offsets, or rebuild the consumer under another name with RefillRequest.New.
+// RefillRequest.Ranges to the more recent lost offsets, or set RefillRequest.NotReceived. Or rebuild the consumer under another
+// name with RefillRequest.New.
 var ErrPurged = errors.New("rows of the inbox from that time were deleted, so it is not known which events took effect: " +
-	"name the offsets that were lost, as far as they are younger, or rebuild the consumer under a new name")
+	"name the offsets that were lost, as far as they are younger, or refill only the not_received findings, or rebuild the consumer under a new name")
 
 var snapshotPattern = regexp.MustCompile(`^\d{1,19}:\d{1,19}:(\d{1,19}(,\d{1,19})*)?$`)
 
@@ -32,6 +33,9 @@ type RefillRequest struct {
 	// Ranges limits the refill to these offsets, such as those from kafka.SubscriberConfig.OnLost. The default is all events,
 	// including those with an unknown offset.
 	Ranges []OffsetRange
+	// NotReceived limits the refill to the consumer's findings of KindNotReceived. It replaces Ranges on a broker without offsets,
+	// and excludes Ranges, Skipped, New and Peer. No archive is read, because retention keeps these events.
+	NotReceived bool
 	// Skipped selects the events that the consumer has skipped because it had no route for them, instead of those that it never
 	// received. It excludes New and Ranges. Later events of their keys may have taken effect already. Erased events are dismissed.
 	//
@@ -85,6 +89,9 @@ func (r RefillRequest) Validate() error {
 	}
 	if r.Skipped && (r.New || len(r.Ranges) > 0) {
 		errs = append(errs, errors.New("Skipped selects events by their type, so it cannot be combined with offsets or a rebuild"))
+	}
+	if r.NotReceived && (r.Skipped || r.New || len(r.Ranges) > 0 || r.Peer != "") {
+		errs = append(errs, errors.New("NotReceived selects events by their findings, so it cannot be combined with offsets, skips, a rebuild or a peer"))
 	}
 	if r.Type != "" && (!r.Skipped || !postgres.IsText(r.Type)) {
 		errs = append(errs, fmt.Errorf("Type %q must be a text, and needs Skipped", r.Type))

@@ -167,7 +167,8 @@ func (p *refillPlan) scanOutbox(ctx context.Context) error {
 			eventPlace
 			Events []refill.Event `json:"events"`
 		}
-		err := p.fromPrimary(ctx, &page, refillScanSQL, p.request.AsOf, at.Shard, at.Position, p.config.PageSize, p.request.Topic, partitions, from, to)
+		err := p.fromPrimary(ctx, &page, refillScanSQL, p.request.AsOf, at.Shard, at.Position, p.config.PageSize, p.request.Topic, partitions, from, to,
+			p.request.NotReceived, p.request.Consumer)
 		if err != nil {
 			return err
 		}
@@ -237,7 +238,7 @@ func (p *refillPlan) list(byKey map[string]*lostKey, e refill.Event) {
 // surveyArchive counts the archived events. It returns what could explain events that are still missing.
 func (p *refillPlan) surveyArchive(ctx context.Context, cleaned cleanedPart) (doubts []string, err error) {
 	switch {
-	case p.request.Archive == "":
+	case p.request.Archive == "", p.request.NotReceived:
 		return nil, nil
 	case p.request.New && p.history.Purges.Any():
 		return []string{"the archive was not read: old inbox rows of this consumer were deleted, so its events could take effect twice"}, nil

@@ -140,6 +140,9 @@ func (l *Ledger) planRepair(ctx context.Context, request *RepairRequest) (plan R
 	if err := request.Validate(); err != nil {
 		return plan, risky, err
 	}
+	if broker, err := l.broker(ctx); err != nil || broker != kafkaBroker {
+		return plan, risky, cmp.Or(err, errNoRepair)
+	}
 	run, err := l.stored(ctx, request.RunID, request.RunID == "")
 	if err != nil {
 		return plan, risky, err

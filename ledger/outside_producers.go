@@ -127,13 +127,13 @@ func (r *run) withoutOthersRecords(found []Finding, records []record) []Finding 
 }
 
 // withoutOthersEffects drops the findings about inbox rows that may be for another producer's records. A row keeps no headers, so
-// the topic pass judges its record instead.
+// the topic pass judges its record instead. On another broker, nothing can judge it.
 func (r *run) withoutOthersEffects(found []Finding) []Finding {
 	return slices.DeleteFunc(found, func(f Finding) bool {
 		hasRecord := func(p TopicReport) bool {
 			return p.Topic == f.Topic && p.Partition == *f.Partition && *f.Offset < p.End
 		}
-		return r.deadElsewhere(f.EventID) ||
-			producers(r.config.Producers).share(f.Topic) && f.Partition != nil && f.Offset != nil && slices.ContainsFunc(r.plan.Topics, hasRecord)
+		return r.deadElsewhere(f.EventID) || producers(r.config.Producers).share(f.Topic) &&
+			(r.plan.Broker == otherBroker || f.Partition != nil && f.Offset != nil && slices.ContainsFunc(r.plan.Topics, hasRecord))
 	})
 }

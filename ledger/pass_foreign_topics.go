@@ -40,7 +40,7 @@ type InputReport struct {
 // isInput reports whether others write to the topic.
 func (r *run) isInput(topic string) bool {
 	_, own := r.plan.Proof.Topics[topic]
-	return !own || producers(r.config.Producers).share(topic)
+	return r.plan.Broker != postgresBroker && (!own || producers(r.config.Producers).share(topic))
 }
 
 // inputs reports on the consumers of the topics that others write.

@@ -63,6 +63,9 @@ type skipCheck struct {
 
 // passSkipped finds records below a group's offset for which the inbox has no row. It covers the topics of other outboxes too.
 func (r *run) passSkipped(ctx context.Context) error {
+	if r.plan.Broker != kafkaBroker {
+		return nil
+	}
 	consumers, topics := r.plan.readers()
 	stored, err := postgres.Collect(ctx, r.db, func(o *storedOffset) []any {
 		return []any{&o.consumer, &o.topic, &o.partition, &o.topicID, &o.next, &o.recordsSkips}

@@ -39,6 +39,8 @@ type classified struct {
 	Missing []missingEvent `json:"missing"`
 	Unseen  []missingEvent `json:"unseen"` // proven events of the slice whose records the run has not read
 	Lost    []Finding      `json:"lost"`
+
+	NotReceived []Finding `json:"not_received"`
 }
 
 type missingEvent struct {
@@ -74,7 +76,10 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 	for _, half := range halves {
 		found.counts.add(half.counts)
 		found.findings, found.staged, missing = append(found.findings, half.Lost...), append(found.staged, half.staged), append(missing, half.Missing...)
-		unseen = append(unseen, half.Unseen...)
+		found.findings, unseen = append(found.findings, half.NotReceived...), append(unseen, half.Unseen...)
+	}
+	if err := r.plan.refuseRecords(missing); err != nil {
+		return page{}, err
 	}
 	read, err := r.readEarlier(ctx, slices.Concat(missing, unseen))
 	if err != nil {

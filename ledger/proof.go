@@ -38,6 +38,7 @@ const proofMissedSQL = `select exists (select from {{schema}}.ledger_finding whe
 // proof says how far a run that is done has checked everything. Each event in its snapshot is either counted in ledger_tally or
 // listed in ledger_exception. The fields named Slice say where the next run continues to read the past again.
 type proof struct {
+	Broker    string    `json:"broker,omitempty"`
 	RunID     string    `json:"run_id"`
 	Snapshot  string    `json:"snapshot"`
 	Watermark time.Time `json:"watermark"`
@@ -75,6 +76,7 @@ type topicReader struct {
 	Topic     string `json:"topic"`
 	Witness   string `json:"witness,omitempty"` // who answers for it; "" = the inbox of this database
 	Forgotten bool   `json:"forgotten,omitempty"`
+	Cursor    bool   `json:"cursor,omitempty"` // it reads the log, so it is owed the events from before its start too
 }
 
 // doubt is a reason why the proof does not hold.
@@ -112,6 +114,9 @@ func (r *run) checkBase(ctx context.Context) error {
 
 // holds returns a doubt if the topics or their consumers have changed in a way that concerns proven events.
 func (p *proof) holds(now plan) error {
+	if p.Broker != now.Broker {
+		return doubt("the broker has changed")
+	}
 	if p.Producers != now.Producers {
 		return doubt("the named producers have changed")
 	}
@@ -120,6 +125,9 @@ func (p *proof) holds(now plan) error {
 		partitions[partitionName(t.Topic, t.Partition)] = t
 	}
 	filled := map[string]bool{}
+	for topic := range p.Topics { // only Kafka shows that a topic is empty
+		filled[topic] = now.Broker != kafkaBroker || now.LogClosedAt != nil
+	}
 	for name, then := range p.Partitions {
 		switch {
 		case then.End == 0:

@@ -69,6 +69,9 @@ func (r *run) setScope(ctx context.Context, unproven spans) error {
 			then := p.Base.Partitions[partitionName(t.Topic, t.Partition)]
 			fresh, past = fresh+t.End-max(then.End, t.Start), past+max(then.Next-t.Start, 0)
 		}
+		if p.Broker != kafkaBroker {
+			fresh = p.Proof.Top - p.Base.Top
+		}
 		p.SliceSize = max(int64(r.config.PageSize), fresh/sliceShare)
 	}
 	if p.Base == nil || !p.Incremental || max(p.Base.Events, past) <= p.SliceSize && p.InboxRows <= r.inboxSlice() {

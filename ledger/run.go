@@ -68,6 +68,10 @@ type run struct {
 
 // begin returns a run under this process's lease: a new one, or one that was interrupted.
 func (l *Ledger) begin(ctx context.Context, incremental bool) (*run, error) {
+	wanted, err := l.wantedPlan(ctx, incremental)
+	if err != nil {
+		return nil, err
+	}
 	if err := requirePrimary(ctx, l.db); err != nil {
 		return nil, err
 	}
@@ -90,9 +94,9 @@ func (l *Ledger) begin(ctx context.Context, incremental bool) (*run, error) {
 	if err := postgres.OnlyRow(ctx, tx, beginLockSQL, l.config.Schema, "ledger_control"); err != nil {
 		return nil, err
 	}
-	id, err := l.interrupted(ctx, tx, incremental)
+	id, err := l.interrupted(ctx, tx, wanted)
 	if err == nil && id == "" {
-		id, err = l.beginNew(ctx, tx, lsn, incremental)
+		id, err = l.beginNew(ctx, tx, lsn, wanted)
 	}
 	if err != nil {
 		return nil, err
@@ -136,9 +140,9 @@ func (l *Ledger) walEnd(ctx context.Context) (lsn string, err error) {
 	return lsn, err
 }
 
-func (l *Ledger) beginNew(ctx context.Context, tx *sql.Tx, lsn string, incremental bool) (string, error) {
+func (l *Ledger) beginNew(ctx context.Context, tx *sql.Tx, lsn string, wanted plan) (string, error) {
 	id := uuid.Must(uuid.NewV7()).String()
-	p, err := json.Marshal(l.newPlan(incremental))
+	p, err := json.Marshal(wanted)
 	if err != nil {
 		return "", err
 	}
@@ -146,7 +150,7 @@ func (l *Ledger) beginNew(ctx context.Context, tx *sql.Tx, lsn string, increment
 		return "", fmt.Errorf("findings of older programs: %w", err)
 	}
 	var foreign bool
-	err = tx.QueryRowContext(ctx, l.query(beginSQL), id, l.config.Margin.Milliseconds(), l.config.Lease.Milliseconds(), string(p), lsn, incremental).Scan(&foreign)
+	err = tx.QueryRowContext(ctx, l.query(beginSQL), id, l.config.Margin.Milliseconds(), l.config.Lease.Milliseconds(), string(p), lsn, wanted.Incremental).Scan(&foreign)
 	if err == nil && foreign {
 		err = ErrForeign
 	}
@@ -155,7 +159,7 @@ func (l *Ledger) beginNew(ctx context.Context, tx *sql.Tx, lsn string, increment
 
 // interrupted resumes an interrupted run that this process can continue, and returns its id. It abandons the other interrupted
 // runs.
-func (l *Ledger) interrupted(ctx context.Context, tx *sql.Tx, incremental bool) (string, error) {
+func (l *Ledger) interrupted(ctx context.Context, tx *sql.Tx, wanted plan) (string, error) {
 	type unfinished struct {
 		id, plan       string
 		driven, usable bool
@@ -175,7 +179,7 @@ func (l *Ledger) interrupted(ctx context.Context, tx *sql.Tx, incremental bool) 
 		switch {
 		case u.driven:
 			return "", fmt.Errorf("%w: %s", ErrRunning, u.id)
-		case found == "" && u.usable && p.serves(l.newPlan(incremental)):
+		case found == "" && u.usable && p.serves(wanted):
 			found = u.id
 			statement, args = beginResumeSQL, append(args, l.config.Lease.Milliseconds())
 		}

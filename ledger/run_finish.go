@@ -218,7 +218,7 @@ func (p plan) report() Report {
 	return Report{
 		State: RunRunning, States: map[string]int64{}, Categories: categorize(nil), Sources: []SourceReport{}, Consumers: []ConsumerReport{},
 		Topics: p.Topics, OpenTransactions: p.OpenTransactions, Anomalies: []Finding{}, Incremental: p.Incremental && p.Base != nil,
-		Peers: p.peerReports(),
+		Peers: p.peerReports(), Broker: p.Broker,
 	}
 }
 
@@ -259,7 +259,7 @@ const fillRounds = 3
 var kinds = []string{
 	KindNoIntent, KindPayloadMismatch, KindMissingInTopic, KindReceiptWithoutRow, KindSecondID, KindExtraInTopic, KindEffectWithoutEvent,
 	KindProjectionBehind, KindProjectionAhead, KindVersionGap, KindBehindLog, KindDuplicateOperation, KindSkipped, KindPeerUnreachable,
-	KindUncertainRestore,
+	KindUncertainRestore, KindNotReceived,
 }
 
 // merge takes over the findings that are still open, leaves one open finding for each fault, and applies the explanations and

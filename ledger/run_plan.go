@@ -36,6 +36,7 @@ var (
 
 // plan is what a run compares, as ledger_run keeps it.
 type plan struct {
+	Broker           string            `json:"broker"` // a trigger tells the plans of older programs by its absence
 	Sources          []string          `json:"sources"`
 	Targets          []string          `json:"targets"`
 	Producers        string            `json:"producers,omitempty"` // their definition
@@ -43,6 +44,8 @@ type plan struct {
 	OpenTransactions []OpenTransaction `json:"open_transactions"`
 	Incremental      bool              `json:"incremental"` // the caller allows a base
 	Horizon          time.Time         `json:"horizon"`
+	LogClosedAt      *time.Time        `json:"log_closed_at,omitempty"`
+	Cutoffs          []cutoff          `json:"cutoffs,omitempty"`
 	Base             *proof            `json:"base"` // what earlier runs have proven; nil = the run reads everything
 
 	Ready     bool            `json:"ready"` // prepare has set the fields below
@@ -62,7 +65,7 @@ type plan struct {
 
 // planFormat begins a plan's targets. No target can have an empty name, and each format has another number of them. So older and newer
 // programs, which check different things, never resume each other's runs.
-var planFormat = []string{"", ""}
+var planFormat = []string{"", "", ""}
 
 // newPlan returns the part of a plan that comes from the configuration.
 func (l *Ledger) newPlan(incremental bool) plan {
@@ -83,7 +86,7 @@ func (l *Ledger) newPlan(incremental bool) plan {
 // serves reports whether finishing a run with this plan does what wanted asks for.
 func (p plan) serves(wanted plan) bool {
 	return slices.Equal(p.Sources, wanted.Sources) && slices.Equal(p.Targets, wanted.Targets) && slices.Equal(p.Witnesses, wanted.Witnesses) &&
-		p.Producers == wanted.Producers && (wanted.Incremental || !p.Incremental || p.Base == nil)
+		p.Broker == wanted.Broker && p.Producers == wanted.Producers && (wanted.Incremental || !p.Incremental || p.Base == nil)
 }
 
 // prepare lists topics and consumers, reads the end offsets, and decides what to read. It runs after the watermark, so the offsets
@@ -92,7 +95,7 @@ func (r *run) prepare(ctx context.Context) error {
 	if r.plan.Ready {
 		return r.reopen(ctx)
 	}
-	r.plan.Proof = proof{Objective: r.config.Objective, Targets: map[string]string{}, Producers: r.plan.Producers, Moved: r.plan.Proof.Moved}
+	r.plan.Proof = proof{Broker: r.plan.Broker, Objective: r.config.Objective, Targets: map[string]string{}, Producers: r.plan.Producers, Moved: r.plan.Proof.Moved}
 	for _, t := range r.config.Targets {
 		r.plan.Proof.Targets[t.Name()] = definition(t)
 	}
@@ -103,11 +106,7 @@ func (r *run) prepare(ctx context.Context) error {
 	if err := r.listConsumers(ctx); err != nil {
 		return fmt.Errorf("consumers: %w", err)
 	}
-	// The ids come first. A topic that is recreated in between then has the wrong id in the next run, too.
-	if r.plan.Proof.Topics, err = r.topicIDs(ctx, topics); err != nil {
-		return err
-	}
-	if r.plan.Topics, err = r.partitions(ctx, topics); err != nil {
+	if err := r.describeTopics(ctx, topics); err != nil {
 		return err
 	}
 	if r.plan.Lives, err = lives.Load(ctx, r.db, r.config.Schema, r.plan.Proof.Topics); err != nil {
@@ -159,6 +158,7 @@ func (r *run) listConsumers(ctx context.Context) error {
 	var facts struct {
 		Top       int64           `json:"top"`
 		Forgotten []topicReader   `json:"forgotten"`
+		Paused    []string        `json:"paused"`
 		Bounds    json.RawMessage `json:"bounds"`
 		InboxRows int64           `json:"inbox_rows"`
 	}
@@ -173,10 +173,30 @@ func (r *run) listConsumers(ctx context.Context) error {
 		for _, topic := range slices.Compact(slices.Sorted(slices.Values(c.Topics))) {
 			reader := topicReader{Consumer: c.Name, Topic: topic}
 			reader.Forgotten = slices.Contains(facts.Forgotten, reader)
+			reader.Cursor = p.Broker == postgresBroker && p.hasCutoff(reader)
 			p.Proof.Readers = append(p.Proof.Readers, reader)
 		}
 	}
+	if p.Broker == otherBroker {
+		r.presumeCutoffs(facts.Paused)
+	}
 	return nil
+}
+
+// describeTopics adds the topics' ids and partitions to the plan. Only Kafka has those.
+func (r *run) describeTopics(ctx context.Context, topics []string) (err error) {
+	if r.plan.Broker != kafkaBroker {
+		r.plan.Proof.Topics = map[string]string{}
+		for _, topic := range topics {
+			r.plan.Proof.Topics[topic] = ""
+		}
+		return nil
+	}
+	// The ids come first. A topic that is recreated in between then has the wrong id in the next run, too.
+	if r.plan.Proof.Topics, err = r.topicIDs(ctx, topics); err == nil {
+		r.plan.Topics, err = r.partitions(ctx, topics)
+	}
+	return err
 }
 
 // topicIDs returns Kafka's id of each topic, or "" if the topic does not exist.
@@ -278,7 +298,7 @@ func compacted(ctx context.Context, admin *ask.Admin, partitions []TopicReport) 
 
 // reread updates the partitions' start offsets, so records that expired during the pass do not count as missing.
 func (r *run) reread(ctx context.Context) error {
-	if r.plan.Read {
+	if r.plan.Read || r.plan.Broker != kafkaBroker {
 		return nil
 	}
 	now, err := r.partitions(ctx, r.topicNames())
@@ -297,6 +317,9 @@ func (r *run) reread(ctx context.Context) error {
 }
 
 func (r *run) topicNames() []string {
+	if r.plan.Broker != kafkaBroker {
+		return slices.Sorted(maps.Keys(r.plan.Proof.Topics))
+	}
 	var topics []string
 	for _, p := range r.plan.Topics {
 		topics = append(topics, p.Topic)
@@ -329,7 +352,10 @@ func (r *run) classifyArguments(heard []outsideEvent) ([]any, error) {
 		topics, partitions = append(topics, p.Topic), append(partitions, int64(p.Partition))
 		starts, ends, compact = append(starts, p.Start), append(ends, p.End), append(compact, p.Compacted)
 	}
-	readers, err := json.Marshal(map[string]any{"readers": r.plan.Proof.Readers, "bounds": r.plan.Bounds, "lives": r.plan.Lives})
+	readers, err := json.Marshal(map[string]any{
+		"readers": r.plan.Proof.Readers, "bounds": r.plan.Bounds, "lives": r.plan.Lives,
+		"cutoffs": r.plan.Cutoffs, "trusted_until": r.plan.trustedUntil(), "log_closed_at": r.plan.LogClosedAt,
+	})
 	if err != nil {
 		return nil, err
 	}

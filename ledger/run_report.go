@@ -23,6 +23,9 @@ type Report struct {
 	Watermark Watermark  `json:"watermark"`
 	Since     *time.Time `json:"since"` // operations before were proven by earlier runs; nil = all are in this one
 
+	// Broker is "postgres" or "other" if the run has read no topic, and has trusted the receipts. It is empty on Kafka.
+	Broker string `json:"broker,omitempty"`
+
 	Operations int64              `json:"operations"` // counted independently of the categories
 	Sum        int64              `json:"sum"`        // of the categories
 	Balanced   bool               `json:"balanced"`   // Sum equals Operations and no finding is open

@@ -34,7 +34,7 @@ type UpkeepConfig struct {
 	Mode router.UpkeepMode
 
 	// Retention has the ages, 14 days by default. The pipeline sets its Schema and Yield. Its Committed, UnreadSince and Retained
-	// ask Kafka by default, so inbox rows stay for as long as their records can come again.
+	// ask Kafka by default, so inbox rows stay for as long as their records can come again. On Postgres, the cursors decide that.
 	Retention retention.Config
 
 	// Ledger says what a reconciliation compares. The pipeline sets its Schema. Its Connection defaults to the pipeline's.

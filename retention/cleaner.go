@@ -193,6 +193,9 @@ func (c *Cleaner) pass(ctx context.Context, kind passKind, work func(*pass, cont
 
 func (c *Cleaner) passAlone(ctx context.Context, kind passKind, work func(*pass, context.Context) error) (Result, error) {
 	p := &pass{Cleaner: c, policy: c.policy, dry: kind.dry, asOf: kind.asOf, result: newResult(), lease: lease.New(c.config.Lease, c.renewal(c.db))}
+	if err := p.noticeLog(ctx); err != nil {
+		return newResult(), fmt.Errorf("retention: %w", err)
+	}
 	if kind.whole {
 		if err := p.introduce(ctx); err != nil {
 			return newResult(), fmt.Errorf("retention: %w", err)
@@ -316,7 +319,7 @@ const (
 	KeptReferenced   = "referenced"    // Config.Referenced returned an error, or an event is too large to archive
 	KeptNotFinal     = "not_final"     // dead, parked or blocked at its consumer, or a call without outcome
 	KeptSkipped      = "skipped"       // a consumer has skipped the event, and now has a route for its type
-	KeptNotCommitted = "not_committed" // its consumer has not committed its offset, or a record that may be its copy
+	KeptNotCommitted = "not_committed" // its consumer's offset or cursor has not passed it, or a record that may be its copy
 	KeptEvent        = "event_kept"    // its event is still in the outbox
 	KeptLocked       = "locked"        // somebody else had it locked, or changed it
 )

@@ -47,9 +47,9 @@ type Config struct {
 	// or Outbox if that is longer. The newest finished reconciliation and all open findings always stay.
 	Findings time.Duration
 
-	// OtherBroker says that the relay sends to a broker other than Kafka, which a reconciliation cannot read. The broker's
-	// acknowledgement then replaces the reconciliation, and all other rules still apply. An event whose receipt has a Kafka offset
-	// still needs a reconciliation. Without OtherBroker, events that went to another broker are never deleted.
+	// OtherBroker says that the relay sends to a broker other than Kafka, and that the broker's acknowledgement replaces the
+	// reconciliation. All other rules still apply. An event whose receipt has a Kafka offset still needs a reconciliation. Leave
+	// it unset if you reconcile with ledger.Config.OtherBroker, or if PostgreSQL is the broker.
 	OtherBroker bool
 
 	// Peers names the peers of your reconciliations: see ledger.Peer. Events stay until the newest reconciliation was given all of them.
@@ -109,6 +109,7 @@ type Config struct {
 	Archive string
 	// Committed returns the committed offsets of a consumer's group: the next offset of each partition. Inbox rows stay if they are
 	// at or above that offset, or if their partition is not listed. If Committed is nil, offsets are not checked.
+	// If PostgreSQL is the broker, the cleaner reads the cursors, and calls neither Committed, UnreadSince nor Retained.
 	Committed func(ctx context.Context, consumer, topic string) (map[int32]int64, error)
 	// UnreadSince returns the time of a topic's oldest record from the offsets of Committed on, or the zero time if it has none. An
 	// unread record can be a copy that a repair has sent, so the consumer's dedup window is counted back from that time. If

@@ -12,7 +12,8 @@
 // stops when replicas fall behind or other transactions wait for locks. It can archive events first, and [Restore] brings them
 // back.
 //
-// A reconciliation needs Kafka. On any other broker, set [Config.OtherBroker].
+// If PostgreSQL is the broker, a cleaner notices that, and cleans the log too. On a broker such as NATS, reconcile with
+// ledger.Config.OtherBroker, or set [Config.OtherBroker].
 //
 // The package works behind a transaction-mode pooler, with lib/pq and pgx.
 package retention

@@ -81,7 +81,7 @@ func (r *rig) consumed(consumer, like string, age time.Duration) {
 func (r *rig) reconciled() string {
 	r.Helper()
 	return testkit.Scan[string](r, r.db, `insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
-		values (gen_random_uuid(), 'done', pg_current_snapshot(), pg_current_wal_lsn(), millrace.anchor(), clock_timestamp(), '{}',
+		values (gen_random_uuid(), 'done', pg_current_snapshot(), pg_current_wal_lsn(), millrace.anchor(), clock_timestamp(), '{"broker":""}',
 		        '{"topics":[{"topic":"orders","partition":0,"start":0,"end":77}]}', true) returning id`)
 }
 

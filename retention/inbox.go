@@ -118,7 +118,13 @@ func (p *pass) cleanPair(ctx context.Context, pair readPair, rules inboxRules) e
 			return fmt.Errorf("inbox: topic %s: %w", pair.topic, err)
 		}
 	}
-	if p.config.Committed != nil {
+	if p.log.inUse {
+		var err error
+		if next.copied, err = p.aheadOfCursor(ctx, pair, rules.window); err != nil {
+			return fmt.Errorf("inbox: cursor of consumer %s in %s: %w", pair.consumer, pair.topic, err)
+		}
+	}
+	if p.policy.Committed {
 		committed, err := guard.Ask(p.logger, "Committed", func() (map[int32]int64, error) {
 			return p.config.Committed(ctx, pair.consumer, pair.topic)
 		})
@@ -167,7 +173,7 @@ func (p *pass) deleteRows(ctx context.Context, pair readPair, rules inboxRules, 
 	err := p.page(ctx, func(db postgres.Executor) error {
 		err := postgres.QueryRow(ctx, db, strings.ReplaceAll(p.query(inboxSQL), "{{lock}}", lock),
 			pair.consumer, pair.topic, pq.Array(places), p.belowFloor(rules.before), pq.Array(rules.states),
-			p.config.Committed != nil, pq.Array(next.partitions), pq.Array(next.offsets), rules.keepEvents, rules.duplicates, p.dry, rules.keepUnsent,
+			p.policy.Committed, pq.Array(next.partitions), pq.Array(next.offsets), rules.keepEvents, rules.duplicates, p.dry, rules.keepUnsent,
 			next.replaced, next.copied,
 		).Scan(&rows, &duplicates, &stay)
 		if err != nil || rows == 0 || p.dry || !rules.record {
@@ -188,7 +194,7 @@ func (p *pass) deleteRows(ctx context.Context, pair readPair, rules inboxRules, 
 // covered checks the window against the topic's current retention, which may have been raised since the start. It reports whether
 // the topic is known to delete its records within the window.
 func (p *pass) covered(ctx context.Context, topic string) (expires bool, err error) {
-	if p.config.Retained == nil {
+	if !p.policy.Retained {
 		return false, nil
 	}
 	kept, err := guard.Ask(p.logger, "Retained", func() (time.Duration, error) { return p.config.Retained(ctx, topic) })
@@ -205,7 +211,12 @@ func (p *pass) copiedSince(ctx context.Context, topic string, committed map[int3
 		return sql.NullTime{}, nil
 	}
 	since, err := guard.Ask(p.logger, "UnreadSince", func() (time.Time, error) { return p.config.UnreadSince(ctx, topic, committed) })
-	return sql.NullTime{Time: since.Add(-p.config.Inbox), Valid: !since.IsZero() && p.result.AsOf.Sub(since) > usualLag}, err
+	return p.windowBefore(since), err
+}
+
+// windowBefore counts the dedup window back from the time of a consumer's oldest unread event, if that is more than the usual lag.
+func (p *pass) windowBefore(unread time.Time) sql.NullTime {
+	return sql.NullTime{Time: unread.Add(-p.config.Inbox), Valid: !unread.IsZero() && p.result.AsOf.Sub(unread) > usualLag}
 }
 
 // replaced runs inbox_replaced.sql. A role with the grants of an earlier release gets no partition, so its pass keeps those rows.

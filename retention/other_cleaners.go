@@ -99,6 +99,7 @@ func (p *pass) differences(ctx context.Context) (all []difference, err error) {
 		return nil, err
 	}
 	for _, other := range others {
+		other.policy = p.log.applicable(other.policy)
 		all = append(all, other.keepsMore(p.policy, p.chosen)...)
 	}
 	if yields && len(all) > 0 {
@@ -171,7 +172,7 @@ func (p *pass) probe(ctx context.Context, planned cuts, rows *rowKind, parts []p
 		err := postgres.QueryRow(ctx, p.db, p.query(discardedBeforeSQL), planned.parked).Scan(&found)
 		return found, err
 	}
-	probe := &pass{Cleaner: p.Cleaner, dry: true, probing: true, cuts: cuts{copies: planned.copies, parked: planned.parked}, result: newResult()}
+	probe := &pass{Cleaner: p.Cleaner, policy: p.policy, log: p.log, dry: true, probing: true, cuts: cuts{copies: planned.copies, parked: planned.parked}, result: newResult()}
 	probe.result.AsOf = p.result.AsOf
 	*rows.cut(&probe.cuts) = *rows.cut(&planned)
 	// A probe that fails cannot rule such a row out. Its error is about rows that stay anyway, so it must not end the pass.

@@ -53,8 +53,9 @@ type pass struct {
 	*Cleaner
 
 	policy    policy // the cleaner's, or that of a purge
-	overrides bool   // the user has overruled all other cleaners
-	probing   bool   // a dry run that ends at the first row that it would delete
+	log       eventLog
+	overrides bool // the user has overruled all other cleaners
+	probing   bool // a dry run that ends at the first row that it would delete
 
 	dry    bool
 	asOf   time.Time // zero = now
@@ -82,15 +83,15 @@ type cuts struct {
 	copies time.Time
 }
 
-// run cleans the outbox last, so that Plan, which deletes nothing, gives the same counts. The next pass deletes the inbox rows of
-// those events.
+// run cleans the outbox last, so that Plan, which deletes nothing, gives the same counts. The next pass deletes the inbox rows and
+// log rows of those events.
 func (p *pass) run(ctx context.Context) error {
-	return p.runWhole(ctx, (*pass).cleanInbox, (*pass).cleanAged, (*pass).cleanOutbox)
+	return p.runWhole(ctx, (*pass).cleanInbox, (*pass).cleanAged, (*pass).cleanLog, (*pass).cleanOutbox)
 }
 
 // runUnplanned cleans the outbox first, so that it reads each inbox row only once.
 func (p *pass) runUnplanned(ctx context.Context) error {
-	return p.runWhole(ctx, (*pass).cleanOutbox, (*pass).cleanInbox, (*pass).cleanAged)
+	return p.runWhole(ctx, (*pass).cleanOutbox, (*pass).cleanLog, (*pass).cleanInbox, (*pass).cleanAged)
 }
 
 // part deletes the rows of some tables, up to the cuts of a pass.

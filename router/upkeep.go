@@ -2,6 +2,7 @@ package router
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 
@@ -28,16 +29,26 @@ type UpkeepConfig struct {
 	// Mode turns upkeep on or off.
 	Mode UpkeepMode
 
-	// Retention has the ages, 14 days by default. The router sets its Schema, Yield and OtherBroker, so the broker's
-	// acknowledgement replaces a reconciliation. The router cannot ask the broker how long it keeps messages: set TopicRetention to
-	// have Inbox checked against that.
+	// Retention has the ages, 14 days by default. The router sets its Schema, Yield and OtherBroker. It cannot ask the broker
+	// how long it keeps messages: set TopicRetention to have Inbox checked against that.
 	Retention retention.Config
+
+	// Reconciliation is optional. Give it a ledger.Schedule whose ledger has Config.OtherBroker. The router runs and closes it, and
+	// deletes an event only after a run has seen it. The role then also needs the rights of reconcile. By default, the broker's
+	// acknowledgement replaces a reconciliation.
+	Reconciliation Schedule
+}
+
+// Schedule is a *ledger.Schedule. It is an interface because package ledger would build a Kafka client into every router.
+type Schedule interface {
+	Run(ctx context.Context)
+	Close() error
 }
 
 // cleaner returns the settings of the router's cleaner.
 func (c Config) cleaner() retention.Config {
 	config := c.Upkeep.Retention
-	config.Schema, config.Yield, config.OtherBroker = c.Schema, true, true
+	config.Schema, config.Yield, config.OtherBroker = c.Schema, true, c.Upkeep.Reconciliation == nil
 	config.RelayLease = cmp.Or(config.RelayLease, c.Forwarder.Outbox.Lease)
 	return config
 }
@@ -46,6 +57,9 @@ func (c Config) validateUpkeep() error {
 	var errs []error
 	switch c.Upkeep.Mode {
 	case "", UpkeepOff:
+		if c.Upkeep.Reconciliation != nil {
+			return errors.New("Upkeep.Reconciliation is set, but upkeep is off: set Upkeep.Mode to UpkeepOn")
+		}
 		return nil
 	case UpkeepOn:
 	default:
@@ -64,10 +78,14 @@ func (r *Router) composeUpkeep() (err error) {
 	if r.config.Upkeep.Mode != UpkeepOn {
 		return nil
 	}
-	if r.cleaner, err = retention.NewCleaner(r.db, r.config.cleaner(), r.logger); err == nil {
-		r.upkeep = loop.Group{r.cleaner}
+	if r.cleaner, err = retention.NewCleaner(r.db, r.config.cleaner(), r.logger); err != nil {
+		return err
 	}
-	return err
+	r.upkeep = loop.Group{r.cleaner}
+	if schedule := r.config.Upkeep.Reconciliation; schedule != nil {
+		r.upkeep = append(r.upkeep, schedule)
+	}
+	return nil
 }
 
 // RetentionStats returns the counters of upkeep, for metrics.NewRetentionCollector. Without upkeep they are all zero.

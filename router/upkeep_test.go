@@ -1,6 +1,7 @@
 package router_test
 
 import (
+	"context"
 	"database/sql"
 	"slices"
 	"strings"
@@ -19,11 +20,11 @@ import (
 const oldEvent = "insert into millrace.outbox (event_id, topic, created_at) values ('old', 'orders', now() - interval '15 days')"
 
 // relaying runs a router whose broker accepts everything, until the test ends.
-func relaying(t *testing.T, db *sql.DB, mode router.UpkeepMode, logger watermill.LoggerAdapter) *router.Router {
+func relaying(t *testing.T, db *sql.DB, upkeep router.UpkeepConfig, logger watermill.LoggerAdapter) *router.Router {
 	t.Helper()
 	publisher := &flakyPublisher{}
 	publisher.up.Store(true)
-	upkeep := router.UpkeepConfig{Mode: mode, Retention: retention.Config{Interval: 10 * time.Millisecond}}
+	upkeep.Retention.Interval = 10 * time.Millisecond
 	r, err := router.New(db, router.Config{Publisher: publisher, Upkeep: upkeep}, logger)
 	require.NoError(t, err)
 	ended := make(chan error, 1)
@@ -35,24 +36,40 @@ func relaying(t *testing.T, db *sql.DB, mode router.UpkeepMode, logger watermill
 func TestUpkeepDeletesSentEventsOnlyWhenItIsOn(t *testing.T) {
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, oldEvent)
-	off := relaying(t, db, "", nil)
+	off := relaying(t, db, router.UpkeepConfig{}, nil)
 	require.Eventually(t, func() bool {
 		return testkit.Scan[bool](t, db, "select exists (select from millrace.outbox_receipt)")
 	}, time.Minute, 10*time.Millisecond)
 	require.NoError(t, off.Close())
 	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.retention_cleaner"))
 
-	on := relaying(t, db, router.UpkeepOn, nil)
+	on := relaying(t, db, router.UpkeepConfig{Mode: router.UpkeepOn}, nil)
 	require.Eventually(t, func() bool { return on.RetentionStats().Deleted["outbox"] == 1 }, time.Minute, 10*time.Millisecond)
 	require.NoError(t, on.Close())
 	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.outbox"))
+}
+
+// idleSchedule never reconciles.
+type idleSchedule struct{}
+
+func (idleSchedule) Run(context.Context) {}
+func (idleSchedule) Close() error        { return nil }
+
+func TestUpkeepWaitsForItsReconciliation(t *testing.T) {
+	db := testkit.Migrated(t)
+	testkit.Exec(t, db, oldEvent)
+	upkeep := router.UpkeepConfig{Reconciliation: idleSchedule{}}
+	require.ErrorContains(t, router.Config{ConsumeOnly: true, Upkeep: upkeep}.Validate(), "upkeep is off")
+	upkeep.Mode = router.UpkeepOn
+	r := relaying(t, db, upkeep, nil)
+	require.Eventually(t, func() bool { return r.RetentionStats().Kept[retention.KeptUnreconciled] == 1 }, time.Minute, 10*time.Millisecond)
 }
 
 func TestUpkeepWithoutRightsLogsWhyAndTheRelayWorks(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, oldEvent)
 	log := watermill.NewCaptureLogger()
-	relaying(t, testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Relay)), router.UpkeepOn, log)
+	relaying(t, testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Relay)), router.UpkeepConfig{Mode: router.UpkeepOn}, log)
 	require.Eventually(t, func() bool {
 		return testkit.Scan[bool](t, db, "select exists (select from millrace.outbox_receipt)") &&
 			slices.ContainsFunc(log.Captured()[watermill.ErrorLogLevel], func(m watermill.CapturedMessage) bool {

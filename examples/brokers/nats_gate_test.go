@@ -5,11 +5,19 @@ package brokers_test
 import (
 	"os/exec"
 	"testing"
+	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/examples/brokers/jetstream"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/retention"
+	"github.com/millrace-go/millrace/router"
 )
 
 func TestSmallShopOnNATS(t *testing.T) {
@@ -20,6 +28,45 @@ func TestSmallShopOnNATS(t *testing.T) {
 func TestFailuresOnNATS(t *testing.T) {
 	t.Parallel()
 	failures(t, jetstream.NewRouter, startNATS(t))
+}
+
+func TestAMessageRemovedFromNATSIsFoundAndRefilled(t *testing.T) {
+	t.Parallel()
+	r := rig{database{t, testkit.Migrated(t)}, jetstream.NewRouter, startNATS(t), "orders"}
+	require.NoError(t, r.run(succeed).Close()) // the consumer is known, and stopped
+
+	book, err := ledger.New(r.db, ledger.Config{OtherBroker: true, ReceiveWithin: time.Millisecond}, nil)
+	require.NoError(t, err)
+	relay, err := r.open(r.db, r.url, nil, router.Config{Upkeep: router.UpkeepConfig{
+		Mode:           router.UpkeepOn,
+		Reconciliation: ledger.NewSchedule(book, 4*tick, nil),
+		Retention:      retention.Config{Outbox: time.Millisecond, Interval: 4 * tick},
+	}}, watermill.NopLogger{})
+	require.NoError(t, err)
+	ended := make(chan error, 1)
+	go func() { ended <- relay.Run(t.Context()) }()
+	t.Cleanup(func() { require.NoError(t, <-ended) })
+	r.write(r.topic, "a1", "a2", "a3")
+	r.await("count(*) = 3 from millrace.outbox_receipt")
+
+	conn, err := nats.Connect(r.url)
+	require.NoError(t, err)
+	defer conn.Close()
+	js, err := conn.JetStream()
+	require.NoError(t, err)
+	require.NoError(t, js.DeleteMsg(r.topic, 2))
+
+	r.run(succeed)
+	r.await("string_agg(kind || ' ' || subject, ', ') is not distinct from 'not_received mails/a2' from millrace.ledger_current")
+	r.await("count(*) = 1 from millrace.outbox")
+	refill, err := book.Refill(t.Context(), ledger.RefillRequest{
+		Consumer: "mails", Topic: r.topic, NotReceived: true, By: inbox.By{Actor: "ann", Reason: "NATS has lost it"},
+	})
+	require.NoError(t, err)
+	require.Equal(t, []string{"a2"}, refill.First)
+	r.await("count(*) = 3 from millrace.inbox where state = 'done'")
+	r.await("balanced from millrace.ledger_run where state = 'done' order by watermark desc limit 1")
+	r.await("count(*) = 0 from millrace.outbox")
 }
 
 func TestProgramsOnOtherBrokersBuildNoKafkaClient(t *testing.T) {

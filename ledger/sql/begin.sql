@@ -42,13 +42,19 @@ with s as materialized (
    cross join (select max((policy ->> 'outbox_ms')::bigint) as ms from {{schema}}.retention_cleaner) age
    cross join lateral (select greatest(c.cleaned_until, case when $6::boolean and age.ms < 9e12 then s.now - age.ms * interval '1 millisecond' end) as at) f
    where f.at is not null
+), cutoffs as (
+  -- An inbox row commits before the cursor passes its event. So this snapshot sees the rows of all events behind the cursors that it sees.
+  select jsonb_agg(jsonb_build_object('consumer', c.consumer, 'topic', c.topic, 'at', least(u.at, s.now))) as list
+    from s, {{schema}}.inbox_consumer c, {{schema}}.read_until(c.consumer, c.topic) u(at)
+   where u.at is not null
 ), run as (
   insert into {{schema}}.ledger_run (id, state, snapshot, lsn, anchor, watermark, since, events_since, floor, plan, lease_until)
   select $1::uuid, 'running', s.snapshot, s.lsn, {{schema}}.anchor(), s.now,
          -- Start no later than the newest run: later events were not deleted, and no run has checked later operations.
          greatest(case when w.cleaned_until is not null then least(w.cleaned_until + $2::bigint * interval '1 millisecond', b.watermark) end, w.consumed_until),
          w.consumed_until, f.at,
-         $4::jsonb || jsonb_build_object('open_transactions', coalesce(open.list, '[]'), 'horizon', h.at, 'base', (select marks from proof)),
+         $4::jsonb || jsonb_build_object('open_transactions', coalesce(open.list, '[]'), 'horizon', h.at, 'base', (select marks from proof),
+                                         'cutoffs', (select list from cutoffs), 'log_closed_at', {{schema}}.log_closed_at()),
          {{schema}}.clock() + $3::bigint * interval '1 millisecond'
     from s, open, horizon h, {{schema}}.ledger_control c
     left join before b on true

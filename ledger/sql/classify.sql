@@ -1,10 +1,13 @@
 ), places as (
   select * from unnest($3::text[], $4::integer[], $5::bigint[], $6::bigint[], $7::boolean[]) p(topic, partition, first, behind, compacted)
 ), readers as materialized (
-  select consumer, topic, c.witness, c.forgotten is true as forgotten, b.waived_until, b.new_at, b.starts
+  select consumer, topic, c.witness, c.forgotten is true as forgotten, b.waived_until, b.new_at, b.starts, u.at as cutoff,
+         -- A consumer without a cursor begins after the events of a closed log.
+         case when u.at is null then ($8::text::jsonb ->> 'log_closed_at')::timestamptz end as begins_after
     from jsonb_to_recordset(nullif($8::text::jsonb -> 'readers', 'null')) c(consumer text, topic text, witness text, forgotten boolean)
     left join jsonb_to_recordset(nullif($8::text::jsonb -> 'bounds', 'null'))
               b(consumer text, topic text, waived_until timestamptz, new_at timestamptz, starts jsonb) using (consumer, topic)
+    left join jsonb_to_recordset(nullif($8::text::jsonb -> 'cutoffs', 'null')) u(consumer text, topic text, at timestamptz) using (consumer, topic)
 ), lives as materialized (
   select * from jsonb_to_recordset(nullif($8::text::jsonb -> 'lives', 'null'))
                 l(topic text, starts jsonb, since timestamptz, until timestamptz, ended timestamptz, again boolean)
@@ -14,10 +17,10 @@
 ), buckets as materialized (
   select distinct shard, position >> 10 as bucket from e
 ), receipts as materialized (
-  select distinct on (b.position, k.shard) k.shard, b.position, b.topic, nullif(b.partition, -1) as partition, nullif(b."offset", -1) as "offset", b.sent_at
+  select distinct on (b.position, k.shard) k.shard, b.position, b.topic, nullif(b.partition, -1) as partition, nullif(b."offset", -1) as "offset", b.sent_at, b.xid
     from buckets k
    cross join lateral (
-         select b.id, b.topic, b.sent_at, unnest(b.positions) as position, unnest(b.kafka_partitions) as partition, unnest(b.kafka_offsets) as "offset"
+         select b.id, b.xid, b.topic, b.sent_at, unnest(b.positions) as position, unnest(b.kafka_partitions) as partition, unnest(b.kafka_offsets) as "offset"
            from {{schema}}.outbox_receipt_batch b
           where b.shard = k.shard and b.bucket = k.bucket and pg_visible_in_snapshot(b.xid, (select snapshot from s)) offset 0) b
    order by b.position, k.shard, b.id, b."offset"
@@ -40,7 +43,10 @@
          case when x.shard is not null then x.partition else r.partition end as partition,
          case when x.shard is not null then x."offset" else r."offset" end as "offset",
          coalesce(x.sent_at, r.sent_at) as placed_at,
-         coalesce(get_bit(z.bits, e.position & 8191) = 1, false) as seen_now
+         r.xid = e.xid as restored, -- only an archive's event shares its transaction with its receipt
+         -- Where there is no record to find, the receipt stands for it.
+         (get_bit(z.bits, e.position & 8191) = 1
+          or r.sent_at <= (select ($8::text::jsonb ->> 'trusted_until')::timestamptz) and (r."offset" is null or r.xid = e.xid)) is true as seen_now
     from e
     left join receipts r on r.shard = e.shard and r.position = e.position
     left join resent x on x.shard = e.shard and x.position = e.position
@@ -90,9 +96,10 @@
     from placed e
 ), read as materialized (
   -- The event's state at each consumer of its topic. A consumer that began after the event counts only if it has a row.
-  select n, position, relay, consumer, forgotten, null::text as heard, state
+  select n, position, relay, consumer, forgotten, null::text as heard, due, state
     from (select e.n, e.position, e.relay, c.consumer, c.forgotten or (e.sent_at <= c.waived_until) is true as forgotten,
-                 {{schema}}.before_start(c.new_at, c.starts, e.sent_at, e.partition, e."offset") as before_start, coalesce(
+                 e.sent_at < c.cutoff and e."offset" is null and not e.restored as due,
+                 {{schema}}.before_start(c.new_at, c.starts, e.sent_at, e.partition, e."offset") or (e.sent_at <= c.begins_after) is true as before_start, coalesce(
                  (select i.state from {{schema}}.inbox i
                    where i.consumer = c.consumer and i.event_id = e.event_id and pg_visible_in_snapshot(i.xid, (select snapshot from s))),
                  -- Consumers know a copy that adopt wrote by the event_id in its metadata.
@@ -104,12 +111,12 @@
           offset 0) here
    where state <> '' or not before_start
    union all
-  select n, position, relay, consumer, forgotten, heard,
+  select n, position, relay, consumer, forgotten, heard, false,
          case when heard in ('skipped', 'lost', 'earlier', 'owed') or heard = 'unknown' and forgotten then '' else heard end
     from (select e.n, e.position, e.relay, c.consumer, c.forgotten or (e.sent_at <= c.waived_until) is true as forgotten,
                  coalesce(h.states ->> c.consumer, 'unknown') as heard
             from relayed e
-            join readers c on c.topic = e.sent_topic and c.witness is not null
+            join readers c on c.topic = e.sent_topic and c.witness is not null and (e.sent_at <= c.begins_after) is not true
             left join heard h on h.event_id = e.event_id) outside
    where heard <> 'before_start'
 ), summed as (

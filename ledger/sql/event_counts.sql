@@ -2,7 +2,8 @@
 -- $17 aggregate types that a Source covers, $18 the watermark, $19 objective in ms, $20 its window in ms, $21 the floor or null.
 -- Ranges deleted before a consumer read them: $22 consumers, $23 topics, $24 partitions, $25 first lost and $26 first kept offset.
 -- The slice: $27 its first position, $28 its end, $29 proof.Moved as JSON.
--- One row: JSON {rows, events, operations, tallies, exceptions, states, consumers, published, late, oldest_ms, missing, unseen, lost}.
+-- One row: JSON {rows, events, operations, tallies, exceptions, states, consumers, published, late, oldest_ms, missing, unseen, lost,
+-- not_received}.
 , exceptions as materialized (
   select * from judged where not settled and (counted or relay = 'missing' or outside is not null)
 ), groups as materialized (
@@ -29,6 +30,14 @@
     left join lateral (select true as there from {{schema}}.inbox i where i.consumer = b.consumer and i.event_id = j.event_id offset 0) i on true
    where j.counted and r.state = '' and r.heard is null and not r.forgotten and j.relay = 'expired' and j."offset" >= b.next and i.there is null
    group by 1, 2, 3, 4, 5
+), not_received as (
+  -- A row from after the watermark counts. An event from before consumed_until may have had its row.
+  select r.consumer, j.*
+    from read r
+    join exceptions j on j.n = r.n
+   where r.due and r.state = '' and not r.forgotten
+     and j.created_at >= (select coalesce(consumed_until, '-infinity') from {{schema}}.ledger_control)
+     and not exists (select from {{schema}}.inbox i where i.consumer = r.consumer and i.event_id = j.event_id offset 0)
 )
 select json_build_object(
          'rows', (select count(*) from e),
@@ -64,6 +73,11 @@ select json_build_object(
                        and not exists (select from {{schema}}.ledger_finding f
                                         where f.run_id = $2::uuid and f.kind = 'payload_mismatch' and f.event_id = e.event_id
                                           and f.subject = concat_ws('/', e.sent_topic, e.partition, e."offset") offset 0)),
+         'not_received', (select json_agg(json_build_object(
+             'kind', 'not_received', 'subject', consumer || '/' || event_id, 'consumer', consumer, 'event_id', event_id, 'topic', sent_topic,
+             'aggregate_type', aggregate_type, 'aggregate_id', aggregate_id, 'aggregate_version', aggregate_version, 'shard', shard, 'position', position,
+             'committed_at', case when isfinite(created_at) then created_at end,
+             'detail', format('sent to %s, and not in the inbox of %s', sent_topic, consumer))) from not_received),
          'lost', (select json_agg(json_build_object(
              'kind', 'behind_log', 'subject', format('%s/%s/%s/%s', consumer, topic, partition, next), 'consumer', consumer, 'topic', topic,
              'partition', partition, 'offset', next, 'committed_at', case when isfinite(oldest) then oldest end,

@@ -19,8 +19,14 @@ with unfound as materialized (
               -- If the inbox row is still there, the run has judged it again.
               when c.kind = 'effect_without_event' then exists (select from {{schema}}.outbox o where o.event_id = c.event_id offset 0)
                 or c.topic = any($2::text[]) and exists (select from {{schema}}.inbox i where i.consumer = c.consumer and i.event_id = c.event_id offset 0)
+              -- Consumers know a copy that adopt wrote by the event_id in its metadata.
+              when c.kind = 'not_received' and exists (
+                     select from {{schema}}.inbox i
+                      where i.consumer = c.consumer
+                        and i.event_id = any(array[c.event_id, (select o.metadata ->> 'event_id' from {{schema}}.outbox o where o.event_id = c.event_id)])
+                     offset 0) then true
               -- A person has retired the consumer or its topic.
-              when c.kind in ('skipped', 'behind_log') then (c.consumer, c.topic) in (select consumer, topic from {{schema}}.inbox_consumer where gone)
+              when c.kind in ('skipped', 'behind_log', 'not_received') then (c.consumer, c.topic) in (select consumer, topic from {{schema}}.inbox_consumer where gone)
                 or c.found_at < (select retired_at from {{schema}}.retention_topic t where t.topic = c.topic)
               else c.kind = 'peer_unreachable' end as put_right
     from {{schema}}.ledger_current c

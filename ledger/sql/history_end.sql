@@ -13,7 +13,7 @@ with run as (
               when c.state = 'explained' then 'explained'
               when c.state = 'part' then 'changed'
               -- A person has retired its topic or its consumer, with a reason.
-              when c.kind in ('missing_in_topic', 'skipped', 'behind_log')
+              when c.kind in ('missing_in_topic', 'skipped', 'behind_log', 'not_received')
                and (c.found_at < (select retired_at from {{schema}}.retention_topic t where t.topic = c.topic)
                     or c.consumer is not null and (c.consumer, c.topic) in (select consumer, topic from {{schema}}.inbox_consumer where gone)) then 'explained'
               when c.cleared_by is distinct from $1::uuid and c.subject not in (select subject from fresh) then 'expired'

@@ -1,6 +1,6 @@
 -- Finds the events in a page of the outbox that were sent to a topic by the watermark.
 -- $1 snapshot, $2 shard and $3 position after which the page starts, $4 rows, $5 topic, $6 partitions, $7 first and $8 last offsets of
--- the places that count, null = all.
+-- the places that count, null = all. $9 takes only the not_received findings of the consumer $10.
 -- One row: JSON {rows, sent, placed, kept, shard, position, events}. Sent counts the page's events of the topic, placed those with an
 -- offset, and kept their records in the part of the topic that retention has cleaned.
 -- Indexes: outbox_shard_position_key, and of each event outbox_receipt_batch_pkey, ledger_resend_position_idx.
@@ -28,9 +28,11 @@ with page as materialized (
 ), chosen as (
   select s.*
     from sent s
-   where $6::integer[] is null
-         or exists (select from unnest($6::integer[], $7::bigint[], $8::bigint[]) c(partition, first, last)
-                     where c.partition = s.partition and s."offset" between c.first and c.last)
+   where case when $9::boolean
+              then exists (select from {{schema}}.ledger_current f where f.kind = 'not_received' and f.subject = $10::text || '/' || s.event_id offset 0)
+              else $6::integer[] is null
+                or exists (select from unnest($6::integer[], $7::bigint[], $8::bigint[]) c(partition, first, last)
+                            where c.partition = s.partition and s."offset" between c.first and c.last) end
 ), final as (
   select shard, position from page order by shard desc, position desc limit 1
 )

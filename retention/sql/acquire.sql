@@ -12,7 +12,7 @@ with free as (
       on conflict (policy) do update set name = excluded.name, seen_at = excluded.seen_at
 )
 update {{schema}}.retention_control c
-   set cleaner_id = $1::text::uuid, name = $2::text, recorded_name = $2::text,
+   set cleaner_id = $1::text::uuid, log_cleaner_id = $1::text::uuid, name = $2::text, recorded_name = $2::text,
        lease_until = {{schema}}.clock() + $3::bigint * interval '1 millisecond'
   from free
 returning c.succeeded_at

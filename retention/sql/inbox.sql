@@ -19,10 +19,9 @@ with page as materialized (
               when p.owed and p.updated_at > (select coalesce(max(waived_until), '-infinity') from {{schema}}.inbox_consumer
                                                where consumer = $1::text and topic = $2::text) then 'skipped'
               -- No commit will come for a retired topic or consumer, or for the offsets of a topic that has been replaced.
-              when $6::boolean
-                   and p.updated_at > (select coalesce(max(retired_at), '-infinity') from {{schema}}.retention_topic where topic = $2::text)
+              when p.updated_at > (select coalesce(max(retired_at), '-infinity') from {{schema}}.retention_topic where topic = $2::text)
                    and (p.updated_at >= $14::timestamptz
-                        or p.kafka_offset is not null
+                        or $6::boolean and p.kafka_offset is not null
                            and (p.created_at < ($13::text::jsonb ->> p.kafka_partition::text)::timestamptz) is not true
                            and (p.kafka_offset < ($8::bigint[])[array_position($7::integer[], p.kafka_partition)]) is not true)
                    and (select gone and waived_until < $4::timestamptz from {{schema}}.inbox_consumer

@@ -43,7 +43,7 @@ letters, corrections and timers, the outcomes of their external calls, and the r
 cannot undo it.
 
 Ids, keys and payload hashes stay, so deduplication and reconciliation continue. Nothing sends or handles the events
-again, so wait until your consumers have them. The result says what Kafka and backups still hold.
+again, so wait until your consumers have them. The result says what the broker and backups still hold.
 
   millrace erase --aggregate customer/42 --dry-run
   millrace erase --aggregate customer/42 --confirm 17 --reason "request 1187"

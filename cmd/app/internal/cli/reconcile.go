@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -40,7 +41,7 @@ func (a *app) reconcile(f func(ctx context.Context, l *ledger.Ledger, args []str
 
 // newLedger returns the configured ledger, with the entries of the plan file.
 func newLedger(db *sql.DB, peers command.Peers, c config.Config, a *app, progress func(ledger.Progress)) (*ledger.Ledger, error) {
-	brokers, err := command.Connection(c.Kafka)
+	brokers, err := brokersOfLedger(c)
 	if err != nil {
 		return nil, err
 	}
@@ -50,6 +51,7 @@ func newLedger(db *sql.DB, peers command.Peers, c config.Config, a *app, progres
 	}
 	l, err := ledger.New(db, ledger.Config{
 		Schema: c.Schema, Connection: brokers, Sources: plan.sources(db), Targets: plan.targets(db), Consumers: plan.Consumers,
+		OtherBroker: c.Broker == config.OtherBroker, ReceiveWithin: c.Reconcile.ReceiveWithin,
 		Producers:  plan.Producers,
 		Readers:    plan.Readers,
 		Peers:      peers.Ledger(),
@@ -61,6 +63,14 @@ func newLedger(db *sql.DB, peers command.Peers, c config.Config, a *app, progres
 		return nil, command.Usage(err)
 	}
 	return l, nil
+}
+
+// brokersOfLedger returns no brokers unless Kafka is the broker.
+func brokersOfLedger(c config.Config) (kafka.Connection, error) {
+	if c.Broker == config.PostgresBroker || c.Broker == config.OtherBroker {
+		return kafka.Connection{}, nil
+	}
+	return command.Connection(c.Kafka)
 }
 
 func (a *app) ledgerProgress(p ledger.Progress) {
@@ -109,6 +119,9 @@ func newReconcileRun(a *app) *cobra.Command {
 The command reads the topics to their end, and reports each difference as a finding. Examples are an operation without an event, an
 event that is missing in its topic, and a projection that is behind. Send missing events again with "reconcile repair".
 
+If the broker is postgres or other, no topic is read. An event that a consumer should have by now is then not_received.
+Give it to the consumer with "reconcile refill --not-received".
+
 Without a plan file every event of the outbox is an operation. The file (--plan, reconcile.plan_file) is YAML:
 
   sources:
@@ -146,7 +159,7 @@ Exit codes: 0 balanced, 3 findings are open or the sums differ, 6 another proces
 	}
 	cmd.RunE = a.Run(func(cmd *cobra.Command, _ []string) error {
 		a.Resume = `Run the command again to continue. "millrace reconcile report" shows the progress.`
-		n := command.Need{Postgres: true, Kafka: true, Tables: true}
+		n := command.Need{Postgres: true, Kafka: true, AnyBroker: true, Tables: true}
 		return a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
 			if plan != "" {
 				c.Reconcile.PlanFile = plan

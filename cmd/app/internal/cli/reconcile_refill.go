@@ -43,8 +43,9 @@ func newReconcileRefill(a *app) *cobra.Command {
 	var ranges []string
 	cmd := a.refillCommand(request, &cobra.Command{
 		Use:   "refill --consumer CONSUMER --topic TOPIC --reason REASON",
-		Short: "Give a consumer events that Kafka deleted too early, or that it skipped",
-		Long: `Gives a consumer the events that Kafka deleted before the consumer read them. The events come from the outbox.
+		Short: "Give a consumer events that it has missed or skipped",
+		Long: `Gives a consumer the events that the broker lost, or deleted before the consumer read them. The events come from the
+outbox. With --not-received, it takes only those that a reconciliation has reported as not_received.
 
 With --skipped, it instead delivers the events that the consumer skipped, if their type has a route now. It also reads
 retention's archive and, if brokers are configured, the topic. It counts the events that it cannot find, and then exits
@@ -55,6 +56,7 @@ with 4. If another service wrote those events, run the command there, with --pee
 		return err
 	})
 	cmd.Flags().StringSliceVar(&ranges, "from-offsets", nil, "only these offsets, PARTITION:FIRST-LAST (may be repeated)")
+	cmd.Flags().BoolVar(&request.NotReceived, "not-received", false, "only the events of this consumer's not_received findings")
 	cmd.Flags().BoolVar(&request.Skipped, "skipped", false, "deliver the events that the consumer skipped because it had no route")
 	cmd.Flags().StringVar(&request.Type, "type", "", "with --skipped: only this type of event, even without a route")
 	cmd.Flags().String("kafka-brokers", "", "with --skipped: also read the topic, at host:port,host:port (MILLRACE_KAFKA_BROKERS)")
@@ -198,6 +200,8 @@ func whyNothing(request ledger.RefillRequest, r ledger.RefillReport) string {
 		return fmt.Sprintf("consumer %s already has %d events, and lacks none that can still be had", r.Consumer, r.Had)
 	case r.Erased > 0:
 		return fmt.Sprintf("all %d events are erased", r.Erased)
+	case request.NotReceived:
+		return fmt.Sprintf("consumer %s has no not_received finding in topic %s. See: millrace reconcile report", r.Consumer, r.Topic)
 	case len(request.Ranges) > 0:
 		return "no event with these offsets is left"
 	}
@@ -215,11 +219,11 @@ func incomplete(r ledger.RefillReport) error {
 		return fmt.Errorf("%w: retention has deleted %s. The consumer gets them only if the topic still has them. "+
 			"Otherwise give a complete archive with --archive, and rebuild under another name%s", command.ErrPartly, deletedEvents(r), unread)
 	case r.Unavailable > 0:
-		return fmt.Errorf("%w: %d skipped events were not found. The topic is searched only if Kafka's brokers are configured. "+
+		return fmt.Errorf("%w: %d skipped events were not found. The topic is searched only if brokers are configured. "+
 			"If another service wrote them, run the command there with --peer. Otherwise give them up with: millrace inbox dismiss%s",
 			command.ErrPartly, r.Unavailable, unread)
 	case unread != "":
-		return fmt.Errorf("%w: these parts of the archive or of Kafka could not be read, and may have events of the topic%s", command.ErrPartly, unread)
+		return fmt.Errorf("%w: these parts of the archive or of the broker could not be read, and may have events of the topic%s", command.ErrPartly, unread)
 	}
 	return nil
 }

@@ -62,8 +62,11 @@ or another process is repairing.`,
 	}
 	cmd.RunE = a.Run(func(cmd *cobra.Command, _ []string) error {
 		a.Resume = "Run the command again to send the rest."
-		n := command.Need{Postgres: true, Kafka: true, Tables: true}
+		n := command.Need{Postgres: true, Kafka: true, AnyBroker: true, Tables: true}
 		return a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
+			if c.Broker == config.PostgresBroker || c.Broker == config.OtherBroker {
+				return command.Usage(fmt.Errorf(`with the broker %q, no event is sent again: use "millrace reconcile refill --not-received"`, c.Broker))
+			}
 			peers := command.OpenPeers(c)
 			defer peers.Close()
 			l, err := newLedger(db, peers, c, a, a.ledgerProgress)
@@ -103,6 +106,7 @@ func usageOfFlags(err error) error {
 	for field, flag := range map[string]string{
 		"Kind": "--kind", "EventIDs": "--event", "Limit": "--limit", "PerSecond": "--rate",
 		"Ranges": "--from-offsets", "AsOf": "--as-of", "MaxWaiting": "--max-waiting", "Skipped": "--skipped", "Type": "--type",
+		"NotReceived": "--not-received",
 	} {
 		message = strings.ReplaceAll(message, "\n"+field, "\n"+flag+": "+field)
 	}

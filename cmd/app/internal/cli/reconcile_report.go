@@ -190,7 +190,13 @@ func (r reconcileTable) show(t table.Writer) {
 		t.AppendRow(table.Row{"findings expired", r.Expired, ledger.KindExtraInTopic + " whose record is gone"})
 	}
 	if slices.ContainsFunc(r.Anomalies, func(f ledger.Finding) bool { return f.Kind != ledger.KindPeerUnreachable }) {
-		t.SetCaption("Send events that are %s with: millrace reconcile repair --dry-run", ledger.KindMissingInTopic)
+		if r.Broker == "" {
+			t.SetCaption("Send events that are %s with: millrace reconcile repair --dry-run", ledger.KindMissingInTopic)
+		}
+		if at := slices.IndexFunc(r.Anomalies, func(f ledger.Finding) bool { return f.Kind == ledger.KindNotReceived }); at >= 0 {
+			t.SetCaption("Deliver events that are %s with: millrace reconcile refill --not-received --consumer %s --topic %s --dry-run",
+				ledger.KindNotReceived, r.Anomalies[at].Consumer, r.Anomalies[at].Topic)
+		}
 		t.SetCaption("Accept a finding with: millrace reconcile explain KIND SUBJECT --reason REASON")
 	}
 	t.AppendSeparator()

@@ -52,7 +52,7 @@ A setting that you leave unset never deletes rows that another cleaner, such as 
 that you set wins, with a warning.
 
 Count the rows with --dry-run, then add its --confirm N and --as-of TIME, or use --yes. In production, use "millrace run
---roles reconcile,retention". If your broker is not Kafka, set MILLRACE_BROKER=other: no reconciliation is needed then.
+--roles reconcile,retention". On a broker such as NATS, set MILLRACE_BROKER=other: no reconciliation is needed then.
 
 To rehearse, run "millrace demo --keep --state-dir DIR", wait a minute, and continue as below. When this command starts
 PostgreSQL in DIR, it reconciles first, even in a dry run.
@@ -147,7 +147,7 @@ var keptRemedies = map[string]string{
 	retention.KeptNotFinal: "replay or discard the events of: millrace dlq list",
 	retention.KeptSkipped: "a consumer has skipped these events, and now has a route for them. See: millrace doctor. " +
 		"Deliver them with: millrace reconcile refill --skipped. Or give them up with: millrace inbox dismiss",
-	retention.KeptNotCommitted: "the consumer has not committed these offsets, or records that may be their copies. See: millrace lag. For a retired consumer, run: millrace retention forget CONSUMER. " +
+	retention.KeptNotCommitted: "the consumer has not passed these events, or others that may be their copies. See: millrace lag. For a retired consumer, run: millrace retention forget CONSUMER. " +
 		"For a topic that was deleted, replaced or truncated, run: millrace retention forget-topic TOPIC",
 }
 

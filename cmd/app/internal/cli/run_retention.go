@@ -94,7 +94,7 @@ func (c *cleaner) close() {
 func newCleaner(
 	ctx context.Context, db *sql.DB, c config.Config, settings retention.Config, logger watermill.LoggerAdapter,
 ) (_ *cleaner, err error) {
-	if settings.OtherBroker {
+	if settings.OtherBroker || c.Broker == config.PostgresBroker {
 		return cleanerWithoutKafka(db, settings, logger)
 	}
 	// No reconciliation runs with a broken plan, and those that ran before have left their readers in the database.
