@@ -91,7 +91,7 @@ func TestGrantsKnowEveryTableSequenceAndFunction(t *testing.T) {
 	for _, o := range catalog(t, db) {
 		require.Contains(t, strings.Fields(revoked), "millrace."+o.name)
 	}
-	require.Equal(t, "anchor, append_log, before_start, begin_reading, broker, cancel_timer, clock, conflicting_event, declare_consumers, durable, edits_of, emptied, "+
+	require.Equal(t, "anchor, append_log, before_start, begin_reading, broker, broker_is_open, cancel_timer, clock, conflicting_event, declare_consumers, durable, edits_of, emptied, "+
 		"erased, fire_timers, inbox_valid, keep_erased, last_version, lineage, log_closed_at, log_end, mark_purged, move_timer, note_archive, note_cursor, "+
 		"note_purged, note_purged_duplicates, note_start, obey_broker, obey_carrier, outbox_valid, outbox_wake_up, publish, publish_outbox, "+
 		"read_log, read_until, record_outcome, refuse_older_cleaner, refuse_older_run, require_anchor, require_broker, unskip, withhold_erased", testkit.Scan[string](t, db, `select string_agg(proname, ', ' order by proname) from pg_proc

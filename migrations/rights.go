@@ -208,7 +208,7 @@ var rights = map[Purpose][]Right{
 		// A correction is a new event.
 		on("outbox", "INSERT", "event_id topic kind aggregate_type aggregate_id aggregate_version event_type event_version tenant partition_key payload metadata deliver_at"),
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
-		on("outbox_log", "SELECT"), on("inbox_cursor", "SELECT"), on("inbox_lag", "SELECT"),
+		on("outbox_log", "SELECT"), on("inbox_cursor", "SELECT"), on("inbox_lag", "SELECT"), on(readLog, "EXECUTE"),
 		// The console lists consumers and counts what retention would delete.
 		on("inbox_topic", "SELECT"), on("retention_control", "SELECT"), on("anchor()", "EXECUTE"),
 		on("retention_cleaner", "SELECT"), on("retention_pace", "SELECT"), on("ledger_proof", "SELECT", "run_id"), on("ledger_exception", "SELECT"),
@@ -265,6 +265,7 @@ var rights = map[Purpose][]Right{
 		on("schema_version", "SELECT"), on("clock()", "EXECUTE"),
 	),
 	Retention: slices.Concat(
+		on("inbox_lag", "SELECT"),                                      // for the metrics
 		on("outbox", "SELECT DELETE"), on("outbox", "UPDATE", "shard"), // to lock it
 		// Restoring an archive is left to the owner, because it writes rows under its own transaction ids.
 		on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT DELETE"),
@@ -292,6 +293,7 @@ var rights = map[Purpose][]Right{
 		on("schema_version", "SELECT"), on("clock()", "EXECUTE"), on("anchor()", "EXECUTE"),
 	),
 	Reconcile: slices.Concat(
+		on("inbox_lag", "SELECT"), // for the metrics
 		on("outbox", "SELECT"), on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT"), on("outbox_parked", "SELECT"),
 		on("outbox_shard", "SELECT"), on("outbox_lane", "SELECT"), on("outbox_relay", "SELECT"), on("outbox_pause", "SELECT"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"), on("retention_consumer", "SELECT"), // a repair sends, as a relay does

@@ -45,6 +45,18 @@ $$;
 -- +goose StatementEnd
 grant execute on function {{schema}}.broker() to public;
 
+-- Says whether the broker can still be chosen.
+-- +goose StatementBegin
+create function {{schema}}.broker_is_open() returns boolean language plpgsql stable
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  return not exists (select from {{schema}}.outbox_carrier c where c.broker_chosen or c.broker <> 'outside' or c.carrier <> 'relay')
+     and not exists (select from {{schema}}.outbox_relay) and not exists (select from {{schema}}.outbox_shard where claim_version > 0);
+end
+$$;
+-- +goose StatementEnd
+grant execute on function {{schema}}.broker_is_open() to public;
+
 -- Fails unless wanted is the broker. The first caller chooses. It writes the row, so two first callers conflict at any isolation level.
 -- +goose StatementBegin
 create function {{schema}}.require_broker(wanted text) returns void language plpgsql
@@ -54,8 +66,7 @@ begin
     insert into {{schema}}.outbox_carrier default values on conflict do nothing;
   end if;
   update {{schema}}.outbox_carrier c set broker = wanted, broker_chosen = true
-   where not c.broker_chosen and c.broker = 'outside' and c.carrier = 'relay'
-     and not exists (select from {{schema}}.outbox_relay) and not exists (select from {{schema}}.outbox_shard where claim_version > 0);
+   where {{schema}}.broker_is_open() and not c.broker_chosen and c.carrier = 'relay'; -- after a wait, only the row is read again
   if {{schema}}.broker() <> wanted then
     raise exception using errcode = 'MR002', message = case
       when wanted <> 'postgres' then
@@ -211,7 +222,7 @@ end $$;
 -- +goose StatementEnd
 drop view {{schema}}.inbox_lag;
 drop function {{schema}}.note_cursor, {{schema}}.edits_of, {{schema}}.read_log, {{schema}}.append_log, {{schema}}.require_anchor,
-              {{schema}}.log_end, {{schema}}.obey_broker, {{schema}}.require_broker, {{schema}}.broker cascade;
+              {{schema}}.log_end, {{schema}}.obey_broker, {{schema}}.require_broker, {{schema}}.broker_is_open, {{schema}}.broker cascade;
 drop table {{schema}}.inbox_cursor, {{schema}}.outbox_log;
 alter table {{schema}}.outbox_carrier drop column broker, drop column broker_chosen, drop column log_closed_at;
 alter table {{schema}}.outbox_relay drop column broker;

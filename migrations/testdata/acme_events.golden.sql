@@ -2138,6 +2138,16 @@ end
 $$;
 grant execute on function "acme_events".broker() to public;
 
+-- Says whether the broker can still be chosen.
+create function "acme_events".broker_is_open() returns boolean language plpgsql stable
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  return not exists (select from "acme_events".outbox_carrier c where c.broker_chosen or c.broker <> 'outside' or c.carrier <> 'relay')
+     and not exists (select from "acme_events".outbox_relay) and not exists (select from "acme_events".outbox_shard where claim_version > 0);
+end
+$$;
+grant execute on function "acme_events".broker_is_open() to public;
+
 -- Fails unless wanted is the broker. The first caller chooses. It writes the row, so two first callers conflict at any isolation level.
 create function "acme_events".require_broker(wanted text) returns void language plpgsql
 security definer set search_path = pg_catalog, pg_temp as $$
@@ -2146,8 +2156,7 @@ begin
     insert into "acme_events".outbox_carrier default values on conflict do nothing;
   end if;
   update "acme_events".outbox_carrier c set broker = wanted, broker_chosen = true
-   where not c.broker_chosen and c.broker = 'outside' and c.carrier = 'relay'
-     and not exists (select from "acme_events".outbox_relay) and not exists (select from "acme_events".outbox_shard where claim_version > 0);
+   where "acme_events".broker_is_open() and not c.broker_chosen and c.carrier = 'relay'; -- after a wait, only the row is read again
   if "acme_events".broker() <> wanted then
     raise exception using errcode = 'MR002', message = case
       when wanted <> 'postgres' then

@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	inUseSQL   = `select {{schema}}.broker() = 'postgres'`
-	requireSQL = `select true from {{schema}}.require_broker('postgres')`
+	inUseSQL     = `select {{schema}}.broker() = 'postgres'`
+	undecidedSQL = `select {{schema}}.broker_is_open()`
+	requireSQL   = `select true from {{schema}}.require_broker('postgres')`
 )
 
 //go:embed sql/lags.sql
@@ -27,10 +28,23 @@ var ErrOtherBroker = errors.New("wrong broker")
 // the failed statement aborts a transaction.
 func InUse(ctx context.Context, db postgres.Querier, schema string) (inUse bool, err error) {
 	err = postgres.QueryRow(ctx, db, postgres.Statement(inUseSQL, schema)).Scan(&inUse)
-	if state := postgres.State(err); state == postgres.UndefinedFunction || state == postgres.UndefinedSchema {
+	if unmigrated(err) {
 		return false, nil
 	}
 	return inUse, err
+}
+
+// Undecided reports whether PostgreSQL can still become the broker. Every role may ask. An older format cannot tell, and counts as undecided.
+func Undecided(ctx context.Context, db postgres.Querier, schema string) (undecided bool, err error) {
+	if err = postgres.QueryRow(ctx, db, postgres.Statement(undecidedSQL, schema)).Scan(&undecided); unmigrated(err) {
+		return true, nil
+	}
+	return undecided, err
+}
+
+func unmigrated(err error) bool {
+	state := postgres.State(err)
+	return state == postgres.UndefinedFunction || state == postgres.UndefinedSchema
 }
 
 // Require returns ErrOtherBroker unless InUse equals wanted. If no relay has used the outbox yet, it first stores a wanted PostgreSQL.
