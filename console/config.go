@@ -38,7 +38,7 @@ type Config struct {
 	FrameAncestors []string
 
 	// Connection lets the console ask Kafka which consumers are behind or away. Without brokers, it shows only what the
-	// database knows.
+	// database knows. While PostgreSQL is the broker, the console notices that and needs no Connection.
 	Connection kafka.Connection
 	// Publisher resends the events that a reconciliation found missing. Configure it like the relay's publisher. If it is
 	// nil, the console shows the preview and the command for that repair. The console never closes it.

@@ -104,11 +104,9 @@ func (c *console) readEvent(ctx context.Context, id string) (v eventPage, err er
 }
 
 func (v *eventPage) extend(steps []inspection.Step, correction string) {
-	// The relay writes its receipt after Kafka has the event, so a fast consumer's step can have an earlier time.
-	first := func(source string) int {
-		return slices.IndexFunc(steps, func(s inspection.Step) bool { return s.Source == source })
-	}
-	if sent, received := first("kafka"), first("inbox"); received >= 0 && sent > received {
+	// The relay writes its receipt after the broker has the event, so a fast consumer's step can have an earlier time.
+	received := slices.IndexFunc(steps, func(s inspection.Step) bool { return s.Source == "inbox" })
+	if sent := slices.IndexFunc(steps, inspection.Step.Sent); received >= 0 && sent > received {
 		steps = slices.Concat(steps[:received], steps[sent:sent+1], steps[received:sent], steps[sent+1:])
 	}
 	for _, s := range steps {

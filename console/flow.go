@@ -29,7 +29,7 @@ func (c *console) outflow(ctx context.Context, p *page, hours string) (verdict.O
 	if err != nil {
 		return verdict.Outflow{}, err
 	}
-	_, kafkaError := c.kafka(ctx, p, "kafka", f.Consumers)
+	_, kafkaError := c.ownGroups(ctx, p, f)
 	return verdict.NewOutflow(f, sample, kafkaError), nil
 }
 
@@ -44,7 +44,7 @@ func (c *console) inflow(ctx context.Context, p *page) (verdict.Inflow, error) {
 		return verdict.Inflow{}, err
 	}
 	groups, groupsError := c.currentGroups(ctx, p)
-	k, kafkaError := c.kafka(ctx, p, "kafka", f.Consumers)
+	k, kafkaError := c.ownGroups(ctx, p, f)
 	in := verdict.NewInflow(f, groups, k)
 	in.MoreGroups, in.GroupsError, in.KafkaError = len(groups) == inbox.MaxPage, groupsError, kafkaError
 	return in, nil
@@ -63,6 +63,14 @@ func (c *console) currentGroups(ctx context.Context, p *page) ([]inbox.Group, er
 		c.cache.expire("groups ")
 	}
 	return c.groups(ctx, p, inbox.Filter{})
+}
+
+// ownGroups asks Kafka about this database's consumers, unless they read from PostgreSQL.
+func (c *console) ownGroups(ctx context.Context, p *page, f verdict.Flow) (verdict.Kafka, error) {
+	if f.Alone {
+		return verdict.Kafka{}, nil
+	}
+	return c.kafka(ctx, p, "kafka", f.Consumers)
 }
 
 // kafka uses a client for one reading, because a handler has no Close.

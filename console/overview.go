@@ -84,14 +84,14 @@ func (c *console) errorLines(ctx context.Context, p *page, of verdict.ErrorsOf, 
 
 func (v *overviewPage) drawWaiting(out *verdict.Outflow) {
 	v.Unsent = waitingChart{Now: prose.Number(v.Flow.Pending) + " in the outbox"}
-	v.Unread = waitingChart{Now: prose.Number(v.Lag) + " unread in Kafka"}
+	v.Unread = waitingChart{Now: prose.Number(v.Lag) + " unread in " + v.Flow.Broker()}
 	unsent, unread := out.Sample.Levels(v.Consumers)
 	v.Unsent.chart, v.Unread.chart = draw("unsent", unsent), draw("unread", unread)
 	if all := out.Sample.Pending(); v.Flow.AtLeast && all > v.Flow.Pending {
 		v.Unsent.Now = "≈ " + prose.Rounded(all) + " in the outbox"
 	}
-	if !v.Kafka {
-		v.Unread.Now = "Unread in Kafka: unknown"
+	if !v.LagKnown {
+		v.Unread.Now = "Unread: unknown"
 	}
 	if left := out.Left(); left > 0 {
 		v.Unsent.Outlook = "about " + prose.Span(left) + " left"

@@ -45,7 +45,7 @@ func (v peersPage) Awaiting(e eventPage) (steps []string) {
 
 // sentTo returns the topic in which the event is, or "" if no outbox has sent it.
 func (v *eventPage) sentTo() string {
-	if n := slices.IndexFunc(v.Line, func(s step) bool { return s.Source == "kafka" && s.Correction == "" }); n >= 0 {
+	if n := slices.IndexFunc(v.Line, func(s step) bool { return s.Sent() && s.Correction == "" }); n >= 0 {
 		return v.Line[n].Topic
 	}
 	return ""

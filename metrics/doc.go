@@ -9,7 +9,7 @@
 //		subscribers,                                // metrics.NewSubscriberCollector(metrics.SubscriberConfig{}), which consumers are added to
 //	)
 //
-// The package example connects collectors to a pipeline.
+// If PostgreSQL is the broker, use NewCursorCollector instead of NewKafkaCollector. The package example connects collectors to a pipeline.
 //
 // docs/reference/metrics.md lists the names and labels. No label takes its value from an event, an aggregate or a
 // user, except the id of each consumer's last crashing event.

@@ -50,7 +50,8 @@ type KafkaCollector struct {
 	config KafkaConfig
 	client *kgo.Client // its own, because a relay's client is busy during trouble
 
-	up, measured, lag, members, committed, paused *prometheus.Desc
+	up     *prometheus.Desc
+	groups groupGauges
 }
 
 // NewKafkaCollector makes a collector. Neither service is asked before the first scrape. The caller closes the collector.
@@ -66,16 +67,7 @@ func NewKafkaCollector(db *sql.DB, config KafkaConfig) (*KafkaCollector, error) 
 	if err != nil {
 		return nil, fmt.Errorf("metrics: Kafka client: %w", err)
 	}
-	group := func(name, text string) *prometheus.Desc { return describe("group_"+name, text, "consumer", "topic") }
-	return &KafkaCollector{
-		db: db, config: config, client: client,
-		up:        describe("kafka_up", "1 if Kafka answered this scrape."),
-		measured:  describe("group_measured", "1 if this scrape could read the groups of all consumers."),
-		lag:       group("lag", "Records that the consumer's group has not committed."),
-		members:   group("members", "Members of the consumer's group that read the topic."),
-		committed: group("committed_offsets", "Sum of the group's committed offsets; it changes while the consumer advances."),
-		paused:    group("paused", "1 if an operator has paused the consumer."),
-	}, nil
+	return &KafkaCollector{db, config, client, describe("kafka_up", "1 if Kafka answered this scrape."), newGroupGauges()}, nil
 }
 
 // Close closes the collector's connections to Kafka. You can call it more than once.
@@ -86,9 +78,8 @@ func (c *KafkaCollector) Close() error {
 
 // Describe implements prometheus.Collector.
 func (c *KafkaCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.up, c.measured, c.lag, c.members, c.committed, c.paused} {
-		out <- d
-	}
+	out <- c.up
+	c.groups.describe(out)
 }
 
 // Collect asks the brokers and the database, and sends the results as metrics.
@@ -99,19 +90,9 @@ func (c *KafkaCollector) Collect(out chan<- prometheus.Metric) {
 	up := ask.Ping(ctx, c.client) == nil
 	gauge(c.up, truth(up))
 	if !up {
-		gauge(c.measured, 0)
+		c.groups.collect(gauge, nil, false)
 		return
 	}
 	consumers, err := groups.Consumers(ctx, c.db, c.config.Schema, c.client)
-	gauge(c.measured, truth(err == nil))
-	for _, consumer := range consumers {
-		var committed int64
-		for _, p := range consumer.Partitions {
-			committed += max(0, p.Committed)
-		}
-		gauge(c.lag, float64(consumer.Lag()), consumer.Name, consumer.Topic)
-		gauge(c.members, float64(consumer.Members), consumer.Name, consumer.Topic)
-		gauge(c.committed, float64(committed), consumer.Name, consumer.Topic)
-		gauge(c.paused, truth(consumer.Paused), consumer.Name, consumer.Topic)
-	}
+	c.groups.collect(gauge, consumers, err == nil)
 }

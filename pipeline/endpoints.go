@@ -80,10 +80,15 @@ func (p *Pipeline) sharedCollectors() (all []prometheus.Collector, err error) {
 	if err := errors.Join(outboxErr, inboxErr); err != nil {
 		return nil, err
 	}
+	all = append(all, metrics.NewRelayCollector(p.RelayStats), outbox, inbox)
+	if p.config.Broker == Postgres {
+		cursors, err := metrics.NewCursorCollector(p.db, metrics.CursorConfig{Schema: p.config.Schema})
+		return append(all, cursors), err
+	}
 	if p.kafkaMetrics, err = metrics.NewKafkaCollector(p.db, metrics.KafkaConfig{Schema: p.config.Schema, Connection: p.config.Connection}); err != nil {
 		return nil, err
 	}
-	return append(all, metrics.NewRelayCollector(p.RelayStats), outbox, inbox, p.kafkaMetrics), nil
+	return append(all, p.kafkaMetrics), nil
 }
 
 func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {

@@ -40,6 +40,9 @@ func TestOneCauseNotifiesOnce(t *testing.T) {
 	}
 	service := in("service", "d", "consumer_measured", always, mails)
 	gated := in("service", "d", "consumer_gate_waiting", "0x3 16x50 0x40", mails)
+	alone := []string{
+		of("kafka_up", "stale"), of("broker_postgres", always), in("upkeep", "c", "broker_postgres", always),
+	}
 	for name, c := range map[string]struct {
 		series [][]string
 		want   []string
@@ -53,6 +56,13 @@ func TestOneCauseNotifiesOnce(t *testing.T) {
 			of("database_up", away), in("relay", "b", "database_up", away), of("inbox_measured", away), of("relay_wake_up_connected", away),
 			of("group_measured", away), of("outbox_oldest_pending_seconds", "0x3 stale _x47 800x10 0x40"), service,
 		}}, []string{"MillraceDatabaseUnreachable relay"}},
+		"PostgreSQL alone is away": {[][]string{stalled, alone, {
+			of("database_up", away), of("inbox_measured", away), of("consumer_measured", away, mails), of("group_measured", away),
+			service, in("upkeep", "c", "group_measured", away),
+		}}, []string{"MillraceDatabaseUnreachable relay"}},
+		"a consumer on PostgreSQL alone is dead": {[][]string{alone, {
+			of("group_members", away, group), stalled[3], in("upkeep", "c", "group_members", away, group), in("upkeep", "c", "group_lag", "5x100", group),
+		}}, []string{"MillraceConsumerDown relay"}},
 		"a topic is held": {[][]string{lateEvents, {held("orders")}}, []string{"MillraceTopicHeld relay"}},
 		"no relay has a lease": {
 			[][]string{lateEvents, {of("outbox_live_relays", away), of("outbox_unowned_shards", "0x3 64x47 0x50")}},

@@ -1,6 +1,6 @@
 # Alerts on what relays and consumers export: see docs/reference/metrics.md for the metrics and docs/production/alerts.md for what to do.
 #
-# severity "page": events do not get to Kafka or to a consumer, or got there out of order: somebody has to act now. "ticket": in working hours.
+# severity "page": events do not get to the broker or to a consumer, or got there out of order: somebody has to act now. "ticket": in working hours.
 # Rules count for each scrape job; give relays of different databases different jobs.
 #
 # One cause pages once: the alerts for its symptoms are silent while the cause has an alert, and for five minutes after that.
@@ -11,7 +11,7 @@ groups:
       # A job without a relay has consumers or upkeep only. It shares the causes of the other jobs.
       - record: millrace:without_relay
         expr: |
-          group by (job) (millrace_consumer_measured or millrace_objective_level or millrace_kafka_up)
+          group by (job) (millrace_consumer_measured or millrace_objective_level or millrace_kafka_up or millrace_broker_postgres)
             unless on (job) millrace_relay_alive
 
       # One relay that is cut off blocks its shards. Other processes count only if they all agree.
@@ -19,7 +19,7 @@ groups:
         expr: |
           min by (job) (millrace_kafka_up and millrace_relay_alive) == 0
             or max by (job) (millrace_kafka_up) == 0
-            or max by (job) (millrace_consumer_measured) == 0 unless on (job) millrace_kafka_up
+            or max by (job) (millrace_consumer_measured) == 0 unless on (job) (millrace_kafka_up or millrace_broker_postgres)
 
       # 2 = Kafka or PostgreSQL has paged, 1 = it may soon. Only quick alerts yield to 1, so that a flapping service cannot silence all.
       - record: millrace:own_outage
@@ -347,7 +347,7 @@ groups:
         for: 15s
         labels: {severity: page}
         annotations:
-          summary: Consumer {{ $labels.consumer }} has not advanced in a partition of {{ $labels.topic }} for {{ humanizeDuration $value }}.
+          summary: Consumer {{ $labels.consumer }} has not advanced in some or all of {{ $labels.topic }} for {{ humanizeDuration $value }}.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracepartitionstalled
 
       - alert: MillraceConsumerOld

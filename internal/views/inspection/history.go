@@ -65,7 +65,7 @@ type Step struct {
 	At        time.Time `json:"at"`
 	EventID   string    `json:"event_id,omitempty"` // only if the step belongs to an event that follows from the traced one
 	Peer      string    `json:"peer,omitempty"`     // whose database has recorded it; "" = the own one
-	Source    string    `json:"source"`             // outbox, kafka, inbox, call, replay or operator
+	Source    string    `json:"source"`             // outbox, kafka, log, inbox, call, replay or operator
 	What      string    `json:"what"`
 	Consumer  string    `json:"consumer,omitempty"`
 	Topic     string    `json:"topic,omitempty"`
@@ -85,6 +85,9 @@ type Step struct {
 
 	why string // what the other fields do not say, such as why a replay left the event out
 }
+
+// Sent reports whether the step is the event's receipt.
+func (s Step) Sent() bool { return s.Source == "kafka" || s.Source == "log" }
 
 // ReadHistory returns the history of an event, without payloads. An unknown event has no steps.
 func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (History, error) {
@@ -114,7 +117,26 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 		}
 	}
 	history := NewHistory(eventID, written, trace, unknown)
+	if err := history.nameLog(ctx, db, schema); err != nil {
+		return History{}, err
+	}
 	return history, history.readAbsent(ctx, db, schema)
+}
+
+const throughLogSQL = `select broker = 'postgres' or coalesce($1 <= log_closed_at, false) from {{schema}}.outbox_carrier`
+
+// nameLog corrects the source of the receipt if PostgreSQL was the broker at its time.
+func (r *History) nameLog(ctx context.Context, db *sql.DB, schema string) error {
+	n := slices.IndexFunc(r.Steps, Step.Sent)
+	if n < 0 || r.Steps[n].Offset != nil {
+		return nil
+	}
+	var throughLog bool
+	err := postgres.QueryRow(ctx, db, postgres.Statement(throughLogSQL, cmp.Or(schema, postgres.DefaultSchema)), r.Steps[n].At).Scan(&throughLog)
+	if throughLog {
+		r.Steps[n].Source = "log"
+	}
+	return err
 }
 
 // readAbsent lists the consumers that have no row for an event of this outbox.

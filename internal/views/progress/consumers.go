@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -27,6 +28,10 @@ type Consumer struct {
 	Members     int // of its group that read this topic, with or without partitions
 	Partitions  []Partition
 	Group       Members
+
+	// Only Cursors sets these.
+	Reader string        // the process that reads the topic
+	Oldest time.Duration // the age of the first unread event
 }
 
 // Lag returns the number of offsets that the consumer has not committed.
@@ -45,13 +50,9 @@ func (c Consumer) Down() bool { return c.Members == 0 && c.Lag() > 0 && !c.Pause
 //
 // If only some groups cannot be read, Consumers returns the others with the error.
 func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Client) ([]Consumer, error) {
-	known, err := postgres.Collect(ctx, db, func(c *Consumer) []any { return []any{&c.Name, &c.Topic, &c.Paused} },
-		postgres.Statement(consumersSQL, schema))
-	if err != nil {
-		return nil, fmt.Errorf("list consumers: %w", err)
-	}
+	known, err := knownConsumers(ctx, db, schema)
 	if len(known) == 0 {
-		return nil, nil
+		return nil, err
 	}
 	// Listing the groups would need every broker, and would silently omit the groups that this login may not describe.
 	admin := ask.Kafka(client)
@@ -88,6 +89,15 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 		}
 	}
 	return all, errors.Join(errs...)
+}
+
+func knownConsumers(ctx context.Context, db *sql.DB, schema string) ([]Consumer, error) {
+	known, err := postgres.Collect(ctx, db, func(c *Consumer) []any { return []any{&c.Name, &c.Topic, &c.Paused} },
+		postgres.Statement(consumersSQL, schema))
+	if err != nil {
+		return nil, fmt.Errorf("list consumers: %w", err)
+	}
+	return known, nil
 }
 
 func distinct(consumers []Consumer, of func(Consumer) string) []string {

@@ -1,4 +1,4 @@
-// Package progress reads how far Kafka's consumer groups have come, for the commands, the console and the metrics.
+// Package progress reads how far consumers have come in Kafka or in PostgreSQL's log, for the commands, the console and the metrics.
 package progress
 
 import (

@@ -15,7 +15,7 @@ type backlog struct {
 	events    int64
 	estimated bool
 	oldest    time.Duration // since it was written; 0 = unknown
-	inKafka   time.Duration // since the first of a consumer's backlog was sent
+	inBroker  time.Duration // since the first of a consumer's backlog was sent
 	in, out   float64       // events a second
 }
 
@@ -122,9 +122,12 @@ func (o *Outflow) unread(c Consumer, arriving float64) backlog {
 		unsent := o.Sample.unsent(func(topic string) bool { return topic == c.Topic })
 		b.events, b.in = b.events+unsent.events, unsent.in
 	}
+	if c.unreadSince > 0 { // the log knows the age, which a sample can miss
+		b.oldest, b.inBroker = c.Oldest, c.Oldest
+	}
 	for _, e := range o.Sample.events {
 		if e.unreadBy(c) {
-			b.oldest, b.inKafka = max(b.oldest, seconds(o.Sample.now-e.due)), max(b.inKafka, seconds(o.Sample.now-e.sent))
+			b.oldest, b.inBroker = max(b.oldest, seconds(o.Sample.now-e.due)), max(b.inBroker, seconds(o.Sample.now-e.sent))
 		}
 	}
 	return b

@@ -76,7 +76,7 @@ func (v *Inflow) absent(tone string) []Concern {
 	}
 	c := Concern{Tone: tone, Title: who(away, "is", "are") + " not running", Link: link("consumers"), Symptoms: lines,
 		lines:   each(away, "Consumer is not running", "lag"),
-		Detail:  "No process is in the Kafka group. Kafka keeps the events for as long as the topic's retention says.",
+		Detail:  v.Flow.either("No process is in the Kafka group. Kafka keeps the events for as long as the topic's retention says.", "No process reads the topic. The outbox keeps the events."),
 		Outlook: `When you start the program. If it will not return, run "millrace retention forget".`}
 	if !slices.ContainsFunc(away, func(c Consumer) bool { return !c.elsewhere }) {
 		topics := away[0].Topic
@@ -85,7 +85,7 @@ func (v *Inflow) absent(tone string) []Concern {
 		}
 		c.Title = who(away, "does", "do") + " not read " + topics
 		c.lines = each(away, "Consumer does not read "+topics, "lag")
-		c.Detail = "The processes in the Kafka group read only other topics. Check the routes of the latest deploy."
+		c.Detail = "The consumer's processes read only other topics. Check the routes of the latest deploy."
 		c.Outlook = `When a process reads the topic again. If none will, run "millrace retention forget".`
 	}
 	if lag.events > 0 {
@@ -123,9 +123,9 @@ func findBehind(out *Outflow, in *Inflow) (b behind) {
 		unread := out.unread(c, in.arriving[c.Topic])
 		switch {
 		case unread.oldest > 0 && unread.oldest < present && c.Oldest <= tooOld: // the events have only just been written
-		case c.stuck && (unread.oldest == 0 || unread.inKafka > standstill/2):
+		case c.stuck && (unread.oldest == 0 || unread.inBroker > standstill/2):
 			stuck = append(stuck, c)
-		case c.Lag >= smallLag && float64(unread.events) > unread.out*present.Seconds(), max(c.Oldest, unread.inKafka) > tooOld:
+		case c.Lag >= smallLag && float64(unread.events) > unread.out*present.Seconds(), max(c.Oldest, unread.inBroker) > tooOld:
 			b.consumers, b.lines = append(b.consumers, c), append(b.lines, c.Name+" has "+prose.Count(c.Lag, "unread event")+" in "+c.Topic+".")
 			if left, ok := unread.left(); gains && (!ok || left > b.left) {
 				b.slowest, b.left, gains = unread, left, ok
@@ -135,12 +135,12 @@ func findBehind(out *Outflow, in *Inflow) (b behind) {
 	if lag, lines := in.lags(stuck); stuck != nil {
 		b.stuck = []Concern{{Tone: "bad", Title: who(stuck, "makes", "make") + " no progress; " + lag.waiting(), Link: link("consumers"), Symptoms: lines,
 			lines:  each(stuck, "Consumer makes no progress", "lag"),
-			Detail: "A process is in the Kafka group, but finishes no event. Read its log.", Outlook: "When the handler returns, or you restart the program."}}
+			Detail: "A process reads the topic, but finishes no event. Read its log.", Outlook: "When the handler returns, or you restart the program."}}
 	}
 	return b
 }
 
-func (b behind) concerns() []Concern {
+func (b behind) concerns(f *Flow) []Concern {
 	if b.consumers == nil {
 		return nil
 	}
@@ -150,12 +150,12 @@ func (b behind) concerns() []Concern {
 	}
 	c := Concern{Tone: "warn", Title: who(b.consumers, "is", "are") + " behind; " + lag.waiting(), Link: link("consumers"),
 		lines:  each(b.consumers, "Consumer is behind", "lag"),
-		Detail: "Look for a slow handler, or start more processes.", Outlook: b.slowest.outlook("handled")}
+		Detail: "Look for a slow handler, or " + f.either("start more processes.", "raise Parallelism or Batch. One process at a time reads a topic."), Outlook: b.slowest.outlook("handled")}
 	switch {
 	case b.left == 0 && !slices.ContainsFunc(b.consumers, func(c Consumer) bool { return !c.limited }):
 		c.Detail = "The consumer keeps to a rate limit. More processes do not raise that."
 	case b.slowest.out == 0 && !slices.ContainsFunc(b.consumers, func(c Consumer) bool { return c.calling }):
-		c.Detail = "Nothing was handled in the last " + prose.Span(present) + ". Check that the program runs: a killed process stays in its Kafka group for a while."
+		c.Detail = "Nothing was handled in the last " + prose.Span(present) + ". Check that the program runs: a killed process " + f.either("stays in its Kafka group", "keeps its topic") + " for a while."
 	case b.left > 0:
 		c.Title = who(b.consumers, "is", "are") + " catching up; " + lag.waiting() + ", about " + prose.Span(b.left) + " left"
 		c.Detail = "The backlog shrinks by itself."

@@ -11,7 +11,9 @@ import (
 	"github.com/millrace-go/millrace/internal/format/prose"
 )
 
-var noRelay = Line{"No relay is running.", "run"}
+func (f *Flow) noRelay() Line {
+	return Line{"No relay is running.", f.either("run", "run --broker postgres")}
+}
 
 // kafkaDown reports whether Kafka answers neither this program nor the relays. A refusal is an answer.
 func (o *Outflow) kafkaDown() bool {
@@ -41,8 +43,8 @@ func (o *Outflow) Stopped() (found []Concern) {
 	}
 	switch {
 	case f.LiveRelays == 0 && (f.Pending > 0 || f.LastSent != nil):
-		found = append(found, Concern{Tone: "bad", Title: "No relay is running" + safely, Link: link("outbox"), lines: []Line{noRelay},
-			Detail: "Nothing is sent" + lasting + ". Writers continue, and the outbox keeps their events.", Outlook: `When you start your program, or "millrace run".`})
+		found = append(found, Concern{Tone: "bad", Title: "No relay is running" + safely, Link: link("outbox"), lines: []Line{f.noRelay()},
+			Detail: "Nothing is sent" + lasting + ". Writers continue, and the outbox keeps their events.", Outlook: `When you start your program, or "millrace ` + f.noRelay().Command + `".`})
 	case found == nil && unsent.oldest > present && !o.sends():
 		c := Concern{Tone: "bad", Title: "Nothing is sent" + lasting + safely, Link: link("outbox"), Command: "doctor", Symptoms: f.holds("stalled"),
 			Detail:  `The relays run, but the broker acknowledges nothing. Read a relay's log, or run "millrace doctor".`,
@@ -84,7 +86,7 @@ func (o *Outflow) held() []Concern {
 	if o.kafkaDown() {
 		return nil
 	}
-	c := Concern{Tone: "bad", Link: link("outbox"), Outlook: "When Kafka takes the events again. The relays keep trying."}
+	c := Concern{Tone: "bad", Link: link("outbox"), Outlook: "When " + o.Flow.Broker() + " takes the events again. The relays keep trying."}
 	topics := 0
 	for _, h := range o.Flow.Held {
 		if h.Held && (h.Reason == "unavailable" || h.Reason == "stalled" && o.Stopped() == nil) {
@@ -116,7 +118,7 @@ func (o *Outflow) catchingUp(behind behind) []Concern {
 		return nil
 	}
 	c := Concern{Tone: "warn", Title: "The relays are behind; " + o.unsent.waiting(), Outlook: o.unsent.outlook("sent"), Link: link("outbox"),
-		Command: "outbox stats", Detail: "The oldest has waited " + prose.Span(o.unsent.oldest) + ". Check the brokers and the relays' logs.", Symptoms: Few(behind.lines)}
+		Command: "outbox stats", Detail: "The oldest has waited " + prose.Span(o.unsent.oldest) + ". Check " + o.Flow.either("the brokers", "PostgreSQL") + " and the relays' logs.", Symptoms: Few(behind.lines)}
 	if left, ok := o.unsent.left(); ok {
 		c.Title = "Catching up; " + o.unsent.waiting() + ", about " + prose.Span(left) + " left"
 		c.Detail = "The relays send a backlog. Its oldest event has waited " + prose.Span(o.unsent.oldest) + "."

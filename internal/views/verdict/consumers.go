@@ -18,6 +18,7 @@ type Consumer struct {
 	Estimated                           bool          // Handled
 	Pause                               *inbox.Pause  // nil = it is not paused
 	Oldest                              time.Duration // the age of its first unread record, if the caller has fetched that
+	Reader                              string        // the process that reads the topic from PostgreSQL's log
 
 	forgotten, stuck bool
 	working          bool  // it has handled or skipped an event in the last minute
@@ -26,6 +27,7 @@ type Consumer struct {
 	elsewhere        bool  // it is away from this topic, and reads others
 	failed           int64 // in the last minute
 	pace             pace
+	unreadSince      float64 // when the log got its first unread event, in Unix seconds; 0 on Kafka
 }
 
 // hasRows is false for a consumer that has only declared itself.
@@ -40,7 +42,7 @@ type Inflow struct {
 	Consumers          []Consumer
 	Dead, Lag, Waiting int64
 	OldestDead         time.Time
-	Kafka              bool // it has answered
+	LagKnown           bool // the broker has answered
 	MoreGroups         bool // Dead counts the largest groups only
 
 	// The rest is still useful after these errors.
@@ -51,7 +53,7 @@ type Inflow struct {
 
 // NewInflow gives each consumer its state and its dead letters.
 func NewInflow(f Flow, groups []inbox.Group, k Kafka) Inflow {
-	v := Inflow{Flow: f, Kafka: k.answered, arriving: k.arriving}
+	v := Inflow{Flow: f, LagKnown: k.answered || f.Alone, arriving: k.arriving}
 	dead := map[[2]string]int64{}
 	for _, g := range groups {
 		dead[[2]string{g.Consumer, g.Topic}] += g.Count
@@ -62,9 +64,12 @@ func NewInflow(f Flow, groups []inbox.Group, k Kafka) Inflow {
 	}
 	for _, one := range v.Flow.Consumers {
 		one.Dead, one.State = dead[[2]string{one.Name, one.Topic}], "unknown"
-		if one.forgotten {
+		switch {
+		case one.forgotten:
 			one.State = "forgotten"
-		} else if v.Kafka {
+		case f.Alone:
+			one.compareCursor(&f)
+		case k.answered:
 			one.compare(k.groups, k.members, one.working)
 			one.deadMember = one.waitsForMember(&f, k.members)
 		}
@@ -102,6 +107,34 @@ func (c *Consumer) compare(groups []progress.Group, members progress.Members, at
 		c.State = "away"
 	case len(c.Partitions) > 0 && members.Ignore(c.Name, c.Topic):
 		c.State, c.elsewhere = "away", true
+	default:
+		c.runs()
+	}
+}
+
+// compareCursor sets the state from the consumer's cursor in PostgreSQL's log.
+func (c *Consumer) compareCursor(f *Flow) {
+	reads := false
+	for _, cursor := range f.cursors {
+		reads = reads || cursor.Name == c.Name && cursor.Members > 0
+		if cursor.Name == c.Name && cursor.Topic == c.Topic {
+			c.Partitions, c.Lag, c.Reader, c.Oldest = cursor.Partitions, cursor.Lag(), cursor.Reader, cursor.Oldest
+		}
+	}
+	if c.Lag > 0 {
+		c.unreadSince = float64(f.Now.Add(-c.Oldest).UnixMicro()) / 1e6
+	}
+	switch {
+	case c.Reader != "":
+		c.runs()
+	case c.Partitions != nil || !c.working: // a consumer that works without a cursor gets its events in another way
+		c.State, c.elsewhere = "away", reads
+	}
+}
+
+// runs sets the state of a consumer that a process runs.
+func (c *Consumer) runs() {
+	switch {
 	case c.Lag > 0:
 		c.State, c.stuck = "behind", !c.limited && !c.calling && (c.LastActive == nil || time.Since(*c.LastActive) > standstill)
 	case len(c.Partitions) > 0:

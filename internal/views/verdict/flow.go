@@ -50,7 +50,9 @@ type Flow struct {
 	Calls                 []calls.Total
 	Skips                 []roster.Skipped // of types that have a route now
 	Now                   time.Time        // by the database's clock
+	Alone                 bool             // PostgreSQL is the broker
 
+	cursors []progress.Consumer
 	sending pace
 	unowned int // shards
 	signs   []progress.Signs
@@ -129,6 +131,17 @@ func (f *Flow) LastRun() *ledger.Summary {
 		}
 	}
 	return nil
+}
+
+// Broker names the place where sent events wait for their consumers.
+func (f Flow) Broker() string { return f.either("Kafka", "the log") }
+
+// either returns the words that fit the broker.
+func (f Flow) either(onKafka, alone string) string {
+	if f.Alone {
+		return alone
+	}
+	return onKafka
 }
 
 func seconds(n float64) time.Duration { return time.Duration(n * float64(time.Second)) }

@@ -90,9 +90,12 @@ func (s Sample) unsent(topics func(string) bool) (b backlog) {
 	return b
 }
 
-// unreadBy reports whether the event is in Kafka, and the consumer has yet to read it.
+// unreadBy reports whether the event is in the broker, and the consumer has yet to read it.
 func (e sampled) unreadBy(c Consumer) bool {
-	return e.topic == c.Topic && !slices.Contains(e.consumers, c.Name) && slices.ContainsFunc(c.Partitions, func(p progress.Partition) bool {
+	if e.topic != c.Topic || slices.Contains(e.consumers, c.Name) {
+		return false
+	}
+	return c.unreadSince > 0 && e.sent >= c.unreadSince || slices.ContainsFunc(c.Partitions, func(p progress.Partition) bool {
 		return p.Partition == e.partition && e.offset >= p.Next()
 	})
 }
@@ -109,7 +112,7 @@ type Level struct{ At, Events int64 }
 // Levels returns how many events waited in the outbox, and how many waited in Kafka for each of the consumers. They begin shortly
 // before the first wait of the period, so that an incident of five minutes is more than a sliver.
 func (s Sample) Levels(consumers []Consumer) (unsent, unread []Level) {
-	var inOutbox, inKafka []wait
+	var inOutbox, inBroker []wait
 	first := s.now
 	add := func(to *[]wait, w wait) {
 		if w.until > s.from && min(w.until, s.now)-w.from >= shortestWait.Seconds() {
@@ -122,11 +125,11 @@ func (s Sample) Levels(consumers []Consumer) (unsent, unread []Level) {
 			continue
 		}
 		for _, at := range e.received {
-			add(&inKafka, wait{e.weight, e.sent, at})
+			add(&inBroker, wait{e.weight, e.sent, at})
 		}
 		for _, c := range consumers {
 			if e.unreadBy(c) {
-				add(&inKafka, wait{e.weight, e.sent, math.Inf(1)})
+				add(&inBroker, wait{e.weight, e.sent, math.Inf(1)})
 			}
 		}
 	}
@@ -134,7 +137,7 @@ func (s Sample) Levels(consumers []Consumer) (unsent, unread []Level) {
 	if first < s.now {
 		length = min(length, max(1.25*(s.now-first), shortestChart.Seconds()))
 	}
-	return s.levels(inOutbox, length), s.levels(inKafka, length)
+	return s.levels(inOutbox, length), s.levels(inBroker, length)
 }
 
 func (s Sample) levels(waits []wait, length float64) (all []Level) {

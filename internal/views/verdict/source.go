@@ -10,8 +10,10 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/calls"
+	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/timers"
 	"github.com/millrace-go/millrace/ledger"
@@ -57,7 +59,7 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 	if err = reading.Run(ctx, s.db, s.schema, files, func(r *reading.Reader) { f.read(ctx, r) }); err != nil {
 		return f, err
 	}
-	var errs [9]error
+	var errs [10]error
 	f.Relays, errs[0] = s.operator.Relays(ctx)
 	f.Held, errs[1] = s.operator.Held(ctx)
 	f.Paused, errs[2] = s.operator.Paused(ctx)
@@ -67,6 +69,9 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 	f.Calls, errs[6] = calls.Count(ctx, s.db, s.schema, maxCallers)
 	f.Skips, errs[7] = roster.Skips(ctx, s.db, s.schema, roster.SkipFilter{Routed: true, Most: maxSkips, Types: maxSkipTypes})
 	f.Series, errs[8] = timers.CountSeries(ctx, s.db, s.schema)
+	if f.Alone, errs[9] = eventlog.InUse(ctx, s.db, s.schema); f.Alone {
+		f.cursors, errs[9] = progress.Cursors(ctx, s.db, s.schema)
+	}
 	for _, relay := range f.Relays {
 		if relay.Live {
 			f.LiveRelays++

@@ -87,7 +87,7 @@ func Judge(out *Outflow, in *Inflow, others []Peer) (v Verdict) {
 	if catchingUp := out.catchingUp(behind); len(stopped) == 0 && catchingUp != nil {
 		all = append(all, catchingUp...)
 	} else {
-		all = append(all, behind.concerns()...)
+		all = append(all, behind.concerns(f)...)
 	}
 	all = slices.Concat(all, f.stuckTimers(), in.retrying(), f.findings(), f.skipped(), f.unknownCalls(),
 		dead, in.absent("warn"), in.replays(), ofPeers(others))
@@ -117,7 +117,7 @@ func calm(in *Inflow) Concern {
 	case len(f.Consumers) == 0:
 		c.Detail = "Events are sent as they are written. No consumer has used this database yet."
 	}
-	if !in.Kafka {
+	if !in.LagKnown {
 		c.Symptoms = []string{"Lag and absent consumers are unknown without a connection to Kafka."}
 	}
 	return c
@@ -128,10 +128,10 @@ func firstSteps(f *Flow) (Concern, []FirstStep) {
 	if f.LiveRelays > 0 {
 		c.Title = "Next step: write the first event"
 	} else {
-		c.lines = []Line{noRelay}
+		c.lines = []Line{f.noRelay()}
 	}
 	return c, []FirstStep{
-		{f.LiveRelays > 0, "Start a relay: your program with its pipeline, or", "millrace run"},
+		{f.LiveRelays > 0, "Start a relay: your program with its pipeline, or", "millrace " + f.noRelay().Command},
 		{false, "Write an event: from your program, or to a topic that exists with", `echo '{"payload": {"hello": "world"}}' | millrace publish --topic TOPIC`},
 		{false, "Handle it in a consumer. To see a whole shop at work, run", "millrace demo --console"},
 	}

@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -29,4 +30,27 @@ func TestOnlyAnUnexplainedWaitIsNoProgress(t *testing.T) {
 		{"Consumer makes no progress: call hangs", "lag"}, {"Consumer makes no progress: token unused", "lag"},
 		{"Consumer is behind: calling", "lag"}, {"Consumer is behind: limited", "lag"},
 	}, Judge(&out, &in, nil).Lines())
+}
+
+func TestVerdictOnPostgresAlone(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, `select millrace.require_broker('postgres');
+		insert into millrace.outbox_log (topic, first, events, bytes, event_ids, at)
+		values ('orders', 0, 1, 0, '{a}', now() - interval '1 h'), ('orders', 1, 1, 0, '{b}', now());
+		insert into millrace.inbox_cursor (consumer, topic, next, owner_name, lease_until)
+		values ('dead', 'orders', 0, 'p', now()), ('hangs', 'orders', 0, 'p', 'infinity'), ('slow', 'orders', 0, 'p', 'infinity'),
+		       ('just woken', 'orders', 1, 'p', 'infinity'), ('done', 'orders', 2, 'p', 'infinity');
+		insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('slow', 'b', 'done', 'orders', '')`)
+	source, err := NewSource(testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Operator)), "millrace")
+	require.NoError(t, err)
+	f, err := source.Flow(t.Context())
+	require.NoError(t, err)
+	out, in := NewOutflow(f, Sample{}, nil), NewInflow(f, nil, Kafka{})
+	v := Judge(&out, &in, nil)
+	require.Equal(t, []Line{{"Consumer is not running: dead", "lag"}, {"Consumer makes no progress: hangs", "lag"}, {"Consumer is behind: slow", "lag"}}, v.Lines())
+	require.NotRegexp(t, "(?i)kafka|partition|offset|more processes", fmt.Sprint(v))
+
+	testkit.Exec(t, db, "update millrace.outbox_carrier set broker = 'outside', log_closed_at = now()")
+	_, err = progress.Cursors(t.Context(), db, "millrace")
+	require.ErrorIs(t, err, progress.ErrSwitched, "the cursors of a closed log would look like dead consumers")
 }

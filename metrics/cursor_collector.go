@@ -1,0 +1,73 @@
+package metrics
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/millrace-go/millrace/inbox"
+	groups "github.com/millrace-go/millrace/internal/views/progress"
+)
+
+// CursorConfig configures a CursorCollector. The zero value is ready for use.
+type CursorConfig struct {
+	// Schema holds the tables. Default inbox.DefaultSchema.
+	Schema string
+
+	// Timeout limits how long a scrape waits for the database. The default is 2 seconds.
+	Timeout time.Duration
+}
+
+func (c *CursorConfig) setDefaults() {
+	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
+	c.Timeout = cmp.Or(c.Timeout, 2*time.Second)
+}
+
+// Validate returns an error that names every invalid field.
+func (c CursorConfig) Validate() error {
+	return InboxConfig{Schema: c.Schema, Timeout: c.Timeout}.Validate()
+}
+
+// CursorCollector takes the place of a KafkaCollector while PostgreSQL is the broker. It exports the lag of every consumer under
+// the same names, even if no process runs that consumer.
+// Register it in a process that survives your consumers.
+type CursorCollector struct {
+	db     *sql.DB
+	config CursorConfig
+
+	broker *prometheus.Desc
+	groups groupGauges
+}
+
+// NewCursorCollector makes a collector. It does not ask the database before the first scrape.
+func NewCursorCollector(db *sql.DB, config CursorConfig) (*CursorCollector, error) {
+	config.setDefaults()
+	if err := config.Validate(); err != nil {
+		return nil, fmt.Errorf("metrics: invalid CursorConfig: %w", err)
+	}
+	if db == nil {
+		return nil, errors.New("metrics: db is nil")
+	}
+	return &CursorCollector{db, config, describe("broker_postgres", "1 in a process whose broker is PostgreSQL."), newGroupGauges()}, nil
+}
+
+// Describe implements prometheus.Collector.
+func (c *CursorCollector) Describe(out chan<- *prometheus.Desc) {
+	out <- c.broker
+	c.groups.describe(out)
+}
+
+// Collect asks the database, and sends the results as metrics.
+func (c *CursorCollector) Collect(out chan<- prometheus.Metric) {
+	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
+	defer cancel()
+	gauge := gaugesTo(out)
+	gauge(c.broker, 1)
+	consumers, err := groups.Cursors(ctx, c.db, c.config.Schema)
+	c.groups.collect(gauge, consumers, err == nil)
+}

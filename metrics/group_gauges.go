@@ -1,0 +1,43 @@
+package metrics
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	groups "github.com/millrace-go/millrace/internal/views/progress"
+)
+
+// groupGauges show consumers from outside their processes. They are the same on each broker, so one set of alerts serves.
+type groupGauges struct {
+	measured, lag, members, committed, paused *prometheus.Desc
+}
+
+func newGroupGauges() groupGauges {
+	group := func(name, text string) *prometheus.Desc { return describe("group_"+name, text, "consumer", "topic") }
+	return groupGauges{
+		measured:  describe("group_measured", "1 if this scrape could read the progress of all consumers."),
+		lag:       group("lag", "Records that the consumer has not committed."),
+		members:   group("members", "Members of the consumer that read the topic."),
+		committed: group("committed_offsets", "How far the consumer has committed; it changes while the consumer advances."),
+		paused:    group("paused", "1 if an operator has paused the consumer."),
+	}
+}
+
+func (g groupGauges) describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{g.measured, g.lag, g.members, g.committed, g.paused} {
+		out <- d
+	}
+}
+
+func (g groupGauges) collect(gauge gauge, consumers []groups.Consumer, complete bool) {
+	gauge(g.measured, truth(complete))
+	for _, consumer := range consumers {
+		var committed int64
+		for _, p := range consumer.Partitions {
+			committed += max(0, p.Committed)
+		}
+		gauge(g.lag, float64(consumer.Lag()), consumer.Name, consumer.Topic)
+		gauge(g.members, float64(consumer.Members), consumer.Name, consumer.Topic)
+		gauge(g.committed, float64(committed), consumer.Name, consumer.Topic)
+		gauge(g.paused, truth(consumer.Paused), consumer.Name, consumer.Topic)
+	}
+}
