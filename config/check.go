@@ -178,6 +178,12 @@ func together(c Config) []Problem {
 	if c.Objective.OverdueAfter < c.Objective.AlertAfter {
 		wrong("objective.overdue_after", fmt.Sprintf("use objective.alert_after, which is %s, or more", c.Objective.AlertAfter))
 	}
+	if c.Broker == PostgresBroker && len(c.Kafka.Brokers) > 0 {
+		wrong("kafka.brokers", "broker is postgres, and a database has one broker: remove one of the two settings")
+	}
+	if c.Broker == PostgresBroker && len(c.Peers) > 0 {
+		wrong("broker", "with postgres, no event reaches another database: remove the peers")
+	}
 	tls := c.Kafka.TLS
 	if (tls.CertFile == "") != (tls.KeyFile == "") {
 		wrong("kafka.tls.cert_file", "give kafka.tls.cert_file and kafka.tls.key_file, or neither")

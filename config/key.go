@@ -36,7 +36,7 @@ const Prefix = "MILLRACE_"
 var keys = []key{
 	{name: "database_url", initial: "", secret: true, target: func(c *Config) any { return &c.DatabaseURL }, check: databaseURL},
 	{name: "schema", initial: postgres.DefaultSchema, target: func(c *Config) any { return &c.Schema }, check: schemaName},
-	{name: "broker", initial: "kafka", target: func(c *Config) any { return &c.Broker }, word: true, check: oneOf("kafka", OtherBroker)},
+	{name: "broker", initial: "kafka", target: func(c *Config) any { return &c.Broker }, word: true, check: oneOf("kafka", PostgresBroker, OtherBroker)},
 
 	{name: "kafka.brokers", initial: []string(nil), target: func(c *Config) any { return &c.Kafka.Brokers }, check: brokers},
 	{name: "kafka.client_id", initial: "millrace", target: func(c *Config) any { return &c.Kafka.ClientID }, check: notEmpty},

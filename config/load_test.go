@@ -252,3 +252,17 @@ func TestHealthAndMetricsMayListenOnAnyAddress(t *testing.T) {
 		require.Equal(t, address, c.Listen)
 	}
 }
+
+func TestPostgresExcludesKafkaAndPeers(t *testing.T) {
+	load := func(more ...string) (config.Config, error) {
+		c, _, err := config.Load(config.Sources{Environment: append(more, "MILLRACE_BROKER=Postgres")})
+		return c, err
+	}
+	c, err := load()
+	require.NoError(t, err)
+	require.Equal(t, config.PostgresBroker, c.Broker)
+	_, err = load("MILLRACE_KAFKA_BROKERS=127.0.0.1:9092")
+	require.ErrorContains(t, err, "remove one of the two settings")
+	_, err = load("MILLRACE_PEERS_MAIL_DATABASE_URL=postgres://127.0.0.1/mail")
+	require.ErrorContains(t, err, "remove the peers")
+}

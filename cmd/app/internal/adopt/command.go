@@ -79,7 +79,7 @@ func newStep(a *command.App, name, short, long string, ofTable, ofConsumer step)
 	}
 	set := cmd.Flags()
 	set.StringVar(&f.table, "table", "", "messages table of watermill-sql, as NAME or SCHEMA.NAME")
-	set.StringSliceVar(&f.topics, "topic", nil, "the consumer's topic, or the Kafka topics of the table's events")
+	set.StringSliceVar(&f.topics, "topic", nil, "the consumer's topic, or the topics of the table's events")
 	set.StringVar(&f.consumer, "consumer", "", "name of the consumer in Millrace")
 	set.StringVar(&f.group, "group", "", "Kafka group of the old consumer (default: as imported, or the consumer's name)")
 	if name != "rollback" {
@@ -88,7 +88,7 @@ func newStep(a *command.App, name, short, long string, ofTable, ofConsumer step)
 	}
 	if name == "plan" || name == "import" {
 		set.StringVar(&f.rules.Offsets, "offsets-table", "", "offsets table, if it does not have Watermill's default name")
-		set.StringVar(&f.rules.PlainTopic, "plain-topic", "", "the rows are messages for this Kafka topic, not envelopes of the forwarder")
+		set.StringVar(&f.rules.PlainTopic, "plain-topic", "", "the rows are messages for this topic, not envelopes of the forwarder")
 		set.StringSliceVar(&f.rules.Keys, "key", nil, "source of the record key: a metadata key, payload:FIELD or fixed:TEXT; the first one present counts")
 		set.BoolVar(&f.rules.AllowKeyChange, "allow-key-change", false, "continue although keys or their partitions may change")
 	}
@@ -148,10 +148,10 @@ func (f *flags) check(cmd *cobra.Command, changes bool) error {
 
 func run(a *command.App, cmd *cobra.Command, f flags, do step) error {
 	// A table can be handed back while Kafka is down.
-	need := command.Need{Postgres: true, Tables: true, Kafka: f.consumer != "" || cmd.Name() != "rollback"}
+	need := command.Need{Postgres: true, Tables: true, Kafka: f.consumer != "" || cmd.Name() != "rollback", Alone: f.consumer == ""}
 	return a.WithDatabase(cmd, need, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) (err error) {
 		j := &job{flags: f, app: a, db: db, config: c, report: newReport(f.confirmation.DryRun)}
-		if need.Kafka {
+		if need.Kafka && !j.alone() {
 			if j.connection, err = command.CheckedConnection(ctx, c.Kafka); err != nil {
 				return err
 			}
@@ -172,6 +172,9 @@ func run(a *command.App, cmd *cobra.Command, f flags, do step) error {
 		return r.print(a)
 	})
 }
+
+// alone reports whether PostgreSQL is the broker.
+func (j *job) alone() bool { return j.config.Broker == config.PostgresBroker }
 
 // union returns the sorted names of all lists, each once.
 func union(lists ...[]string) []string {

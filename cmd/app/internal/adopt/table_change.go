@@ -150,7 +150,7 @@ func (j *job) trigger(s source) string {
 // noteHistory stores where the old forwarder's records end. A repeated import adds topics but raises no offset, because that would
 // hide foreign records from reconciliation.
 func (j *job) noteHistory(ctx context.Context, tx *sql.Tx, topics []string, raise bool) error {
-	if len(topics) == 0 {
+	if len(topics) == 0 || j.alone() {
 		return nil
 	}
 	asking, cancel := context.WithTimeout(ctx, endsTimeout)

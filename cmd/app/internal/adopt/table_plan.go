@@ -144,7 +144,10 @@ func (j *job) examine(ctx context.Context, s source) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if len(groups) > 1 {
+		if len(groups) > 1 && j.alone() {
+			j.report.problemf("The groups %q read table %s, and every consumer gets each imported row. Let the groups finish, stop them, and delete all but one row from %s.",
+				groups, s.quoted, s.rules.Offsets)
+		} else if len(groups) > 1 {
 			j.report.problemf("The groups %q read table %s, which gets no rows after the import. Move all but the forwarder to Kafka, and delete their rows from %s.",
 				groups, s.quoted, s.rules.Offsets)
 		}
@@ -163,7 +166,7 @@ func (j *job) examine(ctx context.Context, s source) ([]string, error) {
 		return nil, err
 	}
 	if topics = union(topics, j.topics, s.rules.topics(), last.Topics); len(topics) == 0 && !s.adopted() {
-		j.report.problemf("Table %s has no row that names a topic. List its Kafka topics with --topic.", s.quoted)
+		j.report.problemf("Table %s has no row that names a topic. List its topics with --topic.", s.quoted)
 	}
 	for _, topic := range topics {
 		if err := j.examineTopic(ctx, topic, s.rules); err != nil {
@@ -218,6 +221,12 @@ func (j *job) survey(ctx context.Context, s source) (topics []string, err error)
 
 // examineTopic checks that the relay would give records the keys and partitions that the old publisher gave them.
 func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
+	if j.alone() {
+		if len(r.Keys) == 0 && !r.AllowKeyChange {
+			j.report.problemf("The table keeps the order of topic %s, and Millrace orders only by key. Add a --key, such as fixed:all, or --allow-key-change.", topic)
+		}
+		return nil
+	}
 	format, err := kafka.InspectTopic(ctx, j.connection, topic, nil)
 	if errors.Is(err, kafka.ErrUnknownTopic) {
 		j.report.notef("Topic %s does not exist. Create it, or its events wait in the outbox.", topic)

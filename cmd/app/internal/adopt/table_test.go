@@ -206,3 +206,15 @@ func TestAKeyInThePayloadDoesNotDependOnTheRestOfThePayload(t *testing.T) {
 	require.Equal(t, `7 ann ann \u0000`, s.value("string_agg(partition_key, ' ' order by position) from millrace.outbox"))
 	require.Equal(t, "4", s.value("payload ->> 'uuid' from "+table), "PostgreSQL cannot store this key")
 }
+
+func TestImportOnPostgresAlone(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	s.brokers = nil
+	s.write(entry("a"), entry("b"))
+	require.Contains(t, s.try("adopt", "plan", "--broker", "postgres").text, "orders only by key")
+	imported := s.run(0, s.importing("--broker", "postgres")...)
+	require.NotContains(t, imported.text, "Kafka")
+	s.write(entry("c"))
+	require.Equal(testkit.Promise(t), "a b c", s.outbox())
+}

@@ -1,5 +1,6 @@
 // Package broker opens plain Kafka clients. Commands use them to read and administer topics, and benchmarks use them to measure the
-// broker's own limit. The clients bypass the publisher and the subscriber of package kafka.
+// broker's own limit. The clients bypass the publisher and the subscriber of package kafka. Log reads the topics of
+// PostgreSQL alone.
 package broker
 
 import (

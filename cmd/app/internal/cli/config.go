@@ -115,6 +115,6 @@ func (a *app) configCommandFlags(cmd *cobra.Command) {
 	command.OutputFlags(cmd)
 	command.DatabaseFlags(cmd)
 	command.LogFlags(cmd)
-	cmd.Flags().String("kafka-brokers", "", "Kafka brokers, host:port,host:port (MILLRACE_KAFKA_BROKERS)")
+	command.BrokerFlags(cmd)
 	cmd.Flags().String("listen", "", "address of health and metrics (MILLRACE_LISTEN)")
 }

@@ -11,8 +11,10 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/format/debezium"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -45,6 +47,8 @@ func newConsume(a *app) *cobra.Command {
 		Long: `Prints the records of a topic as JSON lines, with decoded headers, in order for each partition. It joins no consumer
 group, so it does not affect your handlers. It runs until Ctrl-C, --max or --timeout.
 
+If PostgreSQL is the broker, it prints the sent events that the outbox still has. That needs the operator's rights.
+
 Exit codes: 4 the timeout came before --max records, 5 no such topic.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error { return a.consume(cmd, f) }),
@@ -53,7 +57,7 @@ Exit codes: 4 the timeout came before --max records, 5 no such topic.`,
 	cmd.Flags().StringVar(&f.from, "from", "oldest", "where to begin: oldest or newest")
 	cmd.Flags().IntVar(&f.max, "max", 0, "stop after this many records, 0 = never")
 	cmd.Flags().DurationVar(&f.timeout, "timeout", 0, "stop after this long without a record, 0 = never")
-	command.SettingsFlags(cmd)
+	command.DatabaseFlags(cmd)
 	command.KafkaFlags(cmd, "embedded")
 	command.StateFlags(cmd)
 	return cmd
@@ -75,11 +79,14 @@ func (a *app) consume(cmd *cobra.Command, f consumeFlags) (err error) {
 	case f.max < 0 || f.timeout < 0:
 		return command.Usage(fmt.Errorf("--max %d and --timeout %s must both be 0 or more", f.max, f.timeout))
 	}
-	c, s, err := a.Prepare(cmd, command.Need{Kafka: true})
+	c, s, err := a.Prepare(cmd, command.Need{Kafka: true, Alone: true})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
+	if c.Broker == config.PostgresBroker {
+		return a.consumeLog(ctx, c, f)
+	}
 	brokers, err := command.Connection(c.Kafka)
 	if err != nil {
 		return err
@@ -92,7 +99,40 @@ func (a *app) consume(cmd *cobra.Command, f consumeFlags) (err error) {
 		return err
 	}
 	defer client.Close()
-	return a.printRecords(ctx, client, f)
+	return a.printRecords(ctx, f, func(ctx context.Context) ([]*kgo.Record, error) {
+		fetches := client.PollFetches(ctx)
+		return fetches.Records(), fetches.Err()
+	})
+}
+
+// logPoll is the pause between two readings at the end of the log.
+const logPoll = 200 * time.Millisecond
+
+func (a *app) consumeLog(ctx context.Context, c config.Config, f consumeFlags) error {
+	db, err := command.OpenMigrated(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	log := broker.Log{DB: db, Schema: c.Schema}
+	next, err := log.End(ctx, f.topic)
+	switch {
+	case err != nil:
+		return err
+	case next == 0: // a topic begins with its first event, so this may be no mistake
+		a.Say("No event has been sent to topic %q yet.", f.topic)
+	case f.from == "oldest":
+		next = 0
+	}
+	return a.printRecords(ctx, f, func(waiting context.Context) (records []*kgo.Record, err error) {
+		for err == nil {
+			if records, next, err = log.Read(ctx, f.topic, next); err != nil || len(records) > 0 {
+				break
+			}
+			err = backoff.Sleep(waiting, logPoll)
+		}
+		return records, err
+	})
 }
 
 // findTopic returns an error if the topic does not exist. A consumer would wait for the topic forever.
@@ -116,7 +156,8 @@ func findTopic(ctx context.Context, brokers kafka.Connection, topic string) erro
 	return nil
 }
 
-func (a *app) printRecords(ctx context.Context, client *kgo.Client, f consumeFlags) error {
+// printRecords prints what fetch returns. That waits for records until its context ends.
+func (a *app) printRecords(ctx context.Context, f consumeFlags, fetch func(context.Context) ([]*kgo.Record, error)) error {
 	a.Progress().Finish()
 	encoder := command.Encoder(a.Stdout)
 	printed := 0
@@ -125,12 +166,12 @@ func (a *app) printRecords(ctx context.Context, client *kgo.Client, f consumeFla
 		if f.timeout > 0 {
 			poll, cancel = context.WithTimeout(ctx, f.timeout)
 		}
-		fetches := client.PollFetches(poll)
+		records, err := fetch(poll)
 		cancel()
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		for _, r := range fetches.Records() {
+		for _, r := range records {
 			if err := encoder.Encode(newConsumedRecord(debezium.Restored(r))); err != nil {
 				return err
 			}
@@ -138,14 +179,14 @@ func (a *app) printRecords(ctx context.Context, client *kgo.Client, f consumeFla
 				return nil
 			}
 		}
-		if err := fetches.Err0(); errors.Is(err, context.DeadlineExceeded) && poll.Err() != nil {
+		if errors.Is(err, context.DeadlineExceeded) && poll.Err() != nil {
 			if printed < f.max {
 				return fmt.Errorf("%w: %d of %d records, then nothing came for %s", command.ErrPartly, printed, f.max, f.timeout)
 			}
 			return nil
 		}
-		for _, failed := range fetches.Errors() {
-			return fmt.Errorf("read %s: %w", failed.Topic, failed.Err)
+		if err != nil {
+			return fmt.Errorf("read %s: %w", f.topic, err)
 		}
 	}
 }

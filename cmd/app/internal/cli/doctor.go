@@ -66,6 +66,9 @@ Exit codes: 0 no check failed, 3 a check failed, 7 PostgreSQL or Kafka is unreac
 }
 
 func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Config) error {
+	if c.Broker == config.PostgresBroker && len(examined.Topics) > 0 {
+		return command.Usage(errors.New("--topic has nothing to check: PostgreSQL is the broker, and takes any topic"))
+	}
 	brokers, err := command.Connection(c.Kafka)
 	if err != nil {
 		return err
@@ -80,7 +83,9 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 	if reached.DB, reached.DatabaseError = command.OpenDatabase(ctx, c); reached.DB != nil {
 		defer reached.DB.Close()
 	}
-	if c.Broker == config.OtherBroker {
+	if c.Broker == config.PostgresBroker {
+		reached.Alone = true
+	} else if c.Broker == config.OtherBroker {
 		reached.OtherBroker = true
 	} else if reached.KafkaError = command.ReachBrokers(ctx, brokers); reached.KafkaError == nil {
 		if reached.Kafka, err = broker.NewClient(brokers); err != nil {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,15 +52,16 @@ type partitionLag struct {
 	Lag                int64  `json:"lag"`
 	OldestUnfinishedMS *int64 `json:"oldest_unfinished_ms"` // null = nothing is unfinished
 	BehindLog          bool   `json:"behind_log"`
-	LostFrom           *int64 `json:"lost_from"` // first offset that was deleted before it was handled
-	LostTo             *int64 `json:"lost_to"`   // first offset that was not deleted
+	LostFrom           *int64 `json:"lost_from"`        // first offset that was deleted before it was handled
+	LostTo             *int64 `json:"lost_to"`          // first offset that was not deleted
+	Reader             string `json:"reader,omitempty"` // the process that reads the topic from PostgreSQL's log
 }
 
 func newLag(a *app) *cobra.Command {
 	var f lagFlags
 	cmd := &cobra.Command{
 		Use:   "lag",
-		Short: "Show the lag of consumer groups",
+		Short: "Show the lag of consumers",
 		Long: `Shows the end offset, committed offset and lag for each consumer group and partition. The age of the oldest unfinished
 record comes from its timestamp and this machine's clock. A topic appears once the group has committed an offset for it.
 
@@ -69,11 +71,13 @@ with "reconcile refill".
 With a database, it warns of offsets that are ahead of that database, or that a consumer of another one has committed.
 With the setting peers, it names the peer of each group, and counts the group's dead and waiting events there.
 
-Exit codes: 5 no such group or topic, 7 Kafka is unreachable.`,
+If PostgreSQL is the broker, it shows each consumer's lag for each topic, and the process that reads it.
+
+Exit codes: 5 no such group or topic, 7 the broker is unreachable.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error { return a.lag(cmd, f) }),
 	}
-	cmd.Flags().StringSliceVar(&f.groups, "group", nil, "only this group (may be repeated), default all")
+	cmd.Flags().StringSliceVar(&f.groups, "group", nil, "only this group or consumer (may be repeated), default all")
 	cmd.Flags().StringSliceVar(&f.topics, "topic", nil, "only this topic (may be repeated), default all")
 	cmd.Flags().DurationVar(&f.timeout, "timeout", 10*time.Second, "time limit for reading a group's oldest records, and for each database")
 	command.OutputFlags(cmd)
@@ -94,11 +98,14 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 			return command.Usage(fmt.Errorf("--topic %q is invalid: use up to 249 letters, digits, dots, underscores and hyphens", topic))
 		}
 	}
-	c, s, err := a.Prepare(cmd, command.Need{Kafka: true})
+	c, s, err := a.Prepare(cmd, command.Need{Kafka: true, Alone: true})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
+	if c.Broker == config.PostgresBroker {
+		return a.lagOfCursors(ctx, c, f)
+	}
 	brokers, err := command.CheckedConnection(ctx, c.Kafka)
 	if err != nil {
 		return err
@@ -271,5 +278,74 @@ func (r lagReport) showPeers(t table.Writer) {
 		case t.Length() == rows:
 			t.AppendRow(table.Row{p.Name, "-"})
 		}
+	}
+}
+
+// lagOfCursors reports in Kafka's terms, so that a script survives the switch: a consumer is a group, and a topic has one partition.
+func (a *app) lagOfCursors(ctx context.Context, c config.Config, f lagFlags) error {
+	db, err := command.OpenMigrated(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	ctx, cancel := context.WithTimeout(ctx, f.timeout)
+	defer cancel()
+	cursors, err := progress.Cursors(ctx, db, c.Schema)
+	if err != nil {
+		return err
+	}
+	report := lagReport{Groups: []groupLag{}}
+	var names, topics []string
+	for _, cursor := range cursors {
+		names, topics = append(names, cursor.Name), append(topics, cursor.Topic)
+		if (f.groups == nil || slices.Contains(f.groups, cursor.Name)) && (f.topics == nil || slices.Contains(f.topics, cursor.Topic)) {
+			report.addCursor(cursor)
+		}
+	}
+	if err := errors.Join(findAll("consumer", f.groups, names), findAll("a consumer of topic", f.topics, topics)); err != nil {
+		return err
+	}
+	return a.Document(report, report.showCursors)
+}
+
+// findAll returns ErrNotFound for the first wanted name that is not known.
+func findAll(kind string, wanted, known []string) error {
+	for _, name := range wanted {
+		if !slices.Contains(known, name) {
+			return fmt.Errorf("%s %q: %w.%s", kind, name, command.ErrNotFound, command.DidYouMean(name, known))
+		}
+	}
+	return nil
+}
+
+// addCursor needs the cursors sorted by consumer.
+func (r *lagReport) addCursor(c progress.Consumer) {
+	if n := len(r.Groups); n == 0 || r.Groups[n-1].Group != c.Name {
+		r.Groups = append(r.Groups, groupLag{Group: c.Name, State: "Empty"})
+	}
+	g, p := &r.Groups[len(r.Groups)-1], c.Partitions[0]
+	l := partitionLag{Topic: c.Topic, Start: p.Start, End: p.End, Committed: &p.Committed, Lag: p.Lag(), Reader: c.Reader}
+	if l.Lag > 0 {
+		l.OldestUnfinishedMS = new(c.Oldest.Milliseconds())
+	}
+	if c.Members > 0 {
+		g.State = "Stable"
+	}
+	g.Lag, g.Partitions = g.Lag+l.Lag, append(g.Partitions, l)
+}
+
+func (r lagReport) showCursors(t table.Writer) {
+	t.AppendHeader(table.Row{"consumer", "topic", "lag", "oldest unfinished", "read by"})
+	for _, g := range r.Groups {
+		for _, p := range g.Partitions {
+			oldest := "-"
+			if p.OldestUnfinishedMS != nil {
+				oldest = age(*p.OldestUnfinishedMS)
+			}
+			t.AppendRow(table.Row{g.Group, p.Topic, p.Lag, oldest, cmp.Or(p.Reader, "no process")})
+		}
+	}
+	if len(r.Groups) == 0 {
+		t.AppendRow(table.Row{"no consumer", "", "", "", ""})
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,16 +21,13 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/web"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/console"
-	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/process/loop"
-	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/metrics"
-	"github.com/millrace-go/millrace/outbox"
 )
 
-// roleRelay takes events from the outbox to Kafka.
+// roleRelay takes events from the outbox to the broker.
 const roleRelay = "relay"
 
 func newRun(a *app) *cobra.Command {
@@ -43,7 +39,7 @@ func newRun(a *app) *cobra.Command {
 handlers run in your own program.
 
 Roles:
-  relay      sends committed events from the outbox to Kafka
+  relay      sends committed events from the outbox to Kafka, or to the log with --broker postgres
   carrier    the default: relay, but it also starts under Debezium, where it reads receipts and fires timers
   replay     runs detached and abandoned replays; needs no Kafka
   reconcile  reconciles every reconcile.interval and watches the oldest event
@@ -76,8 +72,8 @@ SIGTERM (exit code 0) and Ctrl-C (130) let sends in progress finish.`,
 				return err
 			}
 			a.Resume = "Events wait in the outbox until a relay runs."
-			anyBroker := !slices.Contains(roles, roleRelay) && !slices.Contains(roles, roleReconcile)
-			c, s, err := a.Prepare(cmd, command.Need{Postgres: true, Kafka: a.needsKafka(roles), AnyBroker: anyBroker})
+			relays := slices.Contains(roles, roleRelay) // a relay chooses the broker, so it must be told
+			c, s, err := a.Prepare(cmd, command.Need{Postgres: true, Kafka: a.needsKafka(roles), AsSet: relays, AnyBroker: !relays})
 			if err != nil {
 				return err
 			}
@@ -111,7 +107,20 @@ func (a *app) serveRoles(ctx context.Context, c config.Config, roles []string, s
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
+	alone := c.Broker == config.PostgresBroker
+	if slices.Contains(roles, roleRelay) {
+		if err := eventlog.Require(ctx, db, c.Schema, alone); err != nil {
+			return err
+		}
+	}
 	more := []prometheus.Collector{newRoleMetrics(roles)}
+	if alone {
+		cursors, err := metrics.NewCursorCollector(db, metrics.CursorConfig{Schema: c.Schema, Timeout: probeTimeout})
+		if err != nil {
+			return err
+		}
+		more = append(more, cursors)
+	}
 	if len(c.Kafka.Brokers) > 0 && c.Broker != config.OtherBroker && !slices.Equal(roles, []string{roleReplay}) {
 		groups, invalid := newKafkaMetrics(db, c)
 		if invalid != nil {
@@ -153,10 +162,13 @@ func (a *app) serveRoles(ctx context.Context, c config.Config, roles []string, s
 		work = append(work, cleaner.Run)
 	}
 	serving := func(ctx context.Context) error {
-		if slices.Contains(roles, roleRelay) {
-			return a.relayUntil(ctx, db, c, standBy, logger, more...)
+		switch {
+		case !slices.Contains(roles, roleRelay):
+			return a.serveWithoutRelay(ctx, db, c, logger, more...)
+		case alone:
+			return a.relayToLog(ctx, db, c, logger, more...)
 		}
-		return a.serveAlone(ctx, db, c, logger, more...)
+		return a.relayToKafka(ctx, db, c, standBy, logger, more...)
 	}
 	if slices.Contains(roles, roleConsole) {
 		serving = withConsole(db, c, logger, serving)
@@ -177,107 +189,14 @@ func beside(ctx context.Context, work []func(context.Context), f func(context.Co
 	return err
 }
 
-func (a *app) relayUntil(
-	ctx context.Context, db *sql.DB, c config.Config, standBy bool, logger watermill.LoggerAdapter, more ...prometheus.Collector,
-) (err error) {
-	brokers, err := command.CheckedConnection(ctx, c.Kafka)
-	if err != nil {
-		return err
-	}
-	publisher, err := newSender(db, c, brokers, logger)
-	if err != nil {
-		return command.Usage(err)
-	}
-	defer func() { err = errors.Join(err, publisher.Close()) }()
-	relaying := forwarderConfig(c)
-	relaying.Outbox.StandBy = standBy
-	relay, err := forwarder.NewForwarder(db, publisher, relaying, logger)
-	if err != nil {
-		return command.Usage(err)
-	}
-	receipts, err := newReceipts(db, c, brokers, relay, logger)
-	if err != nil {
-		return command.Usage(err)
-	}
-	defer loop.Group{receipts}.Start(ctx, relay.Running())()
-	health, err := newHealth(db, brokers, c.Schema, relay, publisher, more...)
-	if err != nil {
-		return err
-	}
-	server, err := serve(ctx, c.Listen, health.handler())
-	if err != nil {
-		health.close()
-		return err
-	}
-	a.Serves = true
-	logger.Info("Relay starts", watermill.LogFields{"listen": server.address()})
-
-	running := make(chan error, 1)
-	go func() { running <- relay.Run(context.WithoutCancel(ctx)) }()
-	select {
-	case err = <-running:
-		if !errors.Is(err, outbox.ErrCarrier) {
-			err = errors.Join(errors.New("the relay stopped unexpectedly"), err)
-		}
-	case <-server.ended: // close says why
-		err = errors.Join(relay.Close(), <-running)
-	case <-ctx.Done():
-		health.stopping()
-		err = errors.Join(relay.Close(), <-running)
-	}
-	logger.Info("Relay has stopped", nil)
-	err = errors.Join(err, server.close())
-	health.close()
-	return err
-}
-
-// newSender returns the publisher that sends outbox events to Kafka.
-func newSender(db *sql.DB, c config.Config, brokers kafka.Connection, logger watermill.LoggerAdapter) (*kafka.Publisher, error) {
-	partitions, err := outbox.NewPartitions(db, c.Schema)
-	if err != nil {
-		return nil, err
-	}
-	sending := publisherConfig(c, brokers)
-	sending.CheckPartitions = partitions.Check
-	return kafka.NewPublisher(sending, logger)
-}
-
-func publisherConfig(c config.Config, brokers kafka.Connection) kafka.PublisherConfig {
-	return kafka.PublisherConfig{
-		Connection: brokers, Partitioner: kafka.Partitioner(c.Kafka.Partitioner), Compression: kafka.Compression(c.Kafka.Compression),
-		MaxMessageBytes: c.Kafka.MaxMessageBytes, AllowAutoTopicCreation: c.Kafka.CreateTopics, AllowMovedKeys: c.Kafka.AllowMovedKeys,
-		CloseTimeout:    time.Second, // the relay has waited already
-		MaxRequestBytes: c.Kafka.MaxRequestBytes, DeliveryTimeout: c.Kafka.DeliveryTimeout,
-	}
-}
-
-func forwarderConfig(c config.Config) forwarder.Config {
-	listen := ""
-	if c.Relay.WakeUp {
-		listen = command.ListenURL(c.DatabaseURL)
-	}
-	policies := map[string]outbox.Policy{}
-	for _, topic := range c.Relay.SkipTopics {
-		policies[topic] = outbox.Skip
-	}
-	return forwarder.Config{Outbox: outbox.SubscriberConfig{
-		Schema: c.Schema, Name: c.Relay.Name, Lease: c.Relay.Lease, PollInterval: c.Relay.PollInterval,
-		DirectURL: listen, ReadDirectLogin: command.DatabaseLogin(c),
-		BatchSize: c.Relay.BatchSize, MaxInFlight: c.Relay.MaxInFlight,
-		MaxUnsettled: c.Relay.MaxUnsettled, MaxUnsettledBytes: int64(c.Relay.MaxUnsettledBytes),
-		MaxAttempts: c.Relay.MaxAttempts, MinHold: c.Relay.MinHold, MaxHold: c.Relay.MaxHold, Policies: policies,
-		SweepInterval: c.Relay.SweepInterval, CloseTimeout: c.Relay.CloseTimeout,
-	}}
-}
-
 // roleReplay drives the replays that no other process drives.
 const roleReplay = "replay"
 
-// serveAlone serves the health endpoints of a process without a relay, until the process is stopped.
-func (a *app) serveAlone(
+// serveWithoutRelay serves the health endpoints of a process without a relay, until the process is stopped.
+func (a *app) serveWithoutRelay(
 	ctx context.Context, db *sql.DB, c config.Config, logger watermill.LoggerAdapter, more ...prometheus.Collector,
 ) error {
-	server, err := serve(ctx, c.Listen, healthAlone(db, c.Schema, more...))
+	server, err := serve(ctx, c.Listen, healthWithoutRelay(db, c.Schema, more...))
 	if err != nil {
 		return err
 	}
@@ -291,8 +210,8 @@ func (a *app) serveAlone(
 	return server.close()
 }
 
-// healthAlone returns the health endpoints of a process without a relay. Such a process counts as alive while it answers.
-func healthAlone(db *sql.DB, schema string, more ...prometheus.Collector) http.Handler {
+// healthWithoutRelay returns the health endpoints of a process without a relay. Such a process counts as alive while it answers.
+func healthWithoutRelay(db *sql.DB, schema string, more ...prometheus.Collector) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	registry.MustRegister(more...)

@@ -19,11 +19,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/net/netutil"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
-	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -95,7 +93,7 @@ type health struct {
 	schema   string
 	troubles string
 	sends    func() error
-	client   *kgo.Client // a separate client, because the relay's client is busy during trouble
+	client   *kgo.Client // a separate client, because the relay's client is busy during trouble; nil without Kafka
 	running  <-chan struct{}
 	stats    func() outbox.Stats
 	ending   atomic.Bool
@@ -119,26 +117,16 @@ type part struct {
 	uneasy bool   // some events can still be relayed
 }
 
-func newHealth(
-	db *sql.DB, brokers kafka.Connection, schema string, relay *forwarder.Forwarder, publisher *kafka.Publisher,
-	more ...prometheus.Collector,
-) (*health, error) {
-	client, err := broker.NewClient(brokers)
-	if err != nil {
-		return nil, err
-	}
+func newHealth(db *sql.DB, schema string, relay *forwarder.Forwarder, more ...prometheus.Collector) (*health, error) {
 	registry, err := newRegistry(db, schema, relay, more...)
 	if err != nil {
-		client.Close()
 		return nil, err
 	}
 	return &health{
-		db: db, schema: schema, sends: publisher.Health, troubles: postgres.Statement(troublesSQL, schema),
-		client: client, running: relay.Running(), stats: relay.Stats, registry: registry,
+		db: db, schema: schema, troubles: postgres.Statement(troublesSQL, schema), sends: func() error { return nil },
+		running: relay.Running(), stats: relay.Stats, registry: registry,
 	}, nil
 }
-
-func (h *health) close() { h.client.Close() }
 
 // stopping makes /readyz fail while the server still answers.
 func (h *health) stopping() { h.ending.Store(true) }
@@ -189,16 +177,21 @@ func (h *health) ready(ctx context.Context) readiness {
 func (h *health) ask(ctx context.Context) (r readiness) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	broker := make(chan error, 1)
-	go func() { broker <- ask.Ping(ctx, h.client) }()
+	var brokerErr error
+	var pinging sync.WaitGroup
+	if h.client != nil {
+		pinging.Go(func() { brokerErr = ask.Ping(ctx, h.client) })
+	}
 	answers := r.addDatabase(ctx, h.db, h.schema)
 	var held int
 	var quarantined bool
 	unknown := !answers || postgres.QueryRow(ctx, h.db, h.troubles).Scan(&held, &quarantined) != nil
-	brokerErr := <-broker
+	pinging.Wait()
 	stats := h.stats()
 
-	r.add("kafka", "Kafka is unreachable", brokerErr != nil, true)
+	if h.client != nil {
+		r.add("kafka", "Kafka is unreachable", brokerErr != nil, true)
+	}
 	r.add("relay", "the relay has no lease", !stats.Registered && !stats.StandsBy, true)
 	if err := h.sends(); err != nil && brokerErr == nil { // a ping needs any broker, a send needs the partition's leader
 		r.add("sends", strings.ReplaceAll(err.Error(), "\n", "; "), true, stats.Acknowledged == 0)

@@ -7,13 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ThreeDotsLabs/watermill"
+	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
-	"github.com/millrace-go/millrace/forwarder"
-	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/metrics"
 )
 
 // roleCarrier is roleRelay, except that it also starts while Debezium is the carrier.
@@ -45,11 +43,20 @@ func followCarrier(roles []string) (_ []string, standBy bool, _ error) {
 	return slices.Replace(slices.Clone(roles), n, n+1, roleRelay), true, nil
 }
 
-// newReceipts returns the work that takes the relay's place while Debezium is the carrier.
-func newReceipts(
-	db *sql.DB, c config.Config, brokers kafka.Connection, relay *forwarder.Forwarder, logger watermill.LoggerAdapter,
-) (*carrier.Receipts, error) {
-	return carrier.NewReceipts(db, carrier.ReceiptsConfig{
-		Schema: c.Schema, Kafka: brokers, Name: c.Relay.Name, Lease: c.Relay.Lease, RelayStats: relay.Stats,
-	}, logger)
+// newRoleMetrics names the roles of this process, so that an alert can miss them.
+func newRoleMetrics(roles []string) prometheus.Collector {
+	running := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "millrace_role_running", Help: "1 for each role of this process."}, []string{"role"})
+	for _, role := range roles {
+		running.WithLabelValues(role).Set(1)
+	}
+	return running
+}
+
+// newKafkaMetrics watches Kafka and the consumers, which run in other processes.
+func newKafkaMetrics(db *sql.DB, c config.Config) (*metrics.KafkaCollector, error) {
+	brokers, err := command.Connection(c.Kafka)
+	if err != nil {
+		return nil, err
+	}
+	return metrics.NewKafkaCollector(db, metrics.KafkaConfig{Connection: brokers, Schema: c.Schema, Timeout: probeTimeout})
 }

@@ -304,7 +304,13 @@ func exported(t *testing.T) (rows []string) {
 		cli.NewRoleMetrics("relay"), watchedFromOutside(t, db))
 	families, err := registry.Gather()
 	require.NoError(t, err)
-	for _, f := range families {
+	cursors, err := metrics.NewCursorCollector(db, metrics.CursorConfig{Timeout: time.Minute})
+	require.NoError(t, err)
+	registry = prometheus.NewPedanticRegistry() // it shares names with the collector of Kafka
+	registry.MustRegister(cursors)
+	alone, err := registry.Gather()
+	require.NoError(t, err)
+	for _, f := range append(families, alone...) {
 		var labels []string
 		for _, l := range f.GetMetric()[0].GetLabel() {
 			labels = append(labels, l.GetName())
@@ -312,7 +318,7 @@ func exported(t *testing.T) (rows []string) {
 		slices.Sort(labels)
 		rows = append(rows, strings.Join([]string{f.GetName(), strings.ToLower(f.GetType().String()), strings.Join(labels, ", ")}, " "))
 	}
-	return rows
+	return slices.Compact(slices.Sorted(slices.Values(rows)))
 }
 
 // watchedFromOutside gives the database a paused consumer with a group, and finished upkeep.

@@ -33,6 +33,7 @@ type App struct {
 	kafkaKind  string
 	kafkaGiven bool             // --kafka was on the command line
 	settings   []config.Setting // as Load has read them
+	overruled  bool             // the database has refuted the setting broker=postgres
 
 	begun  bool   // the command's own code has started; earlier errors are usage errors
 	Resume string // what to say after an interrupt
@@ -63,7 +64,7 @@ func (a *App) Say(format string, args ...any) {
 
 // configFlags maps the name of a flag to the key of its setting.
 var configFlags = map[string]string{
-	"database-url": "database_url", "schema": "schema", "kafka-brokers": "kafka.brokers",
+	"database-url": "database_url", "schema": "schema", "broker": "broker", "kafka-brokers": "kafka.brokers",
 	"log-level": "log.level", "log-format": "log.format", "listen": "listen", "console-listen": "console.listen",
 }
 
@@ -149,9 +150,15 @@ func DatabaseFlags(cmd *cobra.Command) {
 	cmd.Flags().String("schema", "", "schema of the tables (MILLRACE_SCHEMA), default millrace")
 }
 
-// KafkaFlags adds --kafka-brokers and --kafka. The default of --kafka is kind.
-func KafkaFlags(cmd *cobra.Command, kind string) {
+// BrokerFlags adds --broker and --kafka-brokers.
+func BrokerFlags(cmd *cobra.Command) {
+	cmd.Flags().String("broker", "", "kafka, postgres or other (MILLRACE_BROKER), default kafka")
 	cmd.Flags().String("kafka-brokers", "", "Kafka brokers, host:port,host:port (MILLRACE_KAFKA_BROKERS)")
+}
+
+// KafkaFlags adds BrokerFlags and --kafka. The default of --kafka is kind.
+func KafkaFlags(cmd *cobra.Command, kind string) {
+	BrokerFlags(cmd)
 	cmd.Flags().String("kafka", kind, "broker to start without --kafka-brokers: embedded or real")
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/views/progress"
@@ -213,7 +214,7 @@ func exitCode(err error) int {
 		return codeOK
 	case errors.As(err, new(Interrupted)):
 		return codeInterrupted
-	case errors.As(err, new(UsageError)), errors.As(err, new(config.Problems)):
+	case errors.As(err, new(UsageError)), errors.As(err, new(config.Problems)), is(eventlog.ErrOtherBroker):
 		return codeUsage
 	case is(ErrTrouble):
 		return codeTrouble

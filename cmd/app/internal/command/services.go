@@ -52,106 +52,137 @@ func (a *App) services(ctx context.Context, c *config.Config, n Need) (_ *Servic
 			err = errors.Join(err, s.Close())
 		}
 	}()
-	if n.Kafka && !n.Start && c.Broker == config.OtherBroker {
-		if !n.AnyBroker {
-			return nil, Usage(errors.New(`this command needs Kafka, but the setting broker is "other". ` +
-				`Relay and consume in your own program, with package router. With "run", leave out the roles relay and reconcile`))
-		}
-		n.Kafka = false
-	}
-	start := n.Start || a.StateDir != ""
-	if !n.Start && a.StateDir != "" {
-		if err := a.findKept(n, *c); err != nil {
-			return nil, err
-		}
-	}
 	if n.Kafka && a.kafkaKind != "embedded" && a.kafkaKind != "real" {
 		return nil, Usage(fmt.Errorf("--kafka %q is unknown: use embedded or real", a.kafkaKind))
 	}
-	if !start {
-		var missing []error
-		if n.Postgres && c.DatabaseURL == "" {
-			missing = append(missing, errors.New("no PostgreSQL is given: set --database-url or MILLRACE_DATABASE_URL"))
-		}
-		if n.Kafka && len(c.Kafka.Brokers) == 0 {
-			missing = append(missing, errors.New("no Kafka is given: set --kafka-brokers or MILLRACE_KAFKA_BROKERS"))
-			if n.AnyBroker {
-				missing = append(missing, errors.New("If your broker is not Kafka, set MILLRACE_BROKER=other."))
-			}
-		}
-		if len(missing) > 0 {
-			return nil, Usage(errors.Join(append(missing, errors.New(`To use the data of "dev" or "demo --keep", add --state-dir DIR instead.`))...))
-		}
-		return s, nil
+	local := n.Start || a.StateDir != ""
+	if n.Alone && !n.Postgres { // the command reads only the broker, which may be the database
+		n.Postgres = c.Broker == config.PostgresBroker || c.DatabaseURL == "" && len(c.Kafka.Brokers) == 0 && a.keeps("postgres")
 	}
-	stateDir, err := filepath.Abs(a.StateDir)
-	if err != nil {
-		return nil, err
-	}
-	if err := MakeStateDir(stateDir); err != nil {
-		return nil, err
-	}
-	if n.Postgres && c.DatabaseURL == "" {
-		running, err := s.join(stateDir, "postgres", func() (record, func() error, error) {
-			postgres, err := service.StartPostgres(ctx, service.PostgresConfig{StateDir: stateDir})
-			if err != nil {
-				return record{}, nil, err
-			}
-			s.Postgres = postgres
-			stop := func() error { return s.Postgres.Stop() } // RestartPostgres replaces it
-			return record{Address: []string{postgres.DSN()}, Source: postgres.Source()}, stop, nil
-		})
-		if err != nil {
+	if n.Postgres && local {
+		if err := a.localPostgres(ctx, c, n, s); err != nil {
 			return nil, err
 		}
-		c.DatabaseURL, s.PostgresSource, s.OwnPostgres = running.Address[0], running.Source, true
-		a.Say("PostgreSQL: %s, data in %s", s.PostgresSource, stateDir)
 	}
-	if n.Kafka && len(c.Kafka.Brokers) == 0 {
-		running, err := s.join(stateDir, "kafka-"+a.kafkaKind, func() (record, func() error, error) {
-			kafka, err := service.StartKafka(ctx, service.KafkaConfig{StateDir: stateDir, Real: a.kafkaKind == "real"})
-			if err != nil {
-				return record{}, nil, err
-			}
-			s.Kafka = kafka
-			return record{Address: kafka.Brokers(), Source: kafka.Source()}, kafka.Stop, nil
-		})
-		if err != nil {
-			return nil, err
-		}
-		c.Kafka.Brokers, s.KafkaSource, s.OwnKafka = running.Address, running.Source, true
-		a.Say("Kafka: %s, data in %s", s.KafkaSource, stateDir)
+	unasked := a.askForBroker(ctx, c, n) // it matters only if Kafka is missing: a command reports a database that it cannot use
+	if n.Kafka, err = a.needsKafka(*c, n); err != nil {
+		return nil, err
+	}
+	if c.Broker == config.PostgresBroker {
+		s.KafkaSource = "none"
+	}
+	switch {
+	case !local:
+		return s, a.checkAddresses(*c, n, unasked)
+	case n.Kafka:
+		return s, a.localKafka(ctx, c, n, s)
 	}
 	return s, nil
 }
 
-// findKept checks that each needed service is either in the state directory or given by address, but not both. It also detects which
-// kind of broker the demo used. A demo keeps no data of a service whose address it was given.
-func (a *App) findKept(n Need, c config.Config) error {
-	has := func(name string) bool {
-		_, err := os.Stat(filepath.Join(a.StateDir, name))
-		return err == nil
+// checkAddresses names each missing address.
+func (a *App) checkAddresses(c config.Config, n Need, unasked error) error {
+	var missing []error
+	if n.Postgres && c.DatabaseURL == "" {
+		missing = append(missing, errors.New("no PostgreSQL is given: set --database-url or MILLRACE_DATABASE_URL"))
 	}
-	embedded, real := has("kafka-embedded"), has("kafka-real")
-	postgres, brokers := n.Postgres && c.DatabaseURL != "", n.Kafka && len(c.Kafka.Brokers) > 0
+	if n.Kafka && len(c.Kafka.Brokers) == 0 {
+		missing = append(missing, errors.New("no Kafka is given: set --kafka-brokers or MILLRACE_KAFKA_BROKERS"), a.otherBrokers(n), unasked)
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	return Usage(errors.Join(append(missing, errors.New(`To use the data of "dev" or "demo --keep", add --state-dir DIR instead.`))...))
+}
+
+// localPostgres uses the PostgreSQL of the state directory, unless another is given. A demo keeps no data of a given service.
+func (a *App) localPostgres(ctx context.Context, c *config.Config, n Need, s *Services) error {
+	given, kept := c.DatabaseURL != "", a.keeps("postgres")
 	switch {
-	case postgres && has("postgres"):
+	case n.Start:
+	case given && kept:
 		return Usage(fmt.Errorf("--state-dir %s has a PostgreSQL of its own, and another one is given (--database-url, MILLRACE_DATABASE_URL or configuration): choose by leaving one out", a.StateDir))
-	case brokers && (embedded || real):
-		return Usage(fmt.Errorf("--state-dir %s has a Kafka of its own, and another one is given (--kafka-brokers, MILLRACE_KAFKA_BROKERS or configuration): choose by leaving one out", a.StateDir))
-	case n.Kafka && !brokers && !embedded && !real && has("postgres"):
-		return Usage(fmt.Errorf("--state-dir %s has PostgreSQL but no Kafka: set --kafka-brokers or MILLRACE_KAFKA_BROKERS", a.StateDir))
-	case n.Postgres && !postgres && !has("postgres") && (embedded || real):
+	case !given && !kept && a.keepsKafka():
 		return Usage(fmt.Errorf("--state-dir %s has Kafka but no PostgreSQL: set --database-url or MILLRACE_DATABASE_URL", a.StateDir))
-	case n.Postgres && !postgres && !has("postgres"), n.Kafka && !brokers && !embedded && !real:
-		return Usage(fmt.Errorf(`--state-dir %s: nothing there. Check the path, or fill it with "millrace demo --keep --state-dir %[1]s"`, a.StateDir))
-	case a.kafkaGiven || !n.Kafka || brokers:
-	case embedded && real:
+	case !given && !kept:
+		return a.nothingKept()
+	}
+	stateDir, err := a.openStateDir()
+	if err != nil || given {
+		return err
+	}
+	running, err := s.join(stateDir, "postgres", func() (record, func() error, error) {
+		postgres, err := service.StartPostgres(ctx, service.PostgresConfig{StateDir: stateDir})
+		if err != nil {
+			return record{}, nil, err
+		}
+		s.Postgres = postgres
+		stop := func() error { return s.Postgres.Stop() } // RestartPostgres replaces it
+		return record{Address: []string{postgres.DSN()}, Source: postgres.Source()}, stop, nil
+	})
+	if err != nil {
+		return err
+	}
+	c.DatabaseURL, s.PostgresSource, s.OwnPostgres = running.Address[0], running.Source, true
+	a.Say("PostgreSQL: %s, data in %s", s.PostgresSource, stateDir)
+	return nil
+}
+
+// localKafka is localPostgres for Kafka. It also detects which kind of broker the directory has.
+func (a *App) localKafka(ctx context.Context, c *config.Config, n Need, s *Services) error {
+	given, kept := len(c.Kafka.Brokers) > 0, a.keepsKafka()
+	switch {
+	case n.Start:
+	case given && kept:
+		return Usage(fmt.Errorf("--state-dir %s has a Kafka of its own, and another one is given (--kafka-brokers, MILLRACE_KAFKA_BROKERS or configuration): choose by leaving one out", a.StateDir))
+	case !given && !kept && a.keeps("postgres"):
+		return Usage(errors.Join(fmt.Errorf("--state-dir %s has PostgreSQL but no Kafka: set --kafka-brokers or MILLRACE_KAFKA_BROKERS", a.StateDir), a.otherBrokers(n)))
+	case !given && !kept:
+		return a.nothingKept()
+	case a.kafkaGiven || !a.keeps("kafka-real"):
+	case a.keeps("kafka-embedded"):
 		return Usage(fmt.Errorf("--state-dir %s has an embedded and a real broker: choose with --kafka", a.StateDir))
-	case real:
+	default:
 		a.kafkaKind = "real"
 	}
+	stateDir, err := a.openStateDir()
+	if err != nil || given {
+		return err
+	}
+	running, err := s.join(stateDir, "kafka-"+a.kafkaKind, func() (record, func() error, error) {
+		kafka, err := service.StartKafka(ctx, service.KafkaConfig{StateDir: stateDir, Real: a.kafkaKind == "real"})
+		if err != nil {
+			return record{}, nil, err
+		}
+		s.Kafka = kafka
+		return record{Address: kafka.Brokers(), Source: kafka.Source()}, kafka.Stop, nil
+	})
+	if err != nil {
+		return err
+	}
+	c.Kafka.Brokers, s.KafkaSource, s.OwnKafka = running.Address, running.Source, true
+	a.Say("Kafka: %s, data in %s", s.KafkaSource, stateDir)
 	return nil
+}
+
+// keeps reports whether the state directory has the data of a service.
+func (a *App) keeps(name string) bool {
+	_, err := os.Stat(filepath.Join(a.StateDir, name))
+	return a.StateDir != "" && err == nil
+}
+
+func (a *App) keepsKafka() bool { return a.keeps("kafka-embedded") || a.keeps("kafka-real") }
+
+func (a *App) nothingKept() error {
+	return Usage(fmt.Errorf(`--state-dir %s: nothing there. Check the path, or fill it with "millrace demo --keep --state-dir %[1]s"`, a.StateDir))
+}
+
+func (a *App) openStateDir() (string, error) {
+	dir, err := filepath.Abs(a.StateDir)
+	if err != nil {
+		return "", err
+	}
+	return dir, MakeStateDir(dir)
 }
 
 // RestartPostgres stops Postgres, and starts it again at the same address.
@@ -252,6 +283,11 @@ func (a *App) WithDatabase(
 	defer func() { err = errors.Join(err, db.Close()) }()
 	if n.Tables {
 		if err := requireMigrated(ctx, db, c.Schema, n.Since); err != nil {
+			return err
+		}
+	}
+	if n.Tables && !n.asksFirst() && !n.AsSet {
+		if err := a.followBroker(ctx, db, &c); err != nil {
 			return err
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/web"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/tools/service"
@@ -51,9 +52,13 @@ addresses and waits. Your program runs the relay. Each topic that it writes to i
 The command gets DATABASE_URL, KAFKA_BROKER, MILLRACE_DATABASE_URL, MILLRACE_KAFKA_BROKERS and MILLRACE_DEVELOP=1. Signals
 are passed on to it. When it exits, its remaining processes and the services stop, and dev exits with the command's code.
 
+With --broker postgres, no Kafka starts, and the command gets MILLRACE_BROKER instead of Kafka's addresses. To rehearse
+the switch, start dev again without that setting, and run "millrace broker switch kafka" with its --state-dir.
+
 Each working directory has a --state-dir of its own. The data stays there for the next run: delete it to start afresh.
 The built-in broker only imitates Kafka. --kafka real needs a JDK and Maven.`,
 		Example: `  millrace dev -- go run ./examples/first
+  millrace dev --broker postgres -- go run .
   millrace dev --json`,
 		Args: cobra.ArbitraryArgs,
 		RunE: a.Run(dev{a, console}.run),
@@ -82,7 +87,7 @@ func (d dev) run(cmd *cobra.Command, args []string) error {
 		}
 		d.StateDir = fmt.Sprintf("%s-dev-%.4x", service.DefaultStateDir(), sha256.Sum256([]byte(here)))
 	}
-	c, s, err := d.Prepare(cmd, command.Need{Postgres: true, Kafka: true, Start: true})
+	c, s, err := d.Prepare(cmd, command.Need{Postgres: true, Kafka: true, Start: true, AsSet: true})
 	if err != nil {
 		return err
 	}
@@ -124,21 +129,21 @@ func (d dev) serve(ctx context.Context, c config.Config, s *command.Services, ar
 	if err := migrations.Up(ctx, db, migrations.Config{Schema: c.Schema}); err != nil {
 		return 0, err
 	}
-	brokers, err := command.CheckedConnection(ctx, c.Kafka)
-	if err != nil {
-		return 0, err
-	}
-	topics, err := newTopics(db, c.Schema, brokers, d.Logger(c.Log))
-	if err != nil {
-		return 0, err
-	}
-	defer topics.client.Close()
 	// The user's command needs all of this while it shuts down, so a signal does not end it.
 	lasting, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var creating sync.WaitGroup
 	defer creating.Wait()
 	defer stop()
-	creating.Go(func() { topics.run(lasting) })
+	if err := d.checkBroker(ctx, db, c); err != nil {
+		return 0, err
+	}
+	if c.Broker != config.PostgresBroker {
+		topics, err := newTopics(ctx, db, c, d.Logger(c.Log))
+		if err != nil {
+			return 0, err
+		}
+		creating.Go(func() { topics.run(lasting) })
+	}
 
 	work := func(serving context.Context) (err error) {
 		if err := d.announce(c, s, web.URL(serving), len(args) == 0); err != nil {
@@ -147,7 +152,7 @@ func (d dev) serve(ctx context.Context, c config.Config, s *command.Services, ar
 		if len(args) == 0 {
 			return d.wait(ctx, serving)
 		}
-		code, err = d.runProgram(ctx, args, environment(c))
+		code, err = d.runProgram(ctx, args, d.environment(c))
 		return err
 	}
 	err = d.console(lasting, db, c, work)
@@ -156,6 +161,22 @@ func (d dev) serve(ctx context.Context, c config.Config, s *command.Services, ar
 		err = d.console(lasting, db, c, work)
 	}
 	return code, err
+}
+
+// checkBroker stores a wanted PostgreSQL. It allows Kafka beside a stored PostgreSQL, because the switch needs both.
+func (d dev) checkBroker(ctx context.Context, db *sql.DB, c config.Config) error {
+	if c.Broker == config.PostgresBroker {
+		err := eventlog.Require(ctx, db, c.Schema, true)
+		if errors.Is(err, eventlog.ErrOtherBroker) {
+			return fmt.Errorf("%w\nFor a fresh database, choose another --state-dir.", err)
+		}
+		return err
+	}
+	inUse, err := eventlog.InUse(ctx, db, c.Schema)
+	if inUse {
+		d.Say(`PostgreSQL is the broker of this outbox. Add --broker postgres to start no Kafka, or see "millrace broker switch --help".`)
+	}
+	return err
 }
 
 type addresses struct {
@@ -171,12 +192,16 @@ func (d dev) announce(c config.Config, s *command.Services, console string, alon
 	if !alone && d.Output == command.OutputTable {
 		return nil // the console has logged its address
 	}
-	a := addresses{c.DatabaseURL, c.Kafka.Brokers, console, d.StateDir}
+	a := addresses{c.DatabaseURL, append([]string{}, c.Kafka.Brokers...), console, d.StateDir}
 	if !s.OwnPostgres {
 		a.DatabaseURL = withoutSecrets(c.DatabaseURL)
 	}
 	return d.Document(a, func(t table.Writer) {
-		t.AppendRows([]table.Row{{"DATABASE_URL", a.DatabaseURL}, {"KAFKA_BROKER", a.KafkaBrokers[0]}, {"console", a.Console}})
+		t.AppendRow(table.Row{"DATABASE_URL", a.DatabaseURL})
+		if len(a.KafkaBrokers) > 0 {
+			t.AppendRow(table.Row{"KAFKA_BROKER", a.KafkaBrokers[0]})
+		}
+		t.AppendRow(table.Row{"console", a.Console})
 	})
 }
 
@@ -207,10 +232,17 @@ func (d dev) wait(ctx, serving context.Context) error {
 }
 
 // environment returns the variables of the user's command. Of two with one name, the later counts.
-func environment(c config.Config) []string {
-	inherited := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, config.Prefix+"DATABASE_URL_FILE=") })
-	return append(inherited,
-		"DATABASE_URL="+c.DatabaseURL, config.Prefix+"DATABASE_URL="+c.DatabaseURL,
-		"KAFKA_BROKER="+c.Kafka.Brokers[0], config.Prefix+"KAFKA_BROKERS="+strings.Join(c.Kafka.Brokers, ","),
-		config.Prefix+"SCHEMA="+c.Schema, config.Prefix+"DEVELOP=1")
+func (d dev) environment(c config.Config) []string {
+	all := slices.DeleteFunc(os.Environ(), func(v string) bool {
+		name, _, _ := strings.Cut(v, "=")
+		return name == config.Prefix+"DATABASE_URL_FILE" || name == "KAFKA_BROKER"
+	})
+	all = append(all, "DATABASE_URL="+c.DatabaseURL, config.Prefix+"DATABASE_URL="+c.DatabaseURL, config.Prefix+"SCHEMA="+c.Schema, config.Prefix+"DEVELOP=1")
+	if d.Given("broker") {
+		all = append(all, config.Prefix+"BROKER="+c.Broker)
+	}
+	if len(c.Kafka.Brokers) > 0 {
+		all = append(all, "KAFKA_BROKER="+c.Kafka.Brokers[0], config.Prefix+"KAFKA_BROKERS="+strings.Join(c.Kafka.Brokers, ","))
+	}
+	return all
 }

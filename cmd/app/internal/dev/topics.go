@@ -16,11 +16,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/internal/process/outage"
-	"github.com/millrace-go/millrace/kafka"
 )
 
 //go:embed sql/topics.sql
@@ -42,12 +43,18 @@ type topics struct {
 	known map[string]bool
 }
 
-func newTopics(db *sql.DB, schema string, brokers kafka.Connection, logger watermill.LoggerAdapter) (*topics, error) {
+func newTopics(ctx context.Context, db *sql.DB, c config.Config, logger watermill.LoggerAdapter) (*topics, error) {
+	brokers, err := command.CheckedConnection(ctx, c.Kafka)
+	if err != nil {
+		return nil, err
+	}
 	client, err := broker.NewClient(brokers)
-	return &topics{db: db, query: postgres.Statement(topicsSQL, schema), client: client, logger: logger, since: "0", known: map[string]bool{}}, err
+	return &topics{db: db, query: postgres.Statement(topicsSQL, c.Schema), client: client, logger: logger, since: "0", known: map[string]bool{}}, err
 }
 
+// run closes the client when ctx ends.
 func (t *topics) run(ctx context.Context) {
+	defer t.client.Close()
 	loop.Repeat(ctx, func(ctx context.Context) (time.Duration, error) { return topicsPause, t.createNew(ctx) },
 		t.logger, outage.Lines{
 			Begins: "Cannot create topics; trying again",

@@ -149,7 +149,7 @@ var held = subject{
 		for _, h := range topics {
 			if h.Held && h.Reason != "paused" {
 				names = append(names, fmt.Sprintf("%s (%s in %d shards, since %s): %s", h.Topic, h.Reason, h.Shards, h.Since.Format(time.RFC3339),
-					cmp.Or(strings.Join(strings.Fields(h.LastError), " "), "the broker acknowledges nothing: check its partition leaders")))
+					cmp.Or(strings.Join(strings.Fields(h.LastError), " "), "the broker acknowledges nothing: check it, and read a relay's log")))
 			}
 		}
 		if len(names) > 0 {

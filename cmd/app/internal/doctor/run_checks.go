@@ -114,6 +114,7 @@ type Services struct {
 	Kafka         *kgo.Client
 	KafkaError    error
 	OtherBroker   bool // there is no Kafka to check
+	Alone         bool // PostgreSQL is the broker
 	Peers         []peers.Database
 }
 
@@ -168,14 +169,23 @@ type subject struct {
 	look  func(ctx context.Context, e *examination) ([]Check, error)
 
 	ofRelays    bool // it does not apply under Debezium
-	kafkaClient bool // it describes Millrace's Kafka client, which another broker does not use
+	kafkaClient bool // it describes Millrace's use of Kafka, even while that is unreachable
+	alone       bool // it describes PostgreSQL as the broker
+}
+
+// applies reports whether the subject is listed at all. PostgreSQL alone leaves out Kafka's checks, which other brokers list as skipped.
+func (s subject) applies(on Services) bool {
+	if on.Alone {
+		return s.needs != kafkaService && !s.kafkaClient
+	}
+	return !s.alone
 }
 
 var subjects = []subject{
-	reachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, wakeUp, horizon, prepared, slots,
+	reachable, kafkaReachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, wakeUp, horizon, prepared, slots,
 	standbys, failover, debezium, movedKeys, relays, shards, overlooked, parked, held, skippedEvents, stuckTimers,
 	overdueSeries, deadLetters, unknownCalls, retentionWindow, upkeepPace, tables,
-	brokerVersion, topicIDs, brokerSettings, producer, idempotence, consumer, committedOffsets, consumerMembers, topics,
+	brokerVersion, topicIDs, brokerSettings, producer, idempotence, consumer, committedOffsets, consumerMembers, topics, logReaders,
 }
 
 // examination is the state of one call of Examine.
@@ -206,7 +216,9 @@ func Examine(ctx context.Context, s Services, c Config) ([]Check, error) {
 	}
 	checks := []Check{}
 	for _, one := range subjects {
-		checks = append(checks, e.examine(ctx, one)...)
+		if one.applies(s) {
+			checks = append(checks, e.examine(ctx, one)...)
+		}
 	}
 	ofPeers, err := e.peerChecks(ctx)
 	return append(checks, ofPeers...), err
@@ -273,17 +285,17 @@ func (e *examination) sql(statement string) string {
 func (e *examination) schema() string { return postgres.Quote(e.config.Schema) }
 
 var reachable = subject{
-	names: []string{"postgres.reachable", "kafka.reachable"},
+	names: []string{"postgres.reachable"},
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
-		database := e.reach(ctx, "postgres.reachable", e.DatabaseError, func(ctx context.Context) error {
-			return e.DB.PingContext(ctx)
-		})
-		if e.OtherBroker {
-			return []Check{database, skipped("kafka.reachable", "%s", e.whyNoKafka())}, nil
-		}
-		return []Check{database, e.reach(ctx, "kafka.reachable", e.KafkaError, func(ctx context.Context) error {
-			return ask.Ping(ctx, e.Kafka)
-		})}, nil
+		return []Check{e.reach(ctx, "postgres.reachable", e.DatabaseError, e.DB.PingContext)}, nil
+	},
+}
+
+var kafkaReachable = subject{
+	kafkaClient: true,
+	names:       []string{"kafka.reachable"},
+	look: func(ctx context.Context, e *examination) ([]Check, error) {
+		return []Check{e.reach(ctx, "kafka.reachable", e.KafkaError, func(ctx context.Context) error { return ask.Ping(ctx, e.Kafka) })}, nil
 	},
 }
 

@@ -157,8 +157,12 @@ var machineClock = subject{
 		}
 		roundTrip := ended.Sub(began).Round(100 * time.Microsecond)
 		if skew.Abs() > maxSkew {
-			return []Check{warning("clock.machine", "the server's clock is %s off this machine's, round trip %s: records get this machine's time, and Kafka 4 refuses them if that is over an hour ahead; synchronise both",
-				skew.Round(time.Millisecond), roundTrip)}, nil
+			harm := "records get this machine's time, and Kafka 4 refuses them if that is over an hour ahead"
+			if e.Alone {
+				harm = "measured latencies are wrong by as much"
+			}
+			return []Check{warning("clock.machine", "the server's clock is %s off this machine's, round trip %s: %s; synchronise both",
+				skew.Round(time.Millisecond), roundTrip, harm)}, nil
 		}
 		return []Check{ok("clock.machine", "the server's clock and this machine's agree within %s, round trip %s", maxSkew, roundTrip)}, nil
 	},

@@ -35,6 +35,9 @@ var topicChecks = []string{
 var topics = subject{
 	names: nil, // of each topic
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
+		if e.Alone { // the log takes any topic
+			return nil, nil
+		}
 		if e.admin == nil {
 			return []Check{skipped("topic", "%s", e.whyNoKafka())}, nil
 		}

@@ -28,6 +28,7 @@ type overview struct {
 	verdict                           verdict.Verdict
 	databaseErr, kafkaErr, verdictErr error
 	incomplete                        bool // PostgreSQL answers, but a count failed
+	alone                             bool // PostgreSQL is the broker
 }
 
 type heldTopic struct {

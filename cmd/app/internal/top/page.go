@@ -56,7 +56,11 @@ func (o overview) lines(p page) (lines []string) {
 	dead := o.sum(func(c consumer) *float64 { return c.Dead })
 	add(plain, "millrace top   %s UTC   schema %s%s", o.Time.Format(time.TimeOnly), o.Schema, keys)
 	add(plain, "")
-	add(bold, stageRow, "OUTBOX", "->", "RELAY", "->", "KAFKA", "->", "CONSUMERS")
+	broker := "KAFKA"
+	if o.alone {
+		broker = "LOG"
+	}
+	add(bold, stageRow, "OUTBOX", "->", "RELAY", "->", broker, "->", "CONSUMERS")
 	add(plain, stageRow, rate(o.WrittenPerSecond)+" written/s", "", rate(o.SentPerSecond)+" sent/s", "", number(lag)+" lag", "", rate(handled)+" handled/s")
 	add(plain, stageRow, limited(o.Pending)+" pending", "", number(o.Relays)+" running", "", "", "", limited(dead)+" dead")
 	add(plain, "%s oldest", age(o.OldestPendingMS))

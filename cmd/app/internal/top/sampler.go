@@ -35,7 +35,9 @@ type sampler struct {
 	db       *sql.DB
 	schema   string
 	registry *prometheus.Registry
-	groups   *groups // nil without Kafka
+	groups   *groups           // nil without Kafka
+	alone    bool              // PostgreSQL is the broker
+	read     map[string]*meter // from its log, by consumer
 	written  meter
 	judge    judge
 }
@@ -49,7 +51,7 @@ func newSampler(db *sql.DB, c config.Config) (*sampler, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &sampler{db: db, schema: c.Schema, registry: prometheus.NewRegistry()}
+	s := &sampler{db: db, schema: c.Schema, registry: prometheus.NewRegistry(), alone: c.Broker == config.PostgresBroker, read: map[string]*meter{}}
 	s.registry.MustRegister(outbox, inbox)
 	if s.judge.source, err = verdict.NewSource(db, c.Schema); err != nil {
 		return nil, err
@@ -72,9 +74,12 @@ func (s *sampler) close() {
 
 // sample reports failures within the overview, because an outage is when people watch.
 func (s *sampler) sample(ctx context.Context) overview {
-	o := overview{Time: time.Now().UTC(), Schema: s.schema, Parked: map[string]*float64{}, Held: []heldTopic{}, Consumers: []consumer{}}
+	o := overview{Time: time.Now().UTC(), Schema: s.schema, Parked: map[string]*float64{}, Held: []heldTopic{}, Consumers: []consumer{}, alone: s.alone}
 	if o.databaseErr = s.readFlow(ctx, &o); o.databaseErr == nil {
 		o.databaseErr = s.readMetrics(&o)
+	}
+	if s.alone && o.databaseErr == nil {
+		o.databaseErr = s.readCursors(ctx, o.Consumers)
 	}
 	if s.groups != nil {
 		o.kafkaErr = s.groups.read(ctx, o.Consumers)

@@ -33,7 +33,7 @@ func New(a *command.App) *cobra.Command {
 		Long: `Shows the rates, backlogs and problems of the outbox, the relays and the consumers. Press q to quit.
 
 Rates cover about 5 seconds. "Written" also counts events that were rolled back. A question mark is a figure that could
-not be measured. Without Kafka's address, consumers have no rate, lag or age.
+not be measured. On Kafka, consumers have a rate, lag and age only if you give its address.
 
 With --once or --json, or in a pipe, it prints one overview after one interval. With --output jsonl, it prints a line
 for each interval until you stop it. It needs the operator's rights and changes nothing.`,
@@ -43,7 +43,7 @@ for each interval until you stop it. It needs the operator's rights and changes 
 				return command.Usage(fmt.Errorf("--interval %s is too short: use at least %s", interval, minInterval))
 			}
 			a.Resume = "Nothing was changed."
-			need := command.Need{Postgres: true, Tables: true, Kafka: a.StateDir != ""}
+			need := command.Need{Postgres: true, Tables: true, Kafka: a.StateDir != "", Alone: true}
 			return a.WithDatabase(cmd, need, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
 				s, err := newSampler(db, c)
 				if err != nil {

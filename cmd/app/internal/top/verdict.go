@@ -58,7 +58,9 @@ func (s *sampler) readVerdict(ctx context.Context, o overview) (verdict.Verdict,
 	kafka, kafkaErr := ask(flow.Consumers)
 	out, in := verdict.NewOutflow(flow, sample, cmp.Or(o.kafkaErr, kafkaErr)), verdict.NewInflow(flow, dead, kafka)
 	in.MoreGroups, in.GroupsError = more, deadErr
-	o.copyAges(in.Consumers)
+	if !flow.Alone {
+		o.copyAges(in.Consumers)
+	}
 	others, peersErr := s.readPeers(ctx, ask)
 	return verdict.Judge(&out, &in, others), cmp.Or(kafkaErr, peersErr)
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/console"
 	"github.com/millrace-go/millrace/examples/orders"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/kafka"
@@ -70,6 +71,7 @@ In a --state-dir or on servers that you name, the demo replaces the data of an e
 first. It never replaces data in the default directory, or in a directory that another command is using.`,
 		Example: `  millrace demo
   millrace demo --console
+  millrace demo --broker postgres
   millrace demo --from examples/orders/operations.jsonl --keep --state-dir /tmp/shop
   millrace demo --keep --leave-dead --state-dir /tmp/shop
   millrace dlq list --state-dir /tmp/shop`,
@@ -99,7 +101,7 @@ func (a *app) demo(cmd *cobra.Command, f demoFlags) error {
 	if err != nil {
 		return err
 	}
-	n := command.Need{Postgres: true, Kafka: true, Start: true}
+	n := command.Need{Postgres: true, Kafka: true, Start: true, AsSet: true}
 	if cmd.Flags().Changed("console-listen") && !f.console {
 		return command.Usage(errors.New("--console-listen needs --console"))
 	}
@@ -132,9 +134,12 @@ func (a *app) demoOn(
 	ctx context.Context, db *sql.DB, c config.Config, s *command.Services, f demoFlags, operations []orders.Operation,
 ) (err error) {
 	started := time.Now()
-	brokers, err := command.CheckedConnection(ctx, c.Kafka)
-	if err != nil {
-		return err
+	alone := c.Broker == config.PostgresBroker
+	var brokers kafka.Connection
+	if !alone {
+		if brokers, err = command.CheckedConnection(ctx, c.Kafka); err != nil {
+			return err
+		}
 	}
 	release, err := lockDemo(ctx, db)
 	if err != nil {
@@ -144,14 +149,14 @@ func (a *app) demoOn(
 
 	// In the state directory, the demo uses the default names so that other commands find its data. Elsewhere it uses its own names.
 	stage := demoStage{
-		db: db, brokers: brokers, schema: orders.Schema,
+		db: db, brokers: brokers, alone: alone, schema: orders.Schema,
 		topics:    demo.Topics{Orders: demoPrefix + "orders", Notifications: demoPrefix + "notifications"},
 		consumers: demo.DefaultConsumers().WithPrefix(demoPrefix),
 	}
 	if s.OwnPostgres {
 		stage.schema = migrations.DefaultSchema
 	}
-	if s.OwnKafka {
+	if s.OwnKafka || alone {
 		stage.topics = demo.Topics{Orders: "orders", Notifications: "notifications"}
 		stage.consumers = demo.DefaultConsumers()
 	}
@@ -184,7 +189,7 @@ func (a *app) demoOn(
 
 	bar := a.Progress()
 	shop := demo.Config{
-		DatabaseURL: c.DatabaseURL, Schema: stage.schema, Brokers: brokers, Topics: stage.topics, Consumers: stage.consumers,
+		DatabaseURL: c.DatabaseURL, Schema: stage.schema, Brokers: brokers, Alone: alone, Topics: stage.topics, Consumers: stage.consumers,
 		Operations: operations, Relays: f.relays, Chaos: f.chaos, LeaveDead: f.leave,
 		Environment: a.relayEnvironment(c), RelayLog: log,
 		Logger: command.NewLogger(log, config.Log{Level: c.Log.Level, Format: c.Log.Format}),
@@ -262,6 +267,7 @@ func (f demoFlags) operations(ctx context.Context, stdin io.Reader) ([]orders.Op
 type demoStage struct {
 	db        *sql.DB
 	brokers   kafka.Connection
+	alone     bool // PostgreSQL is the broker, so the schema has the topics
 	schema    string
 	topics    demo.Topics
 	consumers demo.Consumers
@@ -270,8 +276,8 @@ type demoStage struct {
 // occupied reports whether an earlier demo has left tables or topics.
 func (s demoStage) occupied(ctx context.Context) (tables, topics bool, err error) {
 	err = s.db.QueryRowContext(ctx, "select exists (select from pg_namespace where nspname in ($1, $2))", s.schema, orders.Schema).Scan(&tables)
-	if err != nil {
-		return false, false, err
+	if err != nil || s.alone {
+		return tables, false, err
 	}
 	client, err := broker.NewClient(s.brokers)
 	if err != nil {
@@ -290,6 +296,9 @@ func (s demoStage) set(ctx context.Context) error {
 	if err := migrations.Up(ctx, s.db, migrations.Config{Schema: s.schema}); err != nil {
 		return err
 	}
+	if s.alone {
+		return eventlog.Require(ctx, s.db, s.schema, true)
+	}
 	return broker.CreateTopics(ctx, s.brokers, demoPartitions, nil, s.topics.All()...)
 }
 
@@ -300,6 +309,9 @@ func (s demoStage) clear(ctx context.Context) error {
 	err := orders.DropTables(ctx, s.db)
 	if _, dropErr := s.db.ExecContext(ctx, "drop schema if exists "+postgres.Quote(s.schema)+" cascade"); dropErr != nil {
 		err = errors.Join(err, dropErr)
+	}
+	if s.alone {
+		return err
 	}
 	return errors.Join(err, broker.DeleteTopics(ctx, s.brokers, s.consumers.All(), s.topics.All()))
 }
@@ -327,6 +339,9 @@ func lockDemo(ctx context.Context, db *sql.DB) (release func() error, err error)
 // relayEnvironment returns the settings, other than addresses, that a relay process inherits from this process.
 func (a *app) relayEnvironment(c config.Config) []string {
 	environment := []string{"MILLRACE_LOG_LEVEL=" + c.Log.Level, "MILLRACE_LOG_FORMAT=" + c.Log.Format}
+	if a.Given("broker") {
+		environment = append(environment, "MILLRACE_BROKER="+c.Broker)
+	}
 	if a.ConfigFile != "" {
 		if path, err := filepath.Abs(a.ConfigFile); err == nil {
 			environment = append(environment, "MILLRACE_CONFIG="+path)

@@ -47,7 +47,7 @@ func TestTheShopSwitchesToDebeziumAndBackWithEachEffectOnceAndInOrder(t *testing
 	require.NoError(t, shop.settle(t.Context()))
 	require.NoError(t, shop.stop())
 	odd.stop()
-	evidence, err := gather(t.Context(), s.db, shop.config.Brokers, shop.config.Topics, shop.shop.committed)
+	evidence, err := gather(t.Context(), s.db, shop.wire(), shop.config.Topics, shop.shop.committed)
 	require.NoError(t, err)
 	verdict := Judge(evidence)
 	t.Logf("%+v", verdict)

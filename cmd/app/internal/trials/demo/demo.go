@@ -26,6 +26,7 @@ type Config struct {
 	DatabaseURL string
 	Schema      string // of outbox and inbox
 	Brokers     kafka.Connection
+	Alone       bool // PostgreSQL is the broker, and Brokers is empty
 	Topics      Topics
 	Consumers   Consumers
 
@@ -99,7 +100,7 @@ func Run(ctx context.Context, db *sql.DB, config Config) (result Result, err err
 	if err := d.stop(); err != nil {
 		return Result{}, err
 	}
-	evidence, err := gather(ctx, db, config.Brokers, config.Topics, d.shop.committed)
+	evidence, err := gather(ctx, db, d.wire(), config.Topics, d.shop.committed)
 	if err != nil {
 		return Result{}, fmt.Errorf("gather evidence: %w", err)
 	}
@@ -139,13 +140,16 @@ func (d *run) start(ctx context.Context) error {
 			return err
 		}
 	}
-	var err error
-	d.pipeline, err = pipeline.New(d.db, pipeline.Config{
+	consuming := pipeline.Config{
 		Connection: d.config.Brokers, Schema: d.config.Schema, ConsumeOnly: true,
 		Retry:          middleware.Retry{InitialInterval: 20 * time.Millisecond},
 		ReplayInterval: 200 * time.Millisecond,
-	}, d.config.Logger)
-	if err != nil {
+	}
+	if d.config.Alone {
+		consuming.Broker = pipeline.Postgres
+	}
+	var err error
+	if d.pipeline, err = pipeline.New(d.db, consuming, d.config.Logger); err != nil {
 		return err
 	}
 	topics := d.config.Topics

@@ -10,9 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/lab"
 )
 
 // copies is how many records of a topic are put on it a second time.
@@ -38,21 +36,16 @@ func (d *run) killRelay(ctx context.Context) error {
 
 // duplicate writes some records to their topic again, like a producer that missed the acknowledgement.
 func (d *run) duplicate(ctx context.Context, topic string) error {
-	records, err := broker.ReadTopic(ctx, d.config.Brokers, topic)
+	records, err := d.wire().read(ctx, topic)
 	if err != nil {
 		return err
 	}
-	client, err := broker.NewClient(d.config.Brokers, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	if err != nil {
-		return err
-	}
-	defer client.Close()
 	var again []*kgo.Record
 	for n := range min(copies, len(records)) {
 		r := records[n*len(records)/min(copies, len(records))]
 		again = append(again, &kgo.Record{Topic: topic, Partition: r.Partition, Key: r.Key, Value: r.Value, Headers: r.Headers})
 	}
-	if err := client.ProduceSync(ctx, again...).FirstErr(); err != nil {
+	if err := d.wire().repeat(ctx, topic, again); err != nil {
 		return fmt.Errorf("write duplicates: %w", err)
 	}
 	d.config.Say("%d records of topic %s were written a second time", len(again), topic)
@@ -61,20 +54,8 @@ func (d *run) duplicate(ctx context.Context, topic string) error {
 
 // onTopic is how many records a topic has.
 func (d *run) onTopic(ctx context.Context, topic string) (int, error) {
-	client, err := broker.NewClient(d.config.Brokers)
-	if err != nil {
-		return 0, err
-	}
-	defer client.Close()
-	ends, err := lab.HighWatermarks(ctx, client, topic)
-	if err != nil {
-		return 0, err
-	}
-	var n int64
-	for _, end := range ends {
-		n += end
-	}
-	return int(n), nil
+	n, err := d.wire().count(ctx, topic)
+	return int(n), err
 }
 
 // failOneIn sets the failure rate: one in this many events fails on its first attempt.

@@ -6,13 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/orders"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/lab"
 )
 
@@ -86,18 +83,23 @@ type Evidence struct {
 }
 
 // gather reads topics and tables.
-func gather(ctx context.Context, db *sql.DB, brokers kafka.Connection, topics Topics, committed []orders.Changed) (Evidence, error) {
+func gather(ctx context.Context, db *sql.DB, w wire, topics Topics, committed []orders.Changed) (Evidence, error) {
 	e := Evidence{Topics: topics, Committed: committed}
-	var err error
-	e.Records, err = lab.ReadTopics(ctx, broker.Options(brokers), topics.Orders, topics.Notifications)
+	for _, topic := range []string{topics.Orders, topics.Notifications} {
+		records, err := w.read(ctx, topic)
+		if err != nil {
+			return Evidence{}, err
+		}
+		for _, r := range records {
+			e.Records = append(e.Records, lab.RecordOf(r))
+		}
+	}
+	letters, err := w.read(ctx, topics.deadLetters())
 	if err != nil {
 		return Evidence{}, err
 	}
-	err = lab.ScanTopic(ctx, broker.Options(brokers), topics.deadLetters(), func(r *kgo.Record) {
+	for _, r := range letters {
 		e.DeadLetters = append(e.DeadLetters, broker.Header(r, event.OriginalIDKey))
-	})
-	if err != nil {
-		return Evidence{}, err
 	}
 	e.Effects, err = postgres.Collect(ctx, db, func(f *lab.Effect) []any {
 		return []any{&f.Consumer, &f.EventID, &f.Aggregate.ID, &f.Version}

@@ -8,9 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-
-	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/examples/orders"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -130,25 +127,12 @@ func (d *run) leave(poison []orders.Changed) {
 
 // drain waits until the handlers have seen every record, including duplicates. Otherwise a doubled effect could be missed.
 func (d *run) drain(ctx context.Context) error {
-	client, err := broker.NewClient(d.config.Brokers)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	admin := kadm.NewClient(client)
 	return d.await(ctx, "handlers", func(ctx context.Context) (int, int, error) {
-		lags, err := admin.Lag(ctx, d.config.Consumers.All()...)
-		if err == nil {
-			err = lags.Error()
-		}
+		behind, err := d.wire().lag(ctx)
 		if err != nil {
 			return 0, 0, fmt.Errorf("lag: %w", err)
 		}
-		behind := 0
-		for _, group := range lags {
-			behind += int(group.Lag.Total())
-		}
-		return -behind, 0, nil
+		return -int(behind), 0, nil
 	})
 }
 
