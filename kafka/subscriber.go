@@ -20,7 +20,6 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/internal/transport/chains"
 )
 
 // initializeTimeout bounds SubscribeInitialize, which has no context.
@@ -47,8 +46,8 @@ const initializeTimeout = 30 * time.Second
 type Subscriber struct {
 	config SubscriberConfig
 	logger watermill.LoggerAdapter
-	// slicedInFlight is MaxInFlight for a subscription that offers slices.
-	slicedInFlight int
+	// defaultInFlight says that the user has not set MaxInFlight.
+	defaultInFlight bool
 
 	mu            sync.Mutex
 	closed        bool
@@ -70,7 +69,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if err := config.ignored(); err != nil {
 		logger.Error("A setting is ignored", err, nil)
 	}
-	sliced := cmp.Or(config.MaxInFlight, chains.SlicedInFlight)
+	unset := config.MaxInFlight == 0
 	config.setDefaults()
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("kafka: invalid SubscriberConfig: %w", err)
@@ -81,7 +80,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if config.RefuseForeignOffsets && offsetTable(config) == nil {
 		return nil, errors.New("kafka: invalid SubscriberConfig: RefuseForeignOffsets: needs a ConsumerGroup, and an inbox.Store as OffsetStore")
 	}
-	return &Subscriber{config: config, logger: logger, slicedInFlight: sliced, closing: make(chan struct{}), live: map[*subscription]struct{}{}}, nil
+	return &Subscriber{config: config, logger: logger, defaultInFlight: unset, closing: make(chan struct{}), live: map[*subscription]struct{}{}}, nil
 }
 
 // Subscribe returns the messages of the topic. Each call joins the consumer group as a separate member. The subscription waits
@@ -104,11 +103,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 			return nil, fmt.Errorf("kafka: subscribe to %q: InstanceID %q has a subscription to it already", topic, s.config.InstanceID)
 		}
 	}
-	config, taker := s.config, transport.TakerOf(ctx, s)
-	if taker != nil {
-		config.MaxInFlight = s.slicedInFlight
-	}
-	sub, err := newSubscription(config, topic, taker, s.logger)
+	sub, err := newSubscription(s, topic, transport.TakerOf(ctx, s))
 	if err != nil {
 		return nil, fmt.Errorf("kafka: subscribe to %q: %w", topic, err)
 	}

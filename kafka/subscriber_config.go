@@ -47,6 +47,9 @@ type SubscriberConfig struct {
 	// MaxInFlight is how many unhandled records of a partition may be in memory before fetching from it pauses. One fetch can
 	// exceed the limit by up to MaxInFlight records. A smaller value saves memory. A larger value lets more keys continue while
 	// one key is slow. Default: 256, and 4,000 for a consumer that takes slices.
+	//
+	// After a pause, records can take 500 ms to arrive. So unless you set MaxInFlight, a partition with fewer keys than the default
+	// may hold as many records as it handles in 1.5 s, up to 10,000.
 	MaxInFlight int
 
 	// MaxInFlightBytes limits the keys, values and headers of a subscription's unhandled records in memory. Each partition gets

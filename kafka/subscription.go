@@ -25,6 +25,8 @@ const (
 	commitTimeout = 10 * time.Second
 	// patience is how long fetching waits for a full partition before it continues with the other partitions.
 	patience = 100 * time.Millisecond
+	// fetchWait is how long a broker holds a fetch that finds no record. A resumed partition joins only the next fetch.
+	fetchWait = 500 * time.Millisecond
 	// minFetchPause and maxFetchPause bound the pause after a fetch that returned only errors. franz-go itself repeats a refused
 	// fetch as soon as its error is polled.
 	minFetchPause = 20 * time.Millisecond
@@ -60,11 +62,18 @@ type subscription struct {
 	readOffsets map[int32]*readOffset       // all assigned partitions
 }
 
-func newSubscription(config SubscriberConfig, topic string, taker transport.Taker, logger watermill.LoggerAdapter) (*subscription, error) {
+func newSubscription(of *Subscriber, topic string, taker transport.Taker) (*subscription, error) {
+	config, resumeDelay := of.config, time.Duration(0)
+	if of.defaultInFlight {
+		resumeDelay = fetchWait
+		if taker != nil {
+			config.MaxInFlight = chains.SlicedInFlight
+		}
+	}
 	s := &subscription{
 		config:      config,
 		topic:       topic,
-		logger:      logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
+		logger:      of.logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
 		output:      make(chan *message.Message),
 		partitions:  map[int32]*chains.Partition{},
 		stored:      newStoredOffsets(config),
@@ -72,7 +81,7 @@ func newSubscription(config SubscriberConfig, topic string, taker transport.Take
 	}
 	s.symptoms = &contact.Logger{LoggerAdapter: s.logger}
 	s.workers = chains.NewWorkers(chains.Config{
-		Output: s.output, Taker: taker, Logger: s.logger, Parallelism: config.Parallelism,
+		Output: s.output, Taker: taker, Logger: s.logger, Parallelism: config.Parallelism, ResumeDelay: resumeDelay,
 		MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
 	})
 	s.began.Store(-1)
@@ -85,7 +94,7 @@ func newSubscription(config SubscriberConfig, topic string, taker transport.Take
 		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), // for partitions added later; start_offset.go decides for the others
 		// When an offset becomes invalid, only reading from the start is sure to skip no record.
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.FetchMaxWait(500*time.Millisecond), // a resumed partition joins the next fetch
+		kgo.FetchMaxWait(fetchWait),
 		kgo.FetchMaxBytes(fetched),
 		kgo.FetchMaxPartitionBytes(min(fetched, 1<<20)),
 		kgo.MetadataMinAge(min(config.MetadataMaxAge, 5*time.Second)),

@@ -10,10 +10,6 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// maxUncommitted is how many handled records may wait behind an unhandled record before fetching pauses. It limits how many
-// records are delivered again after a crash.
-const maxUncommitted = 10_000
-
 // Partition is one turn of this process at an ordered list of records, from its first record until it is handed over or lost.
 type Partition struct {
 	workers  *Workers
@@ -36,6 +32,7 @@ type Partition struct {
 	bytes   int64      // size of the unhandled records
 	full    bool
 	unpause func() // nil unless it is paused
+	stock   stock
 	window  window
 
 	lastAside transport.Aside // nil once it was hurried
@@ -99,13 +96,9 @@ func (p *Partition) Add(records iter.Seq[Record]) {
 		p.workers.enqueue(c)
 	}
 	p.advance()
-	p.full = p.full || p.open >= p.workers.config.MaxInFlight || len(p.prefix) >= maxUncommitted || p.bytes >= p.workers.share.Load()
+	p.stock.added, p.stock.open = now, p.open
+	p.full = p.full || p.lacksRoom()
 	p.hurry()
-}
-
-// hasRoom says whether a full partition may be read from again.
-func (p *Partition) hasRoom() bool {
-	return p.open <= p.workers.config.MaxInFlight/2 && len(p.prefix) <= maxUncommitted/2 && p.bytes <= p.workers.share.Load()/2
 }
 
 func (p *Partition) chainKey(record Record) chainKey {
@@ -130,10 +123,15 @@ func (p *Partition) IsFull() bool {
 func (p *Partition) Pause(pause, resume func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.full && !p.dropped {
-		p.unpause = resume
-		pause()
+	if !p.full || p.dropped {
+		return
 	}
+	if p.stock.fit(p.open, p.workers.config.ResumeDelay); p.hasRoom() {
+		p.resume()
+		return
+	}
+	p.unpause = resume
+	pause()
 }
 
 func (p *Partition) resume() {

@@ -48,6 +48,9 @@ type Config struct {
 	MaxInFlight      int
 	MaxInFlightBytes int64
 	NackResendDelay  time.Duration
+
+	// ResumeDelay is how long records may take to arrive after a pause. With 0, no partition keeps a stock for that time.
+	ResumeDelay time.Duration
 }
 
 // Workers deliver the records of all partitions of one subscription.

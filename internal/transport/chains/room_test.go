@@ -1,0 +1,68 @@
+package chains_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport/chains"
+)
+
+type emptyMessages struct{}
+
+func (emptyMessages) Passed(chains.Position) {}
+
+func (emptyMessages) Decode(ctx context.Context, _ any) (*message.Message, event.Delivery) {
+	return message.NewMessageWithContext(ctx, "", nil), event.Delivery{}
+}
+
+// Each partition has a MaxInFlight of 100, and is to be paused 100 ms after it was filled.
+func TestRoomFollowsThePace(t *testing.T) {
+	for name, c := range map[string]struct {
+		keys, handled int
+		delay         time.Duration
+		bytes         int64
+		holds         int
+	}{
+		"fast":        {keys: 1, handled: 40, delay: time.Second, bytes: 5000, holds: 1200},
+		"slow":        {keys: 1, handled: 2, delay: time.Second, bytes: 5000, holds: 98},
+		"many keys":   {keys: 5000, handled: 40, delay: time.Second, bytes: 5000, holds: 100},
+		"few bytes":   {keys: 1, handled: 40, delay: time.Second, bytes: 300, holds: 300},
+		"fixed limit": {keys: 1, handled: 40, bytes: 5000, holds: 60},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				output := make(chan *message.Message)
+				workers := chains.NewWorkers(chains.Config{
+					Output: output, Logger: watermill.NopLogger{}, Parallelism: 2, MaxInFlight: 100, MaxInFlightBytes: c.bytes, ResumeDelay: c.delay,
+				})
+				defer workers.Start()()
+				p := workers.NewPartition(t.Context(), 0, emptyMessages{})
+				defer workers.Release(time.Second, p)
+				added, paused := 0, false
+				fill := func() {
+					for ; !paused && !p.IsFull(); added++ {
+						p.Add(func(yield func(chains.Record) bool) {
+							yield(chains.Record{Position: chains.Position{Offset: int64(added)}, Content: added, Key: fmt.Append(nil, added%c.keys), Size: 1})
+						})
+					}
+				}
+				fill()
+				for range c.handled {
+					(<-output).Ack()
+				}
+				<-time.After(100 * time.Millisecond) // of the test's own clock
+				p.Pause(func() { paused = true }, func() {})
+				fill()
+				require.Equal(t, c.holds, added-c.handled)
+			})
+		})
+	}
+}
