@@ -17,6 +17,8 @@ import (
 type stage struct {
 	options  options
 	dir      string // for everything but the services' data
+	postgres *service.Postgres
+	kafka    *service.Kafka
 	database string
 	db       *sql.DB
 	brokers  []string
@@ -36,40 +38,43 @@ func compare(ctx context.Context, o options, say func(format string, args ...any
 	if err != nil {
 		return results{}, err
 	}
+	r = results{Payload: payloadBytes, Aggregates: aggregates, Partitions: partitions, Runs: o.runs}
+	err = s.serve(ctx, map[string]string{"wal_level": "logical"}, func() error {
+		r.Postgres, r.Kafka = s.postgres.Source(), s.kafka.Source()
+		return s.turns(ctx, contenders, &r)
+	})
+	return r, err
+}
+
+// serve runs work while Kafka and a PostgreSQL with these settings are up.
+func (s *stage) serve(ctx context.Context, settings map[string]string, work func() error) (err error) {
 	postgresDir, kafkaDir, err := serviceDirs()
 	if err != nil {
-		return results{}, err
+		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(postgresDir), os.RemoveAll(kafkaDir)) }()
-	postgres, err := service.StartPostgres(ctx, service.PostgresConfig{
-		StateDir: postgresDir, Temporary: true, Settings: map[string]string{"wal_level": "logical"},
-	})
+	s.postgres, err = service.StartPostgres(ctx, service.PostgresConfig{StateDir: postgresDir, Temporary: true, Settings: settings})
 	if err != nil {
-		return results{}, err
+		return err
 	}
-	defer func() { err = errors.Join(err, postgres.Stop()) }()
-	kafka, err := service.StartKafka(ctx, service.KafkaConfig{StateDir: kafkaDir, Temporary: true, Real: !o.embedded})
+	defer func() { err = errors.Join(err, s.postgres.Stop()) }()
+	s.kafka, err = service.StartKafka(ctx, service.KafkaConfig{StateDir: kafkaDir, Temporary: true, Real: !s.options.embedded})
 	if err != nil {
-		return results{}, err
+		return err
 	}
-	defer func() { err = errors.Join(err, kafka.Stop()) }()
-	say("PostgreSQL: %s\nKafka: %s", postgres.Source(), kafka.Source())
+	defer func() { err = errors.Join(err, s.kafka.Stop()) }()
+	s.say("PostgreSQL: %s\nKafka: %s", s.postgres.Source(), s.kafka.Source())
 
-	s.database, s.brokers = postgres.DSN(), kafka.Brokers()
+	s.database, s.brokers = s.postgres.DSN(), s.kafka.Brokers()
 	if s.db, err = sql.Open("postgres", s.database); err != nil {
-		return results{}, err
+		return err
 	}
 	defer func() { err = errors.Join(err, s.db.Close()) }()
 	if s.client, err = kgo.NewClient(kgo.SeedBrokers(s.brokers...)); err != nil {
-		return results{}, err
+		return err
 	}
 	defer s.client.Close()
-	r = results{
-		Postgres: postgres.Source(), Kafka: kafka.Source(),
-		Payload: payloadBytes, Aggregates: aggregates, Partitions: partitions, Runs: o.runs,
-	}
-	err = s.turns(ctx, contenders, &r)
-	return r, err
+	return work()
 }
 
 // serviceDirs creates a directory for each service. Under root, PostgreSQL's directory is later given to another user.

@@ -7,4 +7,9 @@
 // It starts a PostgreSQL (wal_level=logical) and an Apache Kafka of its own and stops them. Debezium is fetched through
 // Maven once. Every contender runs in its own process and relays the same events from a prefilled outbox. The contenders
 // take turns. The figures are counted from the topics.
+//
+// With the argument "queues", it compares Millrace on PostgreSQL alone with watermill-sql and River, from the writer to the
+// handler. That needs Linux. docs/reference/figures.md has the method.
+//
+//	go run . queues
 package main

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"strings"
@@ -16,7 +17,7 @@ import (
 const (
 	codeError       = 1
 	codeUsage       = 2
-	codeTrouble     = 3 // events were lost or out of order
+	codeTrouble     = 3 // a contender broke its promise
 	codeInterrupted = 130
 )
 
@@ -28,19 +29,43 @@ func main() {
 }
 
 func run(args []string) int {
+	say := func(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
+	if len(args) > 0 && args[0] == "queues" {
+		o, err := parseQueues(args[1:])
+		if err != nil {
+			return refuse(err)
+		}
+		return present(o.options, func(ctx context.Context) (report, error) { return compareQueues(ctx, o, say) })
+	}
 	o, err := parse(args)
+	if err != nil {
+		return refuse(err)
+	}
+	return present(o, func(ctx context.Context) (report, error) { return compare(ctx, o, say) })
+}
+
+// refuse returns the exit code for an error in the flags.
+func refuse(err error) int {
 	if errors.Is(err, flag.ErrHelp) {
 		return 0
 	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return codeUsage
-	}
+	fmt.Fprintln(os.Stderr, err)
+	return codeUsage
+}
+
+// report is the result of a comparison.
+type report interface {
+	show(out io.Writer) error
+	trouble() bool
+}
+
+// present runs a comparison, shows and stores its report, and returns the exit code.
+func present(o options, comparison func(context.Context) (report, error)) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	bounded, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	results, err := compare(bounded, o, func(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) })
+	results, err := comparison(bounded)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		if ctx.Err() != nil {
@@ -65,7 +90,7 @@ func run(args []string) int {
 		return codeError
 	}
 	if results.trouble() {
-		fmt.Fprintln(os.Stderr, "Events were lost or out of order.")
+		fmt.Fprintln(os.Stderr, "Events were lost, duplicated or out of order.")
 		return codeTrouble
 	}
 	return 0
@@ -73,21 +98,27 @@ func run(args []string) int {
 
 func parse(args []string) (options, error) {
 	o := defaults()
-	names := strings.Join(o.contenders, ",")
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
-	flags.IntVar(&o.events, "events", o.events, "events of each contender")
 	flags.IntVar(&o.stockEvents, "stock-events", o.stockEvents, "at most so many for Watermill's forwarder, which is slow")
+	err := o.parse(flags, args)
+	return o, err
+}
+
+// parse adds the flags that both comparisons have, with the values of o as their defaults.
+func (o *options) parse(flags *flag.FlagSet, args []string) error {
+	known, names := o.contenders, strings.Join(o.contenders, ",")
+	flags.IntVar(&o.events, "events", o.events, "events of each contender")
 	flags.IntVar(&o.runs, "runs", o.runs, "how often the contenders take turns, at least 3 for medians that mean something")
 	flags.StringVar(&o.out, "out", o.out, "file for the results as JSON, \"\" = none")
 	flags.StringVar(&names, "contenders", names, "which of them, with commas between")
 	flags.BoolVar(&o.embedded, "embedded-kafka", false, "use the embedded Kafka, whose figures mean nothing: to try the program out")
 	flags.DurationVar(&o.timeout, "timeout", o.timeout, "give up after")
 	if err := flags.Parse(args); err != nil {
-		return options{}, err
+		return err
 	}
 	if flags.NArg() > 0 {
-		return options{}, fmt.Errorf("unexpected %q", flags.Args())
+		return fmt.Errorf("unexpected %q", flags.Args())
 	}
 	o.contenders = strings.Split(names, ",")
-	return o, o.validate()
+	return o.validate(known)
 }

@@ -24,9 +24,8 @@ func defaults() options {
 	}
 }
 
-func (o options) validate() error {
+func (o *options) validate(known []string) error {
 	var errs []error
-	known := defaults().contenders
 	for i, name := range o.contenders {
 		if !slices.Contains(known, name) || slices.Contains(o.contenders[:i], name) {
 			errs = append(errs, fmt.Errorf("contenders: %q is not one of %q, once", name, known))

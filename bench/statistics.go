@@ -1,6 +1,9 @@
 package main
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+)
 
 // median returns the middle value, or the mean of the two middle values. It returns 0 for an empty list.
 func median(all []float64) float64 {
@@ -9,6 +12,11 @@ func median(all []float64) float64 {
 	}
 	sorted := slices.Sorted(slices.Values(all))
 	return (sorted[(len(all)-1)/2] + sorted[len(all)/2]) / 2
+}
+
+// spread formats the median and the range of a list that is not empty.
+func spread(all []float64, verb string) string {
+	return fmt.Sprintf(verb+" ("+verb+" to "+verb+")", median(all), slices.Min(all), slices.Max(all))
 }
 
 // ratio is a over b, or 0 if there is nothing to compare with.
@@ -20,7 +28,7 @@ func ratio(a, b float64) float64 {
 }
 
 // each returns the result of f for every run.
-func each(runs []figures, f func(figures) float64) []float64 {
+func each[T any](runs []T, f func(T) float64) []float64 {
 	var all []float64
 	for _, r := range runs {
 		all = append(all, f(r))

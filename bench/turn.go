@@ -47,49 +47,66 @@ type turn struct {
 	dir      string
 }
 
-// take runs one turn of a contender, and then removes the turn's resources.
+// take runs one turn of a relay.
 func (s *stage) take(ctx context.Context, c contender, run int) (f figures, err error) {
-	t := &turn{
-		id: fmt.Sprintf("%s_%d", c.name(), run), events: c.events(s.options), admin: s.client, brokers: s.brokers,
-		topic: fmt.Sprintf("%s.%d", c.name(), run),
-	}
-	t.dir = filepath.Join(s.dir, t.id)
-	if err := os.Mkdir(t.dir, 0o700); err != nil {
-		return figures{}, err
-	}
-	defer os.RemoveAll(t.dir)
+	err = s.inTurn(ctx, c.name(), run, func(t *turn) (err error) {
+		t.events, t.dir = c.events(s.options), filepath.Join(s.dir, t.id)
+		if err := os.Mkdir(t.dir, 0o700); err != nil {
+			return err
+		}
+		defer func() {
+			cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+			defer cancel()
+			err = errors.Join(err, c.clean(cleaning, t), os.RemoveAll(t.dir))
+		}()
+		if err := c.fill(ctx, t); err != nil {
+			return err
+		}
+		// Fresh statistics and an even start, as in a database that has been at work for a while.
+		if err := t.exec(ctx, "analyze", "checkpoint"); err != nil {
+			return err
+		}
+		f, err = t.relay(ctx, c)
+		return err
+	})
+	return f, err
+}
+
+// inTurn gives work a database and a topic, and then removes them.
+func (s *stage) inTurn(ctx context.Context, name string, run int, work func(*turn) error) (err error) {
+	t := &turn{id: fmt.Sprintf("%s_%d", name, run), topic: fmt.Sprintf("%s.%d", name, run), admin: s.client, brokers: s.brokers}
 	if err := createTopics(ctx, s.client, t.topic); err != nil {
-		return figures{}, err
+		return err
 	}
 	address, err := url.Parse(s.database)
 	if err != nil {
-		return figures{}, err
+		return err
 	}
 	address.Path = "/" + t.id
 	t.database = address
 	if _, err := s.db.ExecContext(ctx, "create database "+pq.QuoteIdentifier(t.id)); err != nil {
-		return figures{}, err
+		return err
 	}
 	if t.db, err = sql.Open("postgres", address.String()); err != nil {
-		return figures{}, err
+		return err
 	}
 	defer func() {
 		cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
 		defer cancel()
-		err = errors.Join(err, c.clean(cleaning, t), t.db.Close(), deleteTopics(cleaning, s.client, t.topic))
+		err = errors.Join(err, t.db.Close(), deleteTopics(cleaning, s.client, t.topic))
 		_, dropErr := s.db.ExecContext(cleaning, "drop database "+pq.QuoteIdentifier(t.id)+" with (force)")
 		err = errors.Join(err, dropErr)
 	}()
-	if err := c.fill(ctx, t); err != nil {
-		return figures{}, err
-	}
-	// Fresh statistics and an even start, as in a database that has been at work for a while.
-	for _, statement := range []string{"analyze", "checkpoint"} {
+	return work(t)
+}
+
+func (t *turn) exec(ctx context.Context, statements ...string) error {
+	for _, statement := range statements {
 		if _, err := t.db.ExecContext(ctx, statement); err != nil {
-			return figures{}, err
+			return err
 		}
 	}
-	return t.relay(ctx, c)
+	return nil
 }
 
 // relay runs the relay until everything is on the topic, and counts.

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/procfs"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
@@ -119,29 +118,7 @@ func (t *trial) account(ctx context.Context, into *usage) (err error) {
 		return fmt.Errorf("position of the WAL: %w", err)
 	}
 	postgres, kafka := t.Servers()
-	into.taken, into.handled, into.postgres, into.kafka = true, t.throttle.slowest(), familyCPU(postgres), familyCPU(kafka)
+	into.taken, into.handled, into.postgres, into.kafka = true, t.throttle.slowest(), child.FamilyCPU(postgres), child.FamilyCPU(kafka)
 	into.own, err = child.OwnCPU()
 	return err
-}
-
-// clockTick is the unit of processor times in /proc.
-const clockTick = 10 * time.Millisecond
-
-// familyCPU returns the processor time of a process and of its children, living or ended. It returns nil for the id 0, and on a
-// system without /proc.
-func familyCPU(pid int) *time.Duration {
-	all, err := procfs.AllProcs()
-	if pid == 0 || err != nil {
-		return nil
-	}
-	var total *time.Duration
-	for _, process := range all {
-		if s, err := process.Stat(); err == nil && (s.PID == pid || s.PPID == pid) { // others may end meanwhile
-			if total == nil {
-				total = new(time.Duration)
-			}
-			*total += time.Duration(s.CPUTime()*float64(time.Second)) + time.Duration(s.CUTime+s.CSTime)*clockTick
-		}
-	}
-	return total
 }

@@ -1,0 +1,190 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+	"github.com/riverqueue/river"
+	"github.com/riverqueue/river/riverdriver/riverpgxv5"
+	"github.com/riverqueue/river/rivermigrate"
+
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+// change is the event that every queue encodes and decodes. Its JSON has about payloadBytes.
+type change struct {
+	Event int    `json:"event"`
+	Order string `json:"order_id"`
+	Note  string `json:"note"`
+}
+
+func newChange(n int) change { return change{n, aggregate(n), strings.Repeat("x", payloadBytes-50)} }
+
+// Kind implements river.JobArgs.
+func (change) Kind() string { return eventType }
+
+func (t *queueTurn) errorLog() *slog.Logger {
+	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: &t.logLevel}))
+}
+
+type millraceQueue struct{ slices, kafka bool }
+
+func (m millraceQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
+	if err := migrations.Up(ctx, t.db, migrations.Config{}); err != nil {
+		return queue{}, err
+	}
+	config := pipeline.Config{Broker: pipeline.Postgres}
+	if m.kafka {
+		config = pipeline.Config{Brokers: t.brokers}
+	}
+	p, err := pipeline.Open(ctx, t.database.String(), config, watermill.NewSlogLogger(t.errorLog()))
+	if err != nil {
+		return queue{}, err
+	}
+	changed := handlers.Event[change]{Topic: t.topic, Type: eventType, Aggregate: "order", AggregateID: func(c change) string { return c.Order }}
+	if err := p.Consume(t.id, handlers.ConsumerConfig{}, m.route(t, changed)); err != nil {
+		return queue{}, errors.Join(err, p.Close())
+	}
+	write := func(ctx context.Context, numbers []int) error {
+		return p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
+			if _, err := tx.ExecContext(ctx, orderSQL, numbers[0]); err != nil {
+				return err
+			}
+			for _, n := range numbers {
+				if err := changed.Publish(ctx, p.Outbox(), newChange(n)); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	return queue{write, p.Run, p.Close}, nil
+}
+
+func (m millraceQueue) route(t *queueTurn, changed handlers.Event[change]) handlers.Route {
+	if !m.slices {
+		return changed.On(func(ctx context.Context, tx *sql.Tx, c change) error {
+			defer t.took(1)
+			_, err := tx.ExecContext(ctx, effectSQL, c.Event)
+			return err
+		})
+	}
+	return changed.OnSlice(func(ctx context.Context, tx *sql.Tx, items []handlers.Item[change]) error {
+		defer t.took(len(items))
+		numbers := make([]int, len(items))
+		for i, item := range items {
+			numbers[i] = item.Value.Event
+		}
+		_, err := tx.ExecContext(ctx, "insert into effects (n) select unnest($1::int[])", numbers)
+		return err
+	})
+}
+
+// openWatermillSQL needs no table of handled ids, because the effect commits with the subscriber's offset.
+func openWatermillSQL(_ context.Context, t *queueTurn) (queue, error) {
+	const topic = "orders"
+	schema := wsql.DefaultPostgreSQLSchema{SubscribeBatchSize: batch, GeneratePayloadType: func(string) string { return "bytea" }}
+	logger := watermill.NewSlogLogger(t.errorLog())
+	subscriber, err := wsql.NewSubscriber(wsql.BeginnerFromPgx(t.pool), wsql.SubscriberConfig{
+		SchemaAdapter: schema, OffsetsAdapter: wsql.DefaultPostgreSQLOffsetsAdapter{}, PollInterval: 10 * time.Millisecond,
+	}, logger)
+	if err != nil {
+		return queue{}, err
+	}
+	router, err := message.NewRouter(message.RouterConfig{}, logger)
+	if err != nil {
+		return queue{}, err
+	}
+	router.AddConsumerHandler(t.id, topic, subscriber, func(msg *message.Message) error {
+		var c change
+		if err := json.Unmarshal(msg.Payload, &c); err != nil {
+			return err
+		}
+		tx, ok := wsql.TxFromContext(msg.Context())
+		if !ok {
+			return errors.New("the message has no transaction")
+		}
+		defer t.took(1)
+		_, err := tx.ExecContext(msg.Context(), effectSQL, c.Event)
+		return err
+	})
+	write := func(ctx context.Context, numbers []int) error {
+		messages := make([]*message.Message, len(numbers))
+		for i, n := range numbers {
+			encoded, err := json.Marshal(newChange(n))
+			if err != nil {
+				return err
+			}
+			messages[i] = message.NewMessage(eventID(n), encoded)
+		}
+		return t.insertAnd(ctx, orderSQL, numbers[0], func(tx pgx.Tx) error {
+			publisher, err := wsql.NewPublisher(wsql.TxFromPgx(tx), wsql.PublisherConfig{SchemaAdapter: schema}, logger)
+			if err != nil {
+				return err
+			}
+			return publisher.Publish(topic, messages...)
+		})
+	}
+	return queue{write, router.Run, subscriber.Close}, subscriber.SubscribeInitialize(topic)
+}
+
+// riverQueue fetches at most one job for each worker in each cooldown, which is 100 ms by default.
+type riverQueue struct {
+	workers  int
+	cooldown time.Duration
+}
+
+func (r riverQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
+	driver := riverpgxv5.New(t.pool)
+	migrator, err := rivermigrate.New(driver, &rivermigrate.Config{Logger: t.errorLog()})
+	if err != nil {
+		return queue{}, err
+	}
+	if _, err := migrator.Migrate(ctx, rivermigrate.DirectionUp, nil); err != nil {
+		return queue{}, err
+	}
+	workers := river.NewWorkers()
+	river.AddWorker(workers, river.WorkFunc(func(ctx context.Context, job *river.Job[change]) error {
+		return t.insertAnd(ctx, effectSQL, job.Args.Event, func(tx pgx.Tx) error {
+			t.took(1)
+			_, err := river.JobCompleteTx[*riverpgxv5.Driver](ctx, tx, job)
+			return err
+		})
+	}))
+	client, err := river.NewClient(driver, &river.Config{
+		Queues:  map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: r.workers}},
+		Workers: workers, FetchCooldown: r.cooldown, Logger: t.errorLog(),
+	})
+	if err != nil {
+		return queue{}, err
+	}
+	write := func(ctx context.Context, numbers []int) error {
+		jobs := make([]river.InsertManyParams, len(numbers))
+		for i, n := range numbers {
+			jobs[i].Args = newChange(n)
+		}
+		return t.insertAnd(ctx, orderSQL, numbers[0], func(tx pgx.Tx) error {
+			_, err := client.InsertManyTx(ctx, tx, jobs)
+			return err
+		})
+	}
+	return queue{write: write, run: func(ctx context.Context) error {
+		if err := client.Start(ctx); err != nil {
+			return err
+		}
+		<-client.Stopped()
+		return nil
+	}}, nil
+}

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func smallQueues(t *testing.T) queueOptions {
+	t.Helper()
+	o, err := parseQueues(strings.Fields("--events 50 --runs 1 --duration 50ms --lone-events 1 --embedded-kafka"))
+	require.NoError(t, err)
+	return o
+}
+
+func TestEveryQueueTakesEffectOnce(t *testing.T) {
+	r, err := compareQueues(t.Context(), smallQueues(t), t.Logf)
+	require.NoError(t, err)
+	require.False(t, r.trouble())
+	require.Len(t, r.Results, len(queueContenders()))
+	var shown strings.Builder
+	require.NoError(t, r.show(&shown))
+	for _, one := range r.Results {
+		require.Positive(t, one.Runs[0].EventsPerSecond)
+		require.Positive(t, one.Runs[0].LatencyMS)
+		require.Contains(t, shown.String(), one.Settings)
+	}
+}
+
+func TestAFaultyQueueIsTrouble(t *testing.T) {
+	faulty := queueContender{name: "faulty", open: func(_ context.Context, turn *queueTurn) (queue, error) {
+		return queue{run: func(context.Context) error { return nil }, write: func(ctx context.Context, numbers []int) error {
+			defer turn.took(len(numbers))
+			_, err := turn.pool.Exec(ctx, "insert into effects (n) select greatest(n, 1) from unnest($1::int[]) n", numbers)
+			return err
+		}}, nil
+	}}
+	o := smallQueues(t)
+	s := &stage{options: o.options, say: t.Logf}
+	var f queueFigures
+	require.NoError(t, s.serve(t.Context(), nil, func() (err error) {
+		f, err = s.takeQueue(t.Context(), o, faulty, 1)
+		return err
+	}))
+	require.Equal(t, []int{1, 1}, []int{f.Lost, f.Duplicated})
+	require.True(t, queueResults{Results: []queueResult{{Runs: []queueFigures{f}}}}.trouble())
+}

@@ -1,0 +1,251 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/tools/child"
+	"github.com/millrace-go/millrace/internal/tools/measure"
+)
+
+const (
+	flowInterval = time.Second / 200
+	// lonePause is longer than River's FetchCooldown, and no multiple of a contender's poll interval.
+	lonePause = 173 * time.Millisecond
+
+	ordersTableSQL  = "create table orders (n int primary key)"
+	effectsTableSQL = "create table effects (id bigserial, n int not null, at timestamptz not null default clock_timestamp())"
+	orderSQL        = "insert into orders values ($1)"
+	effectSQL       = "insert into effects (n) values ($1)"
+)
+
+// queue is a contender in its turn's database.
+type queue struct {
+	// write commits one business row and these events in one transaction.
+	write func(ctx context.Context, numbers []int) error
+	// run handles events until ctx ends. The handler inserts a row into effects, and then calls queueTurn.took.
+	run   func(ctx context.Context) error
+	close func() error // may be nil
+}
+
+type openQueue func(ctx context.Context, t *queueTurn) (queue, error)
+
+// queueFigures holds the measurements of one turn.
+type queueFigures struct {
+	EventsPerSecond float64 `json:"events_per_second"`         // of a backlog, from the first effect to the last
+	PostgresCPU     float64 `json:"postgres_cpu_us_per_event"` // at 200 a second, without that of the business transactions
+	LatencyMS       float64 `json:"p50_ms"`                    // from the writer's BEGIN to the end of the handler's insert
+	Lost            int     `json:"lost"`
+	Duplicated      int     `json:"duplicated"`
+	Reordered       int     `json:"reordered"`
+}
+
+// queueTurn is a turn whose contender runs in this process.
+type queueTurn struct {
+	*turn
+	queue
+
+	pool       *pgxpool.Pool // as large as that of pipeline.Open
+	postmaster int
+	logLevel   slog.LevelVar
+	written    int
+	handled    atomic.Int64
+	moved      chan struct{}
+}
+
+// takeQueue measures a backlog, a steady flow and lone events, and then checks the effects of all three.
+func (s *stage) takeQueue(ctx context.Context, o queueOptions, c queueContender, run int) (f queueFigures, err error) {
+	err = s.inQueueTurn(ctx, c.name, run, c.open, func(t *queueTurn) error {
+		if err := batches(o.events, func(numbers []int) error { return t.write(ctx, numbers) }); err != nil {
+			return err
+		}
+		t.written = o.events
+		if err := t.exec(ctx, "analyze", "checkpoint"); err != nil {
+			return err
+		}
+		running, stop := context.WithCancel(ctx)
+		defer stop()
+		group, running := errgroup.WithContext(running)
+		group.Go(func() error { return t.run(running) })
+		group.Go(func() error {
+			defer stop()
+			defer t.logLevel.Set(slog.LevelError + 1) // watermill-sql logs its own shutdown as an error
+			return t.measure(running, o, &f)
+		})
+		if err := group.Wait(); err != nil {
+			return err
+		}
+		return t.count(ctx, o.events, &f)
+	})
+	return f, err
+}
+
+// costWithoutEvents returns the cost of the writer's and the handler's transaction alone.
+func (s *stage) costWithoutEvents(ctx context.Context, o queueOptions, run int) (microseconds float64, err error) {
+	err = s.inQueueTurn(ctx, "application", run, openApplication, func(t *queueTurn) (err error) {
+		microseconds, err = t.cost(ctx, o.duration)
+		return err
+	})
+	return microseconds, err
+}
+
+func openApplication(_ context.Context, t *queueTurn) (queue, error) {
+	nothing := func(pgx.Tx) error { return nil }
+	return queue{write: func(ctx context.Context, numbers []int) error {
+		defer t.took(1)
+		return errors.Join(t.insertAnd(ctx, orderSQL, numbers[0], nothing), t.insertAnd(ctx, effectSQL, numbers[0], nothing))
+	}}, nil
+}
+
+func (s *stage) inQueueTurn(ctx context.Context, name string, run int, open openQueue, work func(*queueTurn) error) error {
+	return s.inTurn(ctx, name, run, func(base *turn) (err error) {
+		t := &queueTurn{turn: base, postmaster: s.postgres.PID(), moved: make(chan struct{}, 1)}
+		t.logLevel.Set(slog.LevelError)
+		if err := t.exec(ctx, ordersTableSQL, effectsTableSQL); err != nil {
+			return err
+		}
+		if t.pool, err = pgxpool.New(ctx, postgres.WithDefault(t.database.String(), "pool_max_conns", "24")); err != nil {
+			return err
+		}
+		defer t.pool.Close()
+		if t.queue, err = open(ctx, t); err != nil {
+			return err
+		}
+		if t.close != nil {
+			defer func() { err = errors.Join(err, t.close()) }()
+		}
+		return work(t)
+	})
+}
+
+func (t *queueTurn) measure(ctx context.Context, o queueOptions, f *queueFigures) (err error) {
+	if err := t.awaitHandled(ctx); err != nil {
+		return err
+	}
+	if err := t.exec(ctx, "vacuum analyze"); err != nil { // or the flow would pay for the backlog's autovacuum
+		return err
+	}
+	if f.PostgresCPU, err = t.cost(ctx, o.duration); err != nil {
+		return err
+	}
+	if f.LatencyMS, err = t.latency(ctx, o.lone); err != nil {
+		return err
+	}
+	// The lock waits for the last handler's commit, which a shutdown could prevent.
+	return t.exec(ctx, "begin; lock table effects in share mode; commit")
+}
+
+// cost warms the contender up, and returns PostgreSQL's processor time for each event of a steady flow.
+func (t *queueTurn) cost(ctx context.Context, duration time.Duration) (microseconds float64, err error) {
+	events := int(duration / flowInterval)
+	if err := t.flow(ctx, events/6); err != nil {
+		return 0, err
+	}
+	before := child.FamilyCPU(t.postmaster)
+	if err := t.flow(ctx, events); err != nil {
+		return 0, err
+	}
+	after := child.FamilyCPU(t.postmaster)
+	if before == nil || after == nil {
+		return 0, errors.New("the CPU time of PostgreSQL is known only on Linux")
+	}
+	return float64((*after - *before).Microseconds()) / float64(events), nil
+}
+
+// flow writes events at a fixed rate, and waits until they are handled.
+func (t *queueTurn) flow(ctx context.Context, events int) error {
+	var writers errgroup.Group
+	began := time.Now()
+	for i := range events {
+		if err := backoff.Sleep(ctx, time.Until(began.Add(time.Duration(i)*flowInterval))); err != nil {
+			return errors.Join(err, writers.Wait())
+		}
+		n := t.written
+		t.written++
+		writers.Go(func() error { return t.write(ctx, []int{n}) })
+	}
+	if err := writers.Wait(); err != nil {
+		return err
+	}
+	return t.awaitHandled(ctx)
+}
+
+func (t *queueTurn) latency(ctx context.Context, events int) (milliseconds float64, err error) {
+	all := make([]float64, events)
+	for i := range all {
+		if err := backoff.Sleep(ctx, lonePause); err != nil {
+			return 0, err
+		}
+		began := time.Now()
+		if err := t.flow(ctx, 1); err != nil {
+			return 0, err
+		}
+		all[i] = time.Since(began).Seconds() * 1000
+	}
+	return median(all), nil
+}
+
+// took counts handled events in memory, because asking the database would be measured too.
+func (t *queueTurn) took(events int) {
+	t.handled.Add(int64(events))
+	select {
+	case t.moved <- struct{}{}:
+	default:
+	}
+}
+
+func (t *queueTurn) awaitHandled(ctx context.Context) error {
+	for t.handled.Load() < int64(t.written) {
+		select {
+		case <-t.moved:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(patience):
+			return fmt.Errorf("only %d of %d events were handled", t.handled.Load(), t.written)
+		}
+	}
+	return nil
+}
+
+// count checks the committed effects, and takes the backlog's rate from their times.
+func (t *queueTurn) count(ctx context.Context, backlog int, f *queueFigures) error {
+	rows, err := t.pool.Query(ctx, "select n, at from effects order by id")
+	if err != nil {
+		return err
+	}
+	var (
+		effects measure.Tally
+		drain   measure.Meter
+		n       int
+		at      time.Time
+	)
+	_, err = pgx.ForEachRow(rows, []any{&n, &at}, func() error {
+		if effects.Add(n, n%aggregates, 0); n < backlog {
+			drain.Add(at)
+		}
+		return nil
+	})
+	_, f.EventsPerSecond = drain.Rate()
+	f.Lost, f.Duplicated, f.Reordered = t.written-effects.Distinct, effects.Duplicated, effects.Reordered
+	return err
+}
+
+// insertAnd runs a statement and then more in one transaction.
+func (t *queueTurn) insertAnd(ctx context.Context, statement string, n int, more func(pgx.Tx) error) error {
+	return pgx.BeginFunc(ctx, t.pool, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, statement, n); err != nil {
+			return err
+		}
+		return more(tx)
+	})
+}
