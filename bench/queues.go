@@ -22,13 +22,15 @@ type queueContender struct {
 }
 
 func queueContenders() []queueContender {
+	const brisk = 20 * time.Millisecond
 	return []queueContender{
 		{nameMillrace, "pipeline.Open on PostgreSQL alone, no other setting", true, millraceQueue{}.open},
 		{"millrace-slices", "the same with OnSlice, and one INSERT for a slice", true, millraceQueue{slices: true}.open},
 		{nameThroughKafka, "pipeline.Open on Kafka, no other setting", true, millraceQueue{kafka: true}.open},
 		{"watermill-sql", "batches of 1,000, a poll every 10 ms, the insert in the subscriber's transaction", true, openWatermillSQL},
 		{"river", "100 workers, JobCompleteTx", false, riverQueue{workers: 100}.open},
-		{"river-tuned", "2,000 workers, a FetchCooldown of 20 ms, JobCompleteTx", false, riverQueue{2000, 20 * time.Millisecond}.open},
+		{"river-tuned", "2,000 workers, a FetchCooldown of 20 ms, JobCompleteTx", false, riverQueue{workers: 2000, cooldown: brisk}.open},
+		{"river-idempotent", "the same with a unique key instead of JobCompleteTx", false, riverQueue{workers: 2000, cooldown: brisk, idempotent: true}.open},
 	}
 }
 

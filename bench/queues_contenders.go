@@ -144,6 +144,8 @@ func openWatermillSQL(_ context.Context, t *queueTurn) (queue, error) {
 type riverQueue struct {
 	workers  int
 	cooldown time.Duration
+	// idempotent relies on a unique key of the effect, so River can complete jobs in batches.
+	idempotent bool
 }
 
 func (r riverQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
@@ -155,13 +157,14 @@ func (r riverQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
 	if _, err := migrator.Migrate(ctx, rivermigrate.DirectionUp, nil); err != nil {
 		return queue{}, err
 	}
+	if r.idempotent {
+		if err := t.exec(ctx, "create unique index on effects (n)"); err != nil {
+			return queue{}, err
+		}
+	}
 	workers := river.NewWorkers()
 	river.AddWorker(workers, river.WorkFunc(func(ctx context.Context, job *river.Job[change]) error {
-		return t.insertAnd(ctx, effectSQL, job.Args.Event, func(tx pgx.Tx) error {
-			t.took(1)
-			_, err := river.JobCompleteTx[*riverpgxv5.Driver](ctx, tx, job)
-			return err
-		})
+		return r.work(ctx, t, job)
 	}))
 	client, err := river.NewClient(driver, &river.Config{
 		Queues:  map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: r.workers}},
@@ -187,4 +190,17 @@ func (r riverQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
 		<-client.Stopped()
 		return nil
 	}}, nil
+}
+
+func (r riverQueue) work(ctx context.Context, t *queueTurn, job *river.Job[change]) error {
+	if r.idempotent {
+		defer t.took(1)
+		_, err := t.pool.Exec(ctx, effectSQL+" on conflict do nothing", job.Args.Event)
+		return err
+	}
+	return t.insertAnd(ctx, effectSQL, job.Args.Event, func(tx pgx.Tx) error {
+		t.took(1)
+		_, err := river.JobCompleteTx[*riverpgxv5.Driver](ctx, tx, job)
+		return err
+	})
 }

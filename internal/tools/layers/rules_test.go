@@ -30,7 +30,7 @@ var bans = []ban{
 		never: "github.com/spf13 github.com/knadh/koanf",
 	},
 	{
-		why: "a library uses watermill.LoggerAdapter and the standard errors, and asserts nothing", in: ".", except: notLibraries,
+		why: "a library uses watermill.LoggerAdapter and the standard errors, and asserts nothing", in: ".", except: notLibraries + " ./bench",
 		never: "log github.com/pkg/errors github.com/stretchr/testify",
 	},
 	{
