@@ -48,6 +48,13 @@ func awaitTrue(t *testing.T, db *sql.DB, query string) {
 	require.Eventually(t, func() bool { return testkit.Scan[bool](t, db, query) }, time.Minute, 20*time.Millisecond, query)
 }
 
+func startConsole(t *testing.T, environment []string) *relay {
+	t.Helper()
+	console := startRelayWith(t, environment, "--roles", "console,replay", "--console-listen", "127.0.0.1:0")
+	console.base = regexp.MustCompile(`Console is open.*(http://[\d.:]+)/`).FindStringSubmatch(console.text())[1]
+	return console
+}
+
 func TestOperatePostgresAlone(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
@@ -85,6 +92,9 @@ func TestOperatePostgresAlone(t *testing.T) {
 	assert.Contains(t, withoutKafka(t, scrape.Body.String()), "millrace_group_members"+labels+"1")
 	assert.Contains(t, operate("lag --json"), `"reader"`)
 	assert.NotContains(t, operate("top --interval 100ms"), "not running")
+	console := startConsole(t, operating)
+	assert.Regexp(t, "(?s)up to date.*Read by", page(console, "/consumers"))
+	console.stop(syscall.SIGTERM, 0)
 
 	stop()
 	commit(t, db, "orders", "c", "d", "e")
@@ -122,15 +132,22 @@ func TestOperatePostgresAlone(t *testing.T) {
 		assert.Contains(t, says(t, operating, 2, line), "PostgreSQL is the broker")
 	}
 
-	console := startRelayWith(t, operating, "--roles", "console,replay", "--console-listen", "127.0.0.1:0")
-	console.base = regexp.MustCompile(`Console is open.*(http://[\d.:]+)/`).FindStringSubmatch(console.text())[1]
+	for _, role := range []migrations.Purpose{migrations.Reconcile, migrations.Retention} {
+		upkeep := startRelayWith(t, as(role), "--roles", string(role))
+		assert.Contains(t, page(upkeep, "/metrics"), "millrace_group_lag"+labels+"3", role)
+		awaitTrue(t, db, "select exists (select from millrace.ledger_run where balanced)")
+		upkeep.stop(syscall.SIGTERM, 0)
+		assert.NotContains(t, withoutKafka(t, upkeep.text()), "ERROR")
+	}
+
+	console = startConsole(t, operating) // with no cached reading
 	assert.Contains(t, page(console, "/"), "Consumer mails is not running; 3 events wait")
 	for path := range strings.FieldsSeq("consumers failures event?id=bad event?id=e search outbox reconciliation retention jobs audit consumer-pause?consumer=mails dlq-replay?consumer=mails") {
 		page(console, "/"+path)
 	}
 	console.stop(syscall.SIGTERM, 0)
 
-	says(t, []string{"MILLRACE_DATABASE_URL=" + dsn}, 0, "retention forget --consumer mails --topic orders --reason gone --yes")
+	says(t, []string{"MILLRACE_DATABASE_URL=" + dsn}, 0, "retention forget mails --reason gone")
 	assert.NotContains(t, page(r, "/metrics"), "millrace_group_lag")
 	r.stop(syscall.SIGTERM, 0)
 	assert.NotContains(t, withoutKafka(t, r.text()), "ERROR")
