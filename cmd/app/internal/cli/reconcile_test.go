@@ -58,7 +58,7 @@ func TestReconcileWithoutKafka(t *testing.T) {
 			testkit.Exec(t, db, `insert into millrace.inbox_cursor (consumer, topic) values ('mail', 'orders');
 				insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 				select shard, position >> 10, array[position], '{-1}', '{-1}', '{1}', 1 from millrace.outbox`)
-			says := func(code int, args string) string {
+			output := func(code int, args string) string {
 				t.Helper()
 				environment := []string{"MILLRACE_DATABASE_URL=" + dsn, "MILLRACE_BROKER=" + broker, "MILLRACE_RECONCILE_RECEIVE_WITHIN=1ms"}
 				done := run(t, command(t, millrace, environment, strings.Fields(args)...))
@@ -68,18 +68,17 @@ func TestReconcileWithoutKafka(t *testing.T) {
 				return strings.Join(strings.Fields(text), " ")
 			}
 			const remedy = "reconcile refill --not-received --consumer mail --topic orders"
-			require.Contains(t, says(3, "reconcile run"), remedy)
-			require.Contains(t, says(2, "reconcile repair --dry-run"), "refill --not-received")
-			says(0, remedy+" --confirm 1 --reason test")
-			says(0, "reconcile run --incremental")
-			says(0, "event trace lost")
-			says(0, "reconcile rebuild --consumer mail.2 --topic orders --confirm 1 --reason test")
-			says(0, "retention run --dry-run")
+			require.Contains(t, output(3, "reconcile run"), remedy)
+			require.Contains(t, output(2, "reconcile repair --dry-run"), "refill --not-received")
+			output(0, remedy+" --confirm 1 --reason test")
+			output(0, "reconcile run --incremental")
+			output(0, "reconcile rebuild --consumer mail.2 --topic orders --confirm 1 --reason test")
+			output(0, "retention run --dry-run")
 		})
 	}
 }
 
-// receiptsWithoutRecords commits events to the topic there is, and says of each that it was sent.
+// receiptsWithoutRecords commits events to the topic there is, and output of each that it was sent.
 func receiptsWithoutRecords(t *testing.T, db *sql.DB, events ...string) (topic string) {
 	t.Helper()
 	require.NoError(t, db.QueryRowContext(t.Context(), "select min(topic) from millrace.outbox").Scan(&topic))

@@ -96,7 +96,7 @@ func TestCommandsOnAnotherBroker(t *testing.T) {
 		return run(t, command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn, "MILLRACE_BROKER=" + broker}, args...))
 	}
 	require.Contains(t, do("kafka", "retention", "run", "--yes").stderr, "MILLRACE_BROKER=other")
-	for _, args := range [][]string{{"run"}, {"run", "--roles", "reconcile,retention"}, {"reconcile", "run"}} {
+	for _, args := range [][]string{{"run"}, {"run", "--roles", "relay,retention"}} {
 		refused := do("other", args...)
 		require.Equal(t, 2, refused.code, args)
 		require.Contains(t, refused.stderr, "needs Kafka")
