@@ -288,6 +288,17 @@ func TestMissingEventsAreExplainedOrSentAgain(t *testing.T) {
 	require.NotContains(t, s.get("reconciliation"), "reconcile-explain")
 }
 
+func TestEventsThatWereNotReceivedNameTheirRefill(t *testing.T) {
+	s := newSite(t, 1)
+	s.exec("delete from millrace.inbox; update millrace.outbox_receipt_batch set kafka_partitions = '{-1}', kafka_offsets = '{-1}', sent_at = now() - interval '2 hours'")
+	topic := s.value("select topic from millrace.outbox")
+	l, err := ledger.New(s.db, ledger.Config{OtherBroker: true, Consumers: []ledger.Consumer{{Name: "mail", Topics: []string{topic}}}}, nil)
+	require.NoError(t, err)
+	_, err = l.Run(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, s.get("reconciliation"), "refill --not-received --consumer mail --topic "+topic)
+}
+
 func TestRetentionIsCountedAndNothingDeleted(t *testing.T) {
 	s := newSite(t, 20)
 	s.exec("insert into millrace.audit (at, actor, action, subject, reason) values (now() - interval '2 years', '', '', '', '')")

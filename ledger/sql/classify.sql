@@ -42,15 +42,16 @@
   select e.*, r.sent_at, r.shard is not null or x.shard is not null as acknowledged, coalesce(x.topic, r.topic, e.topic) as sent_topic,
          case when x.shard is not null then x.partition else r.partition end as partition,
          case when x.shard is not null then x."offset" else r."offset" end as "offset",
-         coalesce(x.sent_at, r.sent_at) as placed_at,
-         r.xid = e.xid as restored, -- only an archive's event shares its transaction with its receipt
+         coalesce(x.sent_at, r.sent_at) as placed_at, a.restored,
          -- Where there is no record to find, the receipt stands for it.
          (get_bit(z.bits, e.position & 8191) = 1
-          or r.sent_at <= (select ($8::text::jsonb ->> 'trusted_until')::timestamptz) and (r."offset" is null or r.xid = e.xid)) is true as seen_now
+          or r.sent_at <= (select ($8::text::jsonb ->> 'trusted_until')::timestamptz) and (r."offset" is null or a.restored)) is true as seen_now
     from e
     left join receipts r on r.shard = e.shard and r.position = e.position
     left join resent x on x.shard = e.shard and x.position = e.position
     left join found_bits z on z.block = e.position >> 13
+   -- A restored event shares its transaction with its receipt.
+   cross join lateral (select (r.xid = e.xid and e.created_at < (select restored_until from {{schema}}.ledger_control)) is true as restored) a
 ), placed as (
   -- An earlier run found the record of each event in the proof, unless an exception says otherwise.
   select e.*, p.first, p.behind, p.compacted,
