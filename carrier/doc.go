@@ -1,4 +1,4 @@
-// Package carrier lets Debezium take the outbox's events to Kafka in place of relays.
+// Package carrier lets Debezium take the outbox's events to Kafka in place of relays, and moves an outbox from PostgreSQL to Kafka.
 //
 // Switch changes the carrier in either direction while writers and consumers work. Receipts learns from the topics which events
 // have arrived, so that statistics, reconciliation and retention work as with a relay. Package pipeline and "millrace run" include it.
@@ -8,4 +8,6 @@
 //
 // Under Debezium the database refuses a relay, a deliver_at in the future, a pause and the discard of a pending event, each with
 // outbox.ErrCarrier. Timers work. The server needs wal_level=logical; PostgreSQL 14 is enough, because no row filter is used.
+//
+// SwitchToKafka is for an outbox whose broker is PostgreSQL. It needs no Debezium.
 package carrier

@@ -23,7 +23,6 @@ import (
 	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -35,8 +34,6 @@ const (
 	patience = time.Minute
 	tick     = 20 * time.Millisecond
 )
-
-var by = inbox.By{Actor: "operator", Reason: "test"}
 
 // shop is a database with a topic, on a server with wal_level=logical. Its owner is no superuser.
 type shop struct {

@@ -87,6 +87,7 @@ func ReadStatus(ctx context.Context, db *sql.DB, schema string) (Status, error) 
 type facts struct {
 	Status
 
+	Broker              string `json:"broker"`
 	RecordedPublication string `json:"recorded_publication"`
 	RecordedSlot        string `json:"recorded_slot"`
 	RecordedSlotExists  bool   `json:"recorded_slot_exists"`

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
@@ -106,19 +105,14 @@ type Switched struct {
 // error. An interrupted switch to Debezium may leave its slot, which Status reports and a switch in either direction takes care of.
 func Switch(ctx context.Context, db *sql.DB, config SwitchConfig, by inbox.By) (Switched, error) {
 	config.setDefaults()
-	err := config.Validate()
-	if !config.DryRun {
-		err = errors.Join(err, by.Validate())
-	}
-	if db == nil {
-		err = errors.Join(err, errors.New("the database is missing"))
-	}
-	if err != nil {
+	s := &switching{SwitchConfig: config, steps: steps{db: db, by: by, schema: config.Schema, timeout: config.Timeout, refusal: ErrObstacles}}
+	if err := errors.Join(config.Validate(), s.validate(config.DryRun)); err != nil {
 		return Switched{}, fmt.Errorf("carrier: switch: %w", err)
 	}
-	s := &switching{SwitchConfig: config, db: db, by: by}
-	s.result = Switched{To: config.To, DryRun: config.DryRun, Obstacles: []string{}, Remains: []string{}}
-	if err := s.run(ctx); err != nil {
+	s.result = Switched{To: config.To, DryRun: config.DryRun, Remains: []string{}}
+	err := s.run(ctx)
+	s.result.Obstacles = append([]string{}, s.found...)
+	if err != nil {
 		return s.result, fmt.Errorf("carrier: switch to %s: %w", config.To, err)
 	}
 	return s.result, nil
@@ -127,10 +121,8 @@ func Switch(ctx context.Context, db *sql.DB, config SwitchConfig, by inbox.By) (
 // switching is the state of one call of Switch.
 type switching struct {
 	SwitchConfig
-	db       *sql.DB
-	by       inbox.By
-	deadline time.Time
-	result   Switched
+	steps
+	result Switched
 }
 
 func (s *switching) run(ctx context.Context) error {
@@ -222,24 +214,13 @@ func (s *switching) toRelay(ctx context.Context, f facts, found obstacles) error
 	return nil
 }
 
-// refuse returns ErrObstacles if there are any.
-func (s *switching) refuse(found obstacles) error {
-	if len(found) == 0 {
-		return nil
-	}
-	s.result.Obstacles = found
-	return fmt.Errorf("%w:\n  %s", ErrObstacles, strings.Join(found, "\n  "))
-}
-
 func (s *switching) facts(ctx context.Context, db postgres.Querier) (facts, error) {
 	return readFacts(ctx, db, s.Schema, s.Publication, s.Slot)
 }
 
 // waiting also notes the number of unsent events in the result.
 func (s *switching) waiting(ctx context.Context, db postgres.Querier) (w waiting, err error) {
-	err = scanJSON(postgres.QueryRow(ctx, db, s.query(unsettledSQL+waitingSQL)), &w)
+	w, err = s.readWaiting(ctx, db)
 	s.result.Unsent = w.Unsent
 	return w, err
 }
-
-func (s *switching) query(statement string) string { return postgres.Statement(statement, s.Schema) }

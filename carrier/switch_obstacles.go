@@ -51,6 +51,7 @@ func (w waiting) obstacles() (o obstacles) {
 
 // obstacles lists what keeps Debezium from using this server, publication and slot.
 func (f facts) obstacles() (o obstacles) {
+	o.add(f.Broker == BrokerPostgres, "PostgreSQL is the broker, and Debezium sends only to Kafka. First run: millrace broker switch kafka")
 	o.add(f.WALLevel != "logical", "%s", f.needsLogical())
 	o.add(f.Carrier == Debezium && (f.Publication != f.RecordedPublication || f.Slot != f.RecordedSlot),
 		"Debezium uses publication %s and slot %s. To change them, switch to the relay first", f.RecordedPublication, f.RecordedSlot)

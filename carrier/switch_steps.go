@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
 var (
@@ -164,57 +163,4 @@ func (s *switching) lock(ctx context.Context, tx *sql.Tx) (facts, error) {
 		return facts{}, err
 	}
 	return s.facts(ctx, tx)
-}
-
-// inTransaction runs a step, and repeats it until the deadline while others are in its way.
-func (s *switching) inTransaction(ctx context.Context, step func(context.Context, *sql.Tx) error) error {
-	for {
-		err := s.try(ctx, step)
-		var inTheWay string
-		switch state := postgres.State(err); {
-		case state == postgres.LockNotAvailable, state == postgres.Deadlock:
-			inTheWay = "an open transaction holds the outbox. Find it with: millrace doctor"
-		case errors.Is(err, errConnectorBehind):
-			inTheWay = err.Error()
-		default:
-			return err
-		}
-		if time.Now().After(s.deadline) {
-			return s.refuse(obstacles{fmt.Sprintf("after %s, %s", s.Timeout, inTheWay)})
-		}
-		if err := backoff.Sleep(ctx, retryPause); err != nil {
-			return err
-		}
-	}
-}
-
-func (s *switching) try(ctx context.Context, step func(context.Context, *sql.Tx) error) error {
-	tx, end, err := postgres.Begin(ctx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return err
-	}
-	defer end()
-	if err := s.execute(ctx, tx, stmt(limitsSQL, postgres.Milliseconds(postgres.SettleTimeout), postgres.Milliseconds(lockWait))); err != nil {
-		return err
-	}
-	if err := step(ctx, tx); err != nil {
-		return err
-	}
-	return tx.Commit()
-}
-
-type statement struct {
-	template string
-	args     []any
-}
-
-func stmt(template string, args ...any) statement { return statement{template, args} }
-
-func (s *switching) execute(ctx context.Context, tx *sql.Tx, statements ...statement) error {
-	for _, one := range statements {
-		if _, err := tx.ExecContext(ctx, s.query(one.template), one.args...); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -2,11 +2,12 @@
 -- One row: JSON with the fields of facts. Reads catalogs and a few rows; index: outbox_parked_quarantined_idx.
 with c as (
   select coalesce(c.carrier, 'relay') as carrier, c.since, c.closed_at, c.publication as recorded_publication, c.slot as recorded_slot,
-         coalesce(nullif($1::text, ''), c.publication, $3::text) as publication, coalesce(nullif($2::text, ''), c.slot, $3::text) as slot
+         coalesce(nullif($1::text, ''), c.publication, $3::text) as publication, coalesce(nullif($2::text, ''), c.slot, $3::text) as slot,
+         to_jsonb(c) ->> 'broker' as broker -- older tables lack the column
     from (select) one left join {{schema}}.outbox_carrier c on true
 )
 select json_build_object(
-         'carrier', c.carrier, 'since', c.since, 'publication', c.publication, 'slot', c.slot,
+         'carrier', c.carrier, 'since', c.since, 'publication', c.publication, 'slot', c.slot, 'broker', c.broker,
          'recorded_publication', c.recorded_publication, 'recorded_slot', c.recorded_slot,
          'recorded_slot_exists', exists (select from pg_replication_slots
                                           where (slot_name, database, plugin) = (c.recorded_slot, current_database(), 'pgoutput')),

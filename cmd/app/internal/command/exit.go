@@ -224,7 +224,7 @@ func exitCode(err error) int {
 		return codeNotFound
 	case is(ErrConflict, inbox.ErrNotDead, inbox.ErrNotOpen, inbox.ErrCalling, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inbox.ErrNotStopped,
 		inbox.ErrPaused, job.ErrHalted, inbox.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,
-		outbox.ErrCarrier, carrier.ErrObstacles,
+		outbox.ErrCarrier, carrier.ErrObstacles, carrier.ErrBrokerStays,
 		outbox.ErrNotParked, outbox.ErrWrongState, outbox.ErrUnexpectedCount, outbox.ErrPaused, outbox.ErrConfirmed, migrations.ErrUnboundRole,
 		ledger.ErrRunning, ledger.ErrLost, ledger.ErrRepairHeld, ledger.ErrRepairLost, ledger.ErrPurged, retention.ErrHeld, retention.ErrTopicInUse, retention.ErrDifferent, retention.ErrUnpassed,
 		retention.ErrArchiveExists):

@@ -1,4 +1,4 @@
-// Package control has the commands that halt or hand over work and show who did: consumer, jobs, timers, calls, carrier and audit.
+// Package control has the commands that halt or hand over work and show who did: consumer, jobs, timers, calls, carrier, broker and audit.
 package control
 
 import (
@@ -27,7 +27,7 @@ type Commands struct {
 
 // New returns the commands.
 func (c Commands) New() []*cobra.Command {
-	return []*cobra.Command{c.newConsumer(), c.newJobs(), c.newTimers(), c.newCalls(), c.newAudit(), c.newCarrier()}
+	return []*cobra.Command{c.newConsumer(), c.newJobs(), c.newTimers(), c.newCalls(), c.newAudit(), c.newCarrier(), c.newBroker()}
 }
 
 // onDatabase completes a command that needs only the database.
