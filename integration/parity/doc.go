@@ -2,6 +2,7 @@
 //
 // Each scenario runs through six ways: Event.On, the same with Batch, Event.OnSlice, handlers.Call, Router.Handle, and a chain of package
 // middleware on a plain Watermill router. The tests use only the exported API, so a changed line is a change that users can see.
+// The table runs on Kafka, and with PostgreSQL as the broker.
 //
 //	go test -tags gate ./integration/parity
 //	go test -tags gate ./integration/parity -run 'TestParity/retry$/OnSlice'

@@ -212,7 +212,7 @@ func metadata(msg *message.Message) string {
 func (r *run) look() {
 	rows := testkit.Column[string](r.t, r.admin, `
 		select concat_ws(' ', event_id, state, 'attempts=' || attempts, 'deaths=' || nullif(deaths, 0), error_class)
-		  from millrace.inbox where consumer = $1 and event_id not like $2 order by kafka_offset`, r.name, warmUp+"%")
+		  from millrace.inbox where consumer = $1 and event_id not like $2 order by kafka_offset, event_id`, r.name, warmUp+"%")
 	if len(rows) == 0 {
 		rows = []string{"no row"}
 	}

@@ -71,7 +71,7 @@ func see(what, want string, differ ...difference) line { return line{what, want,
 
 func but(ways way, want string) difference { return difference{ways, want} }
 
-func (s scenario) expected(w way) map[string]string {
+func (s scenario) expected(w way, b broker) map[string]string {
 	all := map[string]string{}
 	for _, l := range s.want {
 		want := l.want
@@ -81,20 +81,24 @@ func (s scenario) expected(w way) map[string]string {
 			}
 		}
 		if want != "" {
-			all[l.what] = want
+			all[l.what] = b.translate(l.what, want)
 		}
 	}
 	return all
 }
 
 func TestParity(t *testing.T) {
+	compare(t, newKafkaTopic, slices.Concat(outcomes, laterRounds, retriesAfter, interruptions, identities, followUps, usersCode))
+}
+
+func compare(t *testing.T, newBroker func(*run) broker, scenarios []scenario) {
 	databases := map[way]database{}
 	for _, w := range ways {
 		db, dsn := testkit.MigratedDatabase(t)
 		testkit.Exec(t, db, "create table effect (n serial, consumer text, name text)")
 		databases[w] = database{db, dsn}
 	}
-	for _, s := range slices.Concat(outcomes, laterRounds, retriesAfter, interruptions, identities, followUps, usersCode) {
+	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			if !s.alone {
 				t.Parallel()
@@ -104,7 +108,8 @@ func TestParity(t *testing.T) {
 					if !s.alone {
 						t.Parallel()
 					}
-					assert.Equal(t, s.expected(w), play(t, s, w, databases[w]))
+					want, got := play(t, s, w, databases[w], newBroker)
+					assert.Equal(t, want, got)
 				})
 			}
 		})

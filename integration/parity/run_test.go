@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
@@ -40,17 +40,25 @@ const (
 
 var operator = inbox.By{Actor: "operator", Reason: "parity"}
 
+// broker holds the topic of one run.
+type broker interface {
+	send(records ...*kgo.Record) // as one batch, so that they arrive together
+	subscriber(consumer, topic string) (message.Subscriber, error)
+	committed() int64
+	translate(what, line string) string // makes a line of the table fit this broker
+}
+
 // run is one scenario on one way.
 type run struct {
 	scenario
+	broker
 	t   *testing.T
 	way way
 
 	admin, db    *sql.DB
 	network      *network
 	store        *inbox.Store // the operator's
-	client       *kgo.Client
-	topic, group string
+	topic        string
 	logger       *watermill.CaptureLoggerAdapter
 	outbox       *outbox.ContextPublisher
 	stopConsumer func() // nil while the consumer is stopped
@@ -65,12 +73,12 @@ type run struct {
 	calls map[string]int
 }
 
-// play runs a scenario and returns the observations.
-func play(t *testing.T, s scenario, w way, in database) map[string]string {
+// play runs a scenario and returns the expected and the actual observations.
+func play(t *testing.T, s scenario, w way, in database, newBroker func(*run) broker) (want, got map[string]string) {
 	r := &run{
 		scenario: s, t: t, way: w, admin: in.admin, network: &network{}, logger: watermill.NewCaptureLogger(), calls: map[string]int{},
-		topic: testkit.Topic(t, 1), group: testkit.Group(t), client: testkit.Client(t, kgo.ManualFlushing()),
 	}
+	r.broker = newBroker(r)
 	connector, err := pq.NewConnector(in.dsn)
 	require.NoError(t, err)
 	connector.Dialer(r.network)
@@ -87,7 +95,7 @@ func play(t *testing.T, s scenario, w way, in database) map[string]string {
 	r.stop()
 	r.look()
 	r.readTables()
-	return r.seen.lines(strings.NewReplacer(append(r.names, r.topic, "TOPIC")...), s.racing)
+	return s.expected(w, r.broker), r.seen.lines(strings.NewReplacer(append(r.names, r.topic, "TOPIC")...), s.racing)
 }
 
 func (r *run) warmUp() {
@@ -128,21 +136,6 @@ func withPayload(payload []byte, rec *kgo.Record) *kgo.Record {
 	return rec
 }
 
-// send writes the records as one batch, so that they arrive together.
-func (r *run) send(records ...*kgo.Record) {
-	written := kgo.AbortingFirstErrPromise(r.client)
-	for _, rec := range records {
-		rec.Topic = r.topic
-		r.client.Produce(r.t.Context(), rec, written.Promise())
-	}
-	require.NoError(r.t, r.client.Flush(r.t.Context()))
-	require.NoError(r.t, written.Err())
-	for _, rec := range records {
-		id := event.DeriveID(event.Delivery{Topic: r.topic, Offset: rec.Offset, Timestamp: rec.Timestamp}, rec.Value)
-		r.names = append(r.names, id, fmt.Sprintf("derived(record %d)", rec.Offset-r.skipped+1))
-	}
-}
-
 // deliver sends one record after the other, and waits until each is settled.
 func (r *run) deliver(records ...*kgo.Record) {
 	for _, rec := range records {
@@ -180,10 +173,7 @@ func (r *run) stop() {
 	r.stopConsumer()
 	r.stopConsumer = nil
 	r.until("the end of all deliveries", r.seen.idle)
-	offsets, err := kadm.NewClient(r.client).FetchOffsets(r.t.Context(), r.group)
-	require.NoError(r.t, err)
-	offset, _ := offsets.Lookup(r.topic, 0)
-	r.seen.add("committed", strconv.FormatInt(offset.At-r.skipped, 10))
+	r.seen.add("committed", strconv.FormatInt(r.committed()-r.skipped, 10))
 }
 
 // makeDue ends the delay of the parked events.

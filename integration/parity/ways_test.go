@@ -18,7 +18,6 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/router"
@@ -154,13 +153,6 @@ type ownRouter struct {
 
 func (o ownRouter) Close() error {
 	return errors.Join(o.Router.Close(), o.records.Close(), o.replays.Close())
-}
-
-func (r *run) subscriber(_, _ string) (message.Subscriber, error) {
-	return kafka.NewSubscriber(kafka.SubscriberConfig{
-		Connection: kafka.Connection{Brokers: testkit.Kafka(r.t)}, ConsumerGroup: r.group,
-		NackResendDelay: 10 * time.Millisecond, CloseTimeout: r.grace,
-	}, nil)
 }
 
 func (r *run) declared() handlers.Event[thing] {

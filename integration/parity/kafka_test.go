@@ -1,0 +1,60 @@
+//go:build gate
+
+package parity_test
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/kafka"
+)
+
+// kafkaTopic is a topic with one partition.
+type kafkaTopic struct {
+	r      *run
+	client *kgo.Client
+	group  string
+}
+
+func newKafkaTopic(r *run) broker {
+	r.topic = testkit.Topic(r.t, 1)
+	return kafkaTopic{r, testkit.Client(r.t, kgo.ManualFlushing()), testkit.Group(r.t)}
+}
+
+func (k kafkaTopic) send(records ...*kgo.Record) {
+	r := k.r
+	written := kgo.AbortingFirstErrPromise(k.client)
+	for _, rec := range records {
+		rec.Topic = r.topic
+		k.client.Produce(r.t.Context(), rec, written.Promise())
+	}
+	require.NoError(r.t, k.client.Flush(r.t.Context()))
+	require.NoError(r.t, written.Err())
+	for _, rec := range records {
+		id := event.DeriveID(event.Delivery{Topic: r.topic, Offset: rec.Offset, Timestamp: rec.Timestamp}, rec.Value)
+		r.names = append(r.names, id, fmt.Sprintf("derived(record %d)", rec.Offset-r.skipped+1))
+	}
+}
+
+func (k kafkaTopic) subscriber(_, _ string) (message.Subscriber, error) {
+	return kafka.NewSubscriber(kafka.SubscriberConfig{
+		Connection: kafka.Connection{Brokers: testkit.Kafka(k.r.t)}, ConsumerGroup: k.group,
+		NackResendDelay: 10 * time.Millisecond, CloseTimeout: k.r.grace,
+	}, nil)
+}
+
+func (k kafkaTopic) committed() int64 {
+	offsets, err := kadm.NewClient(k.client).FetchOffsets(k.r.t.Context(), k.group)
+	require.NoError(k.r.t, err)
+	offset, _ := offsets.Lookup(k.r.topic, 0)
+	return offset.At
+}
+
+func (kafkaTopic) translate(_, line string) string { return line }
