@@ -6,6 +6,9 @@
 //  2. No event is deleted while a consumer that Millrace could know of needs it.
 //  3. Every old row that stays has a reason that an operator is shown, with a command that ends it.
 //
+// A history that begins with the step "postgres" has PostgreSQL as its broker until the step "switch". Nothing in it damages the log,
+// so there a reported loss is a failure too.
+//
 // A failure prints its seed and a shortened history. To play other seeds, or one history with a log of each step:
 //
 //	YEARS=40 YEAR_SEED=100 go test -tags gate ./integration/year -run 'TestYears$'

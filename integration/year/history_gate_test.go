@@ -72,7 +72,21 @@ type dice struct {
 }
 
 func generate(seed uint64) history {
-	d := dice{rand.New(rand.NewPCG(seed, 0)), map[string]string{}}
+	return dice{rand.New(rand.NewPCG(seed, 0)), map[string]string{}}.year()
+}
+
+// generateOnPostgres makes a history that begins with PostgreSQL as the broker. Three of four switch to Kafka, at any step of an episode.
+func generateOnPostgres(seed uint64) history {
+	d := dice{rand.New(rand.NewPCG(seed, 1)), map[string]string{}}
+	h := slices.Concat(history{"postgres"}, d.year())
+	if seed%4 == 0 {
+		return h
+	}
+	at := yearSteps/4 + d.IntN(yearSteps/2)
+	return slices.Concat(h[:at], history{"try-switch"}, h[at:at+2], history{"switch", "add books " + d.topicOf[books]}, h[at+2:])
+}
+
+func (d dice) year() history {
 	h := history{"keep " + d.pick("14", "14", "60", "forever"), "topics " + d.pick("7", "7", "forever"), "ids " + d.pick("on", "on", "off")}
 	for _, consumer := range consumers {
 		d.topicOf[consumer] = d.pick(topics...)

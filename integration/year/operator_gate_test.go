@@ -32,13 +32,7 @@ func (w *world) millrace(home, format string, args ...any) (out string, code int
 	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, w.command)
-	cmd.Env = []string{
-		"MILLRACE_DATABASE_URL=" + w.address(home), "MILLRACE_KAFKA_BROKERS=" + strings.Join(w.broker.ListenAddrs(), ","), "USER=operator",
-		fmt.Sprint("MILLRACE_RETENTION_ACCEPT_UNLIMITED_TOPICS=", w.broker.forever),
-	}
-	if home == shop {
-		cmd.Env = append(cmd.Env, "MILLRACE_PEERS_"+strings.ToUpper(peer)+"_DATABASE_URL="+w.address(peer))
-	}
+	cmd.Env = w.environment(home)
 	for _, word := range strings.Fields(line) {
 		if strings.HasPrefix(word, "MILLRACE_") {
 			cmd.Env = append(cmd.Env, word)
@@ -55,6 +49,18 @@ func (w *world) millrace(home, format string, args ...any) (out string, code int
 		fail(stepFailed, "millrace %s: %v: %s", line, err, &stderr)
 	}
 	return string(stdout), code
+}
+
+func (w *world) environment(home string) []string {
+	all := []string{"MILLRACE_DATABASE_URL=" + w.address(home), "USER=operator"}
+	if home == shop && w.onPostgres {
+		return append(all, "MILLRACE_BROKER=postgres")
+	}
+	if home == shop {
+		all = append(all, "MILLRACE_PEERS_"+strings.ToUpper(peer)+"_DATABASE_URL="+w.address(peer))
+	}
+	return append(all, "MILLRACE_KAFKA_BROKERS="+strings.Join(w.broker.ListenAddrs(), ","),
+		fmt.Sprint("MILLRACE_RETENTION_ACCEPT_UNLIMITED_TOPICS=", w.broker.forever))
 }
 
 func (w *world) setPaused(c *consumer, paused bool) {
@@ -81,7 +87,7 @@ func (w *world) retireTopic(topic string) {
 		}
 	}
 	w.broker.remove(topic)
-	w.oracle.disturbed[topic] = true
+	w.oracle.disturbed[topic] = w.oracle.disturbed[topic] || !w.onPostgres
 	for _, home := range homes {
 		w.millrace(home, "retention forget-topic %s --override --reason year", topic)
 	}
@@ -130,6 +136,9 @@ func (w *world) purge(home string, override bool) {
 }
 
 func (w *world) ledger(home string) *ledger.Ledger {
+	if w.onPostgres {
+		return must(ledger.New(w.db[home].DB, ledger.Config{}, nil))
+	}
 	config := ledger.Config{Connection: kafka.Connection{Brokers: w.broker.ListenAddrs()}}
 	if home == shop {
 		config.Peers = []ledger.Peer{{Name: peer, DB: w.db[peer].DB}}
@@ -217,6 +226,9 @@ func (w *world) upkeep() {
 			}
 			if home == shop {
 				config.Outbox, config.Archive, config.Peers = w.keep, w.archive, []string{peer}
+			}
+			if w.onPostgres {
+				config = retention.Config{Yield: true, Outbox: w.keep, Archive: w.archive}
 			}
 			result, err := must(retention.NewCleaner(w.db[home].DB, config, nil)).Clean(w.t.Context())
 			w.log("    %s: deleted %v, kept %v, error %v", home, result.Deleted, result.Kept, err)

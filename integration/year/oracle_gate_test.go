@@ -18,6 +18,7 @@ const (
 	silentFault  rule = "an effect is missing or doubled, and Millrace reports nothing"
 	earlyDelete  rule = "an event was deleted while it was needed"
 	eternalRow   rule = "an old row stays, and no command ends it"
+	falseAlarm   rule = "a finding reports a loss in the log, and there is none"
 	stepFailed   rule = "a step failed"
 	day               = 24 * time.Hour
 	skipsAreKept      = 13 * day // a little less than the shortest dedup window
@@ -50,6 +51,7 @@ type fact struct {
 	second              bool // of the type that not every release routes
 	written             time.Duration
 	sent                bool
+	onlyInLog           bool // it was sent while PostgreSQL was the broker, and never to Kafka
 	givenUp             bool // it was erased, or its topic retired
 	missed              bool // a run reported that its record is lost, and nobody has sent it again or explained that
 }
@@ -102,14 +104,32 @@ func (o *oracle) declared(consumer, topic string, second bool) {
 	o.readers[consumer] = reader{topic: topic, second: second}
 }
 
+func (o *oracle) event(id string) *fact {
+	return o.events[slices.IndexFunc(o.events, func(e *fact) bool { return e.id == id })]
+}
+
+// logged is sent for the log in PostgreSQL, which the peer cannot read.
+func (o *oracle) logged(id string) {
+	e := o.event(id)
+	if e.sent {
+		return
+	}
+	for _, consumer := range consumersOf(shop) {
+		if r := o.readers[consumer]; r.topic == e.topic {
+			o.owe(consumer, e).waived = r.forgotten
+		}
+	}
+	e.sent, e.onlyInLog = true, true
+}
+
 func (o *oracle) sent(id string) {
-	e := o.events[slices.IndexFunc(o.events, func(e *fact) bool { return e.id == id })]
+	e := o.event(id)
 	for consumer, r := range o.readers {
 		if r.topic == e.topic && !e.sent {
 			o.owe(consumer, e).waived = r.forgotten
 		}
 	}
-	e.sent, e.missed = true, false
+	e.sent, e.onlyInLog, e.missed = true, false, false
 }
 
 func (o *oracle) owe(consumer string, e *fact) *debt {
@@ -181,6 +201,13 @@ func (f finding) covers(consumer string, e *fact) bool {
 // reconciled checks the first rule for missing effects. namesSkips asks whether doctor tells of a consumer's skipped events.
 func (o *oracle) reconciled(open []finding, namesSkips func(consumer string) bool) {
 	o.stale = false
+	for _, f := range open {
+		handled := pair{f.consumer, f.event}
+		if f.kind == "not_received" && o.effects[handled] > 0 && !o.debts[handled].purged ||
+			f.kind == "missing_in_topic" && slices.ContainsFunc(o.events, func(e *fact) bool { return e.id == f.event && e.onlyInLog }) {
+			fail(falseAlarm, "%v", f)
+		}
+	}
 	for _, e := range o.events {
 		e.missed = e.missed || !o.inTopic[e.id] && slices.ContainsFunc(open, func(f finding) bool { return f.covers("", e) })
 	}
@@ -288,6 +315,10 @@ func (o *oracle) backUp(home string) (restored func()) {
 	for _, d := range o.debts {
 		failed[d] = d.failed
 	}
+	sent := map[*fact]bool{}
+	for _, e := range o.events {
+		sent[e] = e.sent
+	}
 	return func() {
 		for _, consumer := range consumersOf(home) {
 			o.owed(consumer, func(_ *fact, d *debt) { d.due, d.failed = false, failed[d] })
@@ -301,6 +332,17 @@ func (o *oracle) backUp(home string) (restored func()) {
 		o.stale = true
 		for _, e := range o.events {
 			e.missed = e.missed && home != shop
+			if home == shop && e.onlyInLog && !sent[e] { // the restore takes back the sending together with the effects
+				e.sent, e.onlyInLog = false, false
+				maps.DeleteFunc(o.debts, func(p pair, _ *debt) bool { return p.event == e.id })
+			}
 		}
+	}
+}
+
+// switchedAgain follows the switch of a restored database. Its consumers could not read Kafka's records until now.
+func (o *oracle) switchedAgain() {
+	for _, consumer := range consumersOf(shop) {
+		o.owed(consumer, func(e *fact, d *debt) { d.due = d.due && e.onlyInLog })
 	}
 }

@@ -50,7 +50,7 @@ func (w *world) work(s shift) {
 	}
 	var running []*consumer
 	for _, name := range consumers {
-		if c := w.consumers[name]; c.deployed && !s.relayOnly {
+		if c := w.consumers[name]; c.deployed && !s.relayOnly && (homeOf(name) == shop || !w.onPostgres) {
 			w.broker.create(c.topic)
 			running = append(running, c)
 		}
@@ -76,6 +76,9 @@ func (w *world) work(s shift) {
 }
 
 func (w *world) readTopics(ctx context.Context) {
+	for _, id := range w.sentToLog() {
+		w.oracle.logged(id)
+	}
 	for _, topic := range topics {
 		for _, r := range w.broker.read(ctx, topic, w.now) {
 			w.oracle.sent(r.eventID)
@@ -90,11 +93,15 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 		if home == peer && len(p.consumers) == 0 {
 			continue
 		}
-		p.Pipeline = must(pipeline.Open(ctx, w.address(home)+"&pool_max_conns=5", pipeline.Config{
+		config := pipeline.Config{
 			Brokers: w.broker.ListenAddrs(), ConsumeOnly: home == peer, ReplayInterval: 200 * time.Millisecond,
 			Upkeep:     pipeline.UpkeepConfig{Mode: pipeline.UpkeepOff},
 			Subscriber: kafka.SubscriberConfig{CommitInterval: 100 * time.Millisecond},
-		}, logger))
+		}
+		if w.onPostgres {
+			config.Broker, config.Brokers = pipeline.Postgres, nil
+		}
+		p.Pipeline = must(pipeline.Open(ctx, w.address(home)+"&pool_max_conns=5", config, logger))
 		defer p.Close()
 		for _, c := range p.consumers {
 			check(c.mount(p.Pipeline, s.releases[c.name]))
@@ -110,7 +117,7 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 	}
 
 	for _, p := range processes {
-		await(ctx, func() string { return p.behind(ctx, w.broker, false) })
+		await(ctx, func() string { return p.behind(ctx, w, false) })
 	}
 	w.write(s.topic, s.events, s.format)
 	unsent := func() string {
@@ -118,7 +125,7 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 	}
 	await(ctx, unsent)
 	for _, p := range processes {
-		await(ctx, func() string { return p.behind(ctx, w.broker, true) })
+		await(ctx, func() string { return p.behind(ctx, w, true) })
 		for _, c := range p.consumers {
 			if !c.paused && !s.releases[c.name].leavesEvents() {
 				await(ctx, func() string {
@@ -132,19 +139,33 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 }
 
 // behind names a consumer that lacks a partition or, with toEnd, has records left to read.
-func (p process) behind(ctx context.Context, b *broker, toEnd bool) string {
+func (p process) behind(ctx context.Context, w *world, toEnd bool) string {
 	for _, c := range p.consumers {
 		stats, err := p.ConsumerStats()[c.name](ctx)
-		if err != nil || len(stats) < partitions {
+		ends := w.ends(c.topic)
+		if err != nil || len(stats) < len(ends) {
 			return fmt.Sprintf("%s has %d partitions: %v", c.name, len(stats), err)
 		}
 		for _, s := range stats {
-			if end := b.PartitionInfo(c.topic, s.Partition).HighWatermark; toEnd && !c.paused && s.Handled < end {
+			if end := ends[s.Partition]; toEnd && !c.paused && s.Handled < end {
 				return fmt.Sprintf("%s stands at offset %d of %d in partition %d", c.name, s.Handled, end, s.Partition)
 			}
 		}
 	}
 	return ""
+}
+
+// ends returns the end of each partition. The log in PostgreSQL counts as one partition.
+func (w *world) ends(topic string) []int64 {
+	ends := make([]int64, partitions)
+	if w.onPostgres {
+		check(w.db[shop].QueryRow("select millrace.log_end($1)", topic).Scan(&ends[0]))
+		return ends[:1]
+	}
+	for _, p := range w.broker.PartitionInfos(topic) {
+		ends[p.Partition] = p.HighWatermark
+	}
+	return ends
 }
 
 // await waits until left describes no more work. It asks less often the longer that takes, so that asking does not slow the work.

@@ -50,6 +50,8 @@ type world struct {
 	broker *broker
 	db     map[string]*database
 
+	onPostgres bool // PostgreSQL is the shop's broker, so the peer gets no events
+
 	now       time.Duration // since the year began
 	consumers map[string]*consumer
 	keep      time.Duration // the shop's age of events; with any other than the default, it archives them too
@@ -89,6 +91,9 @@ func (w *world) take(step string) {
 	began := time.Now()
 	w.log("day %d: %s", w.now/day, step)
 	w.pass(betweenSteps)
+	if w.onPostgres && !appliesOnPostgres(step) {
+		return
+	}
 	words := append(strings.Fields(step), "", "")
 	verb, name := words[0], words[1]
 	n, _ := strconv.Atoi(words[2])
@@ -185,6 +190,12 @@ func (w *world) changeTopic(verb, topic string, n int) {
 func (w *world) changeInstallation(verb, word string) {
 	days, _ := strconv.Atoi(word)
 	switch verb {
+	case "postgres":
+		w.beginOnPostgres()
+	case "try-switch":
+		w.trySwitch()
+	case "switch":
+		w.switchToKafka()
 	case "keep":
 		if w.keep = time.Duration(days) * day; word == "forever" {
 			w.keep = retention.Forever
@@ -253,7 +264,7 @@ func (w *world) reconnect(change func()) {
 
 func (w *world) backUp(home string) {
 	w.reconnect(func() { w.copyDatabase(home, home+"_backup") })
-	restored, cleanedAt, paused := w.oracle.backUp(home), w.cleanedAt, map[string]bool{}
+	restored, cleanedAt, onPostgres, paused := w.oracle.backUp(home), w.cleanedAt, w.onPostgres, map[string]bool{}
 	for _, name := range consumersOf(home) {
 		paused[name] = w.consumers[name].paused
 	}
@@ -266,6 +277,9 @@ func (w *world) backUp(home string) {
 		}
 		if home == shop {
 			w.cleanedAt = cleanedAt
+		}
+		if onPostgres && !w.onPostgres {
+			w.switchAgain()
 		}
 	}
 }
@@ -283,6 +297,9 @@ func (w *world) observe() {
 		for _, r := range records {
 			s.inTopic[r.eventID] = true
 		}
+	}
+	for _, id := range w.sentToLog() {
+		s.inTopic[id] = true
 	}
 	w.oracle.saw(s)
 }

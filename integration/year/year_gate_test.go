@@ -34,12 +34,16 @@ func TestYearsThatNeedAMend(t *testing.T) {
 			"a late repair repeats no effect in a peer",
 			"add books orders; truncate-read orders 4; reconcile; write orders 8; days 13; pause books; repair; days 2; upkeep; resume books; work",
 		},
+		{"the switch waits for a paused consumer", "postgres; add mail orders; pause mail; write orders 4; switch; resume mail; work; upkeep"},
+		{"an owed skip outlives the switch", "postgres; add mail orders; rollback mail; write orders 4; route mail; switch; days 16; upkeep; upkeep"},
+		{"the log waits for no later consumer", "postgres; write orders 4; switch; add mail orders; add books orders; write orders 2"},
 	} {
 		t.Run(year.needs, func(t *testing.T) { s.check(t, parse(year.history), silent) })
 	}
 }
 
-// TestYears plays YEARS histories from the seed YEAR_SEED on, one on each core, or else YEAR_HISTORY.
+// TestYears plays YEARS seeds from YEAR_SEED on, or else YEAR_HISTORY. Each seed has a history that begins on Kafka, and one that
+// begins on PostgreSQL. Each core plays one at a time.
 func TestYears(t *testing.T) {
 	command := buildCommand(t)
 	if text := os.Getenv("YEAR_HISTORY"); text != "" {
@@ -47,17 +51,19 @@ func TestYears(t *testing.T) {
 		return
 	}
 	first, years := setting(t, "YEAR_SEED", 1), setting(t, "YEARS", 1)
-	free := make(chan *site, min(years, uint64(runtime.GOMAXPROCS(0))))
+	free := make(chan *site, min(2*years, uint64(runtime.GOMAXPROCS(0))))
 	for range cap(free) {
 		free <- newSite(t, command)
 	}
 	for n := range years {
-		t.Run(fmt.Sprint("seed ", first+n), func(t *testing.T) {
-			t.Parallel()
-			s := <-free
-			defer func() { free <- s }()
-			s.check(t, generate(first+n), silent)
-		})
+		for broker, h := range map[string]history{"Kafka": generate(first + n), "PostgreSQL": generateOnPostgres(first + n)} {
+			t.Run(fmt.Sprint("seed ", first+n, " on ", broker), func(t *testing.T) {
+				t.Parallel()
+				s := <-free
+				defer func() { free <- s }()
+				s.check(t, h, silent)
+			})
+		}
 	}
 }
 
