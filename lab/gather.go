@@ -43,13 +43,13 @@ func Gather(ctx context.Context, db *sql.DB, journal *Journal, config GatherConf
 	config.setDefaults()
 
 	var claimed History
-	offsets, err := ReadOffsets(ctx, config.Kafka, config.Consumers)
+	offsets, err := config.readOffsets(ctx, db)
 	if err == nil {
 		err = wrap("read tables", claimed.readTables(ctx, db, config))
 	}
 	var records []Record
 	if err == nil {
-		records, err = ReadTopics(ctx, config.Kafka, config.Topics...)
+		records, err = config.readRecords(ctx, db)
 	}
 	if err != nil {
 		return History{}, err
@@ -61,7 +61,7 @@ func Gather(ctx context.Context, db *sql.DB, journal *Journal, config GatherConf
 }
 
 func (h *History) readTables(ctx context.Context, db *sql.DB, config GatherConfig) error {
-	load := func(raw string) string { return strings.ReplaceAll(raw, "{{schema}}", quote(config.Schema)) }
+	load := config.load
 	topics, consumers := pq.Array(config.Topics), pq.Array(config.groups())
 	return errors.Join(
 		read(ctx, db, &h.Outbox, load(outboxSQL), func(rows *sql.Rows, id *string) error { return rows.Scan(id) }, topics),
@@ -85,8 +85,10 @@ const DefaultSchema = "millrace"
 type GatherConfig struct {
 	// Schema is the PostgreSQL schema of outbox and inbox. Default: "millrace".
 	Schema string
-	// Kafka holds the client options: seed brokers, TLS and login. It is required.
+	// Kafka holds the client options: seed brokers, TLS and login. It is required, unless OnPostgres is set.
 	Kafka []kgo.Opt
+	// OnPostgres says that PostgreSQL is the broker. Each topic of its log counts as one partition.
+	OnPostgres bool
 	// Topics lists the topics to read and judge. It is required.
 	Topics []string
 	// Consumers lists the consumers and their topics. Default: none.
@@ -101,13 +103,17 @@ func (c *GatherConfig) setDefaults() {
 func (c GatherConfig) Validate() error {
 	c.setDefaults()
 	errs := []error{validateSchema("Schema", c.Schema)}
-	if len(c.Kafka) == 0 {
+	if len(c.Kafka) == 0 && !c.OnPostgres {
 		errs = append(errs, errors.New("Kafka: missing"))
 	}
 	if len(c.Topics) == 0 {
 		errs = append(errs, errors.New("Topics: missing"))
 	}
 	return errors.Join(errs...)
+}
+
+func (c GatherConfig) load(raw string) string {
+	return strings.ReplaceAll(raw, "{{schema}}", quote(c.Schema))
 }
 
 func (c GatherConfig) groups() []string {

@@ -50,9 +50,12 @@ each read and write.
 Without addresses, the lab starts PostgreSQL and Kafka in --state-dir. Each case creates and removes its own schema,
 topics and consumer group. Exit code 3 means that a check failed.
 
+With --broker postgres, the lab needs no Kafka. It then runs the cases log-*, and leaves out c4, restored and two-databases.
+
 The cases: ` + strings.Join(append(crash.Names(), crash.KillsCase), ", ") + `.`,
 		Example: `  millrace lab --case all
   millrace lab --case c4 --matrix
+  millrace lab --case all --broker postgres
   millrace lab --case boundaries --stride 10
   millrace lab --case all --matrix --seed 7 --kills 100 --kafka real --record lab.jsonl`,
 		Args: command.NoArgs,
@@ -103,16 +106,14 @@ func (f labFlags) check() error {
 	return nil
 }
 
-func (f labFlags) cases() (cases []crash.Case) {
+func (f labFlags) cases() []crash.Case {
 	switch {
 	case f.name == allCases && f.matrix:
-		cases = crash.Matrix()
+		return crash.Matrix()
 	case f.name == allCases:
-		cases = crash.All(f.seed)
-	default:
-		cases = crash.Of(f.name, f.matrix, f.seed)
+		return crash.All(f.seed)
 	}
-	return append(cases, crash.Kills(f.kills, f.each)...)
+	return crash.Of(f.name, f.matrix, f.seed)
 }
 
 func (a *app) lab(cmd *cobra.Command, f labFlags) error {
@@ -124,7 +125,7 @@ func (a *app) lab(cmd *cobra.Command, f labFlags) error {
 		return err
 	}
 	a.Resume = fmt.Sprintf("Run the lab again with --seed %d to repeat the same cases.", f.seed)
-	n := command.Need{Postgres: true, Kafka: true, Start: true}
+	n := command.Need{Postgres: true, Kafka: true, Start: true, Alone: true, AsSet: true}
 	err = a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, s *command.Services) error {
 		if err := record.on(ctx, db, s.KafkaSource); err != nil {
 			return err
@@ -135,10 +136,6 @@ func (a *app) lab(cmd *cobra.Command, f labFlags) error {
 }
 
 func (a *app) labOn(ctx context.Context, db *sql.DB, c config.Config, record *labRecord, f labFlags) (err error) {
-	brokers, err := command.CheckedConnection(ctx, c.Kafka)
-	if err != nil {
-		return err
-	}
 	log, err := a.logFile("lab.log")
 	if err != nil {
 		return err
@@ -148,7 +145,7 @@ func (a *app) labOn(ctx context.Context, db *sql.DB, c config.Config, record *la
 	ctx, failed := context.WithCancelCause(ctx)
 	defer failed(nil)
 	lab := crash.Config{
-		DB: db, DatabaseURL: command.WithParameters(c.DatabaseURL), Brokers: brokers, Seed: f.seed, Parallel: f.parallel, WorkerLog: log,
+		DB: db, DatabaseURL: command.WithParameters(c.DatabaseURL), OnPostgres: c.Broker == config.PostgresBroker, Seed: f.seed, Parallel: f.parallel, WorkerLog: log,
 		Done: func(r crash.Result, done, total int) {
 			bar.At("cases", done, total)
 			record.add(r)
@@ -157,11 +154,21 @@ func (a *app) labOn(ctx context.Context, db *sql.DB, c config.Config, record *la
 			}
 		},
 	}
+	if !lab.OnPostgres {
+		if lab.Brokers, err = command.CheckedConnection(ctx, c.Kafka); err != nil {
+			return err
+		}
+	}
 	var results []crash.Result
-	if f.name == crash.BoundariesCase {
+	switch cases := lab.Applying(f.cases()); {
+	case f.name == crash.BoundariesCase:
 		results, err = crash.Boundaries(ctx, lab, f.stride)
-	} else {
-		results, err = crash.Run(ctx, lab, f.cases())
+	case len(cases) > 0 || f.name == crash.KillsCase:
+		results, err = crash.Run(ctx, lab, append(cases, crash.Kills(f.kills, f.each)...))
+	case lab.OnPostgres:
+		return command.Usage(fmt.Errorf("--case %s needs Kafka, but broker is set to postgres", f.name))
+	default:
+		return command.Usage(fmt.Errorf("--case %s needs --broker postgres", f.name))
 	}
 	bar.Finish()
 	if errors.Is(context.Cause(ctx), errFirst) {

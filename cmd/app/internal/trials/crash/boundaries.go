@@ -20,7 +20,7 @@ func Boundaries(ctx context.Context, c Config, stride int) ([]Result, error) {
 	totals := map[role]int64{}
 	counting.counted = func(of role, crossed int64) { totals[of] = crossed }
 	if _, err := Run(ctx, Config{
-		DB: c.DB, DatabaseURL: c.DatabaseURL, Brokers: c.Brokers, WorkerLog: c.WorkerLog, Done: func(Result, int, int) {},
+		DB: c.DB, DatabaseURL: c.DatabaseURL, Brokers: c.Brokers, OnPostgres: c.OnPostgres, WorkerLog: c.WorkerLog, Done: func(Result, int, int) {},
 	}, []Case{{Name: BoundariesCase, Relays: 1, Batch: 50, play: counting.play}}); err != nil {
 		return nil, err
 	}

@@ -21,6 +21,7 @@ type connector struct {
 	dsn     string
 	trigger *trigger
 	border  *border
+	sockets *sockets // nil, unless PostgreSQL is the broker
 }
 
 func (c *connector) Driver() driver.Driver { return &pq.Driver{} }
@@ -35,6 +36,9 @@ func (c *connector) Connect(ctx context.Context) (driver.Conn, error) {
 	opened, err := inner.Connect(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if c.sockets != nil {
+		c.sockets.add(d.first)
 	}
 	return &conn{pqConn: opened.(pqConn), socket: d.first, trigger: c.trigger}, nil
 }

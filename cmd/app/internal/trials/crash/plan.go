@@ -160,10 +160,10 @@ var (
 	byPanic = []Action{Kill, Stop, Reset, Error, Panic}
 )
 
-// Points returns all crash points, in the order of an event's way, and then those of a call.
+// Points returns all crash points, in the order of an event's way, and then those of a call and of the log.
 // A case has three events for each key, so a consumer begins at least three transactions with any batch size.
 func Points() []Point {
-	return []Point{
+	return append([]Point{
 		{Name: "c0", What: "before the business transaction", Expected: "nothing exists, and the operation may be repeated",
 			role: writerRole, actions: always, nothing: true, where: at(beforeStatement, beginStatement, 5)},
 		{Name: "c1", What: "everything written, nothing committed", Expected: "nothing exists",
@@ -222,7 +222,7 @@ func Points() []Point {
 			role: consumerRole, actions: always, calls: true, where: at(onAnswer, outcomeStatement.commit(), 30)},
 		{Name: "call-committed", What: "a call's effect committed, offset not", Expected: "no second call, no second effect",
 			role: consumerRole, actions: always, calls: true, where: at(afterCommit, "", 30)},
-	}
+	}, logPoints()...)
 }
 
 // inBusiness puts the fault just before the writer's commit. A panic comes from the writer, other faults from the connection.
@@ -261,6 +261,7 @@ type Config struct {
 	DB          *sql.DB
 	DatabaseURL string
 	Brokers     kafka.Connection
+	OnPostgres  bool // PostgreSQL is the broker, and Brokers is empty
 	Seed        uint64
 	Parallel    int // cases at once
 

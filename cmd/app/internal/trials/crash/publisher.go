@@ -3,22 +3,60 @@ package crash
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/kafka"
 )
 
-// publisher wraps kafka.Publisher with crash points before, during and after sending.
-type publisher struct {
+// publisher returns the relay's publisher, with the worker's faults.
+func (w *worker) publisher() (forwarder.Producer, error) {
+	if w.OnPostgres {
+		return w.logPublisher()
+	}
+	out, err := kafka.NewPublisher(kafka.PublisherConfig{
+		Connection: w.brokers(), MaxMessageBytes: w.MaxBytes, DeliveryTimeout: 20 * time.Second,
+	}, w.logger)
+	return toKafka{out, w.withFaults(out)}, err
+}
+
+func (w *worker) withFaults(out forwarder.Producer) forwarder.Producer {
+	wrapped := newPublisher(out, w)
+	switch {
+	case w.Unsent:
+		return &unsent{wrapped}
+	case w.Mixed:
+		return &mixed{wrapped}
+	}
+	return wrapped
+}
+
+// toKafka sends through the faults. It keeps the publisher's other methods, because a forwarder looks for them.
+type toKafka struct {
 	*kafka.Publisher
+	faulty forwarder.Producer
+}
+
+func (t toKafka) Produce(ctx context.Context, topic string, generation uint64, msgs []*message.Message, onResult func(int, event.Receipt, error)) {
+	t.faulty.Produce(ctx, topic, generation, msgs, onResult)
+}
+
+// publisher wraps a broker's publisher with crash points before, during and after sending.
+type publisher struct {
+	forwarder.Producer
 	trigger *trigger
 	sockets *sockets
 
 	mu      sync.Mutex
 	handed  int
 	refused map[string]uint64 // topic -> the generation in which events failed here
+}
+
+func newPublisher(out forwarder.Producer, w *worker) *publisher {
+	return &publisher{Producer: out, trigger: w.trigger, sockets: &w.sockets, refused: map[string]uint64{}}
 }
 
 func (p *publisher) Produce(
@@ -59,7 +97,7 @@ func (p *publisher) Produce(
 	if first == len(msgs) {
 		return
 	}
-	p.Publisher.Produce(ctx, topic, generation, msgs[first:], func(i int, receipt event.Receipt, err error) {
+	p.Producer.Produce(ctx, topic, generation, msgs[first:], func(i int, receipt event.Receipt, err error) {
 		if err == nil {
 			switch action := p.trigger.due(onAcknowledged, ""); action {
 			case Reset:
@@ -83,7 +121,7 @@ func (p *publisher) sendPart(
 ) {
 	var results sync.WaitGroup
 	results.Add(len(msgs))
-	p.Publisher.Produce(ctx, topic, generation, msgs, func(i int, receipt event.Receipt, err error) {
+	p.Producer.Produce(ctx, topic, generation, msgs, func(i int, receipt event.Receipt, err error) {
 		onResult(i, receipt, err)
 		results.Done()
 	})

@@ -105,21 +105,11 @@ func doneBefore(err error) bool {
 
 // relay runs a relay until the worker is stopped.
 func (w *worker) relay(ctx context.Context) error {
-	out, err := kafka.NewPublisher(kafka.PublisherConfig{
-		Connection: w.brokers(), MaxMessageBytes: w.MaxBytes, DeliveryTimeout: 20 * time.Second,
-	}, w.logger)
+	to, err := w.publisher()
 	if err != nil {
 		return err
 	}
-	defer out.Close() //nolint:errcheck // nothing is in flight any more
-	wrapped := &publisher{Publisher: out, trigger: w.trigger, sockets: &w.sockets, refused: map[string]uint64{}}
-	var to forwarder.Producer = wrapped
-	switch {
-	case w.Unsent:
-		to = &unsent{publisher: wrapped}
-	case w.Mixed:
-		to = &mixed{publisher: wrapped}
-	}
+	defer to.Close() //nolint:errcheck // nothing is in flight any more
 	attempts := 10
 	if w.MaxBytes > 0 {
 		attempts = 1
@@ -175,12 +165,16 @@ func (w *worker) consume(ctx context.Context) error {
 		timeout = 3 * time.Second // The claim of a parked event lasts this long for each attempt.
 		park = middleware.Park{MaxRounds: 20, MinDelay: 50 * time.Millisecond, MaxDelay: 200 * time.Millisecond}
 	}
-	p, err := pipeline.New(w.db, pipeline.Config{
+	config := pipeline.Config{
 		Connection: w.brokers(), Schema: w.Schema, ConsumeOnly: true, HandlerTimeout: timeout,
 		Batch: w.Batch, ReplayInterval: 50 * time.Millisecond, CloseTimeout: 5 * time.Second, Park: park,
 		Retry:      middleware.Retry{MaxRetries: 1, InitialInterval: 10 * time.Millisecond},
 		Subscriber: kafka.SubscriberConfig{SessionTimeout: sessionTimeout, CommitInterval: 100 * time.Millisecond, RefuseForeignOffsets: w.Refuse},
-	}, listener{w.logger, w})
+	}
+	if w.OnPostgres {
+		config.Broker, config.Subscriber.SessionTimeout = pipeline.Postgres, lease
+	}
+	p, err := pipeline.New(w.db, config, listener{w.logger, w})
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/lab"
 )
 
@@ -60,6 +61,9 @@ func Run(ctx context.Context, c Config, cases []Case) ([]Result, error) {
 
 // ready waits until the broker serves consumer groups. That takes a moment after its start.
 func (c Config) ready(ctx context.Context) error {
+	if c.OnPostgres {
+		return nil
+	}
 	client, err := broker.NewClient(c.Brokers)
 	if err != nil {
 		return err
@@ -160,13 +164,13 @@ func (s *stage) judge(ctx context.Context, result *Result) error {
 
 // deadLetters checks that each dead letter has a record on the dead-letter topic.
 func (s *stage) deadLetters(ctx context.Context, h lab.History, result *Result) error {
-	records, err := broker.ReadTopic(ctx, s.brokers, s.name+".dlq")
+	ids, err := s.told(ctx)
 	if err != nil {
 		return err
 	}
 	told := map[string]bool{}
-	for _, r := range records {
-		told[broker.Header(r, event.OriginalIDKey)] = true
+	for _, id := range ids {
+		told[id] = true
 	}
 	dead := map[string]bool{}
 	for _, d := range h.DeadLetters {
@@ -178,6 +182,19 @@ func (s *stage) deadLetters(ctx context.Context, h lab.History, result *Result) 
 		result.add(fmt.Sprintf("%d dead letters, and %d on their topic", len(dead), len(told)))
 	}
 	return nil
+}
+
+// told returns the events that the records on the dead-letter topic name.
+func (s *stage) told(ctx context.Context) (ids []string, err error) {
+	topic := s.name + ".dlq"
+	if s.onPostgres {
+		return postgres.Collect(ctx, s.db, func(id *string) []any { return []any{id} }, inSchema(s.name, toldSQL), topic, event.OriginalIDKey)
+	}
+	records, err := broker.ReadTopic(ctx, s.brokers, topic)
+	for _, r := range records {
+		ids = append(ids, broker.Header(r, event.OriginalIDKey))
+	}
+	return ids, err
 }
 
 // count adds the figures of a history.
@@ -215,7 +232,7 @@ func (s *stage) consumers() []lab.Consumer {
 // history is everything that is to be judged.
 func (s *stage) history(ctx context.Context) (lab.History, error) {
 	h, err := lab.Gather(ctx, s.db, s.journal, lab.GatherConfig{
-		Schema: s.name, Kafka: s.kafka(), Topics: []string{s.name}, Consumers: s.consumers(),
+		Schema: s.name, Kafka: s.kafka(), OnPostgres: s.onPostgres, Topics: []string{s.name}, Consumers: s.consumers(),
 	})
 	if err != nil {
 		return lab.History{}, err
@@ -224,7 +241,7 @@ func (s *stage) history(ctx context.Context) (lab.History, error) {
 	if err != nil {
 		return lab.History{}, err
 	}
-	h.Outbox = append(h.Outbox, cleaned...)
+	h.Outbox, h.Records = append(h.Outbox, cleaned...), s.afterKeptLog(h.Records)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h.Aftermath = aftermath

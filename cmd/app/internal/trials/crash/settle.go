@@ -68,6 +68,9 @@ func (s *stage) drained(ctx context.Context) (bool, error) {
 	if n, err := s.count(ctx, asideSQL); err != nil || n > 0 {
 		return false, err
 	}
+	if s.onPostgres {
+		return s.is(0, unreadSQL, s.name)(ctx)
+	}
 	offsets, err := lab.ReadOffsets(ctx, s.kafka(), s.consumers())
 	if err != nil {
 		return false, ctx.Err() // The coordinator may be moving. Gather reports a lasting error.

@@ -49,6 +49,9 @@ type stage struct {
 	brokers kafka.Connection
 	log     io.Writer
 
+	onPostgres bool
+	keptLog    []lab.Record // see keepLog
+
 	name    string // of schema, topic and group
 	schema  string // quoted
 	journal *lab.Journal
@@ -73,6 +76,7 @@ func newStage(c Config, name string) (*stage, error) {
 	journal, err := lab.NewJournal(lab.JournalConfig{Schema: name + journalSuffix})
 	return &stage{
 		db: c.DB, dsn: c.DatabaseURL, brokers: c.Brokers, log: c.WorkerLog, journal: journal, name: name, schema: pq.QuoteIdentifier(name),
+		onPostgres: c.OnPostgres,
 	}, err
 }
 
@@ -89,10 +93,18 @@ func (s *stage) set(ctx context.Context, tables bool) error {
 			return err
 		}
 	}
+	if s.onPostgres {
+		return nil
+	}
 	return broker.CreateTopics(ctx, s.brokers, partitions, nil, s.topics()...)
 }
 
 func (s *stage) tables(ctx context.Context) error {
+	if s.onPostgres {
+		if _, err := s.db.ExecContext(ctx, inSchema(s.name, chooseSQL)); err != nil {
+			return err
+		}
+	}
 	if err := s.journal.Create(ctx, s.db); err != nil {
 		return err
 	}
@@ -111,6 +123,9 @@ func (s *stage) clear(ctx context.Context) error {
 	schemas := []string{s.schema, pq.QuoteIdentifier(s.name + otherSuffix), pq.QuoteIdentifier(s.name + otherSuffix + journalSuffix)}
 	_, err := s.db.ExecContext(ctx, "drop schema if exists "+strings.Join(schemas, ", ")+" cascade")
 	err = errors.Join(err, s.journal.Drop(ctx, s.db))
+	if s.onPostgres {
+		return err
+	}
 	// Killed members stay in their group for some time. Such a group is harmless without topics and expires by itself.
 	groups := []string{s.name}
 	if empty, describeErr := s.hasMembers(ctx, 0); describeErr != nil || !empty {
@@ -122,7 +137,7 @@ func (s *stage) clear(ctx context.Context) error {
 // start starts a worker on this stage.
 func (s *stage) start(o order) (*process, error) {
 	o.DSN, o.Schema, o.Brokers, o.Topic, o.Group = s.dsn, cmp.Or(o.Schema, s.name), s.brokers.Brokers, s.name, s.name
-	o.Lease, o.Batch = lease, s.batch
+	o.Lease, o.Batch, o.OnPostgres = lease, s.batch, s.onPostgres
 	if o.Role == consumerRole {
 		o.Fail = s.fail
 		if o.Batch == 1 {
@@ -269,7 +284,7 @@ func (t *turn) crashCleaner(ctx context.Context) error {
 		return err
 	}
 	t.watched = true
-	if err := t.balance(ctx); err != nil {
+	if err := errors.Join(t.keepLog(ctx), t.balance(ctx)); err != nil {
 		return err
 	}
 	if err := t.crash(ctx, order{Role: cleanRole}); err != nil {

@@ -18,10 +18,11 @@ func TestStatementsAreToldByTheirMarks(t *testing.T) {
 		parkStatement: {"park.sql"}, insertStatement: {"insert.sql"}, asideStatement: {"park.sql"}, buryStatement: {"bury.sql"},
 		replayStatement: {"replay.sql"}, purgeStatement: {"inbox.sql"}, takeStatement: {"take.sql", "slice_take.sql"},
 		cleanStatement: {"outbox_delete.sql"}, placeStatement: {"part_store.sql"}, leaseStatement: {"take.sql"}, outcomeStatement: {"end.sql"},
+		appendStatement: {"append.sql"}, fetchStatement: {"read.sql"}, cursorStatement: {"take.sql"}, saveStatement: {"save.sql"},
 		markStatement: {"mark.sql", "mark_batch.sql", "mark_plain.sql", "mark_skips.sql"},
 	}
 	got := map[statement][]string{}
-	for _, folder := range []string{"inbox", "outbox", "outbox/internal/tables", "retention", "ledger", "internal/consumer/external"} {
+	for _, folder := range []string{"inbox", "outbox", "outbox/internal/tables", "outbox/pgbroker", "retention", "ledger", "internal/consumer/external"} {
 		files, err := filepath.Glob(filepath.Join("..", "..", "..", "..", "..", folder, "sql", "*.sql"))
 		require.NoError(t, err)
 		require.NotEmpty(t, files)

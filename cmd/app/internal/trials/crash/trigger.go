@@ -125,6 +125,10 @@ const (
 	buryStatement    statement = "bury"    // a failed event is dead-lettered
 	leaseStatement   statement = "lease"   // of a call
 	outcomeStatement statement = "outcome" // of a call
+	appendStatement  statement = "append"  // to the log
+	fetchStatement   statement = "fetch"   // from the log
+	cursorStatement  statement = "cursor"  // is taken
+	saveStatement    statement = "save"    // of a cursor
 	replayStatement  statement = "replay"
 	purgeStatement   statement = "purge"
 	cleanStatement   statement = "clean" // of the outbox
@@ -153,6 +157,10 @@ var marks = []struct {
 	{buryStatement, []string{"'dead', $5::integer, 1"}},
 	{leaseStatement, []string{".inbox_call as c (consumer, event_id, holder"}},
 	{outcomeStatement, []string{".external_effect e", "when event.erased"}},
+	{appendStatement, []string{".append_log($1"}},
+	{fetchStatement, []string{".read_log($1"}},
+	{cursorStatement, []string{".inbox_cursor as c (consumer"}},
+	{saveStatement, []string{".inbox_cursor c set next"}},
 	{replayStatement, []string{"'inbox.replay'"}},
 	{cleanStatement, []string{"unparked as (", "shrunk as ("}},
 	{purgeStatement, []string{"chosen as materialized", ".inbox where ctid = any(array(table chosen))"}},

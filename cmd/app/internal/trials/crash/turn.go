@@ -266,10 +266,14 @@ func (t *turn) succeed(ctx context.Context, p *process, successor order) error {
 		}
 		return t.settled(ctx, t.is(0, unfitSQL))
 	case consumerRole:
+		replaced, err := t.replaced(ctx)
+		if err != nil {
+			return err
+		}
 		if _, err := t.start(successor); err != nil || !frozen {
 			return err
 		}
-		return t.settled(ctx, t.alone)
+		return t.settled(ctx, replaced)
 	}
 	if frozen { // The successor of a frozen operator finishes the task or waits for a lock.
 		other, err := t.start(successor)

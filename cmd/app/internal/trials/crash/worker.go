@@ -25,7 +25,7 @@ type worker struct {
 	db      *sql.DB
 	trigger *trigger
 	border  *border
-	sockets sockets // to Kafka
+	sockets sockets // to the broker
 	logger  watermill.LoggerAdapter
 
 	mu  sync.Mutex
@@ -64,7 +64,11 @@ func (w *worker) work(ctx context.Context) error {
 	if w.Count || w.KillAt > 0 {
 		w.border = &border{killAt: w.KillAt, trigger: w.trigger}
 	}
-	w.db = sql.OpenDB(&connector{dsn: w.DSN, trigger: w.trigger, border: w.border})
+	c := &connector{dsn: w.DSN, trigger: w.trigger, border: w.border}
+	if w.OnPostgres {
+		c.sockets = &w.sockets
+	}
+	w.db = sql.OpenDB(c)
 	defer w.db.Close()
 	w.db.SetMaxOpenConns(8)
 	w.db.SetMaxIdleConns(8)
@@ -143,6 +147,8 @@ type order struct {
 	Fault   *fault
 	Count   bool  // its reads and writes
 	KillAt  int64 // the read or write to die at
+
+	OnPostgres bool // PostgreSQL is the broker
 
 	Operations     []int // of a writer
 	PerTransaction int
