@@ -57,4 +57,4 @@ func (k kafkaTopic) committed() int64 {
 	return offset.At
 }
 
-func (kafkaTopic) translate(_, line string) string { return line }
+func (kafkaTopic) translate(line string) string { return line }

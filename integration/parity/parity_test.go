@@ -81,7 +81,7 @@ func (s scenario) expected(w way, b broker) map[string]string {
 			}
 		}
 		if want != "" {
-			all[l.what] = b.translate(l.what, want)
+			all[l.what] = b.translate(want)
 		}
 	}
 	return all

@@ -72,9 +72,7 @@ func (l logTopic) committed() int64 {
 	return testkit.Scan[int64](l.r.t, l.r.admin, "select next from millrace.inbox_cursor where topic = $1", l.r.topic)
 }
 
-func (logTopic) translate(what, line string) string {
-	if strings.HasPrefix(what, "steps ") {
-		return strings.ReplaceAll(line, " kafka", "")
-	}
-	return line
+// translate drops the name of the messaging system, and adds the metadata that comes from the outbox's columns.
+func (logTopic) translate(line string) string {
+	return strings.NewReplacer(" kafka", "", "event_type label", "event_kind event_type event_version label partition_key").Replace(line)
 }

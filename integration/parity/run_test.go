@@ -45,7 +45,7 @@ type broker interface {
 	send(records ...*kgo.Record) // as one batch, so that they arrive together
 	subscriber(consumer, topic string) (message.Subscriber, error)
 	committed() int64
-	translate(what, line string) string // makes a line of the table fit this broker
+	translate(line string) string // makes a line of the table fit this broker
 }
 
 // run is one scenario on one way.

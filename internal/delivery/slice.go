@@ -303,7 +303,11 @@ func (s *slice) committed(members []*member, outcomes []inbox.Outcome) {
 // trace begins a step for the delivery of each member.
 func (s *slice) trace(members []*member) (end func()) {
 	for _, m := range members {
-		m.trace = s.config.Trace.start(m.Message, event.Step{Topic: s.routes.topic, Consumer: s.config.Name, System: "kafka"})
+		step := event.Step{Topic: s.routes.topic, Consumer: s.config.Name}
+		if from, ok := event.DeliveryFromContext(m.Message.Context()); ok && from.Offset >= 0 {
+			step.System = "kafka"
+		}
+		m.trace = s.config.Trace.start(m.Message, step)
 		m.trace.setOutcome(notAttempted, "")
 	}
 	return func() {
