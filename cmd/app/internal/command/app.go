@@ -33,7 +33,7 @@ type App struct {
 	kafkaKind  string
 	kafkaGiven bool             // --kafka was on the command line
 	settings   []config.Setting // as Load has read them
-	overruled  bool             // the database has refuted the setting broker=postgres
+	overruled  bool             // the database or the command has refuted the setting broker=postgres
 
 	begun  bool   // the command's own code has started; earlier errors are usage errors
 	Resume string // what to say after an interrupt

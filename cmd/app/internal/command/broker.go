@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 )
@@ -54,6 +56,12 @@ func (a *App) followBroker(ctx context.Context, db *sql.DB, c *config.Config) er
 		a.Say("warning: broker is set to postgres, but this outbox uses another broker. Remove that setting.")
 	}
 	return err
+}
+
+// InsistOnKafka overrules the setting broker, for a command that needs Kafka while the settings still name PostgreSQL.
+func (a *App) InsistOnKafka(cmd *cobra.Command) error {
+	a.overruled = true
+	return cmd.Flags().Set("broker", "kafka")
 }
 
 // needsKafka reports whether the command needs Kafka with this broker. It fails if the command cannot work with it.

@@ -87,7 +87,7 @@ Exit code 6: an obstacle, or nothing to do.`,
 			return command.Usage(err)
 		}
 		c.Resume = `Look at "millrace broker status", and run the command again.`
-		if err := cmd.Flags().Set("broker", "kafka"); err != nil { // the settings may still name PostgreSQL
+		if err := c.InsistOnKafka(cmd); err != nil {
 			return err
 		}
 		need := command.Need{Postgres: true, Tables: true, Kafka: true, AsSet: true}

@@ -125,7 +125,7 @@ func (a *app) lab(cmd *cobra.Command, f labFlags) error {
 		return err
 	}
 	a.Resume = fmt.Sprintf("Run the lab again with --seed %d to repeat the same cases.", f.seed)
-	n := command.Need{Postgres: true, Kafka: true, Start: true, Alone: true, AsSet: true}
+	n := command.Need{Postgres: true, Kafka: true, Start: true, AsSet: true}
 	err = a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, s *command.Services) error {
 		if err := record.on(ctx, db, s.KafkaSource); err != nil {
 			return err
