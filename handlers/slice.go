@@ -51,8 +51,8 @@ func (i Item[T]) Fail(err error) error {
 //
 // # Slices of one
 //
-// Only a consumer that reads directly from a kafka.Subscriber gets longer slices, as in a pipeline. They do not pass the middleware
-// of Watermill's router. These always come in slices of one:
+// Only a consumer that reads directly from a kafka.Subscriber or pgbroker.Subscriber gets longer slices, as in a pipeline.
+// They do not pass the middleware of Watermill's router. These always come in slices of one:
 //   - the events of other subscribers, of router.Mount, and of the test kit unless they come from the function millracetest.Deliver,
 //   - the events of a consumer with Middleware, which wraps one event in its transaction,
 //   - a record without an event_id, because middleware such as middleware.IDFromUUID or CloudEvents may supply its id;

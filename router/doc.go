@@ -8,5 +8,5 @@
 //	err = r.Run(ctx)
 //
 // A [Router] puts the middleware in the right order and stops its parts in the right order. The package builds no broker's client.
-// On Kafka, use package pipeline, which wraps it. [Mount] adds the same consumers to a Watermill router of your own.
+// On Kafka or PostgreSQL alone, use package pipeline, which wraps it. [Mount] adds the same consumers to a Watermill router of your own.
 package router

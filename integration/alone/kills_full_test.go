@@ -94,8 +94,16 @@ func TestThreeReplicasSurviveThirtyKills(t *testing.T) {
 		began := time.Now()
 		require.NoError(t, end(replicas[n]))
 		await(t, db, "$2 <> "+reader, consumer, replicas[n].PID())
+		took := time.Since(began)
 		replicas[n] = startReplica(t, server.DSN())
-		return time.Since(began)
+		for _, p := range replicas {
+			require.NoError(t, p.Wait(t.Context(), func(ctx context.Context) (runs bool, err error) {
+				err = db.QueryRowContext(ctx, `select exists (select from millrace.outbox_relay
+					where split_part(name, ':', 2)::int = $1 and lease_until > now())`, p.PID()).Scan(&runs)
+				return runs, err
+			}))
+		}
+		return took
 	}
 	var kills, stops []time.Duration
 	var open *sql.Tx
@@ -106,8 +114,6 @@ func TestThreeReplicasSurviveThirtyKills(t *testing.T) {
 			stops = append(stops, replace(consumer, (*child.Process).Stop))
 		}
 		if n == 12 {
-			await(t, db, "exists (select from millrace.inbox_process where split_part(name, '/', 2)::int = any($1) having count(distinct name) = 3)",
-				fmt.Sprintf("{%d,%d,%d}", replicas[0].PID(), replicas[1].PID(), replicas[2].PID())) // Open fails without a database
 			testkit.Kill(t, server.PID())
 			require.NoError(t, server.Stop())
 			server = testkit.RestartPostgres(t, server)
