@@ -74,6 +74,16 @@ func TestDevGivesItsCommandTheAddressesAndExitsWithItsCode(t *testing.T) {
 	require.False(t, service.Alive(left), "the command's background process")
 }
 
+func TestDevKilledAtTheStartLeavesNoCommand(t *testing.T) {
+	t.Parallel()
+	cmd, stdout := startDev(t, devServices(t), "--", "sh", "-c", `echo $$; kill -s KILL $PPID; exec sleep 90 2>&-`)
+	var pid int
+	_, err := fmt.Fscanln(stdout, &pid)
+	require.NoError(t, err)
+	require.EqualError(t, cmd.Wait(), "signal: killed")
+	require.Eventually(t, func() bool { return !service.Alive(pid) }, time.Minute, 10*time.Millisecond)
+}
+
 func TestDevPassesASignalToAllProcessesOfItsCommand(t *testing.T) {
 	t.Parallel()
 	// Like "go run", the outer shell passes no signal on. The inner one needs the database while it shuts down.

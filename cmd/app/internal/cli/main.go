@@ -24,6 +24,9 @@ func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	if order := os.Getenv(crash.Variable); order != "" {
 		return crash.Work(order, stdin, stdout, stderr)
 	}
+	if guard := os.Getenv(dev.GuardVariable); guard != "" {
+		return dev.Launch(guard, args, stderr)
+	}
 	return main(args, &command.App{Stdin: stdin, Stdout: stdout, Stderr: stderr})
 }
 

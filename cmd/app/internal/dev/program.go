@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -37,23 +36,22 @@ func (d dev) runProgram(ctx context.Context, args, environment []string) (code i
 	}
 	d.Serves = true
 	adoptOrphans()
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), args[0], args[1:]...) //nolint:gosec // running it is the purpose
-	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = environment, os.Stdin, os.Stdout, os.Stderr
+	cmd, dismiss, unguarded := guarded(ctx, args, environment)
+	if unguarded == nil {
+		defer dismiss()
+	} else {
+		d.Say("warning: if dev is killed, your command continues to run: %s", unguarded)
+		cmd = exec.CommandContext(context.WithoutCancel(ctx), args[0], args[1:]...) //nolint:gosec // running it is the purpose
+		cmd.Env = environment
+	}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Foreground: hasTerminal(syscall.Getpgrp()), Ctty: syscall.Stdin}
-	guarded, dismiss, unguarded := startGuard(ctx) // first, because the command must not run while the guard is still starting
-	defer dismiss()
 	if err := cmd.Start(); err != nil {
 		return 0, err
-	}
-	if unguarded == nil {
-		_, unguarded = fmt.Fprintln(guarded, cmd.Process.Pid)
 	}
 	signal.Ignore(syscall.SIGTTOU) // this process writes to the terminal, and takes it back, from the background
 	p := &program{group: cmd.Process.Pid}
 	defer func() { err = errors.Join(err, cmd.Process.Release(), moveTerminal(p.group, syscall.Getpgrp())) }()
-	if unguarded != nil {
-		d.Say("warning: if dev is killed, your command continues to run: %s", unguarded)
-	}
 
 	ended := make(chan struct{})
 	var forwarding sync.WaitGroup
@@ -63,23 +61,6 @@ func (d dev) runProgram(ctx context.Context, args, environment []string) (code i
 	code, err = p.wait()
 	p.endRest()
 	return code, err
-}
-
-// startGuard starts a shell that reads the id of a group. It kills that group when its input closes, which happens even if this
-// process is killed. dismiss is never nil.
-func startGuard(ctx context.Context) (input io.Writer, dismiss func(), err error) {
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", `read -r group && ! read -r line && kill -s KILL -- "-$group"`)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if input, err = cmd.StdinPipe(); err == nil {
-		err = cmd.Start()
-	}
-	if err != nil {
-		return nil, func() {}, err
-	}
-	return input, func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // it reports the kill
-	}, nil
 }
 
 func (p *program) forward(signals <-chan os.Signal, ended <-chan struct{}) {
