@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -209,12 +210,17 @@ func TestCloseUnderLoadEndsEverySubscription(t *testing.T) {
 	for range 3 {
 		s := subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: group(), MaxInFlight: 20, CloseTimeout: time.Second})
 		var readers sync.WaitGroup
+		var delivered atomic.Int64
+		flowing := make(chan bool, 1)
 		for range 3 {
 			messages := subscribe(t, s, topic)
 			for range 3 {
 				readers.Go(func() {
 					for msg := range messages {
-						if offset(msg)%7 == 0 {
+						if delivered.Add(1) == 50 {
+							flowing <- true
+						}
+						if offset(msg)%7 == 0 { // these return without end, so the load lasts
 							msg.Nack()
 						} else {
 							msg.Ack()
@@ -223,6 +229,7 @@ func TestCloseUnderLoadEndsEverySubscription(t *testing.T) {
 				})
 			}
 		}
+		testkit.Receive(t, flowing)
 		var closers sync.WaitGroup
 		for range 3 {
 			closers.Go(func() { _ = s.Close() })
