@@ -3,6 +3,7 @@
 package forwarder_test
 
 import (
+	"bytes"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -70,7 +71,24 @@ func TestAPromotedReplicaWithoutThePrimarysEndIsRelayedWhole(t *testing.T) {
 	require.Equal(testkit.Promise(t), 55, inOrder(t, &wire.recorder), "all of both, the end that the replica never had among it")
 }
 
-// pgTool is the path of a client program of the server's own installation.
+// restoredDump dumps a database and loads it into a new server. The machine's pg_dump may be newer than the servers.
+func restoredDump(t *testing.T, dsn string) *sql.DB {
+	t.Helper()
+	dump := exec.Command(pgTool(t, "pg_dump"), dsn)
+	dump.Stderr = t.Output()
+	script, err := dump.Output()
+	require.NoError(t, err)
+	script = bytes.Replace(script, []byte("SET transaction_timeout = 0;"), nil, 1) // unknown before PostgreSQL 17
+
+	fresh := testkit.StartPostgres(t).DSN()
+	load := exec.Command(pgTool(t, "psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", fresh)
+	load.Stdin = bytes.NewReader(script)
+	out, err := load.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return testkit.Open(t, "postgres", fresh)
+}
+
+// pgTool returns the path of one of PostgreSQL's client programs.
 func pgTool(t *testing.T, name string) string {
 	t.Helper()
 	if path, err := exec.LookPath(name); err == nil {
@@ -112,14 +130,7 @@ func TestRestoredDumpIsRelayedFromWhereItWas(t *testing.T) {
 	for order := 11; order <= 60; order++ {
 		publish(t, db, "orders", orderEvent(order, 1))
 	}
-	dump := filepath.Join(t.TempDir(), "dump")
-	out, err := exec.Command(pgTool(t, "pg_dump"), "-Fc", "-f", dump, dsn).CombinedOutput()
-	require.NoError(t, err, "%s", out)
-
-	server := testkit.StartPostgres(t)
-	out, err = exec.Command(pgTool(t, "pg_restore"), "-d", server.DSN(), dump).CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	fresh := testkit.Open(t, "postgres", server.DSN())
+	fresh := restoredDump(t, dsn)
 	require.True(t, testkit.Scan[bool](t, fresh, `select bool_and(xid >= pg_snapshot_xmax(pg_current_snapshot())) from millrace.outbox`))
 	after := &sendQueues{}
 	config := quick()
@@ -161,14 +172,7 @@ func TestRestoredDumpKeepsLanesAndParkedEvents(t *testing.T) {
 	eventually(t, func() bool { return parkedRows(t, db, "blocked") == 15 }, "followers are not parked")
 	isParked(t, db, "scheduled", "scheduled")
 	stop(t, f)
-	dump := filepath.Join(t.TempDir(), "dump")
-	out, err := exec.Command(pgTool(t, "pg_dump"), "-Fc", "-f", dump, dsn).CombinedOutput()
-	require.NoError(t, err, "%s", out)
-
-	server := testkit.StartPostgres(t)
-	out, err = exec.Command(pgTool(t, "pg_restore"), "-d", server.DSN(), dump).CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	fresh := testkit.Open(t, "postgres", server.DSN())
+	fresh := restoredDump(t, dsn)
 	after := &sendQueues{}
 	after.set(refused)
 	run(t, fresh, after, config)
