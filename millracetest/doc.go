@@ -9,6 +9,6 @@
 //	kit.Drain()
 //
 // The server is that of [Config.ServerURL] or of the environment variable MILLRACE_TEST_DATABASE_URL. Without either, the first
-// test starts a temporary server, which ends with the test process. The package uses an installed PostgreSQL or downloads one. It
-// builds on Unix systems.
+// test starts a temporary server, which ends with the test process. The package uses an installed PostgreSQL or downloads one.
+// On Windows it starts no server, so you must name one.
 package millracetest

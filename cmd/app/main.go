@@ -4,9 +4,9 @@ package main
 import (
 	"os"
 
-	"github.com/millrace-go/millrace/cmd/app/internal/cli"
+	"github.com/millrace-go/millrace/cmd/app/internal/entry"
 )
 
 func main() {
-	os.Exit(cli.Main(os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
+	os.Exit(entry.Main())
 }

@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 )
 
@@ -95,6 +96,9 @@ func write(path string, content []byte, like fs.FileInfo) error {
 func Remove(path string) error { return errors.Join(os.Remove(manifestOf(path)), os.Remove(path)) }
 
 func syncDirectory(of string) error {
+	if runtime.GOOS == "windows" {
+		return nil // Windows refuses to flush a directory that is open for reading
+	}
 	d, err := os.Open(filepath.Dir(of))
 	if err != nil {
 		return err

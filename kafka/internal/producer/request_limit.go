@@ -97,7 +97,9 @@ func (c *courier) probe(ctx context.Context, padding int) error {
 }
 
 func isClosed(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	const windowsAborted, windowsReset syscall.Errno = 10053, 10054 // WSAECONNABORTED, WSAECONNRESET
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
+		errors.Is(err, windowsAborted) || errors.Is(err, windowsReset)
 }
 
 // overhead is the most that a request with one batch for the topic is larger than that batch.
