@@ -2,17 +2,21 @@ package carrier_test
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
+	"os"
 
 	"github.com/millrace-go/millrace/carrier"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 // Relays are the carrier until you switch.
 func ExampleReadStatus() {
-	t := &testkit.Example{}
-	defer t.Done()
-	status, err := carrier.ReadStatus(context.Background(), testkit.Migrated(t), "")
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer db.Close()
+	status, err := carrier.ReadStatus(context.Background(), db, "")
 	fmt.Println(status.Carrier, status.Slot, status.Problems, err)
 	// Output:
 	// relay millrace_outbox [] <nil>

@@ -1,18 +1,22 @@
 package console_test
 
 import (
+	"database/sql"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 
 	"github.com/millrace-go/millrace/console"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func ExampleNew() {
-	example := &testkit.Example{}
-	defer example.Done()
-	db, mux := testkit.Migrated(example), http.NewServeMux()
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer db.Close()
+	mux := http.NewServeMux()
 	session := func(*http.Request) (name string, onCall bool) { return "ann", false }
 
 	handler, err := console.New(db, console.Config{

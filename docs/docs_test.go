@@ -30,7 +30,7 @@ var (
 func TestEverySnippetIsAnExcerptOfAGoFile(t *testing.T) {
 	var sources []string
 	for name, source := range read(t, ".go") {
-		if strings.Contains(name, "example") {
+		if strings.Contains(name, "example") || strings.HasPrefix(name, "integration/move/") {
 			sources = append(sources, unindented(source))
 		}
 	}

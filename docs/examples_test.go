@@ -5,7 +5,6 @@ import (
 	"go/parser"
 	"go/token"
 	"path"
-	"slices"
 	"strings"
 	"testing"
 
@@ -18,7 +17,9 @@ func TestAUserCanCopyTheExamples(t *testing.T) {
 	packages := []string{"pipeline", "handlers", "outbox", "middleware", "millracetest"}
 	var introduced []string
 	for name, source := range read(t, "_test.go") {
-		if !slices.Contains(packages, path.Dir(name)) || !strings.Contains(source, "\nfunc Example") {
+		// A test with a build tag injects faults, for which it needs the repository's own servers.
+		copied := strings.Contains(source, "\nfunc Example") || strings.HasPrefix(name, "examples/") && !strings.Contains(source, "//go:build")
+		if !copied || strings.Contains(name, "internal/") {
 			continue
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.ParseComments)
@@ -33,5 +34,5 @@ func TestAUserCanCopyTheExamples(t *testing.T) {
 			}
 		}
 	}
-	assert.ElementsMatch(t, packages, introduced, "each package begins with an example of the whole way")
+	assert.Subset(t, introduced, packages, "each package begins with an example of the whole way")
 }

@@ -4,20 +4,23 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"os"
 
 	"github.com/millrace-go/millrace/erasure"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
 
 // An event that is not sent yet is erased only with Discard.
 func ExampleErase() {
-	t := &testkit.Example{}
-	defer t.Done()
-	ctx, db := context.Background(), testkit.Migrated(t)
-	err := outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer db.Close()
+	ctx := context.Background()
+	err = outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 		if err != nil {
 			return err

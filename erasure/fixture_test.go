@@ -26,7 +26,7 @@ import (
 	"github.com/millrace-go/millrace/retention"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(testkit.WithExamples(m)) }
 
 // The events of customer 42 have secret, and those of customer 43 have other.
 const (

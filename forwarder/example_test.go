@@ -4,12 +4,12 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"os"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -27,11 +27,13 @@ func (printer) Close() error { return nil }
 
 func ExampleNewForwarder() {
 	ctx := context.Background()
-	example := &testkit.Example{}
-	defer example.Done()
-	db := testkit.Migrated(example) // your database, after migrations.Up
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer db.Close()
 
-	err := outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
+	err = outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 		if err != nil {
 			return err

@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) {
 	// Watermill's router leaves this goroutine behind when its Run fails.
-	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/ThreeDotsLabs/watermill/message.(*Router).watchAllHandlersStopped.func1"))
+	goleak.VerifyTestMain(testkit.WithExamples(m), goleak.IgnoreAnyFunction("github.com/ThreeDotsLabs/watermill/message.(*Router).watchAllHandlersStopped.func1"))
 }
 
 const (

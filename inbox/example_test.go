@@ -5,12 +5,12 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
 	"time"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func ExampleFingerprint() {
@@ -31,11 +31,11 @@ func ExampleDiffPayloads() {
 }
 
 func ExampleStore_Once() {
-	t := &testkit.Example{}
-	defer t.Done()
-	store, _ := inbox.NewStore(testkit.Migrated(t), inbox.Config{})
+	db, _ := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	defer db.Close()
+	store, _ := inbox.NewStore(db, inbox.Config{})
 
-	e := inbox.Event{Consumer: "billing", ID: "e-1"}
+	e := inbox.Event{Consumer: "example-billing", ID: "e-1"}
 	for range 2 {
 		outcome, err := store.Once(context.Background(), e, inbox.Limits{}, func(context.Context, *sql.Tx) error {
 			fmt.Println("the effect runs") // write through the transaction here
@@ -51,15 +51,15 @@ func ExampleStore_Once() {
 
 // Concurrent calls share a transaction.
 func ExampleBatch() {
-	t := &testkit.Example{}
-	defer t.Done()
-	store, _ := inbox.NewStore(testkit.Migrated(t), inbox.Config{})
+	db, _ := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	defer db.Close()
+	store, _ := inbox.NewStore(db, inbox.Config{})
 	batch, _ := inbox.NewBatch(store, inbox.BatchConfig{Size: 50})
 
 	var calls sync.WaitGroup
 	for _, id := range []string{"e-1", "e-2"} {
 		calls.Go(func() {
-			e := inbox.Event{Consumer: "billing", ID: id}
+			e := inbox.Event{Consumer: "example-stock", ID: id}
 			outcome, err := batch.Once(context.Background(), e, func(context.Context, *sql.Tx) error { return nil })
 			fmt.Println(id, outcome == inbox.Applied, err)
 		})
@@ -71,14 +71,14 @@ func ExampleBatch() {
 }
 
 func ExampleSubscriber() {
-	ctx, t := context.Background(), &testkit.Example{}
-	defer t.Done()
-	db := testkit.Migrated(t)
+	ctx := context.Background()
+	db, _ := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	defer db.Close()
 	store, _ := inbox.NewStore(db, inbox.Config{})
-	e := inbox.Event{Consumer: "billing", ID: "e-1", Delivery: event.Delivery{Topic: "orders"}}
+	e := inbox.Event{Consumer: "example-mail", ID: "e-1", Delivery: event.Delivery{Topic: "orders"}}
 	_, _ = store.Park(ctx, e, inbox.Death{Class: inbox.ClassTransient}, 0, inbox.Block)
 
-	subscriber, _ := inbox.NewSubscriber(db, inbox.SubscriberConfig{Consumer: "billing"}, nil)
+	subscriber, _ := inbox.NewSubscriber(db, inbox.SubscriberConfig{Consumer: "example-mail"}, nil)
 	messages, _ := subscriber.Subscribe(ctx, "orders")
 	msg := <-messages
 	msg.Nack() // the event stays parked
@@ -88,14 +88,14 @@ func ExampleSubscriber() {
 
 // A Replayer releases dead letters, and the consumer handles them again.
 func ExampleReplayer() {
-	ctx, t := context.Background(), &testkit.Example{}
-	defer t.Done()
-	db := testkit.Migrated(t)
+	ctx := context.Background()
+	db, _ := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	defer db.Close()
 	store, _ := inbox.NewStore(db, inbox.Config{})
-	e := inbox.Event{Consumer: "billing", ID: "e-1", Delivery: event.Delivery{Topic: "orders"}}
+	e := inbox.Event{Consumer: "example-shipping", ID: "e-1", Delivery: event.Delivery{Topic: "orders"}}
 	_, _ = store.Bury(ctx, e, inbox.Death{Class: inbox.ClassPermanent}, nil)
 
-	subscriber, _ := inbox.NewSubscriber(db, inbox.SubscriberConfig{Consumer: "billing", PollInterval: 20 * time.Millisecond}, nil)
+	subscriber, _ := inbox.NewSubscriber(db, inbox.SubscriberConfig{Consumer: "example-shipping", PollInterval: 20 * time.Millisecond}, nil)
 	messages, _ := subscriber.Subscribe(ctx, "orders")
 	go func() { // in a service, a router with middleware.Dedup does this
 		msg := <-messages
@@ -105,7 +105,7 @@ func ExampleReplayer() {
 		msg.Ack()
 	}()
 
-	job, _ := store.BeginReplay(ctx, inbox.ReplayRequest{}, inbox.By{Actor: "ann", Reason: "handler fixed"})
+	job, _ := store.BeginReplay(ctx, inbox.ReplayRequest{Selection: inbox.Selection{Filter: inbox.Filter{Consumer: "example-shipping"}}}, inbox.By{Actor: "ann", Reason: "handler fixed"})
 	replayer, _ := inbox.NewReplayer(db, inbox.ReplayerConfig{}, nil)
 	job, err := replayer.Drive(ctx, job.ID)
 	fmt.Println(job.State, job.Done, errors.Join(err, subscriber.Close()))

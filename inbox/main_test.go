@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(testkit.WithExamples(m)) }
 
 const (
 	patience = time.Minute

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"os"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
@@ -14,7 +15,7 @@ import (
 )
 
 func Example() {
-	connection := kafka.Connection{Brokers: shared.Brokers}
+	connection := kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}}
 	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection}, nil)
 	if err != nil {
 		panic(err)
@@ -47,7 +48,7 @@ func Example() {
 // An event that cannot be sent blocks the later events of its partition. To continue, send them again with a higher generation.
 func ExamplePublisher_Produce() {
 	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{
-		Connection:             kafka.Connection{Brokers: shared.Brokers},
+		Connection:             kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}},
 		MaxMessageBytes:        10_000,
 		AllowAutoTopicCreation: true,
 	}, nil)

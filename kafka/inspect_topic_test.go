@@ -3,6 +3,7 @@ package kafka_test
 import (
 	"context"
 	"fmt"
+	"os"
 	"strconv"
 	"testing"
 
@@ -45,7 +46,7 @@ func TestInspectTopicFindsPartitionerAndKey(t *testing.T) {
 }
 
 func ExampleInspectTopic() {
-	connection := kafka.Connection{Brokers: shared.Brokers}
+	connection := kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}}
 	subscriber, _ := kafka.NewSubscriber(kafka.SubscriberConfig{Connection: connection}, nil)
 	defer subscriber.Close()
 	_ = subscriber.SubscribeInitialize("example-inspected")

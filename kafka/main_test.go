@@ -31,7 +31,10 @@ func TestMain(m *testing.M) { os.Exit(run(m)) }
 
 func run(m *testing.M) int {
 	var err error
-	if shared.Brokers, err = testkit.Brokers(); err != nil {
+	if shared.Brokers, err = testkit.Brokers(); err == nil {
+		err = os.Setenv("KAFKA_BROKER", shared.Brokers[0]) // for the examples
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}

@@ -3,26 +3,30 @@ package ledger_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
+	"math/rand/v2"
+	"net/url"
+	"os"
 	"time"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 )
 
 // An order was committed without its event. A run finds it, and the application writes the event that is missing.
 func ExampleLedger_Intend() {
-	t := &testkit.Example{}
-	defer t.Done()
-	ctx, db, topic := context.Background(), testkit.Migrated(t), testkit.Topic(t, 1)
+	db, drop := scratchDatabase()
+	defer drop()
+	ctx, topic := context.Background(), "example.orders"
 	_, _ = db.Exec(`create table orders (id text primary key, committed_at timestamptz not null default clock_timestamp());
 		insert into orders values ('4711')`)
 	l, _ := ledger.New(db, ledger.Config{
-		Connection: kafka.Connection{Brokers: testkit.Kafka(t)},
+		Connection: kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}},
 		Sources: []ledger.Source{ledger.SQLSource{
 			SourceName: "orders", Types: []string{"order"}, DB: db,
 			Query: `select id, 'order' as aggregate_type, id as aggregate_id, 1 as version, committed_at, null as failure from orders`,
@@ -55,10 +59,10 @@ func ExampleLedger_Intend() {
 
 // An event that waits for the relay is accounted for, so the run is balanced.
 func ExampleLedger_Run() {
-	t := &testkit.Example{}
-	defer t.Done()
-	ctx, db := context.Background(), testkit.Migrated(t)
-	topic := testkit.Topic(t, 1)
+	db, drop := scratchDatabase()
+	defer drop()
+	ctx := context.Background()
+	topic := "example.orders"
 	err := outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 		if err != nil {
@@ -69,7 +73,7 @@ func ExampleLedger_Run() {
 	if err != nil {
 		panic(err)
 	}
-	l, err := ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
+	l, err := ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}}}, nil)
 	if err != nil {
 		panic(err)
 	}
@@ -81,9 +85,9 @@ func ExampleLedger_Run() {
 
 // No relay runs, so the event becomes late.
 func ExampleWatch() {
-	t := &testkit.Example{}
-	defer t.Done()
-	ctx, db := context.Background(), testkit.Migrated(t)
+	db, drop := scratchDatabase()
+	defer drop()
+	ctx := context.Background()
 	err := outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 		if err != nil {
@@ -113,33 +117,32 @@ func ExampleWatch() {
 }
 
 // lostEvent returns a ledger whose outbox has a receipt for the event "order-4711", while the topic is empty.
-func lostEvent(t *testkit.Example) (l *ledger.Ledger, topic string) {
-	db, topic := testkit.Migrated(t), testkit.Topic(t, 1)
+func lostEvent(db *sql.DB, topic string) (l *ledger.Ledger) {
 	_, err := db.Exec(`with e as (insert into millrace.outbox (event_id, topic, payload) values ('order-4711', $1, '{}') returning *)
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		select shard, position >> 10, array[position], '{0}', '{0}', '{1}', 1 from e`, topic)
 	if err != nil {
 		panic(err)
 	}
-	if l, err = ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil); err != nil {
+	if l, err = ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}}}, nil); err != nil {
 		panic(err)
 	}
-	return l, topic
+	return l
 }
 
 // Kafka lost an event that it had acknowledged. A run finds the event, and a repair sends it again.
 func ExampleLedger_Repair() {
-	t := &testkit.Example{}
-	defer t.Done()
+	db, drop := scratchDatabase()
+	defer drop()
 	ctx := context.Background()
-	l, _ := lostEvent(t)
+	l := lostEvent(db, "example.repaired")
 	report, err := l.Run(ctx)
 	if err != nil {
 		panic(err)
 	}
 	fmt.Println(report.Anomalies[0].Kind, report.Anomalies[0].EventID)
 
-	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
+	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}}}, nil)
 	if err != nil {
 		panic(err)
 	}
@@ -153,9 +156,10 @@ func ExampleLedger_Repair() {
 
 // A consumer needs an event that is not in the topic. Refill copies the event from the outbox into that consumer's inbox.
 func ExampleLedger_Refill() {
-	t := &testkit.Example{}
-	defer t.Done()
-	l, topic := lostEvent(t)
+	db, drop := scratchDatabase()
+	defer drop()
+	const topic = "example.orders"
+	l := lostEvent(db, topic)
 	report, err := l.Refill(context.Background(), ledger.RefillRequest{
 		Consumer: "search-v2", Topic: topic, New: true, By: inbox.By{Actor: "ann", Reason: "rebuild the index"},
 	})
@@ -165,9 +169,9 @@ func ExampleLedger_Refill() {
 
 // A Schedule starts its first run at once, and then one every hour.
 func ExampleSchedule() {
-	t := &testkit.Example{}
-	defer t.Done()
-	l, _ := lostEvent(t)
+	db, drop := scratchDatabase()
+	defer drop()
+	l := lostEvent(db, "example.orders")
 	schedule := ledger.NewSchedule(l, time.Hour, nil)
 	go schedule.Run(context.Background())
 	defer schedule.Close()
@@ -179,4 +183,28 @@ func ExampleSchedule() {
 		}
 	}
 	// Output: 1 map[missing:1]
+}
+
+// scratchDatabase creates a migrated database on the server of DATABASE_URL, because these examples forge faults.
+func scratchDatabase() (db *sql.DB, drop func()) {
+	check := func(err error) {
+		if err != nil {
+			panic(err)
+		}
+	}
+	address, err := url.Parse(os.Getenv("DATABASE_URL"))
+	check(err)
+	server, err := sql.Open("postgres", address.String())
+	check(err)
+	address.Path = fmt.Sprint("example_", rand.Uint64())
+	_, err = server.Exec("create database " + address.Path)
+	check(err)
+	db, err = sql.Open("postgres", address.String())
+	check(err)
+	check(migrations.Up(context.Background(), db, migrations.Config{}))
+	return db, func() {
+		check(db.Close())
+		_, err := server.Exec("drop database " + address.Path + " with (force)")
+		check(errors.Join(err, server.Close()))
+	}
 }

@@ -33,7 +33,9 @@ const (
 	tick = 50 * time.Millisecond
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	goleak.VerifyTestMain(testkit.WithExamples(m, "example.orders", "example.repaired"))
+}
 
 const shopTables = `
 	create table operation (id bigint generated always as identity primary key, aggregate_id text not null, version bigint not null, failure text,

@@ -2,10 +2,11 @@ package migrations_test
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
+	"os"
 	"strings"
 
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 )
 
@@ -21,10 +22,13 @@ func ExampleSQL() {
 
 // Up creates the tables, and Status lists the migrations.
 func ExampleUp() {
-	t := &testkit.Example{}
-	defer t.Done()
-	ctx, db := context.Background(), testkit.DB(t)
-	err := migrations.Up(ctx, db, migrations.Config{})
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer db.Close()
+	ctx := context.Background()
+	err = migrations.Up(ctx, db, migrations.Config{})
 	if err != nil {
 		panic(err)
 	}

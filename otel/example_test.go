@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -16,7 +17,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/otel"
 	"github.com/millrace-go/millrace/outbox"
@@ -40,59 +40,12 @@ func printing() (*sdktrace.TracerProvider, func()) {
 	}
 }
 
-func ExampleTracer_InTx() {
-	services := &testkit.Example{}
-	defer services.Done()
-	ctx, db, brokers, logger := context.Background(), testkit.Migrated(services), testkit.Kafka(services), watermill.NopLogger{}
-	provider, printSpans := printing()
-
-	tracer := otel.NewTracer(otel.Config{TracerProvider: provider})
-	p, err := pipeline.New(db, pipeline.Config{Brokers: brokers, Tracer: tracer}, logger)
-	check(err)
-	defer p.Close()
-
-	msg := event.New("order.placed", []byte(`{}`))
-	err = tracer.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
-		return p.Outbox().Publish("orders", event.InTx(ctx, msg, tx))
-	})
-	check(err)
-	printSpans()
-	// Output:
-	// transaction
-	// create orders
-}
-
-func ExampleTracer_Transaction() {
-	services := &testkit.Example{}
-	defer services.Done()
-	_, dsn := testkit.MigratedDatabase(services)
-	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, dsn)
-	check(err)
-	defer pool.Close()
-	provider, printSpans := printing()
-	tracer := otel.NewTracer(otel.Config{TracerProvider: provider})
-	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Tracer: tracer}, nil)
-	check(err)
-
-	msg := event.New("order.placed", []byte(`{}`))
-	err = tracer.Transaction(ctx, func(ctx context.Context) error {
-		return pgxtx.Run(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
-			return publisher.Publish("orders", pgxtx.InTx(ctx, msg, tx))
-		})
-	})
-	check(err)
-	printSpans()
-	// Output:
-	// transaction
-	// create orders
-}
-
-// On your own router, give the Tracer to the outbox, the relay and the middleware.
+// On your own router, give the Tracer to the outbox, the relay and the middleware. The example expects no pending events.
 func ExampleNewTracer() {
-	services := &testkit.Example{}
-	defer services.Done()
-	ctx, db, logger := context.Background(), testkit.Migrated(services), watermill.NopLogger{}
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	check(err)
+	defer db.Close()
+	ctx, logger := context.Background(), watermill.NopLogger{}
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, logger)
 	provider, printSpans := printing()
 
@@ -132,4 +85,50 @@ func ExampleNewTracer() {
 	// send orders
 	// process orders
 	// attempt billing
+}
+
+func ExampleTracer_InTx() {
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	check(err)
+	defer db.Close()
+	ctx, brokers, logger := context.Background(), []string{os.Getenv("KAFKA_BROKER")}, watermill.NopLogger{}
+	provider, printSpans := printing()
+
+	tracer := otel.NewTracer(otel.Config{TracerProvider: provider})
+	p, err := pipeline.New(db, pipeline.Config{Brokers: brokers, Tracer: tracer}, logger)
+	check(err)
+	defer p.Close()
+
+	msg := event.New("order.placed", []byte(`{}`))
+	err = tracer.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+		return p.Outbox().Publish("orders", event.InTx(ctx, msg, tx))
+	})
+	check(err)
+	printSpans()
+	// Output:
+	// transaction
+	// create orders
+}
+
+func ExampleTracer_Transaction() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	check(err)
+	defer pool.Close()
+	provider, printSpans := printing()
+	tracer := otel.NewTracer(otel.Config{TracerProvider: provider})
+	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Tracer: tracer}, nil)
+	check(err)
+
+	msg := event.New("order.placed", []byte(`{}`))
+	err = tracer.Transaction(ctx, func(ctx context.Context) error {
+		return pgxtx.Run(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
+			return publisher.Publish("orders", pgxtx.InTx(ctx, msg, tx))
+		})
+	})
+	check(err)
+	printSpans()
+	// Output:
+	// transaction
+	// create orders
 }

@@ -4,11 +4,9 @@ package otel_test
 
 import (
 	"context"
-	"database/sql"
 	"encoding/json"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"slices"
@@ -18,50 +16,15 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
-	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
-	"github.com/millrace-go/millrace/otel"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
 var picture = flag.String("picture", "", "draw the order's trace into this SVG file, such as ../docs/images/order-trace.svg")
-
-func TestMain(m *testing.M) {
-	if dsn := os.Getenv("DOOMED_RELAY_DATABASE"); dsn != "" {
-		doomedRelay(dsn, os.Args[1:])
-		return
-	}
-	m.Run()
-}
-
-// doomedRelay relays until its first span ends. That is after the broker's acknowledgement and before the receipt.
-func doomedRelay(dsn string, brokers []string) {
-	db, err := sql.Open("postgres", dsn)
-	check(err)
-	provider := sdktrace.NewTracerProvider(sdktrace.WithSyncer(lastSpan{}))
-	config := pipeline.Config{Brokers: brokers, Tracer: otel.NewTracer(otel.Config{TracerProvider: provider})}
-	config.Forwarder.Outbox.Lease = 500 * time.Millisecond
-	p, err := pipeline.New(db, config, nil)
-	check(err)
-	go func() { check(p.Run(context.Background())) }()
-	_, err = io.Copy(io.Discard, os.Stdin) // ends with the test's process
-	check(err)
-}
-
-// lastSpan prints the first acknowledged send and then blocks.
-type lastSpan struct{ sdktrace.SpanExporter }
-
-func (lastSpan) ExportSpans(_ context.Context, spans []sdktrace.ReadOnlySpan) error {
-	if s := flatten(spans[0]); s.Attributes["messaging.kafka.offset"] != "" {
-		check(json.NewEncoder(os.Stdout).Encode(s))
-		select {}
-	}
-	return nil
-}
 
 func sendAndKill(t *testing.T, dsn string) (sent span) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -3,14 +3,15 @@ package pgxtx_test
 import (
 	"context"
 	"fmt"
+	"os"
 
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
@@ -19,12 +20,16 @@ import (
 type OrderPaid struct{ Order string }
 
 func ExampleRun() {
-	var example testkit.Example
-	defer example.Done()
-	s := newShop(&example)
-	ctx, pool, publisher, payload := context.Background(), s.pool, s.publisher, []byte("{}")
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer pool.Close()
+	publisher, _ := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
+	payload := []byte("{}")
 
-	err := pgxtx.Run(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
+	err = pgxtx.Run(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
 		version, err := pgxtx.NextVersion(ctx, tx, "order", "4711")
 		if err != nil {
 			return err
@@ -32,53 +37,63 @@ func ExampleRun() {
 		msg := event.New("order.paid", payload, event.Aggregate("order", "4711", version))
 		return publisher.Publish("orders", pgxtx.InTx(ctx, msg, tx))
 	})
-	fmt.Println(s.column("select aggregate_version from millrace.outbox"), err)
+	fmt.Println(column(pool, "select aggregate_version from millrace.outbox where event_type = 'order.paid'"), err)
 	// Output: [1] <nil>
 }
 
 func ExampleNewPublisher() {
-	var example testkit.Example
-	defer example.Done()
-	s := newShop(&example)
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer pool.Close()
 
-	err := pgx.BeginFunc(context.Background(), s.pool, func(tx pgx.Tx) error {
+	err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 		publisher, err := pgxtx.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 		if err != nil {
 			return err
 		}
 		return publisher.Publish("orders", message.NewMessage("paid-4711", []byte("{}")))
 	})
-	fmt.Println(s.events(), err)
+	fmt.Println(column(pool, "select event_id from millrace.outbox order by position desc limit 1"), err)
 	// Output: [paid-4711] <nil>
 }
 
 func ExampleContextWithTx() {
-	var example testkit.Example
-	defer example.Done()
-	s, ctx := newShop(&example), context.Background()
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer pool.Close()
+	publisher, _ := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 
-	bus, err := cqrs.NewEventBusWithConfig(s.publisher, cqrs.EventBusConfig{
+	bus, err := cqrs.NewEventBusWithConfig(publisher, cqrs.EventBusConfig{
 		GeneratePublishTopic: func(cqrs.GenerateEventPublishTopicParams) (string, error) { return "orders", nil },
 		Marshaler:            cqrs.JSONMarshaler{},
 	})
 	if err != nil {
 		panic(err)
 	}
-	err = pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+	err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 		return bus.Publish(pgxtx.ContextWithTx(ctx, tx), OrderPaid{Order: "4711"})
 	})
-	fmt.Println(len(s.events()), err)
-	// Output: 1 <nil>
+	fmt.Println(column(pool, "select convert_from(payload, 'UTF8') from millrace.outbox order by position desc limit 1"), err)
+	// Output: [{"Order":"4711"}] <nil>
 }
 
 func ExampleUpdateVersioned() {
-	var example testkit.Example
-	defer example.Done()
-	s := newShop(&example)
-	s.column("create table orders as select '4711' as id, 1 as version")
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer pool.Close()
+	_, _ = pool.Exec(ctx, "create table orders as select '4711' as id, 1 as version")
 
 	for range 2 {
-		fmt.Println(pgxtx.Run(context.Background(), s.pool, func(ctx context.Context, tx pgx.Tx) error {
+		fmt.Println(pgxtx.Run(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
 			return pgxtx.UpdateVersioned(ctx, tx, "update orders set version = version + 1 where id = $1 and version = $2", "4711", 1)
 		}))
 	}
@@ -88,10 +103,13 @@ func ExampleUpdateVersioned() {
 }
 
 func ExampleHandler() {
-	var example testkit.Example
-	defer example.Done()
-	s := newShop(&example)
-	pool := s.pool
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer pool.Close()
+	_, _ = pool.Exec(ctx, "create table entry (id text)")
 
 	db := pgxtx.OpenDB(pool)
 	defer db.Close()
@@ -102,12 +120,22 @@ func ExampleHandler() {
 
 	once := middleware.Dedup{DB: db, Consumer: "billing"}.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, bill(msg) })
 	msg := event.New("order.paid", []byte(`{"Order": "4711"}`))
-	msg.SetContext(event.ContextWithDelivery(context.Background(), event.Delivery{Topic: "orders"}))
+	msg.SetContext(event.ContextWithDelivery(ctx, event.Delivery{Topic: "orders"}))
 	for range 2 {
 		_, err := once(msg)
-		fmt.Println(s.entries(), err)
+		fmt.Println(column(pool, "select id from entry"), err)
 	}
 	// Output:
 	// [4711] <nil>
 	// [4711] <nil>
+}
+
+// column returns the only column of a query's rows.
+func column(pool *pgxpool.Pool, query string) []string {
+	rows, _ := pool.Query(context.Background(), query) // CollectRows returns the error
+	values, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		panic(err)
+	}
+	return values
 }

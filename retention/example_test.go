@@ -5,21 +5,23 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"net/url"
 	"os"
 	"time"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
 )
 
 // A pass says why it kept each row.
 func ExampleCleaner_Clean() {
-	t := &testkit.Example{}
-	defer t.Done()
-	ctx, db := context.Background(), testkit.Migrated(t)
+	db, drop := scratchDatabase()
+	defer drop()
+	ctx := context.Background()
 	err := outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 		if err != nil {
@@ -50,9 +52,10 @@ func ExampleWindow_Check() {
 
 // Restore brings back an event that a pass archived and deleted.
 func ExampleRestore() {
-	t := &testkit.Example{}
-	defer t.Done()
-	ctx, db := context.Background(), withOldEvent(t)
+	db, drop := scratchDatabase()
+	defer drop()
+	addOldEvent(db)
+	ctx := context.Background()
 	archive, err := os.MkdirTemp("", "archive")
 	if err != nil {
 		panic(err)
@@ -74,10 +77,11 @@ func ExampleRestore() {
 
 // PurgeInbox refuses to delete rows that are still needed to recognise duplicates.
 func ExampleCleaner_PurgeInbox() {
-	t := &testkit.Example{}
-	defer t.Done()
+	db, drop := scratchDatabase()
+	defer drop()
 	ctx, by := context.Background(), inbox.By{Actor: "ann", Reason: "free disk space"}
-	cleaner, err := retention.NewCleaner(withOldEvent(t), retention.Config{Outbox: retention.Forever}, nil)
+	addOldEvent(db)
+	cleaner, err := retention.NewCleaner(db, retention.Config{Outbox: retention.Forever}, nil)
 	if err != nil {
 		panic(err)
 	}
@@ -93,9 +97,10 @@ func ExampleCleaner_PurgeInbox() {
 
 // Forget a retired consumer, so that passes stop keeping events for it.
 func ExampleCleaner_Forget() {
-	t := &testkit.Example{}
-	defer t.Done()
-	cleaner, err := retention.NewCleaner(withOldEvent(t), retention.Config{}, nil)
+	db, drop := scratchDatabase()
+	defer drop()
+	addOldEvent(db)
+	cleaner, err := retention.NewCleaner(db, retention.Config{}, nil)
 	if err != nil {
 		panic(err)
 	}
@@ -104,9 +109,8 @@ func ExampleCleaner_Forget() {
 	// Output: 1 <nil>
 }
 
-// withOldEvent returns a database with one reconciled event, which the consumer "mails" handled 30 days ago.
-func withOldEvent(t *testkit.Example) *sql.DB {
-	db := testkit.Migrated(t)
+// addOldEvent writes one reconciled event, which the consumer "mails" handled 30 days ago.
+func addOldEvent(db *sql.DB) {
 	for _, statement := range []string{
 		`insert into millrace.outbox (event_id, topic, payload, created_at) values ('order-4711', 'orders', '{}', now() - interval '30 days')`,
 		`insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, sent_at)
@@ -120,5 +124,28 @@ func withOldEvent(t *testkit.Example) *sql.DB {
 			panic(err)
 		}
 	}
-	return db
+}
+
+// scratchDatabase creates a migrated database on the server of DATABASE_URL, because these examples forge and delete rows.
+func scratchDatabase() (db *sql.DB, drop func()) {
+	check := func(err error) {
+		if err != nil {
+			panic(err)
+		}
+	}
+	address, err := url.Parse(os.Getenv("DATABASE_URL"))
+	check(err)
+	server, err := sql.Open("postgres", address.String())
+	check(err)
+	address.Path = fmt.Sprint("example_", rand.Uint64())
+	_, err = server.Exec("create database " + address.Path)
+	check(err)
+	db, err = sql.Open("postgres", address.String())
+	check(err)
+	check(migrations.Up(context.Background(), db, migrations.Config{}))
+	return db, func() {
+		check(db.Close())
+		_, err := server.Exec("drop database " + address.Path + " with (force)")
+		check(errors.Join(err, server.Close()))
+	}
 }

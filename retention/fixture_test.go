@@ -16,7 +16,7 @@ import (
 	"github.com/millrace-go/millrace/retention"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(testkit.WithExamples(m)) }
 
 const day = 24 * time.Hour
 

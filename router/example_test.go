@@ -4,21 +4,24 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"os"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/router"
 )
 
 // Watermill's GoChannel stands in for the broker. It loses its messages with the process, so use it only in tests.
 func Example() {
-	t := &testkit.Example{}
-	defer t.Done()
-	db, broker := testkit.Migrated(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer db.Close()
+	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 
 	r, _ := router.New(db, router.Config{
 		Publisher:             broker,

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/millracetest"
 )
 
@@ -25,7 +24,7 @@ func request(url, key, item string) *http.Request {
 
 func openShop(t *testing.T) (kit *millracetest.Kit, post func(path, key, item string) int) {
 	t.Helper()
-	kit = millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true, ServerURL: testkit.DSN(t)})
+	kit = millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
 	s := shop{db: kit.DB(), outbox: kit.Outbox(), patience: time.Hour}
 	require.NoError(t, s.consume(kit))
 	return kit, func(path, key, item string) int {
@@ -33,6 +32,12 @@ func openShop(t *testing.T) (kit *millracetest.Kit, post func(path, key, item st
 		s.routes().ServeHTTP(answer, request(path, key, item))
 		return answer.Code
 	}
+}
+
+func available(t *testing.T, kit *millracetest.Kit) (n int) {
+	t.Helper()
+	require.NoError(t, kit.DB().QueryRow("select available from stock").Scan(&n))
+	return n
 }
 
 func history(kit *millracetest.Kit) (events []string) {
@@ -55,7 +60,7 @@ func TestAnUnpaidOrderIsReleasedAndItsLatePaymentRefunded(t *testing.T) {
 		require.Equal(t, http.StatusGone, post("/orders/b/payment", "", ""))
 	}
 	require.Equal(t, []string{"a1 order.placed", "b1 order.placed", "a2 order.paid", "b2 order.timed_out", "b3 order.released", "b4 order.refund_due"}, history(kit))
-	require.Equal(t, 9999, testkit.Scan[int](t, kit.DB(), "select available from stock"))
+	require.Equal(t, 9999, available(t, kit))
 }
 
 func TestARepeatedRequestMakesNoSecondOrder(t *testing.T) {
@@ -69,5 +74,5 @@ func TestARepeatedRequestMakesNoSecondOrder(t *testing.T) {
 	require.Equal(t, http.StatusConflict, post("/orders", "a", "coffee"))
 	require.Equal(t, http.StatusBadRequest, post("/orders", "", "tea"))
 	require.Equal(t, []string{"a1 order.placed"}, history(kit))
-	require.Equal(t, 9999, testkit.Scan[int](t, kit.DB(), "select available from stock"))
+	require.Equal(t, 9999, available(t, kit))
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/custom"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/millracetest"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -44,7 +44,8 @@ type shop struct {
 func open(t *testing.T, before, after middlewares, handler message.HandlerFunc) *shop {
 	t.Helper()
 	s := &shop{
-		t: t, db: testkit.Migrated(t), source: gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil),
+		t: t, db: millracetest.New(t, millracetest.Config{}).DB(),
+		source: gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil),
 		direct: gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil),
 	}
 	_, err := s.db.Exec(custom.AuditTable + "; create table effect (event_id text)")
@@ -78,12 +79,17 @@ func (s *shop) deliver(msg *message.Message) {
 	s.t.Helper()
 	delivered := make(chan error, 1)
 	go func() { delivered <- s.source.Publish("orders", msg) }()
-	require.NoError(s.t, testkit.Await(s.t, delivered, patience, "the message is not acknowledged"))
+	select {
+	case err := <-delivered:
+		require.NoError(s.t, err)
+	case <-time.After(patience):
+		s.t.Fatal("the message is not acknowledged")
+	}
 }
 
 func (s *shop) count(query string) int {
 	s.t.Helper()
-	return testkit.Scan[int](s.t, s.db, query)
+	return scan[int](s.t, s.db, query)
 }
 
 func paid() *message.Message {
@@ -159,8 +165,7 @@ func TestAnErrorInsideTakesTheEffectBack(t *testing.T) {
 }
 
 func TestAuditSaysWhereAnEventCameFromAndWhetherItWasReplayed(t *testing.T) {
-	db := testkit.Migrated(t)
-	testkit.Exec(t, db, custom.AuditTable+"; create table effect (event_id text)")
+	db := millracetest.New(t, millracetest.Config{Setup: custom.AuditTable + "; create table effect (event_id text)"}).DB()
 	chain := func(h next) next {
 		return middleware.DeadLetter{DB: db, Consumer: "projection"}.Middleware(
 			middleware.Dedup{DB: db, Consumer: "projection"}.Middleware(custom.Audit(h)))
@@ -182,7 +187,7 @@ func TestAuditSaysWhereAnEventCameFromAndWhetherItWasReplayed(t *testing.T) {
 	require.NoError(t, err)
 	replayed.Ack()
 	require.NoError(t, replays.Close())
-	require.Equal(t, "e-1 orders/3/7 t", testkit.Scan[string](t, db, "select concat_ws(' ', event_id, came_from, replayed) from audit"))
+	require.Equal(t, "e-1 orders/3/7 t", scan[string](t, db, "select concat_ws(' ', event_id, came_from, replayed) from audit"))
 }
 
 func TestATenantIsKnownToTheHandlerAndToPostgreSQLAndGoneAfterwards(t *testing.T) {
@@ -318,4 +323,10 @@ func TestADeliveryIsMeasuredOnceWhateverItsAttempts(t *testing.T) {
 		counts[labels] = metric.GetHistogram().GetSampleCount()
 	}
 	require.Equal(t, map[string]uint64{"projection|to be delivered again|topic|": 1, "projection|acknowledged|topic|": 1}, counts)
+}
+
+func scan[T any](t *testing.T, db *sql.DB, query string) (value T) {
+	t.Helper()
+	require.NoError(t, db.QueryRow(query).Scan(&value))
+	return value
 }

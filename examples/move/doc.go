@@ -5,5 +5,6 @@
 //	diff forwarder-pgx/before/shop.go forwarder-pgx/after/shop.go
 //
 // The programs with lib/pq start from the offset tables of watermill-sql v3, and those with pgx from the queue table of v4. All
-// need a table orders (id text primary key), and "after" needs the migrations. The tests also make the usual mistakes on purpose.
+// need a table orders (id text primary key), and "after" needs the migrations.
+// Their tests are in integration/move, and also make the usual mistakes on purpose.
 package move

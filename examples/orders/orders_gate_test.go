@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/examples/orders"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestEveryAppliedOperationHasOneEventAndARefusedOneNone(t *testing.T) {
@@ -24,7 +23,7 @@ func TestEveryAppliedOperationHasOneEventAndARefusedOneNone(t *testing.T) {
 		applied++
 	}
 	require.Positive(t, refused)
-	require.Equal(t, 60, testkit.Scan[int](t, db, "select count(*) from millrace_demo.orders"))
-	require.Equal(t, applied, testkit.Scan[int](t, db, "select count(*) from millrace.outbox"))
-	require.Equal(t, applied, testkit.Scan[int](t, db, "select sum(version) from millrace_demo.orders"), "a version for each event")
+	require.Equal(t, 60, scan[int](t, db, "select count(*) from millrace_demo.orders"))
+	require.Equal(t, applied, scan[int](t, db, "select count(*) from millrace.outbox"))
+	require.Equal(t, applied, scan[int](t, db, "select sum(version) from millrace_demo.orders"), "a version for each event")
 }

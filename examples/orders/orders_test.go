@@ -15,13 +15,13 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/orders"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/millracetest"
 	"github.com/millrace-go/millrace/outbox"
 )
 
 func newService(t *testing.T) (*orders.Service, *sql.DB) {
 	t.Helper()
-	db := testkit.Migrated(t)
+	db := millracetest.New(t, millracetest.Config{}).DB()
 	require.NoError(t, orders.CreateTables(t.Context(), db))
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	require.NoError(t, err)
@@ -66,10 +66,10 @@ func TestAnUnknownCurrencyIsPermanentUntilItIsAccepted(t *testing.T) {
 	err := project()
 	require.ErrorIs(t, err, orders.ErrUnknownCurrency)
 	require.True(t, event.IsPermanent(err))
-	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace_demo.effect"))
+	require.Zero(t, scan[int](t, db, "select count(*) from millrace_demo.effect"))
 	require.NoError(t, orders.AcceptCurrency(t.Context(), db, orders.UnknownCurrency))
 	require.NoError(t, project())
-	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace_demo.effect"))
+	require.Equal(t, 1, scan[int](t, db, "select count(*) from millrace_demo.effect"))
 }
 
 func TestAGeneratedFileReadsBack(t *testing.T) {
@@ -94,4 +94,10 @@ func TestABadLineIsNamed(t *testing.T) {
 	}
 	_, err := orders.ReadOperations(strings.NewReader(good))
 	require.NoError(t, errors.Unwrap(err))
+}
+
+func scan[T any](t *testing.T, db *sql.DB, query string) (value T) {
+	t.Helper()
+	require.NoError(t, db.QueryRow(query).Scan(&value))
+	return value
 }

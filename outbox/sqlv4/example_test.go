@@ -4,21 +4,23 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"os"
 
 	wsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/outbox/sqlv4"
 )
 
 func ExampleSchemaAdapter() {
-	example := &testkit.Example{}
-	defer example.Done()
-	db := testkit.Migrated(example)
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer db.Close()
 
-	err := outbox.InTx(context.Background(), db, func(_ context.Context, tx *sql.Tx) error {
+	err = outbox.InTx(context.Background(), db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := wsql.NewPublisher(wsql.TxFromStdSQL(tx), wsql.PublisherConfig{SchemaAdapter: sqlv4.SchemaAdapter{}}, nil)
 		if err != nil {
 			return err

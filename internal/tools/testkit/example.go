@@ -48,13 +48,13 @@ func (e *Example) Done() {
 
 // Suite is a package's tests, as TestMain runs them.
 type Suite struct {
-	m     *testing.M
-	topic string
+	m      *testing.M
+	topics []string
 }
 
-// WithExamples gives a package's examples what "millrace dev" gives a user's copy of them: a migrated database in DATABASE_URL, and
-// a broker in KAFKA_BROKER. The broker has the topic, and belongs to this process, because the examples' names are not unique.
-func WithExamples(m *testing.M, topic string) Suite { return Suite{m, topic} }
+// WithExamples gives a package's examples what "millrace dev" gives a user's copy of them: a migrated database in DATABASE_URL. If
+// there are topics, KAFKA_BROKER is a broker with them. It belongs to this process, because the examples' names are not unique.
+func WithExamples(m *testing.M, topics ...string) Suite { return Suite{m, topics} }
 
 // noExample matches the patterns of -run that name only tests, or nothing. Such a run need not wait for the examples' servers.
 var noExample = regexp.MustCompile(`^\^?(\$|\(?Test[^|]*(\|Test[^|]*)*)$`)
@@ -68,9 +68,13 @@ func (s Suite) Run() int {
 	e := &Example{}
 	defer e.Done()
 	_, dsn := MigratedDatabase(e)
-	broker := StartKafkaAs(e, service.KafkaConfig{}).Brokers()
-	MakeTopic(e, broker, s.topic, 1)
 	require.NoError(e, os.Setenv("DATABASE_URL", dsn))
-	require.NoError(e, os.Setenv("KAFKA_BROKER", broker[0]))
+	if len(s.topics) > 0 {
+		broker := StartKafkaAs(e, service.KafkaConfig{}).Brokers()
+		for _, topic := range s.topics {
+			MakeTopic(e, broker, topic, 1)
+		}
+		require.NoError(e, os.Setenv("KAFKA_BROKER", broker[0]))
+	}
 	return s.m.Run()
 }

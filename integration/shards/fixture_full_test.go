@@ -1,6 +1,6 @@
 //go:build full
 
-package main_test
+package shards_test
 
 import (
 	"bytes"
@@ -43,7 +43,7 @@ type system struct {
 
 func newSystem(t *testing.T) *system {
 	s := &system{t: t, programs: t.TempDir(), db: map[string]*sql.DB{}, dsn: map[string]string{}}
-	output, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", s.programs, ".", "../../cmd/app/millrace").CombinedOutput()
+	output, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", s.programs, "../../examples/shards", "../../cmd/app/millrace").CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	s.newKafka()
 	for _, name := range []string{"east", "west", "billing"} {

@@ -64,7 +64,7 @@ func TestAProgramMovesWithAtMostTenAddedLines(t *testing.T) {
 
 func source(t *testing.T, folder string) string {
 	t.Helper()
-	text, err := os.ReadFile(folder + "/shop.go")
+	text, err := os.ReadFile("../../examples/move/" + folder + "/shop.go")
 	require.NoError(t, err)
 	return string(text)
 }

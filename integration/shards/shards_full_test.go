@@ -1,6 +1,6 @@
 //go:build full
 
-package main_test
+package shards_test
 
 import (
 	"testing"
