@@ -80,11 +80,19 @@ func (p *Publisher) appendRow(ctx context.Context, topic, anchor string, items [
 			break
 		}
 	}
-	if err := p.broker.ask(ctx, appendSQL, []any{topic, ids, bytes, youngest, edited, anchor, p.broker.channel()}, &end); err != nil {
+	if err := p.broker.ask(ctx, appendSQL, []any{topic, ids, bytes, notBefore(youngest), edited, anchor, p.broker.channel()}, &end); err != nil {
 		return len(ids), fmt.Errorf("pgbroker: append to the log: %w", err)
 	}
 	p.broker.announce(topic, end)
 	return len(ids), nil
+}
+
+// notBefore returns t as a parameter, or infinity if t may be beyond the range of a driver or of PostgreSQL.
+func notBefore(t time.Time) any {
+	if t.Year() > 9999 {
+		return "infinity"
+	}
+	return t
 }
 
 func (p *Publisher) hasFailed(topic string, generation uint64) bool {

@@ -135,12 +135,17 @@ func TestAReusedIDKeepsItsOwnPlace(t *testing.T) {
 	s.read(billing).gets("a2", "a1")
 }
 
-func TestAClockThatWasSetBackHidesNoEvent(t *testing.T) {
+// The clock was set back, or an import took milliseconds for seconds.
+func TestAWrongTimeHidesNoEvent(t *testing.T) {
 	s := newSystem(t)
-	s.write(s.db, "a1")
-	testkit.Exec(t, s.db, `update millrace.outbox set created_at = now() + '1 hour'`)
-	s.send("a2")
-	s.read(billing).gets("a1", "a2")
+	times := []string{"now() + '1 hour'", "'2400-01-01'", "to_timestamp(1.8e12)", "'infinity'", "'-infinity'", "now()"}
+	ids := numbered("a", len(times))
+	for i, id := range ids {
+		s.write(s.db, id)
+		testkit.Exec(t, s.db, `update millrace.outbox set created_at = `+times[i]+` where event_id = $1`, id)
+		s.send()
+	}
+	s.read(billing).gets(ids...)
 }
 
 func TestAnEmptiedLogContinuesAfterTheCursors(t *testing.T) {

@@ -126,8 +126,14 @@ func (r *Wire) bytes() []byte {
 	return append(make([]byte, 0, to-from), r.raw[from:to]...)
 }
 
-// postgresEpoch is the zero point of PostgreSQL's timestamps.
-var postgresEpoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+// postgresEpoch is the zero point of PostgreSQL's timestamps, 2000-01-01, in Unix seconds.
+const postgresEpoch = 946_684_800
+
+// timestamp reads a timestamptz. It uses no time.Duration, which would overflow after 292 years.
+func (r *Wire) timestamp() time.Time {
+	micros := r.Num()
+	return time.Unix(postgresEpoch+micros/1e6, micros%1e6*1e3).UTC()
+}
 
 // Read reads the fields of Columns into an event and returns its position.
 func (r *Wire) Read(i *Event) (position int64) {
@@ -139,7 +145,7 @@ func (r *Wire) Read(i *Event) (position int64) {
 	i.EventID, i.Topic = text(), text()
 	i.AggregateType, i.AggregateID, i.AggregateVersion, i.EventType = text(), text(), r.Num(), text()
 	i.PartitionKey.String, i.PartitionKey.Valid = r.Str()
-	i.CreatedAt = postgresEpoch.Add(time.Duration(r.Num()) * time.Microsecond)
+	i.CreatedAt = r.timestamp()
 	i.Kind, i.EventVersion, i.Tenant = r.classification()
 	i.Metadata = r.JSONB()
 	i.Payload = r.bytes()
