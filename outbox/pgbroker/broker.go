@@ -51,7 +51,8 @@ func (c Config) Validate() error {
 
 // Broker makes the publisher and the subscribers of one process. It needs no Close, and is safe for concurrent use.
 //
-// The first relay or subscriber stores PostgreSQL as the outbox's broker. That fails if a relay of another broker has used the outbox.
+// The first relay or subscriber stores PostgreSQL as the outbox's broker. That fails if a relay of another broker, or a consumer
+// of Kafka, has used the tables.
 type Broker struct {
 	db     *sql.DB
 	config Config

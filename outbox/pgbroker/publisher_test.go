@@ -108,6 +108,14 @@ func TestAUsedOutboxKeepsItsBroker(t *testing.T) {
 	require.ErrorContains(t, s.read(billing).awaitTrouble(), "cannot become its broker")
 }
 
+func TestAConsumerOfKafkaKeepsItsBroker(t *testing.T) {
+	s := newSystem(t)
+	testkit.Exec(t, s.db, `insert into millrace.inbox_offset values ('billing', 'orders', 0, '00', 7)`)
+	_, err := s.relay().RunOnce(t.Context(), 1)
+	require.ErrorContains(t, err, "cannot become its broker")
+	require.NoError(t, s.relayOutside())
+}
+
 func TestOfTwoFirstStartsOnlyOneChooses(t *testing.T) {
 	s := newSystem(t)
 	late := testkit.Begin(t, s.db)

@@ -47,7 +47,7 @@ func unmigrated(err error) bool {
 	return state == postgres.UndefinedFunction || state == postgres.UndefinedSchema
 }
 
-// Require returns ErrOtherBroker unless InUse equals wanted. If no relay has used the outbox yet, it first stores a wanted PostgreSQL.
+// Require returns ErrOtherBroker unless InUse equals wanted. While the broker is Undecided, it first stores a wanted PostgreSQL.
 func Require(ctx context.Context, db postgres.Querier, schema string, wanted bool) error {
 	inUse, err := InUse(ctx, db, schema)
 	if err != nil || inUse == wanted {
