@@ -123,7 +123,7 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 	return history, history.readAbsent(ctx, db, schema)
 }
 
-const throughLogSQL = `select broker = 'postgres' or coalesce($1 <= log_closed_at, false) from {{schema}}.outbox_carrier`
+const throughLogSQL = `select {{schema}}.broker() = 'postgres' or coalesce($1 <= {{schema}}.log_closed_at(), false)`
 
 // nameLog corrects the source of the receipt if PostgreSQL was the broker at its time.
 func (r *History) nameLog(ctx context.Context, db *sql.DB, schema string) error {

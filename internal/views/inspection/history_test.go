@@ -58,3 +58,20 @@ func TestAHistoryCountsRounds(t *testing.T) {
 		require.Regexp(t, c.want, results[name], name)
 	}
 }
+
+func TestAHistoryNamesTheLog(t *testing.T) {
+	db := testkit.Migrated(t)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic) values ('e', 'orders');
+		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+		select shard, position >> 10, array[position], '{-1}', '{-1}', '{1}', 1 from millrace.outbox`)
+	for _, c := range []struct{ change, source string }{
+		{"delete from millrace.outbox_carrier", "kafka"},
+		{"select millrace.require_broker('postgres')", "log"},
+		{"update millrace.outbox_carrier set broker = 'outside', log_closed_at = now()", "log"},
+	} {
+		testkit.Exec(t, db, c.change)
+		history, err := inspection.ReadHistory(t.Context(), db, "millrace", "e")
+		require.NoError(t, err, c.change)
+		require.Equal(t, c.source, history.Steps[len(history.Steps)-1].Source, c.change)
+	}
+}
