@@ -39,6 +39,8 @@ func (c Config) validatePostgres() error {
 		{"Subscriber.OffsetStore", s.OffsetStore != nil, oldest},
 		{"Upkeep.Ledger.Peers", len(c.Upkeep.Ledger.Peers) > 0, oneDatabase},
 		{"Upkeep.Ledger.Readers", len(c.Upkeep.Ledger.Readers) > 0, oneDatabase},
+		{"Upkeep.Retention.Peers", len(c.Upkeep.Retention.Peers) > 0, oneDatabase},
+		{"Upkeep.Retention.Readers", len(c.Upkeep.Retention.Readers) > 0, oneDatabase},
 	} {
 		if setting.set {
 			errs = append(errs, fmt.Errorf("%s: remove it or Broker: with Postgres, %s", setting.name, setting.reason))

@@ -9,6 +9,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/pipeline"
+	"github.com/millrace-go/millrace/retention"
 )
 
 var onKafka = pipeline.Config{Brokers: []string{"kafka.invalid:9092"}} // Open contacts no broker
@@ -46,6 +47,7 @@ func TestPostgresIsOnlyChosenOnPurpose(t *testing.T) {
 		"has one broker":        {Broker: pipeline.Postgres, Brokers: onKafka.Brokers},
 		"Subscriber.Start":      {Broker: pipeline.Postgres, Subscriber: kafka.SubscriberConfig{Start: kafka.StartNewest}},
 		"Publisher.Marshaler":   {Broker: pipeline.Postgres, Publisher: kafka.PublisherConfig{Marshaler: kafka.Marshaler{}}},
+		"Retention.Peers":       {Broker: pipeline.Postgres, Upkeep: pipeline.UpkeepConfig{Retention: retention.Config{Peers: []string{"billing"}}}},
 	} {
 		require.ErrorContains(t, config.Validate(), want)
 	}
