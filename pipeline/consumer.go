@@ -55,7 +55,7 @@ func (p *Pipeline) add(subscriber kafka.SubscriberConfig, batch int, toRouter fu
 	if err := toRouter(); err != nil {
 		return prefixed(err)
 	}
-	p.transactions += cmp.Or(p.adding.Parallelism, defaultParallelism) / max(batch, 1)
+	p.transactions = max(p.transactions, cmp.Or(p.adding.Parallelism, defaultParallelism)/max(batch, 1))
 	return nil
 }
 

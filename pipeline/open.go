@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
+	"github.com/millrace-go/millrace/pipeline/internal/lifelog"
 )
 
 const (
@@ -40,6 +41,7 @@ const (
 //   - A commit wakes the relay at once, because the URL is also its DirectURL.
 //   - Upkeep is on: the process reconciles, and deletes events and inbox rows after 14 days. See UpkeepConfig.
 //   - Handle and HandleWithEvents get JoinTransactions, DeriveEventIDs, InheritTenant and the database's isolation, like Consume.
+//   - It logs its version and broker, then its consumers when it is ready. Watermill's lines about each handler are at Debug.
 //
 // Behind a pooler, Open keeps no prepared statements in sessions, and the relay polls unless you set Forwarder.Outbox.DirectURL.
 // Under "millrace dev", which sets MILLRACE_DEVELOP=1, the relay creates missing topics.
@@ -59,7 +61,7 @@ func Open(ctx context.Context, databaseURL string, config Config, logger watermi
 		logger.Info("The database is behind a pooler, so the relay polls; for wake-ups, set Forwarder.Outbox.DirectURL to the server itself", nil)
 	}
 	db := pgxtx.OpenDB(pool)
-	p, err := New(db, config, logger)
+	p, err := New(db, config, lifelog.Quiet(logger))
 	if err != nil {
 		return nil, errors.Join(err, closePool(db, pool))
 	}
@@ -67,6 +69,9 @@ func Open(ctx context.Context, databaseURL string, config Config, logger watermi
 	if err := p.checkDatabase(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("pipeline: open: %w", err), p.Close())
 	}
+	p.life = lifelog.Begin(logger, watermill.LogFields{
+		"broker": cmp.Or(string(config.Broker), "kafka"), "schema": p.config.Schema, "relay": !config.ConsumeOnly, "upkeep": config.Upkeep.Mode == UpkeepOn,
+	})
 	return p, nil
 }
 

@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -19,6 +21,7 @@ import (
 	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/outbox/pgbroker"
+	"github.com/millrace-go/millrace/pipeline/internal/lifelog"
 	"github.com/millrace-go/millrace/router"
 )
 
@@ -30,6 +33,7 @@ var ErrClosed = sentinel.New(sentinel.Closed, "pipeline is closed")
 type Pipeline struct {
 	db     *sql.DB
 	pool   *pgxpool.Pool // nil unless Open made it
+	life   *lifelog.Life // the same
 	config Config
 	logger watermill.LoggerAdapter
 
@@ -44,7 +48,7 @@ type Pipeline struct {
 	mu           sync.Mutex
 	consumers    map[string]source
 	adding       kafka.SubscriberConfig  // of the consumer that is being added
-	transactions int                     // how many the consumers could have open at once
+	transactions int                     // the most that one consumer could have open at once
 	kafkaMetrics *metrics.KafkaCollector // nil before Endpoints
 }
 
@@ -127,13 +131,15 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 
 // Run works until ctx ends or you call Close, and returns when everything has stopped. A second call returns an error.
 func (p *Pipeline) Run(ctx context.Context) error {
+	defer p.life.Watch(p.Running(), slices.Sorted(maps.Keys(p.subscribers())))()
 	defer context.AfterFunc(ctx, func() { p.stopping.Store(true) })()
 	defer p.upkeep.Start(ctx, p.Running())()
 	defer p.receipts.Start(ctx, p.Running())()
 	return prefixed(p.router.Run(ctx))
 }
 
-// logPool says so if the pool limits how many events are handled at the same time.
+// logPool says so if the pool is too small even for one consumer. Consumers are rarely all busy at once, and the router logs it if
+// they use the pool up together.
 func (p *Pipeline) logPool() {
 	connections := p.db.Stats().MaxOpenConnections
 	allowed := postgres.HandlerConnections(connections)

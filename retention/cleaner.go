@@ -130,6 +130,9 @@ func (c *Cleaner) step(ctx context.Context) (time.Duration, error) {
 		return c.config.Interval, nil
 	case err != nil:
 		return min(c.config.Interval, stoppedInterval), err
+	case result.Stopped == errReconciling.Error() && result.Rows() == 0: // usual at a start, where both begin together
+		c.logger.Debug("Retention waits for a reconciliation", nil)
+		return min(c.config.Interval, stoppedInterval), nil
 	case result.Stopped != "":
 		c.logger.Info("Deleting old rows has stopped for now", watermill.LogFields{"why": result.Stopped, "deleted": result.Rows()})
 		return min(c.config.Interval, stoppedInterval), nil
