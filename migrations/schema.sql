@@ -1204,7 +1204,8 @@ create function broker_is_open()
 as $$
 begin
   return not exists (select from outbox_carrier c where c.broker_chosen or c.broker <> 'outside' or c.carrier <> 'relay')
-     and not exists (select from outbox_relay) and not exists (select from outbox_shard where claim_version > 0);
+     and not exists (select from outbox_relay) and not exists (select from outbox_shard where claim_version > 0)
+     and not exists (select from inbox_offset);
 end
 $$;
 
@@ -1993,7 +1994,7 @@ begin
         'PostgreSQL is the broker of this outbox: set the broker to postgres, which needs Millrace 0.5.0, or run "millrace broker switch kafka"'
       when exists (select from outbox_carrier where log_closed_at is not null) then
         'this outbox was switched to Kafka: remove the broker setting postgres, and give the addresses of Kafka'
-      else 'relays of another broker have used this outbox, so PostgreSQL cannot become its broker: keep that broker, or use a fresh database or schema' end;
+      else 'relays or consumers of another broker have used this database, so PostgreSQL cannot become its broker: keep that broker, or use a fresh database or schema' end;
   end if;
 end
 $$;
