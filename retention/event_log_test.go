@@ -57,6 +57,8 @@ func TestPurgesStopOneWindowBeforeTheCursor(t *testing.T) {
 	require.NoError(t, err)
 	require.Zero(t, r.clean(config).Rows())
 	r.exec("update millrace.retention_consumer set forgotten_at = forgotten_at - interval '15 days'")
+	require.Zero(testkit.Promise(t), r.clean(config).Deleted["inbox"], "the consumer may return to its cursor")
+	r.exec("delete from millrace.outbox")
 	require.EqualValues(t, 2, r.clean(config).Deleted["inbox"])
 	require.EqualValues(t, 4, r.count("select next from millrace.inbox_cursor"))
 }

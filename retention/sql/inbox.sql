@@ -26,7 +26,9 @@ with page as materialized (
                            and (p.kafka_offset < ($8::bigint[])[array_position($7::integer[], p.kafka_partition)]) is not true)
                    and (select gone and waived_until < $4::timestamptz from {{schema}}.inbox_consumer
                          where consumer = $1::text and topic = $2::text) is not true then 'not_committed'
-              when $9::boolean and exists (select from {{schema}}.outbox o where o.event_id = p.event_id offset 0) then 'event_kept'
+              -- A cursor outlives the forgetting of its consumer, and delivers each event ahead of it that the outbox still has.
+              when ($9::boolean or p.updated_at >= $14::timestamptz and (select {{schema}}.broker()) = 'postgres')
+                   and exists (select from {{schema}}.outbox o where o.event_id = p.event_id offset 0) then 'event_kept'
               when $12::boolean and exists (
                      select from {{schema}}.outbox o
                       where o.event_id = p.event_id
