@@ -193,3 +193,15 @@ func TestDemoAndDevOnPostgresAlone(t *testing.T) {
 	require.NoDirExists(t, dir+"/kafka-embedded")
 	assert.Contains(t, says(t, nil, 0, dev+" printenv KAFKA_BROKER"), "broker switch")
 }
+
+func TestRetentionAsksForARestartAfterTheSwitch(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, "select millrace.require_broker('postgres')")
+	cleaner := startRelayWith(t, []string{"MILLRACE_DATABASE_URL=" + dsn, "MILLRACE_RETENTION_INTERVAL=1s"}, "--roles", "retention")
+	testkit.Exec(t, db, `update millrace.outbox_carrier set broker = 'outside', log_closed_at = now();
+		insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, updated_at)
+		values ('mails', 'e', 'done', 'orders', 0, 0, now() - interval '1 year')`)
+	cleaner.says("restart this command with --kafka-brokers")
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.inbox"))
+}

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"time"
 
@@ -94,6 +95,11 @@ func (c *cleaner) close() {
 func newCleaner(
 	ctx context.Context, db *sql.DB, c config.Config, settings retention.Config, logger watermill.LoggerAdapter,
 ) (_ *cleaner, err error) {
+	if c.Broker == config.PostgresBroker { // the cleaner asks only after a switch
+		settings.Committed = func(context.Context, string, string) (map[int32]int64, error) {
+			return nil, errors.New("PostgreSQL is not the broker any more: restart this command with --kafka-brokers")
+		}
+	}
 	if settings.OtherBroker || c.Broker == config.PostgresBroker {
 		return cleanerWithoutKafka(db, settings, logger)
 	}
