@@ -92,6 +92,7 @@ func tryEveryFeature(t *testing.T, db *sql.DB, p *pipeline.Pipeline) {
 	const events = 5*12 + 1
 	requireOnceAndInOrder(t, db, (ways+1)*events+1)
 	require.True(t, sliced.Load())
+	require.Zero(t, testkit.Scan[int](t, db, "select count(kafka_partition) + count(kafka_offset) from millrace.inbox"))
 	require.Less(t, testkit.Scan[int](t, db, "select count(distinct xid::text) from millrace.inbox where consumer = 'tick'"), events, "skips share statements")
 	for range events {
 		testkit.Receive(t, heard)

@@ -21,7 +21,8 @@ with given as materialized (
 ), skipped as (
   insert into {{schema}}.inbox
          (consumer, event_id, state, attempts, topic, kafka_partition, kafka_offset, record_time, payload_hash, unrouted_type, skip)
-  select $3::text, id, 'done', 1, $4::text, kafka_partition, kafka_offset, nullif(record_time, '-infinity'), payload_hash, type, 'open'
+  select $3::text, id, 'done', 1, $4::text, nullif(kafka_partition, -1), nullif(kafka_offset, -1),
+         nullif(record_time, '-infinity'), payload_hash, type, 'open'
     from judged
    where not left_out
    order by id collate "C"
