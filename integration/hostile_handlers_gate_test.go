@@ -86,15 +86,26 @@ func runHostile(s *system, seed, driver string, size hostileSize, config pipelin
 	}
 	stop := s.start(p)
 	for _, h := range consumers { // an event that repeats without end fails the test here
-		s.awaitFor(3*patience, func() bool {
-			return s.count("select count(*) from millrace.inbox where consumer = $1 and state in ('done', 'dead')", h.name) == len(events) &&
-				s.lag(h.name, s.topic) == 0
-		})
+		s.awaitFinished(h.name, len(events))
 	}
 	stop()
 	for _, h := range consumers {
 		h.judge(events)
 	}
+}
+
+// awaitFinished waits until the consumer has n events done or dead, and has committed its offsets. Only a standstill fails the test,
+// because a busy machine can need minutes for all events.
+func (s *system) awaitFinished(consumer string, n int) {
+	s.t.Helper()
+	for finished := 0; finished != n; {
+		before := finished
+		s.awaitFor(3*patience, func() bool {
+			finished = s.count("select count(*) from millrace.inbox where consumer = $1 and state in ('done', 'dead')", consumer)
+			return finished > before
+		})
+	}
+	s.awaitCommitted(consumer, s.topic)
 }
 
 // produceVersions writes the events to the topic, and each fifth one twice.

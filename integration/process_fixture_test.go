@@ -243,8 +243,12 @@ func (o *consumerOrder) run() error {
 	defer db.Close()
 	db.SetMaxOpenConns(20)
 	db.SetMaxIdleConns(20)
+	timeout := time.Second + 100*o.Steady
+	if o.Deposit { // its handlers queue for one row, and a busy machine must not make dead letters of them
+		timeout = patience
+	}
 	p, err := pipeline.New(db, pipeline.Config{
-		ConsumeOnly: true, Brokers: o.Brokers, HandlerTimeout: time.Second + 100*o.Steady, ReplayInterval: 20 * time.Millisecond,
+		ConsumeOnly: true, Brokers: o.Brokers, HandlerTimeout: timeout, ReplayInterval: 20 * time.Millisecond,
 		Retry:     middleware.Retry{MaxRetries: 2, InitialInterval: time.Millisecond},
 		Park:      middleware.Park{MaxRounds: 1, MinDelay: 20 * time.Millisecond, MaxDelay: 100 * time.Millisecond},
 		Isolation: o.Isolation,

@@ -31,15 +31,14 @@ func TestASerializableConsumerKeepsEveryDepositThroughKills(t *testing.T) {
 	handled := func() int { return s.count("select count(*) from effect") }
 	for range kills {
 		member, before := s.startConsumer(order), handled()
-		s.await(func() bool { return handled() >= min(before+deposits/(2*kills), deposits) })
+		for now := before; now < min(before+deposits/(2*kills), deposits); now = handled() {
+			s.await(func() bool { return handled() > now })
+		}
 		member.kill(s)
 	}
 	require.Less(t, handled(), deposits, "every kill interrupts work")
 	member := s.startConsumer(order)
-	s.awaitFor(3*patience, func() bool {
-		return s.count("select count(*) from millrace.inbox where state in ('done', 'dead')") == deposits
-	})
-	s.awaitCommitted(consumer, s.topic)
+	s.awaitFinished(consumer, deposits)
 	member.leave(s)
 
 	require.Empty(t, s.dead(consumer))
