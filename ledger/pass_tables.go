@@ -54,6 +54,9 @@ func (r *run) passEvent(ctx context.Context) error {
 }
 
 func (r *run) classify(ctx context.Context, g ranges) (page, error) {
+	if g.empty { // planning this statement is most of the cost of a small run
+		return page{}, nil
+	}
 	o := r.plan.Proof.Objective
 	heard, err := r.hear(ctx, r.evidence, eventSQL, g.arguments(nil, r.eventsSince)...)
 	if err != nil {

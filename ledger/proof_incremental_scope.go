@@ -129,7 +129,11 @@ func (r *run) scopeRecords(ctx context.Context, runs int64) error {
 }
 
 // ranges is a page of the outbox: for each index a shard, its first position and the end.
-type ranges struct{ shards, firsts, ends []int64 }
+type ranges struct {
+	shards, firsts, ends []int64
+
+	empty, small bool // it is known to have no events, or few
+}
 
 func (g *ranges) add(shard, first, end int64) {
 	g.shards, g.firsts, g.ends = append(g.shards, shard), append(g.firsts, first), append(g.ends, end)
@@ -140,10 +144,15 @@ func (g ranges) arguments(before []any, after ...any) []any {
 	return append(append(before, pq.Array(g.shards), pq.Array(g.firsts), pq.Array(g.ends)), after...)
 }
 
-// inHalves reads the two halves of a page's ranges at the same time.
+// inHalves reads the two halves of a page's ranges at the same time. It reads a small page whole, because planning the statement
+// twice costs more than the second core saves.
 func inHalves[T any](g ranges, read func(ranges) (T, error)) ([]T, error) {
+	if g.small {
+		whole, err := read(g)
+		return []T{whole}, err
+	}
 	return halved(len(g.shards), func(first, end int) (T, error) {
-		return read(ranges{g.shards[first:end], g.firsts[first:end], g.ends[first:end]})
+		return read(ranges{shards: g.shards[first:end], firsts: g.firsts[first:end], ends: g.ends[first:end]})
 	})
 }
 
@@ -199,10 +208,14 @@ func (r *run) walkScope(ctx context.Context, pass, name string, by paging, step 
 func (r *run) nextPositions(ctx context.Context, at scopePlace, by paging) (g ranges, next scopePlace, last bool, err error) {
 	rest := r.plan.Positions.from(at.Position)
 	first := max(at.Position, rest[0].First)
-	var bound struct{ Shards, Next int64 }
+	var bound struct {
+		Shards, Next int64
+		Empty, Small bool
+	}
 	if err := r.evidence(ctx, &bound, by.statement, first, rest[0].End, by.size); err != nil {
 		return g, at, false, err
 	}
+	g.empty, g.small = bound.Empty, bound.Small
 	for shard := range bound.Shards {
 		g.add(shard, first, bound.Next)
 	}
@@ -224,5 +237,6 @@ func (r *run) nextExceptions(ctx context.Context, at scopePlace, by paging) (g r
 			g.add(x.Shard, x.Position, x.Position+1)
 		}
 	}
+	g.small = len(g.shards) <= by.size/8
 	return g, at, len(list) < by.size, err
 }
