@@ -12,8 +12,6 @@ import (
 )
 
 var (
-	//go:embed sql/lock_carrier.sql
-	lockCarrierSQL string
 	//go:embed sql/name.sql
 	nameSQL string
 	//go:embed sql/publication.sql
@@ -29,6 +27,8 @@ var (
 )
 
 const (
+	// lockCarrierSQL locks the carrier's row, and makes it if the table was emptied.
+	lockCarrierSQL = `insert into {{schema}}.outbox_carrier default values on conflict (one) do update set one = true`
 	// limitsSQL limits a transaction of the switch: $1 idle time and $2 wait for a lock, in milliseconds.
 	limitsSQL = `select {{limits}}, set_config('jit', 'off', true)`
 	// lockWritersSQL waits for every transaction that has written an event, and makes later ones wait. Readers continue.
