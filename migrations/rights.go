@@ -270,7 +270,7 @@ var rights = map[Purpose][]Right{
 		// Restoring an archive is left to the owner, because it writes rows under its own transaction ids.
 		on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT DELETE"),
 		on("outbox_receipt_batch", "UPDATE", "positions kafka_partitions kafka_offsets attempts"), // to remove some receipts of a row
-		on("outbox_parked", "SELECT DELETE"), on("outbox_log", "SELECT DELETE"),
+		on("outbox_parked", "SELECT DELETE"), on("outbox_log", "SELECT DELETE"), on("outbox_log", "UPDATE", "event_ids"),
 		on("inbox", "SELECT", inboxFacts, "ctid"), on("inbox", "DELETE"), on("inbox", "UPDATE", "consumer"), on("inbox_topic", "SELECT"),
 		on("inbox_offset", "SELECT", "consumer topic kafka_partition recreated_at"), on("inbox_pause", "SELECT", "consumer"),
 		on("inbox_duplicate", "SELECT DELETE"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"), on("external_effect", "DELETE"),

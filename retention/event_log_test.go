@@ -33,7 +33,7 @@ func TestLogRowsFollowTheirEvents(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 3, planned.Deleted["outbox_log"])
 	require.Equal(t, planned.Deleted, limited.clean(config).Deleted)
-	require.Equal(t, "dead-1 newest-1", testkit.Scan[string](t, r.db, "select string_agg(event_ids[1], ' ' order by first) from millrace.outbox_log"))
+	require.Equal(t, []string{"dead-1", ""}, testkit.Column[string](t, r.db, "select event_ids[1] from millrace.outbox_log order by first"))
 }
 
 func TestPurgesStopOneWindowBeforeTheCursor(t *testing.T) {

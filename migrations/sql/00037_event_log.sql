@@ -9,7 +9,7 @@ alter table {{schema}}.outbox_carrier
   add constraint outbox_carrier_log_check check (broker = 'outside' or carrier = 'relay');
 alter table {{schema}}.outbox_relay add column broker text collate "C" not null default 'outside';
 
--- The events of each topic in the order of their sending. They are numbered from 0, and a row is never updated.
+-- The events of each topic in the order of their sending. They are numbered from 0, and only retention changes a row.
 create table {{schema}}.outbox_log (
   topic         text collate "C" not null,
   first         bigint not null,                                 -- the number of its first event

@@ -2104,7 +2104,7 @@ alter table "acme_events".outbox_carrier
   add constraint outbox_carrier_log_check check (broker = 'outside' or carrier = 'relay');
 alter table "acme_events".outbox_relay add column broker text collate "C" not null default 'outside';
 
--- The events of each topic in the order of their sending. They are numbered from 0, and a row is never updated.
+-- The events of each topic in the order of their sending. They are numbered from 0, and only retention changes a row.
 create table "acme_events".outbox_log (
   topic         text collate "C" not null,
   first         bigint not null,                                 -- the number of its first event
