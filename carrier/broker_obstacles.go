@@ -117,7 +117,7 @@ func (s *kafkaSwitching) advice() (all []string) {
 			absent = append(absent, dead)
 		}
 		if c.Unread > 0 && !c.holdsSwitch() {
-			all = append(all, c.backlog()+", which it will not get from Kafka. It is forgotten; if you start it again, run: millrace reconcile refill")
+			all = append(all, c.backlog()+", which it will not get from Kafka. It is forgotten; before you start it again, run: millrace reconcile refill")
 		}
 	}
 	if len(used) > 0 {

@@ -122,10 +122,13 @@ func (s *kafkaSwitching) run(ctx context.Context) error {
 	}
 	if !s.config.DryRun {
 		s.deadline = time.Now().Add(s.timeout)
-		if err := s.inTransaction(ctx, s.closeLog); errors.Is(err, errOvertaken) {
+		switch err := s.inTransaction(ctx, s.closeLog); {
+		case errors.Is(err, errOvertaken):
 			return nil
-		} else if err != nil {
+		case errors.Is(err, ErrBrokerStays):
 			return err
+		case err != nil:
+			return fmt.Errorf(`%w; "millrace broker status" shows whether it has switched, and you can repeat it`, err)
 		}
 	}
 	s.result.Changed, s.result.Remains = true, s.advice()

@@ -34,6 +34,10 @@ var (
 		Lasts:  "The database still does not answer",
 		Ends:   "The database answers again",
 	}
+	wrongBroker = outage.Lines{
+		Begins: "The outbox has another broker now, so this relay sends nothing; deploy a release for that broker",
+		Lasts:  "This relay still sends nothing, because the outbox has another broker",
+	}
 )
 
 // outages holds what a relay has logged about its broker and its database. It outlives sessions, as an outage does.
@@ -47,6 +51,7 @@ type outages struct {
 	recovered      time.Time            // when the last one ended
 	holds          map[string]*outage.Log
 	database       outage.Log
+	refused        outage.Log // because of its broker
 	writeFailed    time.Time
 	receiptsFailed time.Time
 }

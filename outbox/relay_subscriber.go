@@ -278,6 +278,8 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 		switch {
 		case postgres.State(err) == postgres.WrongCarrier:
 			s.standBy(stop, l.woken())
+		case postgres.State(err) == postgres.WrongBroker:
+			s.outages.refused.Failed(s.logger, wrongBroker, err, nil)
 		case errors.Is(err, ErrLeaseLost), errors.Is(err, tables.ErrAnchor):
 			s.logger.Info("Starting over", watermill.LogFields{"reason": err.Error()})
 		case err != nil:

@@ -137,19 +137,33 @@ func (j *job) lastImport(ctx context.Context, s source) (last imported, found bo
 	return last, true, err
 }
 
+// examineGroups reports a table that several consumer groups read.
+func (j *job) examineGroups(ctx context.Context, s source) error {
+	groups, err := texts(ctx, j.db, j.on(s, "select consumer_group from {{offsets}} order by 1"))
+	if err != nil || len(groups) < 2 {
+		return err
+	}
+	places, err := texts(ctx, j.db, j.on(s, "select coalesce(offset_acked, 0)::text from {{offsets}} order by consumer_group"))
+	switch {
+	case err != nil:
+		return err
+	case !j.alone():
+		j.report.problemf("The groups %q read table %s, which gets no rows after the import. Move all but the forwarder to Kafka, and delete their rows from %s.",
+			groups, s.quoted, s.rules.Offsets)
+	case len(union(places)) > 1:
+		j.report.problemf("The groups %q stand at different rows %s of table %s, but all consumers get the same imported rows. "+
+			"Stop the writers until the groups have caught up, stop the groups, and plan again.", groups, places, s.quoted)
+	default:
+		j.report.problemf("The groups %q stand at the same row of table %s. If they are stopped, delete all but one row from %s.", groups, s.quoted, s.rules.Offsets)
+	}
+	return nil
+}
+
 // examine adds a table and its topics to the report, and returns the topics.
 func (j *job) examine(ctx context.Context, s source) ([]string, error) {
 	if s.kind == kindOffset {
-		groups, err := texts(ctx, j.db, j.on(s, "select consumer_group from {{offsets}} order by 1"))
-		if err != nil {
+		if err := j.examineGroups(ctx, s); err != nil {
 			return nil, err
-		}
-		if len(groups) > 1 && j.alone() {
-			j.report.problemf("The groups %q read table %s, and every consumer gets each imported row. Let the groups finish, stop them, and delete all but one row from %s.",
-				groups, s.quoted, s.rules.Offsets)
-		} else if len(groups) > 1 {
-			j.report.problemf("The groups %q read table %s, which gets no rows after the import. Move all but the forwarder to Kafka, and delete their rows from %s.",
-				groups, s.quoted, s.rules.Offsets)
 		}
 	}
 	if !s.adopted() {
@@ -166,7 +180,7 @@ func (j *job) examine(ctx context.Context, s source) ([]string, error) {
 		return nil, err
 	}
 	if topics = union(topics, j.topics, s.rules.topics(), last.Topics); len(topics) == 0 && !s.adopted() {
-		j.report.problemf("Table %s has no row that names a topic. List its topics with --topic.", s.quoted)
+		j.report.problemf("Table %s has no row that names a topic. List its topics with --topic. If no forwarder reads it, name its topic with --plain-topic.", s.quoted)
 	}
 	for _, topic := range topics {
 		if err := j.examineTopic(ctx, topic, s.rules); err != nil {

@@ -218,3 +218,14 @@ func TestImportOnPostgresAlone(t *testing.T) {
 	s.write(entry("c"))
 	require.Equal(testkit.Promise(t), "a b c", s.outbox())
 }
+
+func TestPlanSaysWhetherGroupsAreLevel(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, offsetV4)
+	s.brokers = nil
+	const groups = `"watermill_offsets_Shop.events"`
+	testkit.Exec(t, s.db, "insert into "+groups+" (consumer_group, offset_acked, last_processed_transaction_id) values ('a', 1, '0'), ('b', 2, '0')")
+	require.Contains(t, s.try("adopt", "plan", "--broker", "postgres").text, "different rows")
+	testkit.Exec(t, s.db, "update "+groups+" set offset_acked = 2")
+	require.Contains(t, s.try("adopt", "plan", "--broker", "postgres").text, "the same row")
+}
