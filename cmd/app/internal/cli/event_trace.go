@@ -23,7 +23,7 @@ func newEventTrace(a *app) *cobra.Command {
 		Short: "Show the history of one event",
 		Long: fmt.Sprintf(`Shows the history of one event: when it was written, parked and sent, and what each consumer and operator did with it.
 It names the event's cause, and the events that it caused when it was written or handled. It also finds events that only
-an inbox knows. The first eight characters of a UUID are enough.
+an inbox knows. A unique start of a UUID is enough, with at least eight characters.
 
 With the setting peers, it follows the event into each peer, and on to at most %d events that it caused over %d hops. A
 peer that does not answer is shown as unknown.

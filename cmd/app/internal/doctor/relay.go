@@ -95,7 +95,7 @@ var shards = subject{
 		}
 		found := []Check{ok("outbox.shards", "%d, each with a live owner; waiting events (up to 1000 for each shard, without held topics): %d", len(all), waiting)}
 		if unowned > 0 {
-			found[0] = warning("outbox.shards", "%d of %d shards have no running relay; waiting events: %d. If no relay takes them within one lease, start one with: millrace run", unowned, len(all), waiting)
+			found[0] = warning("outbox.shards", "%d of %d shards have no running relay; waiting events: %d. If no relay takes them within one lease, deploy your service, or start one with: millrace run", unowned, len(all), waiting)
 		}
 		if len(live) == 0 && waiting > 0 {
 			found[0].Status = Failed
