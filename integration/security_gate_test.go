@@ -185,6 +185,7 @@ func TestSchemasThatCouldBeStatementsAreRefusedByEveryConfiguration(t *testing.T
 		"inbox.Config":           func(s string) error { return inbox.Config{Schema: s}.Validate() },
 		"inbox.ReplayerConfig":   func(s string) error { return inbox.ReplayerConfig{Schema: s}.Validate() },
 		"inbox.SubscriberConfig": func(s string) error { return inbox.SubscriberConfig{Schema: s, Consumer: "c"}.Validate() },
+		"metrics.CursorConfig":   func(s string) error { return metrics.CursorConfig{Schema: s}.Validate() },
 		"metrics.InboxConfig":    func(s string) error { return metrics.InboxConfig{Schema: s}.Validate() },
 		"metrics.KafkaConfig": func(s string) error {
 			return metrics.KafkaConfig{Schema: s, Connection: kafka.Connection{Brokers: []string{"h:1"}}}.Validate()
