@@ -203,4 +203,5 @@ func TestRetentionAsksForARestartAfterTheSwitch(t *testing.T) {
 		insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, payload_hash)
 		values ('mails', 'e', 'done', 'orders', 0, 0, '')`)
 	require.Eventually(t, func() bool { return strings.Contains(cleaner.text(), "restart this command") }, time.Minute, 20*time.Millisecond)
+	cleaner.stop(syscall.SIGTERM, 0)
 }
