@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// needKafka lists the steps that do nothing while PostgreSQL is the broker. So do all steps of the peer's consumer.
+// needKafka lists the steps that do nothing while PostgreSQL is the broker. The peer's consumer takes no step then.
 var needKafka = []string{"lose-group", "rewind", "skip-ahead", "expire", "truncate", "truncate-read", "recreate", "mirror", "renumber", "repair"}
 
 func appliesOnPostgres(step string) bool {
