@@ -50,7 +50,11 @@ func (s *kafkaSwitching) survey(ctx context.Context) error {
 		return err
 	}
 	for _, c := range s.result.Consumers {
-		topics = append(topics, c.Topic, c.Topic+deadLetterSuffix)
+		dead := c.Topic + deadLetterSuffix
+		topics = append(topics, c.Topic, dead)
+		if !c.Forgotten && !slices.Contains(s.result.DeadLetterTopics, dead) {
+			s.result.DeadLetterTopics = append(s.result.DeadLetterTopics, dead)
+		}
 	}
 	slices.Sort(topics)
 	return s.describeTopics(ctx, slices.Compact(topics))

@@ -66,6 +66,8 @@ type KafkaSwitched struct {
 	DryRun  bool `json:"dry_run"`
 	// Topics lists the topics that Kafka must have.
 	Topics []string `json:"topics"`
+	// DeadLetterTopics lists the consumers' default topics for dead-letter records. A missing one is an obstacle only if Topics has it too.
+	DeadLetterTopics []string `json:"dead_letter_topics"`
 	// Consumers says how far each consumer had read at the switch's last look.
 	Consumers []LogConsumer `json:"consumers"`
 	// Unsent counts the pending events. The first relay for Kafka sends them, even those that the log has too.
@@ -86,7 +88,7 @@ type KafkaSwitched struct {
 func SwitchToKafka(ctx context.Context, db *sql.DB, config KafkaSwitchConfig, by inbox.By) (KafkaSwitched, error) {
 	config.setDefaults()
 	s := &kafkaSwitching{steps: steps{db: db, by: by, schema: config.Schema, timeout: config.Timeout, refusal: ErrBrokerStays}, config: config}
-	s.result = KafkaSwitched{DryRun: config.DryRun, Topics: []string{}, Consumers: []LogConsumer{}, Remains: []string{}}
+	s.result = KafkaSwitched{DryRun: config.DryRun, Topics: []string{}, DeadLetterTopics: []string{}, Consumers: []LogConsumer{}, Remains: []string{}}
 	err := errors.Join(config.Validate(), s.validate(config.DryRun))
 	if err == nil {
 		err = s.run(ctx)

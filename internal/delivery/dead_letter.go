@@ -42,7 +42,7 @@ func (k *Keeper) bury(d *Delivery, cause error) (err error) {
 		}
 		record := k.record(d, e, death, deaths)
 		record.SetContext(ctx)
-		err := k.publish(ctx, tx, topic, record, deadLetterID(e.Consumer, uuid.NewString(), deaths))
+		err := k.publish(ctx, tx, topic, record, DeadLetterID(e.Consumer, uuid.NewString(), deaths))
 		if k.store != nil && event.IsPermanent(err) && errors.Is(err, event.ErrInvalid) {
 			// The publisher wrote nothing and would refuse the record again. The inbox row still keeps the event.
 			k.Logger.Error(notCopied, err, logFields(e, watermill.LogFields{"topic": topic}))

@@ -50,7 +50,7 @@ const (
 
 // record builds the message for the dead-letter topic.
 func (k *Keeper) record(d *Delivery, e inbox.Event, death inbox.Death, deaths int) *message.Message {
-	id := deadLetterID(e.Consumer, e.ID, deaths)
+	id := DeadLetterID(e.Consumer, e.ID, deaths)
 	record := message.NewMessage(id, e.Payload)
 	m := record.Metadata
 	describeOriginal(m, e.Headers)
@@ -83,8 +83,8 @@ func (k *Keeper) record(d *Delivery, e inbox.Event, death inbox.Death, deaths in
 	return record
 }
 
-// deadLetterID returns the id of a dead-letter record. Every attempt to write the same record gets the same id.
-func deadLetterID(consumer, eventID string, deaths int) string {
+// DeadLetterID returns the id of a dead-letter record. Every attempt to write the same record gets the same id.
+func DeadLetterID(consumer, eventID string, deaths int) string {
 	id := fmt.Sprintf("dlq:%s:%s:%d", consumer, eventID, deaths)
 	if len(id) > event.MaxIDLength {
 		id = fmt.Sprintf("dlq:%s:%s:%d", consumer, digest(eventID), deaths)

@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -117,10 +118,39 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 		}
 	}
 	history := NewHistory(eventID, written, trace, unknown)
+	if err := history.readDeaths(ctx, operator); err != nil {
+		return History{}, err
+	}
 	if err := history.nameLog(ctx, db, schema); err != nil {
 		return History{}, err
 	}
 	return history, history.readAbsent(ctx, db, schema)
+}
+
+// maxDeaths is how many of an event's last deaths a history reads for each consumer.
+const maxDeaths = 10
+
+// readDeaths adds the earlier deaths whose dead-letter records the outbox has. An inbox row loses their time and error in a replay.
+func (r *History) readDeaths(ctx context.Context, operator *outbox.Operator) error {
+	for _, d := range r.Rows {
+		last := d.Deaths
+		if d.State == inbox.StateDead { // the row itself shows this death
+			last--
+		}
+		for n := max(1, d.Deaths-maxDeaths+1); n <= last; n++ {
+			switch record, err := operator.Show(ctx, delivery.DeadLetterID(d.Consumer, d.EventID, n), false); {
+			case err == nil:
+				r.add(Step{
+					At: record.CreatedAt, Source: "inbox", What: "failed", Consumer: d.Consumer,
+					Class: record.Metadata[delivery.ErrorClassKey], Error: record.Metadata[delivery.ReasonKey],
+				})
+			case !errors.Is(err, outbox.ErrNotFound):
+				return err
+			}
+		}
+	}
+	r.sort()
+	return nil
 }
 
 const throughLogSQL = `select {{schema}}.broker() = 'postgres' or coalesce($1 <= {{schema}}.log_closed_at(), false)`
@@ -169,7 +199,7 @@ func NewHistory(eventID string, written *outbox.EventDetail, trace inbox.Trace, 
 			Detail: map[string]any{"step": c.Step, "idempotency_key": c.Key}, why: "step " + c.Step + ", idempotency key " + c.Key,
 		})
 	}
-	slices.SortStableFunc(r.Steps, func(x, y Step) int { return x.At.Compare(y.At) })
+	r.sort()
 	return r
 }
 
@@ -270,6 +300,10 @@ func (r *History) describe(topic string, headers map[string]string) {
 }
 
 func (r *History) add(step Step) { r.Steps = append(r.Steps, step) }
+
+func (r *History) sort() {
+	slices.SortStableFunc(r.Steps, func(x, y Step) int { return x.At.Compare(y.At) })
+}
 
 // Details describes the step in one line.
 func (s Step) Details() string {

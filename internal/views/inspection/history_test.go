@@ -57,6 +57,13 @@ func TestAHistoryCountsRounds(t *testing.T) {
 	for name, c := range cases {
 		require.Regexp(t, c.want, results[name], name)
 	}
+
+	testkit.Exec(t, db, `delete from millrace.inbox where consumer <> 'refused';
+		update millrace.inbox set state = 'done', payload = null, headers = null, error_class = null, last_error = null, updated_at = now()`)
+	history, err = inspection.ReadHistory(t.Context(), db, "millrace", "e")
+	require.NoError(t, err)
+	require.Len(t, history.Steps, 3)
+	require.Equal(t, "failed, permanent: busy", history.Steps[1].What+", "+history.Steps[1].Details(), "the error outlives a replay")
 }
 
 func TestAHistoryNamesTheLog(t *testing.T) {

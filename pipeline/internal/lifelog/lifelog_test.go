@@ -30,7 +30,8 @@ func TestServiceLogsFewLines(t *testing.T) {
 
 			require.Empty(t, log.Captured()[watermill.ErrorLogLevel])
 			require.ElementsMatch(t, []string{
-				"Millrace is starting", "Millrace is ready", "Claimed shards", "Reconciliation has ended", "Millrace has stopped",
+				"Millrace is starting", "Millrace is ready", "Reconciliation has ended", "Millrace has stopped",
+				"Claimed shards: this relay sends the events in these parts of the outbox",
 			}, texts(log, watermill.InfoLogLevel))
 			lines := log.Captured()[watermill.InfoLogLevel]
 			require.Subset(t, lines[0].Fields, watermill.LogFields{"version": release, "broker": broker})

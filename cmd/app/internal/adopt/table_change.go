@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -100,6 +101,11 @@ func (j *job) handOver(ctx context.Context, s source, topics []string) error {
 	}
 	if _, err := tx.ExecContext(ctx, "analyze pg_temp.adopt_copied"); err != nil {
 		return err
+	}
+	if j.alone() { // the import has checked nothing in Kafka, so no relay may send these rows there
+		if err := eventlog.Require(ctx, tx, j.config.Schema, true); err != nil {
+			return err
+		}
 	}
 	mode, err := j.importMode(ctx, tx, s)
 	if err != nil {

@@ -213,7 +213,9 @@ func TestImportOnPostgresAlone(t *testing.T) {
 	s.brokers = nil
 	s.write(entry("a"), entry("b"))
 	require.Contains(t, s.try("adopt", "plan", "--broker", "postgres").text, "orders only by key")
+	require.Equal(t, "outside", s.value("millrace.broker()"), "a plan stores nothing")
 	imported := s.run(0, s.importing("--broker", "postgres")...)
+	require.Equal(t, "postgres", s.value("millrace.broker()"))
 	require.NotContains(t, imported.text, "Kafka")
 	s.write(entry("c"))
 	require.Equal(testkit.Promise(t), "a b c", s.outbox())

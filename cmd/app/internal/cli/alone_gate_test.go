@@ -191,7 +191,11 @@ func TestDemoAndDevOnPostgresAlone(t *testing.T) {
 	dev := "dev --console-listen 127.0.0.1:0" + state
 	assert.Regexp(t, "^postgres\n", withoutKafka(t, says(t, nil, 0, dev+" --broker postgres printenv MILLRACE_BROKER")))
 	require.NoDirExists(t, dir+"/kafka-embedded")
-	assert.Contains(t, says(t, nil, 0, dev+" printenv KAFKA_BROKER"), "broker switch")
+	rehearsal := run(t, command(t, millrace, nil, strings.Fields(dev+" printenv DATABASE_URL")...))
+	require.Zero(t, rehearsal.code, rehearsal.stderr)
+	for _, want := range []string{`until you run "millrace broker switch kafka"`, "DATABASE_URL=" + rehearsal.stdout, "KAFKA_BROKER=", state, " INFO Console is open"} {
+		assert.Contains(t, rehearsal.stderr, want)
+	}
 }
 
 func TestRetentionAsksForARestartAfterTheSwitch(t *testing.T) {

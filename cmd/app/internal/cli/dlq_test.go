@@ -389,6 +389,7 @@ func TestAnOperatorRecordsOnlyTheMissingOutcomeOfACall(t *testing.T) {
 	do(0, "calls", "record", "e-1", "--step", "charge", "--outcome", "receipt", "--reason", "why", "--actor", "ann")
 	do(0, "calls", "record", "e-1", "--empty", "--reason", "why")
 	require.Contains(t, do(0, "calls", "list", "--json").stdout, `"calls": []`)
+	require.Regexp(t, `\n\nNo call .*\n$`, do(0, "calls", "list").stdout)
 	require.Regexp(t, "call.record.*step charge, by ann: why", do(0, "event", "trace", "e-1").stdout)
 
 	require.False(t, testkit.Scan[bool](t, testkit.Open(t, "pgx", role), "select millrace.record_outcome('billing', 'e-1', 'charge', 'other', 'a', 'b')"))
@@ -413,7 +414,7 @@ func TestOutcomesAreRecordedByFilter(t *testing.T) {
 	do(2, append(record, "1", "2", "--step", "mail")...)
 	do(2, some...)
 	do(6, append(some, "--confirm", "3")...)
-	require.Contains(t, do(0, append(some, "--dry-run")...).stdout, "would be recorded: 2")
+	require.Contains(t, do(0, append(some, "--dry-run")...).stdout, "\n\nOutcomes that would be recorded: 2")
 	require.Contains(t, do(0, append(some, "--confirm", "2", "--json")...).stdout, `"count": 2`)
 	do(5, append(some, "--yes")...)
 	require.Equal(t, []string{"2mail", "3mail"}, testkit.Column[string](t, db, "select event_id || step from millrace.external_effect where outcome = 'sent' order by 1"))

@@ -17,7 +17,7 @@ func TestEventsAreFoundByTheStartOfAnIDByCorrelationAndByCause(t *testing.T) {
 		select setval('millrace.outbox_position_seq', 5000);
 		insert into millrace.outbox (event_id, topic, metadata) values ('mail-order-10', 'mails', '{"correlation_id": "cart-1", "causation_id": "`+order+`"}');
 		select setval('millrace.outbox_position_seq', 500000);
-		insert into millrace.outbox (event_id, topic) values ('other', 'orders')`)
+		insert into millrace.outbox (event_id, topic) values ('other', 'orders'), ('other-2', 'orders')`)
 	bury(t, db, "billing", "foreign-1")
 	do(0, "dlq", "discard", "foreign-1", "--reason", "r")
 	search := func(args ...string) (found []string) {
@@ -46,4 +46,5 @@ func TestEventsAreFoundByTheStartOfAnIDByCorrelationAndByCause(t *testing.T) {
 	require.Regexp(t, "caused .*mail-order-10", do(0, "event", "trace", order[:8]).stdout)
 	require.Regexp(t, "caused by .*"+order, do(0, "event", "trace", "mail-order-10").stdout)
 	require.Contains(t, do(5, "event", "trace", "mail-order-1").stderr, `"mail-order-10"`)
+	require.Contains(t, do(5, "event", "trace", "oth").stderr, `several event ids, such as ["other" "other-2"]`)
 }

@@ -30,7 +30,7 @@ peer that does not answer is shown as unknown.
 
 To trace an order or another aggregate, first list its events with "event search --aggregate ID".
 
-Exit codes: 5 no such event, 7 it was not found and a peer is unknown.`, peers.MaxFollowed, peers.MaxHops),
+Exit codes: 5 no such event or several, 7 it was not found and a peer is unknown.`, peers.MaxFollowed, peers.MaxHops),
 		Args: command.ExactArgs(1),
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, args []string) (err error) {
 			if timeout <= 0 {
@@ -95,11 +95,25 @@ func (t tracer) trace(ctx context.Context, id string) (traceReport, error) {
 		return t.trace(ctx, longer[0])
 	case unknown >= 0:
 		return r, fmt.Errorf("event %q is in no database that answered, and %w", id, command.UnknownPeer(r.Peers[unknown]))
+	case len(longer) > 1 && id != "":
+		return r, ambiguousError{id, longer}
 	case len(longer) > 0 && id != "":
 		return r, fmt.Errorf("event %q: %w. Ids that start so: %q", id, command.ErrNotFound, longer)
 	}
 	return r, fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %[1]s", id, command.ErrNotFound)
 }
+
+// ambiguousError means that several ids have the same start. Its exit code is that of an unknown event.
+type ambiguousError struct {
+	start string
+	ids   []string
+}
+
+func (e ambiguousError) Error() string {
+	return fmt.Sprintf("%q is the start of several event ids, such as %q. Give the whole id", e.start, e.ids)
+}
+
+func (ambiguousError) Unwrap() error { return command.ErrNotFound }
 
 // read returns a report without steps for an unknown event.
 func (t tracer) read(ctx context.Context, id string) (r traceReport, err error) {

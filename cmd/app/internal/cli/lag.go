@@ -260,6 +260,8 @@ func (r lagReport) show(t table.Writer) {
 	}
 	if len(r.Groups) == 0 {
 		t.AppendRow(table.Row{"no group", "", "", "", "", "", "", ""})
+		t.SetCaption("A consumer appears after its first commit to Kafka. After a broker switch, deploy your release for Kafka first.")
+		t.SetCaption("See the unsent events with: millrace outbox stats")
 	}
 }
 

@@ -113,6 +113,7 @@ func TestAnOperatorListsAndCancelsTimers(t *testing.T) {
 	do(6, "timers", "cancel", "--key", "a", "--confirm", "1")
 	do(5, "timers", "cancel", "3", "99")
 	require.Equal(t, "[{a waiting} {a waiting}]", listed("cancel", "--key", "a", "--dry-run"))
+	require.NotContains(t, do(0, "timers", "cancel", "3", "--dry-run").stdout, "Timers cancelled")
 	require.Equal(t, 4, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_timer"))
 
 	do(0, "timers", "cancel", "3", "--actor", "ann", "--reason", "why")

@@ -55,6 +55,7 @@ func TestReconcileWithoutKafka(t *testing.T) {
 			db, dsn := testkit.MigratedDatabase(t)
 			testkit.Exec(t, db, "select millrace.require_broker($1) where $1 = 'postgres'", broker)
 			commit(t, db, "orders", "lost")
+			commit(t, db, "orders.dlq", "copy")
 			testkit.Exec(t, db, `insert into millrace.inbox_cursor (consumer, topic) values ('mail', 'orders');
 				insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 				select shard, position >> 10, array[position], '{-1}', '{-1}', '{1}', 1 from millrace.outbox`)
@@ -68,7 +69,7 @@ func TestReconcileWithoutKafka(t *testing.T) {
 				return strings.Join(strings.Fields(text), " ")
 			}
 			const remedy = "reconcile refill --not-received --consumer mail --topic orders"
-			require.Contains(t, output(3, "reconcile run"), remedy)
+			require.Regexp(t, "no_consumer 1 .* normal for a .dlq topic.*"+remedy, output(3, "reconcile run"))
 			require.Contains(t, output(2, "reconcile repair --dry-run"), "refill --not-received")
 			output(0, remedy+" --confirm 1 --reason test")
 			output(0, "reconcile run --incremental")

@@ -39,6 +39,9 @@ type App struct {
 	Resume string // what to say after an interrupt
 	Serves bool   // a signal is the normal end of the command, and a failure during shutdown is an error
 
+	// DefaultLog makes Logger use slog's default logger, whose lines look like those of a user's program on the same terminal.
+	DefaultLog bool
+
 	progressOnce sync.Once
 	progress     *Progress
 
@@ -109,6 +112,9 @@ func hasPassword(u *url.URL) bool {
 
 // Logger returns a logger that writes to stderr.
 func (a *App) Logger(c config.Log) watermill.LoggerAdapter {
+	if a.DefaultLog {
+		return watermill.NewSlogLogger(slog.Default())
+	}
 	return NewLogger(a.Progress(), c)
 }
 

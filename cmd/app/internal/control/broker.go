@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 )
@@ -29,18 +30,24 @@ func (c Commands) newBrokerStatus() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return c.Document(status, func(t table.Writer) { showBroker(t, status) })
+		undecided, err := eventlog.Undecided(ctx, db, schema)
+		if err != nil {
+			return err
+		}
+		return c.Document(status, func(t table.Writer) { showBroker(t, status, undecided) })
 	})
 }
 
-func showBroker(t table.Writer, s carrier.BrokerStatus) {
+func showBroker(t table.Writer, s carrier.BrokerStatus, undecided bool) {
 	switch {
 	case s.Broker == carrier.BrokerPostgres:
 		t.AppendRow(table.Row{"broker", s.Broker})
 	case s.SwitchedAt != nil:
-		t.AppendRow(table.Row{"broker", s.Broker + ": switched to Kafka at " + s.SwitchedAt.Format(time.RFC3339)})
+		t.AppendRow(table.Row{"broker", "kafka, switched from PostgreSQL at " + s.SwitchedAt.Format(time.RFC3339)})
+	case undecided:
+		t.AppendRow(table.Row{"broker", "none yet: the first start of your program stores it"})
 	default:
-		t.AppendRow(table.Row{"broker", s.Broker + ": no program has chosen PostgreSQL"})
+		t.AppendRow(table.Row{"broker", "Kafka, or another broker outside PostgreSQL"})
 	}
 	showLogConsumers(t, s.Consumers)
 }
@@ -133,14 +140,17 @@ func (c Commands) reportBrokerSwitch(s carrier.KafkaSwitched, err error) error {
 	case err != nil:
 		return err
 	case !s.Changed:
-		outcome, err = "outside already", fmt.Errorf("%w: nothing was changed, because PostgreSQL is not the broker", command.ErrConflict)
+		outcome, err = "not PostgreSQL", fmt.Errorf("%w: nothing was changed, because PostgreSQL is not the broker", command.ErrConflict)
 	case s.DryRun:
 		outcome = "would be " + outcome
 	}
 	return errors.Join(err, c.Document(s, func(t table.Writer) {
 		t.AppendRow(table.Row{"broker", outcome})
 		if len(s.Topics) > 0 {
-			t.AppendRows([]table.Row{{"topics", strings.Join(s.Topics, ", ")}, {"unsent events", s.Unsent}})
+			t.AppendRows([]table.Row{{"unsent events", s.Unsent}, {"topics", strings.Join(s.Topics, ", ")}})
+		}
+		if len(s.DeadLetterTopics) > 0 {
+			t.AppendRow(table.Row{"dead-letter topics", strings.Join(s.DeadLetterTopics, ", ")})
 		}
 		showLogConsumers(t, s.Consumers)
 		for _, step := range s.Remains {

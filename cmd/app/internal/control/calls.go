@@ -87,13 +87,19 @@ If the event has no inbox row, its call is listed an hour after the last attempt
 	})
 }
 
-func (r callsReport) show(t table.Writer) {
+func (r callsReport) showRows(t table.Writer) {
 	t.AppendHeader(table.Row{"event_id", "consumer", "step", "idempotency key", "begun", "event"})
 	for _, one := range r.Calls {
 		t.AppendRow(table.Row{one.EventID, one.Consumer, one.Step, one.Key, one.BegunAt.Format(time.RFC3339), cmp.Or(one.EventState, "no inbox row")})
 	}
-	if t.SetCaption("Ask the other system about each key. Then see: millrace calls record --help"); r.Count == 0 {
-		t.SetCaption("No call with an unknown outcome matches.")
+}
+
+func (r callsReport) show(t table.Writer) {
+	r.showRows(t)
+	if r.Count == 0 {
+		t.SetCaption("No call with an unknown outcome matches. Calls with a known outcome are not listed.")
+	} else {
+		t.SetCaption("Ask the other system about each key. Then see: millrace calls record --help")
 	}
 }
 
@@ -259,8 +265,10 @@ type recordAllReport struct {
 }
 
 func (r recordAllReport) show(t table.Writer) {
-	r.callsReport.show(t)
-	if t.SetCaption(`Outcomes recorded: %d. Finish the dead letters among them with "millrace dlq replay".`, r.Count); r.DryRun {
+	r.showRows(t)
+	if r.DryRun {
 		t.SetCaption("Outcomes that would be recorded: %d.", r.Count)
+	} else {
+		t.SetCaption(`Outcomes recorded: %d. Finish the dead letters among them with "millrace dlq replay".`, r.Count)
 	}
 }

@@ -208,7 +208,9 @@ func allFound(named []int64, found []timers.Timer) error {
 
 func (r timersCancelReport) show(t table.Writer) {
 	r.timersReport.show(t)
-	if t.SetCaption("Timers cancelled: %d.", r.Count); r.DryRun {
+	if r.DryRun {
 		t.SetCaption("Timers that would be cancelled: %d.", r.Count)
+	} else {
+		t.SetCaption("Timers cancelled: %d.", r.Count)
 	}
 }

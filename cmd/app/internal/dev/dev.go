@@ -137,6 +137,8 @@ func (d dev) serve(ctx context.Context, c config.Config, s *command.Services, ar
 	if err := d.checkBroker(ctx, db, c); err != nil {
 		return 0, err
 	}
+	d.Progress().Finish()
+	d.DefaultLog = len(args) > 0 && !d.Given("log.level") && !d.Given("log.format")
 	if c.Broker != config.PostgresBroker {
 		topics, err := newTopics(ctx, db, c, d.Logger(c.Log))
 		if err != nil {
@@ -174,7 +176,7 @@ func (d dev) checkBroker(ctx context.Context, db *sql.DB, c config.Config) error
 	}
 	inUse, err := eventlog.InUse(ctx, db, c.Schema)
 	if inUse {
-		d.Say(`PostgreSQL is the broker of this outbox. Add --broker postgres to start no Kafka, or see "millrace broker switch --help".`)
+		d.Say(`PostgreSQL is the broker of this outbox. Kafka gets no events until you run "millrace broker switch kafka".`)
 	}
 	return err
 }
@@ -188,13 +190,20 @@ type addresses struct {
 
 // announce leaves stdout to the user's command, unless JSON was asked for.
 func (d dev) announce(c config.Config, s *command.Services, console string, alone bool) error {
-	d.Progress().Finish()
-	if !alone && d.Output == command.OutputTable {
-		return nil // the console has logged its address
-	}
 	a := addresses{c.DatabaseURL, append([]string{}, c.Kafka.Brokers...), console, d.StateDir}
 	if !s.OwnPostgres {
 		a.DatabaseURL = withoutSecrets(c.DatabaseURL)
+	}
+	if !alone && d.Output == command.OutputTable { // the console has logged its address
+		lines := "DATABASE_URL=" + a.DatabaseURL
+		if len(a.KafkaBrokers) > 0 {
+			lines += "\nKAFKA_BROKER=" + a.KafkaBrokers[0]
+		}
+		if s.OwnPostgres {
+			lines += "\nFor millrace commands in another terminal, add: --state-dir " + a.StateDir
+		}
+		_, err := fmt.Fprintln(d.Stderr, command.Printable(lines)) // Say would break a long address
+		return err
 	}
 	return d.Document(a, func(t table.Writer) {
 		t.AppendRow(table.Row{"DATABASE_URL", a.DatabaseURL})
