@@ -99,6 +99,8 @@ linters:
           msg: wait for what you need (a channel, a timer in a select, require.Eventually), not for time to pass
         - pattern: ^testing\..*\.Skip(f|Now)?$
           msg: a test that can not run fails
+        - pattern: ^(assert|require)\.Never$
+          msg: use testkit.Never, whose last check ends before the test does
         - pattern: ^testing\.Short$
           msg: give a slow test the build tag gate or full
     godox:

@@ -244,7 +244,7 @@ func TestARelayThatStopsSettlesWhatIsInFlight(t *testing.T) {
 	<-g.reached
 	closed := make(chan error, 1)
 	go func() { closed <- f.Close() }()
-	require.Never(t, func() bool { return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_relay`) == 0 }, 20*instant, instant, "it has left")
+	testkit.Never(t, func() bool { return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_relay`) == 0 }, 20*instant, instant, "it has left")
 	g.open()
 	require.NoError(t, <-closed)
 	require.Equal(testkit.Promise(t), []string{"order-1-1"}, wire.ids())

@@ -110,7 +110,7 @@ func TestASilentPublisherHoldsNoTransactionAndNoLock(t *testing.T) {
 		run(t, db, publisher, quick())
 		<-reached
 		began := time.Now()
-		require.Never(t, func() bool {
+		testkit.Never(t, func() bool {
 			return testkit.Scan[int](t, db, `select count(*) from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()
 				and (state like 'idle in transaction%' or xact_start < clock_timestamp() - interval '500 ms')`) > 0
 		}, time.Second, 20*time.Millisecond)

@@ -160,7 +160,7 @@ func TestOutageIsLoggedWhenItBeginsAndWhenItEnds(t *testing.T) {
 	}
 	const begins = "Events could not be sent; trying again until they can: broker is away"
 	eventually(t, func() bool { return outage(begins) == 1 }, "not logged")
-	require.Never(t, func() bool { return outage(begins) > 1 }, 300*time.Millisecond, instant)
+	testkit.Never(t, func() bool { return outage(begins) > 1 }, 300*time.Millisecond, instant)
 	broker.set(nil)
 	settled(t, db)
 	eventually(t, func() bool { return outage("Events are being sent again") == 1 }, "not logged")

@@ -258,7 +258,7 @@ func TestSweepAfterAClaimBeginsAtTheLowestPosition(t *testing.T) {
 	f := run(t, db, wire, config)
 	free := testkit.Scan[int](t, db, `select count(*) from millrace.outbox where shard >= 32`)
 	eventually(t, func() bool { return receipts(t, db) == free }, "nothing is swept")
-	require.Never(t, func() bool { return receipts(t, db) != free }, 3*config.SweepInterval, 50*time.Millisecond, "the sweep has come to its end")
+	testkit.Never(t, func() bool { return receipts(t, db) != free }, 3*config.SweepInterval, 50*time.Millisecond, "the sweep has come to its end")
 	testkit.Exec(t, db, `update millrace.outbox_relay set lease_until = millrace.clock() where relay_id = $1`, other)
 	settled(t, db)
 	require.Equal(testkit.Promise(t), events, inOrder(t, &wire.recorder))

@@ -154,7 +154,7 @@ func TestLostPartitionIsNotCommitted(t *testing.T) {
 	first.Ack() // too late to count
 	second := testkit.Receive(t, messages)
 	require.Equal(t, first.UUID, second.UUID)
-	require.Never(t, func() bool {
+	testkit.Never(t, func() bool {
 		offsets, err := admin(t, connection).FetchOffsets(t.Context(), "g")
 		committed, _ := offsets.Lookup("t", 0)
 		return err == nil && committed.At > 0

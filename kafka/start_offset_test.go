@@ -157,7 +157,7 @@ func TestNewestOfATopicThatIsMadeLaterIsAllOfIt(t *testing.T) {
 	_, err := s.Stats(t.Context())
 	require.NoError(t, err)
 	// The topic is made once the subscription has seen that there is none.
-	require.Never(t, func() bool { return len(stats(t, s)) > 0 }, 500*time.Millisecond, 50*time.Millisecond)
+	testkit.Never(t, func() bool { return len(stats(t, s)) > 0 }, 500*time.Millisecond, 50*time.Millisecond)
 	require.NoError(t, s.SubscribeInitialize(topic))
 	publish(t, topic, keyed("k", 0, 2)...)
 	require.Equal(t, numbers(0, 2), bodies(t, messages, 2))

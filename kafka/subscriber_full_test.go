@@ -41,7 +41,7 @@ func TestBytesInFlightAreBoundedForEachPartition(t *testing.T) {
 	}
 	require.Eventually(t, func() bool { least, _ := inFlight(); return least >= bound/2 }, 30*time.Second, 10*time.Millisecond)
 	const over = bound/4 + size // what is fetched at once
-	require.Never(t, func() bool { _, most := inFlight(); return most > bound/2+over+10_000 }, 500*time.Millisecond, 20*time.Millisecond)
+	testkit.Never(t, func() bool { _, most := inFlight(); return most > bound/2+over+10_000 }, 500*time.Millisecond, 20*time.Millisecond)
 	for len(held[0]) == 0 || len(held[1]) < records {
 		taken(testkit.Receive(t, messages))
 		for _, msg := range held[1] {

@@ -20,7 +20,7 @@ func sendDuringPause(r *run) {
 	require.NoError(r.t, r.store.Pause(r.t.Context(), r.name, operator, false))
 	r.until("the consumer to notice its pause", func() bool { return r.logged(watermill.InfoLogLevel, "Consumer is paused") })
 	r.send(record("a"))
-	require.Never(r.t, func() bool { return r.seen.line("calls") != "" }, 200*time.Millisecond, tick)
+	testkit.Never(r.t, func() bool { return r.seen.line("calls") != "" }, 200*time.Millisecond, tick)
 }
 
 // stopAndRestart stops the consumer once the event a has made the observation. The next consumer can handle the event.

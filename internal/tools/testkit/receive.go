@@ -31,3 +31,16 @@ func Await[T any](t testing.TB, from <-chan T, patience time.Duration, failure s
 	}
 	return value
 }
+
+// Never fails the test if the condition holds within the period. Unlike require.Never, it waits for its last check, which could
+// otherwise use the test's clients after their cleanup.
+func Never(t testing.TB, condition func() bool, period, tick time.Duration, failure ...any) {
+	t.Helper()
+	end := time.Now().Add(period)
+	for now := range time.Tick(tick) {
+		require.False(t, condition(), failure...)
+		if !now.Before(end) {
+			return
+		}
+	}
+}
