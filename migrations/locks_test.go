@@ -10,6 +10,9 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
+// Migrations up to this one were released without the rule against scans, and cannot change.
+const lastThatMayScan = 33
+
 // hold returns an open transaction that has the lock of a write to the table.
 func hold(t *testing.T, db *sql.DB, table string) *sql.Tx {
 	t.Helper()
@@ -42,7 +45,7 @@ func TestMigrationsKeepTheRulesForLocks(t *testing.T) {
 		t.Logf("migration %d blocks: %s", version, testkit.Scan[string](t, tx, locked, existing, ""))
 		require.Equal(t, testkit.Scan[string](t, tx, locked, existing, "^(inbox|external_)"), first,
 			"migration %d takes its consumers' tables first, and no others", version)
-		if version > lastReleased {
+		if version > lastThatMayScan {
 			require.Equal(t, scanned, testkit.Scan[int](t, tx, scans), "migration %d scans inbox or outbox", version)
 		}
 		require.NoError(t, tx.Commit())

@@ -29,14 +29,21 @@ const (
 )
 
 var (
-	pageRow        = regexp.MustCompile("(?m)^\\| `(\\w+)` \\| (.+) \\|$")
-	pageLink       = regexp.MustCompile(`\[([^]]+)\]\([^)]+\)`)
-	viewSource     = regexp.MustCompile(`(?m)^create (?:or replace )?view ((\w+)(?:--.*\n|[^;])*;)`)
-	tableSource    = regexp.MustCompile(`(?m)^(?:create|alter) (?:unlogged )?table (\w+)((?:--.*\n|[^;])*;.*)`)
+	// A row of the page has a name and a purpose, which may have links.
+	pageRow  = regexp.MustCompile("(?m)^\\| `(\\w+)` \\| (.+) \\|$")
+	pageLink = regexp.MustCompile(`\[([^]]+)\]\([^)]+\)`)
+
+	// A view gives its text and name, and a table its name and body. Both end at the first semicolon outside a comment.
+	viewSource  = regexp.MustCompile(`(?m)^create (?:or replace )?view ((\w+)(?:--.*\n|[^;])*;)`)
+	tableSource = regexp.MustCompile(`(?m)^(?:create|alter) (?:unlogged )?table (\w+)((?:--.*\n|[^;])*;.*)`)
+
+	// Each gives the comment above and the name. A column also gives the comment beside it.
 	columnSource   = regexp.MustCompile(`(?m)^((?:  -- .*\n)*) {1,2}(?:add column (?:if not exists )?)?(\w+) .*?( -- .*)?$`)
 	functionSource = regexp.MustCompile(`(?m)^((?:--.*\n)*)create (?:or replace )?function (\w+)`)
-	quotedOrWord   = regexp.MustCompile(`'[^']*'|"[^"]*"|\b[A-Z]+\b`)
-	anyOfArray     = regexp.MustCompile(`= any \(array\[([^]]*)\]\)`)
+
+	// What PostgreSQL prints in another style than the migrations.
+	quotedOrWord = regexp.MustCompile(`'[^']*'|"[^"]*"|\b[A-Z]+\b`)
+	anyOfArray   = regexp.MustCompile(`= any \(array\[([^]]*)\]\)`)
 
 	unqualified = strings.NewReplacer("{{schema}}.", "", `"millrace".`, "", "-- +goose StatementBegin\n", "", "-- +goose StatementEnd\n", "", "-- +goose Up\n", "")
 	shorter     = strings.NewReplacer("timestamp with time zone", "timestamptz", " using btree", "", "'::text[]", "'", "'::text", "'", "or replace function millrace.", "function ")
@@ -66,7 +73,7 @@ func TestSchemaFileAndPageAreCurrent(t *testing.T) {
 	if *update {
 		require.NoError(t, os.WriteFile(schemaFile, []byte(s.String()), 0o600))
 	}
-	require.Equal(t, readText(t, schemaFile), s.String(), "run: go test ./migrations -update")
+	require.Equal(t, readText(t, schemaFile), s.String(), "after a change to a migration or to %s, run: go test ./migrations -update", tablesPage)
 }
 
 // schema combines PostgreSQL's catalog with what only the sources have: comments, and views as they were written.

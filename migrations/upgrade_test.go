@@ -13,11 +13,8 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-// Users can have any version from released to lastReleased.
-const (
-	released     = 13 // 0.1.0
-	lastReleased = 33 // 0.4.0
-)
+// released is the version of 0.1.0. Users can have it, or any later one.
+const released = 13
 
 func TestUpgradeFromEachVersionKeepsEveryRow(t *testing.T) {
 	t.Parallel()
