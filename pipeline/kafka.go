@@ -26,6 +26,9 @@ func (p *Pipeline) onKafka(config *router.Config) (err error) {
 	if p.config.ConsumeOnly {
 		return nil
 	}
+	if err := p.composeReceipts(&config.Forwarder.Outbox); err != nil {
+		return err
+	}
 	if p.config.Publisher.CheckPartitions == nil {
 		partitions, err := outbox.NewPartitions(p.db, p.config.Schema)
 		if err != nil {
@@ -38,11 +41,7 @@ func (p *Pipeline) onKafka(config *router.Config) (err error) {
 }
 
 // composeReceipts makes the relay follow the carrier. Under Debezium it only fires timers, and the receipts come from the topics.
-func (p *Pipeline) composeReceipts() error {
-	if p.config.ConsumeOnly || p.config.Broker == Postgres {
-		return nil
-	}
-	relay := &p.config.Forwarder.Outbox
+func (p *Pipeline) composeReceipts(relay *outbox.SubscriberConfig) error {
 	relay.StandBy = true
 	receipts, err := carrier.NewReceipts(p.db, carrier.ReceiptsConfig{
 		Schema: p.config.Schema, Kafka: p.config.Connection, Name: relay.Name, Lease: relay.Lease, RelayStats: p.RelayStats,

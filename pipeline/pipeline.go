@@ -76,9 +76,6 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 	if err := p.composeUpkeep(); err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
 	}
-	if err := p.composeReceipts(); err != nil {
-		return nil, fmt.Errorf("pipeline: %w", err)
-	}
 	onBroker, err := p.routerConfig()
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)

@@ -25,7 +25,9 @@ const (
 )
 
 //go:embed sql/read.sql
-var readSQL string
+var readTemplate string
+
+var readSQL = strings.Replace(readTemplate, "{{event}}", stored.Columns, 1)
 
 // entry is an event of the log, as the relay has sent it.
 type entry struct {
@@ -41,7 +43,7 @@ func (s *subscription) read(ctx context.Context, anchor string, from int64) (rec
 	b := s.subscriber.broker
 	args := []any{s.topic, from, min(s.config.MaxInFlight, readEvents), min(s.config.MaxInFlightBytes, readBytes), anchor}
 	var row sql.RawBytes
-	err = postgres.Each(ctx, b.db, b.statement(strings.Replace(readSQL, "{{event}}", stored.Columns, 1)), args, func(scan postgres.Scan) error {
+	err = postgres.Each(ctx, b.db, b.statement(readSQL), args, func(scan postgres.Scan) error {
 		var r chains.Record
 		var edits []byte
 		err := scan(&r.Offset, &r.Time, &edits, &row)
