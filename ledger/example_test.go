@@ -23,16 +23,19 @@ func ExampleLedger_Intend() {
 	db, drop := scratchDatabase()
 	defer drop()
 	ctx, topic := context.Background(), "example.orders"
-	_, _ = db.Exec(`create table orders (id text primary key, committed_at timestamptz not null default clock_timestamp());
+	_, err := db.Exec(`create table orders (id text primary key, committed_at timestamptz not null default clock_timestamp());
 		insert into orders values ('4711')`)
-	l, _ := ledger.New(db, ledger.Config{
+	check(err)
+	l, err := ledger.New(db, ledger.Config{
 		Connection: kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}},
 		Sources: []ledger.Source{ledger.SQLSource{
 			SourceName: "orders", Types: []string{"order"}, DB: db,
 			Query: `select id, 'order' as aggregate_type, id as aggregate_id, 1 as version, committed_at, null as failure from orders`,
 		}},
 	}, nil)
-	report, _ := l.Run(ctx)
+	check(err)
+	report, err := l.Run(ctx)
+	check(err)
 	fmt.Println(report.Balanced, report.Anomalies[0].Kind, report.Anomalies[0].OperationID)
 
 	intended, err := l.Intend(ctx, ledger.IntendRequest{By: inbox.By{Actor: "ann", Reason: "bug in checkout"}},
@@ -49,7 +52,8 @@ func ExampleLedger_Intend() {
 		})
 	fmt.Println(intended.Written, err)
 
-	report, _ = l.Run(ctx)
+	report, err = l.Run(ctx)
+	check(err)
 	fmt.Println(report.Balanced)
 	// Output:
 	// false no_intent 4711
@@ -70,13 +74,9 @@ func ExampleLedger_Run() {
 		}
 		return publisher.Publish(topic, event.New("order.placed", []byte(`{}`), event.Aggregate("order", "4711", 1)))
 	})
-	if err != nil {
-		panic(err)
-	}
+	check(err)
 	l, err := ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}}}, nil)
-	if err != nil {
-		panic(err)
-	}
+	check(err)
 	report, err := l.Run(ctx)
 	fmt.Println(report.Balanced, report.States, err)
 	// Output:
@@ -95,9 +95,7 @@ func ExampleWatch() {
 		}
 		return publisher.Publish("orders", event.New("order.placed", []byte(`{}`), event.Aggregate("order", "4711", 1)))
 	})
-	if err != nil {
-		panic(err)
-	}
+	check(err)
 	ctx, stop := context.WithTimeout(ctx, time.Minute)
 	defer stop()
 	watch, err := ledger.NewWatch(db, ledger.WatchConfig{
@@ -108,9 +106,7 @@ func ExampleWatch() {
 			stop()
 		},
 	}, nil)
-	if err != nil {
-		panic(err)
-	}
+	check(err)
 	watch.Run(ctx)
 	// Output:
 	// late
@@ -121,9 +117,7 @@ func lostEvent(db *sql.DB, topic string) (l *ledger.Ledger) {
 	_, err := db.Exec(`with e as (insert into millrace.outbox (event_id, topic, payload) values ('order-4711', $1, '{}') returning *)
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		select shard, position >> 10, array[position], '{0}', '{0}', '{1}', 1 from e`, topic)
-	if err != nil {
-		panic(err)
-	}
+	check(err)
 	if l, err = ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}}}, nil); err != nil {
 		panic(err)
 	}
@@ -137,15 +131,11 @@ func ExampleLedger_Repair() {
 	ctx := context.Background()
 	l := lostEvent(db, "example.repaired")
 	report, err := l.Run(ctx)
-	if err != nil {
-		panic(err)
-	}
+	check(err)
 	fmt.Println(report.Anomalies[0].Kind, report.Anomalies[0].EventID)
 
 	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}}}, nil)
-	if err != nil {
-		panic(err)
-	}
+	check(err)
 	defer publisher.Close()
 	repaired, err := l.Repair(ctx, publisher, ledger.RepairRequest{By: inbox.By{Actor: "ann", Reason: "a broker lost its disk"}})
 	fmt.Println(repaired.Sent, err)
@@ -187,11 +177,6 @@ func ExampleSchedule() {
 
 // scratchDatabase creates a migrated database on the server of DATABASE_URL, because these examples forge faults.
 func scratchDatabase() (db *sql.DB, drop func()) {
-	check := func(err error) {
-		if err != nil {
-			panic(err)
-		}
-	}
 	address, err := url.Parse(os.Getenv("DATABASE_URL"))
 	check(err)
 	server, err := sql.Open("postgres", address.String())
@@ -206,5 +191,11 @@ func scratchDatabase() (db *sql.DB, drop func()) {
 		check(db.Close())
 		_, err := server.Exec("drop database " + address.Path + " with (force)")
 		check(errors.Join(err, server.Close()))
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
 	}
 }

@@ -40,11 +40,16 @@ func printing() (*sdktrace.TracerProvider, func()) {
 	}
 }
 
-// On your own router, give the Tracer to the outbox, the relay and the middleware. The example expects no pending events.
+// On your own router, give the Tracer to the outbox, the relay and the middleware.
 func ExampleNewTracer() {
 	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
 	check(err)
 	defer db.Close()
+	var inUse bool
+	check(db.QueryRow("select exists (select from millrace.outbox)").Scan(&inUse))
+	if inUse {
+		panic("this example needs an empty outbox, because its relay sends to memory")
+	}
 	ctx, logger := context.Background(), watermill.NopLogger{}
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, logger)
 	provider, printSpans := printing()

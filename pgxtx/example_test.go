@@ -90,7 +90,9 @@ func ExampleUpdateVersioned() {
 		panic(err)
 	}
 	defer pool.Close()
-	_, _ = pool.Exec(ctx, "create table orders as select '4711' as id, 1 as version")
+	if _, err := pool.Exec(ctx, "create table orders as select '4711' as id, 1 as version"); err != nil {
+		panic(err)
+	}
 
 	for range 2 {
 		fmt.Println(pgxtx.Run(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
@@ -109,12 +111,14 @@ func ExampleHandler() {
 		panic(err)
 	}
 	defer pool.Close()
-	_, _ = pool.Exec(ctx, "create table entry (id text)")
+	if _, err := pool.Exec(ctx, "create table invoice (id text)"); err != nil {
+		panic(err)
+	}
 
 	db := pgxtx.OpenDB(pool)
 	defer db.Close()
 	bill := handlers.JSON(pgxtx.Handler(func(ctx context.Context, tx pgx.Tx, e OrderPaid) error {
-		_, err := tx.Exec(ctx, "insert into entry (id) values ($1)", e.Order)
+		_, err := tx.Exec(ctx, "insert into invoice (id) values ($1)", e.Order)
 		return err
 	}))
 
@@ -123,7 +127,7 @@ func ExampleHandler() {
 	msg.SetContext(event.ContextWithDelivery(ctx, event.Delivery{Topic: "orders"}))
 	for range 2 {
 		_, err := once(msg)
-		fmt.Println(column(pool, "select id from entry"), err)
+		fmt.Println(column(pool, "select id from invoice"), err)
 	}
 	// Output:
 	// [4711] <nil>

@@ -40,6 +40,9 @@ var (
 
 // RegisterFees charges every account once a day. A pageSize of 500 keeps each transaction short.
 func RegisterFees(r handlers.Registrar, pageSize int) error {
+	if pageSize < 1 {
+		return errors.New("recipes: pageSize must be at least 1")
+	}
 	fanOut := func(ctx context.Context, tx *sql.Tx, p page) error {
 		const next = "select array(select id from account where id > $1 order by id limit $2)"
 		var accounts pq.Int64Array

@@ -7,4 +7,5 @@ import (
 	"os"
 )
 
+// giveToOwner does nothing, because only Unix has an owner in fs.FileInfo.
 func giveToOwner(*os.File, fs.FileInfo) error { return nil }
