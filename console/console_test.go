@@ -123,6 +123,7 @@ func TestNewNamesEveryMistake(t *testing.T) {
 }
 
 func TestEveryRouteHasARule(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	reads := append(strings.Fields("failures replay event search outbox consumers reconciliation retention jobs audit console.css console.js icon.svg"), "")
 	changes := strings.Fields(`dlq-replay dlq-resume dlq-correct dlq-discard dlq-assign outbox-pause outbox-resume outbox-confirm
@@ -160,6 +161,7 @@ const quarantine = `delete from millrace.outbox_receipt_batch where 1 = any(posi
 	select shard, position, event_id, topic, partition_key, 'quarantined', true from millrace.outbox where position = 1`
 
 func TestContentsCanBeHiddenFromViewers(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	s.exec(quarantine)
 	const contents = `xxxxx|key-1|00f067aa`
@@ -174,6 +176,7 @@ func TestContentsCanBeHiddenFromViewers(t *testing.T) {
 }
 
 func TestSearchByIDAggregateKeyAndTrace(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	s.serve(testkit.Open(t, "pgx", s.dsn), console.Config{})
 	trace := s.value("select md5('7')")
@@ -190,12 +193,14 @@ func TestSearchByIDAggregateKeyAndTrace(t *testing.T) {
 }
 
 func TestALineEndsInDoneAlthoughTheReceiptCameLater(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 1)
 	s.exec("update millrace.outbox_receipt_batch set sent_at = sent_at + interval '1 second'")
 	require.Regexp(t, `(?s)<b>written.*<b>sent.*<b>done`, s.get("event?id=e00000001"))
 }
 
 func TestListsContinueWithoutGaps(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 600)
 	s.exec("update millrace.outbox set partition_key = 'hot' where position <= 120")
 	require.Equal(t, 60, strings.Count(s.pages("failures?consumer=billing"), `class="id"`))
@@ -203,6 +208,7 @@ func TestListsContinueWithoutGaps(t *testing.T) {
 }
 
 func TestChartsAgreeWithTheTables(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 500)
 	body := s.counted("?hours=24")
 	from := regexp.MustCompile(`(?s)<h2>Activity.*?class="axis"><small><time datetime="([^"]*)"`).FindStringSubmatch(body)[1]
@@ -212,6 +218,7 @@ func TestChartsAgreeWithTheTables(t *testing.T) {
 }
 
 func TestAChangeNeedsAReasonAndThePreviewedCount(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 80)
 	require.Contains(t, s.get("failures?group=f10"), "<b>2</b>")
 	require.NotContains(t, s.get("failures?group=f10"), "f20")
@@ -229,6 +236,7 @@ func TestAChangeNeedsAReasonAndThePreviewedCount(t *testing.T) {
 }
 
 func TestEachChangeIsAuditedUnderTheUser(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	s.exec(quarantine + "; insert into millrace.outbox_topic values ('orders', 3)")
 	for n, c := range []struct{ path, form, command, action string }{
@@ -248,6 +256,7 @@ func TestEachChangeIsAuditedUnderTheUser(t *testing.T) {
 }
 
 func TestACorrectionIsCheckedAndPublishedOnce(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	const path, confirmed = "dlq-correct?consumer=billing&event=e00000010", "confirm=1&reason=why&version=next&payload="
 	require.Contains(t, s.expect(http.StatusConflict, path, confirmed+"{%0D%0Aoops}"), "Mend line 2")
@@ -261,6 +270,7 @@ func TestACorrectionIsCheckedAndPublishedOnce(t *testing.T) {
 }
 
 func TestMissingEventsAreExplainedOrSentAgain(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 3)
 	topic, connection := testkit.Topic(t, 1), kafka.Connection{Brokers: testkit.Kafka(t)}
 	s.exec("delete from millrace.inbox; update millrace.outbox set topic = '" + topic + "'")
@@ -289,6 +299,7 @@ func TestMissingEventsAreExplainedOrSentAgain(t *testing.T) {
 }
 
 func TestEventsThatWereNotReceivedNameTheirRefill(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 1)
 	s.exec("delete from millrace.inbox; update millrace.outbox_receipt_batch set kafka_partitions = '{-1}', kafka_offsets = '{-1}', sent_at = now() - interval '2 hours'")
 	topic := s.value("select topic from millrace.outbox")
@@ -300,6 +311,7 @@ func TestEventsThatWereNotReceivedNameTheirRefill(t *testing.T) {
 }
 
 func TestRetentionIsCountedAndNothingDeleted(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	s.exec("insert into millrace.audit (at, actor, action, subject, reason) values (now() - interval '2 years', '', '', '', '')")
 	s.serve(s.db, console.Config{})

@@ -18,6 +18,7 @@ func twoKinds(t *testing.T) *site {
 }
 
 func TestEachErrorOfAGroupIsCountedAndCanBeSelected(t *testing.T) {
+	t.Parallel()
 	s := twoKinds(t)
 	require.Contains(t, s.get("failures"), "19 unassigned")
 	for _, path := range []string{"failures", "dlq-replay?group=f", "dlq-discard?group=f"} {
@@ -33,6 +34,7 @@ func TestEachErrorOfAGroupIsCountedAndCanBeSelected(t *testing.T) {
 }
 
 func TestOnlyTickedEventsChange(t *testing.T) {
+	t.Parallel()
 	s := twoKinds(t)
 	require.Contains(t, s.expect(http.StatusConflict, "dlq-discard?ticked=1", "confirm=20&reason=why"), "tick at least one")
 	const path = "dlq-discard?ticked=1&tick=billing%2Fe00000010&tick=billing%2Fe00000200"
@@ -44,6 +46,7 @@ func TestOnlyTickedEventsChange(t *testing.T) {
 }
 
 func TestAnUnknownCallIsShownAndItsOutcomeRecorded(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	s.exec(`insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state) values ('billing', 'e00000010', 'charge', 'the-key', 'begun')`)
 	const path = "calls-record?consumer=billing&event=e00000010&step=charge"

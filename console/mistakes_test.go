@@ -10,6 +10,7 @@ import (
 )
 
 func TestACorrectionDoesNotTakeTheWritersNextVersionUnasked(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 10)
 	const path = "dlq-correct?consumer=billing&event=e00000010"
 	require.Regexp(t, `(?s)order/00000010 sets its own versions.*name="version" value=""`, s.get(path))
@@ -21,12 +22,14 @@ func TestACorrectionDoesNotTakeTheWritersNextVersionUnasked(t *testing.T) {
 }
 
 func TestJSONWithWindowsLineEndsIsEditedAsText(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 10)
 	s.exec(`update millrace.inbox set payload = convert_to(E'{\r\n"n": 1}\r\n', 'UTF8') where state = 'dead'`)
 	require.Contains(t, s.get("dlq-correct?consumer=billing&event=e00000010"), `"n": 1`)
 }
 
 func TestAMountPathWithoutItsSlashIsRedirected(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 1)
 	handler := s.handler
 	s.handler = http.StripPrefix("/admin/millrace", handler)
@@ -37,6 +40,7 @@ func TestAMountPathWithoutItsSlashIsRedirected(t *testing.T) {
 }
 
 func TestAnEventSaysThatItWaitsForItsConsumer(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	s.exec(`update millrace.inbox set state = 'parked', due_at = now() + case event_id when 'e00000010' then interval '-1h' else '1h' end
 		where state = 'dead'`)
@@ -45,6 +49,7 @@ func TestAnEventSaysThatItWaitsForItsConsumer(t *testing.T) {
 }
 
 func TestTheListMarksEventsThatWereReplayed(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	s.exec("update millrace.inbox set replays = 2 where event_id = 'e00000010'")
 	page := s.get("failures")
@@ -53,6 +58,7 @@ func TestTheListMarksEventsThatWereReplayed(t *testing.T) {
 }
 
 func TestARefusedChangeAlsoSaysWhyItHasNoPreview(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 10)
 	require.Regexp(t, `Give a reason.*must be a whole number`, s.expect(http.StatusConflict, "outbox-confirm?topic=orders", "confirm=1&partitions=x"))
 }

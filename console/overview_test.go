@@ -60,6 +60,7 @@ func (s *site) says(want string) (page string) {
 }
 
 func TestTheFirstVisitShowsTheFirstStep(t *testing.T) {
+	t.Parallel()
 	s := newQuietSite(t)
 	require.Contains(t, s.says("plain: First step: start a relay"), "millrace run")
 	s.startRelay()
@@ -75,6 +76,7 @@ func TestTheFirstVisitShowsTheFirstStep(t *testing.T) {
 }
 
 func TestAnOutageHasOneHeadlineAndThenATimeLeft(t *testing.T) {
+	t.Parallel()
 	s := newQuietSite(t)
 	s.startRelay()
 	s.write("orders", 1500, 300, 0) // 5 a second
@@ -104,6 +106,7 @@ func TestAnOutageHasOneHeadlineAndThenATimeLeft(t *testing.T) {
 }
 
 func TestAPauseIsAChoiceAndHidesNoFault(t *testing.T) {
+	t.Parallel()
 	s := newQuietSite(t)
 	s.startRelay()
 	s.write("orders", 40, 600, 500)
@@ -114,6 +117,7 @@ func TestAPauseIsAChoiceAndHidesNoFault(t *testing.T) {
 }
 
 func TestABadDeployIsOneHeadlineUntilItsConsumerIsPaused(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 300)
 	s.startRelay()
 	require.NotContains(t, s.says("warn: 30 dead letters in billing"), "Also")
@@ -130,6 +134,7 @@ func TestABadDeployIsOneHeadlineUntilItsConsumerIsPaused(t *testing.T) {
 }
 
 func TestSentEventsAreCountedOrMarkedAsAnEstimate(t *testing.T) {
+	t.Parallel()
 	s := newQuietSite(t)
 	s.write("orders", 1500, 600, 100)
 	// A burst, and then a trickle: the newest receipts say nothing about the minute.
@@ -143,6 +148,7 @@ func TestSentEventsAreCountedOrMarkedAsAnEstimate(t *testing.T) {
 }
 
 func TestTheOverviewSaysThatAReplayRunsOrWhyItHasStopped(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	s.startRelay()
 	s.exec(`insert into millrace.replay (id, state, filter, actor, reason, per_second, max_error_ratio)
@@ -153,6 +159,7 @@ func TestTheOverviewSaysThatAReplayRunsOrWhyItHasStopped(t *testing.T) {
 }
 
 func TestARefusedTimerIsShownAndCanBeCancelled(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	s.exec(`insert into millrace.outbox_timer (topic, event_type, key, event_id, due_at, failures, last_error)
 		values ('orders', 'timeout', '<b>k', 'a', now() - interval '1 h', 2, 'id is used'), ('orders', 'timeout', 'other', 'b', now() - interval '1 h', 0, null)`)
@@ -170,6 +177,7 @@ func TestARefusedTimerIsShownAndCanBeCancelled(t *testing.T) {
 }
 
 func TestAnOverdueSeriesIsShown(t *testing.T) {
+	t.Parallel()
 	s := newQuietSite(t)
 	s.exec(`insert into millrace.outbox_series (topic, event_type, key, next_at)
 		values ('days', 'day.ended', 'nightly', now() - interval '3 days'), ('days', 'hour.ended', 'hourly', now())`)

@@ -15,6 +15,7 @@ import (
 )
 
 func TestOneConsoleShowsItsPeers(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	shipping, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, shipping, `

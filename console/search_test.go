@@ -11,6 +11,7 @@ import (
 )
 
 func TestSearchByCorrelationAndTheStartOfAnID(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 20)
 	s.exec(`update millrace.outbox set metadata = '{"correlation_id": "cart-1"}' where position in (3, 4);
 		update millrace.inbox set headers = '{"correlation_id": "cart-1"}' where event_id = 'e00000020';
@@ -27,6 +28,7 @@ func TestSearchByCorrelationAndTheStartOfAnID(t *testing.T) {
 }
 
 func TestRecentAndDiscardedEventsAreListed(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 120)
 	require.Regexp(t, `(?s)e00000120.*e00000119.*e00000110`, s.get("search"))
 	require.Equal(t, 120, strings.Count(s.pages("search"), `class="id"`))
@@ -40,6 +42,7 @@ func TestRecentAndDiscardedEventsAreListed(t *testing.T) {
 }
 
 func TestAnEventLinksToItsCauseAndItsEffects(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, 3)
 	write := func(id, at, xid string) {
 		s.exec(`select setval('millrace.outbox_position_seq', nextval('millrace.outbox_position_seq') + 200000);

@@ -146,6 +146,7 @@ func runsOnce(t *testing.T, f *forwarder.Forwarder, limit int) (sent int, err er
 
 // A run ends when each event has been tried once, even if events are parked, due, scheduled or paused.
 func TestALimitedRunTriesParkedEventsOnceAndEnds(t *testing.T) {
+	t.Parallel()
 	both(t, func(t *testing.T, publisher message.Publisher, wire *recorder) {
 		db := testkit.Migrated(t)
 		publish(t, db, "orders", versions(1, 1, 3)...)
@@ -183,6 +184,7 @@ func TestALimitedRunTriesParkedEventsOnceAndEnds(t *testing.T) {
 
 // More parked events are ready than the limit allows.
 func TestALimitStopsARunThatWouldGoOnWithParkedEvents(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at)
 		select 'scheduled-' || n, 'orders', n, millrace.clock() + interval '300 ms' from generate_series(1, 5) n`)
@@ -281,6 +283,7 @@ func TestEmptyPayloadStaysEmptyWhateverTheOutputFormat(t *testing.T) {
 
 // The router runs each carrier in its own goroutine. Batches must still reach the publisher in read order.
 func TestBatchesOvertakingEachOtherOnTheRouterDoNotReorderEvents(t *testing.T) {
+	t.Parallel()
 	both(t, func(t *testing.T, publisher message.Publisher, wire *recorder) {
 		db := testkit.Migrated(t)
 		const versions = 300

@@ -53,6 +53,7 @@ func TestRunBesideARelayIsTurnedAway(t *testing.T) {
 
 // The claim commits, but its answer is lost. The relay finds its shards by the claim_id.
 func TestShardsOfAClaimWhoseAnswerWasLostAreAdopted(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	cut := &cutter{when: []byte("set relay_id = $1")}
 	proxied := testkit.Open(t, "postgres", testkit.Proxy(t, dsn, cut.serve))
@@ -144,6 +145,7 @@ func shiftClock(t *testing.T, db *sql.DB, by string) {
 
 // A clock jump of one hour ends every lease. A relay that lost its lease must not settle its events in flight.
 func TestAClockThatGoesForwardLosesAndReordersNothing(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	for version := 1; version <= 30; version++ {
 		publish(t, db, "orders", orderEvent(1, version))

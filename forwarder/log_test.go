@@ -144,6 +144,7 @@ func TestAnOutageIsNotLoggedEventByEvent(t *testing.T) {
 
 // While the broker is away the relay neither gives up nor floods the log.
 func TestOutageIsLoggedWhenItBeginsAndWhenItEnds(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	broker := &recorder{refuse: func(string, *message.Message) error { return errors.New("broker is away") }}
 	log := &logged{}

@@ -269,6 +269,7 @@ func sentEarly(t *testing.T, db *sql.DB) int {
 
 // Schedules use the database's clock. When that clock jumps forward, the events that became due are sent.
 func TestScheduledEventsFollowTheDatabasesClock(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	wire := &sendQueues{}
 	config := quick()
@@ -285,6 +286,7 @@ func TestScheduledEventsFollowTheDatabasesClock(t *testing.T) {
 
 // A scheduled event is refused when it is due. The policy lets later events overtake it, and the audit records that.
 func TestAScheduledEventThatIsPassedByPolicyIsAudited(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	wire := &sendQueues{}
 	wire.set(refusing("order-1-1"))
@@ -301,6 +303,7 @@ func TestAScheduledEventThatIsPassedByPolicyIsAudited(t *testing.T) {
 
 // PostgreSQL accepts "infinity" as a time but cannot subtract from it.
 func TestAnEventThatIsNeverDueHoldsUpNothing(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, deliver_at) values ('never', 'orders', '1', 'infinity'), ('soon', 'orders', '2', clock_timestamp() + interval '500 ms')`)
 	publish(t, db, "orders", orderEvent(3, 1))
@@ -316,6 +319,7 @@ func TestAnEventThatIsNeverDueHoldsUpNothing(t *testing.T) {
 
 // The age of a refused event counts from its due time, not from the time it was scheduled.
 func TestAScheduledEventThatIsRefusedHasNotBeenInTheWayBefore(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	wire := &sendQueues{}
 	wire.set(refusing("order-1-1"))

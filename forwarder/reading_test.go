@@ -40,6 +40,7 @@ func bulkLate(t *testing.T, db *sql.DB, relay func()) {
 }
 
 func TestLateEventsUnderARunningRelayComeBeforeNewOnes(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	wire := &sendQueues{}
 	f := run(t, db, wire, quick())
@@ -51,6 +52,7 @@ func TestLateEventsUnderARunningRelayComeBeforeNewOnes(t *testing.T) {
 }
 
 func TestLimitedRunsEndInTheMiddleOfManyLateEvents(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	wire := &sendQueues{}
 	f := newForwarder(t, db, wire, newConfig(quick()))
@@ -121,6 +123,7 @@ func bigEvents(t *testing.T, publish func(statement string, args ...any), n int)
 }
 
 func TestAnEventBeyondTheMemoryBoundGoesAlone(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	bigEvents(t, func(statement string, args ...any) { testkit.Exec(t, db, statement, args...) }, 3)
 	wire := &sendQueues{}

@@ -268,6 +268,7 @@ func FuzzReadCloudEvent(f *testing.F) {
 }
 
 func TestACloudEventTakesEffectOnceAndABrokenOneIsADeadLetter(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	var got []string
 	handler := handlers.JSON(func(_ context.Context, _ *sql.Tx, e OrderPaid) error {

@@ -43,6 +43,7 @@ func effects(t *testing.T, db *sql.DB) string {
 }
 
 func TestAHandlerThatRunsAgainFindsTheOutcomeAndCallsNoMore(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		calls, failed := 0, errors.New("failed")
 		x := handlers.External{DB: db, Consumer: consumer}
@@ -62,6 +63,7 @@ func TestAHandlerThatRunsAgainFindsTheOutcomeAndCallsNoMore(t *testing.T) {
 }
 
 func TestACallThatFailedIsMadeAgainUnderItsKey(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		away := errors.New("away")
 		var keys []string
@@ -80,6 +82,7 @@ func TestACallThatFailedIsMadeAgainUnderItsKey(t *testing.T) {
 }
 
 func TestAHandlerThatIsOutOfTimeBeforeACallHasMetNoOutage(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		ctx, cancel := context.WithTimeout(t.Context(), 0)
 		defer cancel()
@@ -90,6 +93,7 @@ func TestAHandlerThatIsOutOfTimeBeforeACallHasMetNoOutage(t *testing.T) {
 }
 
 func TestEveryConsumerEventAndStepHasAKeyOfItsOwn(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	keys := map[string]string{}
 	for _, of := range [][3]string{{"a", "e-1", "charge"}, {"b", "e-1", "charge"}, {"a", "e-2", "charge"}, {"a", "e-1", "mail"}, {"ae", "-1", "charge"}, {"a", "e-1c", "harge"}} {
@@ -105,6 +109,7 @@ func TestEveryConsumerEventAndStepHasAKeyOfItsOwn(t *testing.T) {
 }
 
 func TestAnOutcomeThatIsNilIsNotEmpty(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		for step, outcome := range map[string][]byte{"nil": nil, "empty": {}, "bytes": {0, 0xff}} {
 			for range 2 {
@@ -153,6 +158,7 @@ func TestACrashAfterTheCallShowsAndTheKeyIsTheSame(t *testing.T) {
 }
 
 func TestTwoDeliveriesAtTheSameTimeCallOnce(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		calls := make(chan string, 2)
 		x := handlers.External{DB: db, Consumer: consumer}
@@ -171,6 +177,7 @@ func TestTwoDeliveriesAtTheSameTimeCallOnce(t *testing.T) {
 
 // A process freezes during the call and is presumed dead. It resumes after another process has made the call.
 func TestTheOutcomeRecordedFirstIsEverybodys(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		x := handlers.External{DB: db, Consumer: consumer, EventID: "e-1"}
 		outcome, err := x.Do(context.Background(), "charge", func(_ context.Context, late string) ([]byte, error) {
@@ -187,6 +194,7 @@ func TestTheOutcomeRecordedFirstIsEverybodys(t *testing.T) {
 }
 
 func TestAShutdownDuringTheCallDoesNotLoseTheOutcome(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		ctx, shutdown := context.WithCancel(context.Background())
 		x := handlers.External{DB: db, Consumer: consumer, EventID: "e-1"}
@@ -226,6 +234,7 @@ func onOrders(offset int64, msg *message.Message) *message.Message {
 }
 
 func TestAReplayOfADeadLetterFindsWhatItsFirstAttemptsDid(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	broken := true
 	var outcomes []string
@@ -251,6 +260,7 @@ func TestAReplayOfADeadLetterFindsWhatItsFirstAttemptsDid(t *testing.T) {
 }
 
 func TestAnotherBodyUnderAKnownIDIsAnotherEffect(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	var keys []string
 	handler := charge(handlers.External{DB: db, Consumer: consumer}, func(_ context.Context, key string) ([]byte, error) {
@@ -270,6 +280,7 @@ func TestAnotherBodyUnderAKnownIDIsAnotherEffect(t *testing.T) {
 }
 
 func TestAnEffectThatCannotBeRecordedIsNotBegun(t *testing.T) {
+	t.Parallel()
 	closed := testkit.Migrated(t)
 	require.NoError(t, closed.Close())
 	call := func(context.Context, string) ([]byte, error) { panic("called") }
@@ -289,6 +300,7 @@ func TestAnEffectThatCannotBeRecordedIsNotBegun(t *testing.T) {
 }
 
 func TestAPlainHandlerCallsUnderTheIDOfItsEvent(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	require.NoError(t, deliver(db, func(msg *message.Message) error {
 		_, err := handlers.External{DB: db, Consumer: consumer}.Do(msg.Context(), "charge",
@@ -299,6 +311,7 @@ func TestAPlainHandlerCallsUnderTheIDOfItsEvent(t *testing.T) {
 }
 
 func TestConsumersThatShareOneValueEachCallOrAreTold(t *testing.T) {
+	t.Parallel()
 	for name, want := range map[string]struct{ calls, errors int }{"": {4, 0}, "billing": {2, 1}} {
 		db, log, calls := testkit.Migrated(t), watermill.NewCaptureLogger(), 0
 		x := handlers.External{DB: db, Consumer: name}
@@ -319,6 +332,7 @@ func TestConsumersThatShareOneValueEachCallOrAreTold(t *testing.T) {
 }
 
 func TestACallThatIsRepeatedIsNotUnknownHoweverOld(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	x := handlers.External{DB: testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Consumer)), Consumer: consumer, EventID: "e-1"}
 	away := errors.New("away")

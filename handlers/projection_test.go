@@ -33,6 +33,7 @@ func setStatus(value string) func(ctx context.Context, tx *sql.Tx) error {
 }
 
 func TestALateVersionNeverOverwritesANewerOneAndItsOtherEffectsStillRun(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, createView)
 		handle := handlers.Raw(func(ctx context.Context, tx *sql.Tx, msg *message.Message) error {
@@ -58,6 +59,7 @@ func TestALateVersionNeverOverwritesANewerOneAndItsOtherEffectsStillRun(t *testi
 }
 
 func TestGroupsOfFieldsAreConditionalByThemselves(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, createView)
 		apply := func(p handlers.Projection, version int64, statement string) (applied bool) {
@@ -78,6 +80,7 @@ func TestGroupsOfFieldsAreConditionalByThemselves(t *testing.T) {
 }
 
 func TestVersionsAtTheSameTimeEndAsTheNewest(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, createView)
 		for round := int64(0); round < 20; round++ {
@@ -100,6 +103,7 @@ func TestVersionsAtTheSameTimeEndAsTheNewest(t *testing.T) {
 }
 
 func TestAnUpdateThatFailsLeavesTheVersionAsItWas(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, createView)
 		failed := errors.New("failed")

@@ -41,6 +41,7 @@ func appendNote(version int64) func(ctx context.Context, tx *sql.Tx) error {
 const noteOfAll = "select coalesce(string_agg(note, ''), '') from order_view"
 
 func TestAnEventWaitsForItsPredecessor(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		var gaps []handlers.Gap
 		apply := inSequence(t, db, handlers.Sequence{OnGap: func(_ context.Context, gap handlers.Gap) { gaps = append(gaps, gap) }})
@@ -66,6 +67,7 @@ func TestAnEventWaitsForItsPredecessor(t *testing.T) {
 }
 
 func TestAConsumerThatStartsInTheMiddleHasNoGapThere(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		apply := inSequence(t, db, handlers.Sequence{StartAnywhere: true})
 		_, err := apply(7)
@@ -79,6 +81,7 @@ func TestAConsumerThatStartsInTheMiddleHasNoGapThere(t *testing.T) {
 }
 
 func TestWhatIsMissingIsFetched(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		ahead := int64(-1) // of the event's version
 		apply := inSequence(t, db, handlers.Sequence{
@@ -116,6 +119,7 @@ func TestWhatIsMissingIsFetched(t *testing.T) {
 }
 
 func TestAFetchThatFailsIsTheErrorOfTheEvent(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		away := errors.New("away")
 		apply := inSequence(t, db, handlers.Sequence{
@@ -128,6 +132,7 @@ func TestAFetchThatFailsIsTheErrorOfTheEvent(t *testing.T) {
 }
 
 func TestAGapIsCountedAndPassed(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		gaps := 0
 		apply := inSequence(t, db, handlers.Sequence{Policy: handlers.GapAlarm, OnGap: func(context.Context, handlers.Gap) { gaps++ }})
@@ -153,6 +158,7 @@ func TestASequenceThatCannotWorkIsNamed(t *testing.T) {
 
 // An event whose predecessor has the same record key is parked, the predecessor passes it, and then its turn comes.
 func TestAnEarlyEventIsParkedUntilItsPredecessorHasCome(t *testing.T) {
+	t.Parallel()
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, createView)
 		sequence := handlers.Sequence{Projection: status}

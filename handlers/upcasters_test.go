@@ -183,6 +183,7 @@ func FuzzUpcasters(f *testing.F) {
 }
 
 func TestADeadLetterKeepsItsOldBytesAndIsUpcastAtReplay(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	var u handlers.Upcasters
 	u.Add("order.paid", 1, func([]byte) ([]byte, error) { return []byte(`{"order":"upcast"}`), nil })

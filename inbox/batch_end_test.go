@@ -16,6 +16,7 @@ import (
 )
 
 func TestAShutdownHandlesNoMemberThatHasNotBegun(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 3})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -51,6 +52,7 @@ func TestAShutdownHandlesNoMemberThatHasNotBegun(t *testing.T) {
 }
 
 func TestAShutdownEndsTheWaitForABatch(t *testing.T) {
+	t.Parallel()
 	r := newBatchRig(t, "pgx", inbox.BatchConfig{Size: 2})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := r.once(ctx, paid("left"), nil)
@@ -63,6 +65,7 @@ func TestAShutdownEndsTheWaitForABatch(t *testing.T) {
 }
 
 func TestAShutdownEndsABatchThatWaitsForAConnection(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 2})
 		r.pool.SetMaxOpenConns(1)
@@ -83,6 +86,7 @@ func TestAShutdownEndsABatchThatWaitsForAConnection(t *testing.T) {
 }
 
 func TestALostCommitOfAnotherTransactionFailsNoEventOfTheBatch(t *testing.T) {
+	t.Parallel()
 	r := newBatchRig(t, "pgx", inbox.BatchConfig{Size: 3})
 	var failed atomic.Bool
 	results := r.together(some(3), func(context.Context, *sql.Tx, int) error {

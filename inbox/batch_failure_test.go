@@ -89,6 +89,7 @@ func (r *batchRig) failsAlone(kind string, position int, fail effect) {
 }
 
 func TestALostRaceIsRunAgainAlone(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		for _, state := range []string{"40P01", "40001", "55P03"} {
 			r := newBatchRig(t, driver, inbox.BatchConfig{Size: 4})
@@ -112,6 +113,7 @@ func TestALostRaceIsRunAgainAlone(t *testing.T) {
 }
 
 func TestARefusedCommitIsTheFailureOfTheOneThatCausedIt(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 4})
 		testkit.Exec(t, r.db, "create table unique_later (id int unique deferrable initially deferred); insert into unique_later values (1)")
@@ -141,6 +143,7 @@ func TestARefusedCommitIsTheFailureOfTheOneThatCausedIt(t *testing.T) {
 }
 
 func TestAnEffectThatIgnoresAnErrorCondemnsNoOther(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 2})
 		var calls atomic.Int32

@@ -11,6 +11,7 @@ import (
 
 // Only the first waiting event has a timer. If that event leaves, the next event must not wait for ever.
 func TestAnEventDepartsInTimeWhenTheOneBeforeItHasLeft(t *testing.T) {
+	t.Parallel()
 	b, err := NewBatch(nil, BatchConfig{Size: 60, Wait: 200 * time.Millisecond})
 	require.NoError(t, err)
 	first, second := newMember(t.Context(), Event{ID: "a"}, Limits{}), newMember(t.Context(), Event{ID: "b"}, Limits{})

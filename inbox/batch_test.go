@@ -146,6 +146,7 @@ func forDrivers(t *testing.T, f func(t *testing.T, driver string)) {
 var drivers = []string{"postgres", "pgx"}
 
 func TestEventsOfABatchShareOneTransaction(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: inbox.MaxBatchSize})
 		for _, done := range r.together(some(inbox.MaxBatchSize), nil) {
@@ -159,6 +160,7 @@ func TestEventsOfABatchShareOneTransaction(t *testing.T) {
 
 // Two batches must lock their common events in the same order, or they could deadlock.
 func TestABatchTakesItsEventsInTheOrderOfTheirIDs(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: inbox.MaxBatchSize})
 		events := some(inbox.MaxBatchSize)
@@ -171,6 +173,7 @@ func TestABatchTakesItsEventsInTheOrderOfTheirIDs(t *testing.T) {
 }
 
 func TestDuplicatesInABatchAreAcknowledgedAndOnRecord(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 4})
 		for _, id := range []string{"e-01", "e-02"} {
@@ -193,6 +196,7 @@ func TestDuplicatesInABatchAreAcknowledgedAndOnRecord(t *testing.T) {
 }
 
 func TestAnEventOfABlockedKeyIsNotHandledInABatch(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 4})
 		testkit.Exec(t, r.db, "insert into millrace.inbox_key (consumer, topic, key_hash) values ('projection', 'orders', sha256('k-1')), ('projection', 'orders', sha256(''))")
@@ -211,6 +215,7 @@ func TestAnEventOfABlockedKeyIsNotHandledInABatch(t *testing.T) {
 }
 
 func TestTwoEventsOfOneIDOrKeyAreNeverInOneTransaction(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 4, Wait: 50 * time.Millisecond})
 		a, b, c := paid("a"), paid("b"), paid("c")
@@ -229,6 +234,7 @@ func TestTwoEventsOfOneIDOrKeyAreNeverInOneTransaction(t *testing.T) {
 }
 
 func TestAnEventThatIsHandledElsewhereDoesNotHoldUpItsBatch(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 3, Limits: inbox.Limits{LockTimeout: time.Hour}})
 		holder := testkit.Begin(t, r.db)
@@ -246,6 +252,7 @@ func TestAnEventThatIsHandledElsewhereDoesNotHoldUpItsBatch(t *testing.T) {
 }
 
 func TestTheTimeLimitsOfABatchAreThoseOfOneEvent(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 2, Limits: inbox.Limits{HandlerTimeout: 5 * time.Second, LockTimeout: 3 * time.Second}})
 		r.pool.SetMaxOpenConns(1)
@@ -274,6 +281,7 @@ func TestTheTimeLimitsOfABatchAreThoseOfOneEvent(t *testing.T) {
 }
 
 func TestAReplayedEventIsNotSharedWithOthers(t *testing.T) {
+	t.Parallel()
 	r := newBatchRig(t, "pgx", inbox.BatchConfig{Size: 60})
 	bury(t, r.store, paid("e-1"))
 	testkit.Exec(t, r.db, "update millrace.inbox set state = 'parked', due_at = now()")
@@ -284,6 +292,7 @@ func TestAReplayedEventIsNotSharedWithOthers(t *testing.T) {
 }
 
 func TestABatchRefusesWhatItCanNotDo(t *testing.T) {
+	t.Parallel()
 	r := newBatchRig(t, "pgx", inbox.BatchConfig{Size: 2})
 	for name, config := range map[string]inbox.BatchConfig{
 		"Size": {Size: inbox.MaxBatchSize + 1}, "Wait": {Wait: -1}, "LockTimeout": {Limits: inbox.Limits{LockTimeout: -1}},

@@ -58,6 +58,7 @@ func (r *batchRig) redeliver(id string) {
 }
 
 func TestAnEffectThatEndsItsTransactionNeverTakesEffectTwice(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{})
 		for _, ending := range endings {
@@ -82,6 +83,7 @@ func TestAnEffectThatEndsItsTransactionNeverTakesEffectTwice(t *testing.T) {
 }
 
 func TestAFailureInATransactionThatTheEffectBeganIsNamed(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{})
 		for end, state := range map[string]string{"commit and chain": "done", "rollback; begin": "dead"} {
@@ -97,6 +99,7 @@ func TestAFailureInATransactionThatTheEffectBeganIsNamed(t *testing.T) {
 }
 
 func TestAFailureAfterResetAllIsAnOrdinaryOne(t *testing.T) {
+	t.Parallel()
 	r := newBatchRig(t, "pgx", inbox.BatchConfig{})
 	done := r.await(r.once(t.Context(), paid("e-1"), func(ctx context.Context, tx *sql.Tx) error {
 		require.NoError(t, statement("reset all")(ctx, tx))
@@ -108,6 +111,7 @@ func TestAFailureAfterResetAllIsAnOrdinaryOne(t *testing.T) {
 
 // The state of the session does not show these commits, and the next attempt is a duplicate.
 func TestAFailureThatHidesTheEffectsCommitIsNamed(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{})
 		for _, end := range []string{"commit", "commit and chain", "select"} {
@@ -126,6 +130,7 @@ func TestAFailureThatHidesTheEffectsCommitIsNamed(t *testing.T) {
 
 // The first effect commits and continues in another transaction, which the third one rolls back.
 func TestAnEffectBetweenTwoEndsOfItsBatchIsNamed(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 3})
 		results := r.together(some(3), func(ctx context.Context, tx *sql.Tx, place int) error {
@@ -145,6 +150,7 @@ func TestAnEffectBetweenTwoEndsOfItsBatchIsNamed(t *testing.T) {
 
 // Each of the others writes one row directly and queues another. Both must exist once, or the event must be a dead letter.
 func TestAnEffectThatEndsItsBatchDoublesNoOtherEvent(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{})
 		testkit.Exec(t, r.db, "create table queued (event_id text)")
@@ -187,6 +193,7 @@ func (e *nilError) Error() string { return e.cause.Error() }
 func (e *nilError) Unwrap() error { return e.cause }
 
 func TestANilPointerAsErrorFailsOnlyItsEvent(t *testing.T) {
+	t.Parallel()
 	r := newBatchRig(t, "pgx", inbox.BatchConfig{Size: 3})
 	failed := 0
 	for _, done := range r.together(some(3), func(_ context.Context, _ *sql.Tx, place int) error {

@@ -13,6 +13,7 @@ import (
 )
 
 func TestEffectsRunAtTheChosenLevel(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{})
 		testkit.Exec(t, r.db, "alter database "+testkit.Scan[string](t, r.db, "select quote_ident(current_database())")+
@@ -41,6 +42,7 @@ func TestEffectsRunAtTheChosenLevel(t *testing.T) {
 }
 
 func TestASerializationFailureRunsTheEffectAgain(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{})
 		r.rebuild(inbox.Config{Isolation: inbox.Serializable}, inbox.BatchConfig{})
@@ -63,6 +65,7 @@ func TestASerializationFailureRunsTheEffectAgain(t *testing.T) {
 }
 
 func TestAFollowerThatIsBlockedDuringTheEffectIsReleasedAtEachLevel(t *testing.T) {
+	t.Parallel()
 	for _, level := range []inbox.Isolation{inbox.ReadCommitted, inbox.RepeatableRead, inbox.Serializable} {
 		store, err := inbox.NewStore(testkit.Migrated(t), inbox.Config{Isolation: level})
 		require.NoError(t, err)
@@ -79,6 +82,7 @@ func TestAFollowerThatIsBlockedDuringTheEffectIsReleasedAtEachLevel(t *testing.T
 }
 
 func TestAKeyThatACrashLeftBlockedIsReleasedAtTheNextStart(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
 	parkBehind(t, store, keyed("e-2", "a"))

@@ -98,6 +98,7 @@ func TestAFailureOfTheEffectsOwnIsNoOutage(t *testing.T) {
 }
 
 func TestAnEffectMaySayThatItMetAnOutage(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{})
 		_, err := r.store.Once(t.Context(), paid("e-1"), inbox.Limits{}, func(context.Context, *sql.Tx) error {
@@ -109,6 +110,7 @@ func TestAnEffectMaySayThatItMetAnOutage(t *testing.T) {
 }
 
 func TestNoEventOfABatchFailsForWhatAnotherHasSet(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 5})
 		for id, done := range r.together(some(5), func(ctx context.Context, tx *sql.Tx, _ int) error {
@@ -160,6 +162,7 @@ func TestAnErrorOfCommitThatProvesNothingLeavesTheOutcomeOpen(t *testing.T) {
 }
 
 func TestALostAnswerToTheCommitOfADeathLeavesTheOutcomeOpen(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		_, dsn := testkit.MigratedDatabase(t)
 		store, err := inbox.NewStore(testkit.Open(t, name, dsn), inbox.Config{})
@@ -175,6 +178,7 @@ func TestALostAnswerToTheCommitOfADeathLeavesTheOutcomeOpen(t *testing.T) {
 }
 
 func TestATextThatTheServerDoesNotTakeIsTheHandlersFault(t *testing.T) {
+	t.Parallel()
 	_, dsn := testkit.MigratedDatabase(t)
 	store, err := inbox.NewStore(testkit.Open(t, "pgx", dsn+"&default_query_exec_mode=simple_protocol"), inbox.Config{})
 	require.NoError(t, err)
@@ -188,6 +192,7 @@ func TestATextThatTheServerDoesNotTakeIsTheHandlersFault(t *testing.T) {
 
 // pgx calls the connection bad when a statement comes while rows are open. As an outage the event would come again for ever.
 func TestAStatementWhileRowsAreOpenIsNoOutage(t *testing.T) {
+	t.Parallel()
 	for name, mode := range map[string]string{"postgres": "", "pgx": "", "pgx in one round trip": "&default_query_exec_mode=exec"} {
 		t.Run(name, func(t *testing.T) {
 			_, dsn := testkit.MigratedDatabase(t)
@@ -236,6 +241,7 @@ func TestAStatementWhileRowsAreOpenIsNoOutage(t *testing.T) {
 }
 
 func TestOnlyTheInboxsOwnConnectionReportsItsOutage(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: 2})
 		for _, c := range []struct {

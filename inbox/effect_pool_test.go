@@ -25,6 +25,7 @@ import (
 )
 
 func TestEffectsThatAskThePoolDoNotExhaustIt(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	db.SetMaxOpenConns(5)
 	db.SetMaxIdleConns(5)

@@ -34,6 +34,7 @@ func newQueueRig(t *testing.T, driver string, config inbox.BatchConfig) *batchRi
 func (r *batchRig) later() int { return r.count("select count(*) from later") }
 
 func TestQueuedRowsOfABatchAreOneStatementAfterItsHandlers(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newQueueRig(t, driver, inbox.BatchConfig{Size: 5})
 		results := r.together(some(5), func(ctx context.Context, tx *sql.Tx, place int) error {
@@ -58,6 +59,7 @@ func TestQueuedRowsOfABatchAreOneStatementAfterItsHandlers(t *testing.T) {
 }
 
 func TestTheQueuedTextsOfAnEventKeepTheirOrder(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newQueueRig(t, driver, inbox.BatchConfig{Size: 4})
 		testkit.Exec(t, r.db, "create table head (id text primary key); create table line (head text references head)")
@@ -91,6 +93,7 @@ func firstOf(errs []error) error {
 }
 
 func TestARefusedCallFailsItsEventThoughTheHandlerIgnoresIt(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newQueueRig(t, driver, inbox.BatchConfig{Size: 3})
 		results := r.together(some(3), func(ctx context.Context, _ *sql.Tx, place int) error {
@@ -142,6 +145,7 @@ func TestTheErrorOfAQueuedInsertIsTheEvents(t *testing.T) {
 }
 
 func TestWhatIsQueuedHasTimeWhenTheHandlersIsUp(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newQueueRig(t, driver, inbox.BatchConfig{})
 		outcome, err := r.store.Once(t.Context(), paid("e-1"), inbox.Limits{HandlerTimeout: time.Millisecond}, func(ctx context.Context, _ *sql.Tx) error {
@@ -168,6 +172,8 @@ func (*sealed) MarshalJSON() ([]byte, error) { return []byte(`"***"`), nil }
 func (e explosive) pointer() *explosive { return &e }
 
 func TestWhatCannotBeQueuedIsRefusedAtOnce(t *testing.T) {
+	t.Parallel()
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		r := newQueueRig(t, name, inbox.BatchConfig{})
 		var late context.Context
@@ -218,6 +224,7 @@ func TestWhatCannotBeQueuedIsRefusedAtOnce(t *testing.T) {
 }
 
 func TestAnInsertOfOneRowIsQueuedHoweverItIsWritten(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		r := newQueueRig(t, name, inbox.BatchConfig{})
 		queries := []string{
@@ -245,6 +252,7 @@ type (
 
 // Queued arguments arrive as ExecContext would have sent them, even if the handler reuses its buffers.
 func TestQueuedArgumentsArriveAsTheyWere(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		r := newQueueRig(t, name, inbox.BatchConfig{})
 		testkit.Exec(t, r.db, "create table kind (t text, j jsonb, b bytea, i int, f double precision, o boolean, at timestamptz, u uuid)")
@@ -301,6 +309,7 @@ func (c *changing) Value() (driver.Value, error)               { return c.digits
 func (*changing) Decompose([]byte) (byte, bool, []byte, int32) { panic("not the moment") }
 
 func TestAValueIsAskedForWhenItIsQueued(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		r := newQueueRig(t, name, inbox.BatchConfig{})
 		outcome, err := r.store.Once(t.Context(), paid("e-1"), inbox.Limits{}, func(ctx context.Context, _ *sql.Tx) error {
@@ -320,6 +329,7 @@ func TestAValueIsAskedForWhenItIsQueued(t *testing.T) {
 
 // The queue remembers 256 queries, so some of these share a place.
 func TestEachOfManyDistinctQueriesInsertsItsOwnRow(t *testing.T) {
+	t.Parallel()
 	const queries = 300
 	r := newQueueRig(t, "postgres", inbox.BatchConfig{})
 	testkit.Exec(t, r.db, "alter table later add query text default current_query()")
@@ -336,6 +346,7 @@ func TestEachOfManyDistinctQueriesInsertsItsOwnRow(t *testing.T) {
 }
 
 func TestAKnownQueryIsRefusedWithAnotherNumberOfArguments(t *testing.T) {
+	t.Parallel()
 	r := newQueueRig(t, "postgres", inbox.BatchConfig{})
 	once := func(id string, args ...any) error {
 		_, err := r.store.Once(t.Context(), paid(id), inbox.Limits{}, func(ctx context.Context, _ *sql.Tx) error {

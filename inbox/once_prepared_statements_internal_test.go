@@ -30,6 +30,7 @@ func TestNoEncodingOfTheSessionLetsATextOutOfItsLiteral(t *testing.T) {
 }
 
 func TestBytesAndExtremeNumbersReachAPreparedStatement(t *testing.T) {
+	t.Parallel()
 	_, dsn := testkit.Database(t)
 	keep := newPrepared("select set_config('test.kept', concat_ws(' ', encode($1::bytea, 'hex'), $2::int, $3::int, $4::bigint, $5::bigint), true)")
 	for _, driver := range []string{"postgres", "pgx"} {
@@ -69,6 +70,7 @@ func TestWhatHasNoLiteralIsRefused(t *testing.T) {
 // The client cannot know whether a session has the prepared statement. The session may be fresh, reset by a pooler, or prepared by
 // another client.
 func TestPreparedStatementsSurviveTheSessionsThatForgetThem(t *testing.T) {
+	t.Parallel()
 	_, dsn := testkit.Database(t)
 	for driver, mode := range map[string]string{"postgres": "", "pgx": "&default_query_exec_mode=simple_protocol"} {
 		t.Run(driver, func(t *testing.T) {
@@ -106,6 +108,7 @@ func TestPreparedStatementsSurviveTheSessionsThatForgetThem(t *testing.T) {
 }
 
 func TestASessionWithHalfAPairFailsOnlyOnce(t *testing.T) {
+	t.Parallel()
 	db := testkit.DB(t)
 	db.SetMaxOpenConns(1)
 	run := func(p prepared) error {
@@ -127,6 +130,7 @@ func TestASessionWithHalfAPairFailsOnlyOnce(t *testing.T) {
 
 // A database is made read-only by default to keep programs from writing; a driver that heeds it is not overruled.
 func TestTheFirstTransactionOfASessionMayWriteWhereTheNextMay(t *testing.T) {
+	t.Parallel()
 	_, dsn := testkit.Database(t)
 	for driver, expected := range map[string]string{"postgres": "off", "pgx": "on"} { // lib/pq asks for READ WRITE
 		t.Run(driver, func(t *testing.T) {
@@ -146,6 +150,7 @@ func TestTheFirstTransactionOfASessionMayWriteWhereTheNextMay(t *testing.T) {
 }
 
 func TestAnErrorOfAPreparedStatementIsItsOwn(t *testing.T) {
+	t.Parallel()
 	db, _ := testkit.Database(t)
 	divide := newPrepared("select 1 / $1::int")
 	for range 2 { // without it, and with it

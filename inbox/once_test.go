@@ -58,6 +58,7 @@ func TestRowAndEffectExistTogetherOrNotAtAll(t *testing.T) {
 }
 
 func TestTheTimeLimitsOfATransactionHoldFromItsFirstStatement(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		_, dsn := testkit.MigratedDatabase(t)
 		db := testkit.Open(t, name, dsn)
@@ -85,6 +86,7 @@ func TestTheTimeLimitsOfATransactionHoldFromItsFirstStatement(t *testing.T) {
 }
 
 func TestAnInvalidEventIsRefusedBeforeSQL(t *testing.T) {
+	t.Parallel()
 	store, _ := newStore(t)
 	for name, e := range map[string]inbox.Event{
 		"no consumer": {ID: "e"}, "long consumer": {Consumer: strings.Repeat("c", 101), ID: "e"}, "no id": {Consumer: "c"},
@@ -100,6 +102,7 @@ func TestAnInvalidEventIsRefusedBeforeSQL(t *testing.T) {
 }
 
 func TestAFailedRecordTakesTheDeathBack(t *testing.T) {
+	t.Parallel()
 	store, _ := newStore(t)
 	_, err := store.Bury(t.Context(), paid("e-1"), inbox.Death{}, func(context.Context, *sql.Tx, int) error { return errEffect })
 	require.ErrorIs(t, err, errEffect)
@@ -109,6 +112,7 @@ func TestAFailedRecordTakesTheDeathBack(t *testing.T) {
 
 // An effect may switch to its tenant's role, which has no rights on the inbox tables.
 func TestAParkedEventWhoseEffectChangesTheRoleLetsTheNextOneGo(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		migrated, dsn := testkit.MigratedDatabase(t)
 		tenant := testkit.Role(t, dsn)
@@ -158,6 +162,7 @@ func TestTimeSpentWaitingForAConnectionIsNoFailureOfTheEvent(t *testing.T) {
 }
 
 func TestTheIsolationLevelIsNotTheServersDefault(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		migrated, dsn := testkit.MigratedDatabase(t)
 		testkit.Exec(t, migrated, `do $$ begin
@@ -183,6 +188,7 @@ func TestTheIsolationLevelIsNotTheServersDefault(t *testing.T) {
 
 // The table is locked, as by a migration. No session waits for ever, whether or not it has prepared the statement.
 func TestTakingAnEventWaitsForALockedTableAsLongAsItMay(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		migrated, dsn := testkit.MigratedDatabase(t)
 		lock, err := migrated.BeginTx(t.Context(), nil)

@@ -48,6 +48,7 @@ func order(id string) inbox.Event {
 }
 
 func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		migrated, dsn := testkit.MigratedDatabase(t)
 		db := testkit.Open(t, driver, dsn)
@@ -106,6 +107,7 @@ func withoutDefaults(metadata map[string]string) map[string]string {
 }
 
 func TestACorrectionThatCannotBePublishedLeavesTheOriginalDead(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	bury(t, store, order("e-1"))
 	require.NoError(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
@@ -140,6 +142,7 @@ func TestACorrectionThatCannotBePublishedLeavesTheOriginalDead(t *testing.T) {
 }
 
 func TestABadCorrectionIsRefused(t *testing.T) {
+	t.Parallel()
 	store, _ := newStore(t)
 	bury(t, store, order("e-1"))
 	c := inbox.Correction{Ref: inbox.Ref{Consumer: "projection", EventID: "e-1"}, Payload: order("e-1").Payload}

@@ -21,6 +21,7 @@ import (
 )
 
 func TestReplayIsForDeadLettersAlone(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inbox.ErrNotFound)
 	require.ErrorIs(t, store.Replay(t.Context(), "projection", "\x00", operator), inbox.ErrNotFound)
@@ -56,6 +57,7 @@ func TestReplayIsForDeadLettersAlone(t *testing.T) {
 }
 
 func TestListPagesThroughEveryDeadLetterOnce(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		migrated, dsn := testkit.MigratedDatabase(t)
 		store, err := inbox.NewStore(testkit.Open(t, name, dsn), inbox.Config{})
@@ -166,6 +168,7 @@ func done(t *testing.T, store *inbox.Store, id string) {
 }
 
 func TestStatsCountRowsAndSuppressedDeliveries(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	stats, err := store.Stats(t.Context())
 	require.NoError(t, err)
@@ -196,6 +199,7 @@ func TestStatsCountRowsAndSuppressedDeliveries(t *testing.T) {
 }
 
 func TestAnExportedEventIsWhole(t *testing.T) {
+	t.Parallel()
 	store, _ := newStore(t)
 	for i := range 205 { // more than two pages
 		bury(t, store, paid(fmt.Sprintf("e-%03d", i)))

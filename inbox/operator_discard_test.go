@@ -20,6 +20,7 @@ func state(t *testing.T, store *inbox.Store, id string) string {
 }
 
 func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	buryMany(t, store, 16) // e-000, e-005, e-010 and e-015 share a key
 	for _, statement := range []string{
@@ -68,6 +69,7 @@ func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
 }
 
 func TestBulkOperationsChangeWhatWasCountedOrNothing(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	buryMany(t, store, 12)
 	op := inbox.Operation{DryRun: true}
@@ -94,6 +96,7 @@ func TestBulkOperationsChangeWhatWasCountedOrNothing(t *testing.T) {
 }
 
 func TestGroupsAreByConsumerTopicAndFingerprint(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	for i := range 6 {
 		e := paid(fmt.Sprintf("e-%d", i))

@@ -34,6 +34,7 @@ func drained(t *testing.T, store *inbox.Store, db *sql.DB, key string) (order []
 }
 
 func TestRefilledEventsComeInTheirPlaceWhateverWasDeliveredMeanwhile(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	refill(t, store, 1, inbox.Parked, keyed("e-1", "a"))
 	_, err := store.Once(t.Context(), keyed("e-9", "a"), inbox.Limits{}, unexpected)
@@ -58,6 +59,7 @@ func TestRefilledEventsComeInTheirPlaceWhateverWasDeliveredMeanwhile(t *testing.
 }
 
 func TestRefilledEventsComeBehindWhatIsMovedAsideAlready(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	park(t, store, keyed("old-1", "a"))
 	parkBehind(t, store, keyed("old-2", "a"))
@@ -68,6 +70,7 @@ func TestRefilledEventsComeBehindWhatIsMovedAsideAlready(t *testing.T) {
 }
 
 func TestARefillOfWhatTookEffectLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	handle(t, store, keyed("e-1", "a"))
 	refill(t, store, 1, inbox.Duplicate, keyed("e-1", "a"))

@@ -14,6 +14,7 @@ import (
 )
 
 func TestAReplayTakesEffectOnlyWhileItsEventIsParked(t *testing.T) {
+	t.Parallel()
 	store, _ := newStore(t)
 	e := paid("e-1")
 	e.Replayed = true
@@ -58,6 +59,7 @@ func TestAReplayTakesEffectOnlyWhileItsEventIsParked(t *testing.T) {
 }
 
 func TestAReplayInProgressElsewhereIsWaitedForAndNotRepeated(t *testing.T) {
+	t.Parallel()
 	store, _ := newStore(t)
 	bury(t, store, paid("e-1"))
 	require.NoError(t, store.Replay(t.Context(), "projection", "e-1", operator))
@@ -81,6 +83,7 @@ func TestAReplayInProgressElsewhereIsWaitedForAndNotRepeated(t *testing.T) {
 }
 
 func TestAReplayRefusesWhatIsOlderThanTheDedupWindowUnlessOverridden(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	ids := buryMany(t, store, 2)
 	testkit.Exec(t, db, "update millrace.inbox set created_at = now() - interval '15 days' where event_id = $1", ids[0])
@@ -101,6 +104,7 @@ func TestAReplayRefusesWhatIsOlderThanTheDedupWindowUnlessOverridden(t *testing.
 }
 
 func TestABadReplayIsRefusedBeforeAnythingIsWritten(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	buryMany(t, store, 2)
 	one := 1

@@ -112,6 +112,7 @@ func begin(t *testing.T, store *inbox.Store, request inbox.ReplayRequest) inbox.
 }
 
 func TestAReplayLeavesAloneWhatOthersHaveChangedSinceItWasSelected(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	ids := buryMany(t, store, 6)
 	job := begin(t, store, fast)
@@ -143,6 +144,7 @@ func TestAReplayLeavesAloneWhatOthersHaveChangedSinceItWasSelected(t *testing.T)
 
 // A process of 0.4.0 skips a replayed event that it has no route for.
 func TestAReplayDoesNotCountASkipAsDone(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	buryMany(t, store, 1)
 	job := begin(t, store, fast)
@@ -193,6 +195,7 @@ func TestNoMoreEventsAreInFlightThanAllowed(t *testing.T) {
 }
 
 func TestTwoDriversOfOneReplayReleaseNothingTwice(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	buryMany(t, store, 40)
 	job := begin(t, store, fast)
@@ -218,6 +221,7 @@ func TestTwoDriversOfOneReplayReleaseNothingTwice(t *testing.T) {
 }
 
 func TestResultsNotedByAFormerDriverOfAReplayAreCounted(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	buryMany(t, store, 3)
 	job := begin(t, store, fast)
@@ -244,6 +248,7 @@ func TestResultsNotedByAFormerDriverOfAReplayAreCounted(t *testing.T) {
 }
 
 func TestTheEndOfItsContextLeavesAReplayForOthersAtOnce(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	buryMany(t, store, 3)
 	job := begin(t, store, fast)
@@ -272,6 +277,7 @@ func TestTheEndOfItsContextLeavesAReplayForOthersAtOnce(t *testing.T) {
 }
 
 func TestAReplayerThatIsStoppedWhileItWritesItsLeaseGivesItBack(t *testing.T) {
+	t.Parallel()
 	for name, before := range map[string]string{"taking": "null", "renewing": "not null"} {
 		t.Run(name, func(t *testing.T) {
 			store, db := newStore(t)
@@ -305,6 +311,7 @@ func TestAReplayerThatIsStoppedWhileItWritesItsLeaseGivesItBack(t *testing.T) {
 
 // After Close, the next replayer must not have to wait for a lease to expire.
 func TestClosingAReplayerWaitsUntilItsReplaysAreGivenBack(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	buryMany(t, store, 3)
 	job := begin(t, store, fast)

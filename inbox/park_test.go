@@ -69,6 +69,7 @@ func states(t *testing.T, store *inbox.Store, want map[string]string) {
 }
 
 func TestEventsBehindAParkedOneWaitAndGoOnInOrder(t *testing.T) {
+	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		_, dsn := testkit.MigratedDatabase(t)
 		db := testkit.Open(t, driver, dsn)
@@ -114,6 +115,7 @@ func TestEventsBehindAParkedOneWaitAndGoOnInOrder(t *testing.T) {
 }
 
 func TestUnderSkipTheEventsOfAKeyPassTheOneThatFailed(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	outcome, err := store.Park(t.Context(), keyed("e-1", "a"), failure, time.Hour, inbox.Skip)
 	require.NoError(t, err)
@@ -125,6 +127,7 @@ func TestUnderSkipTheEventsOfAKeyPassTheOneThatFailed(t *testing.T) {
 }
 
 func TestARedeliveryOfWhatWasDisposedOfIsNotHandledAndGoesOnRecord(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	done, parked, blocked, dead := keyed("done", "d"), keyed("parked", "a"), keyed("blocked", "a"), keyed("dead", "x")
 	handle(t, store, done)
@@ -167,6 +170,7 @@ func TestARedeliveryOfWhatWasDisposedOfIsNotHandledAndGoesOnRecord(t *testing.T)
 }
 
 func TestAnEventThatFailsWhileItsKeyIsBlockedWaitsBehind(t *testing.T) {
+	t.Parallel()
 	store, _ := newStore(t)
 	bury(t, store, keyed("e-1", "a"))
 	require.NoError(t, store.Replay(t.Context(), "projection", "e-1", operator))
@@ -178,6 +182,7 @@ func TestAnEventThatFailsWhileItsKeyIsBlockedWaitsBehind(t *testing.T) {
 }
 
 func TestReplaysOfOneKeyRunInTheOrderTheyFailedAndNewEventsBehindThem(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	for _, id := range []string{"e-1", "e-2", "e-3"} {
 		bury(t, store, keyed(id, "a"))
@@ -203,6 +208,7 @@ func TestReplaysOfOneKeyRunInTheOrderTheyFailedAndNewEventsBehindThem(t *testing
 }
 
 func TestAHandlerThatIgnoresAFailedStatementIsToldSoWithFollowersToo(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
 	_, err := store.Once(t.Context(), emitted(keyed("e-1", "a")), inbox.Limits{}, func(ctx context.Context, tx *sql.Tx) error {
@@ -216,6 +222,7 @@ func TestAHandlerThatIgnoresAFailedStatementIsToldSoWithFollowersToo(t *testing.
 }
 
 func TestFailuresThatDifferInDataHaveOneFingerprint(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	fingerprint := func(id, class, text string) string {
 		e := paid(id)

@@ -27,6 +27,7 @@ func subscribe(t *testing.T, db *sql.DB, config inbox.SubscriberConfig) (*inbox.
 }
 
 func TestANackedReplayIsEmittedAgainAndDoesNotHoldUpTheOthers(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	for _, id := range []string{"e-1", "e-2"} {
 		bury(t, store, paid(id))
@@ -54,6 +55,7 @@ func TestANackedReplayIsEmittedAgainAndDoesNotHoldUpTheOthers(t *testing.T) {
 }
 
 func TestAReplayInHandMayFinishWhenItsSubscriptionEnds(t *testing.T) {
+	t.Parallel()
 	for _, answer := range []string{"ack", "nack"} {
 		t.Run(answer, func(t *testing.T) {
 			store, db := newStore(t)
@@ -97,6 +99,7 @@ func TestAReplayInHandMayFinishWhenItsSubscriptionEnds(t *testing.T) {
 }
 
 func TestReplaysOfOthersAndOfLaterAreNotEmitted(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	mine, other, elsewhere, later := paid("mine"), paid("other"), paid("elsewhere"), paid("later")
 	other.Consumer, elsewhere.Delivery.Topic = "mailer", "mails"
@@ -130,6 +133,7 @@ func TestClosingASubscriberEndsMessagesAndCanBeRepeated(t *testing.T) {
 }
 
 func TestASubscriptionEndsWithItsContext(t *testing.T) {
+	t.Parallel()
 	_, db := newStore(t)
 	subscriber, err := inbox.NewSubscriber(db, inbox.SubscriberConfig{Consumer: "projection"}, nil)
 	require.NoError(t, err)
@@ -143,6 +147,7 @@ func TestASubscriptionEndsWithItsContext(t *testing.T) {
 }
 
 func TestASubscriberSurvivesAnOutageOfTheDatabase(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	bury(t, store, paid("e-1"))
 	require.NoError(t, store.Replay(t.Context(), "projection", "e-1", operator))
@@ -169,6 +174,7 @@ func inHand(msg *message.Message) inbox.Event {
 }
 
 func TestAnEventThatIsReturnedByAShutdownIsDueAtOnceForAnother(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
 	park(t, store, keyed("e-2", "b"))
@@ -191,6 +197,7 @@ func TestAnEventThatIsReturnedByAShutdownIsDueAtOnceForAnother(t *testing.T) {
 
 // The handler returns when its context ends. So another process need not wait for the claim to expire.
 func TestAnEventThatIsCutOffByAShutdownIsDueAtOnceForAnother(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
 	subscriber, messages := subscribe(t, db, inbox.SubscriberConfig{CloseTimeout: 10 * time.Millisecond})
@@ -207,6 +214,7 @@ func TestAnEventThatIsCutOffByAShutdownIsDueAtOnceForAnother(t *testing.T) {
 }
 
 func TestAFollowerIsEmittedAtOnceWhenTheOneBeforeTookEffect(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
 	parkBehind(t, store, keyed("e-2", "a"), keyed("e-3", "a"))
@@ -220,6 +228,7 @@ func TestAFollowerIsEmittedAtOnceWhenTheOneBeforeTookEffect(t *testing.T) {
 }
 
 func TestEventsThatWaitForNoneAreFoundAndReleased(t *testing.T) {
+	t.Parallel()
 	for damage, statement := range map[string]string{
 		"the head is gone":             "delete from millrace.inbox where state = 'parked'",
 		"the head and the key":         "with k as (delete from millrace.inbox_key) delete from millrace.inbox where state = 'parked'",
@@ -243,6 +252,7 @@ func TestEventsThatWaitForNoneAreFoundAndReleased(t *testing.T) {
 }
 
 func TestAKeyThatNobodyBlocksIsFoundAndFree(t *testing.T) {
+	t.Parallel()
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
 	park(t, store, keyed("e-9", "b"))

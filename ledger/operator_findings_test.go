@@ -16,6 +16,7 @@ import (
 
 // After a dump is restored, following the error's advice must give a run that recognises sent, handled and lost events.
 func TestARestoredDumpIsJudgedAsItWas(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 1)
 	s.settled()
@@ -40,6 +41,7 @@ func TestARestoredDumpIsJudgedAsItWas(t *testing.T) {
 
 // If the outbox is kept for ever, a run includes pending and late-sent events of any age.
 func TestWhatIsOldAndNotSentStaysInTheRunWhereTheOutboxIsKept(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 1)
 	s.settled()
@@ -57,6 +59,7 @@ func TestWhatIsOldAndNotSentStaysInTheRunWhereTheOutboxIsKept(t *testing.T) {
 
 // The last run is older than the outbox's retention. That run verified the events that were deleted since, but not the later operations.
 func TestOperationsSinceTheLastRunAreNotPassedOver(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("old", 3, 1)
 	s.settled()
@@ -73,6 +76,7 @@ func TestOperationsSinceTheLastRunAreNotPassedOver(t *testing.T) {
 
 // The topic deleted unread records while the consumer was stopped. The consumer continued before the next run.
 func TestAConsumerThatWentOnBehindAGapBetweenTwoRunsIsFound(t *testing.T) {
+	t.Parallel()
 	for name, between := range map[string]func(s *shop, consumer string){
 		"went on": func(s *shop, consumer string) {
 			s.more(2, 5, 5)
@@ -99,6 +103,7 @@ func TestAConsumerThatWentOnBehindAGapBetweenTwoRunsIsFound(t *testing.T) {
 
 // An explained fault must not return as another finding when its record expires.
 func TestAnExplainedFaultStaysExplainedWhenItsRecordExpires(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 2, 1)
 	s.settled()
@@ -158,6 +163,7 @@ func TestTheExplanationOfASecondIDDoesNotCoverTheLossOfTheFirst(t *testing.T) {
 
 // An operation that failed needs no event, so its version is no gap.
 func TestTheVersionOfAFailedOperationIsNoGap(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("o", 1)
 	s.exec(`insert into operation (aggregate_id, version, failure) values ('o', 2, 'declined')`)
@@ -170,6 +176,7 @@ func TestTheVersionOfAFailedOperationIsNoGap(t *testing.T) {
 // One event stays because another consumer has not handled it. The next version was handled by all consumers and deleted. A third
 // version is in flight.
 func TestAProjectionIsNotAheadOfWhatRetentionHasDeleted(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 1, 2)
 	s.settled()
@@ -186,6 +193,7 @@ func TestAProjectionIsNotAheadOfWhatRetentionHasDeleted(t *testing.T) {
 
 // The event has the uuid in upper case, but a uuid column returns it in canonical form.
 func TestAProjectionMayWriteIdentifiersInItsOwnWay(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("6F9619FF-8B86-D011-B42D-00C04FC964FF", 1)
 	s.settled()
@@ -196,6 +204,7 @@ func TestAProjectionMayWriteIdentifiersInItsOwnWay(t *testing.T) {
 }
 
 func TestVersionsAtTheEndOfTheirRangeEndNoRun(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.exec(`insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, event_type, payload)
 	        values ('a', $1, 'order', 'o', 9223372036854775807, 'a', '{}'), ('b', $1, 'order', 'o', 9223372036854775807, 'b', '{}')`, s.topic)
@@ -204,6 +213,7 @@ func TestVersionsAtTheEndOfTheirRangeEndNoRun(t *testing.T) {
 }
 
 func TestAnEventThatIsNeverDueEndsNoRun(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.exec(`insert into millrace.outbox (event_id, topic, payload, deliver_at) values ('never', $1, '', 'infinity')`, s.topic)
 	require.True(t, s.run(s.bare()).Balanced)
@@ -240,6 +250,7 @@ func TestAFindingThatIsExplainedTwiceAtOnceCountsOnce(t *testing.T) {
 
 // The offsets of a consumer that was retired expire, and its topic moves on.
 func TestAConsumerThatWasForgottenIsNotBehind(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	consumer := s.reader("projection")
 	config := s.bare()
@@ -256,6 +267,7 @@ func TestAConsumerThatWasForgottenIsNotBehind(t *testing.T) {
 }
 
 func TestTwoForeignRecordsOfOneVersionAreTwoFaults(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 1, 1)
 	s.settled()
@@ -267,6 +279,7 @@ func TestTwoForeignRecordsOfOneVersionAreTwoFaults(t *testing.T) {
 }
 
 func TestADeletedEventAndAForeignRecordOfItsVersionAreTwoFaults(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 1, 1)
 	s.exec(`insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, event_type, partition_key, payload)
@@ -280,6 +293,7 @@ func TestADeletedEventAndAForeignRecordOfItsVersionAreTwoFaults(t *testing.T) {
 }
 
 func TestForeignRecordsThatNoEventCouldBeAreFoundEachOnce(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 1, 1)
 	s.settled()
@@ -300,6 +314,7 @@ func TestForeignRecordsThatNoEventCouldBeAreFoundEachOnce(t *testing.T) {
 }
 
 func TestDuplicatesInASourceAreNamedWhereverAPageEnds(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 1)
 	s.exec(`insert into operation (aggregate_id, version, failure) values ('o0', 1, null), ('o2', 1, 'declined')`)
@@ -316,6 +331,7 @@ func TestDuplicatesInASourceAreNamedWhereverAPageEnds(t *testing.T) {
 }
 
 func TestAnExpiredEventIsExpiredAlsoWithoutAConsumer(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("old", 1)
 	s.relay()

@@ -27,6 +27,7 @@ func (s *shop) jobs(done int64) (*job.Control, job.Job) {
 }
 
 func TestARepairIsStoppedContinuedAndCancelledFromElsewhere(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 1, 4)
 	s.relay()
@@ -61,6 +62,7 @@ func TestARepairIsStoppedContinuedAndCancelledFromElsewhere(t *testing.T) {
 }
 
 func TestACancelledRebuildThatWaitsForItsConsumerFinishesItsKeys(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 4)
 	s.relay()
@@ -83,6 +85,7 @@ func TestACancelledRebuildThatWaitsForItsConsumerFinishesItsKeys(t *testing.T) {
 }
 
 func TestCancellingAStoppedRefillFinishesOnlyTheKeysThatItHasBegun(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 3)
 	s.relay()

@@ -13,6 +13,7 @@ import (
 )
 
 func TestAnEventIsWrittenForEachOperationThatHasNoneAndOnlyOnce(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 2)
 	s.settled()

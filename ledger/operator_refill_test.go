@@ -55,6 +55,7 @@ func (s *shop) pausing(then func()) *ledger.Ledger {
 }
 
 func TestARebuiltConsumerTakesEachEventOnceInOrderAlsoWhereTheTopicHasIt(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 2)
 	s.changes("o", 6, 5)
 	s.relay()
@@ -86,6 +87,7 @@ func TestARebuiltConsumerTakesEachEventOnceInOrderAlsoWhereTheTopicHasIt(t *test
 }
 
 func TestARefilledRowGetsNoOffsetPastTheEndOfItsPartition(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 2, 1)
 	s.relay()
@@ -100,6 +102,7 @@ func TestARefilledRowGetsNoOffsetPastTheEndOfItsPartition(t *testing.T) {
 }
 
 func TestAnInterruptedRefillGoesOnWithoutBreakingTheOrder(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 6)
 	s.change("single", 1)
@@ -127,6 +130,7 @@ func TestAnInterruptedRefillGoesOnWithoutBreakingTheOrder(t *testing.T) {
 }
 
 func TestOnlyTheRangesThatWereLostAreRefilled(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 1, 6)
 	s.relay()
@@ -143,6 +147,7 @@ func TestOnlyTheRangesThatWereLostAreRefilled(t *testing.T) {
 
 // After inbox rows were deleted, a missing row does not prove that the consumer missed the event.
 func TestEventsWhoseInboxRowsWereDeletedAreNotRefilled(t *testing.T) {
+	t.Parallel()
 	for _, mark := range []string{"consumed_until", "restored_until"} {
 		t.Run(mark, func(t *testing.T) {
 			s := newShop(t, 1)
@@ -175,6 +180,7 @@ func TestEventsWhoseInboxRowsWereDeletedAreNotRefilled(t *testing.T) {
 
 // A service keeps its events for ever, and retention deletes old inbox rows.
 func TestARebuildRepeatsNothingForAConsumerWhoseRowsWereDeleted(t *testing.T) {
+	t.Parallel()
 	for name, place := range map[string]string{"in Kafka": "0", "on another broker": "null"} {
 		t.Run(name, func(t *testing.T) {
 			s := newShop(t, 1)
@@ -202,6 +208,7 @@ func TestARebuildRepeatsNothingForAConsumerWhoseRowsWereDeleted(t *testing.T) {
 }
 
 func TestWhatIsRefilledIsWhatTheTopicHad(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("o", 1, event.Meta("shape", "round"), event.Tenant("t"), event.CausedBy("x"))
 	s.relay()
@@ -224,6 +231,7 @@ func TestWhatIsRefilledIsWhatTheTopicHad(t *testing.T) {
 
 // The outbox is kept for ever, but inbox rows expire. An old event that was only just sent cannot have had its inbox row deleted.
 func TestAnOldEventThatWasSentLateCanBeRefilled(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 1)
 	s.settled()

@@ -27,6 +27,7 @@ func versionsOf(s *shop, order string) (list []string) {
 }
 
 func TestForgedReceiptsAreRepairedAndOnlyWhatIsNamedIsSent(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 2)
 	f := plant(s)
 	config := s.bare()
@@ -47,6 +48,7 @@ func TestForgedReceiptsAreRepairedAndOnlyWhatIsNamedIsSent(t *testing.T) {
 }
 
 func TestWhatAnOperatorHasEditedIsSentAgainAsItWasSent(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("edited", 1, event.WithID("edited"))
 	s.change("moved", 1, event.WithID("moved"))
@@ -75,6 +77,7 @@ func TestWhatAnOperatorHasEditedIsSentAgainAsItWasSent(t *testing.T) {
 }
 
 func TestARepairWhoseDriverDiesIsTakenUpAndSendsNothingElseTwice(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 4)
 	s.relay()
@@ -117,6 +120,7 @@ func TestARepairWhoseDriverDiesIsTakenUpAndSendsNothingElseTwice(t *testing.T) {
 }
 
 func TestAnInterruptedRepairGoesOnWithTheRest(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 4)
 	s.relay()
@@ -143,6 +147,7 @@ func TestAnInterruptedRepairGoesOnWithTheRest(t *testing.T) {
 }
 
 func TestTwoRepairsAtOnceSendEachEventOnce(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 4)
 	s.relay()
@@ -172,6 +177,7 @@ func TestTwoRepairsAtOnceSendEachEventOnce(t *testing.T) {
 }
 
 func TestAnEventThatWasDeletedSinceAnOldRunIsSkippedAndTheRestIsSent(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 2, 2)
 	s.relay()
@@ -198,6 +204,7 @@ func (p refusing) Produce(ctx context.Context, topic string, generation uint64, 
 }
 
 func TestARefusedEventEndsTheRepairAndIsNamed(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 1, 4)
 	s.relay()
@@ -215,6 +222,7 @@ func TestARefusedEventEndsTheRepairAndIsNamed(t *testing.T) {
 }
 
 func TestNothingIsSentAgainIntoWhatIsPaused(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("o", 1)
 	s.relay()
@@ -232,6 +240,7 @@ func TestNothingIsSentAgainIntoWhatIsPaused(t *testing.T) {
 // After inbox rows were deleted, the consumer may have handled an event that has no row. Sending it again would repeat
 // its effect.
 func TestEventsWhoseInboxRowsWereDeletedAreSentAgainOnlyByName(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("old", 1, 2)
 	s.relay()
@@ -251,6 +260,7 @@ func TestEventsWhoseInboxRowsWereDeletedAreSentAgainOnlyByName(t *testing.T) {
 }
 
 func TestAnEventNamedTwiceIsRepaired(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("forged", 1)
 	s.exec(`insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
@@ -262,6 +272,7 @@ func TestAnEventNamedTwiceIsRepaired(t *testing.T) {
 
 // The newest run came with a restored dump: its snapshot is of another cluster, whose transaction ids were higher.
 func TestARepairOfARunFromARestoredDumpSendsEachEventOnce(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 1)
 	s.settled()
@@ -289,6 +300,7 @@ func (s *shop) timeout(order string) (wire []string) {
 }
 
 func TestARebuildKeepsTheOrderInWhichScheduledEventsWereSent(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	wire := s.timeout("o")
 	s.expire()
@@ -302,6 +314,7 @@ func TestARebuildKeepsTheOrderInWhichScheduledEventsWereSent(t *testing.T) {
 }
 
 func TestARepairKeepsTheOrderInWhichScheduledEventsWereSent(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	wire := s.timeout("o")
 	s.wipe(func(*kgo.Record) bool { return true })

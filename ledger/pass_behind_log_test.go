@@ -33,6 +33,7 @@ func (s *shop) leave(consumer string, config ledger.Config) {
 // Events that the topic deleted unread never reach the consumer. Runs report them until they are refilled, even if the consumer has continued past
 // the gap.
 func TestWhatATopicDeletedBeforeAConsumerHadReadItIsNamedUntilItIsRefilled(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	name := s.reader("projection")
 	config := s.bare()
@@ -68,6 +69,7 @@ func TestWhatATopicDeletedBeforeAConsumerHadReadItIsNamedUntilItIsRefilled(t *te
 }
 
 func TestTheFirstRunFindsWhatADeclaredConsumerHasPassedUnread(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	name := s.reader("projection")
 	s.exec(`insert into millrace.inbox_subscription (consumer, topic, new_at, starts) values ($1, $2, millrace.clock(), '{"0": 0}')`, name, s.topic)
@@ -83,6 +85,7 @@ func TestTheFirstRunFindsWhatADeclaredConsumerHasPassedUnread(t *testing.T) {
 }
 
 func TestAnExplainedGapIsNotFoundAgainFromTheConsumersStart(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	name := s.reader("projection")
 	s.exec(`insert into millrace.inbox_subscription (consumer, topic, new_at, starts) values ($1, $2, millrace.clock(), '{"0": 0}')`, name, s.topic)
@@ -112,6 +115,7 @@ func (s *shop) forge(order string) {
 }
 
 func TestAMissingEventStaysSoWhereTheOutboxIsKeptForEver(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 1)
 	s.settled()
@@ -126,6 +130,7 @@ func TestAMissingEventStaysSoWhereTheOutboxIsKeptForEver(t *testing.T) {
 }
 
 func TestAProjectionBehindStaysSoWhenOthersAreCleaned(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 1, 2)
 	s.settled()
@@ -138,6 +143,7 @@ func TestAProjectionBehindStaysSoWhenOthersAreCleaned(t *testing.T) {
 }
 
 func TestNothingIsPassedOverThatCameSinceTheLastRunWhereRowsWerePurged(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 1)
 	s.settled()
@@ -153,6 +159,7 @@ func TestNothingIsPassedOverThatCameSinceTheLastRunWhereRowsWerePurged(t *testin
 }
 
 func TestARunAfterAPurgeAddsUpWhileEventsAreSent(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 1)
 	s.settled()
@@ -174,6 +181,7 @@ func TestARunAfterAPurgeAddsUpWhileEventsAreSent(t *testing.T) {
 }
 
 func TestAnEventThatWasWrittenAfterwardsLeavesNoGapWhereOthersWereCleaned(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.exec(`insert into operation (aggregate_id, version) values ('gap', 1)`)
 	s.change("gap", 2)
@@ -200,6 +208,7 @@ func TestAnEventThatWasWrittenAfterwardsLeavesNoGapWhereOthersWereCleaned(t *tes
 }
 
 func TestAnExplainedMismatchHidesNoLossOfTheSameEvent(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("o", 1)
 	s.produce(s.record("o-v1", "another body"))
@@ -213,6 +222,7 @@ func TestAnExplainedMismatchHidesNoLossOfTheSameEvent(t *testing.T) {
 }
 
 func TestARefillRepeatsNoEffectOfAnEventThatWasSentLate(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 1, 1)
 	s.settled()
@@ -226,6 +236,7 @@ func TestARefillRepeatsNoEffectOfAnEventThatWasSentLate(t *testing.T) {
 
 // A topic was lost, and a script rewrote some events in another format. They occupy the offsets of other events, which are still missing.
 func TestARecordInThePlaceOfAMissingEventDoesNotHideIt(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 2, 1)
 	s.settled()
@@ -238,6 +249,7 @@ func TestARecordInThePlaceOfAMissingEventDoesNotHideIt(t *testing.T) {
 
 // An explanation applies to one record. It does not cover another record at the same offset of a recreated topic.
 func TestAnExplanationIsNotOfAnotherRecordInATopicMadeAnew(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	known := s.record("known", "x")
 	s.produce(known)
@@ -255,6 +267,7 @@ func TestAnExplanationIsNotOfAnotherRecordInATopicMadeAnew(t *testing.T) {
 
 // The planner expects thousands of earlier offsets, and compiling for them takes longer than the rest of a small run.
 func TestEarlierOffsetsAreReadWithoutJIT(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	config := s.bare()
 	config.Consumers = []ledger.Consumer{{Name: s.reader("projection"), Topics: []string{s.topic}}}

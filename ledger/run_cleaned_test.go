@@ -36,6 +36,7 @@ func (s *shop) clean(config retention.Config) retention.Result {
 }
 
 func TestAFaultOlderThanWhatWasCleanedStaysFlagged(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -49,6 +50,7 @@ func TestAFaultOlderThanWhatWasCleanedStaysFlagged(t *testing.T) {
 }
 
 func TestAnOldEventThatIsSettledLateGoesInTheEnd(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -63,6 +65,7 @@ func TestAnOldEventThatIsSettledLateGoesInTheEnd(t *testing.T) {
 }
 
 func TestARebuildCountsTheEventsThatRetentionHasDeleted(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	plan := func() (ledger.RefillReport, error) {
 		return s.ledger(s.bare()).PlanRefill(t.Context(), ledger.RefillRequest{Consumer: "projection.2", Topic: s.topic, New: true})
@@ -92,6 +95,7 @@ func TestARebuildCountsTheEventsThatRetentionHasDeleted(t *testing.T) {
 }
 
 func TestWhatWasRestoredGoesAgain(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -107,6 +111,7 @@ func TestWhatWasRestoredGoesAgain(t *testing.T) {
 }
 
 func TestAForeignRecordStaysFlaggedWhenOthersAreCleanedUntilItIsExplained(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -121,6 +126,7 @@ func TestAForeignRecordStaysFlaggedWhenOthersAreCleanedUntilItIsExplained(t *tes
 }
 
 func TestAForeignRecordInATopicMadeAnewIsFlagged(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -137,6 +143,7 @@ func TestAForeignRecordInATopicMadeAnewIsFlagged(t *testing.T) {
 }
 
 func TestManyDiscardedEventsDoNotKeepOthers(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.exec(`insert into millrace.outbox (event_id, topic, partition_key, payload, deliver_at)
 		select 'discarded-' || g, $1, 'k', '1', clock_timestamp() + interval '1 day' from generate_series(1, 1500) g`, s.topic)
@@ -150,6 +157,7 @@ func TestManyDiscardedEventsDoNotKeepOthers(t *testing.T) {
 }
 
 func TestAConsumerThatBeganInTheMiddleCanBeForgottenForWhatCameBefore(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -176,6 +184,7 @@ func TestAConsumerThatBeganInTheMiddleCanBeForgottenForWhatCameBefore(t *testing
 }
 
 func TestEmptyMissingAndLargePayloadsAreNoMismatchBeforeAndAfterRetention(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 3)
 	s.exec(`insert into millrace.outbox (event_id, topic, payload)
 		values ('empty', $1, ''), ('tomb', $1, null), ('large', $1, decode(repeat('ab', 900000), 'hex'))`, s.topic)
@@ -196,6 +205,7 @@ func TestEmptyMissingAndLargePayloadsAreNoMismatchBeforeAndAfterRetention(t *tes
 }
 
 func TestAnOperationWithoutEventStaysFlaggedUntilItHasOneWhenOthersAreCleaned(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -218,6 +228,7 @@ func TestAnOperationWithoutEventStaysFlaggedUntilItHasOneWhenOthersAreCleaned(t 
 }
 
 func TestAnOperationWithoutEventThatWasExplainedStaysExplainedWhenOthersAreCleaned(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -232,6 +243,7 @@ func TestAnOperationWithoutEventThatWasExplainedStaysExplainedWhenOthersAreClean
 
 // The event above the gap is younger than the deleted events.
 func TestAVersionGapStaysFlaggedUntilItIsFilledWhenOthersAreCleaned(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.change("gap", 1)
@@ -252,6 +264,7 @@ func TestAVersionGapStaysFlaggedUntilItIsFilledWhenOthersAreCleaned(t *testing.T
 }
 
 func TestAVersionGapStaysFlaggedWhenTheEventsAroundItAreCleaned(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.change("gap", 1)
@@ -265,6 +278,7 @@ func TestAVersionGapStaysFlaggedWhenTheEventsAroundItAreCleaned(t *testing.T) {
 }
 
 func TestWhatWasRestoredAfterItsInboxRowsWentIsDeletedAgain(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -280,6 +294,7 @@ func TestWhatWasRestoredAfterItsInboxRowsWentIsDeletedAgain(t *testing.T) {
 }
 
 func TestAConsumerThatIsConfiguredAndHasDoneNothingYetIsWaitedFor(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -293,6 +308,7 @@ func TestAConsumerThatIsConfiguredAndHasDoneNothingYetIsWaitedFor(t *testing.T) 
 
 // A run of another incarnation of the database saw transaction ids that are given out anew.
 func TestARunOfAnotherIncarnationProvesNothing(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -311,6 +327,7 @@ func TestARunOfAnotherIncarnationProvesNothing(t *testing.T) {
 }
 
 func TestInboxRowsWithoutPlaceAreNoFaultOnceTheirEventsWent(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()
@@ -323,6 +340,7 @@ func TestInboxRowsWithoutPlaceAreNoFaultOnceTheirEventsWent(t *testing.T) {
 }
 
 func TestAnEffectWithoutEventAndPlaceStaysFlaggedWhenOthersAreCleaned(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 1)
 	s.settled()

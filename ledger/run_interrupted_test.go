@@ -29,6 +29,7 @@ func byKind(findings []ledger.Finding) map[string]ledger.Finding {
 }
 
 func TestARunIsDrivenByOneProcess(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 2)
 	s.settled()
@@ -67,6 +68,7 @@ func TestARunIsNotTakenFromADriverThatRenewsWhileItIsWaitedFor(t *testing.T) {
 
 // A process that is stopped and continued must not write into a run that another one has taken over.
 func TestAReplacedDriverWritesNothing(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 2)
 	s.settled()
@@ -89,6 +91,7 @@ func TestAReplacedDriverWritesNothing(t *testing.T) {
 }
 
 func TestARunOfAnotherDatabaseOrConfigurationIsNotGoneOnWith(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 2)
 	s.settled()
@@ -107,6 +110,7 @@ func TestARunOfAnotherDatabaseOrConfigurationIsNotGoneOnWith(t *testing.T) {
 }
 
 func TestCountsThatDoNotAgreeFailTheRun(t *testing.T) {
+	t.Parallel()
 	for name, config := range map[string]func(*shop) ledger.Config{"with a source": (*shop).config, "without": (*shop).bare} {
 		t.Run(name, func(t *testing.T) {
 			s := newShop(t, 1)
@@ -134,6 +138,7 @@ func TestCountsThatDoNotAgreeFailTheRun(t *testing.T) {
 // Which topics and consumers there are is found out by reading whole tables. On large ones that takes longer than a lease, and a second process
 // must not take the run over meanwhile: the two would take it from each other for ever.
 func TestADriverThatReadsWholeTablesKeepsItsRun(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("a", 3, 1)
 	s.settled()

@@ -36,6 +36,7 @@ func (s *shop) begun(config ledger.Config) {
 }
 
 func TestWhatCommitsAfterTheWatermarkIsNeitherCountedNorMissed(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 2)
 	s.changes("o", 10, 2)
 	s.settled()
@@ -62,6 +63,7 @@ func TestWhatCommitsAfterTheWatermarkIsNeitherCountedNorMissed(t *testing.T) {
 }
 
 func TestOperationsWithoutEventAfterTheWatermarkAreNotFound(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 1)
 	s.settled()
@@ -77,6 +79,7 @@ func TestOperationsWithoutEventAfterTheWatermarkAreNotFound(t *testing.T) {
 }
 
 func TestRecordsThatExpiredAreNotMissing(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 10, 1)
 	s.settled()
@@ -92,6 +95,7 @@ func TestRecordsThatExpiredAreNotMissing(t *testing.T) {
 }
 
 func TestRecordsThatWereCompactedAreNotMissingButLostOnesAre(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 4, 1)
 	s.settled()
@@ -111,6 +115,7 @@ func TestRecordsThatWereCompactedAreNotMissingButLostOnesAre(t *testing.T) {
 }
 
 func TestALogThatWasLostIsFoundEventByEvent(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 5, 2)
 	s.settled()
@@ -133,6 +138,7 @@ func TestALogThatWasLostIsFoundEventByEvent(t *testing.T) {
 }
 
 func TestWhatRetentionHasDeletedIsNotFound(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 2)
 	s.changes("old", 10, 3)
 	s.settled()
@@ -165,6 +171,7 @@ func TestWhatRetentionHasDeletedIsNotFound(t *testing.T) {
 }
 
 func TestScheduledEventsAreNotOverdue(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("later", 1, event.DeliverAt(time.Now().Add(time.Hour)))
 	s.relay()
@@ -177,6 +184,7 @@ func TestScheduledEventsAreNotOverdue(t *testing.T) {
 }
 
 func TestTheObjectiveCountsWhatWasAcknowledgedLate(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 10, 1)
 	s.change("scheduled", 1)
@@ -193,6 +201,7 @@ func TestTheObjectiveCountsWhatWasAcknowledgedLate(t *testing.T) {
 }
 
 func TestRowsOfAnotherClusterAreNotPassedOver(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 2, 1)
 	s.exec(`update millrace.outbox set xid = '99999999' where event_id = 'o1-v1'`)
@@ -202,6 +211,7 @@ func TestRowsOfAnotherClusterAreNotPassedOver(t *testing.T) {
 }
 
 func TestExplainedFindingsDoNotCount(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 2, 1)
 	s.settled()
@@ -244,6 +254,7 @@ func TestExplainedFindingsDoNotCount(t *testing.T) {
 
 // The record with the wrong id explains the missing event, so the fault is reported once.
 func TestAnEventThatWasPublishedUnderAnotherIDIsOneFinding(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("o", 1)
 	s.exec(`insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
@@ -263,6 +274,7 @@ func TestAnEventThatWasPublishedUnderAnotherIDIsOneFinding(t *testing.T) {
 
 // Both events of one version are lost in different ways: neither hides the other.
 func TestFaultsOfOneVersionAreNotMistakenForOneAnother(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("o", 1)
 	s.settled()
@@ -275,6 +287,7 @@ func TestFaultsOfOneVersionAreNotMistakenForOneAnother(t *testing.T) {
 }
 
 func TestProjectionsThatDoNotFitTheInboxAreFound(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 4, 3)
 	s.settled()
@@ -286,6 +299,7 @@ func TestProjectionsThatDoNotFitTheInboxAreFound(t *testing.T) {
 }
 
 func TestTombstonesAreNotEmptyPayloads(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.exec(`insert into millrace.outbox (event_id, topic, payload) values ('tombstone', $1, null), ('empty', $1, '')`, s.topic)
 	s.relay()
@@ -297,6 +311,7 @@ func TestTombstonesAreNotEmptyPayloads(t *testing.T) {
 
 // An event that an operator discarded, at the relay or at the consumer, is a known failure.
 func TestDiscardedEventsAreKnownFailures(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("o", 3, 1)
 	s.exec(`insert into millrace.outbox_parked (shard, position, event_id, topic, state, blocks)
@@ -313,6 +328,7 @@ func TestDiscardedEventsAreKnownFailures(t *testing.T) {
 }
 
 func TestOfSeveralEventsTheLeastFarDecides(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	other := testkit.Topic(t, 1)
 	s.change("o", 1)
@@ -327,6 +343,7 @@ func TestOfSeveralEventsTheLeastFarDecides(t *testing.T) {
 }
 
 func TestAnEventOfAForeignTopicDoesNotBelongThere(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	other := testkit.Topic(t, 1)
 	s.change("o", 1)

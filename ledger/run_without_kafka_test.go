@@ -21,6 +21,7 @@ var (
 )
 
 func TestALossBehindTheCursorIsFoundAndRefilled(t *testing.T) {
+	t.Parallel()
 	s := newLogShop(t)
 	s.deliver("a", "b", "c", "d")
 	s.receive("mail", "a", "b", "c", "d")
@@ -50,6 +51,7 @@ func TestALossBehindTheCursorIsFoundAndRefilled(t *testing.T) {
 }
 
 func TestAnotherBrokerGetsTimeToDeliver(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.deliver("a", "late")
 	s.receive("mail", "a")
@@ -69,6 +71,7 @@ func TestAnotherBrokerGetsTimeToDeliver(t *testing.T) {
 }
 
 func TestBusinessRowsAreCheckedWithoutKafka(t *testing.T) {
+	t.Parallel()
 	s := newLogShop(t)
 	s.deliver("a")
 	require.NoError(t, s.project(t.Context()))
@@ -85,6 +88,7 @@ func TestBusinessRowsAreCheckedWithoutKafka(t *testing.T) {
 }
 
 func TestANewConsumerOrCursorDropsTheProof(t *testing.T) {
+	t.Parallel()
 	s := newLogShop(t)
 	s.deliver("a", "b", "c", "d")
 	incremental := func() bool {
@@ -102,6 +106,7 @@ func TestANewConsumerOrCursorDropsTheProof(t *testing.T) {
 }
 
 func TestForgettingAConsumerEndsItsLosses(t *testing.T) {
+	t.Parallel()
 	s := newLogShop(t)
 	s.deliver("lost")
 	s.moveCursor("mail", 1)
@@ -115,6 +120,7 @@ func TestForgettingAConsumerEndsItsLosses(t *testing.T) {
 }
 
 func TestPurgedRowsAreNoLosses(t *testing.T) {
+	t.Parallel()
 	s := newLogShop(t)
 	s.run(onTheLog)
 	s.deliver("old")
@@ -128,6 +134,7 @@ func TestPurgedRowsAreNoLosses(t *testing.T) {
 }
 
 func TestRestoredEventsAreNoLosses(t *testing.T) {
+	t.Parallel()
 	s := newLogShop(t)
 	s.deliver("a", "b")
 	s.receive("mail", "a", "b")
@@ -144,6 +151,7 @@ func TestRestoredEventsAreNoLosses(t *testing.T) {
 }
 
 func TestErasedEventsAreNoLosses(t *testing.T) {
+	t.Parallel()
 	s := newLogShop(t)
 	s.moveCursor("known", 0)
 	s.moveCursor("returns", 0)
@@ -163,6 +171,7 @@ func TestErasedEventsAreNoLosses(t *testing.T) {
 }
 
 func TestTheSwitchHidesNoLossAndLeavesNoRow(t *testing.T) {
+	t.Parallel()
 	s := newLogShop(t)
 	s.deliver("a", "found")
 	s.receive("projector", "a")
@@ -196,6 +205,7 @@ func TestTheSwitchHidesNoLossAndLeavesNoRow(t *testing.T) {
 }
 
 func TestWhatNeedsKafkaIsRefused(t *testing.T) {
+	t.Parallel()
 	s := newLogShop(t)
 	require.Equal(t, "MR002", postgres.State(s.beginOlderRun()))
 	_, err := s.ledger(onTheLog).PlanRepair(t.Context(), ledger.RepairRequest{})
@@ -208,6 +218,7 @@ func TestWhatNeedsKafkaIsRefused(t *testing.T) {
 }
 
 func TestOtherBrokerProvesNoEventOfKafka(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("a", 1)
 	s.settled()

@@ -13,6 +13,7 @@ import (
 )
 
 func TestReplicasMakeOneRunAnInterval(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("a", 3, 2)
 	s.relay()
@@ -42,6 +43,7 @@ func TestReplicasMakeOneRunAnInterval(t *testing.T) {
 
 // The clock of this process is a day behind the database's.
 func TestAClockThatIsWrongDelaysNoRun(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.exec("create or replace function millrace.clock() returns timestamptz language sql volatile as $$ select clock_timestamp() + interval '1 day' $$")
 	s.changes("a", 1, 1)
@@ -57,6 +59,7 @@ func TestAClockThatIsWrongDelaysNoRun(t *testing.T) {
 }
 
 func TestWhatIsGoneInTheNextRunCountsAsRepaired(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	schedule := s.scheduleAfterALoss("payload")
 	require.Eventually(t, func() bool { return schedule.Stats().Runs > 0 }, soon, tick)
@@ -67,6 +70,7 @@ func TestWhatIsGoneInTheNextRunCountsAsRepaired(t *testing.T) {
 }
 
 func TestWhatIsOnlyWrongInAnotherWayIsNotRepaired(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	schedule := s.scheduleAfterALoss(`convert_to('{"another": "payload"}', 'UTF8')`)
 	require.Eventually(t, func() bool { return schedule.Stats().Runs > 0 }, soon, tick)
@@ -101,6 +105,7 @@ func (s *shop) scheduleAfterALoss(payload string) *ledger.Schedule {
 
 // The database's clock was ahead when the newest run began, and has been put right, or a standby with a right one was promoted.
 func TestAClockThatWasAheadDelaysNoRun(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("a", 1, 1)
 	s.relay()
@@ -116,6 +121,7 @@ func TestAClockThatWasAheadDelaysNoRun(t *testing.T) {
 }
 
 func TestAnEventThatWaitsTooLongIsToldOnceAtEachLevel(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	type change struct {
 		level  ledger.Level
@@ -161,6 +167,7 @@ func TestAWatchNamesEveryBadField(t *testing.T) {
 
 // A refused event and its followers also count as waiting to be published.
 func TestAWatchSeesEventsThatAreParked(t *testing.T) {
+	t.Parallel()
 	for _, state := range []string{"quarantined", "blocked", "retrying"} {
 		s := newShop(t, 1)
 		s.change("o", 1)
@@ -176,6 +183,7 @@ func TestAWatchSeesEventsThatAreParked(t *testing.T) {
 }
 
 func TestClosingAScheduleWaitsForItsRunAndAnotherGoesOnWithIt(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.changes("a", 3, 2)
 	s.relay()
@@ -194,6 +202,7 @@ func TestClosingAScheduleWaitsForItsRunAndAnotherGoesOnWithIt(t *testing.T) {
 }
 
 func TestClosingAWatchWaitsForItsHook(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, 1)
 	s.change("a", 1)
 	s.exec("update millrace.outbox set created_at = created_at - interval '10 minutes'")

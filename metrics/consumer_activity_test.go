@@ -20,6 +20,7 @@ import (
 )
 
 func TestAnOpenBreakerIsShownUntilACallSucceeds(t *testing.T) {
+	t.Parallel()
 	db, source := testkit.Migrated(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 	r, err := router.New(db, router.Config{ConsumeOnly: true, SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return source, nil }}, nil)
 	require.NoError(t, err)

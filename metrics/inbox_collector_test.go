@@ -59,6 +59,7 @@ func TestWhatIsMovedAsideIsShownByConsumer(t *testing.T) {
 }
 
 func TestReplaysShowHowFarTheyAre(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.showInbox().become(map[string]float64{"replay_jobs{state=running}": 0, "replay_jobs{state=stopped}": 0, "replay_events{result=waiting}": 0})
 	for state, id := range map[string]string{"running": "1", "stopped": "2", "done": "3"} {
@@ -92,6 +93,7 @@ func TestLookingAtTheInboxReadsOnlyWhatIsAside(t *testing.T) {
 }
 
 func TestBadInboxAndSubscriberConfigurationsAreNamed(t *testing.T) {
+	t.Parallel()
 	db, _ := testkit.Database(t)
 	_, err := metrics.NewInboxCollector(db, metrics.InboxConfig{Schema: "No Schema", Timeout: -1, MaxConsumers: -1})
 	require.ErrorContains(t, err, "No Schema")
@@ -104,6 +106,7 @@ func TestBadInboxAndSubscriberConfigurationsAreNamed(t *testing.T) {
 
 // A dead letter that has just been replayed is tried for the first time, and not "for more than an hour".
 func TestAReplayedDeadLetterHasNotBeenAsideForLong(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.disposed("a", "dead", 120) // of up to two hours ago
 	r.execute("update millrace.inbox set deaths = 1")

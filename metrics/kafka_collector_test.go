@@ -27,6 +27,7 @@ func (r *rig) watch(purpose migrations.Purpose) *shown {
 }
 
 func TestConsumerIsWatchedWithoutItsProcessUntilItIsForgotten(t *testing.T) {
+	t.Parallel()
 	r, topic, other, group := newRig(t), testkit.Topic(t, 1), testkit.Topic(t, 1), testkit.Group(t)
 	name := func(metric, topic string) string {
 		return "group_" + metric + "{consumer=" + group + ",topic=" + topic + "}"
@@ -58,6 +59,7 @@ func TestConsumerIsWatchedWithoutItsProcessUntilItIsForgotten(t *testing.T) {
 }
 
 func TestRelayReportsUpkeepThatOtherProcessesHaveDone(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	collector, err := metrics.NewOutboxCollector(testkit.Open(t, "postgres", testkit.As(t, r.dsn, migrations.Relay)), metrics.OutboxConfig{Timeout: time.Minute})
 	require.NoError(t, err)

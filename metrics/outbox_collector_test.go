@@ -26,6 +26,7 @@ func TestPausesAreShown(t *testing.T) {
 }
 
 func TestTakeoversWithoutProgressAreShown(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.execute(`update millrace.outbox_shard set takeovers = 3`)
 	r.show(none).become(map[string]float64{"outbox_takeovers_without_progress": 0})
@@ -35,6 +36,7 @@ func TestTakeoversWithoutProgressAreShown(t *testing.T) {
 
 // However many topics are held, the number of series is limited.
 func TestHeldTopicsAreNamedUpToALimit(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.execute(`insert into millrace.outbox_lane (shard, topic, frontier_snapshot, frontier_position, held, reason, since)
 		select shard, 't' || n, '1:1:', 0, true, 'stalled', millrace.clock() - n * interval '1 min' from generate_series(1, 60) n, generate_series(0, 3) shard`)
@@ -93,6 +95,7 @@ func (r *rig) hold(topic string, frontier int) {
 }
 
 func TestEachPendingEventCountsOnce(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.write("first", 30)
 	r.write("sent", 200)

@@ -13,6 +13,7 @@ import (
 )
 
 func TestWhatIsSentIsCounted(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.commit("orders", events("a", "b", "c")...)
 	s := r.relay(outbox.SubscriberConfig{SweepInterval: 50 * time.Millisecond}, nil)
@@ -32,6 +33,7 @@ func TestWhatIsSentIsCounted(t *testing.T) {
 
 // The database and the relay have different clocks, so a latency must not mix them.
 func TestLatencyIsByTheDatabasesClock(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.execute(`create or replace function millrace.clock() returns timestamptz language sql as 'select clock_timestamp() - interval ''2 h'''`)
 	s := r.relay(outbox.SubscriberConfig{}, nil)
@@ -43,6 +45,7 @@ func TestLatencyIsByTheDatabasesClock(t *testing.T) {
 }
 
 func TestRefusedEventsAndThoseBehindThemAreCounted(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.set(func(_, id string) error {
 		if id == "bad" {
@@ -69,6 +72,7 @@ func TestRefusedEventsAndThoseBehindThemAreCounted(t *testing.T) {
 }
 
 func TestARefusedEventThatIsTriedAgainWaitsInItsState(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.execute(`insert into millrace.outbox_parked (shard, position, event_id, topic, state, blocks, due_at)
 		values (0, 1, 'r', 'orders', 'retrying', false, millrace.clock() + interval '1 h')`)
@@ -79,6 +83,7 @@ func TestARefusedEventThatIsTriedAgainWaitsInItsState(t *testing.T) {
 
 // An error that proves nothing is neither a refusal nor an acknowledgement.
 func TestUnknownOutcomesAndRetriesAreCounted(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.set(func(string, string) error { return errAway })
 	s := r.relay(outbox.SubscriberConfig{}, nil)
@@ -126,6 +131,7 @@ func TestScheduledEventsAreCountedAndAreNoLatency(t *testing.T) {
 }
 
 func TestTakeoversLostLeasesAndFencedWritesAreCounted(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	reached, open := make(chan struct{}), make(chan struct{})
 	var once sync.Once
@@ -150,6 +156,7 @@ func TestTakeoversLostLeasesAndFencedWritesAreCounted(t *testing.T) {
 }
 
 func TestLateEventsAreCounted(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	s := r.relay(outbox.SubscriberConfig{}, nil)
 	tx, err := r.db.BeginTx(t.Context(), nil)

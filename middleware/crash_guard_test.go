@@ -15,6 +15,7 @@ import (
 )
 
 func TestOnlyTheFirstEventsOfAPartitionCostANote(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	for maxCrashes, expected := range map[int]int{0: 16, middleware.NoCrashLimit: 0} {
 		notes := 0
@@ -31,6 +32,7 @@ func TestOnlyTheFirstEventsOfAPartitionCostANote(t *testing.T) {
 }
 
 func TestEventsTakeEffectWithoutTheTableOfSuspects(t *testing.T) {
+	t.Parallel()
 	r, logger := newRig(t), newCaptured()
 	testkit.Exec(t, r.db, "drop table millrace.inbox_suspect")
 	handle := r.consumer(middleware.DeadLetter{Consumer: "projection", Logger: logger}, write)
@@ -42,6 +44,7 @@ func TestEventsTakeEffectWithoutTheTableOfSuspects(t *testing.T) {
 }
 
 func TestAParkedEventThatCrashesItsProcessBecomesADeadLetter(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	e := inbox.Event{Consumer: "projection", ID: "e-1", Delivery: event.Delivery{Topic: "orders"}}
 	_, err := r.store.Park(t.Context(), e, inbox.Death{}, 0, inbox.Block)
@@ -62,6 +65,7 @@ func TestAParkedEventThatCrashesItsProcessBecomesADeadLetter(t *testing.T) {
 }
 
 func TestASuspectDoesNotWaitForItselfUnderTwoDeadLetters(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	msg := event.New("order.paid", nil)
 	testkit.Exec(t, r.db, "insert into millrace.inbox_suspect values ('projection', $1, 4, gen_random_uuid())", msg.UUID)

@@ -28,6 +28,7 @@ func TestPoisonedKeysAreThoseOfWatermill(t *testing.T) {
 }
 
 func TestHostileErrorTextCannotKeepAnEventFromBecomingADeadLetter(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": func(*message.Message) error {
 		return event.Permanent(errors.New(strings.Repeat("stack\x00\xff\xfe\n\u202e\t", 200_000)))
@@ -51,6 +52,7 @@ func TestHostileErrorTextCannotKeepAnEventFromBecomingADeadLetter(t *testing.T) 
 }
 
 func TestARecordThatCannotBePublishedDoesNotKeepAnEventFromBecomingADeadLetter(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": func(*message.Message) error {
 		return event.Permanent(errFailed)
@@ -61,6 +63,7 @@ func TestARecordThatCannotBePublishedDoesNotKeepAnEventFromBecomingADeadLetter(t
 }
 
 func TestStrangeMetadataCannotKeepAnEventFromBecomingADeadLetter(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var calls atomicCounter
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": failing(&calls)})
@@ -81,6 +84,7 @@ func TestStrangeMetadataCannotKeepAnEventFromBecomingADeadLetter(t *testing.T) {
 }
 
 func TestErrorTextsHoldNoRowData(t *testing.T) {
+	t.Parallel()
 	const canary = "canary-4711"
 	queries := map[string]string{
 		"unique":      "insert into secret values ('" + canary + "'), ('" + canary + "')",
@@ -148,6 +152,7 @@ func TestDeadLettersAlwaysHaveATopicKafkaAccepts(t *testing.T) {
 }
 
 func TestARecordIDThatIsTakenDoesNotHoldUpTheDeath(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -188,6 +193,7 @@ func (r *rig) lastRecord() *message.Message {
 }
 
 func TestADeadLetterPutBackOnItsTopicTakesEffectOnceForEachConsumer(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	failure := event.Permanent(errFailed)
 	var seen message.Metadata
@@ -218,6 +224,7 @@ func TestADeadLetterPutBackOnItsTopicTakesEffectOnceForEachConsumer(t *testing.T
 }
 
 func TestAReturnedDeadLetterDoesNotRepeatAnotherRepair(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	broken := r.consumer(middleware.DeadLetter{Consumer: "bills", Publisher: r.outbox}, func(*message.Message) error { return errFailed })
 	mended := r.consumer(middleware.DeadLetter{Consumer: "bills"}, write)
@@ -236,6 +243,7 @@ func TestAReturnedDeadLetterDoesNotRepeatAnotherRepair(t *testing.T) {
 }
 
 func TestKeysAndIDsTooLongForAnIndexAreStored(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var long strings.Builder
 	for long.Len() < 8000 {

@@ -20,6 +20,7 @@ import (
 )
 
 func TestAFailureIsRetriedAndThenDeadLetteredInThatOrder(t *testing.T) {
+	t.Parallel()
 	own := func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) ([]*message.Message, error) { return h(msg) }
 	}
@@ -56,6 +57,7 @@ func TestAFailureIsRetriedAndThenDeadLetteredInThatOrder(t *testing.T) {
 }
 
 func TestADeadLetterKeepsTheWholeEvent(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": func(msg *message.Message) error {
 		msg.Metadata["added by the handler"] = "x"
@@ -104,6 +106,7 @@ func TestADeadLetterKeepsTheWholeEvent(t *testing.T) {
 }
 
 func TestATombstoneAndAnEmptyPayloadStayApartInDeadLetters(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var calls atomicCounter
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": failing(&calls)})
@@ -158,6 +161,7 @@ func TestPanicsCountLikeFailures(t *testing.T) {
 }
 
 func TestAnUndecodableRecordIsDeadAsRawBytes(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var calls atomicCounter
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": failing(&calls)})
@@ -179,6 +183,7 @@ func TestAnUndecodableRecordIsDeadAsRawBytes(t *testing.T) {
 }
 
 func TestOneEventCanBeDeadForTwoConsumers(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var a, b atomicCounter
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"a": failing(&a), "b": failing(&b)})
@@ -188,6 +193,7 @@ func TestOneEventCanBeDeadForTwoConsumers(t *testing.T) {
 }
 
 func TestADeadLetterThatCannotBeWrittenIsNotLost(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	testkit.Exec(t, r.db, "alter table millrace.outbox add constraint broken check (topic <> 'orders.dlq')")
 	var calls atomicCounter
@@ -218,6 +224,7 @@ func TestADeadLetterThatCannotBeWrittenIsNotLost(t *testing.T) {
 }
 
 func TestAnEventThatWasDoneElsewhereMeanwhileDoesNotDie(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	msg := event.New("order.paid", []byte("{}"), event.WithID("e-1"))
 	zombie := middleware.DeadLetter{DB: r.db, Consumer: "projection", Publisher: r.outbox}.Middleware(
@@ -234,6 +241,7 @@ func TestAnEventThatWasDoneElsewhereMeanwhileDoesNotDie(t *testing.T) {
 }
 
 func TestAnOutageIsNoFailureOfTheEvent(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var calls atomicCounter
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": func(msg *message.Message) error {
@@ -248,6 +256,7 @@ func TestAnOutageIsNoFailureOfTheEvent(t *testing.T) {
 }
 
 func TestAServiceThatIsAwayCostsAttempts(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": func(*message.Message) error {
 		return &net.OpError{Op: "dial", Err: errors.New("connection refused")}

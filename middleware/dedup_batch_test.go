@@ -46,6 +46,7 @@ func numbered(n int) (messages []*message.Message) {
 }
 
 func TestWhatAFailedMemberOfABatchReturnedIsNotPublished(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -81,6 +82,7 @@ func TestWhatAFailedMemberOfABatchReturnedIsNotPublished(t *testing.T) {
 }
 
 func TestALostAnswerToTheCommitOfABatchAcknowledgesNobody(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -111,6 +113,7 @@ func TestALostAnswerToTheCommitOfABatchAcknowledgesNobody(t *testing.T) {
 }
 
 func TestThePoisonOfABatchIsRetriedAndDeadAndTheOthersActOnce(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -157,6 +160,7 @@ func TestThePoisonOfABatchIsRetriedAndDeadAndTheOthersActOnce(t *testing.T) {
 }
 
 func TestABatchOfImpossibleSizeGivesNoEventUp(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	for _, dedup := range []middleware.Dedup{{Batch: inbox.MaxBatchSize + 1}, {Batch: -1}, {Batch: 2, BatchWait: -1}} {
 		dedup.DB, dedup.Consumer = r.db, "projection"

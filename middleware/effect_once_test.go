@@ -19,6 +19,7 @@ import (
 var drivers = []string{"postgres", "pgx"}
 
 func TestAnEventIsNotMarkedAsSeenBeforeItTookEffect(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var calls atomicCounter
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": func(msg *message.Message) error {
@@ -43,6 +44,7 @@ func TestAnEventIsNotMarkedAsSeenBeforeItTookEffect(t *testing.T) {
 }
 
 func TestAnEventDeliveredThreeTimesActsOnce(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -98,6 +100,7 @@ func TestOfTwoCopiesAtTheSameInstantOneActsAndTheOtherIsAcknowledged(t *testing.
 }
 
 func TestTwoHandlersOfOneEventEachAct(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": write, "mailer": write})
 	msg := event.New("order.paid", []byte("{}"))
@@ -108,6 +111,7 @@ func TestTwoHandlersOfOneEventEachAct(t *testing.T) {
 }
 
 func TestTwoServicesOnOneDatabaseEachAct(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	for _, service := range []string{"billing.projection", "shipping.projection"} {
 		dedup := middleware.Dedup{DB: r.db, Consumer: service}
@@ -119,6 +123,7 @@ func TestTwoServicesOnOneDatabaseEachAct(t *testing.T) {
 }
 
 func TestRecordsWithoutEventIDDoNotShareOne(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": write})
 	for i, body := range []string{"first", "second"} {
@@ -131,6 +136,7 @@ func TestRecordsWithoutEventIDDoNotShareOne(t *testing.T) {
 }
 
 func TestRecordsOfARecreatedTopicAreNotTakenForTheOldOnes(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": write})
 	for i := range 2 {
@@ -141,6 +147,7 @@ func TestRecordsOfARecreatedTopicAreNotTakenForTheOldOnes(t *testing.T) {
 }
 
 func TestRecordsThatCannotBeIdentifiedAreDeadWithTheReason(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": write})
 	r.deliver(message.NewMessage("", []byte("first")), message.NewMessage("", []byte("second")))
@@ -156,6 +163,7 @@ func TestRecordsThatCannotBeIdentifiedAreDeadWithTheReason(t *testing.T) {
 }
 
 func TestAMissingEventIDCanBeRefused(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	handle := middleware.Dedup{DB: r.db, Consumer: "projection", RequireEventID: true}.Middleware(nil)
 	msg := message.NewMessage("", nil)
@@ -166,6 +174,7 @@ func TestAMissingEventIDCanBeRefused(t *testing.T) {
 }
 
 func TestAnotherBodyUnderAKnownEventIDIsNotDroppedSilently(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var mismatched, duplicates []string
 	chain := r.chain()
@@ -191,6 +200,7 @@ func TestAnotherBodyUnderAKnownEventIDIsNotDroppedSilently(t *testing.T) {
 }
 
 func TestTheHandlerIsToldADerivedIdentityAndTheMessageIsLeftAsItWas(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	msg := message.NewMessage("", []byte("x"))
 	ctx := event.ContextWithDelivery(context.Background(), event.Delivery{Topic: "orders"})
@@ -208,6 +218,7 @@ func TestTheHandlerIsToldADerivedIdentityAndTheMessageIsLeftAsItWas(t *testing.T
 }
 
 func TestAHandlerThatIgnoresAnErrorOfTheDatabaseIsNotTakenForASuccess(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -225,6 +236,7 @@ func TestAHandlerThatIgnoresAnErrorOfTheDatabaseIsNotTakenForASuccess(t *testing
 }
 
 func TestConstraintsCheckedAtTheCommitAreTheEventsFailure(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -243,6 +255,7 @@ func TestConstraintsCheckedAtTheCommitAreTheEventsFailure(t *testing.T) {
 }
 
 func TestAMissingSchemaOrConfigurationGivesNoEventUp(t *testing.T) {
+	t.Parallel()
 	empty := testkit.DB(t)
 	for name, dedup := range map[string]middleware.Dedup{
 		"run the migrations": {DB: empty, Consumer: "projection"},
@@ -256,6 +269,7 @@ func TestAMissingSchemaOrConfigurationGivesNoEventUp(t *testing.T) {
 }
 
 func TestTheSchemaMayBeAReservedWord(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	testkit.Exec(t, r.db, `alter schema millrace rename to "order"`)
 	handle := middleware.Dedup{DB: r.db, Consumer: "projection", Schema: "order"}.Middleware(
@@ -267,6 +281,7 @@ func TestTheSchemaMayBeAReservedWord(t *testing.T) {
 
 // Package kafka derives an event_id for a record without one, by which only that record is known.
 func TestAMissingEventIDIsRefusedBehindKafkaToo(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	msg, err := kafka.Marshaler{}.Unmarshal(&sarama.ConsumerMessage{Topic: "t", Value: []byte("{}")})
 	require.NoError(t, err)

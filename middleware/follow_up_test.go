@@ -42,6 +42,7 @@ func (r *rig) writeEachWay(msg *message.Message) ([]*message.Message, error) {
 }
 
 func TestDerivedIDsAreTheSameAfterARestoreWhateverFailedBefore(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	db := testkit.Open(t, "pgx", r.dsn)
 	ids := func(dedup middleware.Dedup, failures int) map[string]string {
@@ -83,6 +84,7 @@ func TestDerivedIDsAreTheSameAfterARestoreWhateverFailedBefore(t *testing.T) {
 }
 
 func TestAChosenIDIsNeverReplaced(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	chosen := []string{uuid.Must(uuid.NewV7()).String(), event.New("x", nil).UUID, event.New("x", nil).Metadata[event.IDKey]}
 	_, err := middleware.Dedup{DB: r.db, Consumer: "billing", Outbox: r.outbox, OutboxTopic: "invoices", DeriveEventIDs: true}.Middleware(
@@ -101,6 +103,7 @@ func TestAChosenIDIsNeverReplaced(t *testing.T) {
 }
 
 func TestFollowUpsInheritTheTenantOnRequestAndNeverTheAggregate(t *testing.T) {
+	t.Parallel()
 	for inherit, want := range map[bool]string{false: "- - - - other", true: "acme acme acme acme other"} {
 		r := newRig(t)
 		dedup := middleware.Dedup{DB: testkit.Open(t, "pgx", r.dsn), Consumer: "billing", Outbox: r.outbox, OutboxTopic: "invoices", InheritTenant: inherit}
@@ -116,6 +119,7 @@ func TestFollowUpsInheritTheTenantOnRequestAndNeverTheAggregate(t *testing.T) {
 }
 
 func TestAConflictBetweenTenantsNamesTheRemedy(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	order := func(tenant string) *message.Message {
 		return event.New("order.paid", nil, event.Tenant(tenant), event.Aggregate("order", "7", 1))

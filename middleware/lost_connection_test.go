@@ -99,6 +99,7 @@ func (p *proxy) serve(client net.Conn, address string) {
 }
 
 func TestALostAnswerToCommitIsNeitherASecondEffectNorADeadLetter(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -135,6 +136,7 @@ func TestALostAnswerToCommitIsNeitherASecondEffectNorADeadLetter(t *testing.T) {
 }
 
 func TestAConnectionLostUnderTheHandlerIsAnOutage(t *testing.T) {
+	t.Parallel()
 	type lose func(t *testing.T, r *rig, p *proxy, tx *sql.Tx) error
 	killed := func(t *testing.T, r *rig, _ *proxy, tx *sql.Tx) error {
 		pid := testkit.Scan[int](t, tx, "select pg_backend_pid()")
@@ -177,6 +179,7 @@ func TestAConnectionLostUnderTheHandlerIsAnOutage(t *testing.T) {
 }
 
 func TestAFrozenProcessDoesNotHoldAnEventForEver(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -210,6 +213,7 @@ func TestAFrozenProcessDoesNotHoldAnEventForEver(t *testing.T) {
 }
 
 func TestTheWaitForAnotherTransactionIsBounded(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)

@@ -93,6 +93,7 @@ var (
 )
 
 func TestAnEventThatFailsIsParkedThenDeadAndItsFollowersGoOnInOrder(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	ends, handler := &dispositions{}, &journal{broken: map[string]bool{"e-1": true}}
 	retry := middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond}
@@ -128,6 +129,7 @@ func TestAnEventThatFailsIsParkedThenDeadAndItsFollowersGoOnInOrder(t *testing.T
 }
 
 func TestAParkedEventTakesEffectOnceItsHandlerIsMended(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	ends, handler := &dispositions{}, &journal{broken: map[string]bool{"e-1": true}}
 	park := soon
@@ -146,6 +148,7 @@ func TestAParkedEventTakesEffectOnceItsHandlerIsMended(t *testing.T) {
 }
 
 func TestAFailureThatNoRoundCanMendIsNotParked(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	ends := &dispositions{}
 	r.router(r.parking(soon, once, ends), projection(func(*message.Message) error { return event.Permanent(errFailed) }))
@@ -154,6 +157,7 @@ func TestAFailureThatNoRoundCanMendIsNotParked(t *testing.T) {
 }
 
 func TestUnderSkipFollowersPassAnEventThatIsParked(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	ends, handler := &dispositions{}, &journal{broken: map[string]bool{"e-1": true}}
 	park := soon
@@ -165,6 +169,7 @@ func TestUnderSkipFollowersPassAnEventThatIsParked(t *testing.T) {
 }
 
 func TestWithoutParkANewEventStillWaitsForAReplayOfItsKey(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	ends, handler := &dispositions{}, &journal{broken: map[string]bool{"e-1": true}}
 	chain := r.parking(middleware.Park{}, middleware.Retry{InitialInterval: time.Millisecond}, ends)
@@ -191,6 +196,7 @@ func TestABlockedEventIsNoFailureToRetry(t *testing.T) {
 }
 
 func TestADeliveryThatIsBlockedAndIsNotIsReturned(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	calls := 0
 	h := r.parking(soon, once, &dispositions{})[1](func(*message.Message) ([]*message.Message, error) {
@@ -204,6 +210,7 @@ func TestADeliveryThatIsBlockedAndIsNotIsReturned(t *testing.T) {
 
 // The key is free again by the time the message would be put behind: it is handled in its own delivery.
 func TestAnEventWhoseKeyIsFreeAgainIsHandledAtOnce(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	ends, calls := &dispositions{}, 0
 	h := r.parking(soon, once, ends)[1](func(msg *message.Message) ([]*message.Message, error) {
@@ -222,6 +229,7 @@ func TestAnEventWhoseKeyIsFreeAgainIsHandledAtOnce(t *testing.T) {
 }
 
 func TestAShutdownInARoundCountsNoAttempt(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	ends, handler := &dispositions{}, &journal{broken: map[string]bool{"e-1": true}}
 	chain := r.parking(soon, once, ends)
@@ -246,6 +254,7 @@ func TestAShutdownInARoundCountsNoAttempt(t *testing.T) {
 }
 
 func TestParkNamesEveryBadField(t *testing.T) {
+	t.Parallel()
 	err := middleware.DeadLetter{Publisher: newRig(t).outbox, Park: middleware.Park{MaxRounds: 1}}.Validate()
 	require.ErrorContains(t, err, "Park needs DB")
 	err = middleware.Park{MaxRounds: -1, MinDelay: -1, MaxDelay: -2, Policy: 7}.Validate()
@@ -256,6 +265,7 @@ func TestParkNamesEveryBadField(t *testing.T) {
 }
 
 func TestRoundsAreFurtherAndFurtherAwayWithinTheirBounds(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	park := middleware.Park{MaxRounds: 100, MinDelay: 10 * time.Second, MaxDelay: time.Minute}
 	chain := r.parking(park, once, &dispositions{})
@@ -277,6 +287,7 @@ func TestTheTimeOfAllAttemptsCoversEveryPause(t *testing.T) {
 
 // Both events fail once and would succeed the second time.
 func TestAFollowerGetsAsManyAttemptsAsTheEventItWaitedFor(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	park := soon
 	park.MaxRounds = 1

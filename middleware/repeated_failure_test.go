@@ -166,6 +166,7 @@ func TestAnEventWhoseDeadLetterCannotBeWrittenIsParked(t *testing.T) {
 }
 
 func TestDeadLettersDoNotFeedThemselves(t *testing.T) {
+	t.Parallel()
 	for topics := 1; topics <= 3; topics++ { // the consumer of each topic writes its dead letters to the next, in a circle
 		r, records := newRig(t), &recorder{}
 		msg := event.New("order.paid", nil)

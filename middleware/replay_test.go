@@ -47,6 +47,7 @@ func (r *rig) eventually(query string, args ...any) {
 }
 
 func TestAReplayRunsOnlyTheConsumerThatFailed(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var a, b atomicCounter
 	stop := r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"a": failing(&a), "b": failing(&b)})
@@ -81,6 +82,7 @@ func TestAReplayRunsOnlyTheConsumerThatFailed(t *testing.T) {
 }
 
 func TestTombstonesAndEmptyPayloadsStayApartInReplays(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var calls atomicCounter
 	stop := r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": failing(&calls)})
@@ -101,6 +103,7 @@ func TestTombstonesAndEmptyPayloadsStayApartInReplays(t *testing.T) {
 }
 
 func TestAReplayThatFailsAgainIsDeadAgain(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var calls atomicCounter
 	chain := r.chain()
@@ -123,6 +126,7 @@ func TestAReplayThatFailsAgainIsDeadAgain(t *testing.T) {
 }
 
 func TestTwoReplicasReplayingOneEventMakeOneEffect(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -161,6 +165,7 @@ func TestTwoReplicasReplayingOneEventMakeOneEffect(t *testing.T) {
 }
 
 func TestARedeliveryWhileAnEventIsDeadOrParkedIsAcknowledgedUnhandled(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var calls atomicCounter
 	r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": failing(&calls)})
@@ -173,6 +178,7 @@ func TestARedeliveryWhileAnEventIsDeadOrParkedIsAcknowledgedUnhandled(t *testing
 }
 
 func TestDeadLettersUnderDerivedIDsCanBeReplayed(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var calls atomicCounter
 	stop := r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": func(msg *message.Message) error {
@@ -197,6 +203,7 @@ func TestDeadLettersUnderDerivedIDsCanBeReplayed(t *testing.T) {
 }
 
 func TestAReplayOfAnUndecodableRecordHandsItsRawBytesToNoHandler(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var calls atomicCounter
 	stop := r.router(r.chain(), map[string]message.NoPublishHandlerFunc{"projection": failing(&calls)})

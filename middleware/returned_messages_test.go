@@ -14,6 +14,7 @@ import (
 )
 
 func TestReturnedMessagesShareTheFateOfTheEffect(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: patience}, nil)
 	require.NoError(t, err)
@@ -52,6 +53,7 @@ func TestReturnedMessagesShareTheFateOfTheEffect(t *testing.T) {
 
 // Returned messages need a key to keep the order of the events that caused them.
 func TestReturnedMessagesWithoutAKeyHaveThatOfTheEventTheyFollowFrom(t *testing.T) {
+	t.Parallel()
 	out := &recorder{}
 	r := newRig(t)
 	handle := middleware.Dedup{DB: r.db, Consumer: "projection", Outbox: out, OutboxTopic: "invoices"}.Middleware(
@@ -79,6 +81,7 @@ func TestReturnedMessagesWithoutAKeyHaveThatOfTheEventTheyFollowFrom(t *testing.
 }
 
 func TestANilAmongReturnedMessagesIsNamed(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	_, err := middleware.Dedup{DB: r.db, Consumer: "projection", Outbox: &recorder{}, OutboxTopic: "invoices"}.Middleware(
 		func(*message.Message) ([]*message.Message, error) { return []*message.Message{nil}, nil })(event.New("order.paid", nil))
@@ -87,6 +90,7 @@ func TestANilAmongReturnedMessagesIsNamed(t *testing.T) {
 }
 
 func TestIDsOfReturnedMessagesAreTheSameForTheSameInput(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	ids := map[string]bool{}
 	for range 2 {
@@ -106,6 +110,7 @@ func TestIDsOfReturnedMessagesAreTheSameForTheSameInput(t *testing.T) {
 }
 
 func TestReturnedMessagesWithoutAnOutboxAreRefusedNotLost(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	handler := func(msg *message.Message) ([]*message.Message, error) {
 		return []*message.Message{event.New("invoice.due", nil)}, write(msg)
@@ -120,6 +125,7 @@ func TestReturnedMessagesWithoutAnOutboxAreRefusedNotLost(t *testing.T) {
 
 // A handler may pass the incoming message on, changed. Its next attempt gets the message as it was, and a copy is still known as one.
 func TestWhatAHandlerDoesToItsMessageIsGoneInTheNextAttempt(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		id     string
 		change func(*message.Message)
@@ -165,6 +171,7 @@ func TestWhatAHandlerDoesToItsMessageIsGoneInTheNextAttempt(t *testing.T) {
 
 // Its day has come; a copy that waits for it again, or a dead letter, would be sent with it.
 func TestTheDayOfAnEventIsNotThatOfWhatFollowsFromIt(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	day := time.Now().Add(time.Hour)
 	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: patience}, nil)

@@ -62,6 +62,7 @@ func TestAShutdownIsNotAFailure(t *testing.T) {
 }
 
 func TestAPermanentErrorDuringAShutdownIsNotADeadLetterEither(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	msg := message.NewMessageWithContext(ctx, "", nil)
@@ -73,6 +74,7 @@ func TestAPermanentErrorDuringAShutdownIsNotADeadLetterEither(t *testing.T) {
 }
 
 func TestAHandlerThatSucceedsDuringAShutdownCommitsAndIsAcknowledged(t *testing.T) {
+	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)

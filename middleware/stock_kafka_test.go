@@ -34,6 +34,7 @@ func (m *merged) Value(key any) any {
 
 // An adopter's router: the stock subscriber, records of a plain producer without any header, and our middleware.
 func TestRecordsOfAPlainProducerThroughTheStockSubscriberAreNotOneEvent(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	brokers, topic := testkit.Kafka(t), testkit.Topic(t, 2)
 	client := testkit.ClientOn(t, brokers, kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -89,6 +90,7 @@ type keyless struct{ message.Subscriber }
 func (keyless) String() string { return "kafka.Subscriber" }
 
 func TestStockSubscriberWithOtherContextKeysIsLogged(t *testing.T) {
+	t.Parallel()
 	r, logger := newRig(t), watermill.NewCaptureLogger()
 	source := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 	require.NoError(t, source.Publish("orders", event.New("order.paid", nil)))

@@ -47,6 +47,7 @@ func TestABrokenErrorIsAFailedAttemptInEveryChain(t *testing.T) {
 
 // A handler gets these errors if it calls an inbox itself. They say nothing about the event that it handles.
 func TestAnotherEventsVerdictIsAFailureOfTheHandler(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	for _, verdict := range []error{inbox.ErrBlocked, event.Permanent(inbox.ErrPayloadMismatch)} {
 		handler := middleware.Dedup{DB: r.db, Consumer: "billing"}.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, verdict })
@@ -72,6 +73,7 @@ func (p panickingTracer) StartStep(step event.Step, _ *message.Message) func(eve
 }
 
 func TestAPanicAfterTheCommitIsLoggedAndChangesNothing(t *testing.T) {
+	t.Parallel()
 	r, logger := newRig(t), newCaptured()
 	hook := func(*message.Message) { panic("no metric") }
 	handle := middleware.DeadLetter{
@@ -91,6 +93,7 @@ func TestAPanicAfterTheCommitIsLoggedAndChangesNothing(t *testing.T) {
 }
 
 func TestAPanicOfATracerOutsideAnAttemptIsLoggedAndChangesNothing(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	for n, tracer := range []panickingTracer{
 		{start: event.StepDeliver}, {end: event.StepDeliver}, {end: event.StepAttempt}, {start: event.StepWrite}, {end: event.StepWrite},

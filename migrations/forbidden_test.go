@@ -35,6 +35,7 @@ type attempt struct {
 
 // Together they can do no more than each.
 func TestNoRoleChangesAnEventOrTheAudit(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	role := login(t, db, testkit.As(t, dsn, migrations.Purposes...))
 	for _, statement := range []string{
@@ -61,6 +62,7 @@ func TestNoRoleChangesAnEventOrTheAudit(t *testing.T) {
 
 // The schema's functions run with the writer's or relay's role. They must not call objects that another user created in that role's search_path.
 func TestNobodysOperatorsRunInTheSchemasFunctions(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	for _, taken := range []string{
 		"num_nulls(text, text, bigint) returns integer", "concat(text, oid) returns text", "concat(text, name) returns text",
@@ -84,6 +86,7 @@ func TestNobodysOperatorsRunInTheSchemasFunctions(t *testing.T) {
 
 // When the tables change, the rights must be updated too.
 func TestGrantsKnowEveryTableSequenceAndFunction(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	granted, err := migrations.Grants(migrations.Config{}, migrations.Roles{migrations.Writer: {testkit.Role(t, dsn)}})
 	require.NoError(t, err)
@@ -100,6 +103,7 @@ func TestGrantsKnowEveryTableSequenceAndFunction(t *testing.T) {
 
 // Excess rights from earlier grants are revoked, however they were granted.
 func TestWhatARoleHadTooMuchItLoses(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	name := testkit.Role(t, dsn)
 	for _, statement := range []string{
@@ -126,6 +130,7 @@ func TestWhatARoleHadTooMuchItLoses(t *testing.T) {
 }
 
 func TestGrantsForRolesThatGrantsDoNotBindAreRefused(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	owner, member := testkit.Role(t, dsn), testkit.Role(t, dsn)
 	testkit.Exec(t, db, fmt.Sprintf("alter table millrace.outbox owner to %s; grant %[1]s to %s", owner, member))

@@ -33,6 +33,7 @@ var newest = func() int {
 }()
 
 func TestUpTwiceChangesNothing(t *testing.T) {
+	t.Parallel()
 	db, _ := testkit.Database(t)
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: 7}))
 	before := testkit.Scan[string](t, db, "select string_agg(s::text, ',' order by id) from millrace.schema_version s")
@@ -55,6 +56,7 @@ func TestUpWithOneConnectionDoesNotWaitForItself(t *testing.T) {
 }
 
 func TestUpRefusesAnotherShardCount(t *testing.T) {
+	t.Parallel()
 	db, _ := testkit.Database(t)
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: 16}))
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: 16}))
@@ -65,6 +67,7 @@ func TestUpRefusesAnotherShardCount(t *testing.T) {
 }
 
 func TestSchemasAreIndependent(t *testing.T) {
+	t.Parallel()
 	db, _ := testkit.Database(t)
 	for _, schema := range []string{"order", "order_2", "_x"} { // the first is a reserved word
 		require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Schema: schema, Shards: 4}))
@@ -78,6 +81,7 @@ func TestSchemasAreIndependent(t *testing.T) {
 }
 
 func TestUpLooksAtNoOtherSchemaOfTheSearchPath(t *testing.T) {
+	t.Parallel()
 	_, dsn := testkit.Database(t)
 	db := testkit.Open(t, "postgres", dsn)
 	db.SetMaxOpenConns(1)
@@ -87,6 +91,7 @@ func TestUpLooksAtNoOtherSchemaOfTheSearchPath(t *testing.T) {
 }
 
 func TestStatusOnAnEmptyDatabaseCreatesNothing(t *testing.T) {
+	t.Parallel()
 	db, _ := testkit.Database(t)
 	status, err := migrations.Status(t.Context(), db, migrations.Config{})
 	require.NoError(t, err)
@@ -101,6 +106,7 @@ func TestStatusOnAnEmptyDatabaseCreatesNothing(t *testing.T) {
 }
 
 func TestStatusAndDownGoStepByStep(t *testing.T) {
+	t.Parallel()
 	db, _ := testkit.Database(t)
 	applied := func() (versions []int64) {
 		status, err := migrations.Status(t.Context(), db, migrations.Config{})
@@ -127,6 +133,7 @@ func TestStatusAndDownGoStepByStep(t *testing.T) {
 }
 
 func TestScriptIsWhatUpDoes(t *testing.T) {
+	t.Parallel()
 	byUp, _ := testkit.Database(t)
 	require.NoError(t, migrations.Up(t.Context(), byUp, migrations.Config{}))
 	byScript, _ := testkit.Database(t)
@@ -163,6 +170,7 @@ func TestScriptGolden(t *testing.T) {
 }
 
 func TestUpSaysWhenTheServerIsTooOld(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.Database(t)
 	testkit.Exec(t, db, `create schema old;
 		create function old.current_setting(text) returns text language sql as 'select ''130012''::text';

@@ -50,6 +50,7 @@ var (
 )
 
 func TestSchemaFileAndPageAreCurrent(t *testing.T) {
+	t.Parallel()
 	tx, err := testkit.Migrated(t).Begin()
 	require.NoError(t, err)
 	defer func() { require.NoError(t, tx.Rollback()) }()

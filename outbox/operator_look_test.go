@@ -14,6 +14,7 @@ import (
 )
 
 func TestOperatorByFilterChangesWhatFitsAndNoOtherNumber(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	o := newOperator(t, db, "ann")
 	keyed(t, db, "a", "a1", "a2")
@@ -49,6 +50,7 @@ func TestOperatorByFilterChangesWhatFitsAndNoOtherNumber(t *testing.T) {
 }
 
 func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		o := newOperator(t, db, "ann")
 		keyed(t, db, "a", "a1", "a2", "a3")
@@ -90,6 +92,7 @@ func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
 }
 
 func TestOperatorShowsOneEventInEveryState(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		o := newOperator(t, db, "ann")
 		keyed(t, db, "a", "a1", "a2", "a3", "sent", "pending")
@@ -146,6 +149,7 @@ func settle(t *testing.T, db *sql.DB) {
 
 // The statistics must count every event without reading the whole table.
 func TestOperatorStatsMissNoEventAndCountNoneTwice(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		o := newOperator(t, db, "ann")
 		totals := func() [8]int64 {
@@ -203,6 +207,7 @@ func TestOperatorStatsMissNoEventAndCountNoneTwice(t *testing.T) {
 }
 
 func TestOperatorTellsHowShardsAndRelaysAreDoing(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		o := newOperator(t, db, "ann")
 		live(t, db)
@@ -242,6 +247,7 @@ func TestOperatorTellsHowShardsAndRelaysAreDoing(t *testing.T) {
 }
 
 func TestShowHasNoDeliveryTimeForAnEventThatIsNotScheduled(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	keyed(t, db, "k", "a")
 	detail, err := newOperator(t, db, "ann").Show(t.Context(), "a", false)

@@ -20,6 +20,7 @@ import (
 )
 
 func TestOperatorChangesStatesAsTheirMeaningSays(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		o := newOperator(t, db, "ann")
 		keyed(t, db, "a", "a1", "a2")
@@ -55,6 +56,7 @@ func TestOperatorChangesStatesAsTheirMeaningSays(t *testing.T) {
 }
 
 func TestARetryOfMoreThanOneEventSendsNoneAheadOfItsTimeUnlessToldTo(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	o := newOperator(t, db, "ann")
 	keyed(t, db, "a", "failed")
@@ -78,6 +80,7 @@ func TestARetryOfMoreThanOneEventSendsNoneAheadOfItsTimeUnlessToldTo(t *testing.
 
 // A refusal must tell the operator what to do instead.
 func TestOperatorNamesTheStateAndTheRemedyWhereItRefuses(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	o := newOperator(t, db, "ann")
 	keyed(t, db, "a", "head", "follower", "discarded")
@@ -119,6 +122,7 @@ func TestOperatorNamesTheStateAndTheRemedyWhereItRefuses(t *testing.T) {
 }
 
 func TestOperatorDoesToEachEventWhatIsPossible(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	o := newOperator(t, db, "ann")
 	keyed(t, db, "a", "head", "follower")
@@ -135,6 +139,7 @@ func TestOperatorDoesToEachEventWhatIsPossible(t *testing.T) {
 }
 
 func TestOperatorEditsHowAnEventIsSentAndNeverItsRow(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		o := newOperator(t, db, "ann")
 		keyed(t, db, "a", "head", "follower")
@@ -197,6 +202,7 @@ func TestOperatorRefusesEditsOfWhoAnEventIs(t *testing.T) {
 }
 
 func TestOperatorDryRunSaysTheSameAndChangesNothing(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	o := newOperator(t, db, "ann")
 	keyed(t, db, "a", "head", "follower")
@@ -238,6 +244,7 @@ func TestOperatorDryRunSaysTheSameAndChangesNothing(t *testing.T) {
 
 // Relays need the version to notice a change. The audit records who made it.
 func TestOperatorWritesAuditAndVersionWithEveryChangeOrNothing(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	o := newOperator(t, db, "ann")
 	keyed(t, db, "a", "head", "follower")
@@ -276,6 +283,7 @@ func TestOperatorWritesAuditAndVersionWithEveryChangeOrNothing(t *testing.T) {
 }
 
 func TestOperatorsOnOneEventTakeTurns(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	keyed(t, db, "a", "a1")
 	park(t, db, "a1", "quarantined", true)
@@ -312,6 +320,7 @@ func TestOperatorsOnOneEventTakeTurns(t *testing.T) {
 
 // An operation that waited for a relay must see the relay's changes.
 func TestOperatorThatComesTooLateIsTold(t *testing.T) {
+	t.Parallel()
 	for name, op := range map[string]outbox.Operation{
 		"by id":     events("a1"),
 		"by filter": {Matching: outbox.ParkedFilter{State: "quarantined"}, Reason: "mended"},
@@ -344,6 +353,7 @@ func TestOperatorThatComesTooLateIsTold(t *testing.T) {
 }
 
 func TestOperatorPausesAreOneForTheClusterAndEndOnce(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	ann, bob := newOperator(t, db, "ann"), newOperator(t, db, "bob")
 	for _, p := range []outbox.Pause{{Topic: "orders", Reason: "why"}, {AggregateType: "order", AggregateID: "a/b", Reason: "why"}} {
@@ -401,6 +411,7 @@ func (c *choosy) accept(id string) {
 
 // An operator's changes must reach a running relay without a restart.
 func TestOperatorRepairsWhileARelayIsAtWork(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	o := newOperator(t, db, "ann")
 	broker := &choosy{refused: map[string]string{"a1": "orders", "b1": "orders", "c1": "orders"}}
@@ -474,6 +485,7 @@ func TestOperatorRepairsWhileARelayIsAtWork(t *testing.T) {
 }
 
 func TestRecordsAreWhatIsSentAlsoOnceTheEditedRowIsGone(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		require.NoError(t, outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
 			publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)

@@ -67,6 +67,7 @@ func TestALeaseCountsFromBeforeItsRenewalWasSent(t *testing.T) {
 }
 
 func TestTheTimeARenewalTakesIsNotAddedToTheLease(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	r := enterRelay(t, db)
 	k := newKeeper(r, false)
@@ -124,6 +125,7 @@ func TestALeaseFromAnEarlierClockBindsForOneLeaseOnly(t *testing.T) {
 
 // A lease that ran out is never renewed: its owner may have been replaced.
 func TestALeaseThatHasEndedIsNotRenewed(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	r := enterRelay(t, db)
 	_, err := r.Claim(t.Context(), uuid.NewString(), 1000, []string{})

@@ -75,6 +75,7 @@ func (r *recording) ids() (ids []string) {
 }
 
 func TestAnAcknowledgedCarrierWithoutReportsSettlesNothing(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertOrders(t, db, "a", 1, 3)
 	s, err := outbox.NewBatchSubscriber(db, quickConfig(), nil)
@@ -106,6 +107,7 @@ func TestAnAcknowledgedCarrierWithoutReportsSettlesNothing(t *testing.T) {
 }
 
 func TestACarrierThatNamesNoLiveBatchIsRefused(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertOrders(t, db, "a", 1, 1)
 	s, err := outbox.NewBatchSubscriber(db, quickConfig(), nil)
@@ -131,6 +133,7 @@ func TestACarrierThatNamesNoLiveBatchIsRefused(t *testing.T) {
 
 // Watermill's forwarder with a plain publisher does not understand carriers. It must not settle their events.
 func TestStockForwarderOverTheBatchSubscriberSettlesNothing(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertOrders(t, db, "a", 1, 3)
 	s, err := outbox.NewBatchSubscriber(db, quickConfig(), nil)
@@ -150,6 +153,7 @@ func runStock(t *testing.T, s *outbox.Subscriber, publisher message.Publisher) {
 }
 
 func TestStockForwarderWithAPlainPublisherSettlesByAck(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertOrders(t, db, "a", 1, 20)
 	insertOrders(t, db, "b", 1, 20)
@@ -172,6 +176,7 @@ func TestStockForwarderWithAPlainPublisherSettlesByAck(t *testing.T) {
 
 // The router nacks once and forgets: the event comes again, and nothing of its shard passes it.
 func TestANackedEnvelopeComesAgainBeforeWhatIsBehindIt(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertOrders(t, db, "a", 1, 3)
 	config := quickConfig()
@@ -199,6 +204,7 @@ func TestANackedEnvelopeComesAgainBeforeWhatIsBehindIt(t *testing.T) {
 }
 
 func TestErrorsOfALimitedRunAreReturned(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertOrders(t, db, "a", 1, 2)
 	failure := errors.New("no broker today")

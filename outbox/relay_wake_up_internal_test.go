@@ -56,6 +56,7 @@ func setClock(t *testing.T, db *sql.DB, time string) {
 }
 
 func TestAnEventWakesTheRelayWhenItCommits(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	l := listen(t, dsn, nil)
 	insertEvents(t, db, 100)

@@ -19,6 +19,7 @@ func migrate(t testing.TB, db *sql.DB, schema string) {
 }
 
 func TestEventWrittenTwiceIsLoud(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		publish := func(id string) error {
 			return outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
@@ -46,6 +47,7 @@ func TestEventWrittenTwiceIsLoud(t *testing.T) {
 }
 
 func TestOneVersionMayMakeSeveralEvents(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	write(t, db, func(p *outbox.Publisher) error {
 		version := event.Aggregate("order", "1", 1)
@@ -56,6 +58,7 @@ func TestOneVersionMayMakeSeveralEvents(t *testing.T) {
 }
 
 func TestPublishNewGoesOnAfterConflicts(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		write(t, db, func(p *outbox.Publisher) error {
 			return p.Publish("orders", named("a", event.Aggregate("order", "1", 1)), named("b"))
@@ -102,6 +105,7 @@ func TestPublishNewWaitsForTheOtherWriter(t *testing.T) {
 }
 
 func TestPositionGivenTwiceIsNoConflictOfEvents(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		key := event.PartitionKey("k") // one shard
 		write(t, db, func(p *outbox.Publisher) error { return p.Publish("orders", named("a", key)) })

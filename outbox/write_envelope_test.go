@@ -44,6 +44,7 @@ func openTx(t *testing.T, db *sql.DB, config outbox.PublisherConfig) (*sql.Tx, *
 }
 
 func TestAForgottenWrapperWritesTheEventAndNotItsEnvelope(t *testing.T) {
+	t.Parallel()
 	tx, bound, last := openTx(t, testkit.Migrated(t), outbox.PublisherConfig{})
 	byContext, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	require.NoError(t, err)
@@ -97,6 +98,7 @@ func TestAnEnvelopeThatIsNotJSONIsRefusedWithItsLine(t *testing.T) {
 }
 
 func TestEnvelopesStayClosedOnRequestOrInAnEvent(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	_, keeping, last := openTx(t, db, outbox.PublisherConfig{KeepEnvelopes: true})
 	require.NoError(t, wrapped(keeping).Publish("orders", message.NewMessage("1", nil)))

@@ -27,6 +27,7 @@ func versionsByPosition(t *testing.T, db *sql.DB) string {
 }
 
 func TestAWaitingWriterTakesItsPositionAfterItsVersion(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		holder, waiter := testkit.Begin(t, db), testkit.Begin(t, db)
 		require.NoError(t, newPublisher(t, holder).Publish("orders", declared("first")))
@@ -42,6 +43,7 @@ func TestAWaitingWriterTakesItsPositionAfterItsVersion(t *testing.T) {
 }
 
 func TestOneStatementNumbersAndWritesADeclaredEvent(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		tx := testkit.Begin(t, db)
 		require.NoError(t, newPublisher(t, tx).Publish("orders", declared("a")))
@@ -51,6 +53,7 @@ func TestOneStatementNumbersAndWritesADeclaredEvent(t *testing.T) {
 }
 
 func TestSingleListedAndPreparedEventsShareTheirVersions(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		insert, err := outbox.PrepareInsert(t.Context(), db, "")
 		require.NoError(t, err)

@@ -17,6 +17,7 @@ import (
 )
 
 func TestConcurrentWritersGetVersionsWithoutGapsInPositionOrder(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		const writers, each = 8, 10
 		errs := make([]error, writers)
@@ -50,6 +51,7 @@ func TestConcurrentWritersGetVersionsWithoutGapsInPositionOrder(t *testing.T) {
 }
 
 func TestVersionOfARolledBackTransactionIsHandedOutAgain(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		next := func(commit bool) (version int64) {
 			tx, err := db.Begin()
@@ -69,6 +71,7 @@ func TestVersionOfARolledBackTransactionIsHandedOutAgain(t *testing.T) {
 
 // Business tables may assign the versions. The correction of an event still needs the next free version.
 func TestNextVersionIsBeyondThoseInTheOutbox(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		next := func() (version int64) {
 			require.NoError(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) (err error) {
@@ -92,6 +95,7 @@ func TestNextVersionIsBeyondThoseInTheOutbox(t *testing.T) {
 }
 
 func TestNextVersionRefusesBadNamesAndSparesTheTransaction(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		require.NoError(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
 			for _, id := range []string{"", "\xff", "a\x00b", string(make([]byte, 256))} {
@@ -137,6 +141,7 @@ func TestUpdateVersionedLetsOneOfTwoWritersThrough(t *testing.T) {
 }
 
 func TestTheGuidesStatementMakesAutomaticVersionsContinueAfterDeletedEvents(t *testing.T) {
+	t.Parallel()
 	guide, err := os.ReadFile("../docs/guides/versions-and-order.md")
 	require.NoError(t, err)
 	setCounters := string(regexp.MustCompile("(?s)```sql\n(.*?)```").FindSubmatch(guide)[1])

@@ -59,6 +59,7 @@ func named(id string, attributes ...event.Attribute) *message.Message {
 }
 
 func TestPayloadBytesAreKept(t *testing.T) {
+	t.Parallel()
 	every := make([]byte, 256)
 	for i := range every {
 		every[i] = byte(i)
@@ -104,6 +105,7 @@ func TestPayloadBytesAreKept(t *testing.T) {
 }
 
 func TestRefusalNamesAllThatIsWrongAndSparesTheTransaction(t *testing.T) {
+	t.Parallel()
 	long := strings.Repeat("x", 300)
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		for name, bad := range map[string]struct {
@@ -157,6 +159,7 @@ func TestRefusalNamesAllThatIsWrongAndSparesTheTransaction(t *testing.T) {
 }
 
 func TestUnusualEventsAreKeptUnchanged(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		for _, id := range []string{strings.Repeat("a", 26), strings.Repeat("b", 36), strings.Repeat("c", 37), strings.Repeat("d", 128),
 			strings.Repeat("é", 127), "订单-4711 🧾", "null", "{}", `a"b\c'd`} {
@@ -170,6 +173,7 @@ func TestUnusualEventsAreKeptUnchanged(t *testing.T) {
 }
 
 func TestMessageWithoutEventIDIsKnownByItsUUID(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	msg := message.NewMessage("the-uuid", []byte("{}"))
 	msg.Metadata["name"] = "OrderPaid" // as Watermill's cqrs component names events
@@ -182,6 +186,7 @@ func TestMessageWithoutEventIDIsKnownByItsUUID(t *testing.T) {
 }
 
 func TestRollbackLeavesNoEvent(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, "create table orders (id int)")
 		tx, err := db.Begin()
@@ -195,6 +200,7 @@ func TestRollbackLeavesNoEvent(t *testing.T) {
 }
 
 func TestMissingTablesAreNamedAndNothingIsCommitted(t *testing.T) {
+	t.Parallel()
 	for _, driver := range []string{"postgres", "pgx"} {
 		db := testkit.Open(t, driver, testkit.DSN(t))
 		testkit.Exec(t, db, "create table orders (id int)")
@@ -216,6 +222,7 @@ func TestMissingTablesAreNamedAndNothingIsCommitted(t *testing.T) {
 }
 
 func TestSavepointThatIsRolledBackTakesItsEventsAlong(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		require.NoError(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
 			publisher := newPublisher(t, tx)
@@ -230,6 +237,7 @@ func TestSavepointThatIsRolledBackTakesItsEventsAlong(t *testing.T) {
 }
 
 func TestPublishNothingIsNoStatement(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, "create table orders (id int)")
 		require.NoError(t, outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
@@ -245,6 +253,7 @@ func TestPublishNothingIsNoStatement(t *testing.T) {
 }
 
 func TestTopicsWithSimilarNamesStayApart(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	topics := []string{"orders", "offsets_orders", "Orders", "a.b", "a-b", "a_b", strings.Repeat("x", 62) + "1", strings.Repeat("x", 62) + "2"}
 	for _, topic := range topics {
@@ -258,6 +267,7 @@ func TestTopicsWithSimilarNamesStayApart(t *testing.T) {
 }
 
 func TestLongListsKeepTheirOrder(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		var msgs []*message.Message
 		var want []string
@@ -276,6 +286,7 @@ func TestLongListsKeepTheirOrder(t *testing.T) {
 }
 
 func TestOtherSchema(t *testing.T) {
+	t.Parallel()
 	db := testkit.DB(t)
 	migrate(t, db, "acme")
 	require.NoError(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
@@ -304,6 +315,7 @@ func TestPublisherConfigNamesEveryBadField(t *testing.T) {
 }
 
 func TestLogsAndErrorsNeverShowPayloads(t *testing.T) {
+	t.Parallel()
 	const canary = "4929-1234-5678-9012"
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		logger := watermill.NewCaptureLogger()
@@ -348,6 +360,7 @@ func TestEventWithoutATransactionIsRefused(t *testing.T) {
 }
 
 func TestMessagesOfOneCallShareOneTransaction(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		publisher := newContextPublisher(t)
 		require.NoError(t, outbox.InTx(t.Context(), db, func(_ context.Context, one *sql.Tx) error {
@@ -392,6 +405,7 @@ func TestContextOfTheMessageEndsAStuckInsert(t *testing.T) {
 }
 
 func TestCloseEndsAPublisherButNotAContextPublisher(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	require.NoError(t, outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
 		long, short := newContextPublisher(t), newPublisher(t, tx)
@@ -407,6 +421,7 @@ func TestCloseEndsAPublisherButNotAContextPublisher(t *testing.T) {
 }
 
 func TestWatermillsOwnPublisherWritesThroughTheSchemaAdapter(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		require.NoError(t, outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
 			publisher, err := wsql.NewPublisher(tx, wsql.PublisherConfig{SchemaAdapter: outbox.SchemaAdapter{}}, nil)
@@ -420,6 +435,7 @@ func TestWatermillsOwnPublisherWritesThroughTheSchemaAdapter(t *testing.T) {
 }
 
 func TestSchemaAdapterDoesNotPretendToRead(t *testing.T) {
+	t.Parallel()
 	adapter := outbox.SchemaAdapter{}
 	_, err := adapter.UnmarshalMessage(nil)
 	require.ErrorIs(t, err, errors.ErrUnsupported)
@@ -440,6 +456,7 @@ func TestSchemaAdapterDoesNotPretendToRead(t *testing.T) {
 }
 
 func TestAPreparedInsertIsKeptByTheConnectionAndWritesTheSame(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		db.SetMaxOpenConns(1)
 		insert, err := outbox.PrepareInsert(t.Context(), db, "")
@@ -470,6 +487,7 @@ func TestAPreparedInsertIsKeptByTheConnectionAndWritesTheSame(t *testing.T) {
 }
 
 func TestAPreparedInsertOfAnotherDatabaseIsRefusedBeforeAnySQL(t *testing.T) {
+	t.Parallel()
 	db, other := testkit.Migrated(t), testkit.Migrated(t)
 	insert, err := outbox.PrepareInsert(t.Context(), other, "")
 	require.NoError(t, err)
@@ -486,6 +504,7 @@ func TestAPreparedInsertOfAnotherDatabaseIsRefusedBeforeAnySQL(t *testing.T) {
 }
 
 func TestContextPublisherOutlivesTheRouterHandlerThatUsedIt(t *testing.T) {
+	t.Parallel()
 	db, publisher := testkit.Migrated(t), newContextPublisher(t)
 	router, err := message.NewRouter(message.RouterConfig{}, nil)
 	require.NoError(t, err)
@@ -501,6 +520,7 @@ func TestContextPublisherOutlivesTheRouterHandlerThatUsedIt(t *testing.T) {
 }
 
 func TestWatermillsDelaySchedulesAnEvent(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	inAnHour := time.Now().Add(time.Hour)
 	until, zero, own := named("until"), named("zero"), event.New("a", nil, event.WithID("own"), event.DeliverAt(inAnHour))

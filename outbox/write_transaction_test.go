@@ -20,6 +20,7 @@ import (
 )
 
 func TestInTxRollsBackOnErrorAndPanic(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		db.SetMaxOpenConns(1) // a transaction left open would block the next
 		boom := errors.New("boom")
@@ -39,6 +40,7 @@ func TestInTxRollsBackOnErrorAndPanic(t *testing.T) {
 }
 
 func TestInTxIsReadCommittedWhateverTheDefault(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, `do $$ begin execute format('alter database %I set default_transaction_isolation = serializable', current_database()); end $$`)
 		db.SetMaxIdleConns(0)
@@ -53,6 +55,7 @@ func TestInTxIsReadCommittedWhateverTheDefault(t *testing.T) {
 }
 
 func TestInTxKnowsACommitThatTheServerRefused(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, "create table parent (id int primary key); create table child (id int references parent deferrable initially deferred)")
 		err := outbox.InTx(t.Context(), db, func(_ context.Context, tx *sql.Tx) error {
@@ -98,6 +101,7 @@ func TestInTxDoesNotTrustAServerThatIsGoingDown(t *testing.T) {
 }
 
 func TestLostAnswerToCommitMakesNoSecondEvent(t *testing.T) {
+	t.Parallel()
 	for _, driver := range []string{"postgres", "pgx"} {
 		for fault, committed := range map[commitFault]bool{loseAnswer: true, loseCommit: false} {
 			t.Run(driver+"/"+string(fault), func(t *testing.T) {
@@ -241,6 +245,7 @@ func TestLookupWaitsForTheTransactionInDoubt(t *testing.T) {
 }
 
 func TestLookupTellsWhereTheEventIs(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		outcome, err := outbox.Lookup(t.Context(), db, "a")
 		require.NoError(t, err)
@@ -273,6 +278,7 @@ func TestLookupEndsWithItsContextAndConcludesNothing(t *testing.T) {
 }
 
 func TestLookupRefusesWhatCanBeNoEventID(t *testing.T) {
+	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
 		_, err := outbox.Lookup(t.Context(), db, "")
 		require.ErrorIs(t, err, event.ErrInvalid)

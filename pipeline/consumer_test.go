@@ -24,6 +24,7 @@ import (
 )
 
 func TestHooksAreToldWhatBecomesOfEventsByConsumer(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	topic := testkit.Topic(t, 1)
 	told := make(chan string, 10)
@@ -71,6 +72,7 @@ func TestHooksAreToldWhatBecomesOfEventsByConsumer(t *testing.T) {
 // Records were deleted before the consumer read them. The loss is reported with the consumer's name, and the consumer
 // says where it continues.
 func TestConsumersAreNamedWithWhatTheyLostAndHowFarTheyAre(t *testing.T) {
+	t.Parallel()
 	topic := testkit.Topic(t, 1)
 	for n := range 4 {
 		testkit.Produce(t, &kgo.Record{Topic: topic, Value: []byte("x"), Headers: []kgo.RecordHeader{{Key: event.IDKey, Value: fmt.Append(nil, "e-", n)}}})
@@ -121,6 +123,7 @@ func next(t *testing.T, told <-chan string) string {
 
 // The retries can take hours. While one replica runs them, the event must not become due for another replica.
 func TestAParkedEventIsClaimedForAllTheTimeItsRetriesMayTake(t *testing.T) {
+	t.Parallel()
 	db, topic, consumer := testkit.Migrated(t), testkit.Topic(t, 1), testkit.Group(t)
 	retry := middleware.Retry{MaxRetries: 20, MaxInterval: time.Hour, Multiplier: 3}
 	const attempt = 10 * time.Minute
@@ -149,6 +152,7 @@ func TestAParkedEventIsClaimedForAllTheTimeItsRetriesMayTake(t *testing.T) {
 }
 
 func TestClosingEndsThePausesOfRetry(t *testing.T) {
+	t.Parallel()
 	db, topic, consumer := testkit.Migrated(t), testkit.Topic(t, 1), testkit.Group(t)
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(t, err)

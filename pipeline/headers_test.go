@@ -15,6 +15,7 @@ import (
 )
 
 func TestADeadLetterKeepsEveryHeader(t *testing.T) {
+	t.Parallel()
 	db, topic := testkit.Migrated(t), testkit.Topic(t, 1)
 	dead := make(chan string, 2)
 	p := newPipeline(t, db, pipeline.Config{

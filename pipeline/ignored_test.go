@@ -59,6 +59,7 @@ func TestAnIgnoredSettingOfAPipelineIsLoggedWithTheFieldToUse(t *testing.T) {
 }
 
 func TestAnIgnoredSettingOfAPartIsLogged(t *testing.T) {
+	t.Parallel()
 	db, log := testkit.Migrated(t), watermill.NewCaptureLogger()
 	_, err := console.New(db, console.Config{
 		Authorize: func(*http.Request) console.User { return console.User{} }, Logger: log, Retention: retention.Config{Schema: "shop"},
@@ -88,6 +89,7 @@ func TestAnIgnoredSettingOfAPartIsLogged(t *testing.T) {
 }
 
 func TestNextVersionOfTheDefaultSchemaIsNamedInAPipelineOfAnother(t *testing.T) {
+	t.Parallel()
 	db, log := testkit.DB(t), watermill.NewCaptureLogger()
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Schema: "shop", Shards: 1}))
 	p, err := pipeline.New(db, pipeline.Config{Brokers: []string{"127.0.0.1:1"}, Schema: "shop", ConsumeOnly: true}, log)

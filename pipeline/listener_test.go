@@ -18,6 +18,7 @@ import (
 )
 
 func TestEachReplicaListensFromNowOnAndLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
 	db, client := testkit.Migrated(t), testkit.Client(t)
 	changed := handlers.Event[string]{Topic: testkit.Topic(t, 1), Type: "changed"}
 	require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{

@@ -25,6 +25,7 @@ import (
 
 // The handler's error quotes the payload. The first dead letter cannot be stored, so Watermill's router logs that error too.
 func TestLogLinesNameTheirEventAndShowNoPayloadOrSecret(t *testing.T) {
+	t.Parallel()
 	const canary, traceID = "canary-81c3", "4bf92f3577b34da6a3ce929d0e0e4736"
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, `create sequence deaths;

@@ -55,6 +55,7 @@ func started(ctx context.Context, t *testing.T, p *pipeline.Pipeline) (ended cha
 }
 
 func TestConsumersAreRefusedThatWouldShareAnInboxOrCannotRun(t *testing.T) {
+	t.Parallel()
 	p := newPipeline(t, testkit.Migrated(t), pipeline.Config{})
 	require.NoError(t, p.Handle("projection", "orders", nothing))
 	require.ErrorContains(t, p.Handle("projection", "payments", nothing), "projection")
@@ -69,6 +70,7 @@ func TestConsumersAreRefusedThatWouldShareAnInboxOrCannotRun(t *testing.T) {
 }
 
 func TestHandleAfterRunIsRefused(t *testing.T) {
+	t.Parallel()
 	p := newPipeline(t, testkit.Migrated(t), pipeline.Config{})
 	ended := started(context.Background(), t, p)
 	require.Error(t, p.Handle("late", "orders", nothing))
@@ -78,6 +80,7 @@ func TestHandleAfterRunIsRefused(t *testing.T) {
 }
 
 func TestCloseBeforeRunEndsItAndRunAfterCloseIsAnError(t *testing.T) {
+	t.Parallel()
 	p := newPipeline(t, testkit.Migrated(t), pipeline.Config{})
 	require.NoError(t, p.Handle("projection", "orders", nothing))
 	require.NoError(t, within(t, "Close", p.Close))
@@ -86,6 +89,7 @@ func TestCloseBeforeRunEndsItAndRunAfterCloseIsAnError(t *testing.T) {
 }
 
 func TestRunTwiceIsAnError(t *testing.T) {
+	t.Parallel()
 	p := newPipeline(t, testkit.Migrated(t), pipeline.Config{})
 	ended := started(context.Background(), t, p)
 	require.Error(t, p.Run(context.Background()))
@@ -94,6 +98,7 @@ func TestRunTwiceIsAnError(t *testing.T) {
 }
 
 func TestContextThatEndedBeforeRunEndsItCleanly(t *testing.T) {
+	t.Parallel()
 	p := newPipeline(t, testkit.Migrated(t), pipeline.Config{})
 	require.NoError(t, p.Handle("projection", testkit.Topic(t, 1), nothing))
 	ctx, cancel := context.WithCancel(context.Background())
@@ -102,6 +107,7 @@ func TestContextThatEndedBeforeRunEndsItCleanly(t *testing.T) {
 }
 
 func TestEndOfContextEndsRunCleanly(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	p := newPipeline(t, db, pipeline.Config{})
 	require.NoError(t, p.Handle("projection", testkit.Topic(t, 1), nothing))
@@ -113,6 +119,7 @@ func TestEndOfContextEndsRunCleanly(t *testing.T) {
 }
 
 func TestConcurrentClosesAllWaitForTheEnd(t *testing.T) {
+	t.Parallel()
 	p := newPipeline(t, testkit.Migrated(t), pipeline.Config{})
 	require.NoError(t, p.Handle("projection", testkit.Topic(t, 1), nothing))
 	ended := started(context.Background(), t, p)
@@ -133,6 +140,7 @@ func TestConcurrentClosesAllWaitForTheEnd(t *testing.T) {
 
 // A pipeline that cannot start returns an error and leaves nothing running.
 func TestRunOnADatabaseWithoutTablesIsAnErrorAndEnds(t *testing.T) {
+	t.Parallel()
 	p := newPipeline(t, testkit.DB(t), pipeline.Config{})
 	require.NoError(t, p.Handle("projection", testkit.Topic(t, 1), nothing))
 	err := within(t, "Run", func() error { return p.Run(context.Background()) })
@@ -141,6 +149,7 @@ func TestRunOnADatabaseWithoutTablesIsAnErrorAndEnds(t *testing.T) {
 }
 
 func TestConsumeOnlyRelaysNothing(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	topic := testkit.Topic(t, 1)
 	p := newPipeline(t, db, pipeline.Config{ConsumeOnly: true})
@@ -169,6 +178,7 @@ func TestConsumeOnlyRelaysNothing(t *testing.T) {
 }
 
 func TestWhatIsNilIsRefusedBeforeAnythingRuns(t *testing.T) {
+	t.Parallel()
 	p := newPipeline(t, testkit.Migrated(t), pipeline.Config{})
 	require.ErrorContains(t, p.Handle("projection", "orders", nil), `consumer "projection": the handler is nil`)
 	require.ErrorContains(t, p.HandleWithEvents("projection", "orders", "invoices", nil), "the handler is nil")

@@ -32,6 +32,7 @@ func TestEachTableHasAnAgeOfItsOwn(t *testing.T) {
 }
 
 func TestReplaysGoWhenTheyAreDone(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.exec(`insert into millrace.replay (id, state, filter, actor, reason, per_second, max_error_ratio, updated_at)
 		select ('00000000-0000-0000-0000-00000000000' || n)::uuid, state, '{}', 'a', 'b', 1, 1, clock_timestamp() - interval '100 days'
@@ -44,6 +45,7 @@ func TestReplaysGoWhenTheyAreDone(t *testing.T) {
 }
 
 func TestAnExternalEffectStaysWhileItsEventMayBeHandledAgain(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.exec(`insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state, begun_at, done_at)
 		select 'projection', v.id, 's', 'k', v.state, at, case when v.state = 'done' then at end
@@ -57,6 +59,7 @@ func TestAnExternalEffectStaysWhileItsEventMayBeHandledAgain(t *testing.T) {
 }
 
 func TestTheProofAndWhatIsOpenStay(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 1, 200*day) // never sent
 	var runs []string
@@ -74,6 +77,7 @@ func TestTheProofAndWhatIsOpenStay(t *testing.T) {
 }
 
 func TestARepairStaysAsLongAsItsEvents(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 1, 100*day)
 	r.exec("insert into millrace.ledger_repair (id, run_id, state, actor, reason, per_second, updated_at) values ('00000000-0000-0000-0000-000000000001', gen_random_uuid(), 'done', 'a', 'b', 1, clock_timestamp() - interval '100 days')")

@@ -98,6 +98,7 @@ func (r *rig) settled() {
 }
 
 func TestWhatIsRestoredIsWhatWasArchivedAndIsNotSentAgain(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	k := &kafka{got: map[string]int{}}
 	end := r.relay(k, r.db)
@@ -157,6 +158,7 @@ func TestWhatIsRestoredIsWhatWasArchivedAndIsNotSentAgain(t *testing.T) {
 }
 
 func TestARestoreIntoAnotherDatabaseIsNotSentEither(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 30, 20*day)
 	r.sent("%")
@@ -181,6 +183,7 @@ func TestARestoreIntoAnotherDatabaseIsNotSentEither(t *testing.T) {
 }
 
 func TestARestoreNeverReplacesAnotherContent(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 5, 20*day)
 	r.sent("%")
@@ -195,6 +198,7 @@ func TestARestoreNeverReplacesAnotherContent(t *testing.T) {
 }
 
 func TestADamagedArchiveIsRefused(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 5, 20*day)
 	r.sent("%")
@@ -217,6 +221,7 @@ func TestADamagedArchiveIsRefused(t *testing.T) {
 }
 
 func TestWhatCannotBeArchivedIsNotDeleted(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 5, 20*day)
 	r.sent("%")
@@ -230,6 +235,7 @@ func TestWhatCannotBeArchivedIsNotDeleted(t *testing.T) {
 
 // The archive is written, and then the process, or its connection, is gone.
 func TestACrashBetweenArchiveAndDeletionLosesNothing(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 5, 20*day)
 	r.sent("%")
@@ -253,6 +259,7 @@ func TestACrashBetweenArchiveAndDeletionLosesNothing(t *testing.T) {
 
 // Go encodes a nil map as JSON null, and relays accept that.
 func TestRestoredMetadataMayBeNull(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 3, 20*day)
 	r.exec(`update millrace.outbox set metadata = 'null' where event_id = 'e-2'`)
@@ -267,6 +274,7 @@ func TestRestoredMetadataMayBeNull(t *testing.T) {
 }
 
 func TestAnArchivesDirectoryMayBeNamedLikeAPattern(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	archive := filepath.Join(t.TempDir(), "orders[eu]")
 	require.NoError(t, os.Mkdir(archive, 0o700))
@@ -307,6 +315,7 @@ func TestADryRunCountsAnEventOnceThatWasArchivedTwice(t *testing.T) {
 }
 
 func TestARestoreAndACleanerDoNotLockEachOtherUp(t *testing.T) {
+	t.Parallel()
 	from := newRig(t)
 	from.written("e", 3, 20*day)
 	from.sent("%")

@@ -23,6 +23,7 @@ func (r *rig) yields(config retention.Config, why string) {
 }
 
 func TestACleanerYieldsToOneThatMayKeepMore(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	for why, other := range map[string]retention.Config{
 		"720h0m0s for Outbox, not 336h0m0s": {Outbox: 30 * day},
@@ -46,6 +47,7 @@ func TestACleanerYieldsToOneThatMayKeepMore(t *testing.T) {
 }
 
 func TestACleanerYieldsToAnOlderProgramUntilItIsForgottenOrLongGone(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	const olderPass = "update millrace.retention_control set name = 'cron/7', succeeded_at = now()"
@@ -68,6 +70,7 @@ func TestACleanerYieldsToAnOlderProgramUntilItIsForgottenOrLongGone(t *testing.T
 }
 
 func TestACleanerThatWaitsForTheLeaseIsRecorded(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	r.exec("update millrace.retention_control set cleaner_id = gen_random_uuid(), lease_until = now() + interval '1 hour'")
@@ -78,6 +81,7 @@ func TestACleanerThatWaitsForTheLeaseIsRecorded(t *testing.T) {
 }
 
 func TestACleanerThatYieldsNeedsAllRightsOfRetention(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	service := &rig{t, testkit.Open(t, "postgres", testkit.As(t, r.dsn, migrations.Consumer, migrations.Relay)), r.dsn}

@@ -12,6 +12,7 @@ import (
 
 // Meanwhile all rows that show the consumer's return have expired.
 func TestEventsWaitForAConsumerThatWasForgottenCameBackAndIsAwayAgain(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("a", 5, 60*day)
 	r.sent("%")
@@ -41,6 +42,7 @@ func TestEventsWaitForAConsumerThatWasForgottenCameBackAndIsAwayAgain(t *testing
 
 // A relay died between the acknowledgement and the receipt, and none was there for weeks: the event is sent again, new in its topic.
 func TestRowsStayThatTellALateCopyFromTheFirst(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 1, 20*day)
 	r.consumed("projection", "%", 20*day) // the first copy was acknowledged and handled; its receipt was lost with the relay
@@ -55,6 +57,7 @@ func TestRowsStayThatTellALateCopyFromTheFirst(t *testing.T) {
 
 // A late copy must also be recognised if events are deleted long before their inbox rows.
 func TestRowsStayThatTellALateCopyWhereEventsGoEarly(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 1, 20*day)
 	r.consumed("projection", "%", 20*day)
@@ -69,6 +72,7 @@ func TestRowsStayThatTellALateCopyWhereEventsGoEarly(t *testing.T) {
 
 // After a restored dump the transaction ids of all tables may have been written at once, as if each event had come with its receipt from an archive.
 func TestEventsWithTheTransactionOfTheirReceiptsAreNotTakenForRestoredOnes(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("a", 1, 40*day)
 	r.written("e", 4, 20*day)
@@ -80,6 +84,7 @@ func TestEventsWithTheTransactionOfTheirReceiptsAreNotTakenForRestoredOnes(t *te
 }
 
 func TestRowsStayThatTellACopyThatWasSentAgain(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 1, 20*day)
 	r.sent("%")
@@ -97,6 +102,7 @@ func TestRowsStayThatTellACopyThatWasSentAgain(t *testing.T) {
 }
 
 func TestRowsOfEventsThatMayStillBeSentStayWhereEventsAreKeptForEver(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 2, 20*day)
 	r.sent("e-1")
@@ -123,6 +129,7 @@ func TestAPurgeAsksHowLongTheTopicKeepsItsRecords(t *testing.T) {
 }
 
 func TestTheOutcomeOfACallStaysWhileItsEventIsStillToBeHandled(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 2, 40*day)
 	r.sent("%")

@@ -15,6 +15,7 @@ import (
 )
 
 func TestLogRowsFollowTheirEvents(t *testing.T) {
+	t.Parallel()
 	r := newLogRig(t)
 	for _, prefix := range []string{"a", "dead", "reused", "d", "newest"} {
 		r.logged(prefix, 20*day)
@@ -37,6 +38,7 @@ func TestLogRowsFollowTheirEvents(t *testing.T) {
 }
 
 func TestPurgesStopOneWindowBeforeTheCursor(t *testing.T) {
+	t.Parallel()
 	r := newLogRig(t)
 	for i, prefix := range []string{"old", "repeated", "unread"} {
 		age := time.Duration(50-10*i) * day
@@ -64,6 +66,7 @@ func TestPurgesStopOneWindowBeforeTheCursor(t *testing.T) {
 }
 
 func TestRetentionDoesNotOvertakeANewCursor(t *testing.T) {
+	t.Parallel()
 	r := newLogRig(t)
 	r.logged("a", 20*day)
 	r.reconciled()
@@ -80,6 +83,7 @@ func TestRetentionDoesNotOvertakeANewCursor(t *testing.T) {
 }
 
 func TestTheLogNeedsNoAnswerFromKafka(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	asksKafka := retention.Config{
 		Outbox:    retention.Forever,
@@ -97,6 +101,7 @@ func TestTheLogNeedsNoAnswerFromKafka(t *testing.T) {
 }
 
 func TestOlderCleanersAreRefusedOnTheLog(t *testing.T) {
+	t.Parallel()
 	const acquire = "update millrace.retention_control set cleaner_id = gen_random_uuid(), lease_until = now()"
 	r := newRig(t)
 	r.exec(acquire)
@@ -109,6 +114,7 @@ func TestOlderCleanersAreRefusedOnTheLog(t *testing.T) {
 }
 
 func TestOtherBrokersNeedNoRightOnTheLog(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("a", 2, 20*day)
 	r.sent("%")

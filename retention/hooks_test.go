@@ -12,6 +12,7 @@ import (
 )
 
 func TestRowsStayIfTheHookThatDecidesAboutThemPanics(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(3)
 	result := r.clean(retention.Config{Referenced: func(context.Context, []retention.Event) error { panic("a bug") }})
@@ -32,6 +33,7 @@ func TestRowsStayIfTheHookThatDecidesAboutThemPanics(t *testing.T) {
 }
 
 func TestAPanicInOnProgressChangesNothing(t *testing.T) {
+	t.Parallel()
 	r, dir := newRig(t), t.TempDir()
 	r.provable(3)
 	require.EqualValues(t, 3, r.clean(retention.Config{Archive: dir, OnProgress: func(int64) { panic("a bug") }}).Deleted["outbox"])

@@ -23,6 +23,7 @@ func (r *rig) row(id, state string, age time.Duration, offset any) {
 }
 
 func TestOnlyRowsOutsideTheWindowThatAreFinalGo(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	for _, state := range []string{"done", "discarded", "superseded", "dead", "parked", "blocked"} {
 		r.row("old-"+state, state, 15*day, nil)
@@ -40,6 +41,7 @@ func TestOnlyRowsOutsideTheWindowThatAreFinalGo(t *testing.T) {
 }
 
 func TestARowStaysWhileItsRecordMayComeAgain(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.row("below", "done", 15*day, 9)
 	r.row("at", "done", 15*day, 10)
@@ -65,6 +67,7 @@ func TestARowStaysWhileItsRecordMayComeAgain(t *testing.T) {
 }
 
 func TestARowStaysWhileItsCopyMayBeUnread(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.row("older than any copy", "done", 17*day, 1)
 	r.row("read", "done", 15*day, 2)
@@ -91,6 +94,7 @@ func TestARowStaysWhileItsCopyMayBeUnread(t *testing.T) {
 }
 
 func TestRowsOfAReplacedTopicNeedNoCommitOnceItsCopiesHaveExpired(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.row("before", "done", 30*day, 1000)
 	r.row("since", "done", 15*day, 7)
@@ -120,6 +124,7 @@ func TestRowsOfAReplacedTopicNeedNoCommitOnceItsCopiesHaveExpired(t *testing.T) 
 }
 
 func TestRowsOfALongForgottenConsumerNeedNoCommit(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.row("old", "done", 30*day, 7)
 	r.exec("update millrace.inbox set created_at = updated_at")
@@ -133,6 +138,7 @@ func TestRowsOfALongForgottenConsumerNeedNoCommit(t *testing.T) {
 
 // The topic's retention is increased while the cleaner runs.
 func TestNoRowGoesOnceItsTopicKeepsRecordsForLongerThanTheWindow(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.row("old", "done", 15*day, nil)
 	r.exec("insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, updated_at) values ('other', 'old', 'done', 'short', '', clock_timestamp() - interval '15 days')")
@@ -158,6 +164,7 @@ func TestNoRowGoesOnceItsTopicKeepsRecordsForLongerThanTheWindow(t *testing.T) {
 }
 
 func TestARowStaysAsEvidenceWhileItsEventIsThere(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 3, 20*day)
 	r.consumed("projection", "%", 20*day)
@@ -170,6 +177,7 @@ func TestARowStaysAsEvidenceWhileItsEventIsThere(t *testing.T) {
 }
 
 func TestPurgeDeletesOnlyWhatTookEffectLongAgo(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	for i := range 25 {
 		r.row("old-"+string(rune('a'+i)), "done", 20*day, nil)

@@ -22,6 +22,7 @@ func (r *rig) provable(n int) {
 }
 
 func TestACleanerThatWasReplacedDeletesNothing(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	cleaner := r.cleaner(retention.Config{Referenced: func(context.Context, []retention.Event) error {
@@ -41,6 +42,7 @@ func TestACleanerThatWasReplacedDeletesNothing(t *testing.T) {
 }
 
 func TestNothingGoesWhileAReconciliationRuns(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	running := r.reconciled()
@@ -61,6 +63,7 @@ func TestNothingGoesWhileAReconciliationRuns(t *testing.T) {
 
 // A batch waits for a reconciliation that is starting. It then deletes no rows that the reconciliation needs.
 func TestNothingGoesThatAReconciliationBeginsToCountOn(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	running := r.reconciled()
@@ -83,6 +86,7 @@ func TestNothingGoesThatAReconciliationBeginsToCountOn(t *testing.T) {
 }
 
 func TestItStopsForOthersThatWaitForLocks(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	holder := testkit.Begin(t, r.db)
@@ -105,6 +109,7 @@ func TestItStopsForOthersThatWaitForLocks(t *testing.T) {
 }
 
 func TestALockThatCannotBeHadStopsThePass(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	holder, err := r.db.BeginTx(t.Context(), nil)
@@ -136,6 +141,7 @@ func wait(ctx context.Context, d time.Duration) error {
 
 // A first pass may take hours, and its metric would say "never" meanwhile.
 func TestANewCleanerKnowsTheLastSuccessBeforeItsFirstPassEnds(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.clean(retention.Config{})
 	r.written("e", 3, 20*day)
@@ -154,6 +160,7 @@ func TestANewCleanerKnowsTheLastSuccessBeforeItsFirstPassEnds(t *testing.T) {
 
 // The caller may close the database after Close, so no pass may still be running.
 func TestCloseWaitsForThePassAndGivesTheLeaseBack(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.row("old", "done", 15*day, 1)
 	entered, leave := make(chan struct{}), make(chan struct{})
@@ -168,6 +175,7 @@ func TestCloseWaitsForThePassAndGivesTheLeaseBack(t *testing.T) {
 
 // Without its row, ledger_control locks nothing and records no deletion.
 func TestAPassNamesEmptiedTablesAndDeletesNothing(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("old", 3, 400*day)
 	r.sent("old%")

@@ -11,6 +11,7 @@ import (
 )
 
 func TestClosingTheDeadLettersOfAForgottenConsumerDoesNotBringItBack(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("a", 5, 60*day)
 	r.sent("%")
@@ -35,6 +36,7 @@ func TestClosingTheDeadLettersOfAForgottenConsumerDoesNotBringItBack(t *testing.
 }
 
 func TestRestoredEventsGoAgainThoughTheirRowsInTheInboxAreGone(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 5, 20*day)
 	r.sent("%")
@@ -53,6 +55,7 @@ func TestRestoredEventsGoAgainThoughTheirRowsInTheInboxAreGone(t *testing.T) {
 }
 
 func TestAnEventThatNobodyCanDecodeIsArchivedOnceItIsDiscarded(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 3, 100*day)
 	r.exec(`update millrace.outbox set metadata = '{"attempt": 3}' where event_id = 'e-2'`)
@@ -72,6 +75,7 @@ func TestAnEventThatNobodyCanDecodeIsArchivedOnceItIsDiscarded(t *testing.T) {
 }
 
 func TestEventsAreArchivedWhateverTheServersByteaOutput(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.exec(`do $$ begin execute format('alter database %I set bytea_output = escape', current_database()); end $$`)
 	r.db.SetMaxIdleConns(0)

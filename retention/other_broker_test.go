@@ -9,6 +9,7 @@ import (
 )
 
 func TestOnAnotherBrokerOnlyTheReconciliationIsWaived(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	for _, prefix := range []string{"done", "unread", "unsent", "kafka"} {
 		r.written(prefix, 3, 20*day)

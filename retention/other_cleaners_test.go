@@ -31,6 +31,7 @@ func (r *rig) oldAuditEntry() {
 }
 
 func TestAnUnsetSettingLeavesTheEventsThatAnotherCleanerKeeps(t *testing.T) {
+	t.Parallel()
 	r, archive := newRig(t), t.TempDir()
 	r.provable(5)
 	for remedy, other := range map[string]retention.Config{
@@ -63,6 +64,7 @@ func TestAnUnsetSettingLeavesTheEventsThatAnotherCleanerKeeps(t *testing.T) {
 }
 
 func TestASettingThatIsSetWinsOnlyOverItsCounterpart(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	r.beside(retention.Config{Outbox: 365 * day, Archive: t.TempDir()})
@@ -77,6 +79,7 @@ func TestASettingThatIsSetWinsOnlyOverItsCounterpart(t *testing.T) {
 }
 
 func TestAnUnsetAgeLeavesDiscardedEventsAndAuditEntries(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("discarded", 1, 100*day)
 	r.exec(`insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, aggregate_type, aggregate_id, state, blocks, updated_at)
@@ -93,6 +96,7 @@ func TestAnUnsetAgeLeavesDiscardedEventsAndAuditEntries(t *testing.T) {
 }
 
 func TestAnUnsetWindowLeavesInboxRowsAndTheEventsThatHoldThem(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 2, 25*day)
 	r.sent("%")
@@ -109,6 +113,7 @@ func TestAnUnsetWindowLeavesInboxRowsAndTheEventsThatHoldThem(t *testing.T) {
 }
 
 func TestAPurgeLeavesWhatAnotherCleanerKeepsUnlessItOverrides(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 3, 20*day)
 	r.consumed("projection", "%", 20*day)
@@ -135,6 +140,7 @@ func TestAPurgeLeavesWhatAnotherCleanerKeepsUnlessItOverrides(t *testing.T) {
 }
 
 func TestAPassStopsForACleanerThatAppearsMeanwhile(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	config := unset
@@ -149,6 +155,7 @@ func TestAPassStopsForACleanerThatAppearsMeanwhile(t *testing.T) {
 
 // The older program is most likely this very command before its upgrade.
 func TestAnUnsetSettingOnlyWarnsOfACleanerWithUnknownSettings(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	r.exec("update millrace.retention_control set name = 'cron/7', succeeded_at = now()")

@@ -12,6 +12,7 @@ import (
 )
 
 func TestWithoutAProofOfThisDatabaseNothingGoes(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 10, 20*day)
 	r.sent("%")
@@ -26,6 +27,7 @@ func TestWithoutAProofOfThisDatabaseNothingGoes(t *testing.T) {
 }
 
 func TestAFindingThatIsExplainedKeepsNothing(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 1, 20*day)
 	r.sent("%")
@@ -35,6 +37,7 @@ func TestAFindingThatIsExplainedKeepsNothing(t *testing.T) {
 }
 
 func TestReceiptsOfOtherEventsSurviveInTheSameRow(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.exec(`insert into millrace.outbox (event_id, topic, partition_key, created_at)
 		select 'e-' || g, 'orders', 'one key', clock_timestamp() - case when g % 2 = 0 then interval '20 days' else interval '1 day' end from generate_series(1, 20) g`)
@@ -51,6 +54,7 @@ func TestReceiptsOfOtherEventsSurviveInTheSameRow(t *testing.T) {
 }
 
 func TestADiscardedEventGoesWithItsParkedRowAtAnAgeOfItsOwn(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 2, 100*day)
 	r.exec(`insert into millrace.outbox_parked (shard, position, event_id, topic, state, blocks, updated_at)
@@ -65,6 +69,7 @@ func TestADiscardedEventGoesWithItsParkedRowAtAnAgeOfItsOwn(t *testing.T) {
 }
 
 func TestWhatEventsReferToIsAskedForBeforeTheyGo(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 5, 20*day)
 	r.sent("%")
@@ -87,6 +92,7 @@ func TestWhatEventsReferToIsAskedForBeforeTheyGo(t *testing.T) {
 }
 
 func TestForeverKeepsEverything(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("e", 5, 2000*day)
 	r.sent("%")

@@ -10,6 +10,7 @@ import (
 )
 
 func TestThePaceComparesWritingProvingAndDeleting(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.clean(retention.Config{})
 	r.exec("update millrace.retention_pace set minute = minute - interval '1000 seconds', at = at - interval '1000 seconds'")
@@ -28,6 +29,7 @@ func TestThePaceComparesWritingProvingAndDeleting(t *testing.T) {
 }
 
 func TestOnlyManyKeptEventsAreOverdue(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	overdue := func(config retention.Config) time.Duration {
 		pace, err := r.cleaner(config).Pace(t.Context())

@@ -13,6 +13,7 @@ import (
 
 // A pass must read only the old outcomes of external calls, however large the table is.
 func TestAPassLooksAtOldOutcomesOfCallsAlone(t *testing.T) {
+	t.Parallel()
 	const all, old = 20000, 100
 	db := testkit.Migrated(t)
 	conn, err := db.Conn(t.Context())
@@ -53,6 +54,7 @@ func TestAPassLooksAtOldOutcomesOfCallsAlone(t *testing.T) {
 }
 
 func TestNoPlanOfACleanerIsCompiledForWhichThatTakesLongerThanTheBatch(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.exec(`create function compiled() returns void language plpgsql as $$
 		begin

@@ -18,6 +18,7 @@ func (r *rig) running(floor time.Duration) {
 }
 
 func TestRowsBelowTheFloorOfARunningReconciliationAreDeleted(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("below", 5, 30*day)
 	r.consumed("projection", "below%", 30*day)
@@ -44,6 +45,7 @@ func TestRowsBelowTheFloorOfARunningReconciliationAreDeleted(t *testing.T) {
 }
 
 func TestDeletingDuringAReconciliationLeavesARecreatedPartitionUnchecked(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	r.running(day)
@@ -53,6 +55,7 @@ func TestDeletingDuringAReconciliationLeavesARecreatedPartitionUnchecked(t *test
 }
 
 func TestAKeptEventNeitherSlowsDeletingNorMakesAPassReadAllYoungEvents(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.written("unsent", 1, 21*day)
 	r.written("e", 6000, 20*day)

@@ -15,6 +15,7 @@ import (
 )
 
 func TestNoDeadLetterRecords(t *testing.T) {
+	t.Parallel()
 	db, broker := testkit.Migrated(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 	require.NoError(t, broker.Publish("orders", event.New("order.paid", []byte("500"))))
 	config := router.Config{

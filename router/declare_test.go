@@ -36,6 +36,7 @@ func (s nosySubscriber) Subscribe(ctx context.Context, topic string) (<-chan *me
 }
 
 func TestConsumersAreDeclaredBeforeTheySubscribe(t *testing.T) {
+	t.Parallel()
 	routes := []handlers.Route{
 		{Topic: "orders", Type: "placed", Handler: ignore}, {Topic: "orders", Type: "paid", Handler: ignore}, {Topic: "parcels", Handler: ignore},
 	}
@@ -70,6 +71,7 @@ func TestConsumersAreDeclaredBeforeTheySubscribe(t *testing.T) {
 }
 
 func TestAConsumerThatIsMountedOnARunningRouterIsDeclared(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	own, m, _ := mounted(t, db)
 	require.NoError(t, m.Consume("books", handlers.ConsumerConfig{}, handlers.Route{Topic: "orders", Type: "placed", Handler: ignore}))
@@ -78,6 +80,7 @@ func TestAConsumerThatIsMountedOnARunningRouterIsDeclared(t *testing.T) {
 }
 
 func TestARoleThatMayNotDeclareSaysSoAndConsumes(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	role := testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Consumer))
 	name := testkit.Scan[string](t, role, "select current_user")

@@ -66,6 +66,7 @@ func (c otherConn) ExecContext(ctx context.Context, query string, args []driver.
 }
 
 func TestOnlyADriverThatHidesTheSQLStateIsNamedAtTheStart(t *testing.T) {
+	t.Parallel()
 	_, dsn := testkit.MigratedDatabase(t)
 	broker := func() message.Publisher { return gochannel.NewGoChannel(gochannel.Config{}, nil) }
 	runRouter := func(consumeOnly bool) func(*sql.DB, watermill.LoggerAdapter) {

@@ -19,6 +19,7 @@ import (
 )
 
 func TestMiddlewareThatHidesAFailureOrRepeatsTheHandlerIsLoggedOnce(t *testing.T) {
+	t.Parallel()
 	source, logger := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil), watermill.NewCaptureLogger()
 	r, err := router.New(testkit.Migrated(t), router.Config{
 		ConsumeOnly: true, SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return source, nil },
@@ -56,6 +57,7 @@ func TestMiddlewareThatHidesAFailureOrRepeatsTheHandlerIsLoggedOnce(t *testing.T
 }
 
 func TestThrottleInsideAnAttemptIsLoggedOnce(t *testing.T) {
+	t.Parallel()
 	source, logger := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil), watermill.NewCaptureLogger()
 	r, err := router.New(testkit.Migrated(t), router.Config{
 		ConsumeOnly: true, SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return source, nil },

@@ -19,6 +19,7 @@ import (
 )
 
 func TestAStricterDefaultIsLoggedOnceUnlessTheLevelIsChosen(t *testing.T) {
+	t.Parallel()
 	_, dsn := testkit.MigratedDatabase(t)
 	for chosen, want := range map[inbox.Isolation]struct {
 		level string

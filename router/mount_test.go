@@ -42,6 +42,7 @@ func mounted(t *testing.T, db *sql.DB) (*message.Router, *router.Mounted, *gocha
 }
 
 func TestAMountedCQRSHandlerIsParkedReplayedAndDeduplicated(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, "create table shipment (order_id text)")
 	own, m, broker := mounted(t, db)
@@ -73,6 +74,7 @@ func TestAMountedCQRSHandlerIsParkedReplayedAndDeduplicated(t *testing.T) {
 }
 
 func TestParallelismLimitsAConsumerOverAllItsTopicsAtItsOwnIsolation(t *testing.T) {
+	t.Parallel()
 	const events, limit = 24, 2
 	db := testkit.Migrated(t)
 	own, m, broker := mounted(t, db)
@@ -102,6 +104,7 @@ func TestParallelismLimitsAConsumerOverAllItsTopicsAtItsOwnIsolation(t *testing.
 }
 
 func TestMountRefusesWhatItWouldNotRun(t *testing.T) {
+	t.Parallel()
 	own, err := message.NewRouter(message.RouterConfig{}, nil)
 	require.NoError(t, err)
 	_, err = router.Mount(own, testkit.DB(t), router.Config{Publisher: &flakyPublisher{}}, nil)

@@ -27,6 +27,7 @@ func (b fewAttributes) Publish(topic string, msgs ...*message.Message) error {
 }
 
 func TestPackedMetadataReachesHandlersOfEventsAndOfDeadLetters(t *testing.T) {
+	t.Parallel()
 	db, broker := testkit.Migrated(t), fewAttributes{gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)}
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, event_type, aggregate_type, aggregate_id, aggregate_version, metadata)
 		values ('e-1', 'orders', 'order.paid', 'order', '7', 3, '{"colour": "red"}')`)

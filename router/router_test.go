@@ -47,6 +47,7 @@ func (p *flakyPublisher) Publish(string, ...*message.Message) error {
 func (*flakyPublisher) Close() error { return nil }
 
 func TestHealthNamesFailingSendsUntilTheySucceed(t *testing.T) {
+	t.Parallel()
 	db, publisher := testkit.Migrated(t), &flakyPublisher{}
 	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e-1', 'orders')")
 	r, err := router.New(db, router.Config{Publisher: publisher}, nil)
@@ -64,6 +65,7 @@ func TestHealthNamesFailingSendsUntilTheySucceed(t *testing.T) {
 }
 
 func TestHealthNamesASubscriptionThatEnded(t *testing.T) {
+	t.Parallel()
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 	r, err := router.New(testkit.Migrated(t), router.Config{
 		ConsumeOnly: true, SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return broker, nil },

@@ -34,6 +34,7 @@ func relaying(t *testing.T, db *sql.DB, upkeep router.UpkeepConfig, logger water
 }
 
 func TestUpkeepDeletesSentEventsOnlyWhenItIsOn(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, oldEvent)
 	off := relaying(t, db, router.UpkeepConfig{}, nil)
@@ -56,6 +57,7 @@ func (idleSchedule) Run(context.Context) {}
 func (idleSchedule) Close() error        { return nil }
 
 func TestUpkeepWaitsForItsReconciliation(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, oldEvent)
 	upkeep := router.UpkeepConfig{Reconciliation: idleSchedule{}}
@@ -66,6 +68,7 @@ func TestUpkeepWaitsForItsReconciliation(t *testing.T) {
 }
 
 func TestUpkeepWithoutRightsLogsWhyAndTheRelayWorks(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, oldEvent)
 	log := watermill.NewCaptureLogger()

@@ -38,6 +38,7 @@ func (panickingTracer) StartStep(event.Step, *message.Message) func(event.StepRe
 }
 
 func TestTheRelaySurvivesABrokenErrorAndAPanickingTracer(t *testing.T) {
+	t.Parallel()
 	db, publisher := testkit.Migrated(t), &carelessPublisher{}
 	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e-1', 'orders')")
 	logger := watermill.NewCaptureLogger()

@@ -11,6 +11,7 @@ import (
 )
 
 func TestTickChargesEachAccountOnce(t *testing.T) {
+	t.Parallel()
 	const sevenAccounts = "; insert into account select generate_series(10, 70, 10)"
 	kit := millracetest.New(t, millracetest.Config{Setup: recipes.FeeTables + sevenAccounts, RollBackFirst: true})
 	require.NoError(t, recipes.RegisterFees(kit, 3))

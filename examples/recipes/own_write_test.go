@@ -12,6 +12,7 @@ import (
 )
 
 func TestReadWaitsForOwnWrite(t *testing.T) {
+	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{Setup: recipes.ProfileTables, RollBackFirst: true})
 	require.NoError(t, recipes.RegisterProfileView(kit))
 

@@ -14,6 +14,7 @@ import (
 )
 
 func TestRepeatedRequestPlacesOneOrder(t *testing.T) {
+	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{Setup: recipes.OrderTables})
 	mux := http.NewServeMux()
 	mux.Handle("POST /customers/{customer}/orders", recipes.PlaceOrder(kit.DB(), kit.Outbox()))

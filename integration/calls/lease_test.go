@@ -41,6 +41,7 @@ func TestCallsHoldNoConnection(t *testing.T) {
 }
 
 func TestSecondDeliveryWaitsForTheCall(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	p, entered, answers := slowProvider()
 	first := s.start(handlers.ConsumerConfig{}, p.route()).deliver("a1", "ann")
@@ -55,6 +56,7 @@ func TestSecondDeliveryWaitsForTheCall(t *testing.T) {
 }
 
 func TestExpiredLeaseRepeatsTheKey(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	frozen, entered, answers := slowProvider()
 	first := s.start(handlers.ConsumerConfig{}, frozen.route()).deliver("a1", "ann")
@@ -69,6 +71,7 @@ func TestExpiredLeaseRepeatsTheKey(t *testing.T) {
 }
 
 func TestDiscardWaitsForTheCall(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	p, entered, answers := slowProvider()
 	answers <- event.RetryAfter(errDown, time.Millisecond)
@@ -90,6 +93,7 @@ func TestDiscardWaitsForTheCall(t *testing.T) {
 }
 
 func TestErasureDuringTheCall(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	p, entered, answers := slowProvider()
 	msg := s.start(handlers.ConsumerConfig{}, p.route()).deliver("a1", "ann")
@@ -104,6 +108,7 @@ func TestErasureDuringTheCall(t *testing.T) {
 }
 
 func TestUnrecordedOutcomeIsKept(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	testkit.Exec(t, s.db, `create sequence tries; grant all on tries to public;
 		create function fail_once() returns trigger language plpgsql as $$ begin

@@ -32,6 +32,7 @@ func with(middleware ...message.HandlerMiddleware) handlers.ConsumerConfig {
 }
 
 func TestFailedCallBlocksOnlyItsKey(t *testing.T) {
+	t.Parallel()
 	p := &provider{answer: func(_ context.Context, i invoice, try int) error {
 		if i.ID == "a1" && try < 3 {
 			return &net.OpError{Op: "dial", Err: errDown}
@@ -49,6 +50,7 @@ func TestFailedCallBlocksOnlyItsKey(t *testing.T) {
 }
 
 func TestCallAndReplayEachHaveADay(t *testing.T) {
+	t.Parallel()
 	for name, failure := range map[string]error{"failure": errDown, "wait": event.RetryAfter(errDown, 5*time.Hour)} {
 		t.Run(name, func(t *testing.T) {
 			p := &provider{answer: func(context.Context, invoice, int) error { return failure }}
@@ -71,6 +73,7 @@ func TestCallAndReplayEachHaveADay(t *testing.T) {
 }
 
 func TestExplicitSettingsReplaceTheDay(t *testing.T) {
+	t.Parallel()
 	for calls, config := range map[int]handlers.ConsumerConfig{
 		3: {Park: &middleware.Park{MaxRounds: 2}},
 		4: {Park: &middleware.Park{}},
@@ -86,6 +89,7 @@ func TestExplicitSettingsReplaceTheDay(t *testing.T) {
 }
 
 func TestFailedThenRepeatsNoCall(t *testing.T) {
+	t.Parallel()
 	for name, config := range map[string]handlers.ConsumerConfig{
 		"alone":        {},
 		"stock Retry":  with(stock.Timeout(time.Minute), stock.Retry{MaxRetries: 2}.Middleware),
@@ -110,6 +114,7 @@ func TestFailedThenRepeatsNoCall(t *testing.T) {
 }
 
 func TestCallSeesWhatMiddlewareLeft(t *testing.T) {
+	t.Parallel()
 	type tenantKey struct{}
 	p := &provider{answer: func(ctx context.Context, _ invoice, _ int) error {
 		_, inTx := event.TxFromContext(ctx)
@@ -140,6 +145,7 @@ func TestCallSeesWhatMiddlewareLeft(t *testing.T) {
 }
 
 func TestCallContinuesTheRecordsOfExternal(t *testing.T) {
+	t.Parallel()
 	var keys []string
 	kit := kitWith(t, handlers.ConsumerConfig{}, handlers.Call(invoiced, "charge",
 		func(_ context.Context, key string, _ invoice) ([]byte, error) {
@@ -168,6 +174,7 @@ func TestCallContinuesTheRecordsOfExternal(t *testing.T) {
 }
 
 func TestUndecodableOutcomeIsADeadLetter(t *testing.T) {
+	t.Parallel()
 	p := &provider{}
 	kit := kitWith(t, handlers.ConsumerConfig{}, p.route())
 	_, err := handlers.External{DB: kit.DB(), Consumer: "billing", EventID: "a1"}.Do(t.Context(), "charge", func(context.Context, string) ([]byte, error) {
@@ -180,6 +187,7 @@ func TestUndecodableOutcomeIsADeadLetter(t *testing.T) {
 }
 
 func TestRefusalIsNoUnknownCall(t *testing.T) {
+	t.Parallel()
 	answer := func(_ context.Context, i invoice, try int) error {
 		switch {
 		case try == 1 && i.ID == "unsure":
@@ -207,6 +215,7 @@ func TestRefusalIsNoUnknownCall(t *testing.T) {
 }
 
 func TestRollBackFirstRepeatsOnlyThen(t *testing.T) {
+	t.Parallel()
 	p, runs := &provider{}, 0
 	kit := millracetest.New(t, millracetest.Config{ServerURL: testkit.DSN(t), RollBackFirst: true})
 	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{}, handlers.Call(invoiced, "charge", p.charge, func(context.Context, *sql.Tx, invoice, string) error {
@@ -219,6 +228,7 @@ func TestRollBackFirstRepeatsOnlyThen(t *testing.T) {
 }
 
 func TestBackoffAroundRequestedWaits(t *testing.T) {
+	t.Parallel()
 	tries := map[string]int{}
 	park := &middleware.Park{MaxRounds: 20, MinDelay: time.Hour, MaxDelay: 100 * time.Hour}
 	kit := kitWith(t, handlers.ConsumerConfig{Park: park, Parallelism: 1}, invoiced.On(func(_ context.Context, _ *sql.Tx, i invoice) error {
@@ -236,6 +246,7 @@ func TestBackoffAroundRequestedWaits(t *testing.T) {
 }
 
 func TestInvalidSettingsAreNamed(t *testing.T) {
+	t.Parallel()
 	p := &provider{}
 	kit := millracetest.New(t, millracetest.Config{ServerURL: testkit.DSN(t)})
 	for want, config := range map[string]handlers.ConsumerConfig{

@@ -13,6 +13,7 @@ import (
 )
 
 func TestReceiptsAreWrittenOnceWhereverTheDirectConnectionLeads(t *testing.T) {
+	t.Parallel()
 	_, elsewhere := testkit.MigratedDatabase(t)
 	for name, c := range map[string]struct {
 		address, setting string
@@ -49,6 +50,7 @@ func TestReceiptsAreWrittenOnceWhereverTheDirectConnectionLeads(t *testing.T) {
 }
 
 func TestReceiptsAreWrittenOnceIfTheDirectConnectionLosesTheAnswer(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	var deaf atomic.Bool
 	own, err := NewDirect(testkit.Proxy(t, dsn, func(client net.Conn, address string) {

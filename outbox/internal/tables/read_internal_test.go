@@ -16,6 +16,7 @@ import (
 
 // A second statement fetches events that exceed their share of memory. They keep their order and their exact bytes.
 func TestLargeEventsKeepTheirPlacesAmongSmallOnes(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload, metadata)
 		select 'event-' || n, 'orders', 'key', case when n % 7 > 0 then decode(repeat(md5(n::text), case n % 3 when 0 then 5000 else 1 end), 'hex') end,
@@ -59,6 +60,7 @@ func TestLargeEventsKeepTheirPlacesAmongSmallOnes(t *testing.T) {
 // A driver receives all rows that the server sends, even unwanted rows. So a read only names large events, whether new
 // or late.
 func TestAReadIsNotSentMoreThanThereIsRoomFor(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, payload)
 		select 'event-' || n, 'orders', decode(repeat(md5(n::text), 5000), 'hex') from generate_series(1, 20) n`)
@@ -80,6 +82,7 @@ func TestAReadIsNotSentMoreThanThereIsRoomFor(t *testing.T) {
 }
 
 func TestLargeEventsThatAreGoneFailTheRead(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 1)
 	r := NewReader(db, nil, postgres.DefaultSchema, testkit.Scan[string](t, db, `select millrace.anchor()`))
@@ -91,6 +94,7 @@ func TestLargeEventsThatAreGoneFailTheRead(t *testing.T) {
 
 // In another cluster, as after a restore, the stored frontier means nothing.
 func TestStoredFrontierOfAnotherClusterIsNotTrusted(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, `update millrace.outbox_shard set frontier_position = 1000, frontier_snapshot = '900:900:', anchor = '1/00000001/0'`)
 	insertEvents(t, db, 100)
@@ -106,6 +110,7 @@ func TestStoredFrontierOfAnotherClusterIsNotTrusted(t *testing.T) {
 
 // All shards share one sequence of positions. So the gap between two events of a shard can have any size.
 func TestAGapInPositionsEndsNoReadingWhileATopicIsHeld(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('before', 'orders', 'key')`)
 	testkit.Exec(t, db, `select setval('millrace.outbox_position_seq', $1)`, int64(1)<<40)
@@ -133,6 +138,7 @@ func TestAGapInPositionsEndsNoReadingWhileATopicIsHeld(t *testing.T) {
 }
 
 func TestASweepJumpsOverAGap(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) values ('before', 'orders', 'key');
 		select setval('millrace.outbox_position_seq', 1::bigint << 40);
@@ -152,6 +158,7 @@ func TestASweepJumpsOverAGap(t *testing.T) {
 
 // A failure of the direct connection causes a delay but loses no event.
 func TestReadsGoThroughThePoolWhenTheDirectConnectionFails(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	insertEvents(t, db, 10)
 	anchor := testkit.Scan[string](t, db, `select millrace.anchor()`)
@@ -180,6 +187,7 @@ func TestReadsGoThroughThePoolWhenTheDirectConnectionFails(t *testing.T) {
 }
 
 func TestTheDirectConnectionClosesWhileTheServerIsSilent(t *testing.T) {
+	t.Parallel()
 	gate, dsn := testkit.NewGate(t, testkit.DSN(t))
 	own, err := NewDirect(dsn, nil)
 	require.NoError(t, err)
@@ -200,6 +208,7 @@ func TestDirectURLIsNotRepeatedInErrors(t *testing.T) {
 
 // A read returns exactly the written values, and distinguishes null from empty.
 func TestEventComesBackFromItsRecordToTheByte(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, kind, aggregate_type, aggregate_id, aggregate_version, event_type, event_version, tenant, partition_key, payload, metadata, created_at)
 		values ('full', 'orders', 'command', 'order', 'ключ', 9007199254740993, 'order.paid', 7, 'acme', '', '\x00ff', '{"a": "\u00e9", "b": null}', '2026-01-02 03:04:05.000006Z'),

@@ -15,6 +15,7 @@ import (
 
 // Transactions stay open over reads, roll back, and write large events or many. The relay owns every other shard.
 func TestReadingRecentTransactionsFindsWhatSearchingEachShardFinds(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	own, err := NewDirect(dsn, nil)
 	require.NoError(t, err)
@@ -67,6 +68,7 @@ func TestReadingRecentTransactionsFindsWhatSearchingEachShardFinds(t *testing.T)
 }
 
 func TestReadingRecentTransactionsNoticesATakeover(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	first, e := enterRelay(t, db), testEngine()
 	for _, s := range claimAll(t, first) {

@@ -15,6 +15,7 @@ import (
 )
 
 func TestReceiptsUnderAnOldTokenAreNotWritten(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 20)
 	first := enterRelay(t, db)
@@ -38,6 +39,7 @@ func TestReceiptsUnderAnOldTokenAreNotWritten(t *testing.T) {
 
 // A stale owner's frontier must neither be stored nor given back: it may lie ahead of what the new owner has settled.
 func TestFrontiersOfAStaleOwnerAreNotStored(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	first := enterRelay(t, db)
 	old := claimAll(t, first)
@@ -56,6 +58,7 @@ func TestFrontiersOfAStaleOwnerAreNotStored(t *testing.T) {
 
 // The fence: a receipt that meets an uncommitted takeover waits for it, and then writes nothing.
 func TestReceiptsThatMeetATakeoverInProgressAreNotWritten(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 20)
 	first := enterRelay(t, db)
@@ -69,6 +72,7 @@ func TestReceiptsThatMeetATakeoverInProgressAreNotWritten(t *testing.T) {
 // Parking needs the same fence as a receipt. A stale owner's row would withhold an event, or its whole key, from the new
 // owner.
 func TestEventsOfAStaleOwnerAreNotParked(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 20)
 	first := enterRelay(t, db)
@@ -90,6 +94,7 @@ func TestEventsOfAStaleOwnerAreNotParked(t *testing.T) {
 // The relay must use the token that its claim returned. A token that is read later may belong to a successor, and would let
 // the stale relay through the fence.
 func TestAClaimIsHeldUnderItsOwnTokenWhoeverTookOverSince(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 20)
 	first, second := enterRelay(t, db), enterRelay(t, db)
@@ -109,6 +114,7 @@ func TestAClaimIsHeldUnderItsOwnTokenWhoeverTookOverSince(t *testing.T) {
 
 // Leases are checked against the database's clock, so they must be written with that clock.
 func TestALeaseIsWrittenByTheDatabasesClock(t *testing.T) {
+	t.Parallel()
 	for _, shift := range []string{"1 hour", "-1 hour"} {
 		db := testkit.Migrated(t)
 		testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language sql volatile as
@@ -125,6 +131,7 @@ func TestALeaseIsWrittenByTheDatabasesClock(t *testing.T) {
 
 // The other way round: a takeover skips the shards of receipts that are being written.
 func TestTakeoverPassesOverShardsThatAreBeingSettled(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	first := enterRelay(t, db)
 	claimAll(t, first)
@@ -140,6 +147,7 @@ func TestTakeoverPassesOverShardsThatAreBeingSettled(t *testing.T) {
 // Two relays claim at once, and neither may take the other's shards. A row that looked free may have an owner by the
 // time it is locked.
 func TestClaimDoesNotTakeWhatWasClaimedWhileItWasOnItsWay(t *testing.T) {
+	t.Parallel()
 	for name, prepare := range map[string]func(t *testing.T, db *sql.DB){
 		"free shards": func(*testing.T, *sql.DB) {},
 		"shards of a dead relay": func(t *testing.T, db *sql.DB) {
@@ -185,6 +193,7 @@ func TestClaimDoesNotTakeWhatWasClaimedWhileItWasOnItsWay(t *testing.T) {
 
 // Whether a receipt was committed may stay unknown: it is written again.
 func TestReceiptsWrittenTwiceAreHarmless(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 20)
 	r := enterRelay(t, db)
@@ -200,6 +209,7 @@ func TestReceiptsWrittenTwiceAreHarmless(t *testing.T) {
 }
 
 func TestReceiptIsNotWrittenForAnotherEventAtThePosition(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 2)
 	r := enterRelay(t, db)
@@ -213,6 +223,7 @@ func TestReceiptIsNotWrittenForAnotherEventAtThePosition(t *testing.T) {
 }
 
 func TestNothingWorksUnderAnotherIncarnation(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 20)
 	r := enterRelay(t, db)
@@ -250,6 +261,7 @@ func TestNothingWorksUnderAnotherIncarnation(t *testing.T) {
 
 // The old owner's read lacks the events that the new owner has parked. Their followers would overtake them.
 func TestReadsUnderAnOldTokenBringNothing(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 20)
 	first := enterRelay(t, db)
@@ -279,6 +291,7 @@ func TestReadsUnderAnOldTokenBringNothing(t *testing.T) {
 
 // A position may have come to mean another event since it was read, and that one was never refused.
 func TestNoRowIsParkedForAnotherEventAtThePosition(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 2)
 	r := enterRelay(t, db)
@@ -293,6 +306,7 @@ func TestNoRowIsParkedForAnotherEventAtThePosition(t *testing.T) {
 
 // Whether rows were committed may stay unknown: they are written again.
 func TestRowsParkedTwiceAreHarmless(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	insertEvents(t, db, 20)
 	r := enterRelay(t, db)
@@ -307,6 +321,7 @@ func TestRowsParkedTwiceAreHarmless(t *testing.T) {
 
 // A replaced owner's parked rows would block its successor's events, and its lanes would cause events to be skipped.
 func TestRowsAndLanesThatMeetATakeoverInProgressAreNotWritten(t *testing.T) {
+	t.Parallel()
 	t.Run("parked rows", func(t *testing.T) {
 		db := testkit.Migrated(t)
 		insertEvents(t, db, 20)

@@ -22,6 +22,7 @@ func kafkaEnvironment(t *testing.T) []string {
 }
 
 func TestConsumeShowsRecordsAsTheyAre(t *testing.T) {
+	t.Parallel()
 	topic := testkit.Topic(t, 1)
 	testkit.Produce(t,
 		&kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte("{\n \"n\": 12345678901234567890,\n \"h\": \"<a>\"\n}"), Headers: []kgo.RecordHeader{
@@ -51,6 +52,7 @@ func TestConsumeShowsRecordsAsTheyAre(t *testing.T) {
 }
 
 func TestConsumeSaysWhenItCouldNotReadAsManyAsAsked(t *testing.T) {
+	t.Parallel()
 	topic := testkit.Topic(t, 2)
 	testkit.Produce(t, &kgo.Record{Topic: topic, Value: []byte("1")})
 	var few result
@@ -69,6 +71,7 @@ func TestConsumeSaysWhenItCouldNotReadAsManyAsAsked(t *testing.T) {
 }
 
 func TestAnInterruptSaysSo(t *testing.T) {
+	t.Parallel()
 	topic := testkit.Topic(t, 1)
 	testkit.Produce(t, &kgo.Record{Topic: topic, Value: []byte("1")})
 	output, err := os.Create(t.TempDir() + "/out")
@@ -124,6 +127,7 @@ func minutesAgo(t *testing.T, topic string, n int) {
 }
 
 func TestLagSaysHowFarGroupsAre(t *testing.T) {
+	t.Parallel()
 	topic, other := testkit.Topic(t, 1), testkit.Topic(t, 1)
 	behind, done, elsewhere := testkit.Group(t), testkit.Group(t), testkit.Group(t)
 	minutesAgo(t, topic, 10)
@@ -169,6 +173,7 @@ func TestLagSaysHowFarGroupsAre(t *testing.T) {
 }
 
 func TestLagSaysWhatAGroupHasLost(t *testing.T) {
+	t.Parallel()
 	topic, group := testkit.Topic(t, 2), testkit.Group(t)
 	minutesAgo(t, topic, 10)
 	commitOffset(t, group, topic, 0, 2)
@@ -197,6 +202,7 @@ func TestLagSaysWhatAGroupHasLost(t *testing.T) {
 }
 
 func TestLagAndDoctorWarnOfOffsetsThatDoNotDescribeTheDatabase(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	topic, group := testkit.Topic(t, 1), testkit.Group(t)
 	testkit.Exec(t, db, "insert into millrace.inbox_offset values ($1, $2, 0, '00', 3)", group, topic)
@@ -221,6 +227,7 @@ func TestLagAndDoctorWarnOfOffsetsThatDoNotDescribeTheDatabase(t *testing.T) {
 }
 
 func TestLagOfWhatDoesNotExistIsNotFound(t *testing.T) {
+	t.Parallel()
 	topic, group := testkit.Topic(t, 1), testkit.Group(t)
 	commitOffset(t, group, topic, 0, 0)
 	for _, args := range [][]string{{"--group", group + "-absent"}, {"--group", group, "--group", "absent"}, {"--topic", topic + "-absent"}} {

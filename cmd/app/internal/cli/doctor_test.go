@@ -46,6 +46,7 @@ func (d doctorDocument) status(name string) string {
 }
 
 func TestDoctorKeepsNamesAndStatuses(t *testing.T) {
+	t.Parallel()
 	_, topic, do := doctorFixture(t)
 	done := do(0, nil, "--json", "--topic", topic)
 	require.ElementsMatch(t, append(under("checks[].", "detail", "name", "status"), "failed", "ok", "skipped", "warnings"), done.names(t))
@@ -77,6 +78,7 @@ func TestDoctorKeepsNamesAndStatuses(t *testing.T) {
 }
 
 func TestDoctorExitsWithThreeWhenACheckFailed(t *testing.T) {
+	t.Parallel()
 	_, _, do := doctorFixture(t)
 	failed := do(3, nil, "--json", "--topic", "absent.topic")
 	var document doctorDocument
@@ -88,6 +90,7 @@ func TestDoctorExitsWithThreeWhenACheckFailed(t *testing.T) {
 }
 
 func TestDoctorExitsWithSevenWhenAServiceIsAwayAndChecksTheOther(t *testing.T) {
+	t.Parallel()
 	dsn, topic, do := doctorFixture(t)
 	away := readdressed(t, dsn, func(u *url.URL) { u.Host = "127.0.0.1:1" })
 	var document doctorDocument
@@ -103,6 +106,7 @@ func TestDoctorExitsWithSevenWhenAServiceIsAwayAndChecksTheOther(t *testing.T) {
 }
 
 func TestDoctorRefusesWhatItDoesNotUnderstand(t *testing.T) {
+	t.Parallel()
 	dsn, _, do := doctorFixture(t)
 	do(2, nil, "--for", "everything")
 	do(2, nil, "--topic", "no/topic")
@@ -114,6 +118,7 @@ func TestDoctorRefusesWhatItDoesNotUnderstand(t *testing.T) {
 }
 
 func TestCommandsNameAnEncodingAndEmptiedTables(t *testing.T) {
+	t.Parallel()
 	dsn := testkit.DSNWithEncoding(t, "LATIN1")
 	do := func(args ...string) result {
 		return run(t, command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn, "MILLRACE_KAFKA_BROKERS=" + strings.Join(testkit.Kafka(t), ",")}, args...))

@@ -19,6 +19,7 @@ import (
 const nobodyThere = "MILLRACE_DATABASE_URL=postgres://nobody@127.0.0.1:1/none"
 
 func TestWrongCommandLinesNameTheFlagBeforeAnythingIsConnected(t *testing.T) {
+	t.Parallel()
 	payload := savedFile(t, `{}`)
 	for message, args := range map[string][]string{
 		"--reason is missing":             {"dlq", "replay", "e"},
@@ -47,6 +48,7 @@ func TestWrongCommandLinesNameTheFlagBeforeAnythingIsConnected(t *testing.T) {
 
 // An unset shell variable, such as "$TOPIC", gives an empty flag. That must not select all events.
 func TestAFlagThatIsThereWithoutAValuePicksNothing(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		flag string
 		args []string
@@ -67,6 +69,7 @@ func TestAFlagThatIsThereWithoutAValuePicksNothing(t *testing.T) {
 }
 
 func TestAValueThatDoesNotExistIsRefusedWithItsFlagWhereverItCanBeGiven(t *testing.T) {
+	t.Parallel()
 	_, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
 	for _, args := range [][]string{
@@ -85,6 +88,7 @@ func TestAValueThatDoesNotExistIsRefusedWithItsFlagWhereverItCanBeGiven(t *testi
 }
 
 func TestADryRunOfACorrectionIsRefusedATakenVersion(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
 	line, payload := filepath.Join(t.TempDir(), "line"), filepath.Join(t.TempDir(), "payload")
@@ -118,6 +122,7 @@ func TestADryRunOfACorrectionIsRefusedATakenVersion(t *testing.T) {
 }
 
 func TestATraceSaysWhyAReplayLeftAnEventOut(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
 	bury(t, db, "billing", "e-1")
@@ -137,6 +142,7 @@ const (
 
 // No flag takes a secret: --database-url, which may hold a password, says so when it does.
 func TestNoFlagIsForASecret(t *testing.T) {
+	t.Parallel()
 	done := run(t, command(t, millrace, nil, "migrate", "status", "--database-url", "postgres://a:"+canary+"@127.0.0.1:1/x"))
 	require.Contains(t, done.stderr, "MILLRACE_DATABASE_URL_FILE")
 	require.NotContains(t, done.stderr, canary)

@@ -50,6 +50,7 @@ func reconcilable(t *testing.T) (db *sql.DB, dsn string, reconcile func(code int
 }
 
 func TestReconcileWithoutKafka(t *testing.T) {
+	t.Parallel()
 	for _, broker := range []string{"postgres", "other"} {
 		t.Run(broker, func(t *testing.T) {
 			db, dsn := testkit.MigratedDatabase(t)
@@ -90,6 +91,7 @@ func receiptsWithoutRecords(t *testing.T, db *sql.DB, events ...string) (topic s
 }
 
 func TestRunReconcilesAndShowsWhatItFound(t *testing.T) {
+	t.Parallel()
 	db, dsn, _ := reconcilable(t)
 	testkit.Exec(t, db, "delete from millrace.outbox where event_id = 'c'")
 	r := startRelayOn(t, dsn, "", "--roles", "reconcile")
@@ -123,6 +125,7 @@ type repairDocument struct {
 }
 
 func TestReconcileRepairSendsWhatIsMissingAndOnlyWhatWasConfirmed(t *testing.T) {
+	t.Parallel()
 	db, _, reconcile := reconcilable(t)
 	receiptsWithoutRecords(t, db, "d", "e")
 	reconcile(5, "repair", "--dry-run")

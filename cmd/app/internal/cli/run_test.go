@@ -169,6 +169,7 @@ func TestRunRelaysAndTellsHowItIsDoing(t *testing.T) {
 
 // Stopping the command while it waits for PostgreSQL is not a connection failure.
 func TestRunStoppedWhileItStartsEndsCleanly(t *testing.T) {
+	t.Parallel()
 	for signal, code := range map[syscall.Signal]int{syscall.SIGTERM: 0, syscall.SIGINT: 130} {
 		silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 		require.NoError(t, err)
@@ -203,6 +204,7 @@ func TestRunIsReadyButDegradedWithoutItsWakeUps(t *testing.T) {
 
 // During a Kafka outage the process must wait, and must not be killed as unhealthy.
 func TestRunIsNotReadyWithoutKafkaAndStaysAlive(t *testing.T) {
+	t.Parallel()
 	_, dsn := testkit.MigratedDatabase(t)
 	brokers, err := kfake.NewCluster(kfake.NumBrokers(1))
 	require.NoError(t, err)
@@ -219,6 +221,7 @@ func TestRunIsNotReadyWithoutKafkaAndStaysAlive(t *testing.T) {
 }
 
 func TestConnectionsBeyondTheLimitWaitForAPlace(t *testing.T) {
+	t.Parallel()
 	address, end, err := cli.Serve(t.Context(), "127.0.0.1:0", http.NotFoundHandler())
 	require.NoError(t, err)
 	var silent []net.Conn
@@ -344,6 +347,7 @@ func file(t *testing.T, path string) string {
 }
 
 func TestMetricsAreThoseThatAreDocumented(t *testing.T) {
+	t.Parallel()
 	var documented []string
 	for _, row := range documentedMetric.FindAllStringSubmatch(file(t, "docs/reference/metrics.md"), -1) {
 		labels := strings.Split(row[2], ",")
@@ -355,6 +359,7 @@ func TestMetricsAreThoseThatAreDocumented(t *testing.T) {
 
 // An alert on a metric that is not exported never fires. An alert without a runbook entry does not help the operator.
 func TestAlertsUseExportedMetricsAndHaveARunbook(t *testing.T) {
+	t.Parallel()
 	rules, runbook := file(t, "deploy/prometheus/millrace.rules.yml"), file(t, "docs/production/alerts.md")
 	var names []string
 	for _, row := range exported(t) {

@@ -10,6 +10,7 @@ import (
 )
 
 func TestAnOperatorSeesRefillsAndDismissesSkippedEvents(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, event_type, payload) values ('kept', 'orders', 'refunded', '{}');
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
@@ -49,6 +50,7 @@ func TestAnOperatorSeesRefillsAndDismissesSkippedEvents(t *testing.T) {
 }
 
 func TestDeadLetterCommandsTakeNoSkipForAnEffect(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version, partition_key)
 		values ('v1', 'orders', 'order', '7', 1, '7'), ('v2', 'orders', 'order', '7', 2, '7');
@@ -68,6 +70,7 @@ func TestDeadLetterCommandsTakeNoSkipForAnEffect(t *testing.T) {
 }
 
 func TestForgetTopicRefusesATopicInUse(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('unsent', 'orders')")
 	do := operate(t, testkit.As(t, dsn, migrations.Retention))

@@ -33,6 +33,7 @@ func cluster(t *testing.T, options ...kfake.Opt) (*kfake.Cluster, *patient) {
 }
 
 func TestReplicationIsJudgedByWhatOneLostBrokerDoes(t *testing.T) {
+	t.Parallel()
 	_, p := cluster(t, kfake.NumBrokers(3))
 	admin := kadm.NewClient(p.services.Kafka)
 	for _, c := range []struct {
@@ -58,6 +59,7 @@ func TestReplicationIsJudgedByWhatOneLostBrokerDoes(t *testing.T) {
 }
 
 func TestTheRelaysLimitIsComparedWithTheTopics(t *testing.T) {
+	t.Parallel()
 	_, p := cluster(t, kfake.SeedTopics(1, "orders"))
 	p.config.Topics = []string{"orders"}
 	const name = "topic.max_message_bytes:orders"
@@ -74,6 +76,7 @@ func TestTheRelaysLimitIsComparedWithTheTopics(t *testing.T) {
 
 // The embedded broker does not know the setting.
 func TestTopicsThatMakeThemselvesAreWarnedOf(t *testing.T) {
+	t.Parallel()
 	const name = "broker.auto_create_topics"
 	c, p := cluster(t, kfake.NumBrokers(1))
 	require.Equal(t, doctor.Skipped, p.examine()[name].Status)
@@ -98,6 +101,7 @@ func TestTopicsThatMakeThemselvesAreWarnedOf(t *testing.T) {
 }
 
 func TestAUserWithoutRightsIsToldWhichOnes(t *testing.T) {
+	t.Parallel()
 	c, p := cluster(t, kfake.SeedTopics(1, "orders"))
 	p.config.Topics = []string{"orders"}
 	c.ControlKey(int16(kmsg.InitProducerID), func(request kmsg.Request) (kmsg.Response, error, bool) {
@@ -124,6 +128,7 @@ func TestAUserWithoutRightsIsToldWhichOnes(t *testing.T) {
 }
 
 func TestWhatDoesNotAnswerIsSkippedAndHidesNothing(t *testing.T) {
+	t.Parallel()
 	c, p := cluster(t, kfake.SeedTopics(1, "orders"))
 	p.config.Topics, p.config.Timeout = []string{"orders"}, 200*time.Millisecond
 	released := make(chan struct{})
@@ -151,6 +156,7 @@ func TestWhatDoesNotAnswerIsSkippedAndHidesNothing(t *testing.T) {
 
 // The checks' statements about producer and consumer must match the requests that they really send.
 func TestProducerAndConsumerDoWhatIsSaidOfThem(t *testing.T) {
+	t.Parallel()
 	c, p := cluster(t, kfake.SeedTopics(1, "orders"))
 	var mu sync.Mutex
 	var acks, isolation []int
@@ -248,6 +254,7 @@ func TestAnEmptyCleanupPolicyKeepsRecordsForever(t *testing.T) {
 }
 
 func TestTheWindowMustCoverATopicThatOnlyAnotherServiceWrites(t *testing.T) {
+	t.Parallel()
 	p := newPatient(t)
 	p.alter("retention.ms", "2592000000")
 	p.config.Topics = nil
@@ -259,6 +266,7 @@ func TestTheWindowMustCoverATopicThatOnlyAnotherServiceWrites(t *testing.T) {
 }
 
 func TestSettingsThatLoseAcknowledgedEventsAreNamed(t *testing.T) {
+	t.Parallel()
 	const name = "topic.durability:orders"
 	safe := map[string]string{"unclean.leader.election.enable": "false", "retention.bytes": "-1", "cleanup.policy": "delete"}
 	require.Equal(t, doctor.OK, withTopic(t, safe, 0)[name].Status)

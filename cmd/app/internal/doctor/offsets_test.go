@@ -23,6 +23,7 @@ func TestABrokerWithoutTopicIDsIsWarnedOf(t *testing.T) {
 }
 
 func TestConsumerWithoutAProcessIsWarnedOfUnlessItIsPaused(t *testing.T) {
+	t.Parallel()
 	p, group := newPatient(t), testkit.Group(t)
 	p.role(doctor.ForRelay)
 	testkit.Commit(t, group, p.topic, 0)
@@ -37,6 +38,7 @@ func TestConsumerWithoutAProcessIsWarnedOfUnlessItIsPaused(t *testing.T) {
 }
 
 func TestADeadMemberIsNamed(t *testing.T) {
+	t.Parallel()
 	p, group := newPatient(t), testkit.Group(t)
 	p.role(doctor.ForRelay)
 	testkit.Commit(t, group, p.topic, 0)

@@ -12,6 +12,7 @@ import (
 )
 
 func TestWithoutTheAnchorsFunctionsARelayFails(t *testing.T) {
+	t.Parallel()
 	p := newPatient(t)
 	role := p.role(doctor.ForRelay)
 	before := p.examine()
@@ -25,6 +26,7 @@ func TestWithoutTheAnchorsFunctionsARelayFails(t *testing.T) {
 }
 
 func TestTheOwnerIsWarnedOf(t *testing.T) {
+	t.Parallel()
 	p := newPatient(t)
 	role := p.role(doctor.ForRelay)
 	before := p.examine()

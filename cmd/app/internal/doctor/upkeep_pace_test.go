@@ -13,6 +13,7 @@ import (
 )
 
 func TestUpkeepThatFallsBehindIsWarnedOf(t *testing.T) {
+	t.Parallel()
 	db := testkit.Migrated(t)
 	pace := func(status doctor.Status, detail string) {
 		t.Helper()

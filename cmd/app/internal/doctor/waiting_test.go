@@ -24,6 +24,7 @@ func checkAsRelay(t *testing.T, dsn, name string) string {
 }
 
 func TestDeadLettersAreAWarning(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers)
 		select case when n > 7 then 'mail' else 'billing' end, n, 'dead', 'orders', '', '{}' from generate_series(1, 177) n`)
@@ -31,6 +32,7 @@ func TestDeadLettersAreAWarning(t *testing.T) {
 }
 
 func TestAnOverdueSeriesIsAWarning(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, `insert into millrace.outbox_series (topic, event_type, key, next_at)
 		values ('days', 'day.ended', 'nightly', now() - interval '3 days'), ('days', 'hour.ended', 'hourly', now())`)
@@ -38,6 +40,7 @@ func TestAnOverdueSeriesIsAWarning(t *testing.T) {
 }
 
 func TestAnInvalidIndexIsAWarning(t *testing.T) {
+	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	_, err := db.ExecContext(t.Context(), "create unique index concurrently shard_ccnew on millrace.outbox_shard (frontier_position)")
 	require.Error(t, err)
