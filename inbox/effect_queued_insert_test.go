@@ -173,7 +173,6 @@ func (e explosive) pointer() *explosive { return &e }
 
 func TestWhatCannotBeQueuedIsRefusedAtOnce(t *testing.T) {
 	t.Parallel()
-	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		r := newQueueRig(t, name, inbox.BatchConfig{})
 		var late context.Context
