@@ -31,9 +31,11 @@ func TestEveryPageFits(t *testing.T) {
 	s := openShop(t, brokers, "orders", "billing", "shipping")
 	for n := range 300 {
 		s.place(strconv.Itoa(4400+n), "EUR")
+		if placed := n + 1; placed%10 == 0 { // each order needs a receipt below, and only neighbours may share one
+			s.await(placed, "millrace.outbox_status where sent_at is not null")
+		}
 	}
 	s.await(600, "millrace.inbox")
-	s.await(300, "millrace.outbox_status where sent_at is not null") // a consumer can be quicker than the receipt
 	// The orders are spread over the last hour, with an outage of eight minutes, so that the charts have a shape.
 	s.exec(`update millrace.outbox set created_at = now() - interval '11.5 seconds' * greatest(0, 300 - position + 9 * sin(position / 19.0));
 		update millrace.outbox_receipt_batch b

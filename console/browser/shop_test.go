@@ -58,8 +58,10 @@ func openShop(t *testing.T, brokers []string, topic, billing string, others ...s
 	s := &shop{t: t, db: testkit.Migrated(t), topic: topic, billing: billing}
 	testkit.MakeTopic(t, brokers, topic+".dlq", 1)
 	s.exec("create table invoice (number text, currency text)")
+	config := pipeline.Config{Brokers: brokers}
+	config.Forwarder.Outbox.Name = "shop-1" // the default would put this machine's name into the pictures
 	var err error
-	s.pipeline, err = pipeline.New(s.db, pipeline.Config{Brokers: brokers}, nil)
+	s.pipeline, err = pipeline.New(s.db, config, nil)
 	require.NoError(t, err)
 	require.NoError(t, s.pipeline.Handle(billing, topic, handlers.JSON(s.bill)))
 	for _, name := range others {
