@@ -14,15 +14,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
 //go:embed sql/broker_topics.sql
 var brokerTopicsSQL string
-
-// deadLetterSuffix makes the default name of a topic for dead-letter records.
-const deadLetterSuffix = ".dlq"
 
 // kafkaTopic is a topic that Kafka has.
 type kafkaTopic struct {
@@ -50,7 +48,7 @@ func (s *kafkaSwitching) survey(ctx context.Context) error {
 		return err
 	}
 	for _, c := range s.result.Consumers {
-		dead := c.Topic + deadLetterSuffix
+		dead := header.DeadLetterTopic(c.Topic)
 		topics = append(topics, c.Topic, dead)
 		if !c.Forgotten && !slices.Contains(s.result.DeadLetterTopics, dead) {
 			s.result.DeadLetterTopics = append(s.result.DeadLetterTopics, dead)
@@ -117,7 +115,7 @@ func (s *kafkaSwitching) advice() (all []string) {
 		if s.topics[c.Topic].used && !slices.Contains(used, c.Topic) {
 			used = append(used, c.Topic)
 		}
-		if dead := c.Topic + deadLetterSuffix; !c.Forgotten && s.lacks(dead) && !slices.Contains(absent, dead) {
+		if dead := header.DeadLetterTopic(c.Topic); !c.Forgotten && s.lacks(dead) && !slices.Contains(absent, dead) {
 			absent = append(absent, dead)
 		}
 		if c.Unread > 0 && !c.holdsSwitch() {

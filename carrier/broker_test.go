@@ -2,6 +2,7 @@ package carrier_test
 
 import (
 	"database/sql"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -81,6 +82,18 @@ func TestADryRunAdvisesAndChangesNothing(t *testing.T) {
 		require.Contains(t, switched.Remains[n], want)
 	}
 	require.Equal(t, carrier.BrokerPostgres, testkit.Scan[string](t, db, "select millrace.broker()"))
+}
+
+func TestALongTopicGetsADeadLetterTopicThatKafkaAccepts(t *testing.T) {
+	t.Parallel()
+	db, _, config := onPostgres(t)
+	testkit.Exec(t, db, readingSQL, "mail", strings.Repeat("a", 249))
+
+	config.DryRun = true
+	switched, err := carrier.SwitchToKafka(t.Context(), db, config, inbox.By{})
+	require.ErrorIs(t, err, carrier.ErrBrokerStays, "Kafka lacks the topic")
+	require.Len(t, switched.DeadLetterTopics, 1)
+	require.Regexp(t, `^a{200}\.[0-9a-f]{8}\.dlq$`, switched.DeadLetterTopics[0])
 }
 
 func TestOnlyOneSwitchToKafkaCounts(t *testing.T) {

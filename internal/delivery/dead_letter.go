@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 )
 
 const notCopied = "Cannot copy a dead letter to its topic; the inbox still has it"
@@ -35,7 +37,7 @@ func (k *Keeper) bury(d *Delivery, cause error) (err error) {
 		if k.Publisher == nil {
 			return nil
 		}
-		topic := k.topic(e.Delivery.Topic)
+		topic := cmp.Or(k.Topic, header.DeadLetterTopic(e.Delivery.Topic))
 		if k.store != nil && k.feedsItself(e) {
 			k.Logger.Error(notCopied, errFeedsItself, logFields(e, watermill.LogFields{"topic": topic}))
 			return nil
@@ -117,28 +119,4 @@ func (k *Keeper) publish(ctx context.Context, tx *sql.Tx, topic string, record *
 // send turns a panic of Publisher into an error.
 func (k *Keeper) send(topic string, record *message.Message) error {
 	return Recover(record, func(record *message.Message) error { return k.Publisher.Publish(topic, record) })
-}
-
-const (
-	deadLetterSuffix   = ".dlq"
-	maxTopicPrefix     = 200
-	legalTopicAlphabet = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
-)
-
-// topic returns the dead-letter topic for source. A derived name must be valid in Kafka, or the dead letter could never be
-// written.
-func (k *Keeper) topic(source string) string {
-	if k.Topic != "" {
-		return k.Topic
-	}
-	if topic := source + deadLetterSuffix; source != "" && event.ValidateTopic(topic) == nil {
-		return topic
-	}
-	legal := strings.Map(func(r rune) rune {
-		if strings.ContainsRune(legalTopicAlphabet, r) {
-			return r
-		}
-		return '_'
-	}, source)
-	return legal[:min(len(legal), maxTopicPrefix)] + "." + digest(source)[:8] + deadLetterSuffix
 }

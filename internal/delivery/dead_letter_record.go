@@ -87,7 +87,7 @@ func (k *Keeper) record(d *Delivery, e inbox.Event, death inbox.Death, deaths in
 func DeadLetterID(consumer, eventID string, deaths int) string {
 	id := fmt.Sprintf("dlq:%s:%s:%d", consumer, eventID, deaths)
 	if len(id) > event.MaxIDLength {
-		id = fmt.Sprintf("dlq:%s:%s:%d", consumer, digest(eventID), deaths)
+		id = fmt.Sprintf("dlq:%s:%s:%d", consumer, header.Digest(eventID), deaths)
 	}
 	return id
 }

@@ -155,5 +155,5 @@ func (f *followUps) complete(topic string, msg *message.Message) {
 
 // producedID derives an event_id. Never change the result, because it must be the same after an upgrade.
 func producedID(parts ...string) string {
-	return uuid.NewSHA1(producedIDs, []byte(digest(parts...))).String()
+	return uuid.NewSHA1(producedIDs, []byte(header.Digest(parts...))).String()
 }

@@ -3,9 +3,6 @@ package delivery
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"maps"
@@ -120,7 +117,7 @@ func (d *Delivery) stored(cause error) inbox.Event {
 	e := d.event
 	switch {
 	case errors.Is(cause, inbox.ErrPayloadMismatch):
-		e.ID = "mismatch:" + digest(e.ID, string(e.Payload))
+		e.ID = "mismatch:" + header.Digest(e.ID, string(e.Payload))
 	case d.badID == nil:
 	case e.HasDelivery:
 		e.ID = event.DeriveID(e.Delivery, e.Payload)
@@ -129,7 +126,7 @@ func (d *Delivery) stored(cause error) inbox.Event {
 		for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
 			parts = append(parts, name, e.Headers[name])
 		}
-		e.ID = "unidentified:" + digest(parts...)
+		e.ID = "unidentified:" + header.Digest(parts...)
 	}
 	return e
 }
@@ -149,17 +146,6 @@ func offersID(msg *message.Message) bool {
 	_, binaryMode := msg.Metadata["ce_specversion"]
 	structuredMode := strings.Contains(strings.ToLower(msg.Metadata["content-type"]), "application/cloudevents")
 	return msg.UUID != msg.Metadata[event.IDKey] || binaryMode || structuredMode
-}
-
-func digest(parts ...string) string {
-	h := sha256.New()
-	for _, part := range parts {
-		var n [8]byte
-		binary.BigEndian.PutUint64(n[:], uint64(len(part)))
-		h.Write(n[:])
-		h.Write([]byte(part))
-	}
-	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
 // watched names the event for package activity.

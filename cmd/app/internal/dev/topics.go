@@ -18,8 +18,8 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
@@ -27,10 +27,7 @@ import (
 //go:embed sql/topics.sql
 var topicsSQL string
 
-const (
-	topicsPause = 200 * time.Millisecond
-	deadLetters = ".dlq"
-)
+const topicsPause = 200 * time.Millisecond
 
 // topics creates the topics that appear in the outbox. So a program needs no setting for development that it must not have in production.
 type topics struct {
@@ -72,8 +69,8 @@ func (t *topics) createNew(ctx context.Context) error {
 	var errs []error
 	for _, name := range names {
 		errs = append(errs, t.create(ctx, name))
-		if !strings.HasSuffix(name, deadLetters) && len(name+deadLetters) <= event.MaxTopicLength {
-			errs = append(errs, t.create(ctx, name+deadLetters))
+		if !strings.HasSuffix(name, header.DeadLetterSuffix) {
+			errs = append(errs, t.create(ctx, header.DeadLetterTopic(name)))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {

@@ -1,0 +1,30 @@
+package header
+
+import (
+	"strings"
+
+	"github.com/millrace-go/millrace/event"
+)
+
+// DeadLetterSuffix ends each result of [DeadLetterTopic].
+const DeadLetterSuffix = ".dlq"
+
+const (
+	maxTopicPrefix     = 200
+	legalTopicAlphabet = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
+)
+
+// DeadLetterTopic returns the default topic for the dead-letter records of source. The name must be valid in Kafka, or a dead letter
+// could never be written.
+func DeadLetterTopic(source string) string {
+	if topic := source + DeadLetterSuffix; source != "" && event.ValidateTopic(topic) == nil {
+		return topic
+	}
+	legal := strings.Map(func(r rune) rune {
+		if strings.ContainsRune(legalTopicAlphabet, r) {
+			return r
+		}
+		return '_'
+	}, source)
+	return legal[:min(len(legal), maxTopicPrefix)] + "." + Digest(source)[:8] + DeadLetterSuffix
+}
