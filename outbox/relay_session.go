@@ -256,7 +256,8 @@ func (x *session) take(u update) {
 		x.reads.at = time.Time{}
 		x.claims++
 		x.engine.Version = 0 // an operator may have changed their parked rows since the claim read them
-		x.sub.logger.Info("Claimed shards", watermill.LogFields{"claimed": len(u.claims), "owned": len(x.engine.Owned())})
+		x.sub.logger.Info("Claimed shards: this relay sends the events in these parts of the outbox",
+			watermill.LogFields{"claimed": len(u.claims), "owned": len(x.engine.Owned())})
 	}
 	if owned := x.engine.Owned(); !x.once && len(owned) > u.share {
 		for _, s := range owned[u.share:] {

@@ -62,8 +62,6 @@ func (q quiet) Info(text string, fields watermill.LogFields) {
 		"Closing router", "Subscriber stopped", "Waiting for messages", "All messages processed", "Router closed",
 		"Subscribed", "Unsubscribed", "Reconciliation is running":
 		q.Debug(text, fields)
-	case "Claimed shards": // a service's author has configured no shards, and may not know the word
-		q.LoggerAdapter.Info(text+": this relay sends the events in these parts of the outbox", fields)
 	default:
 		q.LoggerAdapter.Info(text, fields)
 	}
