@@ -120,7 +120,9 @@ func (r results) show(out io.Writer) error {
 		row(one.Contender, one.Events, math.Round(one.EventsPerSecond), fmt.Sprintf("%.4f", one.LimitRatio), times,
 			fmt.Sprintf("%.0f", one.CPUPerEvent), fmt.Sprintf("%.0f", one.RSSMiB), one.Lost, one.Duplicated, one.Reordered)
 	}
-	_ = t.Flush()
+	if err := t.Flush(); err != nil {
+		return err
+	}
 	_, _ = fmt.Fprintf(&w, `
 %d runs in turns: medians, the largest memory, the sum of what went wrong. %d bytes of JSON, %d aggregates, %d partitions.
 Rates are from the first append to the last by the broker's clock; CPU is of the relay's process, its start included.

@@ -113,14 +113,13 @@ func ExampleWatch() {
 }
 
 // lostEvent returns a ledger whose outbox has a receipt for the event "order-4711", while the topic is empty.
-func lostEvent(db *sql.DB, topic string) (l *ledger.Ledger) {
+func lostEvent(db *sql.DB, topic string) *ledger.Ledger {
 	_, err := db.Exec(`with e as (insert into millrace.outbox (event_id, topic, payload) values ('order-4711', $1, '{}') returning *)
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		select shard, position >> 10, array[position], '{0}', '{0}', '{1}', 1 from e`, topic)
 	check(err)
-	if l, err = ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}}}, nil); err != nil {
-		panic(err)
-	}
+	l, err := ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: []string{os.Getenv("KAFKA_BROKER")}}}, nil)
+	check(err)
 	return l
 }
 
