@@ -40,7 +40,7 @@ func TestRowsReadPastTheTimeLimitEndAndFreeTheConnection(t *testing.T) {
 }
 
 // The ways take turns, so that a busy machine slows all alike. The log has the client's median processor time.
-func TestPgxNeedsAsManyRoundTripsAsDatabaseSQL(t *testing.T) {
+func TestPgxNeedsNoMoreRoundTripsThanDatabaseSQL(t *testing.T) {
 	const rounds, each = 7, 200
 	s, w, ctx := newShop(t), &wire{}, t.Context()
 	s.connect(s.dsn+"&pool_max_conns=1", w)
