@@ -33,8 +33,8 @@ func (m *merged) Value(key any) any {
 }
 
 // An adopter's router: the stock subscriber, records of a plain producer without any header, and our middleware.
+// This test is not parallel, because it clears the process's cache of context keys.
 func TestRecordsOfAPlainProducerThroughTheStockSubscriberAreNotOneEvent(t *testing.T) {
-	t.Parallel()
 	r := newRig(t)
 	brokers, topic := testkit.Kafka(t), testkit.Topic(t, 2)
 	client := testkit.ClientOn(t, brokers, kgo.RecordPartitioner(kgo.ManualPartitioner()))

@@ -41,7 +41,7 @@ var (
 	columnSource   = regexp.MustCompile(`(?m)^((?:  -- .*\n)*) {1,2}(?:add column (?:if not exists )?)?(\w+) .*?( -- .*)?$`)
 	functionSource = regexp.MustCompile(`(?m)^((?:--.*\n)*)create (?:or replace )?function (\w+)`)
 
-	// What PostgreSQL prints in another style than the migrations.
+	// These patterns match text that PostgreSQL prints in another style than the migrations.
 	quotedOrWord = regexp.MustCompile(`'[^']*'|"[^"]*"|\b[A-Z]+\b`)
 	anyOfArray   = regexp.MustCompile(`= any \(array\[([^]]*)\]\)`)
 

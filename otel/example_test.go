@@ -40,7 +40,7 @@ func printing() (*sdktrace.TracerProvider, func()) {
 	}
 }
 
-// On your own router, give the Tracer to the outbox, the relay and the middleware.
+// On your own router, give the Tracer to the outbox, the relay and the middleware. This example needs an empty outbox.
 func ExampleNewTracer() {
 	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
 	check(err)

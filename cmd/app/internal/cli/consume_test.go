@@ -126,8 +126,8 @@ func minutesAgo(t *testing.T, topic string, n int) {
 	}
 }
 
+// This test is not parallel, because it reads every group of the shared broker.
 func TestLagSaysHowFarGroupsAre(t *testing.T) {
-	t.Parallel()
 	topic, other := testkit.Topic(t, 1), testkit.Topic(t, 1)
 	behind, done, elsewhere := testkit.Group(t), testkit.Group(t), testkit.Group(t)
 	minutesAgo(t, topic, 10)

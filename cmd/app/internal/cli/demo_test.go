@@ -41,8 +41,8 @@ func demo(t *testing.T, name string, args ...string) *exec.Cmd {
 }
 
 // A user's cluster may have real consumer groups with the order service's names.
+// This test is not parallel, because it lists every group of the shared broker.
 func TestDemoLeavesOtherConsumerGroupsAlone(t *testing.T) {
-	t.Parallel()
 	admin := testkit.Admin(t)
 	topic := testkit.Topic(t, 1)
 	names := []string{orders.ProjectionConsumer, orders.NotificationConsumer}
