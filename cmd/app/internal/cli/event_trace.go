@@ -30,7 +30,7 @@ peer that does not answer is shown as unknown.
 
 To trace an order or another aggregate, first list its events with "event search --aggregate ID".
 
-Exit codes: 5 no such event or several, 7 it was not found and a peer is unknown.`, peers.MaxFollowed, peers.MaxHops),
+Exit codes: 5 the id matches no event or is the start of several ids, 7 it was not found and a peer is unknown.`, peers.MaxFollowed, peers.MaxHops),
 		Args: command.ExactArgs(1),
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, args []string) (err error) {
 			if timeout <= 0 {
