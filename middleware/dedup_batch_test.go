@@ -89,7 +89,7 @@ func TestALostAnswerToTheCommitOfABatchAcknowledgesNobody(t *testing.T) {
 			p, dsn := newProxy(t, r.dsn)
 			var calls, duplicates atomicCounter
 			handle := middleware.Dedup{
-				DB: testkit.Open(t, driver, dsn), Consumer: "projection", Batch: 4, BatchWait: 50 * time.Millisecond,
+				DB: testkit.Open(t, driver, dsn), Consumer: "projection", Batch: 4, BatchWait: time.Hour,
 				OnDuplicate: func(*message.Message) { duplicates.add() },
 			}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				if calls.add() == 4 {
