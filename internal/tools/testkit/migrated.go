@@ -50,20 +50,20 @@ var migratedTemplate = sync.OnceValues(func() (string, error) {
 		return name, err
 	}
 	draft := name + "-" + uuid.NewString()[:8]
-	if err := execute(server, "create database "+pq.QuoteIdentifier(draft)); err != nil {
+	if err := onServer("create database "+pq.QuoteIdentifier(draft)); err != nil {
 		return "", err
 	}
 	if err := migrate(server, draft); err != nil {
 		return "", err
 	}
-	renameErr := execute(server, fmt.Sprintf("alter database %s rename to %s", pq.QuoteIdentifier(draft), pq.QuoteIdentifier(name)))
+	renameErr := onServer(fmt.Sprintf("alter database %s rename to %s", pq.QuoteIdentifier(draft), pq.QuoteIdentifier(name)))
 	if renameErr == nil {
 		return name, nil
 	}
 	if exists, err = databaseExists(server, name); err != nil || !exists {
 		return "", errors.Join(renameErr, err)
 	}
-	return name, execute(server, "drop database "+pq.QuoteIdentifier(draft))
+	return name, onServer("drop database "+pq.QuoteIdentifier(draft))
 })
 
 func databaseExists(server, name string) (bool, error) {

@@ -63,9 +63,9 @@ func copyOf(t testing.TB, template string, options ...string) string {
 	options = append(options, strategy)
 	name := uniqueName(t, "test", 63)
 	quoted := pq.QuoteIdentifier(name)
-	require.NoError(t, execute(server, fmt.Sprintf("create database %s template %s %s", quoted, pq.QuoteIdentifier(template), strings.Join(options, " "))))
+	require.NoError(t, onServer(fmt.Sprintf("create database %s template %s %s", quoted, pq.QuoteIdentifier(template), strings.Join(options, " "))))
 	t.Cleanup(func() {
-		require.NoError(t, execute(server, fmt.Sprintf("drop database if exists %s with (force)", quoted)))
+		require.NoError(t, onServer(fmt.Sprintf("drop database if exists %s with (force)", quoted)))
 	})
 	dsn, err := url.Parse(server)
 	require.NoError(t, err, "MILLRACE_TEST_DATABASE_URL must be a URL")
