@@ -50,7 +50,7 @@ var migratedTemplate = sync.OnceValues(func() (string, error) {
 		return name, err
 	}
 	draft := name + "-" + uuid.NewString()[:8]
-	if err := onServer("create database "+pq.QuoteIdentifier(draft)); err != nil {
+	if err := onServer("create database " + pq.QuoteIdentifier(draft)); err != nil {
 		return "", err
 	}
 	if err := migrate(server, draft); err != nil {
@@ -63,7 +63,7 @@ var migratedTemplate = sync.OnceValues(func() (string, error) {
 	if exists, err = databaseExists(server, name); err != nil || !exists {
 		return "", errors.Join(renameErr, err)
 	}
-	return name, onServer("drop database "+pq.QuoteIdentifier(draft))
+	return name, onServer("drop database " + pq.QuoteIdentifier(draft))
 })
 
 func databaseExists(server, name string) (bool, error) {
