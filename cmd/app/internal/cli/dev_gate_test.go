@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -16,6 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -50,11 +53,12 @@ func TestDevAloneServesAMigratedDatabaseAndCreatesTopicsUntilItIsStopped(t *test
 	require.Equal(t, http.StatusOK, page.StatusCode)
 
 	db := testkit.Open(t, "pgx", addresses.DatabaseURL)
-	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e', 'deposits')")
+	longest := strings.Repeat("a", event.MaxTopicLength)
+	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e', 'deposits'), ('f', $1)", longest)
 	client := testkit.ClientOn(t, addresses.KafkaBrokers, kgo.MetadataMinAge(10*time.Millisecond))
 	require.Eventually(t, func() bool {
 		topics, err := kadm.NewClient(client).ListTopics(t.Context())
-		return err == nil && topics.Has("deposits") && topics.Has("deposits.dlq")
+		return err == nil && topics.Has("deposits") && topics.Has("deposits.dlq") && topics.Has(header.DeadLetterTopic(longest))
 	}, time.Minute, 20*time.Millisecond)
 
 	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
