@@ -6,14 +6,12 @@ import (
 	"errors"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -76,10 +74,7 @@ func failoverSlot(t *testing.T, s *shop) {
 
 func (s *shop) limit(topic string, bytes int) {
 	s.t.Helper()
-	admin := kadm.NewClient(s.producer)
-	altered, err := admin.AlterTopicConfigs(s.t.Context(), []kadm.AlterConfig{{Name: "max.message.bytes", Value: new(strconv.Itoa(bytes))}}, topic)
-	require.NoError(s.t, err)
-	require.NoError(s.t, altered[0].Err)
+	testkit.AlterTopic(s.t, s.kafka.Brokers, topic, "max.message.bytes", strconv.Itoa(bytes))
 }
 
 func sizeAdvised(t *testing.T, s *shop) {
@@ -90,10 +85,10 @@ func sizeAdvised(t *testing.T, s *shop) {
 	dry.DryRun = true
 	advises := func(text string) {
 		t.Helper()
-		require.Eventually(t, func() bool { // a broker applies a setting after its answer
-			planned, err := carrier.Switch(t.Context(), s.db, dry, by)
-			return err == nil && len(planned.Remains) > 0 && strings.Contains(planned.Remains[0], text)
-		}, patience, tick, text)
+		planned, err := carrier.Switch(t.Context(), s.db, dry, by)
+		require.NoError(t, err)
+		require.NotEmpty(t, planned.Remains)
+		require.Contains(t, planned.Remains[0], text)
 	}
 	s.limit(other, 5_000_000)
 	advises("offsets") // the lowest limit is the default
@@ -115,8 +110,7 @@ func addedPartitions(t *testing.T, s *shop) {
 	s.carryOnce()
 	s.awaitCount(3, "select coalesce(max(partitions), 0) from millrace.outbox_topic")
 
-	grown, err := kadm.NewClient(s.producer).UpdatePartitions(t.Context(), 4, s.topic)
-	require.NoError(t, errors.Join(err, grown.Error()))
+	testkit.GrowTopic(t, s.kafka.Brokers, s.topic, 4)
 	require.Eventually(t, func() bool {
 		return slices.ContainsFunc(log.Captured()[watermill.ErrorLogLevel], func(line watermill.CapturedMessage) bool {
 			return errors.Is(line.Err, outbox.ErrPartitionsChanged)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -114,20 +113,7 @@ func aggregateOf(order string, attributes ...event.Attribute) []*message.Message
 }
 
 func (s *system) limitTopic(bytes string) {
-	s.administer(func(ctx context.Context, admin *kadm.Client) error {
-		_, err := admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "max.message.bytes", Value: &bytes}}, s.topic)
-		return err
-	})
-	s.await(func() (applies bool) { // a busy broker takes its time
-		s.administer(func(ctx context.Context, admin *kadm.Client) error {
-			described, err := admin.DescribeTopicConfigs(ctx, s.topic)
-			for _, topic := range described {
-				applies = slices.ContainsFunc(topic.Configs, func(c kadm.Config) bool { return c.Key == "max.message.bytes" && c.MaybeValue() == bytes })
-			}
-			return err
-		})
-		return applies
-	})
+	testkit.AlterTopic(s.t, s.brokers, s.topic, "max.message.bytes", bytes)
 }
 
 // states returns the id and state of each parked event.

@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,9 +8,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
@@ -73,10 +72,7 @@ func TestATopicWithMorePartitionsIsHeldUntilTheyAreConfirmed(t *testing.T) {
 	}
 	publish()
 	s.await(func() bool { return s.pending() == 0 })
-	s.administer(func(ctx context.Context, admin *kadm.Client) error {
-		_, err := admin.UpdatePartitions(ctx, 3, s.topic)
-		return err
-	})
+	testkit.GrowTopic(t, s.brokers, s.topic, 3)
 
 	operator, err := outbox.NewOperator(s.db, outbox.OperatorConfig{Actor: "test"})
 	require.NoError(t, err)
@@ -104,10 +100,7 @@ func TestConfirmedPartitionsAreUsedByARelayThatHadNotSeenThem(t *testing.T) {
 	s.start(s.pipeline(pipeline.Config{Publisher: kafka.PublisherConfig{MetadataMaxAge: time.Hour}}))
 	s.publish(s.topic, orderEvent("before", 1))
 	s.awaitSent()
-	s.administer(func(ctx context.Context, admin *kadm.Client) error {
-		_, err := admin.UpdatePartitions(ctx, 3, s.topic)
-		return err
-	})
+	testkit.GrowTopic(t, s.brokers, s.topic, 3)
 	require.NoError(t, s.operator().ConfirmPartitions(t.Context(), s.topic, 3, "all is handled", false))
 	messages, ids := orderEvents(50)
 	s.publish(s.topic, messages...)
@@ -128,10 +121,7 @@ func TestOneGenerationIsNotSpreadOverTwoNumbersOfPartitions(t *testing.T) {
 		return <-result
 	}
 	require.NoError(t, produce(1, 1))
-	s.administer(func(ctx context.Context, admin *kadm.Client) error {
-		_, err := admin.UpdatePartitions(ctx, 3, s.topic)
-		return err
-	})
+	testkit.GrowTopic(t, s.brokers, s.topic, 3)
 	s.await(func() bool { return produce(3, 1) != nil }) // the broker's metadata may lag
 	require.ErrorIs(t, produce(3, 1), event.ErrNotAttempted)
 	require.NoError(t, produce(3, 2))
@@ -160,13 +150,7 @@ func TestPartitionAddedLaterIsReadFromItsStart(t *testing.T) {
 	s.awaitCommitted(consumer, s.topic)
 	stop()
 
-	s.administer(func(ctx context.Context, admin *kadm.Client) error {
-		responses, err := admin.UpdatePartitions(ctx, 2, s.topic)
-		if err != nil {
-			return err
-		}
-		return responses.Error()
-	})
+	testkit.GrowTopic(t, s.brokers, s.topic, 2)
 	s.await(func() bool { return s.tryProduce(copyOf(added, s.topic, 1)) == nil }) // until every broker knows it
 	s.consume(consumer, s.topic, apply(consumer))
 	s.produce(copyOf(after, s.topic, 1))

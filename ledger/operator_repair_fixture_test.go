@@ -30,8 +30,7 @@ func (s *shop) wipe(lost func(*kgo.Record) bool) []string {
 	described, err := admin.ListTopics(s.t.Context(), s.topic)
 	require.NoError(s.t, err)
 	partitions := len(described[s.topic].Partitions)
-	_, err = admin.DeleteTopic(s.t.Context(), s.topic)
-	require.NoError(s.t, err)
+	testkit.DeleteTopic(s.t, testkit.Kafka(s.t), s.topic)
 	testkit.MakeTopic(s.t, testkit.Kafka(s.t), s.topic, partitions)
 	var ids []string
 	var kept []*kgo.Record

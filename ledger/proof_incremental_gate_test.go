@@ -134,8 +134,7 @@ func TestAnIncrementalRunFindsTheEventsThatARecreatedTopicLost(t *testing.T) {
 	s.run(config)
 	records := testkit.ReadTopic(t, s.topic)
 	lost := string(records[0].Headers[slices.IndexFunc(records[0].Headers, func(h kgo.RecordHeader) bool { return h.Key == "event_id" })].Value)
-	_, err := testkit.Admin(t).DeleteTopic(t.Context(), s.topic)
-	require.NoError(t, err)
+	testkit.DeleteTopic(t, testkit.Kafka(t), s.topic)
 	testkit.MakeTopic(t, testkit.Kafka(t), s.topic, 1)
 	records[0] = records[1] // the topic gets the same length and the same last record
 	for _, r := range records {

@@ -104,10 +104,7 @@ func TestATopicMadeAnewDuringARunDoesNotStopAllRuns(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*shop){
 		"made anew": func(s *shop) { s.wipe(func(*kgo.Record) bool { return true }) },
-		"deleted": func(s *shop) {
-			_, err := testkit.Admin(t).DeleteTopic(t.Context(), s.topic)
-			require.NoError(t, err)
-		},
+		"deleted":   func(s *shop) { testkit.DeleteTopic(s.t, testkit.Kafka(s.t), s.topic) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newShop(t, 1)

@@ -99,9 +99,7 @@ func TestRecordsThatWereCompactedAreNotMissingButLostOnesAre(t *testing.T) {
 	s := newShop(t, 1)
 	s.changes("o", 4, 1)
 	s.settled()
-	compact := "compact"
-	_, err := testkit.Admin(t).AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "cleanup.policy", Value: &compact}}, s.topic)
-	require.NoError(t, err)
+	testkit.AlterTopic(t, testkit.Kafka(t), s.topic, "cleanup.policy", "compact")
 	for order, offset := range map[string]int{"compacted": 2, "lost": 1000} {
 		s.change(order, 1)
 		s.exec(`insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
@@ -120,9 +118,7 @@ func TestALogThatWasLostIsFoundEventByEvent(t *testing.T) {
 	s.changes("o", 5, 2)
 	s.settled()
 	require.True(t, s.run(s.config()).Balanced)
-	admin := testkit.Admin(t)
-	_, err := admin.DeleteTopic(t.Context(), s.topic)
-	require.NoError(t, err)
+	testkit.DeleteTopic(t, testkit.Kafka(t), s.topic)
 	report := s.run(s.bare())
 	require.Len(t, found(report), 10, "the topic is gone")
 	testkit.MakeTopic(t, testkit.Kafka(t), s.topic, 1)

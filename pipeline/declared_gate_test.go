@@ -129,8 +129,7 @@ func TestATopicCanBeRetiredBeforeOrAfterItsDeletion(t *testing.T) {
 			if when == "before" {
 				retire()
 			}
-			_, err := testkit.Admin(t).DeleteTopic(t.Context(), i.topic)
-			require.NoError(t, err)
+			testkit.DeleteTopic(t, testkit.Kafka(t), i.topic)
 			if when == "after" {
 				require.Eventually(t, func() bool { return !i.reconcile().Balanced }, time.Minute, 20*time.Millisecond)
 				retire()

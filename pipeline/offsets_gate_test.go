@@ -86,12 +86,7 @@ func TestConsumerThatKafkaForgotContinuesWhereItWas(t *testing.T) {
 	r.send(0, "b", "c")
 	r.run("d", "b", "c")
 
-	_, err := r.admin.CreatePartitions(t.Context(), 1, r.topic)
-	require.NoError(t, err)
-	require.Eventually(t, func() bool {
-		topics, err := r.admin.ListTopics(t.Context(), r.topic)
-		return err == nil && len(topics[r.topic].Partitions) == 2
-	}, patience, 10*time.Millisecond)
+	testkit.GrowTopic(t, testkit.Kafka(t), r.topic, 2)
 	r.send(1, "in an added partition")
 	r.run("e", "in an added partition")
 }
@@ -114,8 +109,7 @@ func TestStoredOffsetsSkipNothingOfARecreatedTopic(t *testing.T) {
 	t.Parallel()
 	r := newReturning(t, kafka.StartNewest)
 	r.run("a")
-	_, err := r.admin.DeleteTopic(t.Context(), r.topic)
-	require.NoError(t, err)
+	testkit.DeleteTopic(t, testkit.Kafka(t), r.topic)
 	testkit.MakeTopic(t, testkit.Kafka(t), r.topic, 1)
 	r.send(0, "b", "c")
 	r.run("d", "b", "c")

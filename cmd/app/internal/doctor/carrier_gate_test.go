@@ -3,7 +3,6 @@
 package doctor_test
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -37,8 +36,7 @@ func TestWhatDebeziumCannotGuaranteeIsNamed(t *testing.T) {
 	}
 
 	says("carrier.partitions", doctor.OK, "")
-	grown, err := testkit.Admin(t).UpdatePartitions(t.Context(), 3, p.topic)
-	require.NoError(t, errors.Join(err, grown.Error()))
+	testkit.GrowTopic(t, testkit.Kafka(t), p.topic, 3)
 	says("carrier.partitions", doctor.Warning, "has 3 partitions, but 2 were confirmed")
 	p.alter("max.message.bytes", "50000")
 	says("topic.max_message_bytes:"+p.topic, doctor.Failed, "producer.override.max.request.size")

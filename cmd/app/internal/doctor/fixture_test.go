@@ -3,14 +3,12 @@
 package doctor_test
 
 import (
-	"context"
 	"database/sql"
 	"net/url"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"go.uber.org/goleak"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
@@ -80,12 +78,7 @@ func (p *patient) set(setting, value string) {
 // alter changes a setting of the topic.
 func (p *patient) alter(setting, value string) {
 	p.t.Helper()
-	admin := kadm.NewClient(p.services.Kafka)
-	altered, err := admin.AlterTopicConfigs(context.Background(), []kadm.AlterConfig{{Name: setting, Value: &value}}, p.topic)
-	require.NoError(p.t, err)
-	for _, a := range altered {
-		require.NoError(p.t, a.Err)
-	}
+	testkit.AlterTopic(p.t, testkit.Kafka(p.t), p.topic, setting, value)
 }
 
 // examine makes all checks and returns them by name.
