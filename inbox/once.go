@@ -32,7 +32,7 @@ var (
 	duplicateSQL string
 )
 
-const knownSQL = `select exists (select from {{schema}}.inbox where consumer = $1::text and event_id = $2::text)`
+const knownSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text)`
 
 // Once runs effect in the transaction that writes the event's inbox row. The event therefore takes effect once for its consumer,
 // despite redeliveries, crashes and takeovers. Once records duplicates and mismatches without running effect. When a parked event

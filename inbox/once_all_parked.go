@@ -24,7 +24,7 @@ var (
 )
 
 // sliceTakenSQL says whether an event's transaction has committed under a claim, with an effect or as a skip.
-const sliceTakenSQL = `select exists (select from {{schema}}.inbox where consumer = $1::text and event_id = $2::text and state = 'done' and claim = $3::bigint)`
+const sliceTakenSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done' and claim = $3::bigint)`
 
 // keyOrderSettings make "order by sequence" choose inbox_key_idx. The statistics know nothing of a new consumer, so the planner would
 // otherwise read all its rows through inbox_age_idx, for each key. The cost of a sort that remains would start the JIT compiler.

@@ -24,7 +24,7 @@ var (
 )
 
 // doneSQL says whether an event's transaction has committed, with an effect or as a skip.
-const doneSQL = `select exists (select from {{schema}}.inbox where consumer = $1::text and event_id = $2::text and state = 'done')`
+const doneSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done')`
 
 // soleTx is the transaction of one event.
 type soleTx struct {

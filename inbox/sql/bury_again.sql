@@ -11,6 +11,6 @@ update {{schema}}.inbox i
        first_error = coalesce(i.first_error, $7::text), last_error = $8::text, stack = nullif($9::text, ''), fingerprint = $10::text,
        updated_at = {{schema}}.clock()
   from limits
- where i.consumer = $3::text and i.event_id = $4::text
-   and case when $11::bigint is null then i.state = 'dead' else i.state = 'parked' and i.claim = $11::bigint end
+ where i.consumer = (select $3::text) and i.event_id = $4::text
+   and case when $11::bigint is null then i.state = 'dead' else i.state = 'parked' and i.claim = $11::bigint end is true
 returning i.deaths, i.topic, i.key_hash

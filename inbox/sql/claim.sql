@@ -6,7 +6,7 @@
 with due as materialized (
   select consumer, event_id, due_at, coalesce(octet_length(payload), 0) as bytes
     from {{schema}}.inbox
-   where consumer = $1::text and topic = $2::text and state = 'parked' and due_at <= {{schema}}.clock()
+   where consumer = $1::text and topic = $2::text and state = 'parked' and due_at <= (select {{schema}}.clock())
      and (select coalesce(max(since), '-infinity') from {{schema}}.inbox_pause where consumer = $1::text)
          <= case when replays > 0 and rounds = 0 then updated_at else '-infinity' end
      and not ($6::boolean and claim = 0 and (rounds < 0 or replays > 0) and not exists (select from {{schema}}.inbox_pause where consumer = $1::text))

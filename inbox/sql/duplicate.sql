@@ -4,7 +4,7 @@
 with known as materialized (
   select payload_hash = $6::bytea as same
     from {{schema}}.inbox
-   where consumer = $1::text and event_id = $2::text
+   where consumer = (select $1::text) and event_id = $2::text
 ), recorded as (
   insert into {{schema}}.inbox_duplicate (consumer, event_id, kind, topic, kafka_partition, kafka_offset)
   select $1::text, $2::text, case when same then 'duplicate' else 'mismatch' end, $3::text, $4::integer, $5::bigint

@@ -7,4 +7,4 @@ with limits as materialized (
 update {{schema}}.inbox i
    set due_at = {{schema}}.clock(), claim = i.claim + 1, unrouted_type = $6::text
   from limits
- where i.consumer = $3::text and i.event_id = $4::text and i.state = 'parked' and i.claim = $5::bigint
+ where i.consumer = (select $3::text) and i.event_id = $4::text and (i.state = 'parked') is true and i.claim = $5::bigint

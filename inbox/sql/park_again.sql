@@ -10,4 +10,4 @@ update {{schema}}.inbox i
        attempts = i.attempts + $5::integer, error_class = $6::text, first_error = coalesce(i.first_error, $7::text),
        last_error = $8::text, stack = nullif($9::text, ''), fingerprint = $10::text, updated_at = {{schema}}.clock()
   from limits
- where i.consumer = $3::text and i.event_id = $4::text and i.state = 'parked' and i.claim = $11::bigint
+ where i.consumer = (select $3::text) and i.event_id = $4::text and (i.state = 'parked') is true and i.claim = $11::bigint

@@ -3,7 +3,7 @@
 with moved as materialized (
   select i.consumer, i.event_id, e.place
     from unnest($3::text[], $4::bigint[]) as e(id, place)
-   cross join lateral (select * from {{schema}}.inbox where consumer = $1::text and event_id = e.id offset 0) i
+   cross join lateral (select * from {{schema}}.inbox where consumer = (select $1::text) and event_id = e.id offset 0) i
    where i.state = 'blocked' and i.sequence >= 0 and i.topic = $2::text
      and (select h.sequence < 0 from {{schema}}.inbox h
            where h.consumer = $1::text and h.topic = $2::text and h.key_hash = i.key_hash and h.state in ('parked', 'blocked')

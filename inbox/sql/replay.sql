@@ -6,7 +6,7 @@
 with dead as materialized (
   select consumer, event_id, topic, sha256(record_key) as key_hash
     from {{schema}}.inbox
-   where consumer = $1::text and event_id = $2::text and state = 'dead'
+   where consumer = (select $1::text) and event_id = $2::text and (state = 'dead') is true
      for update
 ), fresh as (
   insert into {{schema}}.inbox_key (consumer, topic, key_hash)

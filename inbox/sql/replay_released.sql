@@ -8,7 +8,7 @@ with held as materialized (
 ), released as (
   update {{schema}}.inbox
      set replay_id = $1::uuid
-   where consumer = $3::text and event_id = $4::text and deaths = $5::integer and state in ('parked', 'blocked')
+   where consumer = (select $3::text) and event_id = $4::text and deaths = $5::integer and (state in ('parked', 'blocked')) is true
   returning event_id
 )
 update {{schema}}.replay_event e

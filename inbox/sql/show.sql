@@ -7,4 +7,4 @@ select consumer, event_id, state, topic, kafka_partition, kafka_offset, record_t
        -- The column leaves out the round that has ended the event. Without a claim or a replay, there was none.
        greatest(rounds + (claim + replays > 0 and (state = 'done' or deaths > replays))::integer, 0)
   from {{schema}}.inbox
- where consumer = $1::text and event_id = $2::text
+ where consumer = (select $1::text) and event_id = $2::text

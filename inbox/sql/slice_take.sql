@@ -8,7 +8,7 @@ with limits as materialized (
   select i.*
     from limits, unnest($4::text[], $5::bigint[]) as c(event_id, claim)
    cross join lateral (
-         select consumer, event_id, state, claim from {{schema}}.inbox where consumer = $3::text and event_id = c.event_id offset 0 for update) i
+         select consumer, event_id, state, claim from {{schema}}.inbox where consumer = (select $3::text) and event_id = c.event_id offset 0 for update) i
    where i.state in ('parked', 'blocked') and i.claim = c.claim
 ), taken as (
   update {{schema}}.inbox i

@@ -10,9 +10,9 @@ with limits as materialized (
 ), mine as materialized (
   select i.consumer, i.event_id
     from limits, {{schema}}.inbox i
-   where i.consumer = $3::text and i.event_id = $4::text
+   where i.consumer = (select $3::text) and i.event_id = $4::text
      and case when $8::bytea is null then i.state = 'parked' and i.claim = $6::bigint
-              else i.state = 'dead' and i.payload_hash = $8::bytea and i.error_class is distinct from 'undecodable' end
+              else i.state = 'dead' and i.payload_hash = $8::bytea and i.error_class is distinct from 'undecodable' end is true
      for update of i
 )
 update {{schema}}.inbox i

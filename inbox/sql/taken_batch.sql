@@ -2,4 +2,4 @@
 -- $1 consumer, $2 event_ids, $3 the transaction's id. Rows: event_id and whether it is this transaction's. Index: inbox_pkey.
 select event_id, xid = $3::xid8
   from {{schema}}.inbox
- where consumer = $1::text and event_id = any($2::text[])
+ where consumer = (select $1::text) and event_id = any($2::text[])

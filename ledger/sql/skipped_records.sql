@@ -3,6 +3,6 @@
 -- One row: a JSON array of those ids. Indexes: inbox_pkey and outbox_pkey, one probe each for an id.
 select coalesce(json_agg(u.event_id), '[]')::text
   from unnest($2::text[]) u(event_id)
- where exists (select from {{schema}}.inbox i where i.consumer = $1::text and i.event_id = u.event_id offset 0)
+ where exists (select from {{schema}}.inbox i where i.consumer = (select $1::text) and i.event_id = u.event_id offset 0)
     or exists (select from {{schema}}.outbox o
                 where o.event_id = u.event_id and o.created_at < (select restored_until from {{schema}}.ledger_control) offset 0)

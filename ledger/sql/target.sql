@@ -11,13 +11,13 @@ select coalesce(json_agg(json_build_object('id', ids.aggregate_id, 'event_id', d
          from {{schema}}.outbox o
         cross join lateral (
               select from {{schema}}.inbox i
-               where i.consumer = $4::text and i.event_id = o.event_id and {{took_effect}} and pg_visible_in_snapshot(i.xid, $1::text::pg_snapshot) offset 0) i
+               where i.consumer = (select $4::text) and i.event_id = o.event_id and {{took_effect}} and pg_visible_in_snapshot(i.xid, $1::text::pg_snapshot) offset 0) i
         where o.aggregate_type = $2::text and o.aggregate_id = ids.aggregate_id
         order by o.aggregate_version desc limit 1) d on true
   left join lateral (
        select o.aggregate_version as version
          from {{schema}}.outbox o
-        cross join lateral (select from {{schema}}.inbox i where i.consumer = $4::text and i.event_id = o.event_id and i.state = 'done' offset 0) i
+        cross join lateral (select from {{schema}}.inbox i where i.consumer = (select $4::text) and i.event_id = o.event_id and i.state = 'done' offset 0) i
         where o.aggregate_type = $2::text and o.aggregate_id = ids.aggregate_id
         order by o.aggregate_version desc limit 1) n on true
   left join lateral (

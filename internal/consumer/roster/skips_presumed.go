@@ -8,7 +8,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-const retractSQL = "update {{schema}}.inbox set skip = null, unrouted_type = null where consumer = $1::text and event_id = $2::text"
+const retractSQL = "update {{schema}}.inbox set skip = null, unrouted_type = null where consumer = (select $1::text) and event_id = $2::text"
 
 // Presumed is an event that needs a transaction, but is expected to end there as a skip. The inbox inserts its row as a skip, unless a
 // living process has a route for it. That saves the statement of Process.Skip. If the event ends otherwise, call Retract.

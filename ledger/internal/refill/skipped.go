@@ -10,7 +10,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-const dismissSQL = "update {{schema}}.inbox set skip = 'dismissed' where consumer = $1::text and event_id = any($2::text[]) and skip = 'open'"
+const dismissSQL = "update {{schema}}.inbox set skip = 'dismissed' where consumer = (select $1::text) and event_id = any($2::text[]) and (skip = 'open') is true"
 
 //go:embed sql/skipped.sql
 var skippedSQL string

@@ -31,9 +31,9 @@ var (
 
 const (
 	// eventStateSQL also says whether an import may replace the row.
-	eventStateSQL = `select state, {{imported}} from {{schema}}.inbox where consumer = $1 and event_id = $2`
+	eventStateSQL = `select state, {{imported}} from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2`
 	// unmarkEventSQL deletes the inbox row of an event, if an import wrote it and nobody has changed it.
-	unmarkEventSQL = `delete from {{schema}}.inbox where consumer = $1 and event_id = $2 and {{imported}}`
+	unmarkEventSQL = `delete from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2 and {{imported}}`
 )
 
 // markBatch is how many marks one statement takes.

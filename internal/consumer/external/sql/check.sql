@@ -4,7 +4,7 @@
 -- $6 record key or null. One row: whether nothing has changed, and whether the consumer is paused.
 -- Indexes: inbox_pkey, inbox_key_pkey, inbox_pause_pkey.
 select coalesce((select (state = 'parked' and claim = $3::bigint or state = 'dead' and $4::boolean) is true
-                   from {{schema}}.inbox where consumer = $1::text and event_id = $2::text for share),
+                   from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text for share),
                 $3::bigint is null
                 and not exists (select from {{schema}}.inbox_key where consumer = $1::text and topic = $5::text and key_hash = sha256($6::bytea))),
        exists (select from {{schema}}.inbox_pause where consumer = $1::text)

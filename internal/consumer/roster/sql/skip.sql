@@ -9,6 +9,6 @@ with given as materialized (
     from unnest($3::text[], $4::text[]) e(id, type)
 ), skipped as (
   update {{schema}}.inbox set skip = 'open', unrouted_type = ($4::text[])[array_position($3::text[], event_id)]
-   where consumer = $1::text and event_id = any(array(select id from given where not routed))
+   where consumer = (select $1::text) and event_id = any(array(select id from given where not routed))
 )
 select id, type from given where routed

@@ -4,5 +4,5 @@
 select json_build_object(
          'identity', ({{identity}}),
          'states', json_agg(coalesce((select case when {{owed}} then 'owed' else i.state end
-                                        from {{schema}}.inbox i where i.consumer = $1::text and i.event_id = e.id), '') order by e.n))::text
+                                        from {{schema}}.inbox i where i.consumer = (select $1::text) and i.event_id = e.id), '') order by e.n))::text
   from unnest($2::text[]) with ordinality e(id, n)
