@@ -101,12 +101,15 @@
     from (select e.n, e.position, e.relay, c.consumer, c.forgotten or (e.sent_at <= c.waived_until) is true as forgotten,
                  e.sent_at < c.cutoff and e."offset" is null and not e.restored as due,
                  {{schema}}.before_start(c.new_at, c.starts, e.sent_at, e.partition, e."offset") or (e.sent_at <= c.begins_after) is true as before_start, coalesce(
+                 -- Only inbox_pkey gives this order without a sort: see run.classification. With "=", the planner would drop the order.
                  (select i.state from {{schema}}.inbox i
-                   where i.consumer = c.consumer and i.event_id = e.event_id and pg_visible_in_snapshot(i.xid, (select snapshot from s))),
+                   where i.consumer = c.consumer and i.event_id between e.event_id and e.event_id
+                     and pg_visible_in_snapshot(i.xid, (select snapshot from s)) order by i.event_id),
                  -- Consumers know a copy that adopt wrote by the event_id in its metadata.
-                 (select k.state from {{schema}}.inbox k
-                   where k.consumer = c.consumer and pg_visible_in_snapshot(k.xid, (select snapshot from s))
-                     and k.event_id = (select o.metadata ->> 'event_id' from {{schema}}.outbox o where o.event_id = e.event_id)), '') as state
+                 (select (select k.state from {{schema}}.inbox k
+                           where k.consumer = c.consumer and k.event_id between o.metadata ->> 'event_id' and o.metadata ->> 'event_id'
+                             and pg_visible_in_snapshot(k.xid, (select snapshot from s)) order by k.event_id)
+                    from {{schema}}.outbox o where o.event_id = e.event_id), '') as state
             from relayed e
             join readers c on c.topic = e.sent_topic and c.witness is null
           offset 0) here
