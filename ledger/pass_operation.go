@@ -315,7 +315,7 @@ type reader func(ctx context.Context, into any, statement string, args ...any) e
 
 // fates looks up the events of operations. The source may be ahead of the replica, so the primary confirms that there are none.
 func (r *run) fates(ctx context.Context, operations []Operation) ([]fate, error) {
-	fates, err := r.readFates(ctx, r.classification, operations)
+	fates, err := r.readFates(ctx, r.classifier(r.evidenceDB()), operations)
 	if err != nil || r.config.Replica == nil {
 		return fates, err
 	}
@@ -326,7 +326,7 @@ func (r *run) fates(ctx context.Context, operations []Operation) ([]fate, error)
 			places, open = append(places, i), append(open, operations[i])
 		}
 	}
-	again, err := r.readFates(ctx, r.fromPrimary, open)
+	again, err := r.readFates(ctx, r.classifier(r.db), open)
 	for i, f := range again {
 		fates[places[i]] = f
 	}

@@ -58,7 +58,8 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 		return page{}, nil
 	}
 	o := r.plan.Proof.Objective
-	heard, err := r.hear(ctx, r.classification, eventSQL, g.arguments(nil, r.eventsSince)...)
+	classifier := r.classifier(r.evidenceDB())
+	heard, err := r.hear(ctx, classifier, eventSQL, g.arguments(nil, r.eventsSince)...)
 	if err != nil {
 		return page{}, err
 	}
@@ -68,7 +69,7 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 	}
 	halves, err := inHalves(g, func(g ranges) (half classified, err error) {
 		args := g.arguments(slices.Clone(heard), r.eventsSince, pq.Array(r.covered()), r.watermark.Time, o.Within.Milliseconds(), o.Window.Milliseconds(), r.floor)
-		err = r.classification(ctx, &half, eventSQL+classifySQL+eventCountsSQL, slices.Concat(args, r.lostArguments(), []any{r.plan.Slice.First, r.plan.Slice.End, string(moved)})...)
+		err = classifier(ctx, &half, eventSQL+classifySQL+eventCountsSQL, slices.Concat(args, r.lostArguments(), []any{r.plan.Slice.First, r.plan.Slice.End, string(moved)})...)
 		return half, err
 	})
 	if err != nil {

@@ -292,10 +292,12 @@ func (r *run) evidence(ctx context.Context, into any, statement string, args ...
 	return r.read(ctx, r.evidenceDB(), limitsSQL, into, statement, args...)
 }
 
-// classification works like evidence, for a statement with classifySQL. For a small inbox, the planner would otherwise read all
-// of a consumer's rows for each event, including those that arrive meanwhile.
-func (r *run) classification(ctx context.Context, into any, statement string, args ...any) error {
-	return r.read(ctx, r.evidenceDB(), limitsSQL+", set_config('enable_sort', 'off', true)", into, statement, args...)
+// classifier returns a reader for statements with classifySQL. It turns sorts off, so that inbox_pkey wins for a small inbox too.
+// Another index would read all of a consumer's rows for each event, including those that arrive meanwhile.
+func (r *run) classifier(db *sql.DB) reader {
+	return func(ctx context.Context, into any, statement string, args ...any) error {
+		return r.read(ctx, db, limitsSQL+", set_config('enable_sort', 'off', true)", into, statement, args...)
+	}
 }
 
 func (r *run) evidenceDB() *sql.DB {

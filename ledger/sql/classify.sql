@@ -101,7 +101,7 @@
     from (select e.n, e.position, e.relay, c.consumer, c.forgotten or (e.sent_at <= c.waived_until) is true as forgotten,
                  e.sent_at < c.cutoff and e."offset" is null and not e.restored as due,
                  {{schema}}.before_start(c.new_at, c.starts, e.sent_at, e.partition, e."offset") or (e.sent_at <= c.begins_after) is true as before_start, coalesce(
-                 -- Only inbox_pkey gives this order without a sort: see run.classification. With "=", the planner would drop the order.
+                 -- Only inbox_pkey gives this order without a sort: see run.classifier. With "=", the planner would drop the order.
                  (select i.state from {{schema}}.inbox i
                    where i.consumer = c.consumer and i.event_id between e.event_id and e.event_id
                      and pg_visible_in_snapshot(i.xid, (select snapshot from s)) order by i.event_id),
