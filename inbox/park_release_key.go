@@ -18,8 +18,8 @@ var (
 )
 
 // lockKeySQL locks the row of a key, so no event of the key can be parked until this transaction ends. It waits for parking that has
-// begun.
-const lockKeySQL = `select 1 from {{schema}}.inbox_key where consumer = $1::text and topic = $2::text and key_hash = $3::bytea for update`
+// begun. It also applies the settings that releaseSQL needs.
+const lockKeySQL = `select ` + keyOrderSettings + ` from {{schema}}.inbox_key where consumer = $1::text and topic = $2::text and key_hash = $3::bytea for update`
 
 const roleSQL = "select set_config('role', $1::text, true)"
 

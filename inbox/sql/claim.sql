@@ -2,7 +2,7 @@
 -- must name the claim. This is one statement, so no lock outlives it. A paused consumer gets only events replayed during its pause.
 -- $1 consumer, $2 topic, $3 most rows, $4 most bytes of payload, which only the first row may exceed, $5 milliseconds of the claim,
 -- $6 whether to leave to slice_claim.sql the events that it takes. routed_here.sql adds $7 to $9.
--- Indexes: inbox_due_idx, inbox_pause_pkey.
+-- Indexes: inbox_due_idx, inbox_pause_pkey. The clock is volatile, so it limits an index scan only as a subquery.
 with due as materialized (
   select consumer, event_id, due_at, coalesce(octet_length(payload), 0) as bytes
     from {{schema}}.inbox

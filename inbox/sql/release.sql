@@ -1,13 +1,13 @@
 -- Makes the next blocked event of a key parked and due, unless the key has a parked event. Deletes the key's row if no event
 -- waits. Runs after lockKeySQL, because only a separate statement sees the transactions that the lock waited for.
 -- $1 consumer, $2 topic, $3 SHA-256 of the record key. Rows: 1, whether an event was released and whether the key's row was deleted.
--- Index: inbox_key_idx, inbox_key_pkey; for a long key also inbox_due_idx.
+-- Index: inbox_key_idx, inbox_key_pkey, inbox_due_idx.
 with front as materialized (
   select state from {{schema}}.inbox
-   where consumer = (select $1::text) and topic = (select $2::text) and key_hash = $3::bytea and state in ('parked', 'blocked')
+   where consumer = $1::text and topic = $2::text and key_hash = $3::bytea and state in ('parked', 'blocked')
    order by sequence limit 16
 ), head as materialized (
-  -- A short key is read whole. The search by state can read the parked events of all keys, which is cheaper only for a long key.
+  -- Below its limit, front has all waiting events of the key. That saves a search, which can read the parked events of all keys.
   select case when count(*) < 16 then bool_or(state = 'parked') is true
               else exists (select from {{schema}}.inbox
                             where consumer = $1::text and topic = $2::text and key_hash = $3::bytea and state = 'parked') end as parked
@@ -15,7 +15,7 @@ with front as materialized (
 ), next as materialized (
   select i.consumer, i.event_id
     from {{schema}}.inbox i
-   where i.consumer = (select $1::text) and i.topic = (select $2::text) and i.key_hash = $3::bytea and i.state = 'blocked'
+   where i.consumer = $1::text and i.topic = $2::text and i.key_hash = $3::bytea and i.state = 'blocked'
      and not (select parked from head)
    order by i.sequence
    limit 1

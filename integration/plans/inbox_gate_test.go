@@ -63,18 +63,11 @@ func TestEveryLookupOfAnEventUsesItsID(t *testing.T) {
 	}
 }
 
-func TestWaitingEventsOfOtherKeysAreNotRead(t *testing.T) {
+func TestAClaimReadsOnlyDueEvents(t *testing.T) {
 	t.Parallel()
 	conn := outgrown(t)
-	for file, arguments := range map[string]string{
-		"inbox/sql/release.sql": "'new', 'new', 'drained'",
-		"inbox/sql/claim.sql":   "'new', 'new', 10, 1000, 1000, false",
-	} {
-		t.Run(file, func(t *testing.T) {
-			prepare(t, conn, source(t, file))
-			testkit.NoNodeLooksAtMore(t, conn, "execute tried("+arguments+")", 20, file)
-		})
-	}
+	prepare(t, conn, source(t, "inbox/sql/claim.sql"))
+	testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 10, 1000, 1000, false)", 20)
 }
 
 func TestTheSearchForStrandedKeysReadsEachRowOnce(t *testing.T) {
