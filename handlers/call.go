@@ -11,7 +11,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/delivery"
-	"github.com/millrace-go/millrace/internal/delivery/visit"
+	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
 )
 
 var errCallNeedsConsume = errors.New("a route of Call works only in Consume: pass the Route itself, or use External in a chain of your own")
@@ -38,11 +38,11 @@ func Call[T, R any](
 	then func(ctx context.Context, tx *sql.Tx, value T, result R) error,
 ) Route {
 	route := delivery.DeclarationOf(e.On(func(ctx context.Context, tx *sql.Tx, value T) error {
-		v := visit.From(ctx)
+		v := handlerrun.From(ctx)
 		if v == nil {
 			return fmt.Errorf("handlers: %w: %w", inbox.ErrInfrastructure, errCallNeedsConsume)
 		}
-		request := visit.Request{Step: step, Values: ctx}
+		request := handlerrun.Request{Step: step, Values: ctx}
 		msg, _ := MessageFromContext(ctx)
 		seen := msg.Copy() // the end of the transaction undoes what middleware has done to the message
 		request.Call = func(ctx context.Context, key string) ([]byte, error) {

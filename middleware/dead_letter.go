@@ -148,7 +148,7 @@ func (d DeadLetter) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err := d.Validate(); err != nil {
 		return misconfigured("DeadLetter", err)
 	}
-	keeper, err := delivery.NewKeeper(delivery.KeeperConfig{
+	settler, err := delivery.NewSettler(delivery.SettlerConfig{
 		DB: d.DB, Schema: d.Schema, Publisher: d.Publisher, Topic: d.Topic, MaxBytes: d.MaxBytes, Park: delivery.Park(d.Park),
 		MaxCrashes: d.MaxCrashes, Logger: d.Logger, OnDisposed: d.OnDisposed,
 	})
@@ -157,8 +157,8 @@ func (d DeadLetter) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	}
 	next := delivery.Next(h)
 	return forEvents(h, d.Consumer, func(arrived *delivery.Delivery) error {
-		if err := keeper.Deliver(arrived, next); err != nil {
-			return keeper.GiveBack(arrived, next, err)
+		if err := settler.Deliver(arrived, next); err != nil {
+			return settler.GiveBack(arrived, next, err)
 		}
 		return nil
 	})

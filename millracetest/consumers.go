@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
-	"github.com/millrace-go/millrace/internal/delivery/visit"
+	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/router"
 )
@@ -130,7 +130,7 @@ func (k *Kit) watch(h message.HandlerFunc) message.HandlerFunc {
 		produced, err := h(msg)
 		if err != nil {
 			k.failures.Store(key, err)
-		} else if k.config.RollBackFirst && !visit.From(msg.Context()).Report().Unfinished() {
+		} else if k.config.RollBackFirst && !handlerrun.From(msg.Context()).Report().Unfinished() {
 			if _, again := k.rolledBack.LoadOrStore(key, true); !again {
 				return nil, errRolledBack
 			}

@@ -16,8 +16,8 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery"
-	"github.com/millrace-go/millrace/internal/delivery/gate"
 	"github.com/millrace-go/millrace/internal/delivery/order"
+	"github.com/millrace-go/millrace/internal/delivery/throttle"
 	"github.com/millrace-go/millrace/middleware"
 )
 
@@ -35,9 +35,9 @@ type consumer struct {
 	publishTopic string
 	inner        []message.HandlerMiddleware
 	config       Config
-	breakers     []*gate.Breaker
-	turns        delivery.Turns
-	errand       delivery.ErrandConfig
+	breakers     []*throttle.Breaker
+	permits      delivery.Permits
+	calls        delivery.CallConfig
 	debezium     bool
 }
 
@@ -64,22 +64,22 @@ func (r *Router) Consume(name string, config handlers.ConsumerConfig, routes ...
 		}
 	}
 	if config.Parallelism > 0 {
-		c.turns = make(delivery.Turns, config.Parallelism)
+		c.permits = make(delivery.Permits, config.Parallelism)
 	}
-	c.errand = r.errandOf(c, config)
+	c.calls = r.callsOf(c, config)
 	return prefixed(r.add(c))
 }
 
-// errandOf returns the settings of a consumer's rate limit and calls.
-func (r *Router) errandOf(c *consumer, own handlers.ConsumerConfig) delivery.ErrandConfig {
+// callsOf returns the settings of a consumer's rate limit and calls.
+func (r *Router) callsOf(c *consumer, own handlers.ConsumerConfig) delivery.CallConfig {
 	parkingOff := own.Park != nil && *own.Park == middleware.Park{}
-	errand := delivery.ErrandConfig{
+	calls := delivery.CallConfig{
 		ClaimTime: c.claimTime(), Patient: c.config.Park.MaxRounds == 0 && !parkingOff, RetryCalls: c.config.Retry.MaxRetries > 0 || parkingOff,
 	}
 	if limit := own.RateLimit; limit.Events > 0 {
-		errand.Rate = gate.NewRate(r.db, cmp.Or(c.config.Schema, inbox.DefaultSchema), c.name, limit.Events, cmp.Or(limit.Per, time.Second))
+		calls.Rate = throttle.NewRate(r.db, cmp.Or(c.config.Schema, inbox.DefaultSchema), c.name, limit.Events, cmp.Or(limit.Per, time.Second))
 	}
-	return errand
+	return calls
 }
 
 func (c *consumer) claimTime() time.Duration {
@@ -152,7 +152,7 @@ func (r *Router) add(c *consumer) error {
 	}
 	replays, err := inbox.NewSubscriber(r.db, inbox.SubscriberConfig{
 		Schema: c.config.Schema, Consumer: c.name, PollInterval: c.config.ReplayInterval, CloseTimeout: c.config.CloseTimeout,
-		Parallelism: cap(c.turns), ClaimTime: c.claimTime(), OnUnreadable: r.outage.Notice,
+		Parallelism: cap(c.permits), ClaimTime: c.claimTime(), OnUnreadable: r.outage.Notice,
 	}, r.logger)
 	if err != nil {
 		return fmt.Errorf("consumer %s: %w", c.name, err)

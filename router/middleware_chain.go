@@ -53,9 +53,9 @@ func (r *Router) steps(c *consumer, topic string) delivery.Config {
 		records = r.outbox
 	}
 	return delivery.Config{
-		Name: c.name, Routes: c.routes[topic], Process: r.process, Retry: retry, Errand: c.errand, Turns: c.turns, Outage: r.outage, Timeout: config.HandlerTimeout,
+		Name: c.name, Routes: c.routes[topic], Process: r.process, Retry: retry, Calls: c.calls, Permits: c.permits, Outage: r.outage, Timeout: config.HandlerTimeout,
 		Trace: delivery.Trace{Tracer: config.Tracer, Consumer: c.name, Logger: r.logger}, Activity: r.monitor.Consumer(c.name),
-		Keeper: delivery.KeeperConfig{
+		Settler: delivery.SettlerConfig{
 			DB: r.db, Schema: config.Schema, Publisher: records, Topic: config.DeadLetterTopic, MaxBytes: config.MaxMessageBytes,
 			Park: delivery.Park(config.Park), MaxCrashes: config.MaxCrashes, Logger: r.logger, OnDisposed: bindDetail(config.OnDisposed, c.name),
 		},

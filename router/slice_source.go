@@ -32,7 +32,7 @@ type sliceSource struct {
 func (r *Router) source(c *consumer, topic string, subscriber message.Subscriber) message.Subscriber {
 	_, scripted := subscriber.(transport.Scripted)
 	switch {
-	case c.routes == nil, !c.routes[topic].TakeSlices(), c.errand.Rate != nil:
+	case c.routes == nil, !c.routes[topic].TakeSlices(), c.calls.Rate != nil:
 		return subscriber
 	case scripted: // the test kit knows which middleware is its own
 	case !transport.HasChains(nameOf(subscriber)):

@@ -17,7 +17,7 @@ var errStopping = fmt.Errorf("middleware: the subscriber is stopping: %w: %w", e
 // First the delivery waits while an operator has paused its consumer. The message stays unanswered, so the subscriber keeps its
 // place and its group, and the wait uses up no attempt, connection or crash note. Then it passes the crash guard.
 // The error is errStopping, or wraps errCrashes if the event must not run again.
-func (k *Keeper) admit(d *Delivery) (pass, error) {
+func (k *Settler) admit(d *Delivery) (pass, error) {
 	claimed := d.event.Replayed // the claim has looked at the pause
 	if !claimed && !k.awaitResume(d.ctx, d.event.Consumer) {
 		return pass{}, errStopping
@@ -26,28 +26,28 @@ func (k *Keeper) admit(d *Delivery) (pass, error) {
 }
 
 // awaitResume waits while the consumer is paused. It returns false if the subscriber stops first.
-func (k *Keeper) awaitResume(ctx context.Context, consumer string) bool {
+func (k *Settler) awaitResume(ctx context.Context, consumer string) bool {
 	return k.pauses == nil || k.pauses.Free() || k.pauses.Wait(ctx, event.Stopping(ctx), k.DB, consumer)
 }
 
-// awaitTurn admits one attempt or slice: it waits for a turn, and then for the end of an outage. Only a shutdown or a rebalance ends
-// these waits early. Call Turns.give afterwards, unless it fails. The pause between two attempts takes no turn.
-func (c *Config) awaitTurn(ctx context.Context) error {
-	if err := c.Turns.take(ctx); err != nil {
+// awaitPermit admits one attempt or slice: it waits for a permit, and then for the end of an outage. Only a shutdown or a rebalance ends
+// these waits early. Call Permits.give afterwards, unless it fails. The pause between two attempts takes no permit.
+func (c *Config) awaitPermit(ctx context.Context) error {
+	if err := c.Permits.take(ctx); err != nil {
 		return err
 	}
 	err := c.Outage.Wait(ctx)
 	if err != nil {
-		c.Turns.give()
+		c.Permits.give()
 	}
 	return err
 }
 
-// Turns has one element for each attempt or slice that a consumer is running. Its capacity is the consumer's Parallelism. A nil
+// Permits has one element for each attempt or slice that a consumer is running. Its capacity is the consumer's Parallelism. A nil
 // value sets no limit.
-type Turns chan struct{}
+type Permits chan struct{}
 
-func (t Turns) take(ctx context.Context) error {
+func (t Permits) take(ctx context.Context) error {
 	if t == nil {
 		return nil
 	}
@@ -61,7 +61,7 @@ func (t Turns) take(ctx context.Context) error {
 	}
 }
 
-func (t Turns) give() {
+func (t Permits) give() {
 	if t != nil {
 		<-t
 	}

@@ -13,29 +13,29 @@ import (
 
 // Config has the settings of a consumer's steps.
 type Config struct {
-	Name   string
-	Trace  Trace
-	Keeper KeeperConfig
-	Retry  Retry
-	Effect EffectConfig
-	Errand ErrandConfig
-	Routes *Routes // nil for a handler that takes every event
+	Name    string
+	Trace   Trace
+	Settler SettlerConfig
+	Retry   Retry
+	Effect  EffectConfig
+	Calls   CallConfig
+	Routes  *Routes // nil for a handler that takes every event
 	// Process knows the other processes of the consumer.
 	Process *roster.Process
-	// Turns belongs to all topics of the consumer, and Outage to all consumers of a router.
-	Turns  Turns
-	Outage *Outage
-	// Activity is told of each attempt, call and wait at the gate.
+	// Permits belongs to all topics of the consumer, and Outage to all consumers of a router.
+	Permits Permits
+	Outage  *Outage
+	// Activity is told of each attempt, call and wait at the throttle.
 	Activity *activity.Consumer
-	// Timeout limits one attempt, without its wait for a turn or for the end of an outage.
+	// Timeout limits one attempt, without its wait for a permit or for the end of an outage.
 	Timeout time.Duration
 }
 
 // Consumer takes the messages of one Watermill handler through all steps. It is safe for concurrent use.
 type Consumer struct {
-	config Config
-	keeper *Keeper
-	effect *Effect
+	config  Config
+	settler *Settler
+	effect  *Effect
 
 	gathers bool // skips share statements, because no middleware must see them in a transaction
 }
@@ -43,7 +43,7 @@ type Consumer struct {
 // NewConsumer returns the consumer for a handler. wrapped says whether foreign middleware may be part of that handler.
 func NewConsumer(config Config, handler message.HandlerFunc, wrapped bool) (*Consumer, error) {
 	config.Retry = config.Retry.WithDefaults()
-	keeper, err := NewKeeper(config.Keeper)
+	settler, err := NewSettler(config.Settler)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func NewConsumer(config Config, handler message.HandlerFunc, wrapped bool) (*Con
 	}
 	effect.routes, effect.process = config.Routes, config.Process
 	gathers := config.Routes != nil && !order.Wraps(handler, config.Routes.Handle)
-	return &Consumer{config: config, keeper: keeper, effect: effect, gathers: gathers}, nil
+	return &Consumer{config: config, settler: settler, effect: effect, gathers: gathers}, nil
 }
 
 // Handle is the whole way of a message. After nil, the router acknowledges the message, unless Interrupted has nacked it. After an
@@ -80,13 +80,13 @@ func (c *Consumer) deliver(d *Delivery) error {
 	return c.gatherOr(d, c.deliverAlone)
 }
 
-// deliverAlone has the keeper admit the event, run its attempts, and settle their result.
+// deliverAlone has the settler admit the event, run its attempts, and settle their result.
 func (c *Consumer) deliverAlone(d *Delivery) error {
-	if d.errand = c.newErrand(d); d.errand != nil {
+	if d.call = c.newCallState(d); d.call != nil {
 		defer c.release(d) // only after the event is settled, or another delivery would call again at once
 	}
-	if err := c.keeper.Deliver(d, c.attempts); err != nil {
-		return c.keeper.GiveBack(d, c.attempts, err)
+	if err := c.settler.Deliver(d, c.attempts); err != nil {
+		return c.settler.GiveBack(d, c.attempts, err)
 	}
 	return nil
 }
@@ -95,13 +95,13 @@ func (c *Consumer) attempts(d *Delivery) error { return c.config.Retry.Run(d, c.
 
 // attempt calls the handler once, unless the event is a duplicate or must wait behind its key.
 func (c *Consumer) attempt(d *Delivery) error {
-	if d.errand != nil {
-		return c.attemptWithErrand(d)
+	if d.call != nil {
+		return c.attemptInSteps(d)
 	}
-	if err := c.config.awaitTurn(d.Message.Context()); err != nil {
+	if err := c.config.awaitPermit(d.Message.Context()); err != nil {
 		return err
 	}
-	defer c.config.Turns.give()
+	defer c.config.Permits.give()
 	return c.transact(d)
 }
 

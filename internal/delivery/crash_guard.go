@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// NoCrashLimit as KeeperConfig.MaxCrashes turns the count of crashes off.
+	// NoCrashLimit as SettlerConfig.MaxCrashes turns the count of crashes off.
 	NoCrashLimit = -1
 	// CrashesAlone is how many of an event's crashes must happen while no other event is handled.
 	CrashesAlone = 3
@@ -33,7 +33,7 @@ const (
 // global because a crash ends all routers of a process.
 var running = semaphore.NewWeighted(wholeProcess)
 
-// aloneKey marks the context of a suspect that runs alone. A second Keeper in its chain would otherwise wait for the first.
+// aloneKey marks the context of a suspect that runs alone. A second Settler in its chain would otherwise wait for the first.
 type aloneKey struct{}
 
 var errCrashes = errors.New("the event crashes its consumer")

@@ -71,7 +71,7 @@ type budget struct {
 	since time.Time
 }
 
-func newCrashNotes(c KeeperConfig) *crashNotes {
+func newCrashNotes(c SettlerConfig) *crashNotes {
 	return &crashNotes{
 		db: c.DB, schema: c.Schema, logger: c.Logger,
 		writing: make(chan struct{}, 1), ending: make(chan struct{}, 1), budgets: map[partition]*budget{},
@@ -104,7 +104,7 @@ func (n *crashNotes) budget(d event.Delivery) *budget {
 // delivery has withdrawn its note for a wait, and so needs no budget.
 func (n *crashNotes) writeIfWanted(ctx context.Context, e inbox.Event, limit int, again bool) noteResult {
 	result := notNoted
-	n.inTurn(ctx, func() {
+	n.inOrder(ctx, func() {
 		if again {
 			result, _ = n.write(ctx, e, limit)
 		} else if n.wanted(e) {
@@ -115,13 +115,13 @@ func (n *crashNotes) writeIfWanted(ctx context.Context, e inbox.Event, limit int
 	})
 	if result == noted {
 		// Events that arrived together start together. They can then share a batch, and all have their note if one crashes.
-		n.inTurn(ctx, func() {})
+		n.inOrder(ctx, func() {})
 	}
 	return result
 }
 
-// inTurn calls f after the deliveries that are waiting already, unless that takes too long or the delivery stops.
-func (n *crashNotes) inTurn(ctx context.Context, f func()) {
+// inOrder calls f after the deliveries that are waiting already, unless that takes too long or the delivery stops.
+func (n *crashNotes) inOrder(ctx context.Context, f func()) {
 	select {
 	case n.writing <- struct{}{}:
 		defer func() { <-n.writing }()

@@ -25,7 +25,7 @@ var errFeedsItself = errors.New("the consumer would read its own record: choose 
 
 // bury stores the event as a dead letter, and publishes its record in the same transaction. It must finish even if a shutdown
 // starts meanwhile. A dead letter blocks no key, so the later events of its key continue.
-func (k *Keeper) bury(d *Delivery, cause error) (err error) {
+func (k *Settler) bury(d *Delivery, cause error) (err error) {
 	if d.badName != nil {
 		return d.badName
 	}
@@ -89,13 +89,13 @@ func (d *Delivery) death(cause error) (inbox.Event, inbox.Death) {
 
 // feedsItself reports whether the record of a dead letter would come back to the consumer, which would then write another.
 // Default topics only grow longer, so each circle has a consumer with a Topic of its own.
-func (k *Keeper) feedsItself(e inbox.Event) bool {
+func (k *Settler) feedsItself(e inbox.Event) bool {
 	return k.Topic != "" && (k.Topic == e.Delivery.Topic || strings.Contains(e.ID, "dlq:"+e.Consumer+":"))
 }
 
 // publish publishes the record, under spareID if its own id is taken. A taken id always belongs to another death: a record of
 // this death would have committed with the inbox row, and Bury would have returned Duplicate.
-func (k *Keeper) publish(ctx context.Context, tx *sql.Tx, topic string, record *message.Message, spareID string) error {
+func (k *Settler) publish(ctx context.Context, tx *sql.Tx, topic string, record *message.Message, spareID string) error {
 	if tx == nil {
 		return k.send(topic, record)
 	}
@@ -117,6 +117,6 @@ func (k *Keeper) publish(ctx context.Context, tx *sql.Tx, topic string, record *
 }
 
 // send turns a panic of Publisher into an error.
-func (k *Keeper) send(topic string, record *message.Message) error {
+func (k *Settler) send(topic string, record *message.Message) error {
 	return Recover(record, func(record *message.Message) error { return k.Publisher.Publish(topic, record) })
 }

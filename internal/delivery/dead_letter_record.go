@@ -49,7 +49,7 @@ const (
 )
 
 // record builds the message for the dead-letter topic.
-func (k *Keeper) record(d *Delivery, e inbox.Event, death inbox.Death, deaths int) *message.Message {
+func (k *Settler) record(d *Delivery, e inbox.Event, death inbox.Death, deaths int) *message.Message {
 	id := DeadLetterID(e.Consumer, e.ID, deaths)
 	record := message.NewMessage(id, e.Payload)
 	m := record.Metadata
@@ -163,7 +163,7 @@ func restoreOriginal(record message.Metadata) message.Metadata {
 }
 
 // addTexts adds as much of the error texts as there is room for.
-func (k *Keeper) addTexts(record *message.Message, death inbox.Death) {
+func (k *Settler) addTexts(record *message.Message, death inbox.Death) {
 	m := record.Metadata
 	size := len(record.Payload) + len(m[event.PartitionKeyKey]) + recordOverhead
 	for name, value := range m {

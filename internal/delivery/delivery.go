@@ -27,7 +27,7 @@ type Delivery struct {
 	inherited progress // as the previous link of a user's chain left it
 
 	pass        pass
-	errand      *errand          // nil unless the consumer has a rate limit or a call
+	call        *callState       // nil unless the consumer has a rate limit or a call
 	lastAttempt bool             // set by a failed attempt that only a later round may repeat
 	elsewhere   *roster.Unrouted // set by the attempt that finds that only another process knows the type or the format
 	unrouted    *unrouted        // set by an attempt for an event without a route
@@ -36,7 +36,7 @@ type Delivery struct {
 // progress is the part of a Delivery that outer steps tell inner ones.
 type progress struct {
 	failures int        // the attempts that have failed and count
-	parkable bool       // a Keeper can park the event
+	parkable bool       // a Settler can park the event
 	trace    *recording // nil unless a Tracer records the delivery
 }
 
@@ -97,7 +97,7 @@ func (d *Delivery) asArrived(a arrival) *Delivery {
 	if others := header.Others(d.ctx); others != "" {
 		a.metadata[event.OtherHeadersKey] = others
 	}
-	kept.errand, kept.elsewhere, kept.unrouted = d.errand, d.elsewhere, d.unrouted
+	kept.call, kept.elsewhere, kept.unrouted = d.call, d.elsewhere, d.unrouted
 	kept.failures = d.inherited.failures // a RetryError has the number of this delivery's own attempts
 	kept.Identify(d.event.Consumer)
 	return kept

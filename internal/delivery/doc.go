@@ -1,12 +1,12 @@
 // Package delivery is the consumer's core. It takes a message from its arrival to its acknowledgement, in four steps:
 //
 //	identify  identify.go  Which event is this, and for which consumer?
-//	admit     admit.go     Once for a delivery: an operator's pause, a crash note. For each attempt: a turn, the end of an outage.
+//	admit     admit.go     Once for a delivery: an operator's pause, a crash note. For each attempt: a permit, the end of an outage.
 //	attempt   retry.go     Attempts follow each other until one succeeds, or their budget is used up.
 //	          attempt.go   Each has a time limit, and survives a panic.
 //	          effect.go    Each runs the handler in the transaction of the event's inbox row. routes.go finds that handler.
 //	          unrouted.go  Without a handler, the event is skipped, or left to another process.
-//	          errand.go    A rate limit or a call puts a wait or the call between two transactions.
+//	          call_state.go    A rate limit or a call puts a wait or the call between two transactions.
 //	settle    settle.go    Every way in which a delivery can end. Package fate chooses among them.
 //
 // Begin with [Consumer.Handle], which calls the steps in order. A [Delivery] carries the state from step to step. Package router

@@ -96,7 +96,7 @@ func (f *Effect) ReportDeduplicator(d *Delivery) {
 }
 
 // Apply makes one attempt. It returns nil if the effect has committed, if the event is a duplicate, if it has set
-// Delivery.elsewhere, or if the visit of its errand is unfinished. The handler does not run for a duplicate, nor with these errors:
+// Delivery.elsewhere, or if the run of its call state is unfinished. The handler does not run for a duplicate, nor with these errors:
 //   - inbox.ErrBlocked: an event of the same record key is parked.
 //   - inbox.ErrPayloadMismatch, which is permanent: the event_id is known with another payload.
 //   - The permanent errors of Delivery.refusal: the record cannot be decoded or identified.
@@ -123,7 +123,7 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 	msg.Metadata = withID(e.Headers, e.ID)
 	metadata := msg.Metadata
 	outcome, err := f.once(f.routes.presume(ctx, d), d, e, func(ctx context.Context, tx *sql.Tx) error {
-		ctx, err := d.errand.beginVisit(ctx)
+		ctx, err := d.call.beginRun(ctx)
 		if err != nil {
 			return err
 		}
@@ -147,7 +147,7 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 		} else {
 			produced, err = f.handler(msg)
 		}
-		if err := d.errand.endVisit(err); err != nil {
+		if err := d.call.endRun(err); err != nil {
 			return withoutVerdict(guard.Safe(err))
 		}
 		if err := skipped.end(ctx, tx, e.ID, d.attempted()); err != nil {
@@ -180,10 +180,10 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 
 // once runs the effect in the event's transaction. An event of a call shares none, because its first transaction rolls back.
 func (f *Effect) once(ctx context.Context, d *Delivery, e inbox.Event, effect func(context.Context, *sql.Tx) error) (inbox.Outcome, error) {
-	if d.errand != nil {
-		d.errand.route, _, _ = f.routes.Lookup(d.Message) // Routes.Handle returns the error
+	if d.call != nil {
+		d.call.route, _, _ = f.routes.Lookup(d.Message) // Routes.Handle returns the error
 	}
-	if f.Batch > 1 && d.errand.isCall() {
+	if f.Batch > 1 && d.call.isCall() {
 		return f.store.Once(ctx, e, f.BatchConfig().Limits, effect)
 	}
 	return f.batch.Once(ctx, e, effect)
@@ -217,7 +217,7 @@ func withID(metadata message.Metadata, id string) message.Metadata {
 	return completed
 }
 
-// withoutVerdict keeps only the text and the class of a handler's error that carries an inbox's verdict on another event. The Keeper
+// withoutVerdict keeps only the text and the class of a handler's error that carries an inbox's verdict on another event. The Settler
 // would otherwise take this event for blocked, or store it under the id of a mismatch.
 func withoutVerdict(err error) error {
 	switch {

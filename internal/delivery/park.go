@@ -32,7 +32,7 @@ func (p Park) WithDefaults() Park {
 }
 
 // canPark reports whether the event would come back if it were parked. The row of a returned dead-letter record is still dead.
-func (k *Keeper) canPark(d *Delivery) bool {
+func (k *Settler) canPark(d *Delivery) bool {
 	return k.store != nil && !k.neverParks && !d.event.Returned.Own
 }
 
@@ -52,7 +52,7 @@ func (p Park) delay(rounds int) time.Duration {
 }
 
 // park stores a failed event for another round.
-func (k *Keeper) park(d *Delivery, cause error) error {
+func (k *Settler) park(d *Delivery, cause error) error {
 	_, err := k.schedule(d, cause, k.Park.Policy)
 	if err == nil {
 		k.forget(d)
@@ -62,7 +62,7 @@ func (k *Keeper) park(d *Delivery, cause error) error {
 
 // parkStuck parks an event that kept failing without using up attempts. Its key has waited so far, and continues to wait. The event is
 // not forgotten, so that the same failure ends its next round at once.
-func (k *Keeper) parkStuck(d *Delivery, cause error) error {
+func (k *Settler) parkStuck(d *Delivery, cause error) error {
 	outcome, err := k.schedule(d, cause, inbox.Block)
 	if outcome == inbox.Parked && !d.event.Replayed {
 		k.Logger.Error("Event keeps failing and is parked with its key; an inbox.Subscriber retries it, and dlq discard gives it up",
@@ -71,7 +71,7 @@ func (k *Keeper) parkStuck(d *Delivery, cause error) error {
 	return err
 }
 
-func (k *Keeper) schedule(d *Delivery, cause error, policy inbox.Policy) (outcome inbox.Outcome, err error) {
+func (k *Settler) schedule(d *Delivery, cause error, policy inbox.Policy) (outcome inbox.Outcome, err error) {
 	if d.badName != nil {
 		return 0, d.badName
 	}
@@ -107,7 +107,7 @@ func (k *Keeper) schedule(d *Delivery, cause error, policy inbox.Policy) (outcom
 }
 
 // parkBehind stores an event whose key is blocked, unless the key has become free.
-func (k *Keeper) parkBehind(d *Delivery) (unblocked bool, err error) {
+func (k *Settler) parkBehind(d *Delivery) (unblocked bool, err error) {
 	if d.badName != nil {
 		return false, d.badName
 	}

@@ -37,7 +37,7 @@ func logRepeats(logger watermill.LoggerAdapter, db *sql.DB, d *Delivery, err err
 
 // noteFailure notes a failure that has used up no attempt. The event is stuck if its failures have been doubtful for 30 s. An outage
 // is not doubtful, and starts that time again.
-func (k *Keeper) noteFailure(d *Delivery, err error, doubtful bool) (stuck bool) {
+func (k *Settler) noteFailure(d *Delivery, err error, doubtful bool) (stuck bool) {
 	if k.DB == nil || k.neverParks {
 		return false
 	}
@@ -51,10 +51,10 @@ func (k *Keeper) noteFailure(d *Delivery, err error, doubtful bool) (stuck bool)
 }
 
 // forget ends the history of an event that is stored.
-func (k *Keeper) forget(d *Delivery) { repetition.Forget(d.history(k.DB)) }
+func (k *Settler) forget(d *Delivery) { repetition.Forget(d.history(k.DB)) }
 
 // repeatInPlace repeats a failed delivery after growing pauses, until it is settled or stops. err is the failure so far.
-func (k *Keeper) repeatInPlace(d *Delivery, attempts Step, err error) error {
+func (k *Settler) repeatInPlace(d *Delivery, attempts Step, err error) error {
 	for failures := 0; err != nil; failures++ {
 		select {
 		case <-time.After(backoff.Doubled(failures, 10*time.Millisecond, 5*time.Second)):
@@ -68,10 +68,10 @@ func (k *Keeper) repeatInPlace(d *Delivery, attempts Step, err error) error {
 	return nil
 }
 
-// InPlace repeats a failed delivery until its event takes effect or is a dead letter. It stands in for the Keeper in a user's chain
+// InPlace repeats a failed delivery until its event takes effect or is a dead letter. It stands in for the Settler in a user's chain
 // that has none, and whose Deduplicator would drop the next delivery. err is the failure so far.
 func (f *Effect) InPlace(d *Delivery, attempts Step, err error) error {
-	k, invalid := NewKeeper(KeeperConfig{DB: f.DB, Schema: f.Schema})
+	k, invalid := NewSettler(SettlerConfig{DB: f.DB, Schema: f.Schema})
 	if invalid != nil {
 		return errors.Join(err, invalid)
 	}

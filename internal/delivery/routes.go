@@ -14,9 +14,9 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
-	"github.com/millrace-go/millrace/internal/delivery/gate"
+	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
 	"github.com/millrace-go/millrace/internal/delivery/order"
-	"github.com/millrace-go/millrace/internal/delivery/visit"
+	"github.com/millrace-go/millrace/internal/delivery/throttle"
 )
 
 const (
@@ -35,7 +35,7 @@ type Route struct {
 	Handler     message.NoPublishHandlerFunc
 	Declaration
 
-	breaker *gate.Breaker // nil unless the route makes calls
+	breaker *throttle.Breaker // nil unless the route makes calls
 }
 
 func (r *Route) validate() error {
@@ -147,11 +147,11 @@ func (t *Routes) HasCalls() bool {
 }
 
 // AddBreakers gives each route that makes calls a circuit breaker, and returns them by type. Call it before the first delivery.
-func (t *Routes) AddBreakers() map[string]*gate.Breaker {
-	breakers := map[string]*gate.Breaker{}
+func (t *Routes) AddBreakers() map[string]*throttle.Breaker {
+	breakers := map[string]*throttle.Breaker{}
 	for _, route := range t.all {
 		if route.Calls {
-			route.breaker = gate.NewBreaker(t.logger.With(watermill.LogFields{"event_type": route.Type}))
+			route.breaker = throttle.NewBreaker(t.logger.With(watermill.LogFields{"event_type": route.Type}))
 			breakers[route.Type] = route.breaker
 		}
 	}
@@ -211,7 +211,7 @@ func (t *Routes) Handle(msg *message.Message) ([]*message.Message, error) {
 			return nil, err
 		}
 	}
-	if v := visit.From(msg.Context()); route.Calls {
+	if v := handlerrun.From(msg.Context()); route.Calls {
 		v.EnterCall(route.breaker)
 	} else if !v.EnterHandler() {
 		return nil, nil

@@ -1,7 +1,7 @@
 package delivery
 
 // This file has every way in which a delivery ends. The first row that applies wins. failure.Judge has decided whose fault each
-// failed attempt was, fate.Choose picks the row of an event that has not taken effect, and Keeper.settle carries it out.
+// failed attempt was, fate.Choose picks the row of an event that has not taken effect, and Settler.settle carries it out.
 //
 //	result of the attempts                        inbox row                   message  hook
 //	--------------------------------------------  --------------------------  -------  ----------------------------
@@ -74,7 +74,7 @@ func (c *EffectConfig) report(d *Delivery, outcome inbox.Outcome, err error) {
 
 // settle stores an event that has not taken effect, or returns the error under which it is delivered again. failed is nil if the
 // event is left to another process. unblocked means that the event's key has become free meanwhile, so the event needs its attempts again.
-func (k *Keeper) settle(d *Delivery, failed error) (unblocked bool, err error) {
+func (k *Settler) settle(d *Delivery, failed error) (unblocked bool, err error) {
 	facts, err := k.facts(d, failed)
 	if err != nil {
 		return false, errors.Join(failed, err)
@@ -111,21 +111,21 @@ func (k *Keeper) settle(d *Delivery, failed error) (unblocked bool, err error) {
 }
 
 // facts collects what fate.Choose needs. Only a later round of a call costs a statement.
-func (k *Keeper) facts(d *Delivery, failed error) (f fate.Facts, err error) {
+func (k *Settler) facts(d *Delivery, failed error) (f fate.Facts, err error) {
 	f = fate.Facts{
 		Result: k.result(d, failed), CanPark: k.canPark(d), WasDead: d.event.Returned.Own || d.row.Deaths > 0,
-		Rounds: d.rounds(), MaxRounds: k.Park.MaxRounds, Patient: d.errand != nil && d.errand.patient,
+		Rounds: d.rounds(), MaxRounds: k.Park.MaxRounds, Patient: d.call != nil && d.call.patient,
 	}
 	if f.Patient && d.event.Replayed && (f.Result == fate.Failed || f.Result == fate.Postponed) {
 		ctx, cancel := postgres.Settling(d.ctx)
 		defer cancel()
-		f.Tried, err = d.errand.lease.Tried(ctx)
+		f.Tried, err = d.call.lease.Tried(ctx)
 	}
 	return f, err
 }
 
 // result names the end of a delivery's attempts. Their failures are errors, because they pass through the middleware of a user's chain.
-func (k *Keeper) result(d *Delivery, failed error) fate.Result {
+func (k *Settler) result(d *Delivery, failed error) fate.Result {
 	switch {
 	case isStop(d.ctx, failed):
 		return fate.Stopped
@@ -147,7 +147,7 @@ func (k *Keeper) result(d *Delivery, failed error) fate.Result {
 }
 
 // settleCrashes makes a dead letter of an event that the crash guard has refused.
-func (k *Keeper) settleCrashes(d *Delivery, cause error) error {
+func (k *Settler) settleCrashes(d *Delivery, cause error) error {
 	if err := k.bury(d, cause); err != nil {
 		return errors.Join(cause, err)
 	}
@@ -156,7 +156,7 @@ func (k *Keeper) settleCrashes(d *Delivery, cause error) error {
 }
 
 // disposed tells the trace and the hook that the event is stored.
-func (k *Keeper) disposed(d *Delivery, state, class string) {
+func (k *Settler) disposed(d *Delivery, state, class string) {
 	d.trace.setOutcome(state, class)
 	if k.OnDisposed != nil {
 		guard.Hook(k.Logger, "OnDisposed", logKeysOf(d.event), func() { k.OnDisposed(d.Message, inbox.Disposition{State: state, Class: class}) })
@@ -165,7 +165,7 @@ func (k *Keeper) disposed(d *Delivery, state, class string) {
 
 // GiveBack takes an error of Deliver, and returns it without row data. The subscriber then delivers the message again.
 // But Watermill's Deduplicator would acknowledge that delivery unseen. Behind it, the delivery is repeated in place instead.
-func (k *Keeper) GiveBack(d *Delivery, attempts Step, err error) error {
+func (k *Settler) GiveBack(d *Delivery, attempts Step, err error) error {
 	if order.DropsNextAttempt(d.ctx, true) {
 		k.Logger.Error("The event is tried again in place", fmt.Errorf("%w: %s", order.Deduplicator.Misplaced(), Describe(err)), nil)
 		return k.repeatInPlace(d, attempts, err)

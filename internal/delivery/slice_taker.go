@@ -28,7 +28,7 @@ type SliceTaker struct {
 	routes   *Routes
 	debezium bool // records of Debezium's outbox router have their id in a header
 	store    *inbox.Store
-	keeper   *Keeper
+	settler  *Settler
 
 	// Script is nil, except in the test kit.
 	Script transport.Scripted
@@ -47,27 +47,27 @@ func NewSliceTaker(config Config, debezium bool) (*SliceTaker, error) {
 		return nil, err
 	}
 	config.Effect.Logger = guard.OrStandardError(config.Effect.Logger)
-	keeper, err := NewKeeper(config.Keeper)
+	settler, err := NewSettler(config.Settler)
 	if err != nil {
 		return nil, err
 	}
-	return &SliceTaker{config: config, routes: config.Routes, debezium: debezium, store: store, keeper: keeper, begun: map[int32]int{}}, nil
+	return &SliceTaker{config: config, routes: config.Routes, debezium: debezium, store: store, settler: settler, begun: map[int32]int{}}, nil
 }
 
 // Take admits a slice as a whole, and handles it.
 func (t *SliceTaker) Take(ctx context.Context, records []transport.Record) {
 	s := newSlice(t, records)
-	if !t.keeper.awaitResume(ctx, t.config.Name) || s.gather(ctx) {
+	if !t.settler.awaitResume(ctx, t.config.Name) || s.gather(ctx) {
 		return
 	}
 	s.awaitGathered(ctx)
-	if t.config.awaitTurn(ctx) != nil {
+	if t.config.awaitPermit(ctx) != nil {
 		if !stopping(ctx) { // the router is closing, but the subscriber still runs and would offer the records again at once
 			s.leave(s.members...)
 		}
 		return
 	}
-	defer t.config.Turns.give()
+	defer t.config.Permits.give()
 	if !running.TryAcquire(1) { // a suspect runs alone, and the crash guard knows how to wait for that
 		s.leave(s.members...)
 		return

@@ -169,7 +169,7 @@ func leftEvent(err error, eventID string) *roster.Unrouted {
 }
 
 // leave parks an event for the process that knows its type and format.
-func (k *Keeper) leave(d *Delivery) error {
+func (k *Settler) leave(d *Delivery) error {
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
 	e, eventType := d.stored(nil), d.elsewhere.Type

@@ -26,8 +26,8 @@ const gatherTime = 100 * time.Millisecond
 // minSkips is how many skips are worth the statements of a slice.
 const minSkips = 32
 
-// errOutOfTurn nacks a message as quietly as a shutdown does.
-var errOutOfTurn = fmt.Errorf("an earlier event of the key must be delivered again: %w", errStopping)
+// errOutOfOrder nacks a message as quietly as a shutdown does.
+var errOutOfOrder = fmt.Errorf("an earlier event of the key must be delivered again: %w", errStopping)
 
 type (
 	gatherer = gather.Gatherer[roster.Arrival]
@@ -56,7 +56,7 @@ func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 	}
 	before, _ := place.Before.(*gathered)
 	if eventType, ok := c.plainSkip(d); ok && place.Claim(d.Message) {
-		if !c.keeper.awaitResume(d.ctx, c.config.Name) || c.config.Outage.Wait(d.ctx) != nil {
+		if !c.settler.awaitResume(d.ctx, c.config.Name) || c.config.Outage.Wait(d.ctx) != nil {
 			return errStopping
 		}
 		if m := c.config.Routes.join(d, eventType, before, place.Fetched); m != nil {
@@ -65,7 +65,7 @@ func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 		}
 	}
 	if !before.Await(d.ctx) {
-		return errOutOfTurn
+		return errOutOfOrder
 	}
 	return alone(d)
 }
@@ -91,13 +91,13 @@ func (t *Routes) skippedType(d *Delivery) (eventType string, ok bool) {
 }
 
 // finishGathered waits for the shared statement. In the order of the key, it then calls the hooks, or takes the step alone.
-func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, spare Turns, eventType string, alone Step) (err error) {
+func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, spare Permits, eventType string, alone Step) (err error) {
 	ok := false
 	defer func() { m.Finish(ok) }()
 	written := m.Written(d.ctx)
-	inTurn := before.Await(d.ctx)
-	if !written && (!inTurn || stopping(d.ctx)) {
-		return errOutOfTurn
+	inOrder := before.Await(d.ctx)
+	if !written && (!inOrder || stopping(d.ctx)) {
+		return errOutOfOrder
 	}
 	select {
 	case spare <- struct{}{}:
@@ -112,7 +112,7 @@ func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, spare Turns,
 	if !written || err != nil {
 		err = alone(d)
 	}
-	ok = inTurn && err == nil
+	ok = inOrder && err == nil
 	return err
 }
 

@@ -95,7 +95,7 @@ func (c *Consumer) Call(e Event, limit time.Duration) Span {
 	return c.begin(span{Event: e, kind: calling, limit: limit})
 }
 
-// Wait begins a wait at the gate, or for the call of another delivery. It has no time limit.
+// Wait begins a wait at the throttle, or for the call of another delivery. It has no time limit.
 func (c *Consumer) Wait(e Event) Span { return c.begin(span{Event: e, kind: waiting}) }
 
 func (c *Consumer) begin(s span) Span {
@@ -154,7 +154,7 @@ func (c *Consumer) ExcuseParked(topic string) {
 }
 
 // BusyUntil returns the last moment at which a partition's records had a good reason to wait: a slow handler within its time limit, or
-// the gate. Only the time after it is a standstill.
+// the throttle. Only the time after it is a standstill.
 func (c *Consumer) BusyUntil(topic string, partition int32) time.Time {
 	if c == nil {
 		return time.Time{}

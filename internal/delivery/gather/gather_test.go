@@ -43,11 +43,11 @@ func (b *table) join(ctx context.Context, row string, before *member) *member {
 	m := b.gatherer.Join(ctx, row, row, before, time.Now().Add(100*time.Millisecond))
 	if m != nil {
 		b.running.Go(func() {
-			written, inTurn := m.Written(ctx), before.Await(ctx) && ctx.Err() == nil
-			if inTurn && !written {
+			written, inOrder := m.Written(ctx), before.Await(ctx) && ctx.Err() == nil
+			if inOrder && !written {
 				b.work(row)
 			}
-			m.Finish(inTurn && row != "!fails")
+			m.Finish(inOrder && row != "!fails")
 		})
 	}
 	return m

@@ -83,7 +83,7 @@ var signs = []struct {
 	{Throttle, "/message/router/middleware.Throttle.", "/message/router/middleware/throttle.go"},
 	{Retry, retryFunction, ""},
 	{Retry, "/millrace/middleware.Retry.", ""},
-	{DeadLetter, "/delivery.(*Keeper).Deliver", ""},
+	{DeadLetter, "/delivery.(*Settler).Deliver", ""},
 	{DeadLetter, "/millrace/middleware.DeadLetter.Middleware-fm", ""},
 	{Dedup, "/millrace/middleware.Dedup.Middleware-fm", ""},
 }

@@ -10,12 +10,12 @@ import (
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/delivery/visit"
+	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
 )
 
 // obtainOutcome gets the outcome that the route has asked for: from its record, or else by the call. Without a request it does nothing.
 func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
-	e := d.errand
+	e := d.call
 	switch {
 	case e.unrecorded != nil:
 		return noObstacle, c.record(d)
@@ -25,7 +25,7 @@ func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
 		return noObstacle, errStopping
 	}
 	ctx, cancel := postgres.Settling(d.ctx)
-	answer, outcome, err := e.lease.Take(ctx, e.request.Step, func() bool { return e.gate.Admits(&e.ticket) })
+	answer, outcome, err := e.lease.Take(ctx, e.request.Step, func() bool { return e.throttle.Admits(&e.ticket) })
 	cancel()
 	if err != nil {
 		c.config.Outage.Notice(err)
@@ -38,9 +38,9 @@ func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
 		e.request = nil // the next transaction finds out what has changed
 		return busyEvent, nil
 	case external.NotAdmitted:
-		return closedGate, nil
+		return throttled, nil
 	case external.Recorded:
-		e.outcome = &visit.Outcome{Step: e.request.Step, Bytes: outcome}
+		e.outcome = &handlerrun.Outcome{Step: e.request.Step, Bytes: outcome}
 		return noObstacle, nil
 	case external.Begun:
 	}
@@ -48,14 +48,14 @@ func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
 	if outcome, err = c.call(d); err != nil {
 		return noObstacle, c.callFailed(d, err)
 	}
-	e.gate.Breaker.Succeeded()
-	e.unrecorded = &visit.Outcome{Step: e.request.Step, Bytes: outcome}
+	e.throttle.Breaker.Succeeded()
+	e.unrecorded = &handlerrun.Outcome{Step: e.request.Step, Bytes: outcome}
 	return noObstacle, c.record(d)
 }
 
 // call makes the call within a time limit of its own. A call that outlives the limit loses its lease, as a handler loses its locks.
 func (c *Consumer) call(d *Delivery) (outcome []byte, err error) {
-	e := d.errand
+	e := d.call
 	limit := Limit(d.Message, c.config.Timeout)
 	defer limit.End()
 	leased, cancel := context.WithTimeout(context.WithoutCancel(d.ctx), c.config.Timeout)
@@ -73,7 +73,7 @@ func (c *Consumer) call(d *Delivery) (outcome []byte, err error) {
 	}
 	settling, cancel := postgres.Settling(d.ctx)
 	defer cancel()
-	err = withoutVerdict(e.lease.Record(e.request.Step).Fail(settling, c.keeper.DB, err))
+	err = withoutVerdict(e.lease.Record(e.request.Step).Fail(settling, c.settler.DB, err))
 	if inbox.IsInfrastructure(err) { // such as a refused connection: it is an outage of the other system, not of the inbox's database
 		err = errors.New(Describe(err))
 	}
@@ -91,15 +91,15 @@ func (c callContext) Value(key any) any { return c.values.Value(key) }
 // callFailed tells the breaker of a call's error, and returns that error.
 func (c *Consumer) callFailed(d *Delivery, err error) error {
 	if !event.IsPermanent(err) && d.ctx.Err() == nil {
-		d.errand.gate.Breaker.Failed(cmp.Or(string(d.event.Delivery.Key), d.event.ID), d.untried(), errors.New(Describe(err)))
+		d.call.throttle.Breaker.Failed(cmp.Or(string(d.event.Delivery.Key), d.event.ID), d.untried(), errors.New(Describe(err)))
 	}
-	d.lastAttempt = d.parkable && !c.config.Errand.RetryCalls
+	d.lastAttempt = d.parkable && !c.config.Calls.RetryCalls
 	return err
 }
 
 // record stores the outcome of a call, also after a shutdown has begun.
 func (c *Consumer) record(d *Delivery) error {
-	e := d.errand
+	e := d.call
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
 	first, err := e.lease.End(ctx, e.unrecorded.Step, e.unrecorded.Bytes)
@@ -107,7 +107,7 @@ func (c *Consumer) record(d *Delivery) error {
 		c.config.Outage.Notice(err)
 		return err
 	}
-	e.outcome, e.unrecorded = &visit.Outcome{Step: e.unrecorded.Step, Bytes: first}, nil
+	e.outcome, e.unrecorded = &handlerrun.Outcome{Step: e.unrecorded.Step, Bytes: first}, nil
 	return nil
 }
 

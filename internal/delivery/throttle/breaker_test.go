@@ -1,4 +1,4 @@
-package gate_test
+package throttle_test
 
 import (
 	"errors"
@@ -11,25 +11,25 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/delivery/gate"
+	"github.com/millrace-go/millrace/internal/delivery/throttle"
 )
 
 var errDown = errors.New("HTTP 503")
 
-func fail(b *gate.Breaker, keys int, untried bool) {
+func fail(b *throttle.Breaker, keys int, untried bool) {
 	for key := range keys {
 		b.Failed(fmt.Sprint(key), untried, errDown)
 	}
 }
 
-func opened() gate.Gate {
-	b := gate.NewBreaker(watermill.NopLogger{})
+func opened() throttle.Throttle {
+	b := throttle.NewBreaker(watermill.NopLogger{})
 	fail(b, 5, true)
-	return gate.Gate{Breaker: b}
+	return throttle.Throttle{Breaker: b}
 }
 
 func TestFiveKeysInARowOpen(t *testing.T) {
-	b := gate.NewBreaker(watermill.NopLogger{})
+	b := throttle.NewBreaker(watermill.NopLogger{})
 	fail(b, 4, true)
 	fail(b, 4, true)
 	fail(b, 100, false)
@@ -39,7 +39,7 @@ func TestFiveKeysInARowOpen(t *testing.T) {
 	assert.False(t, b.Failing())
 	fail(b, 4, true)
 	assert.True(t, b.Failing())
-	assert.False(t, gate.Gate{Breaker: b}.Admits(&gate.Ticket{}))
+	assert.False(t, throttle.Throttle{Breaker: b}.Admits(&throttle.Ticket{}))
 }
 
 func TestTrialsPreferUntriedEvents(t *testing.T) {
@@ -47,7 +47,7 @@ func TestTrialsPreferUntriedEvents(t *testing.T) {
 		g, began, passed := opened(), time.Now(), make(chan bool)
 		for _, untried := range []bool{false, false, false, true, true} {
 			go func() {
-				var ticket gate.Ticket
+				var ticket throttle.Ticket
 				assert.NoError(t, g.Wait(t.Context(), untried, &ticket))
 				assert.True(t, g.Admits(&ticket))
 				passed <- untried
@@ -64,7 +64,7 @@ func TestTrialsPreferUntriedEvents(t *testing.T) {
 func TestOldTicketLapses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := opened()
-		var ticket gate.Ticket
+		var ticket throttle.Ticket
 		for _, valid := range []bool{false, true} { // the second ticket lasts twice as long
 			require.NoError(t, g.Wait(t.Context(), true, &ticket))
 			<-time.After(1500 * time.Millisecond)

@@ -1,28 +1,28 @@
-// Package gate decides when a consumer may run a handler or make a call.
+// Package throttle decides when a consumer may run a handler or make a call.
 //
 // A delivery waits first for its route's [Breaker], and then for a token of its consumer's [Rate]. It waits outside its attempt,
 // and holds no connection meanwhile.
-package gate
+package throttle
 
 import (
 	"context"
 	"time"
 )
 
-// Gate is what one delivery has to pass. Either field may be nil.
-type Gate struct {
+// Throttle is what one delivery has to pass. Either field may be nil.
+type Throttle struct {
 	Breaker *Breaker
 	Rate    *Rate
 }
 
 // Wait blocks until the delivery may run, or until ctx ends. untried means that the event has not failed yet. Give the ticket to Spend
 // or to Return.
-func (g Gate) Wait(ctx context.Context, untried bool, t *Ticket) (err error) {
-	g.Return(t)
-	if t.trial, err = g.Breaker.wait(ctx, untried); err != nil {
+func (h Throttle) Wait(ctx context.Context, untried bool, t *Ticket) (err error) {
+	h.Return(t)
+	if t.trial, err = h.Breaker.wait(ctx, untried); err != nil {
 		return err
 	}
-	if err := g.Rate.wait(ctx); err != nil {
+	if err := h.Rate.wait(ctx); err != nil {
 		return err
 	}
 	t.issued = time.Now()
@@ -41,8 +41,8 @@ type Ticket struct {
 const shelfLife = time.Second
 
 // Admits reports whether the delivery may run now.
-func (g Gate) Admits(t *Ticket) bool {
-	if open := g.Breaker.isOpen(); g.Rate == nil && !open {
+func (h Throttle) Admits(t *Ticket) bool {
+	if open := h.Breaker.isOpen(); h.Rate == nil && !open {
 		return true
 	} else if t.issued.IsZero() || open && !t.trial {
 		return false
@@ -58,9 +58,9 @@ func (g Gate) Admits(t *Ticket) bool {
 func (t *Ticket) Spend() { t.issued = time.Time{} }
 
 // Return gives the token of an unspent ticket to the next delivery.
-func (g Gate) Return(t *Ticket) {
+func (h Throttle) Return(t *Ticket) {
 	if !t.issued.IsZero() {
-		g.Rate.refund()
+		h.Rate.refund()
 		t.Spend()
 	}
 }

@@ -1,13 +1,13 @@
 package delivery
 
-// A consumer with a rate limit or with a route of handlers.Call has work to do between an event's transactions: an errand.
+// A consumer with a rate limit or with a route of handlers.Call has work to do between an event's transactions.
 //
 //	transaction   The inbox finds duplicates and blocked keys, and middleware runs. If the route needs something, it rolls back.
-//	gate          The delivery waits for the breaker and the rate limit, without a turn, a time limit or a crash note.
-//	call          Only for handlers.Call: lease, call and record. errand_call.go has that.
+//	throttle      The delivery waits for the breaker and the rate limit, without a permit, a time limit or a crash note.
+//	call          Only for handlers.Call: lease, call and record. call.go has that.
 //	transaction   The handler, or the function then, runs and commits.
 //
-// All of that is one attempt. Package visit carries the route's needs through the middleware.
+// All of that is one attempt. Package handlerrun carries the route's needs through the middleware.
 
 import (
 	"context"
@@ -22,8 +22,8 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/delivery/gate"
-	"github.com/millrace-go/millrace/internal/delivery/visit"
+	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
+	"github.com/millrace-go/millrace/internal/delivery/throttle"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
@@ -34,33 +34,33 @@ const (
 	firstRenewal = 50 * time.Millisecond
 )
 
-// errUnfinished rolls back a transaction whose route needs something. The visit says what that is.
+// errUnfinished rolls back a transaction whose route needs something. The run says what that is.
 var errUnfinished = errors.New("the route needs a token or a call")
 
-// ErrandConfig has the settings of a consumer's rate limit and calls.
-type ErrandConfig struct {
+// CallConfig has the settings of a consumer's rate limit and calls.
+type CallConfig struct {
 	// Rate belongs to all topics of the consumer. It is nil without a limit.
-	Rate *gate.Rate
+	Rate *throttle.Rate
 	// ClaimTime is that of the consumer's inbox.Subscriber.
 	ClaimTime time.Duration
 	// Patient gives an event of a call rounds for a day. RetryCalls repeats a failed call within its round.
 	Patient, RetryCalls bool
 }
 
-// errand is what a delivery keeps between its transactions and attempts.
-type errand struct {
-	gate   gate.Gate
-	ticket gate.Ticket
-	lease  *external.Lease
-	visit  *visit.Visit // of the latest transaction; nil if that has not reached the middleware
+// callState is what a delivery keeps between its transactions and attempts.
+type callState struct {
+	throttle throttle.Throttle
+	ticket   throttle.Ticket
+	lease    *external.Lease
+	run      *handlerrun.Run // of the latest transaction; nil if that has not reached the middleware
 
 	route        *Route // as the message arrived; nil without one
 	patient      bool
 	despitePause bool
 
-	request    *visit.Request
-	unrecorded *visit.Outcome // waits for the database, so that an outage causes no second call
-	outcome    *visit.Outcome
+	request    *handlerrun.Request
+	unrecorded *handlerrun.Outcome // waits for the database, so that an outage causes no second call
+	outcome    *handlerrun.Outcome
 }
 
 // obstacle is what a delivery must wait for before its attempt can continue.
@@ -68,54 +68,54 @@ type obstacle int
 
 const (
 	noObstacle obstacle = iota
-	closedGate
+	throttled
 	busyEvent
 )
 
-// newErrand returns nil for a consumer that has neither a rate limit nor a call.
-func (c *Consumer) newErrand(d *Delivery) *errand {
-	if c.config.Errand.Rate == nil && !c.config.Routes.HasCalls() {
+// newCallState returns nil for a consumer that has neither a rate limit nor a call.
+func (c *Consumer) newCallState(d *Delivery) *callState {
+	if c.config.Calls.Rate == nil && !c.config.Routes.HasCalls() {
 		return nil
 	}
-	e := &errand{gate: gate.Gate{Rate: c.config.Errand.Rate}}
-	e.despitePause = d.firstAfterReplay() && c.keeper.pauses.Has(d.event.Consumer)
-	e.lease = external.NewLease(c.keeper.DB, c.keeper.Schema, external.Event{
+	e := &callState{throttle: throttle.Throttle{Rate: c.config.Calls.Rate}}
+	e.despitePause = d.firstAfterReplay() && c.settler.pauses.Has(d.event.Consumer)
+	e.lease = external.NewLease(c.settler.DB, c.settler.Schema, external.Event{
 		Consumer: d.event.Consumer, ID: d.ID(), Topic: d.event.Delivery.Topic, Key: d.event.Delivery.Key, Deaths: d.row.Deaths,
 		Claim: sql.NullInt64{Int64: d.event.Claim, Valid: d.event.Replayed}, Returned: d.event.Returned.Own, DespitePause: e.despitePause,
 	})
 	return e
 }
 
-// attemptWithErrand makes one attempt, and waits wherever that meets an obstacle.
-func (c *Consumer) attemptWithErrand(d *Delivery) error {
-	e := d.errand
+// attemptInSteps makes one attempt, and waits wherever that meets an obstacle.
+func (c *Consumer) attemptInSteps(d *Delivery) error {
+	e := d.call
 	e.request, d.lastAttempt = nil, false
 	for {
 		blocking, err := c.advance(d)
-		e.gate.Return(&e.ticket)
+		e.throttle.Return(&e.ticket)
 		if err == nil && blocking != noObstacle {
 			err = c.await(d, blocking)
 		}
 		if err != nil || blocking == noObstacle {
-			e.patient = c.config.Errand.Patient && (e.patient || e.isCall())
+			e.patient = c.config.Calls.Patient && (e.patient || e.isCall())
 			return err
 		}
 	}
 }
 
-// advance takes an attempt as far as it gets in one turn. So no recorded outcome waits behind the calls of other events.
+// advance takes an attempt as far as it gets under one permit. So no recorded outcome waits behind the calls of other events.
 func (c *Consumer) advance(d *Delivery) (obstacle, error) {
-	if err := c.config.awaitTurn(d.Message.Context()); err != nil {
+	if err := c.config.awaitPermit(d.Message.Context()); err != nil {
 		return noObstacle, err
 	}
-	defer c.config.Turns.give()
-	for e := d.errand; ; {
+	defer c.config.Permits.give()
+	for e := d.call; ; {
 		if blocking, err := c.obtainOutcome(d); blocking != noObstacle || err != nil {
 			return blocking, err
 		}
-		e.visit = nil
+		e.run = nil
 		err := c.transact(d)
-		report := e.visit.Report()
+		report := e.run.Report()
 		if report.Ran {
 			e.ticket.Spend()
 		}
@@ -123,54 +123,54 @@ func (c *Consumer) advance(d *Delivery) (obstacle, error) {
 			return noObstacle, err
 		}
 		if e.request = report.Request; e.request == nil {
-			return closedGate, nil
+			return throttled, nil
 		}
-		e.gate.Breaker = e.request.Breaker
+		e.throttle.Breaker = e.request.Breaker
 	}
 }
 
 // isCall reports whether the event belongs to a route of handlers.Call. e may be nil.
-func (e *errand) isCall() bool {
+func (e *callState) isCall() bool {
 	return e != nil && (e.request != nil || e.outcome != nil || e.route != nil && e.route.Calls)
 }
 
-// beginVisit returns the context for the middleware. It returns errUnfinished for a handler that has no token, so that its
+// beginRun returns the context for the middleware. It returns errUnfinished for a handler that has no token, so that its
 // middleware runs only once. e may be nil.
-func (e *errand) beginVisit(ctx context.Context) (context.Context, error) {
+func (e *callState) beginRun(ctx context.Context) (context.Context, error) {
 	if e == nil {
 		return ctx, nil
 	}
-	admitted := e.visit.Report().Ran || e.gate.Admits(&e.ticket) // the inbox repeats a transaction that fails to serialize
-	ctx, e.visit = visit.Begin(ctx, admitted, e.outcome)
+	admitted := e.run.Report().Ran || e.throttle.Admits(&e.ticket) // the inbox repeats a transaction that fails to serialize
+	ctx, e.run = handlerrun.Begin(ctx, admitted, e.outcome)
 	if e.route != nil && !e.isCall() && !admitted {
-		e.visit.EnterHandler()
+		e.run.EnterHandler()
 		return ctx, errUnfinished
 	}
 	return ctx, nil
 }
 
-// endVisit takes the middleware's result, and returns that of the transaction. e may be nil.
-func (e *errand) endVisit(err error) error {
+// endRun takes the middleware's result, and returns that of the transaction. e may be nil.
+func (e *callState) endRun(err error) error {
 	switch {
 	case e == nil:
 		return err
-	case e.visit.Report().Unfinished():
+	case e.run.Report().Unfinished():
 		return errUnfinished
 	}
-	return e.visit.End(err)
+	return e.run.End(err)
 }
 
 // await waits for an obstacle, and admits the delivery again. Meanwhile the delivery holds only its claim.
 func (c *Consumer) await(d *Delivery, blocking obstacle) (err error) {
-	e, k := d.errand, c.keeper
+	e, k := d.call, c.settler
 	c.release(d)
 	d.pass.suspend()
 	ctx, cancel := untilStopping(d.ctx, c.config.Outage.closing)
 	defer cancel()
 	c.holding(ctx, d, nil, func() {
 		defer c.config.Activity.Wait(d.watched()).End()
-		if blocking == closedGate {
-			err = e.gate.Wait(ctx, d.untried(), &e.ticket)
+		if blocking == throttled {
+			err = e.throttle.Wait(ctx, d.untried(), &e.ticket)
 		} else {
 			err = e.lease.Wait(ctx)
 		}
@@ -213,8 +213,8 @@ func (c *Consumer) holding(ctx context.Context, d *Delivery, lease *external.Lea
 		gap = firstRenewal
 	}
 	extend := func(ctx context.Context, length time.Duration) error {
-		statement := postgres.Statement(claim.EndSQL, c.keeper.Schema)
-		_, err := postgres.Exec(ctx, c.keeper.DB, statement, d.event.Consumer, d.event.ID, d.event.Claim, length.Milliseconds())
+		statement := postgres.Statement(claim.EndSQL, c.settler.Schema)
+		_, err := postgres.Exec(ctx, c.settler.DB, statement, d.event.Consumer, d.event.ID, d.event.Claim, length.Milliseconds())
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -234,7 +234,7 @@ func (c *Consumer) holding(ctx context.Context, d *Delivery, lease *external.Lea
 	cancel()
 	renewing.Wait()
 	if shortened {
-		c.try(d, claimNotRenewed, func(ctx context.Context) error { return extend(ctx, c.config.Errand.ClaimTime) })
+		c.try(d, claimNotRenewed, func(ctx context.Context) error { return extend(ctx, c.config.Calls.ClaimTime) })
 	}
 }
 
@@ -242,7 +242,7 @@ const claimNotRenewed = "Cannot renew the claim of a parked event"
 
 // release ends the lease of a delivery's call, if it has one.
 func (c *Consumer) release(d *Delivery) {
-	c.try(d, "Cannot release the lease of a call; it ends by itself", d.errand.lease.Release)
+	c.try(d, "Cannot release the lease of a call; it ends by itself", d.call.lease.Release)
 }
 
 // try runs a statement whose failure is only logged, because the idempotency key and the inbox row still protect the event.
@@ -250,6 +250,6 @@ func (c *Consumer) try(d *Delivery, failed string, statement func(context.Contex
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(d.ctx), renewalGap)
 	defer cancel()
 	if err := statement(ctx); err != nil {
-		c.keeper.Logger.Info(failed, logFields(d.event, watermill.LogFields{"error": Describe(err)}))
+		c.settler.Logger.Info(failed, logFields(d.event, watermill.LogFields{"error": Describe(err)}))
 	}
 }

@@ -15,8 +15,8 @@ import (
 // maxUnblocked limits the tries of a delivery whose key keeps changing between blocked and free.
 const maxUnblocked = 3
 
-// KeeperConfig has the fields of middleware.DeadLetter, which explains them.
-type KeeperConfig struct {
+// SettlerConfig has the fields of middleware.DeadLetter, which explains them.
+type SettlerConfig struct {
 	DB         *sql.DB
 	Schema     string
 	Publisher  message.Publisher
@@ -28,9 +28,9 @@ type KeeperConfig struct {
 	OnDisposed func(msg *message.Message, d inbox.Disposition)
 }
 
-// Keeper admits a delivery, and stores its event if that does not take effect: as parked, as blocked, or as a dead letter.
-type Keeper struct {
-	KeeperConfig
+// Settler admits a delivery, and stores its event if that does not take effect: as parked, as blocked, or as a dead letter.
+type Settler struct {
+	SettlerConfig
 	store   *inbox.Store // nil without DB; a dead letter is then only published
 	pauses  *pause.Watch
 	crashes *crashGuard
@@ -38,8 +38,8 @@ type Keeper struct {
 	neverParks bool // no inbox.Subscriber would emit a parked event
 }
 
-// NewKeeper returns the Keeper of one handler.
-func NewKeeper(config KeeperConfig) (_ *Keeper, err error) {
+// NewSettler returns the Settler of one handler.
+func NewSettler(config SettlerConfig) (_ *Settler, err error) {
 	config.Schema = cmp.Or(config.Schema, inbox.DefaultSchema)
 	config.MaxBytes = cmp.Or(config.MaxBytes, 1_048_588)
 	config.MaxCrashes = cmp.Or(config.MaxCrashes, 7)
@@ -47,7 +47,7 @@ func NewKeeper(config KeeperConfig) (_ *Keeper, err error) {
 	if config.Logger == nil {
 		config.Logger = watermill.NopLogger{}
 	}
-	k := &Keeper{KeeperConfig: config, crashes: &crashGuard{limit: config.MaxCrashes}}
+	k := &Settler{SettlerConfig: config, crashes: &crashGuard{limit: config.MaxCrashes}}
 	if k.DB == nil {
 		return k, nil
 	}
@@ -61,7 +61,7 @@ func NewKeeper(config KeeperConfig) (_ *Keeper, err error) {
 
 // Deliver admits an identified delivery, runs its attempts and settles their result. After nil, the message may be acknowledged.
 // Pass an error to GiveBack.
-func (k *Keeper) Deliver(d *Delivery, attempts Step) (err error) {
+func (k *Settler) Deliver(d *Delivery, attempts Step) (err error) {
 	ctx, arrived := d.ctx, d.arrival()
 	defer func() {
 		d.ctx = ctx
