@@ -40,6 +40,12 @@ const (
 	// lockShare is a third of statement_timeout, because a statement waits for two locks to get one contended row.
 	lockShare = `ceil(date_part('epoch', nullif(current_setting('statement_timeout'), '0')::interval) * 1000 / 3)::bigint`
 
+	// byIndex leaves the planner only index scans and nested loops, so ORDER BY chooses the index. A step without such a plan still
+	// runs, but its estimated cost would start the JIT compiler.
+	byIndex = `concat(set_config('enable_sort', 'off', true), set_config('enable_incremental_sort', 'off', true), ` +
+		`set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), ` +
+		`set_config('enable_hashjoin', 'off', true), set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true))`
+
 	// handling tells the inbox's transaction from one that a handler has begun after it.
 	handling = `set_config('millrace.handling', 'on', true)`
 
@@ -53,6 +59,7 @@ const (
 // the commit durable and turns transaction_timeout off. {{lock_share}} is the longest lock_timeout, in milliseconds, that ends a wait
 // before statement_timeout does. It is null without a statement_timeout. {{plain_session}} is true if the session needs neither
 // {{overrides}} nor {{lock_share}}. {{handling}} turns the setting millrace.handling on until the transaction ends.
+// {{by_index}} is one column. It makes the transaction's later statements read by index, whatever the statistics say.
 // inbox_terms.go explains {{took_effect}}, {{skipped}} and {{owed}}.
 func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{took_effect}}", tookEffect)
@@ -61,6 +68,7 @@ func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{limits}}", limits)
 	template = strings.ReplaceAll(template, "{{overrides}}", overrides)
 	template = strings.ReplaceAll(template, "{{lock_share}}", lockShare)
+	template = strings.ReplaceAll(template, "{{by_index}}", byIndex)
 	template = strings.ReplaceAll(template, "{{handling}}", handling)
 	template = strings.ReplaceAll(template, "{{plain_session}}", plainSession)
 	return strings.ReplaceAll(template, "{{schema}}", Quote(schema))
