@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -20,8 +21,12 @@ func SQL(config Config) (string, error) {
 	var b strings.Builder
 	b.WriteString("-- Run once, in one transaction.\n\n" + emptyDatabaseSQL)
 	writeSteps(&b, m.scripts)
-	return m.config.substitute(b.String()), nil
+	return m.config.substitute(bareLock.ReplaceAllString(b.String(), "do $$$$ begin $0 end $$$$;")), nil
 }
+
+// bareLock matches a statement that fails outside a transaction. In a DO block it works either way, so a script that is piped into
+// psql without -1 does not stop halfway.
+var bareLock = regexp.MustCompile(`(?m)^lock table [^;]+;`)
 
 //go:embed sql/script.sql
 var scriptSQL string

@@ -2,6 +2,7 @@ package migrations_test
 
 import (
 	"fmt"
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -69,5 +70,23 @@ func TestAScriptWhoseVersionIsReachedDoesNothing(t *testing.T) {
 		}
 		require.Equal(t, newest+n+1, testkit.Scan[int](t, db, "select count(*) from millrace.schema_version"))
 		testkit.Exec(t, db, "insert into millrace.schema_version (version_id, is_applied) values ($1, true)", newest+n+1)
+	}
+}
+
+// Without -1, psql sends each statement alone.
+func TestAScriptWorksWithoutATransaction(t *testing.T) {
+	t.Parallel()
+	whole, err := migrations.SQL(migrations.Config{})
+	require.NoError(t, err)
+	statement := regexp.MustCompile(`(?s)(?:--[^\n]*\n|'[^']*'|\$\$.*?\$\$|\$script\$.*?\$script\$|[^;])*;`)
+	for script, from := range map[string]int{whole: 0, scriptFrom(t, released): released} {
+		db, _ := testkit.Database(t)
+		if from > 0 {
+			db, _ = databaseAt(t, from)
+		}
+		for _, alone := range statement.FindAllString(script, -1) {
+			testkit.Exec(t, db, alone)
+		}
+		require.Equal(t, newest, testkit.Scan[int](t, db, newestVersion))
 	}
 }

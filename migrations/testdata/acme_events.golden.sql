@@ -1987,7 +1987,7 @@ insert into "acme_events".schema_version (version_id, is_applied) values (34, tr
 -- An outage of the database makes no process look dead, and a process declares which formats it knows.
 
 -- This locks the view before its table, as its readers do.
-lock table "acme_events".inbox_route;
+do $$ begin lock table "acme_events".inbox_route; end $$;
 alter table "acme_events".inbox_process
   add column formats jsonb not null default '{}',    -- the newest format that it knows of each type; it may know any of the other types
   add column gaps    interval not null default '0',  -- its consumer's inbox_gaps at seen_at

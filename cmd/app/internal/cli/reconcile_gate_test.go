@@ -140,7 +140,7 @@ func TestReconcileRebuildAndRefillPutEventsIntoInboxes(t *testing.T) {
 	reconcile(0, with("rebuild", "--confirm", "3", "--as-of", report.AsOf)...).document(t, &report)
 	require.Equal(t, []int{3, 3}, []int{report.Found, report.Refilled})
 	keyless := reconcile(0, with("refill", "--yes")...)
-	require.Contains(t, keyless.stderr, "Ready for the consumer", "the later event has no key")
+	require.Regexp(t, "Ready for the consumer.*All keys are blocked", keyless.stderr, "scripts wait for either, also if the later event has no key")
 	keyless.document(t, &report)
 	require.Equal(t, []int{1, 1}, []int{report.Found, report.Refilled}, "the later one")
 	reconcile(0, with("refill", "--yes")...).document(t, &report)

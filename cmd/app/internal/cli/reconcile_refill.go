@@ -106,7 +106,9 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 			l, err := ledger.New(db, ledger.Config{Schema: c.Schema, Connection: brokers, Peers: peers.Ledger(), OnProgress: func(p ledger.Progress) {
 				a.ledgerProgress(p)
 				if p.Pass == ledger.PassHold && p.Done == p.Total {
-					a.Say("Ready for the consumer: newer events now wait behind the older ones of their keys. Start %s if it is not running.", request.Consumer)
+					// Scripts wait for the first words of either sentence.
+					a.Say("Ready for the consumer: newer events now wait behind the older ones of their keys. "+
+						"All keys are blocked. Start consumer %s if it is not running.", request.Consumer)
 				}
 			}}, nil)
 			if err != nil {
