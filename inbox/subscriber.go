@@ -13,7 +13,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/base/sentinel"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
@@ -71,10 +70,11 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	if s.closed {
 		return nil, fmt.Errorf("inbox: %w", ErrClosed)
 	}
+	consumer := transport.ConsumerOf(ctx, s)
 	sub := &subscription{
 		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), delays: delays{},
-		answers: make(chan answer), interval: s.config.PollInterval, process: roster.From(ctx),
-		slicer: slicer{taker: transport.TakerOf(ctx, s), ended: make(chan []transport.Record), depth: transport.MaxSliceEvents},
+		answers: make(chan answer), interval: s.config.PollInterval, process: consumer.Process,
+		slicer: slicer{taker: consumer.Taker, ended: make(chan []transport.Record), depth: transport.MaxSliceEvents},
 	}
 	s.running.Go(func() {
 		defer close(sub.messages)

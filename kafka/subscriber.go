@@ -17,7 +17,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport"
 )
@@ -44,6 +43,7 @@ const initializeTimeout = 30 * time.Second
 // A record that the Unmarshaler refuses is still delivered. The message has the raw value as payload, the readable headers as
 // metadata, and a derived event_id. The error is in event.Delivery.Undecodable. Ack the message to continue.
 type Subscriber struct {
+	hasChains
 	config SubscriberConfig
 	logger watermill.LoggerAdapter
 	// defaultInFlight says that the user has not set MaxInFlight.
@@ -55,6 +55,8 @@ type Subscriber struct {
 	live          map[*subscription]struct{}
 	subscriptions sync.WaitGroup
 }
+
+type hasChains = transport.Chained
 
 var (
 	_ message.Subscriber           = (*Subscriber)(nil)
@@ -80,7 +82,9 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if config.RefuseForeignOffsets && offsetTable(config) == nil {
 		return nil, errors.New("kafka: invalid SubscriberConfig: RefuseForeignOffsets: needs a ConsumerGroup, and an inbox.Store as OffsetStore")
 	}
-	return &Subscriber{config: config, logger: logger, defaultInFlight: unset, closing: make(chan struct{}), live: map[*subscription]struct{}{}}, nil
+	s := &Subscriber{config: config, logger: logger, defaultInFlight: unset, closing: make(chan struct{}), live: map[*subscription]struct{}{}}
+	s.hasChains = transport.ChainedIn(s)
+	return s, nil
 }
 
 // Subscribe returns the messages of the topic. Each call joins the consumer group as a separate member. The subscription waits
@@ -103,11 +107,12 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 			return nil, fmt.Errorf("kafka: subscribe to %q: InstanceID %q has a subscription to it already", topic, s.config.InstanceID)
 		}
 	}
-	sub, err := newSubscription(s, topic, transport.TakerOf(ctx, s))
+	consumer := transport.ConsumerOf(ctx, s)
+	sub, err := newSubscription(s, topic, consumer.Taker)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: subscribe to %q: %w", topic, err)
 	}
-	sub.activity = activity.From(ctx)
+	sub.activity = consumer.Activity
 	s.live[sub] = struct{}{}
 	s.subscriptions.Go(func() {
 		defer close(sub.output) // last, so that the receiver can subscribe again

@@ -97,7 +97,7 @@ type subscription struct {
 
 // Subscribe closes the channel when ctx ends, because Watermill's router may stop a handler that way alone.
 func (s *subscription) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
-	s.taker = transport.TakerOf(ctx, s)
+	s.taker = transport.ConsumerOf(ctx, s).Taker
 	context.AfterFunc(ctx, s.end)
 	return s.messages, nil
 }

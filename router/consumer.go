@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/internal/delivery/throttle"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/middleware"
 )
 
@@ -167,13 +168,14 @@ func (r *Router) add(c *consumer) error {
 	for i, topic := range c.topics() {
 		handle := func(name string, source message.Subscriber) *message.Handler {
 			h := r.router.AddHandler(name, topic, source, c.publishTopic, r.outbox, c.handlers[topic])
-			h.AddMiddleware(r.chain(c, topic))
+			h.AddMiddleware(r.chain(c, topic, transport.HasChains(subscribers[i])))
 			return h
 		}
-		name, source := c.handlerName(topic), r.source(c, topic, subscribers[i])
+		name := c.handlerName(topic)
+		arriving, waiting := r.sourcesOf(c, topic, subscribers[i], replays)
 		r.sources = append(r.sources, subscribers[i])
-		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, r.monitored(c, source, subscribers[i]))})
-		handle(name+replaySuffix, declaredSource{inboxSource(source, replays), r.process})
+		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, arriving)})
+		handle(name+replaySuffix, waiting)
 	}
 	r.sources = append(r.sources, replays)
 	r.process.Add(c.declared...)

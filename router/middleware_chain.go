@@ -13,15 +13,17 @@ import (
 )
 
 // chain returns the middleware that installs the consumer's core around the handler of a topic. Watermill calls it when the handler
-// starts, so it has every Observer.
-func (r *Router) chain(c *consumer, topic string) message.HandlerMiddleware {
+// starts, so it has every Observer. chained says whether the topic's subscriber has key chains.
+func (r *Router) chain(c *consumer, topic string, chained bool) message.HandlerMiddleware {
 	return func(h message.HandlerFunc) message.HandlerFunc {
 		for _, link := range slices.Backward(c.inner) {
 			h = link(h)
 		}
 		// Middleware that was added to Watermill's router after the consumer is part of h too.
 		wrapped := c.routes == nil || c.routes[topic].Wrapped() || order.Wraps(h, c.handlers[topic])
-		core, invalid := delivery.NewConsumer(r.steps(c, topic), h, wrapped)
+		steps := r.steps(c, topic)
+		steps.Chained = chained
+		core, invalid := delivery.NewConsumer(steps, h, wrapped)
 		h = func(msg *message.Message) ([]*message.Message, error) {
 			if invalid != nil { // no event is at fault, so none becomes a dead letter
 				return nil, fmt.Errorf("router: %w: %w", inbox.ErrInfrastructure, invalid)

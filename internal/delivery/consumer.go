@@ -29,6 +29,8 @@ type Config struct {
 	Activity *activity.Consumer
 	// Timeout limits one attempt, without its wait for a permit or for the end of an outage.
 	Timeout time.Duration
+	// Chained says that the subscriber has key chains and no wrapper, so that its messages may step aside.
+	Chained bool
 }
 
 // Consumer takes the messages of one Watermill handler through all steps. It is safe for concurrent use.

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
@@ -51,7 +50,7 @@ func (t *Routes) insertSkips(ctx context.Context, events []roster.Arrival) []str
 // gatherOr records a skip together with others. Any other delivery takes the step alone, after the earlier skips of its key.
 func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 	place := transport.PlaceOf(d.ctx)
-	if place == nil || !transport.HasChains(message.SubscriberNameFromCtx(d.ctx)) {
+	if place == nil || !c.config.Chained {
 		return alone(d)
 	}
 	before, _ := place.Before.(*gathered)

@@ -3,7 +3,7 @@
 //   - the confirmed partitions of a topic, from the relay to the Kafka publisher,
 //   - errors that blame neither the event nor the broker, from any publisher to the relay,
 //   - the wait for a consumer group, from the Kafka subscriber to metrics and health checks,
-//   - slices, from the subscribers of Kafka and of the inbox to the consumer's core.
+//   - a [Consumer], from Millrace's router to Millrace's subscribers, and slices in the other direction.
 //
 // The released interfaces cannot gain a method or a parameter, and users may wrap them. So these values travel in contexts and errors.
 package transport

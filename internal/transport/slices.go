@@ -70,24 +70,3 @@ const (
 	// Alone means that the record is delivered as a message.
 	Alone
 )
-
-type requestKey struct{}
-
-// AskForSlices returns a context for Subscribe that asks subscriber for slices. A subscriber that it wraps does not see the request, because
-// slices would bypass the wrapper.
-func AskForSlices(ctx context.Context, subscriber message.Subscriber, taker Taker) context.Context {
-	return context.WithValue(ctx, requestKey{}, request{subscriber, taker})
-}
-
-type request struct {
-	subscriber message.Subscriber
-	taker      Taker
-}
-
-// TakerOf returns the Taker that subscriber, a pointer, was asked to serve, or nil.
-func TakerOf(ctx context.Context, subscriber message.Subscriber) Taker {
-	if r, _ := ctx.Value(requestKey{}).(request); r.subscriber == subscriber {
-		return r.taker
-	}
-	return nil
-}

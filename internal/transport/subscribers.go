@@ -1,8 +1,62 @@
 package transport
 
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+)
+
 // Nowhere is the partition and the offset of an event on a broker that has neither.
 const Nowhere = -1
 
-// HasChains reports whether Watermill's name of a subscriber is that of one which is built on package chains. Such a subscriber
-// offers slices, and lets messages step aside. A wrapper has another name: it must see each message, and may await each ack.
-func HasChains(name string) bool { return name == "kafka.Subscriber" || name == "pgbroker.Subscriber" }
+// Consumer is what Millrace's router tells one of Millrace's subscribers at Subscribe. The zero value stands for any other caller.
+type Consumer struct {
+	// Taker is nil unless the consumer takes slices.
+	Taker Taker
+	// Activity says what the consumer is doing, for BusyUntil in the subscriber's stats.
+	Activity *activity.Consumer
+	// Process lets the inbox's subscriber leave the events that only another process has a route for.
+	Process *roster.Process
+}
+
+// IsOwn reports whether the messages go to Millrace's own consumer, whose inbox rows and leases keep the order of each key.
+func (c Consumer) IsOwn() bool { return c.Process != nil }
+
+type consumerKey struct{}
+
+type addressed struct {
+	to       message.Subscriber
+	consumer Consumer
+}
+
+// Subscribe subscribes on behalf of the consumer. A subscriber that is wrapped by the given one does not learn of the consumer,
+// because slices would bypass the wrapper.
+func (c Consumer) Subscribe(ctx context.Context, subscriber message.Subscriber, topic string) (<-chan *message.Message, error) {
+	return subscriber.Subscribe(context.WithValue(ctx, consumerKey{}, addressed{subscriber, c}), topic)
+}
+
+// ConsumerOf returns the consumer that has called Subscribe of subscriber, which must be a pointer.
+func ConsumerOf(ctx context.Context, subscriber message.Subscriber) Consumer {
+	if a, _ := ctx.Value(consumerKey{}).(addressed); a.to == subscriber {
+		return a.consumer
+	}
+	return Consumer{}
+}
+
+// Chained is embedded in each subscriber that is built on package chains. Such a subscriber offers slices, and lets messages step aside.
+type Chained struct{ subscriber message.Subscriber }
+
+// ChainedIn returns the value for the subscriber that embeds it.
+func ChainedIn(subscriber message.Subscriber) Chained { return Chained{subscriber} }
+
+func (c Chained) embeddedIn() message.Subscriber { return c.subscriber }
+
+// HasChains reports whether the subscriber is built on package chains. It is false for a user's wrapper, also for one that embeds
+// such a subscriber: a wrapper must see each message, and may await each ack.
+func HasChains(subscriber message.Subscriber) bool {
+	chained, ok := subscriber.(interface{ embeddedIn() message.Subscriber })
+	return ok && chained.embeddedIn() == subscriber
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/chains"
 )
 
@@ -86,6 +87,7 @@ func (c SubscriberConfig) Validate() error {
 // One subscription at a time reads a consumer's topic, and the others wait for its lease. A process that was frozen can deliver
 // beside its successor for a moment. The inbox still lets each event take effect once, and in order.
 type Subscriber struct {
+	hasChains
 	broker *Broker
 	config SubscriberConfig
 	made   time.Time
@@ -96,6 +98,8 @@ type Subscriber struct {
 	mu      sync.Mutex // guards closed against running
 }
 
+type hasChains = transport.Chained
+
 // NewSubscriber returns a subscriber. It does not connect.
 func (b *Broker) NewSubscriber(config SubscriberConfig) (*Subscriber, error) {
 	if err := config.Validate(); err != nil {
@@ -103,6 +107,7 @@ func (b *Broker) NewSubscriber(config SubscriberConfig) (*Subscriber, error) {
 	}
 	config.setDefaults()
 	s := &Subscriber{broker: b, config: config, made: time.Now()}
+	s.hasChains = transport.ChainedIn(s)
 	s.closed, s.close = context.WithCancel(context.Background())
 	return s, nil
 }

@@ -45,13 +45,13 @@ type subscription struct {
 }
 
 func (s *Subscriber) newSubscription(ctx context.Context, topic string, output chan<- *message.Message) *subscription {
-	config := s.config
+	config, consumer := s.config, transport.ConsumerOf(ctx, s)
 	logger := s.broker.logger.With(watermill.LogFields{"consumer": config.Consumer, "topic": topic})
 	return &subscription{
-		subscriber: s, config: config, topic: topic, logger: logger, activity: activity.From(ctx), cursor: s.newCursor(topic),
+		subscriber: s, config: config, topic: topic, logger: logger, activity: consumer.Activity, cursor: s.newCursor(topic),
 		reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
 		workers: chains.NewWorkers(chains.Config{
-			Output: output, Taker: transport.TakerOf(ctx, s), Logger: logger, Parallelism: config.Parallelism,
+			Output: output, Taker: consumer.Taker, Logger: logger, Parallelism: config.Parallelism,
 			MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
 		}),
 	}

@@ -6,7 +6,6 @@
 package activity
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -258,17 +257,4 @@ func (c *Consumer) sweep(now time.Time) (overdue []span) {
 		}
 	}
 	return overdue
-}
-
-type consumerKey struct{}
-
-// Into returns a context for a subscription of this consumer.
-func (c *Consumer) Into(ctx context.Context) context.Context {
-	return context.WithValue(ctx, consumerKey{}, c)
-}
-
-// From returns the consumer of a subscription, or nil in a hand-built chain.
-func From(ctx context.Context) *Consumer {
-	c, _ := ctx.Value(consumerKey{}).(*Consumer)
-	return c
 }

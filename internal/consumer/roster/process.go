@@ -246,19 +246,6 @@ func refusal(err error) bool {
 	return postgres.Class(err) == "42" || postgres.State(err) == postgres.UndefinedSchema || postgres.Unencodable(err)
 }
 
-type processKey struct{}
-
-// Into returns a context for a subscription of this process.
-func (p *Process) Into(ctx context.Context) context.Context {
-	return context.WithValue(ctx, processKey{}, p)
-}
-
-// From returns the process of a subscription, or nil in a hand-built chain.
-func From(ctx context.Context) *Process {
-	p, _ := ctx.Value(processKey{}).(*Process)
-	return p
-}
-
 // ProcessName returns the name under which operators see this process.
 func ProcessName() string {
 	host, err := os.Hostname()

@@ -1,0 +1,69 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+var errSlicesOfOne = errors.New("Middleware wraps one event in its transaction, so OnSlice gets one event at a time: remove it for longer slices")
+
+// source is one of Millrace's subscribers, which learns its transport.Consumer at Subscribe.
+type source struct {
+	message.Subscriber
+	router   *Router
+	consumer *consumer
+	topic    string
+	sliced   bool
+}
+
+// sourcesOf returns the subscribers for the two Watermill handlers of a consumer's topic: that of the broker, and that of the events
+// which wait in the inbox. The inbox offers slices if the broker's subscriber does.
+func (r *Router) sourcesOf(c *consumer, topic string, subscriber message.Subscriber, replays *inbox.Subscriber) (arriving, waiting message.Subscriber) {
+	_, scripted := subscriber.(transport.Scripted)
+	switch {
+	case scripted: // the test kit knows which middleware is its own
+		return source{subscriber, r, c, topic, c.takesSlices(topic)}, source{replays, r, c, topic, false}
+	case transport.HasChains(subscriber):
+		sliced := c.takesSlices(topic) && r.fillsSlices(c, topic)
+		return source{subscriber, r, c, topic, sliced}, source{replays, r, c, topic, sliced}
+	}
+	return subscriber, source{replays, r, c, topic, false}
+}
+
+func (c *consumer) takesSlices(topic string) bool {
+	return c.routes != nil && c.routes[topic].TakeSlices() && c.calls.Rate == nil
+}
+
+// fillsSlices reports whether slices would bypass no middleware: neither the consumer's, nor that of a user's router.
+func (r *Router) fillsSlices(c *consumer, topic string) bool {
+	if !r.mounted && len(c.inner) > 0 {
+		r.logger.Error("Slices are not filled", errSlicesOfOne, watermill.LogFields{"consumer": c.name, "topic": topic})
+	}
+	return !r.mounted && len(c.inner) == 0
+}
+
+// String keeps the subscriber's name in the contexts of its messages, where users' middleware and dead letters read it.
+func (s source) String() string { return strings.TrimLeft(fmt.Sprintf("%T", s.Subscriber), "*") }
+
+func (s source) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	steps := s.router.steps(s.consumer, s.topic)
+	consumer := transport.Consumer{Activity: steps.Activity, Process: steps.Process}
+	if s.sliced {
+		taker, err := delivery.NewSliceTaker(steps, s.consumer.debezium)
+		if err != nil {
+			return nil, err
+		}
+		taker.Script, _ = s.Subscriber.(transport.Scripted)
+		consumer.Taker = taker
+	}
+	return consumer.Subscribe(ctx, s.Subscriber, topic)
+}
