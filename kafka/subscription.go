@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/chains"
 	"github.com/millrace-go/millrace/kafka/internal/contact"
@@ -129,7 +130,7 @@ func newSubscription(of *Subscriber, topic string, taker transport.Taker) (*subs
 
 // run serves the subscription until ctx is done or closing is closed.
 func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
-	s.logger.Info("Subscribed", nil)
+	logkeys.Routine(s.logger, "Subscribed", nil)
 	stopWorkers := s.workers.Start()
 	polling, stop := context.WithCancel(ctx)
 	var stopper sync.WaitGroup
@@ -161,7 +162,7 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 	s.leave()
 	stopper.Wait()
 	s.abandon()
-	s.logger.Info("Unsubscribed", nil)
+	logkeys.Routine(s.logger, "Unsubscribed", nil)
 }
 
 // poll takes records as fast as partitions have room for them. Messages carry the values of ctx.

@@ -95,7 +95,7 @@ func (l *Ledger) reconcile(ctx context.Context, incremental bool) (Report, error
 		return Report{}, fmt.Errorf("ledger: begin: %w", err)
 	}
 	fields := watermill.LogFields{"run_id": r.id}
-	l.logger.Info("Reconciliation is running", fields)
+	logkeys.Routine(l.logger, "Reconciliation is running", fields)
 	report, err := r.drive(ctx)
 	if err != nil {
 		releaseErr := r.release(ctx)

@@ -121,7 +121,12 @@ func (c *Cleaner) run(ctx context.Context) {
 
 // step makes a pass and says when to make the next one.
 func (c *Cleaner) step(ctx context.Context) (time.Duration, error) {
-	result, err := c.pass(ctx, passKind{whole: true}, (*pass).runUnplanned)
+	var halt stopped
+	result, err := c.pass(ctx, passKind{whole: true}, func(p *pass, ctx context.Context) error {
+		err := p.runUnplanned(ctx)
+		halt, _ = errors.AsType[stopped](err)
+		return err
+	})
 	if !result.AsOf.IsZero() {
 		c.warn(result)
 	}
@@ -130,7 +135,7 @@ func (c *Cleaner) step(ctx context.Context) (time.Duration, error) {
 		return c.config.Interval, nil
 	case err != nil:
 		return min(c.config.Interval, stoppedInterval), err
-	case result.Stopped == errReconciling.Error() && result.Rows() == 0: // usual at a start, where both begin together
+	case halt == errReconciling && result.Rows() == 0: // usual at a start, where both begin together
 		c.logger.Debug("Retention waits for a reconciliation", nil)
 		return min(c.config.Interval, stoppedInterval), nil
 	case result.Stopped != "":

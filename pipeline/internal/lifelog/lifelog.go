@@ -7,10 +7,12 @@ import (
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/process/logkeys"
 )
 
 // version is the release that this code belongs to. A program that is built from a clone has none in its build information.
-const version = "0.5.0"
+const version = "0.6.0"
 
 // Life logs the stages of one service. A nil Life logs nothing.
 type Life struct {
@@ -56,11 +58,15 @@ func Quiet(logger watermill.LoggerAdapter) watermill.LoggerAdapter {
 
 type quiet struct{ watermill.LoggerAdapter }
 
+var _ logkeys.Summarising = quiet{}
+
+func (q quiet) Routine(text string, fields watermill.LogFields) { q.Debug(text, fields) }
+
+// Info knows the routine lines of Watermill's router by their text, because nothing else marks them.
 func (q quiet) Info(text string, fields watermill.LogFields) {
 	switch text {
-	case "Adding handler", "Running router handlers", "Starting handler", // Watermill's router
-		"Closing router", "Subscriber stopped", "Waiting for messages", "All messages processed", "Router closed",
-		"Subscribed", "Unsubscribed", "Reconciliation is running":
+	case "Adding handler", "Running router handlers", "Starting handler",
+		"Closing router", "Subscriber stopped", "Waiting for messages", "All messages processed", "Router closed":
 		q.Debug(text, fields)
 	default:
 		q.LoggerAdapter.Info(text, fields)
