@@ -155,7 +155,7 @@ func (d DeadLetter) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err != nil {
 		return misconfigured("DeadLetter", err)
 	}
-	next := delivery.Next(h)
+	next := delivery.Next(h).Attempt
 	return forEvents(h, d.Consumer, func(arrived *delivery.Delivery) error {
 		if err := settler.Deliver(arrived, next); err != nil {
 			return settler.GiveBack(arrived, next, err)

@@ -94,10 +94,10 @@ func (r Retry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err := r.Validate(); err != nil {
 		return misconfigured("Retry", err)
 	}
-	retry, next := r.step(), delivery.Next(h)
+	retry, next := r.step(), delivery.Next(h).Attempt
 	return func(msg *message.Message) ([]*message.Message, error) {
 		d := delivery.New(msg)
-		err := retry.Run(&d, next)
+		_, err := retry.Run(&d, next)
 		return d.Produced, err
 	}
 }

@@ -58,18 +58,18 @@ func (s amongStrangers) attempt(d *delivery.Delivery) (err error) {
 		}
 	}()
 	s.effect.ReportDeduplicator(d)
-	err = s.apply(d)
+	_, err = s.apply(d) // without routes, each result may be acknowledged
 	returned = true
 	return err
 }
 
 // retries stands in for the Retry and the Recoverer that the Deduplicator makes useless.
-func (s amongStrangers) retries(d *delivery.Delivery) error {
-	err := Retry{}.step().Run(d, func(d *delivery.Delivery) error { return delivery.Recover(d, s.apply) })
+func (s amongStrangers) retries(d *delivery.Delivery) (delivery.Result, error) {
+	result, err := Retry{}.step().Run(d, delivery.Attempt(s.apply).Recovered)
 	if err != nil {
-		return fmt.Errorf("%w: %w", order.Deduplicator.Misplaced(), err)
+		err = fmt.Errorf("%w: %w", order.Deduplicator.Misplaced(), err)
 	}
-	return nil
+	return result, err
 }
 
 // lastFailureKey holds the error of the previous attempt. Only a middleware that leaves its context on the message passes it on, as
@@ -77,18 +77,18 @@ func (s amongStrangers) retries(d *delivery.Delivery) error {
 type lastFailureKey struct{}
 
 // apply makes an attempt, unless the message's context has ended with the previous attempt.
-func (s amongStrangers) apply(d *delivery.Delivery) error {
+func (s amongStrangers) apply(d *delivery.Delivery) (delivery.Result, error) {
 	ctx := d.Message.Context()
 	if ctx.Err() != nil {
 		if last, ok := ctx.Value(lastFailureKey{}).(error); ok {
-			return notRetried(d, last)
+			return delivery.Result{}, notRetried(d, last)
 		}
 	}
-	err := s.effect.Apply(d)
+	result, err := s.effect.Apply(d)
 	if _, limited := ctx.Deadline(); limited && err != nil {
 		d.Message.SetContext(context.WithValue(ctx, lastFailureKey{}, err))
 	}
-	return err
+	return result, err
 }
 
 // notRetried returns the error for a retry whose context has ended with the previous attempt. It must not wrap context.Canceled,

@@ -87,43 +87,43 @@ func (c *Consumer) newCallState(d *Delivery) *callState {
 }
 
 // attemptInSteps makes one attempt, and waits wherever that meets an obstacle.
-func (c *Consumer) attemptInSteps(d *Delivery) error {
+func (c *Consumer) attemptInSteps(d *Delivery) (Result, error) {
 	e := d.call
 	e.request, d.lastAttempt = nil, false
 	for {
-		blocking, err := c.advance(d)
+		result, blocking, err := c.advance(d)
 		e.throttle.Return(&e.ticket)
 		if err == nil && blocking != noObstacle {
 			err = c.await(d, blocking)
 		}
 		if err != nil || blocking == noObstacle {
 			e.patient = c.config.Calls.Patient && (e.patient || e.isCall())
-			return err
+			return result, err
 		}
 	}
 }
 
 // advance takes an attempt as far as it gets under one permit. So no recorded outcome waits behind the calls of other events.
-func (c *Consumer) advance(d *Delivery) (obstacle, error) {
+func (c *Consumer) advance(d *Delivery) (Result, obstacle, error) {
 	if err := c.config.awaitPermit(d.Message.Context()); err != nil {
-		return noObstacle, err
+		return Result{}, noObstacle, err
 	}
 	defer c.config.Permits.give()
 	for e := d.call; ; {
 		if blocking, err := c.obtainOutcome(d); blocking != noObstacle || err != nil {
-			return blocking, err
+			return Result{}, blocking, err
 		}
 		e.run = nil
-		err := c.transact(d)
+		result, err := c.transact(d)
 		report := e.run.Report()
 		if report.Ran {
 			e.ticket.Spend()
 		}
-		if err != nil || !report.Unfinished() {
-			return noObstacle, err
+		if result.Ending != Unfinished {
+			return result, noObstacle, err
 		}
 		if e.request = report.Request; e.request == nil {
-			return throttled, nil
+			return Result{}, throttled, nil
 		}
 		e.throttle.Breaker = e.request.Breaker
 	}

@@ -93,27 +93,28 @@ func (c *Consumer) deliverAlone(d *Delivery) error {
 	return nil
 }
 
-func (c *Consumer) attempts(d *Delivery) error { return c.config.Retry.Run(d, c.attempt) }
+func (c *Consumer) attempts(d *Delivery) (Result, error) { return c.config.Retry.Run(d, c.attempt) }
 
 // attempt calls the handler once, unless the event is a duplicate or must wait behind its key.
-func (c *Consumer) attempt(d *Delivery) error {
+func (c *Consumer) attempt(d *Delivery) (Result, error) {
 	if d.call != nil {
 		return c.attemptInSteps(d)
 	}
 	if err := c.config.awaitPermit(d.Message.Context()); err != nil {
-		return err
+		return Result{}, err
 	}
 	defer c.config.Permits.give()
 	return c.transact(d)
 }
 
 // transact runs the event's transaction within the time limit.
-func (c *Consumer) transact(d *Delivery) error {
+func (c *Consumer) transact(d *Delivery) (Result, error) {
 	limit := Limit(d.Message, c.config.Timeout)
 	defer limit.End()
 	span := c.config.Activity.Run(d.watched(), c.config.Timeout)
-	err := limit.Explain(Recover(d, c.effect.Apply))
+	result, err := Attempt(c.effect.Apply).Recovered(d)
+	err = limit.Explain(err)
 	span.EndAttempt(err != nil && inbox.IsInfrastructure(err))
 	c.config.Outage.Notice(err)
-	return err
+	return result, err
 }

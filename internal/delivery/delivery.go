@@ -9,7 +9,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
@@ -27,10 +26,9 @@ type Delivery struct {
 	inherited progress // as the previous link of a user's chain left it
 
 	pass        pass
-	call        *callState       // nil unless the consumer has a rate limit or a call
-	lastAttempt bool             // set by a failed attempt that only a later round may repeat
-	elsewhere   *roster.Unrouted // set by the attempt that finds that only another process knows the type or the format
-	unrouted    *unrouted        // set by an attempt for an event without a route
+	call        *callState // nil unless the consumer has a rate limit or a call
+	lastAttempt bool       // set by a failed attempt that only a later round may repeat
+	unrouted    *unrouted  // set by an attempt for an event without a route
 }
 
 // progress is the part of a Delivery that outer steps tell inner ones.
@@ -97,7 +95,7 @@ func (d *Delivery) asArrived(a arrival) *Delivery {
 	if others := header.Others(d.ctx); others != "" {
 		a.metadata[event.OtherHeadersKey] = others
 	}
-	kept.call, kept.elsewhere, kept.unrouted = d.call, d.elsewhere, d.unrouted
+	kept.call, kept.unrouted = d.call, d.unrouted
 	kept.failures = d.inherited.failures // a RetryError has the number of this delivery's own attempts
 	kept.Identify(d.event.Consumer)
 	return kept

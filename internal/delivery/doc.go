@@ -3,7 +3,7 @@
 //	identify  identify.go  Which event is this, and for which consumer?
 //	admit     admit.go     Once for a delivery: an operator's pause, a crash note. For each attempt: a permit, the end of an outage.
 //	attempt   retry.go     Attempts follow each other until one succeeds, or their budget is used up.
-//	          attempt.go   Each has a time limit, and survives a panic.
+//	          attempt.go   Each has a time limit, and survives a panic. It returns a [Result] or an error.
 //	          effect.go    Each runs the handler in the transaction of the event's inbox row. routes.go finds that handler.
 //	          unrouted.go  Without a handler, the event is skipped, or left to another process.
 //	          call_state.go    A rate limit or a call puts a wait or the call between two transactions.

@@ -95,12 +95,11 @@ func (f *Effect) ReportDeduplicator(d *Delivery) {
 	f.looked.Do(func() { f.watch.LookAround(d.ctx, d.event.Consumer) })
 }
 
-// Apply makes one attempt. It returns nil if the effect has committed, if the event is a duplicate, if it has set
-// Delivery.elsewhere, or if the run of its call state is unfinished. The handler does not run for a duplicate, nor with these errors:
+// Apply makes one attempt. The handler does not run for a duplicate, nor with these errors:
 //   - inbox.ErrBlocked: an event of the same record key is parked.
 //   - inbox.ErrPayloadMismatch, which is permanent: the event_id is known with another payload.
 //   - The permanent errors of Delivery.refusal: the record cannot be decoded or identified.
-func (f *Effect) Apply(d *Delivery) (err error) {
+func (f *Effect) Apply(d *Delivery) (_ Result, err error) {
 	msg, ctx := d.Message, d.Message.Context()
 	f.checkSurroundings(ctx)
 	defer func() {
@@ -109,7 +108,7 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 		}
 	}()
 	if err := d.refusal(f.RequireEventID); err != nil {
-		return err
+		return Result{}, err
 	}
 	e := d.current()
 	arrived := arrival{msg.UUID, msg.Metadata, msg.Payload}
@@ -164,18 +163,30 @@ func (f *Effect) Apply(d *Delivery) (err error) {
 	if outcome == inbox.Applied && f.wrapped {
 		f.watch.Applied(e)
 	}
-	if errors.Is(err, errUnfinished) && !event.IsPermanent(err) {
-		return nil
+	return f.result(d, e, outcome, err)
+}
+
+// result names the end of the event's transaction, and reports it. Some errors have only served to roll that transaction back.
+func (f *Effect) result(d *Delivery, e inbox.Event, outcome inbox.Outcome, err error) (Result, error) {
+	switch {
+	case errors.Is(err, errUnfinished) && !event.IsPermanent(err):
+		return Result{Ending: Unfinished}, nil
+	case errors.Is(err, order.ErrPoisoned):
+		return Result{Ending: Poisoned}, nil
 	}
-	if errors.Is(err, order.ErrPoisoned) {
-		return nil // the effect is rolled back, and the poison topic has the event
-	}
-	if d.elsewhere, err = f.elsewhere(ctx, e, err); d.elsewhere != nil {
+	left, err := f.elsewhere(d.Message.Context(), e, err)
+	if left != nil {
 		d.trace.setOutcome(inbox.StateBlocked, "")
-		return nil
+		return Result{Ending: Elsewhere, Type: left.Type}, nil
 	}
 	f.report(d, outcome, err)
-	return err
+	switch {
+	case err != nil:
+		return Result{}, err
+	case outcome == inbox.Duplicate:
+		return Result{Ending: Duplicate}, nil
+	}
+	return Result{Ending: Applied}, nil
 }
 
 // once runs the effect in the event's transaction. An event of a call shares none, because its first transaction rolls back.

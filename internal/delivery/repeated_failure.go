@@ -54,7 +54,7 @@ func (k *Settler) noteFailure(d *Delivery, err error, doubtful bool) (stuck bool
 func (k *Settler) forget(d *Delivery) { repetition.Forget(d.history(k.DB)) }
 
 // repeatInPlace repeats a failed delivery after growing pauses, until it is settled or stops. err is the failure so far.
-func (k *Settler) repeatInPlace(d *Delivery, attempts Step, err error) error {
+func (k *Settler) repeatInPlace(d *Delivery, attempts Attempt, err error) error {
 	for failures := 0; err != nil; failures++ {
 		select {
 		case <-time.After(backoff.Doubled(failures, 10*time.Millisecond, 5*time.Second)):
@@ -70,7 +70,7 @@ func (k *Settler) repeatInPlace(d *Delivery, attempts Step, err error) error {
 
 // InPlace repeats a failed delivery until its event takes effect or is a dead letter. It stands in for the Settler in a user's chain
 // that has none, and whose Deduplicator would drop the next delivery. err is the failure so far.
-func (f *Effect) InPlace(d *Delivery, attempts Step, err error) error {
+func (f *Effect) InPlace(d *Delivery, attempts Attempt, err error) error {
 	k, invalid := NewSettler(SettlerConfig{DB: f.DB, Schema: f.Schema})
 	if invalid != nil {
 		return errors.Join(err, invalid)

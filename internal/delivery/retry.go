@@ -52,7 +52,7 @@ func (e *RetryError) Unwrap() error { return e.Last }
 // It returns a *RetryError after a permanent error, after event.RetryAfter if the event can be parked, and after 1+MaxRetries
 // transient errors. Infrastructure errors have a budget of the same size, and the last one is returned as it is. A blocked key,
 // a shutdown and a rebalance end the attempts at once.
-func (r Retry) Run(d *Delivery, attempt Step) error {
+func (r Retry) Run(d *Delivery, attempt Attempt) (Result, error) {
 	ctx, msg := d.ctx, d.Message
 	defer msg.SetContext(ctx)
 	pause := backoff.ExponentialBackOff{
@@ -67,24 +67,25 @@ func (r Retry) Run(d *Delivery, attempt Step) error {
 		if class != "" && r.OnRetried != nil {
 			hookErr = cmp.Or(hookErr, beforeRetry(msg, class, "OnRetried", func() { r.OnRetried(msg, class) }))
 		}
+		var result Result
 		var err error
 		switch {
 		case hookErr != nil:
 			err, hookErr = hookErr, nil
 		case d.trace != nil:
-			err = d.trace.runAttempt(d, attempt)
+			result, err = d.trace.runAttempt(d, attempt)
 		default:
-			err = attempt(d)
+			result, err = attempt(d)
 		}
 		if err == nil || isStop(ctx, err) || errors.Is(err, inbox.ErrBlocked) {
-			return err
+			return result, err
 		}
 		d.Produced = nil
 		if inbox.IsInfrastructure(err) {
 			outages++
 			class = inbox.ClassInfrastructure
 			if outages > limit {
-				return err
+				return Result{}, err
 			}
 		} else {
 			d.failures++
@@ -93,7 +94,7 @@ func (r Retry) Run(d *Delivery, attempt Step) error {
 				first = err
 			}
 			if d.failures > limit || d.lastAttempt || event.IsPermanent(err) || d.parkable && class == inbox.ClassRetryAfter {
-				return &RetryError{Attempts: d.failures, First: first, Last: err}
+				return Result{}, &RetryError{Attempts: d.failures, First: first, Last: err}
 			}
 		}
 
@@ -103,9 +104,9 @@ func (r Retry) Run(d *Delivery, attempt Step) error {
 		}
 		select {
 		case <-ctx.Done():
-			return err
+			return Result{}, err
 		case <-event.Stopping(ctx):
-			return fmt.Errorf("%w: %w", errStopping, err)
+			return Result{}, fmt.Errorf("%w: %w", errStopping, err)
 		case <-time.After(delay):
 		}
 	}

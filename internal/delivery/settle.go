@@ -1,6 +1,7 @@
 package delivery
 
-// This file has every way in which a delivery ends. The first row that applies wins. failure.Judge has decided whose fault each
+// This file has every way in which a delivery ends, and settle_test.go has a case for each row. The first row that applies wins.
+// failure.Judge has decided whose fault each
 // failed attempt was, fate.Choose picks the row of an event that has not taken effect, and Settler.settle carries it out.
 //
 //	result of the attempts                        inbox row                   message  hook
@@ -74,8 +75,8 @@ func (c *EffectConfig) report(d *Delivery, outcome inbox.Outcome, err error) {
 
 // settle stores an event that has not taken effect, or returns the error under which it is delivered again. failed is nil if the
 // event is left to another process. unblocked means that the event's key has become free meanwhile, so the event needs its attempts again.
-func (k *Settler) settle(d *Delivery, failed error) (unblocked bool, err error) {
-	facts, err := k.facts(d, failed)
+func (k *Settler) settle(d *Delivery, result Result, failed error) (unblocked bool, err error) {
+	facts, err := k.facts(d, result, failed)
 	if err != nil {
 		return false, errors.Join(failed, err)
 	}
@@ -91,7 +92,7 @@ func (k *Settler) settle(d *Delivery, failed error) (unblocked bool, err error) 
 		}
 		return unblocked, nil
 	case fate.Leave:
-		err = k.leave(d)
+		err = k.leave(d, result.Type)
 	case fate.Park:
 		err = k.park(d, failed)
 	case fate.ParkStuck:
@@ -111,9 +112,9 @@ func (k *Settler) settle(d *Delivery, failed error) (unblocked bool, err error) 
 }
 
 // facts collects what fate.Choose needs. Only a later round of a call costs a statement.
-func (k *Settler) facts(d *Delivery, failed error) (f fate.Facts, err error) {
+func (k *Settler) facts(d *Delivery, result Result, failed error) (f fate.Facts, err error) {
 	f = fate.Facts{
-		Result: k.result(d, failed), CanPark: k.canPark(d), WasDead: d.event.Returned.Own || d.row.Deaths > 0,
+		Result: k.result(d, result, failed), CanPark: k.canPark(d), WasDead: d.event.Returned.Own || d.row.Deaths > 0,
 		Rounds: d.rounds(), MaxRounds: k.Park.MaxRounds, Patient: d.call != nil && d.call.patient,
 	}
 	if f.Patient && d.event.Replayed && (f.Result == fate.Failed || f.Result == fate.Postponed) {
@@ -125,11 +126,11 @@ func (k *Settler) facts(d *Delivery, failed error) (f fate.Facts, err error) {
 }
 
 // result names the end of a delivery's attempts. Their failures are errors, because they pass through the middleware of a user's chain.
-func (k *Settler) result(d *Delivery, failed error) fate.Result {
+func (k *Settler) result(d *Delivery, result Result, failed error) fate.Result {
 	switch {
 	case isStop(d.ctx, failed):
 		return fate.Stopped
-	case d.elsewhere != nil:
+	case result.Ending == Elsewhere:
 		return fate.Elsewhere
 	case errors.Is(failed, inbox.ErrBlocked) && k.store != nil:
 		return fate.Blocked
@@ -165,7 +166,7 @@ func (k *Settler) disposed(d *Delivery, state, class string) {
 
 // GiveBack takes an error of Deliver, and returns it without row data. The subscriber then delivers the message again.
 // But Watermill's Deduplicator would acknowledge that delivery unseen. Behind it, the delivery is repeated in place instead.
-func (k *Settler) GiveBack(d *Delivery, attempts Step, err error) error {
+func (k *Settler) GiveBack(d *Delivery, attempts Attempt, err error) error {
 	if order.DropsNextAttempt(d.ctx, true) {
 		k.Logger.Error("The event is tried again in place", fmt.Errorf("%w: %s", order.Deduplicator.Misplaced(), Describe(err)), nil)
 		return k.repeatInPlace(d, attempts, err)

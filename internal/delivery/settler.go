@@ -61,7 +61,7 @@ func NewSettler(config SettlerConfig) (_ *Settler, err error) {
 
 // Deliver admits an identified delivery, runs its attempts and settles their result. After nil, the message may be acknowledged.
 // Pass an error to GiveBack.
-func (k *Settler) Deliver(d *Delivery, attempts Step) (err error) {
+func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 	ctx, arrived := d.ctx, d.arrival()
 	defer func() {
 		d.ctx = ctx
@@ -78,13 +78,12 @@ func (k *Settler) Deliver(d *Delivery, attempts Step) (err error) {
 	defer func() { d.pass.leave(err) }()
 	for tries := 1; ; tries++ {
 		d.Message.SetContext(d.ctx)
-		d.elsewhere = nil
-		failed := attempts(d)
-		if failed == nil && d.elsewhere == nil {
+		result, failed := attempts(d)
+		if result.Finished() {
 			return nil
 		}
 		d.Produced = nil
-		unblocked, err := k.settle(d.asArrived(arrived), failed)
+		unblocked, err := k.settle(d.asArrived(arrived), result, failed)
 		switch {
 		case !unblocked:
 			return err

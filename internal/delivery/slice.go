@@ -238,7 +238,7 @@ func (s *slice) postponeOne(ctx context.Context, members []*member, named *membe
 
 // park settles a member with the error of event.RetryAfter.
 func (s *slice) park(m *member, cause error) {
-	if _, err := s.settler.settle(m.asArrived(m.arrival()), cause); err != nil {
+	if _, err := s.settler.settle(m.asArrived(m.arrival()), Result{}, cause); err != nil {
 		s.leave(m) // the Consumer reports the outage
 		return
 	}

@@ -89,15 +89,19 @@ func (r *recording) run(d *Delivery, step guard.Step, next Step) error {
 }
 
 // runAttempt makes an attempt as a step of its own. A panic of the Tracer fails the attempt.
-func (r *recording) runAttempt(d *Delivery, attempt Step) error {
+func (r *recording) runAttempt(d *Delivery, attempt Attempt) (result Result, err error) {
 	var end func(event.StepResult)
 	if err := panicOf("Tracer", func() { end = r.tracer.StartStep(r.attempt, d.Message) }); err != nil {
-		return err
+		return Result{}, err
 	}
 	if end == nil {
 		return attempt(d)
 	}
-	return r.run(d, r.delivery.Inner(end), attempt)
+	err = r.run(d, r.delivery.Inner(end), func(d *Delivery) (err error) {
+		result, err = attempt(d)
+		return err
+	})
+	return result, err
 }
 
 // setOutcome sets the outcome of the delivery. class is empty unless the event failed. r is nil if the delivery is not recorded.

@@ -11,12 +11,12 @@ import (
 
 func TestNoTracerAllocatesNothing(t *testing.T) {
 	var effect EffectConfig
-	apply := func(d *Delivery) error {
+	apply := func(d *Delivery) (Result, error) {
 		effect.report(d, inbox.Applied, nil)
-		return nil
+		return Result{Ending: Applied}, nil
 	}
 	d, retry := New(event.New("x", nil)), Retry{}.WithDefaults()
 	var err error
-	require.Zero(t, testing.AllocsPerRun(1000, func() { err = retry.Run(&d, apply) }))
+	require.Zero(t, testing.AllocsPerRun(1000, func() { _, err = retry.Run(&d, apply) }))
 	require.NoError(t, err)
 }

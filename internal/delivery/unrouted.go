@@ -169,10 +169,10 @@ func leftEvent(err error, eventID string) *roster.Unrouted {
 }
 
 // leave parks an event for the process that knows its type and format.
-func (k *Settler) leave(d *Delivery) error {
+func (k *Settler) leave(d *Delivery, eventType string) error {
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
-	e, eventType := d.stored(nil), d.elsewhere.Type
+	e := d.stored(nil)
 	outcome, err := k.store.Leave(ctx, e, eventType)
 	if err != nil {
 		return fmt.Errorf("middleware: park: %w", err)

@@ -116,21 +116,21 @@ func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, spare Permit
 }
 
 // reportSkip shows hooks and Tracer what the skip's own attempt would have shown them. Only their code can make it fail.
-func (c *Consumer) reportSkip(d *Delivery) error {
+func (c *Consumer) reportSkip(d *Delivery) (err error) {
 	if d.trace == nil && c.effect.OnApplied == nil {
 		return nil
 	}
 	d.Message.Metadata = withID(d.Message.Metadata, d.event.ID)
-	report := func(d *Delivery) error {
-		return Recover(d, func(d *Delivery) error {
-			c.effect.report(d, inbox.Applied, nil)
-			return nil
-		})
-	}
+	report := Attempt(func(d *Delivery) (Result, error) {
+		c.effect.report(d, inbox.Applied, nil)
+		return Result{Ending: Applied}, nil
+	}).Recovered
 	if d.trace != nil {
-		return d.trace.runAttempt(d, report)
+		_, err = d.trace.runAttempt(d, report)
+	} else {
+		_, err = report(d)
 	}
-	return report(d)
+	return err
 }
 
 // gather takes a slice that has only a few skips, and reports whether it did. Its records step aside. One that the statement leaves

@@ -1,0 +1,45 @@
+package delivery
+
+// Result says how an attempt has ended that returned no error. With an error, it is the zero value.
+type Result struct {
+	Ending Ending
+	// Type is the event's type if Ending is Elsewhere.
+	Type string
+}
+
+// Ending is a way in which an attempt ends without an error.
+type Ending int
+
+// After the first four endings, the message may be acknowledged.
+const (
+	Applied   Ending = iota + 1 // the effect or the skip has committed
+	Duplicate                   // the inbox has the event already
+	Poisoned                    // the effect is rolled back, and a misplaced PoisonQueue has published the event
+	Accepted                    // the next link of a user's chain has returned nil
+
+	Unfinished // the transaction is rolled back, because the route needs a token or a call
+	Elsewhere  // the transaction is rolled back, because only another process knows the event's type or format
+)
+
+// Finished reports whether the consumer is finished with the event.
+func (r Result) Finished() bool { return r.Ending >= Applied && r.Ending <= Accepted }
+
+// Attempt tries an event once, or several times until a try ends without an error.
+type Attempt func(d *Delivery) (Result, error)
+
+// Recovered calls the attempt through Recover.
+func (a Attempt) Recovered(d *Delivery) (result Result, err error) {
+	err = Recover(d, func(d *Delivery) (err error) {
+		result, err = a(d)
+		return err
+	})
+	return result, err
+}
+
+// Attempt runs a link of a user's chain as an attempt.
+func (s Step) Attempt(d *Delivery) (Result, error) {
+	if err := s(d); err != nil {
+		return Result{}, err
+	}
+	return Result{Ending: Accepted}, nil
+}
