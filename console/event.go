@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/peers"
 )
@@ -23,7 +24,7 @@ type eventPage struct {
 	inspection.History
 	Line     []step
 	Awaited  []string // what has not happened yet
-	Failures []inbox.DeadLetter
+	Failures []failure
 	Effects  []foundEvent // what it has caused
 
 	// With peers, Hops takes the place of Effects.
@@ -36,6 +37,12 @@ type eventPage struct {
 	Payload, Key           string
 	Bytes                  int
 	Headers                map[string]string
+}
+
+// failure is the event at a consumer in which it has not taken effect.
+type failure struct {
+	inbox.DeadLetter
+	Calls []calls.Recorded
 }
 
 type step struct {
@@ -90,9 +97,14 @@ func (c *console) readEvent(ctx context.Context, id string) (v eventPage, err er
 	}
 	v.Awaited = awaited(latest)
 	for _, row := range v.Rows {
-		if row.State != "done" {
-			v.Failures = append(v.Failures, row)
+		if row.State == "done" {
+			continue
 		}
+		made, err := calls.OfEvent(ctx, c.db, c.config.Schema, row.Consumer, row.EventID)
+		if err != nil {
+			return v, err
+		}
+		v.Failures = append(v.Failures, failure{row, made})
 	}
 	if err = c.readContent(ctx, &v); err != nil || len(c.config.Peers) > 0 {
 		return v, err

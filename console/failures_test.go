@@ -61,3 +61,16 @@ func TestAnUnknownCallIsShownAndItsOutcomeRecorded(t *testing.T) {
 	require.Contains(t, s.get("event?id=e00000010"), "step charge, by ann: why")
 	require.NotContains(t, s.get(""), "unknown outcome")
 }
+
+// parkCall parks a dead letter for an hour, after a call without an outcome.
+func (s *site) parkCall(id string) {
+	s.exec(`update millrace.inbox set state = 'parked', due_at = now() + interval '1 hour' where event_id = '` + id + `';
+		insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state) values ('billing', '` + id + `', 'charge', 'the-key', 'begun')`)
+}
+
+func TestAParkedEventShowsItsNextAttemptAndItsCalls(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 20)
+	s.parkCall("e00000010")
+	require.Regexp(t, `(?s)Next attempt.*charge.*begun.*the-key`, s.get("event?id=e00000010"))
+}

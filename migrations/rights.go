@@ -221,7 +221,7 @@ var rights = map[Purpose][]Right{
 		on("inbox_consumer", "SELECT"), on("inbox_process", "SELECT"), on("inbox_route", "SELECT"), on("retention_topic", "SELECT"),
 		on("inbox", "UPDATE", "skip"), on("unskip(text, text[])", "EXECUTE"), // it dismisses skipped events, or refills them
 		on("inbox_key", "SELECT DELETE"), on("inbox_key", "INSERT", "consumer topic key_hash"), on("inbox_key", "UPDATE", "since"), // to lock it
-		on("inbox_duplicate", "SELECT"), on("inbox_sequence", "USAGE"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"),
+		on("inbox_duplicate", "SELECT"), on("inbox_sequence", "USAGE"), on("external_effect", "SELECT", "consumer event_id step idempotency_key state begun_at done_at"),
 		on("external_unknown", "SELECT"), on(recordOutcome, "EXECUTE"), on("inbox_call", "SELECT"), on("inbox_rate", "SELECT"),
 		on("replay", "SELECT"), on("replay", "INSERT", "id state filter actor reason override per_second max_error_ratio"),
 		on("replay", "UPDATE", "state max_error_ratio stop_reason lease_until updated_at"),

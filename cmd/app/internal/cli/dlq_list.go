@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	_ "embed"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/views/calls"
 )
 
 // deadLetterReport is a dead letter without its content.
@@ -254,6 +256,7 @@ type dlqShowReport struct {
 	Headers    map[string]string `json:"headers"`
 	Stack      string            `json:"stack"`
 	Skip       string            `json:"skip,omitempty"` // if it is set, the state is done although no handler has run
+	Calls      []calls.Recorded  `json:"calls,omitempty"`
 	command.PayloadJSON
 }
 
@@ -261,7 +264,7 @@ func newDLQShow(a *app) *cobra.Command {
 	var consumer string
 	cmd := &cobra.Command{
 		Use:   "show EVENT_ID",
-		Short: "Show one event with its errors and payload",
+		Short: "Show one event with its errors, calls and payload",
 		Args:  command.ExactArgs(1),
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, args []string) error {
 			name, err := d.consumer(ctx, consumer, args[0])
@@ -273,6 +276,9 @@ func newDLQShow(a *app) *cobra.Command {
 				return err
 			}
 			report := newDLQShowReport(letter)
+			if report.Calls, err = calls.OfEvent(ctx, d.db, d.config.Schema, name, args[0]); err != nil {
+				return err
+			}
 			return a.Document(report, report.show)
 		}),
 	}
@@ -309,8 +315,14 @@ func (r dlqShowReport) show(t table.Writer) {
 		{"consumer", r.Consumer}, {"event_id", r.EventID}, {"state", r.State}, {"topic", r.Topic},
 		{"attempts", r.Attempts}, {"deaths", r.Deaths}, {"replays", r.Replays}, {"class", r.ErrorClass}, {"group", r.Fingerprint}, {"owner", r.Owner}, {"corrected by", r.CorrectedBy}, {"replay", r.ReplayID},
 		{"first error", r.FirstError}, {"last error", r.LastError}, {"since", r.UpdatedAt.Format(time.RFC3339)},
-		{"payload", r.Cell()},
 	})
+	if r.DueAt != nil {
+		t.AppendRow(table.Row{"next attempt", r.DueAt.Format(time.RFC3339)})
+	}
+	for _, c := range r.Calls {
+		t.AppendRow(table.Row{"call " + c.Step, fmt.Sprintf("%s at %s, idempotency key %s", c.State, cmp.Or(c.DoneAt, &c.BegunAt).Format(time.RFC3339), c.Key)})
+	}
+	t.AppendRow(table.Row{"payload", r.Cell()})
 }
 
 func newDLQExport(a *app) *cobra.Command {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
 )
 
 // buryTwoKinds makes one group of dead letters, a minute apart. Three of five have failed with HTTP 503, and two with HTTP 402.
@@ -84,4 +85,14 @@ func TestAConsumerIsPausedListedAndResumed(t *testing.T) {
 	do(5, "consumer", "resume", "billing")
 	lines := do(0, "audit", "--actor", "ann", "--action", "Consumer", "--since", "1h", "-o", "jsonl").stdout
 	require.Regexp(t, `^[^\n]*"consumer.pause"[^\n]*\n$`, lines)
+}
+
+func TestAParkedEventShowsItsNextAttemptAndItsCalls(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	buryTwoKinds(t, db, 1)
+	testkit.Exec(t, db, `update millrace.inbox set state = 'parked', due_at = '2040-01-01Z';
+		insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state) values ('billing', 'e-1', 'charge', 'the-key', 'begun')`)
+	shown := operate(t, testkit.As(t, dsn, migrations.Operator))(0, "dlq", "show", "e-1").stdout
+	require.Regexp(t, `(?s)next attempt[^\n]*2040-01-01.*call charge[^\n]*begun at [^\n]*idempotency key the-key`, shown)
 }
