@@ -94,11 +94,42 @@ func TestGrantsKnowEveryTableSequenceAndFunction(t *testing.T) {
 	for _, o := range catalog(t, db) {
 		require.Contains(t, strings.Fields(revoked), "millrace."+o.name)
 	}
-	require.Equal(t, "anchor, append_log, before_start, begin_reading, broker, broker_is_open, cancel_timer, clock, conflicting_event, declare_consumers, durable, edits_of, emptied, "+
-		"erased, fire_timers, inbox_valid, keep_erased, last_version, lineage, log_closed_at, log_end, mark_purged, move_timer, note_archive, note_cursor, "+
-		"note_purged, note_purged_duplicates, note_start, obey_broker, obey_carrier, outbox_valid, outbox_wake_up, publish, publish_outbox, "+
-		"read_log, read_until, record_outcome, refuse_older_cleaner, refuse_older_run, require_anchor, require_broker, unskip, withhold_erased", testkit.Scan[string](t, db, `select string_agg(proname, ', ' order by proname) from pg_proc
-		where pronamespace = 'millrace'::regnamespace`), "decide who may call an added function: revoke it from public and list it in rights.go, or leave it to every role")
+	for _, name := range testkit.Column[string](t, db, "select proname::text from pg_proc where pronamespace = 'millrace'::regnamespace") {
+		require.Contains(t, granted, "."+name+"(", "decide who may call an added function: list it as common or private in rights.go")
+	}
+}
+
+// A dump without privileges gives every function to PUBLIC, and a hardened database gives it none.
+func TestTheGrantsDoNotDependOnTheDefaultsForFunctions(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	callable := func(role string) []string {
+		return testkit.Column[string](t, db, `select proname::text from pg_proc
+			where pronamespace = 'millrace'::regnamespace and has_function_privilege($1, oid, 'execute') order by 1`, role)
+	}
+	for _, name := range []string{"adopt_read", "adopt_write", "adopt_redirect"} {
+		testkit.Exec(t, db, "create function millrace."+name+"() returns int return 1; revoke all on function millrace."+name+" from public")
+	}
+	common := callable("public")
+	roles, want := migrations.Roles{}, map[string][]string{}
+	for _, purpose := range append(slices.Clone(migrations.Purposes), migrations.Erasure, migrations.Peer) {
+		roles[purpose] = []string{testkit.Role(t, dsn)}
+	}
+	grants, err := migrations.Grants(migrations.Config{}, roles)
+	require.NoError(t, err)
+	testkit.Exec(t, db, grants)
+	for _, names := range roles {
+		want[names[0]] = callable(names[0])
+	}
+	require.Equal(t, common, want[roles[migrations.Writer][0]], "the migrations and rights.go agree on what every role may call")
+
+	for _, defaults := range []string{"grant execute on all functions in schema millrace to public", "revoke all on all functions in schema millrace from public"} {
+		testkit.Exec(t, db, defaults)
+		testkit.Exec(t, db, grants)
+		for role, functions := range want {
+			require.Equal(t, functions, callable(role), defaults)
+		}
+	}
 }
 
 // Excess rights from earlier grants are revoked, however they were granted.

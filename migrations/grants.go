@@ -66,10 +66,13 @@ var (
 	grantsRolesSQL string
 	//go:embed sql/grants_absent.sql
 	grantsAbsentSQL string
+	//go:embed sql/grants_adopt.sql
+	grantsAdoptSQL string
 )
 
-// Grants returns statements that give each role the rights of its purposes. They revoke its other rights on these tables, and all
-// rights of PUBLIC on them. Run them in one transaction, as the owner of the tables. You can run them again.
+// Grants returns statements that give each role the rights of its purposes, whatever the default privileges were. They revoke its other
+// rights on these tables and functions. PUBLIC loses its rights on the tables, and on the functions that only some purposes may call.
+// Run them in one transaction, as the owner of the tables. You can run them again.
 func Grants(config Config, roles Roles) (string, error) {
 	if err := errors.Join(config.Validate(), roles.Validate()); err != nil {
 		return "", fmt.Errorf("migrations: grants: %w", err)
@@ -80,24 +83,23 @@ func Grants(config Config, roles Roles) (string, error) {
 
 // grants leaves out the absent objects.
 func grants(config Config, roles Roles, absent []string) string {
-	present := func(objects []string) string {
-		return config.qualified(slices.DeleteFunc(slices.Clone(objects), func(o string) bool { return slices.Contains(absent, o) })...)
-	}
 	var b strings.Builder
-	revoke := func(from string) {
+	revoke := func(from string, functions []string) {
 		for _, kind := range []struct {
 			kind    string
 			objects []string
-		}{{Table, tables}, {Sequence, sequences}} {
-			fmt.Fprintf(&b, "revoke all on %s %s from %s;\n", kind.kind, present(kind.objects), from)
+		}{{Table, tables}, {Sequence, sequences}, {Function, functions}} {
+			if present := slices.DeleteFunc(slices.Clone(kind.objects), func(o string) bool { return slices.Contains(absent, o) }); len(present) > 0 {
+				fmt.Fprintf(&b, "revoke all on %s %s from %s;\n", kind.kind, config.qualified(present...), from)
+			}
 		}
 	}
-	revoke("public")
+	revoke("public", privateFunctions)
+	b.WriteString(strings.ReplaceAll(grantsAdoptSQL, "{{schema}}", config.quotedSchema()))
 	for _, role := range roles.names() {
 		quoted := postgres.Quote(role)
 		b.WriteByte('\n')
-		revoke(quoted)
-		fmt.Fprintf(&b, "revoke all on function %s from %s;\n", present(functions), quoted)
+		revoke(quoted, functions)
 		fmt.Fprintf(&b, "revoke all on schema %s from %s;\ngrant usage on schema %[1]s to %[2]s;\n", config.quotedSchema(), quoted)
 	}
 	for _, purpose := range allPurposes() {

@@ -51,10 +51,17 @@ type Right struct {
 
 // Rights returns the rights that a purpose needs. Grants gives exactly these, plus usage of the schema.
 func Rights(purpose Purpose) []Right {
-	if purpose == Erasure {
-		return slices.Concat(rights[Operator], rights[Erasure])
+	list := slices.Clone(rights[purpose])
+	if len(list) == 0 {
+		return nil
 	}
-	return slices.Clone(rights[purpose])
+	if purpose == Erasure {
+		list = slices.Concat(rights[Operator], list)
+	}
+	for _, function := range commonFunctions {
+		list = append(list, on(function, "EXECUTE")...)
+	}
+	return list
 }
 
 // on returns the privileges on one object. If columns are given, the privileges cover only those.
@@ -93,10 +100,25 @@ var (
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "ledger_tally_id_seq", "outbox_parked_entry_seq",
 		"outbox_position_seq", "outbox_receipt_batch_id_seq", "outbox_timer_id_seq", "schema_version_id_seq", "ledger_run_number_seq",
 	}
-	functions = []string{
-		"anchor()", "clock()", "lineage()", "fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome,
-		"require_broker(text)", appendLog, readLog,
+
+	// commonFunctions run with the caller's rights, or reveal no event. Every purpose gets them, because PUBLIC may lack its default.
+	commonFunctions = []string{
+		"anchor()", "before_start(timestamptz, jsonb, timestamptz, integer, bigint)", "broker()", "broker_is_open()", "cancel_timer(text, text, text)",
+		"clock()", "conflicting_event(text, text, text, bigint, text, text)", "durable()", "edits_of(text)", "emptied()", "erased(text[])",
+		"inbox_valid(text, text, text, timestamptz, jsonb)", "last_version(text, text)", "lineage()", "log_closed_at()", "log_end(text)",
+		"move_timer(text, text, text, timestamptz)", "outbox_valid(text, text, text, integer, text, text, bigint)", "outbox_wake_up()",
+		"publish(text, text, jsonb, text, text, bigint, integer, text, text, text, text, timestamptz, jsonb, bytea, boolean, integer)",
+		"publish_outbox(boolean)", "read_until(text, text)", "require_anchor(text)",
 	}
+	// privateFunctions are revoked from PUBLIC, which gets them back from a dump without privileges. Triggers are among them, because
+	// a role could attach one to a table of its own.
+	privateFunctions = []string{
+		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
+		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])",
+		"begin_reading()", "keep_erased()", "note_archive()", "note_cursor()", "note_purged()", "note_purged_duplicates()", "note_start()",
+		"obey_broker()", "obey_carrier()", "refuse_older_cleaner()", "refuse_older_run()", "withhold_erased()",
+	}
+	functions = slices.Concat(commonFunctions, privateFunctions)
 )
 
 const (
@@ -115,7 +137,7 @@ const (
 	auditEntry = "actor action subject reason detail"
 )
 
-// rights is the only list of what each purpose may do. The database refuses everything else.
+// rights is the only list of what each purpose may do, apart from commonFunctions. The database refuses everything else.
 //
 // Locking a row needs the right to update one of its columns. A role that only locks gets a harmless column: outbox.shard is
 // generated, a constraint keeps ledger_control.one true, and inbox_key.since decides nothing. Retention's inbox.consumer is the exception.
@@ -128,7 +150,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_timer", "SELECT", "topic event_type key"), on("outbox_timer", "DELETE"),
 		on("outbox_timer", "INSERT", "topic event_type key", timerContent), on("outbox_timer", "UPDATE", "id failures retry_at last_error", timerContent),
 		on("outbox_series", "SELECT"), on("outbox_series", "INSERT", "topic event_type key"), on("outbox_series", "UPDATE", "ticked_until next_at"),
-		on("schema_version", "SELECT"), on("clock()", "EXECUTE"),
+		on("schema_version", "SELECT"),
 	),
 	Relay: slices.Concat(
 		on("outbox_timer", "SELECT", "id due_at retry_at failures"), on("outbox_timer_id_seq", "SELECT"), on("fire_timers(bigint[], bigint)", "EXECUTE"),
@@ -164,7 +186,6 @@ var rights = map[Purpose][]Right{
 		on("ledger_run", "SELECT", "state watermark balanced"), on("retention_control", "SELECT", "succeeded_at"),
 		on("replay", "SELECT", "id state"),
 		on("replay_event", "SELECT", "replay_id result"),
-		on("clock()", "EXECUTE"), on("anchor()", "EXECUTE"),
 	),
 	Consumer: slices.Concat(
 		on("inbox", "SELECT DELETE"), // it deletes what it wrote in the same transaction, when a batch comes apart
@@ -174,7 +195,7 @@ var rights = map[Purpose][]Right{
 		on("inbox_duplicate", "INSERT", "consumer event_id kind topic kafka_partition kafka_offset"),
 		on("inbox_offset", "SELECT INSERT"), on("inbox_offset", "UPDATE", "topic_id next_offset began_at recreated_at"),
 		// It notices a restore or a failover, and records what it skips on purpose.
-		on("inbox_identity", "SELECT"), on("inbox_purged", "SELECT"), on("anchor()", "EXECUTE"),
+		on("inbox_identity", "SELECT"), on("inbox_purged", "SELECT"),
 		on("inbox_skip", "INSERT", "consumer topic topic_id kafka_partition from_offset to_offset reason"),
 		// Its skips and purge marks follow a topic to another id.
 		on("inbox_skip", "SELECT"), on("inbox_purged", "INSERT"), on("inbox_purged", "UPDATE", "below duplicates_below steps moved_by moved_since"),
@@ -191,7 +212,7 @@ var rights = map[Purpose][]Right{
 		on("external_effect", "SELECT"), on("external_effect", "INSERT", "consumer event_id step idempotency_key state"),
 		on("external_effect", "UPDATE", "state outcome done_at repeated_at"), on("external_effect", "DELETE"), // a refused call
 		on("inbox_call", "SELECT INSERT UPDATE DELETE"), on("inbox_rate", "SELECT INSERT UPDATE"),
-		on("schema_version", "SELECT"), on("clock()", "EXECUTE"),
+		on("schema_version", "SELECT"),
 	),
 	Operator: slices.Concat(
 		on("outbox", "SELECT"), on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT"), on("outbox_status", "SELECT"),
@@ -210,7 +231,7 @@ var rights = map[Purpose][]Right{
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
 		on("outbox_log", "SELECT"), on("inbox_cursor", "SELECT"), on("inbox_lag", "SELECT"), on(readLog, "EXECUTE"),
 		// The console lists consumers and counts what retention would delete.
-		on("inbox_topic", "SELECT"), on("retention_control", "SELECT"), on("anchor()", "EXECUTE"),
+		on("inbox_topic", "SELECT"), on("retention_control", "SELECT"),
 		on("retention_cleaner", "SELECT"), on("retention_pace", "SELECT"), on("ledger_proof", "SELECT", "run_id"), on("ledger_exception", "SELECT"),
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("inbox", "SELECT"),
@@ -236,7 +257,7 @@ var rights = map[Purpose][]Right{
 		on("ledger_explanation", "UPDATE", "event_id reason actor explained_at"),
 		on("ledger_run", "UPDATE", "anomalies balanced"), on("ledger_finding", "UPDATE", "state"), // what is explained no longer counts
 		on("audit", "SELECT"), on("audit", "INSERT", auditEntry),
-		on("schema_version", "SELECT"), on("clock()", "EXECUTE"),
+		on("schema_version", "SELECT"),
 	),
 	Erasure: slices.Concat( // in addition to the rights of Operator
 		on("erased_event", "SELECT"), on("erased_event", "INSERT", "event_id topic kafka_partition kafka_offset payload_hash"),
@@ -262,7 +283,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_parked", "SELECT", "event_id topic state attempts error_class last_error owner created_at"),
 		on("replay", "SELECT", "id actor reason created_at"), on("replay_event", "SELECT"), on("audit", "SELECT"),
 		on("external_unknown", "SELECT"),
-		on("schema_version", "SELECT"), on("clock()", "EXECUTE"),
+		on("schema_version", "SELECT"),
 	),
 	Retention: slices.Concat(
 		on("inbox_lag", "SELECT"),                                      // for the metrics
@@ -290,7 +311,7 @@ var rights = map[Purpose][]Right{
 		on("retention_cleaner", "SELECT INSERT UPDATE DELETE"), on("retention_pace", "SELECT INSERT UPDATE DELETE"),
 		on("retention_archive", "SELECT DELETE"),                                                        // a trigger inserts
 		on("audit", "SELECT", "id at detail"), on("audit", "INSERT", auditEntry), on("audit", "DELETE"), // of its age
-		on("schema_version", "SELECT"), on("clock()", "EXECUTE"), on("anchor()", "EXECUTE"),
+		on("schema_version", "SELECT"),
 	),
 	Reconcile: slices.Concat(
 		on("inbox_lag", "SELECT"), // for the metrics
@@ -306,7 +327,7 @@ var rights = map[Purpose][]Right{
 		on("inbox", "SELECT", inboxFacts), on("inbox_duplicate", "SELECT"), on("external_effect", "SELECT", "consumer event_id step state begun_at done_at"),
 		on("ledger_control", "SELECT"), on("ledger_control", "UPDATE", "one"), // to lock it
 		on("ledger_run", "SELECT INSERT UPDATE"), on("ledger_part", "SELECT INSERT UPDATE DELETE"),
-		on("ledger_proof", "SELECT INSERT UPDATE DELETE"), on("ledger_tally", "SELECT INSERT DELETE"), on("lineage()", "EXECUTE"),
+		on("ledger_proof", "SELECT INSERT UPDATE DELETE"), on("ledger_tally", "SELECT INSERT DELETE"),
 		on("ledger_exception", "SELECT INSERT DELETE"), on("ledger_operation", "SELECT INSERT DELETE"), on("ledger_failure", "SELECT INSERT DELETE"),
 		on("ledger_seen", "SELECT INSERT UPDATE DELETE"), on("ledger_finding", "SELECT INSERT UPDATE DELETE"),
 		on("ledger_history", "SELECT INSERT UPDATE"), on("ledger_current", "SELECT"), on("ledger_listing", "SELECT"), on("ledger_run_number_seq", "USAGE"),
@@ -315,6 +336,6 @@ var rights = map[Purpose][]Right{
 		on("ledger_repair", "SELECT INSERT UPDATE"), on("ledger_resend", "SELECT INSERT UPDATE"),
 		on("outbox_cleaned", "SELECT"), on("outbox_cleaned", "UPDATE", "judged_below judged_ever xid"), on("inbox_topic", "SELECT"),
 		on("audit", "SELECT"), on("audit", "INSERT", auditEntry),
-		on("schema_version", "SELECT"), on("clock()", "EXECUTE"), on("anchor()", "EXECUTE"),
+		on("schema_version", "SELECT"),
 	),
 }

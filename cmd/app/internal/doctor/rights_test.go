@@ -25,6 +25,22 @@ func TestWithoutTheAnchorsFunctionsARelayFails(t *testing.T) {
 	require.Equal(t, doctor.OK, p.examine()["rights.anchor"].Status, "a writer does not need it")
 }
 
+func TestOtherDefaultsForFunctionsAreSeen(t *testing.T) {
+	t.Parallel()
+	p := newPatient(t)
+	role := p.role(doctor.ForRelay)
+	before := p.examine()
+	p.execute("grant execute on all functions in schema millrace to public")
+	p.becomes(before, map[string]doctor.Status{"rights.public": doctor.Warning})
+	require.Contains(t, p.examine()["rights.public"].Detail, "read_log")
+
+	p.execute("revoke execute on all functions in schema millrace from public")
+	p.becomes(before, map[string]doctor.Status{})
+	p.execute("revoke execute on function millrace.log_end from " + role)
+	require.Equal(t, doctor.Failed, p.examine()["rights.relay"].Status)
+	require.Contains(t, p.examine()["rights.relay"].Detail, "log_end")
+}
+
 func TestTheOwnerIsWarnedOf(t *testing.T) {
 	t.Parallel()
 	p := newPatient(t)

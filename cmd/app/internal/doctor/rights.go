@@ -1,0 +1,142 @@
+package doctor
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+//go:embed sql/rights.sql
+var rightsSQL string
+
+// anchorFunctions has only anchor(), which calls other functions with the rights of its owner.
+var anchorFunctions = []migrations.Right{{Kind: migrations.Function, Object: "anchor()", Privilege: "EXECUTE"}}
+
+var rights = subject{
+	names: append(rightsNames(), "rights.anchor", "rights.public"),
+	needs: postgresService,
+	look: func(ctx context.Context, e *examination) ([]Check, error) {
+		var found []Check
+		for _, purpose := range Purposes {
+			if purpose == ForErasure && !slices.Contains(e.config.For, purpose) { // few roles should have it
+				continue
+			}
+			lacking, err := e.lacking(ctx, migrations.Rights(migrations.Purpose(purpose)))
+			if err != nil {
+				return nil, err
+			}
+			found = append(found, e.purpose("rights."+purpose, purpose, lacking))
+		}
+		lacking, err := e.lacking(ctx, anchorFunctions)
+		if err != nil {
+			return nil, err
+		}
+		public, err := e.publicFunctions(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return append(found, e.purpose("rights.anchor", ForRelay, lacking), public), nil
+	},
+}
+
+// publicSQL lists those of the functions $2 in the schema $1 that every role may call.
+const publicSQL = `select distinct split_part(f, '(', 1) from unnest($2::text[]) f where has_function_privilege('public', $1::text || '.' || f, 'execute') order by 1`
+
+// publicFunctions checks the functions that only some purposes may call. A writer may call none of them.
+func (e *examination) publicFunctions(ctx context.Context) (Check, error) {
+	const name = "rights.public"
+	var private []string
+	common := migrations.Rights(migrations.Writer)
+	for _, purpose := range migrations.Purposes {
+		for _, r := range migrations.Rights(purpose) {
+			if r.Kind == migrations.Function && !slices.ContainsFunc(common, func(c migrations.Right) bool { return c.Object == r.Object }) {
+				private = append(private, r.Object)
+			}
+		}
+	}
+	open, err := postgres.Collect(ctx, e.DB, func(function *string) []any { return []any{function} }, publicSQL, e.schema(), pq.Array(private))
+	if len(open) > 0 {
+		return warning(name, `every role may call %s with the owner's rights, and so read payloads or change events: a dump without privileges does that; `+
+			`as the owner of the tables, run "millrace migrate grants" with your roles and --apply`, strings.Join(open, ", ")), err
+	}
+	return ok(name, "only the roles that need them may call the functions that read payloads or change events"), err
+}
+
+func rightsNames() []string {
+	var names []string
+	for _, purpose := range Purposes {
+		if purpose != ForErasure {
+			names = append(names, "rights."+purpose)
+		}
+	}
+	return names
+}
+
+func (e *examination) purpose(name, purpose string, lacking []string) Check {
+	missing := strings.Join(lacking, ", ")
+	switch {
+	case len(lacking) == 0:
+		return ok(name, "this role has all %s rights", purpose)
+	case slices.Contains(e.config.For, purpose):
+		return failed(name, `this role lacks %s: as the owner of the tables, run "millrace migrate grants --%s ROLE"`, missing, purpose)
+	}
+	return ok(name, "this role lacks %s, which only the %s role needs; add --for %s to require these rights", missing, purpose, purpose)
+}
+
+// lacking returns the rights that the connected role does not have.
+func (e *examination) lacking(ctx context.Context, rights []migrations.Right) ([]string, error) {
+	kinds, objects, privileges, columns := []string{"schema"}, []string{e.config.Schema}, []string{"USAGE"}, []string{""}
+	for _, r := range rights {
+		object := e.schema() + "." + r.Object
+		if r.Kind == migrations.Sequence {
+			r.Privilege = "USAGE, SELECT" // either says that the role may look at it
+		}
+		kinds, objects, privileges = append(kinds, r.Kind), append(objects, object), append(privileges, r.Privilege)
+		columns = append(columns, strings.Join(r.Columns, " "))
+	}
+	var lacking []string
+	err := postgres.Each(ctx, e.DB, rightsSQL, []any{pq.Array(kinds), pq.Array(objects), pq.Array(privileges), pq.Array(columns)}, func(scan postgres.Scan) error {
+		var object, privilege, columns string
+		if err := scan(&object, &privilege, &columns); err != nil {
+			return err
+		}
+		if columns != "" {
+			columns = " (" + columns + ")"
+		}
+		lacking = append(lacking, fmt.Sprintf("%s on %s%s", privilege, object, columns))
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return lacking, nil
+}
+
+//go:embed sql/role.sql
+var roleSQL string
+
+var role = subject{
+	names: []string{"rights.role"},
+	needs: postgresService,
+	look: func(ctx context.Context, e *examination) ([]Check, error) {
+		var name string
+		var superuser, owner bool
+		if err := e.DB.QueryRowContext(ctx, roleSQL, e.config.Schema).Scan(&name, &superuser, &owner); err != nil {
+			return nil, err
+		}
+		switch {
+		case superuser:
+			return []Check{warning("rights.role", "%s is a superuser: give relays and writers roles of their own, with no more than they need", name)}, nil
+		case owner:
+			return []Check{warning("rights.role", "%s owns the outbox, so it may alter and empty it: give relays and writers roles of their own", name)}, nil
+		}
+		return []Check{ok("rights.role", "%s, neither superuser nor owner of the outbox", name)}, nil
+	},
+}
