@@ -103,6 +103,14 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 		}
 		ch.Rows = append(ch.Rows, previewRow{part.Consumer + " on " + part.Topic, note})
 	}
+	unknown, err := c.store.UnknownCalls(ctx, request)
+	if err != nil {
+		return err
+	}
+	if unknown > 0 {
+		ch.Warnings = append(ch.Warnings, fmt.Sprintf("For %s, a call's outcome is unknown. If the provider has forgotten its idempotency key, the replay can repeat its effect.",
+			prose.Count(unknown, "event")))
+	}
 	if plan.Count > quickCheck && ch.page.filter("check") == "" {
 		ch.Check = ch.page.Link(ch.page.Name, "check", 1)
 		return nil

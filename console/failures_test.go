@@ -52,6 +52,7 @@ func TestAnUnknownCallIsShownAndItsOutcomeRecorded(t *testing.T) {
 	const path = "calls-record?consumer=billing&event=e00000010&step=charge"
 	require.Contains(t, s.get(""), "1 external call with an unknown outcome")
 	require.Contains(t, s.get("failures"), path)
+	require.Contains(t, s.expect(http.StatusOK, "dlq-replay?consumer=billing", ""), "the replay can repeat its effect")
 	require.Regexp(t, `(?s)the-key.*outcome unknown`, s.get("event?id=e00000010"))
 	require.Contains(t, s.expect(http.StatusOK, path, "outcome="), "millrace calls record --empty --consumer billing")
 	s.expect(http.StatusConflict, path, "outcome=receipt&confirm=1")

@@ -27,8 +27,9 @@ var errCallNeedsConsume = errors.New("a route of Call works only in Consume: pas
 // becomes a dead letter.
 //
 // After an error of call or then, the event is parked, and later events of its key wait. It is tried again with backoff for a day, and
-// then becomes a dead letter. A replay gets another day. ConsumerConfig.Park can replace the day. Mark an error with event.Permanent,
-// event.RetryAfter or Refused to say more. If calls keep failing, a circuit breaker slows them: see ConsumerConfig.NoCircuitBreaker.
+// then becomes a dead letter. A replay gets another day. ConsumerConfig.Park can replace the day, and its IdempotencyKeyLifetime can end
+// the tries sooner. Mark an error with event.Permanent, event.RetryAfter or Refused to say more. If calls keep failing, a circuit breaker
+// slows them: see ConsumerConfig.NoCircuitBreaker.
 //
 // The consumer's middleware runs twice: in a transaction that rolls back before the call, and around then. call sees the payload and the
 // context's values of the first run, but not its deadline. Middleware never sees an error of call. These events join no batch.
@@ -74,8 +75,8 @@ func Call[T, R any](
 // Refused marks the error of a call that the other system has certainly not carried out, as after HTTP 429. It works in Call and in
 // External.Do. The try then does not show in "millrace calls list". If an earlier try has an unknown outcome, the call stays listed.
 //
-// Refused does not decide whether the call is tried again: combine it with event.RetryAfter or event.Permanent, in any order. It returns
-// nil if err is nil.
+// Refused does not decide whether the call is tried again: combine it with event.RetryAfter or event.Permanent, in any order. In Call,
+// the wait of a refusal extends the event's day of retries, to at most a week. Refused returns nil if err is nil.
 func Refused(err error) error {
 	if err == nil {
 		return nil

@@ -60,6 +60,12 @@ type ConsumerConfig struct {
 	// Set this if the route calls many systems, such as the webhooks of your customers. Default: false.
 	NoCircuitBreaker bool
 
+	// IdempotencyKeyLifetime is how long the provider of a Call remembers an idempotency key. It counts from the first try whose outcome
+	// is unknown, also during a pause. No try begins that could end after it: the event becomes a dead letter, and its call is listed as
+	// unknown. A replay starts a new lifetime. It must be above HandlerTimeout, and does not apply to External.
+	// Default: 23h50m, or no limit if Park has MaxRounds.
+	IdempotencyKeyLifetime time.Duration
+
 	// Batch is how many events may share one transaction, at most Parallelism. Set 1 to turn a shared Batch off.
 	Batch int
 

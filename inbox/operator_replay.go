@@ -171,6 +171,8 @@ var (
 	replayRefusedSQL string
 	//go:embed sql/replay_overtaken.sql
 	replayOvertakenSQL string
+	//go:embed sql/replay_calls.sql
+	replayCallsSQL string
 )
 
 // replayErrorsSQL continues replay_pick.sql.
@@ -258,4 +260,17 @@ func (s *Store) Overtaken(ctx context.Context, request ReplayRequest) (events []
 		return nil, 0, fmt.Errorf("inbox: overtaken: %w", err)
 	}
 	return events, total, nil
+}
+
+// UnknownCalls counts the events that a request would replay although they have a call whose outcome is unknown. A replay makes that
+// call again with the same idempotency key, which the provider may have forgotten.
+func (s *Store) UnknownCalls(ctx context.Context, request ReplayRequest) (events int, err error) {
+	request.setDefaults()
+	if err = request.Validate(); err == nil {
+		err = postgres.QueryRow(ctx, s.db, s.filtered(replayPickSQL+replayCallsSQL, StateDead), request.arguments()...).Scan(&events)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("inbox: unknown calls: %w", err)
+	}
+	return events, nil
 }

@@ -27,6 +27,9 @@ const claimMargin = 30 * time.Second
 
 var _ handlers.Registrar = (*Router)(nil)
 
+// defaultKeyLifetime stays below the day for which most providers remember an idempotency key.
+const defaultKeyLifetime = 24*time.Hour - 10*time.Minute
+
 // consumer is a name with its handlers and its settings.
 type consumer struct {
 	name         string
@@ -77,6 +80,9 @@ func (r *Router) callsOf(c *consumer, own handlers.ConsumerConfig) delivery.Call
 	calls := delivery.CallConfig{
 		ClaimTime: c.claimTime(), Patient: c.config.Park.MaxRounds == 0 && !parkingOff, RetryCalls: c.config.Retry.MaxRetries > 0 || parkingOff,
 	}
+	if calls.KeyLifetime = own.IdempotencyKeyLifetime; calls.KeyLifetime == 0 && c.config.Park.MaxRounds == 0 {
+		calls.KeyLifetime = defaultKeyLifetime
+	}
 	if limit := own.RateLimit; limit.Events > 0 {
 		calls.Rate = throttle.NewRate(r.db, cmp.Or(c.config.Schema, inbox.DefaultSchema), c.name, limit.Events, cmp.Or(limit.Per, time.Second))
 	}
@@ -106,6 +112,9 @@ func (c Config) of(own handlers.ConsumerConfig) (Config, error) {
 		err = fmt.Errorf("Batch: %d would never fill, because Parallelism is %d", own.Batch, own.Parallelism)
 	case own.Parallelism > 0:
 		c.Batch = min(c.Batch, own.Parallelism)
+	}
+	if lifetime := own.IdempotencyKeyLifetime; lifetime != 0 && lifetime <= c.HandlerTimeout {
+		err = errors.Join(err, fmt.Errorf("IdempotencyKeyLifetime: %s is too short: use more than the HandlerTimeout of %s", lifetime, c.HandlerTimeout))
 	}
 	return c, errors.Join(err, own.RateLimit.Validate(), c.validateConsumer())
 }

@@ -54,7 +54,7 @@ func TestCallAndReplayEachHaveADay(t *testing.T) {
 	for name, failure := range map[string]error{"failure": errDown, "wait": event.RetryAfter(errDown, 5*time.Hour)} {
 		t.Run(name, func(t *testing.T) {
 			p := &provider{answer: func(context.Context, invoice, int) error { return failure }}
-			kit := kitWith(t, handlers.ConsumerConfig{Park: &middleware.Park{MinDelay: 5 * time.Hour, MaxDelay: 5 * time.Hour}}, p.route())
+			kit := kitWith(t, handlers.ConsumerConfig{Park: every(5 * time.Hour), IdempotencyKeyLifetime: 30 * day}, p.route())
 			store, err := inbox.NewStore(kit.DB(), inbox.Config{})
 			require.NoError(t, err)
 			kit.Deliver("invoices", messageOf("a1", "ann"))
@@ -250,9 +250,10 @@ func TestInvalidSettingsAreNamed(t *testing.T) {
 	p := &provider{}
 	kit := millracetest.New(t, millracetest.Config{ServerURL: testkit.DSN(t)})
 	for want, config := range map[string]handlers.ConsumerConfig{
-		"RateLimit.Events": {RateLimit: handlers.RateLimit{Per: time.Second}},
-		"RateLimit.Per":    {RateLimit: handlers.RateLimit{Events: 1, Per: -1}},
-		"Batch":            {RateLimit: handlers.RateLimit{Events: 1}, Batch: 2},
+		"RateLimit.Events":             {RateLimit: handlers.RateLimit{Per: time.Second}},
+		"RateLimit.Per":                {RateLimit: handlers.RateLimit{Events: 1, Per: -1}},
+		"IdempotencyKeyLifetime: 24ns": {IdempotencyKeyLifetime: 24},
+		"Batch":                        {RateLimit: handlers.RateLimit{Events: 1}, Batch: 2},
 	} {
 		require.ErrorContains(t, kit.Consume("billing", config, p.route()), want)
 	}

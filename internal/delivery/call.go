@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -37,6 +39,8 @@ func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
 	case external.Changed:
 		e.request = nil // the next transaction finds out what has changed
 		return busyEvent, nil
+	case external.Expired:
+		return noObstacle, event.Permanent(external.ErrExpired)
 	case external.NotAdmitted:
 		return throttled, nil
 	case external.Recorded:
@@ -109,6 +113,23 @@ func (c *Consumer) record(d *Delivery) error {
 	}
 	e.outcome, e.unrecorded = &handlerrun.Outcome{Step: e.unrecorded.Step, Bytes: first}, nil
 	return nil
+}
+
+// callTimes returns the times of a call whose round has failed. An ordinary first round needs no statement: its day has just begun, and
+// Take still refuses a try that comes too late.
+func (d *Delivery) callTimes(failed error, wait time.Duration) (external.Times, error) {
+	e := d.call
+	requested, _ := sentinel.WaitOf(failed)
+	if e == nil || !e.patient && !e.isCall() || !d.event.Replayed && requested <= 0 {
+		return external.Times{}, nil
+	}
+	var step string
+	if e.request != nil {
+		step = e.request.Step
+	}
+	ctx, cancel := postgres.Settling(d.ctx)
+	defer cancel()
+	return e.lease.Times(ctx, step, wait, requested > 0 && errors.As(failed, new(*external.Refusal)))
 }
 
 // untried reports whether the event has not failed since it arrived or was replayed.

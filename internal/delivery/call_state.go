@@ -45,6 +45,8 @@ type CallConfig struct {
 	ClaimTime time.Duration
 	// Patient gives an event of a call rounds for a day. RetryCalls repeats a failed call within its round.
 	Patient, RetryCalls bool
+	// KeyLifetime is how long the provider remembers an idempotency key. 0 sets no limit.
+	KeyLifetime time.Duration
 }
 
 // callState is what a delivery keeps between its transactions and attempts.
@@ -82,6 +84,7 @@ func (c *Consumer) newCallState(d *Delivery) *callState {
 	e.lease = external.NewLease(c.settler.DB, c.settler.Schema, external.Event{
 		Consumer: d.event.Consumer, ID: d.ID(), Topic: d.event.Delivery.Topic, Key: d.event.Delivery.Key, Deaths: d.row.Deaths,
 		Claim: sql.NullInt64{Int64: d.event.Claim, Valid: d.event.Replayed}, Returned: d.event.Returned.Own, DespitePause: e.despitePause,
+		Lifetime: external.Lifetime{Key: c.config.Calls.KeyLifetime, Try: c.config.Timeout},
 	})
 	return e
 }

@@ -74,8 +74,9 @@ func (k *Settler) bury(d *Delivery, cause error) (err error) {
 func (d *Delivery) death(cause error) (inbox.Event, inbox.Death) {
 	e, first := d.stored(cause), cause
 	if retried, ok := errors.AsType[*RetryError](cause); ok {
-		first, e.Attempts = retried.First, retried.Attempts
+		first = retried.First
 	}
+	e.Attempts = d.attempts(cause)
 	class := classify(cause)
 	if e.Delivery.Undecodable != nil {
 		class = inbox.ClassUndecodable
@@ -85,6 +86,14 @@ func (d *Delivery) death(cause error) (inbox.Event, inbox.Death) {
 		death.Stack = roster.NoHandler
 	}
 	return e, death
+}
+
+// attempts counts the attempts of a delivery that has failed with cause.
+func (d *Delivery) attempts(cause error) int {
+	if retried, ok := errors.AsType[*RetryError](cause); ok {
+		return retried.Attempts
+	}
+	return d.event.Attempts
 }
 
 // feedsItself reports whether the record of a dead letter would come back to the consumer, which would then write another.

@@ -51,9 +51,22 @@ func (p Park) delay(rounds int) time.Duration {
 	return shortest + rand.N(longest-shortest+1)
 }
 
+// wait returns the time until the next round of an event that has failed with cause.
+func (p Park) wait(d *Delivery, cause error) time.Duration {
+	requested, asked := sentinel.WaitOf(cause)
+	switch {
+	case requested > 0:
+		return requested
+	case asked:
+		return p.delay(d.rounds())
+	}
+	// A round that has asked to wait counts no attempt, so the attempts tell how many rounds have failed.
+	return p.delay(min(d.rounds(), d.row.Attempts/max(d.attempts(cause), 1)))
+}
+
 // park stores a failed event for another round.
-func (k *Settler) park(d *Delivery, cause error) error {
-	_, err := k.schedule(d, cause, k.Park.Policy)
+func (k *Settler) park(d *Delivery, cause error, delay time.Duration) error {
+	_, err := k.schedule(d, cause, delay, k.Park.Policy)
 	if err == nil {
 		k.forget(d)
 	}
@@ -63,7 +76,7 @@ func (k *Settler) park(d *Delivery, cause error) error {
 // parkStuck parks an event that kept failing without using up attempts. Its key has waited so far, and continues to wait. The event is
 // not forgotten, so that the same failure ends its next round at once.
 func (k *Settler) parkStuck(d *Delivery, cause error) error {
-	outcome, err := k.schedule(d, cause, inbox.Block)
+	outcome, err := k.schedule(d, cause, k.Park.wait(d, cause), inbox.Block)
 	if outcome == inbox.Parked && !d.event.Replayed {
 		k.Logger.Error("Event keeps failing and is parked with its key; an inbox.Subscriber retries it, and dlq discard gives it up",
 			errors.New(Describe(cause)), logFields(d.stored(nil), nil))
@@ -71,20 +84,13 @@ func (k *Settler) parkStuck(d *Delivery, cause error) error {
 	return err
 }
 
-func (k *Settler) schedule(d *Delivery, cause error, policy inbox.Policy) (outcome inbox.Outcome, err error) {
+func (k *Settler) schedule(d *Delivery, cause error, delay time.Duration, policy inbox.Policy) (outcome inbox.Outcome, err error) {
 	if d.badName != nil {
 		return 0, d.badName
 	}
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
 	e, death := d.death(cause)
-	delay, asked := sentinel.WaitOf(cause)
-	switch {
-	case !asked: // a round that has asked to wait counts no attempt, so the attempts tell how many rounds have failed
-		delay = k.Park.delay(min(d.rounds(), d.row.Attempts/max(e.Attempts, 1)))
-	case delay <= 0:
-		delay = k.Park.delay(d.rounds())
-	}
 	if e.Replayed {
 		outcome, err = k.store.ParkAgain(ctx, e, death, delay)
 	} else {

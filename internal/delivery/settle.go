@@ -30,7 +30,8 @@ package delivery
 // "again" returns an error to the router, which logs it and nacks the message. GiveBack has the one exception. "again" also follows
 // if the event cannot be stored, or if its key changes between blocked and free maxUnblocked times.
 // If a dead letter is refused for 30 s and its error is not permanent, the event is parked instead.
-// By default, an event of handlers.Call has a round left until a day after its first try.
+// By default, an event of handlers.Call has a round left until a day after its first try. Waits that refusals ask for extend that
+// day, to at most a week. No round is left if it could outlast the idempotency key of a try whose outcome is unknown.
 // The panic of a hook in this table is only logged.
 //
 // (1) A stuck event always blocks its key. It is dead if Park has a limit and no round is left, or if it is a dead letter's record.
@@ -40,14 +41,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
-	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/fate"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -76,7 +78,8 @@ func (c *EffectConfig) report(d *Delivery, outcome inbox.Outcome, err error) {
 // settle stores an event that has not taken effect, or returns the error under which it is delivered again. failed is nil if the
 // event is left to another process. unblocked means that the event's key has become free meanwhile, so the event needs its attempts again.
 func (k *Settler) settle(d *Delivery, result Result, failed error) (unblocked bool, err error) {
-	facts, err := k.facts(d, result, failed)
+	wait := k.Park.wait(d, failed)
+	facts, err := k.facts(d, result, failed, wait)
 	if err != nil {
 		return false, errors.Join(failed, err)
 	}
@@ -94,11 +97,13 @@ func (k *Settler) settle(d *Delivery, result Result, failed error) (unblocked bo
 	case fate.Leave:
 		err = k.leave(d, result.Type)
 	case fate.Park:
-		err = k.park(d, failed)
+		err = k.park(d, failed, wait)
 	case fate.ParkStuck:
 		err = k.parkStuck(d, failed)
 	case fate.Bury:
 		err = k.bury(d, failed)
+	case fate.Expire:
+		err = k.bury(d, fmt.Errorf("%w; %w", failed, external.ErrExpired))
 	}
 	if err != nil && !event.IsPermanent(failed) { // a parked event runs again, which an event with a permanent error must not
 		if stuck := k.noteFailure(d, err, !inbox.IsInfrastructure(err)); stuck {
@@ -111,17 +116,17 @@ func (k *Settler) settle(d *Delivery, result Result, failed error) (unblocked bo
 	return false, nil
 }
 
-// facts collects what fate.Choose needs. Only a later round of a call costs a statement.
-func (k *Settler) facts(d *Delivery, result Result, failed error) (f fate.Facts, err error) {
-	f = fate.Facts{
+// facts collects what fate.Choose needs. wait is the time until the next round, if the event gets one.
+func (k *Settler) facts(d *Delivery, result Result, failed error, wait time.Duration) (fate.Facts, error) {
+	f := fate.Facts{
 		Result: k.result(d, result, failed), CanPark: k.canPark(d), WasDead: d.event.Returned.Own || d.row.Deaths > 0,
 		Rounds: d.rounds(), MaxRounds: k.Park.MaxRounds, Patient: d.call != nil && d.call.patient,
 	}
-	if f.Patient && d.event.Replayed && (f.Result == fate.Failed || f.Result == fate.Postponed) {
-		ctx, cancel := postgres.Settling(d.ctx)
-		defer cancel()
-		f.Tried, err = d.call.lease.Tried(ctx)
+	if f.Result != fate.Failed && f.Result != fate.Postponed {
+		return f, nil
 	}
+	times, err := d.callTimes(failed, wait)
+	f.Tried, f.Waited, f.KeyExpires = times.Tried, times.Waited, times.Expires
 	return f, err
 }
 

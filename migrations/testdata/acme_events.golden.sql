@@ -2404,4 +2404,11 @@ create trigger refuse_older_cleaner before update of lease_until on "acme_events
   execute function "acme_events".refuse_older_cleaner();
 
 insert into "acme_events".schema_version (version_id, is_applied) values (38, true);
-comment on table "acme_events".schema_version is 'version 38';
+
+-- What Millrace keeps about a call between its rounds.
+
+-- The waits that refusals have asked for, counted from the column since.
+alter table "acme_events".inbox_call add column waited interval not null default '0';
+
+insert into "acme_events".schema_version (version_id, is_applied) values (39, true);
+comment on table "acme_events".schema_version is 'version 39';

@@ -24,8 +24,6 @@ var (
 	renewSQL string
 	//go:embed sql/release.sql
 	releaseSQL string
-	//go:embed sql/tried.sql
-	triedSQL string
 )
 
 // LeaseTime is how long a lease lasts without a renewal, and so how long the event of a killed process waits.
@@ -44,6 +42,7 @@ type Event struct {
 	Deaths              int
 	Returned            bool // it is a dead letter that has returned on its topic
 	DespitePause        bool // it was replayed while its consumer was paused
+	Lifetime            Lifetime
 }
 
 // Lease keeps other deliveries and operators away from an event during its call. It belongs to one delivery.
@@ -72,6 +71,7 @@ type Answer int
 const (
 	Busy        Answer = iota // another delivery has the lease, or the consumer is paused
 	Changed                   // the event has been dealt with, or its key has become blocked
+	Expired                   // the step's outcome is unknown, and a try could outlast its idempotency key
 	NotAdmitted               // the step needs a call, which has to wait
 	Begun                     // the step needs a call, and has begun
 	Recorded                  // the step has an outcome
@@ -88,9 +88,11 @@ func (l *Lease) Take(ctx context.Context, step string, admitted func() bool) (an
 	defer endTx()
 	e := l.event
 	var erased, unchanged, paused bool
+	var unknown sql.NullInt64
 	err = tx.QueryRowContext(ctx, l.query(takeSQL), e.Consumer, e.ID, l.holder, LeaseTime.Milliseconds(), e.Deaths).Scan(&erased)
 	if err == nil {
-		err = tx.QueryRowContext(ctx, l.query(checkSQL), e.Consumer, e.ID, e.Claim, e.Returned, e.Topic, postgres.Nullable(e.Key)).Scan(&unchanged, &paused)
+		err = tx.QueryRowContext(ctx, l.query(checkSQL), e.Consumer, e.ID, e.Claim, e.Returned, e.Topic, postgres.Nullable(e.Key), step, e.wasDead()).
+			Scan(&unchanged, &paused, &unknown)
 	}
 	switch {
 	case errors.Is(err, sql.ErrNoRows), paused && !e.DespitePause:
@@ -101,6 +103,8 @@ func (l *Lease) Take(ctx context.Context, step string, admitted func() bool) (an
 		return Changed, nil, nil
 	case erased:
 		return Changed, nil, ErrErased
+	case !e.Lifetime.allows(unknown, 0):
+		return Expired, nil, nil
 	}
 	done, outcome, err := record.Begin(ctx, tx)
 	switch {
@@ -162,16 +166,6 @@ func (l *Lease) Release(ctx context.Context) error {
 	l.stored = false
 	_, err := postgres.Exec(ctx, l.db, l.query(releaseSQL), l.event.Consumer, l.event.ID, l.holder)
 	return err
-}
-
-// Tried returns the time since the event's first try, or since the first try after its last replay.
-func (l *Lease) Tried(ctx context.Context) (time.Duration, error) {
-	l.stored = true
-	var milliseconds int64
-	if err := postgres.QueryRow(ctx, l.db, l.query(triedSQL), l.event.Consumer, l.event.ID, l.event.Deaths).Scan(&milliseconds); err != nil {
-		return 0, failure.Infrastructure("read the age of a call", err)
-	}
-	return time.Duration(milliseconds) * time.Millisecond, nil
 }
 
 // begin begins a durable transaction that a frozen process cannot keep open. At a higher level than read committed, a statement would

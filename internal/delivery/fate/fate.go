@@ -36,6 +36,10 @@ type Facts struct {
 	// Patient means that a time limits the rounds instead, as for a call. Tried is the time since the first try, or since a replay.
 	Patient bool
 	Tried   time.Duration
+	// Waited is the sum of the waits that refused calls have asked for in that time.
+	Waited time.Duration
+	// KeyExpires means that a try has an unknown outcome, and the next try could outlast their idempotency key.
+	KeyExpires bool
 }
 
 // Fate is what becomes of the event.
@@ -49,13 +53,15 @@ const (
 	ParkBehind             // behind the parked event of its key
 	Leave                  // parked for the process that has a route
 	Bury                   // as a dead letter
+	Expire                 // as a dead letter, although it has a round left
 )
 
 const (
 	// postponedRounds limits the rounds of event.RetryAfter if MaxRounds is 0.
 	postponedRounds = 100
-	// patience limits the rounds of a patient event.
-	patience = 24 * time.Hour
+	// patience limits the rounds of a patient event. Requested waits extend it up to maxPatience.
+	patience    = 24 * time.Hour
+	maxPatience = 7 * patience
 )
 
 // Choose returns the fate of an event. The first rule that applies wins.
@@ -72,9 +78,12 @@ func Choose(f Facts) Fate {
 		return Bury
 	case f.Result == Stuck && (hasRound || f.MaxRounds == 0):
 		return ParkStuck
-	case f.Patient && f.Tried >= patience:
+	case f.Patient && f.Tried >= min(patience+f.Waited, maxPatience):
 		return Bury
 	case f.Patient, hasRound, f.Result == Postponed && f.Rounds < cmp.Or(f.MaxRounds, postponedRounds):
+		if f.KeyExpires {
+			return Expire
+		}
 		return Park
 	}
 	return Bury

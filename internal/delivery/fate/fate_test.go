@@ -38,6 +38,13 @@ func TestChoose(t *testing.T) {
 		"call of a replay":         {fate.Facts{Result: fate.Failed, CanPark: true, Patient: true, WasDead: true, Rounds: 1}, fate.Park},
 		"call that fails for good": {fate.Facts{Result: fate.Permanent, CanPark: true, Patient: true}, fate.Bury},
 
+		"quota on its second day":  {fate.Facts{Result: fate.Postponed, CanPark: true, Patient: true, Tried: 25 * time.Hour, Waited: 48 * time.Hour}, fate.Park},
+		"failure after a quota":    {fate.Facts{Result: fate.Failed, CanPark: true, Patient: true, Tried: 47 * time.Hour, Waited: 24 * time.Hour}, fate.Park},
+		"a day beside the quota":   {fate.Facts{Result: fate.Failed, CanPark: true, Patient: true, Tried: 48 * time.Hour, Waited: 24 * time.Hour}, fate.Bury},
+		"quota after a week":       {fate.Facts{Result: fate.Postponed, CanPark: true, Patient: true, Tried: 168 * time.Hour, Waited: 192 * time.Hour}, fate.Bury},
+		"quota outlasts the key":   {fate.Facts{Result: fate.Postponed, CanPark: true, Patient: true, Waited: 24 * time.Hour, KeyExpires: true}, fate.Expire},
+		"a round outlasts the key": {fate.Facts{Result: fate.Failed, CanPark: true, Rounds: 1, MaxRounds: 3, KeyExpires: true}, fate.Expire},
+
 		"stuck without Park":      {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 1000}, fate.ParkStuck},
 		"stuck with a round left": {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 2, MaxRounds: 3}, fate.ParkStuck},
 		"stuck in the last round": {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 3, MaxRounds: 3}, fate.Bury},

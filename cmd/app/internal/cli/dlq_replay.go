@@ -74,6 +74,9 @@ another process runs the replay.`,
 		if r.request.Events, err = d.named(ctx, a, cmd, r.filter.Consumer, args); err != nil {
 			return err
 		}
+		if err := r.warnOfCalls(ctx, a, d); err != nil {
+			return err
+		}
 		if err := r.checkOvertaken(ctx, a, d); err != nil {
 			return err
 		}
@@ -125,6 +128,20 @@ func (r *dlqReplay) checkLimits() error {
 		return command.Usage(fmt.Errorf("--min-results %d must be at least 1", q.MinResults))
 	}
 	return nil
+}
+
+// warnOfCalls warns if the replay repeats calls that may have taken effect.
+func (r *dlqReplay) warnOfCalls(ctx context.Context, a *app, d deadLetters) error {
+	events, err := d.store.UnknownCalls(ctx, r.request)
+	if postgres.State(err) == postgres.InsufficientPrivilege { // the replay itself needs no right on the calls
+		a.Say("Cannot check for calls whose outcome is unknown: %s", err)
+		return nil
+	}
+	if events > 0 {
+		a.Say("warning: for %d of these events, a call's outcome is unknown. If the provider has forgotten its idempotency key, "+
+			"a replay can repeat its effect. See: millrace calls list", events)
+	}
+	return err
 }
 
 // checkOvertaken warns if newer versions took effect. On a terminal, it returns an error unless the operator agrees.

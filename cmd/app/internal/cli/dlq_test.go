@@ -400,6 +400,18 @@ func TestAnOperatorRecordsOnlyTheMissingOutcomeOfACall(t *testing.T) {
 	}
 }
 
+func TestAReplayWarnsOfUnknownCalls(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, testkit.As(t, dsn, migrations.Operator))
+	bury(t, db, "billing", "known")
+	bury(t, db, "billing", "unknown")
+	testkit.Exec(t, db, `insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state)
+		values ('billing', 'known', 'charge', 'k', 'done'), ('billing', 'unknown', 'charge', 'k', 'begun')`)
+	require.Contains(t, do(0, "dlq", "replay", "--consumer", "billing", "--reason", "r", "--dry-run").stderr, "for 1 of these events, a call's outcome is unknown")
+	require.NotContains(t, do(0, "dlq", "replay", "known", "--reason", "r", "--dry-run").stderr, "warning")
+}
+
 func TestOutcomesAreRecordedByFilter(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)

@@ -1,0 +1,60 @@
+package external
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"errors"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+//go:embed sql/tried.sql
+var triedSQL string
+
+// ErrExpired says why a call with an unknown outcome gets no further try.
+var ErrExpired = errors.New("the call is not tried again, because the provider may have forgotten its idempotency key by then: " +
+	`ask the provider whether it took effect, and see "millrace calls list"`)
+
+// Lifetime says for how long a try with an unknown outcome may be repeated. The zero value sets no limit.
+type Lifetime struct {
+	Key time.Duration // how long the provider remembers an idempotency key
+	Try time.Duration // the time limit of one try
+}
+
+// allows reports whether a try that begins after wait would end in time. unknown has the milliseconds since the first unknown try.
+func (l Lifetime) allows(unknown sql.NullInt64, wait time.Duration) bool {
+	return l.Key == 0 || !unknown.Valid || milliseconds(unknown.Int64)+wait < l.Key-l.Try
+}
+
+// Times are counted from an event's first try, or from the first try after its last replay.
+type Times struct {
+	Tried  time.Duration
+	Waited time.Duration // the waits that refusals have asked for
+	// Expires means that the next try could outlast the idempotency key of a try whose outcome is unknown.
+	Expires bool
+}
+
+// Times returns the times of an event whose round has failed, and whose next round would begin after wait. If requested is true, a
+// refusal has asked for that wait, and Times adds it to Waited. step is empty if the round has not come as far as the call.
+func (l *Lease) Times(ctx context.Context, step string, wait time.Duration, requested bool) (Times, error) {
+	l.stored = true
+	var added, tried, waited int64
+	if requested {
+		added = wait.Milliseconds()
+	}
+	var unknown sql.NullInt64
+	e := l.event
+	err := postgres.QueryRow(ctx, l.db, l.query(triedSQL), e.Consumer, e.ID, e.Deaths, added, step, e.wasDead()).Scan(&tried, &waited, &unknown)
+	if err != nil {
+		return Times{}, failure.Infrastructure("read the age of a call", err)
+	}
+	return Times{Tried: milliseconds(tried), Waited: milliseconds(waited), Expires: !e.Lifetime.allows(unknown, wait)}, nil
+}
+
+// wasDead reports whether an operator has given the event another life. Its lifetime then counts from the first try of that life.
+func (e Event) wasDead() bool { return e.Deaths > 0 || e.Returned }
+
+func milliseconds(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
