@@ -49,7 +49,7 @@ type ConsumerConfig struct {
 
 	// Parallelism is how many events the consumer handles at the same time in one process, over all its topics. Events of one key
 	// still wait for each other. Outside package pipeline, it only limits what the subscriber delivers. Parked events may
-	// use all of it. Without it, four parked events of each topic run at the same time.
+	// use all of it. Without it, each topic's parked events have four workers, and borrow idle ones from Millrace's own subscribers.
 	Parallelism int
 
 	// RateLimit limits how often the consumer's handlers and calls run, in all its processes together. Default: no limit.

@@ -47,6 +47,9 @@ type subscription struct {
 
 	store    *Store
 	process  *roster.Process
+	workers  *transport.Workers // of the topic; may be nil
+	inHand   int                // events that are claimed and not answered
+	borrowed int                // how many of them run on the topic's workers
 	config   SubscriberConfig
 	logger   watermill.LoggerAdapter
 	topic    string
@@ -82,12 +85,11 @@ func (s *subscription) run(ctx context.Context) {
 	defer shared.forget(own)
 	defer s.setFailing(false)
 	defer s.store.pool.slots.AddReplays(s.config.Consumer)()
-	inHand := 0
 	statements, endStatements := postgres.Outlast(ctx, s.config.CloseTimeout+postgres.LastWords)
 	defer endStatements()
 	s.statements = statements
 	defer func() {
-		for ; inHand > 0; inHand-- {
+		for s.inHand > 0 {
 			s.settle(ctx, <-s.answers)
 		}
 		for s.open > 0 {
@@ -99,14 +101,8 @@ func (s *subscription) run(ctx context.Context) {
 	defer sweep.Stop()
 	s.sweep(ctx) // the process before this one may have died between a commit and its release
 	for look := true; ; {
-		if look && ctx.Err() == nil && (inHand < s.config.Parallelism || s.taker != nil) {
-			sliceErr := s.offerSlices(ctx, handling, cancel)
-			due, err := s.claim(handling, s.config.Parallelism-inHand)
-			s.noteOutage(errors.Join(sliceErr, err))
-			for _, event := range due {
-				inHand++
-				go func() { s.answers <- s.emit(ctx, cancel, event) }()
-			}
+		if look && ctx.Err() == nil {
+			s.fill(ctx, handling, cancel)
 			poll.Reset(s.untilPoll(shared))
 		}
 		select {
@@ -120,7 +116,6 @@ func (s *subscription) run(ctx context.Context) {
 			s.sweep(ctx)
 			look = true
 		case a := <-s.answers:
-			inHand--
 			s.settle(ctx, a)
 			look = a.acked // the key's next event may be due, or an event that exceeded Parallelism
 		case records := <-s.ended:
@@ -128,6 +123,30 @@ func (s *subscription) run(ctx context.Context) {
 			look = true
 		}
 	}
+}
+
+// fill claims and emits a due event for each free worker.
+func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
+	sliceErr := s.offerSlices(ctx, handling, cutOff)
+	s.borrowed += s.workers.Borrow()
+	defer s.returnWorkers()
+	free := s.config.Parallelism + s.borrowed - s.inHand
+	if free == 0 && s.taker == nil {
+		return
+	}
+	due, err := s.claim(handling, free)
+	s.noteOutage(errors.Join(sliceErr, err))
+	for _, event := range due {
+		s.inHand++
+		go func() { s.answers <- s.emit(ctx, cutOff, event) }()
+	}
+}
+
+// returnWorkers returns the borrowed workers that have no event.
+func (s *subscription) returnWorkers() {
+	needed := max(s.inHand-s.config.Parallelism, 0)
+	s.workers.Return(s.borrowed - needed)
+	s.borrowed = needed
 }
 
 // logPause logs when an operator has paused or resumed the consumer.
@@ -189,8 +208,11 @@ func (c claimed) answered(until <-chan struct{}) (answer, bool) {
 	}
 }
 
-// settle ends the claim of a nacked message. During a shutdown it sets no pause, so another replica can take the event at once.
+// settle frees an event's worker, and ends the claim of a nacked message. During a shutdown it sets no pause, so another replica can
+// take the event at once.
 func (s *subscription) settle(ctx context.Context, a answer) {
+	s.inHand--
+	s.returnWorkers()
 	if !a.nacked {
 		delete(s.delays, a.id)
 		return

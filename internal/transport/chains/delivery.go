@@ -23,15 +23,16 @@ const (
 )
 
 // work delivers the next message of whichever chain is ready, one at a time.
-func (w *Workers) work() {
+func (w *Workers) work(stopped <-chan struct{}) {
 	for {
 		c, ok := w.ready.pop()
-		if !ok {
+		if !ok || !w.config.Shared.Take(stopped) {
 			return
 		}
 		if c.partition.begin() {
 			w.deliver(c.partition, c)
 		}
+		w.config.Shared.Give()
 	}
 }
 

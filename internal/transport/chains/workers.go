@@ -41,7 +41,8 @@ type Source interface {
 // Config configures Workers. kafka.SubscriberConfig explains the limits.
 type Config struct {
 	Output chan<- *message.Message
-	Taker  transport.Taker // nil unless the consumer takes slices
+	Taker  transport.Taker    // nil unless the consumer takes slices
+	Shared *transport.Workers // nil unless parked events may borrow workers
 	Logger watermill.LoggerAdapter
 
 	Parallelism      int
@@ -80,8 +81,10 @@ func NewWorkers(config Config) *Workers {
 // Start starts the workers. Call stop after all partitions have ended.
 func (w *Workers) Start() (stop func()) {
 	var running sync.WaitGroup
+	stopped := make(chan struct{})
+	w.config.Shared.Open(w.config.Parallelism)
 	for range w.config.Parallelism {
-		running.Go(w.work)
+		running.Go(func() { w.work(stopped) })
 	}
 	if w.config.Taker != nil {
 		for range min(transport.SlicesAtOnce, w.config.Parallelism) {
@@ -89,6 +92,7 @@ func (w *Workers) Start() (stop func()) {
 		}
 	}
 	return func() {
+		close(stopped)
 		w.ready.close()
 		w.sliceable.close()
 		running.Wait()
