@@ -46,10 +46,10 @@ type SubscriberConfig struct {
 
 	// MaxInFlight is how many unhandled records of a partition may be in memory before fetching from it pauses. One fetch can
 	// exceed the limit by up to MaxInFlight records. A smaller value saves memory. A larger value lets more keys continue while
-	// one key is slow. Default: 256, and 4,000 for a consumer that takes slices.
+	// one key is slow. Default: 4 times Parallelism, but at least 256, or 4,000 for a consumer that takes slices.
 	//
-	// After a pause, records can take 500 ms to arrive. So unless you set MaxInFlight, a partition with fewer keys than the default
-	// may hold as many records as it handles in 1.5 s, up to 10,000.
+	// After a pause, records can take 500 ms to arrive. So unless you set MaxInFlight, a partition may hold as many records as it
+	// handles in 1.5 s, up to 10,000.
 	MaxInFlight int
 
 	// MaxInFlightBytes limits the keys, values and headers of a subscription's unhandled records in memory. Each partition gets
@@ -138,7 +138,7 @@ func (c *SubscriberConfig) setDefaults() {
 		c.Unmarshaler = Marshaler{}
 	}
 	c.Parallelism = cmp.Or(c.Parallelism, 16)
-	c.MaxInFlight = cmp.Or(c.MaxInFlight, 256)
+	c.MaxInFlight = cmp.Or(c.MaxInFlight, max(4*c.Parallelism, 256))
 	c.MaxInFlightBytes = cmp.Or(c.MaxInFlightBytes, 64<<20)
 	c.CommitInterval = cmp.Or(c.CommitInterval, time.Second)
 	c.NackResendDelay = cmp.Or(c.NackResendDelay, 100*time.Millisecond)

@@ -68,7 +68,7 @@ func newSubscription(of *Subscriber, topic string, taker transport.Taker) (*subs
 	if of.defaultInFlight {
 		resumeDelay = fetchWait
 		if taker != nil {
-			config.MaxInFlight = chains.SlicedInFlight
+			config.MaxInFlight = max(config.MaxInFlight, chains.SlicedInFlight)
 		}
 	}
 	s := &subscription{

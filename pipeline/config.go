@@ -81,8 +81,7 @@ type Config struct {
 	// Batch is how many events of a consumer may share one transaction, up to inbox.MaxBatchSize. In a batch, your handler may
 	// run again because another event failed: see middleware.Dedup. Default: 0, each event has its own transaction.
 	//
-	// A Batch above 1 changes two defaults. Subscriber.Parallelism becomes 4 times Batch, at least 16, so one batch fills while
-	// three are handled. Subscriber.MaxInFlight becomes 4 times Parallelism, at least 256.
+	// With a Batch above 1, Subscriber.Parallelism defaults to 4 times Batch, at least 16, so one batch fills while three are handled.
 	Batch int
 
 	// DeriveEventIDs gives the events that a handler writes the same ids each time, also after a restore of the database.

@@ -97,9 +97,6 @@ func (p *Pipeline) subscribers() map[string]source {
 func sizedFor(config kafka.SubscriberConfig, batch int) kafka.SubscriberConfig {
 	if batch > 1 {
 		config.Parallelism = cmp.Or(config.Parallelism, max(4*batch, defaultParallelism))
-		if wanted := 4 * config.Parallelism; wanted > 256 { // the subscriber's default, which adapts to a hot key
-			config.MaxInFlight = cmp.Or(config.MaxInFlight, wanted)
-		}
 	}
 	return config
 }

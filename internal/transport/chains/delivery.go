@@ -29,6 +29,7 @@ func (w *Workers) work(stopped <-chan struct{}) {
 		if !ok || !w.config.Shared.Take(stopped) {
 			return
 		}
+		c.partition.dequeued()
 		if c.partition.begin() {
 			w.deliver(c.partition, c)
 		}

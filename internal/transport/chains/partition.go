@@ -34,6 +34,8 @@ type Partition struct {
 	unpause func() // nil unless it is paused
 	stock   stock
 	window  window
+	queued  int      // chains in the workers' queue of messages
+	standby []*chain // ready chains that wait for a place there
 
 	lastAside transport.Aside // nil once it was hurried
 }
@@ -207,7 +209,11 @@ func (p *Partition) proceed(c *chain) {
 	case c.resting:
 	case c.refused:
 		c.refused = false
-		time.AfterFunc(p.workers.config.NackResendDelay, func() { p.workers.ready.push(c) })
+		time.AfterFunc(p.workers.config.NackResendDelay, func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.makeReady(c)
+		})
 	case len(c.records) == 0:
 		delete(p.chains, c.key)
 	default:

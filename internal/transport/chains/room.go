@@ -6,8 +6,8 @@ import "time"
 // records are delivered again after a crash.
 const maxUncommitted = 10_000
 
-// stock lets a fast partition hold more than MaxInFlight records, so that its handlers have work until a pause has ended. The number
-// of its keys does not grow, because other partitions wait behind them for a worker. The partition's mutex guards the fields.
+// stock lets a fast partition hold more than MaxInFlight records, so that its handlers have work until a pause has ended. The
+// partition's mutex guards the fields.
 type stock struct {
 	wanted int // records
 
@@ -22,13 +22,34 @@ func (s *stock) fit(open int, delay time.Duration) {
 
 // lacksRoom says whether reading must stop. The caller holds the mutex.
 func (p *Partition) lacksRoom() bool {
-	limit := p.workers.config.MaxInFlight
-	return p.open >= max(limit, p.stock.wanted) || len(p.chains) >= limit || len(p.prefix) >= maxUncommitted || p.bytes >= p.workers.share.Load()
+	return p.open >= p.limit() || len(p.prefix) >= maxUncommitted || p.bytes >= p.workers.share.Load()
 }
 
 // hasRoom says whether a full partition may be read from again. The caller holds the mutex.
 func (p *Partition) hasRoom() bool {
-	limit := p.workers.config.MaxInFlight
-	low := p.open <= limit/2 || p.open <= p.stock.wanted/2 && len(p.chains) < limit
-	return low && len(p.prefix) <= maxUncommitted/2 && p.bytes <= p.workers.share.Load()/2
+	return p.open <= p.limit()/2 && len(p.prefix) <= maxUncommitted/2 && p.bytes <= p.workers.share.Load()/2
+}
+
+func (p *Partition) limit() int { return max(p.workers.config.MaxInFlight, p.stock.wanted) }
+
+// makeReady gives a chain to the workers. At most MaxInFlight chains of a partition are in their queue, because other partitions wait
+// behind them. Further chains stand by in order. The caller holds the mutex.
+func (p *Partition) makeReady(c *chain) {
+	if p.queued >= p.workers.config.MaxInFlight {
+		p.standby = append(p.standby, c)
+		return
+	}
+	p.queued++
+	p.workers.ready.push(c)
+}
+
+// dequeued notes that a worker has taken a chain from the queue.
+func (p *Partition) dequeued() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.queued--; len(p.standby) > 0 {
+		next := p.standby[0]
+		p.standby = p.standby[1:]
+		p.makeReady(next)
+	}
 }

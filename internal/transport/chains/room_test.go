@@ -33,7 +33,7 @@ func TestRoomFollowsThePace(t *testing.T) {
 	}{
 		"fast":        {keys: 1, handled: 40, delay: time.Second, bytes: 5000, holds: 1200},
 		"slow":        {keys: 1, handled: 2, delay: time.Second, bytes: 5000, holds: 98},
-		"many keys":   {keys: 5000, handled: 40, delay: time.Second, bytes: 5000, holds: 100},
+		"many keys":   {keys: 5000, handled: 40, delay: time.Second, bytes: 5000, holds: 1200},
 		"few bytes":   {keys: 1, handled: 40, delay: time.Second, bytes: 300, holds: 300},
 		"fixed limit": {keys: 1, handled: 40, bytes: 5000, holds: 60},
 	} {
@@ -65,4 +65,29 @@ func TestRoomFollowsThePace(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAPartitionWaitsBehindAtMostMaxInFlightKeysOfAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		output := make(chan *message.Message)
+		workers := chains.NewWorkers(chains.Config{Output: output, Logger: watermill.NopLogger{}, Parallelism: 2, MaxInFlight: 10, MaxInFlightBytes: 5000})
+		type name struct{}
+		for number, keys := range []int{1000, 1} {
+			p := workers.NewPartition(context.WithValue(t.Context(), name{}, number), int32(number), emptyMessages{})
+			defer p.Drop()
+			p.Add(func(yield func(chains.Record) bool) {
+				for n := 0; n < keys && yield(chains.Record{Position: chains.Position{Offset: int64(n)}, Content: n}); {
+					n++
+				}
+			})
+		}
+		defer workers.Start()()
+		for n := range 1001 {
+			synctest.Wait() // each worker has a message
+			msg := <-output
+			if msg.Ack(); msg.Context().Value(name{}) == 1 {
+				require.Less(t, n, 13)
+			}
+		}
+	})
 }

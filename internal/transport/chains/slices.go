@@ -16,7 +16,7 @@ func (w *Workers) enqueue(c *chain) {
 		w.sliceable.push(c)
 		return
 	}
-	w.ready.push(c)
+	c.partition.makeReady(c)
 }
 
 // offerSlices offers the records that are ready, one slice at a time. It never waits for a slice to fill.
