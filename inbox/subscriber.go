@@ -73,7 +73,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	consumer := transport.ConsumerOf(ctx, s)
 	sub := &subscription{
 		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), delays: delays{},
-		answers: make(chan answer), interval: s.config.PollInterval, process: consumer.Process,
+		answers: make(chan answer), interval: s.config.PollInterval, process: consumer.Process, workers: consumer.Workers,
 		slicer: slicer{taker: consumer.Taker, ended: make(chan []transport.Record), depth: transport.MaxSliceEvents},
 	}
 	s.running.Go(func() {

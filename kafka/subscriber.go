@@ -107,12 +107,10 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 			return nil, fmt.Errorf("kafka: subscribe to %q: InstanceID %q has a subscription to it already", topic, s.config.InstanceID)
 		}
 	}
-	consumer := transport.ConsumerOf(ctx, s)
-	sub, err := newSubscription(s, topic, consumer.Taker)
+	sub, err := newSubscription(s, topic, transport.ConsumerOf(ctx, s))
 	if err != nil {
 		return nil, fmt.Errorf("kafka: subscribe to %q: %w", topic, err)
 	}
-	sub.activity = consumer.Activity
 	s.live[sub] = struct{}{}
 	s.subscriptions.Go(func() {
 		defer close(sub.output) // last, so that the receiver can subscribe again

@@ -63,17 +63,18 @@ type subscription struct {
 	readOffsets map[int32]*readOffset       // all assigned partitions
 }
 
-func newSubscription(of *Subscriber, topic string, taker transport.Taker) (*subscription, error) {
+func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) (*subscription, error) {
 	config, resumeDelay := of.config, time.Duration(0)
 	if of.defaultInFlight {
 		resumeDelay = fetchWait
-		if taker != nil {
+		if consumer.Taker != nil {
 			config.MaxInFlight = max(config.MaxInFlight, chains.SlicedInFlight)
 		}
 	}
 	s := &subscription{
 		config:      config,
 		topic:       topic,
+		activity:    consumer.Activity,
 		logger:      of.logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
 		output:      make(chan *message.Message),
 		partitions:  map[int32]*chains.Partition{},
@@ -82,7 +83,7 @@ func newSubscription(of *Subscriber, topic string, taker transport.Taker) (*subs
 	}
 	s.symptoms = &contact.Logger{LoggerAdapter: s.logger}
 	s.workers = chains.NewWorkers(chains.Config{
-		Output: s.output, Taker: taker, Logger: s.logger, Parallelism: config.Parallelism, ResumeDelay: resumeDelay,
+		Output: s.output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: s.logger, Parallelism: config.Parallelism, ResumeDelay: resumeDelay,
 		MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
 	})
 	s.began.Store(-1)

@@ -23,6 +23,7 @@ type source struct {
 	consumer *consumer
 	topic    string
 	sliced   bool
+	workers  *transport.Workers
 }
 
 // sourcesOf returns the subscribers for the two Watermill handlers of a consumer's topic: that of the broker, and that of the events
@@ -31,12 +32,23 @@ func (r *Router) sourcesOf(c *consumer, topic string, subscriber message.Subscri
 	_, scripted := subscriber.(transport.Scripted)
 	switch {
 	case scripted: // the test kit knows which middleware is its own
-		return source{subscriber, r, c, topic, c.takesSlices(topic)}, source{replays, r, c, topic, false}
+		return source{subscriber, r, c, topic, c.takesSlices(topic), nil}, source{replays, r, c, topic, false, nil}
 	case transport.HasChains(subscriber):
-		sliced := c.takesSlices(topic) && r.fillsSlices(c, topic)
-		return source{subscriber, r, c, topic, sliced}, source{replays, r, c, topic, sliced}
+		sliced, workers := c.takesSlices(topic) && r.fillsSlices(c, topic), c.sharedWorkers(topic)
+		return source{subscriber, r, c, topic, sliced, workers}, source{replays, r, c, topic, sliced, workers}
 	}
-	return subscriber, source{replays, r, c, topic, false}
+	return subscriber, source{replays, r, c, topic, false, nil}
+}
+
+// sharedWorkers lets a topic's parked events borrow idle workers.
+func (c *consumer) sharedWorkers(topic string) *transport.Workers {
+	switch {
+	case c.permits != nil: // parked events may use the consumer's whole Parallelism already
+		return nil
+	case c.routes[topic].HasCalls(): // a call joins no batch, and holds no connection
+		return &transport.Workers{}
+	}
+	return &transport.Workers{Batch: c.config.Batch}
 }
 
 func (c *consumer) takesSlices(topic string) bool {
@@ -56,7 +68,7 @@ func (s source) String() string { return strings.TrimLeft(fmt.Sprintf("%T", s.Su
 
 func (s source) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	steps := s.router.steps(s.consumer, s.topic)
-	consumer := transport.Consumer{Activity: steps.Activity, Process: steps.Process}
+	consumer := transport.Consumer{Activity: steps.Activity, Process: steps.Process, Workers: s.workers}
 	if s.sliced {
 		taker, err := delivery.NewSliceTaker(steps, s.consumer.debezium)
 		if err != nil {

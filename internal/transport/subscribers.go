@@ -20,6 +20,8 @@ type Consumer struct {
 	Activity *activity.Consumer
 	// Process lets the inbox's subscriber leave the events that only another process has a route for.
 	Process *roster.Process
+	// Workers is the same for both subscribers of a topic. It is nil if parked events borrow no worker.
+	Workers *Workers
 }
 
 // IsOwn reports whether the messages go to Millrace's own consumer, whose inbox rows and leases keep the order of each key.

@@ -51,7 +51,7 @@ func (s *Subscriber) newSubscription(ctx context.Context, topic string, output c
 		subscriber: s, config: config, topic: topic, logger: logger, activity: consumer.Activity, cursor: s.newCursor(topic),
 		reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
 		workers: chains.NewWorkers(chains.Config{
-			Output: output, Taker: consumer.Taker, Logger: logger, Parallelism: config.Parallelism,
+			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: logger, Parallelism: config.Parallelism,
 			MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
 		}),
 	}
