@@ -25,7 +25,7 @@ var (
 	// ErrForeign means that outbox rows, receipts or inbox rows carry transaction ids that this database has not assigned yet. A
 	// run cannot tell whether such rows are in its snapshot.
 	ErrForeign = errors.New("rows bear transaction ids of another cluster, as after a restored dump: " +
-		"set xid to pg_current_xact_id(), with a transaction for each table, in outbox, outbox_receipt_batch, outbox_parked, inbox and, where it is not null, ledger_resend")
+		`as the owner of Millrace's tables, run "select millrace.renew_transaction_ids()", with the name of your schema`)
 	// ErrReplicaBehind means that Config.Replica did not catch up within Config.ReplicaWait.
 	ErrReplicaBehind = errors.New("the replica has not replayed the run's position in time: wait for it, raise ReplicaWait, or run without Replica")
 	// ErrLost means that this process lost the run. Either the run was taken over or abandoned after its lease ended, or the

@@ -28,13 +28,17 @@ func TestARestoredDumpIsJudgedAsItWas(t *testing.T) {
 	}
 	_, err := s.ledger(s.bare()).Run(t.Context())
 	require.ErrorIs(t, err, ledger.ErrForeign)
-	s.exec(`update millrace.outbox set xid = pg_current_xact_id()`) // what the error said
+	s.exec(`update millrace.outbox set xid = pg_current_xact_id()`)
 	_, err = s.ledger(s.bare()).Run(t.Context())
 	require.ErrorIs(t, err, ledger.ErrForeign, "the receipts and the inbox are not seen")
 	s.exec(`update millrace.outbox_receipt_batch set xid = pg_current_xact_id()`)
 	_, err = s.ledger(s.bare()).Run(t.Context())
 	require.ErrorIs(t, err, ledger.ErrForeign, "the inbox is not seen")
-	s.exec(`update millrace.inbox set xid = pg_current_xact_id()`)
+	for _, table := range []string{"outbox", "outbox_receipt_batch"} {
+		s.exec(`update millrace.` + table + ` set xid = (xid::text::bigint + 1000000000)::text::xid8`)
+	}
+	require.ErrorContains(t, err, "select millrace.renew_transaction_ids()")
+	s.exec(`select millrace.renew_transaction_ids()`)
 	report := s.run(s.bare())
 	require.Equal(t, []string{"missing_in_topic forged-v1"}, found(report), "%v", report.States)
 }

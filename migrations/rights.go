@@ -113,6 +113,7 @@ var (
 	// privateFunctions are revoked from PUBLIC, which gets them back from a dump without privileges. Triggers are among them, because
 	// a role could attach one to a table of its own.
 	privateFunctions = []string{
+		"renew_transaction_ids()",
 		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
 		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])",
 		"begin_reading()", "keep_erased()", "note_archive()", "note_cursor()", "note_purged()", "note_purged_duplicates()", "note_start()",

@@ -60,7 +60,7 @@ type session struct {
 	storing  chore     // frontiers, or the release of shards
 	sweeping chore
 
-	fullSweep bool // the next sweep must begin at the start, because shards were claimed
+	fullSweep bool // the sweep must check everything again, because shards were claimed
 	claims    int  // counts the claims that returned shards
 	shown     gauges
 	sent      int // receipts written

@@ -39,6 +39,8 @@ type reads struct {
 	thoroughAt time.Time // from when the next read searches each shard
 	freeShards int       // as the last read counted them
 
+	rereadLogged time.Time // when the running search of the history was last logged; zero = none runs
+
 	version   int64     // of the control row, as the last read saw it
 	controlAt time.Time // when that row is read by itself, if the intake is full
 }

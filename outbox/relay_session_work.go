@@ -17,6 +17,9 @@ const (
 
 	// After a read with manyEvents, the next one would probably find too many among the recent transactions.
 	manyEvents = 150
+
+	// rereadLogPause is the time between two lines about a search of the history.
+	rereadLogPause = 10 * time.Second
 )
 
 func (x *session) startRead() {
@@ -90,7 +93,9 @@ func (x *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
 	if found >= manyEvents {
 		r.thoroughAt = now
 	}
-	if x.engine.Take(p, res) {
+	more := x.engine.Take(p, res)
+	x.logRereading(now)
+	if more {
 		r.at, r.pace.behind = time.Time{}, r.pace.behind+found
 		return
 	}
@@ -98,6 +103,20 @@ func (x *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
 	x.listener.mute(r.pace.gathering)
 	if x.once {
 		r.intake = intakeDrained
+	}
+}
+
+// logRereading tells the operator why new events wait, while the relay passes a long history.
+func (x *session) logRereading(now time.Time) {
+	r := &x.reads
+	at, to := x.engine.Rereading()
+	switch {
+	case to-at > engine.ResumeWindow && now.Sub(r.rereadLogged) >= rereadLogPause:
+		r.rereadLogged = now
+		x.sub.logger.Info("Searching earlier events for unsent ones: new events wait", watermill.LogFields{"position": at, "until_position": to})
+	case to == 0 && !r.rereadLogged.IsZero():
+		r.rereadLogged = time.Time{}
+		x.sub.logger.Info("The search of earlier events has ended", nil)
 	}
 }
 

@@ -84,7 +84,8 @@ type SubscriberConfig struct {
 	Policies map[string]Policy
 
 	// SweepInterval is how often the relay searches below its frontier for events that reads have missed. A sweep covers the
-	// positions settled since the previous sweep. Every 60th sweep, and the first after a claim, starts at the lowest position.
+	// newest 100,000 positions first, as far as no sweep has. It then continues a pass over the older ones for half a second. After 60
+	// intervals, and after a claim, all positions are due again. A running pass ends before the next one begins.
 	// The default is 1 min.
 	SweepInterval time.Duration
 

@@ -1,11 +1,11 @@
 -- Finds the events that have neither a receipt nor a parked row; other statements continue this one. Such an event is beyond its shard's
--- frontier, or it committed after the frontier had passed it. A frontier from another cluster counts as none.
+-- frontier, or it committed after the frontier had passed it. A frontier that does not hold in this cluster counts as none.
 -- No parameters. Indexes: outbox_shard_position_key, outbox_xid_position_idx, outbox_receipt_batch_pkey, outbox_parked_pkey.
 with now as materialized (
   select pg_current_snapshot() as snapshot, {{schema}}.anchor() as anchor
 ), frontier as materialized (
   select s.shard, s.frontier_snapshot::text as snapshot,
-         case when split_part(s.anchor, '/', 1) = split_part(now.anchor, '/', 1) then s.frontier_position else 0 end as position
+         case when {{frontier_holds}} then s.frontier_position else 0 end as position
     from {{schema}}.outbox_shard s, now
 ), late as materialized (
   -- The transactions that a frontier's snapshot cannot see: the younger ones, and those that it lists as running.

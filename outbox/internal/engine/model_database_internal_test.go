@@ -126,6 +126,9 @@ func (w *world) read(t *rapid.T) {
 	byPosition := func(a, b *Item) int { return int(a.Position - b.Position) }
 	slices.SortFunc(late, byPosition)
 	slices.SortFunc(fresh, byPosition)
+	if end := p.DrainAfter + 3; p.DrainSnapshot != "" && len(late) > 0 && late[len(late)-1].Position > end { // the page's window, perhaps empty
+		late, r.Searched = slices.DeleteFunc(late, func(i *Item) bool { return i.Position > end }), end
+	}
 	late = late[:min(len(late), p.MaxLate)]
 	r.Late = len(late)
 	if p.DrainSnapshot == "" && len(late) > 2 { // too many in one transaction

@@ -35,6 +35,7 @@ type ReadResult struct {
 	Highest  []int64 // position in each lane's shard; nil if no lane was asked for it
 	GapEnds  []int64 // the position before the first event above each lane's window; nil if no lane has a window
 	Late     int     // number of late events that exist, at most MaxLate
+	Searched int64   // a page of late events has searched only up to this position; 0 = to the end
 	Cut      bool    // events were dropped because memory was short
 	Items    []*Item
 
@@ -309,7 +310,7 @@ func (e *Engine) trim(r *ReadResult) {
 }
 
 // takePage queues a page of late events. It ignores the fresh events of the same read, because they must not overtake late ones.
-func (e *Engine) takePage(p ReadPlan, r ReadResult, last bool) {
+func (e *Engine) takePage(p ReadPlan, r ReadResult, complete bool) {
 	if e.drain == nil {
 		e.drain = &drain{snapshot: r.Snapshot}
 		for n, l := range p.Lanes {
@@ -333,7 +334,9 @@ func (e *Engine) takePage(p ReadPlan, r ReadResult, last bool) {
 			e.enqueue(d.lanes[n], d.marks[n], i)
 		}
 	}
-	if last {
+	if complete && r.Searched > 0 {
+		d.after = r.Searched
+	} else if complete {
 		for n, l := range d.lanes {
 			if l.Shard.gone || l.Shard.leaving || d.marks[n].closed(l) {
 				continue
@@ -344,6 +347,21 @@ func (e *Engine) takePage(p ReadPlan, r ReadResult, last bool) {
 		}
 		e.drain = nil
 	}
+}
+
+// Rereading returns how far the relay has come, and how far it must go, while it passes settled events before it can read new ones.
+// Otherwise both are 0.
+func (e *Engine) Rereading() (at, to int64) {
+	at = math.MaxInt64
+	for _, s := range e.Shards {
+		switch l := s.Main; {
+		case e.drain != nil && e.drain.after > 0:
+			at, to = e.drain.after, max(to, l.Read.Position)
+		case l.ResumeTo > 0:
+			at, to = min(at, l.Read.Position), max(to, l.ResumeTo)
+		}
+	}
+	return min(at, to), to
 }
 
 // enqueue admits and places an event that a read returned.

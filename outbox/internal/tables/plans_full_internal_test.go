@@ -176,7 +176,7 @@ func hotStatements(t *testing.T, db *sql.DB, end int64) []statement {
 		{"read that resumes", readSQL, with(1, shards, begin, group, []string{now}, wanted, window), read, 8 * engine.ResumeWindow, 14 * engine.ResumeWindow},
 		{"read beside a held topic", readSQL, []any{shards, from, group, busy, wanted, last, 1 << 30, engine.LateLimit, rangeLimit, all, held, []int64{end}, 1 << 30}, read, backlogRows + 64, 4 * backlogRows},
 		{"read of a topic", readSQL, []any{shards, from, group, busy, wanted, last, 1 << 30, engine.LateLimit, rangeLimit, topics, none, []int64{end}, 1 << 30}, read, backlogRows + 64, 7 * backlogRows},
-		{"page of late events", readLateSQL, []any{shards, last, group, busy, now, 0, engine.LateLimit, 1 << 30, all, none, []int64{end}}, read, 6400, 5000},
+		{"page of late events", readLateSQL, []any{shards, last, group, busy, now, 0, engine.LateLimit, 1 << 30, all, none, []int64{end}, lateWindow}, read, 6400, 5000},
 		{"large events", readLargeSQL, []any{acked.of, acked.positions}, []string{position}, 5000, 40_000},
 		{"settle of 5000", settleSQL, []any{shards, claims, versions, anchor, acked.of, arrays(acked.positions), arrays(acked.unknown), arrays(acked.unknown), arrays(acked.attempts), acked.positions, acked.ids},
 			[]string{position}, 5000, 60_000}, // a row each: many events share one as a rule
@@ -297,8 +297,8 @@ func checkPlan(t *testing.T, db *sql.DB, mode string, s statement) {
 	}
 	walk(plan)
 	// Only custom plans must stay below the cost that starts JIT, because the relay's statements run with those. The read of many
-	// snapshots is exempt: it runs only right after claims.
-	if mode == "force_custom_plan" && s.name != "read of many snapshots" {
+	// snapshots is exempt: it runs only right after claims. Pages of late events and the sweep run with JIT off.
+	if mode == "force_custom_plan" && s.name != "read of many snapshots" && s.query != readLateSQL && s.query != sweepSQL {
 		require.Nil(t, plans[0].JIT, "compiling takes longer than running: %s", explainOnce(explain))
 	}
 	t.Logf("%.1f ms, %.0f buffers", plans[0].Time, buffers)

@@ -36,6 +36,9 @@ var ErrAnchor = errors.New("the database is another incarnation than the one the
 // table's size.
 const rangeLimit = 200
 
+// lateWindow is how many positions a page of late events examines.
+const lateWindow = 2 * engine.LateLimit
+
 // Reader reads the outbox for one session.
 type Reader struct {
 	db          *sql.DB
@@ -78,7 +81,7 @@ func (r Reader) Plan(p engine.ReadPlan) func(ctx context.Context) (engine.ReadRe
 		args = append(args, pq.Array(wanted), pq.Array(p.Upto), each(p.Rows), p.MaxLate, rangeLimit,
 			pq.Array(topics), pq.Array(excluded), pq.Array(highest), each(p.MaxLate))
 	} else {
-		query, args = r.late, append(args, p.DrainSnapshot, p.DrainAfter, p.MaxLate, p.MaxBytes, pq.Array(topics), pq.Array(excluded), pq.Array(highest))
+		query, args = r.late, append(args, p.DrainSnapshot, p.DrainAfter, p.MaxLate, p.MaxBytes, pq.Array(topics), pq.Array(excluded), pq.Array(highest), lateWindow)
 	}
 	return func(ctx context.Context) (engine.ReadResult, error) {
 		a, err := r.ask(ctx, query, args, p.Rows)
@@ -138,7 +141,16 @@ func (r Reader) ask(ctx context.Context, query string, args []any, expected int)
 		}
 		r.direct.failed()
 	}
-	rows, err := postgres.Query(ctx, r.db, query, args...)
+	var on postgres.Querier = r.db
+	if query == r.late {
+		tx, end, err := beginUncompiled(ctx, r.db)
+		if err != nil {
+			return answer{}, fmt.Errorf("read: %w", err)
+		}
+		defer end()
+		on = tx
+	}
+	rows, err := postgres.Query(ctx, on, query, args...)
 	if err != nil {
 		return answer{}, fmt.Errorf("read: %w", err)
 	}
@@ -204,6 +216,7 @@ func readHead(r *answer, head, anchor string) error {
 	var h struct {
 		Snapshot, Anchor string
 		Version, Timer   int64
+		Searched         int64
 		Claims, Highest  []int64
 		Gaps             []int64
 		Shards           []int16
@@ -216,7 +229,7 @@ func readHead(r *answer, head, anchor string) error {
 		return ErrAnchor
 	}
 	r.Snapshot, r.Version, r.Claims, r.Highest, r.Late = h.Snapshot, h.Version, h.Claims, h.Highest, h.Late
-	r.GapEnds, r.LastTimer, r.FreeShards, r.shards = h.Gaps, h.Timer, h.Free, h.Shards
+	r.GapEnds, r.LastTimer, r.FreeShards, r.shards, r.Searched = h.Gaps, h.Timer, h.Free, h.Shards, h.Searched
 	return nil
 }
 

@@ -92,22 +92,6 @@ func TestLargeEventsThatAreGoneFailTheRead(t *testing.T) {
 	require.ErrorIs(t, r.readLarge(t.Context(), []*engine.Item{gone}), ErrAnchor)
 }
 
-// In another cluster, as after a restore, the stored frontier means nothing.
-func TestStoredFrontierOfAnotherClusterIsNotTrusted(t *testing.T) {
-	t.Parallel()
-	db := testkit.Migrated(t)
-	testkit.Exec(t, db, `update millrace.outbox_shard set frontier_position = 1000, frontier_snapshot = '900:900:', anchor = '1/00000001/0'`)
-	insertEvents(t, db, 100)
-	for _, s := range claimAll(t, enterRelay(t, db)) {
-		require.Equal(t, engine.Frontier{Snapshot: "1:1:", Position: 0}, s.Main.Read)
-	}
-	testkit.Exec(t, db, `update millrace.outbox_relay set lease_until = millrace.clock()`)
-	testkit.Exec(t, db, `update millrace.outbox_shard set frontier_position = 1000, frontier_snapshot = '900:900:'`)
-	for _, s := range claimAll(t, enterRelay(t, db)) {
-		require.Equal(t, engine.Frontier{Snapshot: "900:900:", Position: 1000}, s.Main.Read, "but that of this one is, also after a restart")
-	}
-}
-
 // All shards share one sequence of positions. So the gap between two events of a shard can have any size.
 func TestAGapInPositionsEndsNoReadingWhileATopicIsHeld(t *testing.T) {
 	t.Parallel()

@@ -24,29 +24,33 @@ var (
 
 const (
 	sweepWindow = 100_000                // positions of one statement
-	sweepBudget = 500 * time.Millisecond // time for one sweep; the next continues from there
-	fullSweeps  = 60                     // sweep intervals between two starts at the lowest position
+	sweepBudget = 500 * time.Millisecond // a sweep begins no further window of the past after this time
+	fullSweeps  = 60                     // sweep intervals after which everything is due to be checked again
 )
 
-// Sweeper searches below the settled frontiers for events that reads have missed. Each sweep continues where the last one ended.
-// After a claim, and after fullSweeps intervals, it starts at the lowest position again.
+// Sweeper searches below the settled frontiers for events that reads have missed. Each sweep checks the newest positions first, at
+// most one window. It then continues a pass over the past, from the lowest position upwards.
+//
+// After a claim, and after fullSweeps intervals, it checks the newest window again. The next pass begins once the last has ended.
 type Sweeper struct {
 	db            *sql.DB
 	query, lowest string
 	full          time.Duration
-	position      int64 // swept up to here; -1 = begin
-	begun         time.Time
+
+	recent      int64  // the newest positions are checked up to here
+	past, until int64  // how far the pass has come, and where it ends
+	found       *int64 // recent or past, whichever has found events last
+	passDue     bool
+	dueAt       time.Time // when everything is due again
 }
 
 // NewSweeper returns a Sweeper that expects one sweep in each interval.
 func NewSweeper(db *sql.DB, schema string, interval time.Duration) *Sweeper {
-	return &Sweeper{
-		db: db, query: loadSQL(sweepSQL, schema), lowest: loadSQL(sweepLowestSQL, schema), full: fullSweeps * interval, position: -1,
-	}
+	return &Sweeper{db: db, query: loadSQL(sweepSQL, schema), lowest: loadSQL(sweepLowestSQL, schema), full: fullSweeps * interval}
 }
 
 // Sweep returns unsettled events below the frontiers given, from the first window that has any. It is not for concurrent use.
-func (s *Sweeper) Sweep(ctx context.Context, of []engine.LaneFrontier, full bool, limit engine.Room) ([]*engine.Item, error) {
+func (s *Sweeper) Sweep(ctx context.Context, of []engine.LaneFrontier, full bool, limit engine.Room) (items []*engine.Item, err error) {
 	var shards, positions []int64
 	var snapshots, topics, excluded []string
 	var highest int64
@@ -57,36 +61,58 @@ func (s *Sweeper) Sweep(ctx context.Context, of []engine.LaneFrontier, full bool
 		topics, excluded = append(topics, t.Topic), append(excluded, t.Excluded)
 		highest = max(highest, t.Position)
 	}
-	start := time.Now()
-	if full || start.Sub(s.begun) > s.full {
-		s.position, s.begun = -1, start
+	// check searches from a cursor on, and moves the cursor.
+	check := func(cursor *int64, to int64) {
+		items, err = s.window(ctx, pq.Array(shards), pq.Array(snapshots), pq.Array(positions), *cursor, to, limit.Rows, limit.Bytes, pq.Array(topics), pq.Array(excluded))
+		if err == nil {
+			*cursor, s.found = to, cursor
+		}
 	}
-	for s.position < highest && time.Since(start) < sweepBudget {
-		if highest-s.position > sweepWindow { // a gap may span many windows
+	s.plan(highest, full)
+	if s.recent < highest {
+		check(&s.recent, highest)
+	}
+	for start := time.Now(); err == nil && len(items) == 0 && s.past < s.until && time.Since(start) < sweepBudget; {
+		if s.until-s.past > sweepWindow { // a gap may span many windows
 			var lowest sql.NullInt64
-			if err := postgres.QueryRow(ctx, s.db, s.lowest, pq.Array(shards), s.position).Scan(&lowest); err != nil {
+			if err := postgres.QueryRow(ctx, s.db, s.lowest, pq.Array(shards), s.past).Scan(&lowest); err != nil {
 				return nil, fmt.Errorf("sweep: %w", err)
 			}
-			s.position = min(cmp.Or(lowest.Int64, highest), highest) - 1
+			s.past = min(cmp.Or(lowest.Int64, s.until), s.until) - 1
 		}
-		to := min(s.position+sweepWindow, highest)
-		items, err := s.window(ctx, pq.Array(shards), pq.Array(snapshots), pq.Array(positions), s.position, to, limit.Rows, limit.Bytes, pq.Array(topics), pq.Array(excluded))
-		if err != nil {
-			return nil, err
-		}
-		s.position = to
-		if len(items) > 0 {
-			return items, nil
-		}
+		check(&s.past, min(s.past+sweepWindow, s.until))
 	}
-	return nil, nil
+	return items, err
 }
 
-// Again makes the next sweep start at these events, because their window may have more.
-func (s *Sweeper) Again(items []*engine.Item) { s.position = items[0].Position - 1 }
+// plan divides the positions up to highest between the newest window and the pass.
+func (s *Sweeper) plan(highest int64, full bool) {
+	newest := max(highest-sweepWindow, 0)
+	if now := time.Now(); full || now.After(s.dueAt) {
+		s.recent, s.passDue, s.dueAt = newest, true, now.Add(s.full)
+	}
+	ended := s.past >= s.until
+	switch {
+	case ended && s.passDue:
+		s.past, s.until, s.passDue = 0, newest, false
+	case ended && s.recent < newest: // more than a window was written since the last sweep
+		s.past, s.until = s.recent, newest
+	case s.recent < newest:
+		s.until = newest
+	}
+	s.recent = max(s.recent, newest)
+}
+
+// Again makes the next sweep check from these events on again, because their window may have more.
+func (s *Sweeper) Again(items []*engine.Item) { *s.found = items[0].Position - 1 }
 
 func (s *Sweeper) window(ctx context.Context, args ...any) (items []*engine.Item, err error) {
-	err = postgres.Each(ctx, s.db, s.query, args, func(scan postgres.Scan) error {
+	tx, end, err := beginUncompiled(ctx, s.db)
+	if err != nil {
+		return nil, fmt.Errorf("sweep: %w", err)
+	}
+	defer end()
+	err = postgres.Each(ctx, tx, s.query, args, func(scan postgres.Scan) error {
 		var raw sql.RawBytes
 		if err := scan(&raw); err != nil {
 			return err
