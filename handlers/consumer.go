@@ -56,8 +56,8 @@ type ConsumerConfig struct {
 	RateLimit RateLimit
 
 	// NoCircuitBreaker turns off the circuit breaker that each route of Call has in each process. A breaker opens when the first tries of
-	// five keys fail in a row. The route then makes one call a second until one succeeds. Permanent errors do not count.
-	// Set this if the route calls many systems, such as the webhooks of your customers. Default: false.
+	// five keys fail in a row, or 20 first tries of several keys. The route then makes one call a second until one succeeds. Permanent errors
+	// do not count. Set this if the route calls many systems, such as the webhooks of your customers. Default: false.
 	NoCircuitBreaker bool
 
 	// IdempotencyKeyLifetime is how long the provider of a Call remembers an idempotency key. It counts from the first try whose outcome

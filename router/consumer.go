@@ -63,9 +63,7 @@ func (r *Router) Consume(name string, config handlers.ConsumerConfig, routes ...
 	for topic, routes := range byTopic {
 		routes.Declare(name, r.process)
 		c.handlers[topic] = routes.Handle
-		if !config.NoCircuitBreaker {
-			c.breakers = slices.AppendSeq(c.breakers, maps.Values(routes.AddBreakers()))
-		}
+		c.breakers = slices.AppendSeq(c.breakers, maps.Values(routes.AddBreakers(!config.NoCircuitBreaker)))
 	}
 	if config.Parallelism > 0 {
 		c.permits = make(delivery.Permits, config.Parallelism)

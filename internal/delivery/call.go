@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
+	"github.com/millrace-go/millrace/internal/delivery/throttle"
 )
 
 // obtainOutcome gets the outcome that the route has asked for: from its record, or else by the call. Without a request it does nothing.
@@ -95,7 +96,10 @@ func (c callContext) Value(key any) any { return c.values.Value(key) }
 // callFailed tells the breaker of a call's error, and returns that error.
 func (c *Consumer) callFailed(d *Delivery, err error) error {
 	if !event.IsPermanent(err) && d.ctx.Err() == nil {
-		d.call.throttle.Breaker.Failed(cmp.Or(string(d.event.Delivery.Key), d.event.ID), d.untried(), errors.New(Describe(err)))
+		_, asked := sentinel.WaitOf(err)
+		d.call.throttle.Breaker.Failed(throttle.Failure{
+			Key: cmp.Or(string(d.event.Delivery.Key), d.event.ID), Untried: d.untried(), Pending: asked && !isRefusal(err), Err: errors.New(Describe(err)),
+		})
 	}
 	d.lastAttempt = d.parkable && !c.config.Calls.RetryCalls
 	return err
@@ -129,8 +133,10 @@ func (d *Delivery) callTimes(failed error, wait time.Duration) (external.Times, 
 	}
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
-	return e.lease.Times(ctx, step, wait, requested > 0 && errors.As(failed, new(*external.Refusal)))
+	return e.lease.Times(ctx, step, wait, requested > 0 && isRefusal(failed))
 }
+
+func isRefusal(err error) bool { return errors.As(err, new(*external.Refusal)) }
 
 // untried reports whether the event has not failed since it arrived or was replayed.
 func (d *Delivery) untried() bool {

@@ -146,12 +146,13 @@ func (t *Routes) HasCalls() bool {
 	return t != nil && slices.ContainsFunc(t.all, func(r *Route) bool { return r.Calls })
 }
 
-// AddBreakers gives each route that makes calls a circuit breaker, and returns them by type. Call it before the first delivery.
-func (t *Routes) AddBreakers() map[string]*throttle.Breaker {
+// AddBreakers gives each route that makes calls a circuit breaker, and returns them by type. Without mayOpen, they only log. Call it
+// before the first delivery.
+func (t *Routes) AddBreakers(mayOpen bool) map[string]*throttle.Breaker {
 	breakers := map[string]*throttle.Breaker{}
 	for _, route := range t.all {
 		if route.Calls {
-			route.breaker = throttle.NewBreaker(t.logger.With(watermill.LogFields{"event_type": route.Type}))
+			route.breaker = throttle.NewBreaker(mayOpen, t.logger.With(watermill.LogFields{"event_type": route.Type}))
 			breakers[route.Type] = route.breaker
 		}
 	}

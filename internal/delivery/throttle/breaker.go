@@ -11,12 +11,22 @@ import (
 )
 
 const (
-	// keysToOpen is how many keys must fail in a row. One key, or an event that has failed before, may have a fault of its own.
-	keysToOpen = 5
-	trialGap   = time.Second
-	// quietTime is how long an open breaker is reported without a failed call. It is above the default of Park.MaxDelay.
+	// A breaker opens when the first tries of keysToOpen keys fail in a row, or triesToOpen first tries of more than one key. One key, or
+	// an event that has failed before, may have a fault of its own.
+	keysToOpen  = 5
+	triesToOpen = 20
+	trialGap    = time.Second
+	// silentTime is how long all calls may fail before a closed breaker logs that.
+	silentTime = 15 * time.Second
+	// quietTime is how long failures are remembered without another one. It is above the default of Park.MaxDelay.
 	quietTime = 10 * time.Minute
 )
+
+var callsFail = outage.Lines{
+	Begins: "All recent calls of the route have failed",
+	Lasts:  "All calls of the route still fail",
+	Ends:   "A call of the route has succeeded again",
+}
 
 var breakerOpen = outage.Lines{
 	Begins: "The circuit breaker is open: calls keep failing, so this process makes one a second until one succeeds",
@@ -27,19 +37,39 @@ var breakerOpen = outage.Lines{
 // Breaker is the circuit breaker of one route in one process. While it is open, it lets one call a second pass as a trial.
 // A nil Breaker never opens.
 type Breaker struct {
-	logger watermill.LoggerAdapter
-	log    outage.Log
+	logger           watermill.LoggerAdapter
+	mayOpen          bool
+	openLog, failLog outage.Log
 
-	mu        sync.Mutex
-	failed    map[string]bool // the keys whose first tries have failed since the last success
-	closed    chan struct{}   // nil unless the breaker is open
-	nextTrial time.Time
-	untried   int // waiting events that have not failed yet
+	mu      sync.Mutex
+	streak  streak
+	closed  chan struct{} // nil unless the breaker is open
+	waiting map[bool]int  // the deliveries that wait, by whether their event is untried
+
+	nextTrial  time.Time
+	triedFirst bool // the next trial prefers an event that has failed before
 }
 
-// NewBreaker returns a closed breaker. The logger should name the route.
-func NewBreaker(logger watermill.LoggerAdapter) *Breaker {
-	return &Breaker{logger: logger, failed: map[string]bool{}}
+// streak has the failures since the last success.
+type streak struct {
+	keys        map[string]bool // of first tries
+	firstTries  int
+	since, last time.Time
+}
+
+// Failure is a failed call.
+type Failure struct {
+	Key string
+	// Untried means that it was the event's first try.
+	Untried bool
+	// Pending means that the provider has not refused the call, but has asked for a wait. A healthy provider may do that for long.
+	Pending bool
+	Err     error
+}
+
+// NewBreaker returns a closed breaker. Without mayOpen, it only logs that calls keep failing. The logger should name the route.
+func NewBreaker(mayOpen bool, logger watermill.LoggerAdapter) *Breaker {
+	return &Breaker{logger: logger, mayOpen: mayOpen, waiting: map[bool]int{}}
 }
 
 // Succeeded closes the breaker.
@@ -49,34 +79,55 @@ func (b *Breaker) Succeeded() {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	clear(b.failed)
+	b.streak = streak{}
+	b.failLog.Ended(b.logger, callsFail, nil)
 	if b.closed != nil {
 		close(b.closed)
 		b.closed = nil
-		b.log.Ended(b.logger, breakerOpen, nil)
+		b.openLog.Ended(b.logger, breakerOpen, nil)
 	}
 }
 
-// Failed notes a failed call. untried means that it was the event's first try.
-func (b *Breaker) Failed(key string, untried bool, err error) {
+// Failed notes a failed call.
+func (b *Breaker) Failed(f Failure) {
 	if b == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.closed == nil && untried {
-		if b.failed[key] = true; len(b.failed) == keysToOpen {
-			b.closed, b.nextTrial = make(chan struct{}), time.Now().Add(trialGap)
-		}
+	if b.mayOpen && b.closed == nil && f.Untried && b.streak.opensWith(f.Key) {
+		b.closed, b.nextTrial, b.triedFirst = make(chan struct{}), time.Now().Add(trialGap), false
 	}
 	if b.closed != nil {
-		b.log.Failed(b.logger, breakerOpen, err, nil)
+		b.openLog.Failed(b.logger, breakerOpen, f.Err, nil)
+	} else if !f.Pending && b.streak.extend() >= silentTime {
+		b.failLog.Failed(b.logger, callsFail, f.Err, nil)
 	}
+}
+
+// opensWith counts a failed first try, and reports whether the breaker must open.
+func (s *streak) opensWith(key string) bool {
+	if s.keys == nil {
+		s.keys = map[string]bool{}
+	}
+	s.keys[key] = true
+	s.firstTries++
+	return len(s.keys) >= keysToOpen || len(s.keys) > 1 && s.firstTries >= triesToOpen
+}
+
+// extend notes the time of a failure, and returns for how long calls have failed.
+func (s *streak) extend() time.Duration {
+	now := time.Now()
+	if now.Sub(s.last) > quietTime {
+		s.since = now
+	}
+	s.last = now
+	return now.Sub(s.since)
 }
 
 // Failing reports whether the breaker is open and has seen a failure lately. A breaker whose events were discarded, or have moved to
 // another process, stays open until its next call. That must not keep an alert firing.
-func (b *Breaker) Failing() bool { return b != nil && b.log.FailedWithin(quietTime) }
+func (b *Breaker) Failing() bool { return b != nil && b.openLog.FailedWithin(quietTime) }
 
 func (b *Breaker) isOpen() bool {
 	if b == nil {
@@ -87,22 +138,20 @@ func (b *Breaker) isOpen() bool {
 	return b.closed != nil
 }
 
-// wait blocks until the breaker is closed, or has chosen this delivery for a trial. Untried events go first. Otherwise events that
-// always fail would keep the breaker open.
+// wait blocks until the breaker is closed, or has chosen this delivery for a trial. Untried events and others take turns.
+// Trials of only one kind could keep it open: some events always fail, and some providers fail each first try.
 func (b *Breaker) wait(ctx context.Context, untried bool) (trial bool, err error) {
 	if b == nil {
 		return false, nil
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if untried {
-		b.untried++
-		defer func() { b.untried-- }()
-	}
+	b.waiting[untried]++
+	defer func() { b.waiting[untried]-- }()
 	for b.closed != nil && ctx.Err() == nil {
 		closed, left := b.closed, time.Until(b.nextTrial)
-		if left <= 0 && (untried || b.untried == 0) {
-			b.nextTrial = time.Now().Add(trialGap)
+		if left <= 0 && (untried != b.triedFirst || b.waiting[!untried] == 0) {
+			b.nextTrial, b.triedFirst = time.Now().Add(trialGap), untried
 			return true, nil
 		}
 		if left <= 0 {

@@ -18,34 +18,77 @@ var errDown = errors.New("HTTP 503")
 
 func fail(b *throttle.Breaker, keys int, untried bool) {
 	for key := range keys {
-		b.Failed(fmt.Sprint(key), untried, errDown)
+		b.Failed(throttle.Failure{Key: fmt.Sprint(key), Untried: untried, Err: errDown})
 	}
 }
 
 func opened() throttle.Throttle {
-	b := throttle.NewBreaker(watermill.NopLogger{})
+	b := throttle.NewBreaker(true, watermill.NopLogger{})
 	fail(b, 5, true)
 	return throttle.Throttle{Breaker: b}
 }
 
 func TestFiveKeysInARowOpen(t *testing.T) {
-	b := throttle.NewBreaker(watermill.NopLogger{})
+	b := throttle.NewBreaker(true, watermill.NopLogger{})
 	fail(b, 4, true)
 	fail(b, 4, true)
 	fail(b, 100, false)
 	assert.False(t, b.Failing())
 	b.Succeeded()
-	b.Failed("fifth", true, errDown)
+	b.Failed(throttle.Failure{Key: "fifth", Untried: true, Err: errDown})
 	assert.False(t, b.Failing())
 	fail(b, 4, true)
 	assert.True(t, b.Failing())
 	assert.False(t, throttle.Throttle{Breaker: b}.Admits(&throttle.Ticket{}))
 }
 
-func TestTrialsPreferUntriedEvents(t *testing.T) {
+func TestManyFirstTriesOfSeveralKeysOpen(t *testing.T) {
+	for keys, opens := range map[int]bool{1: false, 2: true} {
+		b := throttle.NewBreaker(true, watermill.NopLogger{})
+		for range 18 / keys {
+			fail(b, keys, true)
+		}
+		assert.False(t, b.Failing())
+		fail(b, keys, true)
+		fail(b, keys, true)
+		assert.Equal(t, opens, b.Failing())
+	}
+}
+
+func TestLastingFailuresAreLoggedOnce(t *testing.T) {
+	for name, c := range map[string]struct {
+		mayOpen, pending bool
+		keys, lines      int
+		gap              time.Duration
+	}{
+		"too few keys to open": {mayOpen: true, keys: 3, gap: 10 * time.Second, lines: 1},
+		"without a breaker":    {keys: 100, gap: 10 * time.Second, lines: 1},
+		"for a moment":         {keys: 3, gap: time.Second},
+		"now and then":         {keys: 1, gap: time.Hour},
+		"not ready yet":        {keys: 3, gap: 10 * time.Second, pending: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			log := watermill.NewCaptureLogger()
+			b := throttle.NewBreaker(c.mayOpen, log)
+			for round := range 5 {
+				for key := range c.keys {
+					b.Failed(throttle.Failure{Key: fmt.Sprint(key), Untried: round == 0, Pending: c.pending, Err: errDown})
+				}
+				<-time.After(c.gap)
+			}
+			assert.False(t, b.Failing(), name)
+			assert.True(t, throttle.Throttle{Breaker: b}.Admits(&throttle.Ticket{}), name)
+			b.Succeeded()
+			assert.Len(t, log.Captured()[watermill.ErrorLogLevel], c.lines, name)
+			assert.Len(t, log.Captured()[watermill.InfoLogLevel], c.lines, name)
+		})
+	}
+}
+
+func TestUntriedAndDueEventsShareTheTrials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, began, passed := opened(), time.Now(), make(chan bool)
-		for _, untried := range []bool{false, false, false, true, true} {
+		for _, untried := range []bool{false, false, true, true, true, true, true, true} {
 			go func() {
 				var ticket throttle.Ticket
 				assert.NoError(t, g.Wait(t.Context(), untried, &ticket))
@@ -53,11 +96,13 @@ func TestTrialsPreferUntriedEvents(t *testing.T) {
 				passed <- untried
 			}()
 		}
-		assert.Equal(t, []bool{true, true, false}, []bool{<-passed, <-passed, <-passed})
+		for _, untried := range []bool{true, false, true, false, true, true} {
+			assert.Equal(t, untried, <-passed)
+		}
 		g.Breaker.Succeeded()
 		<-passed
 		<-passed
-		assert.Equal(t, 3*time.Second, time.Since(began))
+		assert.Equal(t, 6*time.Second, time.Since(began))
 	})
 }
 
