@@ -24,8 +24,8 @@ var ErrNotDead = errors.New("not a dead letter")
 // payload and headers. The event gets one round: if it fails, it is dead again. By default, handlers.Call gives it another day.
 //
 // Deliveries with the same record key wait for the event. If you replay several events of one key, the first is handled and the
-// others wait in the order they failed. The change and its audit row are atomic. Unlike BeginReplay, Replay limits neither the
-// event's age nor its number of replays.
+// others wait in the order they failed. If the event is parked again, its consumer's Policy decides whether they still wait. The
+// change and its audit row are atomic. Unlike BeginReplay, Replay limits neither the event's age nor its number of replays.
 //
 // Replay returns ErrNotFound if the consumer has no row for the event, and ErrNotDead if the event is not dead.
 func (s *Store) Replay(ctx context.Context, consumer, eventID string, by By) error {
@@ -81,8 +81,8 @@ type ReplayRequest struct {
 
 	// PerSecond is how many events are released per second, at most 1,000,000. The default is 50.
 	PerSecond float64
-	// MaxErrorRatio stops the replay when more than this share of its events fail again. The default is 0.5. With 1, failures never
-	// stop the replay.
+	// MaxErrorRatio stops the replay when more than this share of its events fail again. An event that is parked again counts as
+	// failed until it has a result, unless it has asked to wait. The default is 0.5. With 1, failures never stop the replay.
 	MaxErrorRatio float64
 	// MinResults is how many events must have a result before MaxErrorRatio applies. The default is 100.
 	MinResults int

@@ -51,6 +51,8 @@ type ReplayJob struct {
 
 	// These fields count events by result. Quarantined is the part of Skipped that had reached MaxReplays.
 	Total, Waiting, Released, Done, Failed, Skipped, Quarantined int
+	// Parked is the part of Released that its consumer has tried, and has parked for another round.
+	Parked int
 
 	// StoppedBy names the operator who stopped or cancelled the replay. It is empty if too many events failed.
 	StoppedBy string
@@ -105,7 +107,7 @@ func (s *Store) ReplayJob(ctx context.Context, id string) (ReplayJob, error) {
 		err = postgres.QueryRow(ctx, s.db, s.query(replayReportSQL), parsed.String()).Scan(
 			&j.ID, &j.State, &selection, &j.By.Actor, &j.By.Reason, &j.Override, &j.PerSecond, &j.MaxErrorRatio,
 			&j.StopReason, &j.Driven, &j.CreatedAt, &j.UpdatedAt,
-			&j.Total, &j.Waiting, &j.Released, &j.Done, &j.Failed, &j.Skipped, &j.Quarantined, &j.StoppedBy)
+			&j.Total, &j.Waiting, &j.Released, &j.Done, &j.Failed, &j.Skipped, &j.Quarantined, &j.StoppedBy, &j.Parked)
 	}
 	if errors.Is(err, sql.ErrNoRows) {
 		err = ErrNotFound

@@ -6,6 +6,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,8 +16,12 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// replayPage is how many events of a replay are read at once.
-const replayPage = 500
+const (
+	// replayPage is how many events of a replay are read at once.
+	replayPage = 500
+	// delayedPage is how many delayed events one look for results covers. They take turns, so their number does not raise its cost.
+	delayedPage = 100
+)
 
 var (
 	//go:embed sql/replay_counts.sql
@@ -57,7 +62,9 @@ type replayRun struct {
 	readAll   bool  // there are no more
 	waiting   []replayItem
 	inFlight  map[int64]bool
-	next      time.Time // when the next one may be released
+	delayed   []int64        // released events whose result needs a later round; they are not in flight
+	failing   map[int64]bool // the delayed events that count as failed until they have a result
+	next      time.Time      // when the next one may be released
 	collected time.Time
 	checked   time.Time
 	paused    []string // consumers whose events wait
@@ -102,7 +109,7 @@ func (r *replayRun) run(ctx context.Context) (state, reason string, err error) {
 		case len(r.inFlight) > 0:
 		case reason != "":
 			return "stopped", reason, nil
-		case r.readAll && len(r.waiting) == 0:
+		case r.readAll && len(r.waiting) == 0 && len(r.delayed) == 0:
 			return "done", "", nil
 		}
 		timer.Reset(r.pause(reason != ""))
@@ -111,7 +118,7 @@ func (r *replayRun) run(ctx context.Context) (state, reason string, err error) {
 
 // start reads the replay's settings, and the events that earlier holders of the lease released.
 func (r *replayRun) start(ctx context.Context) error {
-	r.inFlight = map[int64]bool{}
+	r.inFlight, r.failing = map[int64]bool{}, map[int64]bool{}
 	r.next = time.Now()
 	row := postgres.QueryRow(ctx, r.store.db, r.store.query(replayCountsSQL), r.id)
 	if err := row.Scan(&r.done, &r.failed, &r.maxRatio, &r.minResults, &r.perSecond, &r.by.Actor, &r.by.Reason); err != nil {
@@ -137,41 +144,52 @@ func (r *replayRun) check(ctx context.Context) error {
 	return err
 }
 
-// collect records the results of released events.
+// collect records the results of released events. An event that waits for a later round leaves room for the next one.
 func (r *replayRun) collect(ctx context.Context) error {
-	if len(r.inFlight) == 0 || time.Since(r.collected) < r.config.PollInterval {
+	if len(r.inFlight)+len(r.delayed) == 0 || time.Since(r.collected) < r.config.PollInterval {
 		return nil
 	}
 	r.collected = time.Now()
-	numbers := make([]int64, 0, len(r.inFlight))
-	for n := range r.inFlight {
-		numbers = append(numbers, n)
-	}
+	page := r.delayed[:min(len(r.delayed), delayedPage)]
+	numbers := append(slices.Collect(maps.Keys(r.inFlight)), page...)
 	type result struct {
 		n    int64
 		what string
 	}
 	results, err := postgres.Collect(ctx, r.store.db, func(e *result) []any { return []any{&e.n, &e.what} },
 		r.store.query(replayCollectSQL), r.id, pq.Array(numbers))
+	if err != nil {
+		return err
+	}
+	finished := map[int64]bool{}
 	for _, e := range results {
-		delete(r.inFlight, e.n)
+		delete(r.failing, e.n)
 		switch e.what {
 		case "done":
 			r.done++
 		case "failed":
 			r.failed++
+		case "failing":
+			r.failing[e.n] = true
 		}
+		finished[e.n] = e.what != "failing" && e.what != "waits"
+		if r.inFlight[e.n] && !finished[e.n] {
+			r.delayed = append(r.delayed, e.n)
+		}
+		delete(r.inFlight, e.n)
 	}
-	return err
+	r.delayed = append(r.delayed[len(page):], slices.DeleteFunc(page, func(n int64) bool { return finished[n] })...)
+	return nil
 }
 
 // tooManyFailed returns the reason to stop the replay, or "" to continue.
 func (r *replayRun) tooManyFailed() string {
-	all := r.done + r.failed
-	if all < r.minResults || float64(r.failed) <= r.maxRatio*float64(all) {
+	failed := r.failed + int64(len(r.failing))
+	all := r.done + failed
+	if all < r.minResults || float64(failed) <= r.maxRatio*float64(all) {
 		return ""
 	}
-	return fmt.Sprintf("%d of %d events failed again, more than the share of %g", r.failed, all, r.maxRatio)
+	return fmt.Sprintf("%d of %d events failed again, more than the share of %g", failed, all, r.maxRatio)
 }
 
 // releaseSome releases as many events as the rate and MaxInFlight allow.

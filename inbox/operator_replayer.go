@@ -206,7 +206,8 @@ type ReplayerConfig struct {
 	Schema string
 	// PollInterval is how often the Replayer looks for results. The default is 200 ms.
 	PollInterval time.Duration
-	// MaxInFlight limits how many released events of one replay can be without a result. The default is 100.
+	// MaxInFlight limits how many released events of one replay can be without a result. An event that is parked again does not
+	// count, nor does an event that waits behind it. The default is 100.
 	MaxInFlight int
 	// Lease is how long other processes wait before they take over the replay of a dead process. The default is 30 s.
 	Lease time.Duration

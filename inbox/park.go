@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
+	"errors"
 	"fmt"
 	"time"
 
@@ -18,6 +19,8 @@ var (
 	//go:embed sql/park_again.sql
 	parkAgainSQL string
 )
+
+const leaveKeySQL = "update {{schema}}.inbox set key_hash = null where consumer = (select $1::text) and event_id = $2::text"
 
 // Park stores a failed event, and a Subscriber emits it again after delay. With the policy Block, later events with the same
 // record key wait for it. If that key has a parked event already, this event waits behind it.
@@ -92,14 +95,26 @@ func (s *Store) ParkBehind(ctx context.Context, e Event) (Outcome, error) {
 // ParkAgain schedules another round for an event that a Subscriber emitted, and returns Parked. If the event is not parked under
 // e.Claim any more, it changes nothing and returns Duplicate. See Bury for ctx and errors.
 func (s *Store) ParkAgain(ctx context.Context, e Event, d Death, delay time.Duration) (Outcome, error) {
+	return s.ParkAgainWithPolicy(ctx, e, d, delay, Block)
+}
+
+// ParkAgainWithPolicy works like ParkAgain. With Skip, it also frees the event's key, which a replay or a refill blocks under any
+// policy. Block leaves the key as it is.
+func (s *Store) ParkAgainWithPolicy(ctx context.Context, e Event, d Death, delay time.Duration, policy Policy) (Outcome, error) {
 	return s.settle(ctx, e, "park again", func(tx *sql.Tx, e Event) (Outcome, error) {
 		args := append(append(settleArgs(e), d.counted(e)), d.columns(e.ascii)...)
-		n, err := postgres.Affected(tx.ExecContext(ctx, s.query(parkAgainSQL), append(args, e.Claim, delay.Milliseconds())...))
-		switch {
-		case err != nil:
-			return 0, infrastructure("park again", err)
-		case n == 0:
+		key := recordKey{consumer: e.Consumer}
+		err := tx.QueryRowContext(ctx, s.query(parkAgainSQL), append(args, e.Claim, delay.Milliseconds())...).Scan(&key.topic, &key.hash)
+		if errors.Is(err, sql.ErrNoRows) {
 			return Duplicate, nil
+		}
+		if err == nil && policy == Skip && key.hash != nil {
+			if _, err = tx.ExecContext(ctx, s.query(leaveKeySQL), e.Consumer, e.ID); err == nil {
+				err = s.release(ctx, tx, key)
+			}
+		}
+		if err != nil {
+			return 0, infrastructure("park again", err)
 		}
 		return Parked, nil
 	})

@@ -4,7 +4,10 @@ select r.id::text, r.state, r.filter, r.actor, r.reason, coalesce(r.override, ''
        coalesce(r.stop_reason, ''), coalesce(r.lease_until > {{schema}}.clock(), false), r.created_at, r.updated_at,
        e.total, e.waiting, e.released - late.done - late.failed - late.skipped,
        e.done + late.done, e.failed + late.failed, e.skipped + late.skipped, e.quarantined,
-       coalesce((select h.actor from {{schema}}.job_halt h where h.job_id = r.id and h.at = r.updated_at and r.state <> 'running'), '')
+       coalesce((select h.actor from {{schema}}.job_halt h where h.job_id = r.id and h.at = r.updated_at and r.state <> 'running'), ''),
+       (select count(*) from {{schema}}.replay_event x
+         where e.released > 0 and x.replay_id = r.id and x.result = 'released'
+           and (select i.state = 'parked' and i.rounds > 0 and i.deaths = x.deaths from {{schema}}.inbox i where i.consumer = x.consumer and i.event_id = x.event_id))
   from {{schema}}.replay r
  cross join lateral (
    select count(*) as total, count(*) filter (where result is null) as waiting,

@@ -92,7 +92,7 @@ func (k *Settler) schedule(d *Delivery, cause error, delay time.Duration, policy
 	defer cancel()
 	e, death := d.death(cause)
 	if e.Replayed {
-		outcome, err = k.store.ParkAgain(ctx, e, death, delay)
+		outcome, err = k.store.ParkAgainWithPolicy(ctx, e, death, delay, policy)
 	} else {
 		outcome, err = k.store.Park(ctx, e, death, delay, policy)
 	}

@@ -162,7 +162,7 @@ func (d deadLetters) showProgress(ctx context.Context, a *app, id string) (stop 
 	telling.Go(func() {
 		ticker := time.NewTicker(time.Second)
 		defer ticker.Stop()
-		began, said, paused := time.Now(), false, ""
+		began, said, saidParked, paused := time.Now(), false, false, ""
 		for {
 			select {
 			case <-ctx.Done():
@@ -177,7 +177,11 @@ func (d deadLetters) showProgress(ctx context.Context, a *app, id string) (stop 
 						shown.Say("Consumer %s was paused. If this replay has events for it, they wait until you resume it.", paused)
 					}
 				}
-				if job.Done+job.Failed == 0 && job.Released > 0 && !said && time.Since(began) > untakenPatience {
+				if job.Parked > 0 && !saidParked {
+					shown.Say("Some events are parked for another round, and the replay waits for their results. See why with: millrace dlq list --state parked")
+					saidParked = true
+				}
+				if job.Done+job.Failed+job.Parked == 0 && job.Released > 0 && !said && time.Since(began) > untakenPatience {
 					shown.Say("No event has a result yet. If no process of the consumer is running, start one: only the consumer handles replayed events.")
 					said = true
 				}
