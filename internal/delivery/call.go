@@ -53,7 +53,7 @@ func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
 	if outcome, err = c.call(d); err != nil {
 		return noObstacle, c.callFailed(d, err)
 	}
-	e.throttle.Breaker.Succeeded()
+	e.throttle.Breaker.Succeeded(d.untried())
 	e.unrecorded = &handlerrun.Outcome{Step: e.request.Step, Bytes: outcome}
 	return noObstacle, c.record(d)
 }

@@ -16,6 +16,9 @@ const (
 	keysToOpen  = 5
 	triesToOpen = 20
 	trialGap    = time.Second
+	// pollingTime is how long a provider counts as one that is polled, after it has answered an event only at a later try. Its requests
+	// to wait open no breaker meanwhile. Otherwise a run of first tries would open it again, and keep the due events from all workers.
+	pollingTime = time.Minute
 	// silentTime is how long all calls may fail before a closed breaker logs that.
 	silentTime = 15 * time.Second
 	// quietTime is how long failures are remembered without another one. It is above the default of Park.MaxDelay.
@@ -41,10 +44,11 @@ type Breaker struct {
 	mayOpen          bool
 	openLog, failLog outage.Log
 
-	mu      sync.Mutex
-	streak  streak
-	closed  chan struct{} // nil unless the breaker is open
-	waiting map[bool]int  // the deliveries that wait, by whether their event is untried
+	mu          sync.Mutex
+	streak      streak
+	polledUntil time.Time
+	closed      chan struct{} // nil unless the breaker is open
+	waiting     map[bool]int  // the deliveries that wait, by whether their event is untried
 
 	nextTrial  time.Time
 	triedFirst bool // the next trial prefers an event that has failed before
@@ -72,14 +76,17 @@ func NewBreaker(mayOpen bool, logger watermill.LoggerAdapter) *Breaker {
 	return &Breaker{logger: logger, mayOpen: mayOpen, waiting: map[bool]int{}}
 }
 
-// Succeeded closes the breaker.
-func (b *Breaker) Succeeded() {
+// Succeeded closes the breaker. untried means that the call was its event's first try.
+func (b *Breaker) Succeeded(untried bool) {
 	if b == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.streak = streak{}
+	b.streak, b.polledUntil = streak{}, time.Time{}
+	if !untried {
+		b.polledUntil = time.Now().Add(pollingTime)
+	}
 	b.failLog.Ended(b.logger, callsFail, nil)
 	if b.closed != nil {
 		close(b.closed)
@@ -95,6 +102,10 @@ func (b *Breaker) Failed(f Failure) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if f.Pending && time.Now().Before(b.polledUntil) {
+		return
+	}
+	b.polledUntil = time.Time{}
 	if b.mayOpen && b.closed == nil && f.Untried && b.streak.opensWith(f.Key) {
 		b.closed, b.nextTrial, b.triedFirst = make(chan struct{}), time.Now().Add(trialGap), false
 	}

@@ -34,7 +34,7 @@ func TestFiveKeysInARowOpen(t *testing.T) {
 	fail(b, 4, true)
 	fail(b, 100, false)
 	assert.False(t, b.Failing())
-	b.Succeeded()
+	b.Succeeded(true)
 	b.Failed(throttle.Failure{Key: "fifth", Untried: true, Err: errDown})
 	assert.False(t, b.Failing())
 	fail(b, 4, true)
@@ -52,6 +52,28 @@ func TestManyFirstTriesOfSeveralKeysOpen(t *testing.T) {
 		fail(b, keys, true)
 		fail(b, keys, true)
 		assert.Equal(t, opens, b.Failing())
+	}
+}
+
+func TestAPolledProviderOpensOnlyForAnOutage(t *testing.T) {
+	for name, outage := range map[string]func(*throttle.Breaker){
+		"another error":       func(b *throttle.Breaker) { fail(b, 1, false) },
+		"no success for long": func(*throttle.Breaker) { <-time.After(time.Minute) },
+		"it was not polled":   func(b *throttle.Breaker) { b.Succeeded(true) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := opened().Breaker
+			opensForWaits := func() bool {
+				for key := range 100 {
+					b.Failed(throttle.Failure{Key: fmt.Sprint(key), Untried: true, Pending: true, Err: errDown})
+				}
+				return b.Failing()
+			}
+			b.Succeeded(false)
+			assert.False(t, opensForWaits(), name)
+			outage(b)
+			assert.True(t, opensForWaits(), name)
+		})
 	}
 }
 
@@ -78,7 +100,7 @@ func TestLastingFailuresAreLoggedOnce(t *testing.T) {
 			}
 			assert.False(t, b.Failing(), name)
 			assert.True(t, throttle.Throttle{Breaker: b}.Admits(&throttle.Ticket{}), name)
-			b.Succeeded()
+			b.Succeeded(true)
 			assert.Len(t, log.Captured()[watermill.ErrorLogLevel], c.lines, name)
 			assert.Len(t, log.Captured()[watermill.InfoLogLevel], c.lines, name)
 		})
@@ -99,7 +121,7 @@ func TestUntriedAndDueEventsShareTheTrials(t *testing.T) {
 		for _, untried := range []bool{true, false, true, false, true, true} {
 			assert.Equal(t, untried, <-passed)
 		}
-		g.Breaker.Succeeded()
+		g.Breaker.Succeeded(true)
 		<-passed
 		<-passed
 		assert.Equal(t, 6*time.Second, time.Since(began))
