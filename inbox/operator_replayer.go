@@ -191,6 +191,9 @@ func (r *Replayer) drive(ctx context.Context, id string) error {
 		return err
 	}
 	state, reason, err := run.run(ctx)
+	if err != nil && ctx.Err() != nil {
+		err = ctx.Err() // lib/pq has an error of its own for a cancelled statement
+	}
 	settling, cancel := postgres.Settling(ctx)
 	defer cancel()
 	n, endErr := postgres.Affected(postgres.Exec(settling, r.store.db, r.store.query(replayEndSQL), id, run.lease.Until, state, reason))
