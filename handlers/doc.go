@@ -1,19 +1,54 @@
-// Package handlers declares events, and turns plain functions into Watermill handlers. They run in the transaction of middleware.Dedup,
-// so your writes and the inbox row commit together.
+// Package handlers declares events, and routes them to your functions. A handler's writes commit together with the record that its
+// event was handled, so each event takes effect once.
 //
-// A service needs [Event], [ConsumerConfig], [Registrar] and [EventFromContext]. For a pgx.Tx, wrap your function in pgxtx.Handler.
-// [CQRSEvent], [CQRSCommand] and [Marshaler] connect Watermill's cqrs.
+// Declare each type of event once, as an [Event]. The events of one aggregate arrive in order:
 //
-//	var orderPaid = handlers.Event[OrderPaid]{Topic: "orders", Type: "order.paid"}
+//	var paid = handlers.Event[Payment]{
+//		Topic: "orders", Type: "order.paid",
+//		Aggregate: "order", AggregateID: func(p Payment) string { return p.Order },
+//	}
 //
-//	err := orderPaid.Publish(ctx, p.Outbox(), OrderPaid{Order: "4711"})
-//	err = p.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(bill))
+// # Write
 //
-// Without a declaration, [JSON], [Proto] and [Raw] give your function the payload, and [ByType] chooses a handler by event type.
-// [CloudEventData] unwraps CloudEvents of either mode, and [Upcasters] converts old payload versions.
+// [Event.Publish] writes an event in the context's transaction. [Event.Schedule] sets a timer for a later one, and [Event.Cancel]
+// removes that timer. Here p is from pipeline.Open:
 //
-// Inside a handler, [Projection] stops a late version from overwriting a newer one, and [Sequence] detects missing versions.
-// [External] records calls to other systems, so a retry does not repeat them.
+//	err := p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
+//		if _, err := tx.ExecContext(ctx, "update orders set paid = true where id = $1", payment.Order); err != nil {
+//			return err
+//		}
+//		if err := paid.Publish(ctx, p.Outbox(), payment); err != nil {
+//			return err
+//		}
+//		return reviewDue.Schedule(ctx, p.Outbox(), payment.Order, time.Now().Add(24*time.Hour), payment)
+//	})
 //
-// An error that no retry can fix, such as an undecodable payload, is permanent. Its event becomes a dead letter at once.
+// [Event.Every] publishes an event by a cron expression.
+//
+// # Handle
+//
+// A consumer is a name with its routes. Add it to a [Registrar], which is your pipeline or the test kit:
+//
+//	bill := func(ctx context.Context, tx *sql.Tx, p Payment) error { ... }              // write through tx
+//	send := func(ctx context.Context, key string, p Payment) (Receipt, error) { ... }   // pass key as the idempotency key
+//	keep := func(ctx context.Context, tx *sql.Tx, p Payment, r Receipt) error { ... }
+//
+//	err = p.Consume("billing", handlers.ConsumerConfig{}, paid.On(bill))
+//	err = p.Consume("mail", handlers.ConsumerConfig{}, handlers.Call(paid, "receipt", send, keep))
+//
+// Choose the route by what your function does:
+//   - [Event.On] writes to your database.
+//   - [Call] calls another system, such as an HTTP API, outside any transaction. It has retries and a circuit breaker.
+//   - [Event.OnSlice] writes many events with one statement, for throughput.
+//
+// [Event.Listen] runs a function in every replica, for example to clear a cache. [ConsumerConfig] sets retries, time limits and a
+// rate limit. An error of event.Permanent, or an undecodable payload, makes the event a dead letter at once.
+//
+// Inside a handler, [EventFromContext] returns the event's id and version. [Projection] stops a late version from overwriting a newer
+// one, and [Sequence] detects missing versions. For a pgx.Tx, wrap your function in pgxtx.Handler.
+//
+// # For existing Watermill code
+//
+// A new service can skip the rest. [CQRSEvent], [CQRSCommand] and [Marshaler] connect Watermill's cqrs. [JSON], [Proto], [Raw],
+// [ByType], [Upcasters] and [CloudEventData] serve messages without a declaration. [External] makes a call from inside a handler.
 package handlers

@@ -15,9 +15,9 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// External makes a call outside the database, such as a payment or an email, and records the outcome. A handler that runs again
-// gets the recorded outcome and does not repeat the call. The handler's transaction stays open meanwhile, so prefer Call for one
-// call of a declared event.
+// External makes a call outside the database, such as a payment or an email, and records the outcome. Prefer [Call], unless one handler
+// makes several calls or you compose the middleware yourself. A handler that runs again gets the recorded outcome and does not repeat
+// the call. The handler's transaction stays open meanwhile.
 //
 // If the process crashes between the call and the record, the next attempt calls again with the same idempotency key. The other
 // system must honour that key, or the call can take effect twice. Millrace cannot prevent this. If the event ends without a

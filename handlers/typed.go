@@ -30,7 +30,8 @@ var ErrUnknownType = errors.New("no handler for this event_type: add one to hand
 // ErrNoTx says that the message's context carries no transaction: middleware.Dedup is missing from the router.
 var ErrNoTx = sentinel.New(sentinel.NoTx, "no transaction in the message's context: add middleware.Dedup")
 
-// JSON returns a handler that decodes the JSON payload into a T and calls handle with the message's transaction.
+// JSON returns a handler that decodes the JSON payload into a T and calls handle with the message's transaction. Prefer [Event.On],
+// which ties the type to its topic.
 //
 // The handler returns the error of handle, or ErrNoTx if there is no transaction. ErrTombstone, ErrUndecodable and
 // event.Delivery.Undecodable are permanent errors.
@@ -38,15 +39,15 @@ func JSON[T any](handle func(ctx context.Context, tx *sql.Tx, e T) error) messag
 	return typed(decodeJSON[T], handle)
 }
 
-// JSONWithEvents works like JSON, for a function that also returns events. middleware.Dedup writes them to its Outbox in the same
-// transaction.
+// JSONWithEvents works like JSON, for a function that also returns events. Prefer [Event.On], and call [Event.Publish] in the handler.
+// middleware.Dedup writes them to its Outbox in the same transaction.
 func JSONWithEvents[T any](handle func(ctx context.Context, tx *sql.Tx, e T) ([]*message.Message, error)) message.HandlerFunc {
 	return withEvents(JSON[T], handle)
 }
 
-// Proto works like JSON, for payloads in protobuf's binary format, and has the same errors. T is a generated message type, and
-// handle takes a *T. An empty payload is a message with no field set, but a tombstone fails. Unknown fields are kept in the
-// message.
+// Proto works like JSON, for payloads in protobuf's binary format, and has the same errors. Prefer [Event.On], which also decodes
+// protobuf. T is a generated message type, and handle takes a *T. An empty payload is a message with no field set, but a tombstone
+// fails. Unknown fields are kept in the message.
 func Proto[T any, P generated[T]](handle func(ctx context.Context, tx *sql.Tx, e P) error) message.NoPublishHandlerFunc {
 	return typed(decodeProto[T, P], handle)
 }
@@ -82,8 +83,9 @@ func Raw(handle func(ctx context.Context, tx *sql.Tx, msg *message.Message) erro
 	}
 }
 
-// ByType returns a handler that chooses one of the given handlers by event_type. The handler under "" gets all other events,
-// including those without a type. To ignore these events, let it return nil.
+// ByType returns a handler that chooses one of the given handlers by event_type. Prefer one route of [Event.On] for each type, in
+// [Registrar.Consume]. The handler under "" gets all other events, including those without a type. To ignore these events, let it return
+// nil.
 //
 // Errors of your handlers are returned unchanged. ErrUnknownType and event.Delivery.Undecodable are permanent errors.
 func ByType(of map[string]message.NoPublishHandlerFunc) message.NoPublishHandlerFunc {

@@ -23,7 +23,9 @@ var (
 	ErrNoOutboxTopic = delivery.ErrNoOutboxTopic
 )
 
-// Dedup makes each event take effect once for its consumer. One transaction inserts the event's inbox row and runs your handler,
+// Dedup makes each event take effect once for its consumer. Prefer a pipeline's Consume, unless you compose the middleware yourself.
+//
+// One transaction inserts the event's inbox row and runs your handler,
 // so both commit or neither does. An event that has a row already is acknowledged without being handled. Only DB is required:
 //
 //	router.AddMiddleware(middleware.Dedup{DB: db}.Middleware)

@@ -3,7 +3,7 @@
 // A service needs [Open], [Pipeline.Consume], [Pipeline.JoinTx], [Pipeline.Outbox], [Pipeline.Endpoints] and [Pipeline.Run]. [New] takes a
 // pool that you have opened, and [Pipeline.Handle] takes any Watermill handler.
 //
-//	p, err := pipeline.Open(ctx, databaseURL, pipeline.Config{Brokers: brokers}, logger)
+//	p, err := pipeline.Open(ctx, databaseURL, pipeline.Config{Broker: pipeline.Postgres}, nil) // or Brokers, for Kafka
 //	defer p.Close()
 //	err = p.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
 //	err = p.Run(ctx)

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	_ "github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -50,5 +52,46 @@ func Example() {
 	if err := p.Run(ctx); err != nil {
 		panic(err)
 	}
+	// Output: billing order 4711
+}
+
+// With the broker [pipeline.Postgres], a service needs no Kafka. Run it with "millrace dev -- go run .", which sets DATABASE_URL.
+func ExampleOpen_postgresAlone() {
+	type Payment struct{ Order string }
+	paid := handlers.Event[Payment]{
+		Topic: "payments", Type: "order.paid",
+		Aggregate: "order", AggregateID: func(p Payment) string { return p.Order },
+	}
+	check := func(err error) {
+		if err != nil {
+			panic(err)
+		}
+	}
+	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+
+	// A schema keeps the broker of its first start, so this example has its own. A service can use the default.
+	const schema = "example_alone"
+	db, err := sql.Open("pgx", os.Getenv("DATABASE_URL"))
+	check(err)
+	defer db.Close()
+	check(migrations.Up(ctx, db, migrations.Config{Schema: schema}))
+
+	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{
+		Broker:    pipeline.Postgres,
+		Schema:    schema,
+		OnApplied: func(string, *message.Message) { stop() }, // this example ends after one event
+	}, nil)
+	check(err)
+	defer p.Close()
+
+	check(p.Consume("billing", handlers.ConsumerConfig{}, paid.On(func(_ context.Context, _ *sql.Tx, payment Payment) error {
+		fmt.Println("billing order", payment.Order) // write the invoice through the transaction
+		return nil
+	})))
+	check(p.JoinTx(ctx, func(ctx context.Context, _ *sql.Tx) error {
+		return paid.Publish(ctx, p.Outbox(), Payment{Order: "4711"})
+	}))
+	check(p.Run(ctx))
 	// Output: billing order 4711
 }

@@ -13,7 +13,8 @@ import (
 // Broker says what takes events from the relay to the consumers. The zero value is Kafka.
 type Broker string
 
-// Postgres makes the outbox's database its broker. See package pgbroker.
+// Postgres makes the outbox's database its broker, so that a service needs no Kafka. One process at a time then reads a consumer's
+// topic. You can move to Kafka later, but not back: see docs/guides/postgres-alone.md.
 const Postgres Broker = "postgres"
 
 // validatePostgres refuses the settings that would change which events a consumer gets, or what is in them.

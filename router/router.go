@@ -68,7 +68,7 @@ type Router struct {
 	closeErr         error
 }
 
-// New returns a router. It starts no work before Run. The logger may be nil.
+// New returns a router. On Kafka or PostgreSQL alone, prefer pipeline.Open. It starts no work before Run. The logger may be nil.
 //
 // Set db.SetMaxIdleConns to the number of events that are handled at the same time. With the default of two, most events open
 // another connection. With db.SetMaxOpenConns, the handlers' transactions leave two connections free: for the relay, for failed

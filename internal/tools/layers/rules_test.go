@@ -3,7 +3,7 @@ package layers_test
 // layers lists the folders from the top to the bottom. A package may import its own folder and the rows below it, but not its
 // neighbours in the row. It belongs to the longest folder that contains it. A "+" joins folders that count as one.
 var layers = []string{
-	"cmd bench deploy docs integration",
+	". cmd bench deploy docs integration", // the root package has only documentation
 	"examples config console",
 	"pipeline millracetest otel",
 	"router metrics job internal/tools",
