@@ -173,6 +173,8 @@ func (k key) parse(given any) (any, error) {
 	switch word := usertext.Word(text); {
 	case k.name == "log.level" && word == "warning":
 		return "warn", nil
+	case k.name == "broker" && word == "postgresql":
+		return PostgresBroker, nil
 	case k.word && k.check(word) == "":
 		return word, nil
 	case k.word:

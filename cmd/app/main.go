@@ -1,4 +1,4 @@
-// Command millrace carries committed events to Kafka and shows that it does: see "millrace help".
+// Command millrace runs, inspects and repairs an installation of Millrace: see "millrace help".
 package main
 
 import (

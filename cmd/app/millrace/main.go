@@ -1,4 +1,4 @@
-// Command millrace carries committed events to Kafka and shows that it does: see "millrace help".
+// Command millrace runs, inspects and repairs an installation of Millrace: see "millrace help".
 //
 // This is the same program as cmd/app. "go install" names a binary after its folder, so install this package.
 package main

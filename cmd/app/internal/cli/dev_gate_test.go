@@ -78,6 +78,13 @@ func TestDevGivesItsCommandTheAddressesAndExitsWithItsCode(t *testing.T) {
 	require.False(t, service.Alive(left), "the command's background process")
 }
 
+func TestDevSaysThatItsCommandWasKilled(t *testing.T) {
+	t.Parallel()
+	done := run(t, command(t, millrace, devServices(t), "dev", "--state-dir", testkit.StateDir(t), "--", "sh", "-c", "kill -s KILL $$"))
+	require.Equal(t, 137, done.code, done.stderr)
+	require.Contains(t, done.stderr, "SIGKILL")
+}
+
 func TestDevKilledAtTheStartLeavesNoCommand(t *testing.T) {
 	t.Parallel()
 	cmd, stdout := startDev(t, devServices(t), "--", "sh", "-c", `echo $$; kill -s KILL $PPID; exec sleep 90 2>&-`)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jedib0t/go-pretty/v6/table"
@@ -132,11 +133,33 @@ func newDoctorReport(checks []doctor.Check) doctorReport {
 func (r doctorReport) show(t table.Writer) {
 	colours := map[doctor.Status]text.Color{doctor.OK: text.FgGreen, doctor.Warning: text.FgYellow, doctor.Failed: text.FgRed, doctor.Skipped: text.Faint}
 	t.AppendHeader(table.Row{"check", "status", "detail"})
-	for _, c := range r.Checks {
+	for _, c := range withoutRepeatedSkips(r.Checks) {
 		t.AppendRow(table.Row{c.Name, command.Paint(colours[c.Status], c.Status), c.Detail})
 		if c.Status == doctor.Failed {
 			t.SetCaption("%s failed: %s", c.Name, remedyApart(c.Detail))
 		}
 	}
 	t.AppendFooter(table.Row{"", "", fmt.Sprintf("%d checks, warnings: %d, failed: %d, skipped: %d", len(r.Checks), r.Warnings, r.Failed, r.Skipped)})
+}
+
+// withoutRepeatedSkips puts one row in place of the checks that were skipped for the same reason, if there are many. An unreachable
+// server would otherwise hide its own failure among them.
+func withoutRepeatedSkips(checks []doctor.Check) (rows []doctor.Check) {
+	const many = 5
+	skipped := map[string]int{}
+	for _, c := range checks {
+		if c.Status == doctor.Skipped {
+			skipped[c.Detail]++
+		}
+	}
+	for _, c := range checks {
+		if n := skipped[c.Detail]; c.Status == doctor.Skipped && n >= many {
+			c.Name = fmt.Sprintf("%d checks", n)
+			if slices.Contains(rows, c) {
+				continue
+			}
+		}
+		rows = append(rows, c)
+	}
+	return rows
 }

@@ -98,6 +98,9 @@ func TestDoctorExitsWithSevenWhenAServiceIsAwayAndChecksTheOther(t *testing.T) {
 	require.Equal(t, "failed", document.status("postgres.reachable"))
 	require.Equal(t, "skipped", document.status("schema.version"))
 	require.Equal(t, "ok", document.status("topic.exists:"+topic))
+	table := do(7, []string{"MILLRACE_DATABASE_URL=" + away}).stdout
+	require.Regexp(t, `\d+ checks\W+skipped\W+PostgreSQL is unreachable`, table)
+	require.NotContains(t, table, "schema.version", "the skipped checks share one row")
 
 	do(7, []string{"MILLRACE_KAFKA_BROKERS=127.0.0.1:1"}, "--json", "--topic", topic).document(t, &document)
 	require.Equal(t, "failed", document.status("kafka.reachable"))

@@ -38,8 +38,8 @@ type app struct{ *command.App }
 func newRoot(a *app) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "millrace",
-		Short: "Carries committed events to Kafka and into handlers, each effect once",
-		Long: `Millrace carries events from your PostgreSQL transaction to Kafka and into your handlers.
+		Short: "Carries committed events to your handlers, where each takes effect once",
+		Long: `Millrace carries events from your PostgreSQL transaction to your handlers, on PostgreSQL alone or through Kafka.
 
 Where to start:
   millrace demo             try it, with nothing else installed

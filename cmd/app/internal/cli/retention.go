@@ -48,8 +48,8 @@ func newRetentionRun(a *app) *cobra.Command {
 is deleted only after a reconciliation has seen it and every consumer has finished it. Its inbox rows go in the next
 pass. The result says why other rows stay.
 
-A setting that you leave unset never deletes rows that another cleaner, such as your service, keeps or archives. A value
-that you set wins, with a warning.
+A setting that you leave unset never deletes rows that another cleaner, such as your service, keeps or archives. If you
+set a period yourself, the command uses it even if another cleaner keeps rows longer, and warns.
 
 Count the rows with --dry-run, then add its --confirm N and --as-of TIME, or use --yes. In production, use "millrace run
 --roles reconcile,retention". On a broker such as NATS, set MILLRACE_BROKER=other: no reconciliation is needed then.

@@ -21,8 +21,9 @@ const lingering = 10 * time.Second
 // program is the user's command, in a process group of its own. Signals go to the whole group, because "go run" and shells do not
 // pass them on.
 type program struct {
-	group     int         // the id of the group and of its first process
-	signalled atomic.Bool // the group has had SIGTERM; many programs take a second one as an order to abort
+	group     int            // the id of the group and of its first process
+	signalled atomic.Bool    // the group has had SIGTERM; many programs take a second one as an order to abort
+	endedBy   syscall.Signal // the signal that ended the first process, or 0
 }
 
 // runProgram runs a command on this process's standard streams, and returns its exit code as a shell would. No process of its group is
@@ -59,6 +60,9 @@ func (d dev) runProgram(ctx context.Context, args, environment []string) (code i
 	defer close(ended)
 	forwarding.Go(func() { p.forward(signals, ended) })
 	code, err = p.wait()
+	if p.endedBy != 0 && p.endedBy != syscall.SIGINT && !p.signalled.Load() { // the user knows of Ctrl-C and of a SIGTERM to dev
+		d.Say("The command was ended by the signal %s.", unix.SignalName(p.endedBy))
+	}
 	p.endRest()
 	return code, err
 }
@@ -91,6 +95,7 @@ func (p *program) wait() (code int, err error) {
 		case status.Exited():
 			return status.ExitStatus(), nil
 		case status.Signaled():
+			p.endedBy = status.Signal()
 			return 128 + int(status.Signal()), nil
 		case status.StopSignal() == syscall.SIGTSTP, status.StopSignal() == syscall.SIGTTIN:
 			if err := p.suspend(); err != nil {

@@ -42,7 +42,11 @@ var rights = subject{
 		if err != nil {
 			return nil, err
 		}
-		return append(found, e.purpose("rights.anchor", ForRelay, lacking), public), nil
+		anchor := ok("rights.anchor", "this role may call anchor(), by which a relay notices a restart or a failover")
+		if len(lacking) > 0 {
+			anchor = e.purpose(anchor.Name, ForRelay, lacking)
+		}
+		return append(found, anchor, public), nil
 	},
 }
 

@@ -18,6 +18,7 @@ func TestWithoutTheAnchorsFunctionsARelayFails(t *testing.T) {
 	before := p.examine()
 	p.execute("revoke execute on function pg_control_system() from public")
 	require.Equal(t, doctor.OK, p.examine()["rights.anchor"].Status, "the anchor has its owner's rights")
+	require.NotContains(t, before["rights.anchor"].Detail, "all relay rights", "a writer has this right too")
 	p.execute("revoke execute on function millrace.anchor() from public, " + role)
 	p.becomes(before, map[string]doctor.Status{"rights.anchor": doctor.Failed, "rights.relay": doctor.Failed})
 	require.Contains(t, p.examine()["rights.anchor"].Detail, "anchor()")
