@@ -288,7 +288,7 @@ func (ch *change) askPayload(original []byte) (payload []byte, err error) {
 		return payload, nil
 	}
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(payload, new(json.RawMessage))); ok {
-		return nil, fmt.Errorf("The original is JSON, but this payload is not. Mend line %d: %w.", 1+bytes.Count(payload[:syntax.Offset], []byte("\n")), syntax)
+		return nil, fmt.Errorf("The original is JSON, but this payload is not. Fix line %d: %w.", 1+bytes.Count(payload[:syntax.Offset], []byte("\n")), syntax)
 	}
 	var before, after bytes.Buffer
 	if err := errors.Join(json.Compact(&before, original), json.Compact(&after, payload)); err != nil {

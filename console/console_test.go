@@ -259,7 +259,7 @@ func TestACorrectionIsCheckedAndPublishedOnce(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 20)
 	const path, confirmed = "dlq-correct?consumer=billing&event=e00000010", "confirm=1&reason=why&version=next&payload="
-	require.Contains(t, s.expect(http.StatusConflict, path, confirmed+"{%0D%0Aoops}"), "Mend line 2")
+	require.Contains(t, s.expect(http.StatusConflict, path, confirmed+"{%0D%0Aoops}"), "Fix line 2")
 	require.Contains(t, s.expect(http.StatusConflict, path, confirmed+`{+"note":+"`+strings.Repeat("x", 100)+`"}`), "replay it instead")
 	s.expect(http.StatusSeeOther, path, confirmed+`{"n":+12345678901234567890}`)
 	s.expect(http.StatusConflict, path, confirmed+`{"n":+12345678901234567890}`)

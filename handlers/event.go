@@ -41,7 +41,7 @@ type Event[T any] struct {
 	AggregateID func(T) string
 
 	// Version is the version of the payload's schema. The default is 1. Raise it when a field is removed or changes its type, and
-	// deploy the consumers first, or in the same release. An event of a newer version waits for a living process of its consumer
+	// deploy the consumers first, or in the same release. An event of a newer version waits for a live process of its consumer
 	// that knows the version. Without one, it becomes a dead letter with ErrNewerVersion.
 	Version int
 

@@ -14,7 +14,7 @@ import (
 
 var (
 	// ErrNewerVersion means that the payload's version is newer than the handler knows. It is permanent. Deploy a handler that
-	// knows the version, then replay the event. If another living process of the consumer knows the version, packages router and
+	// knows the version, then replay the event. If another live process of the consumer knows the version, packages router and
 	// pipeline park the event for that process instead.
 	ErrNewerVersion = errors.New("event_version is newer than this handler knows")
 	// ErrNoUpcaster means that the upcaster from one version to the next is missing. It is permanent.

@@ -20,7 +20,7 @@ var errDebeziumTooLate = fmt.Errorf("middleware: %w: %w: move IDFromDebezium bef
 //
 //   - event_id is that header. A number gets the topic in front, as in "outbox.event.order:17", because other tables count too.
 //   - event_type is the header "eventType" or "type". Without these, it is the field of that name beside a field "payload". The
-//     router sends no type unless its table.fields.additional.placement names one.
+//     router sends no type unless its table.fields.additional.placement names one, as "type:header:eventType" does.
 //   - partition_key is the record's key.
 //   - The payload is that of the row, without the schema and the quotes of Kafka Connect's JsonConverter.
 //

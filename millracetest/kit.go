@@ -173,7 +173,7 @@ func (k *Kit) createDatabase() {
 // DB returns the test's database. Do not close it.
 func (k *Kit) DB() *sql.DB { return k.db }
 
-// Pool returns the test's database as a pool of pgx. pgxtx.Join treats it as the pool behind DB.
+// Pool returns the test's database as a pgx pool. pgxtx.Join treats it as the pool behind DB.
 func (k *Kit) Pool() *pgxpool.Pool { return k.pool }
 
 // URL returns the address of the test's database.

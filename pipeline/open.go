@@ -37,7 +37,7 @@ const (
 // call Run, and Close at the end. ctx limits only this call. With a nil logger, the pipeline logs through slog's default.
 //
 // Open fails if the database does not answer, lacks a migration or has stored another broker. It differs from New in these defaults:
-//   - It opens a pool of pgx with 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
+//   - It opens a pgx pool with 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
 //   - A commit wakes the relay at once, because the URL is also its DirectURL.
 //   - Upkeep is on: the process reconciles, and deletes events and inbox rows after 14 days. See UpkeepConfig.
 //   - Handle and HandleWithEvents get JoinTransactions, DeriveEventIDs, InheritTenant and the database's isolation, like Consume.
@@ -69,7 +69,7 @@ func Open(ctx context.Context, databaseURL string, config Config, logger watermi
 	if err := p.checkDatabase(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("pipeline: open: %w", err), p.Close())
 	}
-	p.life = lifelog.Begin(logger, watermill.LogFields{
+	p.lifecycle = lifelog.Begin(logger, watermill.LogFields{
 		"broker": cmp.Or(string(config.Broker), "kafka"), "schema": p.config.Schema, "relay": !config.ConsumeOnly, "upkeep": config.Upkeep.Mode == UpkeepOn,
 	})
 	return p, nil
@@ -148,7 +148,7 @@ func checkMigrated(ctx context.Context, db *sql.DB, schema string) error {
 // DB returns the pipeline's pool. After Open, Close closes it.
 func (p *Pipeline) DB() *sql.DB { return p.db }
 
-// Pool returns the pool of pgx behind DB, for pgxtx.Join and sqlc. It is nil unless the pipeline comes from Open.
+// Pool returns the pgx pool behind DB, for pgxtx.Join and sqlc. It is nil unless the pipeline comes from Open.
 func (p *Pipeline) Pool() *pgxpool.Pool { return p.pool }
 
 // JoinTx is outbox.JoinTx on DB. It runs fn in the transaction that ctx carries, or in one of its own, which commits if fn returns nil.

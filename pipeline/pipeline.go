@@ -31,11 +31,11 @@ var ErrClosed = sentinel.New(sentinel.Closed, "pipeline is closed")
 // Pipeline is a relay and any number of consumers on one router. While Debezium is the carrier, the relay sends nothing. The pipeline
 // then fires the timers and reads the receipts: see package carrier.
 type Pipeline struct {
-	db     *sql.DB
-	pool   *pgxpool.Pool // nil unless Open made it
-	life   *lifelog.Life // the same
-	config Config
-	logger watermill.LoggerAdapter
+	db        *sql.DB
+	pool      *pgxpool.Pool      // nil unless Open made it
+	lifecycle *lifelog.Lifecycle // the same
+	config    Config
+	logger    watermill.LoggerAdapter
 
 	router            *router.Router
 	log               *pgbroker.Broker // nil on Kafka
@@ -52,7 +52,8 @@ type Pipeline struct {
 	kafkaMetrics *metrics.KafkaCollector // nil before Endpoints
 }
 
-// New returns a pipeline. It starts no work and contacts no broker before Run.
+// New returns a pipeline on your pool. Prefer [Open], which has the defaults that a service should have. New starts no work and
+// contacts no broker before Run.
 //
 // Set db.SetMaxIdleConns to the number of events that are handled at the same time. With the default of two, most events open
 // another connection. With db.SetMaxOpenConns, the handlers' transactions leave two connections free: for the relay, for failed
@@ -128,7 +129,7 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 
 // Run works until ctx ends or you call Close, and returns when everything has stopped. A second call returns an error.
 func (p *Pipeline) Run(ctx context.Context) error {
-	defer p.life.Watch(p.Running(), slices.Sorted(maps.Keys(p.subscribers())))()
+	defer p.lifecycle.Watch(p.Running(), slices.Sorted(maps.Keys(p.subscribers())))()
 	defer context.AfterFunc(ctx, func() { p.stopping.Store(true) })()
 	defer p.upkeep.Start(ctx, p.Running())()
 	defer p.receipts.Start(ctx, p.Running())()

@@ -112,7 +112,7 @@ func RegisterRefunds(r handlers.Registrar) error {
 	return r.Consume("refunds", handlers.ConsumerConfig{}, refunded.On(credit))
 }
 
-// RegisterWithPgx adds a consumer whose handler takes a transaction of pgx.
+// RegisterWithPgx adds a consumer whose handler takes a pgx transaction.
 func RegisterWithPgx(r handlers.Registrar) error {
 	count := pgxtx.Handler(func(ctx context.Context, tx pgx.Tx, p Payment) error {
 		_, err := tx.Exec(ctx, "update revenue set cents = cents + $1", p.Cents)

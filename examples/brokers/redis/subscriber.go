@@ -20,7 +20,7 @@ const (
 )
 
 // oldest returns the group's oldest message that is not acknowledged. All processes read under one name, so a group has at most one
-// pending message, and nothing can overtake it. The turn only saves work: without it, each process would get that message.
+// pending message, and nothing can overtake it. The turn is an optimisation: without it, each process would get that message.
 var oldest = redis.NewScript(`
 	local stream, turn, group, process = KEYS[1], KEYS[2], ARGV[1], ARGV[2]
 	if (redis.call('GET', turn) or process) ~= process then return false end

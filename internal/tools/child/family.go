@@ -9,7 +9,7 @@ import (
 // clockTick is the unit of processor times in /proc.
 const clockTick = 10 * time.Millisecond
 
-// FamilyCPU returns the processor time of a process and of its children, living or ended. It returns nil for the id 0, and on a
+// FamilyCPU returns the processor time of a process and of its children, live or ended. It returns nil for the id 0, and on a
 // system without /proc.
 func FamilyCPU(pid int) *time.Duration {
 	all, err := procfs.AllProcs()

@@ -10,7 +10,7 @@ import (
 //go:embed sql/signs.sql
 var SignsSQL string
 
-// Signs counts the processes of a consumer and topic by their signs of life in the database.
+// Signs counts the processes of a consumer and topic by their heartbeats in the database.
 type Signs struct {
 	consumer, topic string
 	heard, silent   int

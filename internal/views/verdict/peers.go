@@ -52,7 +52,7 @@ func ofPeers(all []Peer) (found []Concern) {
 	for _, peer := range all {
 		add := func(title, detail, page string) {
 			found = append(found, Concern{Tone: "warn", Title: title, Detail: detail, Link: link(page), Command: "lag",
-				Outlook: "When the people of that service have mended it."})
+				Outlook: "When the people of that service have fixed it."})
 		}
 		if peer.State == peers.Unknown {
 			add("The peer "+peer.Name+" is unknown", "Its consumers cannot be read: "+peer.Detail+".", "consumers")

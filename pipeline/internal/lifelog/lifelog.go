@@ -14,21 +14,21 @@ import (
 // version is the release that this code belongs to. A program that is built from a clone has none in its build information.
 const version = "0.6.0"
 
-// Life logs the stages of one service. A nil Life logs nothing.
-type Life struct {
+// Lifecycle logs the stages of one service. A nil Lifecycle logs nothing.
+type Lifecycle struct {
 	logger  watermill.LoggerAdapter
 	watched atomic.Bool
 }
 
 // Begin logs the version and the settings.
-func Begin(logger watermill.LoggerAdapter, settings watermill.LogFields) *Life {
+func Begin(logger watermill.LoggerAdapter, settings watermill.LogFields) *Lifecycle {
 	logger.Info("Millrace is starting", settings.Add(watermill.LogFields{"version": version}))
-	return &Life{logger: logger}
+	return &Lifecycle{logger: logger}
 }
 
 // Watch logs that the service is ready once running is closed. Call the result when the service has stopped, or has failed to start.
 // Only the first call of Watch counts, because a service runs once.
-func (l *Life) Watch(running <-chan struct{}, consumers []string) (stopped func()) {
+func (l *Lifecycle) Watch(running <-chan struct{}, consumers []string) (stopped func()) {
 	if l == nil || l.watched.Swap(true) {
 		return func() {}
 	}

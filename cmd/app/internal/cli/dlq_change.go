@@ -290,7 +290,7 @@ func (a *app) correctedPayload(ctx context.Context, d deadLetters, c inbox.Corre
 	}
 	payload, err := input.Correction(original.Payload, c.Payload)
 	if err != nil {
-		return nil, command.Usage(fmt.Errorf("--payload %s: %w. The original is JSON: mend the file, or add --raw to publish it as it is", file, err))
+		return nil, command.Usage(fmt.Errorf("--payload %s: %w. The original is JSON: fix the file, or add --raw to publish it as it is", file, err))
 	}
 	if err := input.CheckJSON(payload, 1); err != nil {
 		a.Say("warning: --payload %s: %s. The original is not JSON either, so the file keeps its bytes.", file, err)

@@ -63,7 +63,7 @@ code 6 and ask for --mended or --new-file.`,
 	cmd.Flags().StringVar(&f.from, "from", "-", "file to read, - = standard input")
 	cmd.Flags().IntVar(&f.batch, "batch", 100, "events a transaction")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "do everything, then roll every transaction back")
-	cmd.Flags().BoolVar(&f.newFile, "new-file", false, "the file is not a mended version of an earlier file, although it looks like one")
+	cmd.Flags().BoolVar(&f.newFile, "new-file", false, "the file is not a repaired version of an earlier file, although it looks like one")
 	cmd.Flags().BoolVar(&f.mended, "mended", false, "the file is a version of an earlier file, although more than its refused lines changed")
 	command.OutputFlags(cmd)
 	command.DatabaseFlags(cmd)
@@ -137,7 +137,7 @@ func (a *app) reportPublished(r publish.Report, publishErr error) error {
 	if r.Refusals() == 0 {
 		return nil
 	}
-	err = fmt.Errorf("%d of %d lines refused: mend them and publish the whole file again", r.Refusals(), r.Read)
+	err = fmt.Errorf("%d of %d lines refused: fix them and publish the whole file again", r.Refusals(), r.Read)
 	if r.Written+r.Duplicates > 0 {
 		err = fmt.Errorf("%w: %w", command.ErrPartly, err)
 	}

@@ -60,7 +60,7 @@ their way arrive twice. "millrace run" and a pipeline follow the switch by thems
 
 "debezium" makes the publication and the slot. It refuses while events are scheduled or parked, or something is paused.
 Start the connector afterwards. If the connector has run before, first delete its offsets in Kafka Connect.
-After a restore or a failover, or to mend a lost slot or publication, stop the connector and repeat these steps.
+After a restore or a failover, or to repair a lost slot or publication, stop the connector and repeat these steps.
 
 "relay" drops the slot. If the connector still reads the slot, stop the connector afterwards and repeat the command.
 

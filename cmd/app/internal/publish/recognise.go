@@ -21,7 +21,7 @@ import (
 var runsSQL string
 
 // ErrUnsure means that only the user can say whether the file is a version of an earlier one. A wrong guess would lose or double events.
-var ErrUnsure = errors.New("cannot tell whether this is a mended file")
+var ErrUnsure = errors.New("cannot tell whether this is a repaired file")
 
 const (
 	headSize     = 1000    // so many events have a stretch each, and later stretches have up to so many events

@@ -186,7 +186,7 @@ func (t *turn) balanced(ctx context.Context) error {
 	return err
 }
 
-var by = inbox.By{Actor: "lab", Reason: "the cause was mended"}
+var by = inbox.By{Actor: "lab", Reason: "the cause was fixed"}
 
 // replay replays the consumer's dead letters one by one.
 func (w *worker) replay(ctx context.Context) error {

@@ -162,7 +162,7 @@ type order struct {
 	Mixed    bool // of a batch, one part is accepted, one refused, and of one the answer is lost
 
 	Fail   string // how a consumer fails poisoned events: "", failOnce or failAlways
-	Calls  bool   // a consumer has a route of handlers.Call
+	Calls  bool   // a consumer has a handlers.Call route
 	Refuse bool   // a consumer refuses the offsets of another database
 }
 
