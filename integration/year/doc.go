@@ -1,10 +1,15 @@
 // Package year plays the life of an installation: seeded histories of what teams do, on PostgreSQL and the built-in broker.
 //
-// A shop writes two topics and has three consumers. A fourth consumer runs in a peer. An oracle checks three rules:
+// Some faults need several ordinary changes to meet: a deploy, an expiry and a pass of retention, weeks apart. So the package moves
+// clock() and expires records itself. Services run only within a step, until their work is done, so the clock can jump between steps.
+//
+// A shop writes two topics and has three consumers. A fourth consumer runs in a peer. An oracle, which shares no code with Millrace,
+// checks three rules:
 //
 //  1. No effect is missing or doubled while Millrace reports nothing, unless the history holds a deliberate skip or override.
 //  2. No event is deleted while a consumer that Millrace could know of needs it.
-//  3. Every old row that stays has a reason that an operator is shown, with a command that ends it.
+//  3. Every old row that stays has a reason that an operator is shown, with a command that ends it. Each history ends with those
+//     commands, without an override. Then no table may mention an event, except the list of erased ones.
 //
 // A history that begins with the step "postgres" has PostgreSQL as its broker until the step "switch". Nothing in it damages the log,
 // so there a reported loss is a failure too.
