@@ -25,6 +25,8 @@ func (c *console) actions() map[string]action {
 	return map[string]action{
 		"dlq-replay": {"Replay dead letters", "Replay",
 			"The consumer handles each event again, unchanged. Other consumers are not affected.", "failures", c.replay},
+		"dlq-retry": {"Retry parked events now", "Retry now",
+			"The consumer tries each parked event now, with the same idempotency key. Blocked events follow in the order of their key.", "failures", c.retry},
 		"dlq-resume": {"Continue a replay", "Continue", "The replay releases its remaining events.", "replay", c.resumeReplay},
 		"job-stop":   {"Stop a job", "Stop", "The job waits until you continue it. Events that it has passed on still take effect.", "jobs", c.halt((*job.Control).Stop, "stop")},
 		"job-cancel": {"Cancel a job", "Cancel the job",

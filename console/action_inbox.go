@@ -39,9 +39,15 @@ func (ch *change) selection() (s inbox.Selection, err error) {
 		s.Events, err = ticked(query["tick"])
 	default:
 		s.Filter, err = failureFilter(ch.page)
+		if ch.retries() && (s.Filter.State == "" || s.Filter.State == inbox.StateWaiting) {
+			s.Filter.State = inbox.StateParked
+		}
 	}
 	return s, err
 }
+
+// retries reports whether the action is "Retry now", which takes only parked events.
+func (ch *change) retries() bool { return ch.page.Name == "dlq-retry" }
 
 // describe sets the summary and the command for a selection.
 func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
@@ -57,6 +63,9 @@ func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
 		return
 	}
 	f := s.Filter
+	if ch.retries() { // its command has no --state
+		f.State = ""
+	}
 	if f == (inbox.Filter{State: f.State}) { // the command refuses to run without a filter
 		flags = append(flags, "since", "1970-01-01")
 	}
@@ -156,6 +165,10 @@ func (c *console) resumeReplay(ctx context.Context, ch *change) error {
 		c.drive(ctx, ch, job.ID)
 	}
 	return nil
+}
+
+func (c *console) retry(ctx context.Context, ch *change) error {
+	return c.operate(ctx, ch, "dlq retry", func(op inbox.Operation) ([]inbox.Change, error) { return c.store.Retry(ctx, op, ch.by) })
 }
 
 func (c *console) discard(ctx context.Context, ch *change) error {

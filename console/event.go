@@ -56,7 +56,7 @@ type step struct {
 func (s step) Name() string {
 	return cmp.Or(map[string]string{
 		"call.record":  "outcome recorded",
-		"inbox.assign": "assigned", "inbox.correct": "corrected", "inbox.replay": "replayed", "inbox.discard": "given up",
+		"inbox.assign": "assigned", "inbox.correct": "corrected", "inbox.replay": "replayed", "inbox.retry": "retried", "inbox.discard": "given up",
 		"outbox.assign": "assigned", "outbox.edit": "edited", "outbox.retry": "retried", "outbox.skip": "skipped", "outbox.discard": "given up",
 	}[s.What], s.What)
 }

@@ -155,7 +155,7 @@ func (c *console) failures(ctx context.Context, p *page) error {
 	slices.Sort(v.Consumers)
 	slices.Sort(v.Topics)
 	v.Consumers, v.Topics = slices.Compact(v.Consumers), slices.Compact(v.Topics)
-	if filter.State == "" {
+	if filter.State != inbox.StateBlocked { // blocked events have had no attempt
 		v.Groups, v.MoreGroups, v.GroupsError = c.groupsWithErrors(ctx, p, filter)
 	}
 	v.Calls, err = shared(ctx, c, p, "calls "+filter.Consumer, briefly, func(ctx context.Context) ([]calls.Call, error) {

@@ -75,3 +75,19 @@ func TestAParkedEventShowsItsNextAttemptAndItsCalls(t *testing.T) {
 	s.parkCall("e00000010")
 	require.Regexp(t, `(?s)Next attempt.*charge.*begun.*the-key`, s.get("event?id=e00000010"))
 }
+
+func TestWaitingIsVisibleAndEndsWithRetryNow(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 10)
+	s.startRelay()
+	s.parkCall("e00000010")
+	s.exec(`update millrace.inbox set created_at = now() - interval '3 hours' where state = 'parked';
+		insert into millrace.inbox_subscription (consumer, topic) values ('audit', 'orders')`)
+	s.says("warn: Consumer billing has parked 1 event, for up to 3 h")
+	require.Regexp(t, `(?s)billing.*warn">retrying.*<b>3 h</b>.*<b>audit`, s.get("consumers"))
+	require.Contains(t, s.get("outbox"), "1 parked or blocked event")
+	require.Regexp(t, `(?s)By consumer and error.*dlq-retry\?.*Next attempt`, s.get("failures?state=waiting"))
+	require.Contains(t, s.get("dlq-retry?state=waiting&consumer=billing"), "millrace dlq retry --consumer billing --confirm 1")
+	s.expect(http.StatusSeeOther, "dlq-retry?state=waiting&consumer=billing", "confirm=1&reason=why")
+	require.Equal(t, "true", s.value("select (due_at <= now())::text from millrace.inbox where state = 'parked'"))
+}

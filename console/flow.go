@@ -12,6 +12,9 @@ import (
 
 const deadSQL = `select count(*) from {{schema}}.inbox where state = 'dead'`
 
+// ownKafka is the key of the reading of this database's consumer groups.
+const ownKafka = "kafka"
+
 // This file shares the readings of package verdict between the pages.
 
 func (c *console) flow(ctx context.Context, p *page) (verdict.Flow, error) {
@@ -70,7 +73,7 @@ func (c *console) ownGroups(ctx context.Context, p *page, f verdict.Flow) (verdi
 	if f.Alone {
 		return verdict.Kafka{}, nil
 	}
-	return c.kafka(ctx, p, "kafka", f.Consumers)
+	return c.kafka(ctx, p, ownKafka, f.Consumers)
 }
 
 // kafka uses a client for one reading, because a handler has no Close.
@@ -84,6 +87,10 @@ func (c *console) kafka(ctx context.Context, p *page, key string, consumers []ve
 			return verdict.Kafka{}, err
 		}
 		defer client.Close()
-		return verdict.ReadKafka(ctx, client, consumers)
+		k, err := verdict.ReadKafka(ctx, client, consumers)
+		if err == nil && key == ownKafka { // a peer's topics may be closed to this login
+			err = k.ReadAges(ctx, client)
+		}
+		return k, err
 	})
 }

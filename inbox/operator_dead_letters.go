@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/base/sentinel"
@@ -207,7 +208,7 @@ func (s *Store) Export(ctx context.Context, filter Filter, w io.Writer) (written
 		for _, d := range page {
 			filter.After = d.Cursor()
 			d, err := s.Show(ctx, d.Consumer, d.EventID)
-			if errors.Is(err, ErrNotFound) || err == nil && d.State != filter.State {
+			if errors.Is(err, ErrNotFound) || err == nil && !slices.Contains(selectedStates(filter.State), d.State) {
 				continue
 			}
 			if err != nil {

@@ -20,10 +20,13 @@ import (
 // ErrNotOpen means that an event cannot be changed any more: it took effect, was skipped, or was closed.
 var ErrNotOpen = errors.New("neither dead nor parked nor blocked")
 
+// ErrNotParked means that Retry has left an event alone, because it does not wait for another attempt.
+var ErrNotParked = errors.New("not parked")
+
 // ErrCalling means that an event cannot be discarded or corrected now, because handlers.Call is calling another system for it.
 var ErrCalling = errors.New("a call is running")
 
-// Operation selects the events that Discard or Assign changes.
+// Operation selects the events that Discard, Assign or Retry changes.
 type Operation struct {
 	Selection
 
@@ -85,7 +88,7 @@ func (s Selection) arguments() []any {
 type Change struct {
 	Ref
 	State string // the state before the operation
-	// Err says why the event was not changed: ErrNotFound or ErrNotOpen.
+	// Err says why the event was not changed: ErrNotFound, ErrNotOpen or ErrNotParked.
 	Err error
 }
 
@@ -94,6 +97,8 @@ var (
 	closeSQL string
 	//go:embed sql/assign.sql
 	assignSQL string
+	//go:embed sql/retry.sql
+	retrySQL string
 	//go:embed sql/states.sql
 	statesSQL string
 	//go:embed sql/calling.sql
@@ -106,7 +111,7 @@ var (
 // Discard uses one transaction and writes an audit row for each event. Check Change.Err for events that could not be discarded.
 // It waits up to 10 s while one of the events is in a call. After that, it changes nothing and returns ErrCalling.
 func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, error) {
-	changes, err := s.change(ctx, op, by, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
+	changes, err := s.change(ctx, op, by, anyOpen, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
 		return s.close(ctx, tx, consumers, eventIDs, "discarded", "", by, "inbox.discard", "{}")
 	})
 	if err != nil {
@@ -122,7 +127,7 @@ func (s *Store) Assign(ctx context.Context, owner string, op Operation, by By) (
 	if !postgres.IsText(owner) {
 		return nil, fmt.Errorf("inbox: assign: the owner is not valid UTF-8 without NUL")
 	}
-	changes, err := s.change(ctx, op, by, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
+	changes, err := s.change(ctx, op, by, anyOpen, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
 		return postgres.Collect(ctx, tx, func(c *changed) []any { return []any{&c.Consumer, &c.EventID, &c.state} },
 			s.query(assignSQL), consumers, eventIDs, owner, by.Actor, by.Reason)
 	})
@@ -131,6 +136,37 @@ func (s *Store) Assign(ctx context.Context, owner string, op Operation, by By) (
 	}
 	return changes, nil
 }
+
+// Retry makes parked events due, so that their consumer tries them now. A filter selects only parked events: its State must be
+// empty, StateParked or StateWaiting. Blocked events keep their order, and follow the parked event of their key.
+//
+// The try is an ordinary round. It counts towards the limits of Park, and waits for a pause, a rate limit or a circuit breaker. An
+// event that is being attempted gets no second try. Retry uses one transaction and writes an audit row for each event.
+func (s *Store) Retry(ctx context.Context, op Operation, by By) ([]Change, error) {
+	if state := op.Filter.State; state != "" && state != StateParked && state != StateWaiting {
+		return nil, fmt.Errorf("inbox: retry: State %q must be empty, parked or waiting", state)
+	}
+	op.Filter.State = StateParked
+	changes, err := s.change(ctx, op, by, onlyParked, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
+		return postgres.Collect(ctx, tx, func(c *changed) []any { return []any{&c.Consumer, &c.EventID, &c.state} },
+			s.query(retrySQL), consumers, eventIDs, by.Actor, by.Reason)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("inbox: retry: %w", err)
+	}
+	return changes, nil
+}
+
+// scope says which states an operation changes, and what the other events are told.
+type scope struct {
+	has     func(state string) bool
+	refusal error
+}
+
+var (
+	anyOpen    = scope{isOpen, ErrNotOpen}
+	onlyParked = scope{func(state string) bool { return state == StateParked }, ErrNotParked}
+)
 
 // changed is an event an operation has changed.
 type changed struct {
@@ -142,7 +178,7 @@ type changed struct {
 
 // change applies do to the events of an operation, in one transaction.
 func (s *Store) change(
-	ctx context.Context, op Operation, by By, do func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error),
+	ctx context.Context, op Operation, by By, within scope, do func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error),
 ) ([]Change, error) {
 	if err := errors.Join(op.Validate(), by.Validate()); err != nil {
 		return nil, err
@@ -153,7 +189,7 @@ func (s *Store) change(
 	}
 	consumers, eventIDs := refs(named)
 	if op.DryRun {
-		return s.changes(ctx, s.db, op, named, nil)
+		return s.changes(ctx, s.db, op, within, named, nil)
 	}
 	var changes []Change
 	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
@@ -161,7 +197,7 @@ func (s *Store) change(
 		if err != nil {
 			return err
 		}
-		changes, err = s.changes(ctx, tx, op, named, done)
+		changes, err = s.changes(ctx, tx, op, within, named, done)
 		return err
 	})
 	return changes, err
@@ -194,7 +230,7 @@ func (s *Store) named(ctx context.Context, selection Selection) ([]Ref, error) {
 }
 
 // changes reports the result for each event, or the predicted result in a dry run. It also checks op.Expect.
-func (s *Store) changes(ctx context.Context, db postgres.Executor, op Operation, named []Ref, done []changed) ([]Change, error) {
+func (s *Store) changes(ctx context.Context, db postgres.Executor, op Operation, within scope, named []Ref, done []changed) ([]Change, error) {
 	consumers, eventIDs := refs(named)
 	now, err := postgres.Collect(ctx, db, func(c *changed) []any { return []any{&c.Consumer, &c.EventID, &c.state} },
 		s.query(statesSQL), pq.Array(consumers), pq.Array(eventIDs))
@@ -218,7 +254,7 @@ func (s *Store) changes(ctx context.Context, db postgres.Executor, op Operation,
 		state, ok := before[ref]
 		if op.DryRun {
 			state = change.State
-			ok = isOpen(state)
+			ok = within.has(state)
 		}
 		switch {
 		case ok:
@@ -227,7 +263,7 @@ func (s *Store) changes(ctx context.Context, db postgres.Executor, op Operation,
 		case change.State == "":
 			change.Err = ErrNotFound
 		default:
-			change.Err = fmt.Errorf("%w: it is %s", ErrNotOpen, change.State)
+			change.Err = fmt.Errorf("%w: it is %s", within.refusal, change.State)
 		}
 		changes = append(changes, change)
 	}

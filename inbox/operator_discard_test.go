@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
 )
 
 func state(t *testing.T, store *inbox.Store, id string) string {
@@ -37,15 +38,20 @@ func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
 		}
 		return op
 	}
-	for state, want := range map[string]int{"parked": 1, "blocked": 2, "dead": 13} {
+	for state, want := range map[string]int{"parked": 1, "blocked": 2, "waiting": 3, "dead": 13} {
 		page, err := store.List(t.Context(), inbox.Filter{State: state})
 		require.NoError(t, err)
 		require.Len(t, page, want)
 	}
 	_, err := store.List(t.Context(), inbox.Filter{State: "done"})
 	require.ErrorContains(t, err, "State")
-	_, err = store.Groups(t.Context(), inbox.Filter{State: "parked"})
-	require.ErrorContains(t, err, "State")
+	groups, err := store.Groups(t.Context(), inbox.Filter{State: inbox.StateWaiting})
+	require.NoError(t, err)
+	var grouped int64
+	for _, g := range groups {
+		grouped += g.Count
+	}
+	require.EqualValues(t, 3, grouped)
 	_, err = store.PlanReplay(t.Context(), inbox.ReplayRequest{Selection: inbox.Selection{Filter: inbox.Filter{State: "parked"}}})
 	require.ErrorContains(t, err, "State")
 	changes, err := store.Discard(t.Context(), named("e-000", "absent", "e-000"), operator)
@@ -120,4 +126,41 @@ func TestGroupsAreByConsumerTopicAndFingerprint(t *testing.T) {
 	page, err := store.List(t.Context(), inbox.Filter{Since: groups[1].Newest})
 	require.NoError(t, err)
 	require.Len(t, page, 1, "since its own time")
+}
+
+func TestRetryMakesOnlyIdleParkedEventsDue(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	store, err := inbox.NewStore(testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Operator)), inbox.Config{})
+	require.NoError(t, err)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, due_at, sequence, attempts)
+		select 'c', id, state, 'orders', '', '{}', case when state = 'parked' then now() + interval '1 day' end, sequence, attempts
+		  from (values ('idle', 'parked', 1, 1), ('calling', 'parked', 2, 1), ('handled', 'parked', 3, 1), ('refilled', 'parked', -1, 0),
+		               ('follower', 'blocked', 4, 0), ('dead', 'dead', 5, 1)) e(id, state, sequence, attempts);
+		insert into millrace.inbox_call (consumer, event_id, deaths, lease_until) values ('c', 'calling', 0, 'infinity'), ('c', 'idle', 0, now())`)
+	handler, err := db.BeginTx(t.Context(), nil)
+	require.NoError(t, err)
+	_, err = handler.ExecContext(t.Context(), "select from millrace.inbox where event_id = 'handled' for update")
+	require.NoError(t, err)
+	const due = "select coalesce(string_agg(event_id, ' '), '') from millrace.inbox where due_at <= now()"
+
+	changes, err := store.Retry(t.Context(), inbox.Operation{DryRun: true}, operator)
+	require.NoError(t, err)
+	require.Len(t, changes, 4)
+	require.Empty(t, testkit.Scan[string](t, db, due))
+	_, err = store.Retry(t.Context(), inbox.Operation{Expect: new(4)}, operator)
+	require.NoError(t, err)
+	require.NoError(t, handler.Rollback())
+	require.Equal(t, "idle", testkit.Scan[string](t, db, due))
+	require.Equal(t, 4, testkit.Scan[int](t, db, "select count(*) from millrace.audit where action = 'inbox.retry'"))
+
+	for _, dryRun := range []bool{true, false} {
+		named := inbox.Selection{Events: []inbox.Ref{{Consumer: "c", EventID: "follower"}, {Consumer: "c", EventID: "dead"}}}
+		changes, err = store.Retry(t.Context(), inbox.Operation{Selection: named, DryRun: dryRun}, operator)
+		require.NoError(t, err)
+		require.ErrorIs(t, changes[0].Err, inbox.ErrNotParked)
+		require.ErrorIs(t, changes[1].Err, inbox.ErrNotParked)
+	}
+	_, err = store.Retry(t.Context(), inbox.Operation{Selection: inbox.Selection{Filter: inbox.Filter{State: inbox.StateDead}}}, operator)
+	require.ErrorContains(t, err, "State")
 }

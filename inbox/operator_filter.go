@@ -26,9 +26,12 @@ var (
 // maxErrorFilter limits Filter.Error and Filter.Pattern, in bytes.
 const maxErrorFilter = 16 << 10
 
+// StateWaiting is a value of Filter.State that selects both parked and blocked events. No row has this state.
+const StateWaiting = "waiting"
+
 // Filter picks events that did not take effect. An empty field matches everything.
 type Filter struct {
-	// State is StateDead, the default, StateParked or StateBlocked. Replays and groups accept only StateDead.
+	// State is StateDead, the default, StateParked, StateBlocked or StateWaiting. Replays accept only StateDead.
 	State      string
 	Consumer   string
 	Topic      string
@@ -64,8 +67,8 @@ func (f *Filter) setDefaults() {
 func (f Filter) Validate() error {
 	f.setDefaults()
 	var errs []error
-	if !isOpen(f.State) {
-		errs = append(errs, fmt.Errorf("State %q is none of dead, parked and blocked", f.State))
+	if !isOpen(f.State) && f.State != StateWaiting {
+		errs = append(errs, fmt.Errorf("State %q is none of dead, parked, blocked and waiting", f.State))
 	}
 	if f.Limit < 0 || f.Limit > MaxPage {
 		errs = append(errs, fmt.Errorf("Limit %d is not between 1 and %d", f.Limit, MaxPage))
@@ -100,9 +103,21 @@ func (f Filter) arguments() []any {
 	return []any{f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, f.EventType, part, errortext.Like(f.Pattern), f.Since, until}
 }
 
+// selectedStates returns the states of the rows that a value of Filter.State selects.
+func selectedStates(state string) []string {
+	if state == StateWaiting {
+		return []string{StateParked, StateBlocked}
+	}
+	return []string{state}
+}
+
 // filtered returns a statement that has the conditions of filter.sql, for events in the given state.
 func (s *Store) filtered(template, state string) string {
-	return strings.NewReplacer("{{filter}}", "\n"+filterSQL, "{{state}}", pq.QuoteLiteral(state)).Replace(s.query(template))
+	var literals []string
+	for _, one := range selectedStates(state) {
+		literals = append(literals, pq.QuoteLiteral(one))
+	}
+	return strings.NewReplacer("{{filter}}", "\n"+filterSQL, "{{state}}", strings.Join(literals, ", ")).Replace(s.query(template))
 }
 
 // ErrorCount counts the events of one Group that have the same last error.

@@ -3,7 +3,6 @@ package inbox
 import (
 	"context"
 	_ "embed"
-	"errors"
 	"fmt"
 	"time"
 
@@ -95,15 +94,11 @@ func (s *Store) Stats(ctx context.Context) (Stats, error) {
 //go:embed sql/groups.sql
 var groupsSQL string
 
-// Groups groups the dead letters that match filter by consumer, topic and fingerprint. The largest group comes first.
+// Groups groups the events that match filter by consumer, topic and fingerprint. The largest group comes first.
 // filter.Limit limits the number of groups. A group can hold several errors: see Errors.
 func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
 	filter.setDefaults()
-	err := filter.Validate()
-	if filter.State != StateDead {
-		err = errors.Join(err, errors.New("State must be empty or dead: only dead letters are grouped"))
-	}
-	if err != nil {
+	if err := filter.Validate(); err != nil {
 		return nil, fmt.Errorf("inbox: groups: %w", err)
 	}
 	groups, err := postgres.Collect(ctx, s.db, func(g *Group) []any {
@@ -111,7 +106,7 @@ func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
 			&g.Consumer, &g.Topic, &g.Fingerprint, &g.Count, &g.Oldest, &g.Newest, &g.ErrorClass, &g.LastError, &g.Example, &g.Owner, &g.Replays,
 			&g.Unassigned,
 		}
-	}, s.filtered(groupsSQL, StateDead), append(filter.arguments(), filter.Limit)...)
+	}, s.filtered(groupsSQL, filter.State), append(filter.arguments(), filter.Limit)...)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: groups: %w", err)
 	}
@@ -121,13 +116,13 @@ func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
 	return groups, nil
 }
 
-// Group describes the dead letters of one consumer and topic that failed in the same way.
+// Group describes the events of one consumer and topic that failed in the same way.
 type Group struct {
 	Consumer    string    `json:"consumer"`
 	Topic       string    `json:"topic"`
 	Fingerprint string    `json:"fingerprint"` // NoFingerprint = they have none
 	Count       int64     `json:"count"`
-	Oldest      time.Time `json:"oldest"` // Oldest and Newest use each event's latest death
+	Oldest      time.Time `json:"oldest"` // Oldest and Newest use each event's latest change
 	Newest      time.Time `json:"newest"`
 	ErrorClass  string    `json:"error_class"`
 	LastError   string    `json:"last_error"` // of the newest, which Example names

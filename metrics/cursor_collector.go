@@ -40,8 +40,8 @@ type CursorCollector struct {
 	db     *sql.DB
 	config CursorConfig
 
-	broker *prometheus.Desc
-	groups groupGauges
+	broker, wait *prometheus.Desc
+	groups       groupGauges
 }
 
 // NewCursorCollector makes a collector. It does not ask the database before the first scrape.
@@ -53,12 +53,13 @@ func NewCursorCollector(db *sql.DB, config CursorConfig) (*CursorCollector, erro
 	if db == nil {
 		return nil, errors.New("metrics: db is nil")
 	}
-	return &CursorCollector{db, config, describe("broker_postgres", "1 in a process whose broker is PostgreSQL."), newGroupGauges()}, nil
+	return &CursorCollector{db, config, describe("broker_postgres", "1 in a process whose broker is PostgreSQL."), longestWait("log"), newGroupGauges()}, nil
 }
 
 // Describe implements prometheus.Collector.
 func (c *CursorCollector) Describe(out chan<- *prometheus.Desc) {
 	out <- c.broker
+	out <- c.wait
 	c.groups.describe(out)
 }
 
@@ -70,4 +71,7 @@ func (c *CursorCollector) Collect(out chan<- prometheus.Metric) {
 	gauge(c.broker, 1)
 	consumers, err := groups.Cursors(ctx, c.db, c.config.Schema)
 	c.groups.collect(gauge, consumers, err == nil)
+	for _, consumer := range consumers {
+		gauge(c.wait, consumer.Oldest.Seconds(), consumer.Name, consumer.Topic)
+	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/calls"
+	groups "github.com/millrace-go/millrace/internal/views/progress"
 )
 
 // InboxConfig configures an InboxCollector. The zero value is ready for use.
@@ -79,7 +80,7 @@ type InboxCollector struct {
 	config                 InboxConfig
 	aside, replays, pauses string // statements
 
-	measured, events, oldest, jobs, replayed, paused, skipped, calls *prometheus.Desc
+	measured, events, oldest, jobs, replayed, paused, skipped, calls, wait *prometheus.Desc
 }
 
 // NewInboxCollector makes a collector. The database is not asked before the first scrape.
@@ -101,6 +102,7 @@ func NewInboxCollector(db *sql.DB, config InboxConfig) (*InboxCollector, error) 
 		events:   describe("inbox_events", "Events that are parked, blocked or dead, by consumer and state, among 100000 of each state.", "consumer", "state"),
 		oldest:   describe("inbox_oldest_seconds", "For how long the oldest event has been aside, by consumer and state; 0 without any.", "consumer", "state"),
 		calls:    describe("inbox_unknown_calls", "External calls without an outcome whose event is no longer attempted, among 100000.", "consumer"),
+		wait:     longestWait("inbox"),
 		jobs:     describe("replay_jobs", "Replays that are not done, by state.", "state"),
 		replayed: describe("replay_events", "Events of the replays that are not done, by result, among 100000.", "result"),
 	}, nil
@@ -108,7 +110,7 @@ func NewInboxCollector(db *sql.DB, config InboxConfig) (*InboxCollector, error) 
 
 // Describe implements prometheus.Collector.
 func (c *InboxCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.measured, c.events, c.oldest, c.jobs, c.replayed, c.paused, c.skipped, c.calls} {
+	for _, d := range []*prometheus.Desc{c.measured, c.events, c.oldest, c.jobs, c.replayed, c.paused, c.skipped, c.calls, c.wait} {
 		out <- d
 	}
 }
@@ -120,8 +122,24 @@ func (c *InboxCollector) Collect(out chan<- prometheus.Metric) {
 	gauge := gaugesTo(out)
 	c.collectPauses(ctx, gauge)
 	gauge(c.measured, truth(errors.Join(c.collectAside(ctx, gauge), c.collectCalls(ctx, gauge)) == nil))
+	c.collectWaits(ctx, gauge)
 	c.collectReplays(ctx, gauge)
 	c.collectSkips(ctx, gauge)
+}
+
+// collectWaits exports the consumers with the longest waits, if there are more than MaxConsumers.
+func (c *InboxCollector) collectWaits(ctx context.Context, gauge gauge) {
+	waits, err := groups.Waits(ctx, c.db, c.config.Schema)
+	if err != nil {
+		return
+	}
+	shown := map[string]bool{}
+	for _, w := range waits {
+		if shown[w.Consumer] || len(shown) < c.config.MaxConsumers {
+			shown[w.Consumer] = true
+			gauge(c.wait, w.Oldest.Seconds(), w.Consumer, w.Topic)
+		}
+	}
 }
 
 func (c *InboxCollector) collectSkips(ctx context.Context, gauge gauge) {

@@ -52,6 +52,7 @@ func TestWhatIsMovedAsideIsShownByConsumer(t *testing.T) {
 		delete(values, name)
 	}
 	require.InDelta(t, 120, values["inbox_oldest_seconds{consumer=a,state=parked}"], 10)
+	require.InDelta(t, 180, values["consumer_longest_wait_seconds{consumer=a,place=inbox,topic=orders}"], 30)
 	require.InDelta(t, 240, values["inbox_oldest_seconds{consumer=a,state=dead}"], 10)
 	for name := range values {
 		require.NotContains(t, name, "consumer=c", "more consumers than are shown")

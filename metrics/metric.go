@@ -10,6 +10,12 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("millrace_"+name, help, labels, nil)
 }
 
+// longestWait describes the one metric that several collectors share. Each exports the place at which it can see events wait.
+func longestWait(place string) *prometheus.Desc {
+	return prometheus.NewDesc("millrace_consumer_longest_wait_seconds", "Age of the consumer's oldest unfinished event in this place.",
+		[]string{"consumer", "topic"}, prometheus.Labels{"place": place})
+}
+
 // gauge adds one value to a scrape.
 type gauge func(d *prometheus.Desc, value float64, labels ...string)
 

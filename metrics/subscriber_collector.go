@@ -66,7 +66,7 @@ type SubscriberCollector struct {
 	lost                                     *prometheus.CounterVec
 	lag, oldest, inFlight, bytes, from, upto *prometheus.Desc
 	reread, foreign                          *prometheus.Desc
-	stalled, measured, joining               *prometheus.Desc
+	stalled, measured, joining, wait         *prometheus.Desc
 }
 
 // partitionStats is kafka.Subscriber's Stats.
@@ -108,6 +108,7 @@ func NewSubscriberCollector(config SubscriberConfig) (*SubscriberCollector, erro
 		stalled:  name("stalled_seconds", "For how long scrapes have found records waiting at the same place, without a good reason."),
 		measured: describe("consumer_measured", "1 if the broker answered all questions of this scrape about the consumer.", "consumer"),
 		joining:  describe("consumer_joining_seconds", "For how long the consumer has waited to join its group; 0 for a member.", "consumer", "topic"),
+		wait:     longestWait("memory"),
 		reread:   name("reread_records", "Records that are read again since the partition was assigned, because the database had lost their effects."),
 		foreign:  name("foreign_offset", "1 if the partition was assigned at an offset that a consumer of another database committed."),
 		inFlight: name("in_flight", "Records in the hands of handlers or waiting behind their key."),
@@ -149,7 +150,7 @@ func (c *SubscriberCollector) label(partition int32, partitions int) string {
 // Describe implements prometheus.Collector.
 func (c *SubscriberCollector) Describe(out chan<- *prometheus.Desc) {
 	c.lost.Describe(out)
-	for _, d := range []*prometheus.Desc{c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining, c.reread, c.foreign} {
+	for _, d := range []*prometheus.Desc{c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining, c.reread, c.foreign, c.wait} {
 		out <- d
 	}
 }
@@ -169,7 +170,10 @@ func (c *SubscriberCollector) Collect(out chan<- prometheus.Metric) {
 			gauge(c.upto, float64(lost.To), key)
 		}
 	}
+	waits := map[[2]string]time.Duration{} // by consumer and topic
 	for key, sum := range c.ask(gaugesTo(out)) {
+		of := [2]string{key.consumer, key.topic}
+		waits[of] = max(waits[of], sum.OldestUnfinished)
 		gauge(c.stalled, sum.stalled.Seconds(), key)
 		gauge(c.lag, float64(sum.Lag), key)
 		gauge(c.oldest, sum.OldestUnfinished.Seconds(), key)
@@ -181,6 +185,9 @@ func (c *SubscriberCollector) Collect(out chan<- prometheus.Metric) {
 		if sum.Foreign {
 			gauge(c.foreign, 1, key)
 		}
+	}
+	for of, wait := range waits {
+		gaugesTo(out)(c.wait, wait.Seconds(), of[:]...)
 	}
 }
 

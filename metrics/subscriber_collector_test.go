@@ -61,6 +61,7 @@ func TestLagIsShownByConsumerTopicAndPartition(t *testing.T) {
 		"consumer_in_flight{consumer=mails,partition=0,topic=orders}": 3, "consumer_in_flight_bytes{consumer=mails,partition=0,topic=orders}": 30,
 		"consumer_lag{consumer=mails,partition=1,topic=orders}": 0, "consumer_oldest_unfinished_seconds{consumer=mails,partition=1,topic=orders}": 0,
 		"consumer_in_flight{consumer=mails,partition=1,topic=orders}": 0, "consumer_in_flight_bytes{consumer=mails,partition=1,topic=orders}": 0,
+		"consumer_longest_wait_seconds{consumer=bills,place=memory,topic=clicks}": 60, "consumer_longest_wait_seconds{consumer=mails,place=memory,topic=orders}": 60,
 		"consumer_lag{consumer=bills,partition=all,topic=clicks}": 12, "consumer_oldest_unfinished_seconds{consumer=bills,partition=all,topic=clicks}": 60,
 		"consumer_in_flight{consumer=bills,partition=all,topic=clicks}": 2, "consumer_in_flight_bytes{consumer=bills,partition=all,topic=clicks}": 20,
 	}, s.values())

@@ -176,9 +176,10 @@ var rights = map[Purpose][]Right{
 		// Under Debezium it reads the receipts from the topics, and those of lost events from their repair.
 		on("outbox_carrier", "SELECT"),
 		on("ledger_resend", "SELECT", "event_id shard position result topic kafka_partition kafka_offset"),
-		on("outbox_position_seq", "SELECT"), // it compares it with the positions when it starts
-		on("audit", "INSERT", auditEntry),   // what it skips because of a policy
-		on("inbox", "SELECT", inboxFacts),   // for the metrics of consumers and replays
+		on("outbox_position_seq", "SELECT"),        // it compares it with the positions when it starts
+		on("audit", "INSERT", auditEntry),          // what it skips because of a policy
+		on("inbox", "SELECT", inboxFacts),          // for the metrics of consumers and replays
+		on("inbox", "SELECT", "key_hash sequence"), // it reads waiting events in the order of their index
 		on("external_unknown", "SELECT", "consumer"),
 		on("inbox_pause", "SELECT"),
 		// It reports consumers, reconciliation and retention whose own processes have died.

@@ -46,8 +46,12 @@ groups:
             or group by (job, consumer) (millrace_consumer_measured) and on (job) millrace:without_relay and on (consumer) millrace:own_paused
 
       # A consumer whose events wait on purpose, for its rate limit or a circuit breaker.
+      # That excuses a record for an hour. An open breaker excuses it for longer, because the breaker has paged.
       - record: millrace:gated
-        expr: group by (job, consumer) (max_over_time(millrace_consumer_gate_waiting[2m]) > 0)
+        expr: |
+          group by (job, consumer) (max_over_time(millrace_consumer_gate_waiting[2m]) > 0)
+            unless on (job, consumer) (max_over_time(millrace_consumer_oldest_unfinished_seconds[2m]) > 3600
+              unless on (job, consumer) ALERTS{alertname="MillraceBreakerOpen", alertstate="firing"})
 
       # A consumer's lag as other processes see it. If several jobs watch a consumer, those with a relay speak for it.
       - record: millrace:group_lag
@@ -362,6 +366,19 @@ groups:
         annotations:
           summary: Consumer {{ $labels.consumer }} has an unfinished record of {{ $labels.topic }} that is {{ humanizeDuration $value }} old.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumerold
+
+      # This counts each place in which an event can wait. No rate limit excuses it.
+      - alert: MillraceLongWait
+        expr: |
+          max by (job, consumer) (millrace_consumer_longest_wait_seconds) > 600
+            unless on (consumer) ALERTS{alertname=~"Millrace(Consumer(Down|Stuck|Old)|PartitionStalled|BreakerOpen)", alertstate="firing"}
+            unless on (job, consumer) millrace:paused
+            unless on (job) millrace:outage == 2
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: An event has waited for consumer {{ $labels.consumer }} for {{ humanizeDuration $value }}.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracelongwait
 
       - alert: MillraceConsumerLagGrowing
         expr: |

@@ -55,6 +55,7 @@ millrace_outbox_takeovers_without_progress{job="relay",instance="a"} 1x600
 millrace_outbox_topic_held_seconds{job="relay",instance="a",topic="orders",reason="paused"} 0+15x600
 millrace_consumer_lag{job="relay",instance="a",consumer="mails",topic="orders",partition="0"} 2000-1x600
 millrace_consumer_oldest_unfinished_seconds{job="relay",instance="a",consumer="mails",topic="orders",partition="0"} 20x600
+millrace_consumer_longest_wait_seconds{job="relay",instance="a",consumer="mails",topic="orders",place="inbox"} 60x600
 millrace_consumer_lost_records_total{job="relay",instance="a",consumer="mails",topic="orders",partition="0"} 0x600
 millrace_consumer_ended_total{job="relay",instance="a",consumer="mails",state="parked",error_class="transient"} 0+3x600
 millrace_consumer_ended_total{job="relay",instance="a",consumer="mails",state="dead",error_class="transient"} 0x600
@@ -329,6 +330,10 @@ func TestEachAlertRingsForItsTroubleAndForNothingElse(t *testing.T) {
 		{"MillraceEventCrashesConsumer", 10, []string{of("consumer_crashing_event_timestamp_seconds", "_x40 600x300", `,consumer="mails",event_id="e-1"`)}},
 		{"MillraceDeadLettersGrowing", 10, []string{of("consumer_ended_total", "0x39 1x300", `,consumer="mails",state="dead",error_class="transient"`)}},
 		{"MillraceDeadLettersGrowing", 10, []string{of("consumer_ended_total", "_x39 1x300", `,consumer="mails",state="dead",error_class="panic"`)}},
+		{"MillraceLongWait", 15, []string{of("consumer_longest_wait_seconds", "20x39 700x300", group, `,place="inbox"`)}},
+		{"MillraceConsumerOld", 15, []string{
+			of("consumer_gate_waiting", "16x340", mails), of("consumer_oldest_unfinished_seconds", "400x39 3700x300", partition),
+		}},
 		{"MillraceParkedOld", 15, []string{of("inbox_oldest_seconds", "0x39 3700x300", `,consumer="mails",state="parked"`)}},
 		{"MillraceParkedOld", 15, []string{of("inbox_oldest_seconds", "0x39 3700x300", `,consumer="mails",state="blocked"`)}},
 		{"MillracePayloadMismatch", 10, []string{of("consumer_payload_mismatches_total", "0x39 1x300", `,consumer="mails"`)}},

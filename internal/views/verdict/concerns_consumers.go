@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/views/progress"
 )
 
 const (
@@ -207,22 +208,28 @@ func (v *Inflow) deadLetters() []Concern {
 	return []Concern{c}
 }
 
-// retrying returns the concern of consumers that park more events than they handle. Their dead letters are yet to come.
+// retrying returns the concern of consumers that park more events than they handle, or whose parked events have waited long.
 func (v *Inflow) retrying() []Concern {
 	parking := v.where(func(c Consumer) bool {
-		return c.Parked >= manyFailures && c.Parked > c.Handled && c.Pause == nil && c.State != "away"
+		return c.wait.Late() && !c.forgotten || c.Parked >= manyFailures && c.Parked > c.Handled && c.Pause == nil && c.State != "away"
 	})
 	if parking == nil {
 		return nil
 	}
 	var parked backlog
+	var overdue time.Duration
 	for _, c := range parking {
-		parked.events += c.Parked + c.Blocked
+		parked.events, parked.oldest, overdue = parked.events+c.Parked+c.Blocked, max(parked.oldest, c.wait.Oldest), max(overdue, c.wait.Overdue)
 	}
 	c := Concern{Tone: "warn", Title: who(parking, "has", "have") + " parked " + prose.Count(parked.events, "event"), Link: link("failures", "state", "parked"),
-		Command: "inbox stats", Detail: "They have failed, and wait for another attempt.", Outlook: "When an attempt succeeds. After the last attempt, an event becomes a dead letter."}
+		Command: "dlq groups --state parked", Detail: "They wait for another attempt, or behind a failed event of their key.",
+		Outlook: "When an attempt succeeds. After the last attempt, an event becomes a dead letter."}
 	if slices.ContainsFunc(parking, Consumer.Capped) {
 		c.Title += " or more"
+	}
+	c.Title += ", for up to " + prose.Span(max(parked.oldest, time.Second))
+	if overdue > progress.TooLate {
+		c.Detail = "An attempt has been due for " + prose.Span(overdue) + ". Check that the consumer runs, and look for a slow handler, a rate limit or an open circuit breaker."
 	}
 	return []Concern{c}
 }

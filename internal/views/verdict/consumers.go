@@ -27,23 +27,44 @@ type Consumer struct {
 	elsewhere        bool  // it is away from this topic, and reads others
 	failed           int64 // in the last minute
 	pace             pace
+	wait             progress.Wait
 	unreadSince      float64 // when the log got its first unread event, in Unix seconds; 0 on Kafka
 }
 
 // hasRows is false for a consumer that has only declared itself.
 func (c Consumer) hasRows() bool { return c.LastActive != nil }
 
-// Capped reports whether consumers.sql stopped counting the waiting events.
-func (c Consumer) Capped() bool { return c.Parked+c.Blocked >= 10_000 }
+// Capped reports whether more events may wait than were counted.
+func (c Consumer) Capped() bool { return c.Parked+c.Blocked >= progress.MaxWaiting }
+
+// LongestWait returns the age of the consumer's oldest event that is unread, parked or blocked.
+func (c Consumer) LongestWait() time.Duration { return max(c.Oldest, c.wait.Oldest) }
+
+// urgency ranks the consumers for a person: the higher, the sooner.
+func (c Consumer) urgency() int {
+	switch {
+	case c.forgotten:
+		return 0
+	case c.State == "lost events", c.State == "away", c.stuck, c.failing():
+		return 5
+	case c.LongestWait() > tooOld:
+		return 4
+	case c.Dead > 0:
+		return 3
+	case c.Parked+c.Blocked > 0, c.Pause != nil:
+		return 2
+	}
+	return 1
+}
 
 // Inflow is the state of the way from the broker to the handlers.
 type Inflow struct {
-	Flow               Flow
-	Consumers          []Consumer
-	Dead, Lag, Waiting int64
-	OldestDead         time.Time
-	LagKnown           bool // the broker has answered
-	MoreGroups         bool // Dead counts the largest groups only
+	Flow       Flow
+	Consumers  []Consumer
+	Dead, Lag  int64
+	OldestDead time.Time
+	LagKnown   bool // the broker has answered
+	MoreGroups bool // Dead counts the largest groups only
 
 	// The rest is still useful after these errors.
 	KafkaError, GroupsError error
@@ -71,7 +92,14 @@ func NewInflow(f Flow, groups []inbox.Group, k Kafka) Inflow {
 			one.compareCursor(&f)
 		case k.answered:
 			one.compare(k.groups, k.members, one.working)
-			one.deadMember = one.waitsForMember(&f, k.members)
+			one.deadMember, one.Oldest = one.waitsForMember(&f, k.members), k.ages[[2]string{one.Name, one.Topic}]
+		}
+		switch {
+		case one.State != "up to date" && one.State != "unknown":
+		case one.Dead > 0:
+			one.State = "dead letters"
+		case one.Parked+one.Blocked > 0:
+			one.State = "retrying"
 		}
 		if n := slices.IndexFunc(v.Flow.PausedConsumers, func(p inbox.Pause) bool { return p.Consumer == one.Name }); n >= 0 {
 			one.Pause, one.stuck, one.deadMember = &v.Flow.PausedConsumers[n], false, false
@@ -79,10 +107,12 @@ func NewInflow(f Flow, groups []inbox.Group, k Kafka) Inflow {
 				one.State = "paused"
 			}
 		}
-		v.Lag, v.Waiting = v.Lag+one.Lag, v.Waiting+one.Parked+one.Blocked
+		v.Lag += one.Lag
 		v.Consumers = append(v.Consumers, one)
 	}
-	slices.SortStableFunc(v.Consumers, func(a, b Consumer) int { return cmp.Compare(b.Lag, a.Lag) })
+	slices.SortStableFunc(v.Consumers, func(a, b Consumer) int {
+		return cmp.Or(cmp.Compare(b.urgency(), a.urgency()), cmp.Compare(b.LongestWait(), a.LongestWait()), cmp.Compare(b.Lag, a.Lag))
+	})
 	return v
 }
 

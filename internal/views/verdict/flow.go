@@ -23,7 +23,7 @@ const (
 	// standstill is how long a consumer may do nothing before the verdict asks for a person.
 	standstill = time.Minute
 	// tooOld is the age at which a waiting event needs a person at any pace. The alert rules use the same.
-	tooOld = 5 * time.Minute
+	tooOld = progress.TooOld
 	// maxPending is where inspection.WaitingSQL stops counting.
 	maxPending = 100_000
 )
@@ -95,7 +95,7 @@ func (f *Flow) readConsumers(ctx context.Context, r *reading.Reader) {
 	}, r.Now, present.Seconds())
 	failing := reading.Rows(ctx, r, r.File("failing"), func(c *Consumer) []any { return []any{&c.Name, &c.Topic, &c.failed} }, r.Now)
 	f.Consumers = reading.Rows(ctx, r, r.File("consumers"), func(c *Consumer) []any {
-		return []any{&c.Name, &c.Topic, &c.LastActive, &c.Parked, &c.Blocked, &c.forgotten}
+		return []any{&c.Name, &c.Topic, &c.LastActive, &c.forgotten}
 	})
 	f.signs = reading.Rows(ctx, r, progress.SignsSQL, (*progress.Signs).Fields)
 	type reason struct {
@@ -121,6 +121,23 @@ func (f *Flow) readConsumers(ctx context.Context, r *reading.Reader) {
 		c.Handled, c.Estimated, c.working = h.Events, h.Estimated, h.Events > 0 || h.Skipping
 		f.Handled, f.HandledEstimated = f.Handled+h.Events, f.HandledEstimated || h.Estimated
 	}
+}
+
+// addWaits gives the consumers their parked and blocked events.
+func (f *Flow) addWaits(waits []progress.Wait) {
+	for _, w := range waits {
+		if n := slices.IndexFunc(f.Consumers, func(c Consumer) bool { return c.Name == w.Consumer && c.Topic == w.Topic }); n >= 0 {
+			f.Consumers[n].Parked, f.Consumers[n].Blocked, f.Consumers[n].wait = w.Parked, w.Blocked, w
+		}
+	}
+}
+
+// Waiting returns the number of events that consumers have parked or blocked.
+func (f Flow) Waiting() (events int64) {
+	for _, c := range f.Consumers {
+		events += c.Parked + c.Blocked
+	}
+	return events
 }
 
 // LastRun returns the newest of the listed reconciliations that is done, or nil.

@@ -20,6 +20,7 @@ type Kafka struct {
 	answered bool
 	groups   []progress.Group
 	members  progress.Members
+	ages     progress.Ages
 	arriving map[string]float64 // records a second, by topic
 }
 
@@ -42,6 +43,12 @@ func ReadKafka(ctx context.Context, client *kgo.Client, consumers []Consumer) (k
 	}
 	k.answered = err == nil
 	return k, err
+}
+
+// ReadAges adds the ages of the groups' first unread records. It opens connections for each group that has a lag.
+func (k *Kafka) ReadAges(ctx context.Context, client *kgo.Client) (err error) {
+	k.ages, err = progress.ReadAges(ctx, client, k.groups)
+	return err
 }
 
 // arriving measures the present pace of the topics that have a lag. It includes producers that use another database.

@@ -59,6 +59,11 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 	if err = reading.Run(ctx, s.db, s.schema, files, func(r *reading.Reader) { f.read(ctx, r) }); err != nil {
 		return f, err
 	}
+	waits, err := progress.Waits(ctx, s.db, s.schema)
+	if err != nil {
+		return f, err
+	}
+	f.addWaits(waits)
 	var errs [10]error
 	f.Relays, errs[0] = s.operator.Relays(ctx)
 	f.Held, errs[1] = s.operator.Held(ctx)

@@ -17,8 +17,30 @@ import (
 )
 
 func newDLQ(a *app) *cobra.Command {
-	return command.Group("dlq", "Inspect, replay, correct or discard dead letters",
-		newDLQGroups(a), newDLQList(a), newDLQShow(a), newDLQReplay(a), newDLQCorrect(a), newDLQDiscard(a), newDLQAssign(a), newDLQExport(a))
+	return command.Group("dlq", "Inspect and repair dead letters and waiting events",
+		newDLQGroups(a), newDLQList(a), newDLQShow(a), newDLQReplay(a), newDLQRetry(a), newDLQCorrect(a), newDLQDiscard(a),
+		newDLQAssign(a), newDLQExport(a))
+}
+
+func newDLQRetry(a *app) *cobra.Command {
+	return newDLQChange(a, &cobra.Command{
+		Use:   "retry [EVENT_ID...] --reason REASON",
+		Short: "Try parked events now",
+		Long: `Makes parked events due, so that their consumer tries them now. Blocked events follow the parked event of their key.
+The try is an ordinary round: it keeps the idempotency key, and waits for a pause, a rate limit or a circuit breaker.
+For dead letters, use "dlq replay".
+
+Name the events, or select them with filters. With filters, count them with --dry-run, then add --confirm N, or use
+--yes.` + stdinHelp + `
+
+Exit codes: 4 only some named events changed, 5 no such event, 6 the event is not parked, or the count differs.`,
+	}, inbox.StateParked, "made due", func(ctx context.Context, d deadLetters, op inbox.Operation, by inbox.By) ([]inbox.Change, error) {
+		changes, err := d.store.Retry(ctx, op, by)
+		if slices.ContainsFunc(changes, func(c inbox.Change) bool { return c.State == inbox.StateDead }) {
+			a.Say("For dead letters, use: millrace dlq replay")
+		}
+		return changes, err
+	})
 }
 
 // deadLetters holds the database and the settings that the dlq commands use.
@@ -90,7 +112,7 @@ var (
 		inbox.ClassTransient, inbox.ClassPermanent, inbox.ClassUndecodable, inbox.ClassPanic, inbox.ClassTimeout, inbox.ClassCrash, inbox.ClassRetryAfter,
 		inbox.ClassInfrastructure,
 	}
-	states = []string{"dead", "parked", "blocked"}
+	states = []string{"dead", "parked", "blocked", "waiting"}
 )
 
 // deadLetterFlags pick dead letters.
@@ -118,7 +140,7 @@ func (f *deadLetterFlags) define(cmd *cobra.Command) {
 
 // defineState adds --state, for commands that also show events other than dead letters.
 func (f *deadLetterFlags) defineState(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.filter.State, "state", "dead", "dead, parked (to be attempted again) or blocked (behind a parked one)")
+	cmd.Flags().StringVar(&f.filter.State, "state", "dead", "dead, parked (to be attempted again), blocked (behind a parked one) or waiting (both)")
 }
 
 // picked reports whether a flag narrows the selection. --consumer counts only if no events are named.

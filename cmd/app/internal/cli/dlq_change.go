@@ -50,7 +50,7 @@ func newDLQDiscard(a *app) *cobra.Command {
 		Short: "Discard events permanently, and unblock their keys",
 		Long: `Discards events permanently. They never take effect, and later deliveries count as duplicates. The inbox keeps their
 content. Events that were blocked by them continue.` + deadLetterChangeHelp,
-	}, "discarded", func(ctx context.Context, d deadLetters, op inbox.Operation, by inbox.By) ([]inbox.Change, error) {
+	}, "", "discarded", func(ctx context.Context, d deadLetters, op inbox.Operation, by inbox.By) ([]inbox.Change, error) {
 		return d.store.Discard(ctx, op, by)
 	})
 }
@@ -64,14 +64,14 @@ func newDLQAssign(a *app) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&owner, "owner", "", "person or team that repairs the events (required)")
 	ownerRequired(cmd)
-	return newDLQChange(a, cmd, "assigned", func(ctx context.Context, d deadLetters, op inbox.Operation, by inbox.By) ([]inbox.Change, error) {
+	return newDLQChange(a, cmd, "", "assigned", func(ctx context.Context, d deadLetters, op inbox.Operation, by inbox.By) ([]inbox.Change, error) {
 		return d.store.Assign(ctx, owner, op, by)
 	})
 }
 
-// newDLQChange completes a command that changes events, selected by id or by filter.
+// newDLQChange completes a command that changes events, selected by id or by filter. Without a state, it gets --state.
 func newDLQChange(
-	a *app, cmd *cobra.Command, done string,
+	a *app, cmd *cobra.Command, state, done string,
 	change func(ctx context.Context, d deadLetters, op inbox.Operation, by inbox.By) ([]inbox.Change, error),
 ) *cobra.Command {
 	flags := changeFlags{}
@@ -108,7 +108,9 @@ func newDLQChange(
 		return errors.Join(err, a.Document(report, report.show, counts.show))
 	})
 	flags.define(cmd)
-	flags.defineState(cmd)
+	if flags.filter.State = state; state == "" {
+		flags.defineState(cmd)
+	}
 	storeFlags(cmd)
 	return cmd
 }

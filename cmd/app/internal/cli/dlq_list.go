@@ -21,25 +21,26 @@ import (
 
 // deadLetterReport is a dead letter without its content.
 type deadLetterReport struct {
-	Consumer     string    `json:"consumer"`
-	EventID      string    `json:"event_id"`
-	State        string    `json:"state"`
-	Topic        string    `json:"topic"`
-	Partition    *int32    `json:"partition"`
-	Offset       *int64    `json:"offset"`
-	PayloadBytes int64     `json:"payload_bytes"`
-	Attempts     int       `json:"attempts"`
-	Deaths       int       `json:"deaths"`
-	Replays      int       `json:"replays"`
-	ErrorClass   string    `json:"error_class"`
-	FirstError   string    `json:"first_error"`
-	LastError    string    `json:"last_error"`
-	CreatedAt    time.Time `json:"created_at"`
-	UpdatedAt    time.Time `json:"updated_at"`
-	Fingerprint  string    `json:"fingerprint"`
-	Owner        string    `json:"owner"`
-	CorrectedBy  string    `json:"corrected_by"`
-	ReplayID     string    `json:"replay_id"`
+	Consumer     string     `json:"consumer"`
+	EventID      string     `json:"event_id"`
+	State        string     `json:"state"`
+	Topic        string     `json:"topic"`
+	Partition    *int32     `json:"partition"`
+	Offset       *int64     `json:"offset"`
+	PayloadBytes int64      `json:"payload_bytes"`
+	Attempts     int        `json:"attempts"`
+	Deaths       int        `json:"deaths"`
+	Replays      int        `json:"replays"`
+	ErrorClass   string     `json:"error_class"`
+	FirstError   string     `json:"first_error"`
+	LastError    string     `json:"last_error"`
+	CreatedAt    time.Time  `json:"created_at"`
+	UpdatedAt    time.Time  `json:"updated_at"`
+	Fingerprint  string     `json:"fingerprint"`
+	Owner        string     `json:"owner"`
+	CorrectedBy  string     `json:"corrected_by"`
+	ReplayID     string     `json:"replay_id"`
+	DueAt        *time.Time `json:"due_at"` // the next attempt of a parked event
 }
 
 func newDeadLetterReport(d inbox.DeadLetter) deadLetterReport {
@@ -48,7 +49,7 @@ func newDeadLetterReport(d inbox.DeadLetter) deadLetterReport {
 		PayloadBytes: d.PayloadBytes, Attempts: d.Attempts, Deaths: d.Deaths, Replays: d.Replays,
 		ErrorClass: d.ErrorClass, FirstError: d.FirstError, LastError: d.LastError,
 		CreatedAt: d.CreatedAt.UTC(), UpdatedAt: d.UpdatedAt.UTC(),
-		Fingerprint: d.Fingerprint, Owner: d.Owner, CorrectedBy: d.CorrectedBy, ReplayID: d.ReplayID,
+		Fingerprint: d.Fingerprint, Owner: d.Owner, CorrectedBy: d.CorrectedBy, ReplayID: d.ReplayID, DueAt: utc(d.DueAt),
 	}
 }
 
@@ -118,9 +119,18 @@ func (d deadLetters) list(ctx context.Context, filter inbox.Filter) (dlqListRepo
 }
 
 func (r dlqListReport) show(t table.Writer) {
-	t.AppendHeader(table.Row{"consumer", "event_id", "topic", "class", "attempts", "owner", "since", "last error"})
+	t.AppendHeader(table.Row{"consumer", "event_id", "topic", "class", "attempts", "owner", "since", "next attempt", "last error"})
 	for _, d := range r.DeadLetters {
-		t.AppendRow(table.Row{d.Consumer, d.EventID, d.Topic, d.ErrorClass, d.Attempts, d.Owner, d.UpdatedAt.Format(time.RFC3339), command.Brief(d.LastError)})
+		var next string
+		if d.DueAt != nil {
+			next = d.DueAt.Format(time.RFC3339)
+		} else if d.State == inbox.StateBlocked {
+			next = d.State
+		}
+		t.AppendRow(table.Row{d.Consumer, d.EventID, d.Topic, d.ErrorClass, d.Attempts, d.Owner, d.UpdatedAt.Format(time.RFC3339), next, command.Brief(d.LastError)})
+	}
+	if len(r.DeadLetters) > 0 {
+		t.SuppressEmptyColumns()
 	}
 	more := ""
 	if r.More {
@@ -142,7 +152,7 @@ type waitingReplay struct {
 type waitingReplays []waitingReplay
 
 func (d deadLetters) waitingReplays(ctx context.Context, f inbox.Filter) (waitingReplays, error) {
-	if f.State == "parked" || f.State == "blocked" {
+	if f.State != inbox.StateDead {
 		return nil, nil // the list itself has them
 	}
 	waiting, err := postgres.Collect(ctx, d.db, func(w *waitingReplay) []any { return []any{&w.Consumer, &w.EventID, &w.State, &w.Since} },
@@ -180,7 +190,8 @@ func newDLQGroups(a *app) *cobra.Command {
 		Use:   "groups",
 		Short: "Group dead letters by consumer, topic and error",
 		Long: `Groups dead letters by consumer, topic and fingerprint, largest group first. A fingerprint stands for the error class
-and the error text without its data. Pass it as --group to "dlq list" or "dlq replay".
+and the error text without its data. Pass it as --group to "dlq list" or "dlq replay". With --state parked, it groups
+the events that wait for another attempt.
 
 A group can hold several errors, such as HTTP 503 and HTTP 402. Each has a line with its count, and "…" for ids and other
 data. Select one with --error and a part of its text.`,
@@ -217,6 +228,7 @@ data. Select one with --error and a part of its text.`,
 		}),
 	}
 	flags.define(cmd)
+	flags.defineState(cmd)
 	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of groups")
 	storeFlags(cmd)
 	return cmd
@@ -251,7 +263,6 @@ func (r dlqGroupsReport) show(t table.Writer) {
 type dlqShowReport struct {
 	deadLetterReport
 	RecordTime *time.Time        `json:"record_time"`
-	DueAt      *time.Time        `json:"due_at"`
 	Key        any               `json:"key"`
 	Headers    map[string]string `json:"headers"`
 	Stack      string            `json:"stack"`
@@ -289,7 +300,7 @@ func newDLQShow(a *app) *cobra.Command {
 
 func newDLQShowReport(d inbox.DeadLetter) dlqShowReport {
 	r := dlqShowReport{
-		deadLetterReport: newDeadLetterReport(d), RecordTime: utc(d.RecordTime), DueAt: utc(d.DueAt), Key: command.TextOrBase64(d.Key),
+		deadLetterReport: newDeadLetterReport(d), RecordTime: utc(d.RecordTime), Key: command.TextOrBase64(d.Key),
 		Headers: d.Headers, Stack: d.Stack, Skip: d.Skip,
 	}
 	if d.Headers[event.ErasedKey] != "" {

@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"database/sql"
+	"slices"
 	"strings"
 	"testing"
 
@@ -95,4 +96,31 @@ func TestAParkedEventShowsItsNextAttemptAndItsCalls(t *testing.T) {
 		insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state) values ('billing', 'e-1', 'charge', 'the-key', 'begun')`)
 	shown := operate(t, testkit.As(t, dsn, migrations.Operator))(0, "dlq", "show", "e-1").stdout
 	require.Regexp(t, `(?s)next attempt[^\n]*2040-01-01.*call charge[^\n]*begun at [^\n]*idempotency key the-key`, shown)
+}
+
+func TestWaitingEventsAreMeasuredGroupedAndRetried(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	buryTwoKinds(t, db, 10)
+	testkit.Exec(t, db, `select millrace.require_broker('postgres');
+		insert into millrace.inbox_cursor (consumer, topic) values ('billing', 'orders');
+		update millrace.inbox set state = 'parked', due_at = '2040-01-01Z', deaths = 0, record_time = now() - interval '1 hour' where event_id <> 'e-1'`)
+	var report struct {
+		Groups, Consumers []struct {
+			Lag           int
+			LongestWaitMS int `json:"longest_wait_ms"`
+		}
+	}
+	do(0, "lag", "--json").document(t, &report)
+	do(0, "top", "--once", "--json").document(t, &report)
+	for _, consumer := range slices.Concat(report.Groups[:1], report.Consumers[:1]) {
+		require.Zero(t, consumer.Lag)
+		require.InDelta(t, 3_600_000, consumer.LongestWaitMS, 600_000)
+	}
+	require.Regexp(t, `billing\W+orders\W+9\W+0\W+1h`, do(0, "lag").stdout)
+	require.Contains(t, do(0, "dlq", "groups", "--state", "parked").stdout, "5 × order …: HTTP 503")
+	do(6, "dlq", "retry", "e-1", "--reason", "r")
+	do(0, "dlq", "retry", "--error", "402", "--reason", "r", "--confirm", "4")
+	require.Equal(t, 4, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where due_at <= now()"))
 }

@@ -38,7 +38,7 @@ func bury(t *testing.T, db *sql.DB, consumer, id string) {
 }
 
 var deadLetterFields = []string{
-	"attempts", "consumer", "corrected_by", "created_at", "deaths", "error_class", "event_id", "fingerprint", "first_error", "last_error",
+	"due_at", "attempts", "consumer", "corrected_by", "created_at", "deaths", "error_class", "event_id", "fingerprint", "first_error", "last_error",
 	"offset", "owner", "partition", "payload_bytes", "replay_id", "replays", "state", "topic", "updated_at",
 }
 
@@ -140,7 +140,7 @@ func TestDeadLetterCommands(t *testing.T) {
 	require.Equal(t, 1, page.Count)
 
 	show := dlq(0, "show", "e-1", "--json")
-	require.ElementsMatch(t, append([]string{"record_time", "due_at", "key", "headers", "headers.event_id", "stack", "payload", "payload.n"},
+	require.ElementsMatch(t, append([]string{"record_time", "key", "headers", "headers.event_id", "stack", "payload", "payload.n"},
 		deadLetterFields...), show.names(t))
 	require.Contains(t, dlq(2, "show", "e-2").stderr, "--consumer billing, or shipping")
 	dlq(0, "show", "e-2", "--consumer", "shipping")

@@ -27,6 +27,7 @@ type lagFlags struct {
 
 type lagReport struct {
 	Groups []groupLag     `json:"groups"`
+	Inbox  []inboxLag     `json:"inbox,omitempty"`
 	Peers  []peers.Status `json:"peers,omitempty"`
 }
 
@@ -36,6 +37,9 @@ type groupLag struct {
 	Lag        int64          `json:"lag"`
 	BehindLog  bool           `json:"behind_log"` // true if any partition is behind the log
 	Partitions []partitionLag `json:"partitions"`
+
+	// LongestWaitMS is the age of the oldest event that is unread, parked or blocked. It is absent if the inbox was not read.
+	LongestWaitMS *int64 `json:"longest_wait_ms,omitempty"`
 
 	// If the group is a peer's consumer, these say what it has committed but not finished.
 	Peer    string `json:"peer,omitempty"`
@@ -68,7 +72,8 @@ record comes from its timestamp and this machine's clock. A topic appears once t
 "Behind the log" means that Kafka deleted records before the group read them. They do not count as lag. Recover them
 with "reconcile refill".
 
-With a database, it warns of offsets that are ahead of that database, or that a consumer of another one has committed.
+Parked and blocked events are no part of the lag. With a database, a second table shows them with their age.
+It also warns of offsets that are ahead of that database, or that a consumer of another one has committed.
 With the setting peers, it names the peer of each group, and counts the group's dead and waiting events there.
 
 If PostgreSQL is the broker, it shows each consumer's lag for each topic, and the process that reads it.
@@ -128,23 +133,18 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 	if err != nil {
 		return err
 	}
-	report := lagReport{Groups: []groupLag{}}
+	report, own := lagReport{Groups: []groupLag{}}, slices.Clone(f.groups)
 	for _, in := range inboxes {
 		report.Peers = append(report.Peers, in.Status)
 		// A peer's group commits for another database by right, even if it is named.
-		f.groups = slices.DeleteFunc(f.groups, func(group string) bool {
+		own = slices.DeleteFunc(own, func(group string) bool {
 			return slices.ContainsFunc(in.Consumers, func(c peers.Consumer) bool { return c.Name == group })
 		})
 	}
 	a.WarnOfPeers(report.Peers)
-	if c.DatabaseURL != "" && broker.Signed(groups) {
-		if err := a.warnOfOffsets(ctx, c, groups, f); err != nil { // the lag itself needs no database
-			a.Say("The offsets were not compared with the database: %s", err)
-		}
-	}
 	for _, g := range groups {
 		reading, cancel := context.WithTimeout(ctx, f.timeout)
-		times, err := broker.FirstTimes(reading, brokers, g.Partitions)
+		times, err := progress.FirstTimes(reading, client, g.Partitions)
 		cancel()
 		switch {
 		case err != nil:
@@ -156,7 +156,12 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 		group.findPeer(inboxes)
 		report.Groups = append(report.Groups, group)
 	}
-	return a.Document(report, report.show, report.showPeers)
+	if c.DatabaseURL != "" {
+		if err := a.addDatabase(ctx, c, &report, groups, own, f); err != nil { // the lag itself needs no database
+			a.Say("The offsets were not compared with the database, or its waiting events were not counted: %s", err)
+		}
+	}
+	return a.Document(report, report.show, report.showInbox, report.showPeers)
 }
 
 // signedSince is the first format whose consumers sign their commits.
@@ -200,7 +205,8 @@ func (g *groupLag) findPeer(inboxes []peers.Inbox) {
 	}
 }
 
-func (a *app) warnOfOffsets(ctx context.Context, c config.Config, groups []progress.Group, f lagFlags) error {
+// addDatabase adds the events that wait in the inbox, and warns of offsets that disagree with it. own names the groups that must agree.
+func (a *app) addDatabase(ctx context.Context, c config.Config, report *lagReport, groups []progress.Group, own []string, f lagFlags) error {
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	db, err := command.OpenDatabase(ctx, c)
@@ -208,14 +214,17 @@ func (a *app) warnOfOffsets(ctx context.Context, c config.Config, groups []progr
 		return err
 	}
 	defer db.Close()
-	found, err := broker.Disagreements(ctx, db, c.Schema, groups, f.groups)
+	var found []string
+	if broker.Signed(groups) {
+		found, err = broker.Disagreements(ctx, db, c.Schema, groups, own)
+	}
 	for _, warning := range found {
 		a.Say("Warning: %s.", warning)
 	}
-	return err
+	return cmp.Or(err, report.addInbox(ctx, db, c.Schema, f))
 }
 
-func (a *app) newGroupLag(g progress.Group, times map[broker.TopicPartition]time.Time) groupLag {
+func (a *app) newGroupLag(g progress.Group, times map[progress.TopicPartition]time.Time) groupLag {
 	group := groupLag{Group: g.Group, State: g.State, Partitions: []partitionLag{}}
 	for _, p := range g.Partitions {
 		l := partitionLag{Topic: p.Topic, Partition: p.Partition, Start: p.Start, End: p.End, Lag: p.Lag(), BehindLog: p.BehindLog()}
@@ -225,7 +234,7 @@ func (a *app) newGroupLag(g progress.Group, times map[broker.TopicPartition]time
 		if l.BehindLog {
 			l.LostFrom, l.LostTo = &p.Committed, &p.Start
 		}
-		if at, ok := times[broker.TopicPartition{Topic: p.Topic, Partition: p.Partition}]; ok {
+		if at, ok := times[progress.TopicPartition{Topic: p.Topic, Partition: p.Partition}]; ok {
 			milliseconds := max(0, time.Since(at).Milliseconds())
 			l.OldestUnfinishedMS = &milliseconds
 		} else if l.Lag > 0 {
@@ -300,14 +309,17 @@ func (a *app) lagOfCursors(ctx context.Context, c config.Config, f lagFlags) err
 	var names, topics []string
 	for _, cursor := range cursors {
 		names, topics = append(names, cursor.Name), append(topics, cursor.Topic)
-		if (f.groups == nil || slices.Contains(f.groups, cursor.Name)) && (f.topics == nil || slices.Contains(f.topics, cursor.Topic)) {
+		if f.selects(cursor.Name, cursor.Topic) {
 			report.addCursor(cursor)
 		}
 	}
 	if err := errors.Join(findAll("consumer", f.groups, names), findAll("a consumer of topic", f.topics, topics)); err != nil {
 		return err
 	}
-	return a.Document(report, report.showCursors)
+	if err := report.addInbox(ctx, db, c.Schema, f); err != nil { // the lag itself needs fewer rights
+		a.Say("The waiting events were not counted: %s", err)
+	}
+	return a.Document(report, report.showCursors, report.showInbox)
 }
 
 // findAll returns ErrNotFound for the first wanted name that is not known.

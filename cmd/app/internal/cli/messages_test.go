@@ -167,7 +167,7 @@ func TestAWrongCommandLineNamesTheNearestRightOne(t *testing.T) {
 		"event search order-000501": "\n  millrace event search --aggregate order-000501\n",
 		"dlq list e-1":              "\n  millrace dlq show e-1\n",
 		"dlq lsit":                  "\n  millrace dlq list\n",
-		"dlq retry e-1":             "\n  millrace dlq replay\n",
+		"dlq redrive e-1":           "\n  millrace dlq replay\n",
 		"replay":                    "\n  millrace dlq replay\n",
 		"dlq show":                  "millrace dlq show EVENT_ID",
 		"lag --brokers x":           `Did you mean "--kafka-brokers"?`,

@@ -222,7 +222,7 @@ func exitCode(err error) int {
 		return codePartly
 	case is(ErrNotFound, inbox.ErrNotFound, inbox.ErrNotPaused, outbox.ErrNotFound, outbox.ErrNotPaused, progress.ErrNoGroup, migrations.ErrNoRole, retention.ErrNoConsumer, retention.ErrNoTopic, ledger.ErrNotFound):
 		return codeNotFound
-	case is(ErrConflict, inbox.ErrNotDead, inbox.ErrNotOpen, inbox.ErrCalling, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inbox.ErrNotStopped,
+	case is(ErrConflict, inbox.ErrNotDead, inbox.ErrNotOpen, inbox.ErrNotParked, inbox.ErrCalling, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inbox.ErrNotStopped,
 		inbox.ErrPaused, job.ErrHalted, inbox.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,
 		outbox.ErrCarrier, carrier.ErrObstacles, carrier.ErrBrokerStays,
 		outbox.ErrNotParked, outbox.ErrWrongState, outbox.ErrUnexpectedCount, outbox.ErrPaused, outbox.ErrConfirmed, migrations.ErrUnboundRole,

@@ -46,3 +46,22 @@ func TestAnInvalidIndexIsAWarning(t *testing.T) {
 	require.Error(t, err)
 	require.Regexp(t, "^warning: .* DROP INDEX CONCURRENTLY millrace.shard_ccnew$", checkAsRelay(t, dsn, "schema.indexes"))
 }
+
+func TestALongWaitIsAWarningWhereverItIs(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, due_at, created_at)
+		values ('mail', 'a', 'parked', 'orders', '', '{}', now() + interval '1 h', now() - interval '2 min')`)
+	require.Contains(t, checkAsRelay(t, dsn, "consumer.waiting"), "ok: the longest wait is 2m")
+	testkit.Exec(t, db, "update millrace.inbox set due_at = created_at")
+	require.Regexp(t, "^warning: consumer mail has 1 parked.* retries are 2m", checkAsRelay(t, dsn, "consumer.waiting"))
+
+	testkit.Exec(t, db, `insert into millrace.inbox_pause (consumer, actor, reason) values ('mail', 'ann', 'why');
+		select millrace.require_broker('postgres');
+		insert into millrace.outbox_log (topic, first, events, bytes, event_ids, at) values ('orders', 0, 1, 0, '{a}', now() - interval '1 h');
+		insert into millrace.inbox_cursor (consumer, topic) values ('billing', 'orders')`)
+	checks, err := doctor.Examine(t.Context(), doctor.Services{DB: db, Alone: true}, doctor.Config{Timeout: time.Minute})
+	require.NoError(t, err)
+	found := checks[slices.IndexFunc(checks, func(c doctor.Check) bool { return c.Name == "consumer.waiting" })]
+	require.Contains(t, found.Detail, "consumer billing has an unread event of topic orders that is 1h")
+}

@@ -92,7 +92,7 @@ func (g *groups) read(ctx context.Context, consumers []consumer) error {
 
 // oldest returns the age of the group's oldest uncommitted record, or nil if no record could be read in time.
 func (g *groups) oldest(ctx context.Context, group progress.Group) (milliseconds *int64, err error) {
-	times, err := broker.FirstTimes(ctx, g.connection, group.Partitions)
+	times, err := progress.FirstTimes(ctx, g.client, group.Partitions)
 	for _, at := range times {
 		if age := max(0, time.Since(at).Milliseconds()); milliseconds == nil || age > *milliseconds {
 			milliseconds = &age

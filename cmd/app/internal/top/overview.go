@@ -42,6 +42,7 @@ type consumer struct {
 	HandledPerSecond *float64 `json:"handled_per_second"`
 	Lag              *float64 `json:"lag"`
 	OldestMS         *int64   `json:"oldest_unfinished_ms"`
+	LongestWaitMS    *int64   `json:"longest_wait_ms"` // like OldestMS, but it includes parked and blocked events
 	Parked           *float64 `json:"parked"`
 	Blocked          *float64 `json:"blocked"`
 	Dead             *float64 `json:"dead"`
@@ -83,14 +84,22 @@ func (o overview) sum(figure func(consumer) *float64) (total *float64) {
 	return total
 }
 
+// longer returns the greater of two ages. Nil is an unknown age.
+func longer(a, b *int64) *int64 {
+	if a == nil || b != nil && *b > *a {
+		return b
+	}
+	return a
+}
+
 // missed reports whether events wait for a consumer that is not running. A replayed event waits as a parked one, without lag.
 func (c consumer) missed() bool { return c.Stopped && (positive(c.Lag) || positive(c.Parked)) }
 
 func (c consumer) urgency() int {
 	switch {
-	case c.BehindLog, c.missed(), old(c.OldestMS):
+	case c.BehindLog, c.missed(), old(c.LongestWaitMS):
 		return 2
-	case positive(c.Dead):
+	case positive(c.Dead), positive(c.Parked):
 		return 1
 	}
 	return 0

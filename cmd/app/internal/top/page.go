@@ -82,7 +82,7 @@ func (o overview) lines(p page) (lines []string) {
 	}
 	for _, c := range o.Consumers[:consumers] {
 		add(plain, consumerRow, p.fit(printable(c.Name), names),
-			rate(c.HandledPerSecond), number(c.Lag), age(c.OldestMS), limited(c.Parked), limited(c.Blocked), limited(c.Dead))
+			rate(c.HandledPerSecond), number(c.Lag), age(c.LongestWaitMS), limited(c.Parked), limited(c.Blocked), limited(c.Dead))
 	}
 	if rest := len(o.Consumers) - consumers; rest > 0 {
 		add(plain, "%d more consumers: millrace top --once", rest)

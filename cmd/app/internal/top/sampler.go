@@ -84,6 +84,9 @@ func (s *sampler) sample(ctx context.Context) overview {
 	if s.groups != nil {
 		o.kafkaErr = s.groups.read(ctx, o.Consumers)
 	}
+	for n, c := range o.Consumers {
+		o.Consumers[n].LongestWaitMS = longer(c.LongestWaitMS, c.OldestMS)
+	}
 	if o.databaseErr == nil {
 		o.verdict, o.verdictErr = s.verdict(ctx, o)
 	}
@@ -118,7 +121,7 @@ func (s *sampler) readMetrics(o *overview) error {
 		return fmt.Errorf("count events: %w", err)
 	}
 	type series struct{ name, consumer, state string }
-	values := map[series]*float64{}
+	values, waits := map[series]*float64{}, map[string]*int64{}
 	for _, family := range families {
 		for _, metric := range family.GetMetric() {
 			labels, value := map[string]string{}, metric.GetGauge().GetValue()
@@ -132,6 +135,8 @@ func (s *sampler) readMetrics(o *overview) error {
 				o.Parked[labels["state"]] = &value
 			case "millrace_outbox_oldest_pending_seconds":
 				o.OldestPendingMS = new(int64(value * 1000))
+			case "millrace_consumer_longest_wait_seconds":
+				waits[labels["consumer"]] = longer(waits[labels["consumer"]], new(int64(value*1000)))
 			default:
 				values[series{name, labels["consumer"], labels["state"]}] = &value
 			}
@@ -150,6 +155,7 @@ func (s *sampler) readMetrics(o *overview) error {
 			return cmp.Or(values[series{"millrace_inbox_events", c.Name, state}], new(0.0))
 		}
 		c.Parked, c.Blocked, c.Dead = events("parked"), events("blocked"), events("dead")
+		c.LongestWaitMS = waits[c.Name]
 	}
 	return nil
 }

@@ -1,13 +1,13 @@
-package broker
+package progress
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/millrace-go/millrace/internal/views/progress"
-	"github.com/millrace-go/millrace/kafka"
+	"golang.org/x/sync/errgroup"
 )
 
 // TopicPartition names a partition.
@@ -17,8 +17,8 @@ type TopicPartition struct {
 }
 
 // FirstTimes returns the timestamp of the first uncommitted record of each partition. It leaves out partitions that have no such
-// record, and partitions that it could not read before ctx ended.
-func FirstTimes(ctx context.Context, connection kafka.Connection, partitions []progress.Partition) (map[TopicPartition]time.Time, error) {
+// record, and partitions that it could not read before ctx ended. It opens a client with the options of model.
+func FirstTimes(ctx context.Context, model *kgo.Client, partitions []Partition) (map[TopicPartition]time.Time, error) {
 	from, open := map[string]map[int32]kgo.Offset{}, map[TopicPartition]int64{}
 	for _, p := range partitions {
 		if p.Lag() == 0 {
@@ -35,7 +35,8 @@ func FirstTimes(ctx context.Context, connection kafka.Connection, partitions []p
 		return times, nil
 	}
 	// One batch for each partition is enough. Transaction markers are read too, because a partition may hold nothing else.
-	client, err := NewClient(connection, kgo.ConsumePartitions(from), kgo.FetchMaxPartitionBytes(1024), kgo.KeepControlRecords())
+	options := []kgo.Opt{kgo.ConsumePartitions(from), kgo.FetchMaxPartitionBytes(1024), kgo.KeepControlRecords()}
+	client, err := kgo.NewClient(slices.Concat(model.Opts(), options)...)
 	if err != nil {
 		return nil, err
 	}
@@ -61,4 +62,32 @@ func FirstTimes(ctx context.Context, connection kafka.Connection, partitions []p
 		})
 	}
 	return times, nil
+}
+
+// Ages has the age of the oldest uncommitted record, by group and topic.
+type Ages map[[2]string]time.Duration
+
+// ReadAges reads for at most a second, because its callers have more to show. It leaves out the ages that it could not read by then.
+func ReadAges(ctx context.Context, model *kgo.Client, groups []Group) (Ages, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var (
+		readers errgroup.Group
+		mu      sync.Mutex
+	)
+	readers.SetLimit(8) // each opens connections
+	ages := Ages{}
+	for _, g := range groups {
+		readers.Go(func() error {
+			times, err := FirstTimes(ctx, model, g.Partitions)
+			mu.Lock()
+			defer mu.Unlock()
+			for p, at := range times {
+				key := [2]string{g.Group, p.Topic}
+				ages[key] = max(ages[key], time.Since(at))
+			}
+			return err
+		})
+	}
+	return ages, readers.Wait()
 }
