@@ -113,7 +113,8 @@ var (
 	// privateFunctions are revoked from PUBLIC, which gets them back from a dump without privileges. Triggers are among them, because
 	// a role could attach one to a table of its own.
 	privateFunctions = []string{
-		"renew_transaction_ids()",
+		"renew_transaction_ids()", "renew_statistics()",
+		startCursor, "log_number_at(text, timestamp with time zone)", "log_receipts(text, bigint, bigint)", "log_unbroken_from(text, bigint)",
 		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
 		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])",
 		"begin_reading()", "keep_erased()", "note_archive()", "note_cursor()", "note_purged()", "note_purged_duplicates()", "note_start()",
@@ -125,6 +126,7 @@ var (
 const (
 	recordOutcome = "record_outcome(text, text, text, bytea, text, text)"
 	appendLog     = "append_log(text, text[], bigint, timestamp with time zone, boolean, text)"
+	startCursor   = "start_cursor(text, text, timestamp with time zone, timestamp with time zone)"
 	readLog       = "read_log(text, bigint, integer, bigint, text)"
 )
 
@@ -205,6 +207,7 @@ var rights = map[Purpose][]Right{
 		on("inbox_pause", "SELECT"),
 		// If PostgreSQL is the broker, it reads the sent events of every topic.
 		on("require_broker(text)", "EXECUTE"), on(readLog, "EXECUTE"), on("outbox_log", "SELECT", "topic first events at"),
+		on(startCursor, "EXECUTE"), on("renew_statistics()", "EXECUTE"),
 		on("inbox_cursor", "SELECT INSERT"), on("inbox_cursor", "UPDATE", "next owner owner_name lease_until"),
 		// It declares itself, and leaves an event that it has no route for to a process that has one.
 		on("declare_consumers(uuid, text, jsonb)", "EXECUTE"), on("inbox_process", "SELECT"), on("inbox_route", "SELECT"),

@@ -57,6 +57,7 @@ func (r *Router) declare(ctx context.Context) {
 			defer cancel()
 			r.life.running.Go(func() { r.series.Run(living, r.logger) })
 			r.life.running.Go(func() { r.monitor.Run(living) })
+			r.life.running.Go(func() { r.renewStatistics(living) })
 			r.process.Live(living, func() bool { return r.mounted && r.router.IsClosed() }, r.outage.Wait)
 		})
 	})

@@ -5,7 +5,7 @@ with known as (
   select d.*, i.payload_hash is distinct from d.payload_hash as differs
     from unnest($2::text[], $3::text[], $4::integer[], $5::bigint[], $6::bytea[])
            as d(event_id, topic, kafka_partition, kafka_offset, payload_hash)
-    join {{schema}}.inbox i on i.consumer = (select $1::text) and i.event_id = d.event_id
+   cross join lateral (select payload_hash from {{schema}}.inbox where consumer = (select $1::text) and event_id = d.event_id offset 0) i
 ), recorded as (
   insert into {{schema}}.inbox_duplicate (consumer, event_id, kind, topic, kafka_partition, kafka_offset)
   select $1::text, event_id, case when differs then 'mismatch' else 'duplicate' end, topic, kafka_partition, kafka_offset from known

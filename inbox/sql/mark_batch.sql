@@ -22,7 +22,7 @@ with batch as materialized (
            as e(id, attempts, topic, kafka_partition, kafka_offset, record_time, payload_hash, key_hash)
    where not exists (
            select from {{schema}}.inbox_key k
-            where k.consumer = $3::text and k.topic = e.topic and k.key_hash = e.key_hash)
+            where k.consumer = $3::text and k.topic = e.topic and k.key_hash = e.key_hash offset 0)
    order by e.id collate "C"
       on conflict do nothing
   returning 1

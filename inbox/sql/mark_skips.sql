@@ -22,7 +22,7 @@ with batch as materialized (
             where e.type <> '' and not exists (select from living r where r.topic = e.topic and (r.others or e.type = any(r.types)))) s on true
    where not exists (
            select from {{schema}}.inbox_key k
-            where k.consumer = $3::text and k.topic = e.topic and k.key_hash = e.key_hash)
+            where k.consumer = $3::text and k.topic = e.topic and k.key_hash = e.key_hash offset 0)
    order by e.id collate "C"
       on conflict do nothing
   returning event_id, skip

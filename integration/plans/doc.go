@@ -1,4 +1,4 @@
-// Package plans tests that statements on the inbox read few rows, even if the planner's statistics are out of date.
+// Package plans tests that an event reads few rows, whatever the size of the backlog and the age of the statistics.
 //
 //	go test -tags gate ./integration/plans
 package plans

@@ -13,7 +13,7 @@ with given as materialized (
   select types, others from {{schema}}.inbox_route where consumer = $3::text and topic = $4::text
 ), judged as (
   select e.*, bool_or(exists (select from living r where r.others or e.type = any(r.types))
-                      or exists (select from {{schema}}.inbox_key k where k.consumer = $3::text and k.topic = $4::text and k.key_hash = e.key_hash))
+                      or exists (select from {{schema}}.inbox_key k where k.consumer = $3::text and k.topic = $4::text and k.key_hash = e.key_hash offset 0))
                 over (partition by e.key_hash, case when e.key_hash = '' then e.n end order by e.n) as left_out
     from given, unnest(event_ids, types, partitions, offsets, record_times, payload_hashes, key_hashes)
            with ordinality as e(id, type, kafka_partition, kafka_offset, record_time, payload_hash, key_hash, n)

@@ -9,6 +9,7 @@ with given as materialized (
     from unnest($3::text[], $4::text[]) e(id, type)
 ), skipped as (
   update {{schema}}.inbox set skip = 'open', unrouted_type = ($4::text[])[array_position($3::text[], event_id)]
-   where consumer = (select $1::text) and event_id = any(array(select id from given where not routed))
+   where ctid = any(array( -- this transaction has written the rows, so they cannot move
+         select (select ctid from {{schema}}.inbox where consumer = (select $1::text) and event_id = g.id) from given g where not g.routed))
 )
 select id, type from given where routed

@@ -1,0 +1,36 @@
+package router
+
+import (
+	"context"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+)
+
+const (
+	renewStatisticsSQL = `select {{schema}}.renew_statistics()`
+
+	statisticsInterval, statisticsTimeout = 10 * time.Second, time.Minute
+)
+
+// renewStatistics ends the plans that sessions made while the consumers' tables were tiny. Those plans can read a whole backlog for
+// each event. A failure needs no person, because autovacuum does the same later.
+func (r *Router) renewStatistics(ctx context.Context) {
+	for pause := time.Duration(0); backoff.Sleep(ctx, pause) == nil && r.outage.Wait(ctx) == nil; pause = statisticsInterval {
+		r.mu.Lock()
+		consumes := len(r.declared) > 0
+		r.mu.Unlock()
+		if !consumes {
+			continue
+		}
+		renewing, cancel := context.WithTimeout(ctx, statisticsTimeout)
+		_, err := postgres.Exec(renewing, r.db, postgres.Statement(renewStatisticsSQL, r.config.Schema))
+		cancel()
+		if err != nil && ctx.Err() == nil {
+			r.logger.Debug("The statistics of the inbox were not renewed", watermill.LogFields{"error": err.Error()})
+		}
+	}
+}
