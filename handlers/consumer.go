@@ -44,6 +44,12 @@ type ConsumerConfig struct {
 	Retry *middleware.Retry
 	Park  *middleware.Park
 
+	// StartNewest makes a new consumer skip the events that were sent before it first runs. StartAt skips those before a time. Either
+	// replaces the pipeline's start settings, and has no effect on a topic where the consumer has a cursor or an offset. Set at most
+	// one. Package router refuses them: configure its subscribers instead. Default: a new consumer gets all that the broker has.
+	StartNewest bool
+	StartAt     time.Time
+
 	// HandlerTimeout bounds one attempt. In a route of Call, the call and each transaction have this time.
 	HandlerTimeout time.Duration
 

@@ -29,7 +29,9 @@ func (s *subscription) open(ctx context.Context) {
 		var now ends
 		err := backoff.Retry(ctx, func() (bool, error) {
 			var err error
-			now, err = s.listEnds(ctx, true)
+			if now, err = s.listEnds(ctx, true); err == nil && s.config.ConsumerGroup != "" {
+				err = s.lowerToSubscribe(ctx, now.end)
+			}
 			if err != nil && ctx.Err() == nil {
 				if lasted, due := s.reads.add(joining{}, err); due {
 					s.symptoms.Error("Cannot read the topic's first and last offsets; trying again", err,
@@ -53,6 +55,21 @@ func (s *subscription) open(ctx context.Context) {
 	if s.awaitOwnCommits(ctx, false) {
 		s.client.AddConsumeTopics(s.topic)
 	}
+}
+
+// lowerToSubscribe moves end offsets back to the first record that was written after Subscribe, because the brokers may have answered
+// late. A timestamp in the future says nothing about when its record was written.
+func (s *subscription) lowerToSubscribe(ctx context.Context, end map[int32]int64) error {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	later, err := kadm.NewClient(s.client).ListOffsetsAfterMilli(ctx, s.subscribed.UnixMilli()+1, s.topic)
+	first, err := s.listed(true)(later, err)
+	for number, offset := range first {
+		if known, ok := end[number]; ok && offset >= 0 && later[s.topic][number].Timestamp <= time.Now().UnixMilli() {
+			end[number] = min(known, offset)
+		}
+	}
+	return err
 }
 
 // logIfMissing logs that the topic is missing or forbidden. Otherwise a waiting subscription would look like an idle one.
@@ -136,6 +153,9 @@ func (s *subscription) adjust(ctx context.Context, assigned map[string]map[int32
 		starts[number] = begin
 		if commit.At < 0 && facts.Copy < 0 && begin.Spared.Len() == 0 {
 			s.logMissingPast(number, begin.At)
+			if facts.Log != nil && begin.At >= 0 && begin.At < facts.Log.To {
+				s.logger.Info("A new consumer begins", watermill.LogFields{"partition": number, "past_events": facts.Log.To - begin.At})
+			}
 		}
 		if commit.At < 0 || begin.At != commit.At {
 			partitions[number] = s.clientOffset(number, begin.At)

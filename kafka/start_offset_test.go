@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
@@ -247,4 +248,25 @@ func TestNewestIsAChoice(t *testing.T) {
 	}, 30*time.Second, 50*time.Millisecond)
 	require.Equal(t, "3", string(got.Payload))
 	got.Ack()
+}
+
+func TestNewestSkipsNothingThatIsWrittenAfterSubscribe(t *testing.T) {
+	t.Parallel()
+	cluster, connection := faulty(t)
+	topic := newTopic(t, connection, 1, nil)
+	produceRaw(t, connection, &kgo.Record{Topic: topic, Value: []byte("before"), Timestamp: time.Now().Add(-time.Second)})
+	asked, written := make(chan bool, 1), make(chan struct{})
+	cluster.ControlKey(kmsg.ListOffsets.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.DropControl()
+		asked <- true
+		cluster.SleepControl(func() { <-written })
+		return nil, nil, false
+	})
+	messages := subscribe(t, subscriber(t, connection, kafka.SubscriberConfig{ConsumerGroup: group(), Start: kafka.StartNewest}), topic)
+	after := time.Now().Add(2 * time.Millisecond)
+	testkit.Receive(t, asked)
+	require.Eventually(t, func() bool { return time.Now().After(after) }, time.Minute, time.Millisecond)
+	produceRaw(t, connection, &kgo.Record{Topic: topic, Value: []byte("after")})
+	close(written)
+	require.Equal(t, []string{"after"}, bodies(t, messages, 1))
 }

@@ -111,6 +111,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	if err != nil {
 		return nil, fmt.Errorf("kafka: subscribe to %q: %w", topic, err)
 	}
+	sub.subscribed = time.Now()
 	s.live[sub] = struct{}{}
 	s.subscriptions.Go(func() {
 		defer close(sub.output) // last, so that the receiver can subscribe again

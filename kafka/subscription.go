@@ -56,7 +56,8 @@ type subscription struct {
 	renewed time.Time    // owned by poll
 
 	mu          sync.Mutex
-	id          [16]byte                    // of the topic that was fetched from last
+	id          [16]byte // of the topic that was fetched from last
+	subscribed  time.Time
 	newest      map[int32]int64             // end offsets when the subscription began
 	initial     map[int32]int64             // for OffsetStore.LoadOffsets; replaced, never changed
 	partitions  map[int32]*chains.Partition // assigned partitions that have returned records

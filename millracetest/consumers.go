@@ -39,6 +39,7 @@ func (k *Kit) Consume(name string, config handlers.ConsumerConfig, routes ...han
 		config.Retry = new(hurried(*config.Retry))
 	}
 	config.NoCircuitBreaker = true
+	config.StartNewest, config.StartAt = false, time.Time{} // a test has no past
 	if config.RateLimit.Events > 0 && config.RateLimit.Validate() == nil {
 		config.RateLimit = handlers.RateLimit{Events: math.MaxInt32} // the limit's other rules stay
 	}

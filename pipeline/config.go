@@ -26,7 +26,7 @@ type Config struct {
 	// "millrace broker switch kafka" changes it.
 	//
 	// With Postgres, Subscriber's limits apply to each topic, SessionTimeout is the lease and CommitInterval the SaveInterval: see
-	// pgbroker.SubscriberConfig. Publisher.MaxMessageBytes still limits an event. Marshalers, start settings, an OffsetStore, peers and
+	// pgbroker.SubscriberConfig. Publisher.MaxMessageBytes still limits an event. Marshalers, StartOffsets, an OffsetStore, peers and
 	// the forwarder's Middlewares are refused. Kafka's other settings are unused until the switch.
 	Broker Broker
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -23,6 +24,13 @@ func (p *Pipeline) Consume(name string, config handlers.ConsumerConfig, routes .
 	subscriber := p.config.Subscriber
 	if config.Parallelism > 0 {
 		subscriber.Parallelism = config.Parallelism
+	}
+	if config.StartNewest || !config.StartAt.IsZero() {
+		subscriber.Start, subscriber.StartAt, subscriber.StartOffsets = kafka.StartOldest, config.StartAt, nil
+		if config.StartNewest {
+			subscriber.Start = kafka.StartNewest
+		}
+		config.StartNewest, config.StartAt = false, time.Time{} // the router refuses them, because it makes no subscriber
 	}
 	if _, inInbox := subscriber.OffsetStore.(*inbox.Store); inInbox {
 		subscriber.RefuseForeignOffsets = true

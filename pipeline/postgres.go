@@ -21,7 +21,7 @@ const Postgres Broker = "postgres"
 func (c Config) validatePostgres() error {
 	const (
 		asWritten   = "consumers read each event as the outbox has it"
-		oldest      = "a consumer starts at the oldest event, and keeps its place in the database"
+		noOffsets   = "events have no offsets, and a consumer keeps its place in the database"
 		oneDatabase = "only consumers of this database can read the events"
 	)
 	s := c.Subscriber
@@ -34,10 +34,8 @@ func (c Config) validatePostgres() error {
 		{"Brokers", len(c.Connection.Brokers) > 0, "a pipeline has one broker"},
 		{"Publisher.Marshaler", c.Publisher.Marshaler != nil, asWritten},
 		{"Subscriber.Unmarshaler", s.Unmarshaler != nil, asWritten},
-		{"Subscriber.Start", s.Start != "" && s.Start != kafka.StartOldest, oldest},
-		{"Subscriber.StartAt", !s.StartAt.IsZero(), oldest},
-		{"Subscriber.StartOffsets", len(s.StartOffsets) > 0, oldest},
-		{"Subscriber.OffsetStore", s.OffsetStore != nil, oldest},
+		{"Subscriber.StartOffsets", len(s.StartOffsets) > 0, noOffsets},
+		{"Subscriber.OffsetStore", s.OffsetStore != nil, noOffsets},
 		{"Upkeep.Ledger.Peers", len(c.Upkeep.Ledger.Peers) > 0, oneDatabase},
 		{"Upkeep.Ledger.Readers", len(c.Upkeep.Ledger.Readers) > 0, oneDatabase},
 		{"Upkeep.Retention.Peers", len(c.Upkeep.Retention.Peers) > 0, oneDatabase},
@@ -47,7 +45,10 @@ func (c Config) validatePostgres() error {
 			errs = append(errs, fmt.Errorf("%s: remove it or Broker: with Postgres, %s", setting.name, setting.reason))
 		}
 	}
-	if err := forPostgres("", s).Validate(); err != nil {
+	if s.Start != "" && s.Start != kafka.StartOldest && s.Start != kafka.StartNewest {
+		errs = append(errs, fmt.Errorf("Subscriber: Start: %q is neither %q nor %q", s.Start, kafka.StartOldest, kafka.StartNewest))
+	}
+	if err := forPostgres("any", s).Validate(); err != nil {
 		errs = append(errs, fmt.Errorf("Subscriber: %w", err))
 	}
 	return errors.Join(errs...)
@@ -56,7 +57,8 @@ func (c Config) validatePostgres() error {
 // forPostgres translates the settings that both brokers have.
 func forPostgres(consumer string, c kafka.SubscriberConfig) pgbroker.SubscriberConfig {
 	return pgbroker.SubscriberConfig{
-		Consumer: consumer, Parallelism: c.Parallelism, MaxInFlight: c.MaxInFlight, MaxInFlightBytes: c.MaxInFlightBytes,
+		Consumer: consumer, StartNewest: c.Start == kafka.StartNewest, StartAt: c.StartAt,
+		Parallelism: c.Parallelism, MaxInFlight: c.MaxInFlight, MaxInFlightBytes: c.MaxInFlightBytes,
 		NackResendDelay: c.NackResendDelay, Lease: c.SessionTimeout, SaveInterval: c.CommitInterval, CloseTimeout: c.CloseTimeout,
 	}
 }

@@ -100,6 +100,8 @@ func (c Config) of(own handlers.ConsumerConfig) (Config, error) {
 	c.Batch = cmp.Or(own.Batch, c.Batch)
 	var err error
 	switch {
+	case own.StartNewest || !own.StartAt.IsZero():
+		err = errors.New("StartNewest and StartAt need package pipeline: set the start in the subscriber that SubscriberConstructor returns")
 	case own.Parallelism < 0:
 		err = fmt.Errorf("Parallelism: %d is negative", own.Parallelism)
 	case own.RateLimit.Events > 0 && own.Batch > 1:

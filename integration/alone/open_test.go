@@ -42,12 +42,12 @@ func TestOpenRefusesAnotherBroker(t *testing.T) {
 func TestPostgresIsOnlyChosenOnPurpose(t *testing.T) {
 	t.Parallel()
 	for want, config := range map[string]pipeline.Config{
-		"Brokers: missing":      {},
-		`"Postgres" is unknown`: {Broker: "Postgres"},
-		"has one broker":        {Broker: pipeline.Postgres, Brokers: onKafka.Brokers},
-		"Subscriber.Start":      {Broker: pipeline.Postgres, Subscriber: kafka.SubscriberConfig{Start: kafka.StartNewest}},
-		"Publisher.Marshaler":   {Broker: pipeline.Postgres, Publisher: kafka.PublisherConfig{Marshaler: kafka.Marshaler{}}},
-		"Retention.Peers":       {Broker: pipeline.Postgres, Upkeep: pipeline.UpkeepConfig{Retention: retention.Config{Peers: []string{"billing"}}}},
+		"Brokers: missing":        {},
+		`"Postgres" is unknown`:   {Broker: "Postgres"},
+		"has one broker":          {Broker: pipeline.Postgres, Brokers: onKafka.Brokers},
+		"Subscriber.StartOffsets": {Broker: pipeline.Postgres, Subscriber: kafka.SubscriberConfig{StartOffsets: map[int32]int64{0: 7}}},
+		"Publisher.Marshaler":     {Broker: pipeline.Postgres, Publisher: kafka.PublisherConfig{Marshaler: kafka.Marshaler{}}},
+		"Retention.Peers":         {Broker: pipeline.Postgres, Upkeep: pipeline.UpkeepConfig{Retention: retention.Config{Peers: []string{"billing"}}}},
 	} {
 		require.ErrorContains(t, config.Validate(), want)
 	}

@@ -22,14 +22,21 @@ var ErrClosed = sentinel.New(sentinel.Closed, "pgbroker: subscriber is closed")
 
 // SubscriberConfig configures a Subscriber. The limits apply to each topic.
 type SubscriberConfig struct {
-	// Consumer names the cursor, which starts at the oldest event that the log has. Use the name of the consumer's inbox rows:
-	// retention keeps each event until that consumer has finished it.
+	// Consumer names the cursor. Use the name of the consumer's inbox rows: retention keeps each event until that consumer has
+	// finished it.
 	//
 	// Without a name, the subscriber is a listener. It stores nothing, and gets the events that are sent after NewSubscriber.
 	Consumer string
 
-	// Parallelism is how many events of different keys are delivered at the same time, up to 10,000. With 1, all events of the topic
-	// come in order. Default 16.
+	// StartNewest makes a consumer without a cursor skip the events that were sent before Subscribe. StartAt skips those that were
+	// sent before a time; a future time counts as the moment of Subscribe. Set at most one of them.
+	//
+	// Default: the consumer gets the unbroken past. That leaves out old events that retention has kept while it deleted later ones.
+	StartNewest bool
+	StartAt     time.Time
+
+	// Parallelism is how many events of different keys are delivered at the same time, up to 10,000. Events without a key have no
+	// order, even with 1: to order a whole topic, give its events one key. Default 16.
 	Parallelism int
 
 	// MaxInFlight and MaxInFlightBytes limit the unfinished events in memory. When one slow key fills them, the topic waits. The last
@@ -70,6 +77,8 @@ func (c SubscriberConfig) Validate() error {
 		}
 	}
 	refuse(c.Parallelism < 0 || c.Parallelism > 10_000, "Parallelism: %d is not between 1 and 10,000", c.Parallelism)
+	refuse(c.StartNewest && !c.StartAt.IsZero(), "StartAt: %s excludes StartNewest", c.StartAt)
+	refuse(c.Consumer == "" && !c.StartAt.IsZero(), "StartAt: %s needs a Consumer, because a listener gets no past events", c.StartAt)
 	refuse(c.MaxInFlight < 0, "MaxInFlight: %d is negative", c.MaxInFlight)
 	refuse(c.MaxInFlightBytes < 0, "MaxInFlightBytes: %d is negative", c.MaxInFlightBytes)
 	refuse(c.NackResendDelay < 0, "NackResendDelay: %s is negative", c.NackResendDelay)

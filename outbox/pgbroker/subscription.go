@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -35,6 +36,7 @@ type subscription struct {
 	subscriber *Subscriber
 	config     SubscriberConfig
 	topic      string
+	subscribed time.Time
 	logger     watermill.LoggerAdapter
 	activity   *activity.Consumer // nil in a hand-built chain
 	cursor     cursor
@@ -48,7 +50,7 @@ func (s *Subscriber) newSubscription(ctx context.Context, topic string, output c
 	config, consumer := s.config, transport.ConsumerOf(ctx, s)
 	logger := s.broker.logger.With(watermill.LogFields{"consumer": config.Consumer, "topic": topic})
 	return &subscription{
-		subscriber: s, config: config, topic: topic, logger: logger, activity: consumer.Activity, cursor: s.newCursor(topic),
+		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity, cursor: s.newCursor(topic),
 		reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
 		workers: chains.NewWorkers(chains.Config{
 			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: logger, Parallelism: config.Parallelism,
@@ -58,6 +60,9 @@ func (s *Subscriber) newSubscription(ctx context.Context, topic string, output c
 }
 
 func (s *subscription) run(ctx context.Context) {
+	if !s.start(ctx) {
+		return
+	}
 	defer s.workers.Start()()
 	// A cancelled take could still commit, and nobody would give its lease back.
 	taking, cancel := postgres.Outlast(ctx, postgres.LastWords)
