@@ -189,6 +189,7 @@ type result struct {
 	Pending, Importable, Changed int
 	DeadLetters                  int `json:"dead_letters"`
 	LockedMS                     int `json:"locked_ms"`
+	Notes                        []string
 
 	code int
 	text string

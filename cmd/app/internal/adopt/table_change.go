@@ -115,6 +115,9 @@ func (j *job) handOver(ctx context.Context, s source, topics []string) error {
 		return err
 	}
 	locked := time.Now()
+	if err := j.requireLevelGroups(ctx, tx, s); err != nil {
+		return err
+	}
 	if _, err := tx.ExecContext(ctx, j.on(s, copySQL), s.rules.String()); err != nil {
 		return err
 	}
@@ -202,6 +205,9 @@ func (j *job) rollBackTable(ctx context.Context) error {
 	}
 	from, err := j.examineUnsent(ctx, j.db, topics, "0")
 	if err != nil {
+		return err
+	}
+	if err := j.noteReturningGroups(ctx, s); err != nil {
 		return err
 	}
 	if ok, err := j.proceed(); !ok {

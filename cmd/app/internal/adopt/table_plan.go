@@ -1,6 +1,7 @@
 package adopt
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -8,7 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
@@ -22,6 +25,8 @@ var (
 	functionReadSQL string
 	//go:embed sql/survey.sql
 	surveySQL string
+	//go:embed sql/metadata.sql
+	metadataSQL string
 )
 
 const (
@@ -137,34 +142,10 @@ func (j *job) lastImport(ctx context.Context, s source) (last imported, found bo
 	return last, true, err
 }
 
-// examineGroups reports a table that several consumer groups read.
-func (j *job) examineGroups(ctx context.Context, s source) error {
-	groups, err := texts(ctx, j.db, j.on(s, "select consumer_group from {{offsets}} order by 1"))
-	if err != nil || len(groups) < 2 {
-		return err
-	}
-	places, err := texts(ctx, j.db, j.on(s, "select coalesce(offset_acked, 0)::text from {{offsets}} order by consumer_group"))
-	switch {
-	case err != nil:
-		return err
-	case !j.alone():
-		j.report.problemf("The groups %q read table %s, which gets no rows after the import. Move all but the forwarder to Kafka, and delete their rows from %s.",
-			groups, s.quoted, s.rules.Offsets)
-	case len(union(places)) > 1:
-		j.report.problemf("The groups %q stand at different rows %s of table %s, but all consumers get the same imported rows. "+
-			"Stop the writers until the groups have caught up, stop the groups, and plan again.", groups, places, s.quoted)
-	default:
-		j.report.problemf("The groups %q stand at the same row of table %s. If they are stopped, delete all but one row from %s.", groups, s.quoted, s.rules.Offsets)
-	}
-	return nil
-}
-
 // examine adds a table and its topics to the report, and returns the topics.
 func (j *job) examine(ctx context.Context, s source) ([]string, error) {
-	if s.kind == kindOffset {
-		if err := j.examineGroups(ctx, s); err != nil {
-			return nil, err
-		}
+	if err := j.examineGroups(ctx, s); err != nil {
+		return nil, err
 	}
 	if !s.adopted() {
 		if err := j.examineFence(ctx, s); err != nil {
@@ -230,7 +211,40 @@ func (j *job) survey(ctx context.Context, s source) (topics []string, err error)
 	})
 	j.report.Pending += t.Pending
 	j.report.Tables = append(j.report.Tables, t)
+	if err == nil && !s.adopted() {
+		err = j.examineMetadata(ctx, tx, s)
+	}
 	return topics, err
+}
+
+// examineMetadata warns of messages that the import takes, but that the application could not publish once it writes to the outbox.
+// They are no problem, because old rows keep their metadata after the writers are corrected.
+func (j *job) examineMetadata(ctx context.Context, tx *sql.Tx, s source) error {
+	var sampled, refused int
+	var first error
+	err := postgres.Each(ctx, tx, j.on(s, metadataSQL), []any{s.rules.String()}, func(scan postgres.Scan) error {
+		var offset int64
+		var metadata []byte
+		if err := scan(&offset, &metadata); err != nil {
+			return err
+		}
+		msg := message.NewMessage("", nil)
+		if err := json.Unmarshal(metadata, &msg.Metadata); err != nil {
+			return err
+		}
+		sampled++
+		msg.Metadata[event.IDKey] = "checked by the survey"
+		if _, err := event.Parse(msg); err != nil {
+			refused++
+			first = cmp.Or(first, fmt.Errorf("offset %d: %w", offset, err))
+		}
+		return nil
+	})
+	if refused > 0 {
+		j.report.notef("Warning: %d of the newest %d rows of %s have metadata that Millrace's publishers refuse (%s). "+
+			"Complete or rename those keys before your code writes to the outbox.", refused, sampled, s.quoted, strings.ReplaceAll(first.Error(), "\n", "; "))
+	}
+	return err
 }
 
 // examineTopic checks that the relay would give records the keys and partitions that the old publisher gave them.

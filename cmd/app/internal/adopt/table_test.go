@@ -3,6 +3,8 @@ package adopt_test
 import (
 	"database/sql"
 	"fmt"
+	"regexp"
+	"strings"
 	"testing"
 
 	sql4 "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
@@ -221,13 +223,39 @@ func TestImportOnPostgresAlone(t *testing.T) {
 	require.Equal(testkit.Promise(t), "a b c", s.outbox())
 }
 
-func TestPlanSaysWhetherGroupsAreLevel(t *testing.T) {
+func TestLevelGroupsAreImportedAndAllReturn(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, offsetV4)
 	s.brokers = nil
-	const groups = `"watermill_offsets_Shop.events"`
-	testkit.Exec(t, s.db, "insert into "+groups+" (consumer_group, offset_acked, last_processed_transaction_id) values ('a', 1, '0'), ('b', 2, '0')")
-	require.Contains(t, s.try("adopt", "plan", "--broker", "postgres").text, "different rows")
-	testkit.Exec(t, s.db, "update "+groups+" set offset_acked = 2")
-	require.Contains(t, s.try("adopt", "plan", "--broker", "postgres").text, "the same row")
+	s.write(entry("a"), entry("bad"), entry("c"))
+	s.exec("insert into " + offsets + ` select g, "offset", transaction_id from ` + table + ` join (values ('books', 2), ('ann''s', 1)) v(g, at) on at = "offset"`)
+	importing := s.importing("--broker", "postgres")
+	refused := s.run(3, importing...)
+	require.Contains(t, refused.text, "different rows")
+	s.exec(regexp.MustCompile(`update .*;`).FindString(strings.Join(refused.Notes, "\n")))
+
+	moving := s.begin()
+	testkit.Exec(t, moving, "update "+offsets+" set offset_acked = 3 where consumer_group = 'books'")
+	done := make(chan result, 1)
+	go func() { done <- s.try(append(importing, "--lock-timeout", "1m")...) }()
+	s.awaitLockWait()
+	require.NoError(t, moving.Commit())
+	require.Contains(t, (<-done).text, "moved apart")
+	s.exec("update " + offsets + " set offset_acked = 2")
+
+	require.Equal(t, 1, s.run(0, importing...).Changed)
+	s.write(entry("d"))
+	require.Contains(t, strings.Join(s.run(0, append(rollingBack(), "--broker", "postgres")...).Notes, " "), `["ann's" "books"] continue`)
+	require.Equal(testkit.Promise(t), "c c d d", s.value(`string_agg(payload ->> 'uuid', ' ' order by "offset") from `+table+", "+offsets+
+		` where (transaction_id, "offset") > (last_processed_transaction_id, offset_acked)`))
+}
+
+func TestPlanWarnsOfMetadataThatPublishRefuses(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	s.write(entry("a"))
+	require.NotContains(t, s.run(0, "adopt", "plan").text, "Warning")
+	s.write(entry("b", "aggregate_type", "account", "aggregate_id", "ann"))
+	s.exec("update " + table + " set acked = true")
+	require.Regexp(t, "1 of the newest 2 rows.*offset 2.*aggregate_version", s.run(0, "adopt", "plan").text)
 }

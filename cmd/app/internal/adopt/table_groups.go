@@ -1,0 +1,89 @@
+package adopt
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+	"slices"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+//go:embed sql/groups.sql
+var groupsSQL string
+
+// tableGroup is a consumer group of watermill-sql. An import leaves its offset alone, so it continues there after a rollback.
+type tableGroup struct {
+	name    string
+	acked   int64
+	level   bool // no group is ahead of it
+	next    int64
+	nextXID string
+}
+
+type tableGroups []tableGroup
+
+func (j *job) groupsOf(ctx context.Context, on postgres.Querier, s source) (tableGroups, error) {
+	if s.kind != kindOffset {
+		return nil, nil
+	}
+	return postgres.Collect(ctx, on, func(g *tableGroup) []any { return []any{&g.name, &g.acked, &g.level, &g.next, &g.nextXID} }, j.on(s, groupsSQL))
+}
+
+func (all tableGroups) level() bool {
+	return !slices.ContainsFunc(all, func(g tableGroup) bool { return !g.level })
+}
+
+func (all tableGroups) names() (names []string) {
+	for _, g := range all {
+		names = append(names, g.name)
+	}
+	return names
+}
+
+// examineGroups reports a table that several consumer groups read.
+func (j *job) examineGroups(ctx context.Context, s source) error {
+	all, err := j.groupsOf(ctx, j.db, s)
+	switch {
+	case err != nil || len(all) < 2:
+		return err
+	case !j.alone():
+		j.report.problemf("The groups %q read table %s, which gets no rows after the import. Move all but the forwarder to Kafka, and delete their rows from %s. "+
+			"Keep a copy of those rows: without its row, a group that returns to the table handles all of it again.", all.names(), s.quoted, s.rules.Offsets)
+	case all.level():
+		j.report.notef("The groups %q stand at the same row of table %s. Give each a consumer, and keep their rows in %s for a rollback.",
+			all.names(), s.quoted, s.rules.Offsets)
+	default:
+		j.report.problemf("The groups %q stand at different rows of table %s, but all consumers get the same imported rows. "+
+			"Stop the writers until the groups have caught up, stop the groups, and plan again.", all.names(), s.quoted)
+		for _, g := range all {
+			if !g.level {
+				j.report.notef("Group %q is behind, at offset %d. If it is stuck, stop it and handle the message at offset %d by hand. Then skip that message, "+
+					"and start the group again: update %s set offset_acked = %[3]d, last_processed_transaction_id = '%[5]s' where consumer_group = %s;",
+					g.name, g.acked, g.next, s.rules.Offsets, g.nextXID, pq.QuoteLiteral(g.name))
+			}
+		}
+	}
+	return nil
+}
+
+// requireLevelGroups repeats that check under the import's lock. The rows that only one group has handled since would take effect twice.
+func (j *job) requireLevelGroups(ctx context.Context, tx postgres.Querier, s source) error {
+	all, err := j.groupsOf(ctx, tx, s)
+	if err == nil && !all.level() {
+		err = fmt.Errorf("%w: the groups %q of table %s have moved apart, so nothing was changed: stop them, and plan again", command.ErrConflict, all.names(), s.quoted)
+	}
+	return err
+}
+
+// noteReturningGroups says which groups a rollback restores.
+func (j *job) noteReturningGroups(ctx context.Context, s source) error {
+	all, err := j.groupsOf(ctx, j.db, s)
+	if len(all) > 0 {
+		j.report.notef("The groups %q continue where they stopped. Any other group has no row in %s, and would handle the whole table.", all.names(), s.rules.Offsets)
+	}
+	return err
+}
