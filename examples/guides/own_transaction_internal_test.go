@@ -1,29 +1,24 @@
 package guides
 
 import (
+	"database/sql"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/middleware"
 )
 
-func TestRepositoriesFindTheTransactionOfTheInbox(t *testing.T) {
-	t.Parallel()
-	var own, shared any
-	handler := middleware.Dedup{DB: testkit.Migrated(t), Consumer: "billing"}.Middleware(ShareTransaction(func(msg *message.Message) ([]*message.Message, error) {
-		own, _ = event.TxFromContext(msg.Context())
+func TestRepositoriesFindTheTransactionOfTheAttempt(t *testing.T) {
+	tx, msg := new(sql.Tx), message.NewMessage("1", nil)
+	msg.SetContext(event.ContextWithTx(t.Context(), tx))
+	var shared any
+	_, err := ShareTransaction(func(msg *message.Message) ([]*message.Message, error) {
 		shared = msg.Context().Value(txKey{})
 		return nil, nil
-	}))
-	msg := message.NewMessage("1", nil)
-	msg.Metadata[event.IDKey] = "1"
-	msg.SetContext(event.ContextWithDelivery(t.Context(), event.Delivery{Topic: "orders"}))
-	_, err := handler(msg)
+	})(msg)
 	require.NoError(t, err)
-	require.NotNil(t, shared)
-	require.Same(t, own, shared)
+	require.Same(t, tx, shared)
+	require.Nil(t, msg.Context().Value(txKey{}))
 }
