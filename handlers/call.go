@@ -1,13 +1,11 @@
 package handlers
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/delivery"
@@ -24,12 +22,12 @@ var errCallNeedsConsume = errors.New("a route of Call works only in Consume: pas
 //
 // then gets the recorded result in the event's transaction, which commits once. It may be nil. A result is stored as JSON, a protobuf
 // message in its binary format, and a []byte as it is. A struct{} stores nothing. If a stored result does not decode for then, the event
-// becomes a dead letter.
+// becomes a dead letter. Consume logs an error if JSON cannot keep all of R, such as an unexported field. Without then, any R is fine.
 //
 // After an error of call or then, the event is parked, and later events of its key wait. It is tried again with backoff for a day, and
 // then becomes a dead letter. A replay gets another day. ConsumerConfig.Park can replace the day, and its IdempotencyKeyLifetime can end
-// the tries sooner. Mark an error with event.Permanent, event.RetryAfter or Refused to say more. If calls keep failing, a circuit breaker
-// slows them: see ConsumerConfig.NoCircuitBreaker.
+// the tries sooner. Mark an error with event.Permanent, event.RetryAfter or Refused to say more, or use HTTPError. If calls keep failing, a
+// circuit breaker slows them: see ConsumerConfig.NoCircuitBreaker.
 //
 // The consumer's middleware runs twice: in a transaction that rolls back before the call, and around then. call sees the payload and the
 // context's values of the first run, but not its deadline. Middleware never sees an error of call. These events join no batch.
@@ -52,7 +50,11 @@ func Call[T, R any](
 			if err != nil {
 				return nil, err
 			}
-			return encodeResult(step, result)
+			outcome, err := encodeResult(step, result)
+			if err != nil && then != nil {
+				return nil, err
+			}
+			return outcome, nil
 		}
 		return v.Call(request, func(outcome []byte) error {
 			if then == nil {
@@ -66,6 +68,9 @@ func Call[T, R any](
 		})
 	}))
 	route.Calls, route.Invalid = true, errors.Join(route.Invalid, validateStep(step))
+	if then != nil {
+		route.Doubtful = checkResult[R](step)
+	}
 	if call == nil {
 		route.Own = nil
 	}
@@ -82,32 +87,4 @@ func Refused(err error) error {
 		return nil
 	}
 	return &external.Refusal{Err: err}
-}
-
-func encodeResult[R any](step string, result R) ([]byte, error) {
-	switch plain := any(&result).(type) {
-	case *[]byte:
-		return *plain, nil
-	case *struct{}:
-		return nil, nil
-	}
-	outcome, err := Event[R]{}.codec().Marshal(result)
-	if err != nil {
-		return nil, event.Permanent(fmt.Errorf("handlers: call %s was made, but its result cannot be stored: %w", step, err))
-	}
-	return outcome, nil
-}
-
-func decodeResult[R any](step string, outcome []byte) (result R, err error) {
-	switch plain := any(&result).(type) {
-	case *[]byte:
-		*plain = bytes.Clone(outcome) // a retry gets the same outcome
-		return result, nil
-	case *struct{}:
-		return result, nil
-	}
-	if result, err = (Event[R]{}).codec().Unmarshal(outcome); err != nil {
-		return result, event.Permanent(fmt.Errorf("handlers: the recorded outcome of call %s: %w: deploy a result type that fits it, and replay the event", step, err))
-	}
-	return result, nil
 }

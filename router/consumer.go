@@ -75,6 +75,9 @@ func (r *Router) Consume(name string, config handlers.ConsumerConfig, routes ...
 // callsOf returns the settings of a consumer's rate limit and calls.
 func (r *Router) callsOf(c *consumer, own handlers.ConsumerConfig) delivery.CallConfig {
 	parkingOff := own.Park != nil && *own.Park == middleware.Park{}
+	if slices.ContainsFunc(slices.Collect(maps.Values(c.routes)), (*delivery.Routes).HasCalls) {
+		r.warnOfCalls(c, parkingOff)
+	}
 	calls := delivery.CallConfig{
 		ClaimTime: c.claimTime(), Patient: c.config.Park.MaxRounds == 0 && !parkingOff, RetryCalls: c.config.Retry.MaxRetries > 0 || parkingOff,
 	}
@@ -85,6 +88,19 @@ func (r *Router) callsOf(c *consumer, own handlers.ConsumerConfig) delivery.Call
 		calls.Rate = throttle.NewRate(r.db, cmp.Or(c.config.Schema, inbox.DefaultSchema), c.name, limit.Events, cmp.Or(limit.Per, time.Second))
 	}
 	return calls
+}
+
+// warnOfCalls logs the settings that rarely suit a consumer with calls.
+func (r *Router) warnOfCalls(c *consumer, parkingOff bool) {
+	fields := watermill.LogFields{"consumer": c.name}
+	if parkingOff {
+		r.logger.Error("Failed calls become dead letters without being parked", errors.New(
+			"ConsumerConfig.Park is empty, which turns parking off, and Policy: inbox.Block alone is empty too: leave Park nil to retry for a day"), fields)
+	}
+	if limit, closing := c.config.HandlerTimeout, c.config.CloseTimeout; limit > closing {
+		r.logger.Error("A shutdown can cancel a call, which is then made again", fmt.Errorf(
+			"HandlerTimeout is %s, but CloseTimeout is %s: raise CloseTimeout, and the time that your platform gives a process to stop", limit, closing), fields)
+	}
 }
 
 func (c *consumer) claimTime() time.Duration {

@@ -3,14 +3,19 @@ package router
 import (
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/middleware"
 )
+
+var errCopied = fmt.Errorf("router: %w: the delivery was interrupted, and its message has lost the router's context: "+
+	"pass on the original message instead of msg.Copy()", event.ErrNotAttempted)
 
 // chain returns the middleware that installs the consumer's core around the handler of a topic. Watermill calls it when the handler
 // starts, so it has every Observer. chained says whether the topic's subscriber has key chains.
@@ -24,11 +29,18 @@ func (r *Router) chain(c *consumer, topic string, chained bool) message.HandlerM
 		steps := r.steps(c, topic)
 		steps.Chained = chained
 		core, invalid := delivery.NewConsumer(steps, h, wrapped)
+		var reported sync.Once
 		h = func(msg *message.Message) ([]*message.Message, error) {
 			if invalid != nil { // no event is at fault, so none becomes a dead letter
 				return nil, fmt.Errorf("router: %w: %w", inbox.ErrInfrastructure, invalid)
 			}
-			if err := core.Handle(msg); err != nil {
+			copied := message.HandlerNameFromCtx(msg.Context()) == ""
+			err := core.Handle(msg)
+			if err == nil && copied && isNacked(msg) { // the router would acknowledge the original
+				err = errCopied
+				reported.Do(func() { r.logger.Error("Middleware passes on a copy of each message", err, middleware.LogFields(msg)) })
+			}
+			if err != nil {
 				return nil, &eventError{err, middleware.LogFields(msg)}
 			}
 			return nil, nil
@@ -40,6 +52,15 @@ func (r *Router) chain(c *consumer, topic string, chained bool) message.HandlerM
 			h = middleware.IDFromDebezium(h)
 		}
 		return h
+	}
+}
+
+func isNacked(msg *message.Message) bool {
+	select {
+	case <-msg.Nacked():
+		return true
+	default:
+		return false
 	}
 }
 

@@ -3,12 +3,10 @@ package guides
 import (
 	"context"
 	"database/sql"
-	"fmt"
+	"io"
 	"net/http"
-	"strconv"
 	"time"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 )
 
@@ -33,15 +31,17 @@ func RegisterCharges(r handlers.Registrar, bank Bank) error {
 	return r.Consume("bank", config, handlers.Call(invoiced, "charge", charge, then))
 }
 
-// ErrorOf returns the error for a response that reports no success.
-func ErrorOf(response *http.Response) error {
-	err := fmt.Errorf("HTTP %d", response.StatusCode)
-	switch response.StatusCode {
-	case http.StatusTooManyRequests:
-		seconds, _ := strconv.Atoi(response.Header.Get("Retry-After")) // 0 means the usual backoff
-		return handlers.Refused(event.RetryAfter(err, time.Duration(seconds)*time.Second))
-	case http.StatusBadRequest:
-		return handlers.Refused(event.Permanent(err))
+// Post sends a request to a provider.
+func Post(ctx context.Context, key string, body io.Reader) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://bank.example/charges", body)
+	if err != nil {
+		return err
 	}
-	return err
+	request.Header.Set("Idempotency-Key", key)
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	return handlers.HTTPError(response)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/millracetest"
 )
 
@@ -15,7 +16,7 @@ type fakeBank struct{ busy bool }
 
 func (b *fakeBank) Charge(context.Context, string, int64) (Receipt, error) {
 	if b.busy {
-		return Receipt{}, ErrorOf(&http.Response{StatusCode: http.StatusTooManyRequests})
+		return Receipt{}, handlers.HTTPError(&http.Response{StatusCode: http.StatusTooManyRequests})
 	}
 	return Receipt{ID: "r-1"}, nil
 }

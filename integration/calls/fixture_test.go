@@ -98,6 +98,9 @@ type system struct {
 	db    *sql.DB
 	store *inbox.Store
 	dsn   string
+
+	closeTimeout time.Duration
+	prepare      func(*router.Router) // may be nil
 }
 
 func newSystem(t *testing.T) *system {
@@ -105,7 +108,7 @@ func newSystem(t *testing.T) *system {
 	testkit.Exec(t, db, setup)
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(t, err)
-	return &system{t, db, store, testkit.As(t, dsn, migrations.Consumer, migrations.Writer)}
+	return &system{t: t, db: db, store: store, dsn: testkit.As(t, dsn, migrations.Consumer, migrations.Writer)}
 }
 
 func (s *system) count(from string) int {
@@ -134,11 +137,14 @@ func (s *system) start(config handlers.ConsumerConfig, routes ...handlers.Route)
 	p := &process{db: testkit.Open(s.t, "postgres", s.dsn), messages: make(chan *message.Message), log: watermill.NewCaptureLogger()}
 	p.db.SetMaxOpenConns(2)
 	r, err := router.New(p.db, router.Config{
-		ConsumeOnly: true, ReplayInterval: 20 * time.Millisecond,
+		ConsumeOnly: true, ReplayInterval: 20 * time.Millisecond, CloseTimeout: s.closeTimeout,
 		SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return p, nil },
 	}, p.log)
 	require.NoError(s.t, err)
 	require.NoError(s.t, r.Consume("billing", config, routes...))
+	if s.prepare != nil {
+		s.prepare(r)
+	}
 	p.stop = testkit.Run(s.t, r)
 	return p
 }

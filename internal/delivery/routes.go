@@ -61,8 +61,9 @@ type Declaration struct {
 	// Slice is nil unless the route takes slices.
 	Slice *SliceRoute
 	// Calls means that the route comes from handlers.Call.
-	Calls   bool
-	Invalid error
+	Calls bool
+	// Invalid refuses the route. Doubtful is only logged, because released programs have such routes.
+	Invalid, Doubtful error
 }
 
 // SliceRoute is the part of a route that takes slices.
@@ -131,6 +132,9 @@ func (t *Routes) add(route *Route) error {
 	}
 	if slices.ContainsFunc(t.all, func(earlier *Route) bool { return earlier.Type == route.Type }) {
 		return fmt.Errorf("type %q of topic %q has a route already: give the second handler a consumer of its own", route.Type, route.Topic)
+	}
+	if route.Doubtful != nil {
+		t.logger.Error("A route can lose data", route.Doubtful, watermill.LogFields{"event_type": route.Type})
 	}
 	t.all = append(t.all, route)
 	return nil
