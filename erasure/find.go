@@ -11,6 +11,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -90,7 +91,7 @@ func (e *erasing) find(ctx context.Context, tx *sql.Tx, ids []string) ([]string,
 			all[id] = true
 		}
 		more, err := postgres.Collect(ctx, tx, func(id *string) []any { return []any{id} },
-			e.query(findSQL), e.AggregateType, e.AggregateID, pq.Array(ids), e.adopted)
+			e.query(findSQL), e.AggregateType, e.AggregateID, pq.Array(ids), e.adopted, postgres.Nullable(external.AggregateHash(e.AggregateType, e.AggregateID)))
 		if err != nil {
 			return nil, fmt.Errorf("find: %w", err)
 		}

@@ -18,7 +18,8 @@ var errCallNeedsConsume = errors.New("a route of Call works only in Consume: pas
 //
 // call gets the payload and an idempotency key, which is the same in each try and equals that of External.Do for the same step. Never
 // rename the step. Once the result is recorded, call does not run again for the event. After a crash or a freeze before that, only the
-// key prevents a second effect, so the other system must honour it. call has HandlerTimeout, and its context has no transaction.
+// key prevents a second effect, so the other system must honour it. call has HandlerTimeout, and its context has no transaction. A
+// rebalance or an outage of the database does not cancel it, but a shutdown does after CloseTimeout.
 //
 // then gets the recorded result in the event's transaction, which commits once. It may be nil. A result is stored as JSON, a protobuf
 // message in its binary format, and a []byte as it is. A struct{} stores nothing. If a stored result does not decode for then, the event

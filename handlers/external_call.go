@@ -76,6 +76,7 @@ func (x External) Do(ctx context.Context, step string, call func(ctx context.Con
 		return nil, fmt.Errorf("handlers: external effect %s: %w", step, err)
 	}
 	record := external.Record{Schema: cmp.Or(x.Schema, postgres.DefaultSchema), Consumer: x.Consumer, EventID: x.EventID, Step: step}
+	record.Aggregate = x.aggregate(ctx)
 	done, outcome, err := record.Begin(ctx, x.DB)
 	if err != nil || done {
 		return outcome, err
@@ -105,6 +106,14 @@ func (x *External) identify(ctx context.Context) {
 	} else if scope := nesting.HandlerOf(ctx); scope != nil {
 		x.EventID = scope.Handler.EventID
 	}
+}
+
+// aggregate returns the hash of the event's aggregate, or nil if the context's handler is not handling that event.
+func (x External) aggregate(ctx context.Context) []byte {
+	if scope := nesting.HandlerOf(ctx); scope != nil && scope.Handler.EventID == x.EventID {
+		return external.AggregateOf(scope.Handler.Metadata)
+	}
+	return nil
 }
 
 // nameConsumer sets the default Consumer. It keeps another name, because changing it would change the keys of calls that have begun.

@@ -109,6 +109,8 @@ var (
 		"move_timer(text, text, text, timestamptz)", "outbox_valid(text, text, text, integer, text, text, bigint)", "outbox_wake_up()",
 		"publish(text, text, jsonb, text, text, bigint, integer, text, text, text, text, timestamptz, jsonb, bytea, boolean, integer)",
 		"publish_outbox(boolean)", "read_until(text, text)", "require_anchor(text)",
+		"release_call(text, text, uuid, integer)",
+		"take_call(text, text, text, text, bytea, uuid, interval, timestamptz, bigint, integer, boolean, text, bytea, boolean, interval, boolean)",
 	}
 	// privateFunctions are revoked from PUBLIC, which gets them back from a dump without privileges. Triggers are among them, because
 	// a role could attach one to a table of its own.
@@ -116,7 +118,7 @@ var (
 		"renew_transaction_ids()", "renew_statistics()",
 		startCursor, "log_number_at(text, timestamp with time zone)", "log_receipts(text, bigint, bigint)", "log_unbroken_from(text, bigint)",
 		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
-		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])",
+		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])", replaceOutcome,
 		"begin_reading()", "keep_erased()", "note_archive()", "note_cursor()", "note_purged()", "note_purged_duplicates()", "note_start()",
 		"obey_broker()", "obey_carrier()", "refuse_older_cleaner()", "refuse_older_run()", "withhold_erased()",
 	}
@@ -124,10 +126,11 @@ var (
 )
 
 const (
-	recordOutcome = "record_outcome(text, text, text, bytea, text, text)"
-	appendLog     = "append_log(text, text[], bigint, timestamp with time zone, boolean, text)"
-	startCursor   = "start_cursor(text, text, timestamp with time zone, timestamp with time zone)"
-	readLog       = "read_log(text, bigint, integer, bigint, text)"
+	recordOutcome  = "record_outcome(text, text, text, bytea, text, text)"
+	replaceOutcome = "replace_outcome(text, text, text, bytea, text, text)"
+	appendLog      = "append_log(text, text[], bigint, timestamp with time zone, boolean, text)"
+	startCursor    = "start_cursor(text, text, timestamp with time zone, timestamp with time zone)"
+	readLog        = "read_log(text, bigint, integer, bigint, text)"
 )
 
 // Columns that several purposes share.
@@ -214,8 +217,8 @@ var rights = map[Purpose][]Right{
 		on("inbox", "INSERT UPDATE", "unrouted_type skip"),
 		on("inbox_suspect", "SELECT DELETE"), on("inbox_suspect", "INSERT", "consumer event_id crashes process"),
 		on("inbox_suspect", "UPDATE", "crashes process noted_at"),
-		on("external_effect", "SELECT"), on("external_effect", "INSERT", "consumer event_id step idempotency_key state"),
-		on("external_effect", "UPDATE", "state outcome done_at repeated_at"), on("external_effect", "DELETE"), // a refused call
+		on("external_effect", "SELECT"), on("external_effect", "INSERT", "consumer event_id step idempotency_key state aggregate_hash"),
+		on("external_effect", "UPDATE", "state outcome done_at repeated_at aggregate_hash"), on("external_effect", "DELETE"), // a refused call
 		on("inbox_call", "SELECT INSERT UPDATE DELETE"), on("inbox_rate", "SELECT INSERT UPDATE"),
 		on("schema_version", "SELECT"),
 	),
@@ -249,6 +252,7 @@ var rights = map[Purpose][]Right{
 		on("inbox_key", "SELECT DELETE"), on("inbox_key", "INSERT", "consumer topic key_hash"), on("inbox_key", "UPDATE", "since"), // to lock it
 		on("inbox_duplicate", "SELECT"), on("inbox_sequence", "USAGE"), on("external_effect", "SELECT", "consumer event_id step idempotency_key state begun_at done_at"),
 		on("external_unknown", "SELECT"), on(recordOutcome, "EXECUTE"), on("inbox_call", "SELECT"), on("inbox_rate", "SELECT"),
+		on(replaceOutcome, "EXECUTE"), on("external_effect", "SELECT", "by_operator aggregate_hash"),
 		on("replay", "SELECT"), on("replay", "INSERT", "id state filter actor reason override per_second max_error_ratio"),
 		on("replay", "UPDATE", "state max_error_ratio stop_reason lease_until updated_at"),
 		on("replay_event", "SELECT"), on("replay_event", "INSERT", "replay_id n consumer event_id deaths result detail at"),

@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/order"
@@ -79,6 +80,7 @@ func (r *Router) callsOf(c *consumer, own handlers.ConsumerConfig) delivery.Call
 		r.warnOfCalls(c, parkingOff)
 	}
 	calls := delivery.CallConfig{
+		Running: &external.Running{}, CutOff: r.cutOff,
 		ClaimTime: c.claimTime(), Patient: c.config.Park.MaxRounds == 0 && !parkingOff, RetryCalls: c.config.Retry.MaxRetries > 0 || parkingOff,
 	}
 	if calls.KeyLifetime = own.IdempotencyKeyLifetime; calls.KeyLifetime == 0 && c.config.Park.MaxRounds == 0 {

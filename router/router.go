@@ -63,6 +63,7 @@ type Router struct {
 	observers        []Observer
 	asksLevel        bool          // a consumer has no Isolation
 	stop             chan struct{} // closed when closing begins
+	cutOff           chan struct{} // closed when closing no longer waits for calls
 	ended            chan struct{} // closed when the router has ended or could not start
 	closeOnce        sync.Once
 	closeErr         error
@@ -89,7 +90,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 	config.setDefaults()
 	r := &Router{
 		db: db, config: config, logger: logger, process: roster.NewProcess(db, config.Schema, logger),
-		monitor: activity.NewMonitor(db, logger), stop: make(chan struct{}), ended: make(chan struct{}),
+		monitor: activity.NewMonitor(db, logger), stop: make(chan struct{}), cutOff: make(chan struct{}), ended: make(chan struct{}),
 	}
 	r.outage = delivery.NewOutage(db, r.stop, logger)
 	if err := r.compose(); err != nil {
@@ -199,6 +200,12 @@ func (r *Router) close() {
 	r.closeOnce.Do(func() {
 		deadline := time.Now().Add(r.config.closeBound())
 		close(r.stop)
+		cutOff := sync.OnceFunc(func() { close(r.cutOff) })
+		defer cutOff()
+		defer time.AfterFunc(r.config.CloseTimeout, cutOff).Stop()
+		if r.mounted { // the user's router has waited already
+			cutOff()
+		}
 		r.series.Close()
 		r.mu.Lock()
 		r.stopped = true

@@ -1,8 +1,9 @@
 -- Finds the events of an aggregate, and the direct copies of some events. No index leads from an event to its dead letters, so this
 -- reads the dead-letter records and the inbox rows that have content. It reads no ordinary event of another aggregate.
--- $1 aggregate type and $2 id ('' = none), $3 event_ids, $4 whether adopt has written copies, which only a scan of the outbox finds.
+-- $1 aggregate type and $2 id ('' = none), $3 event_ids, $4 whether adopt has written copies, which only a scan of the outbox finds,
+-- $5 the hash of the aggregate or null.
 -- Rows: event_id. Indexes: outbox_aggregate_version_key, outbox_timer_aggregate_idx, outbox_pkey, inbox_dead_idx, inbox_key_idx,
--- inbox_closed_idx, audit_event_id_idx.
+-- inbox_closed_idx, audit_event_id_idx, external_effect_aggregate_idx.
 with known as materialized (
   select id collate "C" as id from unnest($3::text[]) id
 ), stored as (
@@ -15,6 +16,8 @@ with known as materialized (
 select event_id from {{schema}}.outbox where aggregate_type = $1::text and aggregate_id = nullif($2::text, '')
 union
 select event_id from {{schema}}.outbox_timer where aggregate_type = $1::text and aggregate_id = nullif($2::text, '')
+union -- the outcome of a call stays longer than its event
+select event_id from {{schema}}.external_effect where aggregate_hash = $5::bytea
 union -- dead-letter records
 select event_id from {{schema}}.outbox
  where event_id >= 'dlq:' and event_id < 'dlq;'

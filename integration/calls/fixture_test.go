@@ -98,6 +98,7 @@ type system struct {
 	db    *sql.DB
 	store *inbox.Store
 	dsn   string
+	owner string // the address with all rights
 
 	closeTimeout time.Duration
 	prepare      func(*router.Router) // may be nil
@@ -108,7 +109,7 @@ func newSystem(t *testing.T) *system {
 	testkit.Exec(t, db, setup)
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(t, err)
-	return &system{t: t, db: db, store: store, dsn: testkit.As(t, dsn, migrations.Consumer, migrations.Writer)}
+	return &system{t: t, db: db, store: store, owner: dsn, dsn: testkit.As(t, dsn, migrations.Consumer, migrations.Writer)}
 }
 
 func (s *system) count(from string) int {

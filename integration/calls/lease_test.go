@@ -55,21 +55,6 @@ func TestSecondDeliveryWaitsForTheCall(t *testing.T) {
 	assert.Equal(testkit.Promise(t), []string{"a1"}, paid(t, s.db))
 }
 
-func TestExpiredLeaseRepeatsTheKey(t *testing.T) {
-	t.Parallel()
-	s := newSystem(t)
-	frozen, entered, answers := slowProvider()
-	first := s.start(handlers.ConsumerConfig{}, frozen.route()).deliver("a1", "ann")
-	testkit.Receive(t, entered)
-	testkit.Exec(t, s.db, "update millrace.inbox_call set holder = gen_random_uuid(), lease_until = millrace.clock()")
-	successor := &provider{}
-	acked(t, s.start(handlers.ConsumerConfig{}, successor.route()).deliver("a1", "ann"))
-	answers <- nil
-	acked(t, first)
-	assert.Equal(t, frozen.keys, successor.keys)
-	assert.Equal(testkit.Promise(t), []string{"a1"}, paid(t, s.db))
-}
-
 func TestDiscardWaitsForTheCall(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)

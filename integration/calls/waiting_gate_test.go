@@ -95,6 +95,7 @@ func TestPauseIsCheckedAfterTheWait(t *testing.T) {
 
 // A suspect stops all handlers of its process when it is admitted. It must not do so for each look at the lease that its crash has left.
 func TestSuspectWaitsOnceForTheLease(t *testing.T) {
+	t.Parallel()
 	s, p := newSystem(t), &provider{}
 	process := s.start(handlers.ConsumerConfig{}, p.route())
 	testkit.Exec(t, s.db, `insert into millrace.inbox_suspect (consumer, event_id, crashes) values ('billing', 'a1', 4);
@@ -144,4 +145,19 @@ func TestOnlyTransientCallsOpenTheBreaker(t *testing.T) {
 		assert.Equal(t, waits, s.count("(select distinct id from waited) w"), failure)
 		assert.Len(t, paid(t, s.db), 2)
 	}
+}
+
+func TestExpiredLeaseRepeatsTheKey(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t)
+	frozen, entered, answers := slowProvider()
+	first := s.start(handlers.ConsumerConfig{}, frozen.route()).deliver("a1", "ann")
+	testkit.Receive(t, entered)
+	testkit.Exec(t, s.db, "update millrace.inbox_call set holder = gen_random_uuid(), lease_until = millrace.clock()")
+	successor := &provider{}
+	acked(t, s.start(handlers.ConsumerConfig{}, successor.route()).deliver("a1", "ann"))
+	answers <- nil
+	acked(t, first)
+	assert.Equal(t, frozen.keys, successor.keys)
+	assert.Equal(testkit.Promise(t), []string{"a1"}, paid(t, s.db))
 }

@@ -96,10 +96,14 @@ func TestShutdownNacksTheOriginalOfACopy(t *testing.T) {
 		return func(msg *message.Message) ([]*message.Message, error) { return next(msg.Copy()) }
 	}
 	s.prepare = func(r *router.Router) { r.Router().AddMiddleware(copies) }
-	p := s.start(handlers.ConsumerConfig{RateLimit: handlers.RateLimit{Events: 1, Per: time.Hour}}, (&provider{}).route())
+	config, arrived := arrivals()
+	config.RateLimit = handlers.RateLimit{Events: 1, Per: time.Hour}
+	p := s.start(config, (&provider{}).route())
 	acked(t, p.deliver("a1", "ann"))
 	unanswered := []*message.Message{p.deliver("b1", "bob"), p.deliver("c1", "cy")}
-	s.await(waiting, 2)
+	for range 4 { // a1 has had two transactions
+		testkit.Receive(t, arrived)
+	}
 	p.stop()
 	for _, msg := range unanswered {
 		testkit.Await(t, msg.Nacked(), time.Minute, "no nack")

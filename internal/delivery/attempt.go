@@ -29,9 +29,15 @@ type TimeLimit struct {
 
 // Limit gives the message a context that ends after d. Call End afterwards.
 func Limit(msg *message.Message, d time.Duration) TimeLimit {
-	l := TimeLimit{msg: msg, before: msg.Context(), length: d}
-	l.attempt, l.cancel = context.WithTimeout(l.before, d)
+	l := limitOf(msg.Context(), d)
+	l.msg = msg
 	msg.SetContext(l.attempt)
+	return l
+}
+
+func limitOf(ctx context.Context, d time.Duration) TimeLimit {
+	l := TimeLimit{before: ctx, length: d}
+	l.attempt, l.cancel = context.WithTimeout(ctx, d)
 	return l
 }
 

@@ -3,6 +3,7 @@ package delivery
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"time"
 
@@ -11,24 +12,25 @@ import (
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/consumer/external"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
 	"github.com/millrace-go/millrace/internal/delivery/throttle"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/process/outage"
 )
 
 // obtainOutcome gets the outcome that the route has asked for: from its record, or else by the call. Without a request it does nothing.
 func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
 	e := d.call
 	switch {
-	case e.unrecorded != nil:
-		return noObstacle, c.record(d)
 	case e.request == nil:
 		return noObstacle, nil
-	case stopping(d.ctx):
+	case c.stopping(d):
 		return noObstacle, errStopping
 	}
 	ctx, cancel := postgres.Settling(d.ctx)
-	answer, outcome, err := e.lease.Take(ctx, e.request.Step, func() bool { return e.throttle.Admits(&e.ticket) })
+	answer, outcome, err := e.lease.Take(ctx, e.request.Step, e.throttle.Admits(&e.ticket))
 	cancel()
 	if err != nil {
 		c.config.Outage.Notice(err)
@@ -40,45 +42,98 @@ func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
 	case external.Changed:
 		e.request = nil // the next transaction finds out what has changed
 		return busyEvent, nil
+	case external.Erased:
+		return noObstacle, external.ErrErased
 	case external.Expired:
 		return noObstacle, event.Permanent(external.ErrExpired)
 	case external.NotAdmitted:
 		return throttled, nil
-	case external.Recorded:
-		e.outcome = &handlerrun.Outcome{Step: e.request.Step, Bytes: outcome}
-		return noObstacle, nil
 	case external.Begun:
+		if c.stopping(d) || !e.throttle.Admits(&e.ticket) { // Take may have waited for a connection or a lock
+			c.try(d, "Cannot withdraw a call that was not made", func(ctx context.Context) error { return e.record().Withdraw(ctx, c.settler.DB) })
+			return throttled, nil
+		}
+		e.ticket.Spend()
+		if outcome, err = c.callAndRecord(d); err != nil {
+			return noObstacle, err
+		}
+	case external.Recorded:
 	}
-	e.ticket.Spend()
-	if outcome, err = c.call(d); err != nil {
-		return noObstacle, c.callFailed(d, err)
+	if d.ctx.Err() != nil { // the event's next delivery finds the outcome, and runs then
+		return noObstacle, errStopping
 	}
-	e.throttle.Breaker.Succeeded(d.untried())
-	e.unrecorded = &handlerrun.Outcome{Step: e.request.Step, Bytes: outcome}
-	return noObstacle, c.record(d)
+	e.outcome = &handlerrun.Outcome{Step: e.request.Step, Bytes: outcome}
+	return noObstacle, nil
 }
 
-// call makes the call within a time limit of its own. A call that outlives the limit loses its lease, as a handler loses its locks.
-func (c *Consumer) call(d *Delivery) (outcome []byte, err error) {
-	e := d.call
-	limit := Limit(d.Message, c.config.Timeout)
-	defer limit.End()
-	leased, cancel := context.WithTimeout(context.WithoutCancel(d.ctx), c.config.Timeout)
+// stopping reports whether a shutdown or a rebalance has begun. Only Millrace's subscribers tell of that themselves.
+func (c *Consumer) stopping(d *Delivery) bool {
+	select {
+	case <-c.config.Outage.closing:
+		return true
+	default:
+		return stopping(d.ctx)
+	}
+}
+
+func (e *callState) record() external.Record { return e.lease.Record(e.request.Step) }
+
+// callAndRecord makes the call, and returns the outcome that was recorded first. Both belong to the lease, so they continue if the
+// process loses the event's partition or cursor. A call that outlives its time limit loses its lease, as a handler loses its locks.
+func (c *Consumer) callAndRecord(d *Delivery) (outcome []byte, err error) {
+	ctx, cancel := untilCutOff(d.ctx, c.config.Calls.CutOff)
 	defer cancel()
-	var ctx context.Context = callContext{d.Message.Context(), txcontext.Without(context.WithoutCancel(e.request.Values))}
-	c.holding(leased, d, e.lease, func() {
-		defer c.config.Activity.Call(d.watched(), c.config.Timeout).End()
-		err = Recover(ctx, func(ctx context.Context) (err error) {
-			outcome, err = e.request.Call(ctx, e.lease.Record(e.request.Step).Key())
-			return err
-		})
+	leased, endLease := context.WithCancel(context.WithoutCancel(ctx))
+	defer endLease()
+	c.holding(leased, d, d.call.lease, func() {
+		overdue := time.AfterFunc(c.config.Timeout, endLease)
+		outcome, err = c.call(ctx, d)
+		overdue.Stop()
+		if err != nil {
+			err = c.callFailed(d, err)
+			return
+		}
+		d.call.throttle.Breaker.Succeeded(d.untried())
+		outcome, err = c.record(ctx, d, outcome)
 	})
+	return outcome, err
+}
+
+// untilCutOff returns a context that ends once ctx has ended and cutOff is closed.
+func untilCutOff(ctx context.Context, cutOff <-chan struct{}) (context.Context, context.CancelFunc) {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		select {
+		case <-cutOff:
+			cancel()
+		case <-longer.Done():
+		}
+	})
+	return longer, func() { stop(); cancel() }
+}
+
+// call makes the call within a time limit of its own, and within a deadline that router middleware has set.
+func (c *Consumer) call(ctx context.Context, d *Delivery) (outcome []byte, err error) {
+	e, limited := d.call, ctx
+	if deadline, ok := d.ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		limited, cancel = context.WithDeadline(ctx, deadline)
+		defer cancel()
+	}
+	limit := limitOf(limited, c.config.Timeout)
+	defer limit.cancel()
+	span := c.config.Activity.Call(d.watched(), c.config.Timeout)
+	err = Recover(callContext{limit.attempt, txcontext.Without(context.WithoutCancel(e.request.Values))}, func(ctx callContext) (err error) {
+		outcome, err = e.request.Call(ctx, e.record().Key())
+		return err
+	})
+	span.End()
 	if err == nil {
 		return outcome, nil
 	}
-	settling, cancel := postgres.Settling(d.ctx)
+	settling, cancel := postgres.Settling(ctx)
 	defer cancel()
-	err = withoutVerdict(e.lease.Record(e.request.Step).Fail(settling, c.settler.DB, err))
+	err = withoutVerdict(e.record().Fail(settling, c.settler.DB, err))
 	if inbox.IsInfrastructure(err) { // such as a refused connection: it is an outage of the other system, not of the inbox's database
 		err = errors.New(Describe(err))
 	}
@@ -105,18 +160,32 @@ func (c *Consumer) callFailed(d *Delivery, err error) error {
 	return err
 }
 
-// record stores the outcome of a call, also after a shutdown has begun.
-func (c *Consumer) record(d *Delivery) error {
-	e := d.call
-	ctx, cancel := postgres.Settling(d.ctx)
-	defer cancel()
-	first, err := e.lease.End(ctx, e.unrecorded.Step, e.unrecorded.Bytes)
-	if err != nil {
+var unrecorded = outage.Lines{
+	Begins: "The outcome of a call cannot be recorded; trying again",
+	Lasts:  "The outcome of a call still cannot be recorded",
+	Ends:   "The outcome of a call is recorded",
+}
+
+// record stores the outcome of a call. It keeps trying until ctx ends, because a lost outcome means a second call.
+func (c *Consumer) record(ctx context.Context, d *Delivery, outcome []byte) ([]byte, error) {
+	var log outage.Log
+	for {
+		settling, cancel := postgres.Settling(ctx)
+		first, err := d.call.record().End(settling, c.settler.DB, outcome)
+		cancel()
+		switch {
+		case !inbox.IsInfrastructure(err):
+			log.Ended(c.settler.Logger, unrecorded, logFields(d.event, nil))
+			return first, err
+		case failure.Doubtful(err) && !failure.LostRace(err), errors.Is(err, sql.ErrNoRows): // no further try would differ
+			return nil, event.Permanent(errors.New("the call was made, but its outcome cannot be stored: " + Describe(err)))
+		}
 		c.config.Outage.Notice(err)
-		return err
+		log.Failed(c.settler.Logger, unrecorded, errors.New(Describe(err)), logFields(d.event, nil))
+		if backoff.Sleep(ctx, retryGap) != nil {
+			return nil, err
+		}
 	}
-	e.outcome, e.unrecorded = &handlerrun.Outcome{Step: e.unrecorded.Step, Bytes: first}, nil
-	return nil
 }
 
 // callTimes returns the times of a call whose round has failed. An ordinary first round needs no statement: its day has just begun, and

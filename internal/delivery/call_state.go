@@ -30,6 +30,8 @@ import (
 const (
 	// renewalGap leaves time for a second try before a lease ends.
 	renewalGap = external.LeaseTime / 3
+	// retryGap follows a failed renewal or record. After an outage, the holder of a lease has only a few seconds.
+	retryGap = 500 * time.Millisecond
 	// firstRenewal is when a claim becomes as short as a lease. A call that ends sooner needs no renewal.
 	firstRenewal = 50 * time.Millisecond
 )
@@ -41,6 +43,10 @@ var errUnfinished = errors.New("the route needs a token or a call")
 type CallConfig struct {
 	// Rate belongs to all topics of the consumer. It is nil without a limit.
 	Rate *throttle.Rate
+	// Running belongs to all topics of the consumer too.
+	Running *external.Running
+	// CutOff is closed when a shutdown has used up its time. Until then, a call outlasts the context of its message.
+	CutOff <-chan struct{}
 	// ClaimTime is that of the consumer's inbox.Subscriber.
 	ClaimTime time.Duration
 	// Patient gives an event of a call rounds for a day. RetryCalls repeats a failed call within its round.
@@ -60,9 +66,8 @@ type callState struct {
 	patient      bool
 	despitePause bool
 
-	request    *handlerrun.Request
-	unrecorded *handlerrun.Outcome // waits for the database, so that an outage causes no second call
-	outcome    *handlerrun.Outcome
+	request *handlerrun.Request
+	outcome *handlerrun.Outcome
 }
 
 // obstacle is what a delivery must wait for before its attempt can continue.
@@ -81,10 +86,10 @@ func (c *Consumer) newCallState(d *Delivery) *callState {
 	}
 	e := &callState{throttle: throttle.Throttle{Rate: c.config.Calls.Rate}}
 	e.despitePause = d.firstAfterReplay() && c.settler.pauses.Has(d.event.Consumer)
-	e.lease = external.NewLease(c.settler.DB, c.settler.Schema, external.Event{
+	e.lease = external.NewLease(c.settler.DB, c.settler.Schema, c.config.Calls.Running, external.Event{
 		Consumer: d.event.Consumer, ID: d.ID(), Topic: d.event.Delivery.Topic, Key: d.event.Delivery.Key, Deaths: d.row.Deaths,
 		Claim: sql.NullInt64{Int64: d.event.Claim, Valid: d.event.Replayed}, Returned: d.event.Returned.Own, DespitePause: e.despitePause,
-		Lifetime: external.Lifetime{Key: c.config.Calls.KeyLifetime, Try: c.config.Timeout},
+		Lifetime: external.Lifetime{Key: c.config.Calls.KeyLifetime, Try: c.config.Timeout}, Aggregate: external.AggregateOf(d.event.Headers),
 	})
 	return e
 }
@@ -215,21 +220,25 @@ func (c *Consumer) holding(ctx context.Context, d *Delivery, lease *external.Lea
 	if claimed {
 		gap = firstRenewal
 	}
-	extend := func(ctx context.Context, length time.Duration) error {
-		statement := postgres.Statement(claim.EndSQL, c.settler.Schema)
-		_, err := postgres.Exec(ctx, c.settler.DB, statement, d.event.Consumer, d.event.ID, d.event.Claim, length.Milliseconds())
-		return err
+	extend := func(length time.Duration) func(context.Context) error {
+		return func(ctx context.Context) error {
+			statement := postgres.Statement(claim.EndSQL, c.settler.Schema)
+			_, err := postgres.Exec(ctx, c.settler.DB, statement, d.event.Consumer, d.event.ID, d.event.Claim, length.Milliseconds())
+			return err
+		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var renewing sync.WaitGroup
 	shortened := false
 	renewing.Go(func() {
-		for ; backoff.Sleep(ctx, gap) == nil; gap = renewalGap {
-			if lease != nil {
-				c.try(d, "Cannot renew the lease of a call", lease.Renew)
+		for backoff.Sleep(ctx, gap) == nil {
+			failed := "Cannot renew the lease of a call or the claim of its event"
+			if gap == retryGap { // it is logged already
+				failed = ""
 			}
-			if shortened = claimed; claimed {
-				c.try(d, claimNotRenewed, func(ctx context.Context) error { return extend(ctx, external.LeaseTime) })
+			shortened, gap = claimed, retryGap
+			if (lease == nil || c.try(d, failed, lease.Renew)) && (!claimed || c.try(d, failed, extend(external.LeaseTime))) {
+				gap = renewalGap
 			}
 		}
 	})
@@ -237,22 +246,23 @@ func (c *Consumer) holding(ctx context.Context, d *Delivery, lease *external.Lea
 	cancel()
 	renewing.Wait()
 	if shortened {
-		c.try(d, claimNotRenewed, func(ctx context.Context) error { return extend(ctx, c.config.Calls.ClaimTime) })
+		c.try(d, "Cannot renew the claim of a parked event", extend(c.config.Calls.ClaimTime))
 	}
 }
-
-const claimNotRenewed = "Cannot renew the claim of a parked event"
 
 // release ends the lease of a delivery's call, if it has one.
 func (c *Consumer) release(d *Delivery) {
 	c.try(d, "Cannot release the lease of a call; it ends by itself", d.call.lease.Release)
 }
 
-// try runs a statement whose failure is only logged, because the idempotency key and the inbox row still protect the event.
-func (c *Consumer) try(d *Delivery, failed string, statement func(context.Context) error) {
+// try runs a statement whose failure is only logged, because the idempotency key and the inbox row still protect the event. It logs
+// nothing if failed is empty.
+func (c *Consumer) try(d *Delivery, failed string, statement func(context.Context) error) (succeeded bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(d.ctx), renewalGap)
 	defer cancel()
-	if err := statement(ctx); err != nil {
+	err := statement(ctx)
+	if err != nil && failed != "" {
 		c.settler.Logger.Info(failed, logFields(d.event, watermill.LogFields{"error": Describe(err)}))
 	}
+	return err == nil
 }

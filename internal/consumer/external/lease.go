@@ -1,7 +1,6 @@
 package external
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -18,26 +17,30 @@ import (
 var (
 	//go:embed sql/take.sql
 	takeSQL string
-	//go:embed sql/check.sql
-	checkSQL string
+	//go:embed sql/held.sql
+	heldSQL string
 	//go:embed sql/renew.sql
 	renewSQL string
-	//go:embed sql/release.sql
-	releaseSQL string
 )
 
-// LeaseTime is how long a lease lasts without a renewal, and so how long the event of a killed process waits.
+const releaseSQL = "select {{schema}}.release_call($1::text, $2::text, $3::uuid, $4::integer)"
+
+// LeaseTime is how long a lease lasts without a renewal.
 const LeaseTime = 10 * time.Second
 
-// busyPause is the time between two looks at an event that another delivery is calling.
-const busyPause = 250 * time.Millisecond
-
-const heldSQL = "select exists (select from {{schema}}.inbox_call where consumer = $1::text and event_id = $2::text and lease_until > {{schema}}.clock())"
+const (
+	// busyPause is the time between two looks at an event that another delivery is calling.
+	busyPause = 250 * time.Millisecond
+	// graceLooks is how often in a row a delivery must find a lease run out before it takes the lease over. That takes five seconds.
+	// The cause may be an outage of the database, which the holder has survived. A process that has just started cannot know that.
+	graceLooks = 20
+)
 
 // Event is an event as its delivery has found it in the inbox.
 type Event struct {
 	Consumer, ID, Topic string
 	Key                 []byte
+	Aggregate           []byte        // see AggregateHash
 	Claim               sql.NullInt64 // valid if the event is parked
 	Deaths              int
 	Returned            bool // it is a dead letter that has returned on its topic
@@ -47,109 +50,82 @@ type Event struct {
 
 // Lease keeps other deliveries and operators away from an event during its call. It belongs to one delivery.
 type Lease struct {
-	db     *sql.DB
-	schema string
-	event  Event
-	holder string
-	stored bool // inbox_call may have a row that Release has to end
+	db        *sql.DB
+	schema    string
+	running   *Running
+	event     Event
+	holder    string
+	stored    bool         // inbox_call may have a row that Release has to end
+	abandoned sql.NullTime // the end of a lease that its holder has not renewed during Wait
 }
 
 // NewLease returns a lease that is not taken yet.
-func NewLease(db *sql.DB, schema string, e Event) *Lease {
-	return &Lease{db: db, schema: schema, event: e, holder: uuid.NewString()}
+func NewLease(db *sql.DB, schema string, running *Running, e Event) *Lease {
+	return &Lease{db: db, schema: schema, running: running, event: e, holder: uuid.NewString()}
 }
 
 // Record returns the record of one of the event's steps.
 func (l *Lease) Record(step string) Record {
-	return Record{Schema: l.schema, Consumer: l.event.Consumer, EventID: l.event.ID, Step: step}
+	return Record{Schema: l.schema, Consumer: l.event.Consumer, EventID: l.event.ID, Step: step, Aggregate: l.event.Aggregate}
 }
 
 // Answer says what follows Take.
-type Answer int
+type Answer string
 
-// The answers of Take. The lease is taken only with Begun and Recorded.
+// The answers of Take, as the function take_call spells them. The lease is taken only with Begun and Recorded.
 const (
-	Busy        Answer = iota // another delivery has the lease, or the consumer is paused
-	Changed                   // the event has been dealt with, or its key has become blocked
-	Expired                   // the step's outcome is unknown, and a try could outlast its idempotency key
-	NotAdmitted               // the step needs a call, which has to wait
-	Begun                     // the step needs a call, and has begun
-	Recorded                  // the step has an outcome
+	Busy        Answer = "busy"         // another delivery has the lease, or the consumer is paused
+	Changed     Answer = "changed"      // the event has been dealt with, or its key has become blocked
+	Erased      Answer = "erased"       // the event must not be handled
+	Expired     Answer = "expired"      // the step's outcome is unknown, and a try could outlast its idempotency key
+	NotAdmitted Answer = "not admitted" // the step needs a call, which has to wait
+	Begun       Answer = "begun"        // the step needs a call, and has begun
+	Recorded    Answer = "recorded"     // the step has an outcome
 )
 
-// Take takes the lease, checks the event and begins the step, in one transaction. It asks admitted only if a call is needed.
-// It returns ErrErased for an erased event.
-func (l *Lease) Take(ctx context.Context, step string, admitted func() bool) (answer Answer, outcome []byte, err error) {
-	record := l.Record(step)
-	tx, endTx, err := l.begin(ctx)
-	if err != nil {
-		return Busy, nil, record.failed("take the lease", err)
-	}
-	defer endTx()
-	e := l.event
-	var erased, unchanged, paused bool
-	var unknown sql.NullInt64
-	err = tx.QueryRowContext(ctx, l.query(takeSQL), e.Consumer, e.ID, l.holder, LeaseTime.Milliseconds(), e.Deaths).Scan(&erased)
-	if err == nil {
-		err = tx.QueryRowContext(ctx, l.query(checkSQL), e.Consumer, e.ID, e.Claim, e.Returned, e.Topic, postgres.Nullable(e.Key), step, e.wasDead()).
-			Scan(&unchanged, &paused, &unknown)
-	}
-	switch {
-	case errors.Is(err, sql.ErrNoRows), paused && !e.DespitePause:
+// Take takes the lease, checks the event and begins the step, in one statement. admitted says whether a call may begin. Call Release
+// after any result.
+func (l *Lease) Take(ctx context.Context, step string, admitted bool) (answer Answer, outcome []byte, err error) {
+	if !l.running.enter(l) {
 		return Busy, nil, nil
-	case err != nil:
-		return Busy, nil, record.failed("take the lease", err)
-	case !unchanged:
-		return Changed, nil, nil
-	case erased:
-		return Changed, nil, ErrErased
-	case !e.Lifetime.allows(unknown, 0):
-		return Expired, nil, nil
 	}
-	done, outcome, err := record.Begin(ctx, tx)
-	switch {
-	case err != nil:
-		return Busy, nil, err
-	case done:
-		answer = Recorded
-	case admitted():
-		answer = Begun
-	default:
-		return NotAdmitted, nil, nil
-	}
-	l.stored = true
-	return answer, outcome, record.failed("take the lease", tx.Commit())
+	e, record := l.event, l.Record(step)
+	outcome, err = readCommitted(ctx, l.db, l.query(takeSQL), &answer,
+		e.Consumer, e.ID, step, record.Key(), postgres.Nullable(e.Aggregate), l.holder, LeaseTime.Milliseconds(), l.abandoned,
+		e.Claim, e.Deaths, e.Returned, e.Topic, postgres.Nullable(e.Key), e.DespitePause, e.Lifetime.maxUnknown(), admitted)
+	l.stored = l.stored || err != nil || answer == Begun || answer == Recorded // an error can hide a commit
+	return answer, outcome, record.failed("take the lease", err)
 }
 
-// Wait pauses at least once, and until no delivery has the lease. Call it between two tries of Take. Each try passes the crash guard,
-// where a suspect stops all other handlers of its process.
+// Wait pauses at least once, and until no delivery has the lease or its holder has abandoned it. Call it between two tries of Take.
+// Each try passes the crash guard, where a suspect stops all other handlers of its process.
 func (l *Lease) Wait(ctx context.Context) error {
-	for held := true; held; {
+	for looks := 0; ; {
 		if err := backoff.Sleep(ctx, busyPause); err != nil {
 			return err
 		}
+		if l.running.has(l.event.ID) {
+			continue
+		}
+		var until time.Time
+		var runOut bool
 		looking, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
-		err := postgres.QueryRow(looking, l.db, l.query(heldSQL), l.event.Consumer, l.event.ID).Scan(&held)
+		err := postgres.QueryRow(looking, l.db, l.query(heldSQL), l.event.Consumer, l.event.ID).Scan(&until, &runOut)
 		cancel()
-		if err != nil {
+		switch {
+		case errors.Is(err, sql.ErrNoRows):
+			return nil
+		case err != nil:
 			return failure.Infrastructure("wait for the lease of a call", err)
+		case !runOut:
+			looks = 0
+		case looks < graceLooks:
+			looks++
+		default:
+			l.abandoned = sql.NullTime{Time: until, Valid: true}
+			return nil
 		}
 	}
-	return nil
-}
-
-// End works like Record.End. It records the outcome even if the lease has ended.
-func (l *Lease) End(ctx context.Context, step string, outcome []byte) ([]byte, error) {
-	record := l.Record(step)
-	tx, endTx, err := l.begin(ctx)
-	if err != nil {
-		return nil, record.failed("record the outcome", err)
-	}
-	defer endTx()
-	if outcome, err = record.End(ctx, tx, outcome); err != nil && !errors.Is(err, ErrErased) {
-		return nil, err
-	}
-	return outcome, cmp.Or(record.failed("record the outcome", tx.Commit()), err)
 }
 
 // Renew extends the lease, unless another delivery has taken it.
@@ -160,27 +136,13 @@ func (l *Lease) Renew(ctx context.Context) error {
 
 // Release ends the lease. It runs no statement if the lease was not taken.
 func (l *Lease) Release(ctx context.Context) error {
+	defer l.running.leave(l)
 	if !l.stored {
 		return nil
 	}
 	l.stored = false
-	_, err := postgres.Exec(ctx, l.db, l.query(releaseSQL), l.event.Consumer, l.event.ID, l.holder)
+	_, err := postgres.Exec(ctx, l.db, l.query(releaseSQL), l.event.Consumer, l.event.ID, l.holder, l.running.sweep())
 	return err
-}
-
-// begin begins a durable transaction that a frozen process cannot keep open. At a higher level than read committed, a statement would
-// miss the erasure or the discard that it has waited for.
-func (l *Lease) begin(ctx context.Context) (*sql.Tx, func(), error) {
-	tx, endTx, err := postgres.Begin(ctx, l.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return nil, nil, err
-	}
-	limit := postgres.Milliseconds(LeaseTime / 2)
-	if _, err := tx.ExecContext(ctx, l.query("select {{limits}}"), limit, limit); err != nil {
-		endTx()
-		return nil, nil, err
-	}
-	return tx, endTx, nil
 }
 
 func (l *Lease) query(template string) string { return postgres.Statement(template, l.schema) }

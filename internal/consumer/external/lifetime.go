@@ -24,9 +24,15 @@ type Lifetime struct {
 	Try time.Duration // the time limit of one try
 }
 
+// maxUnknown returns the milliseconds after the first unknown try within which another try may begin, or null.
+func (l Lifetime) maxUnknown() sql.NullInt64 {
+	return sql.NullInt64{Int64: (l.Key - l.Try).Milliseconds(), Valid: l.Key != 0}
+}
+
 // allows reports whether a try that begins after wait would end in time. unknown has the milliseconds since the first unknown try.
 func (l Lifetime) allows(unknown sql.NullInt64, wait time.Duration) bool {
-	return l.Key == 0 || !unknown.Valid || milliseconds(unknown.Int64)+wait < l.Key-l.Try
+	limit := l.maxUnknown()
+	return !limit.Valid || !unknown.Valid || unknown.Int64+wait.Milliseconds() < limit.Int64
 }
 
 // Times are counted from an event's first try, or from the first try after its last replay.

@@ -7,6 +7,7 @@ package external
 import (
 	"context"
 	"crypto/sha256"
+	"database/sql"
 	_ "embed"
 	"encoding/binary"
 	"errors"
@@ -40,6 +41,21 @@ func (r *Refusal) Unwrap() error { return r.Err }
 // Record names one step of an event. The database's errors from its methods are infrastructure errors.
 type Record struct {
 	Schema, Consumer, EventID, Step string
+	Aggregate                       []byte // see AggregateHash
+}
+
+// AggregateHash returns the value by which an erasure finds an aggregate's outcomes after its events are gone. It is nil without an id.
+func AggregateHash(aggregateType, id string) []byte {
+	if id == "" {
+		return nil
+	}
+	hash := sha256.Sum256([]byte(aggregateType + "\x00" + id))
+	return hash[:16]
+}
+
+// AggregateOf returns the AggregateHash of an event's metadata.
+func AggregateOf(metadata map[string]string) []byte {
+	return AggregateHash(metadata[event.AggregateTypeKey], metadata[event.AggregateIDKey])
 }
 
 // Key returns the idempotency key. It is a UUID, because APIs commonly accept that format.
@@ -54,13 +70,14 @@ func (r Record) Key() string {
 
 // Begin records that a try begins. If the step is done, it returns the outcome, and no call is needed.
 func (r Record) Begin(ctx context.Context, db postgres.Executor) (done bool, outcome []byte, err error) {
-	done, outcome, err = r.write(ctx, db, beginSQL, r.Key())
+	outcome, err = queryOutcome(ctx, db, postgres.Statement(beginSQL, r.Schema), &done, r.Consumer, r.EventID, r.Step, r.Key(), postgres.Nullable(r.Aggregate))
 	return done, outcome, r.failed("begin", err)
 }
 
 // End records an outcome, and returns the outcome that was recorded first. If the event is erased, it records no content and returns ErrErased.
-func (r Record) End(ctx context.Context, db postgres.Executor, outcome []byte) ([]byte, error) {
-	erased, outcome, err := r.write(ctx, db, endSQL, postgres.Nullable(outcome))
+func (r Record) End(ctx context.Context, db *sql.DB, outcome []byte) ([]byte, error) {
+	var erased bool
+	outcome, err := readCommitted(ctx, db, postgres.Statement(endSQL, r.Schema), &erased, r.Consumer, r.EventID, r.Step, postgres.Nullable(outcome))
 	if erased {
 		return nil, ErrErased
 	}
@@ -72,22 +89,48 @@ func (r Record) Fail(ctx context.Context, db postgres.Executor, cause error) err
 	if !errors.As(cause, new(*Refusal)) {
 		return cause
 	}
-	if _, err := postgres.Exec(ctx, db, postgres.Statement(withdrawSQL, r.Schema), r.Consumer, r.EventID, r.Step); err != nil {
+	if err := r.Withdraw(ctx, db); err != nil {
 		return fmt.Errorf("%w (the refusal is not recorded: %s)", cause, err.Error()) // only cause decides the event's fate
 	}
 	return cause
 }
 
-func (r Record) write(ctx context.Context, db postgres.Executor, statement string, value any) (answer bool, outcome []byte, err error) {
-	var null bool
-	err = postgres.QueryRow(ctx, db, postgres.Statement(statement, r.Schema), r.Consumer, r.EventID, r.Step, value).Scan(&answer, &outcome, &null)
+// Withdraw undoes Begin for a try that has certainly had no effect.
+func (r Record) Withdraw(ctx context.Context, db postgres.Executor) error {
+	_, err := postgres.Exec(ctx, db, postgres.Statement(withdrawSQL, r.Schema), r.Consumer, r.EventID, r.Step)
+	return err
+}
+
+// readCommitted works like queryOutcome, and puts the time limits in front of the arguments. At a higher level than read committed, the
+// statement would miss the erasure or the discard that it has waited for. It then does nothing, and runs again in a transaction.
+func readCommitted(ctx context.Context, db *sql.DB, statement string, answer any, args ...any) ([]byte, error) {
+	limit := postgres.Milliseconds(LeaseTime / 2)
+	args = append([]any{limit, limit}, args...)
+	outcome, err := queryOutcome(ctx, db, statement, answer, args...)
+	if !errors.Is(err, sql.ErrNoRows) {
+		return outcome, err
+	}
+	tx, endTx, err := postgres.Begin(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
-		return false, nil, err
+		return nil, err
+	}
+	defer endTx()
+	if outcome, err = queryOutcome(ctx, tx, statement, answer, args...); err != nil {
+		return nil, err
+	}
+	return outcome, tx.Commit()
+}
+
+// queryOutcome runs a statement that returns an answer, an outcome, and whether that is null.
+func queryOutcome(ctx context.Context, db postgres.Querier, statement string, answer any, args ...any) (outcome []byte, err error) {
+	var null bool
+	if err := postgres.QueryRow(ctx, db, statement, args...).Scan(answer, &outcome, &null); err != nil {
+		return nil, err
 	}
 	if outcome == nil && !null {
 		outcome = []byte{} // lib/pq reads both as nil where bytea_output is escape
 	}
-	return answer, outcome, nil
+	return outcome, nil
 }
 
 // failed returns nil if err is nil.

@@ -1,11 +1,12 @@
--- Takes the lease of an event's call. The holder may take it again. The first try after a replay starts the call's times again.
--- $1 consumer, $2 event_id, $3 holder, $4 milliseconds of the lease, $5 the event's deaths.
--- Rows: 1, whether the event is erased; none if another delivery has the lease. Index: inbox_call_pkey.
-insert into {{schema}}.inbox_call as c (consumer, event_id, holder, lease_until, deaths)
-values ($1::text, $2::text, $3::uuid, {{schema}}.clock() + $4::bigint * interval '1 millisecond', $5::integer)
-    on conflict (consumer, event_id) do update
-   set holder = excluded.holder, lease_until = excluded.lease_until, deaths = excluded.deaths,
-       since = case when c.deaths = excluded.deaths then c.since else excluded.since end,
-       waited = case when c.deaths = excluded.deaths then c.waited else excluded.waited end
- where c.holder = excluded.holder or c.lease_until <= {{schema}}.clock()
-returning exists (select from {{schema}}.erased(array[$2::text]))
+-- Takes the lease of a call, checks its event and begins its step. The function take_call explains its parameters, from $3 on.
+-- $1, $2: idle-in-transaction and lock limits as text with unit. $9 and $17 are milliseconds.
+-- One row: the answer, the recorded outcome, and whether that is null. Above read committed, nothing runs and there is no row.
+with limits as materialized (
+  select {{limits}}
+)
+select t.answer, t.result, t.result is null
+  from limits,
+       {{schema}}.take_call($3::text, $4::text, $5::text, $6::text, $7::bytea, $8::uuid, $9::bigint * interval '1 millisecond', $10::timestamptz,
+                            $11::bigint, $12::integer, $13::boolean, $14::text, $15::bytea,
+                            $16::boolean, $17::bigint * interval '1 millisecond', $18::boolean) t
+ where current_setting('transaction_isolation') = 'read committed'

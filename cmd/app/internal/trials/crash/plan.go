@@ -215,11 +215,11 @@ func Points() []Point {
 		{Name: migrateCase, What: "while the schema is migrated", Expected: "safe to run again, and it works then",
 			role: migrateRole, actions: []Action{Kill, Reset, Error}, where: alone(anyStatement, 25)},
 		{Name: "call-begun", What: "lease taken, call not made", Expected: "called later; one key and one effect each",
-			role: consumerRole, actions: always, calls: true, where: at(onAnswer, leaseStatement.commit(), 30)},
+			role: consumerRole, actions: always, calls: true, where: at(onAnswer, leaseStatement, 30)},
 		{Name: "call-made", What: "call made, outcome not recorded", Expected: "recorded later, or called again with the same key",
 			role: consumerRole, actions: always, calls: true, where: at(beforeStatement, outcomeStatement, 30)},
 		{Name: "call-recorded", What: "outcome recorded, no effect", Expected: "no second call, one effect",
-			role: consumerRole, actions: always, calls: true, where: at(onAnswer, outcomeStatement.commit(), 30)},
+			role: consumerRole, actions: always, calls: true, where: at(onAnswer, outcomeStatement, 30)},
 		{Name: "call-committed", What: "a call's effect committed, offset not", Expected: "no second call, no second effect",
 			role: consumerRole, actions: always, calls: true, where: at(afterCommit, "", 30)},
 	}, logPoints()...)

@@ -155,7 +155,7 @@ var marks = []struct {
 	{insertStatement, []string{".outbox (event_id, topic, kind"}},
 	{asideStatement, []string{"place as materialized", "nullif($9::text, '')", "parked as ("}},
 	{buryStatement, []string{"'dead', $5::integer, 1"}},
-	{leaseStatement, []string{".inbox_call as c (consumer, event_id, holder"}},
+	{leaseStatement, []string{".take_call($3"}},
 	{outcomeStatement, []string{".external_effect e", "when event.erased"}},
 	{appendStatement, []string{".append_log($1"}},
 	{fetchStatement, []string{".read_log($1"}},
