@@ -230,6 +230,9 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 			ch.Warnings = append(ch.Warnings, "This event was corrected for "+row.Consumer+", and every consumer receives that correction.")
 		}
 	}
+	for _, call := range history.Recorded {
+		ch.Warnings = append(ch.Warnings, call.CorrectionWarning())
+	}
 	payload, payloadErr := ch.askPayload(original.Payload) // reported once the form has all its fields
 	correction := inbox.Correction{Ref: ref, Payload: payload, DryRun: !ch.apply}
 	var version string

@@ -74,6 +74,7 @@ func TestAParkedEventShowsItsNextAttemptAndItsCalls(t *testing.T) {
 	s := newSite(t, 20)
 	s.parkCall("e00000010")
 	require.Regexp(t, `(?s)Next attempt.*charge.*begun.*the-key`, s.get("event?id=e00000010"))
+	require.Contains(t, s.get("dlq-correct?consumer=billing&event=e00000010"), "A correction makes that call again")
 }
 
 func TestWaitingIsVisibleAndEndsWithRetryNow(t *testing.T) {

@@ -75,7 +75,16 @@ func List(ctx context.Context, db postgres.Querier, schema string, f Filter, lim
 
 // Record stores the outcome that the handler's later attempts get, and writes the audit. It can return ErrChanged.
 func (c Call) Record(ctx context.Context, db *sql.DB, schema string, outcome []byte, by inbox.By) error {
-	const statement = "select {{schema}}.record_outcome($1::text, $2::text, $3::text, $4::bytea, $5::text, $6::text)"
+	return c.store(ctx, db, schema, "record_outcome", outcome, by)
+}
+
+// Replace works like Record, for a call from Replaceable.
+func (c Call) Replace(ctx context.Context, db *sql.DB, schema string, outcome []byte, by inbox.By) error {
+	return c.store(ctx, db, schema, "replace_outcome", outcome, by)
+}
+
+func (c Call) store(ctx context.Context, db *sql.DB, schema, function string, outcome []byte, by inbox.By) error {
+	statement := "select {{schema}}." + function + "($1::text, $2::text, $3::text, $4::bytea, $5::text, $6::text)"
 	var recorded bool
 	err := postgres.QueryRow(ctx, db, postgres.Statement(statement, schema), c.Consumer, c.EventID, c.Step, postgres.Nullable(outcome), by.Actor, by.Reason).Scan(&recorded)
 	if err == nil && !recorded {

@@ -36,9 +36,10 @@ type History struct {
 	Steps       []Step    `json:"steps"`
 	Absent      []Absence `json:"without_result,omitempty"`
 
-	Written *outbox.EventDetail `json:"-"` // nil = not in this outbox
-	Rows    []inbox.DeadLetter  `json:"-"` // one for each consumer that has the event
-	Calls   []calls.Call        `json:"-"` // those with an unknown outcome
+	Written  *outbox.EventDetail `json:"-"` // nil = not in this outbox
+	Rows     []inbox.DeadLetter  `json:"-"` // one for each consumer that has the event
+	Calls    []calls.Call        `json:"-"` // those with an unknown outcome
+	Recorded []calls.Recorded    `json:"-"` // all calls; only ReadHistory sets it
 }
 
 // Absence is a consumer of the event's topic that has no inbox row for the event.
@@ -118,6 +119,11 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 		}
 	}
 	history := NewHistory(eventID, written, trace, unknown)
+	if postgres.IsText(eventID) {
+		if err := history.readCalls(ctx, db, schema); err != nil {
+			return History{}, err
+		}
+	}
 	if err := history.readDeaths(ctx, operator); err != nil {
 		return History{}, err
 	}
@@ -194,10 +200,7 @@ func NewHistory(eventID string, written *outbox.EventDetail, trace inbox.Trace, 
 	}
 	r.consumed(trace)
 	for _, c := range unknown {
-		r.add(Step{
-			At: c.BegunAt, Source: "call", What: "outcome unknown", Consumer: c.Consumer,
-			Detail: map[string]any{"step": c.Step, "idempotency_key": c.Key}, why: "step " + c.Step + ", idempotency key " + c.Key,
-		})
+		r.addCall("outcome unknown", c.BegunAt, c.Consumer, c.Step, c.Key)
 	}
 	r.sort()
 	return r

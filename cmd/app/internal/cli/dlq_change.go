@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/input"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -175,7 +176,7 @@ func newDLQCorrect(a *app) *cobra.Command {
 must be dead, parked or blocked. You do not need a replay afterwards.
 
 The new event has its own event_id, and names the original in corrects_event_id. It keeps the aggregate, key and other
-metadata. Every consumer of the topic receives it, even a consumer that handled the original.
+metadata. Every consumer of the topic receives it, even a consumer that handled the original, and makes its calls again.
 
 If the original is in this outbox, its version is taken, so add --aggregate-version next. If your writer sets its own
 versions, raise the version in its table and give that number instead, or its next event can be refused.
@@ -204,6 +205,13 @@ taken.`,
 				if c.Payload, err = a.correctedPayload(ctx, d, c, file); err != nil {
 					return err
 				}
+			}
+			made, err := calls.OfEvent(ctx, d.db, d.config.Schema, "", c.EventID)
+			if err != nil {
+				return err
+			}
+			for _, call := range made {
+				a.Say("Warning: %s", call.CorrectionWarning())
 			}
 			publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Schema: d.config.Schema}, nil)
 			if err != nil {

@@ -1,9 +1,11 @@
 package control
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -14,8 +16,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/cmd/app/internal/input"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/views/calls"
 )
 
@@ -27,6 +31,7 @@ func (c Commands) newCalls() *cobra.Command {
 type callFilter struct {
 	calls.Filter
 	since, until string
+	replace      bool // it selects the outcomes that operators have recorded
 }
 
 func defineCallFilter(cmd *cobra.Command) *callFilter {
@@ -44,6 +49,9 @@ func findCalls(ctx context.Context, db *sql.DB, schema string, f callFilter, lim
 	}
 	if !postgres.IsText(f.Consumer + " " + f.Step + " " + strings.Join(f.EventIDs, " ")) {
 		return nil, command.Usage(errors.New("--consumer, --step and the event's id must be UTF-8 without U+0000"))
+	}
+	if f.replace {
+		return calls.Replaceable(ctx, db, schema, f.Filter)
 	}
 	return calls.List(ctx, db, schema, f.Filter, limit)
 }
@@ -114,8 +122,9 @@ func (c Commands) newCallsRecord() *cobra.Command {
 		Use:   "record [EVENT_ID] --outcome TEXT --reason TEXT",
 		Short: "Record the missing outcome of a call, or of many",
 		Long: `Records the outcome of a call from "calls list". If the event is handled again, its handler gets this outcome and does
-not make the call. So give the bytes that the handler's call would have returned. You cannot change them afterwards.
-For handlers.Call, give the result as JSON, unless it is a []byte or a protobuf message.
+not make the call. So give the bytes that the handler's call would have returned.
+For handlers.Call, give the result as JSON, unless it is a []byte or a protobuf message. If you have made a mistake, repeat
+the command with --replace. That works until the event is finished.
 
 If the call did not take effect and you still want it made, record nothing: replay the event with "dlq replay".
 If the event has several unknown calls, choose one with --consumer and --step.
@@ -127,6 +136,7 @@ Exit codes: 4 some calls are left or have changed meanwhile, 5 no such unknown c
 or the number differs from --confirm.`,
 	}
 	filter, outcome := defineCallFilter(cmd), defineOutcome(cmd)
+	cmd.Flags().BoolVar(&filter.replace, "replace", false, "replace the outcome that an operator has recorded for this event")
 	by := c.defineAuthor(cmd, "")
 	var confirmation command.Confirmation
 	confirmation.Define(cmd, "calls")
@@ -137,6 +147,13 @@ or the number differs from --confirm.`,
 		}
 		if len(args) > 1 || len(args) == 0 && filter.Consumer+filter.Step+filter.since+filter.until == "" {
 			return command.Usage(errors.New("name one event, or select calls with --consumer, --step, --since or --until"))
+		}
+		if filter.replace && (len(args) != 1 || filter.since+filter.until != "") {
+			return command.Usage(errors.New("--replace needs an event's id, and takes neither --since nor --until"))
+		}
+		if err := brokenJSON(content); err != nil {
+			c.Say("Warning: the outcome looks like broken JSON, which handlers.Call cannot decode: %v. Its bytes are not changed. "+
+				"To fix a recorded outcome, repeat the command with --replace.", err)
 		}
 		if err := confirmation.Check(cmd, len(args) == 1, "records one outcome for all calls that match"); err != nil {
 			return err
@@ -168,10 +185,13 @@ func (r recording) one(ctx context.Context, eventID string) error {
 	switch {
 	case err != nil:
 		return err
+	case len(found) == 0 && r.filter.replace:
+		return fmt.Errorf("an operator's outcome for event %q was %w. You cannot replace what a call has returned, or the outcome of a finished event",
+			eventID, command.ErrNotFound)
 	case len(found) == 0:
 		return fmt.Errorf("a matching unknown call of event %q was %w. %s", eventID, command.ErrNotFound, noUnknownCall)
 	case len(found) > 1:
-		return command.Usage(fmt.Errorf(`event %q has several unknown calls: choose one from "calls list" with --consumer and --step`, eventID))
+		return command.Usage(fmt.Errorf(`event %q has several such calls: choose one from "event trace" with --consumer and --step`, eventID))
 	}
 	recorded, err := r.record(ctx, found)
 	if err != nil {
@@ -215,9 +235,12 @@ func (r recording) record(ctx context.Context, found []calls.Call) ([]calls.Call
 	if err := r.Compare("calls", func() (int64, error) { return int64(len(found)), nil }); err != nil {
 		return nil, err
 	}
-	recorded := []calls.Call{}
+	recorded, store := []calls.Call{}, calls.Call.Record
+	if r.filter.replace {
+		store = calls.Call.Replace
+	}
 	for _, call := range found {
-		if err := call.Record(ctx, r.db, r.schema, r.outcome, r.by); err == nil {
+		if err := store(call, ctx, r.db, r.schema, r.outcome, r.by); err == nil {
 			recorded = append(recorded, call)
 		} else if !errors.Is(err, calls.ErrChanged) {
 			return recorded, err
@@ -242,6 +265,20 @@ func defineOutcome(cmd *cobra.Command) func() ([]byte, error) {
 		}
 		return nil, errors.New("use one of --outcome TEXT, --outcome-file FILE and --empty")
 	}
+}
+
+// brokenJSON returns what is wrong with an outcome that begins like JSON. Any other outcome may be meant as plain bytes.
+func brokenJSON(outcome []byte) error {
+	text, err := usertext.ReadText(bytes.NewReader(outcome), input.MaxPayload)
+	switch looksLikeJSON := err == nil && bytes.IndexAny(bytes.TrimSpace(text), `{["'“`) == 0; {
+	case json.Valid(outcome):
+		return nil
+	case err == nil && json.Valid(text):
+		return errors.New("it is UTF-16, is compressed or has a byte order mark, so save it as plain UTF-8")
+	case looksLikeJSON:
+		return input.CheckJSON(text, 1)
+	}
+	return nil
 }
 
 func (r recordReport) show(t table.Writer) {
