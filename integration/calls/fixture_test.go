@@ -142,10 +142,10 @@ func (s *system) start(config handlers.ConsumerConfig, routes ...handlers.Route)
 		SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return p, nil },
 	}, p.log)
 	require.NoError(s.t, err)
-	require.NoError(s.t, r.Consume("billing", config, routes...))
 	if s.prepare != nil {
 		s.prepare(r)
 	}
+	require.NoError(s.t, r.Consume("billing", config, routes...))
 	p.stop = testkit.Run(s.t, r)
 	return p
 }
