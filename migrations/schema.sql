@@ -52,10 +52,13 @@ create table external_effect (
   begun_at        timestamptz not null default clock(),
   done_at         timestamptz,
   repeated_at     timestamptz,
+  aggregate_hash  bytea, -- of the event's aggregate, for an erasure after retention has deleted the event
+  by_operator     boolean not null default false, -- the outcome is an operator's
   constraint external_effect_pkey primary key (consumer, event_id, step),
   constraint external_effect_state_check check (state in ('begun', 'done'))
 ) with (autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_threshold=5000);
 create index external_effect_age_idx on external_effect (begun_at, consumer, event_id, step);
+create index external_effect_aggregate_idx on external_effect (aggregate_hash) where aggregate_hash is not null;
 create index external_effect_begun_idx on external_effect (begun_at) where state = 'begun';
 
 -- One row for each consumer and event, with its state. Parked events and dead letters keep their payload here.
@@ -1995,7 +1998,7 @@ as $$
 $$;
 
 -- Records the outcome of such a call with an audit row, and reports whether it did. It runs with its owner's rights, so an operator
--- can add a missing outcome, and still cannot read or change a recorded one.
+-- can add a missing outcome, and still cannot read or change one that a call has returned.
 create function record_outcome(of_consumer text, of_event text, of_step text, result bytea, who text, why text)
  returns boolean
  language sql
@@ -2003,7 +2006,7 @@ create function record_outcome(of_consumer text, of_event text, of_step text, re
  set search_path to 'pg_catalog', 'pg_temp'
 as $$
   with recorded as (
-    update external_effect e set state = 'done', outcome = result, done_at = clock()
+    update external_effect e set state = 'done', outcome = result, done_at = clock(), by_operator = true
      where e.consumer = of_consumer and e.event_id = of_event and e.step = of_step and e.state = 'begun'
        and exists (select from external_unknown u where u.consumer = of_consumer and u.event_id = of_event and u.step = of_step)
     returning 1
@@ -2041,6 +2044,44 @@ begin
     raise exception 'this program cannot reconcile events whose broker is PostgreSQL: use Millrace 0.5.0 or later' using errcode = 'MR002';
   end if;
   return new;
+end
+$$;
+
+-- Ends the lease of a call. The row stays while its event waits for another round. The function also deletes up to sweep old rows that
+-- a discard or a crash has left. The commit does not wait for the disk, because a lease ends by itself too.
+create function release_call(of_consumer text, of_event text, taker uuid, sweep integer)
+ returns void
+ language plpgsql
+ set enable_seqscan to 'off'
+ set enable_sort to 'off'
+ set jit to 'off'
+ set plan_cache_mode to 'force_generic_plan'
+as $$
+declare
+  ended record;
+begin
+  perform set_config('synchronous_commit', 'off', true);
+  for ended in
+    with own as materialized (
+      select consumer, event_id from inbox_call
+       where consumer = of_consumer and event_id = of_event and (holder = taker or holder is null)
+         for update
+    ), forgotten as materialized (
+      select consumer, event_id from inbox_call
+       where since < (select clock()) - interval '2 days' and lease_until < (select clock()) - interval '1 hour'
+       order by since
+       limit sweep
+         for update skip locked
+    )
+    table own union all table forgotten
+  loop
+    if (select i.state in ('parked', 'blocked') from inbox i
+         where i.consumer = ended.consumer and i.event_id between ended.event_id and ended.event_id order by i.event_id) then
+      update inbox_call set holder = null, lease_until = clock() where consumer = ended.consumer and event_id = ended.event_id;
+    else
+      delete from inbox_call where consumer = ended.consumer and event_id = ended.event_id;
+    end if;
+  end loop;
 end
 $$;
 
@@ -2149,6 +2190,29 @@ begin
 end
 $$;
 
+-- Replaces an operator's outcome while its event is unfinished, and reports whether it did. It waits for a handler that has the event.
+create function replace_outcome(of_consumer text, of_event text, of_step text, result bytea, who text, why text)
+ returns boolean
+ language sql
+ security definer
+ set search_path to 'pg_catalog', 'pg_temp'
+as $$
+  with replaced as (
+    update external_effect e set outcome = result, done_at = clock()
+     where e.consumer = of_consumer and e.event_id = of_event and e.step = of_step and e.by_operator
+       and (select i.state in ('parked', 'blocked', 'dead') from inbox i where i.consumer = of_consumer and i.event_id = of_event for share)
+       and not exists (select from inbox_call c
+                        where c.consumer = of_consumer and c.event_id = of_event and c.lease_until > clock())
+    returning 1
+  ), audited as (
+    insert into audit (actor, action, subject, reason, detail)
+    select who, 'call.record', of_consumer || '/' || of_event, why,
+           jsonb_build_object('consumer', of_consumer, 'event_id', of_event, 'step', of_step, 'replaced', true)
+      from replaced
+  )
+  select exists (select from replaced)
+$$;
+
 -- A failover can lose appends, and their numbers are then used again. So a number means something only under one anchor.
 create function require_anchor(wanted text)
  returns void
@@ -2222,6 +2286,74 @@ begin
     update inbox_subscription set new_at = since where consumer = of_consumer and topic = of_topic;
     return query select log_end(of_topic) - start, start > wanted;
   end if;
+end
+$$;
+
+-- Takes the lease of an event's call, checks the event, and begins its step. Only the answers begun and recorded change anything.
+-- Call it at read committed: each statement must see what the previous one has waited for. A discard locks the event's row too, so
+-- either this sees the discard, or the discard sees the lease. It can do only what its caller can, so it is everybody's.
+--
+-- A lease that has run out still belongs to its holder, who may only have lost the database. The caller takes it over by passing its
+-- end as abandoned, after it has given the holder time to renew. of_claim is null unless the event is parked.
+create function take_call(of_consumer text, of_event text, of_step text, call_key text, of_aggregate bytea, taker uuid, lease interval, abandoned timestamptz, of_claim bigint, of_deaths integer, returned boolean, in_topic text, of_key bytea, despite_pause boolean, max_unknown interval, admitted boolean, out answer text, out result bytea)
+ returns record
+ language plpgsql
+ set enable_seqscan to 'off'
+ set enable_sort to 'off'
+ set jit to 'off'
+ set plan_cache_mode to 'force_generic_plan'
+ set lock_timeout to '5s'
+as $$
+declare
+  first_try timestamptz;
+  is_erased boolean;
+  unchanged boolean;
+  effect record;
+begin
+  insert into inbox_call as c (consumer, event_id, holder, lease_until, deaths)
+  values (of_consumer, of_event, taker, clock() + lease, of_deaths)
+      on conflict (consumer, event_id) do update
+     set holder = excluded.holder, lease_until = excluded.lease_until, deaths = excluded.deaths,
+         since = case when c.deaths = excluded.deaths then c.since else excluded.since end,
+         waited = case when c.deaths = excluded.deaths then c.waited else excluded.waited end
+   where c.holder is null or c.holder = taker or c.lease_until = abandoned
+  returning c.since into first_try;
+  if not found then
+    answer := 'busy';
+    return;
+  end if;
+
+  is_erased := exists (select from erased(array[of_event]));
+  -- With a range, ORDER BY leaves the planner only inbox_pkey.
+  select (i.state = 'parked' and i.claim = of_claim or i.state = 'dead' and returned) is true into unchanged
+    from inbox i where i.consumer = of_consumer and i.event_id between of_event and of_event order by i.event_id for share;
+  if not found then
+    unchanged := of_claim is null and not exists (
+      select from inbox_key k where k.consumer = of_consumer and k.topic = in_topic and k.key_hash = sha256(of_key));
+  end if;
+  answer := case when not despite_pause and exists (select from inbox_pause p where p.consumer = of_consumer) then 'busy'
+                 when not unchanged then 'changed'
+                 when is_erased then 'erased' end;
+
+  if answer is null then
+    insert into external_effect as e (consumer, event_id, step, idempotency_key, state, aggregate_hash)
+    values (of_consumer, of_event, of_step, call_key, 'begun', of_aggregate)
+        on conflict (consumer, event_id, step) do update
+       set repeated_at = clock(), aggregate_hash = coalesce(e.aggregate_hash, excluded.aggregate_hash)
+    returning e.state, e.outcome, e.begun_at, e.repeated_at into effect;
+    -- For an event that has been dead, the key's lifetime counts from the first try after its replay.
+    answer := case when effect.state = 'done' then 'recorded'
+                   when effect.repeated_at is not null and max_unknown <= clock() - greatest(
+                          effect.begun_at, case when of_deaths > 0 or returned then first_try end) then 'expired'
+                   when admitted then 'begun'
+                   else 'not admitted' end;
+    result := effect.outcome;
+  end if;
+  if answer not in ('begun', 'recorded') then
+    raise sqlstate 'MR000';
+  end if;
+exception when sqlstate 'MR000' then -- rolls back the statements above, and keeps the answer
+  return;
 end
 $$;
 
