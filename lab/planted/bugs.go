@@ -249,4 +249,9 @@ var bugs = []bug{
 		edits:     []edit{{"outbox/pgbroker/publisher.go", " && !p.hasFailed(topic, generation)", ""}},
 		scenarios: []scenario{in("./outbox/pgbroker", "TestNothingOvertakesAFailedAppend")},
 	},
+	{
+		name: "a call ends with its partition", what: "a rebalance cancels a call, and the next process makes it again",
+		edits:     []edit{{"internal/delivery/call.go", "untilCutOff(d.ctx, c.config.Calls.CutOff)", "context.WithCancel(d.ctx)"}},
+		scenarios: []scenario{in("./integration/calls", "TestCallOutlastsItsPartition")},
+	},
 }
