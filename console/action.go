@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/job"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -163,14 +164,14 @@ func (ch *change) command(name string, args []string, flags ...string) {
 	}
 	for pair := range slices.Chunk(append(flags, "reason", "REASON"), 2) {
 		if pair[1] != "" {
-			words = append(words, "--"+pair[0], shellWord(pair[1]))
+			words = append(words, "--"+pair[0], usertext.ShellWord(pair[1]))
 		}
 	}
 	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
 		words = append(words, "--")
 	}
 	for _, arg := range args {
-		words = append(words, shellWord(arg))
+		words = append(words, usertext.ShellWord(arg))
 	}
 	ch.Command = strings.Join(words, " ")
 }

@@ -70,7 +70,8 @@ func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
 		flags = append(flags, "since", "1970-01-01")
 	}
 	ch.command(command, nil, append(flags, "consumer", f.Consumer, "topic", f.Topic, "group", f.Fingerprint, "class", f.ErrorClass,
-		"error", f.Error, "pattern", f.Pattern, "type", f.EventType, "since", ch.page.filter("since"), "until", ch.page.filter("until"),
+		"error", f.Error, "pattern", f.Pattern, "tenant", f.Tenant, "key", f.Key, "type", f.EventType,
+		"since", ch.page.filter("since"), "until", ch.page.filter("until"),
 		"state", f.State, "owner", f.Owner, "confirm", strconv.Itoa(ch.Count))...)
 }
 

@@ -79,7 +79,8 @@ func (c *console) parked(do func(*outbox.Operator, context.Context, outbox.Opera
 		ch.Summary = prose.Count(ch.Count, "event")
 		var flags []string
 		if op.EventIDs == nil {
-			flags = []string{"state", op.Matching.State, "topic", op.Matching.Topic, "confirm", strconv.Itoa(ch.Count)}
+			f := op.Matching
+			flags = []string{"state", f.State, "topic", f.Topic, "tenant", f.Tenant, "key", f.Key, "type", f.EventType, "confirm", strconv.Itoa(ch.Count)}
 			if op.Matching == (outbox.ParkedFilter{}) { // the command refuses to run without a filter
 				flags = append(flags, "older-than", "1ms")
 			}

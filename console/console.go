@@ -258,6 +258,8 @@ func (c *console) admit(w http.ResponseWriter, r *http.Request, to route, p *pag
 	switch {
 	case !p.User.may(to.needs):
 		return refusal{http.StatusForbidden, "You are a viewer. Only an operator can make changes."}
+	case !p.Contents && p.Query.Get("tenant")+p.Query.Get("key") != "": // a filter would reveal them
+		return refusal{http.StatusForbidden, "Tenants and keys are hidden from viewers. Remove these filters."}
 	case !slices.Contains(methods, r.Method):
 		w.Header().Set("Allow", strings.Join(methods, ", "))
 		return refusal{http.StatusMethodNotAllowed, "This page does not take " + r.Method + "."}

@@ -4,10 +4,12 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+
+	"github.com/millrace-go/millrace/internal/format/usertext"
 )
 
-// ShellWord is shellWord.
-var ShellWord = shellWord
+// ShellWord is usertext.ShellWord.
+var ShellWord = usertext.ShellWord
 
 // Routes returns the names of all routes.
 func Routes(h http.Handler) []string { return slices.Sorted(maps.Keys(h.(*console).routes)) }

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/views/calls"
+	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
@@ -24,7 +25,8 @@ func failureFilter(p *page) (inbox.Filter, error) {
 	f := inbox.Filter{
 		State: usertext.Word(p.filter("state")), Consumer: p.Query.Get("consumer"), Topic: p.filter("topic"), ErrorClass: usertext.Word(p.filter("class")),
 		Fingerprint: p.filter("group"), Owner: p.Query.Get("owner"),
-		EventType: p.filter("type"), Error: p.filter("error"), Pattern: p.Query.Get("pattern"),
+		Tenant: p.Query.Get("tenant"), Key: p.Query.Get("key"), EventType: p.filter("type"),
+		Error: p.filter("error"), Pattern: p.Query.Get("pattern"),
 	}
 	var err error
 	if f.Since, f.Until, err = p.period(); err != nil {
@@ -134,6 +136,7 @@ type failuresPage struct {
 	MoreGroups        bool
 	Events            []inbox.DeadLetter
 	Next              string
+	OtherStates       []string
 	Consumers, Topics []string
 	Replays           []verdict.Replay
 	Calls             []calls.Call
@@ -164,6 +167,11 @@ func (c *console) failures(ctx context.Context, p *page) error {
 	if err != nil {
 		return err
 	}
+	chosen := filter
+	chosen.State = cmp.Or(chosen.State, inbox.StateDead)
+	if v.OtherStates, err = c.otherStates(ctx, p, chosen); err != nil {
+		return err
+	}
 	if after := p.filter("after"); after != "" && json.Unmarshal([]byte(after), &filter.After) != nil {
 		return errBadPlace
 	}
@@ -184,6 +192,12 @@ func (c *console) failures(ctx context.Context, p *page) error {
 	}
 	p.Data = v
 	return nil
+}
+
+func (c *console) otherStates(ctx context.Context, p *page, f inbox.Filter) ([]string, error) {
+	return shared(ctx, c, p, fmt.Sprintf("other states %#v", f), longer, func(ctx context.Context) ([]string, error) {
+		return inspection.OtherStates(ctx, c.store, f)
+	})
 }
 
 func firstPage[T any](list []T) (first []T, more bool) {

@@ -36,8 +36,20 @@ func (c *console) outflow(ctx context.Context, p *page, hours string) (verdict.O
 	return verdict.NewOutflow(f, sample, kafkaError), nil
 }
 
+type consumersPage struct {
+	verdict.Inflow
+	Keys      []inbox.KeyCount // with the most waiting events
+	KeysError error            // the consumers are still useful
+}
+
 func (c *console) consumers(ctx context.Context, p *page) (err error) {
-	p.Data, err = c.inflow(ctx, p)
+	var v consumersPage
+	if v.Inflow, err = c.inflow(ctx, p); err == nil && p.Contents && v.Flow.Waiting() > 0 {
+		v.Keys, v.KeysError = shared(ctx, c, p, "keys", longer, func(ctx context.Context) ([]inbox.KeyCount, error) {
+			return c.store.Keys(ctx, inbox.Filter{Limit: previewRows})
+		})
+	}
+	p.Data = v
 	return err
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"html/template"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/prose"
 )
 
@@ -22,8 +22,8 @@ var functions = template.FuncMap{
 	"tone": tone, "short": short, "visible": visible,
 	"ago":   func(t time.Time) string { return prose.Span(max(time.Since(t), time.Second)) + " ago" },
 	"words": func(name any) string { return strings.ReplaceAll(fmt.Sprint(name), "_", " ") },
-	"tick":  tick,
-	"list":  func(values ...string) []string { return values },
+	"tick":  tick, "isText": postgres.IsText,
+	"list": func(values ...string) []string { return values },
 }
 
 // link returns a relative address. The pairs are keys and values of its query, and an empty value removes its key.
@@ -93,21 +93,4 @@ func indented(payload []byte) []byte {
 		return payload
 	}
 	return bytes.TrimSpace(b.Bytes()) // Indent keeps a final CRLF
-}
-
-var plainWord = regexp.MustCompile(`^[a-zA-Z0-9_./:@-]+$`)
-
-// shellWord quotes a text so that a shell reads it as one argument.
-func shellWord(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-	if visible(text) == text && !strings.ContainsAny(text, "\n\t") {
-		return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-	}
-	var b strings.Builder
-	for _, c := range []byte(text) {
-		fmt.Fprintf(&b, `\%03o`, c)
-	}
-	return "$'" + b.String() + "'"
 }

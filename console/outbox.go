@@ -35,7 +35,9 @@ type topic struct {
 }
 
 func parkedFilter(p *page) outbox.ParkedFilter {
-	return outbox.ParkedFilter{State: usertext.Word(p.filter("state")), Topic: p.filter("topic")}
+	return outbox.ParkedFilter{
+		State: usertext.Word(p.filter("state")), Topic: p.filter("topic"), Tenant: p.Query.Get("tenant"), Key: p.Query.Get("key"), EventType: p.filter("type"),
+	}
 }
 
 func (c *console) outbox(ctx context.Context, p *page) (err error) {

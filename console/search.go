@@ -14,7 +14,9 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/peers"
 	"github.com/millrace-go/millrace/internal/views/reading"
@@ -31,12 +33,16 @@ type searchPage struct {
 	Stepped bool    // one of them continues a search that reads only a part of the outbox at a time
 	More    string  // the command that lists the rest
 
+	Reached     *time.Time // a search by tenant, key or type has not read the events until then
+	OtherStates []string   // of the inbox, in which that search has matches
+
 	InPeers []string // ids, if the own database has no match
 	Unknown []peers.Status
 }
 
 type foundEvent struct {
 	ID, Topic, Type, Aggregate, State string
+	Tenant, Key                       string
 	Version                           int64
 	At                                time.Time
 	Consumers, States                 pq.StringArray
@@ -57,6 +63,9 @@ func (c *console) search(ctx context.Context, p *page) error {
 	if err != nil {
 		return err
 	}
+	if wanted := (inspection.Headers{Tenant: p.Query.Get("tenant"), Key: p.Query.Get("key"), Type: p.filter("type")}); wanted != (inspection.Headers{}) {
+		return c.searchCustomer(ctx, p, v, wanted, before)
+	}
 	err = c.read(ctx, func(r *reader) {
 		s := searcher{r, v, text, before}
 		var ids []string
@@ -75,9 +84,39 @@ func (c *console) search(ctx context.Context, p *page) error {
 	if len(v.Events) == 1 && by == "" && strings.EqualFold(v.Events[0].ID, text) {
 		p.redirect = link("event", "id", v.Events[0].ID)
 	}
+	if err == nil && len(v.Events) == 0 && text != "" && by == "" && p.Contents { // the text may be a tenant
+		var other searchPage
+		if err = c.searchCustomer(ctx, p, &other, inspection.Headers{Tenant: text}, before); len(other.Events)+len(other.OtherStates) > 0 {
+			p.redirect = link("search", "tenant", text)
+			return err
+		}
+	}
 	if err == nil && len(v.Events) == 0 && text != "" && (by == "" || by == "id") && len(c.config.Peers) > 0 {
 		return c.searchPeers(ctx, p, v, text)
 	}
+	return err
+}
+
+// searchCustomer lists the events of a tenant, key or type, one step of the outbox at a time.
+func (c *console) searchCustomer(ctx context.Context, p *page, v *searchPage, wanted inspection.Headers, before int64) error {
+	var next int64
+	err := c.read(ctx, func(r *reader) {
+		v.Events = r.describe(ctx, r.ids(func(find inspection.Search) (ids []string, err error) {
+			ids, next, err = find.Having(ctx, wanted, before, pageRows)
+			return ids, err
+		}), true)
+		if next > 0 {
+			r.Row(ctx, r.File("search_reached"), []any{next}, &v.Reached)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	v.Heading = "Matching events, the newest first"
+	if v.Reached != nil {
+		v.Further = []offer{{"Search older events", p.Link("search", "after", next)}}
+	}
+	v.OtherStates, err = c.otherStates(ctx, p, inbox.Filter{Tenant: wanted.Tenant, Key: wanted.Key, EventType: wanted.Type})
 	return err
 }
 
@@ -121,7 +160,7 @@ func (s searcher) find(ctx context.Context, by string, p *page) (ids []string) {
 	switch by {
 	case "":
 		if ids = s.aggregateEvents(ctx, s.text); len(ids) >= pageRows {
-			s.page.More = "millrace event search --limit 10000 --aggregate " + shellWord(s.text)
+			s.page.More = "millrace event search --limit 10000 --aggregate " + usertext.ShellWord(s.text)
 		}
 		ids = append(ids, s.text, p.Query.Get("q"), strings.ToLower(s.text))
 		content := sql.NullString{String: s.text, Valid: p.Contents}
@@ -178,7 +217,7 @@ func (s searcher) addStarting(ctx context.Context) {
 func (s searcher) starting(ctx context.Context) (ids []string) {
 	for _, text := range slices.Compact([]string{s.text, strings.ToLower(s.text)}) {
 		if ids = s.ids(func(find inspection.Search) ([]string, error) { return find.Starting(ctx, text, pageRows) }); len(ids) == pageRows {
-			s.page.More = "millrace event search --limit 10000 --id " + shellWord(text)
+			s.page.More = "millrace event search --limit 10000 --id " + usertext.ShellWord(text)
 		}
 		if len(ids) > 0 {
 			break
@@ -198,25 +237,19 @@ func (r *reader) ids(find func(inspection.Search) ([]string, error)) (ids []stri
 // describe leaves out unknown ids. Unless it keeps their order, dead letters come first, and then the newest events.
 func (r *reader) describe(ctx context.Context, ids []string, keepOrder bool) []foundEvent {
 	return reading.Rows(ctx, r.Reader, r.File("search_results"), func(e *foundEvent) []any {
-		return []any{&e.ID, &e.Topic, &e.Type, &e.Aggregate, &e.Version, &e.At, &e.State, &e.Consumers, &e.States}
+		return []any{&e.ID, &e.Topic, &e.Type, &e.Aggregate, &e.Version, &e.At, &e.State, &e.Consumers, &e.States, &e.Tenant, &e.Key}
 	}, pq.Array(ids), keepOrder)
 }
 
-// aggregateEvents returns the newest events of an aggregate, given as ID or TYPE/ID. An id may itself contain a slash.
+// aggregateEvents returns the newest events of an aggregate, given as ID or TYPE/ID.
 func (r *reader) aggregateEvents(ctx context.Context, text string) []string {
-	find := func(types []string, id string) []string {
-		return reading.Rows(ctx, r.Reader, inspection.AggregateEventsSQL, func(eventID *string) []any {
-			var unused any
-			return []any{&unused, eventID, &unused, &unused, &unused, &unused, &unused, &unused}
-		}, "", "", time.Time{}, r.Now.AddDate(100, 0, 0), "{}", pq.Array(types), id, pageRows)
-	}
-	types := reading.Rows(ctx, r.Reader, inspection.AggregateNamesSQL, reading.Column[string], text)
-	for n := range types {
-		types[n] = strings.TrimSuffix(types[n], "/"+text)
-	}
-	ids := find(types, text)
-	if aggregateType, id, ok := strings.Cut(text, "/"); ok {
-		ids = append(ids, find([]string{aggregateType}, id)...)
-	}
-	return ids
+	var types []string
+	ids := r.ids(func(find inspection.Search) (ids []string, err error) {
+		types, ids, _, err = find.Aggregates(ctx, text)
+		return ids, err
+	})
+	return reading.Rows(ctx, r.Reader, inspection.AggregateEventsSQL, func(eventID *string) []any {
+		var unused any
+		return append([]any{&unused, eventID}, slices.Repeat([]any{&unused}, 9)...)
+	}, "", "", time.Time{}, r.Now.AddDate(100, 0, 0), "{}", pq.Array(types), pq.Array(ids), pageRows)
 }

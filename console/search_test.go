@@ -61,3 +61,21 @@ func TestAnEventLinksToItsCauseAndItsEffects(t *testing.T) {
 	require.Contains(t, s.pages("search?q=e00000003&by=cause"), ">by-hand<")
 	require.Regexp(t, `(?s)Caused by.*q=e00000003`, s.get("event?id=by-hand"))
 }
+
+func TestATenantsEventsAreSearchedInSteps(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 20)
+	s.exec(`update millrace.outbox set tenant = 'acme' where position in (3, 4);
+		update millrace.inbox set headers = '{"tenant": "foreign"}' where event_id = 'e00000020'`)
+	require.Equal(t, "./search?tenant=acme", s.send(console.Operator, "search?q=acme", "").Header().Get("Location"))
+	require.Equal(t, 1, strings.Count(s.get("search?tenant=acme&key=key-3&type=order.placed"), `class="id"`))
+	require.Contains(t, s.get("search?tenant=foreign"), "failures?state=dead&tenant=foreign")
+	require.Contains(t, s.get("failures?state=waiting&tenant=foreign"), "failures?state=dead&tenant=foreign")
+	for _, path := range []string{"search?tenant=acme", "failures?key=key-20", "outbox?tenant=acme"} {
+		require.Equal(t, http.StatusForbidden, s.send(console.Viewer, path, "").Code, "tenants and keys are hidden from this viewer")
+	}
+
+	s.exec(`select setval('millrace.outbox_position_seq', 200000); insert into millrace.outbox (event_id, topic) values ('new', 'orders')`)
+	require.Contains(t, s.get("search?tenant=acme"), "The search has gone back to")
+	require.Equal(t, 2, strings.Count(s.pages("search?tenant=acme"), `class="id"`))
+}

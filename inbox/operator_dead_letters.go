@@ -57,6 +57,9 @@ type DeadLetter struct {
 
 	CreatedAt time.Time
 	UpdatedAt time.Time
+
+	// EventType and Tenant come from the headers, as in Filter. List sets them too.
+	EventType, Tenant string
 }
 
 // scan reads the columns that list.sql and show.sql share. Further columns go into more.
@@ -65,7 +68,7 @@ func (d *DeadLetter) scan(scan postgres.Scan, more ...any) error {
 	err := scan(append([]any{
 		&d.Consumer, &d.EventID, &d.State, &d.Topic, &d.Partition, &d.Offset, &d.RecordTime, &d.Key, &d.PayloadBytes,
 		&d.Attempts, &d.Deaths, &d.Replays, &d.DueAt, &class, &first, &last, &d.CreatedAt, &d.UpdatedAt,
-		&fingerprint, &owner, &correctedBy, &replayID,
+		&fingerprint, &owner, &correctedBy, &replayID, &d.EventType, &d.Tenant,
 	}, more...)...)
 	d.ErrorClass, d.FirstError, d.LastError = class.String, first.String, last.String
 	d.Fingerprint, d.Owner, d.CorrectedBy, d.ReplayID = fingerprint.String, owner.String, correctedBy.String, replayID.String

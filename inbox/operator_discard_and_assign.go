@@ -106,7 +106,8 @@ var (
 )
 
 // Discard closes dead, parked or blocked events, so they never take effect. Events that they blocked continue. The rows and their
-// content stay, so a later delivery is a duplicate.
+// content stay, so a later delivery is a duplicate. To give up a whole key, select StateWaiting: its blocked events are then closed
+// before the key is released, so none of them is attempted.
 //
 // Discard uses one transaction and writes an audit row for each event. Check Change.Err for events that could not be discarded.
 // It waits up to 10 s while one of the events is in a call. After that, it changes nothing and returns ErrCalling.

@@ -164,3 +164,34 @@ func TestRetryMakesOnlyIdleParkedEventsDue(t *testing.T) {
 	_, err = store.Retry(t.Context(), inbox.Operation{Selection: inbox.Selection{Filter: inbox.Filter{State: inbox.StateDead}}}, operator)
 	require.ErrorContains(t, err, "State")
 }
+
+func TestEventsAreSelectedByTenantKeyAndType(t *testing.T) {
+	t.Parallel()
+	store, _ := newStore(t)
+	for n, headers := range []map[string]string{
+		{"tenant": `a"c,m{e}`, "event_type": "paid"}, {"tenant": `a"c,m{e}`, "name": "paid"}, {"tenant": `a"c,m{e}`}, {"tenant": "other", "event_type": "paid"},
+	} {
+		e := keyed(fmt.Sprint("e", n), "\xff\x00"+headers["tenant"])
+		if e.Headers = headers; n%3 == 0 {
+			park(t, store, e)
+		} else {
+			parkBehind(t, store, e)
+		}
+	}
+	acme := inbox.Filter{State: inbox.StateWaiting, Tenant: `a"c,m{e}`}
+	for filter, want := range map[inbox.Filter]int{
+		acme: 3, {State: "waiting", Tenant: acme.Tenant, EventType: "paid"}: 2, {State: "waiting", Key: "\xff\x00other"}: 1, {State: "waiting", Tenant: "a"}: 0,
+	} {
+		page, err := store.List(t.Context(), filter)
+		require.NoError(t, err)
+		require.Len(t, page, want, "%+v", filter)
+	}
+	keys, err := store.Keys(t.Context(), inbox.Filter{})
+	require.NoError(t, err)
+	require.Len(t, keys, 2)
+	require.Equal(t, []any{acme.Tenant, int64(3)}, []any{keys[0].Tenant, keys[0].Count})
+
+	_, err = store.Discard(t.Context(), inbox.Operation{Selection: inbox.Selection{Filter: acme}, Expect: new(3)}, operator)
+	require.NoError(t, err)
+	states(t, store, map[string]string{"e0": "discarded", "e1": "discarded", "e2": "discarded", "e3": "parked"})
+}

@@ -50,12 +50,16 @@ type Filter struct {
 
 	// Until selects events that last became dead, parked or blocked at this time or earlier.
 	Until time.Time
-	// EventType selects by the metadata event_type.
+	// EventType selects by the metadata event_type, or else by name, which package cqrs sets.
 	EventType string
 	// Error selects events whose last error contains this text. Case matters, and "…" stands for any text.
 	Error string
 	// Pattern is like Error, but must match the whole error. See ErrorCount.
 	Pattern string
+	// Tenant selects by the metadata tenant.
+	Tenant string
+	// Key selects by the bytes of the record key.
+	Key string
 }
 
 func (f *Filter) setDefaults() {
@@ -80,7 +84,7 @@ func (f Filter) Validate() error {
 		errs = append(errs, fmt.Errorf("Error or Pattern has more than %d bytes", maxErrorFilter))
 	}
 	for _, s := range []string{
-		f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, f.EventType, f.Error, f.Pattern, f.After.Consumer, f.After.EventID,
+		f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, f.EventType, f.Tenant, f.Error, f.Pattern, f.After.Consumer, f.After.EventID,
 	} {
 		if !postgres.IsText(s) {
 			errs = append(errs, errors.New("a field is not valid UTF-8 without NUL"))
@@ -92,15 +96,23 @@ func (f Filter) Validate() error {
 
 // arguments are the parameters of filter.sql.
 func (f Filter) arguments() []any {
-	var until any
+	var until, key any
 	if !f.Until.IsZero() {
 		until = f.Until
 	}
-	part := ""
-	if f.Error != "" {
-		part = "%" + errortext.Like(f.Error) + "%"
+	if f.Key != "" {
+		key = []byte(f.Key)
 	}
-	return []any{f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, f.EventType, part, errortext.Like(f.Pattern), f.Since, until}
+	patterns := []string{}
+	if f.Error != "" {
+		patterns = append(patterns, "%"+errortext.Like(f.Error)+"%")
+	}
+	if f.Pattern != "" {
+		patterns = append(patterns, errortext.Like(f.Pattern))
+	}
+	return []any{
+		f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, pq.Array([]string{f.EventType, f.Tenant}), key, pq.Array(patterns), f.Since, until,
+	}
 }
 
 // selectedStates returns the states of the rows that a value of Filter.State selects.

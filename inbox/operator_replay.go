@@ -132,7 +132,7 @@ func (r ReplayRequest) record() (string, error) {
 	}
 	for name, value := range map[string]string{
 		"consumer": r.Filter.Consumer, "topic": r.Filter.Topic, "event_id": r.Filter.EventID, "error_class": r.Filter.ErrorClass,
-		"fingerprint": r.Filter.Fingerprint, "owner": r.Filter.Owner, "event_type": r.Filter.EventType,
+		"fingerprint": r.Filter.Fingerprint, "owner": r.Filter.Owner, "event_type": r.Filter.EventType, "tenant": r.Filter.Tenant,
 	} {
 		if value != "" {
 			record[name] = value
@@ -146,6 +146,9 @@ func (r ReplayRequest) record() (string, error) {
 	}
 	if r.Filter.Error != "" || r.Filter.Pattern != "" {
 		record["by_error"] = true // the text may have personal data
+	}
+	if r.Filter.Key != "" {
+		record["by_key"] = true // a key may be personal data, or no text
 	}
 	if r.Events != nil {
 		record["named"] = len(r.Events)

@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -130,4 +131,34 @@ type Group struct {
 	Owner       string    `json:"owner"`      // all owners, separated by commas; "" = none
 	Replays     int       `json:"replays"`    // the highest number of replays in the group
 	Unassigned  int64     `json:"unassigned"` // events without an owner
+}
+
+//go:embed sql/keys.sql
+var keysSQL string
+
+// KeyCount counts the events of one record key in one consumer and topic.
+type KeyCount struct {
+	Consumer, Topic string
+	Key             []byte
+	Tenant          string // "" unless all these events have the same
+	Count           int64
+	Oldest          time.Time // when the consumer received the first of them
+	LastError       string    // of the parked event, or of one of the dead letters
+}
+
+// Keys returns the keys that have the most events that match filter, the largest count first. filter.Limit limits the number of
+// keys. Here the default of filter.State is StateWaiting. Keys reads every event in that state, and leaves out events without a key.
+func (s *Store) Keys(ctx context.Context, filter Filter) ([]KeyCount, error) {
+	filter.State = cmp.Or(filter.State, StateWaiting)
+	filter.setDefaults()
+	if err := filter.Validate(); err != nil {
+		return nil, fmt.Errorf("inbox: keys: %w", err)
+	}
+	keys, err := postgres.Collect(ctx, s.db, func(k *KeyCount) []any {
+		return []any{&k.Consumer, &k.Topic, &k.Key, &k.Tenant, &k.Count, &k.Oldest, &k.LastError}
+	}, s.filtered(keysSQL, filter.State), append(filter.arguments(), filter.Limit)...)
+	if err != nil {
+		return nil, fmt.Errorf("inbox: keys: %w", err)
+	}
+	return keys, nil
 }

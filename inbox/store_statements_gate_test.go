@@ -49,7 +49,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		limits = `'1s', '1s', `
 		record = `'orders', 0, 1, now(), '', '1', '1', '{}'`
 		death  = `'transient', 'a', 'b', '', 'f', `
-		filter = `'', '', '', '', '', '', '', '', '', '-infinity', null, `
+		filter = `'', '', '', '', '', '', '{"",""}', null, '{}', '-infinity', null, `
 		pick   = filter + `'{}', '{}', true, 1000, 5, false`
 		key    = `'c1', 'orders', sha256('1')`
 		job    = `'00000000-0000-0000-0000-000000000001'`
@@ -92,7 +92,9 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		{"list", filter + `'-infinity', '', '', 100`, "dead"},
 		{"list", filter + `'-infinity', '', '', 100`, "parked"},
 		{"list", filter + `'-infinity', '', '', 100`, "blocked"},
-		{"groups", filter + `100`, ""},
+		{"groups", filter + `100`, "dead"},
+		{"groups", filter + `100`, "parked"},
+		{"keys", filter + `100`, "parked"},
 		{"replay_pick replay_plan", pick, ""},
 		{"replay_pick replay_refused", pick, ""},
 		{"replay_pick replay_freeze", pick + `, ` + job, ""},

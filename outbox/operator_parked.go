@@ -37,7 +37,7 @@ func (o *Operator) List(ctx context.Context, filter ParkedFilter) ([]ParkedEvent
 // parked reads the parked events that match the filter. If ids is not nil, it reads only those events.
 func (o *Operator) parked(ctx context.Context, db postgres.Querier, ids []string, f ParkedFilter) ([]ParkedEvent, error) {
 	return operatorRows(ctx, db, o.sql(operatorParkedSQL), scanParkedEvent, pq.Array(ids), f.State, f.Topic, f.AggregateType,
-		f.AggregateID, f.Owner, f.ErrorClass, f.OlderThan.Milliseconds(), f.After, f.Limit)
+		f.AggregateID, f.Owner, f.ErrorClass, f.OlderThan.Milliseconds(), f.After, f.Limit, f.Tenant, f.Key, f.EventType)
 }
 
 // ParkedEvent is an event that a relay has read and set aside without sending it. The command line prints the same JSON.
@@ -83,6 +83,9 @@ type ParkedEvent struct {
 	ParkedAt  time.Time `json:"parked_at"`
 	UpdatedAt time.Time `json:"updated_at"`
 
+	EventType string `json:"event_type,omitempty"`
+	Tenant    string `json:"tenant,omitempty"`
+
 	headState string // of WaitsFor
 }
 
@@ -95,7 +98,7 @@ func scanParkedEvent(scan postgres.Scan) (ParkedEvent, error) {
 	err := scan(&p.EventID, &p.Topic, &p.PartitionKey, &p.AggregateType, &p.AggregateID, &p.Shard, &p.Position,
 		&p.Entry, &p.State, &p.Blocks, &p.Attempts, &p.DueAt, &p.Stage, &p.ErrorClass,
 		&p.FirstError, &p.LastError, &p.TopicOverride, &metadata,
-		&p.Owner, &p.Revision, &p.ParkedAt, &p.UpdatedAt, &p.WaitsFor, &p.headState, &p.Paused, &p.Followers)
+		&p.Owner, &p.Revision, &p.ParkedAt, &p.UpdatedAt, &p.WaitsFor, &p.headState, &p.Paused, &p.Followers, &p.Tenant, &p.EventType)
 	if err == nil && metadata.Valid {
 		if err = json.Unmarshal([]byte(metadata.String), &p.MetadataOverride); err != nil {
 			err = fmt.Errorf("column metadata_override: %w", err)
@@ -147,6 +150,9 @@ type ParkedFilter struct {
 	// Limit is the largest number of events to select, at most MaxParked. The default for List is 100. By default an operation
 	// takes all matching events, and fails if there are more than MaxParked.
 	Limit int
+
+	// Tenant, Key and EventType select by the values that the event was written with. Key is the partition key.
+	Tenant, Key, EventType string
 }
 
 // Validate returns an error that lists every invalid field.
@@ -164,7 +170,7 @@ func (f ParkedFilter) Validate() error {
 	if f.Limit < 0 || f.Limit > MaxParked {
 		errs = append(errs, fmt.Errorf("Limit %d is not between 1 and %d", f.Limit, MaxParked))
 	}
-	for _, s := range []string{f.Topic, f.Owner, f.ErrorClass, f.AggregateType, f.AggregateID} {
+	for _, s := range []string{f.Topic, f.Owner, f.ErrorClass, f.AggregateType, f.AggregateID, f.Tenant, f.Key, f.EventType} {
 		if !postgres.IsText(s) {
 			errs = append(errs, errors.New("a field is not valid UTF-8 without NUL"))
 			break

@@ -4,7 +4,8 @@
 -- Index: inbox_dead_idx for the dead, inbox_key_idx for others.
 select consumer, event_id, state, topic, kafka_partition, kafka_offset, record_time, record_key,
        coalesce(octet_length(payload), 0)::bigint, attempts, deaths, replays, due_at,
-       error_class, first_error, last_error, created_at, updated_at, fingerprint, owner, corrected_by, replay_id::text
+       error_class, first_error, last_error, created_at, updated_at, fingerprint, owner, corrected_by, replay_id::text,
+       coalesce(headers ->> 'event_type', headers ->> 'name', ''), coalesce(headers ->> 'tenant', '')
   from {{schema}}.inbox
  where state in ({{state}}) and {{filter}}
    and updated_at >= $12::timestamptz and (updated_at, consumer, event_id) > ($12::timestamptz, $13::text, $14::text)

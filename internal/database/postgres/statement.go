@@ -70,7 +70,13 @@ func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{overrides}}", overrides)
 	template = strings.ReplaceAll(template, "{{lock_share}}", lockShare)
 	template = strings.ReplaceAll(template, "{{by_index}}", byIndex)
+	template = strings.ReplaceAll(template, "{{all_metadata}}", allMetadata)
 	template = strings.ReplaceAll(template, "{{handling}}", handling)
 	template = strings.ReplaceAll(template, "{{plain_session}}", plainSession)
 	return strings.ReplaceAll(template, "{{schema}}", Quote(schema))
 }
+
+// allMetadata is {{all_metadata}}: the metadata of a row of outbox as JSON, with the keys that are stored in columns of their own.
+const allMetadata = `(metadata || jsonb_strip_nulls(jsonb_build_object('event_id', event_id, 'event_kind', kind, 'event_type', event_type, ` +
+	`'event_version', event_version::text, 'aggregate_type', aggregate_type, 'aggregate_id', aggregate_id, ` +
+	`'aggregate_version', aggregate_version::text, 'tenant', tenant, 'partition_key', partition_key)))`

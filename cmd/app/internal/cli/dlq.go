@@ -14,11 +14,12 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/views/inspection"
 )
 
 func newDLQ(a *app) *cobra.Command {
 	return command.Group("dlq", "Inspect and repair dead letters and waiting events",
-		newDLQGroups(a), newDLQList(a), newDLQShow(a), newDLQReplay(a), newDLQRetry(a), newDLQCorrect(a), newDLQDiscard(a),
+		newDLQGroups(a), newDLQKeys(a), newDLQList(a), newDLQShow(a), newDLQReplay(a), newDLQRetry(a), newDLQCorrect(a), newDLQDiscard(a),
 		newDLQAssign(a), newDLQExport(a))
 }
 
@@ -48,6 +49,7 @@ type deadLetters struct {
 	db     *sql.DB
 	store  *inbox.Store
 	config config.Config
+	app    *app
 }
 
 // dlq makes the RunE of a command on dead letters.
@@ -61,7 +63,7 @@ func (a *app) dlq(f func(ctx context.Context, d deadLetters, args []string) erro
 				return err
 			}
 			a.warnOfUnknownNames(cmd, db, c.Schema)
-			return f(ctx, deadLetters{db: db, store: store, config: c}, args)
+			return f(ctx, deadLetters{db: db, store: store, config: c, app: a}, args)
 		})
 	})
 }
@@ -130,7 +132,7 @@ func (f *deadLetterFlags) define(cmd *cobra.Command) {
 	flags.StringVar(&f.filter.Fingerprint, "group", "", `only this group, by its fingerprint from "dlq groups"`)
 	flags.StringVar(&f.since, "since", "", "only events that last failed since this time, such as 2026-12-24 or 2h")
 	flags.StringVar(&f.until, "until", "", "only events that last failed until this time")
-	flags.StringVar(&f.filter.EventType, "type", "", "only events of this event type")
+	customerFlags(cmd, &f.filter.Tenant, &f.filter.Key, &f.filter.EventType)
 	flags.StringVar(&f.filter.Error, "error", "", "only events whose last error contains this text; case matters")
 	flags.StringVar(&f.filter.Pattern, "pattern", "", `only events with exactly this error, as "dlq groups" shows it`)
 	if flags.Lookup("owner") == nil {
@@ -138,9 +140,16 @@ func (f *deadLetterFlags) define(cmd *cobra.Command) {
 	}
 }
 
+// customerFlags adds the filters that every command on events has.
+func customerFlags(cmd *cobra.Command, tenant, key, eventType *string) {
+	cmd.Flags().StringVar(tenant, "tenant", "", "only events of this tenant")
+	cmd.Flags().StringVar(key, "key", "", "only events with this partition key")
+	cmd.Flags().StringVar(eventType, "type", "", "only events of this event type")
+}
+
 // defineState adds --state, for commands that also show events other than dead letters.
-func (f *deadLetterFlags) defineState(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.filter.State, "state", "dead", "dead, parked (to be attempted again), blocked (behind a parked one) or waiting (both)")
+func (f *deadLetterFlags) defineState(cmd *cobra.Command, initial string) {
+	cmd.Flags().StringVar(&f.filter.State, "state", initial, "dead, parked (to be attempted again), blocked (behind a parked one) or waiting (both)")
 }
 
 // picked reports whether a flag narrows the selection. --consumer counts only if no events are named.
@@ -164,7 +173,24 @@ func (f *deadLetterFlags) read(ctx context.Context, d deadLetters) (inbox.Filter
 	if err := filter.Validate(); err != nil {
 		return inbox.Filter{}, command.Usage(err)
 	}
-	return filter, d.checkGroup(ctx, filter)
+	if err := d.checkGroup(ctx, filter); err != nil {
+		return inbox.Filter{}, err
+	}
+	filter.State = cmp.Or(filter.State, inbox.StateDead)
+	return filter, d.sayOtherStates(ctx, filter, "Events in other states match too")
+}
+
+// sayOtherStates names the states in which a person would find further events of a customer.
+func (d deadLetters) sayOtherStates(ctx context.Context, filter inbox.Filter, news string) error {
+	others, err := inspection.OtherStates(ctx, d.store, filter)
+	if others != nil {
+		state := inbox.StateWaiting
+		if len(others) == 1 {
+			state = others[0]
+		}
+		d.app.Say("%s: %s. See them with the same filters in: millrace dlq list --state %s", news, strings.Join(others, ", "), state)
+	}
+	return err
 }
 
 // changeFlags are the flags of a command that changes dead letters, selected by id or by filter.

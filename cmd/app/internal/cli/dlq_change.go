@@ -50,7 +50,8 @@ func newDLQDiscard(a *app) *cobra.Command {
 		Use:   "discard [EVENT_ID...] --reason REASON",
 		Short: "Discard events permanently, and unblock their keys",
 		Long: `Discards events permanently. They never take effect, and later deliveries count as duplicates. The inbox keeps their
-content. Events that were blocked by them continue.` + deadLetterChangeHelp,
+content. Events that were blocked by them continue. To give up a whole key or tenant, add --state waiting: then no
+blocked event is attempted.` + deadLetterChangeHelp,
 	}, "", "discarded", func(ctx context.Context, d deadLetters, op inbox.Operation, by inbox.By) ([]inbox.Change, error) {
 		return d.store.Discard(ctx, op, by)
 	})
@@ -110,7 +111,7 @@ func newDLQChange(
 	})
 	flags.define(cmd)
 	if flags.filter.State = state; state == "" {
-		flags.defineState(cmd)
+		flags.defineState(cmd, inbox.StateDead)
 	}
 	storeFlags(cmd)
 	return cmd

@@ -41,6 +41,11 @@ type deadLetterReport struct {
 	CorrectedBy  string     `json:"corrected_by"`
 	ReplayID     string     `json:"replay_id"`
 	DueAt        *time.Time `json:"due_at"` // the next attempt of a parked event
+	EventType    string     `json:"event_type"`
+	Tenant       string     `json:"tenant"`
+	Key          any        `json:"key,omitempty"` // see list
+
+	key []byte
 }
 
 func newDeadLetterReport(d inbox.DeadLetter) deadLetterReport {
@@ -50,6 +55,7 @@ func newDeadLetterReport(d inbox.DeadLetter) deadLetterReport {
 		ErrorClass: d.ErrorClass, FirstError: d.FirstError, LastError: d.LastError,
 		CreatedAt: d.CreatedAt.UTC(), UpdatedAt: d.UpdatedAt.UTC(),
 		Fingerprint: d.Fingerprint, Owner: d.Owner, CorrectedBy: d.CorrectedBy, ReplayID: d.ReplayID, DueAt: utc(d.DueAt),
+		EventType: d.EventType, Tenant: d.Tenant, Key: command.TextOrBase64(d.Key), key: d.Key,
 	}
 }
 
@@ -66,7 +72,9 @@ func newDLQList(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List dead letters and their errors, oldest first",
-		Args:  command.NoArgs,
+		Long: `Lists dead letters and their errors, oldest first. With --state, it lists parked or blocked events instead.
+A key can be personal data, so keys appear only with --tenant, --key or --state waiting.`,
+		Args: command.NoArgs,
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, _ []string) error {
 			if limit < 1 {
 				return command.Usage(fmt.Errorf("--limit %v must be at least 1", limit))
@@ -87,13 +95,13 @@ func newDLQList(a *app) *cobra.Command {
 		}),
 	}
 	flags.define(cmd)
-	flags.defineState(cmd)
+	flags.defineState(cmd, inbox.StateDead)
 	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of events")
 	storeFlags(cmd)
 	return cmd
 }
 
-// list reads pages until filter.Limit is reached.
+// list reads pages until filter.Limit is reached. A key is content, so it appears only if the filter asks about keys or customers.
 func (d deadLetters) list(ctx context.Context, filter inbox.Filter) (dlqListReport, error) {
 	report := dlqListReport{DeadLetters: []deadLetterReport{}}
 	limit := filter.Limit
@@ -108,6 +116,9 @@ func (d deadLetters) list(ctx context.Context, filter inbox.Filter) (dlqListRepo
 				report.More = true
 				break
 			}
+			if filter.Tenant+filter.Key == "" && filter.State != inbox.StateWaiting {
+				letter.Key = nil
+			}
 			report.DeadLetters = append(report.DeadLetters, newDeadLetterReport(letter))
 			filter.After = letter.Cursor()
 		}
@@ -119,7 +130,7 @@ func (d deadLetters) list(ctx context.Context, filter inbox.Filter) (dlqListRepo
 }
 
 func (r dlqListReport) show(t table.Writer) {
-	t.AppendHeader(table.Row{"consumer", "event_id", "topic", "class", "attempts", "owner", "since", "next attempt", "last error"})
+	t.AppendHeader(table.Row{"consumer", "event_id", "topic", "type", "tenant", "key", "class", "attempts", "owner", "since", "next attempt", "last error"})
 	for _, d := range r.DeadLetters {
 		var next string
 		if d.DueAt != nil {
@@ -127,7 +138,10 @@ func (r dlqListReport) show(t table.Writer) {
 		} else if d.State == inbox.StateBlocked {
 			next = d.State
 		}
-		t.AppendRow(table.Row{d.Consumer, d.EventID, d.Topic, d.ErrorClass, d.Attempts, d.Owner, d.UpdatedAt.Format(time.RFC3339), next, command.Brief(d.LastError)})
+		t.AppendRow(table.Row{
+			d.Consumer, d.EventID, d.Topic, command.Brief(d.EventType), command.Brief(d.Tenant), keyCell(d.key), d.ErrorClass, d.Attempts, d.Owner,
+			d.UpdatedAt.Format(time.RFC3339), next, command.Brief(d.LastError),
+		})
 	}
 	if len(r.DeadLetters) > 0 {
 		t.SuppressEmptyColumns()
@@ -169,94 +183,6 @@ func (w waitingReplays) show(t table.Writer) {
 		t.AppendRow(table.Row{e.EventID, e.Consumer, e.State, e.Since.Format(time.RFC3339)})
 	}
 	t.SetCaption("These replayed events are not handled yet. Check that their consumer is running.")
-}
-
-type groupReport struct {
-	inbox.Group
-	Errors errorCounts `json:"errors"`
-}
-
-type dlqGroupsReport struct {
-	Count   int64          `json:"count"` // dead letters in these groups
-	Groups  []groupReport  `json:"groups"`
-	More    bool           `json:"more"` // there are other groups: --limit
-	Waiting waitingReplays `json:"waiting_replays,omitempty"`
-}
-
-func newDLQGroups(a *app) *cobra.Command {
-	var flags deadLetterFlags
-	limit := 0
-	cmd := &cobra.Command{
-		Use:   "groups",
-		Short: "Group dead letters by consumer, topic and error",
-		Long: `Groups dead letters by consumer, topic and fingerprint, largest group first. A fingerprint stands for the error class
-and the error text without its data. Pass it as --group to "dlq list" or "dlq replay". With --state parked, it groups
-the events that wait for another attempt.
-
-A group can hold several errors, such as HTTP 503 and HTTP 402. Each has a line with its count, and "…" for ids and other
-data. Select one with --error and a part of its text.`,
-		Args: command.NoArgs,
-		RunE: a.dlq(func(ctx context.Context, d deadLetters, _ []string) error {
-			filter, err := flags.read(ctx, d)
-			if err != nil {
-				return err
-			}
-			if limit < 1 || limit >= inbox.MaxPage {
-				return command.Usage(fmt.Errorf("--limit %d must be between 1 and %d", limit, inbox.MaxPage-1))
-			}
-			filter.Limit = limit + 1 // the extra row shows whether there are more
-			groups, err := d.store.Groups(ctx, filter)
-			if err != nil {
-				return err
-			}
-			counts, err := d.store.Errors(ctx, inbox.Selection{Filter: filter})
-			if err != nil {
-				return err
-			}
-			report := dlqGroupsReport{Groups: []groupReport{}, More: len(groups) > limit}
-			for _, g := range groups[:min(len(groups), limit)] {
-				report.Groups, report.Count = append(report.Groups, groupReport{g, g.Errors(counts)}), report.Count+g.Count
-			}
-			if report.Waiting, err = d.waitingReplays(ctx, filter); err != nil {
-				return err
-			}
-			err = command.Listing(a.App, report.Groups, report, report.show, report.Waiting.show)
-			if err == nil && report.More {
-				a.Say("There are more groups. Raise --limit, or filter by --consumer, --topic or --class.")
-			}
-			return err
-		}),
-	}
-	flags.define(cmd)
-	flags.defineState(cmd)
-	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of groups")
-	storeFlags(cmd)
-	return cmd
-}
-
-func (r dlqGroupsReport) show(t table.Writer) {
-	t.AppendHeader(table.Row{"group", "consumer", "topic", "events", "oldest", "newest", "class", "owner", "errors"})
-	for _, g := range r.Groups {
-		lines := []string{command.Brief(g.LastError)}
-		if len(g.Errors) > 1 {
-			lines = nil
-			for _, e := range g.Errors[:min(len(g.Errors), shownErrors)] {
-				lines = append(lines, fmt.Sprintf("%d × %s", e.Count, command.Brief(e.Pattern)))
-			}
-			if events, rest := g.Errors.rest(); events > 0 {
-				lines = append(lines, fmt.Sprintf("%d × %s", events, rest))
-			}
-			t.SetCaption(severalErrors)
-		}
-		t.AppendRow(table.Row{
-			g.Fingerprint, g.Consumer, g.Topic, g.Count, g.Oldest.Format(time.RFC3339), g.Newest.Format(time.RFC3339), g.ErrorClass,
-			owners(g.Group), lines[0],
-		})
-		for _, line := range lines[1:] {
-			t.AppendRow(table.Row{"", "", "", "", "", "", "", "", line})
-		}
-	}
-	t.AppendFooter(table.Row{fmt.Sprintf("groups: %d", len(r.Groups)), "", "", r.Count})
 }
 
 // dlqShowReport holds everything that one consumer's inbox knows about an event. The inbox drops the content once the event is done.
@@ -323,7 +249,7 @@ func (r dlqShowReport) show(t table.Writer) {
 		r.State = "skipped (" + r.Skip + ")"
 	}
 	t.AppendRows([]table.Row{
-		{"consumer", r.Consumer}, {"event_id", r.EventID}, {"state", r.State}, {"topic", r.Topic},
+		{"consumer", r.Consumer}, {"event_id", r.EventID}, {"state", r.State}, {"topic", r.Topic}, {"type", r.EventType}, {"tenant", r.Tenant}, {"key", keyCell(r.key)},
 		{"attempts", r.Attempts}, {"deaths", r.Deaths}, {"replays", r.Replays}, {"class", r.ErrorClass}, {"group", r.Fingerprint}, {"owner", r.Owner}, {"corrected by", r.CorrectedBy}, {"replay", r.ReplayID},
 		{"first error", r.FirstError}, {"last error", r.LastError}, {"since", r.UpdatedAt.Format(time.RFC3339)},
 	})
@@ -360,7 +286,7 @@ without a key, and payload_base64 is null for a tombstone. A header that is not 
 		}),
 	}
 	flags.define(cmd)
-	flags.defineState(cmd)
+	flags.defineState(cmd, inbox.StateDead)
 	command.DatabaseFlags(cmd)
 	command.StateFlags(cmd)
 	return cmd

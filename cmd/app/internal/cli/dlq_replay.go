@@ -166,7 +166,7 @@ func (r *dlqReplay) checkOvertaken(ctx context.Context, a *app, d deadLetters) e
 // resumed continues an earlier replay.
 func (r *dlqReplay) resumed(ctx context.Context, a *app, d deadLetters, cmd *cobra.Command, args []string) error {
 	for _, name := range []string{
-		"consumer", "topic", "class", "group", "since", "until", "type", "error", "pattern", "owner",
+		"consumer", "topic", "class", "group", "since", "until", "tenant", "key", "type", "error", "pattern", "owner",
 		"rate", "min-results", "override", "detach", "wait", "confirm", "yes",
 	} {
 		if cmd.Flags().Changed(name) {

@@ -124,3 +124,28 @@ func TestWaitingEventsAreMeasuredGroupedAndRetried(t *testing.T) {
 	do(0, "dlq", "retry", "--error", "402", "--reason", "r", "--confirm", "4")
 	require.Equal(t, 4, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where due_at <= now()"))
 }
+
+func TestOneCustomersWaitingEventsAreFoundRetriedAndDiscarded(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, testkit.As(t, dsn, migrations.Operator))
+	const tenant = "o'neil & co"
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, record_key, key_hash, sequence, due_at)
+		select 'hooks', name || n, case n when 1 then 'parked' else 'blocked' end, 'orders', '', jsonb_build_object('tenant', name),
+		       name::bytea, sha256(name::bytea), n, case n when 1 then now() + interval '1 day' end
+		  from (values ($1::text, 180), ('other', 20)) t(name, events), generate_series(1, events) n`, tenant)
+	const changed = "select count(*) from millrace.inbox where due_at <= now() or state = 'discarded'"
+
+	require.Regexp(t, `(?s)180 +o'neil & co.*20 +other`, do(0, "dlq", "keys").stdout)
+	require.Contains(t, do(0, "dlq", "list", "--tenant", tenant).stderr, "--state waiting")
+	require.Contains(t, do(0, "event", "search", "--key", tenant).stderr, "--state waiting")
+	require.Contains(t, do(0, "dlq", "list", "--state", "waiting", "--tenant", tenant, "--limit", "500").stdout, "events: 180")
+	require.Contains(t, do(0, "dlq", "groups", "--state", "waiting", "--tenant", tenant).stdout,
+		`--consumer hooks --topic orders --group none --state waiting --tenant 'o'\''neil & co'`)
+	do(2, "dlq", "discard", "--state", "waiting", "--consumer", "hooks", "--tenant", "", "--reason", "r", "--yes")
+	do(0, "dlq", "retry", "--tenant", tenant, "--reason", "r", "--confirm", "1")
+	require.Equal(t, 1, testkit.Scan[int](t, db, changed))
+	do(0, "dlq", "discard", "--state", "waiting", "--tenant", tenant, "--reason", "r", "--confirm", "180")
+	require.Equal(t, 180, testkit.Scan[int](t, db, changed))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state = 'discarded' and record_key = 'other'"))
+}

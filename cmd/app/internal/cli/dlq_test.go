@@ -38,7 +38,8 @@ func bury(t *testing.T, db *sql.DB, consumer, id string) {
 }
 
 var deadLetterFields = []string{
-	"due_at", "attempts", "consumer", "corrected_by", "created_at", "deaths", "error_class", "event_id", "fingerprint", "first_error", "last_error",
+	"attempts", "consumer", "corrected_by", "created_at", "deaths", "due_at", "event_type", "tenant",
+	"error_class", "event_id", "fingerprint", "first_error", "last_error",
 	"offset", "owner", "partition", "payload_bytes", "replay_id", "replays", "state", "topic", "updated_at",
 }
 

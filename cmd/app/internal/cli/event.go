@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 )
@@ -33,6 +35,8 @@ type eventSearchReport struct {
 	Count    int          `json:"count"`
 	Complete bool         `json:"complete"` // false = more match, or older events were not looked at
 	Events   []foundEvent `json:"events"`
+
+	SearchedSince *time.Time `json:"searched_since,omitempty"` // older events may not have been looked at
 }
 
 type foundEvent struct {
@@ -43,12 +47,16 @@ type foundEvent struct {
 	AggregateVersion int64     `json:"aggregate_version"`
 	CreatedAt        time.Time `json:"created_at"`
 	State            string    `json:"state"`
+	Tenant           string    `json:"tenant"`
+	Key              any       `json:"key"`
+
+	key []byte
 }
 
 // eventSearch holds the conditions of a search.
 type eventSearch struct {
 	topic, eventType, aggregate, since, until string
-	id, correlation, cause                    string
+	tenant, key, id, correlation, cause       string
 	discarded                                 bool
 	metadata                                  []string
 	limit, scan                               int
@@ -62,16 +70,23 @@ func newEventSearch(a *app) *cobra.Command {
 		Long: `Finds events in the outbox, newest first. Pass an event_id from the result to "event trace".
 
 --aggregate, --id and --discarded find events of any age at once. --correlation and --caused-by read the whole outbox.
-Without one of these, the command reads only the newest --scan events of each shard, and says if there may be more. Use
+Without one of these, the command reads only the newest --scan events of each shard, and says how far back that was. Use
 --metadata for other keys, such as corrects_event_id.
 
   millrace event search --aggregate order-000501
+  millrace event search --tenant acme --type order.paid
   millrace event search --id 3f2a9c`,
 		Args: command.NoArgs,
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, _ []string) error {
 			report, err := s.run(ctx, d)
 			if err != nil {
 				return err
+			}
+			if report.Count == 0 { // the events of other producers are only in the inbox
+				filter := inbox.Filter{Topic: s.topic, Tenant: s.tenant, Key: s.key, EventType: s.eventType}
+				if err := d.sayOtherStates(ctx, filter, "The inbox has events of this tenant, key or type"); err != nil {
+					a.Say("warning: cannot search the inbox too: %s", err)
+				}
 			}
 			return command.Listing(a.App, report.Events, report, report.show)
 		}),
@@ -83,7 +98,7 @@ Without one of these, the command reads only the newest --scan events of each sh
 	flags.StringVar(&s.correlation, "correlation", "", "only events with this correlation_id")
 	flags.StringVar(&s.cause, "caused-by", "", "only events that this event_id has caused")
 	flags.BoolVar(&s.discarded, "discarded", false, "only events that were discarded, in the outbox or for a consumer")
-	flags.StringVar(&s.eventType, "type", "", "only events of this event_type")
+	customerFlags(cmd, &s.tenant, &s.key, &s.eventType)
 	flags.StringVar(&s.since, "since", "", "only events written since this time, such as 2026-12-24 or 2h")
 	flags.StringVar(&s.until, "until", "", "only events written before this time")
 	flags.StringArrayVar(&s.metadata, "metadata", nil, "only events with the metadata KEY=VALUE (may be repeated)")
@@ -117,17 +132,28 @@ func (s *eventSearch) run(ctx context.Context, d deadLetters) (eventSearchReport
 		}
 		metadata[key] = value
 	}
+	for name, value := range map[string]string{event.TenantKey: s.tenant, event.PartitionKeyKey: s.key} {
+		switch other, twice := metadata[name]; {
+		case value == "":
+		case twice && other != value:
+			return eventSearchReport{}, command.Usage(fmt.Errorf("the %s is given twice, as %q and as %q", name, value, other))
+		case !postgres.IsText(value):
+			return eventSearchReport{}, command.Usage(fmt.Errorf("the %s %q must be UTF-8 text, as in the outbox", name, value))
+		default:
+			metadata[name] = value
+		}
+	}
 	wanted, err := json.Marshal(metadata)
 	if err != nil {
 		return eventSearchReport{}, err
 	}
 	statement, args := eventSearchSQL, []any{s.topic, s.eventType, since, until, string(wanted), s.scan}
 	if s.aggregate != "" {
-		types, id, err := d.aggregatesOf(ctx, s.aggregate)
+		types, ids, err := d.aggregatesOf(ctx, s.aggregate)
 		if err != nil {
 			return eventSearchReport{}, err
 		}
-		statement, args = inspection.AggregateEventsSQL, append(args[:5], pq.Array(types), id)
+		statement, args = inspection.AggregateEventsSQL, append(args[:5], pq.Array(types), pq.Array(ids))
 	}
 	if s.discarded || s.id+s.correlation+s.cause != "" {
 		ids, err := s.candidates(ctx, inspection.Search{DB: d.db, Schema: d.config.Schema})
@@ -165,8 +191,10 @@ func (s *eventSearch) find(ctx context.Context, d deadLetters, statement string,
 			id, topic, eventType, agg, state *string
 			version                          *int64
 			written                          *time.Time
+			tenant                           string
+			key                              []byte
 		)
-		if err := scan(&more, &id, &topic, &eventType, &agg, &version, &written, &state); err != nil {
+		if err := scan(&more, &id, &topic, &eventType, &agg, &version, &written, &state, &tenant, &key, &report.SearchedSince); err != nil {
 			return err
 		}
 		report.Complete = report.Complete && !more
@@ -175,21 +203,24 @@ func (s *eventSearch) find(ctx context.Context, d deadLetters, statement string,
 		case len(report.Events) == s.limit:
 			report.Complete = false
 		default:
-			report.Events = append(report.Events, foundEvent{*id, *topic, *eventType, *agg, *version, written.UTC(), *state})
+			report.Events = append(report.Events, foundEvent{*id, *topic, *eventType, *agg, *version, written.UTC(), *state, tenant, command.TextOrBase64(key), key})
 		}
 		return nil
 	})
 	if err != nil {
 		return eventSearchReport{}, err
 	}
-	report.Count = len(report.Events)
+	report.Count, report.SearchedSince = len(report.Events), utc(report.SearchedSince)
 	return report, nil
 }
 
 func (r eventSearchReport) show(t table.Writer) {
-	t.AppendHeader(table.Row{"event_id", "topic", "type", "aggregate", "version", "written", "state"})
+	t.AppendHeader(table.Row{"event_id", "topic", "type", "tenant", "key", "aggregate", "version", "written", "state"})
 	for _, e := range r.Events {
-		t.AppendRow(table.Row{e.EventID, e.Topic, e.Type, e.Aggregate, e.AggregateVersion, e.CreatedAt.Format(time.RFC3339), e.State})
+		t.AppendRow(table.Row{e.EventID, e.Topic, e.Type, command.Brief(e.Tenant), keyCell(e.key), e.Aggregate, e.AggregateVersion, e.CreatedAt.Format(time.RFC3339), e.State})
+	}
+	if r.SearchedSince != nil {
+		t.SetCaption("The search has read all events since %s. To look further back, raise --scan.", r.SearchedSince.Format(time.RFC3339))
 	}
 	more := ""
 	if !r.Complete {

@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -47,4 +48,28 @@ func TestEventsAreFoundByTheStartOfAnIDByCorrelationAndByCause(t *testing.T) {
 	require.Regexp(t, "caused by .*"+order, do(0, "event", "trace", "mail-order-10").stdout)
 	require.Contains(t, do(5, "event", "trace", "mail-order-1").stderr, `"mail-order-10"`)
 	require.Contains(t, do(5, "event", "trace", "oth").stderr, `several event ids, such as ["other" "other-2"]`)
+}
+
+func TestACustomersEventsAreFoundInTheOutbox(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	testkit.Exec(t, db, `select millrace.publish('orders', t || '.paid', '{}', 'order', t || '/4711', tenant => t) from unnest('{acme,other}'::text[]) t;
+		insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, state, blocks)
+		select shard, position, event_id, topic, partition_key, 'quarantined', false from millrace.outbox`)
+	for _, line := range []string{
+		"event search --tenant acme", "event search --key acme/4711", "event search --metadata tenant=acme", "event search --aggregate acme/4711",
+		"event search --aggregate order/acme/4711 --tenant acme", "event search --metadata aggregate_id=acme/4711",
+		"outbox list --tenant acme", "outbox list --key acme/4711", "outbox list --type acme.paid",
+	} {
+		found := do(0, strings.Fields(line)...)
+		require.Regexp(t, `acme.paid +acme +acme/4711`, found.stdout, line)
+		require.NotContains(t, found.stdout, "other", line)
+		require.Empty(t, found.stderr, line)
+	}
+	id := testkit.Scan[string](t, db, "select event_id from millrace.outbox where tenant = 'acme'")
+	require.Contains(t, do(0, "event", "search", "--id", id, "--tenant", "acme").stdout, "events: 1")
+	require.Contains(t, do(0, "event", "search", "--id", id, "--tenant", "other").stdout, "events: 0")
+	require.Contains(t, do(0, "event", "search", "--tenant", "absent", "--scan", "1").stdout, "has read all events since")
+	do(0, "outbox", "discard", "--tenant", "acme", "--reason", "r", "--confirm", "1")
 }

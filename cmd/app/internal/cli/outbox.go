@@ -71,7 +71,7 @@ type parkedFlags struct {
 var parkedStates = []string{"scheduled", "retrying", "blocked", "quarantined", "discarded"}
 
 // narrowing are the flags that pick some events rather than all.
-var narrowing = []string{"state", "topic", "aggregate", "owner", "error-class", "older-than"}
+var narrowing = []string{"state", "topic", "aggregate", "tenant", "key", "type", "owner", "error-class", "older-than"}
 
 // define adds the flags to cmd. It leaves out --owner if cmd has its own flag of that name.
 func (p *parkedFlags) define(cmd *cobra.Command, limit int) {
@@ -79,6 +79,7 @@ func (p *parkedFlags) define(cmd *cobra.Command, limit int) {
 	flags.StringVar(&p.filter.State, "state", "", "only scheduled, retrying, blocked, quarantined or discarded events")
 	flags.StringVar(&p.filter.Topic, "topic", "", "only events of this topic")
 	flags.StringVar(&p.aggregate, "aggregate", "", "only events of this aggregate, TYPE/ID")
+	customerFlags(cmd, &p.filter.Tenant, &p.filter.Key, &p.filter.EventType)
 	flags.StringVar(&p.filter.ErrorClass, "error-class", "", "only with this error class")
 	flags.DurationVar(&p.filter.OlderThan, "older-than", 0, "only events parked for at least this long")
 	flags.IntVar(&p.filter.Limit, "limit", limit, fmt.Sprintf("maximum number of events, oldest first; up to %d", outbox.MaxParked))
@@ -160,6 +161,7 @@ events, use "event search". For events that failed in a handler, use "dlq list".
 			}
 			if err == nil && a.Output == command.OutputTable && report.Count == 0 {
 				a.Say("Events of a paused or unavailable topic are pending, not parked. See them with: millrace outbox stats")
+				a.Say("For events that a consumer has parked, use: millrace dlq list --state waiting")
 			}
 			return err
 		}),
@@ -171,10 +173,11 @@ events, use "event search". For events that failed in a handler, use "dlq list".
 }
 
 func (r outboxListReport) show(t table.Writer) {
-	t.AppendHeader(table.Row{"event_id", "topic", "key", "state", "attempts", "parked", "owner", "waiting", "last error"})
+	t.AppendHeader(table.Row{"event_id", "topic", "type", "tenant", "key", "state", "attempts", "parked", "owner", "waiting", "last error"})
 	for _, e := range r.Events {
 		t.AppendRow(table.Row{
-			e.EventID, e.Topic, command.Brief(keyOf(e.PartitionKey)), e.State, e.Attempts, e.ParkedAt.Format(time.RFC3339), e.Owner, waiting(e), e.LastError,
+			e.EventID, e.Topic, e.EventType, e.Tenant, command.Brief(keyOf(e.PartitionKey)), e.State,
+			e.Attempts, e.ParkedAt.Format(time.RFC3339), e.Owner, waiting(e), e.LastError,
 		})
 	}
 	more := ""

@@ -66,7 +66,7 @@ func under(path string, names ...string) []string {
 
 var parkedFields = []string{
 	"aggregate_id", "aggregate_type", "attempts", "blocks", "due_at", "entry", "error_class", "event_id", "first_error", "followers",
-	"last_error", "owner", "parked_at", "partition_key", "paused", "position", "revision", "shard", "stage", "state", "topic", "updated_at",
+	"event_type", "last_error", "owner", "parked_at", "partition_key", "paused", "position", "revision", "shard", "stage", "state", "topic", "updated_at",
 }
 
 func TestOutboxStatsCountsWaitingAndOverdueTimers(t *testing.T) {

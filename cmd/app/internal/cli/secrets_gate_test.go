@@ -22,6 +22,7 @@ import (
 )
 
 // Only these commands may show event content: "outbox show --payload", "dlq show", "dlq export" and "consume".
+// Keys appear in "dlq keys", and in a list that selects by tenant or key, or has the state waiting.
 func TestCommandsShowNeitherSecretsNorContents(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	topic := testkit.Topic(t, 1)

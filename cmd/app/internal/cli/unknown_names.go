@@ -31,7 +31,7 @@ const consumerNamesSQL = `select distinct consumer from {{schema}}.inbox_consume
 // paused before its first event.
 func (a *app) warnOfUnknownNames(cmd *cobra.Command, db *sql.DB, schema string) {
 	for _, flag := range []string{"topic", "destination", "consumer", "aggregate"} {
-		if cmd.Flags().Changed(flag) {
+		if cmd.Flags().Changed(flag) && (flag != "aggregate" || cmd.Name() != "search") { // aggregatesOf checks that one
 			a.warnIfUnknown(cmd.Context(), db, schema, flag, cmd.Flag(flag).Value.String())
 		}
 	}
@@ -62,20 +62,19 @@ func readNames(ctx context.Context, db *sql.DB, schema, statement string, args .
 	return postgres.Collect(ctx, db, func(name *string) []any { return []any{name} }, postgres.Statement(statement, schema), args...)
 }
 
-// aggregatesOf reads TYPE/ID. For an id alone, it returns every type that has the id.
-func (d deadLetters) aggregatesOf(ctx context.Context, name string) (types []string, id string, err error) {
-	if strings.Contains(name, "/") {
-		aggregateType, id, err := aggregate(name)
-		return []string{aggregateType}, id, err
-	}
-	types, err = readNames(ctx, d.db, d.config.Schema, inspection.AggregateNamesSQL, name)
-	if err == nil && len(types) == 0 {
+// aggregatesOf returns the types and ids of the aggregates that an id or TYPE/ID can mean.
+func (d deadLetters) aggregatesOf(ctx context.Context, name string) (types, ids []string, err error) {
+	types, ids, found, err := inspection.Search{DB: d.db, Schema: d.config.Schema}.Aggregates(ctx, name)
+	switch {
+	case err != nil || found:
+	case len(types) == 0:
 		err = command.Usage(fmt.Errorf("--aggregate %q: no aggregate in the outbox has this id. Check it, or use TYPE/ID", name))
+	default:
+		if _, _, err = aggregate(name); err == nil {
+			d.app.warnIfUnknown(ctx, d.db, d.config.Schema, "aggregate", name)
+		}
 	}
-	for n := range types {
-		types[n] = strings.TrimSuffix(types[n], "/"+name)
-	}
-	return types, name, err
+	return types, ids, err
 }
 
 // archivedEvents counts the events in the named files of an archive, or in all its files. An archive without files is not found.

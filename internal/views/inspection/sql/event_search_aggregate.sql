@@ -1,15 +1,16 @@
 -- Finds the events of an aggregate, the newest version first.
--- $1 topic, $2 event type ('' matches all), $3 written since, $4 written before, $5 metadata they have, $6 aggregate types, $7
--- aggregate id, $8 most rows. Rows: false, event_id, topic, event type, aggregate, version, written, state.
+-- $1 topic, $2 event type ('' matches all), $3 written since, $4 written before, $5 metadata they have, $6 aggregate types, $7 their
+-- ids, $8 most rows. Rows: false, event_id, topic, event type, aggregate, version, written, state, tenant, key, null.
 -- Index: outbox_aggregate_version_key.
 select false, o.event_id, o.topic, o.event_type, o.aggregate_type || '/' || o.aggregate_id, o.aggregate_version, o.created_at,
-       case when r.position is not null then 'sent' when p.position is not null then p.state else 'pending' end
-  from unnest($6::text[]) wanted (name)
+       case when r.position is not null then 'sent' when p.position is not null then p.state else 'pending' end,
+       coalesce(o.tenant, ''), convert_to(o.partition_key, 'UTF8'), null::timestamptz
+  from unnest($6::text[], $7::text[]) wanted (name, id)
  cross join lateral (
        select * from {{schema}}.outbox e
-        where e.aggregate_type = wanted.name and e.aggregate_id = $7::text
+        where e.aggregate_type = wanted.name and e.aggregate_id = wanted.id
           and ($1::text = '' or e.topic = $1) and ($2::text = '' or e.event_type = $2)
-          and e.created_at >= $3::timestamptz and e.created_at < $4::timestamptz and e.metadata @> $5::jsonb
+          and e.created_at >= $3::timestamptz and e.created_at < $4::timestamptz and ($5::jsonb = '{}' or e.metadata @> $5 or {{all_metadata}} @> $5)
         order by e.aggregate_version desc, e.position desc limit $8::bigint) o
   left join lateral (
        select r.* from {{schema}}.outbox_receipt r

@@ -1,28 +1,32 @@
 -- Finds events among the newest of every shard, the newest first.
 -- $1 topic, $2 event type ('' matches all), $3 written since, $4 written before, $5 metadata they have, $6 newest events to look
 -- at in each shard, $7 most rows. Rows: whether there are older events that were not looked at, and the events, or one row with
--- nulls if there are none: event_id, topic, event type, aggregate, version, written, state. Index: outbox_shard_position_key.
+-- nulls if there are none: event_id, topic, event type, aggregate, version, written, state, tenant, key, and the time since which
+-- every shard was read, if one was not read to its end. Index: outbox_shard_position_key.
 with looked as materialized (
   select s.shard, o.*
     from {{schema}}.outbox_shard s
    cross join lateral (
-     select position, event_id, topic, event_type, aggregate_type, aggregate_id, aggregate_version, metadata, created_at
+     select position, event_id, topic, event_type, aggregate_type, aggregate_id, aggregate_version, tenant, partition_key, created_at,
+            $5::jsonb = '{}' or metadata @> $5 or {{all_metadata}} @> $5 as matches
        from {{schema}}.outbox o
       where o.shard = s.shard
       order by o.position desc
       limit $6::bigint) o
 ), cut as (
-  select coalesce(max(n), 0) >= $6::bigint as more from (select count(*) as n from looked group by shard) c
+  select coalesce(max(n), 0) >= $6::bigint as more, max(first) filter (where n >= $6) as reached
+    from (select count(*) as n, min(created_at) as first from looked group by shard) c
 ), found as (
   select * from looked
    where ($1::text = '' or topic = $1) and ($2::text = '' or event_type = $2)
-     and created_at >= $3::timestamptz and created_at < $4::timestamptz and metadata @> $5::jsonb
+     and created_at >= $3::timestamptz and created_at < $4::timestamptz and matches
    order by created_at desc, position desc
    limit $7::bigint
 )
 select cut.more, f.event_id, f.topic, f.event_type, coalesce(f.aggregate_type || '/' || f.aggregate_id, ''),
        coalesce(f.aggregate_version, 0), f.created_at,
-       case when r.position is not null then 'sent' when p.position is not null then p.state else 'pending' end
+       case when r.position is not null then 'sent' when p.position is not null then p.state else 'pending' end,
+       coalesce(f.tenant, ''), convert_to(f.partition_key, 'UTF8'), cut.reached
   from cut
   left join found f on true
   left join lateral (

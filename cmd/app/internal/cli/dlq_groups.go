@@ -1,0 +1,193 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/jedib0t/go-pretty/v6/table"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/usertext"
+)
+
+type groupReport struct {
+	inbox.Group
+	Errors errorCounts `json:"errors"`
+	Flags  string      `json:"flags"` // for a shell; they select only this group
+}
+
+type dlqGroupsReport struct {
+	Count   int64          `json:"count"` // dead letters in these groups
+	Groups  []groupReport  `json:"groups"`
+	More    bool           `json:"more"` // there are other groups: --limit
+	Waiting waitingReplays `json:"waiting_replays,omitempty"`
+}
+
+func newDLQGroups(a *app) *cobra.Command {
+	var flags deadLetterFlags
+	limit := 0
+	var cmd *cobra.Command
+	cmd = &cobra.Command{
+		Use:   "groups",
+		Short: "Group dead letters by consumer, topic and error",
+		Long: `Groups dead letters by consumer, topic and fingerprint, largest group first. A fingerprint stands for the error class
+and the error text without its data. Several rows can have one fingerprint, so a second table has the flags that select
+each row in "dlq list" or "dlq replay". With --state parked, it groups the events that wait for another attempt.
+
+A group can hold several errors, such as HTTP 503 and HTTP 402. Each has a line with its count, and "…" for ids and other
+data. Select one with --error and a part of its text.`,
+		Args: command.NoArgs,
+		RunE: a.dlq(func(ctx context.Context, d deadLetters, _ []string) error {
+			filter, err := flags.read(ctx, d)
+			if err != nil {
+				return err
+			}
+			if limit < 1 || limit >= inbox.MaxPage {
+				return command.Usage(fmt.Errorf("--limit %d must be between 1 and %d", limit, inbox.MaxPage-1))
+			}
+			filter.Limit = limit + 1 // the extra row shows whether there are more
+			groups, err := d.store.Groups(ctx, filter)
+			if err != nil {
+				return err
+			}
+			counts, err := d.store.Errors(ctx, inbox.Selection{Filter: filter})
+			if err != nil {
+				return err
+			}
+			report := dlqGroupsReport{Groups: []groupReport{}, More: len(groups) > limit}
+			for _, g := range groups[:min(len(groups), limit)] {
+				report.Groups, report.Count = append(report.Groups, groupReport{g, g.Errors(counts), selecting(cmd, g)}), report.Count+g.Count
+			}
+			if report.Waiting, err = d.waitingReplays(ctx, filter); err != nil {
+				return err
+			}
+			err = command.Listing(a.App, report.Groups, report, report.show, report.showSelections, report.Waiting.show)
+			if err == nil && report.More {
+				a.Say("There are more groups. Raise --limit, or filter by --consumer, --topic or --class.")
+			}
+			return err
+		}),
+	}
+	flags.define(cmd)
+	flags.defineState(cmd, inbox.StateDead)
+	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of groups")
+	storeFlags(cmd)
+	return cmd
+}
+
+func (r dlqGroupsReport) show(t table.Writer) {
+	t.AppendHeader(table.Row{"group", "consumer", "topic", "events", "oldest", "newest", "class", "owner", "errors"})
+	for _, g := range r.Groups {
+		lines := []string{command.Brief(g.LastError)}
+		if len(g.Errors) > 1 {
+			lines = nil
+			for _, e := range g.Errors[:min(len(g.Errors), shownErrors)] {
+				lines = append(lines, fmt.Sprintf("%d × %s", e.Count, command.Brief(e.Pattern)))
+			}
+			if events, rest := g.Errors.rest(); events > 0 {
+				lines = append(lines, fmt.Sprintf("%d × %s", events, rest))
+			}
+			t.SetCaption(severalErrors)
+		}
+		t.AppendRow(table.Row{
+			g.Fingerprint, g.Consumer, g.Topic, g.Count, g.Oldest.Format(time.RFC3339), g.Newest.Format(time.RFC3339), g.ErrorClass,
+			owners(g.Group), lines[0],
+		})
+		for _, line := range lines[1:] {
+			t.AppendRow(table.Row{"", "", "", "", "", "", "", "", line})
+		}
+	}
+	t.AppendFooter(table.Row{fmt.Sprintf("groups: %d", len(r.Groups)), "", "", r.Count})
+}
+
+func (r dlqGroupsReport) showSelections(t table.Writer) {
+	t.AppendHeader(table.Row{"events", "flags that select only this row"})
+	for _, g := range r.Groups {
+		t.AppendRow(table.Row{g.Count, g.Flags})
+	}
+}
+
+// selecting returns the flags that select one group and nothing else. Groups of other consumers and topics can have its fingerprint.
+func selecting(cmd *cobra.Command, g inbox.Group) string {
+	words := []string{"--consumer", usertext.ShellWord(g.Consumer), "--topic", usertext.ShellWord(g.Topic), "--group", usertext.ShellWord(g.Fingerprint)}
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if slices.Contains([]string{"state", "tenant", "key", "type", "class", "owner", "error", "pattern", "since", "until"}, f.Name) {
+			words = append(words, "--"+f.Name, usertext.ShellWord(f.Value.String()))
+		}
+	})
+	return strings.Join(words, " ")
+}
+
+type keyReport struct {
+	Consumer  string    `json:"consumer"`
+	Topic     string    `json:"topic"`
+	Key       any       `json:"key"`
+	Tenant    string    `json:"tenant"`
+	Count     int64     `json:"count"`
+	Oldest    time.Time `json:"oldest"`
+	LastError string    `json:"last_error"`
+
+	key []byte
+}
+
+type dlqKeysReport struct {
+	Keys []keyReport `json:"keys"`
+}
+
+func newDLQKeys(a *app) *cobra.Command {
+	var flags deadLetterFlags
+	limit := 0
+	cmd := &cobra.Command{
+		Use:   "keys",
+		Short: "List the keys with the most waiting events",
+		Long: `Lists the keys that have the most parked and blocked events, with the error of the event that blocks each key. Pass a
+key as --key to "dlq list --state waiting", "dlq retry" or "dlq discard --state waiting".`,
+		Args: command.NoArgs,
+		RunE: a.dlq(func(ctx context.Context, d deadLetters, _ []string) error {
+			filter, err := flags.read(ctx, d)
+			if err != nil {
+				return err
+			}
+			if filter.Limit = limit; limit < 1 || limit > inbox.MaxPage {
+				return command.Usage(fmt.Errorf("--limit %d must be between 1 and %d", limit, inbox.MaxPage))
+			}
+			keys, err := d.store.Keys(ctx, filter)
+			if err != nil {
+				return err
+			}
+			report := dlqKeysReport{Keys: []keyReport{}}
+			for _, k := range keys {
+				report.Keys = append(report.Keys, keyReport{k.Consumer, k.Topic, command.TextOrBase64(k.Key), k.Tenant, k.Count, k.Oldest.UTC(), k.LastError, k.Key})
+			}
+			return command.Listing(a.App, report.Keys, report, report.show)
+		}),
+	}
+	flags.define(cmd)
+	flags.defineState(cmd, inbox.StateWaiting)
+	cmd.Flags().IntVar(&limit, "limit", 20, "maximum number of keys")
+	storeFlags(cmd)
+	return cmd
+}
+
+func (r dlqKeysReport) show(t table.Writer) {
+	t.AppendHeader(table.Row{"events", "key", "tenant", "consumer", "topic", "oldest", "last error"})
+	for _, k := range r.Keys {
+		t.AppendRow(table.Row{k.Count, keyCell(k.key), k.Tenant, k.Consumer, k.Topic, k.Oldest.Format(time.RFC3339), command.Brief(k.LastError)})
+	}
+	t.AppendFooter(table.Row{fmt.Sprintf("keys: %d", len(r.Keys))})
+}
+
+// keyCell shows a record key. One that is not text appears as a shell needs it for --key.
+func keyCell(key []byte) string {
+	if utf8.Valid(key) {
+		return command.Brief(string(key))
+	}
+	return command.Brief(usertext.ShellWord(string(key)))
+}
