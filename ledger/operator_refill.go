@@ -115,7 +115,7 @@ type RefillReport struct {
 	Topic    string   `json:"topic"`
 	AsOf     string   `json:"as_of"`    // the watermark: what was sent later does not count
 	Found    int64    `json:"found"`    // events that the consumer did not have
-	Had      int64    `json:"had"`      // events that its inbox has already
+	Had      int64    `json:"had"`      // selected events that its inbox has already
 	Keys     int64    `json:"keys"`     // distinct keys of those events; an estimate above 100,000
 	Archived int64    `json:"archived"` // how many of those events only the archive has
 	Refilled int64    `json:"refilled"` // put into its inbox

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lib/pq"
-
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 )
@@ -20,12 +18,8 @@ const maxFirst = 100
 
 const snapshotSQL = "select coalesce(nullif($1::text, '')::pg_snapshot, pg_current_snapshot())::text"
 
-var (
-	//go:embed sql/refill_scan.sql
-	refillScanSQL string
-	//go:embed sql/refill_cleaned.sql
-	refillCleanedSQL string
-)
+//go:embed sql/refill_cleaned.sql
+var refillCleanedSQL string
 
 // refillPlan is what a consumer lacks. It lists the events of the outbox, but only counts those of the archive and the topic.
 type refillPlan struct {
@@ -152,42 +146,6 @@ func (p *refillPlan) find(ctx context.Context) error {
 		return fmt.Errorf("%w: %d events", ErrPurged, p.purged)
 	}
 	return p.arrange(ctx)
-}
-
-func (p *refillPlan) scanOutbox(ctx context.Context) error {
-	var partitions, from, to pq.Int64Array
-	for _, r := range p.request.Ranges {
-		partitions, from, to = append(partitions, int64(r.Partition)), append(from, r.From), append(to, r.To)
-	}
-	byKey := map[string]*lostKey{}
-	for at, more := start, true; more; {
-		var page struct {
-			Rows int `json:"rows"`
-			remaining
-			eventPlace
-			Events []refill.Event `json:"events"`
-		}
-		err := p.fromPrimary(ctx, &page, refillScanSQL, p.request.AsOf, at.Shard, at.Position, p.config.PageSize, p.request.Topic, partitions, from, to,
-			p.request.NotReceived, p.request.Consumer)
-		if err != nil {
-			return err
-		}
-		at, more = page.eventPlace, page.Rows == p.config.PageSize
-		p.left = remaining{p.left.Sent + page.Sent, p.left.Placed + page.Placed, p.left.Kept + page.Kept}
-		lacking, err := p.inbox.Lacking(ctx, page.Events)
-		if err != nil {
-			return err
-		}
-		p.report.Had += int64(len(page.Events) - len(lacking))
-		for _, e := range lacking {
-			if p.count(e) {
-				p.list(byKey, e)
-			} else if e.Erased {
-				p.erased = append(p.erased, e)
-			}
-		}
-	}
-	return nil
 }
 
 // count adds an event that the inbox lacks to the report, and reports whether it goes into the inbox.

@@ -32,7 +32,7 @@ func TestHeldTopicsDoNotMakeAScrapeReadTheOutbox(t *testing.T) {
 	r.execute(`update millrace.outbox_shard set frontier_snapshot = pg_current_snapshot()`)
 	totals, err := os.ReadFile("../outbox/sql/operator_totals.sql")
 	require.NoError(t, err)
-	testkit.NoNodeLooksAtMore(t, conn, postgres.Statement(string(totals), "millrace"), 500_000)
+	testkit.NoNodeLooksAtMore(t, conn, postgres.Statement(strings.ReplaceAll(string(totals), "$1", "true"), "millrace"), 500_000)
 
 	testkit.Exec(t, conn, strings.ReplaceAll(metrics.WaitingPlanSQL, "true", "false")) // for the session
 	waiting, err := os.ReadFile("../internal/views/inspection/sql/waiting.sql")

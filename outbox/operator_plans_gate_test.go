@@ -39,7 +39,7 @@ func TestOperatorLooksAtNoMoreThanWhatWaits(t *testing.T) {
 		if analyzed {
 			testkit.Exec(t, db, "analyze millrace.outbox, millrace.outbox_receipt_batch, millrace.outbox_parked")
 		}
-		totals, shards := plan("operator_totals.sql"), plan("operator_shards.sql", "$1", "1000")
+		totals, shards := plan("operator_totals.sql", "$1", "true"), plan("operator_shards.sql", "$1", "1000")
 		event := plan("operator_event.sql", "$1", pq.QuoteLiteral("{event-7}"), "$2", "true")
 		for _, p := range []string{totals, shards, event} {
 			require.NotRegexp(t, `Seq Scan on outbox( |$)`, p)

@@ -40,14 +40,19 @@ type Totals struct {
 }
 
 // Stats counts the events in each state, exactly and at one moment. It examines every waiting event and counts all receipts, so
-// do not call it every second.
-func (o *Operator) Stats(ctx context.Context) (Totals, error) {
+// do not call it every second. In a large outbox, prefer Unsent.
+func (o *Operator) Stats(ctx context.Context) (Totals, error) { return o.stats(ctx, true) }
+
+// Unsent is Stats without the count of sent events, so its cost does not grow with the history. Totals.Sent is 0.
+func (o *Operator) Unsent(ctx context.Context) (Totals, error) { return o.stats(ctx, false) }
+
+func (o *Operator) stats(ctx context.Context, sent bool) (Totals, error) {
 	if err := missingRows(ctx, o.db, o.config.Schema); err != nil { // events are counted by shard
 		return Totals{}, fmt.Errorf("outbox: stats: %w", err)
 	}
 	var t Totals
 	err := o.uncompiled(ctx, func(ctx context.Context, tx *sql.Tx) (err error) {
-		t, err = o.totals(ctx, tx)
+		t, err = o.totals(ctx, tx, sent)
 		return err
 	})
 	if err != nil {
@@ -56,13 +61,13 @@ func (o *Operator) Stats(ctx context.Context) (Totals, error) {
 	return t, nil
 }
 
-func (o *Operator) totals(ctx context.Context, db postgres.Querier) (Totals, error) {
+func (o *Operator) totals(ctx context.Context, db postgres.Querier, sent bool) (Totals, error) {
 	t := Totals{Oldest: map[string]time.Duration{}}
 	counts := map[string]*int64{
 		"pending": &t.Pending, "claimed": &t.Claimed, engine.StateRetrying: &t.Retrying, engine.StateBlocked: &t.Blocked,
 		engine.StateQuarantined: &t.Quarantined, engine.StateScheduled: &t.Scheduled, engine.StateDiscarded: &t.Discarded, "sent": &t.Sent,
 	}
-	err := postgres.Each(ctx, db, o.sql(operatorTotalsSQL), nil, func(scan postgres.Scan) error {
+	err := postgres.Each(ctx, db, o.sql(operatorTotalsSQL), []any{sent}, func(scan postgres.Scan) error {
 		var (
 			state string
 			n     int64

@@ -1,16 +1,20 @@
 -- Finds the events in a page of the outbox that were sent to a topic by the watermark.
 -- $1 snapshot, $2 shard and $3 position after which the page starts, $4 rows, $5 topic, $6 partitions, $7 first and $8 last offsets of
--- the places that count, null = all. $9 takes only the not_received findings of the consumer $10.
+-- the places that count, null = all. $9 takes only the not_received findings of the consumer $10. Unless null, $11 shards and
+-- $12 positions name the page's events.
 -- One row: JSON {rows, sent, placed, kept, shard, position, events}. Sent counts the page's events of the topic, placed those with an
 -- offset, and kept their records in the part of the topic that retention has cleaned.
 -- Indexes: outbox_shard_position_key, and of each event outbox_receipt_batch_pkey, ledger_resend_position_idx.
 with page as materialized (
   select o.shard, o.position, o.event_id, o.topic, o.partition_key, o.created_at, o.deliver_at, coalesce(octet_length(o.payload), 0) as bytes,
          case when o.payload is null then o.metadata -> 'millrace_erased' end as erasure
-    from {{schema}}.outbox o
-   where (o.shard, o.position) > ($2::smallint, $3::bigint)
-   order by o.shard, o.position
-   limit $4::integer
+    from ((select * from {{schema}}.outbox o
+            where $11::smallint[] is null and (o.shard, o.position) > ($2::smallint, $3::bigint)
+            order by o.shard, o.position
+            limit $4::integer)
+          union all
+          select o.* from unnest($11::smallint[], $12::bigint[]) u(shard, position)
+           cross join lateral (select * from {{schema}}.outbox o where o.shard = u.shard and o.position = u.position offset 0) o) o
 ), sent as (
   select p.*, coalesce(x.kafka_partition, r.partition) as partition, coalesce(x.kafka_offset, r."offset") as "offset", r.sent_at,
          r.partition as first_partition, r."offset" as first_offset

@@ -1,7 +1,7 @@
 -- Counts the events in each state exactly, with the age of the oldest. A waiting event is either beyond the frontier of its shard
 -- or lane, or it committed after the frontier had passed it. Only those places are searched. Receipts and parked rows are looked
 -- up one by one, because "not exists" might read all of them.
--- No parameters. Rows: state, events, milliseconds or null. Indexes: outbox_shard_position_key, outbox_xid_position_idx,
+-- $1 whether to count the sent events. Rows: state, events, milliseconds or null. Indexes: outbox_shard_position_key, outbox_xid_position_idx,
 -- outbox_receipt_batch_pkey, outbox_parked_pkey. Receipts and parked events are counted.
 with shard as materialized (
   select s.shard, s.frontier_snapshot, s.frontier_position, coalesce(l.lease_until > {{schema}}.clock(), false) as live
@@ -59,4 +59,4 @@ select p.state, count(*), (extract(epoch from {{schema}}.clock() - min(greatest(
         where p.state in ('retrying', 'blocked', 'quarantined') and o.shard = p.shard and o.position = p.position and o.deliver_at <= {{schema}}.clock() offset 0) o on true
  group by p.state
  union all
-select 'sent', coalesce(sum(cardinality(positions)), 0)::bigint, null from {{schema}}.outbox_receipt_batch
+select 'sent', coalesce(sum(cardinality(positions)), 0)::bigint, null from {{schema}}.outbox_receipt_batch where $1::boolean

@@ -12,6 +12,8 @@ import (
 
 const dismissSQL = "update {{schema}}.inbox set skip = 'dismissed' where consumer = (select $1::text) and event_id = any($2::text[]) and (skip = 'open') is true"
 
+const skippedIDsSQL = "select event_id from {{schema}}.inbox where skip = 'open' and consumer = $1::text and topic = $2::text and unrouted_type = any($3::text[])"
+
 //go:embed sql/skipped.sql
 var skippedSQL string
 
@@ -24,6 +26,11 @@ func (i *Inbox) SelectSkipped(ctx context.Context, eventType string) (events int
 		i.skippedTypes, events = append(i.skippedTypes, s.Type), events+s.Events
 	}
 	return events, err
+}
+
+// SkippedIDs returns the ids of the events that SelectSkipped has selected.
+func (i Inbox) SkippedIDs(ctx context.Context) ([]string, error) {
+	return postgres.Collect(ctx, i.DB, func(id *string) []any { return []any{id} }, i.query(skippedIDsSQL), i.Consumer, i.Topic, i.skippedTypes)
 }
 
 func (i Inbox) skipped(ctx context.Context, events []Event) (skipped []Event, err error) {

@@ -32,7 +32,7 @@ type outboxStatsReport struct {
 	Blocked         int64              `json:"blocked"`
 	Quarantined     int64              `json:"quarantined"`
 	Scheduled       int64              `json:"scheduled"`
-	Sent            int64              `json:"sent"`
+	Sent            *int64             `json:"sent"` // null with --unsent
 	Discarded       int64              `json:"discarded"`
 	OldestPendingMS int64              `json:"oldest_pending_ms"` // pending or claimed
 	OldestMS        map[string]*int64  `json:"oldest_ms"`         // null = there is none
@@ -52,6 +52,7 @@ type timerTotals struct {
 }
 
 func newOutboxStats(a *app) *cobra.Command {
+	var unsent bool
 	cmd := &cobra.Command{
 		Use:   "stats",
 		Short: "Count events by state, and show why they are not sent",
@@ -68,23 +69,30 @@ func newOutboxStats(a *app) *cobra.Command {
 
 Timers are counted apart. A timer is overdue if no relay runs, a transaction holds its aggregate, or the outbox refuses its event.
 
-The counts are exact, so the command reads all receipts. For a dashboard, use /metrics of "millrace run".`,
+Counting the sent events reads the whole history. With --unsent, the command is quick at any size. For a dashboard, use /metrics of "millrace run".`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
 			a.Resume = "Run the command again."
-			return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, a.outboxStats)
+			return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
+				return a.outboxStats(ctx, db, c, unsent)
+			})
 		}),
 	}
+	cmd.Flags().BoolVar(&unsent, "unsent", false, "do not count the sent events")
 	storeFlags(cmd)
 	return cmd
 }
 
-func (a *app) outboxStats(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
+func (a *app) outboxStats(ctx context.Context, db *sql.DB, c config.Config, unsent bool) error {
 	o, err := outbox.NewOperator(db, outbox.OperatorConfig{Schema: c.Schema})
 	if err != nil {
 		return command.Usage(err)
 	}
-	totals, err := o.Stats(ctx)
+	count := o.Stats
+	if unsent {
+		count = o.Unsent
+	}
+	totals, err := count(ctx)
 	if err != nil {
 		return err
 	}
@@ -93,6 +101,9 @@ func (a *app) outboxStats(ctx context.Context, db *sql.DB, c config.Config, _ *c
 		return err
 	}
 	report := newOutboxStatsReport(totals)
+	if !unsent {
+		report.Sent = &totals.Sent
+	}
 	if !slices.ContainsFunc(relays, func(r outbox.RelayStatus) bool { return r.Live }) {
 		report.unrelayed = noRelay
 		if status, err := carrier.ReadStatus(ctx, db, c.Schema); err == nil && status.Carrier == carrier.Debezium { // only the wording depends on it
@@ -143,7 +154,7 @@ func (r timerTotals) show(t table.Writer) {
 func newOutboxStatsReport(t outbox.Totals) outboxStatsReport {
 	r := outboxStatsReport{
 		Pending: t.Pending, Claimed: t.Claimed, Retrying: t.Retrying, Blocked: t.Blocked, Quarantined: t.Quarantined,
-		Scheduled: t.Scheduled, Sent: t.Sent, Discarded: t.Discarded, OldestPendingMS: t.OldestPending.Milliseconds(),
+		Scheduled: t.Scheduled, Discarded: t.Discarded, OldestPendingMS: t.OldestPending.Milliseconds(),
 		OldestMS: map[string]*int64{}, Paused: t.Paused, Held: t.Held,
 	}
 	for _, state := range []string{"pending", "claimed", "retrying", "blocked", "quarantined", "scheduled", "discarded"} {
@@ -163,13 +174,16 @@ func (r outboxStatsReport) show(t table.Writer) {
 		events int64
 	}{
 		{"pending", r.Pending}, {"claimed", r.Claimed}, {"scheduled", r.Scheduled}, {"retrying", r.Retrying}, {"blocked", r.Blocked},
-		{"quarantined", r.Quarantined}, {"discarded", r.Discarded}, {"sent", r.Sent},
+		{"quarantined", r.Quarantined}, {"discarded", r.Discarded},
 	} {
 		oldest := ""
 		if ms := r.OldestMS[line.state]; ms != nil {
 			oldest = age(*ms)
 		}
 		t.AppendRow(table.Row{line.state, line.events, oldest})
+	}
+	if r.Sent != nil {
+		t.AppendRow(table.Row{"sent", *r.Sent, ""})
 	}
 	if r.unrelayed != "" {
 		t.SetCaption("%s", r.unrelayed)
@@ -178,7 +192,7 @@ func (r outboxStatsReport) show(t table.Writer) {
 		t.SetCaption("See why events are parked with: millrace outbox list")
 	}
 	if ms := r.OldestMS["claimed"]; ms != nil && *ms > longClaim.Milliseconds() {
-		t.SetCaption("warning: a relay runs, but an event has waited %s.\nIf \"sent\" does not grow, check the broker with: millrace doctor", age(*ms))
+		t.SetCaption("warning: a relay runs, but an event has waited %s.\nIf that age grows, check the broker with: millrace doctor", age(*ms))
 	}
 }
 

@@ -146,6 +146,8 @@ func TestOutboxStatsAndRelayStatusKeepTheirFields(t *testing.T) {
 	require.Equal(t, []int{1, 0, 0, 2, 1, 0, 1, 0}, []int{
 		counts.Pending, counts.Claimed, counts.Retrying, counts.Blocked, counts.Quarantined, counts.Scheduled, counts.Sent, counts.Discarded,
 	})
+	require.Regexp(t, `"sent": ?1\b`, stats.stdout)
+	require.Regexp(t, `(?s)"quarantined": ?1\b.*"sent": ?null`, do(0, "outbox", "stats", "--unsent", "--json").stdout)
 	table := do(0, "outbox", "stats").stdout
 	for _, text := range []string{"quarantined", "no such topic", "topic orders"} {
 		require.Contains(t, table, text)

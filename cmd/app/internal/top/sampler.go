@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	_ "embed"
+	"embed"
 	"fmt"
 	"slices"
 	"time"
@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/verdict"
 	"github.com/millrace-go/millrace/metrics"
 )
@@ -102,7 +103,9 @@ func (s *sampler) readFlow(ctx context.Context, o *overview) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var position int64
-	err := postgres.QueryRow(ctx, s.db, postgres.Statement(flowSQL, s.schema), window.Seconds()).Scan(&position, &o.SentPerSecond)
+	err := reading.Run(ctx, s.db, s.schema, embed.FS{}, func(r *reading.Reader) { // without JIT: the estimate grows with the table
+		r.Row(ctx, flowSQL, []any{window.Seconds()}, &position, &o.SentPerSecond)
+	})
 	if err != nil {
 		return fmt.Errorf("read the outbox: %w", err)
 	}
