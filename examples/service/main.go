@@ -1,7 +1,7 @@
 // Command service is a consumer with everything that a deployment needs: probes, metrics and a clean shutdown. Other processes
 // relay its events. docker-compose.yml and deploy/kubernetes start it.
 //
-// It reads DATABASE_URL or DATABASE_URL_FILE, KAFKA_BROKERS and LISTEN. With --orders, it also writes example orders.
+// It reads DATABASE_URL or DATABASE_URL_FILE, KAFKA_BROKERS or BROKER=postgres, and LISTEN. With --orders, it also writes example orders.
 package main
 
 import (
@@ -37,18 +37,22 @@ func main() {
 }
 
 func run(ctx context.Context, orders bool) (err error) {
-	brokers := os.Getenv("KAFKA_BROKERS")
-	if brokers == "" {
-		return errors.New("set KAFKA_BROKERS to host:port,host:port")
+	config := pipeline.Config{ConsumeOnly: true, Park: middleware.Park{MaxRounds: 10}}
+	config.Upkeep.Mode = pipeline.UpkeepOff // "millrace run" does it
+	switch brokers := os.Getenv("KAFKA_BROKERS"); {
+	case brokers != "":
+		config.Brokers = strings.Split(brokers, ",")
+		config.Subscriber.MetadataMaxAge = time.Second // find the created topic soon
+	case os.Getenv("BROKER") == "postgres":
+		config.Broker = pipeline.Postgres
+	default:
+		return errors.New("set KAFKA_BROKERS to host:port,host:port, or BROKER to postgres")
 	}
 	address, err := databaseURL()
 	if err != nil {
 		return err
 	}
 	logger := watermill.NewSlogLogger(nil)
-	config := pipeline.Config{Brokers: strings.Split(brokers, ","), ConsumeOnly: true, Park: middleware.Park{MaxRounds: 10}}
-	config.Upkeep.Mode = pipeline.UpkeepOff        // "millrace run" does it
-	config.Subscriber.MetadataMaxAge = time.Second // find the created topic soon
 	p, err := pipeline.Open(ctx, address, config, logger)
 	if err != nil {
 		return err
