@@ -87,7 +87,7 @@ func (h *history) sendToKafka() {
 	h.await(`select coalesce(sum(cardinality(positions)), 0) = $1 from millrace.outbox_receipt_batch`, h.events)
 	stop()
 	testkit.Exec(h.t, h.db, `update millrace.outbox_receipt_batch b
-		set sent_at = (select created_at from millrace.outbox o where o.shard = b.shard and o.position = b.positions[cardinality(b.positions)])`)
+		set sent_at = (select created_at from millrace.outbox o where o.shard = b.shard and o.position = b.positions[1])`)
 }
 
 // handle gives a consumer the inbox rows of a topic up to a position, and moves its cursor or its offsets there.

@@ -69,7 +69,8 @@ func newOutboxStats(a *app) *cobra.Command {
 
 Timers are counted apart. A timer is overdue if no relay runs, a transaction holds its aggregate, or the outbox refuses its event.
 
-Counting the sent events reads the whole history. With --unsent, the command is quick at any size. For a dashboard, use /metrics of "millrace run".`,
+Counting the sent events reads the whole history. With --unsent, the command is quick at any size.
+For a dashboard, use /metrics of "millrace run".`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
 			a.Resume = "Run the command again."
