@@ -4,12 +4,13 @@
 // clock() and expires records itself. Services run only within a step, until their work is done, so the clock can jump between steps.
 //
 // A shop writes two topics and has three consumers. A fourth consumer runs in a peer. An oracle, which shares no code with Millrace,
-// checks three rules:
+// checks four rules:
 //
 //  1. No effect is missing or doubled while Millrace reports nothing, unless the history holds a deliberate skip or override.
 //  2. No event is deleted while a consumer that Millrace could know of needs it.
 //  3. Every old row that stays has a reason that an operator is shown, with a command that ends it. Each history ends with those
 //     commands, without an override. Then no table may mention an event, except the list of erased ones.
+//  4. A call is repeated only after a restore or retention has lost its record, and with the same idempotency key.
 //
 // A history that begins with the step "postgres" has PostgreSQL as its broker until the step "switch". Nothing in it damages the log,
 // so there a reported loss is a failure too.

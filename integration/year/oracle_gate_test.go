@@ -19,6 +19,7 @@ const (
 	earlyDelete  rule = "an event was deleted while it was needed"
 	eternalRow   rule = "an old row stays, and no command ends it"
 	falseAlarm   rule = "a finding reports a loss in the log, and there is none"
+	repeatedCall rule = "a call was repeated, and no case of the guide explains it"
 	stepFailed   rule = "a step failed"
 	day               = 24 * time.Hour
 	skipsAreKept      = 13 * day // a little less than the shortest dedup window
@@ -32,6 +33,7 @@ type oracle struct {
 	stale     bool            // the peer has changed since the shop's last reconciliation
 	outlived  bool            // the shop has kept its events forever, but not its inbox rows
 
+	provider provider
 	sight
 }
 
@@ -81,7 +83,10 @@ type debt struct {
 func (d *debt) skipGone() bool { return d.lapsed || d.skipped > 0 && d.purged }
 
 func newOracle() *oracle {
-	return &oracle{readers: map[string]reader{}, debts: map[pair]*debt{}, disturbed: map[string]bool{}}
+	return &oracle{
+		readers: map[string]reader{}, debts: map[pair]*debt{}, disturbed: map[string]bool{},
+		provider: provider{keys: map[string]string{}, recorded: map[string]time.Duration{}},
+	}
 }
 
 func (o *oracle) wrote(e *fact) { o.events = append(o.events, e) }
@@ -315,11 +320,14 @@ func (o *oracle) backUp(home string) (restored func()) {
 	for _, d := range o.debts {
 		failed[d] = d.failed
 	}
-	sent := map[*fact]bool{}
+	sent, restoreCalls := map[*fact]bool{}, o.provider.backUp()
 	for _, e := range o.events {
 		sent[e] = e.sent
 	}
 	return func() {
+		if home == shop {
+			restoreCalls()
+		}
 		for _, consumer := range consumersOf(home) {
 			o.owed(consumer, func(_ *fact, d *debt) { d.due, d.failed = false, failed[d] })
 			if then, ok := readers[consumer]; ok {

@@ -70,6 +70,7 @@ func (w *world) work(s shift) {
 	}
 	w.readTopics(ctx)
 	w.observe()
+	w.oracle.provider.check(w.now)
 	for _, c := range running {
 		w.oracle.ran(c.name, !c.paused && !s.releases[c.name].leavesEvents(), complained[c.name])
 	}
@@ -104,7 +105,7 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 		p.Pipeline = must(pipeline.Open(ctx, w.address(home)+"&pool_max_conns=5", config, logger))
 		defer p.Close()
 		for _, c := range p.consumers {
-			check(c.mount(p.Pipeline, s.releases[c.name]))
+			check(c.mount(p.Pipeline, s.releases[c.name], w.oracle.provider.call))
 		}
 		ended := make(chan error, 1)
 		go func() { ended <- p.Run(context.WithoutCancel(ctx)) }()
@@ -197,7 +198,7 @@ type consumer struct {
 }
 
 // mount adds the consumer to a process. Each of the shop's consumers takes another way through Millrace.
-func (c *consumer) mount(p *pipeline.Pipeline, r release) error {
+func (c *consumer) mount(p *pipeline.Pipeline, r release, call func(id, key string)) error {
 	apply := func(ctx context.Context, tx *sql.Tx, id string) error {
 		_, err := tx.ExecContext(ctx, "insert into effect values ($1, $2)", c.name, id)
 		return err
@@ -220,6 +221,10 @@ func (c *consumer) mount(p *pipeline.Pipeline, r release) error {
 			return declared.On(func(context.Context, *sql.Tx, string) error { return event.Permanent(errors.New("a bug")) })
 		case c.name == search:
 			return declared.OnSlice(applyAll)
+		case c.name == mail:
+			return handlers.Call(declared, "send",
+				func(_ context.Context, key, id string) (string, error) { call(id, key); return id, nil },
+				func(ctx context.Context, tx *sql.Tx, _, result string) error { return apply(ctx, tx, result) })
 		}
 		return declared.On(apply)
 	}

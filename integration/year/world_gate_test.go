@@ -80,6 +80,7 @@ func (s *site) newWorld(log func(string, ...any)) *world {
 }
 
 func (w *world) close() {
+	w.log("%d calls, of which %d were repeats", w.oracle.provider.calls, w.oracle.provider.repeats())
 	w.broker.Close()
 	for _, db := range w.db {
 		db.Close()

@@ -56,6 +56,15 @@ func (t *turn) crashCaller(ctx context.Context) error {
 	if events != operations || keys != operations || pairs != operations {
 		t.result.add(fmt.Sprintf("%d of %d events were called, with %d idempotency keys in %d combinations", events, operations, keys, pairs))
 	}
+	// Of the cases in docs/guides/external-calls.md#when-a-call-repeats, the lab causes only a crash and a lost lease. Either can
+	// repeat the one call that each key has running.
+	repeated, explained := calls-events, 0
+	if t.action == Kill || t.action == Stop {
+		explained = aggregates
+	}
+	if t.result.Observed["repeated_calls"] = repeated; repeated > explained {
+		t.result.add(fmt.Sprintf("%d calls were repeated, and the fault explains at most %d", repeated, explained))
+	}
 	if early > 0 {
 		t.result.add(fmt.Sprintf("%d calls began before their key's previous event had ended", early))
 	}
