@@ -95,6 +95,9 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 	defer t.end()
 	detach := context.AfterFunc(ctx, t.cancel)
 	defer detach()
+	if e.Replayed {
+		t.mark = markOf(ctx, e)
+	}
 	t.prepareOpening(due)
 	if err := t.begin(e.Consumer); err != nil {
 		return 0, err
@@ -138,14 +141,13 @@ const (
 // every event in a session with its own settings, would need both statements.
 const skipsAfterMiss = 1000
 
-// prepareOpening chooses the prepared statement that inserts the event's row, if one does.
+// prepareOpening chooses the prepared statement that inserts or takes the event's row, if one does.
 // A plan that was prepared while inbox_key was empty scans that table until the next ANALYZE: 9 to 13 ms with 100,000 blocked keys.
 func (t *soleTx) prepareOpening(due time.Duration) {
 	s, e, effectLock := t.store, t.event, t.limits.effectLock(due)
-	if s.noPrepare || e.Replayed || e.skip != nil {
+	if s.noPrepare || e.skip != nil && !e.Replayed {
 		return
 	}
-	hash := sha256.Sum256(e.Payload)
 	t.opening = &postgres.Opening{
 		Context: t.ctx,
 		Setup: []string{
@@ -153,9 +155,14 @@ func (t *soleTx) prepareOpening(due time.Duration) {
 			"set local idle_in_transaction_session_timeout = '" + postgres.Milliseconds(t.limits.IdleTimeout) + "'",
 			"set local lock_timeout = '" + postgres.Milliseconds(t.limits.LockTimeout) + "'",
 		},
-		Statement: s.query(markPlainSQL),
-		Args:      slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], postgres.Nullable(e.keyHash())}),
 	}
+	if e.Replayed {
+		t.prepareTake(t.opening, due, nil)
+		return
+	}
+	hash := sha256.Sum256(e.Payload)
+	t.opening.Statement = s.query(markPlainSQL)
+	t.opening.Args = slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], postgres.Nullable(e.keyHash())})
 	// Only mark.sql gives the effect its own lock limit.
 	if t.plain = effectLock == t.limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0; !t.plain {
 		t.opening.Statement, t.opening.Args = s.query(markSQL), append(t.opening.Args, effectLock)

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/lib/pq"
@@ -26,12 +27,8 @@ var (
 // sliceTakenSQL says whether an event's transaction has committed under a claim, with an effect or as a skip.
 const sliceTakenSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done' and claim = $3::bigint)`
 
-// keyOrderSettings make "order by sequence" choose inbox_key_idx. The statistics know nothing of a new consumer, so the planner would
-// otherwise read all its rows through inbox_age_idx, for each key. The cost of a sort that remains would start the JIT compiler.
-const keyOrderSettings = "set_config('enable_sort', 'off', true), set_config('jit', 'off', true)"
-
 // releaseSettingsSQL also undoes an effect's SET LOCAL ROLE, and the short lock limit of a slice.
-const releaseSettingsSQL = "select set_config('role', $1::text, true), set_config('lock_timeout', $2::text, true), " + keyOrderSettings
+const releaseSettingsSQL = "select set_config('role', $1::text, true), set_config('lock_timeout', $2::text, true), {{by_index}}"
 
 // takenKeys are the keys whose waiting events a transaction of OnceAll has taken. Their next events are released when it commits.
 type takenKeys struct {
@@ -76,7 +73,7 @@ func (t *sharedTx) releaseTaken() error {
 	if t.keys == nil || len(t.keys.hashes) == 0 || t.releasesLater() {
 		return nil
 	}
-	if _, err := t.tx.ExecContext(t.ctx, releaseSettingsSQL, t.keys.role, postgres.Milliseconds(t.limits.LockTimeout)); err != nil {
+	if _, err := t.tx.ExecContext(t.ctx, t.store.query(releaseSettingsSQL), t.keys.role, postgres.Milliseconds(t.limits.LockTimeout)); err != nil {
 		return err
 	}
 	return t.store.releaseKeys(t.ctx, t.tx, t.keys, t.keys.headless)
@@ -108,23 +105,29 @@ func (s *Store) releaseKeys(ctx context.Context, tx *sql.Tx, keys *takenKeys, he
 
 // inShortTx commits work in a read committed transaction, which a frozen process cannot keep open.
 func (s *Store) inShortTx(ctx context.Context, work func(*sql.Tx) error) error {
+	return s.inShortTxAt(ctx, func(tx *sql.Tx, _ time.Time) error { return work(tx) })
+}
+
+// inShortTxAt also tells work the database's time.
+func (s *Store) inShortTxAt(ctx context.Context, work func(tx *sql.Tx, now time.Time) error) error {
 	tx, endTx, err := postgres.Begin(ctx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return err
 	}
 	defer endTx()
-	if err := s.limit(ctx, tx); err != nil {
+	now, err := s.limit(ctx, tx)
+	if err != nil {
 		return err
 	}
-	if err := work(tx); err != nil {
+	if err := work(tx, now); err != nil {
 		return err
 	}
 	return commit(ctx, tx)
 }
 
-// limit bounds how long tx may be idle or wait for a lock, and applies keyOrderSettings.
-func (s *Store) limit(ctx context.Context, tx *sql.Tx) error {
+// limit bounds how long tx may be idle or wait for a lock, and makes it read by index. It returns the database's time.
+func (s *Store) limit(ctx context.Context, tx *sql.Tx) (now time.Time, err error) {
 	limit := postgres.Milliseconds(postgres.SettleTimeout)
-	_, err := tx.ExecContext(ctx, s.query("select {{limits}}, "+keyOrderSettings), limit, limit)
-	return err
+	err = tx.QueryRowContext(ctx, s.query("select {{schema}}.clock(), concat({{limits}}, {{by_index}})"), limit, limit).Scan(&now, new(string))
+	return now, err
 }

@@ -16,12 +16,8 @@ import (
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 )
 
-var (
-	//go:embed sql/take.sql
-	takeSQL string
-	//go:embed sql/own_row.sql
-	ownRowSQL string
-)
+//go:embed sql/own_row.sql
+var ownRowSQL string
 
 // doneSQL says whether an event's transaction has committed, with an effect or as a skip.
 const doneSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done')`
@@ -35,14 +31,16 @@ type soleTx struct {
 	intact bool // after the effect, the server confirmed that the session is still in this transaction
 
 	// Only a parked event has these.
-	key   recordKey // to be released
+	mark  *replayMark
+	row   *takenRow
+	key   recordKey // to be released, unless take.sql has done that
 	role  string    // the database role to release it with
 	stale bool      // the transaction keeps its first snapshot
 }
 
 // take inserts the event's row, or changes a parked or returned event's row to done. The effect may take due.
 func (t *soleTx) take(due time.Duration) (taken bool, err error) {
-	e, limits := t.event, t.limits
+	e := t.event
 	var returned []byte
 	if !e.Replayed {
 		taken, err = t.insert(due)
@@ -52,18 +50,7 @@ func (t *soleTx) take(due time.Duration) (taken bool, err error) {
 		hash := sha256.Sum256(e.Payload)
 		returned = hash[:]
 	}
-	key := recordKey{consumer: e.Consumer}
-	var role string
-	var stale bool
-	err = t.tx.QueryRowContext(t.ctx, t.store.query(takeSQL), postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout),
-		e.Consumer, e.ID, e.attempts(), e.Claim, limits.effectLock(due), postgres.Nullable(returned)).Scan(&key.topic, &key.hash, &role, &stale, new(string))
-	if errors.Is(err, sql.ErrNoRows) {
-		return false, nil
-	}
-	if e.Replayed { // a dead letter blocks no key
-		t.key, t.role, t.stale = key, role, stale
-	}
-	return err == nil, err
+	return t.takeStored(due, returned)
 }
 
 // apply runs the effect and commits.
@@ -135,8 +122,12 @@ func (t *soleTx) commit(run *effectRun) error {
 		}
 	}
 	if err := t.tx.Commit(); err != nil {
+		if failure.OutcomeUnknown(err) {
+			t.handOver(false)
+		}
 		return t.judge(notCommitted(err), commitError(err))
 	}
+	t.handOver(true)
 	if t.stale {
 		t.releaseAfterwards()
 	}
@@ -201,6 +192,7 @@ func (t *soleTx) judge(f failure.Facts, err error) error {
 	switch verdict {
 	case failure.SelfCommit:
 		t.store.reportCommit(t.event)
+		t.handOver(false)
 		t.releaseAfterwards()
 		if f.Step != failure.Effect {
 			return nil
@@ -233,6 +225,7 @@ func (t *soleTx) reportUnseenCommit() {
 	if done, err := t.done(ctx); err == nil && done { // an outage shows in the next attempt
 		t.store.logger.Error("A handler committed before it failed, unless another process has just handled the event",
 			failure.SelfCommit.Explain(nil), t.event.logFields())
+		t.handOver(false)
 		t.releaseAfterwards()
 	}
 }

@@ -45,7 +45,7 @@ func (s *Store) Bury(ctx context.Context, e Event, d Death, record func(ctx cont
 				return 0, fmt.Errorf("inbox: bury: %w", err)
 			}
 		}
-		if err := s.release(ctx, tx, released); err != nil {
+		if err := s.releaseFollower(ctx, tx, released); err != nil {
 			return 0, infrastructure("release followers", err)
 		}
 		return Applied, nil

@@ -19,7 +19,7 @@ var (
 
 // lockKeySQL locks the row of a key, so no event of the key can be parked until this transaction ends. It waits for parking that has
 // begun. It also applies the settings that releaseSQL needs.
-const lockKeySQL = `select ` + keyOrderSettings + ` from {{schema}}.inbox_key where consumer = $1::text and topic = $2::text and key_hash = $3::bytea for update`
+const lockKeySQL = `select {{by_index}} from {{schema}}.inbox_key where consumer = $1::text and topic = $2::text and key_hash = $3::bytea for update`
 
 const roleSQL = "select set_config('role', $1::text, true)"
 
@@ -32,14 +32,20 @@ type recordKey struct {
 	hash            []byte
 }
 
-// release makes the key's next event due, in the transaction that finishes the parked event. Call it late in that transaction,
-// because its lock keeps others from parking an event of the key.
+// release makes the key's next event due, unless the key has a parked event. Call it late in a transaction, because its lock keeps
+// others from parking an event of the key.
 func (s *Store) release(ctx context.Context, tx *sql.Tx, key recordKey) error {
-	_, err := s.releaseNext(ctx, tx, key)
+	_, err := s.releaseNext(ctx, tx, key, false)
 	return err
 }
 
-// releaseAs restores the role before the release, because an effect may have run SET LOCAL ROLE.
+// releaseFollower is release for the transaction that has finished the key's parked event.
+func (s *Store) releaseFollower(ctx context.Context, tx *sql.Tx, key recordKey) error {
+	_, err := s.releaseNext(ctx, tx, key, true)
+	return err
+}
+
+// releaseAs restores the role before releaseFollower, because an effect may have run SET LOCAL ROLE.
 func (s *Store) releaseAs(ctx context.Context, tx *sql.Tx, role string, key recordKey) error {
 	if key.hash == nil {
 		return nil
@@ -47,10 +53,10 @@ func (s *Store) releaseAs(ctx context.Context, tx *sql.Tx, role string, key reco
 	if _, err := tx.ExecContext(ctx, roleSQL, role); err != nil {
 		return err
 	}
-	return s.release(ctx, tx, key)
+	return s.releaseFollower(ctx, tx, key)
 }
 
-func (s *Store) releaseNext(ctx context.Context, tx *sql.Tx, key recordKey) (changed bool, err error) {
+func (s *Store) releaseNext(ctx context.Context, tx *sql.Tx, key recordKey, headless bool) (changed bool, err error) {
 	if key.hash == nil {
 		return false, nil
 	}
@@ -59,7 +65,7 @@ func (s *Store) releaseNext(ctx context.Context, tx *sql.Tx, key recordKey) (cha
 		return false, err
 	}
 	var released, deleted bool
-	err = tx.QueryRowContext(ctx, s.query(releaseSQL), key.consumer, key.topic, key.hash).Scan(&released, &deleted)
+	err = tx.QueryRowContext(ctx, s.query(releaseSQL), key.consumer, key.topic, key.hash, headless).Scan(&released, &deleted)
 	return released || deleted, err
 }
 
@@ -102,7 +108,7 @@ func (s *Store) sweepKey(ctx context.Context, key recordKey) (changed bool, err 
 	if _, err := tx.ExecContext(ctx, s.query(restoreKeySQL), limit, limit, key.consumer, key.topic, key.hash); err != nil {
 		return false, err
 	}
-	changed, err = s.releaseNext(ctx, tx, key)
+	changed, err = s.releaseNext(ctx, tx, key, false)
 	if err != nil {
 		return false, err
 	}

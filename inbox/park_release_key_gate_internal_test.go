@@ -27,7 +27,7 @@ func tryRelease(t *testing.T, dsn, key string) (changed bool, read int) {
 	tx, err := db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, tx.Rollback()) }()
-	changed, err = store.releaseNext(t.Context(), tx, recordKey{"c", "t", []byte(key)})
+	changed, err = store.releaseNext(t.Context(), tx, recordKey{"c", "t", []byte(key)}, false)
 	require.NoError(t, err)
 	require.NoError(t, tx.QueryRowContext(t.Context(), "select seq_tup_read + idx_tup_fetch from pg_stat_xact_user_tables where relname = 'inbox'").Scan(&read))
 	return changed, read

@@ -69,7 +69,7 @@ func (s *Store) Leave(ctx context.Context, e Event, eventType string) (Outcome, 
 	})
 }
 
-// routedHere completes a claim statement, whose arguments are $1 to $6. A process that could not declare itself claims every event.
+// routedHere completes a claim statement, whose arguments are $1 to $7. A process that could not declare itself claims every event.
 func (s *subscription) routedHere(ctx context.Context, statement string, arguments ...any) (string, []any, error) {
 	condition := "true"
 	if s.process != nil {

@@ -72,9 +72,9 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	}
 	consumer := transport.ConsumerOf(ctx, s)
 	sub := &subscription{
-		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), delays: delays{},
+		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), delays: delays{}, floor: noFloor,
 		answers: make(chan answer), interval: s.config.PollInterval, process: consumer.Process, workers: consumer.Workers,
-		slicer: slicer{taker: consumer.Taker, ended: make(chan []transport.Record), depth: transport.MaxSliceEvents},
+		slicer: slicer{taker: consumer.Taker, ended: make(chan sliceEnd), depth: transport.MaxSliceEvents},
 	}
 	s.running.Go(func() {
 		defer close(sub.messages)
@@ -123,8 +123,10 @@ type replayedKey struct{}
 
 // ReplayedFromContext returns the mark of a message that a Subscriber emitted. Only a Subscriber can set the mark.
 func ReplayedFromContext(ctx context.Context) (Replayed, bool) {
-	r, ok := ctx.Value(replayedKey{}).(Replayed)
-	return r, ok
+	if mark, ok := ctx.Value(replayedKey{}).(*replayMark); ok {
+		return mark.Replayed, true
+	}
+	return Replayed{}, false
 }
 
 // SubscriberConfig configures a Subscriber.
@@ -142,7 +144,7 @@ type SubscriberConfig struct {
 	Parallelism int
 	// ClaimTime is how long other replicas leave an emitted event alone. The default is 150 s: four attempts of 30 s and a margin.
 	// Keep it above the time your middleware chain needs for one message, or another claim can take the event and waste that work.
-	// The events of a killed or frozen process wait this long.
+	// The events of a killed or frozen process wait this long, or one attempt longer if they were blocked.
 	ClaimTime time.Duration
 	// SweepInterval is how often the Subscriber releases blocked events whose key has no parked event. It also does so at its
 	// start. Manual changes cause that state, and above read committed a crash can too. The default is 1 min.

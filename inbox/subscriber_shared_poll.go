@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"database/sql"
 	_ "embed"
 	"slices"
 	"sync"
@@ -16,6 +17,13 @@ import (
 //go:embed sql/idle.sql
 var idleSQL string
 
+const (
+	// Under an old snapshot, a query of all due events reads the dead index entries of every event that was finished since. So such
+	// queries get at most one part in fullShare of the time, and one every recently. The others look back only that far.
+	fullShare = 20
+	recently  = time.Minute
+)
+
 // lookout lets the idle subscriptions of one pool and schema share a query. They poll at the same moments, and the first asks for all.
 // Its answer is only a hint: in doubt, a subscription runs its own claim.
 type lookout struct {
@@ -24,6 +32,9 @@ type lookout struct {
 	mu      sync.Mutex
 	sources []source
 	latest  *look
+
+	fullTook time.Duration // the latest query of all due events
+	nextFull time.Time
 }
 
 // source names the events of a subscription.
@@ -32,8 +43,9 @@ type source struct{ consumer, topic string }
 // look is one query of a lookout.
 type look struct {
 	began time.Time
+	full  bool
 	done  chan struct{}
-	idle  []source // set before done is closed
+	due   map[source]sql.NullTime // the earliest due_at, if an event is due; set before done is closed
 }
 
 // watch adds a source to the schema's lookout, until forget is called.
@@ -63,20 +75,32 @@ func (l *lookout) lastPoll(interval time.Duration) time.Time {
 	return l.epoch.Add(time.Since(l.epoch).Truncate(interval))
 }
 
-// idle reports whether a query since the last poll found no due event of the source.
-func (l *lookout) idle(ctx context.Context, store *Store, s source, interval time.Duration) bool {
+// firstDue returns the earliest due_at of the source's due events, by a query since the last poll.
+func (l *lookout) firstDue(ctx context.Context, store *Store, s source, interval time.Duration) (first time.Time, due bool) {
 	current, sources := l.join(interval)
 	if sources != nil {
 		// After an error no source is idle, so each subscription meets and reports the error in its own claim.
-		current.idle, _ = store.idle(ctx, sources)
+		if current.due, _ = store.firstDue(ctx, sources, current.full); current.full && current.due != nil {
+			l.noteFull(time.Since(current.began))
+		}
 		close(current.done)
 	}
 	select {
 	case <-current.done:
-		return slices.Contains(current.idle, s)
+		if at, known := current.due[s]; known {
+			return at.Time, at.Valid
+		}
 	case <-ctx.Done():
-		return false
 	}
+	return noFloor, true
+}
+
+// noteFull plans the next query of all due events. One slow query changes nothing, because it may only have waited.
+func (l *lookout) noteFull(took time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.nextFull = time.Now().Add(min(fullShare*min(took, l.fullTook), recently))
+	l.fullTook = took
 }
 
 // join returns the shared query for this poll. If the caller has to run the query, join also returns the sources.
@@ -86,12 +110,12 @@ func (l *lookout) join(interval time.Duration) (*look, []source) {
 	if l.latest != nil && !l.latest.began.Before(l.lastPoll(interval)) {
 		return l.latest, nil
 	}
-	l.latest = &look{began: time.Now(), done: make(chan struct{})}
+	l.latest = &look{began: time.Now(), full: !time.Now().Before(l.nextFull), done: make(chan struct{})}
 	return l.latest, slices.Clone(l.sources)
 }
 
-// idle returns the sources that have no event to claim. The same query tells this process's deliveries which consumers are paused.
-func (s *Store) idle(ctx context.Context, sources []source) (idle []source, err error) {
+// firstDue runs the query of a look. The same query tells this process's deliveries which consumers are paused.
+func (s *Store) firstDue(ctx context.Context, sources []source, full bool) (map[source]sql.NullTime, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	var consumers, topics, paused []string
@@ -100,21 +124,23 @@ func (s *Store) idle(ctx context.Context, sources []source) (idle []source, err 
 	}
 	type row struct {
 		source
+		first sql.NullTime
 		pause bool
 	}
 	began := time.Now()
-	rows, err := postgres.Collect(ctx, s.db, func(r *row) []any { return []any{&r.consumer, &r.topic, &r.pause} },
-		s.query(idleSQL), pq.Array(consumers), pq.Array(topics))
+	rows, err := postgres.Collect(ctx, s.db, func(r *row) []any { return []any{&r.consumer, &r.topic, &r.first, &r.pause} },
+		s.query(idleSQL), pq.Array(consumers), pq.Array(topics), sql.NullInt64{Int64: recently.Milliseconds(), Valid: !full})
 	if err != nil {
 		return nil, err
 	}
+	due := map[source]sql.NullTime{}
 	for _, r := range rows {
 		if r.pause {
 			paused = append(paused, r.consumer)
 		} else {
-			idle = append(idle, r.source)
+			due[r.source] = r.first
 		}
 	}
 	pause.Of(s.db, s.schema).Note(paused, began)
-	return idle, nil
+	return due, nil
 }

@@ -2,10 +2,7 @@ package inbox
 
 import (
 	"context"
-	"database/sql"
-	_ "embed"
-	"errors"
-	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -22,16 +19,11 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-//go:embed sql/claim.sql
-var claimSQL string
-
 // cutOffTimeout is how long a cancelled handler has to return. After that, its event waits for the claim to expire.
 const cutOffTimeout = time.Second
 
 // maxOutagePause is the longest pause between two queries during an outage.
 const maxOutagePause = 8 * time.Second
-
-var errRaw = errors.New("only the record's raw bytes are stored, because it could not be decoded: correct the payload")
 
 var parkedUnreadable = outage.Lines{
 	Begins: "Parked events cannot be read; trying again",
@@ -48,31 +40,26 @@ type subscription struct {
 	store    *Store
 	process  *roster.Process
 	workers  *transport.Workers // of the topic; may be nil
-	inHand   int                // events that are claimed and not answered
+	inHand   int                // turns that have not ended
 	borrowed int                // how many of them run on the topic's workers
+	crowded  atomic.Bool        // due events may be waiting for a worker
+	floor    time.Time          // see subscriber_claim.go
 	config   SubscriberConfig
 	logger   watermill.LoggerAdapter
 	topic    string
 	messages chan *message.Message
-	answers  chan answer // one for each claimed event
+	answers  chan answer // one for each turn
 	delays   delays
 	paused   bool // as last logged
 	failing  bool
 	interval time.Duration // the time between two queries; it grows while they fail
 }
 
-// claimed is an event that this subscription has claimed.
-type claimed struct {
-	id     string
-	claim  int64
-	msg    *message.Message
-	logged logkeys.Event // taken before a handler can change the metadata
-}
-
 // answer says whether a message was acked, nacked or neither.
 type answer struct {
 	claimed
 	acked, nacked bool
+	since         time.Time // by the database's clock; the events that the turn has made due are not due earlier
 }
 
 // run emits due events until ctx ends. The messages' contexts outlive ctx, because a router cancels ctx as soon as it starts to
@@ -109,44 +96,45 @@ func (s *subscription) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-poll.C:
-			look = s.failing || !shared.idle(ctx, s.store, own, s.interval)
+			look = s.poll(ctx, shared, own)
 			s.logPause()
 			poll.Reset(s.untilPoll(shared))
 		case <-sweep.C:
 			s.sweep(ctx)
 			look = true
 		case a := <-s.answers:
-			s.settle(ctx, a)
-			look = a.acked // the key's next event may be due, or an event that exceeded Parallelism
-		case records := <-s.ended:
-			s.endSlice(records)
+			look = s.settleReady(ctx, a)
+		case end := <-s.ended:
+			s.endSlice(end)
 			look = true
 		}
 	}
 }
 
-// fill claims and emits a due event for each free worker.
-func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
-	sliceErr := s.offerSlices(ctx, handling, cutOff)
-	s.borrowed += s.workers.Borrow()
-	defer s.returnWorkers()
-	free := s.config.Parallelism + s.borrowed - s.inHand
-	if free == 0 && s.taker == nil {
-		return
+// poll reports whether a claim may find an event.
+func (s *subscription) poll(ctx context.Context, shared *lookout, own source) bool {
+	first, due := noFloor, true
+	if !s.failing {
+		first, due = shared.firstDue(ctx, s.store, own, s.interval)
 	}
-	due, err := s.claim(handling, free)
-	s.noteOutage(errors.Join(sliceErr, err))
-	for _, event := range due {
-		s.inHand++
-		go func() { s.answers <- s.emit(ctx, cutOff, event) }()
+	if due {
+		s.lowerFloor(first)
 	}
+	return due || s.crowded.Load()
 }
 
-// returnWorkers returns the borrowed workers that have no event.
-func (s *subscription) returnWorkers() {
-	needed := max(s.inHand-s.config.Parallelism, 0)
-	s.workers.Return(s.borrowed - needed)
-	s.borrowed = needed
+// settleReady settles an answer and those that wait behind it, so that one claim serves all their workers. It reports whether one was
+// an ack. The key's next event may then be due, or an event that has found no worker.
+func (s *subscription) settleReady(ctx context.Context, a answer) (acked bool) {
+	for {
+		s.settle(ctx, a)
+		acked = acked || a.acked
+		select {
+		case a = <-s.answers:
+		default:
+			return acked
+		}
+	}
 }
 
 // logPause logs when an operator has paused or resumed the consumer.
@@ -213,6 +201,7 @@ func (c claimed) answered(until <-chan struct{}) (answer, bool) {
 func (s *subscription) settle(ctx context.Context, a answer) {
 	s.inHand--
 	s.returnWorkers()
+	s.lowerFloor(a.since)
 	if !a.nacked {
 		delete(s.delays, a.id)
 		return
@@ -221,11 +210,15 @@ func (s *subscription) settle(ctx context.Context, a answer) {
 	if ctx.Err() == nil {
 		length = s.delays.extend(a.id, s.config.PollInterval, time.Now())
 	}
-	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
+	s.store.endClaim(s.statements, s.logger.With(a.logged.Fields()), s.config.Consumer, a.id, a.claim, length)
+}
+
+// endClaim makes a claimed event due after a delay. It only logs a failure.
+func (s *Store) endClaim(ctx context.Context, logger watermill.LoggerAdapter, consumer, id string, number int64, delay time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
-	_, err := postgres.Exec(ctx, s.store.db, s.store.query(claim.EndSQL), s.config.Consumer, a.id, a.claim, length.Milliseconds())
-	if err != nil {
-		s.logger.Info("Cannot release a parked event; it waits until its claim expires", a.logged.Fields().Add(watermill.LogFields{"error": err.Error()}))
+	if _, err := postgres.Exec(ctx, s.db, s.query(claim.EndSQL), consumer, id, number, delay.Milliseconds()); err != nil {
+		logger.Info("Cannot release a parked event; it waits until its claim expires", watermill.LogFields{"error": err.Error()})
 	}
 }
 
@@ -264,75 +257,6 @@ func (s *subscription) noteOutage(err error) {
 	if s.config.OnUnreadable != nil {
 		guard.Hook(s.logger, "OnUnreadable", logkeys.Event{Consumer: s.config.Consumer, Topic: s.topic}, func() { s.config.OnUnreadable(err) })
 	}
-}
-
-// claim claims up to n events, whose messages get the context handling. It returns those that it could read, even with an error. A
-// shutdown lets the query finish, because a cancelled query could leave claims that no process knows of.
-func (s *subscription) claim(handling context.Context, n int) (due []claimed, err error) {
-	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
-	defer cancel()
-	statement, arguments, err := s.routedHere(ctx, claimSQL, s.config.Consumer, s.topic, n, s.config.BatchBytes, s.config.ClaimTime.Milliseconds(), s.taker != nil)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: claim: %w", err)
-	}
-	rows, err := postgres.Query(ctx, s.store.db, statement, arguments...)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: claim: %w", err)
-	}
-	defer rows.Close()
-	var errs []error
-	for rows.Next() {
-		event, err := s.scan(handling, rows.Scan)
-		if err != nil {
-			errs = append(errs, err)
-			continue
-		}
-		due = append(due, event)
-	}
-	if err := errors.Join(append(errs, rows.Err())...); err != nil {
-		return due, fmt.Errorf("inbox: claim: %w", err)
-	}
-	return due, nil
-}
-
-func (s *subscription) scan(ctx context.Context, scan postgres.Scan) (claimed, error) {
-	var (
-		partition    sql.NullInt32
-		offset       sql.NullInt64
-		recordTime   sql.NullTime
-		key, headers []byte
-		payload      []byte
-
-		keyless, tombstone, undecodable, attempted bool
-	)
-	mark := Replayed{Consumer: s.config.Consumer}
-	err := scan(&mark.EventID, &mark.Claim, &mark.Rounds, &mark.Deaths, &mark.Attempts, &partition, &offset, &recordTime,
-		&key, &keyless, &payload, &tombstone, &headers, &undecodable, &attempted)
-	if err != nil {
-		return claimed{}, err
-	}
-	key, payload = present(key, keyless), present(payload, tombstone)
-	metadata, err := decodeHeaders(headers)
-	if err != nil {
-		return claimed{}, fmt.Errorf("event %q: %w", mark.EventID, err)
-	}
-	ctx = context.WithValue(ctx, replayedKey{}, mark)
-	if attempted {
-		ctx = roster.WithAttempted(ctx)
-	}
-	if located := partition.Valid && offset.Valid; located || recordTime.Valid {
-		d := event.Delivery{Topic: s.topic, Partition: partition.Int32, Offset: offset.Int64, Key: key, Timestamp: recordTime.Time}
-		if !located {
-			d.Partition, d.Offset = transport.Nowhere, transport.Nowhere
-		}
-		if undecodable {
-			d.Undecodable = errRaw
-		}
-		ctx = event.ContextWithDelivery(ctx, d)
-	}
-	msg := message.NewMessageWithContext(ctx, mark.EventID, payload)
-	msg.Metadata = metadata
-	return claimed{id: mark.EventID, claim: mark.Claim, msg: msg}, nil
 }
 
 // maxDelay is the longest delay of an event that is nacked again and again.

@@ -30,38 +30,51 @@ var (
 
 // slicer is the part of a subscription that offers slices.
 type slicer struct {
-	taker transport.Taker         // nil if the consumer takes single events
-	ended chan []transport.Record // one for each open slice; nil if its handler was abandoned
+	taker transport.Taker // nil if the consumer takes single events
+	ended chan sliceEnd   // one for each open slice
 	open  int
 	depth int // the most events of one key in the next slice
 }
 
-// offerSlices claims and offers slices until enough are open, or no event is due.
-func (s *subscription) offerSlices(ctx, handling context.Context, cutOff func()) error {
-	for s.taker != nil && s.open < transport.SlicesAtOnce && ctx.Err() == nil {
-		records, err := s.claimSlice(handling)
-		if err != nil || len(records) == 0 {
-			return err
-		}
-		s.open++
-		go func() { s.ended <- s.offer(ctx, handling, cutOff, records) }()
-	}
-	return nil
+// sliceEnd is the result of a slice.
+type sliceEnd struct {
+	records []transport.Record // nil if its handler was abandoned
+	since   time.Time          // as in answer
 }
 
-// claimSlice returns no record after an error, because a key must have no gap.
-func (s *subscription) claimSlice(handling context.Context) (records []transport.Record, err error) {
+// offerSlices claims and offers slices until enough are open, or no event is due. It returns the floor for the next slice.
+func (s *subscription) offerSlices(ctx, handling context.Context, cutOff func()) (floor time.Time, err error) {
+	for s.taker != nil && s.open < transport.SlicesAtOnce && ctx.Err() == nil {
+		records, at, err := s.claimSlice(handling)
+		if err != nil {
+			return s.floor, err
+		}
+		if len(records) == 0 {
+			return at, nil
+		}
+		s.open++
+		go func() { s.ended <- sliceEnd{s.offer(ctx, handling, cutOff, records), at} }()
+	}
+	return s.floor, nil
+}
+
+// claimSlice returns no record after an error, because a key must have no gap. It also returns the database's time.
+func (s *subscription) claimSlice(handling context.Context) (records []transport.Record, at time.Time, err error) {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
 	chain := 0
 	statement, arguments, err := s.routedHere(ctx, sliceClaimSQL,
-		s.config.Consumer, s.topic, transport.MaxSliceEvents, transport.MaxSliceBytes, s.config.ClaimTime.Milliseconds(), s.depth-1)
+		s.config.Consumer, s.topic, transport.MaxSliceEvents, transport.MaxSliceBytes, s.config.ClaimTime.Milliseconds(), s.depth-1, s.floor)
 	if err != nil {
-		return nil, fmt.Errorf("inbox: claim a slice: %w", err)
+		return nil, at, fmt.Errorf("inbox: claim a slice: %w", err)
 	}
 	read := func(scan postgres.Scan) error {
 		var first bool
-		e, err := s.scan(handling, func(columns ...any) error { return scan(append(columns, &first)...) })
+		var row claimedRow
+		if err := scan(append(row.columns(), &first)...); err != nil {
+			return err
+		}
+		e, err := s.messageOf(handling, &row)
 		if err != nil {
 			return err
 		}
@@ -73,11 +86,14 @@ func (s *subscription) claimSlice(handling context.Context) (records []transport
 		records = append(records, transport.Record{Message: e.msg, Delivery: d, Chain: chain, Row: &transport.Row{EventID: e.id, Claim: e.claim}})
 		return nil
 	}
-	err = s.store.inShortTx(ctx, func(tx *sql.Tx) error { return postgres.Each(ctx, tx, statement, arguments, read) })
+	err = s.store.inShortTxAt(ctx, func(tx *sql.Tx, now time.Time) error {
+		at = now
+		return postgres.Each(ctx, tx, statement, arguments, read)
+	})
 	if err != nil {
-		return nil, fmt.Errorf("inbox: claim a slice: %w", err)
+		return nil, at, fmt.Errorf("inbox: claim a slice: %w", err)
 	}
-	return records, nil
+	return records, at, nil
 }
 
 // offer returns the records with their fates. At a shutdown it waits as emit does, and then returns nil.
@@ -102,8 +118,10 @@ func (s *subscription) offer(ctx, handling context.Context, cutOff func(), recor
 }
 
 // endSlice ends the claims of the events that were not handled.
-func (s *subscription) endSlice(records []transport.Record) {
+func (s *subscription) endSlice(end sliceEnd) {
 	s.open--
+	s.lowerFloor(end.since)
+	records := end.records
 	var ids pq.StringArray
 	var claims pq.Int64Array
 	var again pq.BoolArray

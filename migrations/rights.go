@@ -105,6 +105,7 @@ var (
 	commonFunctions = []string{
 		"anchor()", "before_start(timestamptz, jsonb, timestamptz, integer, bigint)", "broker()", "broker_is_open()", "cancel_timer(text, text, text)",
 		"clock()", "conflicting_event(text, text, text, bigint, text, text)", "durable()", "edits_of(text)", "emptied()", "erased(text[])",
+		"first_blocked(text, text, bytea, bigint)", "first_due(text, text, timestamptz, timestamptz, timestamptz)",
 		"inbox_valid(text, text, text, timestamptz, jsonb)", "last_version(text, text)", "lineage()", "log_closed_at()", "log_end(text)",
 		"move_timer(text, text, text, timestamptz)", "outbox_valid(text, text, text, integer, text, text, bigint)", "outbox_wake_up()",
 		"publish(text, text, jsonb, text, text, bigint, integer, text, text, text, text, timestamptz, jsonb, bytea, boolean, integer)",

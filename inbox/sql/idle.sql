@@ -1,12 +1,11 @@
--- Finds the subscriptions for which claim.sql has no event, and all paused consumers.
--- Arrays, an element a subscription: $1 consumers, $2 topics. Rows: consumer, topic and false; or consumer, '' and true for a pause.
+-- Finds for each subscription the earliest due_at of the events that claim.sql has for it, and finds all paused consumers.
+-- Arrays, an element a subscription: $1 consumers, $2 topics. $3 milliseconds to look back, null = no limit.
+-- Rows: consumer, topic, that time or null, and false; or consumer, '', null and true for a pause. A time before 1970 becomes 'epoch'.
 -- Indexes: inbox_due_idx, inbox_pause_pkey.
-select s.consumer, s.topic, false
+select s.consumer, s.topic, case when due.at < 'epoch' then 'epoch' else due.at end, false
   from unnest($1::text[], $2::text[]) as s(consumer, topic)
   left join {{schema}}.inbox_pause p on p.consumer = s.consumer
- where not exists (select from {{schema}}.inbox i
-                    where i.consumer = s.consumer and i.topic = s.topic and i.state = 'parked' and i.due_at <= (select {{schema}}.clock())
-                      and (p.since is null or i.replays > 0 and i.rounds = 0 and i.updated_at >= p.since)
-                   offset 0)
+ cross join {{schema}}.first_due(s.consumer, s.topic,
+              coalesce({{schema}}.clock() - $3::bigint * interval '1 millisecond', '-infinity'), {{schema}}.clock(), p.since) as due(at)
 union all
-select consumer, '', true from {{schema}}.inbox_pause
+select consumer, '', null, true from {{schema}}.inbox_pause

@@ -1,17 +1,12 @@
 -- Makes the next blocked event of a key parked and due, unless the key has a parked event. Deletes the key's row if no event
 -- waits. Runs after lockKeySQL, because only a separate statement sees the transactions that the lock waited for.
--- $1 consumer, $2 topic, $3 SHA-256 of the record key. Rows: 1, whether an event was released and whether the key's row was deleted.
--- Index: inbox_key_idx, inbox_key_pkey, inbox_due_idx.
-with front as materialized (
-  select state from {{schema}}.inbox
-   where consumer = $1::text and topic = $2::text and key_hash = $3::bytea and state in ('parked', 'blocked')
-   order by sequence limit 16
-), head as materialized (
-  -- Below its limit, front has all waiting events of the key. That saves a search, which can read the parked events of all keys.
-  select case when count(*) < 16 then bool_or(state = 'parked') is true
-              else exists (select from {{schema}}.inbox
-                            where consumer = $1::text and topic = $2::text and key_hash = $3::bytea and state = 'parked') end as parked
-    from front
+-- $1 consumer, $2 topic, $3 SHA-256 of the record key, $4 whether it is certain that the key has no parked event. That saves reading
+-- all its events. Rows: 1, whether an event was released and whether the key's row was deleted. Index: inbox_key_idx, inbox_key_pkey.
+with head as materialized ( -- due_at marks the parked event: see release_keys.sql
+  select not $4::boolean and (
+           select true from {{schema}}.inbox
+            where consumer = $1::text and topic = $2::text and key_hash = $3::bytea and state in ('parked', 'blocked') and due_at is not null
+            order by sequence limit 1) is not null as parked
 ), next as materialized (
   select i.consumer, i.event_id
     from {{schema}}.inbox i

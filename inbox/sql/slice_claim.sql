@@ -2,12 +2,13 @@
 -- never claimed, and has only waited or was replayed. So the events of a slice whose process has died come back one by one, with
 -- crash notes. A paused consumer gets none.
 -- $1 consumer, $2 topic, $3 most rows, $4 most bytes of payload, which only the first row may exceed, $5 milliseconds of the claim,
--- $6 most followers of one event. routed_here.sql adds $7 to $9.
--- Rows: the columns of claim.sql, and whether the event is the first of its key. Indexes: inbox_due_idx, inbox_key_idx, inbox_pause_pkey.
+-- $6 most followers of one event, $7 the earliest due_at, 'epoch' = any. routed_here.sql adds $8 to $10.
+-- Rows: the event as in claim.sql, and whether the event is the first of its key. Indexes: inbox_due_idx, inbox_key_idx, inbox_pause_pkey.
 with head as materialized ( -- it is read on demand, so it locks only the rows that the slice has room for
   select consumer, event_id, topic, key_hash, octet_length(payload) as bytes
     from {{schema}}.inbox
    where consumer = $1::text and topic = $2::text and state = 'parked' and due_at <= (select {{schema}}.clock())
+     and due_at >= coalesce(nullif($7::timestamptz, 'epoch'), '-infinity')
      and claim = 0 and (rounds < 0 or replays > 0)
      and not exists (select from {{schema}}.inbox_pause where consumer = $1::text)
      and {{routed_here}}

@@ -6,8 +6,10 @@
  * and goes on, but the group takes no offset of it any more. A transaction ends by COMMIT, whose answer may get lost, by an error
  * of the handler, or with its process. A row that a transaction has inserted or locked lets others wait for its end.
  *
- * With STRICT, handlers run at repeatable read or serializable, and see only the snapshot of their first statement. Their transaction
- * marks a parked event as done, and a second one releases the key at read committed. After a crash between the two, the sweep
+ * The transaction of a parked event takes the follower that it sees at its start, and may claim it. Only without one does it lock the key.
+ *
+ * With STRICT, handlers run at repeatable read or serializable, and see only the snapshot of their first statement. Without a follower,
+ * their transaction marks a parked event as done, and a second one releases the key at read committed. After a crash between the two, the sweep
  * releases the key. Parking and burying run at read committed in both cases.
  *
  * Compiled with one of these names, a decision is taken the wrong way, and the search has to find out what that costs:
@@ -198,6 +200,7 @@ proctype worker() {
 	byte e, number;
 	mtype step = idle;
 	bool ends;      /* as dead */
+	byte follower;  /* the bit of the row that take.sql has released */
 #ifdef STALE_RELEASE
 	byte snapshot;  /* the followers that the handler's transaction sees */
 #endif
@@ -212,7 +215,8 @@ end:
 #ifdef BLIND_REPLAY
 		:: true -> step = running; inserting = inserting | BIT(e)
 #else
-		:: (parked & BIT(e)) && claim[e] == number -> step = running; inserting = inserting | BIT(e)
+		:: (parked & BIT(e)) && claim[e] == number -> step = running;
+			follower = LOW(blocked) & ~inserting; inserting = inserting | BIT(e) | follower
 		:: else -> step = idle; e = 0; number = 0
 #endif
 		fi
@@ -220,7 +224,18 @@ end:
 		; snapshot = blocked
 #endif
 		}
-	:: atomic { step == running ->
+	:: atomic { step == running && follower ->
+		if
+		:: d_step { true -> apply(e); done = done | BIT(e); parked = parked & ~BIT(e) | follower; blocked = blocked & ~follower;
+			inserting = inserting & ~BIT(e) & ~follower; LET_GO; e = (follower & 2 -> 1 : 2); follower = 0 };
+			if
+			:: claim[e]++; number = claim[e]; held = held | BIT(e); step = claimed
+			:: step = idle; e = 0; number = 0 /* the turn is over */
+			fi
+		:: d_step { failures > 0 -> failures--; inserting = inserting & ~BIT(e) & ~follower; LET_GO; step = idle; e = 0; number = 0; follower = 0 }
+		:: failures > 0 -> failures--; inserting = inserting & ~follower; follower = 0; ends = true; step = unlocking
+		fi }
+	:: atomic { step == running && !follower ->
 		if
 #if defined(STRICT) && !defined(STALE_RELEASE)
 		:: d_step { true -> apply(e); done = done | BIT(e); parked = parked & ~BIT(e); inserting = inserting & ~BIT(e); LET_GO;
@@ -274,7 +289,7 @@ end:
 	:: d_step { expiries > 0 && step == claimed && (held & BIT(e)) -> expiries--; LET_GO }
 	:: d_step { crashes > 0 && step != idle -> crashes--;
 		if
-		:: step == running || step == unlocking || step == gone -> inserting = inserting & ~BIT(e)
+		:: step == running || step == unlocking || step == gone -> inserting = inserting & ~BIT(e) & ~follower; follower = 0
 		:: else
 		fi;
 		if

@@ -22,6 +22,7 @@ type Opening struct {
 	Setup     []string // BEGIN and settings. Each session prepares them, so their texts must repeat
 	Statement string
 	Args      []any
+	Dest      []any // for the only row of Statement; nil if its rows do not matter
 
 	Sent    bool
 	Rows    int64 // that Statement has affected
@@ -108,10 +109,18 @@ func (o *Opening) send(ctx context.Context, conn *pgx.Conn) (rows int64, err err
 	for _, statement := range setup {
 		batch.Queue(statement)
 	}
-	batch.Queue(o.Statement, o.Args...).Exec(func(tag pgconn.CommandTag) error {
-		rows = tag.RowsAffected()
-		return nil
-	})
+	if queued := batch.Queue(o.Statement, o.Args...); o.Dest == nil {
+		queued.Exec(func(tag pgconn.CommandTag) error {
+			rows = tag.RowsAffected()
+			return nil
+		})
+	} else {
+		queued.Query(func(result pgx.Rows) error {
+			tag, err := pgx.ForEachRow(result, o.Dest, func() error { return nil })
+			rows = tag.RowsAffected()
+			return err
+		})
+	}
 	if err := conn.SendBatch(ctx, &batch).Close(); err != nil {
 		delete(known, o.Statement)
 		return 0, err

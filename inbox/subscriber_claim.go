@@ -1,0 +1,166 @@
+package inbox
+
+// A finished event leaves dead entries at the start of inbox_due_idx, and vacuum cannot remove them while an old snapshot exists. So a
+// subscription's claims begin at its floor: the due_at before which it knows of no event. Each claim raises the floor. A transaction can
+// commit an event below it, so the end of the subscription's own work lowers the floor again, and so does each poll that finds an event.
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/logkeys"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+//go:embed sql/claim.sql
+var claimSQL string
+
+var errRaw = errors.New("only the record's raw bytes are stored, because it could not be decoded: correct the payload")
+
+// noFloor lets a claim begin at the start of the index.
+var noFloor = time.Unix(0, 0).UTC()
+
+// claimed is an event that this subscription has claimed.
+type claimed struct {
+	id     string
+	claim  int64
+	msg    *message.Message
+	logged logkeys.Event // taken before a handler can change the metadata
+	mark   *replayMark
+}
+
+// fill claims and emits a due event for each free worker.
+func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
+	sliceFloor, sliceErr := s.offerSlices(ctx, handling, cutOff)
+	s.borrowed += s.workers.Borrow()
+	defer s.returnWorkers()
+	free := s.config.Parallelism + s.borrowed - s.inHand
+	if free == 0 {
+		if s.crowded.Store(true); s.taker != nil {
+			s.noteOutage(sliceErr)
+		}
+		return
+	}
+	due, err := s.claim(handling, free)
+	s.noteOutage(errors.Join(sliceErr, err))
+	s.crowded.Store(due.more)
+	if s.floor = due.floor; s.taker != nil {
+		s.lowerFloor(sliceFloor)
+	}
+	for _, first := range due.events {
+		s.inHand++
+		go func() {
+			a := s.takeTurn(ctx, handling, cutOff, first)
+			a.since = due.at
+			s.answers <- a
+		}()
+	}
+}
+
+// returnWorkers returns the borrowed workers that have no event.
+func (s *subscription) returnWorkers() {
+	needed := max(s.inHand-s.config.Parallelism, 0)
+	s.workers.Return(s.borrowed - needed)
+	s.borrowed = needed
+}
+
+func (s *subscription) lowerFloor(to time.Time) {
+	if to.Before(s.floor) {
+		s.floor = to
+	}
+}
+
+// claims is the result of claim.sql. Its times are those of the database.
+type claims struct {
+	events []claimed
+	at     time.Time
+	floor  time.Time // for the next claim
+	more   bool      // it has reached a limit, so further events may be due
+}
+
+// claim claims up to n events, whose messages get the context handling. It returns those that it could read, even with an error. A
+// shutdown lets the query finish, because a cancelled query could leave claims that no process knows of.
+func (s *subscription) claim(handling context.Context, n int) (claims, error) {
+	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
+	defer cancel()
+	statement, arguments, err := s.routedHere(ctx, claimSQL,
+		s.config.Consumer, s.topic, n, s.config.BatchBytes, s.config.ClaimTime.Milliseconds(), s.taker != nil, s.floor)
+	if err != nil {
+		return claims{floor: s.floor}, fmt.Errorf("inbox: claim: %w", err)
+	}
+	var due claims
+	var rows []claimedRow
+	err = s.store.inShortTxAt(ctx, func(tx *sql.Tx, now time.Time) (err error) {
+		due.at = now
+		rows, err = postgres.Collect(ctx, tx, func(r *claimedRow) []any { return append(r.columns(), &due.floor, &due.more) }, statement, arguments...)
+		return err
+	})
+	if err != nil {
+		return claims{floor: s.floor}, fmt.Errorf("inbox: claim: %w", err)
+	}
+	if !due.more {
+		due.floor = due.at
+	}
+	var errs []error
+	for i := range rows {
+		if e, err := s.messageOf(handling, &rows[i]); err != nil {
+			errs = append(errs, fmt.Errorf("inbox: claim: %w", err))
+		} else {
+			due.events = append(due.events, e)
+		}
+	}
+	return due, errors.Join(errs...)
+}
+
+// claimedRow has the columns that each statement returns for a claimed event.
+type claimedRow struct {
+	Replayed
+
+	partition             sql.NullInt32
+	offset                sql.NullInt64
+	recordTime            sql.NullTime
+	key, payload, headers []byte
+
+	keyless, tombstone, undecodable, attempted bool
+}
+
+func (r *claimedRow) columns() []any {
+	return []any{&r.EventID, &r.Claim, &r.Rounds, &r.Deaths, &r.Attempts, &r.partition, &r.offset, &r.recordTime,
+		&r.key, &r.keyless, &r.payload, &r.tombstone, &r.headers, &r.undecodable, &r.attempted}
+}
+
+// messageOf returns the event of a row. The context of its message derives from ctx.
+func (s *subscription) messageOf(ctx context.Context, r *claimedRow) (claimed, error) {
+	metadata, err := decodeHeaders(r.headers)
+	if err != nil {
+		return claimed{}, fmt.Errorf("event %q: %w", r.EventID, err)
+	}
+	mark := &replayMark{Replayed: r.Replayed}
+	mark.Consumer = s.config.Consumer
+	ctx = context.WithValue(ctx, replayedKey{}, mark)
+	if r.attempted {
+		ctx = roster.WithAttempted(ctx)
+	}
+	if located := r.partition.Valid && r.offset.Valid; located || r.recordTime.Valid {
+		d := event.Delivery{Topic: s.topic, Partition: r.partition.Int32, Offset: r.offset.Int64, Key: present(r.key, r.keyless), Timestamp: r.recordTime.Time}
+		if !located {
+			d.Partition, d.Offset = transport.Nowhere, transport.Nowhere
+		}
+		if r.undecodable {
+			d.Undecodable = errRaw
+		}
+		ctx = event.ContextWithDelivery(ctx, d)
+	}
+	msg := message.NewMessageWithContext(ctx, r.EventID, present(r.payload, r.tombstone))
+	msg.Metadata = metadata
+	return claimed{id: r.EventID, claim: r.Claim, msg: msg, mark: mark}, nil
+}
