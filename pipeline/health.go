@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/router"
 )
 
 const (
@@ -24,6 +25,9 @@ const (
 	maxStandstill = activity.MaxStandstill
 )
 
+// ErrHandlerHangs is the only error of Health that a restart solves. See router.ErrHandlerHangs.
+var ErrHandlerHangs = router.ErrHandlerHangs
+
 // Health returns nil while events flow, and otherwise an error that names each problem:
 //   - The pipeline is not running.
 //   - PostgreSQL does not answer, or Millrace's tables were emptied.
@@ -31,12 +35,13 @@ const (
 //   - A send of the relay has had no answer for 15 s.
 //   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s. A paused consumer
 //     is healthy. A handler's time within its limit does not count, and neither does a wait for a rate limit or circuit breaker.
+//   - A handler still runs 15 s after its time limit: ErrHandlerHangs.
 //   - A consumer's parked events have been due for 15 s, and it has not worked on any of them in that time.
 //   - A consumer has waited 15 s to join its group. A member without partitions and a wait for a missing topic are healthy.
 //   - A consumer has been reading lost events again for 15 s, or has stood for 15 s at an offset that another database committed.
 //
 // Health finds a standing partition by comparing with earlier calls, so call it at least every 10 s. It returns within 3 s and is
-// safe for concurrent use. Do not use it as a liveness probe, because a restart solves none of these problems.
+// safe for concurrent use. In a liveness probe, fail only on ErrHandlerHangs, because a restart solves no other problem.
 func (p *Pipeline) Health(ctx context.Context) error {
 	if !p.Router().IsRunning() {
 		return prefixed(p.router.Health(ctx))

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -25,15 +26,20 @@ const healthTimeout = 2 * time.Second
 //go:embed sql/standing.sql
 var standingSQL string
 
+// ErrHandlerHangs is among the errors of Health while a handler or call has ignored the end of its context for 15 s. The process keeps
+// its topics or partitions meanwhile, and only a restart ends that handler.
+var ErrHandlerHangs = errors.New("a handler hangs")
+
 // Health returns nil while events can flow, and otherwise an error that names each problem:
 //   - The router is not running.
 //   - PostgreSQL does not answer, or Millrace's tables were emptied.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A subscriber has ended its subscription.
+//   - A handler still runs 15 s after its time limit: ErrHandlerHangs.
 //   - A consumer's parked events have been due for 15 s, and it has not worked on any of them in that time.
 //   - The publisher or a subscriber has a method "Health() error", and it returns an error. That method must not block.
 //
-// Health returns within 3 s and is safe for concurrent use. Use it as a readiness probe, not as a liveness probe.
+// Health returns within 3 s and is safe for concurrent use. Use it as a readiness probe. Restart only on ErrHandlerHangs.
 func (r *Router) Health(ctx context.Context) error {
 	r.mu.Lock()
 	stopped, subscriptions, declared := r.stopped, r.subscriptions, r.declared
@@ -53,6 +59,12 @@ func (r *Router) Health(ctx context.Context) error {
 		errs = append(errs, r.parkedHealth(ctx, declared))
 	}
 	errs = append(errs, r.relayHealth())
+	consumers := r.monitor.Consumers()
+	for _, name := range slices.Sorted(maps.Keys(consumers)) {
+		if hung := consumers[name].Stats().Hung; hung > 0 {
+			errs = append(errs, fmt.Errorf("consumer %s: %w, so restart the process; events that it blocks: at least %d", name, ErrHandlerHangs, hung))
+		}
+	}
 	for _, s := range subscriptions {
 		if err := s.health(); err != nil {
 			errs = append(errs, fmt.Errorf("consumer %s: %w", s.consumer, err))

@@ -157,3 +157,12 @@ func RunOwnRouter(
 	}
 	return errors.Join(own.Run(ctx), mounted.Close())
 }
+
+// Live is a liveness probe that fails only while a restart would help.
+func Live(p *pipeline.Pipeline) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if errors.Is(p.Health(r.Context()), pipeline.ErrHandlerHangs) {
+			http.Error(w, "a handler hangs", http.StatusServiceUnavailable)
+		}
+	}
+}

@@ -95,6 +95,7 @@ func (b *Broker) channel() string { return wakeup.Channel("outbox_log_", b.confi
 func (b *Broker) join(s *subscription) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	s.share = b.shareOf(s.process)
 	b.subscriptions[s] = struct{}{}
 	if b.listener == nil && b.config.DirectURL != "" {
 		b.listener = wakeup.Listen(wakeup.Config{
@@ -136,11 +137,15 @@ func (b *Broker) announce(topic string, end int64) {
 }
 
 // subscriptionsOf returns a subscriber's running subscriptions.
-func (b *Broker) subscriptionsOf(subscriber *Subscriber) (list []*subscription) {
+func (b *Broker) subscriptionsOf(subscriber *Subscriber) []*subscription {
+	return b.subscriptionsWhere(func(s *subscription) bool { return s.subscriber == subscriber })
+}
+
+func (b *Broker) subscriptionsWhere(wanted func(*subscription) bool) (list []*subscription) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for s := range b.subscriptions {
-		if s.subscriber == subscriber {
+		if wanted(s) {
 			list = append(list, s)
 		}
 	}

@@ -25,6 +25,8 @@ var (
 	saveSQL string
 	//go:embed sql/find.sql
 	findSQL string
+	//go:embed sql/offer.sql
+	offerSQL string
 )
 
 var errTaken = errors.New("another process reads the topic")
@@ -41,25 +43,32 @@ type place struct {
 type cursor interface {
 	take(ctx context.Context) (place, error)
 	save(ctx context.Context, at place) (end int64, err error)
-	release(ctx context.Context, at place) error
+	release(ctx context.Context, at place, to *offer) error // to nil = to any process
 }
 
-func (s *Subscriber) newCursor(topic string) cursor {
+// newCursor takes a nil process unless the subscription runs under Millrace's own consumer.
+func (s *Subscriber) newCursor(topic string, process *roster.Process) cursor {
 	if s.config.Consumer == "" {
 		return &memoryCursor{broker: s.broker, topic: topic, made: s.made, left: place{next: math.MaxInt64}}
 	}
-	return storedCursor{broker: s.broker, consumer: s.config.Consumer, topic: topic, owner: uuid.NewString(), lease: s.config.Lease}
+	owner := uuid.NewString()
+	if process != nil {
+		owner = process.ID() // so that other processes can offer it the cursor
+	}
+	return storedCursor{
+		broker: s.broker, consumer: s.config.Consumer, topic: topic, owner: owner, lease: s.config.Lease, offerTime: offerIntervals * s.config.SaveInterval,
+	}
 }
 
 // storedCursor is a consumer's row in inbox_cursor.
 type storedCursor struct {
 	broker                 *Broker
 	consumer, topic, owner string
-	lease                  time.Duration
+	lease, offerTime       time.Duration
 }
 
 func (c storedCursor) take(ctx context.Context) (at place, err error) {
-	err = c.ask(ctx, takeSQL, []any{c.lease.Milliseconds(), roster.ProcessName()}, &at.next, &at.end, &at.anchor)
+	err = c.ask(ctx, takeSQL, []any{c.lease.Milliseconds(), roster.ProcessName(), c.offerTime.Milliseconds()}, &at.next, &at.end, &at.anchor)
 	return at, err
 }
 
@@ -68,7 +77,10 @@ func (c storedCursor) save(ctx context.Context, at place) (end int64, err error)
 	return end, err
 }
 
-func (c storedCursor) release(ctx context.Context, at place) error {
+func (c storedCursor) release(ctx context.Context, at place, to *offer) error {
+	if to != nil {
+		return c.ask(ctx, offerSQL, []any{c.offerTime.Milliseconds(), at.next, at.anchor, to.process, to.name}, &at.next)
+	}
 	return c.ask(ctx, saveSQL, []any{0, at.next, at.anchor}, &at.end)
 }
 
@@ -106,7 +118,7 @@ func (c *memoryCursor) save(ctx context.Context, at place) (end int64, err error
 	return end, err
 }
 
-func (c *memoryCursor) release(_ context.Context, at place) error {
+func (c *memoryCursor) release(_ context.Context, at place, _ *offer) error {
 	c.left = at
 	return nil
 }

@@ -80,7 +80,7 @@ type reader struct {
 var billing = pgbroker.SubscriberConfig{Consumer: "billing"}
 
 func (s system) subscriber(config pgbroker.SubscriberConfig) *pgbroker.Subscriber {
-	config.SaveInterval, config.CloseTimeout = cmp.Or(config.SaveInterval, often), often
+	config.SaveInterval, config.CloseTimeout = cmp.Or(config.SaveInterval, often), cmp.Or(config.CloseTimeout, often)
 	b, _ := s.broker(s.consumerDSN)
 	subscriber, err := b.NewSubscriber(config)
 	require.NoError(s, err)

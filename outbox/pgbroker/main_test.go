@@ -1,3 +1,5 @@
+// Slower tests of this package run with: go test -tags gate,full ./outbox/pgbroker
+
 package pgbroker_test
 
 import (

@@ -95,6 +95,10 @@ func (c SubscriberConfig) Validate() error {
 //
 // One subscription at a time reads a consumer's topic, and the others wait for its lease. A process that was frozen can deliver
 // beside its successor for a moment. The inbox still lets each event take effect once, and in order.
+//
+// Under a consumer of package pipeline or router, the replicas share the topics of their consumers evenly. A subscription that ends
+// then hands its cursor over after a second, even if handlers still run, unless Parallelism is 1. Any other caller, and a wrapped
+// Subscriber, keeps its topics until the last handler has ended.
 type Subscriber struct {
 	hasChains
 	broker *Broker

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
@@ -39,8 +40,10 @@ type subscription struct {
 	subscribed time.Time
 	logger     watermill.LoggerAdapter
 	activity   *activity.Consumer // nil in a hand-built chain
+	process    *roster.Process    // nil unless it reads for Millrace's own consumer
 	cursor     cursor
 	workers    *chains.Workers
+	share      *share // nil without process; set by Broker.join
 
 	tenure       atomic.Pointer[tenure] // nil while it waits
 	reads, saves trouble
@@ -49,9 +52,13 @@ type subscription struct {
 func (s *Subscriber) newSubscription(ctx context.Context, topic string, output chan<- *message.Message) *subscription {
 	config, consumer := s.config, transport.ConsumerOf(ctx, s)
 	logger := s.broker.logger.With(watermill.LogFields{"consumer": config.Consumer, "topic": topic})
+	var process *roster.Process
+	if consumer.IsOwn() && config.Consumer != "" {
+		process = consumer.Process
+	}
 	return &subscription{
-		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity, cursor: s.newCursor(topic),
-		reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
+		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity,
+		process: process, cursor: s.newCursor(topic, process), reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
 		workers: chains.NewWorkers(chains.Config{
 			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: logger, Parallelism: config.Parallelism,
 			MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,

@@ -2,6 +2,7 @@ package pgbroker
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,10 +17,16 @@ import (
 	"github.com/millrace-go/millrace/outbox/internal/wakeup"
 )
 
+// letGoAfter is how long a topic waits for the last handlers of a tenure, if the inbox keeps the order from then on.
+const letGoAfter = time.Second
+
 // tenure lasts while a subscription has its cursor and the database keeps its anchor. One goroutine reads, and another saves.
 type tenure struct {
 	sub       *subscription
 	partition *chains.Partition
+	began     time.Time
+	end       context.CancelCauseFunc // stops the reading
+	ending    atomic.Bool
 	grown     chan struct{} // the topic's end has moved
 	saved     atomic.Int64
 
@@ -29,33 +36,66 @@ type tenure struct {
 
 // serve reads from start until ctx or the tenure ends.
 func (s *subscription) serve(ctx context.Context, start place) {
-	t := &tenure{sub: s, grown: make(chan struct{}, 1), place: start}
+	reading, end := context.WithCancelCause(ctx)
+	t := &tenure{sub: s, began: time.Now(), end: end, grown: make(chan struct{}, 1), place: start}
 	t.saved.Store(start.next)
 	t.partition = s.workers.NewPartition(ctx, transport.Nowhere, t)
 	s.tenure.Store(t)
-	defer s.tenure.Store(nil)
 	defer s.reads.err.Store(nil)
 	s.logger.Debug("Reading the topic", watermill.LogFields{"from": start.next})
 
 	// Saving outlasts ctx, so that the lease holds while the last handlers finish.
 	saving, stopSaving := context.WithCancel(context.WithoutCancel(ctx))
-	reading, lose := context.WithCancelCause(ctx)
-	var saver sync.WaitGroup
-	saver.Go(func() { lose(t.keep(saving)) })
-	lose(t.follow(reading))
+	var beside sync.WaitGroup
+	beside.Go(func() { end(t.keep(saving)) })
+	if s.share != nil {
+		beside.Go(func() { s.share.run(reading, s.config.SaveInterval) })
+	}
+	end(t.follow(reading))
+	t.ending.Store(true)
 
-	if cause := context.Cause(reading); endsTenure(cause) {
-		t.partition.Drop()
-		s.logger.Info("Starting over", watermill.LogFields{"reason": cause.Error()})
-	} else {
-		s.workers.Release(s.config.CloseTimeout, t.partition)
+	cause := context.Cause(reading)
+	handlers := t.stopDelivering(cause)
+	var patience <-chan time.Time
+	if s.process != nil && s.config.Parallelism > 1 {
+		patience = time.After(letGoAfter)
+	}
+	var early bool
+	select {
+	case <-handlers:
+	case <-patience:
+		early = true
 	}
 	stopSaving()
-	saver.Wait()
-	last, cancel := postgres.Settling(ctx)
+	beside.Wait()
+	to, _ := errors.AsType[*offer](cause)
+	t.release(ctx, to)
+	s.tenure.Store(nil)
+	if <-handlers; early && to == nil {
+		t.release(ctx, nil) // stores the last handlers' progress, unless another process has continued
+	}
+}
+
+// stopDelivering returns a channel that is closed when the running handlers have ended or were given up.
+func (t *tenure) stopDelivering(cause error) <-chan struct{} {
+	s, ended := t.sub, make(chan struct{})
+	go func() {
+		defer close(ended)
+		if endsTenure(cause) {
+			t.partition.Drop()
+			s.logger.Info("Starting over", watermill.LogFields{"reason": cause.Error()})
+		} else {
+			s.workers.Release(s.config.CloseTimeout, t.partition)
+		}
+	}()
+	return ended
+}
+
+func (t *tenure) release(ctx context.Context, to *offer) {
+	ctx, cancel := postgres.Settling(ctx)
 	defer cancel()
-	if err := s.cursor.release(last, t.current()); err != nil && !endsTenure(err) {
-		s.logger.Error("The topic was not handed over; another process continues when the lease has ended", err, nil)
+	if err := t.sub.cursor.release(ctx, t.current(), to); err != nil && !endsTenure(err) {
+		t.sub.logger.Error("The topic was not handed over; another process continues when the lease has ended", err, nil)
 	}
 }
 

@@ -224,6 +224,7 @@ type Stats struct {
 	Attempts int
 	Longest  time.Duration // of those attempts
 	Overdue  int           // attempts and calls that have outlived their time limit
+	Hung     int           // those of Overdue that have outlived it by MaxStandstill
 	Waiting  int
 }
 
@@ -235,7 +236,9 @@ func (c *Consumer) Stats() (stats Stats) {
 	for i := range c.spans {
 		switch s := &c.spans[i]; {
 		case s.overdue(now):
-			stats.Overdue++
+			if stats.Overdue++; now.Sub(s.until(now)) >= MaxStandstill {
+				stats.Hung++
+			}
 		case s.kind == handling:
 			stats.Attempts++
 			stats.Longest = max(stats.Longest, now.Sub(s.began))

@@ -35,7 +35,7 @@ func (e Event) Fields() watermill.LogFields {
 	fields := watermill.LogFields{}
 	set := func(key, value string) {
 		if value != "" {
-			fields[key] = printable(value)
+			fields[key] = Printable(value)
 		}
 	}
 	set("event_id", e.ID)
@@ -48,8 +48,8 @@ func (e Event) Fields() watermill.LogFields {
 	return fields
 }
 
-// printable keeps a value from starting a line of its own, because Watermill's standard logger escapes nothing.
-func printable(value string) string {
+// Printable keeps a value from starting a line of its own, because Watermill's standard logger escapes nothing.
+func Printable(value string) string {
 	value = value[:min(len(value), maxValue)]
 	if !utf8.ValidString(value) || strings.ContainsFunc(value, unicode.IsControl) {
 		return strconv.Quote(value)

@@ -38,6 +38,7 @@ type Partition struct {
 	standby []*chain // ready chains that wait for a place there
 
 	lastAside transport.Aside // nil once it was hurried
+	crowding  crowding
 }
 
 // pending is a record that is not committed.
@@ -100,6 +101,7 @@ func (p *Partition) Add(records iter.Seq[Record]) {
 	p.advance()
 	p.stock.added, p.stock.open = now, p.open
 	p.full = p.full || p.lacksRoom()
+	p.watchCrowding()
 	p.hurry()
 }
 
@@ -141,6 +143,7 @@ func (p *Partition) resume() {
 		p.unpause()
 	}
 	p.full, p.unpause = false, nil
+	p.watchCrowding()
 	p.workers.Wake()
 }
 

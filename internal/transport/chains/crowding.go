@@ -1,0 +1,66 @@
+package chains
+
+import (
+	"errors"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/process/logkeys"
+	"github.com/millrace-go/millrace/internal/process/outage"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+// crowdedAfter is how long a partition must stay full before a key is blamed. A backlog of a quick key has made room by then.
+const crowdedAfter = 10 * time.Second
+
+var errCrowded = errors.New("if its handler keeps failing, lower the retries or HandlerTimeout, so that the key is parked; " +
+	"otherwise raise MaxInFlight, handle its events in slices, or give them several keys")
+
+// crowding watches a full partition. The partition's mutex guards the fields.
+type crowding struct {
+	timer *time.Timer // nil unless the partition is full
+	log   outage.Log  // never ended, so a key that fills the partition again and again is logged ever more rarely
+	key   chainKey    // of that log
+}
+
+// watchCrowding starts the watch if the partition is full, and otherwise ends it. The caller holds the mutex.
+func (p *Partition) watchCrowding() {
+	switch c := &p.crowding; {
+	case p.full && c.timer == nil:
+		c.timer = time.AfterFunc(crowdedAfter, p.reportCrowding)
+	case !p.full && c.timer != nil:
+		c.timer.Stop()
+		c.timer = nil
+	}
+}
+
+// reportCrowding logs a key that has most of the unhandled records, while workers are free for other keys.
+func (p *Partition) reportCrowding() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c, config := &p.crowding, p.workers.config
+	if c.timer == nil || p.stopped {
+		return
+	}
+	c.timer.Reset(crowdedAfter)
+	if len(p.chains) >= config.Parallelism {
+		return
+	}
+	for key, chain := range p.chains {
+		if key.keyless > 0 || 2*len(chain.records) <= p.open {
+			continue
+		}
+		if key != c.key {
+			c.key, c.log = key, outage.Log{}
+		}
+		fields := watermill.LogFields{"key": logkeys.Printable(key.key), "events_in_memory": len(chain.records)}
+		if p.number != transport.Nowhere {
+			fields["partition"] = p.number
+		}
+		c.log.Failed(config.Logger, outage.Lines{
+			Begins: "One key fills the subscriber's memory, so later events of other keys wait",
+			Lasts:  "One key still fills the subscriber's memory",
+		}, errCrowded, fields)
+	}
+}
