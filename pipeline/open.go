@@ -23,9 +23,6 @@ import (
 )
 
 const (
-	// defaultConnections serves one consumer at its default parallelism, the relay, upkeep and a few requests.
-	defaultConnections = 24
-
 	// developVariable is set to 1 by "millrace dev".
 	developVariable = "MILLRACE_DEVELOP"
 
@@ -38,6 +35,7 @@ const (
 //
 // Open fails if the database does not answer, lacks a migration or has stored another broker. It differs from New in these defaults:
 //   - It opens a pgx pool with 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
+//     It logs an error if two such processes exceed the connection limit of the role, the database or the server.
 //   - A commit wakes the relay at once, because the URL is also its DirectURL.
 //   - Upkeep is on: the process reconciles, and deletes events and inbox rows after 14 days. See UpkeepConfig.
 //   - Handle and HandleWithEvents get JoinTransactions, DeriveEventIDs, InheritTenant and the database's isolation, like Consume.
@@ -69,6 +67,9 @@ func Open(ctx context.Context, databaseURL string, config Config, logger watermi
 	if err := p.checkDatabase(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("pipeline: open: %w", err), p.Close())
 	}
+	if !pooled {
+		p.checkConnections(ctx)
+	}
 	p.lifecycle = lifelog.Begin(logger, watermill.LogFields{
 		"broker": cmp.Or(string(config.Broker), "kafka"), "schema": p.config.Schema, "relay": !config.ConsumeOnly, "upkeep": config.Upkeep.Mode == UpkeepOn,
 	})
@@ -96,12 +97,12 @@ func openPool(ctx context.Context, databaseURL string) (pool *pgxpool.Pool, pool
 	if databaseURL == "" {
 		return nil, false, errors.New("the database's URL is empty")
 	}
-	config, err := postgres.ParsePool(postgres.WithDefault(databaseURL, "pool_max_conns", fmt.Sprint(defaultConnections)))
+	config, err := postgres.ParseServicePool(databaseURL)
 	if err != nil {
 		return nil, false, err
 	}
 	if pooled, err = behindPooler(ctx, config.ConnConfig); err != nil {
-		return nil, false, err
+		return nil, false, postgres.ExplainRefusal(err)
 	}
 	if pooled && config.ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
 		config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // it encodes arguments in the same way
@@ -130,6 +131,16 @@ func (p *Pipeline) checkDatabase(ctx context.Context) error {
 		return nil // a role that may only write cannot store the broker, and needs none
 	}
 	return err
+}
+
+// checkConnections only logs, because a pool opens its connections when they are needed, and a quiet service may never reach the limit.
+func (p *Pipeline) checkConnections(ctx context.Context) {
+	limit, err := postgres.ReadConnectionLimit(ctx, p.db)
+	if err != nil {
+		p.logger.Info("The limit on connections is unknown", watermill.LogFields{"error": err.Error()})
+	} else if err := limit.Check(int(p.pool.Config().MaxConns)); err != nil {
+		p.logger.Error("The pool is too large for the limit on connections", err, nil)
+	}
 }
 
 func checkMigrated(ctx context.Context, db *sql.DB, schema string) error {

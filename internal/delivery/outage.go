@@ -28,6 +28,10 @@ var (
 		Lasts:  "The database is still away",
 		Ends:   "The database is back",
 	}
+	connectionsRefused = outage.Lines{
+		Begins: "The database allows no more connections; messages wait",
+		Lasts:  "The database still allows no more connections",
+	}
 	poolExhausted = outage.Lines{
 		Begins: "All connections of the pool are in use; messages wait. If the database answers, raise SetMaxOpenConns",
 		Lasts:  "All connections of the pool are still in use",
@@ -124,7 +128,11 @@ func (o *Outage) report(err error) {
 		o.log.Failed(o.logger, poolExhausted, err, watermill.LogFields{"max_open_connections": o.db.Stats().MaxOpenConnections})
 		return
 	}
-	o.log.Failed(o.logger, databaseAway, err, nil)
+	lines := databaseAway
+	if postgres.State(err) == postgres.TooManyConnections {
+		lines = connectionsRefused
+	}
+	o.log.Failed(o.logger, lines, err, nil)
 }
 
 // Close waits for the probe. The caller must close the channel closing first.

@@ -77,7 +77,7 @@ func (l *loan) begin(ctx context.Context, start func(context.Context, *sql.Conn)
 	}
 	if l.conn, err = acquire(ctx, l.db); err != nil {
 		l.cancel()
-		return err
+		return ExplainRefusal(err)
 	}
 	l.watch(ctx)
 	if err = start(ctx, l.conn); err != nil {

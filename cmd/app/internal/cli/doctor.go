@@ -76,7 +76,7 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 	}
 	examined.Schema, examined.Publisher = c.Schema, publisherConfig(c, brokers)
 	examined.Window, examined.OutboxAge = retentionConfig(c).Window(), c.Retention.Outbox
-	examined.DirectURL = forwarderConfig(c).Outbox.DirectURL
+	examined.DatabaseURL, examined.DirectURL = c.DatabaseURL, forwarderConfig(c).Outbox.DirectURL
 
 	others := command.OpenPeers(c)
 	defer others.Close()

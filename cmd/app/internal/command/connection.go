@@ -62,7 +62,7 @@ func unopened(err error) error {
 	case strings.Contains(err.Error(), "require_auth"), strings.Contains(err.Error(), "sslcertmode"), errors.Is(err, postgres.ErrAddress):
 		return Usage(fmt.Errorf("database_url: %w", err))
 	}
-	return fmt.Errorf("PostgreSQL is %w: %w", errUnreachable, err)
+	return fmt.Errorf("PostgreSQL is %w: %w", errUnreachable, postgres.ExplainRefusal(err))
 }
 
 // WithParameters adds two parameters unless the address sets them. With binary_parameters, the driver sends a statement together

@@ -45,6 +45,9 @@ type Config struct {
 	// Publisher is the configuration that the relay sends with.
 	Publisher kafka.PublisherConfig
 
+	// DatabaseURL is the address of Services.DB, which may set the size of a service's pool.
+	DatabaseURL string
+
 	// DirectURL is the address at which the relay listens for notifications. By default, the relay does not listen.
 	DirectURL string
 
@@ -182,7 +185,7 @@ func (s subject) applies(on Services) bool {
 }
 
 var subjects = []subject{
-	reachable, kafkaReachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, wakeUp, horizon, prepared, slots,
+	reachable, kafkaReachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, connections, wakeUp, horizon, prepared, slots,
 	standbys, failover, debezium, movedKeys, relays, shards, overlooked, parked, held, skippedEvents, stuckTimers,
 	overdueSeries, longestWait, deadLetters, unknownCalls, retentionWindow, upkeepPace, tables,
 	brokerVersion, topicIDs, brokerSettings, producer, idempotence, consumer, committedOffsets, consumerMembers, topics, logReaders,

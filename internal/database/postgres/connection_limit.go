@@ -1,0 +1,66 @@
+package postgres
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+	"strconv"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+const (
+	// servicePool serves one consumer at its default parallelism, the relay, upkeep and a few requests.
+	servicePool = 24
+
+	// besidePool is the most connections that a process has outside its pool: two of the relay, and one that wakes the subscribers.
+	besidePool = 3
+
+	// smallestPool leaves a connection for a handler, and one for everything else.
+	smallestPool = 2
+)
+
+//go:embed sql/connection_limit.sql
+var connectionLimitSQL string
+
+// ParseServicePool is ParsePool with the default size of a service's pool.
+func ParseServicePool(address string) (*pgxpool.Config, error) {
+	return ParsePool(WithDefault(address, "pool_max_conns", strconv.Itoa(servicePool)))
+}
+
+// ConnectionLimit is the lowest of the limits of role, database and server. It says nothing behind a pooler.
+type ConnectionLimit struct {
+	Connections int
+	Whose       string
+}
+
+// ReadConnectionLimit returns the limit for the connected role. Every role may ask.
+func ReadConnectionLimit(ctx context.Context, db Querier) (l ConnectionLimit, err error) {
+	err = QueryRow(ctx, db, connectionLimitSQL).Scan(&l.Connections, &l.Whose)
+	return l, err
+}
+
+func (l ConnectionLimit) String() string {
+	return fmt.Sprintf("%s allows %d connections", l.Whose, l.Connections)
+}
+
+// Check returns an error unless two processes with such a pool fit, as they must during a deploy.
+func (l ConnectionLimit) Check(pool int) error {
+	fitting := l.Connections/2 - besidePool
+	if pool <= fitting {
+		return nil
+	}
+	remedy := fmt.Sprintf("set pool_max_conns=%d in the database's URL, or less for more processes", fitting)
+	if fitting < smallestPool {
+		remedy = fmt.Sprintf("raise that limit to at least %d and set pool_max_conns=%d in the database's URL, or use a pooler", 2*(smallestPool+besidePool), smallestPool)
+	}
+	return fmt.Errorf("%s, but two processes with a pool of %d can open %d, as during a deploy: %s", l, pool, 2*(pool+besidePool), remedy)
+}
+
+// ExplainRefusal adds the remedy if the server has refused a connection because of a limit.
+func ExplainRefusal(err error) error {
+	if State(err) != TooManyConnections {
+		return err
+	}
+	return fmt.Errorf("%w: lower pool_max_conns in the services' URLs (or their SetMaxOpenConns), or raise that limit", err)
+}
