@@ -178,7 +178,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_lane", "UPDATE", "frontier_snapshot frontier_position held reason last_error failures since"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"),
 		on("outbox_pause", "SELECT"), on("outbox_control", "SELECT"), on("schema_version", "SELECT"),
-		on("require_broker(text)", "EXECUTE"), on(appendLog, "EXECUTE"), on("inbox_lag", "SELECT"), // if PostgreSQL is the broker
+		on("require_broker(text)", "EXECUTE"), on(appendLog, "EXECUTE"), on("inbox_lag", "SELECT"), on("outbox_log", "SELECT"), // if PostgreSQL is the broker
 		// Under Debezium it reads the receipts from the topics, and those of lost events from their repair.
 		on("outbox_carrier", "SELECT"),
 		on("ledger_resend", "SELECT", "event_id shard position result topic kafka_partition kafka_offset"),

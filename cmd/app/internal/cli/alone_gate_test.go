@@ -148,6 +148,11 @@ func TestOperatePostgresAlone(t *testing.T) {
 	console.stop(syscall.SIGTERM, 0)
 
 	says(t, []string{"MILLRACE_DATABASE_URL=" + dsn}, 0, "retention forget mails --reason gone")
+	assert.NotContains(t, operate("lag --json"), "topics_without_consumer", "neither dead letters nor a forgotten consumer's events count")
+	commit(t, db, "odrers", "f", "g")
+	awaitTrue(t, db, "select millrace.log_end('odrers') = 2")
+	assert.Regexp(t, `(?s)"topics_without_consumer".*"odrers".*no consumer: odrers \(events: 2\)\.`, operate("lag --json"))
+	assert.Contains(t, says(t, relaying, 0, "doctor --json"), "topics without a consumer: 1, such as odrers (events: 2)")
 	assert.NotContains(t, page(r, "/metrics"), "millrace_group_lag")
 	r.stop(syscall.SIGTERM, 0)
 	assert.NotContains(t, withoutKafka(t, r.text()), "ERROR")

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/views/peers"
 	"github.com/millrace-go/millrace/internal/views/progress"
 )
@@ -29,6 +30,8 @@ type lagReport struct {
 	Groups []groupLag     `json:"groups"`
 	Inbox  []inboxLag     `json:"inbox,omitempty"`
 	Peers  []peers.Status `json:"peers,omitempty"`
+
+	Unconsumed []eventlog.Unconsumed `json:"topics_without_consumer,omitempty"` // only if PostgreSQL is the broker
 }
 
 type groupLag struct {
@@ -312,6 +315,9 @@ func (a *app) lagOfCursors(ctx context.Context, c config.Config, f lagFlags) err
 		if f.selects(cursor.Name, cursor.Topic) {
 			report.addCursor(cursor)
 		}
+	}
+	if f.groups == nil {
+		report.Unconsumed = a.warnOfUnconsumed(ctx, db, c.Schema, f.topics)
 	}
 	if err := errors.Join(findAll("consumer", f.groups, names), findAll("a consumer of topic", f.topics, topics)); err != nil {
 		return err

@@ -188,7 +188,7 @@ var subjects = []subject{
 	reachable, kafkaReachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, connections, wakeUp, horizon, prepared, slots,
 	standbys, failover, debezium, movedKeys, relays, shards, overlooked, parked, held, skippedEvents, stuckTimers,
 	overdueSeries, longestWait, deadLetters, unknownCalls, retentionWindow, upkeepPace, tables,
-	brokerVersion, topicIDs, brokerSettings, producer, idempotence, consumer, committedOffsets, consumerMembers, topics, logReaders,
+	brokerVersion, topicIDs, brokerSettings, producer, idempotence, consumer, committedOffsets, consumerMembers, topics, logReaders, unconsumedTopics,
 }
 
 // examination is the state of one call of Examine.
