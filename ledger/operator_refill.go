@@ -131,8 +131,9 @@ type RefillReport struct {
 	Unavailable int64 `json:"unavailable,omitempty"`
 
 	// DeletedBefore is set if a rebuild may be incomplete, because retention has deleted events that were written before this time,
-	// and the archive lacks them. Deleted is the most that are missing. It counts offsets, so it includes duplicates and the
-	// records of other producers. It is 0 for a broker without offsets. Both need RefillRequest.New without Ranges.
+	// and the archive lacks them. Deleted is the most that are missing. It counts offsets, or entries of PostgreSQL's log, so it
+	// includes duplicates and the records of other producers. On any other broker it is 0, which means unknown.
+	// Both need RefillRequest.New without Ranges.
 	DeletedBefore *time.Time `json:"deleted_before,omitempty"`
 	Deleted       int64      `json:"deleted"`
 	// Unread has a sentence for each file of the archive that is missing or damaged. The events of these files are left out. If

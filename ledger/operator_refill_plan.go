@@ -39,6 +39,8 @@ type refillPlan struct {
 	distinct refill.Distinct
 	left     remaining
 	purged   int
+
+	archivedUnplaced int64 // events without an offset that only the archive has
 }
 
 // lostKey is a record key and its events that the consumer does not have, or one event without a key.
@@ -136,7 +138,10 @@ func (p *refillPlan) find(ctx context.Context) error {
 		}
 	}
 	p.report.Keys, p.report.Unavailable = p.distinct.Count(), max(skipped-p.report.Found-p.report.Erased, 0)
-	if request.New && len(request.Ranges) == 0 && p.countDeleted(cleaned) {
+	if err := p.countDeleted(ctx, cleaned); err != nil {
+		return err
+	}
+	if p.report.DeletedBefore != nil {
 		p.report.Unread = append(p.report.Unread, doubts...)
 	}
 	switch {
@@ -206,6 +211,7 @@ func (p *refillPlan) surveyArchive(ctx context.Context, cleaned cleanedPart) (do
 	err = archive.Survey(ctx, func(events []refill.Event, read, total int64) error {
 		for _, e := range events {
 			if p.left.Sent++; e.Partition == nil || e.Offset == nil {
+				p.archivedUnplaced++
 				continue
 			}
 			if p.left.Placed++; *e.Offset < cleaned.Below[*e.Partition] {
@@ -265,22 +271,6 @@ func (p *refillPlan) selected(events []refill.Event) []refill.Event {
 		})
 	}
 	return events
-}
-
-// countDeleted notes the offsets in the cleaned part of the topic that have no event. It reports whether events may be missing.
-func (p *refillPlan) countDeleted(cleaned cleanedPart) bool {
-	if cleaned.Until == nil {
-		return false
-	}
-	offsets := int64(0)
-	for _, below := range cleaned.Below {
-		offsets += below
-	}
-	p.report.Deleted = max(0, offsets-p.left.Kept)
-	if p.report.Deleted > 0 || p.left.Placed < p.left.Sent {
-		p.report.DeletedBefore = new(cleaned.Until.UTC())
-	}
-	return p.report.DeletedBefore != nil
 }
 
 func (p *refillPlan) nothingSent() error {

@@ -160,6 +160,7 @@ func TestReconcileRebuildAndRefillPutEventsIntoInboxes(t *testing.T) {
 	require.Contains(t, reconcile(4, append(incomplete, "--yes")...).stderr, "retention has deleted up to 40 events")
 
 	archive := t.TempDir()
+	require.Contains(t, reconcile(4, append(incomplete, "--yes", "--archive", archive)...).stderr, "cannot tell whether these are all")
 	require.NoError(t, os.WriteFile(filepath.Join(archive, "a.manifest.json"), []byte(`{"file": "a.jsonl.gz"}`), 0o600))
 	require.Contains(t, reconcile(4, append(incomplete, "--yes", "--archive", archive)...).stderr, "a.jsonl.gz is missing")
 	require.Contains(t, reconcile(2, append(incomplete, "--yes", "--archive", archive+"x")...).stderr, "is no directory")

@@ -135,7 +135,7 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 			case report.Gone > 0:
 				err = fmt.Errorf("%w: %d events are no longer in the outbox", command.ErrPartly, report.Gone)
 			case !f.DryRun:
-				err = incomplete(report)
+				err = incomplete(report, request.Archive)
 			}
 			if report.Found == 0 {
 				a.Say("Nothing to add: %s.", whyNothing(*request, report))
@@ -211,12 +211,19 @@ func whyNothing(request ledger.RefillRequest, r ledger.RefillReport) string {
 }
 
 // incomplete returns an error if the consumer has not got the whole past.
-func incomplete(r ledger.RefillReport) error {
+func incomplete(r ledger.RefillReport, archive string) error {
 	var unread string
 	for _, why := range r.Unread[:min(len(r.Unread), shownFindings)] {
 		unread += "\n  " + why
 	}
 	switch {
+	case r.DeletedBefore != nil && archive != "" && unread == "":
+		why := "the broker does not number its events"
+		if r.Deleted > 0 {
+			why = fmt.Sprintf("up to %d events are unaccounted for, but a second copy or another producer's record counts too", r.Deleted)
+		}
+		return fmt.Errorf("%w: the consumer has all events of the outbox and the archive. Millrace cannot tell whether these are all, because %s. "+
+			"If retention has always archived to %s, nothing is missing. Another rebuild from it would end in the same way", command.ErrPartly, why, archive)
 	case r.DeletedBefore != nil:
 		return fmt.Errorf("%w: retention has deleted %s. The consumer gets them only if the topic still has them. "+
 			"Otherwise give a complete archive with --archive, and rebuild under another name%s", command.ErrPartly, deletedEvents(r), unread)
