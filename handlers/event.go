@@ -40,6 +40,10 @@ type Event[T any] struct {
 	Aggregate   string
 	AggregateID func(T) string
 
+	// TenantID finds the tenant in a payload, so that no caller has to pass event.Tenant. It must not return "". Commands and the console
+	// can select a tenant's events. The tenant is no part of the aggregate's identity. Default: no tenant, or that of the handled event.
+	TenantID func(T) string
+
 	// Version is the version of the payload's schema. The default is 1. Raise it when a field is removed or changes its type, and
 	// deploy the consumers first, or in the same release. An event of a newer version waits for a live process of its consumer
 	// that knows the version. Without one, it becomes a dead letter with ErrNewerVersion.
@@ -95,8 +99,8 @@ func (e Event[T]) version() int { return cmp.Or(e.Version, 1) }
 // keep the version, pass event.Aggregate. Publish does not reliably continue from versions that you passed earlier: before you stop
 // passing them, set the counters as outbox.Tables.NextVersion says.
 //
-// In a handler, the event inherits cause, correlation id, tenant and trace from the handled event, unless attributes set them. It
-// inherits the key only if it has neither key nor aggregate.
+// In a handler, the event inherits cause, correlation id, tenant and trace from the handled event, unless attributes or TenantID
+// set them. It inherits the key only if it has neither key nor aggregate.
 func (e Event[T]) Publish(ctx context.Context, to *outbox.ContextPublisher, value T, attributes ...event.Attribute) error {
 	msg, err := e.message(ctx, value, attributes)
 	if err != nil {
@@ -129,6 +133,13 @@ func (e Event[T]) message(ctx context.Context, value T, attributes []event.Attri
 		}
 		msg.Metadata[event.AggregateTypeKey], msg.Metadata[event.AggregateIDKey] = e.Aggregate, id
 		msg.Metadata[event.AggregateVersionKey] = followup.NextVersion
+	}
+	if e.TenantID != nil {
+		tenant := e.TenantID(value)
+		if tenant == "" {
+			return nil, event.Permanent(fmt.Errorf("handlers: %w: TenantID of %s returned an empty id", event.ErrInvalid, e.Type))
+		}
+		msg.Metadata[event.TenantKey] = tenant
 	}
 	for _, set := range attributes {
 		set(msg)

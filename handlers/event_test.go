@@ -69,6 +69,21 @@ func versions(kit *millracetest.Kit) (all []string) {
 	return all
 }
 
+func TestADeclarationTakesTheTenantFromThePayload(t *testing.T) {
+	kit := newKit(t)
+	billed := handlers.Event[string]{Topic: "bills", Type: "billed", TenantID: func(customer string) string { return customer }}
+	require.NoError(t, kit.Consume("bills", handlers.ConsumerConfig{}, deposited.On(func(ctx context.Context, _ *sql.Tx, _ transfer) error {
+		return billed.Publish(ctx, kit.Outbox(), "in a handler")
+	})))
+	require.NoError(t, write(kit, billed, "acme"))
+	require.NoError(t, write(kit, billed, "acme", event.Tenant("passed")))
+	require.ErrorIs(t, write(kit, billed, ""), event.ErrInvalid)
+	require.NoError(t, write(kit, deposited, transfer{Account: "a"}, event.Tenant("handled")))
+	kit.Drain()
+	require.Equal(t, []string{"acme", "passed", "in a handler"},
+		testkit.Column[string](t, kit.DB(), "select tenant from millrace.outbox where topic = 'bills' order by position"))
+}
+
 func TestPublishNumbersEachAggregateAfterItsEarlierEventsWithBothDrivers(t *testing.T) {
 	kit := newKit(t)
 	require.NoError(t, write(kit, deposited, transfer{"ann", 1}, event.Aggregate("account", "ann", 7)))

@@ -39,6 +39,17 @@ func (k *Kit) Deliver(topic string, messages ...*message.Message) {
 // A handler of Event.OnSlice gets the values of one call in one slice, within a slice's limits, unless its consumer has Middleware.
 func Deliver[T any](k *Kit, declared handlers.Event[T], values ...T) {
 	k.t.Helper()
+	deliver(k, declared, values, nil)
+}
+
+// DeliverWith is Deliver for one event with attributes, such as event.Tenant. A declaration with TenantID needs no attribute.
+func DeliverWith[T any](k *Kit, declared handlers.Event[T], value T, attributes ...event.Attribute) {
+	k.t.Helper()
+	deliver(k, declared, []T{value}, attributes)
+}
+
+func deliver[T any](k *Kit, declared handlers.Event[T], values []T, attributes []event.Attribute) {
+	k.t.Helper()
 	encode := delivery.DeclarationOf(declared.On(nil)).Encode
 	messages := make([]*message.Message, len(values))
 	for i, value := range values {
@@ -48,6 +59,9 @@ func Deliver[T any](k *Kit, declared handlers.Event[T], values ...T) {
 			aggregate := [2]string{m[event.AggregateTypeKey], m[event.AggregateIDKey]}
 			k.versions[aggregate]++
 			m[event.AggregateVersionKey] = strconv.Itoa(k.versions[aggregate])
+		}
+		for _, set := range attributes {
+			set(msg)
 		}
 		messages[i] = msg
 	}

@@ -37,6 +37,22 @@ func TestDeclaredEventsOfAnotherServiceAreNumberedAndNotInTheOutbox(t *testing.T
 	require.Empty(t, kit.Events("bookings"))
 }
 
+func TestADeliveredEventCanHaveATenant(t *testing.T) {
+	t.Parallel()
+	kit := millracetest.New(t, millracetest.Config{})
+	var seen []string
+	require.NoError(t, kit.Consume("seats", handlers.ConsumerConfig{}, booked.On(func(ctx context.Context, _ *sql.Tx, _ booking) error {
+		e, err := handlers.EventFromContext(ctx)
+		seen = append(seen, fmt.Sprint(e.Tenant, e.AggregateVersion))
+		return err
+	})))
+	millracetest.DeliverWith(kit, booked, booking{"x", "a"}, event.Tenant("acme"))
+	declared := booked
+	declared.TenantID = func(b booking) string { return b.Show }
+	millracetest.Deliver(kit, declared, booking{"x", "b"})
+	require.Equal(t, []string{"acme1", "x2"}, seen)
+}
+
 func TestTheValuesOfOneCallShareASlice(t *testing.T) {
 	t.Parallel()
 	for rollBackFirst, want := range map[bool]string{false: "abc; d?e; de", true: "abc; abc; d?e; de; de"} {
