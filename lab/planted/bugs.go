@@ -254,4 +254,21 @@ var bugs = []bug{
 		edits:     []edit{{"internal/delivery/call.go", "untilCutOff(d.ctx, c.config.Calls.CutOff)", "context.WithCancel(d.ctx)"}},
 		scenarios: []scenario{in("./integration/calls", "TestCallOutlastsItsPartition")},
 	},
+	{
+		name: "parked events borrow no workers", what: "new events queue behind blocked keys, and the backlog never ends",
+		edits:     []edit{{"internal/transport/workers.go", "cap(busy)*3/4 - len(busy)", "0"}},
+		scenarios: []scenario{in("./integration/recovery", "TestTheBacklogReturnsToItsSize")},
+	},
+	{
+		name: "untried events get all trials", what: "a provider that answers each first request with a wait holds the breaker open",
+		edits: []edit{{"internal/delivery/throttle/breaker.go", "untried != b.triedFirst ||", "untried ||"}},
+		scenarios: []scenario{
+			in("./internal/delivery/throttle", "TestUntriedAndDueEventsShareTheTrials"), in("./integration/recovery", "TestTheBacklogReturnsToItsSize"),
+		},
+	},
+	{
+		name: "a gathered skip acknowledged before its row", what: "an offset passes an event of which the inbox knows nothing",
+		edits:     []edit{{"internal/delivery/unrouted_gathered.go", "written := m.Written(d.ctx)", "written := true"}},
+		scenarios: []scenario{in("./pipeline", "TestNoOffsetPassesAnUnwrittenSkip")},
+	},
 }

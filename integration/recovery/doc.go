@@ -1,0 +1,4 @@
+// Package recovery tests that a consumer's backlog ends after trouble, while writers continue and keys recur.
+//
+// Each handler mostly waits, so its delay sets the consumer's capacity. The speed of the machine does not.
+package recovery

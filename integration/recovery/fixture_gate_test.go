@@ -1,0 +1,172 @@
+//go:build gate
+
+package recovery_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+const patience = 2 * time.Minute
+
+// publishSQL writes any number of jobs in one round trip, so that a writer that has fallen behind soon catches up.
+const publishSQL = `select millrace.publish($1, 'queued', jsonb_build_object('Key', n % $2::int, 'N', n), 'customer', (n % $2::int)::text)
+	from generate_series($3::int, $4::int) n`
+
+var errDown = errors.New("HTTP 503")
+
+// job is the N-th of its service.
+type job struct{ Key, N int }
+
+// service is a database with a writer and a consumer.
+type service struct {
+	t        *testing.T
+	db       *sql.DB
+	dsn      string        // of the consumer's processes
+	workTime time.Duration // of a handler or a call
+	config   pipeline.Config
+	consumer string
+	queued   handlers.Event[job]
+
+	written  atomic.Int64
+	failure  atomic.Pointer[error] // of all work; nil while that succeeds
+	failures atomic.Int64
+}
+
+var brokers = map[string]pipeline.Broker{"Kafka": "", "PostgreSQL": pipeline.Postgres}
+
+func newService(t *testing.T, broker pipeline.Broker) *service {
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, "create table effect (seq int generated always as identity, key int, n int); grant all on effect to public")
+	s := &service{
+		t: t, db: db, dsn: dsn, consumer: "worker",
+		config: pipeline.Config{Broker: broker, NoDeadLetterRecords: true},
+		queued: handlers.Event[job]{Topic: "jobs", Type: "queued", Aggregate: "customer", AggregateID: func(j job) string { return fmt.Sprint(j.Key) }},
+	}
+	if broker != pipeline.Postgres {
+		s.config.Brokers, s.queued.Topic, s.consumer = testkit.Kafka(t), testkit.Topic(t, 6), testkit.Group(t)
+	}
+	return s
+}
+
+// start starts a process of the consumer.
+func (s *service) start(config handlers.ConsumerConfig, route handlers.Route) {
+	p, err := pipeline.Open(s.t.Context(), s.dsn, s.config, watermill.NopLogger{})
+	require.NoError(s.t, err)
+	s.t.Cleanup(func() { require.NoError(s.t, p.Close()) })
+	require.NoError(s.t, p.Consume(s.consumer, config, route))
+	testkit.Run(s.t, p)
+}
+
+func (s *service) work(ctx context.Context) error {
+	if failure := s.failure.Load(); failure != nil {
+		s.failures.Add(1)
+		return *failure
+	}
+	return backoff.Sleep(ctx, s.workTime)
+}
+
+// fail makes all work fail until repair is called.
+func (s *service) fail(err error) (repair func()) {
+	s.failure.Store(&err)
+	return func() { s.failure.Store(nil) }
+}
+
+func (s *service) handler() handlers.Route {
+	return s.queued.On(func(ctx context.Context, tx *sql.Tx, j job) error {
+		if err := s.work(ctx); err != nil {
+			return err
+		}
+		return book(ctx, tx, j, struct{}{})
+	})
+}
+
+func (s *service) call() handlers.Route {
+	return handlers.Call(s.queued, "send", func(ctx context.Context, _ string, _ job) (struct{}, error) { return struct{}{}, s.work(ctx) }, book)
+}
+
+func book(ctx context.Context, tx *sql.Tx, j job, _ struct{}) error {
+	_, err := tx.ExecContext(ctx, "insert into effect (key, n) values ($1, $2)", j.Key, j.N)
+	return err
+}
+
+// write waits until a first job has taken effect. It then writes at the rate until the test ends, to each key in turn.
+func (s *service) write(perSecond, keys int) {
+	writeUpTo := func(last int) error {
+		_, err := s.db.ExecContext(context.WithoutCancel(s.t.Context()), publishSQL, s.queued.Topic, keys, s.written.Load(), last)
+		s.written.Store(int64(last + 1))
+		return err
+	}
+	require.NoError(s.t, writeUpTo(0))
+	s.await("the first job takes effect", patience, func() bool { return s.backlog() == 0 })
+	var writing sync.WaitGroup
+	writing.Go(func() {
+		gap := time.Second / time.Duration(perSecond)
+		for began := time.Now(); backoff.Sleep(s.t.Context(), gap) == nil; { // a slow machine must not lower the rate
+			assert.NoError(s.t, writeUpTo(int(time.Since(began)/gap)))
+		}
+	})
+	s.t.Cleanup(writing.Wait)
+}
+
+func (s *service) count(from string, args ...any) int {
+	return testkit.Scan[int](s.t, s.db, "select count(*) from "+from, args...)
+}
+
+// backlog counts the jobs that have not taken effect, wherever they wait.
+func (s *service) backlog() int {
+	done := s.count("effect")
+	return int(s.written.Load()) - done
+}
+
+func (s *service) await(what string, limit time.Duration, holds func() bool) {
+	s.t.Helper()
+	var course []int
+	for began := time.Now(); !holds(); {
+		if time.Since(began) > time.Duration(len(course))*10*time.Second {
+			course = append(course, s.backlog())
+		}
+		if time.Since(began) > limit {
+			require.FailNow(s.t, "not in time: "+what, "the backlog every 10 s: %v; the inbox has %v", course,
+				testkit.Column[string](s.t, s.db, "select count(*) || ' ' || state from millrace.inbox group by state"))
+		}
+		require.NoError(s.t, backoff.Sleep(s.t.Context(), 200*time.Millisecond))
+	}
+}
+
+// usualBacklog returns the backlog once that many jobs have taken effect.
+func (s *service) usualBacklog(jobs int) int {
+	s.await("the consumer works", patience, func() bool { return s.count("effect") >= jobs })
+	return s.backlog()
+}
+
+// awaitRecovery waits until all jobs written so far have taken effect, and the backlog has at most that size.
+func (s *service) awaitRecovery(size int, limit time.Duration) {
+	s.t.Helper()
+	began, written, peak := time.Now(), int(s.written.Load()), s.backlog()
+	s.await(fmt.Sprint("the backlog returns from ", peak, " to ", size), limit, func() bool {
+		return s.backlog() <= size && s.count("effect where n < $1", written) >= written
+	})
+	s.t.Logf("the backlog has returned from %d to %d in %s", peak, size, time.Since(began).Round(time.Second))
+	assert.Zero(testkit.Promise(s.t), s.count("(select from effect group by n having count(*) > 1) doubled"))
+	assert.Zero(s.t, s.count("millrace.inbox where state = 'dead'"))
+}
+
+func (s *service) assertOrder() {
+	assert.Zero(testkit.Promise(s.t), s.count("(select n < lag(n) over (partition by key order by seq) as late from effect) e where late"))
+}

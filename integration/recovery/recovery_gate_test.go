@@ -1,0 +1,123 @@
+//go:build gate
+
+package recovery_test
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/pipeline"
+	"github.com/millrace-go/millrace/router"
+)
+
+var operator = inbox.By{Actor: "test", Reason: "test"}
+
+func TestTheBacklogReturnsToItsSize(t *testing.T) {
+	for name, broker := range brokers {
+		t.Run(name, func(t *testing.T) { tryEachTrouble(t, broker) })
+	}
+}
+
+// tryEachTrouble runs all trials at once, because they mostly wait. t.Parallel would allow only one for each core.
+func tryEachTrouble(t *testing.T, broker pipeline.Broker) {
+	const (
+		workTime  = 2 * time.Second // so 16 workers handle 8 events a second, and the four that parked events always have handle 2
+		perSecond = 3
+		growth    = 24 // of the backlog, at which the trouble ends
+	)
+	down := func(s *service) func() { return s.fail(errDown) }
+	config := handlers.ConsumerConfig{
+		Retry: &middleware.Retry{MaxRetries: middleware.NoRetries}, Park: &middleware.Park{MaxRounds: 1000, MaxDelay: 2 * time.Second},
+	}
+	var trials sync.WaitGroup
+	defer trials.Wait()
+	for name, trial := range map[string]struct {
+		route    func(*service) handlers.Route
+		trouble  func(*service) (end func())
+		keys     int
+		reorders bool
+	}{
+		"a failing provider":        {route: (*service).call, trouble: down, keys: 20},
+		"a provider that is polled": {route: (*service).polledCall, trouble: down, keys: 40},
+		"a failing handler":         {route: (*service).handler, trouble: down, keys: 20},
+		"a pause":                   {route: (*service).handler, trouble: (*service).pause, keys: 20},
+		"an outage of the database": {route: (*service).handler, trouble: (*service).lockOut, keys: 20},
+		"a replay":                  {route: (*service).handler, trouble: (*service).buryAndReplay, keys: 20, reorders: true},
+	} {
+		run := func(t *testing.T) {
+			s := newService(t, broker)
+			s.dsn = testkit.As(s.t, s.dsn, migrations.Writer, migrations.Relay, migrations.Consumer)
+			s.workTime, s.config.Upkeep.Mode = workTime, router.UpkeepOff
+			s.start(config, trial.route(s))
+			s.write(perSecond, trial.keys)
+			usual := s.usualBacklog(2 * perSecond)
+			end := trial.trouble(s)
+			s.await("the backlog grows", patience, func() bool { return s.backlog() >= usual+growth })
+			end()
+			s.awaitRecovery(usual+perSecond, patience) // a second's events allow for the noise of one reading
+			if !trial.reorders {
+				s.assertOrder()
+			}
+		}
+		trials.Go(func() { t.Run(name, run) })
+	}
+}
+
+// polledCall has a provider that answers each job's first request with "ask again".
+func (s *service) polledCall() handlers.Route {
+	var asked sync.Map
+	return handlers.Call(s.queued, "export", func(ctx context.Context, key string, _ job) (struct{}, error) {
+		if _, again := asked.LoadOrStore(key, true); !again {
+			return struct{}{}, event.RetryAfter(errors.New("HTTP 202"), time.Second)
+		}
+		return struct{}{}, s.work(ctx)
+	}, book)
+}
+
+func (s *service) store() *inbox.Store {
+	store, err := inbox.NewStore(s.db, inbox.Config{})
+	require.NoError(s.t, err)
+	return store
+}
+
+func (s *service) pause() (resume func()) {
+	require.NoError(s.t, s.store().Pause(s.t.Context(), s.consumer, operator, false))
+	return func() { require.NoError(s.t, s.store().Resume(s.t.Context(), s.consumer, operator, false)) }
+}
+
+// lockOut takes the database from the consumer and its relay, but not from the writer.
+func (s *service) lockOut() (letIn func()) {
+	address, err := url.Parse(s.dsn)
+	require.NoError(s.t, err)
+	role := address.User.Username()
+	testkit.Exec(s.t, s.db, "alter role "+role+" nologin")
+	testkit.Exec(s.t, s.db, "select pg_terminate_backend(pid) from pg_stat_activity where usename = $1", role)
+	return func() { testkit.Exec(s.t, s.db, "alter role "+role+" login") }
+}
+
+func (s *service) buryAndReplay() (replay func()) {
+	repair := s.fail(event.Permanent(errDown))
+	return func() {
+		repair()
+		s.await("the failed jobs are dead", patience, func() bool { return s.count("millrace.inbox where state = 'dead'") == int(s.failures.Load()) })
+		_, err := s.store().BeginReplay(s.t.Context(), inbox.ReplayRequest{Selection: inbox.Selection{Filter: inbox.Filter{Consumer: s.consumer}}}, operator)
+		require.NoError(s.t, err)
+		replayer, err := inbox.NewReplayer(s.db, inbox.ReplayerConfig{}, nil)
+		require.NoError(s.t, err)
+		var driving sync.WaitGroup
+		driving.Go(func() { replayer.Run(s.t.Context()) })
+		s.t.Cleanup(driving.Wait)
+	}
+}
