@@ -60,7 +60,7 @@ type Status struct {
 	Problems []Problem `json:"problems"`
 }
 
-// Problem is something that a person should mend.
+// Problem is something that a person should fix.
 type Problem struct {
 	Part   string `json:"part"`   // wal_level, publication, slot, receipts or events
 	Detail string `json:"detail"` // what is wrong and what to do, in one line
@@ -154,12 +154,12 @@ func (f facts) problems() []Problem {
 			"slot %s is left, and holds WAL unless a connector reads it. Stop the connector, then run: millrace carrier switch relay", f.Slot)
 		return problems
 	}
-	const mend = "Run: millrace carrier switch debezium"
+	const remedy = "Run: millrace carrier switch debezium"
 	add("wal_level", f.WALLevel != "logical", "%s", f.needsLogical())
-	add("publication", !f.Published, "the outbox is not in publication %s, so no event is sent. %s", f.Publication, mend)
-	add("publication", f.Filtered, "publication %s leaves out rows or columns of the outbox. %s", f.Publication, mend)
+	add("publication", !f.Published, "the outbox is not in publication %s, so no event is sent. %s", f.Publication, remedy)
+	add("publication", f.Filtered, "publication %s leaves out rows or columns of the outbox. %s", f.Publication, remedy)
 	add("publication", f.PublicationExists && !f.InsertsOnly, "%s", f.needsInsertsOnly())
-	add("slot", !f.slotWorks(), "slot %s is missing or has lost its WAL, so no event is sent. Stop the connector. %s", f.Slot, mend)
+	add("slot", !f.slotWorks(), "slot %s is missing or has lost its WAL, so no event is sent. Stop the connector. %s", f.Slot, remedy)
 	add("slot", f.slotWorks() && f.SlotState == SlotIdle,
 		"no connector reads slot %s, so events wait and it holds %d bytes of WAL. Start the connector, or read its log. "+
 			"After a switch, a restore or a failover, first %s", f.Slot, f.SlotLagBytes, deleteOffsets)

@@ -185,7 +185,7 @@ func (a *archives) count(ids []string) (lines int64, paths []string) {
 	return lines, slices.Compact(paths)
 }
 
-// noteUnfinished must be called before the erasure's lock is taken. The lock waits for living writers, so the files that remain
+// noteUnfinished must be called before the erasure's lock is taken. The lock waits for live writers, so the files that remain
 // are those of dead ones.
 func (a *archives) noteUnfinished() (err error) {
 	a.unfinished, err = a.list(func(name string) bool { return strings.HasPrefix(name, archive.UnfinishedPrefix) })
@@ -226,7 +226,7 @@ func (a *archives) unreadable() error {
 	var errs []error
 	for _, path := range slices.Sorted(maps.Keys(a.searched)) {
 		if err := a.searched[path]; err != nil && !errors.Is(err, fs.ErrNotExist) {
-			errs = append(errs, fmt.Errorf("archive %s cannot be searched: mend or delete it: %w", path, err))
+			errs = append(errs, fmt.Errorf("archive %s cannot be searched: repair or delete it: %w", path, err))
 		}
 	}
 	return errors.Join(errs...)

@@ -40,7 +40,7 @@ func IsPermanent(err error) bool {
 //
 // That uses up no attempt, but one round: of Park.MaxRounds, or of 100 if that is 0. Without a round left, the event becomes a dead
 // letter. A permanent error wins. Where nothing can park the event, as in a chain without middleware.DeadLetter, the error is an
-// ordinary failure. In a route of handlers.Call, the default limit is a day of retries instead of a number of rounds.
+// ordinary failure. In a handlers.Call route, the default limit is a day of retries instead of a number of rounds.
 //
 // With a wait of 0 or less, the event gets the delays of middleware.Park. RetryAfter returns nil if err is nil.
 func RetryAfter(err error, wait time.Duration) error {

@@ -12,7 +12,7 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
 )
 
-var errCallNeedsConsume = errors.New("a route of Call works only in Consume: pass the Route itself, or use External in a chain of your own")
+var errCallNeedsConsume = errors.New("a Call route works only in Consume: pass the Route itself, or use External in a chain of your own")
 
 // Call returns the route that calls another system for each event of a type. It holds no transaction or connection during the call.
 //

@@ -19,7 +19,7 @@ type Registrar interface {
 	// Consume adds a consumer, whose routes take effect once for each event. Never rename a consumer: its name is its consumer
 	// group and part of the inbox key.
 	//
-	// The consumer reads the topics of its routes. If this process has no route for an event's type, but another living process of
+	// The consumer reads the topics of its routes. If this process has no route for an event's type, but another live process of
 	// the consumer has, the event is parked for that process and blocks its key. Otherwise the event is skipped, and its inbox row
 	// says so. A route that you add later gets skipped events only through ledger.RefillRequest.Skipped. An event without any type
 	// becomes a dead letter. A route without a Type gets both kinds.
@@ -39,7 +39,7 @@ type Registrar interface {
 type ConsumerConfig struct {
 	// Retry configures the retries within a delivery, and Park the later rounds. Each replaces the whole shared setting.
 	//
-	// A route of Call has other defaults. It parks a failed call at once, unless Retry has MaxRetries. It has rounds for a day, unless Park
+	// A Call route has other defaults. It parks a failed call at once, unless Retry has MaxRetries. It has rounds for a day, unless Park
 	// has MaxRounds. To turn its parking off, set Park to an empty middleware.Park. One with only Policy: inbox.Block is empty too.
 	Retry *middleware.Retry
 	Park  *middleware.Park
@@ -50,7 +50,7 @@ type ConsumerConfig struct {
 	StartNewest bool
 	StartAt     time.Time
 
-	// HandlerTimeout bounds one attempt. In a route of Call, the call and each transaction have this time.
+	// HandlerTimeout bounds one attempt. In a Call route, the call and each transaction have this time.
 	HandlerTimeout time.Duration
 
 	// Parallelism is how many events the consumer handles at the same time in one process, over all its topics. Events of one key
@@ -61,7 +61,7 @@ type ConsumerConfig struct {
 	// RateLimit limits how often the consumer's handlers and calls run, in all its processes together. Default: no limit.
 	RateLimit RateLimit
 
-	// NoCircuitBreaker turns off the circuit breaker that each route of Call has in each process. A breaker opens when the first tries of
+	// NoCircuitBreaker turns off the circuit breaker that each Call route has in each process. A breaker opens when the first tries of
 	// five keys fail in a row, or 20 first tries of several keys. The route then makes one call a second until one succeeds. Permanent errors
 	// do not count. Set this if the route calls many systems, such as the webhooks of your customers. Default: false.
 	NoCircuitBreaker bool

@@ -26,12 +26,12 @@ var pools attachment.Map[sql.DB, *pool]
 type pool struct {
 	slots slots.Pool
 
-	mu       sync.Mutex
-	lookouts map[string]*lookout // by schema
+	mu      sync.Mutex
+	pollers map[string]*poller // by schema
 }
 
 func poolOf(db *sql.DB) *pool {
-	p, _ := pools.LoadOrStore(db, &pool{lookouts: map[string]*lookout{}})
+	p, _ := pools.LoadOrStore(db, &pool{pollers: map[string]*poller{}})
 	return p
 }
 

@@ -24,9 +24,9 @@ const (
 	recently  = time.Minute
 )
 
-// lookout lets the idle subscriptions of one pool and schema share a query. They poll at the same moments, and the first asks for all.
+// poller lets the idle subscriptions of one pool and schema share a query. They poll at the same moments, and the first asks for all.
 // Its answer is only a hint: in doubt, a subscription runs its own claim.
-type lookout struct {
+type poller struct {
 	epoch time.Time
 
 	mu      sync.Mutex
@@ -40,7 +40,7 @@ type lookout struct {
 // source names the events of a subscription.
 type source struct{ consumer, topic string }
 
-// look is one query of a lookout.
+// look is one query of a poller.
 type look struct {
 	began time.Time
 	full  bool
@@ -48,14 +48,14 @@ type look struct {
 	due   map[source]sql.NullTime // the earliest due_at, if an event is due; set before done is closed
 }
 
-// watch adds a source to the schema's lookout, until forget is called.
-func (p *pool) watch(schema string, s source) *lookout {
+// watch adds a source to the schema's poller, until forget is called.
+func (p *pool) watch(schema string, s source) *poller {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l := p.lookouts[schema]
+	l := p.pollers[schema]
 	if l == nil {
-		l = &lookout{epoch: time.Now()}
-		p.lookouts[schema] = l
+		l = &poller{epoch: time.Now()}
+		p.pollers[schema] = l
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,7 +63,7 @@ func (p *pool) watch(schema string, s source) *lookout {
 	return l
 }
 
-func (l *lookout) forget(s source) {
+func (l *poller) forget(s source) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	i := slices.Index(l.sources, s)
@@ -71,12 +71,12 @@ func (l *lookout) forget(s source) {
 }
 
 // lastPoll returns the latest moment at which subscriptions with this interval poll.
-func (l *lookout) lastPoll(interval time.Duration) time.Time {
+func (l *poller) lastPoll(interval time.Duration) time.Time {
 	return l.epoch.Add(time.Since(l.epoch).Truncate(interval))
 }
 
 // firstDue returns the earliest due_at of the source's due events, by a query since the last poll.
-func (l *lookout) firstDue(ctx context.Context, store *Store, s source, interval time.Duration) (first time.Time, due bool) {
+func (l *poller) firstDue(ctx context.Context, store *Store, s source, interval time.Duration) (first time.Time, due bool) {
 	current, sources := l.join(interval)
 	if sources != nil {
 		// After an error no source is idle, so each subscription meets and reports the error in its own claim.
@@ -96,7 +96,7 @@ func (l *lookout) firstDue(ctx context.Context, store *Store, s source, interval
 }
 
 // noteFull plans the next query of all due events. One slow query changes nothing, because it may only have waited.
-func (l *lookout) noteFull(took time.Duration) {
+func (l *poller) noteFull(took time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.nextFull = time.Now().Add(min(fullShare*min(took, l.fullTook), recently))
@@ -104,7 +104,7 @@ func (l *lookout) noteFull(took time.Duration) {
 }
 
 // join returns the shared query for this poll. If the caller has to run the query, join also returns the sources.
-func (l *lookout) join(interval time.Duration) (*look, []source) {
+func (l *poller) join(interval time.Duration) (*look, []source) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.latest != nil && !l.latest.began.Before(l.lastPoll(interval)) {

@@ -112,7 +112,7 @@ func (s *subscription) run(ctx context.Context) {
 }
 
 // poll reports whether a claim may find an event.
-func (s *subscription) poll(ctx context.Context, shared *lookout, own source) bool {
+func (s *subscription) poll(ctx context.Context, shared *poller, own source) bool {
 	first, due := noFloor, true
 	if !s.failing {
 		first, due = shared.firstDue(ctx, s.store, own, s.interval)
@@ -150,7 +150,7 @@ func (s *subscription) logPause() {
 }
 
 // untilPoll returns the time until the next shared poll. During an outage it returns the whole pause.
-func (s *subscription) untilPoll(shared *lookout) time.Duration {
+func (s *subscription) untilPoll(shared *poller) time.Duration {
 	if s.failing {
 		return s.interval
 	}

@@ -126,8 +126,8 @@ func (s *subscription) endSlice(end sliceEnd) {
 	var claims pq.Int64Array
 	var again pq.BoolArray
 	for _, r := range records {
-		if r.Fate != transport.Handled {
-			ids, claims, again = append(ids, r.Row.EventID), append(claims, r.Row.Claim), append(again, r.Fate == transport.Later)
+		if r.Outcome != transport.Handled {
+			ids, claims, again = append(ids, r.Row.EventID), append(claims, r.Row.Claim), append(again, r.Outcome == transport.Later)
 		}
 	}
 	// Where many events need the middleware, long keys would be claimed again and again.

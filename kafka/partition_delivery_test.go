@@ -35,9 +35,9 @@ func threeAside(t *testing.T, maxInFlight int) (s *kafka.Subscriber, messages <-
 	for n := range 3 {
 		msg := testkit.Receive(t, messages)
 		t.Cleanup(func() { msg.Ack() })
-		place := transport.PlaceOf(msg.Context())
-		require.Equal(t, n > 0, place.Before != nil)
-		place.StepAside <- h
+		position := transport.KeyPositionOf(msg.Context())
+		require.Equal(t, n > 0, position.Before != nil)
+		position.StepAside <- h
 		aside = append(aside, msg)
 	}
 	return s, messages, aside, h
@@ -52,7 +52,7 @@ func TestNackedMessagesReturnFromAsideInOrder(t *testing.T) {
 		msg := testkit.Receive(t, messages)
 		msg.Ack()
 		require.Equal(testkit.Promise(t), want, string(msg.Payload))
-		require.Nil(t, transport.PlaceOf(msg.Context()).Before)
+		require.Nil(t, transport.KeyPositionOf(msg.Context()).Before)
 	}
 	require.Empty(t, h)
 }

@@ -251,7 +251,7 @@ func (r *refillRun) planAgain(ctx context.Context) error {
 		return err
 	}
 	if p.archive != nil && len(p.archive.Damaged) > r.stored.Unread {
-		return fmt.Errorf("mend its archive, or run it again: %s", strings.Join(p.archive.Damaged, "; "))
+		return fmt.Errorf("repair its archive, or run it again: %s", strings.Join(p.archive.Damaged, "; "))
 	}
 	r.inbox, r.keys, r.archive, r.topic, r.order = p.inbox, p.keys, p.archive, p.topic, p.order
 	return nil

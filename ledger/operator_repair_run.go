@@ -156,7 +156,7 @@ func (r *repairRun) refused(ctx context.Context, e RepairEvent, reason error) er
 	if err := r.note(ctx, e); err != nil {
 		return errors.Join(reason, err)
 	}
-	return fmt.Errorf("%w: %w; mend the cause, or explain the finding, then repair again", ErrRefused, reason)
+	return fmt.Errorf("%w: %w; fix the cause, or explain the finding, then repair again", ErrRefused, reason)
 }
 
 // note records the result of an event, even after ctx has ended.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
-	"github.com/millrace-go/millrace/ledger/internal/lives"
+	"github.com/millrace-go/millrace/ledger/internal/incarnations"
 )
 
 var (
@@ -48,18 +48,18 @@ type plan struct {
 	Cutoffs          []cutoff          `json:"cutoffs,omitempty"`
 	Base             *proof            `json:"base"` // what earlier runs have proven; nil = the run reads everything
 
-	Ready     bool            `json:"ready"` // prepare has set the fields below
-	Topics    []TopicReport   `json:"topics"`
-	Lives     []lives.Life    `json:"lives"` // of these topics, before this run
-	Consumers []Consumer      `json:"consumers"`
-	Bounds    json.RawMessage `json:"bounds,omitempty"`   // which events do not wait for a consumer: see plan_facts.sql
-	Hearings  []hearing       `json:"hearings,omitempty"` // in the order of the witnesses' names
-	Behind    []behindLog     `json:"behind"`
-	Committed []behindLog     `json:"committed"`         // how far each consumer is: the next run begins to look there
-	Read      bool            `json:"read"`              // the topic pass is done and the start offsets are updated
-	Whole     bool            `json:"whole"`             // the run also proves the events that are too old to count
-	Suspect   *Finding        `json:"suspect,omitempty"` // the proven event that the slice did not find
-	Proof     proof           `json:"proof"`             // the next one, as far as prepare knows it
+	Ready        bool                       `json:"ready"` // prepare has set the fields below
+	Topics       []TopicReport              `json:"topics"`
+	Incarnations []incarnations.Incarnation `json:"lives"` // of these topics, before this run
+	Consumers    []Consumer                 `json:"consumers"`
+	Bounds       json.RawMessage            `json:"bounds,omitempty"`   // which events do not wait for a consumer: see plan_facts.sql
+	Hearings     []hearing                  `json:"hearings,omitempty"` // in the order of the witnesses' names
+	Behind       []behindLog                `json:"behind"`
+	Committed    []behindLog                `json:"committed"`         // how far each consumer is: the next run begins to look there
+	Read         bool                       `json:"read"`              // the topic pass is done and the start offsets are updated
+	Whole        bool                       `json:"whole"`             // the run also proves the events that are too old to count
+	Suspect      *Finding                   `json:"suspect,omitempty"` // the proven event that the slice did not find
+	Proof        proof                      `json:"proof"`             // the next one, as far as prepare knows it
 	scope
 }
 
@@ -109,7 +109,7 @@ func (r *run) prepare(ctx context.Context) error {
 	if err := r.describeTopics(ctx, topics); err != nil {
 		return err
 	}
-	if r.plan.Lives, err = lives.Load(ctx, r.db, r.config.Schema, r.plan.Proof.Topics); err != nil {
+	if r.plan.Incarnations, err = incarnations.Load(ctx, r.db, r.config.Schema, r.plan.Proof.Topics); err != nil {
 		return fmt.Errorf("earlier runs: %w", err)
 	}
 	if err := r.listOutside(ctx); err != nil {
@@ -339,7 +339,7 @@ func (r *run) storePlan(ctx context.Context) error {
 	return err
 }
 
-// classifyArguments returns $1 to $12 of classify.sql: the watermark, the run, the partitions, the readers and lives, what witnesses
+// classifyArguments returns $1 to $12 of classify.sql: the watermark, the run, the partitions, the readers and incarnations, what witnesses
 // have said, and the base's snapshot and run.
 func (r *run) classifyArguments(heard []outsideEvent) ([]any, error) {
 	var (
@@ -353,7 +353,7 @@ func (r *run) classifyArguments(heard []outsideEvent) ([]any, error) {
 		starts, ends, compact = append(starts, p.Start), append(ends, p.End), append(compact, p.Compacted)
 	}
 	readers, err := json.Marshal(map[string]any{
-		"readers": r.plan.Proof.Readers, "bounds": r.plan.Bounds, "lives": r.plan.Lives,
+		"readers": r.plan.Proof.Readers, "bounds": r.plan.Bounds, "lives": r.plan.Incarnations,
 		"cutoffs": r.plan.Cutoffs, "trusted_until": r.plan.trustedUntil(), "log_closed_at": r.plan.LogClosedAt,
 	})
 	if err != nil {

@@ -155,5 +155,5 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err != nil {
 		return misconfigured("Dedup", err)
 	}
-	return forEvents(h, d.Consumer, amongStrangers{effect}.attempt)
+	return forEvents(h, d.Consumer, foreignGuard{effect}.attempt)
 }

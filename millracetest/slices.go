@@ -23,7 +23,7 @@ func (s *subscription) offer(ctx context.Context, records []record) error {
 		s.taker.Take(handling, offered)
 		var later []record
 		for i, r := range offered {
-			switch r.Fate {
+			switch r.Outcome {
 			case transport.Later:
 				later = append(later, records[i])
 			case transport.Alone:

@@ -11,7 +11,7 @@
 //	})
 //
 // Without a pipeline, [NewContextPublisher] returns the outbox's publisher. docs/guides/other-ways.md compares JoinTx with [InTx].
-// For a transaction of pgx, use package pgxtx.
+// For a pgx transaction, use package pgxtx.
 //
 // Create the tables with package migrations first. Only an erasure updates an event's row. With the default settings, everything
 // here works behind a pooler in transaction mode.

@@ -134,7 +134,7 @@ func TestOperatorShowsOneEventInEveryState(t *testing.T) {
 	})
 }
 
-// live has a living relay own all shards.
+// live has a live relay own all shards.
 func live(t *testing.T, db *sql.DB) {
 	t.Helper()
 	testkit.Exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values (gen_random_uuid(), 'r1', 10000, millrace.clock() + interval '10 s')`)

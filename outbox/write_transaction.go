@@ -20,8 +20,9 @@ var ErrOutcomeUnknown = sentinel.New(sentinel.OutcomeUnknown, "the answer to COM
 // ErrTxEnded means that the function given to InTx committed or rolled back the transaction itself. InTx cannot tell which.
 var ErrTxEnded = nesting.ErrTxEnded
 
-// InTx runs fn in a Read Committed transaction and commits if fn returns nil. The context passed to fn carries the transaction,
-// so a ContextPublisher writes messages with that context in it. fn must not commit or roll back.
+// InTx runs fn in a Read Committed transaction and commits if fn returns nil. Prefer [JoinTx], which is also safe in a handler. The
+// context passed to fn carries the transaction, so a ContextPublisher writes messages with that context in it. fn must not commit or
+// roll back.
 //
 // If fn returns an error or panics, InTx rolls back and passes the error or panic on unchanged. It also rolls back when ctx ends.
 //

@@ -14,7 +14,7 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// Writer and handler both get a transaction of pgx.
+// Writer and handler both get a pgx transaction.
 // Run it with "millrace dev -- go run .", which sets DATABASE_URL and KAFKA_BROKER.
 func Example() {
 	type Refund struct{ Order string }

@@ -37,8 +37,9 @@ type Beginner interface {
 	BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error)
 }
 
-// Run is outbox.InTx for pgx. It runs fn in a Read Committed transaction and commits if fn returns nil. The context passed to fn
-// carries the transaction, so you can give it to a cqrs bus whose publisher is an outbox.ContextPublisher.
+// Run is outbox.InTx for pgx. Prefer [Join], which is also safe in a handler. Run runs fn in a Read Committed transaction and commits if
+// fn returns nil. The context passed to fn carries the transaction, so you can give it to a cqrs bus whose publisher is an
+// outbox.ContextPublisher.
 //
 // If fn returns an error or panics, Run rolls back and passes the error or panic on unchanged. It also rolls back if ctx has ended.
 //

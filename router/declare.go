@@ -32,14 +32,14 @@ func subscriptionsOf(name string, routes []handlers.Route) (list []roster.Subscr
 	return list
 }
 
-// life is the goroutines that give a router's signs of life, tick its series and monitor it. They end when it begins to close.
-type life struct {
+// lifecycle is the goroutines that send a router's heartbeats, tick its series and monitor it. They end when it begins to close.
+type lifecycle struct {
 	begin   sync.Once
 	running sync.WaitGroup
 }
 
-// declare declares the consumers that were added so far, and begins the router's life. It does not wait for a database that is
-// unavailable, because a service must be able to start during an outage. The signs of life repeat the declaration then.
+// declare declares the consumers that were added so far, and begins the router's lifecycle. It does not wait for a database that is
+// unavailable, because a service must be able to start during an outage. The heartbeats repeat the declaration then.
 func (r *Router) declare(ctx context.Context) {
 	declaring, cancel := r.untilClosing(ctx)
 	defer cancel()
@@ -51,14 +51,14 @@ func (r *Router) declare(ctx context.Context) {
 	if r.stopped {
 		return
 	}
-	r.life.begin.Do(func() {
-		r.life.running.Go(func() {
-			living, cancel := r.untilClosing(context.WithoutCancel(ctx))
+	r.lifecycle.begin.Do(func() {
+		r.lifecycle.running.Go(func() {
+			live, cancel := r.untilClosing(context.WithoutCancel(ctx))
 			defer cancel()
-			r.life.running.Go(func() { r.series.Run(living, r.logger) })
-			r.life.running.Go(func() { r.monitor.Run(living) })
-			r.life.running.Go(func() { r.renewStatistics(living) })
-			r.process.Live(living, func() bool { return r.mounted && r.router.IsClosed() }, r.outage.Wait)
+			r.lifecycle.running.Go(func() { r.series.Run(live, r.logger) })
+			r.lifecycle.running.Go(func() { r.monitor.Run(live) })
+			r.lifecycle.running.Go(func() { r.renewStatistics(live) })
+			r.process.Live(live, func() bool { return r.mounted && r.router.IsClosed() }, r.outage.Wait)
 		})
 	})
 }

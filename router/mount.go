@@ -69,6 +69,6 @@ func (m *Mounted) Outbox() *outbox.ContextPublisher { return m.router.Outbox() }
 // DB returns the pool that Mount was given.
 func (m *Mounted) DB() *sql.DB { return m.router.DB() }
 
-// Close closes the consumers' subscribers, and ends their signs of life and their wait for an unavailable database. It also ends the
+// Close closes the consumers' subscribers, and ends their heartbeats and their wait for an unavailable database. It also ends the
 // series of handlers.Event.Every, and cancels the calls that still run. Call it after your router has closed.
 func (m *Mounted) Close() error { return m.router.Close() }

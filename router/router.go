@@ -53,7 +53,7 @@ type Router struct {
 	process   *roster.Process
 	monitor   *activity.Monitor
 	series    *series.Set
-	life      life
+	lifecycle lifecycle
 
 	mu               sync.Mutex
 	started, stopped bool
@@ -229,7 +229,7 @@ func (r *Router) close() {
 		}
 		errs = append(errs, r.upkeep.Close())
 		r.outage.Close()
-		r.life.running.Wait()
+		r.lifecycle.running.Wait()
 		r.closeErr = errors.Join(errs...)
 	})
 }

@@ -1,4 +1,4 @@
--- Counts the discards that a living relay has yet to carry out. It waits for batches in flight, which may contain the events.
+-- Counts the discards that a live relay has yet to carry out. It waits for batches in flight, which may contain the events.
 -- $1 event_ids. One row. The requests are read whole.
 select count(*)
   from {{schema}}.outbox_discard d

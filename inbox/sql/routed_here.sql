@@ -1,4 +1,4 @@
--- A condition of claim.sql and slice_claim.sql. It is false for a row whose type or format only another living process knows. If the
+-- A condition of claim.sql and slice_claim.sql. It is false for a row whose type or format only another live process knows. If the
 -- headers do not tell the type, the first delivery stores it.
 -- $1 consumer, $2 topic. Of this process: $8 the types that it has routes for or null for all, $9 its formats as JSON, $10 its id.
 (select case when $8::text[] is not null and e.type <> all($8::text[])

@@ -1,6 +1,6 @@
 package delivery
 
-// A consumer with a rate limit or with a route of handlers.Call has work to do between an event's transactions.
+// A consumer with a rate limit or with a handlers.Call route has work to do between an event's transactions.
 //
 //	transaction   The inbox finds duplicates and blocked keys, and middleware runs. If the route needs something, it rolls back.
 //	throttle      The delivery waits for the breaker and the rate limit, without a permit, a time limit or a crash note.
@@ -137,7 +137,7 @@ func (c *Consumer) advance(d *Delivery) (Result, obstacle, error) {
 	}
 }
 
-// isCall reports whether the event belongs to a route of handlers.Call. e may be nil.
+// isCall reports whether the event belongs to a handlers.Call route. e may be nil.
 func (e *callState) isCall() bool {
 	return e != nil && (e.request != nil || e.outcome != nil || e.route != nil && e.route.Calls)
 }

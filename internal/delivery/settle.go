@@ -9,7 +9,7 @@ package delivery
 //	the event has crashed MaxCrashes processes    dead                        ack      OnDisposed
 //	the effect has committed                      done                        ack      OnApplied
 //	no route is left for an attempted event       dead                        ack      OnDisposed
-//	no living process has a route for the event   done, as a skip             ack      OnApplied
+//	no live process has a route for the event     done, as a skip             ack      OnApplied
 //	the inbox has this id and payload already     unchanged                   ack      OnDuplicate
 //	a misplaced PoisonQueue has taken the event   unchanged                   ack
 //	the delivery's context has ended              unchanged                   nack
@@ -195,8 +195,8 @@ func Interrupted(ctx context.Context, msg *message.Message, err error) error {
 		logRepeats(guard.OrStandardError(nil), nil, &d,
 			fmt.Errorf("its context ends before each delivery does: move Timeout after Drain, and look at the subscriber's own limit: %w", err))
 	}
-	if place := transport.PlaceOf(ctx); place != nil {
-		place.Message.Nack() // msg may be a copy, whose nack the subscriber would not see
+	if position := transport.KeyPositionOf(ctx); position != nil {
+		position.Message.Nack() // msg may be a copy, whose nack the subscriber would not see
 	}
 	if msg.Nack() {
 		return nil

@@ -124,7 +124,7 @@ func (s *slice) decode(m *member) bool {
 // leave leaves members to the Consumer. The later members of their chains wait for another slice.
 func (s *slice) leave(members ...*member) {
 	for _, m := range members {
-		m.record.Fate = transport.Alone
+		m.record.Outcome = transport.Alone
 		s.hold(m)
 	}
 }
@@ -229,7 +229,7 @@ func (s *slice) postponeOne(ctx context.Context, members []*member, named *membe
 	s.hold(named)
 	s.commit(ctx, members)
 	overtakes := func(m *member) bool {
-		return m.record.Chain == chain && m.n < named.n && m.record.Fate != transport.Handled
+		return m.record.Chain == chain && m.n < named.n && m.record.Outcome != transport.Handled
 	}
 	if !slices.ContainsFunc(members, overtakes) && !stopping(ctx) {
 		s.park(named, cause)
@@ -242,7 +242,7 @@ func (s *slice) park(m *member, cause error) {
 		s.leave(m) // the Consumer reports the outage
 		return
 	}
-	m.record.Fate = transport.Handled
+	m.record.Outcome = transport.Handled
 	if m.event.Replayed { // its followers have rows already, and continue to wait behind it
 		s.hold(m)
 	}
@@ -291,7 +291,7 @@ func (s *slice) attempt(ctx context.Context, members []*member) (_ []inbox.Outco
 func (s *slice) committed(members []*member, outcomes []inbox.Outcome) {
 	applied := 0
 	for i, m := range members {
-		m.record.Fate = transport.Handled
+		m.record.Outcome = transport.Handled
 		if outcomes[i] == inbox.Applied {
 			applied++
 		}

@@ -1,7 +1,7 @@
 package delivery
 
 // An event without a route takes the ordinary way up to its handler's place. There it is recorded as skipped, in the transaction of
-// its inbox row. But if another living process of the consumer has a route, that transaction rolls back, and the event is parked for
+// its inbox row. But if another live process of the consumer has a route, that transaction rolls back, and the event is parked for
 // that process. So duplicates, blocked keys, batches and claims need no second set of rules.
 //
 // An event that a handler has attempted is never skipped, because that would delete its payload and its errors. It becomes a dead letter.
@@ -136,7 +136,7 @@ type NewerFormat struct {
 func (n *NewerFormat) Error() string { return n.Err.Error() }
 func (n *NewerFormat) Unwrap() error { return n.Err }
 
-// elsewhere returns the event if its attempt has failed for a type or a format that another living process knows. Otherwise it returns
+// elsewhere returns the event if its attempt has failed for a type or a format that another live process knows. Otherwise it returns
 // the attempt's error.
 func (f *Effect) elsewhere(ctx context.Context, e inbox.Event, failed error) (*roster.Unrouted, error) {
 	if left := leftEvent(failed, e.ID); left != nil && !event.IsPermanent(failed) {

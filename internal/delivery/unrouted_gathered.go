@@ -49,18 +49,18 @@ func (t *Routes) insertSkips(ctx context.Context, events []roster.Arrival) []str
 
 // gatherOr records a skip together with others. Any other delivery takes the step alone, after the earlier skips of its key.
 func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
-	place := transport.PlaceOf(d.ctx)
-	if place == nil || !c.config.Chained {
+	position := transport.KeyPositionOf(d.ctx)
+	if position == nil || !c.config.Chained {
 		return alone(d)
 	}
-	before, _ := place.Before.(*gathered)
-	if eventType, ok := c.plainSkip(d); ok && place.Claim(d.Message) {
+	before, _ := position.Before.(*gathered)
+	if eventType, ok := c.plainSkip(d); ok && position.Claim(d.Message) {
 		if !c.settler.awaitResume(d.ctx, c.config.Name) || c.config.Outage.Wait(d.ctx) != nil {
 			return errStopping
 		}
-		if m := c.config.Routes.join(d, eventType, before, place.Fetched); m != nil {
-			place.StepAside <- m
-			return c.finishGathered(d, m, before, place.Spare, eventType, alone)
+		if m := c.config.Routes.join(d, eventType, before, position.Fetched); m != nil {
+			position.StepAside <- m
+			return c.finishGathered(d, m, before, position.Spare, eventType, alone)
 		}
 	}
 	if !before.Await(d.ctx) {

@@ -24,7 +24,7 @@ const (
 type Taker interface {
 	// Limit returns how many records the next slice of a partition may have. It never falls, and must not block.
 	Limit(partition int32) int
-	// Take sets the Fate of records, which are of one partition or of the inbox. Each chain is in order, and Take handles no record
+	// Take sets the Outcome of records, which are of one partition or of the inbox. Each chain is in order, and Take handles no record
 	// of it after one that it leaves.
 	Take(ctx context.Context, records []Record)
 }
@@ -43,12 +43,12 @@ type Record struct {
 	Message  *message.Message
 	Delivery event.Delivery
 	// Chain is equal for the records that must keep their order.
-	Chain int
-	Fate  Fate
+	Chain   int
+	Outcome Outcome
 	// Row is set if the event has waited in the inbox.
 	Row *Row
 
-	// Fetched and Before are those of a Place. If Fetched is set, Take may set Aside instead of Fate, and answer Message later.
+	// Fetched and Before are those of a KeyPosition. If Fetched is set, Take may set Aside instead of Outcome, and answer Message later.
 	Fetched       time.Time
 	Before, Aside Aside
 }
@@ -59,12 +59,12 @@ type Row struct {
 	Claim   int64
 }
 
-// Fate is what became of an offered record.
-type Fate int
+// Outcome is what became of an offered record.
+type Outcome int
 
 const (
 	// Later means that the record is offered again.
-	Later Fate = iota
+	Later Outcome = iota
 	// Handled is an ack.
 	Handled
 	// Alone means that the record is delivered as a message.

@@ -71,7 +71,7 @@
                     where k.shard = e.shard and k.position = e.position and pg_visible_in_snapshot(k.xid, (select snapshot from s))), 'pending')
               when e.seen_now then 'published'
               when e.sent_at <= (select t.retired_at from {{schema}}.retention_topic t where t.topic = e.sent_topic) then 'expired'
-              -- A run has seen its offset expire in another life of the topic, and had not missed it.
+              -- A run has seen its offset expire in another incarnation of the topic, and had not missed it.
               when exists (
                      select from lives l
                       where l.topic = e.sent_topic and not l.again and e.placed_at > l.since and e.placed_at <= l.until
@@ -85,7 +85,7 @@
                      select from {{schema}}.ledger_current f
                       where f.kind = 'missing_in_topic' and f.subject = e.event_id and f.state <> 'explained'
                         and (e.partition is null or (f.kafka_partition, f.kafka_offset) = (e.partition, e."offset"))
-                        -- If the last run on this life did not miss the event, the finding is from a run on the wrong broker.
+                        -- If the last run on this incarnation did not miss the event, the finding is from a run on the wrong broker.
                         and not exists (select from lives l
                                          where l.topic = e.sent_topic and l.again and e.placed_at > l.since and e.placed_at <= l.until and l.ended < f.found_at)
                      offset 0) then 'missing'

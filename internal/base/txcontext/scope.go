@@ -114,7 +114,7 @@ func (s *Scope) Ended() bool {
 	return s.ended.Load() || s.Rows != nil && s.Rows.Closed() || s.Outer != nil && s.Outer.Ended()
 }
 
-// sources has the pool of pgx that stands behind a sql.DB.
+// sources has the pgx pool that stands behind a sql.DB.
 var sources attachment.Map[sql.DB, any]
 
 // SharePool makes SamePool treat db and pool as one. pool must not refer to db, or neither is ever freed.
@@ -127,7 +127,7 @@ func SamePool(a, b any) bool {
 	return reflect.ValueOf(a).Comparable() && (a == b || Source(a) == Source(b)) // == panics on a struct with a slice or a function
 }
 
-// Source returns the pool of pgx that stands behind a pool, or else the pool itself.
+// Source returns the pgx pool that stands behind a pool, or else the pool itself.
 func Source(pool any) any {
 	if db, ok := pool.(*sql.DB); ok {
 		if shared, ok := sources.Load(db); ok {

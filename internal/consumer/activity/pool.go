@@ -71,7 +71,7 @@ func (m *Monitor) lookAtPool() {
 	p.log.Failed(m.logger, poolUsedUp, errPool, watermill.LogFields{"max_open_connections": p.last.limit, "running_attempts": strings.Join(attempts, ", ")})
 }
 
-// usageOf includes the pool of pgx behind db, because its other users do not pass through db.
+// usageOf includes the pgx pool behind db, because its other users do not pass through db.
 func usageOf(db *sql.DB) usage {
 	stats := db.Stats()
 	u := usage{stats.InUse, stats.MaxOpenConnections, stats.WaitCount, stats.WaitDuration}

@@ -20,7 +20,7 @@ const askedFormatSQL = " from (select $3::text as type, $4::bigint as format, $5
 // ID identifies the process in the table inbox_process.
 func (p *Process) ID() string { return p.id }
 
-// FormatElsewhere reports whether another living process may know a format, after a handler has said that it knows the type only up
+// FormatElsewhere reports whether another live process may know a format, after a handler has said that it knows the type only up
 // to the format known. From then on, this process declares that limit. So middleware, which has no declaration, refuses a format only
 // once in each process.
 func (p *Process) FormatElsewhere(ctx context.Context, consumer, topic, eventType string, format, known int) (elsewhere bool, err error) {

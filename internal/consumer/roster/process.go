@@ -1,5 +1,8 @@
 // Package roster tells the database which consumers a process runs, and reads which consumers a database knows.
 //
+// A process is live until a minute after its last heartbeat. That minute counts only while another process of its consumer sends
+// heartbeats, which shows that the database can be reached. After a shutdown, all of it counts.
+//
 // The view inbox_consumer and the function before_start define who must consume an event.
 package roster
 
@@ -23,9 +26,9 @@ import (
 )
 
 const (
-	// signInterval lets several signs of life fail within the minute for which the view inbox_route trusts one. It must stay
+	// heartbeatInterval lets several heartbeats fail within the minute for which the view inbox_route trusts one. It must stay
 	// below the 15 seconds after which the view inbox_gaps suspects an outage.
-	signInterval = 10 * time.Second
+	heartbeatInterval = 10 * time.Second
 
 	// retryInterval follows a sign that the database did not answer.
 	retryInterval = time.Second
@@ -33,11 +36,11 @@ const (
 	// answerTimeout limits one statement.
 	answerTimeout = 5 * time.Second
 
-	// signOffTimeout is short, because a shutdown waits for the last sign.
+	// signOffTimeout is short, because a shutdown waits for the last heartbeat.
 	signOffTimeout = 500 * time.Millisecond
 )
 
-// declareSQL declares the subscriptions of a process, and gives a sign of life.
+// declareSQL declares the subscriptions of a process, and sends a heartbeat.
 const declareSQL = `select {{schema}}.declare_consumers($1::uuid, $2::text, $3::text::jsonb)`
 
 // Subscription is one topic of a consumer, with the routes that a process has for it.
@@ -59,7 +62,7 @@ type declaration struct {
 	Stopped  bool `json:"stopped"`
 }
 
-// Process declares the subscriptions of one process, and gives signs of life. It is safe for concurrent use.
+// Process declares the subscriptions of one process, and sends heartbeats. It is safe for concurrent use.
 type Process struct {
 	db       *sql.DB
 	schema   string
@@ -135,7 +138,7 @@ func (p *Process) indexOf(consumer, topic string) int {
 	return slices.IndexFunc(p.subscriptions, func(s Subscription) bool { return s.Consumer == consumer && s.Topic == topic })
 }
 
-// Live gives signs of life until ctx ends or ended reports true. It also repeats a declaration that failed. Each sign first calls
+// Live sends heartbeats until ctx ends or ended reports true. It also repeats a declaration that failed. Each heartbeat first calls
 // await, which blocks while somebody else probes an unavailable database.
 func (p *Process) Live(ctx context.Context, ended func() bool, await func(context.Context) error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -158,7 +161,7 @@ func (p *Process) Live(ctx context.Context, ended func() bool, await func(contex
 		if added := p.uncounted(); len(added) > 0 {
 			p.logSkips(ctx, added)
 		}
-		return signInterval, nil
+		return heartbeatInterval, nil
 	}, p.logger, outage.Lines{
 		Begins: "The consumers cannot declare themselves; trying again",
 		Lasts:  "The consumers still cannot declare themselves",
@@ -166,7 +169,7 @@ func (p *Process) Live(ctx context.Context, ended func() bool, await func(contex
 	})
 }
 
-// signOff gives the last sign of life, which says that the silence after it is no outage. If it fails, the process counts as killed.
+// signOff sends the last heartbeat, which says that the silence after it is no outage. If it fails, the process counts as killed.
 func (p *Process) signOff(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), signOffTimeout)
 	defer cancel()

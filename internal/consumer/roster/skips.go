@@ -74,7 +74,7 @@ func Owed(ctx context.Context, db postgres.Querier, schema string) ([]Skipped, e
 
 // logSkips tells of the skipped events that this process has routes for.
 func (p *Process) logSkips(ctx context.Context, subscriptions []Subscription) {
-	ctx, cancel := context.WithTimeout(ctx, signInterval)
+	ctx, cancel := context.WithTimeout(ctx, heartbeatInterval)
 	defer cancel()
 	for _, s := range subscriptions {
 		fields := watermill.LogFields{"consumer": s.Consumer, "topic": s.Topic}
@@ -119,7 +119,7 @@ type Unrouted struct {
 	Attempted     bool // a handler has had it
 }
 
-// Skip marks the rows of events as skipped, in the transaction that has made them done. It returns the events that a living process
+// Skip marks the rows of events as skipped, in the transaction that has made them done. It returns the events that a live process
 // has a route for, with their types as the tables name them. If there are any, roll tx back.
 func (p *Process) Skip(ctx context.Context, tx *sql.Tx, s Subscription, events []Unrouted) (routed []Unrouted, err error) {
 	var ids, types pq.StringArray

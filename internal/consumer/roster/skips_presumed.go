@@ -11,7 +11,7 @@ import (
 const retractSQL = "update {{schema}}.inbox set skip = null, unrouted_type = null where consumer = (select $1::text) and event_id = $2::text"
 
 // Presumed is an event that needs a transaction, but is expected to end there as a skip. The inbox inserts its row as a skip, unless a
-// living process has a route for it. That saves the statement of Process.Skip. If the event ends otherwise, call Retract.
+// live process has a route for it. That saves the statement of Process.Skip. If the event ends otherwise, call Retract.
 type Presumed struct {
 	Type string
 

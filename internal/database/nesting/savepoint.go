@@ -46,7 +46,7 @@ func Find(ctx context.Context, pool any) (Target, error) {
 			return Target{}, errLate
 		case !txcontext.SamePool(s.Pool, pool):
 			return Target{}, fmt.Errorf("%w: it belongs to another pool: pass the same pool, and give consumers the *sql.DB of pgxtx.OpenDB "+
-				"if it is a pool of pgx; for another database, call outbox.IndependentTx or pgxtx.Independent", ErrCannotJoin)
+				"if it is a pgx pool; for another database, call outbox.IndependentTx or pgxtx.Independent", ErrCannotJoin)
 		default:
 			return Target{Tx: own, Outer: s, pool: pool}, nil
 		}

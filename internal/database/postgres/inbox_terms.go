@@ -11,7 +11,7 @@ const (
 	skipped = `(i.skip is not null)`
 
 	// owed is {{owed}}: nobody has refilled or dismissed the skip, and its type has a route now. A route counts if its process was
-	// seen within a minute of the consumer's last sign of life, so the answer also holds for a stopped consumer.
+	// seen within a minute of the consumer's last heartbeat, so the answer also holds for a stopped consumer.
 	owed = `(i.skip is not distinct from 'open' and exists (select from {{schema}}.inbox_process route ` +
 		`where route.consumer = i.consumer and route.topic = i.topic and (route.others or i.unrouted_type = any(route.types)) ` +
 		`and route.seen_at > (select max(seen_at) from {{schema}}.inbox_process where consumer = i.consumer) - interval '1 minute' offset 0))`

@@ -20,7 +20,8 @@ const (
 	headroom = 1.05
 	// horizon is how far ahead a process reserves a token. A process that ends takes its tokens with it.
 	horizon = 5 * time.Second
-	// stride is the time whose tokens one statement reserves at most. At a high rate, a statement for each would be too slow.
+	// stride limits a reservation: one statement reserves at most this much time's worth of tokens. At a high rate, a statement
+	// for each token would be too slow.
 	stride = 50 * time.Millisecond
 )
 

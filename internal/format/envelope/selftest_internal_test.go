@@ -9,7 +9,7 @@ import (
 )
 
 func TestSelfTestFailsForAWrapperOfAnotherName(t *testing.T) {
-	var below lookout
+	var below spy
 	require.True(t, below.seesWrapper(forwarder.NewPublisher(&below, forwarder.PublisherConfig{})))
 	require.False(t, below.seesWrapper(struct{ message.Publisher }{&below}))
 }

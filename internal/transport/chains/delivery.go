@@ -2,8 +2,8 @@ package chains
 
 // Workers deliver the first record of each ready chain, and wait for its answer.
 //
-// A message can also step aside (transport.Place). Its record then moves from its chain's records to the chain's aside, and the chain
-// continues. The record stays unhandled, so no commit passes it. The consumer keeps the order from then on.
+// A message can also step aside (transport.KeyPosition). Its record then moves from its chain's records to the chain's aside, and
+// the chain continues. The record stays unhandled, so no commit passes it. The consumer keeps the order from then on.
 
 import (
 	"context"
@@ -43,7 +43,7 @@ func (w *Workers) deliver(p *Partition, c *chain) {
 	msg, _ := p.source.Decode(p.ctx, head.record)
 	ctx, cancel := context.WithCancel(msg.Context())
 	steps := make(chan transport.Aside, 1)
-	msg.SetContext(&transport.Place{Context: ctx, Message: msg, Fetched: head.fetched, Before: before, StepAside: steps, Spare: w.spare})
+	msg.SetContext(&transport.KeyPosition{Context: ctx, Message: msg, Fetched: head.fetched, Before: before, StepAside: steps, Spare: w.spare})
 	verdict, aside := undelivered, transport.Aside(nil)
 	select {
 	case w.config.Output <- msg:

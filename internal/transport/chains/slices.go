@@ -105,10 +105,10 @@ func (p *Partition) endSlice(chains []*chain, parts []part, records []transport.
 		return
 	}
 	for i, part := range parts {
-		part.pending.alone = records[i].Fate == transport.Alone
+		part.pending.alone = records[i].Outcome == transport.Alone
 		switch c := chains[part.chain]; {
 		case c.records[0] != part.pending:
-		case records[i].Fate == transport.Handled:
+		case records[i].Outcome == transport.Handled:
 			p.shift(c)
 		case records[i].Aside != nil:
 			p.active++

@@ -1,5 +1,5 @@
 // Package chains delivers the records of a subscription: those of one key in order, and different keys at the same time. A broker's
-// subscriber adds the records that it has read, and learns how far they are handled.
+// subscriber adds the records that it has read, and learns how far they are handled. A chain is the unfinished records of one key.
 package chains
 
 import (
@@ -59,7 +59,7 @@ type Workers struct {
 	config Config
 	// With a Taker, chains wait in sliceable, and in ready only for a record that a slice has left.
 	ready, sliceable *chainQueue
-	// aside waits for the answers to messages that have stepped aside, and spare is their transport.Place.Spare.
+	// aside waits for the answers to messages that have stepped aside, and spare is their transport.KeyPosition.Spare.
 	aside sync.WaitGroup
 	spare chan struct{}
 

@@ -13,26 +13,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// trackTimeouts is how long the broker may wait for its replicas on each track. A track is a connection of its own.
+// tierTimeouts is how long the broker may wait for its replicas in each timeout tier. A tier is a connection of its own.
 //
 // A request that waits for one partition's replicas blocks its whole connection. When the time is up, the broker acknowledges the
-// other partitions and answers REQUEST_TIMED_OUT for that one. Its batch is then repeated on the next track, where the broker
-// recognises it and continues to wait. The middle track keeps partitions that are only slow apart from those that have stopped.
-var trackTimeouts = [...]time.Duration{250 * time.Millisecond, 2 * time.Second, 10 * time.Second}
+// other partitions and answers REQUEST_TIMED_OUT for that one. Its batch is then repeated in the next tier, where the broker
+// recognises it and continues to wait. The middle tier keeps partitions that are only slow apart from those that have stopped.
+var tierTimeouts = [...]time.Duration{250 * time.Millisecond, 2 * time.Second, 10 * time.Second}
 
-// slowMemory is how long a topic stays off a broker's first track after a timeout.
+// slowMemory is how long a topic stays off a broker's first tier after a timeout.
 const slowMemory = 30 * time.Second
 
-// route identifies a courier.
+// route identifies a broker sender.
 type route struct {
 	broker  int32
-	track   int
-	address string // empty on the first track, where the producer's client follows the broker's address
+	tier    int
+	address string // empty in the first tier, where the producer's client follows the broker's address
 }
 
-// courier sends batches to one broker on one track, for any number of partitions. A broker answers the requests of a connection
-// one by one. The courier therefore sends one request at a time and puts all waiting batches into it.
-type courier struct {
+// brokerSender sends batches to one broker in one tier, for any number of partitions. A broker answers the requests of a connection
+// one by one. The sender therefore sends one request at a time and puts all waiting batches into it.
+type brokerSender struct {
 	producer *Producer
 	route    route
 	broker   *kgo.Broker
@@ -44,14 +44,14 @@ type courier struct {
 	running bool
 }
 
-// parcel is an encoded batch that a send queue has given to a courier.
+// parcel is an encoded batch that a send queue has given to a broker sender.
 type parcel struct {
 	topic     string
 	id        [16]byte
 	partition int32
 	batch     []byte
 	records   int
-	sent      bool        // guarded by the courier's mutex
+	sent      bool        // guarded by the sender's mutex
 	answer    chan answer // has room for one answer
 }
 
@@ -64,7 +64,7 @@ type answer struct {
 
 // deliver queues the batch and waits for the broker's answer. After an error, written reports whether the broker may have the
 // batch.
-func (c *courier) deliver(ctx context.Context, p *parcel) (base int64, written bool, err error) {
+func (c *brokerSender) deliver(ctx context.Context, p *parcel) (base int64, written bool, err error) {
 	c.mu.Lock()
 	c.queue = append(c.queue, p)
 	if !c.running {
@@ -107,7 +107,7 @@ func mayBeWritten(err error) bool {
 }
 
 // run sends requests until the queue is empty.
-func (c *courier) run(ctx context.Context) {
+func (c *brokerSender) run(ctx context.Context) {
 	defer c.producer.sending.Done()
 	for {
 		parcels, size := c.take()
@@ -119,7 +119,7 @@ func (c *courier) run(ctx context.Context) {
 }
 
 // take returns the parcels of the next request, and its size. A parcel above the limit travels alone.
-func (c *courier) take() ([]*parcel, int) {
+func (c *brokerSender) take() ([]*parcel, int) {
 	limit := c.limit.bytes(c.producer.config.MaxRequestBytes)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -135,16 +135,16 @@ func (c *courier) take() ([]*parcel, int) {
 	return parcels, bytes
 }
 
-func (c *courier) send(ctx context.Context, parcels []*parcel, size int) {
+func (c *brokerSender) send(ctx context.Context, parcels []*parcel, size int) {
 	timeout := c.producer.config.DeliveryTimeout
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	request := kmsg.NewPtrProduceRequest()
 	request.Acks = -1
-	request.TimeoutMillis = int32(min(timeout, trackTimeouts[c.route.track]).Milliseconds()) //nolint:gosec // bounded
+	request.TimeoutMillis = int32(min(timeout, tierTimeouts[c.route.tier]).Milliseconds()) //nolint:gosec // bounded
 	request.Topics = requestTopics(parcels)
 
-	// The courier does not retry, because each send queue must look up its leader first.
+	// The sender does not retry, because each send queue must look up its leader first.
 	response, err := c.broker.Request(ctx, request)
 	if err != nil {
 		err = c.explain(ctx, parcels, size, err)

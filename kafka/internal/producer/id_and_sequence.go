@@ -39,7 +39,7 @@ func (i *identity) abandon() {
 	i.sequence = 0
 }
 
-// producerIDs lets the send queues of one courier share a producer id, so that a start costs one request for each broker.
+// producerIDs lets the send queues of one broker sender share a producer id, so that a start costs one request for each broker.
 //
 // Apache Kafka (ProducerAppendInfo) and Redpanda (rm_stm) keep the epoch and sequence of an id separately for each partition.
 // Kafka's Java client depends on that too: a partition with batches in flight keeps its epoch while the others use the next.

@@ -1,7 +1,7 @@
 // Package producer sends records to Kafka for kafka.Publisher, whose methods state the promises.
 //
 // A message becomes an item. The destination of its topic puts it into the send queue of its partition. The queue encodes a chunk of
-// items as one record batch under its identity, and a courier carries the waiting batches to their broker.
+// items as one record batch under its identity, and a broker sender carries the waiting batches to their broker.
 package producer
 
 import (
@@ -50,7 +50,7 @@ type Producer struct {
 	// start runs a goroutine that Close waits for; cancel ends its context.
 	start  func(run func(context.Context))
 	cancel context.CancelFunc
-	// resolving counts the goroutines that may still add messages to send queues. sending counts send queues and couriers.
+	// resolving counts the goroutines that may still add messages to send queues. sending counts send queues and senders.
 	resolving, sending sync.WaitGroup
 
 	mu      sync.RWMutex
@@ -59,8 +59,8 @@ type Producer struct {
 
 	destinationsMu sync.Mutex
 	destinations   map[string]*destination
-	couriersMu     sync.Mutex
-	couriers       map[route]*courier
+	sendersMu      sync.Mutex
+	senders        map[route]*brokerSender
 	trackClients   []*kgo.Client
 }
 
@@ -80,7 +80,7 @@ func New(config Config, logger watermill.LoggerAdapter) (*Producer, error) {
 	p := &Producer{
 		config: config, logger: logger, client: client, sends: sends{open: map[any]openSend{}},
 		start: func(run func(context.Context)) { go run(ctx) }, cancel: cancel,
-		destinations: map[string]*destination{}, couriers: map[route]*courier{},
+		destinations: map[string]*destination{}, senders: map[route]*brokerSender{},
 	}
 	p.lookups = lookups{producer: p, addresses: map[int32]string{}}
 	return p, nil
@@ -236,18 +236,18 @@ func (p *Producer) destination(topic string) *destination {
 	return d
 }
 
-// courier returns the courier for a broker and a track, and creates it on first use.
-func (p *Producer) courier(broker int32, track int) (*courier, error) {
-	r := route{broker: broker, track: track}
-	if track > 0 {
+// brokerSender returns the sender for a broker and a tier, and creates it on first use.
+func (p *Producer) brokerSender(broker int32, tier int) (*brokerSender, error) {
+	r := route{broker: broker, tier: tier}
+	if tier > 0 {
 		r.address = p.lookups.address(broker)
 	}
-	p.couriersMu.Lock()
-	defer p.couriersMu.Unlock()
-	if c, ok := p.couriers[r]; ok {
+	p.sendersMu.Lock()
+	defer p.sendersMu.Unlock()
+	if c, ok := p.senders[r]; ok {
 		return c, nil
 	}
-	c := &courier{producer: p, route: r, broker: p.client.Broker(int(broker)), ids: producerIDs{turn: make(chan struct{}, 1)}}
+	c := &brokerSender{producer: p, route: r, broker: p.client.Broker(int(broker)), ids: producerIDs{turn: make(chan struct{}, 1)}}
 	if r.address != "" { // a client has only one connection to a broker for produce requests
 		client, err := p.config.Connect(r.address)
 		if err != nil {
@@ -255,6 +255,6 @@ func (p *Producer) courier(broker int32, track int) (*courier, error) {
 		}
 		c.broker, p.trackClients = client.SeedBrokers()[0], append(p.trackClients, client)
 	}
-	p.couriers[r] = c
+	p.senders[r] = c
 	return c, nil
 }

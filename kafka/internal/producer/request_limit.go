@@ -69,7 +69,7 @@ func (l *requestLimit) closed(size int) (again bool) {
 }
 
 // explain finds out whether a request failed because of its size, and returns the error for its batches.
-func (c *courier) explain(ctx context.Context, parcels []*parcel, size int, err error) error {
+func (c *brokerSender) explain(ctx context.Context, parcels []*parcel, size int, err error) error {
 	if size < minSuspectBytes || !isClosed(err) || c.probe(ctx, 0) != nil {
 		return fmt.Errorf("broker %d: %w", c.route.broker, err)
 	}
@@ -86,7 +86,7 @@ func (c *courier) explain(ctx context.Context, parcels []*parcel, size int, err 
 }
 
 // probe sends a request that changes nothing, with so many bytes of padding.
-func (c *courier) probe(ctx context.Context, padding int) error {
+func (c *brokerSender) probe(ctx context.Context, padding int) error {
 	request := kmsg.NewPtrMetadataRequest()
 	request.Topics = []kmsg.MetadataRequestTopic{} // nil would ask for all topics
 	if padding > 0 {

@@ -201,7 +201,7 @@ type batch struct {
 	n         int   // items of the chunk in the next try
 	unsure    []int // lengths that the broker may have, or may still get
 	searching bool  // n is one of unsure and must not shrink
-	track     int
+	tier      int
 }
 
 // fit shortens the batch to the given size, or to one item.
@@ -217,8 +217,8 @@ func (b *batch) fit(room int) {
 // try sends the batch once.
 func (q *sendQueue) try(ctx context.Context, b *batch, broker int32, id [16]byte) (int64, error) {
 	p, topic := q.destination.producer, q.destination.topic
-	b.track = max(b.track, q.destination.firstTrack(broker))
-	c, err := p.courier(broker, b.track)
+	b.tier = max(b.tier, q.destination.firstTier(broker))
+	c, err := p.brokerSender(broker, b.tier)
 	if err != nil {
 		return 0, err
 	}
@@ -241,7 +241,7 @@ func (q *sendQueue) try(ctx context.Context, b *batch, broker int32, id [16]byte
 	return base, err
 }
 
-// prepareRetry changes the length, producer id, track or leader after a failed try. It returns the results for retry.
+// prepareRetry changes the length, producer id, tier or leader after a failed try. It returns the results for retry.
 func (q *sendQueue) prepareRetry(ctx context.Context, b *batch, broker int32, err error) (bool, error) {
 	switch {
 	case isOutOfSequence(err):
@@ -254,8 +254,8 @@ func (q *sendQueue) prepareRetry(ctx context.Context, b *batch, broker int32, er
 		return true, err
 	case errors.Is(err, kerr.RequestTimedOut), errors.Is(err, os.ErrDeadlineExceeded):
 		q.destination.markSlow(broker)
-		if b.track < len(trackTimeouts)-1 {
-			b.track++
+		if b.tier < len(tierTimeouts)-1 {
+			b.tier++
 			if errors.Is(err, kerr.RequestTimedOut) { // the leader itself has answered
 				return true, err
 			}

@@ -236,8 +236,8 @@ func (d *destination) forgetLeader(partition int32) {
 	}
 }
 
-// firstTrack returns the track on which a batch for the broker starts. Partitions of one topic tend to share their followers.
-func (d *destination) firstTrack(broker int32) int {
+// firstTier returns the tier in which a batch for the broker starts. Partitions of one topic tend to share their followers.
+func (d *destination) firstTier(broker int32) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if at, ok := d.slowAt[broker]; ok && time.Since(at) < slowMemory {

@@ -339,7 +339,7 @@ func (e *Engine) Unanswered(now time.Time) (topic string, longest time.Duration)
 	return topic, longest
 }
 
-// SendsFail reports whether a topic with events in memory waits after a failure, or is held or on trial.
+// SendsFail reports whether a topic with events in memory waits after a failure, or is held or being probed.
 func (e *Engine) SendsFail() bool {
 	return slices.ContainsFunc(e.order, func(q *topicQueue) bool { return q.rows > 0 && (q.failures > 0 || q.hold != nil) })
 }
@@ -365,7 +365,7 @@ func (e *Engine) WakeAt() time.Time {
 		return at
 	}
 	for _, q := range e.held {
-		earlier(q.trialAt())
+		earlier(q.probeAt())
 	}
 	return at
 }

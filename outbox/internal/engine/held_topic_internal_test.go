@@ -9,8 +9,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// The trial of a hanging topic must leave memory for the other topics.
-func TestATrialOfATopicLeavesRoomForOthers(t *testing.T) {
+// The probe of a hanging topic must leave memory for the other topics.
+func TestAProbeOfATopicLeavesRoomForOthers(t *testing.T) {
 	e := testEngine(func(c *Config) { c.MaxUnsettled, c.BatchSize = 64, 8 })
 	adopt(e, Token{}, Frontier{"1:1:", 0}, 0)
 	e.holdTopic(e.queue("slow"), HoldStalled, errAway, someTime)
@@ -82,7 +82,7 @@ func TestTheEndOfADrainPassesNothingOfAShardThatIsHandedOver(t *testing.T) {
 }
 
 // An event waits while its key's parked events are read, and meanwhile its topic is held. The topic's lane will read the event again. The event
-// must leave memory, because a trial requires that the topic has no events there.
+// must leave memory, because a probe requires that the topic has no events there.
 func TestWhatWaitedForItsKeyWhileItsTopicWasHeldIsSetAside(t *testing.T) {
 	e := testEngine()
 	e.Adopt(Claimed{Token: Token{ClaimVersion: 1}, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA}}})

@@ -24,26 +24,26 @@ const (
 
 const (
 	fewHeld     = 16                     // up to this many held topics have a lane in every shard, and are tried as soon as they are due
-	lanesAtOnce = 128                    // most lanes of topics in one read, and most trials in one round
-	roundPause  = 500 * time.Millisecond // between two rounds of trials, while more than a few topics are held
+	lanesAtOnce = 128                    // most lanes of topics in one read, and most probes in one round
+	roundPause  = 500 * time.Millisecond // between two rounds of probes, while more than a few topics are held
 )
 
 // holding is the engine's state for held topics. The work for them is bounded for each read and each second, however many they
 // are. So with 10,000 held topics, each is tried only about every 40 s. If thousands of topics fail at once on an overloaded
 // machine, the relay can still lose its lease and begin another session.
 type holding struct {
-	held        []*topicQueue // held and not on trial
-	open        []*topicQueue // on trial or catching up; they take turns in this order
+	held        []*topicQueue // held and not being probed
+	open        []*topicQueue // being probed or catching up; they take turns in this order
 	nextRound   time.Time
 	answeredAt  time.Time // when a batch of any topic last made progress
 	lanesTurn   bool      // in every second read, main lanes wait for the lanes that are about to catch up
 	few, atOnce int       // fewHeld and lanesAtOnce
 }
 
-// Held returns the number of held topics, except those on trial.
+// Held returns the number of held topics, except those being probed.
 func (e *Engine) Held() int { return len(e.held) }
 
-// crowded reports whether trials happen in rounds. A limited run tries all topics at once.
+// crowded reports whether probes happen in rounds. A limited run tries all topics at once.
 func (e *Engine) crowded() bool { return len(e.held) > e.few && e.limit < 0 }
 
 // hold says why a topic is held, and until when.
@@ -51,15 +51,15 @@ type hold struct {
 	reason   string
 	err      string
 	failures int
-	due      time.Time // time of the next trial; a paused topic has no trials
-	trial    bool      // events are being sent to test the topic
+	due      time.Time // time of the next probe; a paused topic has no probes
+	probing  bool      // events are being sent to test the topic
 	over     bool      // resumed; the hold ends when the topic has no event in memory, which its lanes would read twice
 }
 
-func (q *topicQueue) isHeld() bool { return q.hold != nil && !q.hold.trial }
+func (q *topicQueue) isHeld() bool { return q.hold != nil && !q.hold.probing }
 
-// trialAt returns when to try a held topic again, or the zero time.
-func (q *topicQueue) trialAt() time.Time {
+// probeAt returns when to try a held topic again, or the zero time.
+func (q *topicQueue) probeAt() time.Time {
 	if !q.isHeld() || q.hold.reason == holdPaused || q.rows > 0 {
 		return time.Time{}
 	}
@@ -142,7 +142,7 @@ func (e *Engine) holdTopic(q *topicQueue, reason string, err error, now time.Tim
 		q.hold = h
 	}
 	before := *h
-	if h.trial, h.over, h.reason = false, h.over && reason == holdPaused, reason; err != nil {
+	if h.probing, h.over, h.reason = false, h.over && reason == holdPaused, reason; err != nil {
 		h.err = shorten(err.Error())
 	}
 	h.due = now.Add(backoff.Jittered(h.failures, e.config.MinBackoff, e.config.MaxBackoff))
@@ -154,7 +154,7 @@ func (e *Engine) holdTopic(q *topicQueue, reason string, err error, now time.Tim
 // Unless the hold has changed, only the lanes that were tried are written again.
 func (e *Engine) setAside(q *topicQueue, changed bool) {
 	if n := slices.IndexFunc(q.lanes, func(l *lane) bool { return len(l.marks) > 0 }); n > 0 && q.gone {
-		q.lanes[0], q.lanes[n] = q.lanes[n], q.lanes[0] // the next trial finds an event in its first lane
+		q.lanes[0], q.lanes[n] = q.lanes[n], q.lanes[0] // the next probe finds an event in its first lane
 	}
 	for _, l := range q.lanes {
 		if changed || l.tried {
@@ -175,22 +175,22 @@ func (e *Engine) setAside(q *topicQueue, changed bool) {
 	e.passMarks()
 }
 
-// TryHeld starts trials for held topics that are due, and ends the holds that are over.
+// TryHeld starts probes for held topics that are due, and ends the holds that are over.
 func (e *Engine) TryHeld(now time.Time) {
 	if !e.crowded() || !now.Before(e.nextRound) {
 		e.startRound(now)
 	}
 	e.open = slices.DeleteFunc(e.open, func(q *topicQueue) bool {
 		behind := slices.ContainsFunc(q.lanes, (*lane).behind)
-		if q.hold != nil && q.hold.trial && q.rows == 0 && !behind {
-			e.letGo(q) // the trial found no event to send
+		if q.hold != nil && q.hold.probing && q.rows == 0 && !behind {
+			e.letGo(q) // the probe found no event to send
 		}
 		q.opened = !q.isHeld() && (behind || q.hold != nil)
 		return !q.opened
 	})
 }
 
-// startRound starts the trials that have been due longest. They share one read.
+// startRound starts the probes that have been due longest. They share one read.
 func (e *Engine) startRound(now time.Time) {
 	e.nextRound = now.Add(roundPause)
 	var due []*topicQueue
@@ -208,7 +208,7 @@ func (e *Engine) startRound(now time.Time) {
 		due = due[:e.atOnce]
 	}
 	for _, q := range due {
-		q.hold.trial = true
+		q.hold.probing = true
 	}
 	if len(due) > 0 {
 		e.resume(due...)
@@ -313,7 +313,7 @@ func (e *Engine) pauseTopics(now time.Time) {
 // HoldStalled holds a topic that prevents reading. When memory is nearly full, it picks the largest topic that is stalled.
 //
 // The engine cannot know whether other topics are waiting, or whether the broker is down for all. A needless hold costs only the
-// pause until the next trial.
+// pause until the next probe.
 func (e *Engine) HoldStalled(now time.Time) {
 	if e.room() >= e.config.MaxUnsettled/8 && e.byteRoom() > 0 {
 		return

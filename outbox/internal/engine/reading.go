@@ -135,14 +135,14 @@ func (e *Engine) PlanRead() (ReadPlan, bool) {
 				wanted = 0
 			}
 		}
-		trial := l.Topic != "" && !l.tried && e.limit < 0 && e.queue(l.Topic).hold != nil // it will probably not catch up
-		if trial {
+		probe := l.Topic != "" && !l.tried && e.limit < 0 && e.queue(l.Topic).hold != nil // it will probably not catch up
+		if probe {
 			p.MaxBytes = min(bytes, max(e.config.MaxUnsettledBytes/2, 1)) // a few large events of a stuck topic could fill the memory
 		}
-		if trial && len(e.held)+len(e.open) > e.few {
+		if probe && len(e.held)+len(e.open) > e.few {
 			wanted = 1 // the database stops searching at the first event
 		}
-		if l.Topic != "" && !trial && l.Shard.Main.Read.Position-l.Read.Position < e.Window {
+		if l.Topic != "" && !probe && l.Shard.Main.Read.Position-l.Read.Position < e.Window {
 			wanted = max(wanted, 1)
 			catching[l.Shard] = e.lanesTurn
 		}

@@ -171,7 +171,7 @@ func (e *Engine) FollowersInMemory(of []KeyRow) (m Memory) {
 	return m
 }
 
-// SkippedTopics returns the topics that a search for due rows must skip: those that are held and not on trial. While refused
+// SkippedTopics returns the topics that a search for due rows must skip: those that are held and not being probed. While refused
 // events take a quarter of the memory, it adds their topics, so that other events can still be read.
 func (e *Engine) SkippedTopics() []string {
 	topics := make([]string, 0, len(e.held))

@@ -61,7 +61,7 @@ func (e *Engine) judge(q *topicQueue, acked int, failure error, now time.Time) {
 	q.allowance = max(q.allowance, allowanceFactor*q.answered)
 	if acked > 0 || IsRefusal(failure) { // a refusal is about one event, and the topic makes progress by parking it
 		q.stuckSince, e.answeredAt = now, now
-		if q.hold != nil && q.hold.trial {
+		if q.hold != nil && q.hold.probing {
 			e.letGo(q)
 			e.nextRound = now // other topics may have been held for the same cause
 		}

@@ -23,7 +23,7 @@ const (
 // Two accepted canaries park the event, or one if there is no other. Without any canary, other topics count as evidence, but only
 // for one event until the topic accepts another.
 //
-// The state names events by their place, so that it survives the trials of a held topic.
+// The state names events by their place, so that it survives the probes of a held topic.
 type doubt struct {
 	of, canary Place
 	key        OrderKey

@@ -1,4 +1,4 @@
--- Records that events were skipped, unless a living process of the consumer has a route for their type. This statement asks itself,
+-- Records that events were skipped, unless a live process of the consumer has a route for their type. This statement asks itself,
 -- because a cached answer would miss a process that has just started. No process can do better for a type that the caller declares
 -- too: there the rule of a cqrs marshaler has refused the event.
 -- $1 consumer, $2 topic, $3 event_ids, $4 their types, $5 the caller's types.

@@ -113,7 +113,7 @@ type Point struct {
 
 	role    role
 	actions []Action
-	calls   bool   // consumers have a route of handlers.Call
+	calls   bool   // consumers have a handlers.Call route
 	fail    string // how consumers fail
 	mend    string // the operator's repair after all other work: "", retry or replay
 	nothing bool   // unacknowledged operations must have left no rows at the crash

@@ -8,9 +8,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// Place is a message's place in the order of its key. With it, a subscriber offers to deliver the key's next message before this one
-// is answered. It is the message's context.
-type Place struct {
+// KeyPosition is a message's position in the order of its key. With it, a subscriber offers to deliver the key's next message before
+// this one is answered. It is the message's context.
+type KeyPosition struct {
 	context.Context //nolint:containedctx // it is a context
 
 	Message *message.Message
@@ -27,7 +27,9 @@ type Place struct {
 
 // Claim reports whether msg may step aside. Only the subscriber's own message may, and once: middleware in front of the consumer can
 // repeat a message, or split it into several.
-func (p *Place) Claim(msg *message.Message) bool { return msg == p.Message && !p.claimed.Swap(true) }
+func (p *KeyPosition) Claim(msg *message.Message) bool {
+	return msg == p.Message && !p.claimed.Swap(true)
+}
 
 // Aside is a message that waits for others, to share a statement with them.
 type Aside interface {
@@ -35,18 +37,18 @@ type Aside interface {
 	Hurry()
 }
 
-type placeKey struct{}
+type positionKey struct{}
 
-// Value makes the place visible to PlaceOf.
-func (p *Place) Value(key any) any {
-	if key == (placeKey{}) {
+// Value makes the position visible to KeyPositionOf.
+func (p *KeyPosition) Value(key any) any {
+	if key == (positionKey{}) {
 		return p
 	}
 	return p.Context.Value(key)
 }
 
-// PlaceOf returns the place of the message that ctx comes from, or nil.
-func PlaceOf(ctx context.Context) *Place {
-	p, _ := ctx.Value(placeKey{}).(*Place)
+// KeyPositionOf returns the position of the message that ctx comes from, or nil.
+func KeyPositionOf(ctx context.Context) *KeyPosition {
+	p, _ := ctx.Value(positionKey{}).(*KeyPosition)
 	return p
 }

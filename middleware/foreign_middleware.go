@@ -31,11 +31,11 @@ func forEvents(h message.HandlerFunc, consumer string, step delivery.Step) messa
 	}
 }
 
-// amongStrangers protects the attempts of Dedup from Watermill's middleware around it.
-type amongStrangers struct{ effect *delivery.Effect }
+// foreignGuard protects the attempts of Dedup from Watermill's middleware around it.
+type foreignGuard struct{ effect *delivery.Effect }
 
 // attempt keeps a failed message from returning to a Deduplicator, which would acknowledge its next delivery unseen.
-func (s amongStrangers) attempt(d *delivery.Delivery) (err error) {
+func (s foreignGuard) attempt(d *delivery.Delivery) (err error) {
 	msg, returned := d.Message, false
 	defer func() {
 		if returned && err == nil {
@@ -64,7 +64,7 @@ func (s amongStrangers) attempt(d *delivery.Delivery) (err error) {
 }
 
 // retries stands in for the Retry and the Recoverer that the Deduplicator makes useless.
-func (s amongStrangers) retries(d *delivery.Delivery) (delivery.Result, error) {
+func (s foreignGuard) retries(d *delivery.Delivery) (delivery.Result, error) {
 	result, err := Retry{}.step().Run(d, delivery.Attempt(s.apply).Recovered)
 	if err != nil {
 		err = fmt.Errorf("%w: %w", order.Deduplicator.Misplaced(), err)
@@ -77,7 +77,7 @@ func (s amongStrangers) retries(d *delivery.Delivery) (delivery.Result, error) {
 type lastFailureKey struct{}
 
 // apply makes an attempt, unless the message's context has ended with the previous attempt.
-func (s amongStrangers) apply(d *delivery.Delivery) (delivery.Result, error) {
+func (s foreignGuard) apply(d *delivery.Delivery) (delivery.Result, error) {
 	ctx := d.Message.Context()
 	if ctx.Err() != nil {
 		if last, ok := ctx.Value(lastFailureKey{}).(error); ok {

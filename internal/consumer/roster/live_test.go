@@ -14,7 +14,7 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-// signs gives a sign of life as 0.4.0 does. Each process has a route for the type that bears its name.
+// signs sends a heartbeat as 0.4.0 does. Each process has a route for the type that bears its name.
 func signs(t *testing.T, db *sql.DB, name string) {
 	t.Helper()
 	testkit.Exec(t, db, `select millrace.declare_consumers(md5($1)::uuid, $1, jsonb_build_array(jsonb_build_object(
@@ -26,7 +26,7 @@ func passes(t *testing.T, db *sql.DB, interval string) {
 	testkit.Exec(t, db, "update millrace.inbox_process set seen_at = seen_at - $1::text::interval", interval)
 }
 
-func living(t *testing.T, db *sql.DB) []string {
+func live(t *testing.T, db *sql.DB) []string {
 	t.Helper()
 	return testkit.Column[string](t, db, "select types[1] from millrace.inbox_route order by 1")
 }
@@ -38,18 +38,18 @@ func TestSilenceCountsOnlyWhileOthersReachTheDatabase(t *testing.T) {
 	signs(t, db, "canary")
 	signs(t, db, "old")
 	passes(t, db, "1 hour")
-	require.Equal(t, []string{"canary", "old"}, living(t, db), "nobody is back yet")
+	require.Equal(t, []string{"canary", "old"}, live(t, db), "nobody is back yet")
 
 	signs(t, db, "restarted")
 	for range 4 {
 		passes(t, db, "10 s")
 		signs(t, db, "old")
 	}
-	require.Equal(t, []string{"canary", "old", "restarted"}, living(t, db))
+	require.Equal(t, []string{"canary", "old", "restarted"}, live(t, db))
 	passes(t, db, "10 s")
-	require.Equal(t, []string{"old", "restarted"}, living(t, db))
+	require.Equal(t, []string{"old", "restarted"}, live(t, db))
 	passes(t, db, "1 hour")
-	require.Equal(t, []string{"old", "restarted"}, living(t, db), "another outage revives nobody")
+	require.Equal(t, []string{"old", "restarted"}, live(t, db), "another outage revives nobody")
 }
 
 func TestAStoppedProcessLivesForAMinute(t *testing.T) {
@@ -59,9 +59,9 @@ func TestAStoppedProcessLivesForAMinute(t *testing.T) {
 	p.Add(roster.Subscription{Consumer: "mail", Topic: "orders", Types: []string{"stopped"}})
 	require.NoError(t, p.Declare(t.Context()))
 	p.Live(t.Context(), func() bool { return true }, func(context.Context) error { return nil })
-	require.Equal(t, []string{"stopped"}, living(t, db))
+	require.Equal(t, []string{"stopped"}, live(t, db))
 	passes(t, db, "61 s")
-	require.Empty(t, living(t, db))
+	require.Empty(t, live(t, db))
 }
 
 func TestAnUpgradeKeepsTheDeclaredProcesses(t *testing.T) {
@@ -78,5 +78,5 @@ func TestAnUpgradeKeepsTheDeclaredProcesses(t *testing.T) {
 	signs(t, db, "old")
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
 	passes(t, db, "1 hour")
-	require.Equal(t, []string{"old"}, living(t, db))
+	require.Equal(t, []string{"old"}, live(t, db))
 }
