@@ -9,6 +9,7 @@ import (
 	"github.com/go-rod/rod/lib/input"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 )
 
@@ -81,4 +82,39 @@ func TestABadDeployIsPausedAndOneKindReplayed(t *testing.T) {
 	s.fill("action", "replay.begin")
 	s.press(".filters button")
 	require.Len(t, s.page.MustElements("tbody tr"), 3)
+}
+
+func TestOneCustomersWaitingEventsAreFoundRetriedAndDiscarded(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	const tenant = `<hit>"acme" & co`
+	for range 180 {
+		s.place("a", "gone", event.Tenant(tenant))
+	}
+	for range 3 {
+		s.place("b", "gone", event.Tenant("other"))
+	}
+	s.await(183, "millrace.inbox where state in ('parked', 'blocked')")
+	s.open("/operator/consumers")
+	s.see("#keys tr", `<hit>"acme" & co.*\s180\s.*HTTP 410`)
+	require.False(t, s.page.MustHas("hit"))
+
+	s.open("/operator/failures")
+	s.fill("tenant", tenant)
+	s.press(".filters button")
+	s.press(".notice [href*='state=blocked']")
+	s.page.MustElement("[name=state]").MustSelect("waiting")
+	s.press(".filters button")
+	require.False(t, s.page.MustHas("hit"))
+	s.press(".head [href*=dlq-retry]")
+	s.see("h2", "Preview: 1 event")
+	s.confirm("the endpoint may be back")
+	s.await(1, "millrace.inbox where rounds = 1 and record_key = 'a' and due_at > now() + interval '30 min'")
+
+	s.press(".head [href*=dlq-discard]")
+	s.see("h2", "Preview: 180 events")
+	s.confirm("the customer has left")
+	s.await(180, "millrace.inbox where state = 'discarded' and record_key = 'a'")
+	s.await(179, "millrace.inbox where state = 'discarded' and claim = 0")
+	s.await(3, "millrace.inbox where state in ('parked', 'blocked') and rounds <= 0")
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
@@ -52,6 +53,10 @@ func TestEveryPageFits(t *testing.T) {
 	s.bankDown.Store(false)
 	s.open("/operator/dlq-replay?consumer=billing&event=" + replayed)
 	s.confirm("Try one with the rotated API key")
+	for range 3 {
+		s.place("4790", "gone", event.Tenant("acme"))
+	}
+	s.await(2, "millrace.inbox where state = 'blocked'")
 	s.open("/operator/outbox-pause?type=order&id=4800")
 	s.confirm("Suspected fraud")
 	s.place("4800", "EUR")
@@ -69,7 +74,7 @@ func TestEveryPageFits(t *testing.T) {
 	for name, path := range map[string]string{
 		"overview": "", "failures": "failures", "event": "event?id=" + id, "search": "search?q=4711", "outbox": "outbox", "consumers": "consumers",
 		"reconciliation": "reconciliation", "retention": "retention", "audit": "audit", "replay": "replay?id=" + job,
-		"jobs": "jobs", "correct": "dlq-correct?consumer=billing&event=" + id,
+		"jobs": "jobs", "waiting": "failures?state=waiting&tenant=acme", "correct": "dlq-correct?consumer=billing&event=" + id,
 	} {
 		s.open("/operator/" + path)
 		if name == "overview" {

@@ -102,6 +102,8 @@ func openShop(t *testing.T, brokers []string, topic, billing string, others ...s
 
 func (s *shop) bill(ctx context.Context, tx *sql.Tx, o order) error {
 	switch {
+	case o.Currency == "gone":
+		return event.RetryAfter(errors.New("the endpoint answers HTTP 410"), time.Hour)
 	case len(o.Currency) != 3:
 		return event.Permanent(fmt.Errorf("unknown currency %q: use a code of three letters", o.Currency))
 	case s.bankDown.Load():
@@ -111,7 +113,7 @@ func (s *shop) bill(ctx context.Context, tx *sql.Tx, o order) error {
 	return err
 }
 
-func (s *shop) place(number, currency string) (eventID string) {
+func (s *shop) place(number, currency string, more ...event.Attribute) (eventID string) {
 	payload, err := json.Marshal(order{number, 12900, currency})
 	require.NoError(s.t, err)
 	require.NoError(s.t, outbox.InTx(s.t.Context(), s.db, func(ctx context.Context, tx *sql.Tx) error {
@@ -119,7 +121,7 @@ func (s *shop) place(number, currency string) (eventID string) {
 		if err != nil {
 			return err
 		}
-		msg := event.New("order.placed", payload, event.Aggregate("order", number, version))
+		msg := event.New("order.placed", payload, append(more, event.Aggregate("order", number, version))...)
 		eventID = msg.UUID
 		return s.pipeline.Outbox().Publish(s.topic, event.InTx(ctx, msg, tx))
 	}))
