@@ -27,16 +27,16 @@ type takenRow struct {
 // prepareTake puts take.sql into o. returned is the hash of a returned dead letter's payload, and nil for a parked event.
 func (t *soleTx) prepareTake(o *postgres.Opening, due time.Duration, returned []byte) {
 	e, limits, row := t.event, t.limits, &takenRow{key: recordKey{consumer: t.event.Consumer}}
-	claimTime, follows := time.Duration(0), false
+	claimTime, turn := time.Duration(0), sql.NullTime{}
 	if t.mark != nil {
-		claimTime, follows = t.mark.claimTime, t.mark.follows
+		claimTime, turn = t.mark.claimTime, t.mark.turn
 	}
 	if claimTime > 0 {
 		claimTime += due // the follower's claim begins before this event's handler
 	}
 	o.Statement = t.store.query(takeSQL)
 	o.Args = []any{postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout),
-		e.Consumer, e.ID, e.attempts(), e.Claim, limits.effectLock(due), postgres.Nullable(returned), claimTime.Milliseconds(), follows}
+		e.Consumer, e.ID, e.attempts(), e.Claim, limits.effectLock(due), postgres.Nullable(returned), claimTime.Milliseconds(), turn}
 	o.Dest = append([]any{&row.key.topic, &row.key.hash, &row.role, &row.stale, new(string), &row.released}, row.follower.columns()...)
 	t.row = row
 }

@@ -142,7 +142,8 @@ func (s *Store) Assign(ctx context.Context, owner string, op Operation, by By) (
 // empty, StateParked or StateWaiting. Blocked events keep their order, and follow the parked event of their key.
 //
 // The try is an ordinary round. It counts towards the limits of Park, and waits for a pause, a rate limit or a circuit breaker. An
-// event that is being attempted gets no second try. Retry uses one transaction and writes an audit row for each event.
+// event whose handler or call is running gets no second try, and one that a refill holds keeps its time. An event that waits between two
+// attempts may start its round again. Retry uses one transaction and writes an audit row for each event.
 func (s *Store) Retry(ctx context.Context, op Operation, by By) ([]Change, error) {
 	if state := op.Filter.State; state != "" && state != StateParked && state != StateWaiting {
 		return nil, fmt.Errorf("inbox: retry: State %q must be empty, parked or waiting", state)

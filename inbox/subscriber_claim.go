@@ -59,7 +59,7 @@ func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
 	for _, first := range due.events {
 		s.inHand++
 		go func() {
-			a := s.takeTurn(ctx, handling, cutOff, first)
+			a := s.takeTurn(ctx, handling, cutOff, first, due.at)
 			a.since = due.at
 			s.answers <- a
 		}()

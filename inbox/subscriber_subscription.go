@@ -89,8 +89,11 @@ func (s *subscription) run(ctx context.Context) {
 	s.sweep(ctx) // the process before this one may have died between a commit and its release
 	for look := true; ; {
 		if look && ctx.Err() == nil {
+			interval := s.interval
 			s.fill(ctx, handling, cancel)
-			poll.Reset(s.untilPoll(shared))
+			if s.failing || s.interval != interval { // Reset drops a tick that is due, and only a poll finds events below the floor
+				poll.Reset(s.untilPoll(shared))
+			}
 		}
 		select {
 		case <-ctx.Done():

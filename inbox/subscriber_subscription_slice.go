@@ -96,7 +96,7 @@ func (s *subscription) claimSlice(handling context.Context) (records []transport
 	return records, at, nil
 }
 
-// offer returns the records with their fates. At a shutdown it waits as emit does, and then returns nil.
+// offer returns the records with their outcomes. At a shutdown it waits as emit does, and then returns nil.
 func (s *subscription) offer(ctx, handling context.Context, cutOff func(), records []transport.Record) []transport.Record {
 	taken := make(chan struct{})
 	go func() { // like the goroutine of a message, it may outlive the subscription

@@ -5,6 +5,7 @@ package inbox
 
 import (
 	"context"
+	"database/sql"
 	"sync"
 	"time"
 
@@ -15,7 +16,8 @@ import (
 
 const (
 	// turnTime ends each turn. Within a turn, a key's events are looked up behind the previous one, which skips the dead index entries
-	// of finished events. So an event that is replayed into an earlier place waits for the next turn.
+	// of finished events. So an event that is replayed into an earlier place waits for the next turn, and so do
+	// the events that arrive after it.
 	turnTime = time.Second
 	// turnEvents ends a turn while other due events wait for a worker.
 	turnEvents = 16
@@ -26,7 +28,7 @@ type replayMark struct {
 	Replayed
 
 	claimTime time.Duration // for the follower; with 0, the transaction only makes it due
-	follows   bool          // the event is not the first of its turn
+	turn      sql.NullTime  // when the turn began, by the database's clock; not valid for its first event
 
 	mu        sync.Mutex
 	answered  bool
@@ -59,14 +61,14 @@ func (m *replayMark) end() (follower *claimedRow, committed bool) {
 }
 
 // takeTurn emits an event and then its followers. It returns the answer to the last message.
-func (s *subscription) takeTurn(ctx, handling context.Context, cutOff func(), e claimed) answer {
+func (s *subscription) takeTurn(ctx, handling context.Context, cutOff func(), e claimed, claimedAt time.Time) answer {
 	began := time.Now()
 	for n := 1; ; n++ {
 		// Slices take only events that were never claimed.
 		if s.taker == nil && time.Since(began) < turnTime && (n < turnEvents || !s.crowded.Load()) {
 			e.mark.claimTime = s.config.ClaimTime
 		}
-		e.mark.follows = n > 1
+		e.mark.turn = sql.NullTime{Time: claimedAt, Valid: n > 1}
 		a := s.emit(ctx, cutOff, e)
 		follower, committed := e.mark.end()
 		if follower == nil {

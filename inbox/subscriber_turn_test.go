@@ -213,3 +213,22 @@ func TestAPollFindsAnEventThatIsDueBeforeTheLastClaim(t *testing.T) {
 	testkit.Exec(t, db, "update millrace.inbox set due_at = '-infinity' where event_id = 'b-1'")
 	require.Equal(t, "b-1", finish(t, store, messages))
 }
+
+func TestANewEventWaitsForAnEventThatIsReplayedDuringATurn(t *testing.T) {
+	t.Parallel()
+	store, db := newStore(t)
+	waiting(t, store, 3)
+	_, messages := subscribe(t, db, withoutPolls)
+	first := testkit.Receive(t, messages)
+	bury(t, store, inHand(first))
+	first.Ack()
+
+	second := testkit.Receive(t, messages)
+	require.NoError(t, once(store, second, nothing)) // this claims a-3
+	require.NoError(t, store.Replay(t.Context(), "projection", "a-1", operator))
+	parkBehind(t, store, keyed("a-4", "a"))
+	second.Ack()
+	for _, id := range []string{"a-3", "a-1", "a-4"} {
+		require.Equal(testkit.Promise(t), id, finish(t, store, messages))
+	}
+}

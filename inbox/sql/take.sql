@@ -4,7 +4,8 @@
 -- the key. If the follower is locked, or none is visible, release.sql decides after the handler.
 -- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer, $4 event_id, $5 further attempts, $6 claim,
 -- $7 milliseconds that the effect may wait for a lock, $8 SHA-256 of a returned dead letter's payload, null for a parked event,
--- $9 milliseconds of the follower's claim, 0 = none, $10 whether to look only behind the event's own place in its key.
+-- $9 milliseconds of the follower's claim, 0 = none, $10 the start of the turn, null for its first event. A later event looks only
+-- behind its own place, and leaves a younger follower to release.sql: a replay may have put an event in front of that follower.
 -- Rows: topic and key hash of the event, the session's role, whether the transaction keeps its first snapshot, a column for the settings,
 -- whether a follower was released, and a claimed follower as in claim.sql, else with an empty event_id. None if the event is
 -- no longer parked, under another claim or taken.
@@ -29,8 +30,8 @@ with limits as materialized (
   select consumer, event_id,
          $9::bigint > 0 and unrouted_type is null and not exists (select from {{schema}}.inbox_pause where consumer = $3::text) as claimed
     from {{schema}}.inbox
-   where consumer = (select $3::text) and (state = 'blocked') is true
-     and event_id = (select {{schema}}.first_blocked($3::text, topic, key_hash, case when $10::boolean then sequence else -9223372036854775807 end)
+   where consumer = (select $3::text) and (state = 'blocked' and updated_at < coalesce($10::timestamptz, 'infinity')) is true
+     and event_id = (select {{schema}}.first_blocked($3::text, topic, key_hash, case when $10::timestamptz is null then -9223372036854775807 else sequence end)
                        from taken where $8::bytea is null)
      for update skip locked
 ), released as (
