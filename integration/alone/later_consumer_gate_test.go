@@ -76,8 +76,8 @@ func TestALaterConsumerCanStartNow(t *testing.T) {
 	require.Equal(t, 1, upkeep(t, db), "the past does not wait for it")
 }
 
-func TestALaterConsumerGetsNoLeftoversOfRelease050(t *testing.T) {
-	t.Parallel()
+// leftover returns a database in which retention has kept only the event of a dead letter.
+func leftover(t *testing.T) (*sql.DB, string) {
 	db, dsn := history(t, func(_ context.Context, _ *sql.Tx, d deposit) error {
 		if d == (deposit{2, 1}) {
 			return event.Permanent(errors.New("no such account"))
@@ -85,6 +85,25 @@ func TestALaterConsumerGetsNoLeftoversOfRelease050(t *testing.T) {
 		return nil
 	})
 	require.Equal(t, 1, upkeep(t, db))
+	return db, dsn
+}
+
+func TestALaterConsumerOwesNoLeftoverBeforeALongGap(t *testing.T) {
+	t.Parallel()
+	db, dsn := leftover(t)
+	testkit.Exec(t, db, `insert into millrace.outbox_log (topic, first, events, bytes, event_ids, at, written_until)
+		select topic, 50000, 1, 1, '{deleted}', max(at) + interval '1 day', max(at) + interval '1 day' from millrace.outbox_log group by topic;
+		update millrace.inbox_cursor set next = 50001`)
+
+	got, _ := addMails(t, db, dsn, handlers.ConsumerConfig{})
+	require.Equal(testkit.Promise(t), []int{3}, got)
+	testkit.Exec(t, db, "update millrace.inbox set state = 'discarded' where state = 'dead'")
+	require.Equal(t, 1, upkeep(t, db), "the leftover does not wait for it")
+}
+
+func TestALaterConsumerGetsNoLeftoversOfRelease050(t *testing.T) {
+	t.Parallel()
+	db, dsn := leftover(t)
 	for testkit.Scan[int](t, db, "select max(version_id) from millrace.schema_version") > 38 { // only what 0.5.0 stores remains
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
 	}

@@ -26,6 +26,7 @@ begin
              where o.shard = s.shard and o.position <= s.frontier_position order by o.position desc limit 1) is not false as copied
       from {{schema}}.outbox_shard s
      where split_part(s.anchor, '/', 1) <> split_part(here, '/', 1)
+        or pg_snapshot_xmax(s.frontier_snapshot) > pg_snapshot_xmax(pg_current_snapshot()) -- this server is an earlier copy of the old one
      order by s.shard
        for update of s
   ), frontier as materialized (

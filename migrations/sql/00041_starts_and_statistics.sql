@@ -78,7 +78,7 @@ revoke all on function {{schema}}.log_unbroken_from(text, bigint) from public;
 -- past is how many events the cursor has before it, and incomplete says that retention has deleted wanted events.
 --
 -- Reconciliation and retention compare receipts with new_at. So each event before the cursor needs a receipt that is older than new_at.
--- A receipt follows its append closely, and only the nearest events can lack one.
+-- A receipt follows its append closely, and only the nearest events can lack one. This sets new_at again after the trigger note_cursor has cleared it.
 -- +goose StatementBegin
 create function {{schema}}.start_cursor(of_consumer text, of_topic text, since timestamptz, subscribed_at timestamptz)
 returns table (past bigint, incomplete boolean) language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
@@ -98,7 +98,9 @@ begin
   end if;
   start := {{schema}}.log_unbroken_from(of_topic, wanted);
   if start > wanted then
-    select greatest(since, max(e.received_at) + interval '1 microsecond') into since
+    -- The nearest events may all be deleted. The time of their row in the log then stands for their receipts.
+    select greatest(since, max(e.received_at) + interval '1 microsecond',
+                    (select l.at from {{schema}}.outbox_log l where l.topic = of_topic and l.first < start order by l.first desc limit 1)) into since
       from {{schema}}.log_receipts(of_topic, (select max(first) from {{schema}}.outbox_log where topic = of_topic and first < start) - nearest, start) e
      where e.received_at < e.appended_at + interval '1 minute';
   end if;

@@ -2577,6 +2577,7 @@ begin
              where o.shard = s.shard and o.position <= s.frontier_position order by o.position desc limit 1) is not false as copied
       from "acme_events".outbox_shard s
      where split_part(s.anchor, '/', 1) <> split_part(here, '/', 1)
+        or pg_snapshot_xmax(s.frontier_snapshot) > pg_snapshot_xmax(pg_current_snapshot()) -- this server is an earlier copy of the old one
      order by s.shard
        for update of s
   ), frontier as materialized (
@@ -2711,7 +2712,7 @@ revoke all on function "acme_events".log_unbroken_from(text, bigint) from public
 -- past is how many events the cursor has before it, and incomplete says that retention has deleted wanted events.
 --
 -- Reconciliation and retention compare receipts with new_at. So each event before the cursor needs a receipt that is older than new_at.
--- A receipt follows its append closely, and only the nearest events can lack one.
+-- A receipt follows its append closely, and only the nearest events can lack one. This sets new_at again after the trigger note_cursor has cleared it.
 create function "acme_events".start_cursor(of_consumer text, of_topic text, since timestamptz, subscribed_at timestamptz)
 returns table (past bigint, incomplete boolean) language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -2730,7 +2731,9 @@ begin
   end if;
   start := "acme_events".log_unbroken_from(of_topic, wanted);
   if start > wanted then
-    select greatest(since, max(e.received_at) + interval '1 microsecond') into since
+    -- The nearest events may all be deleted. The time of their row in the log then stands for their receipts.
+    select greatest(since, max(e.received_at) + interval '1 microsecond',
+                    (select l.at from "acme_events".outbox_log l where l.topic = of_topic and l.first < start order by l.first desc limit 1)) into since
       from "acme_events".log_receipts(of_topic, (select max(first) from "acme_events".outbox_log where topic = of_topic and first < start) - nearest, start) e
      where e.received_at < e.appended_at + interval '1 minute';
   end if;
