@@ -37,14 +37,14 @@ func HTTPError(response *http.Response) error {
 	switch {
 	case status >= 500, status == http.StatusConflict:
 		return err
-	case asked, passes(status):
+	case asked, isTemporary(status):
 		return Refused(err)
 	}
 	return Refused(event.Permanent(err))
 }
 
-// passes reports whether a refusal with this status can end without a change of the request.
-func passes(status int) bool {
+// isTemporary reports whether a refusal with this status can end without a change of the request.
+func isTemporary(status int) bool {
 	switch status {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusRequestTimeout,
 		http.StatusLocked, http.StatusTooEarly, http.StatusTooManyRequests:

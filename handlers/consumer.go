@@ -46,7 +46,7 @@ type ConsumerConfig struct {
 
 	// StartNewest makes a new consumer skip the events that were sent before it first runs. StartAt skips those before a time. Either
 	// replaces the pipeline's start settings, and has no effect on a topic where the consumer has a cursor or an offset. Set at most
-	// one. Package router refuses them: configure its subscribers instead. Default: a new consumer gets all that the broker has.
+	// one. Package router refuses them: configure its subscribers instead. Default: a new consumer gets the past that the broker has kept without a gap.
 	StartNewest bool
 	StartAt     time.Time
 

@@ -102,13 +102,18 @@ func (c *Consumer) callAndRecord(d *Delivery) (outcome []byte, err error) {
 // untilCutOff returns a context that ends once ctx has ended and cutOff is closed.
 func untilCutOff(ctx context.Context, cutOff <-chan struct{}) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() {
+	cut := func() {
 		select {
 		case <-cutOff:
 			cancel()
 		case <-longer.Done():
 		}
-	})
+	}
+	if ctx.Done() == nil { // middleware has passed on a copy of the message, whose context never ends
+		go cut()
+		return longer, cancel
+	}
+	stop := context.AfterFunc(ctx, cut)
 	return longer, func() { stop(); cancel() }
 }
 
@@ -172,6 +177,11 @@ func (c *Consumer) record(ctx context.Context, d *Delivery, outcome []byte) ([]b
 	for {
 		settling, cancel := postgres.Settling(ctx)
 		first, err := d.call.record().End(settling, c.settler.DB, outcome)
+		if errors.Is(err, sql.ErrNoRows) { // a failover has lost the step's row
+			if _, _, err = d.call.record().Begin(settling, c.settler.DB); err == nil {
+				first, err = d.call.record().End(settling, c.settler.DB, outcome)
+			}
+		}
 		cancel()
 		switch {
 		case !inbox.IsInfrastructure(err):

@@ -1,8 +1,8 @@
 package delivery
 
 // This file has every way in which a delivery ends, and settle_test.go has a case for each row. The first row that applies wins.
-// failure.Judge has decided whose fault each
-// failed attempt was, fate.Choose picks the row of an event that has not taken effect, and Settler.settle carries it out.
+// failure.Judge has decided whose fault each failed attempt was. fate.Choose picks the row of an event that has not taken effect, and
+// Settler.settle carries it out.
 //
 //	result of the attempts                        inbox row                   message  hook
 //	--------------------------------------------  --------------------------  -------  ----------------------------
