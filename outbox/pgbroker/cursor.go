@@ -39,8 +39,6 @@ type place struct {
 	readUntil time.Time // when the last event that was read had been sent
 }
 
-// A tenure is the time for which one process has a cursor.
-
 // cursor keeps a place from one tenure to the next. Its methods return errTaken if another process has the cursor.
 type cursor interface {
 	take(ctx context.Context) (place, error)

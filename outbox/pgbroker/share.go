@@ -156,6 +156,12 @@ func (s *share) remember(rows []declared) {
 func (s *share) even(tenures map[pair]*tenure, rows []declared) {
 	own, counts, takers := s.process.ID(), map[string]int{}, map[pair][]declared{}
 	var pairs []pair // that this process reads
+	var latest time.Time
+	for _, t := range tenures {
+		if t.began.After(latest) {
+			latest = t.began
+		}
+	}
 	for _, d := range rows {
 		if d.reads {
 			counts[d.process]++
@@ -164,7 +170,7 @@ func (s *share) even(tenures map[pair]*tenure, rows []declared) {
 		case t == nil:
 		case d.process == own:
 			pairs = append(pairs, d.pair)
-		case s.replicas[d.process].mayTake(d, t):
+		case s.replicas[d.process].mayTake(d, latest):
 			takers[d.pair] = append(takers[d.pair], d)
 		}
 	}
@@ -187,10 +193,10 @@ func (s *share) even(tenures map[pair]*tenure, rows []declared) {
 	}
 }
 
-// mayTake requires a second heartbeat, so a replica that keeps crashing gets nothing. That heartbeat must be younger than the tenure,
-// because this process may have the topic from that replica's death.
-func (r *replica) mayTake(d declared, t *tenure) bool {
-	return d.heartbeat.After(r.firstHeartbeat) && d.age < time.Since(t.began) && time.Now().After(r.notBefore)
+// mayTake requires a second heartbeat, so a replica that keeps crashing gets nothing. That heartbeat must be younger than this process's latest
+// tenure, because the process may have that topic from that replica's death.
+func (r *replica) mayTake(d declared, latestTenure time.Time) bool {
+	return d.heartbeat.After(r.firstHeartbeat) && d.age < time.Since(latestTenure) && time.Now().After(r.notBefore)
 }
 
 // isSlow reports whether a hand-over would have to wait for a handler, or for the throttle.

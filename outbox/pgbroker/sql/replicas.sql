@@ -1,4 +1,5 @@
 -- Lists the topics of the processes that have not stopped, and whose heartbeat is not late. $1 that limit in milliseconds.
+-- A process that has let a lease run out since its heartbeat is probably dead, and is left out too.
 -- A cursor's owner is the id of its process. Programs of 0.5.0 and wrapped subscribers use another id, so their name counts.
 -- Rows: process, name, consumer, topic, heartbeat, its age in nanoseconds, whether the process reads the topic. One heartbeat
 -- gives each of its rows another time, so the first stands for all.
@@ -8,4 +9,5 @@ select p.process::text, p.name, p.consumer, p.topic, min(p.seen_at) over (partit
   from {{schema}}.clock() t(now), {{schema}}.inbox_process p
   join {{schema}}.inbox_cursor c on c.consumer = p.consumer and c.topic = p.topic
  where not p.stopped and p.seen_at > t.now - $1::bigint * interval '1 millisecond'
+   and not exists (select from {{schema}}.inbox_cursor x where x.owner = p.process and x.lease_until between p.seen_at and t.now)
  order by p.consumer, p.topic, p.process
