@@ -20,11 +20,15 @@ const WebhookTables = `create table endpoint (
 	customer      text primary key,
 	url           text not null,
 	failing_since timestamptz,
+	failed_at     timestamptz,
 	given_up      boolean not null default false
 )`
 
 // giveUpAfter is shorter than the day for which one event is tried. Otherwise each waiting event would take a day of its own.
 const giveUpAfter = 12 * time.Hour
+
+// failureGap is well above the longest wait between two tries. Failures that lie further apart do not add up.
+const failureGap = 2 * time.Hour
 
 // ErrNoEndpoint is the error of the webhooks whose customer has no endpoint, or one that was given up.
 var ErrNoEndpoint = errors.New("the customer has no working endpoint")
@@ -97,8 +101,10 @@ func (s webhookSender) noteFailure(ctx context.Context, customer, url string, go
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	now := s.now()
-	_, err := s.db.ExecContext(ctx, `update endpoint set failing_since = coalesce(failing_since, $3), given_up = $4 or coalesce(failing_since < $5, false)
-		where customer = $1 and url = $2 and not given_up`, customer, url, now, gone, now.Add(-giveUpAfter))
+	_, err := s.db.ExecContext(ctx, `update endpoint
+		set failed_at = $3, failing_since = coalesce(case when failed_at > $6 then failing_since end, $3),
+			given_up = $4 or coalesce(failed_at > $6 and failing_since < $5, false)
+		where customer = $1 and url = $2 and not given_up`, customer, url, now, gone, now.Add(-giveUpAfter), now.Add(-failureGap))
 	return err
 }
 

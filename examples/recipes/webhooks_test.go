@@ -72,3 +72,23 @@ func TestAFailingEndpointDelaysOnlyItsCustomerAndIsGivenUp(t *testing.T) {
 		from endpoint where failing_since is not null`).Scan(&failing))
 	require.Equal(t, "down t, gone t", failing)
 }
+
+func TestTwoFailuresFarApartDoNotGiveUpAnEndpoint(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(&endpoints{status: map[string]int{"/quiet": http.StatusBadRequest}})
+	defer server.Close()
+	kit := millracetest.New(t, millracetest.Config{Setup: recipes.WebhookTables})
+	require.NoError(t, recipes.RegisterWebhooks(kit, server.Client(), kit.Now))
+	_, err := kit.DB().Exec("insert into endpoint values ('quiet', $1)", server.URL+"/quiet")
+	require.NoError(t, err)
+	for range 2 {
+		require.NoError(t, outbox.JoinTx(t.Context(), kit.DB(), func(ctx context.Context, _ *sql.Tx) error {
+			return recipes.QueueWebhook(ctx, kit.Outbox(), recipes.Webhook{Customer: "quiet", Body: []byte("1")})
+		}))
+		kit.Advance(13 * time.Hour)
+	}
+	require.Len(t, kit.DeadLetters(), 2)
+	var givenUp bool
+	require.NoError(t, kit.DB().QueryRow("select given_up from endpoint").Scan(&givenUp))
+	require.False(t, givenUp)
+}
