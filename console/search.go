@@ -90,6 +90,9 @@ func (c *console) search(ctx context.Context, p *page) error {
 			p.redirect = link("search", "tenant", text)
 			return err
 		}
+		if other.Reached != nil {
+			v.Further = append(v.Further, offer{"Search older events by tenant", link("search", "tenant", text)})
+		}
 	}
 	if err == nil && len(v.Events) == 0 && text != "" && (by == "" || by == "id") && len(c.config.Peers) > 0 {
 		return c.searchPeers(ctx, p, v, text)

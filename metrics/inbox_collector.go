@@ -121,17 +121,16 @@ func (c *InboxCollector) Collect(out chan<- prometheus.Metric) {
 	defer cancel()
 	gauge := gaugesTo(out)
 	c.collectPauses(ctx, gauge)
-	gauge(c.measured, truth(errors.Join(c.collectAside(ctx, gauge), c.collectCalls(ctx, gauge)) == nil))
-	c.collectWaits(ctx, gauge)
+	gauge(c.measured, truth(errors.Join(c.collectAside(ctx, gauge), c.collectCalls(ctx, gauge), c.collectWaits(ctx, gauge)) == nil))
 	c.collectReplays(ctx, gauge)
 	c.collectSkips(ctx, gauge)
 }
 
 // collectWaits exports the consumers with the longest waits, if there are more than MaxConsumers.
-func (c *InboxCollector) collectWaits(ctx context.Context, gauge gauge) {
+func (c *InboxCollector) collectWaits(ctx context.Context, gauge gauge) error {
 	waits, err := groups.Waits(ctx, c.db, c.config.Schema)
 	if err != nil {
-		return
+		return err
 	}
 	shown := map[string]bool{}
 	for _, w := range waits {
@@ -140,6 +139,7 @@ func (c *InboxCollector) collectWaits(ctx context.Context, gauge gauge) {
 			gauge(c.wait, w.Oldest.Seconds(), w.Consumer, w.Topic)
 		}
 	}
+	return nil
 }
 
 func (c *InboxCollector) collectSkips(ctx context.Context, gauge gauge) {

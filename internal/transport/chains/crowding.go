@@ -14,8 +14,20 @@ import (
 // crowdedAfter is how long a partition must stay full before a key is blamed. A backlog of a quick key has made room by then.
 const crowdedAfter = 10 * time.Second
 
-var errCrowded = errors.New("if its handler keeps failing, lower the retries or HandlerTimeout, so that the key is parked; " +
-	"otherwise raise MaxInFlight, handle its events in slices, or give them several keys")
+var (
+	keyFills = outage.Lines{
+		Begins: "One key fills the subscriber's memory, so later events of other keys wait",
+		Lasts:  "One key still fills the subscriber's memory",
+	}
+	errCrowded = errors.New("if its handler keeps failing, lower the retries or HandlerTimeout, so that the key is parked; " +
+		"otherwise raise MaxInFlight, handle its events in slices, or give them several keys")
+
+	keyIsSlow = outage.Lines{
+		Begins: "One slow key is too far behind the others, so later events of all keys wait",
+		Lasts:  "One slow key is still too far behind the others",
+	}
+	errSlow = errors.New("lower the retries or HandlerTimeout, so that the key is parked")
+)
 
 // crowding watches a full partition. The partition's mutex guards the fields.
 type crowding struct {
@@ -58,9 +70,10 @@ func (p *Partition) reportCrowding() {
 		if p.number != transport.Nowhere {
 			fields["partition"] = p.number
 		}
-		c.log.Failed(config.Logger, outage.Lines{
-			Begins: "One key fills the subscriber's memory, so later events of other keys wait",
-			Lasts:  "One key still fills the subscriber's memory",
-		}, errCrowded, fields)
+		if len(p.prefix) >= maxUncommitted && p.open < p.limit()/2 {
+			c.log.Failed(config.Logger, keyIsSlow, errSlow, fields)
+		} else {
+			c.log.Failed(config.Logger, keyFills, errCrowded, fields)
+		}
 	}
 }

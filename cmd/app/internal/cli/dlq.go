@@ -187,6 +187,8 @@ func (d deadLetters) sayOtherStates(ctx context.Context, filter inbox.Filter, ne
 		state := inbox.StateWaiting
 		if len(others) == 1 {
 			state = others[0]
+		} else if slices.Contains(others, inbox.StateDead) {
+			state += ", and --state dead"
 		}
 		d.app.Say("%s: %s. See them with the same filters in: millrace dlq list --state %s", news, strings.Join(others, ", "), state)
 	}

@@ -108,6 +108,7 @@ func (r dlqGroupsReport) show(t table.Writer) {
 }
 
 func (r dlqGroupsReport) showSelections(t table.Writer) {
+	command.KeepLines(t)
 	t.AppendHeader(table.Row{"events", "flags that select only this row"})
 	for _, g := range r.Groups {
 		t.AppendRow(table.Row{g.Count, g.Flags})

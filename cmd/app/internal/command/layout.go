@@ -57,6 +57,13 @@ func newTable(width int) *fittedTable {
 	return &fittedTable{Writer: t, width: width}
 }
 
+// KeepLines lets the rows of a table exceed the terminal's width, so that a person can copy each as one line.
+func KeepLines(t table.Writer) {
+	if fitted, ok := t.(*fittedTable); ok {
+		fitted.width = unlimited
+	}
+}
+
 func (t *fittedTable) AppendHeader(row table.Row, configs ...table.RowConfig) {
 	row, t.header = escaped(row)
 	t.Writer.AppendHeader(row, configs...)
