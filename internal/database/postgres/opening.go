@@ -41,7 +41,8 @@ func (o *Opening) Value(key any) any {
 
 // Pipelined is stdlib.GetPoolConnector for a sql.DB without idle connections. It sends openings if the pool keeps prepared statements.
 func Pipelined(pool *pgxpool.Pool) driver.Connector {
-	connector := stdlib.GetPoolConnector(pool)
+	// Such a sql.DB reuses a connection only for a caller that is waiting when it becomes free, so a ping would be wasted.
+	connector := stdlib.GetPoolConnector(pool, stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false }))
 	if pool.Config().ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement {
 		return connector
 	}
