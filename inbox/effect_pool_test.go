@@ -171,10 +171,13 @@ func TestOnlyAnEffectThatWaitedForThePoolIsExcused(t *testing.T) {
 	}
 }
 
-// pollCounter counts the queries of a pool, and the claims among them.
+// pollCounter counts the queries of a pool, and the claims among them. A claim's transaction counts as one query.
 type pollCounter struct{ all, claims atomic.Int32 }
 
 func (c *pollCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.TraceQueryStartData) context.Context {
+	if strings.HasPrefix(query.SQL, "begin") || query.SQL == "commit" || strings.Contains(query.SQL, "enable_sort") {
+		return ctx
+	}
 	c.all.Add(1)
 	if strings.Contains(query.SQL, "claim + 1") {
 		c.claims.Add(1)
