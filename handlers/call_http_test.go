@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
@@ -43,10 +44,10 @@ func TestHTTPErrorClassifiesAResponse(t *testing.T) {
 			err := handlers.HTTPError(&http.Response{StatusCode: status, Header: header})
 			wait, _ := sentinel.WaitOf(err)
 			assert.Equal(t, c.want, class{event.IsPermanent(err), errors.As(err, new(*external.Refusal)), wait}, "%d %q", status, c.retryAfter)
-			assert.ErrorContains(t, err, "HTTP ")
+			require.ErrorContains(t, err, "HTTP ")
 		}
 	}
-	assert.NoError(t, handlers.HTTPError(&http.Response{StatusCode: http.StatusNoContent}))
+	require.NoError(t, handlers.HTTPError(&http.Response{StatusCode: http.StatusNoContent}))
 
 	inAnHour := http.Header{"Retry-After": {time.Now().Add(time.Hour).UTC().Format(http.TimeFormat)}}
 	wait, _ := sentinel.WaitOf(handlers.HTTPError(&http.Response{StatusCode: http.StatusServiceUnavailable, Header: inAnHour}))
