@@ -126,8 +126,11 @@ func (w *world) read(t *rapid.T) {
 	byPosition := func(a, b *Item) int { return int(a.Position - b.Position) }
 	slices.SortFunc(late, byPosition)
 	slices.SortFunc(fresh, byPosition)
-	if end := p.DrainAfter + 3; p.DrainSnapshot != "" && len(late) > 0 && late[len(late)-1].Position > end { // the page's window, perhaps empty
-		late, r.Searched = slices.DeleteFunc(late, func(i *Item) bool { return i.Position > end }), end
+	if p.DrainSnapshot != "" && len(late) > 0 {
+		// The page's window may be empty. Like that of read_late.sql, it jumps over a gap in the positions.
+		if end := max(p.DrainAfter+3, late[0].Position-1); late[len(late)-1].Position > end {
+			late, r.Searched = slices.DeleteFunc(late, func(i *Item) bool { return i.Position > end }), end
+		}
 	}
 	late = late[:min(len(late), p.MaxLate)]
 	r.Late = len(late)

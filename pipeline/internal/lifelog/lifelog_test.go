@@ -29,10 +29,14 @@ func TestServiceLogsFewLines(t *testing.T) {
 			log, consumer := serve(t, config, handlers.ConsumerConfig{})
 
 			require.Empty(t, log.Captured()[watermill.ErrorLogLevel])
-			require.ElementsMatch(t, []string{
+			want := []string{
 				"Millrace is starting", "Millrace is ready", "Reconciliation has ended", "Millrace has stopped",
 				"Claimed shards: this relay sends the events in these parts of the outbox",
-			}, texts(log, watermill.InfoLogLevel))
+			}
+			if config.Broker == pipeline.Postgres {
+				want = append(want, "A new consumer begins", "A new consumer begins")
+			}
+			require.ElementsMatch(t, want, texts(log, watermill.InfoLogLevel))
 			lines := log.Captured()[watermill.InfoLogLevel]
 			require.Subset(t, lines[0].Fields, watermill.LogFields{"version": release, "broker": broker})
 			ready := lines[slices.Index(texts(log, watermill.InfoLogLevel), "Millrace is ready")]
