@@ -93,7 +93,7 @@ func TestOperatePostgresAlone(t *testing.T) {
 	assert.Contains(t, operate("lag --json"), `"reader"`)
 	assert.NotContains(t, operate("top --interval 100ms"), "not running")
 	console := startConsole(t, operating)
-	assert.Regexp(t, "(?s)up to date.*Read by", page(console, "/consumers"))
+	assert.Regexp(t, "(?s)Read by.*dead letters", page(console, "/consumers"))
 	console.stop(syscall.SIGTERM, 0)
 
 	stop()
