@@ -105,7 +105,7 @@ func TestTwoReadersAndRepeatedAppendsChangeNothing(t *testing.T) {
 	// Each lease ends at once, so the replicas keep taking the cursors from each other.
 	testkit.Exec(t, db, `create sequence takes;
 		create function no_lease() returns trigger language plpgsql as $$
-		begin perform nextval('takes') where new.owner <> old.owner; new.lease_until := null; return new; end $$;
+		begin perform nextval('public.takes') where new.owner <> old.owner; new.lease_until := null; return new; end $$;
 		create trigger no_lease before insert or update on millrace.inbox_cursor for each row execute function no_lease()`)
 	config := onPostgres
 	config.Subscriber.CommitInterval = 200 * time.Millisecond
