@@ -62,7 +62,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		{"mark_skips", limits + `'c1', '{a}', '{1}', '{orders}', '{0}', '{1}', '{now}', '{a}', '{a}', 1000, true, '{a}'`, ""},
 		{"taken_batch", `'c1', '{e1,e4}', '1000'`, ""},
 		{"unmark_batch", `'c1', '{a,b}', '1000'`, ""},
-		{"take", limits + `'c1', 'e1', 1, 0, 1000, null, 1000, true`, ""},
+		{"take", limits + `'c1', 'e1', 1, 0, 1000, null, 1000, '2030-01-01'`, ""},
 		{"known", `'c1', 'e1'`, ""},
 		{"idle", `'{c1,c2}', '{orders,orders}', null`, ""},
 		{"duplicate", `'c1', 'e1', 'orders', 0, 1, ''`, ""},
