@@ -25,7 +25,9 @@ import (
 func TestHealthTellsSlowHandlersFromHungOnes(t *testing.T) {
 	t.Parallel()
 	db, topic, logger := testkit.Migrated(t), testkit.Topic(t, 1), watermill.NewCaptureLogger()
-	p, err := pipeline.New(db, pipeline.Config{Brokers: testkit.Kafka(t)}, logger)
+	config := pipeline.Config{Brokers: testkit.Kafka(t)}
+	config.Subscriber.Parallelism = 1 // so parked events borrow no worker, and the fifth waits
+	p, err := pipeline.New(db, config, logger)
 	require.NoError(t, err)
 	var running atomic.Int32
 	hang := handlers.Route{Topic: topic, Type: "asked", Handler: func(*message.Message) error {

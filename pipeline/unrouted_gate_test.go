@@ -135,6 +135,17 @@ func (r *release) requireEffects(n int, ordered string) {
 		(select count(*) from (select n < lag(n) over (partition by n % $1 order by id) as late from effect where `+ordered+`) e where late)])`, releaseKeys))
 }
 
+// finishBesideTheOldProcess starts a process that knows the parked events. The old process must claim none of those. It may get a later
+// event as the follower of one that it has handled, and then leaves that to the other process.
+func (r *release) finishBesideTheOldProcess() {
+	r.Helper()
+	testkit.Exec(r, r.db, "create table waited as select event_id from millrace.inbox where state = 'parked'")
+	r.start("placed", "refunded")
+	r.await("done 120")
+	r.requireEffects(releaseEvents, "true")
+	require.Equal(r, 1, testkit.Scan[int](r, r.db, "select max(claim) from millrace.inbox join waited using (event_id)"), "the old process has claimed none")
+}
+
 func TestAnEventOfANewTypeWaitsInOrderForTheProcessWithItsRoute(t *testing.T) {
 	inEachMode(t, func(r *release) {
 		_, stop := r.start("placed", "refunded")
@@ -145,12 +156,8 @@ func TestAnEventOfANewTypeWaitsInOrderForTheProcessWithItsRoute(t *testing.T) {
 		require.Equal(r, []string{"0 -1 0 refunded"}, testkit.Column[string](r, r.db,
 			"select distinct concat_ws(' ', attempts, rounds, claim, unrouted_type, last_error) from millrace.inbox where state = 'parked'"))
 
-		r.start("placed", "refunded")
-		r.await("done 120")
-		r.requireEffects(releaseEvents, "true")
+		r.finishBesideTheOldProcess()
 		require.Equal(r, []int{1}, testkit.Column[int](r, r.db, "select distinct attempts from millrace.inbox"))
-		require.Equal(r, 1, testkit.Scan[int](r, r.db, "select max(claim) from millrace.inbox where event_id in (select event_id from millrace.outbox where event_type = 'refunded') and unrouted_type is not null"),
-			"the old process has claimed none")
 	})
 }
 
@@ -262,10 +269,7 @@ func TestANewFormatWaitsInOrderForTheProcessThatKnowsIt(t *testing.T) {
 	inEachMode(t, func(r *release) {
 		r.beforeFormat2()
 		r.format = 2
-		r.start("placed", "refunded")
-		r.await("done 120")
-		r.requireEffects(releaseEvents, "true")
-		require.Equal(r, 1, testkit.Scan[int](r, r.db, "select max(claim) from millrace.inbox where unrouted_type is not null"), "the old process has claimed none")
+		r.finishBesideTheOldProcess()
 	})
 }
 
