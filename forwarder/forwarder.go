@@ -49,11 +49,11 @@ type Config struct {
 	Router *message.Router
 
 	// HandlerName is the forwarder's name on the router. The default is "events_forwarder", with "_2", "_3" and so on if the name
-	// is taken. Set it if you add Watermill's own forwarder to the router afterwards, because that one needs the default name.
+	// is taken. Set it if you add Watermill's own forwarder to the router afterwards, because that one has the same default.
 	HandlerName string
 }
 
-// componentHandler is the name that Watermill's forwarder component always gives its handler.
+// componentHandler is the name that Watermill's forwarder component gives its handler by default.
 const componentHandler = "events_forwarder"
 
 func (c *Config) setDefaults() {
