@@ -148,20 +148,9 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 	return &Forwarder{router: router, subscriber: subscriber, publisher: carriers, ownRouter: config.Router == nil}, nil
 }
 
-// route adds the handler of Watermill's forwarder component to a router, and returns that router. The component cannot name its
-// handler, so it is built on a router that never runs, and its handler is taken from there.
-func route(in *outbox.Subscriber, out message.Publisher, config Config, logger watermill.LoggerAdapter) (*message.Router, error) {
-	unused, err := message.NewRouter(message.RouterConfig{}, nil)
-	if err != nil {
-		return nil, err
-	}
-	// Carriers are always JSON, whichever marshaler the user's own envelopes have.
-	_, err = forwarder.NewForwarder(in, out, logger, forwarder.Config{Router: unused, Marshaler: forwarder.DefaultMarshaler{}})
-	if err != nil {
-		return nil, err
-	}
-	router := config.Router
-	if router == nil {
+// route adds Watermill's forwarder component to a router under a free name, and returns that router.
+func route(in *outbox.Subscriber, out message.Publisher, config Config, logger watermill.LoggerAdapter) (router *message.Router, err error) {
+	if router = config.Router; router == nil {
 		if router, err = message.NewRouter(message.RouterConfig{CloseTimeout: in.CloseBound()}, logger); err != nil {
 			return nil, err
 		}
@@ -173,12 +162,11 @@ func route(in *outbox.Subscriber, out message.Publisher, config Config, logger w
 		}
 		name = fmt.Sprintf("%s_%d", componentHandler, n)
 	}
-	forward := unused.Handlers()[componentHandler]
-	router.AddConsumerHandler(name, config.Topic, in, func(carrier *message.Message) error {
-		_, err := forward(carrier)
-		return err
+	_, err = forwarder.NewForwarder(in, out, logger, forwarder.Config{
+		Router: router, HandlerName: name, ForwarderTopic: config.Topic,
+		Marshaler: forwarder.DefaultMarshaler{}, // carriers are always JSON, whichever marshaler the user's own envelopes have
 	})
-	return router, nil
+	return router, err
 }
 
 // Run relays until ctx ends or Close is called. If you set Config.Router, do not call Run: run that router instead.
