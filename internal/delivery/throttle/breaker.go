@@ -2,6 +2,7 @@ package throttle
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,8 +12,8 @@ import (
 )
 
 const (
-	// A breaker opens when the first tries of keysToOpen keys fail in a row, or triesToOpen first tries of more than one key. One key, or
-	// an event that has failed before, may have a fault of its own.
+	// A provider counts as down when the first tries of keysToOpen keys fail in a row, or triesToOpen first tries of more than one key.
+	// One key, or an event that has failed before, may have a fault of its own.
 	keysToOpen  = 5
 	triesToOpen = 20
 	trialGap    = time.Second
@@ -38,6 +39,8 @@ var breakerOpen = outage.Lines{
 }
 
 // Breaker is the circuit breaker of one route in one process. While it is open, it lets one call a second pass as a trial.
+// It opens when the provider counts as down. It also opens after many failed retries, because a replica may get nothing else.
+// But retries do not prove an outage, so it reports none then.
 // A nil Breaker never opens.
 type Breaker struct {
 	logger           watermill.LoggerAdapter
@@ -56,9 +59,14 @@ type Breaker struct {
 
 // streak has the failures since the last success.
 type streak struct {
-	keys        map[string]bool // of first tries
-	firstTries  int
+	first, all  tally // of first tries, and of all tries that did not ask for a wait
 	since, last time.Time
+}
+
+// tally counts tries, and their keys up to keysToOpen.
+type tally struct {
+	keys  []string
+	tries int
 }
 
 // Failure is a failed call.
@@ -106,25 +114,39 @@ func (b *Breaker) Failed(f Failure) {
 		return
 	}
 	b.polledUntil = time.Time{}
-	if b.mayOpen && b.closed == nil && f.Untried && b.streak.opensWith(f.Key) {
+	if b.mayOpen {
+		b.streak.count(f)
+	}
+	if b.closed == nil && (b.streak.isOutage() || b.streak.isLong()) {
 		b.closed, b.nextTrial, b.triedFirst = make(chan struct{}), time.Now().Add(trialGap), false
 	}
-	if b.closed != nil {
+	if b.streak.isOutage() {
 		b.openLog.Failed(b.logger, breakerOpen, f.Err, nil)
 	} else if !f.Pending && b.streak.extend() >= silentTime {
 		b.failLog.Failed(b.logger, callsFail, f.Err, nil)
 	}
 }
 
-// opensWith counts a failed first try, and reports whether the breaker must open.
-func (s *streak) opensWith(key string) bool {
-	if s.keys == nil {
-		s.keys = map[string]bool{}
+func (t *tally) add(key string) {
+	if t.tries++; len(t.keys) < keysToOpen && !slices.Contains(t.keys, key) {
+		t.keys = append(t.keys, key)
 	}
-	s.keys[key] = true
-	s.firstTries++
-	return len(s.keys) >= keysToOpen || len(s.keys) > 1 && s.firstTries >= triesToOpen
 }
+
+func (s *streak) count(f Failure) {
+	if f.Untried {
+		s.first.add(f.Key)
+	}
+	if !f.Pending {
+		s.all.add(f.Key)
+	}
+}
+
+func (s *streak) isOutage() bool {
+	return len(s.first.keys) >= keysToOpen || len(s.first.keys) > 1 && s.first.tries >= triesToOpen
+}
+
+func (s *streak) isLong() bool { return len(s.all.keys) >= keysToOpen && s.all.tries >= triesToOpen }
 
 // extend notes the time of a failure, and returns for how long calls have failed.
 func (s *streak) extend() time.Duration {
@@ -136,8 +158,8 @@ func (s *streak) extend() time.Duration {
 	return now.Sub(s.since)
 }
 
-// Failing reports whether the breaker is open and has seen a failure lately. A breaker whose events were discarded, or have moved to
-// another process, stays open until its next call. That must not keep an alert firing.
+// Failing reports whether the provider counts as down, and the breaker has seen a failure lately. A breaker whose events were
+// discarded, or have moved to another process, stays open until its next call. That must not keep an alert firing.
 func (b *Breaker) Failing() bool { return b != nil && b.openLog.FailedWithin(quietTime) }
 
 func (b *Breaker) isOpen() bool {

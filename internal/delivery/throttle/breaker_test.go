@@ -55,6 +55,23 @@ func TestManyFirstTriesOfSeveralKeysOpen(t *testing.T) {
 	}
 }
 
+func TestFailingRetriesSlowDownWithoutAnAlarm(t *testing.T) {
+	b := throttle.NewBreaker(true, watermill.NopLogger{})
+	admits := func() bool { return throttle.Throttle{Breaker: b}.Admits(&throttle.Ticket{}) }
+	for key := range 100 {
+		b.Failed(throttle.Failure{Key: fmt.Sprint(key), Pending: true, Err: errDown})
+	}
+	fail(b, 19, false)
+	assert.True(t, admits())
+	fail(b, 1, false)
+	assert.False(t, admits())
+	assert.False(t, b.Failing())
+	fail(b, 5, true)
+	assert.True(t, b.Failing(), "first tries still prove an outage")
+	b.Succeeded(false)
+	assert.True(t, admits())
+}
+
 func TestAPolledProviderOpensOnlyForAnOutage(t *testing.T) {
 	for name, outage := range map[string]func(*throttle.Breaker){
 		"another error":       func(b *throttle.Breaker) { fail(b, 1, false) },
