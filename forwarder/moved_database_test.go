@@ -30,6 +30,7 @@ func TestEventsFromAroundTheStopComeFirstAfterAMove(t *testing.T) {
 	const (
 		renew  = `select millrace.renew_transaction_ids()`
 		byHand = `update millrace.outbox set xid = pg_current_xact_id()`
+		clone  = `update millrace.outbox_shard set anchor = millrace.anchor()` // an earlier copy of the old server has its identifier
 		lower  = 1_000_000_000
 	)
 	for name, c := range map[string]struct {
@@ -43,6 +44,7 @@ func TestEventsFromAroundTheStopComeFirstAfterAMove(t *testing.T) {
 		"lower ids":                      {lower, nil, true},
 		"lower ids, renewed twice":       {lower, []string{renew, renew}, false},
 		"lower ids, renewed by hand":     {lower, []string{byHand}, true},
+		"lower ids in a clone, renewed":  {lower, []string{clone, renew}, false},
 		"lower ids, renewed in each way": {lower, []string{byHand, renew}, true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/router"
 )
 
 // deliverUntil delivers the event a1 with a context that ends as at the loss of a partition.
@@ -72,6 +73,41 @@ func TestShutdownWaitsForTheRecordOfAFormerHolder(t *testing.T) {
 	process.stop()
 	assert.Equal(t, 1, s.count("millrace.external_effect where state = 'done'"))
 	assert.Zero(t, s.count("millrace.inbox_call"))
+}
+
+func TestOutcomeIsKeptIfAFailoverLosesTheCallsBeginning(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t)
+	p, entered, answers := slowProvider()
+	msg := s.start(handlers.ConsumerConfig{}, p.route()).deliver("a1", "ann")
+	testkit.Receive(t, entered)
+	testkit.Exec(t, s.db, "delete from millrace.external_effect")
+	answers <- nil
+	acked(t, msg)
+	assert.Len(t, p.seen(), 1)
+	assert.Equal(testkit.Promise(t), []string{"a1"}, paid(t, s.db))
+}
+
+func TestCloseTimeoutCutsTheCallOfACopiedMessage(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t)
+	s.closeTimeout = 50 * time.Millisecond
+	s.prepare = func(r *router.Router) {
+		r.Router().AddMiddleware(func(next message.HandlerFunc) message.HandlerFunc {
+			return func(msg *message.Message) ([]*message.Message, error) { return next(msg.Copy()) }
+		})
+	}
+	entered, ended := make(chan struct{}, 1), make(chan struct{}, 1)
+	process := s.start(handlers.ConsumerConfig{HandlerTimeout: time.Hour}, (&provider{answer: func(ctx context.Context, _ invoice, _ int) error {
+		entered <- struct{}{}
+		<-ctx.Done()
+		ended <- struct{}{}
+		return ctx.Err()
+	}}).route())
+	process.deliver("a1", "ann")
+	testkit.Receive(t, entered)
+	process.stop()
+	testkit.Receive(t, ended)
 }
 
 func TestCloseTimeoutAndADeadlineCutACall(t *testing.T) {

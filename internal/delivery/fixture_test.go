@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -32,6 +33,7 @@ type scene struct {
 	park     delivery.Park
 	wrap     message.HandlerMiddleware // between the core and the routes; may be nil
 	err      error                     // of the handler, after it has written its effect
+	calls    *delivery.CallConfig      // if set, the handler is a call
 	attempts int
 	hooks    []string
 	config   delivery.Config // of the latest process
@@ -45,6 +47,9 @@ func newScene(t *testing.T) *scene {
 }
 
 func (s *scene) handle(msg *message.Message) error {
+	if s.calls != nil {
+		return handlerrun.From(msg.Context()).Call(handlerrun.Request{Step: "charge", Values: msg.Context(), Call: s.call}, func([]byte) error { return nil })
+	}
 	s.attempts++
 	tx, _ := event.TxFromContext(msg.Context())
 	if _, err := tx.ExecContext(msg.Context(), "insert into effect values ($1)", msg.Metadata[event.IDKey]); err != nil {
@@ -53,11 +58,17 @@ func (s *scene) handle(msg *message.Message) error {
 	return s.err
 }
 
+func (s *scene) call(context.Context, string) ([]byte, error) {
+	s.attempts++
+	return nil, s.err
+}
+
 // start returns the consumer of a process that has a route for one type, and has declared that.
 func (s *scene) start(eventType string) *delivery.Consumer {
 	s.t.Helper()
 	logger := watermill.NewCaptureLogger()
-	byTopic, err := delivery.ByTopic([]delivery.Declared{{}}, func(delivery.Declared) delivery.Route {
+	declared := delivery.Declare(delivery.Declaration{Calls: s.calls != nil})
+	byTopic, err := delivery.ByTopic([]delivery.Declared{declared}, func(delivery.Declared) delivery.Route {
 		return delivery.Route{Topic: topic, Type: eventType, Handler: s.handle}
 	}, logger)
 	require.NoError(s.t, err)
@@ -81,6 +92,9 @@ func (s *scene) start(eventType string) *delivery.Consumer {
 			DB: s.db, Consumer: consumerName, Logger: logger,
 			OnApplied: hook("OnApplied"), OnDuplicate: hook("OnDuplicate"), OnMismatched: hook("OnMismatched"),
 		},
+	}
+	if s.calls != nil {
+		s.config.Calls = *s.calls
 	}
 	handler := message.HandlerFunc(routes.Handle)
 	if s.wrap != nil {

@@ -20,6 +20,7 @@ package delivery
 //	any other infrastructure error                unchanged                   again
 //	the inbox has this id with another payload    dead, under another id      ack      OnMismatched, OnDisposed
 //	a permanent error                             dead                        ack      OnDisposed
+//	a call's next round could outlast its key (2) dead                        ack      OnDisposed
 //	event.RetryAfter, and a round is left         parked for that time        ack      OnDisposed
 //	a transient error, and Park has a round left  parked                      ack      OnDisposed
 //	a transient error, and no round is left       dead                        ack      OnDisposed
@@ -31,10 +32,11 @@ package delivery
 // if the event cannot be stored, or if its key changes between blocked and free maxUnblocked times.
 // If a dead letter is refused for 30 s and its error is not permanent, the event is parked instead.
 // By default, an event of handlers.Call has a round left until a day after its first try. Waits that refusals ask for extend that
-// day, to at most a week. No round is left if it could outlast the idempotency key of a try whose outcome is unknown.
+// day, to at most a week.
 // The panic of a hook in this table is only logged.
 //
 // (1) A stuck event always blocks its key. It is dead if Park has a limit and no round is left, or if it is a dead letter's record.
+// (2) That is the idempotency key of a try whose outcome is unknown.
 
 import (
 	"cmp"

@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/repetition"
 	"github.com/millrace-go/millrace/internal/delivery"
@@ -170,6 +171,14 @@ func TestEveryWayInWhichADeliveryEnds(t *testing.T) {
 		{
 			"a permanent error",
 			failing(rounds, event.Permanent(errDeclined)),
+			ending{answer: ack, rows: "e1 dead", hooks: []string{"OnDisposed dead"}, attempts: 1},
+		},
+		{
+			"a call's next round could outlast its key",
+			func(s *scene) answer {
+				s.calls = &delivery.CallConfig{Running: new(external.Running), Patient: true, KeyLifetime: time.Hour}
+				return failing(delivery.Park{}, event.RetryAfter(errDeclined, 2*time.Hour))(s)
+			},
 			ending{answer: ack, rows: "e1 dead", hooks: []string{"OnDisposed dead"}, attempts: 1},
 		},
 		{

@@ -135,6 +135,20 @@ func TestAReplicaThatTakesNothingPausesATopicOnlyOnce(t *testing.T) {
 	testkit.Never(t, s.beat("last_value > 2 from moves"), time.Second+aWhile, interval)
 }
 
+func TestAReplicaWhoseLeaseHasRunOutGetsNoOffer(t *testing.T) {
+	s := newSystem(t)
+	first := s.start("a", "b")
+	s.await(first.reads() + " = 2")
+	s.countMoves()
+	dead := s.declare("a", "b", "c")
+	moved := func() bool { return testkit.Scan[bool](t, s.db, "select last_value > 0 from moves") }
+	testkit.Never(t, moved, aWhile, interval, "it has had only one heartbeat")
+
+	testkit.Exec(t, s.db, `with beat as (update millrace.inbox_process set seen_at = now())
+		insert into millrace.inbox_cursor (consumer, topic, next, owner, lease_until) values ('c', 'orders', 0, $1, now())`, dead.process.ID())
+	testkit.Never(t, moved, aWhile, interval)
+}
+
 // A program of 0.5.0 declares itself too, but takes cursors under ids of their own.
 func TestAnOlderReplicaGetsItsShare(t *testing.T) {
 	s := newSystem(t)
