@@ -16,7 +16,7 @@
 //		Aggregate: "order", AggregateID: func(p Payment) string { return p.Order },
 //	}
 //
-// Open a pipeline, add your consumers, and run it. For Kafka, set Brokers instead of Broker:
+// Open a pipeline, add your consumers, and run it. For Kafka, set Brokers instead of Broker, and create each topic and its .dlq topic:
 //
 //	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{Broker: pipeline.Postgres}, nil)
 //	defer p.Close()
@@ -35,7 +35,7 @@
 // Package handlers also shows how to call another system, set a timer, and publish on a schedule.
 //
 // On your machine, "millrace dev --broker postgres -- go run ." starts a database with Millrace's tables, and sets DATABASE_URL.
-// On a server, "millrace migrate up" creates the tables. The command is in cmd/app/millrace.
+// On a server, "millrace migrate up --database-url URL" creates the tables. The command is in cmd/app/millrace.
 //
 // # The other packages
 //

@@ -21,9 +21,12 @@ var errCallNeedsConsume = errors.New("a Call route works only in Consume: pass t
 // key prevents a second effect, so the other system must honour it. call has HandlerTimeout, and its context has no transaction. A
 // rebalance or an outage of the database does not cancel it, but a shutdown does after CloseTimeout.
 //
-// then gets the recorded result in the event's transaction, which commits once. It may be nil. A result is stored as JSON, a protobuf
-// message in its binary format, and a []byte as it is. A struct{} stores nothing. If a stored result does not decode for then, the event
-// becomes a dead letter. Consume logs an error if JSON cannot keep all of R, such as an unexported field. Without then, any R is fine.
+// then gets the recorded result in the event's transaction, which commits once. Like any handler, it can publish, schedule and cancel
+// with its context. It may be nil.
+//
+// A result is stored as JSON, a protobuf message in its binary format, and a []byte as it is. A struct{} stores nothing. If a stored
+// result does not decode for then, the event becomes a dead letter. Consume logs an error if JSON cannot keep all of R, such as an
+// unexported field. Without then, any R is fine.
 //
 // After an error of call or then, the event is parked, and later events of its key wait. It is tried again with backoff for a day, and
 // then becomes a dead letter. A replay gets another day. ConsumerConfig.Park can replace the day, and its IdempotencyKeyLifetime can end

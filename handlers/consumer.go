@@ -14,7 +14,8 @@ import (
 )
 
 // Registrar takes consumers. Write one function that adds yours to a Registrar, and call it with a pipeline.Pipeline in production
-// and with a millracetest.Kit in tests. router.Router and router.Mounted are Registrars too.
+// and with a millracetest.Kit in tests. router.Router and router.Mounted are Registrars too. In code that both
+// share, begin a transaction with outbox.JoinTx(ctx, r.DB(), fn).
 type Registrar interface {
 	// Consume adds a consumer, whose routes take effect once for each event. Never rename a consumer: its name is its consumer
 	// group and part of the inbox key.

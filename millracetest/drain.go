@@ -98,7 +98,7 @@ func (k *Kit) Advance(d time.Duration) {
 	k.check("Advance", k.run(d))
 }
 
-// Now returns the time plus all that Advance has added. Give it to code that computes event.DeliverAt.
+// Now returns the time plus all that Advance has added. Give it to code that computes the time of a timer or of event.DeliverAt.
 func (k *Kit) Now() time.Time { return time.Now().Add(time.Duration(k.ahead.Load())) }
 
 func (k *Kit) run(d time.Duration) error {

@@ -111,7 +111,7 @@ type Kit struct {
 }
 
 // New creates a database with Millrace's tables and one shard, and drops it when the test ends. The test fails then if an event
-// became a dead letter that DeadLetters has not returned.
+// became a dead letter that DeadLetters has not returned. The database is copied from a template, which stays on the server.
 func New(t testing.TB, config Config) *Kit {
 	t.Helper()
 	config.setDefaults()

@@ -30,7 +30,8 @@ type Config struct {
 	// the forwarder's Middlewares are refused. Kafka's other settings are unused until the switch.
 	Broker Broker
 
-	// Brokers lists Kafka brokers as host:port. It is short for Connection.Brokers.
+	// Brokers lists Kafka brokers as host:port. It is short for Connection.Brokers. Create each topic and its .dlq topic, or set
+	// Publisher.AllowAutoTopicCreation. An event waits in the outbox until its topic exists.
 	Brokers []string
 
 	// Connection says how to reach the brokers. Publisher.Connection and Subscriber.Connection are ignored.
