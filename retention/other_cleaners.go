@@ -103,7 +103,7 @@ func (p *pass) differences(ctx context.Context) (all []difference, err error) {
 		all = append(all, other.keepsMore(p.policy, p.chosen)...)
 	}
 	if yields && len(all) > 0 {
-		return nil, fmt.Errorf(`%w: %s %s. Use the same settings, or turn upkeep off. If that cleaner is retired, run "millrace retention forget-cleaner %[2]s"`,
+		return nil, fmt.Errorf(`%w: %s %s. Use the same settings, or turn upkeep off. If that cleaner is retired, run "millrace retention forget-cleaner %[2]s --reason R"`,
 			errYields, all[0].cleaner, all[0].how)
 	}
 	return all, nil
@@ -188,7 +188,7 @@ func leftBecause(binding []difference) (sentences []string) {
 		for ; len(binding) > 0 && binding[0].cleaner == first.cleaner; binding = binding[1:] {
 			hows, remedies = append(hows, binding[0].how), append(remedies, binding[0].remedy)
 		}
-		sentences = append(sentences, fmt.Sprintf(`Old %s stay, because cleaner %s %s. %s. Or, if that cleaner is retired, run "millrace retention forget-cleaner %[2]s".`,
+		sentences = append(sentences, fmt.Sprintf(`Old %s stay, because cleaner %s %s. %s. Or, if that cleaner is retired, run "millrace retention forget-cleaner %[2]s --reason R".`,
 			first.rows.name, first.cleaner, strings.Join(hows, ", and "), strings.Join(slices.Compact(remedies), ". ")))
 	}
 	return sentences

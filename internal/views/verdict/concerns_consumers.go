@@ -217,13 +217,18 @@ func (v *Inflow) retrying() []Concern {
 		return nil
 	}
 	var parked backlog
+	var blocked int64
 	var overdue time.Duration
 	for _, c := range parking {
-		parked.events, parked.oldest, overdue = parked.events+c.Parked+c.Blocked, max(parked.oldest, c.wait.Oldest), max(overdue, c.wait.Overdue)
+		parked.events, parked.oldest, overdue = parked.events+c.Parked, max(parked.oldest, c.wait.Oldest), max(overdue, c.wait.Overdue)
+		blocked += c.Blocked
 	}
 	c := Concern{Tone: "warn", Title: who(parking, "has", "have") + " parked " + prose.Count(parked.events, "event"), Link: link("failures", "state", "parked"),
 		Command: "dlq groups --state parked", Detail: "They wait for another attempt, or behind a failed event of their key.",
 		Outlook: "When an attempt succeeds. After the last attempt, an event becomes a dead letter."}
+	if blocked > 0 {
+		c.Title += " and blocked " + prose.Number(blocked)
+	}
 	if slices.ContainsFunc(parking, Consumer.Capped) {
 		c.Title += " or more"
 	}

@@ -75,7 +75,7 @@ func (d deadLetters) consumer(ctx context.Context, given, eventID string) (strin
 	}
 	consumers, err := d.store.Consumers(ctx, eventID)
 	if err == nil && len(consumers) > 1 {
-		consumers, err = d.withoutSkips(ctx, consumers, eventID)
+		consumers, err = d.likeliest(ctx, consumers, eventID)
 	}
 	switch {
 	case err != nil:
@@ -88,21 +88,28 @@ func (d deadLetters) consumer(ctx context.Context, given, eventID string) (strin
 	return consumers[0], nil
 }
 
-// withoutSkips leaves out the consumers that have skipped the event, unless all have.
-func (d deadLetters) withoutSkips(ctx context.Context, consumers []string, eventID string) (rest []string, err error) {
+// likeliest returns the consumers in which the event is dead or waits, or else those that have not skipped it, or else all.
+func (d deadLetters) likeliest(ctx context.Context, consumers []string, eventID string) ([]string, error) {
+	var open, handled []string
 	for _, name := range consumers {
 		row, err := d.store.Show(ctx, name, eventID)
 		if err != nil {
 			return nil, err
 		}
-		if !row.Skipped() {
-			rest = append(rest, name)
+		switch {
+		case row.State == inbox.StateDead, row.State == inbox.StateParked, row.State == inbox.StateBlocked:
+			open = append(open, name)
+		case !row.Skipped():
+			handled = append(handled, name)
 		}
 	}
-	if len(rest) == 0 {
-		return consumers, nil
+	switch {
+	case open != nil:
+		return open, nil
+	case handled != nil:
+		return handled, nil
 	}
-	return rest, nil
+	return consumers, nil
 }
 
 // operator returns the default for --actor, the name that the audit records.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -327,7 +328,7 @@ func versionOf(text, schema string) (func(context.Context, *sql.Tx, string, stri
 func (r dlqCorrectReport) show(t table.Writer) {
 	done := wouldBe(r.DryRun, "corrected by")
 	t.AppendRows([]table.Row{
-		{"event", r.Consumer + ", " + r.EventID}, {done, r.CorrectedBy}, {"topic", r.Topic},
+		{"event", r.Consumer + ", " + r.EventID}, {done, cmp.Or(r.CorrectedBy, "a new event")}, {"topic", r.Topic},
 		{"aggregate_version", r.Version}, {"bytes", fmt.Sprintf("%d → %d", r.OldBytes, r.NewBytes)}, {"first byte that differs", r.FirstByte},
 	})
 	for _, d := range r.Differences {

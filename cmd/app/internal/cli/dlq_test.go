@@ -43,6 +43,17 @@ var deadLetterFields = []string{
 	"offset", "owner", "partition", "payload_bytes", "replay_id", "replays", "state", "topic", "updated_at",
 }
 
+func TestAnEventIDMeansTheOnlyConsumerInWhichItHasFailed(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "e-1")
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('audit', 'e-1', 'done', 'orders', '')`)
+	do := operate(t, dsn)
+	require.Regexp(t, `consumer +billing`, do(0, "dlq", "show", "e-1").stdout)
+	bury(t, db, "mail", "e-1")
+	require.Contains(t, do(2, "dlq", "show", "e-1").stderr, "add --consumer billing, or mail")
+}
+
 // An error text, or a key, must not be able to hide lines or to write to the clipboard.
 func TestATableHoldsNoCharactersThatCannotBeSeen(t *testing.T) {
 	t.Parallel()

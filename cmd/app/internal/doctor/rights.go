@@ -89,7 +89,8 @@ func (e *examination) purpose(name, purpose string, lacking []string) Check {
 	case len(lacking) == 0:
 		return ok(name, "this role has all %s rights", purpose)
 	case slices.Contains(e.config.For, purpose):
-		return failed(name, `this role lacks %s: as the owner of the tables, run "millrace migrate grants --%s ROLE"`, missing, purpose)
+		return failed(name, `this role lacks %s: as the owner of the tables, run "millrace migrate grants --%s ROLE". `+
+			`If the role has another purpose, name that instead, as in: doctor --for operator`, missing, purpose)
 	}
 	return ok(name, "this role lacks %s, which only the %s role needs; add --for %s to require these rights", missing, purpose, purpose)
 }

@@ -71,6 +71,9 @@ var longestWait = subject{
 		switch n := slices.IndexFunc(waits, progress.Wait.Late); {
 		case len(waits) == 0:
 			return []Check{ok(name, "no event waits, except for paused consumers%s", gap)}, nil
+		case n < 0 && waits[0].Parked > 0:
+			return []Check{ok(name, "the longest wait is %s, in consumer %s%s. Its parked events: %d; see why with: millrace dlq groups --state parked",
+				rounded(waits[0].Oldest), waits[0].Consumer, gap, waits[0].Parked)}, nil
 		case n < 0:
 			return []Check{ok(name, "the longest wait is %s, in consumer %s%s", rounded(waits[0].Oldest), waits[0].Consumer, gap)}, nil
 		case waits[n].Parked+waits[n].Blocked == 0:

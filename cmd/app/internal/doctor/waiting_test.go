@@ -52,7 +52,7 @@ func TestALongWaitIsAWarningWhereverItIs(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, due_at, created_at)
 		values ('mail', 'a', 'parked', 'orders', '', '{}', now() + interval '1 h', now() - interval '2 min')`)
-	require.Contains(t, checkAsRelay(t, dsn, "consumer.waiting"), "ok: the longest wait is 2m")
+	require.Regexp(t, "^ok: the longest wait is 2m.* parked events: 1; .*dlq groups", checkAsRelay(t, dsn, "consumer.waiting"))
 	testkit.Exec(t, db, "update millrace.inbox set due_at = created_at")
 	require.Regexp(t, "^warning: consumer mail has 1 parked.* retries are 2m", checkAsRelay(t, dsn, "consumer.waiting"))
 
