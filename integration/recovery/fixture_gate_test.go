@@ -35,7 +35,7 @@ type job struct{ Key, N int }
 
 // service is a database with a writer and a consumer.
 type service struct {
-	t        *testing.T
+	t        testing.TB
 	db       *sql.DB
 	dsn      string        // of the consumer's processes
 	workTime time.Duration // of a handler or a call
@@ -50,9 +50,10 @@ type service struct {
 
 var brokers = map[string]pipeline.Broker{"Kafka": "", "PostgreSQL": pipeline.Postgres}
 
-func newService(t *testing.T, broker pipeline.Broker) *service {
+func newService(t testing.TB, broker pipeline.Broker) *service {
 	db, dsn := testkit.MigratedDatabase(t)
-	testkit.Exec(t, db, "create table effect (seq int generated always as identity, key int, n int); grant all on effect to public")
+	testkit.Exec(t, db, `create table effect (seq int generated always as identity, key int, n int, at timestamptz default clock_timestamp());
+		grant all on effect to public`)
 	s := &service{
 		t: t, db: db, dsn: dsn, consumer: "worker",
 		config: pipeline.Config{Broker: broker, NoDeadLetterRecords: true},
@@ -65,12 +66,12 @@ func newService(t *testing.T, broker pipeline.Broker) *service {
 }
 
 // start starts a process of the consumer.
-func (s *service) start(config handlers.ConsumerConfig, route handlers.Route) {
+func (s *service) start(config handlers.ConsumerConfig, route handlers.Route) (stop func()) {
 	p, err := pipeline.Open(s.t.Context(), s.dsn, s.config, watermill.NopLogger{})
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { require.NoError(s.t, p.Close()) })
 	require.NoError(s.t, p.Consume(s.consumer, config, route))
-	testkit.Run(s.t, p)
+	return testkit.Run(s.t, p)
 }
 
 func (s *service) work(ctx context.Context) error {
