@@ -186,7 +186,7 @@ type ShardStatus struct {
 	Lag        int64 `json:"lag"`
 	LagAtLeast bool  `json:"lag_at_least"`
 
-	// SentPerSecond is the owner's rate in the last 10 seconds. It counts only the 1000 highest positions sent, and uses their
+	// SentPerSecond is the owner's rate in the last 10 seconds. It counts at most the 1000 highest positions sent, and uses their
 	// time span if that is shorter. So it misses events that were sent long after their neighbours.
 	SentPerSecond float64 `json:"sent_per_second"`
 

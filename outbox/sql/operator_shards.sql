@@ -1,5 +1,5 @@
 -- Lists the shards with their owners and progress. It examines at most $1 events after each frontier. The rate counts the owner's
--- receipts of the last 10 seconds, among the $1 highest rows.
+-- receipts of the last 10 seconds, among the $1 highest rows. Those end with the highest bucket that has an older receipt.
 -- $1 events. Rows: shard, owner (id and name, '' = nobody), claim_version, frontier, events after it that are neither sent nor
 -- parked, whether there were more to look at, sent per second, takeovers without progress, the event under suspicion, its
 -- tries, the last error of its held topics and parked events.
@@ -31,5 +31,8 @@ select s.shard, coalesce(s.relay_id::text, ''), coalesce(l.name, ''), s.claim_ve
                 then greatest(extract(epoch from {{schema}}.clock() - min(sent_at)), 0.001) else 10 end)::float8 as per_second
          from (select r.sent_at, cardinality(r.positions) as sent, r.claim_version = s.claim_version and r.sent_at > {{schema}}.clock() - interval '10 seconds' as fresh
                  from {{schema}}.outbox_receipt_batch r where r.shard = s.shard
+                  and r.bucket >= coalesce((select b.bucket from {{schema}}.outbox_receipt_batch b
+                                             where b.shard = s.shard and b.sent_at <= {{schema}}.clock() - interval '10 seconds'
+                                             order by b.bucket desc limit 1), 0)
                 order by r.bucket desc, r.id desc limit $1::bigint) n) rate
  order by s.shard

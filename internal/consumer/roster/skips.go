@@ -60,8 +60,9 @@ type SkipFilter struct {
 
 // Skips counts skipped events by consumer, topic and type. The types that have a route come first.
 func Skips(ctx context.Context, db postgres.Querier, schema string, f SkipFilter) ([]Skipped, error) {
-	return postgres.Collect(ctx, db, func(s *Skipped) []any { return []any{&s.Consumer, &s.Topic, &s.Type, &s.Routed, &s.Events} },
-		postgres.Statement(skipsSQL, schema), f.Consumer, f.Topic, f.Type, f.Routed, f.Most, cmp.Or(f.Types, maxSkippedTypes))
+	return postgres.CollectPlanned(ctx, db, postgres.Uncompiled, func(s *Skipped) []any {
+		return []any{&s.Consumer, &s.Topic, &s.Type, &s.Routed, &s.Events}
+	}, postgres.Statement(skipsSQL, schema), f.Consumer, f.Topic, f.Type, f.Routed, f.Most, cmp.Or(f.Types, maxSkippedTypes))
 }
 
 // maxOwed keeps the count quick for callers that repeat it.

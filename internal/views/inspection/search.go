@@ -66,7 +66,8 @@ func (s Search) Caused(ctx context.Context, eventID string, limit int) ([]string
 	if err != nil {
 		return nil, err
 	}
-	return collect[string](ctx, s, causedSQL, eventID, pq.Array(positions), limit)
+	return postgres.CollectPlanned(ctx, s.DB, postgres.Uncompiled, func(id *string) []any { return []any{id} },
+		postgres.Statement(causedSQL, s.Schema), eventID, pq.Array(positions), limit)
 }
 
 // Aggregates returns the types and ids that a name can mean. It is an id, or else TYPE/ID, and an id may contain a slash. found says

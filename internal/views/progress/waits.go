@@ -38,9 +38,9 @@ func (w Wait) Late() bool { return !w.Paused && (w.Oldest > TooOld || w.Overdue 
 
 // Waits lists the consumers and topics that have parked or blocked events, the longest wait first. A relay's rights suffice.
 func Waits(ctx context.Context, db *sql.DB, schema string) ([]Wait, error) {
-	waits, err := byIndex(ctx, db, schema, waitsSQL, func(w *Wait) []any {
+	waits, err := postgres.CollectPlanned(ctx, db, postgres.ByIndex, func(w *Wait) []any {
 		return []any{&w.Consumer, &w.Topic, &w.Parked, &w.Blocked, &w.Oldest, &w.Overdue, &w.Paused}
-	}, MaxWaiting)
+	}, postgres.Statement(waitsSQL, schema), MaxWaiting)
 	if err != nil {
 		return nil, fmt.Errorf("measure waiting events: %w", err)
 	}
@@ -48,21 +48,4 @@ func Waits(ctx context.Context, db *sql.DB, schema string) ([]Wait, error) {
 		return cmp.Or(cmp.Compare(b.Oldest, a.Oldest), cmp.Compare(a.Consumer, b.Consumer), cmp.Compare(a.Topic, b.Topic))
 	})
 	return waits, nil
-}
-
-// byIndex returns the rows of a statement that must read in the order of its indexes, whatever the statistics say.
-func byIndex[T any](ctx context.Context, db *sql.DB, schema, statement string, places func(*T) []any, args ...any) ([]T, error) {
-	tx, end, err := postgres.Begin(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
-	if err != nil {
-		return nil, err
-	}
-	defer end()
-	if _, err := tx.ExecContext(ctx, postgres.Statement("select {{by_index}}", schema)); err != nil {
-		return nil, err
-	}
-	rows, err := postgres.Collect(ctx, tx, places, postgres.Statement(statement, schema), args...)
-	if err != nil {
-		return nil, err
-	}
-	return rows, tx.Commit()
 }
