@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
+
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -67,6 +69,8 @@ func (t *soleTx) handOver(committed bool) {
 	}
 	if f := &t.row.follower; !t.mark.handOver(f, committed) {
 		t.endTx()
-		t.store.endClaim(context.WithoutCancel(t.ctx), t.store.logger.With(t.event.logFields()), t.event.Consumer, f.EventID, f.Claim, 0)
+		if err := t.store.endClaim(context.WithoutCancel(t.ctx), t.event.Consumer, unusedClaim{id: f.EventID, number: f.Claim}); err != nil {
+			t.store.logger.With(t.event.logFields()).Info(claimStays, watermill.LogFields{"error": err.Error()})
+		}
 	}
 }

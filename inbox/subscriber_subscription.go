@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/process/outage"
@@ -21,6 +23,9 @@ import (
 
 // cutOffTimeout is how long a cancelled handler has to return. After that, its event waits for the claim to expire.
 const cutOffTimeout = time.Second
+
+// lastClaimsGap is the pause between the tries to end claims at a shutdown.
+const lastClaimsGap = 250 * time.Millisecond
 
 // maxOutagePause is the longest pause between two queries during an outage.
 const maxOutagePause = 8 * time.Second
@@ -50,7 +55,8 @@ type subscription struct {
 	messages chan *message.Message
 	answers  chan answer // one for each turn
 	delays   delays
-	paused   bool // as last logged
+	unended  []unusedClaim // an outage has kept these from ending
+	paused   bool          // as last logged
 	failing  bool
 	interval time.Duration // the time between two queries; it grows while they fail
 }
@@ -59,7 +65,8 @@ type subscription struct {
 type answer struct {
 	claimed
 	acked, nacked bool
-	since         time.Time // by the database's clock; the events that the turn has made due are not due earlier
+	follower      *claimedRow // was claimed, but not emitted; may be nil
+	since         time.Time   // by the database's clock; the events that the turn has made due are not due earlier
 }
 
 // run emits due events until ctx ends. The messages' contexts outlive ctx, because a router cancels ctx as soon as it starts to
@@ -82,6 +89,7 @@ func (s *subscription) run(ctx context.Context) {
 		for s.open > 0 {
 			s.endSlice(<-s.ended)
 		}
+		s.endLastClaims()
 	}()
 	poll, sweep := time.NewTimer(s.config.PollInterval), time.NewTicker(s.config.SweepInterval)
 	defer poll.Stop()
@@ -99,6 +107,7 @@ func (s *subscription) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-poll.C:
+			_ = s.retryClaims(s.statements) // each claim's first failure is logged, and the next poll tries again
 			look = s.poll(ctx, shared, own)
 			s.logPause()
 			poll.Reset(s.untilPoll(shared))
@@ -205,6 +214,9 @@ func (s *subscription) settle(ctx context.Context, a answer) {
 	s.inHand--
 	s.returnWorkers()
 	s.lowerFloor(a.since)
+	if f := a.follower; f != nil {
+		s.endClaim(unusedClaim{id: f.EventID, number: f.Claim, logged: logkeys.Consumed(s.config.Consumer, s.topic, f.EventID, nil)})
+	}
 	if !a.nacked {
 		delete(s.delays, a.id)
 		return
@@ -213,15 +225,56 @@ func (s *subscription) settle(ctx context.Context, a answer) {
 	if ctx.Err() == nil {
 		length = s.delays.extend(a.id, s.config.PollInterval, time.Now())
 	}
-	s.store.endClaim(s.statements, s.logger.With(a.logged.Fields()), s.config.Consumer, a.id, a.claim, length)
+	s.endClaim(unusedClaim{id: a.id, number: a.claim, delay: length, logged: a.logged})
 }
 
-// endClaim makes a claimed event due after a delay. It only logs a failure.
-func (s *Store) endClaim(ctx context.Context, logger watermill.LoggerAdapter, consumer, id string, number int64, delay time.Duration) {
+// unusedClaim is a claim to end. Its event is due after the delay.
+type unusedClaim struct {
+	id     string
+	number int64
+	delay  time.Duration
+	logged logkeys.Event
+}
+
+const claimStays = "Cannot release a parked event; it waits until its claim expires"
+
+func (s *Store) endClaim(ctx context.Context, consumer string, c unusedClaim) error {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
-	if _, err := postgres.Exec(ctx, s.db, s.query(claim.EndSQL), consumer, id, number, delay.Milliseconds()); err != nil {
-		logger.Info("Cannot release a parked event; it waits until its claim expires", watermill.LogFields{"error": err.Error()})
+	_, err := postgres.Exec(ctx, s.db, s.query(claim.EndSQL), consumer, c.id, c.number, c.delay.Milliseconds())
+	return err
+}
+
+// endClaim ends a claim now, or else at a later poll. Otherwise a short outage would stop the event's key for the whole ClaimTime.
+func (s *subscription) endClaim(c unusedClaim) {
+	if err := s.store.endClaim(s.statements, s.config.Consumer, c); err != nil {
+		s.logger.With(c.logged.Fields()).Info("Cannot release a parked event; trying again", watermill.LogFields{"error": err.Error()})
+		s.unended = append(s.unended, c)
+	}
+}
+
+// retryClaims ends the claims that are left over, until one fails.
+func (s *subscription) retryClaims(ctx context.Context) (err error) {
+	s.unended = slices.DeleteFunc(s.unended, func(c unusedClaim) bool {
+		if err == nil {
+			err = s.store.endClaim(ctx, s.config.Consumer, c)
+		}
+		return err == nil
+	})
+	return err
+}
+
+// endLastClaims waits for a database that restarts, so that other replicas can continue at once.
+func (s *subscription) endLastClaims() {
+	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
+	defer cancel()
+	for err := s.retryClaims(ctx); err != nil; err = s.retryClaims(ctx) {
+		if backoff.Sleep(ctx, lastClaimsGap) != nil {
+			for _, c := range s.unended {
+				s.logger.With(c.logged.Fields()).Info(claimStays, watermill.LogFields{"error": err.Error()})
+			}
+			return
+		}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -24,6 +25,32 @@ func subscribe(t *testing.T, db *sql.DB, config inbox.SubscriberConfig) (*inbox.
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, subscriber.Close()) })
 	return subscriber, messages
+}
+
+func TestAClaimEndsAlthoughItsFirstReleasesFail(t *testing.T) {
+	t.Parallel()
+	for name, closing := range map[string]bool{"while running": false, "at a shutdown": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			store, db := newStore(t)
+			park(t, store, keyed("a-1", "a"))
+			config := inbox.SubscriberConfig{PollInterval: 10 * time.Millisecond, ClaimTime: time.Hour, CloseTimeout: time.Minute}
+			subscriber, messages := subscribe(t, db, config)
+			msg := testkit.Receive(t, messages)
+			testkit.Exec(t, db, `create sequence tries;
+				create function fail_twice() returns trigger language plpgsql as $$ begin
+					if nextval('tries') <= 2 then raise disk_full; end if; return new; end $$;
+				create trigger fail_twice before update on millrace.inbox for each row execute function fail_twice()`)
+			if closing {
+				go func() { <-event.Stopping(msg.Context()); msg.Nack() }()
+				require.NoError(t, subscriber.Close())
+				_, messages = subscribe(t, db, config)
+			} else {
+				msg.Nack()
+			}
+			require.True(t, testkit.Receive(t, messages).Ack())
+		})
+	}
 }
 
 func TestANackedReplayIsEmittedAgainAndDoesNotHoldUpTheOthers(t *testing.T) {

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
-
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 )
 
@@ -77,8 +75,7 @@ func (s *subscription) takeTurn(ctx, handling context.Context, cutOff func(), e 
 		// If the follower cannot be read, the claim that gets it next reports that.
 		next, err := s.messageOf(handling, follower)
 		if err != nil || !committed || pause.Of(s.store.db, s.store.schema).Has(s.config.Consumer) {
-			fields := watermill.LogFields{"topic": s.topic, "event_id": follower.EventID}
-			s.store.endClaim(s.statements, s.logger.With(fields), s.config.Consumer, follower.EventID, follower.Claim, 0)
+			a.follower = follower
 			return a
 		}
 		e = next
