@@ -6,6 +6,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/lib/pq"
@@ -111,14 +112,35 @@ var (
 //
 // Discard uses one transaction and writes an audit row for each event. Check Change.Err for events that could not be discarded.
 // It waits up to 10 s while one of the events is in a call. After that, it changes nothing and returns ErrCalling.
+//
+// A filter with StateWaiting and no Expect takes two transactions. The first discards the blocked events, so that none of them begins
+// its call during that wait. They stay discarded if the second fails.
 func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, error) {
-	changes, err := s.change(ctx, op, by, anyOpen, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
-		return s.close(ctx, tx, consumers, eventIDs, "discarded", "", by, "inbox.discard", "{}")
-	})
+	followers, err := s.discardFollowers(ctx, op, by)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: discard: %w", err)
 	}
-	return changes, nil
+	changes, err := s.change(ctx, op, by, anyOpen, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
+		return s.close(ctx, tx, consumers, eventIDs, "discarded", "", by, "inbox.discard", "{}")
+	})
+	switch {
+	case err != nil && len(followers) > 0:
+		return nil, fmt.Errorf("inbox: discard: only the blocked events were discarded (%d): %w", len(followers), err)
+	case err != nil:
+		return nil, fmt.Errorf("inbox: discard: %w", err)
+	}
+	return append(changes, followers...), nil
+}
+
+// discardFollowers is the first transaction of a Discard that needs two. It returns the events that it has changed.
+func (s *Store) discardFollowers(ctx context.Context, op Operation, by By) ([]Change, error) {
+	if op.Events != nil || op.Filter.State != StateWaiting || op.Expect != nil || op.DryRun {
+		return nil, nil
+	}
+	changes, err := s.change(ctx, op, by, anyOpen, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
+		return postgres.Collect(ctx, tx, (*changed).closed, s.query(closeSQL), consumers, eventIDs, "discarded", "", by.Actor, "inbox.discard", by.Reason, "{}", true)
+	})
+	return slices.DeleteFunc(changes, func(c Change) bool { return c.Err != nil }), err
 }
 
 // Assign records who repairs dead, parked or blocked events. An empty owner removes the assignment.
@@ -177,6 +199,9 @@ type changed struct {
 	topic string
 	hash  []byte // of its record key
 }
+
+// closed returns the places for a row of close.sql.
+func (c *changed) closed() []any { return []any{&c.Consumer, &c.EventID, &c.state, &c.topic, &c.hash} }
 
 // change applies do to the events of an operation, in one transaction.
 func (s *Store) change(
@@ -279,8 +304,7 @@ func (s *Store) changes(ctx context.Context, db postgres.Executor, op Operation,
 func (s *Store) close(
 	ctx context.Context, tx *sql.Tx, consumers, eventIDs any, state, correctedBy string, by By, action, detail string,
 ) ([]changed, error) {
-	closed, err := postgres.Collect(ctx, tx, func(c *changed) []any { return []any{&c.Consumer, &c.EventID, &c.state, &c.topic, &c.hash} },
-		s.query(closeSQL), consumers, eventIDs, state, correctedBy, by.Actor, action, by.Reason, detail)
+	closed, err := postgres.Collect(ctx, tx, (*changed).closed, s.query(closeSQL), consumers, eventIDs, state, correctedBy, by.Actor, action, by.Reason, detail, false)
 	if err != nil {
 		return nil, err
 	}

@@ -53,6 +53,34 @@ func TestLongCallRefusesOperators(t *testing.T) {
 	assert.Zero(t, s.count("millrace.external_effect where outcome is not null"))
 }
 
+func TestDiscardOfADrainingKeyStopsItsNextCalls(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t)
+	p, entered, answers := slowProvider()
+	answers <- event.RetryAfter(errDown, time.Hour)
+	process := s.start(handlers.ConsumerConfig{}, p.route())
+	for _, id := range []string{"a1", "a2", "a3"} {
+		acked(t, process.deliver(id, "ann"))
+	}
+	all := inbox.Operation{Selection: inbox.Selection{Filter: inbox.Filter{State: inbox.StateWaiting, Key: "ann"}}}
+	_, err := s.store.Retry(t.Context(), all, operator)
+	require.NoError(t, err)
+	testkit.Receive(t, entered)
+	testkit.Receive(t, entered)
+
+	discarded := make(chan error, 1)
+	go func() {
+		_, err := s.store.Discard(t.Context(), all, operator)
+		discarded <- err
+	}()
+	s.await("millrace.inbox where state = 'discarded'", 2)
+	answers <- nil
+	require.NoError(t, testkit.Receive(t, discarded))
+	s.await("millrace.inbox where state in ('parked', 'blocked')", 0)
+	s.await("millrace.inbox_key", 0)
+	assert.Equal(t, []string{"a1", "a1"}, p.seen())
+}
+
 func TestErasureIsCheckedAfterTheWait(t *testing.T) {
 	t.Parallel()
 	eachRoute(t, func(t *testing.T, s *system, p *provider, route handlers.Route) {

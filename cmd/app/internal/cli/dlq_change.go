@@ -43,7 +43,7 @@ const deadLetterChangeHelp = `
 Name dead, parked or blocked events, or select them with filters. With filters, count them with --dry-run, then add
 --confirm N, or use --yes. The change and its audit entry commit together.` + stdinHelp + `
 
-Exit codes: 4 only some named events changed, 5 no such event, 6 the event is already handled or closed, or the count
+Exit codes: 4 only some of the events changed, 5 no such event, 6 the event is already handled or closed, or the count
 differs.`
 
 func newDLQDiscard(a *app) *cobra.Command {
