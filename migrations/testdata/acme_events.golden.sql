@@ -2613,7 +2613,9 @@ begin
 
   -- One statement has one snapshot. It sees the id of every row that this cluster has written and that the statement can read.
   with event as (
-    update "acme_events".outbox set xid = '3' where not pg_visible_in_snapshot(xid, (select pg_current_snapshot())) returning 1
+    -- Unless an update sets a column that a generated one depends on, PostgreSQL 18 keeps over 1 kB of memory for each row.
+    update "acme_events".outbox set xid = '3', partition_key = partition_key
+     where not pg_visible_in_snapshot(xid, (select pg_current_snapshot())) returning 1
   ), receipt as (
     -- An event from an archive shares its id with its receipt, and must still do so.
     update "acme_events".outbox_receipt_batch b
