@@ -14,8 +14,8 @@ import (
 )
 
 // Registrar takes consumers. Write one function that adds yours to a Registrar, and call it with a pipeline.Pipeline in production
-// and with a millracetest.Kit in tests. router.Router and router.Mounted are Registrars too. In code that both
-// share, begin a transaction with outbox.JoinTx(ctx, r.DB(), fn).
+// and with a millracetest.Kit in tests. router.Router and router.Mounted are Registrars too. In code that
+// production and tests share, begin a transaction with outbox.JoinTx(ctx, r.DB(), fn).
 type Registrar interface {
 	// Consume adds a consumer, whose routes take effect once for each event. Never rename a consumer: its name is its consumer
 	// group and part of the inbox key.
@@ -63,8 +63,9 @@ type ConsumerConfig struct {
 	RateLimit RateLimit
 
 	// NoCircuitBreaker turns off the circuit breaker that each Call route has in each process. A breaker opens when the first tries of
-	// five keys fail in a row, or 20 first tries of several keys. The route then makes one call a second until one succeeds. Permanent errors
-	// do not count. Set this if the route calls many systems, such as the webhooks of your customers. Default: false.
+	// five keys fail in a row, or 20 first tries of several keys. It also opens after 20 tries of five keys, including retries, but then
+	// raises no alert. The route then makes one call a second until one succeeds. Permanent errors do not count. Set this if the route
+	// calls many systems, such as the webhooks of your customers. Default: false.
 	NoCircuitBreaker bool
 
 	// IdempotencyKeyLifetime is how long the provider of a Call remembers an idempotency key. It counts from the first try whose outcome

@@ -110,11 +110,11 @@ var (
 // content stay, so a later delivery is a duplicate. To give up a whole key, select StateWaiting: its blocked events are then closed
 // before the key is released, so none of them is attempted.
 //
-// Discard uses one transaction and writes an audit row for each event. Check Change.Err for events that could not be discarded.
-// It waits up to 10 s while one of the events is in a call. After that, it changes nothing and returns ErrCalling.
+// Discard writes an audit row for each event. Check Change.Err for events that could not be discarded. It waits up to 10 s while one
+// of the events is in a call, and then returns ErrCalling.
 //
-// A filter with StateWaiting and no Expect takes two transactions. The first discards the blocked events, so that none of them begins
-// its call during that wait. They stay discarded if the second fails.
+// It uses one transaction, so an error changes nothing. But a filter with StateWaiting and no Expect takes two. The first discards the
+// blocked events, so that none of them begins its call during that wait. If the second fails, Discard returns them with the error.
 func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, error) {
 	followers, err := s.discardFollowers(ctx, op, by)
 	if err != nil {
@@ -125,7 +125,7 @@ func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, err
 	})
 	switch {
 	case err != nil && len(followers) > 0:
-		return nil, fmt.Errorf("inbox: discard: only the blocked events were discarded (%d): %w", len(followers), err)
+		return followers, fmt.Errorf("inbox: discard: only the blocked events were discarded (%d): %w", len(followers), err)
 	case err != nil:
 		return nil, fmt.Errorf("inbox: discard: %w", err)
 	}

@@ -107,7 +107,7 @@ func (s *subscription) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-poll.C:
-			_ = s.retryClaims(s.statements) // each claim's first failure is logged, and the next poll tries again
+			_ = s.retryClaims(ctx) // each claim's first failure is logged, and the next poll tries again
 			look = s.poll(ctx, shared, own)
 			s.logPause()
 			poll.Reset(s.untilPoll(shared))
@@ -253,8 +253,13 @@ func (s *subscription) endClaim(c unusedClaim) {
 	}
 }
 
-// retryClaims ends the claims that are left over, until one fails.
+// retryClaims ends the claims that are left over, until one fails. It is brief, because a lost connection may still lock a row.
 func (s *subscription) retryClaims(ctx context.Context) (err error) {
+	if len(s.unended) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
 	s.unended = slices.DeleteFunc(s.unended, func(c unusedClaim) bool {
 		if err == nil {
 			err = s.store.endClaim(ctx, s.config.Consumer, c)

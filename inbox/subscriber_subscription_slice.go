@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
@@ -142,7 +143,10 @@ func (s *subscription) endSlice(end sliceEnd) {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
 	if _, err := postgres.Exec(ctx, s.store.db, s.store.query(sliceUnclaimSQL), s.config.Consumer, ids, claims, again); err != nil {
-		s.logger.Info("Cannot release the events of a slice; they wait until their claims expire",
+		s.logger.Info("Cannot release the events of a slice; trying again",
 			watermill.LogFields{"topic": s.topic, "events": len(ids), "error": err.Error()})
+		for n, id := range ids {
+			s.unended = append(s.unended, unusedClaim{id: id, number: claims[n], logged: logkeys.Consumed(s.config.Consumer, s.topic, id, nil)})
+		}
 	}
 }

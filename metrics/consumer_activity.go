@@ -19,7 +19,7 @@ func newActivityMetrics() activityMetrics {
 		usedUp:  describe("pool_used_up", "1 while all connections of the pool are in use, and callers wait long for one."),
 		overdue: describe("consumer_overdue_handlers", "Handlers and calls that still run after their time limit.", "consumer"),
 		waiting: describe("consumer_gate_waiting", "Deliveries that wait for the rate limit, a circuit breaker, or another call of their event.", "consumer"),
-		breaker: describe("consumer_breaker_open", "1 while a circuit breaker of the consumer is open in this process.", "consumer"),
+		breaker: describe("consumer_breaker_open", "1 while failed first tries keep a circuit breaker of the consumer open in this process.", "consumer"),
 	}
 }
 

@@ -127,7 +127,8 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 	return stats
 }
 
-// Run works until ctx ends or you call Close, and returns nil when everything has stopped. A second call returns an error.
+// Run works until ctx ends or you call Close, and returns when everything has stopped. It returns nil unless starting or closing
+// fails. A second call returns an error.
 func (p *Pipeline) Run(ctx context.Context) error {
 	defer p.lifecycle.Watch(p.Running(), slices.Sorted(maps.Keys(p.subscribers())))()
 	defer context.AfterFunc(ctx, func() { p.stopping.Store(true) })()

@@ -1,5 +1,5 @@
 -- Lists the shards with their owners and progress. It examines at most $1 events after each frontier. The rate counts the owner's
--- receipts of the last 10 seconds, among the $1 highest rows. Those end with the highest bucket that has an older receipt.
+-- receipts of the last 10 seconds, among the $1 highest rows. It reads no bucket below the highest one with an older receipt.
 -- $1 events. Rows: shard, owner (id and name, '' = nobody), claim_version, frontier, events after it that are neither sent nor
 -- parked, whether there were more to look at, sent per second, takeovers without progress, the event under suspicion, its
 -- tries, the last error of its held topics and parked events.

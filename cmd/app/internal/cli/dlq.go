@@ -212,7 +212,7 @@ type changeFlags struct {
 
 func (f *changeFlags) define(cmd *cobra.Command) {
 	f.deadLetterFlags.define(cmd)
-	cmd.Flags().Lookup("consumer").Usage = "only events of this consumer; required if several have a named event"
+	cmd.Flags().Lookup("consumer").Usage = "only events of this consumer; required if a named event has failed or waits in several"
 	auditFlags(cmd, &f.by)
 	f.Define(cmd, "events that change")
 }

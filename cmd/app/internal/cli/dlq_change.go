@@ -98,7 +98,9 @@ func newDLQChange(
 			}
 		}
 		changes, err := change(ctx, d, op, flags.by)
-		if err != nil {
+		if err != nil && len(changes) > 0 {
+			return fmt.Errorf("%w: %w", command.ErrPartly, err)
+		} else if err != nil {
 			return err
 		}
 		if len(changes) == 0 {
@@ -267,7 +269,7 @@ taken.`,
 		return nil
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&consumer, "consumer", "", "the consumer; required if several have the event")
+	flags.StringVar(&consumer, "consumer", "", "the consumer; required if the event has failed or waits in several")
 	flags.StringVar(&file, "payload", "", "file with the new payload, - is stdin")
 	flags.BoolVar(&raw, "raw", false, "publish the bytes of the file as they are, even if they replace JSON with something else")
 	flags.BoolVar(&tombstone, "tombstone", false, "the new event has no payload")

@@ -90,7 +90,7 @@ func (e *examination) purpose(name, purpose string, lacking []string) Check {
 		return ok(name, "this role has all %s rights", purpose)
 	case slices.Contains(e.config.For, purpose):
 		return failed(name, `this role lacks %s: as the owner of the tables, run "millrace migrate grants --%s ROLE". `+
-			`If the role has another purpose, name that instead, as in: doctor --for operator`, missing, purpose)
+			`If the role has another purpose, name it with --for`, missing, purpose)
 	}
 	return ok(name, "this role lacks %s, which only the %s role needs; add --for %s to require these rights", missing, purpose, purpose)
 }

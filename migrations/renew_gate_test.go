@@ -1,6 +1,6 @@
 //go:build gate
 
-package forwarder_test
+package migrations_test
 
 import (
 	"testing"
