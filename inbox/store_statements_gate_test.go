@@ -104,7 +104,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		{"replay_released", job + `, 1, 'c1', 'e1', 1, now()`, ""},
 		{"replay_skip", job + `, 1, now()`, ""},
 		{"replay_collect", job + `, '{1,2}'`, ""},
-		{"close", `'{c1,c1}', '{e1,e4}', 'discarded', '', 'ann', 'a', 'mended', '{}'`, ""},
+		{"close", `'{c1,c1}', '{e1,e4}', 'discarded', '', 'ann', 'a', 'mended', '{}', false`, ""},
 		{"assign", `'{c1,c1}', '{e1,e4}', 'bob', 'ann', 'mended'`, ""},
 		{"states", `'{c1,c1}', '{e1,e4}'`, ""},
 		{"trace_consumers", `'e1'`, ""},
