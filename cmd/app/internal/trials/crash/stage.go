@@ -163,7 +163,7 @@ func (s *stage) hear(said word) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if said.Reached {
-		s.faults = append(s.faults, lab.Fault{From: time.Now(), What: "the case's own"})
+		s.faults = append(s.faults, lab.Fault{From: said.At, What: "the case's own"})
 	}
 	for _, operation := range said.Operations {
 		s.attempt(operation, said.Outcome)

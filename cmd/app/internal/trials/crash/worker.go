@@ -86,6 +86,7 @@ func (w *worker) journal() (*lab.Journal, error) {
 func (w *worker) say(said word) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	said.At = time.Now()
 	_ = w.out.Encode(said) // If the parent is gone, the worker ends too.
 }
 
@@ -107,6 +108,9 @@ func (w *worker) dialBroker(ctx context.Context, network, address string) (net.C
 
 // word is one line that a worker sends to its parent.
 type word struct {
+	// At is when the worker said it. A busy parent can read the line after the fault has had its consequences.
+	At time.Time `json:"at"`
+
 	Running bool `json:"running,omitempty"`
 	Reached bool `json:"reached,omitempty"` // the crash point: it happens now
 	// Operations and Outcome describe one transaction of the writer.
