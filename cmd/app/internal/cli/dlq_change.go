@@ -10,7 +10,6 @@ import (
 	"strconv"
 
 	"github.com/jedib0t/go-pretty/v6/table"
-	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
@@ -254,7 +253,7 @@ taken.`,
 			return err
 		}
 		if schema != "" {
-			if c.Validator, err = input.Await(cmd.Context(), func() (*jsonSchema, error) { return readSchema(schema) }); err != nil {
+			if c.Validator, err = input.Await(cmd.Context(), func() (*input.Schema, error) { return input.ReadSchema(schema) }); err != nil {
 				return command.Usage(fmt.Errorf("--json-schema: %w", err))
 			}
 			if !tombstone && !raw {
@@ -343,61 +342,4 @@ func orAbsent(value []byte) string {
 		return "(absent)"
 	}
 	return string(value)
-}
-
-// jsonSchema checks payloads against a JSON Schema.
-type jsonSchema struct{ schema *jsonschema.Schema }
-
-// maxSchema bounds the file of a JSON Schema, in bytes.
-const maxSchema = 16 << 20
-
-// readSchema compiles a JSON Schema. It never fetches referenced documents.
-func readSchema(name string) (*jsonSchema, error) {
-	text, err := usertext.ReadFile(name, maxSchema)
-	if err == nil {
-		err = input.CheckJSON(text, 1)
-	}
-	if err != nil {
-		return nil, err
-	}
-	document, err := jsonschema.UnmarshalJSON(bytes.NewReader(text))
-	if err != nil {
-		return nil, err
-	}
-	const location = "schema.json"
-	compiler := jsonschema.NewCompiler()
-	compiler.UseLoader(noLoader{})
-	if err := compiler.AddResource(location, document); err != nil {
-		return nil, err
-	}
-	schema, err := compiler.Compile(location)
-	if err != nil {
-		return nil, err
-	}
-	return &jsonSchema{schema}, nil
-}
-
-// Validate says where the payload violates the schema. The error does not quote the payload.
-func (s *jsonSchema) Validate(payload []byte) error {
-	value, err := jsonschema.UnmarshalJSON(bytes.NewReader(payload))
-	if err != nil {
-		return fmt.Errorf("it is %w", input.CheckJSON(payload, 1))
-	}
-	err = s.schema.Validate(value)
-	invalid, ok := errors.AsType[*jsonschema.ValidationError](err)
-	if !ok {
-		return err
-	}
-	var errs []error
-	for _, unit := range invalid.BasicOutput().Errors {
-		errs = append(errs, fmt.Errorf("%q breaks %q of the schema", unit.InstanceLocation, unit.KeywordLocation))
-	}
-	return errors.Join(errs...)
-}
-
-// noLoader refuses references to other documents.
-type noLoader struct{}
-
-func (noLoader) Load(url string) (any, error) {
-	return nil, fmt.Errorf("%s is another document: put everything into one schema", url)
 }
