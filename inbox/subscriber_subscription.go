@@ -24,9 +24,6 @@ import (
 // cutOffTimeout is how long a cancelled handler has to return. After that, its event waits for the claim to expire.
 const cutOffTimeout = time.Second
 
-// lastClaimsGap is the pause between the tries to end claims at a shutdown.
-const lastClaimsGap = 250 * time.Millisecond
-
 // maxOutagePause is the longest pause between two queries during an outage.
 const maxOutagePause = 8 * time.Second
 
@@ -273,12 +270,9 @@ func (s *subscription) retryClaims(ctx context.Context) (err error) {
 func (s *subscription) endLastClaims() {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
-	for err := s.retryClaims(ctx); err != nil; err = s.retryClaims(ctx) {
-		if backoff.Sleep(ctx, lastClaimsGap) != nil {
-			for _, c := range s.unended {
-				s.logger.With(c.logged.Fields()).Info(claimStays, watermill.LogFields{"error": err.Error()})
-			}
-			return
+	if err := backoff.Retry(ctx, func() (again bool, err error) { return true, s.retryClaims(ctx) }); err != nil {
+		for _, c := range s.unended {
+			s.logger.With(c.logged.Fields()).Info(claimStays, watermill.LogFields{"error": err.Error()})
 		}
 	}
 }
