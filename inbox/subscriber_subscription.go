@@ -2,7 +2,6 @@ package inbox
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -250,20 +249,23 @@ func (s *subscription) endClaim(c unusedClaim) {
 	}
 }
 
-// retryClaims ends the claims that are left over, until one fails. It is brief, because a lost connection may still lock a row.
-func (s *subscription) retryClaims(ctx context.Context) (err error) {
+// retryClaims ends the claims that are left over, until one fails. A lost connection may still lock that claim's row. So the wait is
+// brief, and the other claims go first next time.
+func (s *subscription) retryClaims(ctx context.Context) error {
 	if len(s.unended) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	s.unended = slices.DeleteFunc(s.unended, func(c unusedClaim) bool {
-		if err == nil {
-			err = s.store.endClaim(ctx, s.config.Consumer, c)
+	for len(s.unended) > 0 {
+		c := s.unended[0]
+		s.unended = s.unended[1:]
+		if err := s.store.endClaim(ctx, s.config.Consumer, c); err != nil {
+			s.unended = append(s.unended, c)
+			return err
 		}
-		return err == nil
-	})
-	return err
+	}
+	return nil
 }
 
 // endLastClaims waits for a database that restarts, so that other replicas can continue at once.

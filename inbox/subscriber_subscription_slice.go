@@ -145,8 +145,20 @@ func (s *subscription) endSlice(end sliceEnd) {
 	if _, err := postgres.Exec(ctx, s.store.db, s.store.query(sliceUnclaimSQL), s.config.Consumer, ids, claims, again); err != nil {
 		s.logger.Info("Cannot release the events of a slice; trying again",
 			watermill.LogFields{"topic": s.topic, "events": len(ids), "error": err.Error()})
-		for n, id := range ids {
-			s.unended = append(s.unended, unusedClaim{id: id, number: claims[n], logged: logkeys.Consumed(s.config.Consumer, s.topic, id, nil)})
+		s.retryFirstOfChains(records)
+	}
+}
+
+// retryFirstOfChains leaves the claim of each key's first unhandled event to retryClaims. The events behind it are blocked, so they
+// have no due time, and follow one by one. If the release has committed although it seemed to fail, the retry can end the claim of the
+// next slice. That is as safe as a claim that expires.
+func (s *subscription) retryFirstOfChains(records []transport.Record) {
+	chain := 0
+	for _, r := range records {
+		if r.Outcome != transport.Handled && r.Chain != chain {
+			chain = r.Chain
+			logged := logkeys.Consumed(s.config.Consumer, s.topic, r.Row.EventID, nil)
+			s.unended = append(s.unended, unusedClaim{id: r.Row.EventID, number: r.Row.Claim, logged: logged})
 		}
 	}
 }

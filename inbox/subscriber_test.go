@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 func subscribe(t *testing.T, db *sql.DB, config inbox.SubscriberConfig) (*inbox.Subscriber, <-chan *message.Message) {
@@ -51,6 +52,49 @@ func TestAClaimEndsAlthoughItsFirstReleasesFail(t *testing.T) {
 			require.True(t, testkit.Receive(t, messages).Ack())
 		})
 	}
+}
+
+func TestAClaimThatCannotEndKeepsNoOtherFromEnding(t *testing.T) {
+	t.Parallel()
+	store, db := newStore(t)
+	park(t, store, keyed("a-1", "a"))
+	park(t, store, keyed("b-1", "b"))
+	_, messages := subscribe(t, db, inbox.SubscriberConfig{PollInterval: 10 * time.Millisecond, ClaimTime: time.Hour, Parallelism: 2})
+	stuck, other := testkit.Receive(t, messages), testkit.Receive(t, messages)
+	testkit.Exec(t, db, `create sequence stuck_tries; create sequence other_tries;
+		create function fail() returns trigger language plpgsql as $$ begin
+			if new.event_id = '`+stuck.UUID+`' then perform nextval('stuck_tries'); raise lock_not_available; end if;
+			if nextval('other_tries') = 1 then raise disk_full; end if; return new; end $$;
+		create trigger fail before update on millrace.inbox for each row execute function fail()`)
+	stuck.Nack()
+	require.Eventually(t, func() bool { return testkit.Scan[bool](t, db, "select is_called from stuck_tries") }, patience, tick)
+	other.Nack()
+	require.Equal(t, other.UUID, testkit.Receive(t, messages).UUID)
+}
+
+// postponer leaves each record of a slice for later.
+type postponer struct{}
+
+func (postponer) Limit(int32) int                          { return transport.MaxSliceEvents }
+func (postponer) Take(context.Context, []transport.Record) {}
+
+func TestASlicesClaimsEndAlthoughTheirFirstReleaseFails(t *testing.T) {
+	t.Parallel()
+	store, db := newStore(t)
+	park(t, store, keyed("a-1", "a"))
+	park(t, store, keyed("b-1", "b"))
+	testkit.Exec(t, db, `update millrace.inbox set rounds = -1;
+		create sequence tries;
+		create function fail_once() returns trigger language plpgsql as $$ begin
+			if nextval('tries') = 1 then raise disk_full; end if; return new; end $$;
+		create trigger fail_once before update on millrace.inbox for each row when (new.claim < old.claim) execute function fail_once()`)
+	config := inbox.SubscriberConfig{Consumer: "projection", PollInterval: 10 * time.Millisecond, ClaimTime: time.Hour}
+	subscriber, err := inbox.NewSubscriber(db, config, nil)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, subscriber.Close()) })
+	messages, err := transport.Consumer{Taker: postponer{}}.Subscribe(t.Context(), subscriber, "orders")
+	require.NoError(t, err)
+	require.ElementsMatch(t, []string{"a-1", "b-1"}, []string{finish(t, store, messages), finish(t, store, messages)})
 }
 
 func TestANackedReplayIsEmittedAgainAndDoesNotHoldUpTheOthers(t *testing.T) {
