@@ -1,10 +1,12 @@
 package cli_test
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -64,4 +66,25 @@ func TestAnOperatorReplacesOnlyAnOperatorsOutcome(t *testing.T) {
 	require.Equal(t, []string{`{"ID": 17}`, "fine"},
 		testkit.Column[string](t, db, "select outcome from millrace.external_effect where consumer = 'billing' order by step"))
 	require.Equal(t, 2, testkit.Scan[int](t, db, "select count(*) from millrace.audit where action = 'call.record'"))
+}
+
+func TestADiscardThatIsInterruptedHalfwayListsWhatItHasDiscarded(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers, key_hash, sequence, due_at)
+		values ('billing', 'calling', 'parked', 'orders', '', '', '{}', 'k', 1, now()), ('billing', 'follower', 'blocked', 'orders', '', '', '{}', 'k', 2, null);
+		insert into millrace.inbox_key (consumer, topic, key_hash) values ('billing', 'orders', 'k');
+		insert into millrace.inbox_call (consumer, event_id, lease_until, deaths) values ('billing', 'calling', now() + interval '1 hour', 0)`)
+	var out, talk bytes.Buffer
+	cmd := command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn}, "dlq", "discard", "--state", "waiting", "--consumer", "billing", "--yes", "--reason", "r")
+	cmd.Stdout, cmd.Stderr = &out, &talk
+	require.NoError(t, cmd.Start())
+	require.Eventually(t, func() bool { // the second transaction has begun, so the command knows that the first has committed
+		return testkit.Scan[bool](t, db, "select exists (select from millrace.inbox where state = 'discarded') and exists (select from millrace.inbox where state = 'parked' and xmax <> '0')")
+	}, time.Minute, 5*time.Millisecond)
+	require.NoError(t, cmd.Process.Signal(os.Interrupt))
+	require.EqualError(t, cmd.Wait(), "exit status 130", talk.String())
+	require.Contains(t, out.String(), "follower")
+	require.NotContains(t, out.String(), "calling")
+	require.Contains(t, talk.String(), "Only the listed events are discarded")
 }

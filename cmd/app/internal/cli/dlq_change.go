@@ -96,20 +96,21 @@ func newDLQChange(
 				return err
 			}
 		}
-		changes, err := change(ctx, d, op, flags.by)
-		if err != nil && len(changes) > 0 {
-			return fmt.Errorf("%w: %w", command.ErrPartly, err)
-		} else if err != nil {
-			return err
-		}
-		if len(changes) == 0 {
+		changes, failure := change(ctx, d, op, flags.by)
+		switch {
+		case failure != nil && len(changes) == 0:
+			return failure
+		case failure != nil:
+			a.Resume = "Only the listed events are " + done + ". Run the command again for the rest."
+			failure = fmt.Errorf("%w: %w", command.ErrPartly, failure)
+		case len(changes) == 0:
 			a.Say(nothingMatches, "dlq")
 		}
 		report, err := newDLQChangeReport(cmd.Name(), done, flags.DryRun, changes)
 		if len(counts) > 1 {
 			report.Errors = counts
 		}
-		return errors.Join(err, a.Document(report, report.show, counts.show))
+		return errors.Join(failure, err, a.Document(report, report.show, counts.show))
 	})
 	flags.define(cmd)
 	if flags.filter.State = state; state == "" {
@@ -268,7 +269,7 @@ taken.`,
 		return nil
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&consumer, "consumer", "", "the consumer; required if the event has failed or waits in several")
+	flags.StringVar(&consumer, "consumer", "", "the consumer; required if several have the event, unless it has failed or waits in only one")
 	flags.StringVar(&file, "payload", "", "file with the new payload, - is stdin")
 	flags.BoolVar(&raw, "raw", false, "publish the bytes of the file as they are, even if they replace JSON with something else")
 	flags.BoolVar(&tombstone, "tombstone", false, "the new event has no payload")
