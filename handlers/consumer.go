@@ -84,8 +84,8 @@ type ConsumerConfig struct {
 	// See middleware.IDFromDebezium. Default: false. Records of Millrace's own outbox need no setting.
 	DebeziumRouter bool
 
-	// Middleware wraps the routes in each attempt, inside the transaction. It also sees the events that are skipped. With it, a
-	// route of Event.OnSlice gets one event at a time.
+	// Middleware wraps the routes in each attempt, inside the transaction. It also sees the events that are skipped. With it, an
+	// Event.OnSlice route gets one event at a time.
 	Middleware []message.HandlerMiddleware
 }
 
@@ -93,7 +93,7 @@ type ConsumerConfig struct {
 //
 // The runs begin at even gaps, about 5 % below the rate, and idle time earns no burst. Retries and replays count. Duplicates, skipped
 // events and events that wait behind their key do not. Waiting uses up no attempt, time limit or connection. Each event has a
-// transaction of its own, so a route of Event.OnSlice gets one event at a time, and the consumer cannot have a Batch.
+// transaction of its own, so an Event.OnSlice route gets one event at a time, and the consumer cannot have a Batch.
 type RateLimit struct {
 	Events int
 	// Per is at most a day. Default: 1 s.

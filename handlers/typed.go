@@ -53,7 +53,7 @@ func Proto[T any, P generated[T]](handle func(ctx context.Context, tx *sql.Tx, e
 }
 
 // ProtoWithEvents works like Proto, for a function that also returns events. middleware.Dedup writes them to its Outbox in the
-// same transaction.
+// same transaction. Prefer [Event.On], and call [Event.Publish] in the handler.
 func ProtoWithEvents[T any, P generated[T]](handle func(ctx context.Context, tx *sql.Tx, e P) ([]*message.Message, error)) message.HandlerFunc {
 	return withEvents(Proto[T, P], handle)
 }

@@ -75,7 +75,7 @@ func (l *Ledger) Run(ctx context.Context) (Report, error) { return l.attend(ctx,
 // findings. Damage to an event that was already proven is found when the slice reaches it: see Report.SliceSeconds.
 //
 // It reads everything if there is no proof to continue:
-//   - at first, and after a run of an older program
+//   - at first, and possibly after an upgrade
 //   - after a failover, a restore, or a peer's restart
 //   - after any restart of PostgreSQL, if the server refuses WAL functions such as pg_current_wal_insert_lsn
 //   - when a topic was recreated or truncated, or an event of the slice is not at its offset

@@ -100,7 +100,7 @@ func NewInboxCollector(db *sql.DB, config InboxConfig) (*InboxCollector, error) 
 			"consumer", "topic", "event_type", "routed"),
 		measured: describe("inbox_measured", "1 if this scrape could count the parked, blocked and dead events, and the unknown calls."),
 		events:   describe("inbox_events", "Events that are parked, blocked or dead, by consumer and state, among 100000 of each state.", "consumer", "state"),
-		oldest:   describe("inbox_oldest_seconds", "For how long the oldest event has been aside, by consumer and state; 0 without any.", "consumer", "state"),
+		oldest:   describe("inbox_oldest_seconds", "How long the oldest event has been parked, blocked or dead, by consumer and state; 0 without any.", "consumer", "state"),
 		calls:    describe("inbox_unknown_calls", "External calls without an outcome whose event is no longer attempted, among 100000.", "consumer"),
 		wait:     longestWait("inbox"),
 		jobs:     describe("replay_jobs", "Replays that are not done, by state.", "state"),

@@ -129,8 +129,8 @@ func (c Config) qualified(objects ...string) string {
 // ApplyGrants runs the statements of Grants in tx. Roll tx back after an error. It returns ErrNoRole or ErrUnboundRole with the
 // names of the roles concerned.
 //
-// If Peer is the only purpose, the tables may be those of an older release, which had no such purpose. ApplyGrants then leaves out
-// the objects that they lack.
+// If Peer is the only purpose, the tables may lack migrations, such as those of a service that has not upgraded. ApplyGrants then
+// leaves out the missing objects.
 func ApplyGrants(ctx context.Context, tx *sql.Tx, config Config, roles Roles) error {
 	statements, err := Grants(config, roles)
 	if err != nil {

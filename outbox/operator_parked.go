@@ -40,7 +40,7 @@ func (o *Operator) parked(ctx context.Context, db postgres.Querier, ids []string
 		f.AggregateID, f.Owner, f.ErrorClass, f.OlderThan.Milliseconds(), f.After, f.Limit, f.Tenant, f.Key, f.EventType)
 }
 
-// ParkedEvent is an event that a relay has read and set aside without sending it. The command line prints the same JSON.
+// ParkedEvent is an event that a relay has read and parked without sending it. The command line prints the same JSON.
 type ParkedEvent struct {
 	EventID       string  `json:"event_id"`
 	Topic         string  `json:"topic"` // as published; TopicOverride replaces it if set

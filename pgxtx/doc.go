@@ -1,4 +1,4 @@
-// Package pgxtx writes and handles events in transactions of pgx, for programs that use pgxpool or sqlc.
+// Package pgxtx writes and handles events in pgx transactions, for programs that use pgxpool or sqlc.
 //
 // A service needs [Join] to write events and [Handler] to handle them:
 //

@@ -44,7 +44,7 @@ func Handler[T any](handle func(ctx context.Context, tx pgx.Tx, e T) error) func
 // returns event.ErrNoTx if there is none. It returns ErrNotPGX if the consumer's *sql.DB uses another driver.
 //
 // A handler's transaction also writes the event's inbox row. You can use it in turns with the *sql.Tx of event.TxFromContext.
-// It differs from other transactions of pgx in these ways:
+// It differs from other pgx transactions in these ways:
 //   - Commit returns an error and does nothing. Return nil to commit.
 //   - Rollback fails the event, so do not defer it. Begin makes a savepoint, which you may commit or roll back.
 //   - Rows or batch results that are still open when the handler returns fail the event.

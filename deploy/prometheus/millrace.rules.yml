@@ -451,7 +451,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: An event of consumer {{ $labels.consumer }} has been set aside for {{ humanizeDuration $value }}, and those of its key wait behind it.
+          summary: An event of consumer {{ $labels.consumer }} has been parked or blocked for {{ humanizeDuration $value }}, and those of its key wait behind it.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceparkedold
 
       - alert: MillracePayloadMismatch

@@ -1,4 +1,4 @@
-// Package sqlv4 makes the publisher of watermill-sql v4 write to the outbox, in a transaction of database/sql or of pgx.
+// Package sqlv4 makes the publisher of watermill-sql v4 write to the outbox, in a database/sql or pgx transaction.
 //
 //	publisher, err := sql.NewPublisher(sql.TxFromPgx(tx), sql.PublisherConfig{SchemaAdapter: sqlv4.SchemaAdapter{}}, logger)
 //

@@ -60,7 +60,7 @@ func (l *Lease) Times(ctx context.Context, step string, wait time.Duration, requ
 	return Times{Tried: milliseconds(tried), Waited: milliseconds(waited), Expires: !e.Lifetime.allows(unknown, wait)}, nil
 }
 
-// wasDead reports whether an operator has given the event another life. Its lifetime then counts from the first try of that life.
+// wasDead reports whether an operator has replayed the event. Its lifetime then counts from the first try after that.
 func (e Event) wasDead() bool { return e.Deaths > 0 || e.Returned }
 
 func milliseconds(n int64) time.Duration { return time.Duration(n) * time.Millisecond }

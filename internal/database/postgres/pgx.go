@@ -16,7 +16,7 @@ func Busy(err error) bool { return err != nil && err.Error() == errBusy.Error() 
 // pgxConn is a connection of pgx's driver for database/sql.
 type pgxConn interface{ Conn() *pgx.Conn }
 
-// PGX returns the connection of pgx under a driver's connection and its wrappers, or nil for any other driver.
+// PGX returns the pgx connection under a driver's connection and its wrappers, or nil for any other driver.
 func PGX(conn any) *pgx.Conn {
 	if c, ok := unwrap(conn).(pgxConn); ok {
 		return c.Conn()
@@ -24,7 +24,7 @@ func PGX(conn any) *pgx.Conn {
 	return nil
 }
 
-// closePGX closes a connection of pgx. database/sql would only return it to its pgxpool.Pool, if it has one.
+// closePGX closes a pgx connection. database/sql would only return it to its pgxpool.Pool, if it has one.
 func closePGX(raw any) {
 	if conn := PGX(raw); conn != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), Grace)

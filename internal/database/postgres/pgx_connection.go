@@ -7,10 +7,10 @@ import (
 	"fmt"
 )
 
-// Held is the connection of pgx under a transaction of Hold. It is nil for other drivers.
+// Held is the pgx connection under a transaction of Hold. It is nil for other drivers.
 type Held loan
 
-// Hold works like Begin, and keeps a connection of pgx reachable until Release or end is called, or soon after ctx ends. Call Release
+// Hold works like Begin, and keeps a pgx connection reachable until Release or end is called, or soon after ctx ends. Call Release
 // before you use the pool again, because the pool may have no other connection.
 func Hold(ctx context.Context, db *sql.DB, options *sql.TxOptions) (tx *sql.Tx, held *Held, end func(), err error) {
 	tx, l, err := beginOnLoan(ctx, db, options)

@@ -17,7 +17,7 @@ import (
 
 var (
 	errMissed   = event.Permanent(errors.New("handlers: the call was made, but middleware then kept the event from its route: let both transactions of a call pass"))
-	errTwoCalls = event.Permanent(errors.New("handlers: the event has reached two routes of Call: give each call a consumer of its own"))
+	errTwoCalls = event.Permanent(errors.New("handlers: the event has reached two Call routes: give each call a consumer of its own"))
 )
 
 // Request is a call that a route wants to have made.

@@ -205,7 +205,7 @@ Name all purposes of a role in one call:
 
 Run it again after "millrace migrate up". To check a role, connect as that role and run "millrace doctor --for PURPOSE".
 
---peer is a read-only role for another service. Alone with --apply, it also works on the tables of an older release.
+--peer is a read-only role for another service. Alone with --apply, it also works before "migrate up".
 
 Exit codes: 5 no such role, 6 the role is a superuser or has the owner's rights, so grants cannot limit it.`,
 		Args: command.NoArgs,

@@ -28,7 +28,7 @@ resume before the broker deletes them.
 Parked events and earlier replays wait too. A replay that you begin or continue during the pause does run, so you can
 try a fix on the dead letters first.
 
-Pause and resume also work before "migrate up", on the tables of 0.3.0 or newer.
+Pause and resume also work before "migrate up".
 
 Exit code 6: already paused.`,
 		}, (*inbox.Store).Pause),

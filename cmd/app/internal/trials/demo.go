@@ -220,7 +220,7 @@ func (a *app) demoOn(
 	return nil
 }
 
-// showDemo serves the console of a living shop until the command is stopped.
+// showDemo serves the console of a running shop until the command is stopped.
 func (a *app) showDemo(ctx context.Context, db *sql.DB, settings config.Console, shop demo.Config) error {
 	settings.Environment = cmp.Or(settings.Environment, "demo")
 	pages := console.Config{Schema: shop.Schema, Connection: shop.Brokers, Logger: shop.Logger}

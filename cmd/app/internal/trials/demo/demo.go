@@ -118,7 +118,7 @@ type run struct {
 	db     *sql.DB
 	shop   *shop
 	faults *faults
-	living bool // Live runs it
+	live   bool // Live runs it
 
 	relays   relays
 	killed   int
@@ -154,7 +154,7 @@ func (d *run) start(ctx context.Context) error {
 	}
 	topics := d.config.Topics
 	projecting := d.faults.middleware(orders.ProjectionConsumer)
-	if d.living {
+	if d.live {
 		projecting = d.faults.refuseOnce
 	}
 	err = errors.Join(

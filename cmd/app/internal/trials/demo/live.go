@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// orderInterval is the time between two operations of a living shop.
+	// orderInterval is the time between two operations of a running shop.
 	orderInterval = 250 * time.Millisecond
 
 	// The events of unlucky orders become dead letters that a replay repairs.
@@ -31,7 +31,7 @@ var errKeyRefused = errors.New("the tax service refused our API key (it works ag
 // Live keeps the shop, its relays and its consumers running until ctx ends, and judges nothing. With Chaos, it leaves some dead
 // letters for a person to repair. It calls open once the shop has applied Config.Operations.
 func Live(ctx context.Context, db *sql.DB, config Config, open func()) (err error) {
-	d := &run{config: config, db: db, faults: &faults{}, living: true}
+	d := &run{config: config, db: db, faults: &faults{}, live: true}
 	defer func() { err = errors.Join(err, d.stop()) }()
 	if err := d.start(ctx); err != nil {
 		return err
