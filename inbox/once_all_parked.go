@@ -105,17 +105,20 @@ func (s *Store) releaseKeys(ctx context.Context, tx *sql.Tx, keys *takenKeys, he
 
 // inShortTx commits work in a read committed transaction, which a frozen process cannot keep open.
 func (s *Store) inShortTx(ctx context.Context, work func(*sql.Tx) error) error {
-	return s.inShortTxAt(ctx, func(tx *sql.Tx, _ time.Time) error { return work(tx) })
+	return s.inTxWith(ctx, shortSQL, func(tx *sql.Tx, _ time.Time) error { return work(tx) })
 }
 
-// inShortTxAt also tells work the database's time.
-func (s *Store) inShortTxAt(ctx context.Context, work func(tx *sql.Tx, now time.Time) error) error {
+// shortSQL bounds how long a transaction may be idle or wait for a lock, and makes it read by index.
+const shortSQL = "concat({{limits}}, {{by_index}})"
+
+// inTxWith commits work in a read committed transaction that begins with settings. It tells work the database's time.
+func (s *Store) inTxWith(ctx context.Context, settings string, work func(tx *sql.Tx, now time.Time) error) error {
 	tx, endTx, err := postgres.Begin(ctx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return err
 	}
 	defer endTx()
-	now, err := s.limit(ctx, tx)
+	now, err := s.limit(ctx, tx, settings)
 	if err != nil {
 		return err
 	}
@@ -125,9 +128,9 @@ func (s *Store) inShortTxAt(ctx context.Context, work func(tx *sql.Tx, now time.
 	return commit(ctx, tx)
 }
 
-// limit bounds how long tx may be idle or wait for a lock, and makes it read by index. It returns the database's time.
-func (s *Store) limit(ctx context.Context, tx *sql.Tx) (now time.Time, err error) {
+// limit selects settings, which include shortSQL, and returns the database's time.
+func (s *Store) limit(ctx context.Context, tx *sql.Tx, settings string) (now time.Time, err error) {
 	limit := postgres.Milliseconds(postgres.SettleTimeout)
-	err = tx.QueryRowContext(ctx, s.query("select {{schema}}.clock(), concat({{limits}}, {{by_index}})"), limit, limit).Scan(&now, new(string))
+	err = tx.QueryRowContext(ctx, s.query("select {{schema}}.clock(), "+settings), limit, limit).Scan(&now, new(string))
 	return now, err
 }
