@@ -151,6 +151,8 @@ func TestExpiredLeaseRepeatsTheKey(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
 	frozen, entered, answers := slowProvider()
+	answer := frozen.answer
+	frozen.answer = func(_ context.Context, i invoice, try int) error { return answer(t.Context(), i, try) } // it outlasts its time limit
 	first := s.start(handlers.ConsumerConfig{}, frozen.route()).deliver("a1", "ann")
 	testkit.Receive(t, entered)
 	testkit.Exec(t, s.db, "update millrace.inbox_call set holder = gen_random_uuid(), lease_until = millrace.clock()")
