@@ -50,9 +50,9 @@ func TestNoHotStatementReadsOrSortsTheWholeTable(t *testing.T) {
 			began := time.Now()
 			load(t, db, table.rows, table.xid)
 			t.Logf("loaded %d events in %s", table.rows, time.Since(began))
-			statements := hotStatements(t, db, int64(table.rows))
 			for _, mode := range []string{"force_custom_plan", "force_generic_plan"} {
-				for _, s := range statements {
+				// Each check uses up a transaction id, which turns the rows with that id into late events. So each mode takes a new snapshot.
+				for _, s := range hotStatements(t, db, int64(table.rows)) {
 					t.Run(mode+"/"+s.name, func(t *testing.T) { checkPlan(t, db, mode, s) })
 				}
 			}
@@ -190,8 +190,8 @@ func hotStatements(t *testing.T, db *sql.DB, end int64) []statement {
 		{"control", controlSQL, nil, nil, 0, 10},
 		{"sweep", sweepSQL, []any{shards, snapshots, from, 0, sweepWindow, engine.ParkLimit, 1 << 30, all, none}, []string{position, receipt}, sweepWindow + 64, sweepWindow}, // with every receipt in a row of its own, the worst case
 		{"sweep: lowest position", sweepLowestSQL, []any{shards, 0}, []string{position}, 64, 1000},
-		{"claim: highest position", highestSQL, []any{shards}, []string{position, receipt}, 1000, 3000}, // likewise
-		{"claim", claimSQL, []any{relay, uuid.NewString(), 64, []string{}, anchor}, nil, 0, 2000},
+		{"claim: highest position", highestSQL, []any{shards}, []string{position, receipt}, 1000, 3000},      // likewise
+		{"claim", claimSQL, []any{relay, uuid.NewString(), 64, []string{}, anchor}, []string{late}, 0, 2000}, // only after a move
 		{"claim: lanes", claimLanesSQL, []any{shards}, nil, 0, 100},
 		{"renew", renewSQL, []any{relay, 10_000, anchor, []string{}}, nil, 0, 2000},
 		{"store", storeSQL, []any{shards, claims, versions, snapshots, from, anchor, well}, nil, 0, 2000},
