@@ -42,12 +42,14 @@ func TestNoAppendCommitsBehindAReader(t *testing.T) {
 
 func TestNothingOvertakesAFailedAppend(t *testing.T) {
 	s := newSystem(t)
-	testkit.Exec(t, s.db, `create sequence appends; alter table millrace.outbox_log add check (nextval('public.appends') not in (2, 4))`)
+	// Another batch may or may not be in flight behind an early append. But the rest of its own batch always follows the first full row.
+	testkit.Exec(t, s.db, `create sequence appends; create sequence full_rows; alter table millrace.outbox_log
+		add check (nextval('public.appends') not in (2, 4) and (events < 500 or nextval('public.full_rows') > 1))`)
 	ids := numbered("a", 2600)
 	s.write(s.db, ids...)
 	testkit.Run(t, s.relay())
 	s.read(billing).gets(ids...)
-	require.Equal(t, 2, testkit.Scan[int](t, s.db, `select last_value - (select count(*) from millrace.outbox_log) from appends`))
+	require.Equal(t, 3, testkit.Scan[int](t, s.db, `select last_value - (select count(*) from millrace.outbox_log) from appends`))
 }
 
 type oneByOne struct{ *pgbroker.Publisher }
