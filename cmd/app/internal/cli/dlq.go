@@ -17,6 +17,9 @@ import (
 	"github.com/millrace-go/millrace/internal/views/inspection"
 )
 
+// eventConsumerUsage is the help of --consumer in the commands that take one event.
+const eventConsumerUsage = "the consumer; required if several have the event, unless it has failed or waits in only one"
+
 func newDLQ(a *app) *cobra.Command {
 	return command.Group("dlq", "Inspect and repair dead letters and waiting events",
 		newDLQGroups(a), newDLQKeys(a), newDLQList(a), newDLQShow(a), newDLQReplay(a), newDLQRetry(a), newDLQCorrect(a), newDLQDiscard(a),

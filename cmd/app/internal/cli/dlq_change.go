@@ -269,7 +269,7 @@ taken.`,
 		return nil
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&consumer, "consumer", "", "the consumer; required if several have the event, unless it has failed or waits in only one")
+	flags.StringVar(&consumer, "consumer", "", eventConsumerUsage)
 	flags.StringVar(&file, "payload", "", "file with the new payload, - is stdin")
 	flags.BoolVar(&raw, "raw", false, "publish the bytes of the file as they are, even if they replace JSON with something else")
 	flags.BoolVar(&tombstone, "tombstone", false, "the new event has no payload")

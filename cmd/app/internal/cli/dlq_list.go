@@ -219,7 +219,7 @@ func newDLQShow(a *app) *cobra.Command {
 			return a.Document(report, report.show)
 		}),
 	}
-	cmd.Flags().StringVar(&consumer, "consumer", "", "the consumer; required if several have the event, unless it has failed or waits in only one")
+	cmd.Flags().StringVar(&consumer, "consumer", "", eventConsumerUsage)
 	storeFlags(cmd)
 	return cmd
 }
