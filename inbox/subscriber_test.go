@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"slices"
 	"testing"
 	"time"
 
@@ -87,7 +88,7 @@ func TestAnIdleSubscriberNoticesAFencedServer(t *testing.T) {
 		config := inbox.SubscriberConfig{PollInterval: 10 * time.Millisecond, SweepInterval: time.Hour, Parallelism: 2}
 		config.OnUnreadable = func(err error) { unreadable <- err }
 		subscriber, messages := subscribe(t, db, config)
-		testkit.Receive(t, messages) // unanswered, so that no further claim has a reason
+		testkit.Receive(t, messages) // it stays unanswered, so only the poll can cause another claim
 		testkit.Exec(t, db, "set default_transaction_read_only = on")
 		require.True(t, outbox.IsReadOnly(testkit.Receive(t, unreadable)))
 		require.NoError(t, subscriber.Close())
@@ -104,6 +105,7 @@ func TestASlicesClaimsEndAlthoughTheirFirstReleaseFails(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
 	park(t, store, keyed("a-1", "a"))
+	parkBehind(t, store, keyed("a-2", "a"))
 	park(t, store, keyed("b-1", "b"))
 	testkit.Exec(t, db, `update millrace.inbox set rounds = -1;
 		create sequence tries;
@@ -116,7 +118,9 @@ func TestASlicesClaimsEndAlthoughTheirFirstReleaseFails(t *testing.T) {
 	t.Cleanup(func() { require.NoError(t, subscriber.Close()) })
 	messages, err := transport.Consumer{Taker: postponer{}}.Subscribe(t.Context(), subscriber, "orders")
 	require.NoError(t, err)
-	require.ElementsMatch(t, []string{"a-1", "b-1"}, []string{finish(t, store, messages), finish(t, store, messages)})
+	ids := []string{finish(t, store, messages), finish(t, store, messages), finish(t, store, messages)}
+	require.ElementsMatch(t, []string{"a-1", "a-2", "b-1"}, ids)
+	require.Less(t, slices.Index(ids, "a-1"), slices.Index(ids, "a-2"))
 }
 
 func TestANackedReplayIsEmittedAgainAndDoesNotHoldUpTheOthers(t *testing.T) {
