@@ -12,6 +12,8 @@ import (
 
 // IsReadOnly reports whether err comes from a server that accepts no writes, such as a standby. That is SQLSTATE 25006, or 0A000
 // when lib/pq begins a transaction. Call Reconnect after such an error.
+//
+// lib/pq begins transactions with READ WRITE, so default_transaction_read_only alone causes no such error in them.
 func IsReadOnly(err error) bool { return postgres.ReadOnly(err) }
 
 var errReadOnly = errors.New("the server can only be read")
