@@ -33,7 +33,7 @@ func (s *Store) inTxWith(ctx context.Context, settings string, work func(tx *sql
 	return commit(ctx, tx)
 }
 
-// limit selects settings, which include shortSQL, and returns the database's time.
+// limit applies settings to tx, and returns the database's time.
 func (s *Store) limit(ctx context.Context, tx *sql.Tx, settings string) (now time.Time, err error) {
 	limit := postgres.Milliseconds(postgres.SettleTimeout)
 	err = tx.QueryRowContext(ctx, s.query("select {{schema}}.clock(), "+settings), limit, limit).Scan(&now, new(string))

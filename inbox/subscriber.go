@@ -93,7 +93,8 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 }
 
 // Close ends all subscriptions and waits for them. Running handlers have CloseTimeout to finish before their contexts are
-// cancelled. If the database is unreachable, Close keeps trying to release nacked events, for at most CloseTimeout plus 2 s in all.
+// cancelled. If the database is unreachable, Close tries for 10 s to release nacked events. It stops at the latest 2 s after
+// CloseTimeout.
 func (s *Subscriber) Close() error {
 	s.mu.Lock()
 	if !s.closed {

@@ -18,7 +18,7 @@ import (
 )
 
 // eventConsumerUsage is the help of --consumer in the commands that take one event.
-const eventConsumerUsage = "the consumer; required if several have the event, unless it has failed or waits in only one"
+const eventConsumerUsage = "the consumer; by default the only one in which the event has failed or waits, or else the only one that handled it"
 
 func newDLQ(a *app) *cobra.Command {
 	return command.Group("dlq", "Inspect and repair dead letters and waiting events",

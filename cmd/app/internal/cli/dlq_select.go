@@ -23,7 +23,7 @@ const stdinHelp = `
 With "-" for the event ids, they come from standard input: one on each line, or the lines of "dlq list -o jsonl".`
 
 // named returns the events that the arguments name, or nil if there are none. An event's consumer is that of its JSON line, the given
-// one, or the one that the method consumer looks up.
+// one, or the one that d.consumer finds.
 func (d deadLetters) named(ctx context.Context, a *app, cmd *cobra.Command, consumer string, args []string) (refs []inbox.Ref, err error) {
 	for _, id := range args {
 		refs = append(refs, inbox.Ref{EventID: id})
