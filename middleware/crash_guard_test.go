@@ -43,8 +43,8 @@ func TestEventsTakeEffectWithoutTheTableOfSuspects(t *testing.T) {
 	require.Contains(t, (*logger.lines)[0], "migrate up")
 }
 
+// It is not parallel, because a suspect stops all handlers of the process.
 func TestAParkedEventThatCrashesItsProcessBecomesADeadLetter(t *testing.T) {
-	t.Parallel()
 	r := newRig(t)
 	e := inbox.Event{Consumer: "projection", ID: "e-1", Delivery: event.Delivery{Topic: "orders"}}
 	_, err := r.store.Park(t.Context(), e, inbox.Death{}, 0, inbox.Block)
@@ -64,8 +64,8 @@ func TestAParkedEventThatCrashesItsProcessBecomesADeadLetter(t *testing.T) {
 	require.Equal(t, inbox.ClassCrash, r.dead()[0].ErrorClass)
 }
 
+// It is not parallel, because a suspect stops all handlers of the process.
 func TestASuspectDoesNotWaitForItselfUnderTwoDeadLetters(t *testing.T) {
-	t.Parallel()
 	r := newRig(t)
 	msg := event.New("order.paid", nil)
 	testkit.Exec(t, r.db, "insert into millrace.inbox_suspect values ('projection', $1, 4, gen_random_uuid())", msg.UUID)

@@ -94,8 +94,8 @@ func TestPauseIsCheckedAfterTheWait(t *testing.T) {
 }
 
 // A suspect stops all handlers of its process when it is admitted. It must not do so for each look at the lease that its crash has left.
+// The test is not parallel, because it would stop the handlers of other tests too.
 func TestSuspectWaitsOnceForTheLease(t *testing.T) {
-	t.Parallel()
 	s, p := newSystem(t), &provider{}
 	process := s.start(handlers.ConsumerConfig{}, p.route())
 	testkit.Exec(t, s.db, `insert into millrace.inbox_suspect (consumer, event_id, crashes) values ('billing', 'a1', 4);
@@ -151,8 +151,6 @@ func TestExpiredLeaseRepeatsTheKey(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
 	frozen, entered, answers := slowProvider()
-	answer := frozen.answer
-	frozen.answer = func(_ context.Context, i invoice, try int) error { return answer(t.Context(), i, try) } // it outlasts its time limit
 	first := s.start(handlers.ConsumerConfig{}, frozen.route()).deliver("a1", "ann")
 	testkit.Receive(t, entered)
 	testkit.Exec(t, s.db, "update millrace.inbox_call set holder = gen_random_uuid(), lease_until = millrace.clock()")

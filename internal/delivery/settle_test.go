@@ -37,6 +37,7 @@ type ending struct {
 
 // Each case is a row of the table in settle.go, in the same order.
 func TestEveryWayInWhichADeliveryEnds(t *testing.T) {
+	const suspect = "the event has crashed MaxCrashes processes"
 	t.Cleanup(repetition.SetPatience(0)) // a doubtful error makes an event stuck at once
 	rounds := delivery.Park{MaxRounds: 1, MinDelay: time.Millisecond, MaxDelay: time.Millisecond}
 	first := func(s *scene) *message.Message { return record(s.t.Context(), "e1", "{}") }
@@ -59,7 +60,7 @@ func TestEveryWayInWhichADeliveryEnds(t *testing.T) {
 		want ending
 	}{
 		{
-			"the event has crashed MaxCrashes processes",
+			suspect,
 			func(s *scene) answer {
 				testkit.Exec(s.t, s.db, "insert into millrace.inbox_suspect (consumer, event_id, crashes) values ($1, 'e1', 7)", consumerName)
 				return answerOf(s.start(placed), first(s))
@@ -207,7 +208,9 @@ func TestEveryWayInWhichADeliveryEnds(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
+			if c.name != suspect { // which stops all handlers of the process
+				t.Parallel()
+			}
 			s := newScene(t)
 			answered := c.play(s)
 			assert.Equal(t, c.want, ending{
