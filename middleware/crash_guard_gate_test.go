@@ -114,8 +114,8 @@ func TestOnlyTheEventThatCrashesItsProcessBecomesADeadLetter(t *testing.T) {
 }
 
 // This is the worst case: every kill meets the same event, and no other.
+// The test is not parallel, because a suspect stops all handlers of the process.
 func TestSixKillsDuringOneEventCountNoAttempt(t *testing.T) {
-	t.Parallel()
 	if dsn := os.Getenv(childVariable); dsn != "" {
 		consumeAll(t.Context(), t, testkit.Open(t, "postgres", dsn), 1, killSelf)
 		return

@@ -43,7 +43,7 @@ func TestEventsTakeEffectWithoutTheTableOfSuspects(t *testing.T) {
 	require.Contains(t, (*logger.lines)[0], "migrate up")
 }
 
-// It is not parallel, because a suspect stops all handlers of the process.
+// The test is not parallel, because a suspect stops all handlers of the process.
 func TestAParkedEventThatCrashesItsProcessBecomesADeadLetter(t *testing.T) {
 	r := newRig(t)
 	e := inbox.Event{Consumer: "projection", ID: "e-1", Delivery: event.Delivery{Topic: "orders"}}
@@ -64,7 +64,7 @@ func TestAParkedEventThatCrashesItsProcessBecomesADeadLetter(t *testing.T) {
 	require.Equal(t, inbox.ClassCrash, r.dead()[0].ErrorClass)
 }
 
-// It is not parallel, because a suspect stops all handlers of the process.
+// The test is not parallel, because a suspect stops all handlers of the process.
 func TestASuspectDoesNotWaitForItselfUnderTwoDeadLetters(t *testing.T) {
 	r := newRig(t)
 	msg := event.New("order.paid", nil)

@@ -208,7 +208,7 @@ func TestEveryWayInWhichADeliveryEnds(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if c.name != suspect { // which stops all handlers of the process
+			if c.name != suspect { // a suspect stops all handlers of the process
 				t.Parallel()
 			}
 			s := newScene(t)
