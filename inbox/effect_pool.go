@@ -40,22 +40,22 @@ type slot struct {
 	pool   *pool
 	db     *sql.DB
 	held   slots.Slot
-	waited time.Duration // the pool's WaitDuration at the start
+	waited time.Duration // postgres.Waited at the start
 	detach func() bool
 }
 
 // acquire waits for a slot. ctx is the transaction's context: its end frees the connection, so it also frees the slot.
 func (p *pool) acquire(ctx context.Context, db *sql.DB, consumer string) (slot, error) {
-	connections := db.Stats().MaxOpenConnections
+	connections := postgres.PoolLimit(db)
 	if txcontext.From(ctx).Exists() || connections == 0 { // a nested call could wait for its caller's slot
 		return slot{}, nil
 	}
 	held, err := p.slots.Acquire(ctx, consumer, postgres.HandlerConnections(connections))
 	if err != nil {
-		return slot{}, infrastructure(fmt.Sprintf("wait for a connection of the pool (SetMaxOpenConns is %d)", connections), err)
+		return slot{}, infrastructure(fmt.Sprintf("wait for a connection of the pool (its limit is %d)", connections), err)
 	}
 	detach := context.AfterFunc(ctx, held.Release)
-	return slot{pool: p, db: db, held: held, waited: db.Stats().WaitDuration, detach: detach}, nil
+	return slot{pool: p, db: db, held: held, waited: postgres.Waited(db), detach: detach}, nil
 }
 
 func (s slot) release() {
@@ -71,11 +71,12 @@ func (s slot) explain(effect *postgres.PoolWatch, err error, allowed time.Durati
 		return false, err
 	}
 	advice := "the pool had no free connection: use the handler's transaction, or raise "
-	switch stats := s.db.Stats(); {
-	case effect.WaitedForPGX():
+	waitedForDB := effect.WaitedForSQL(err) && postgres.Waited(s.db)-s.waited > allowed/2 // a short wait, or one for another sql.DB, is no excuse
+	switch ownLimit := s.db.Stats().MaxOpenConnections; {
+	case effect.WaitedForPGX(), waitedForDB && ownLimit == 0:
 		advice += "MaxConns of the pgxpool.Pool"
-	case effect.WaitedForSQL(err) && stats.WaitDuration-s.waited > allowed/2: // a short wait, or one for another sql.DB, is no excuse
-		advice += fmt.Sprintf("SetMaxOpenConns from %d", stats.MaxOpenConnections)
+	case waitedForDB:
+		advice += fmt.Sprintf("SetMaxOpenConns from %d", ownLimit)
 	default:
 		return false, err
 	}

@@ -62,6 +62,10 @@ func (s *shop) connect(dsn string, w *wire) {
 	if w != nil {
 		config.ConnConfig.DialFunc = w.dial
 	}
+	s.open(config)
+}
+
+func (s *shop) open(config *pgxpool.Config) {
 	pool, err := pgxpool.NewWithConfig(context.Background(), config)
 	require.NoError(s.t, err)
 	db := pgxtx.OpenDB(pool)

@@ -22,12 +22,14 @@ import (
 // stdlib.OpenDBFromPool, it passes on the pool's size, so the transactions of handlers leave connections free for others. It also
 // saves each event a round trip: BEGIN and the inbox row travel in one pgx.Batch.
 //
+// The pool's PrepareConn, BeforeAcquire and AfterRelease run for each transaction and each statement outside one, so they can set a
+// tenant from the caller's context. Do not call SetMaxOpenConns or SetMaxIdleConns then: database/sql would pass one caller's session
+// to the next. The events of a batch or slice share a transaction, whose context belongs to none of them.
+//
 // Call it once for a pool. To shut down, stop relay and consumers, then close the *sql.DB, then close the pool.
 func OpenDB(pool *pgxpool.Pool) *sql.DB {
 	selfTest(nil)
-	db := sql.OpenDB(postgres.Pipelined(pool))
-	db.SetMaxIdleConns(0) // idle connections belong to pool
-	db.SetMaxOpenConns(int(pool.Stat().MaxConns()))
+	db := postgres.OpenOn(pool)
 	txcontext.SharePool(db, pool)
 	return db
 }

@@ -57,7 +57,7 @@ type Pipeline struct {
 //
 // Set db.SetMaxIdleConns to the number of events that are handled at the same time. With the default of two, most events open
 // another connection. With db.SetMaxOpenConns, the handlers' transactions leave two connections free: for the relay, for failed
-// events, and for statements that handlers run on db.
+// events, and for statements that handlers run on db. Set neither on the db of pgxtx.OpenDB: size its pgx pool instead.
 func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("pipeline: invalid Config: %w", err)
@@ -140,7 +140,7 @@ func (p *Pipeline) Run(ctx context.Context) error {
 // logPool says so if the pool is too small even for one consumer. Consumers are rarely all busy at once, and the router logs it if
 // they use the pool up together.
 func (p *Pipeline) logPool() {
-	connections := p.db.Stats().MaxOpenConnections
+	connections := postgres.PoolLimit(p.db)
 	allowed := postgres.HandlerConnections(connections)
 	if connections > 0 && p.transactions > allowed {
 		p.logger.Info("The pool limits how many handlers run at the same time; raise SetMaxOpenConns or pool_max_conns for more", watermill.LogFields{

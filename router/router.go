@@ -73,7 +73,7 @@ type Router struct {
 //
 // Set db.SetMaxIdleConns to the number of events that are handled at the same time. With the default of two, most events open
 // another connection. With db.SetMaxOpenConns, the handlers' transactions leave two connections free: for the relay, for failed
-// events, and for statements that handlers run on db.
+// events, and for statements that handlers run on db. Set neither on the db of pgxtx.OpenDB: size its pgx pool instead.
 func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, error) {
 	if err := config.Validate(); err != nil {
 		return nil, prefixed(fmt.Errorf("invalid Config: %w", err))

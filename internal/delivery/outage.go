@@ -33,7 +33,7 @@ var (
 		Lasts:  "The database still allows no more connections",
 	}
 	poolExhausted = outage.Lines{
-		Begins: "All connections of the pool are in use; messages wait. If the database answers, raise SetMaxOpenConns",
+		Begins: "All connections of the pool are in use; messages wait. If the database answers, raise SetMaxOpenConns or pool_max_conns",
 		Lasts:  "All connections of the pool are still in use",
 	}
 )
@@ -125,7 +125,7 @@ func (o *Outage) probe() {
 // report logs why messages wait. A probe that got no connection from the pool says nothing about the database.
 func (o *Outage) report(err error) {
 	if errors.Is(err, context.DeadlineExceeded) && postgres.Exhausted(o.db) {
-		o.log.Failed(o.logger, poolExhausted, err, watermill.LogFields{"max_open_connections": o.db.Stats().MaxOpenConnections})
+		o.log.Failed(o.logger, poolExhausted, err, watermill.LogFields{"max_open_connections": postgres.PoolLimit(o.db)})
 		return
 	}
 	lines := databaseAway

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
 
@@ -74,7 +75,7 @@ func (m *Monitor) lookAtPool() {
 // usageOf includes the pgx pool behind db, because its other users do not pass through db.
 func usageOf(db *sql.DB) usage {
 	stats := db.Stats()
-	u := usage{stats.InUse, stats.MaxOpenConnections, stats.WaitCount, stats.WaitDuration}
+	u := usage{stats.InUse, postgres.PoolLimit(db), stats.WaitCount, stats.WaitDuration}
 	if behind, ok := txcontext.Source(db).(*pgxpool.Pool); ok {
 		stat := behind.Stat()
 		u.inUse = max(u.inUse, int(stat.AcquiredConns()))

@@ -67,12 +67,6 @@ func acquireWithinBound(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
 	return nil, ErrSilent
 }
 
-// Exhausted reports whether all connections that SetMaxOpenConns allows are in use.
-func Exhausted(db *sql.DB) bool {
-	stats := db.Stats()
-	return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections
-}
-
 type answer struct {
 	conn *sql.Conn
 	err  error

@@ -62,7 +62,7 @@ func borrow(ctx context.Context, db *sql.DB, start func(context.Context, *sql.Co
 		if try == 1 { // after a restart of the server, every idle connection is broken
 			tries = max(tries, db.Stats().Idle+2)
 			if PGX(l.raw) != nil { // db does not see the idle connections of a pgxpool.Pool
-				tries = max(tries, db.Stats().MaxOpenConnections+1)
+				tries = max(tries, PoolLimit(db)+1)
 			}
 		}
 		if err = l.explain(err); l.conn == nil || try == tries || !errors.Is(err, driver.ErrBadConn) {

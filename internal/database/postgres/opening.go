@@ -1,6 +1,6 @@
 package postgres
 
-// database/sql spends a round trip on BEGIN. A pool of Pipelined can send BEGIN together with the transaction's first statements.
+// database/sql spends a round trip on BEGIN. A pool of OpenOn can send BEGIN together with the transaction's first statements.
 // Only the connection that is taken for such a transaction is wrapped, so users still find pgx's own type in sql.Conn.Raw.
 
 import (
@@ -39,8 +39,8 @@ func (o *Opening) Value(key any) any {
 	return o.Context.Value(key)
 }
 
-// Pipelined is stdlib.GetPoolConnector for a sql.DB without idle connections. It sends openings if the pool keeps prepared statements.
-func Pipelined(pool *pgxpool.Pool) driver.Connector {
+// pipelined is stdlib.GetPoolConnector for a sql.DB without idle connections. It sends openings if the pool keeps prepared statements.
+func pipelined(pool *pgxpool.Pool) driver.Connector {
 	// Such a sql.DB reuses a connection only for a caller that is waiting when it becomes free, so a ping would be wasted.
 	connector := stdlib.GetPoolConnector(pool, stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false }))
 	if pool.Config().ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement {

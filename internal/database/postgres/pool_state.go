@@ -4,6 +4,8 @@ import (
 	"database/sql"
 	"sync/atomic"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/millrace-go/millrace/internal/base/attachment"
 )
 
@@ -16,6 +18,9 @@ type PoolState struct {
 
 	levelAsked, driverReported atomic.Bool
 	checkingIdle               atomic.Bool
+
+	behind *pgxpool.Pool // nil unless the sql.DB comes from OpenOn
+	waited atomic.Int64  // see timedConnector
 }
 
 // StateOf returns the same PoolState for all users of db.
