@@ -30,7 +30,7 @@ var errCallNeedsConsume = errors.New("a Call route works only in Consume: pass t
 //
 // After an error of call or then, the event is parked, and later events of its key wait. It is tried again with backoff for a day, and
 // then becomes a dead letter. A replay gets another day. ConsumerConfig.Park can replace the day, and its IdempotencyKeyLifetime can end
-// the tries sooner. Mark an error with event.Permanent, event.RetryAfter or Refused to say more, or use HTTPError. If calls keep failing, a
+// the tries sooner. Mark an error with event.Permanent, event.RetryAfter or Refused to say more, or use SendHTTP. If calls keep failing, a
 // circuit breaker slows them: see ConsumerConfig.NoCircuitBreaker.
 //
 // The consumer's middleware runs twice: in a transaction that rolls back before the call, and around then. call sees the payload and the

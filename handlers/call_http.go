@@ -12,6 +12,7 @@ import (
 
 // HTTPError returns the error that a call should return for a response, or nil for a status of 2xx. It neither reads nor closes the
 // body. First handle each status that is an answer for your business, such as 402 for a declined card, and return that as a result.
+// If you send the request yourself, prefer [SendHTTP], which also classifies network errors.
 //
 //	status                             tried again  Refused
 //	401, 403, 407, 408, 423, 425, 429  yes          yes
@@ -21,26 +22,58 @@ import (
 //
 // The header Retry-After sets the wait, in seconds or as a date. With it, every 4xx is tried again. Wrong credentials are tried again
 // because they fail all events alike. A 409 often means that an earlier try with the same key is still running.
+//
+// net/http follows a 301, 302 or 303 with a GET, whose status says little about your request. So the error is permanent and not Refused
+// after a 301 or 302 that has changed the method, and after a 303 that ends outside 2xx. That needs response.Request.
+//
+// event.Permanent is the outermost mark of the error. To try again all the same, return errors.Unwrap of a permanent error.
 func HTTPError(response *http.Response) error {
+	answer := fmt.Errorf("HTTP %d", response.StatusCode)
+	if err := redirectError(response.Request, succeeded(response), answer); err != nil || succeeded(response) {
+		return err
+	}
+	return statusError(response, answer, false)
+}
+
+func succeeded(response *http.Response) bool {
+	return response.StatusCode >= 200 && response.StatusCode < 300
+}
+
+// redirectError returns an error if the redirects that led to the last request hide the outcome of the first. end says how the last ended.
+func redirectError(last *http.Request, succeeded bool, end error) (err error) {
+	for r := last; r != nil && r.Response != nil; r = r.Response.Request { // backwards, so the first redirect has the last word
+		switch status, before := r.Response.StatusCode, r.Response.Request; {
+		case status == http.StatusSeeOther && !succeeded:
+			err = fmt.Errorf("%w after a redirect with 303, so the request has probably taken effect: ask the provider", end)
+		case status != http.StatusMovedPermanently && status != http.StatusFound:
+		case before != nil && before.Method != "" && before.Method != r.Method:
+			err = fmt.Errorf("%w after a redirect with %d turned the %s into a %s: check the URL, and ask the provider whether the request took effect",
+				end, status, before.Method, r.Method)
+		}
+	}
+	return event.Permanent(err)
+}
+
+// statusError marks err by a status outside 2xx. If the request was repeated, a refusal says nothing about its first copy.
+func statusError(response *http.Response, err error, repeated bool) error {
 	status := response.StatusCode
-	err := fmt.Errorf("HTTP %d", status)
-	switch {
-	case status >= 200 && status < 300:
-		return nil
-	case status < 400:
+	if status < 400 {
 		return event.Permanent(err)
 	}
 	wait, asked := retryAfter(response.Header)
 	if asked || status == http.StatusTooManyRequests {
 		err = event.RetryAfter(err, wait)
 	}
-	switch {
-	case status >= 500, status == http.StatusConflict:
+	if status >= 500 || status == http.StatusConflict {
 		return err
-	case asked, isTemporary(status):
-		return Refused(err)
 	}
-	return Refused(event.Permanent(err))
+	if !repeated {
+		err = Refused(err)
+	}
+	if asked || isTemporary(status) {
+		return err
+	}
+	return event.Permanent(err)
 }
 
 // isTemporary reports whether a refusal with this status can end without a change of the request.

@@ -31,17 +31,19 @@ func RegisterCharges(r handlers.Registrar, bank Bank) error {
 	return r.Consume("bank", config, handlers.Call(invoiced, "charge", charge, then))
 }
 
+var chargesURL = "https://bank.example/charges"
+
 // Post sends a request to a provider.
 func Post(ctx context.Context, key string, body io.Reader) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://bank.example/charges", body)
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, chargesURL, body)
 	if err != nil {
 		return err
 	}
 	request.Header.Set("Idempotency-Key", key)
-	response, err := http.DefaultClient.Do(request)
+	response, err := handlers.SendHTTP(http.DefaultClient, request)
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
-	return handlers.HTTPError(response)
+	return nil
 }

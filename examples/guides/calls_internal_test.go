@@ -3,6 +3,8 @@ package guides
 import (
 	"context"
 	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,4 +34,23 @@ func TestChargeWaitsForTheBank(t *testing.T) {
 	var id string
 	require.NoError(t, kit.DB().QueryRow("select id from receipt").Scan(&id))
 	require.Equal(t, "r-1", id)
+}
+
+func TestPostSucceedsOnlyIfTheProviderHasCharged(t *testing.T) {
+	bank := http.NewServeMux()
+	bank.HandleFunc("/charges", func(http.ResponseWriter, *http.Request) {})
+	bank.Handle("/moved", http.RedirectHandler("/charges", http.StatusMovedPermanently))
+	bank.HandleFunc("/dropping", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	server := httptest.NewServer(bank)
+	defer server.Close()
+	post := func(path string) error {
+		chargesURL = server.URL + path + "?token=example"
+		return Post(t.Context(), "key", strings.NewReader("{}"))
+	}
+	require.NoError(t, post("/charges"))
+	for _, path := range []string{"/moved", "/dropping", "/missing"} {
+		err := post(path)
+		require.Error(t, err, path)
+		require.NotContains(t, err.Error(), "token")
+	}
 }

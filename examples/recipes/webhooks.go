@@ -74,26 +74,29 @@ func (s webhookSender) send(ctx context.Context, key string, w Webhook) (none st
 	if err != nil {
 		return none, handlers.Refused(err)
 	}
-	status, err := s.post(ctx, url, key, w.Body)
+	gone, err := s.post(ctx, url, key, w.Body)
 	if err != nil {
-		err = errors.Join(err, s.noteFailure(ctx, w.Customer, url, status == http.StatusGone))
+		err = errors.Join(err, s.noteFailure(ctx, w.Customer, url, gone))
 	}
 	return none, err
 }
 
-func (s webhookSender) post(ctx context.Context, url, key string, body []byte) (status int, err error) {
+func (s webhookSender) post(ctx context.Context, url, key string, body []byte) (gone bool, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
-		return 0, handlers.Refused(event.Permanent(errors.New("the endpoint's URL is invalid")))
+		return false, handlers.Refused(event.Permanent(errors.New("the endpoint's URL is invalid")))
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("Idempotency-Key", key)
-	response, err := s.client.Do(request)
-	if err != nil {
-		return 0, errors.Unwrap(err) // a *url.Error names the URL, which may hold the customer's secret
+	response, err := handlers.SendHTTP(s.client, request)
+	if response != nil {
+		defer response.Body.Close()
+		gone = response.StatusCode == http.StatusGone
 	}
-	defer response.Body.Close()
-	return response.StatusCode, handlers.HTTPError(response)
+	if event.IsPermanent(err) && !gone {
+		err = errors.Unwrap(err) // try again: during a deploy, a customer's proxy can answer with any status
+	}
+	return gone, err
 }
 
 // noteFailure gives an endpoint up if it is gone, or has failed for giveUpAfter. An endpoint that hangs has used up ctx.

@@ -19,6 +19,9 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
+// dropped is the status of an endpoint that closes the connection.
+const dropped = -1
+
 // endpoints answers each path with its status, and keeps the bodies that it has accepted.
 type endpoints struct {
 	mu       sync.Mutex
@@ -32,6 +35,10 @@ func (e *endpoints) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer e.mu.Unlock()
 	if e.status[r.URL.Path] == http.StatusOK {
 		e.accepted[r.URL.Path] += string(body)
+	}
+	w.Header().Set("Location", "/maintenance")
+	if e.status[r.URL.Path] == dropped {
+		panic(http.ErrAbortHandler)
 	}
 	w.WriteHeader(e.status[r.URL.Path])
 }
@@ -52,13 +59,7 @@ func TestAFailingEndpointDelaysOnlyItsCustomerAndIsGivenUp(t *testing.T) {
 	kit := millracetest.New(t, millracetest.Config{Setup: recipes.WebhookTables})
 	require.NoError(t, recipes.RegisterWebhooks(kit, server.Client(), kit.Now))
 	for _, customer := range []string{"down", "gone", "back", "well"} {
-		require.NoError(t, outbox.JoinTx(t.Context(), kit.DB(), func(ctx context.Context, tx *sql.Tx) error {
-			_, err := tx.ExecContext(ctx, "insert into endpoint values ($1, $2)", customer, server.URL+"/"+customer)
-			for n := 1; n <= 3 && err == nil; n++ {
-				err = recipes.QueueWebhook(ctx, kit.Outbox(), recipes.Webhook{Customer: customer, Body: fmt.Append(nil, n)})
-			}
-			return err
-		}))
+		queueThree(t, kit, customer, server.URL+"/"+customer)
 	}
 	kit.Drain()
 	require.Equal(t, map[string]string{"/well": "123"}, customers.repair("/back"))
@@ -73,22 +74,54 @@ func TestAFailingEndpointDelaysOnlyItsCustomerAndIsGivenUp(t *testing.T) {
 	require.Equal(t, "down t, gone t", failing)
 }
 
+func TestAShortFaultOfAnEndpointLosesNoWebhook(t *testing.T) {
+	t.Parallel()
+	faults := map[string]int{"/missing": 404, "/bad": 400, "/redirected": 302, "/dropping": dropped}
+	customers := &endpoints{status: map[string]int{"/maintenance": 200}, accepted: map[string]string{}}
+	maps.Copy(customers.status, faults)
+	server := httptest.NewServer(customers)
+	defer server.Close()
+	kit := millracetest.New(t, millracetest.Config{Setup: recipes.WebhookTables})
+	require.NoError(t, recipes.RegisterWebhooks(kit, server.Client(), kit.Now))
+	for path := range faults {
+		queueThree(t, kit, path, server.URL+path)
+	}
+	kit.Advance(10 * time.Second)
+	for path := range faults {
+		require.Empty(t, customers.repair(path)[path])
+	}
+	kit.Advance(time.Hour)
+	for path := range faults {
+		require.Equal(t, "123", customers.repair(path)[path], path)
+	}
+}
+
 func TestTwoFailuresFarApartDoNotGiveUpAnEndpoint(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(&endpoints{status: map[string]int{"/quiet": http.StatusBadRequest}})
 	defer server.Close()
 	kit := millracetest.New(t, millracetest.Config{Setup: recipes.WebhookTables})
 	require.NoError(t, recipes.RegisterWebhooks(kit, server.Client(), kit.Now))
-	_, err := kit.DB().Exec("insert into endpoint values ('quiet', $1)", server.URL+"/quiet")
+	queueThree(t, kit, "quiet", server.URL+"/quiet")
+	earlier := kit.Now().Add(-13 * time.Hour)
+	_, err := kit.DB().Exec("update endpoint set failing_since = $1, failed_at = $1", earlier)
 	require.NoError(t, err)
-	for range 2 {
-		require.NoError(t, outbox.JoinTx(t.Context(), kit.DB(), func(ctx context.Context, _ *sql.Tx) error {
-			return recipes.QueueWebhook(ctx, kit.Outbox(), recipes.Webhook{Customer: "quiet", Body: []byte("1")})
-		}))
-		kit.Advance(13 * time.Hour)
-	}
-	require.Len(t, kit.DeadLetters(), 2)
+	kit.Drain()
 	var givenUp bool
-	require.NoError(t, kit.DB().QueryRow("select given_up from endpoint").Scan(&givenUp))
+	var since time.Time
+	require.NoError(t, kit.DB().QueryRow("select given_up, failing_since from endpoint").Scan(&givenUp, &since))
 	require.False(t, givenUp)
+	require.WithinDuration(t, kit.Now(), since, time.Hour)
+}
+
+// queueThree adds an endpoint, and webhooks with the bodies 1, 2 and 3.
+func queueThree(t *testing.T, kit *millracetest.Kit, customer, url string) {
+	t.Helper()
+	require.NoError(t, outbox.JoinTx(t.Context(), kit.DB(), func(ctx context.Context, tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, "insert into endpoint values ($1, $2)", customer, url)
+		for n := 1; n <= 3 && err == nil; n++ {
+			err = recipes.QueueWebhook(ctx, kit.Outbox(), recipes.Webhook{Customer: customer, Body: fmt.Append(nil, n)})
+		}
+		return err
+	}))
 }
