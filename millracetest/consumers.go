@@ -97,7 +97,7 @@ func (k *Kit) unstarted() *router.Router {
 	config.Middleware = append([]message.HandlerMiddleware{k.watch}, config.Middleware...)
 	r, err := router.New(k.db, config, k.log)
 	k.check("create the router", err)
-	r.Router().AddMiddleware(k.noteNack)
+	r.Router().AddMiddleware(k.noteDelivery)
 	k.processes = append(k.processes, &process{router: r})
 	return r
 }

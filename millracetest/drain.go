@@ -80,8 +80,8 @@ func (k *Kit) put(topic string, messages []*message.Message) {
 	k.check("Deliver", k.broker.Publish(topic, messages...))
 }
 
-// Drain relays and handles events until nothing is due, including the events that handlers write. Retries take no time. Scheduled
-// and parked events wait for their time: see Advance.
+// Drain relays and handles events until nothing is due and no handler or hook runs. That includes the events that handlers write.
+// Retries take no time. Scheduled and parked events wait for their time: see Advance.
 func (k *Kit) Drain() {
 	k.t.Helper()
 	k.check("Drain", k.run(0))
@@ -146,10 +146,14 @@ func (k *Kit) drain(ctx context.Context) (time.Duration, error) {
 			return 0, err
 		}
 		var next sql.NullInt64
+		ended := k.ended.Load()
 		err = postgres.QueryRow(ctx, k.db, k.statement(nextWorkSQL)).Scan(&next)
 		switch {
-		case err != nil, !next.Valid, next.Int64 > never.Microseconds():
-			return untilTick, err
+		case err != nil:
+			return 0, err
+		case k.begun.Load() > ended: // after its commit, a delivery still calls hooks, and may release the key's next event
+		case !next.Valid, next.Int64 > never.Microseconds():
+			return untilTick, nil
 		case next.Int64 > 0:
 			return min(untilTick, time.Duration(next.Int64)*time.Microsecond), nil
 		}
@@ -163,9 +167,16 @@ func (k *Kit) drain(ctx context.Context) (time.Duration, error) {
 	}
 }
 
-// noteNack keeps the reason why a message is delivered again, because the database does not store it.
-func (k *Kit) noteNack(h message.HandlerFunc) message.HandlerFunc {
+// busy keeps Drain waiting until done is called.
+func (k *Kit) busy() (done func()) {
+	k.begun.Add(1)
+	return func() { k.ended.Add(1) }
+}
+
+// noteDelivery keeps Drain waiting for a delivery. It also keeps the reason for a nack, because the database does not store it.
+func (k *Kit) noteDelivery(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
+		defer k.busy()()
 		produced, err := h(msg)
 		if err != nil {
 			k.nacked.Store(new(fmt.Errorf("consumer %q: %w", message.HandlerNameFromCtx(msg.Context()), err)))

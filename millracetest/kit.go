@@ -103,6 +103,8 @@ type Kit struct {
 	processes []*process // a consumer that is added late gets another
 
 	ahead      atomic.Int64          // how far Advance has moved the clock, in nanoseconds
+	begun      atomic.Int64          // deliveries that have begun
+	ended      atomic.Int64          // those of them that have ended, including their hooks
 	nacked     atomic.Pointer[error] // why a message was last nacked
 	failures   sync.Map              // the error of the last attempt, by consumed
 	rolledBack sync.Map              // by consumed

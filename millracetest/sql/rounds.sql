@@ -1,5 +1,6 @@
 -- Notes each claim of a parked event. A claim moves due_at into the future, so the inbox row alone does not show whether the event
--- waits or is being handled. Only the end of the round changes updated_at.
+-- waits or is being handled. A follower can be claimed while it is still blocked. The end of a round also raises claim, but
+-- it counts the round, and changes updated_at so that the note no longer matches.
 create schema millracetest;
 create table millracetest.round (consumer text collate "C", event_id text collate "C", updated_at timestamptz);
 create function millracetest.note_round() returns trigger language plpgsql as $$
@@ -8,4 +9,5 @@ begin
   return null;
 end $$;
 create trigger millracetest_round after update on {{schema}}.inbox
-  for each row when (new.claim > old.claim and new.updated_at = old.updated_at) execute function millracetest.note_round();
+  for each row when (new.claim > old.claim and new.rounds = old.rounds and old.state in ('parked', 'blocked'))
+  execute function millracetest.note_round();
