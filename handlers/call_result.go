@@ -64,7 +64,7 @@ func lostInJSON(t reflect.Type, seen map[reflect.Type]bool) string {
 			return "the interface " + t.String()
 		}
 	case reflect.Map:
-		if _, err := json.Marshal(reflect.MakeMap(t).Interface()); err != nil {
+		if !isJSONKey(t.Key()) {
 			return "the keys of " + t.String()
 		}
 		return lostInJSON(t.Elem(), seen)
@@ -84,6 +84,14 @@ func lostInJSON(t reflect.Type, seen map[reflect.Type]bool) string {
 		}
 	}
 	return ""
+}
+
+// isJSONKey reports whether every supported version of Go can encode and decode map keys of this type.
+func isJSONKey(t reflect.Type) bool {
+	if kind := t.Kind(); kind == reflect.String || kind >= reflect.Int && kind <= reflect.Uintptr {
+		return true
+	}
+	return t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) && reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
 func decodesItself(t reflect.Type) bool {

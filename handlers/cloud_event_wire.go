@@ -79,7 +79,7 @@ func readBinary(msg *message.Message) (CloudEvent, error) {
 func readStructured(payload []byte) (CloudEvent, error) {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(payload, &members); err != nil {
-		return CloudEvent{}, fmt.Errorf("%w: %s", ErrInvalidCloudEvent, place(err))
+		return CloudEvent{}, fmt.Errorf("%w: %s", ErrInvalidCloudEvent, place(err, nil))
 	}
 	c := CloudEvent{Extensions: map[string]string{}}
 	data, encoded := members["data"], members["data_base64"]
@@ -131,7 +131,7 @@ func (c *CloudEvent) setData(data, encoded json.RawMessage) error {
 	case data != nil && data[0] == '"' && !isJSON(c.DataContentType):
 		var text string
 		if err := json.Unmarshal(data, &text); err != nil {
-			return fmt.Errorf("%w: data: %s", ErrInvalidCloudEvent, place(err))
+			return fmt.Errorf("%w: data: %s", ErrInvalidCloudEvent, place(err, nil))
 		}
 		c.Data = []byte(text)
 	case data != nil:

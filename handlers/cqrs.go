@@ -47,7 +47,7 @@ func cqrsRoute(topic string, marshaler cqrs.CommandEventMarshaler, empty func() 
 		if err := marshaler.Unmarshal(msg, value); event.IsPermanent(err) {
 			return err
 		} else if err != nil {
-			return event.Permanent(fmt.Errorf("handlers: %w into %T: %w", ErrUndecodable, value, withoutContent(err)))
+			return event.Permanent(fmt.Errorf("handlers: %w into %T: %w", ErrUndecodable, value, withoutContent(err, reflect.TypeOf(value))))
 		}
 		return handle(cqrs.CtxWithOriginalMessage(ctx, msg), value)
 	})

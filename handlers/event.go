@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"reflect"
 	"slices"
 	"time"
 
@@ -192,7 +193,7 @@ func (e Event[T]) decode(msg *message.Message) (value T, err error) {
 	}
 	if value, err = e.codec().Unmarshal(payload); err != nil {
 		if !errors.Is(err, ErrUndecodable) {
-			err = fmt.Errorf("%w into %s: %w", ErrUndecodable, nameOf[T](), withoutContent(err))
+			err = fmt.Errorf("%w into %s: %w", ErrUndecodable, nameOf[T](), withoutContent(err, reflect.TypeFor[T]()))
 		}
 		return value, event.Permanent(fmt.Errorf("handlers: %w", err))
 	}

@@ -147,7 +147,7 @@ func withEvents[T any](
 
 func decodeJSON[T any](payload []byte) (e T, err error) {
 	if err := json.Unmarshal(payload, &e); err != nil {
-		return e, fmt.Errorf("%w into %s: %s", ErrUndecodable, reflect.TypeFor[T](), place(err))
+		return e, fmt.Errorf("%w into %s: %s", ErrUndecodable, reflect.TypeFor[T](), place(err, reflect.TypeFor[T]()))
 	}
 	return e, nil
 }
@@ -158,25 +158,6 @@ func decodeProto[T any, P generated[T]](payload []byte) (P, error) {
 		return nil, fmt.Errorf("%w into %s: invalid protobuf", ErrUndecodable, reflect.TypeFor[T]())
 	}
 	return e, nil
-}
-
-// withoutContent replaces a JSON decoding error that an upcaster returned, because its text may quote the payload.
-func withoutContent(err error) error {
-	if errors.As(err, new(*json.SyntaxError)) || errors.As(err, new(*json.UnmarshalTypeError)) {
-		return errors.New(place(err))
-	}
-	return err
-}
-
-// place says where decoding failed. The decoder's own text may quote the payload.
-func place(err error) string {
-	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Sprintf("invalid JSON at byte %d", syntax.Offset)
-	}
-	if kind, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Sprintf("field %q does not fit %s, at byte %d", kind.Field, kind.Type, kind.Offset)
-	}
-	return fmt.Sprintf("%T", err)
 }
 
 // undecodable returns a permanent error if the subscriber could not decode the record.

@@ -73,6 +73,28 @@ func TestAnUndecodablePayloadIsPermanentAndItsContentStaysOutOfTheError(t *testi
 	}
 }
 
+func TestADecodeErrorNamesFieldsButNoMapKeys(t *testing.T) {
+	type split struct {
+		OrderPaid
+		Shares map[string]int
+		Orders map[string][]*OrderPaid `json:"by.customer"`
+		Last   map[string]OrderPaid
+		Seats  map[int]bool
+	}
+	handle := handlers.JSON(func(context.Context, *sql.Tx, split) error { panic("called") })
+	for payload, field := range map[string]string{
+		`{"sHaReS":{"canary@example.com":"half"}}`:        "Shares",
+		`{"Shares":{"":"half"}}`:                          "Shares",
+		`{"by.customer":{"a.canary":[{},{"amount":""}]}}`: "by.customer.amount",
+		`{"Last":{"canary.order":{"amount":""}}}`:         "Last.amount",
+		`{"Last":{"order":1}}`:                            "Last",
+		`{"Seats":{"canary":true}}`:                       "Seats",
+		`{"amount":""}`:                                   "OrderPaid.amount",
+	} {
+		require.ErrorContains(t, handle(inTx(event.New("split", []byte(payload)))), `: field "`+field+`" does not fit`, payload)
+	}
+}
+
 func TestATombstoneIsNotDecodedIntoAZeroValue(t *testing.T) {
 	err := handlers.JSON(func(context.Context, *sql.Tx, OrderPaid) error { panic("called") })(inTx(event.New("order.deleted", nil)))
 	require.ErrorIs(t, err, handlers.ErrTombstone)

@@ -146,7 +146,7 @@ func convert(eventType string, version, current int, payload []byte, stepFrom fu
 				ErrNoUpcaster, eventType, from, from+1, version, current))
 		}
 		if payload, err = step(payload); err != nil {
-			return nil, event.Permanent(fmt.Errorf("handlers: %w: %q from version %d to %d: %w", ErrUpcast, eventType, from, from+1, withoutContent(err)))
+			return nil, event.Permanent(fmt.Errorf("handlers: %w: %q from version %d to %d: %w", ErrUpcast, eventType, from, from+1, withoutContent(err, nil)))
 		}
 	}
 	return payload, nil

@@ -23,7 +23,7 @@ func ExampleFingerprint() {
 func ExampleDiffPayloads() {
 	diff := inbox.DiffPayloads([]byte(`{"amount":"12","lines":[1]}`), []byte(`{"amount":12,"lines":[1,2]}`))
 	for _, d := range diff.Differences {
-		fmt.Printf("%s: %s -> %s\n", d.Path, d.Old, d.New)
+		fmt.Printf("%s: %s -> %s\n", d.Path, string(d.Old), string(d.New))
 	}
 	// Output:
 	// /amount: "12" -> 12

@@ -78,7 +78,7 @@ func readContract(file string) (contract, error) {
 		return nil, err
 	}
 	var recorded contract
-	if err := json.Unmarshal([]byte(strings.TrimPrefix(string(content), "\ufeff")), &recorded); err != nil || recorded == nil {
+	if err := json.Unmarshal([]byte(stableNames(strings.TrimPrefix(string(content), "\ufeff"))), &recorded); err != nil || recorded == nil {
 		return nil, fmt.Errorf("%s is damaged, so restore it from version control: %w", file, cmp.Or(err, errors.New("it holds null")))
 	}
 	return recorded, nil

@@ -1,6 +1,7 @@
 package millracetest_test
 
 import (
+	"encoding/json"
 	"os"
 	"testing"
 	"time"
@@ -68,6 +69,16 @@ func TestContractFailsWhenAFieldIsLostOrRetypedWithoutANewVersion(t *testing.T) 
 	require.Contains(t, breach[first](3, 1, 2), "commit the file")
 	require.NoError(t, os.WriteFile("testdata/contracts/..%2Forder.paid.json", []byte("<<<<<<<"), 0o600))
 	require.Contains(t, breach[retyped](2, 1), "is damaged")
+}
+
+func TestAContractIsTheSameInEachVersionOfGo(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("CI", "true")
+	require.NoError(t, os.MkdirAll("testdata/contracts", 0o700))
+	for _, name := range []string{"json.RawMessage", "jsontext.Value"} {
+		require.NoError(t, os.WriteFile("testdata/contracts/..%2Forder.paid.json", []byte(`{"1": {"$": "object", "$.Body": "`+name+`"}}`), 0o600))
+		require.Empty(t, breach[struct{ Body json.RawMessage }](1))
+	}
 }
 
 func TestContractKnowsProtobufFieldsByNumber(t *testing.T) {

@@ -39,6 +39,11 @@ func (s shape) breaks(recorded shape) (broken []string) {
 	return broken
 }
 
+// stableNames gives each type in a text one name in all versions of Go. From Go 1.27 on, json.RawMessage is an alias.
+func stableNames(text string) string {
+	return strings.ReplaceAll(text, "jsontext.Value", "json.RawMessage")
+}
+
 // addJSON follows the rules of encoding/json. open lists the types around this one, so that a recursive type ends.
 func (s shape) addJSON(path string, t reflect.Type, open []reflect.Type) {
 	if t.Name() != "" && slices.Contains(open, t) {
@@ -48,7 +53,7 @@ func (s shape) addJSON(path string, t reflect.Type, open []reflect.Type) {
 	open = append(open, t)
 	switch kind, pointer := t.Kind(), reflect.PointerTo(t); {
 	case pointer.Implements(reflect.TypeFor[json.Marshaler]()), pointer.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
-		s[path] = t.String()
+		s[path] = stableNames(t.String())
 	case kind == reflect.Pointer:
 		s.addJSON(path, t.Elem(), open)
 	case kind == reflect.Struct:

@@ -58,6 +58,7 @@ func TestRegistrationWarns(t *testing.T) {
 		{route: returning(whole{inner: inner{ID: "1"}})},
 		{route: returning(timestamppb.Now())},
 		{route: returning(struct{}{})},
+		{route: returning(map[time.Time]map[uint8]int{})},
 		{config: handlers.ConsumerConfig{Park: &middleware.Park{Policy: inbox.Block}}, route: returning(1), want: "turns parking off"},
 		{config: handlers.ConsumerConfig{HandlerTimeout: 2 * time.Minute}, route: returning(1), want: "HandlerTimeout is 2m0s, but CloseTimeout is 30s"},
 		{config: handlers.ConsumerConfig{HandlerTimeout: 2 * time.Minute, Park: &middleware.Park{}}, route: plain},

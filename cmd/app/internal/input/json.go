@@ -34,6 +34,9 @@ func CheckJSON(text []byte, line int) error {
 		return err
 	}
 	at := max(int(syntax.Offset)-1, 0)
+	for at > 0 && !utf8.RuneStart(text[at]) { // from Go 1.27 on, the offset lies behind the whole character
+		at--
+	}
 	return fmt.Errorf("not JSON at %s: %s", usertext.Place(text, line, at), mistake(text[:at], text[at:], syntax.Error()))
 }
 
@@ -49,7 +52,7 @@ func mistake(before, rest []byte, parser string) string {
 		return "it has more than 10000 levels: nest it less deeply"
 	case strings.Contains(parser, "escape"):
 		return `a backslash begins no escape: write \\ for a backslash`
-	case strings.Contains(parser, "in string literal"):
+	case strings.Contains(parser, "in string"):
 		return fmt.Sprintf("a string contains the control character %q: escape it, or add the missing quote", r)
 	case strings.ContainsRune("“”„‘’«»", r):
 		return fmt.Sprintf(`%c is a curly quote: write " instead`, r)

@@ -1,0 +1,77 @@
+package handlers
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// maxPathBytes bounds the search in a field's path, whose length the payload decides.
+const maxPathBytes = 1000
+
+// withoutContent replaces a JSON decoding error of the user's code, because its text may quote the payload. into is as in place.
+func withoutContent(err error, into reflect.Type) error {
+	if errors.As(err, new(*json.SyntaxError)) || errors.As(err, new(*json.UnmarshalTypeError)) {
+		return errors.New(place(err, into))
+	}
+	return err
+}
+
+// place says where decoding into a type failed. The decoder's own text may quote the payload. into is nil if the type is unknown.
+func place(err error, into reflect.Type) string {
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return fmt.Sprintf("invalid JSON at byte %d", syntax.Offset)
+	}
+	if kind, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		path := kind.Field
+		if pathsQuotePayload() {
+			names, _ := declaredNames(into, path[:min(len(path), maxPathBytes)])
+			path = strings.Join(names, ".")
+		}
+		return fmt.Sprintf("field %q does not fit %s, at byte %d", path, kind.Type, kind.Offset)
+	}
+	return fmt.Sprintf("%T", err)
+}
+
+// pathsQuotePayload reports whether the path in a decoder's error has map keys and indexes. That is the default from Go 1.27 on.
+var pathsQuotePayload = sync.OnceValue(func() bool {
+	kind, ok := errors.AsType[*json.UnmarshalTypeError](json.Unmarshal([]byte(`{"key":""}`), new(map[string]int)))
+	return !ok || kind.Field != ""
+})
+
+// declaredNames returns the struct fields on such a path, and whether t has the path. Each name comes from t, never from the path.
+func declaredNames(t reflect.Type, path string, embedding ...reflect.Type) (names []string, found bool) {
+	if t == nil || path == "" || slices.Contains(embedding, t) {
+		return nil, path == ""
+	}
+	switch t.Kind() {
+	case reflect.Pointer:
+		return declaredNames(t.Elem(), path, embedding...)
+	case reflect.Slice, reflect.Array, reflect.Map:
+		for !found && embedding == nil { // a key may contain dots
+			_, path, _ = strings.Cut(path, ".")
+			names, found = declaredNames(t.Elem(), path)
+		}
+	case reflect.Struct:
+		for field := range t.Fields() {
+			tagged, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			name := cmp.Or(tagged, field.Name)
+			if n := len(name); len(path) >= n && strings.EqualFold(path[:n], name) && (len(path) == n || path[n] == '.') {
+				if inner, ok := declaredNames(field.Type, strings.TrimPrefix(path[n:], ".")); ok {
+					return append([]string{name}, inner...), true
+				}
+			}
+			if field.Anonymous && tagged == "" { // a later field may still hide the embedded one
+				if inner, ok := declaredNames(field.Type, path, append(embedding, t)...); ok {
+					names, found = append([]string{name}, inner...), true
+				}
+			}
+		}
+	}
+	return names, found
+}
