@@ -48,6 +48,8 @@ type Subscriber struct {
 	logger watermill.LoggerAdapter
 	// defaultInFlight says that the user has not set MaxInFlight.
 	defaultInFlight bool
+	// parallelKeys says that the user has set Parallelism. Without it, the chain of a pipeline's Subscriber gets each partition in order.
+	parallelKeys bool
 
 	mu            sync.Mutex
 	closed        bool
@@ -71,7 +73,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if err := config.ignored(); err != nil {
 		logger.Error("A setting is ignored", err, nil)
 	}
-	unset := config.MaxInFlight == 0
+	unset, parallelKeys := config.MaxInFlight == 0, config.Parallelism > 1
 	config.setDefaults()
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("kafka: invalid SubscriberConfig: %w", err)
@@ -82,7 +84,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if config.RefuseForeignOffsets && offsetTable(config) == nil {
 		return nil, errors.New("kafka: invalid SubscriberConfig: RefuseForeignOffsets: needs a ConsumerGroup, and an inbox.Store as OffsetStore")
 	}
-	s := &Subscriber{config: config, logger: logger, defaultInFlight: unset, closing: make(chan struct{}), live: map[*subscription]struct{}{}}
+	s := &Subscriber{config: config, logger: logger, defaultInFlight: unset, parallelKeys: parallelKeys, closing: make(chan struct{}), live: map[*subscription]struct{}{}}
 	s.hasChains = transport.ChainedIn(s)
 	return s, nil
 }

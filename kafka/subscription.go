@@ -86,6 +86,7 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 	s.workers = chains.NewWorkers(chains.Config{
 		Output: s.output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: s.logger, Parallelism: config.Parallelism, ResumeDelay: resumeDelay,
 		MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
+		WholePartitions: consumer.UsersChain && !of.parallelKeys,
 	})
 	s.began.Store(-1)
 	base, abandon := context.WithCancel(context.Background())

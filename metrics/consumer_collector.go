@@ -167,7 +167,7 @@ func (c *ConsumerCollector) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *ConsumerCollector) Collect(out chan<- prometheus.Metric) {
-	c.activity.collect(activity.Monitors(c), gaugesTo(out))
+	c.activity.collect(activity.Monitors(c), out)
 	c.effect.Collect(out)
 	c.applied.Collect(out)
 	c.duplicates.Collect(out)

@@ -156,7 +156,11 @@ func (d DeadLetter) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		return misconfigured("DeadLetter", err)
 	}
 	next := delivery.Next(h).Attempt
-	return forEvents(h, d.Consumer, func(arrived *delivery.Delivery) error {
+	var schema string
+	if d.DB != nil {
+		schema = settler.Schema
+	}
+	return forEvents(h, d.Consumer, schema, func(arrived *delivery.Delivery) error {
 		if err := settler.Deliver(arrived, next); err != nil {
 			return settler.GiveBack(arrived, next, err)
 		}

@@ -1,6 +1,7 @@
 package middleware
 
 import (
+	"cmp"
 	"database/sql"
 	"errors"
 	"time"
@@ -155,5 +156,5 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err != nil {
 		return misconfigured("Dedup", err)
 	}
-	return forEvents(h, d.Consumer, foreignGuard{effect}.attempt)
+	return forEvents(h, d.Consumer, cmp.Or(d.Schema, inbox.DefaultSchema), foreignGuard{effect}.attempt)
 }

@@ -18,7 +18,7 @@ import (
 
 // forEvents identifies each message and gives it to step. The batches of a relay go to h instead: a router applies its middleware to
 // the relay's handler too, and a batch is not an event.
-func forEvents(h message.HandlerFunc, consumer string, step delivery.Step) message.HandlerFunc {
+func forEvents(h message.HandlerFunc, consumer, schema string, step delivery.Step) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		// The key is outbox.BatchTokenKey. Any producer can set that, but only the router sets the subscriber's name.
 		if msg.Metadata["millrace_batch"] != "" && message.SubscriberNameFromCtx(msg.Context()) == "outbox.Subscriber" {
@@ -26,7 +26,7 @@ func forEvents(h message.HandlerFunc, consumer string, step delivery.Step) messa
 		}
 		d := delivery.New(msg)
 		d.Identify(consumer)
-		err := step(&d)
+		err := d.RunLink(consumer, schema, step)
 		return d.Produced, err
 	}
 }

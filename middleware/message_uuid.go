@@ -8,7 +8,6 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/delivery"
-	"github.com/millrace-go/millrace/internal/format/header"
 )
 
 var errUUIDTooLate = fmt.Errorf("middleware: %w: %w: move IDFromUUID before DeadLetter and Dedup, to the start of the router's AddMiddleware",
@@ -24,20 +23,13 @@ var errUUIDTooLate = fmt.Errorf("middleware: %w: %w: move IDFromUUID before Dead
 // read, and do not read those records again.
 func IDFromUUID(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
-		ctx := msg.Context()
-		if _, replayed := inbox.ReplayedFromContext(ctx); replayed || msg.UUID == msg.Metadata[event.IDKey] || event.ValidateID(msg.UUID) != nil {
+		if !delivery.KnownByUUID(msg) {
 			return h(msg)
 		}
-		if d, _ := delivery.Locate(ctx); header.IsOwnID(msg.Metadata[event.IDKey], d, msg.Payload) {
-			return h(msg)
-		}
-		if _, afterDedup := event.TxFromContext(ctx); afterDedup {
+		if _, afterDedup := event.TxFromContext(msg.Context()); afterDedup {
 			return nil, errUUIDTooLate
 		}
-		if msg.Metadata == nil {
-			msg.Metadata = message.Metadata{}
-		}
-		msg.Metadata[event.IDKey] = msg.UUID
+		delivery.TakeUUID(msg)
 		return h(msg)
 	}
 }

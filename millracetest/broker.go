@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -57,7 +58,7 @@ func clone(msg *message.Message) *message.Message {
 // deliver returns when each consumer has acknowledged all records of its topic.
 func (b *broker) deliver(ctx context.Context) error {
 	for _, s := range b.subscriptions {
-		for s.next < len(b.records) {
+		for s.next < len(b.records) && !s.closed.Load() {
 			r, n := b.records[s.next], 1
 			var err error
 			switch {
@@ -77,18 +78,22 @@ func (b *broker) deliver(ctx context.Context) error {
 	return nil
 }
 
-func (b *broker) subscriber(consumer, topic string) (message.Subscriber, error) {
-	s := &subscription{consumer: consumer, topic: topic, messages: make(chan *message.Message)}
+func (k *Kit) newSubscription(consumer, topic string) (message.Subscriber, error) {
+	b := &k.broker
+	b.mu.Lock() // a test can start several routers at once
+	defer b.mu.Unlock()
+	s := &subscription{kit: k, consumer: consumer, topic: topic, messages: make(chan *message.Message)}
 	b.subscriptions = append(b.subscriptions, s)
 	return s, nil
 }
 
 // subscription is the message.Subscriber of one consumer.
 type subscription struct {
+	kit             *Kit // nil for a listener
 	consumer, topic string
 	next            int // the first record that it has not passed
 	messages        chan *message.Message
-	closed          sync.Once
+	closed          atomic.Bool
 
 	taker         transport.Taker // nil unless a route takes slices
 	wrapped       bool            // the test's own middleware wraps each event, so there are no slices
@@ -107,7 +112,11 @@ func (s *subscription) Close() error {
 	return nil
 }
 
-func (s *subscription) end() { s.closed.Do(func() { close(s.messages) }) }
+func (s *subscription) end() {
+	if !s.closed.Swap(true) {
+		close(s.messages)
+	}
+}
 
 // deliver repeats a record until it is acknowledged.
 func (s *subscription) deliver(ctx context.Context, r record) error {

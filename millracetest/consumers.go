@@ -93,7 +93,7 @@ func (k *Kit) unstarted() *router.Router {
 		return k.processes[n-1].router
 	}
 	config := k.config.Router
-	config.SubscriberConstructor = k.broker.subscriber
+	config.SubscriberConstructor = k.newSubscription
 	config.Middleware = append([]message.HandlerMiddleware{k.watch}, config.Middleware...)
 	r, err := router.New(k.db, config, k.log)
 	k.check("create the router", err)
@@ -104,8 +104,11 @@ func (k *Kit) unstarted() *router.Router {
 
 // start runs the newest router once it has a consumer.
 func (k *Kit) start() error {
+	if err := k.chainsHealth(); err != nil {
+		return err
+	}
 	p := k.processes[len(k.processes)-1]
-	if p.ended != nil || len(p.router.Router().Handlers()) == 0 {
+	if p.ended != nil || len(p.router.Router().Handlers())+len(k.chains) == 0 {
 		return nil
 	}
 	ended := make(chan error, 1)
@@ -131,13 +134,20 @@ func (k *Kit) watch(h message.HandlerFunc) message.HandlerFunc {
 		produced, err := h(msg)
 		if err != nil {
 			k.failures.Store(key, err)
-		} else if k.config.RollBackFirst && !handlerrun.From(msg.Context()).Report().Unfinished() {
-			if _, again := k.rolledBack.LoadOrStore(key, true); !again {
-				return nil, errRolledBack
-			}
+		} else if !handlerrun.From(msg.Context()).Report().Unfinished() && k.rollsBack(key) {
+			return nil, errRolledBack
 		}
 		return produced, err
 	}
+}
+
+// rollsBack reports whether RollBackFirst applies to an attempt that has succeeded.
+func (k *Kit) rollsBack(key consumed) bool {
+	if !k.config.RollBackFirst {
+		return false
+	}
+	_, again := k.rolledBack.LoadOrStore(key, true)
+	return !again
 }
 
 func (k *Kit) reason(e inbox.DeadLetter) string {

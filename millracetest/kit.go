@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5/pgxpool"
 	_ "github.com/jackc/pgx/v5/stdlib" // driver "pgx/v5"
 
@@ -100,7 +101,8 @@ type Kit struct {
 	series    *series.Set // it replaces that of the first router, so that only Drain ticks
 	log       *testLog
 	first     *router.Router
-	processes []*process // a consumer that is added late gets another
+	processes []*process           // a consumer that is added late gets another
+	chains    []message.Subscriber // the results of Subscriber
 
 	ahead      atomic.Int64          // how far Advance has moved the clock, in nanoseconds
 	begun      atomic.Int64          // deliveries that have begun

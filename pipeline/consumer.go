@@ -21,7 +21,7 @@ var _ handlers.Registrar = (*Pipeline)(nil)
 //
 // The consumer stops at offsets that a consumer of another database committed: see kafka.SubscriberConfig.RefuseForeignOffsets.
 func (p *Pipeline) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
-	subscriber := p.config.Subscriber
+	subscriber := p.guardedSubscriber()
 	if config.Parallelism > 0 {
 		subscriber.Parallelism = config.Parallelism
 	}
@@ -32,10 +32,16 @@ func (p *Pipeline) Consume(name string, config handlers.ConsumerConfig, routes .
 		}
 		config.StartNewest, config.StartAt = false, time.Time{} // the router refuses them, because it makes no subscriber
 	}
+	return p.add(subscriber, cmp.Or(config.Batch, p.config.Batch), func() error { return p.router.Consume(name, config, routes...) })
+}
+
+// guardedSubscriber returns the settings of a subscriber that refuses the offsets of another database.
+func (p *Pipeline) guardedSubscriber() kafka.SubscriberConfig {
+	subscriber := p.config.Subscriber
 	if _, inInbox := subscriber.OffsetStore.(*inbox.Store); inInbox {
 		subscriber.RefuseForeignOffsets = true
 	}
-	return p.add(subscriber, cmp.Or(config.Batch, p.config.Batch), func() error { return p.router.Consume(name, config, routes...) })
+	return subscriber
 }
 
 // Handle adds a consumer whose handler gets every event of the topic, and takes effect once for each. Prefer Consume, unless you have a
@@ -74,8 +80,10 @@ type source struct {
 	Stats      func(context.Context) ([]kafka.PartitionStats, error)
 }
 
-// newSubscriber returns the same subscriber for all topics of a consumer. The caller holds mu.
+// newSubscriber returns the same subscriber for all topics of a consumer. The first call for a consumer needs mu.
 func (p *Pipeline) newSubscriber(consumer, _ string) (message.Subscriber, error) {
+	p.consumersMu.Lock()
+	defer p.consumersMu.Unlock()
 	if subscriber, ok := p.consumers[consumer]; ok {
 		return subscriber.Subscriber, nil
 	}

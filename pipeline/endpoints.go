@@ -19,7 +19,7 @@ import (
 //
 //	GET /metrics  all metrics of this pipeline, for Prometheus
 //	GET /livez    200 while the process answers
-//	GET /readyz   200 while the pipeline runs and PostgreSQL answers
+//	GET /readyz   200 while the pipeline and the handlers of Subscriber run, and PostgreSQL answers
 //
 // The metrics go into your registry. With nil, Endpoints makes one that also has the metrics of Go and of the process.
 //
@@ -96,6 +96,8 @@ func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	if !p.Router().IsRunning() || p.stopping.Load() {
 		http.Error(w, "starting or stopping", http.StatusServiceUnavailable)
+	} else if err := p.chainsHealth(); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	} else if _, err := postgres.Exec(ctx, p.db, "select"); err != nil {
 		http.Error(w, "PostgreSQL is unreachable", http.StatusServiceUnavailable)
 	}

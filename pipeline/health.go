@@ -29,7 +29,7 @@ const (
 var ErrHandlerHangs = router.ErrHandlerHangs
 
 // Health returns nil while events flow, and otherwise an error that names each problem:
-//   - The pipeline is not running.
+//   - The pipeline is not running, or a handler of Subscriber is not.
 //   - PostgreSQL does not answer, or Millrace's tables were emptied.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A send of the relay has had no answer for 15 s.

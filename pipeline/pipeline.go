@@ -25,7 +25,7 @@ import (
 	"github.com/millrace-go/millrace/router"
 )
 
-// ErrClosed is returned by Run, Consume, Listen, Handle and HandleWithEvents after Close.
+// ErrClosed is returned by Run, Consume, Subscriber, Listen, Handle and HandleWithEvents after Close.
 var ErrClosed = sentinel.New(sentinel.Closed, "pipeline is closed")
 
 // Pipeline is a relay and any number of consumers on one router. While Debezium is the carrier, the relay sends nothing. The pipeline
@@ -46,10 +46,12 @@ type Pipeline struct {
 	receipts          loop.Group // empty with ConsumeOnly or Postgres
 
 	mu           sync.Mutex
+	consumersMu  sync.Mutex // a writer of consumers holds both mutexes, and a reader either
 	consumers    map[string]source
-	adding       kafka.SubscriberConfig  // of the consumer that is being added
-	transactions int                     // the most that one consumer could have open at once
-	kafkaMetrics *metrics.KafkaCollector // nil before Endpoints
+	chains       map[string]message.Subscriber // a result of Subscriber for each name
+	adding       kafka.SubscriberConfig        // of the consumer that is being added
+	transactions int                           // the most that one consumer could have open at once
+	kafkaMetrics *metrics.KafkaCollector       // nil before Endpoints
 }
 
 // New returns a pipeline on your pool. Prefer [Open], which has the defaults that a service should have. New starts no work and
@@ -72,7 +74,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 		logger.Error("A setting is ignored", err, nil)
 	}
 	config.setDefaults()
-	p := &Pipeline{db: db, config: config, logger: logger, consumers: map[string]source{}}
+	p := &Pipeline{db: db, config: config, logger: logger, consumers: map[string]source{}, chains: map[string]message.Subscriber{}}
 	p.standstills.wholeTopics = config.Broker == Postgres
 	if err := p.composeUpkeep(); err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
@@ -140,6 +142,8 @@ func (p *Pipeline) Run(ctx context.Context) error {
 // logPool says so if the pool is too small even for one consumer. Consumers are rarely all busy at once, and the router logs it if
 // they use the pool up together.
 func (p *Pipeline) logPool() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	connections := postgres.PoolLimit(p.db)
 	allowed := postgres.HandlerConnections(connections)
 	if connections > 0 && p.transactions > allowed {

@@ -44,6 +44,7 @@ type consumer struct {
 	permits      delivery.Permits
 	calls        delivery.CallConfig
 	debezium     bool
+	usersChain   bool // it comes from Subscriber, and has no handlers here
 }
 
 // Consume adds a consumer with its routes and its own settings, as handlers.Registrar describes. Call it before Run.
@@ -179,10 +180,7 @@ func (r *Router) add(c *consumer) error {
 	if err := r.admit(c); err != nil {
 		return err
 	}
-	replays, err := inbox.NewSubscriber(r.db, inbox.SubscriberConfig{
-		Schema: c.config.Schema, Consumer: c.name, PollInterval: c.config.ReplayInterval, CloseTimeout: c.config.CloseTimeout,
-		Parallelism: cap(c.permits), ClaimTime: c.claimTime(), OnUnreadable: r.outage.Notice,
-	}, r.logger)
+	replays, err := r.newReplays(c)
 	if err != nil {
 		return fmt.Errorf("consumer %s: %w", c.name, err)
 	}
@@ -213,6 +211,14 @@ func (r *Router) add(c *consumer) error {
 	r.declared = append(r.declared, c.declared...)
 	r.asksLevel = r.asksLevel || c.config.Isolation == ""
 	return nil
+}
+
+// newReplays returns the subscriber for the events that wait in the inbox.
+func (r *Router) newReplays(c *consumer) (*inbox.Subscriber, error) {
+	return inbox.NewSubscriber(r.db, inbox.SubscriberConfig{
+		Schema: c.config.Schema, Consumer: c.name, PollInterval: c.config.ReplayInterval, CloseTimeout: c.config.CloseTimeout,
+		Parallelism: cap(c.permits), ClaimTime: c.claimTime(), OnUnreadable: r.outage.Notice,
+	}, r.logger)
 }
 
 func (c *consumer) validate() error {
@@ -259,6 +265,9 @@ func (r *Router) admit(c *consumer) error {
 	for _, s := range r.subscriptions {
 		taken[s.consumer] = true
 	}
+	for name := range r.feeds {
+		taken[name] = true
+	}
 	names := []string{c.name}
 	for _, topic := range c.topics() {
 		names = append(names, c.handlerName(topic), c.handlerName(topic)+replaySuffix)
@@ -276,10 +285,7 @@ func (r *Router) admit(c *consumer) error {
 // subscribe returns a subscriber for each of the consumer's topics, or none.
 func (r *Router) subscribe(c *consumer) (subscribers []message.Subscriber, err error) {
 	for _, topic := range c.topics() {
-		subscriber, err := r.config.SubscriberConstructor(c.name, topic)
-		if err == nil && subscriber == nil {
-			err = errors.New("SubscriberConstructor returned nil")
-		}
+		subscriber, err := r.newSubscriber(c.name, topic)
 		if err != nil {
 			for _, made := range subscribers {
 				err = errors.Join(err, made.Close())
@@ -289,4 +295,12 @@ func (r *Router) subscribe(c *consumer) (subscribers []message.Subscriber, err e
 		subscribers = append(subscribers, subscriber)
 	}
 	return subscribers, nil
+}
+
+func (r *Router) newSubscriber(consumer, topic string) (message.Subscriber, error) {
+	subscriber, err := r.config.SubscriberConstructor(consumer, topic)
+	if err == nil && subscriber == nil {
+		err = errors.New("SubscriberConstructor returned nil")
+	}
+	return subscriber, err
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // healthTimeout limits the questions that Health asks PostgreSQL.
@@ -34,7 +35,7 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 //   - The router is not running.
 //   - PostgreSQL does not answer, or Millrace's tables were emptied.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
-//   - A subscriber has ended its subscription.
+//   - A subscriber has ended its subscription, or no handler has subscribed to a result of Subscriber.
 //   - A handler still runs 15 s after its time limit: ErrHandlerHangs.
 //   - A consumer's parked events have been due for 15 s, and it has not worked on any of them in that time.
 //   - The publisher or a subscriber has a method "Health() error", and it returns an error. That method must not block.
@@ -43,6 +44,7 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 func (r *Router) Health(ctx context.Context) error {
 	r.mu.Lock()
 	stopped, subscriptions, declared := r.stopped, r.subscriptions, r.declared
+	fed := slices.Sorted(maps.Keys(r.feeds))
 	r.mu.Unlock()
 	switch {
 	case stopped:
@@ -69,6 +71,9 @@ func (r *Router) Health(ctx context.Context) error {
 		if err := s.health(); err != nil {
 			errs = append(errs, fmt.Errorf("consumer %s: %w", s.consumer, err))
 		}
+	}
+	for _, name := range fed {
+		errs = append(errs, r.feedsHealth(name))
 	}
 	return prefixed(errors.Join(errs...))
 }
@@ -124,7 +129,7 @@ func (r *Router) relayHealth() error {
 			err = watched.lastFailure()
 		}
 	}
-	return errors.Join(err, healthOf(r.config.Publisher))
+	return errors.Join(err, transport.HealthOf(r.config.Publisher))
 }
 
 // watchedPublisher remembers whether the last send failed, because Watermill's publishers do not report their health.
@@ -139,7 +144,7 @@ func (p *watchedPublisher) Publish(topic string, messages ...*message.Message) e
 	return err
 }
 
-func (p *watchedPublisher) Health() error { return healthOf(p.Publisher) }
+func (p *watchedPublisher) Health() error { return transport.HealthOf(p.Publisher) }
 
 func (p *watchedPublisher) lastFailure() error {
 	if last := p.last.Load(); last != nil && *last != nil && !event.IsPermanent(*last) {
@@ -160,13 +165,6 @@ func (s subscription) health() error {
 	case <-s.handler.Stopped():
 		return errors.New("its subscription has ended: look for the cause in the log, and restart the process")
 	default:
-		return healthOf(s.subscriber)
+		return transport.HealthOf(s.subscriber)
 	}
-}
-
-func healthOf(part any) error {
-	if reporter, ok := part.(interface{ Health() error }); ok {
-		return reporter.Health()
-	}
-	return nil
 }

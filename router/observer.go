@@ -18,7 +18,7 @@ type Observer interface {
 	Disposed(consumer string, msg *message.Message, d inbox.Disposition)
 }
 
-// Observe adds an observer. Call it before Run.
+// Observe adds an observer. Call it before Run, and before you run a router that uses Subscriber.
 func (r *Router) Observe(observer Observer) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -27,7 +27,7 @@ func (r *Router) Observe(observer Observer) error {
 		return prefixed(errors.New("the observer is nil"))
 	case r.stopped:
 		return prefixed(ErrClosed)
-	case r.started:
+	case r.started, r.feeding():
 		return prefixed(errors.New("it is running already: add metrics and other observers before Run"))
 	}
 	r.observers = append(r.observers, observer)

@@ -34,7 +34,7 @@ const (
 	lastChance = 200 * time.Millisecond
 )
 
-// ErrClosed is returned by Run, Consume, Handle and HandleWithEvents after Close.
+// ErrClosed is returned by Run, Consume, Subscriber, Handle and HandleWithEvents after Close.
 var ErrClosed = sentinel.New(sentinel.Closed, "router is closed")
 
 // Router is a relay and any number of consumers on one Watermill router.
@@ -60,6 +60,7 @@ type Router struct {
 	sources          []io.Closer // the handlers' subscribers
 	subscriptions    []subscription
 	declared         []roster.Subscription
+	feeds            map[string]map[string]*feed // by the name given to Subscriber, and by topic
 	observers        []Observer
 	asksLevel        bool          // a consumer has no Isolation
 	stop             chan struct{} // closed when closing begins
@@ -89,7 +90,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 	}
 	config.setDefaults()
 	r := &Router{
-		db: db, config: config, logger: logger, process: roster.NewProcess(db, config.Schema, logger),
+		db: db, config: config, logger: logger, process: roster.NewProcess(db, config.Schema, logger), feeds: map[string]map[string]*feed{},
 		monitor: activity.NewMonitor(db, logger), stop: make(chan struct{}), cutOff: make(chan struct{}), ended: make(chan struct{}),
 	}
 	r.outage = delivery.NewOutage(db, r.stop, logger)

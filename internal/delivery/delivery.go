@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
 	"maps"
 
@@ -25,6 +26,7 @@ type Delivery struct {
 	progress
 	inherited progress // as the previous link of a user's chain left it
 
+	ticket      *ticket // nil unless a Feed has sent the message
 	pass        pass
 	call        *callState // nil unless the consumer has a rate limit or a call
 	lastAttempt bool       // set by a failed attempt that only a later round may repeat
@@ -111,15 +113,14 @@ func stopping(ctx context.Context) bool {
 	}
 }
 
-// LogKeys names a message that may not have been identified. The default for consumer is the name of the router's handler, or the
-// stored name for an event from the inbox.
+// LogKeys names a message that may not have been identified. The default for consumer is that of Identify.
 func LogKeys(msg *message.Message, consumer string) logkeys.Event {
 	ctx := msg.Context()
 	if row, replayed := inbox.ReplayedFromContext(ctx); replayed && consumer == "" {
 		consumer = row.Consumer
 	}
 	if consumer == "" {
-		consumer = message.HandlerNameFromCtx(ctx)
+		consumer = cmp.Or(ticketOf(ctx).consumer(), message.HandlerNameFromCtx(ctx))
 	}
 	record, _ := Locate(ctx)
 	return logkeys.Consumed(consumer, record.Topic, msg.Metadata[event.IDKey], msg.Metadata)

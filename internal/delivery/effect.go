@@ -191,6 +191,9 @@ func (f *Effect) result(d *Delivery, e inbox.Event, outcome inbox.Outcome, err e
 
 // once runs the effect in the event's transaction. An event of a call shares none, because its first transaction rolls back.
 func (f *Effect) once(ctx context.Context, d *Delivery, e inbox.Event, effect func(context.Context, *sql.Tx) error) (inbox.Outcome, error) {
+	if d.ticket != nil {
+		return d.ticket.once(ctx, d, f.batch, e, effect)
+	}
 	if d.call != nil {
 		d.call.route, _, _ = f.routes.Lookup(d.Message) // Routes.Handle returns the error
 	}

@@ -34,14 +34,15 @@ type identity struct {
 
 // Identify finds out which event the message is, and unpacks its metadata.
 //
-// The consumer is that of the inbox row that the event comes from, the given one, or the name of the router's handler, in that
+// The consumer is that of the inbox row that the event comes from, that of its Feed, the given one, or the name of the router's handler, in that
 // order. The id is that of the row, the event_id, or one that is derived from the record, in that order. A dead-letter record that
 // was put back on its event's topic is that event.
 func (d *Delivery) Identify(consumer string) {
 	msg, e := d.Message, &d.event
 	header.Unpack(msg)
 	d.row, e.Replayed = inbox.ReplayedFromContext(d.ctx)
-	e.Consumer, e.Claim = cmp.Or(d.row.Consumer, consumer), d.row.Claim
+	d.ticket = ticketOf(d.ctx)
+	e.Consumer, e.Claim = cmp.Or(d.row.Consumer, d.ticket.consumer(), consumer), d.row.Claim
 	if e.Consumer == "" {
 		e.Consumer = message.HandlerNameFromCtx(d.ctx)
 	}

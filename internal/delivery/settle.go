@@ -160,12 +160,20 @@ func (k *Settler) settleCrashes(d *Delivery, cause error) error {
 		return errors.Join(cause, err)
 	}
 	k.crashes.notes.clear(d.ctx, d.stored(nil))
+	d.ticket.record(true)
 	return nil
 }
 
-// disposed tells the trace and the hook that the event is stored.
+// disposed tells the trace and the hooks that the event is stored.
 func (k *Settler) disposed(d *Delivery, state, class string) {
 	d.trace.setOutcome(state, class)
+	k.callOnDisposed(d, state, class)
+	if d.ticket != nil {
+		d.ticket.feed.settler.callOnDisposed(d, state, class)
+	}
+}
+
+func (k *Settler) callOnDisposed(d *Delivery, state, class string) {
 	if k.OnDisposed != nil {
 		guard.Hook(k.Logger, "OnDisposed", logKeysOf(d.event), func() { k.OnDisposed(d.Message, inbox.Disposition{State: state, Class: class}) })
 	}

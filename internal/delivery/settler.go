@@ -86,6 +86,7 @@ func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 		unblocked, err := k.settle(d.asArrived(arrived), result, failed)
 		switch {
 		case !unblocked:
+			d.ticket.record(err == nil && k.store != nil)
 			return err
 		case tries == maxUnblocked: // in a user's chain, the Effect may have another consumer's name
 			return failed

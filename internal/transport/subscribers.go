@@ -22,9 +22,12 @@ type Consumer struct {
 	Process *roster.Process
 	// Workers is the same for both subscribers of a topic. It is nil if parked events borrow no worker.
 	Workers *Workers
+	// UsersChain says that the messages go to a user's router. Its middleware and handlers may rely on the order of a partition, and
+	// on no other process having their message.
+	UsersChain bool
 }
 
-// IsOwn reports whether the messages go to Millrace's own consumer, whose inbox rows and leases keep the order of each key.
+// IsOwn reports whether the messages go to a consumer that Millrace's router has declared.
 func (c Consumer) IsOwn() bool { return c.Process != nil }
 
 type consumerKey struct{}
@@ -61,4 +64,12 @@ func (c Chained) embeddedIn() message.Subscriber { return c.subscriber }
 func HasChains(subscriber message.Subscriber) bool {
 	chained, ok := subscriber.(interface{ embeddedIn() message.Subscriber })
 	return ok && chained.embeddedIn() == subscriber
+}
+
+// HealthOf returns the error of a publisher's or subscriber's method Health, if it has one.
+func HealthOf(part any) error {
+	if reporter, ok := part.(interface{ Health() error }); ok {
+		return reporter.Health()
+	}
+	return nil
 }

@@ -41,6 +41,7 @@ type subscription struct {
 	logger     watermill.LoggerAdapter
 	activity   *activity.Consumer // nil in a hand-built chain
 	process    *roster.Process    // nil unless it reads for Millrace's own consumer
+	usersChain bool               // see transport.Consumer
 	cursor     cursor
 	workers    *chains.Workers
 	share      *share // nil without process; set by Broker.join
@@ -57,7 +58,7 @@ func (s *Subscriber) newSubscription(ctx context.Context, topic string, output c
 		process = consumer.Process
 	}
 	return &subscription{
-		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity,
+		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity, usersChain: consumer.UsersChain,
 		process: process, cursor: s.newCursor(topic, process), reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
 		workers: chains.NewWorkers(chains.Config{
 			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: logger, Parallelism: config.Parallelism,

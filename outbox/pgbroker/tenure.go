@@ -57,7 +57,7 @@ func (s *subscription) serve(ctx context.Context, start place) {
 	cause := context.Cause(reading)
 	handlers := t.stopDelivering(cause)
 	var patience <-chan time.Time
-	if s.process != nil && s.config.Parallelism > 1 {
+	if s.process != nil && !s.usersChain && s.config.Parallelism > 1 {
 		patience = time.After(letGoAfter)
 	}
 	var early bool

@@ -42,6 +42,8 @@ type Consumer struct {
 	hindered map[string]time.Time // by id: when the database last failed the event's attempt
 	troubled bool                 // the database has failed the latest attempt
 	breakers []func() bool
+
+	unrecorded int
 }
 
 type kind uint8
@@ -217,6 +219,20 @@ func (c *Consumer) BreakerOpen() bool {
 	breakers := c.breakers
 	c.mu.Unlock()
 	return slices.ContainsFunc(breakers, func(open func() bool) bool { return open() })
+}
+
+// CountUnrecorded counts an event that a user's chain has acknowledged without a result in the inbox.
+func (c *Consumer) CountUnrecorded() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.unrecorded++
+}
+
+// Unrecorded returns that count.
+func (c *Consumer) Unrecorded() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.unrecorded
 }
 
 // Stats counts the spans of a consumer.

@@ -56,7 +56,7 @@ func (p *Partition) reportCrowding() {
 		return
 	}
 	c.timer.Reset(crowdedAfter)
-	if len(p.chains) >= config.Parallelism {
+	if len(p.chains) >= config.Parallelism || config.WholePartitions {
 		return
 	}
 	for key, chain := range p.chains {

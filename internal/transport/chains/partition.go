@@ -107,7 +107,7 @@ func (p *Partition) Add(records iter.Seq[Record]) {
 
 func (p *Partition) chainKey(record Record) chainKey {
 	switch {
-	case p.workers.config.Parallelism == 1:
+	case p.workers.config.Parallelism == 1, p.workers.config.WholePartitions:
 		return chainKey{}
 	case record.Key == nil:
 		return chainKey{keyless: record.Offset + 1}

@@ -50,6 +50,9 @@ type Config struct {
 	MaxInFlightBytes int64
 	NackResendDelay  time.Duration
 
+	// WholePartitions makes one chain of each partition, as Parallelism 1 does. Different partitions still run at the same time.
+	WholePartitions bool
+
 	// ResumeDelay is how long records may take to arrive after a pause. With 0, no partition keeps a stock for that time.
 	ResumeDelay time.Duration
 }

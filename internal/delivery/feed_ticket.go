@@ -1,0 +1,124 @@
+package delivery
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/process/guard"
+)
+
+// errRehearsed rolls back a successful effect for the test kit. No middleware sees it, so it uses up no retry.
+var errRehearsed = errors.New("the test rolls back the first attempt")
+
+type ticketKey struct{}
+
+// ticket travels in the context of a Feed's message. It tells Dedup and DeadLetter whose message they have, and tells the Feed what
+// they have done with it.
+type ticket struct {
+	feed *Feed
+
+	taken   sync.Once
+	handler string // the name of the router's handler that has got the message
+
+	recorded atomic.Bool  // the inbox has the event's result
+	panicked atomic.Bool  // a panic has passed the outermost link
+	failure  atomic.Value // the class of the last attempt's error, or ""
+}
+
+// ticketOf returns nil unless a Feed has sent the message. A handler can pass its context on to another handler, for example through
+// a GoChannel. The ticket is not valid there.
+func ticketOf(ctx context.Context) *ticket {
+	t, ok := ctx.Value(ticketKey{}).(*ticket)
+	if !ok {
+		return nil
+	}
+	handler := message.HandlerNameFromCtx(ctx)
+	if t.taken.Do(func() { t.handler = handler }); t.handler != handler {
+		return nil
+	}
+	return t
+}
+
+// consumer returns "" for a nil ticket.
+func (t *ticket) consumer() string {
+	if t == nil {
+		return ""
+	}
+	return t.feed.config.Name
+}
+
+// RunLink runs the step of a Dedup or DeadLetter with these settings, for an identified delivery. schema is empty if the link has no
+// database.
+func (d *Delivery) RunLink(consumer, schema string, step Step) error {
+	t := d.ticket
+	if t == nil {
+		return step(d)
+	}
+	f := t.feed
+	if err := f.misfit(consumer, schema); err != nil {
+		f.misfits.Failed(f.settler.Logger, chainDiffers, err, logFields(d.event, nil))
+		return fmt.Errorf("middleware: %w: %w", inbox.ErrInfrastructure, err)
+	}
+	f.compared.Do(func() { f.compareNames(d.ctx, t.handler) })
+	returned := false
+	defer func() { t.panicked.Store(!returned) }()
+	err := step(d)
+	returned = true
+	return err
+}
+
+// once is batch.Once, and reports the attempt to the consumer's hooks. So they also see the retries of Watermill's Retry.
+func (t *ticket) once(ctx context.Context, d *Delivery, batch *inbox.Batch, e inbox.Event, effect func(context.Context, *sql.Tx) error) (inbox.Outcome, error) {
+	config := &t.feed.config
+	previous, _ := t.failure.Swap(inbox.ClassPanic).(string) // this class stays if the attempt does not return
+	if hook := config.Retry.OnRetried; hook != nil && previous != "" {
+		guard.Hook(config.Effect.Logger, "OnRetried", logKeysOf(e), func() { hook(d.Message, previous) })
+	}
+	effect = t.watch(d, effect)
+	outcome, err := batch.Once(ctx, e, effect)
+	if errors.Is(err, errRehearsed) {
+		outcome, err = batch.Once(ctx, e, effect)
+	}
+	switch {
+	case err == nil, errors.Is(err, inbox.ErrBlocked):
+		t.failure.Store("")
+	case inbox.IsInfrastructure(err):
+		t.failure.Store(inbox.ClassInfrastructure)
+	default:
+		t.failure.Store(classify(err))
+	}
+	t.record(err == nil)
+	config.Outage.Notice(err)
+	d.Message.SetContext(ctx)
+	config.Effect.report(d, outcome, err)
+	return outcome, err
+}
+
+// watch shows a running effect to Health, and its result to the test kit.
+func (t *ticket) watch(d *Delivery, effect func(context.Context, *sql.Tx) error) func(context.Context, *sql.Tx) error {
+	return func(ctx context.Context, tx *sql.Tx) (err error) {
+		deadline, _ := ctx.Deadline() // the inbox limits each effect
+		span := t.feed.config.Activity.Run(d.watched(), time.Until(deadline).Round(time.Millisecond))
+		defer func() { span.EndAttempt(err != nil && inbox.IsInfrastructure(err)) }()
+		err = effect(ctx, tx)
+		if script := t.feed.script; script != nil && script.Attempted(d.event.ID, err) {
+			return errRehearsed
+		}
+		return err
+	}
+}
+
+// record notes that the inbox has the event's result, if stored is true. A nil ticket notes nothing.
+func (t *ticket) record(stored bool) {
+	if t != nil && stored {
+		t.recorded.Store(true)
+	}
+}

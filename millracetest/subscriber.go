@@ -1,0 +1,42 @@
+package millracetest
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+// Subscriber returns a consumer as a subscriber for your own router, like Subscriber of a pipeline. Run that router, and wait for its
+// Running before you call Deliver, Drain or Advance.
+//
+// RollBackFirst repeats everything after Dedup in your chain. The kit cannot shorten the pauses of your Retry.
+func (k *Kit) Subscriber(name string) (message.Subscriber, error) {
+	subscriber, err := k.first.Subscriber(name)
+	if err == nil {
+		k.chains = append(k.chains, subscriber)
+	}
+	return subscriber, err
+}
+
+// chainsHealth fails while the test's own router does not run, because Drain would then return without having handled its events.
+func (k *Kit) chainsHealth() (err error) {
+	for _, subscriber := range k.chains {
+		err = errors.Join(err, transport.HealthOf(subscriber))
+	}
+	return err
+}
+
+// Attempted does for the test's own chain what Kit.watch and Kit.noteNack do on the kit's router.
+func (s *subscription) Attempted(eventID string, err error) (rollBack bool) {
+	k, key := s.kit, consumed{s.consumer, eventID}
+	if err != nil {
+		k.failures.Store(key, err)
+		k.nacked.Store(new(fmt.Errorf("consumer %q: %w", s.consumer, err)))
+		return false
+	}
+	k.failures.Delete(key)
+	return k.rollsBack(key)
+}

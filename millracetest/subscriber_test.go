@@ -1,0 +1,72 @@
+package millracetest_test
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/millracetest"
+)
+
+func runOwnRouter(t *testing.T, kit *millracetest.Kit, handler message.NoPublishHandlerFunc, chain ...message.HandlerMiddleware) (stop func()) {
+	t.Helper()
+	router, err := message.NewRouter(message.RouterConfig{}, nil)
+	require.NoError(t, err)
+	router.AddMiddleware(chain...)
+	billing, err := kit.Subscriber("orders.billing")
+	require.NoError(t, err)
+	router.AddConsumerHandler("bill", "orders", billing, handler)
+	return testkit.Run(t, router)
+}
+
+func TestRollBackFirstRepeatsAChainsHandlerUnseenByOuterMiddleware(t *testing.T) {
+	t.Parallel()
+	kit := millracetest.New(t, millracetest.Config{RollBackFirst: true, Setup: "create table inside (id text); create table outside (id text)"})
+	runOwnRouter(t, kit, func(msg *message.Message) error {
+		tx, _ := event.TxFromContext(msg.Context())
+		_, inside := tx.Exec("insert into inside values ($1)", msg.UUID)
+		_, outside := kit.DB().Exec("insert into outside values ($1)", msg.UUID)
+		return errors.Join(inside, outside)
+	}, func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			produced, err := h(msg)
+			if err != nil {
+				t.Errorf("the chain has seen %v", err)
+			}
+			return produced, err
+		}
+	}, middleware.Dedup{DB: kit.DB()}.Middleware)
+
+	kit.Deliver("orders", message.NewMessage("a", nil), message.NewMessage("a", nil))
+	require.Equal(t, []string{"a"}, testkit.Column[string](t, kit.DB(), "select id from inside"))
+	require.Equal(t, []string{"a", "a"}, testkit.Column[string](t, kit.DB(), "select id from outside"))
+}
+
+func TestAdvanceTakesAChainThroughItsRoundsAlsoAfterARestart(t *testing.T) {
+	t.Parallel()
+	kit := millracetest.New(t, millracetest.Config{})
+	var attempts atomic.Int32
+	start := func() (stop func()) {
+		return runOwnRouter(t, kit, func(*message.Message) error {
+			attempts.Add(1)
+			return errors.New("no credit")
+		}, middleware.DeadLetter{DB: kit.DB(), Park: middleware.Park{MaxRounds: 2, MinDelay: time.Hour, MaxDelay: time.Hour}}.Middleware,
+			middleware.Dedup{DB: kit.DB()}.Middleware)
+	}
+	start()()
+	start()
+	kit.Deliver("orders", message.NewMessage("a", nil))
+	require.EqualValues(t, 1, attempts.Load())
+	kit.Advance(3 * time.Hour)
+	require.EqualValues(t, 3, attempts.Load())
+	dead := kit.DeadLetters()
+	require.Len(t, dead, 1)
+	require.Equal(t, "orders.billing", dead[0].Consumer)
+}

@@ -1,0 +1,209 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+// Subscriber returns a consumer as a subscriber for a Watermill router of your own. It merges the messages of SubscriberConstructor's
+// subscriber with the events that wait in the inbox. Subscriber of package pipeline describes the middleware that your router needs.
+func (r *Router) Subscriber(name string) (message.Subscriber, error) {
+	if err := inbox.ValidateConsumer(name); err != nil {
+		return nil, prefixed(err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.stopped:
+		return nil, prefixed(ErrClosed)
+	case r.config.SubscriberConstructor == nil:
+		return nil, prefixed(fmt.Errorf("consumer %q has no subscriber: set Config.SubscriberConstructor", name))
+	case slices.ContainsFunc(r.subscriptions, func(s subscription) bool { return s.consumer == name }):
+		return nil, prefixed(fmt.Errorf("consumer %q is there already, and inbox rows would be shared: give the subscriber another name", name))
+	case r.feeds[name] == nil:
+		r.feeds[name] = map[string]*feed{}
+	}
+	c := &consumer{name: name, config: r.config, usersChain: true}
+	c.config.Batch = 0
+	return &subscriber{router: r, consumer: c}, nil
+}
+
+// subscriber is the result of one call of Subscriber. The router's mutex guards closed and feeds.
+type subscriber struct {
+	router   *Router
+	consumer *consumer
+	closed   bool
+	feeds    []*feed
+}
+
+// Subscribe declares the consumer for the topic, and delivers until ctx ends, or the subscriber or its router closes.
+func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	ctx, stop := s.router.untilClosing(ctx)
+	f := &feed{topic: topic, stop: stop, out: make(chan *message.Message), ended: make(chan struct{})}
+	err := s.add(f)
+	if err == nil {
+		err = s.start(ctx, f)
+	}
+	if err != nil {
+		stop()
+		f.end()
+		return nil, prefixed(fmt.Errorf("consumer %q: %w", s.consumer.name, err))
+	}
+	go f.end()
+	return f.out, nil
+}
+
+// add makes f the consumer's only feed for its topic, and gives it its two subscribers. The router closes those.
+func (s *subscriber) add(f *feed) (err error) {
+	if err := event.ValidateTopic(f.topic); err != nil {
+		return err
+	}
+	r, c := s.router, s.consumer
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	previous := r.feeds[c.name][f.topic]
+	switch {
+	case r.stopped:
+		return ErrClosed
+	case s.closed:
+		return inbox.ErrClosed
+	case previous != nil && !previous.hasEnded():
+		return fmt.Errorf("it has a handler for %s already, and each event would reach only one of the two: "+
+			"call Subscriber with another name for each handler", f.topic)
+	}
+	if f.replays, err = r.newReplays(c); err != nil {
+		return err
+	}
+	if f.broker, err = r.newSubscriber(c.name, f.topic); err != nil {
+		return errors.Join(err, f.replays.Close())
+	}
+	if previous == nil {
+		declared := subscriptionsOf(c.name, []handlers.Route{{Topic: f.topic}})
+		r.process.Add(declared...)
+		r.declared = append(r.declared, declared...)
+	}
+	r.feeds[c.name][f.topic], s.feeds = f, append(s.feeds, f)
+	r.sources = append(r.sources, f.broker, f.replays, f)
+	return nil
+}
+
+func (s *subscriber) start(ctx context.Context, f *feed) error {
+	r, c := s.router, s.consumer
+	chain, err := delivery.NewFeed(r.steps(c, f.topic), f.topic, f.broker)
+	if err != nil {
+		return err
+	}
+	r.declare(ctx)
+	arriving, waiting := r.sourcesOf(c, f.topic, f.broker, f.replays)
+	for _, source := range []message.Subscriber{arriving, waiting} {
+		in, err := source.Subscribe(ctx, f.topic)
+		if err != nil {
+			return err
+		}
+		f.running.Go(func() { f.forward(ctx, in, chain) })
+	}
+	return nil
+}
+
+// Close ends the subscriptions, and waits for their running handlers. Other subscribers of the same name continue.
+func (s *subscriber) Close() error {
+	s.router.mu.Lock()
+	s.closed = true
+	feeds := s.feeds
+	s.router.mu.Unlock()
+	for _, f := range feeds {
+		f.stop()
+	}
+	for _, f := range feeds {
+		<-f.ended
+	}
+	return nil
+}
+
+// Health returns an error unless the consumer's handlers are subscribed. It does not block.
+func (s *subscriber) Health() error { return s.router.feedsHealth(s.consumer.name) }
+
+func (r *Router) feedsHealth(consumer string) error {
+	r.mu.Lock()
+	feeds := maps.Clone(r.feeds[consumer])
+	r.mu.Unlock()
+	if len(feeds) == 0 {
+		return fmt.Errorf("consumer %s: no handler has subscribed: run your router, and wait until it is running", consumer)
+	}
+	var errs []error
+	for _, topic := range slices.Sorted(maps.Keys(feeds)) {
+		if f := feeds[topic]; f.hasEnded() {
+			errs = append(errs, fmt.Errorf("consumer %s: its subscription to %s has ended: check that your router and its handler still run", consumer, topic))
+		} else if err := transport.HealthOf(f.broker); err != nil {
+			errs = append(errs, fmt.Errorf("consumer %s: %w", consumer, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// feeding reports whether a user's handler has subscribed. The caller holds mu.
+func (r *Router) feeding() bool {
+	for _, topics := range r.feeds {
+		if len(topics) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// feed is the subscription of a user's handler. It merges the broker's messages with the events that wait in the inbox.
+type feed struct {
+	topic   string
+	broker  message.Subscriber
+	replays *inbox.Subscriber
+	out     chan *message.Message
+
+	stop    context.CancelFunc
+	running sync.WaitGroup
+	ended   chan struct{}
+}
+
+// forward passes on the messages of one source. The end of that source ends the other too, so that Health shows it.
+func (f *feed) forward(ctx context.Context, in <-chan *message.Message, chain *delivery.Feed) {
+	defer f.stop()
+	gone := make(chan struct{})
+	defer close(gone)
+	for msg := range in {
+		f.running.Go(func() { chain.Pass(msg, f.out, ctx.Done(), gone) })
+	}
+}
+
+// end waits until both sources have ended.
+func (f *feed) end() {
+	f.running.Wait()
+	close(f.ended)
+	close(f.out) // last, so that the receiver can subscribe again
+}
+
+func (f *feed) hasEnded() bool {
+	select {
+	case <-f.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// Close lets the router wait for the feed.
+func (f *feed) Close() error {
+	f.stop()
+	<-f.ended
+	return nil
+}
