@@ -58,7 +58,7 @@ func (e *ConflictError) Error() string {
 		return fmt.Sprintf("another event in the outbox has %s%s: %v", e.taken, e.advice, e.Err)
 	}
 	if len(e.EventIDs) == 1 {
-		return fmt.Sprintf("%v: event_id %q: %v", ErrConflict, e.EventIDs[0], e.Err)
+		return fmt.Sprintf("%v: event_id %q%s: %v", ErrConflict, e.EventIDs[0], e.advice, e.Err)
 	}
 	return fmt.Sprintf("%v: one of %d events%s: %v", ErrConflict, len(e.EventIDs), e.advice, e.Err)
 }
@@ -118,7 +118,7 @@ func (w *writer) publish(tx txcontext.Tx, topic string, messages []*message.Mess
 		}
 		// The messages are in the adapter already.
 		if err := publisher.Publish(topic); err != nil {
-			return conflictError(err, part.rows)
+			return conflictError(err, part)
 		}
 		w.trace(part.rows)
 		return nil
@@ -129,7 +129,7 @@ func (w *writer) publish(tx txcontext.Tx, topic string, messages []*message.Mess
 func (w *writer) insertNative(ctx context.Context, tx txcontext.Native, part insertion) error {
 	query := part.query(w.config.Schema)
 	if _, err := tx.Exec(ctx, query.Query, query.Args...); err != nil {
-		return conflictError(err, part.rows)
+		return conflictError(err, part)
 	}
 	w.trace(part.rows)
 	return nil
@@ -307,7 +307,8 @@ const (
 )
 
 // conflictError turns the error of an INSERT into a ConflictError if one of the rows exists already.
-func conflictError(err error, rows []stored.Event) error {
+func conflictError(err error, part insertion) error {
+	rows := part.rows
 	if postgres.State(err) != postgres.UniqueViolation {
 		return explain(err)
 	}
@@ -318,6 +319,9 @@ func conflictError(err error, rows []stored.Event) error {
 			ids[i] = rows[i].EventID
 		}
 		conflict := &ConflictError{Constraint: constraint, EventIDs: ids, Err: err}
+		if constraint == eventIDConstraint {
+			conflict.advice = part.idAdvice
+		}
 		if constraint == aggregateVersionConstraint && len(rows) == 1 {
 			row := rows[0]
 			version := fmt.Sprint("aggregate_version ", row.AggregateVersion)

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
 
@@ -45,6 +46,8 @@ const (
 type insertion struct {
 	rows  []stored.Event
 	sizes []int // bytes of each event as a Kafka record
+
+	idAdvice string // for the error about a repeated event_id
 }
 
 // open takes the events out of the envelopes of Watermill's forwarder, and returns their real topic.
@@ -75,8 +78,11 @@ func newInsertion(topic string, messages []*message.Message, maxRecordBytes int)
 			errs = append(errs, fmt.Errorf("message %d (%s %q): %w", i, event.IDKey, clip(row.EventID), err))
 			continue
 		}
+		if header.MayBeCopied(msg.UUID, row.EventID) {
+			in.idAdvice = header.CopiedAdvice
+		}
 		if earlier, ok := first[row.EventID]; ok {
-			errs = append(errs, fmt.Errorf("%w: messages %d and %d have the same %s %q", event.ErrInvalid, earlier, i, event.IDKey, row.EventID))
+			errs = append(errs, fmt.Errorf("%w: messages %d and %d have the same %s %q%s", event.ErrInvalid, earlier, i, event.IDKey, row.EventID, in.idAdvice))
 			continue
 		}
 		first[row.EventID] = i
@@ -174,7 +180,7 @@ func (in insertion) cut(maxRows int) (part, rest insertion) {
 		bytes += in.sizes[n]
 		n++
 	}
-	return insertion{in.rows[:n], in.sizes[:n]}, insertion{in.rows[n:], in.sizes[n:]}
+	return insertion{in.rows[:n], in.sizes[:n], in.idAdvice}, insertion{in.rows[n:], in.sizes[n:], in.idAdvice}
 }
 
 // query builds the statement.

@@ -13,6 +13,12 @@ func IsOwnID(id string, d event.Delivery, payload []byte) bool {
 	return id != "" && !derived
 }
 
+// CopiedAdvice ends the error about a repeated event_id if MayBeCopied is true.
+const CopiedAdvice = " (the message's UUID differs from its event_id: if its metadata was copied from another message, delete event_id from the copy)"
+
+// MayBeCopied reports whether a message may have the event_id of another, as a new message with copied metadata has.
+func MayBeCopied(uuid, id string) bool { return uuid != "" && uuid != id }
+
 type othersKey struct{}
 
 // WithOthers returns a context that carries the value of event.OtherHeadersKey, or ctx itself if that is empty. The value is not in
