@@ -156,12 +156,13 @@ func (t *sharedTx) dispose(members []*member) error {
 	}
 	defer rows.Close()
 	for rows.Next() {
-		var id string
+		var id, topic string
 		var differs bool
-		if err := rows.Scan(&id, &differs); err != nil {
+		if err := rows.Scan(&id, &differs, &topic); err != nil {
 			return err
 		}
 		m := byID[id]
+		t.store.reportOtherTopic(&m.event, topic)
 		m.outcome = Duplicate
 		if differs {
 			m.outcome, m.err = 0, event.Permanent(fmt.Errorf("inbox: %w", ErrPayloadMismatch))

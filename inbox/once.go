@@ -238,9 +238,25 @@ func (s *Store) disposed(ctx context.Context, tx *sql.Tx, e Event) (Outcome, err
 func (s *Store) recordDuplicate(ctx context.Context, tx *sql.Tx, e Event) (same bool, err error) {
 	hash := sha256.Sum256(e.Payload)
 	place := e.coordinates()[:3]
-	err = tx.QueryRowContext(ctx, s.query(duplicateSQL), append(append([]any{e.Consumer, e.ID}, place...), hash[:])...).Scan(&same)
+	var topic string
+	err = tx.QueryRowContext(ctx, s.query(duplicateSQL), append(append([]any{e.Consumer, e.ID}, place...), hash[:])...).Scan(&same, &topic)
 	if err != nil {
 		return false, infrastructure("record duplicate", err) // if retention has just deleted the row, the next delivery inserts it
 	}
+	s.reportOtherTopic(&e, topic)
 	return same, nil
+}
+
+// reportOtherTopic logs a delivery whose event_id has the row of another topic, once for each consumer and pair of topics.
+func (s *Store) reportOtherTopic(e *Event, first string) {
+	type topicPair struct{ schema, consumer, a, b string }
+	second := e.Delivery.Topic
+	if first == second || first == "" || second == "" {
+		return
+	}
+	pair := topicPair{s.schema, e.Consumer, min(first, second), max(first, second)}
+	if _, logged := postgres.StateOf(s.db).Notes.LoadOrStore(pair, true); !logged {
+		s.logger.Error("Two topics share an inbox row", fmt.Errorf("the topics %q and %q have the same event_id, so only the first message takes effect: "+
+			"if both must, give each message its own UUID and event_id, or each topic its own consumer", first, second), e.logFields())
+	}
 }

@@ -75,8 +75,8 @@ type Config struct {
 	NoPrepare bool
 	// Isolation is the level of the transactions in which effects run. The default is ReadCommitted.
 	Isolation Isolation
-	// Logger gets an error for each event whose effect has ended its transaction. The default writes to standard error, because a
-	// part of the effect may be missing.
+	// Logger gets an error for each event whose effect has ended its transaction, and one for two topics that have the same event_id.
+	// The default writes to standard error, because an effect or a part of it may be missing.
 	Logger watermill.LoggerAdapter
 }
 

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"database/sql"
+	"sync"
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -15,6 +16,8 @@ var poolStates attachment.Map[sql.DB, *PoolState]
 type PoolState struct {
 	// Database is the pool's last answer to the question which database it reaches, or nil.
 	Database atomic.Pointer[string]
+	// Notes has what consumers need to log a mistake of the program once. As in a context, each package has its own types of keys.
+	Notes sync.Map
 
 	levelAsked, driverReported atomic.Bool
 	checkingIdle               atomic.Bool
