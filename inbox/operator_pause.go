@@ -38,7 +38,7 @@ type Pause struct {
 // the deliveries that have begun. Parked events and earlier replays wait too. A replay that you begin or continue during the pause
 // does run, so you can try a fix on the dead letters before the other events arrive.
 //
-// The consumer needs middleware.DeadLetter with DB, as each consumer of a router or a pipeline has. It stays healthy, keeps its
+// The consumer needs middleware.Dedup or DeadLetter, as each consumer of a router or a pipeline has. It stays healthy, keeps its
 // subscription and leaves its next messages unanswered. A broker that limits the time for an answer delivers them again. Kafka's
 // retention continues, so resume before it deletes the waiting records.
 //

@@ -33,6 +33,14 @@ var (
 //
 // Your handler gets the transaction from event.TxFromContext. Work in that transaction happens once, despite crashes, takeovers
 // and redeliveries. Other work, such as sending mail, may happen again. Make it idempotent, keyed by consumer and event_id.
+// The transaction rolls back if your handler returns an error, panics, or nacks the message.
+//
+// # Pauses
+//
+// While the consumer is paused (inbox.Store.Pause), a message waits until the resume or the end of its context. Dedup then nacks it
+// and returns nil, as [Drain] does, so the wait never counts as a failure. Outer middleware must pass on the router's message, because
+// the nack of a copy is lost. Without a router, Dedup returns an infrastructure error instead of nil.
+// Events from the inbox do not wait. Under Watermill's Deduplicator or InstantAck, Dedup logs that the pause cannot hold.
 //
 // # Returned messages
 //
@@ -53,6 +61,9 @@ var (
 // or repeated handler are committed. Dedup logs the first two if they follow it directly; see also [CheckOrder].
 // The batches of a relay on the same router skip Dedup.
 //
+// Watermill's Requeuer gets each poison message of an event, with its event_id unchanged. For any other handler of a poison topic,
+// the event's second poison message is a duplicate. Dedup logs that once.
+//
 // # Errors
 //
 // Dedup returns the errors of inbox.Store.Once. While an event with the same record key is parked, the error is inbox.ErrBlocked.
@@ -64,7 +75,10 @@ type Dedup struct {
 	// DB is the database of the inbox and of your business tables. It is required.
 	DB *sql.DB
 	// Consumer is the consumer's name. The default is the name of the router's handler. Each consumer handles each event once, so
-	// never change the name. Give two services on one database different names.
+	// never change the name. Handlers of two services on one database need different names too.
+	//
+	// Leave it empty in a router's AddMiddleware. Otherwise all handlers share their inbox rows, and each event_id reaches only one of
+	// them. Dedup logs that. To choose a name, add a Dedup to that handler alone. A handler of replays takes the name from the inbox.
 	Consumer string
 	// Schema is the schema of the inbox. The default is inbox.DefaultSchema.
 	Schema string
@@ -156,5 +170,5 @@ func (d Dedup) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	if err != nil {
 		return misconfigured("Dedup", err)
 	}
-	return forEvents(h, d.Consumer, cmp.Or(d.Schema, inbox.DefaultSchema), foreignGuard{effect}.attempt)
+	return forEvents(h, d.Consumer, cmp.Or(d.Schema, inbox.DefaultSchema), foreignGuard{effect}.deliver)
 }

@@ -101,7 +101,7 @@ func ExampleDeadLetter() {
 		middleware.DeadLetter{DB: db}.Middleware,
 		middleware.Retry{MaxRetries: middleware.NoRetries}.Middleware,
 		middleware.Recoverer,
-		middleware.Dedup{DB: db, Consumer: "order-projection"}.Middleware,
+		middleware.Dedup{DB: db}.Middleware,
 	}
 	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	router, _ := message.NewRouter(message.RouterConfig{}, nil)

@@ -34,6 +34,15 @@ func forEvents(h message.HandlerFunc, consumer, schema string, step delivery.Ste
 // foreignGuard protects the attempts of Dedup from Watermill's middleware around it.
 type foreignGuard struct{ effect *delivery.Effect }
 
+// deliver makes an attempt, unless the consumer is paused.
+func (s foreignGuard) deliver(d *delivery.Delivery) error {
+	s.effect.ReportDeduplicator(d)
+	if waited := s.effect.AwaitResume(d); waited {
+		return d.Redeliver("the consumer was paused")
+	}
+	return s.attempt(d)
+}
+
 // attempt keeps a failed message from returning to a Deduplicator, which would acknowledge its next delivery unseen.
 func (s foreignGuard) attempt(d *delivery.Delivery) (err error) {
 	msg, returned := d.Message, false
@@ -57,9 +66,11 @@ func (s foreignGuard) attempt(d *delivery.Delivery) (err error) {
 			err = s.effect.InPlace(d, s.retries, &PanicError{Value: recover(), Stack: debug.Stack()})
 		}
 	}()
-	s.effect.ReportDeduplicator(d)
-	_, err = s.apply(d) // without routes, each result may be acknowledged
+	result, err := s.apply(d) // without routes, each result is finished
 	returned = true
+	if result.Ending == delivery.Nacked {
+		return d.Redeliver("the handler has nacked the message")
+	}
 	return err
 }
 

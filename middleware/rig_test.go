@@ -7,6 +7,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"regexp"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -247,3 +249,11 @@ func (c captured) Error(msg string, err error, _ watermill.LogFields) {
 }
 
 func (c captured) With(watermill.LogFields) watermill.LoggerAdapter { return c }
+
+// matching returns the lines that match a regular expression.
+func (c captured) matching(pattern string) []string {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	wanted := regexp.MustCompile(pattern)
+	return slices.DeleteFunc(slices.Clone(*c.lines), func(line string) bool { return !wanted.MatchString(line) })
+}

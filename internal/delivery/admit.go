@@ -7,6 +7,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/delivery/order"
 )
 
 // errStopping ends a delivery that was waiting when its subscriber began to stop. It is not a failure of the event.
@@ -22,7 +23,37 @@ func (k *Settler) admit(d *Delivery) (pass, error) {
 	if !claimed && !k.awaitResume(d.ctx, d.event.Consumer) {
 		return pass{}, errStopping
 	}
+	if k.store != nil {
+		d.admitted = d.event.Consumer
+	}
 	return k.crashes.admit(d)
+}
+
+// AwaitResume makes a delivery that no Settler has admitted wait while its consumer is paused. If it has waited, end the delivery with
+// Redeliver, because the wait has used up the time of outer middleware such as Timeout.
+//
+// It does not wait if the message would never come again.
+func (f *Effect) AwaitResume(d *Delivery) (waited bool) {
+	consumer := d.event.Consumer
+	if d.event.Replayed || d.admitted == consumer {
+		return false
+	}
+	if !f.pauses.Paused(d.ctx, event.Stopping(d.ctx), f.DB, consumer) {
+		f.ignoresPause.Store(false)
+		return false
+	}
+	obstacle := f.around
+	if answered(d.Message.Acked()) {
+		obstacle = order.InstantAck
+	}
+	if obstacle != 0 {
+		if !f.ignoresPause.Swap(true) {
+			f.Logger.Error("The pause cannot hold, so the consumer continues", obstacle.Misplaced(), logFields(d.event, nil))
+		}
+		return false
+	}
+	f.pauses.Wait(d.ctx, event.Stopping(d.ctx), f.DB, consumer)
+	return true
 }
 
 // awaitResume waits while the consumer is paused. It returns false if the subscriber stops first.

@@ -37,6 +37,7 @@ type Delivery struct {
 type progress struct {
 	failures int        // the attempts that have failed and count
 	parkable bool       // a Settler can park the event
+	admitted string     // the consumer for which a Settler with a database has admitted the delivery
 	trace    *recording // nil unless a Tracer records the delivery
 }
 
@@ -110,6 +111,16 @@ func stopping(ctx context.Context) bool {
 		return true
 	default:
 		return ctx.Err() != nil
+	}
+}
+
+// answered reports whether a message has the answer, which is its Acked or Nacked.
+func answered(answer <-chan struct{}) bool {
+	select {
+	case <-answer:
+		return true
+	default:
+		return false
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -16,11 +17,21 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/consumer/pause"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/order"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
+
+// errNacked rolls back the transaction of a nacked message. After a commit, its next delivery would be a duplicate.
+var errNacked = errors.New("the handler has nacked the message")
+
+// blockedAdvice is for a chain that cannot store an event behind its key, and so delivers it again and again.
+const blockedAdvice = "an earlier event waits in the inbox, for example after a refill or a replay, and this chain cannot store later ones: " +
+	"add a DeadLetter with DB and read the inbox through a pipeline's Subscriber or inbox.NewSubscriber, " +
+	"or find that event with millrace dlq keys and give it up with millrace dlq discard"
 
 // EffectConfig has the fields of middleware.Dedup, which explains them.
 type EffectConfig struct {
@@ -64,11 +75,14 @@ type Effect struct {
 	routes  *Routes         // of the handler, unless it has none or is part of a user's chain
 	process *roster.Process // nil in a user's chain
 	pool    *postgres.PoolState
+	pauses  *pause.Watch
 
 	watch   *order.Watch
-	wrapped bool // foreign middleware may be part of the handler, so the watch calls it
+	wrapped bool       // foreign middleware may be part of the handler, so the watch calls it
+	around  order.Kind // the Deduplicator, if ReportDeduplicator has found it
 
-	started, looked sync.Once
+	started, looked, noted, poisonedAgain sync.Once
+	ignoresPause                          atomic.Bool // the log says that the current pause cannot hold
 }
 
 // NewEffect returns the Effect of a handler. wrapped says whether foreign middleware may be part of that handler.
@@ -86,13 +100,13 @@ func NewEffect(config EffectConfig, handler message.HandlerFunc, wrapped bool) (
 	order.ReportHiding(config.Logger, config.Consumer, handler)
 	return &Effect{
 		EffectConfig: config, batch: batch, store: store, handler: handler, pool: postgres.StateOf(config.DB),
-		watch: order.NewWatch(handler, config.Logger), wrapped: wrapped,
+		pauses: pause.Of(config.DB, config.Schema), watch: order.NewWatch(handler, config.Logger), wrapped: wrapped,
 	}, nil
 }
 
 // ReportDeduplicator logs Watermill's Deduplicator if it stands in front of the consumer. Only the first call reads the stack.
 func (f *Effect) ReportDeduplicator(d *Delivery) {
-	f.looked.Do(func() { f.watch.LookAround(d.ctx, d.event.Consumer) })
+	f.looked.Do(func() { f.around = f.watch.LookAround(d.ctx, d.event.Consumer) })
 }
 
 // Apply makes one attempt. The handler does not run for a duplicate, nor with these errors:
@@ -110,10 +124,13 @@ func (f *Effect) Apply(d *Delivery) (_ Result, err error) {
 	if err := d.refusal(f.RequireEventID); err != nil {
 		return Result{}, err
 	}
-	e := d.current()
+	f.noteHandler(d)
+	e, nacked := d.current(), false
 	arrived := arrival{msg.UUID, msg.Metadata, msg.Payload}
 	defer func() { // the next attempt starts from the original
-		msg.UUID, msg.Metadata, msg.Payload = arrived.uuid, arrived.metadata, arrived.payload
+		if !nacked { // after a nack, the subscriber may be copying the message
+			msg.UUID, msg.Metadata, msg.Payload = arrived.uuid, arrived.metadata, arrived.payload
+		}
 		msg.SetContext(ctx)
 	}()
 	if e.Returned.RecordID != "" { // the handler gets the event, not its dead-letter record
@@ -122,6 +139,9 @@ func (f *Effect) Apply(d *Delivery) (_ Result, err error) {
 	msg.Metadata = withID(e.Headers, e.ID)
 	metadata := msg.Metadata
 	outcome, err := f.once(f.routes.presume(ctx, d), d, e, func(ctx context.Context, tx *sql.Tx) error {
+		if nacked { // a batch repeats an effect that has failed
+			return errNacked
+		}
 		ctx, err := d.call.beginRun(ctx)
 		if err != nil {
 			return err
@@ -149,16 +169,17 @@ func (f *Effect) Apply(d *Delivery) (_ Result, err error) {
 		if err := d.call.endRun(err); err != nil {
 			return withoutVerdict(guard.Safe(err))
 		}
+		if nacked = answered(msg.Nacked()); nacked {
+			return errNacked
+		}
 		if err := skipped.end(ctx, tx, e.ID, d.attempted()); err != nil {
 			return err
 		}
 		return f.publish(ctx, e, metadata, produced, follow)
 	})
 	msg.SetContext(ctx)
-	select {
-	case <-msg.Acked():
+	if answered(msg.Acked()) {
 		f.watch.Report(order.InstantAck, e.Consumer)
-	default:
 	}
 	if outcome == inbox.Applied && f.wrapped {
 		f.watch.Applied(e)
@@ -173,6 +194,9 @@ func (f *Effect) result(d *Delivery, e inbox.Event, outcome inbox.Outcome, err e
 		return Result{Ending: Unfinished}, nil
 	case errors.Is(err, order.ErrPoisoned):
 		return Result{Ending: Poisoned}, nil
+	case errors.Is(err, errNacked) && !event.IsPermanent(err):
+		d.trace.setOutcome(notAttempted, "")
+		return Result{Ending: Nacked}, nack(d.ctx, d.Message)
 	}
 	left, err := f.elsewhere(d.Message.Context(), e, err)
 	if left != nil {
@@ -182,11 +206,23 @@ func (f *Effect) result(d *Delivery, e inbox.Event, outcome inbox.Outcome, err e
 	f.report(d, outcome, err)
 	switch {
 	case err != nil:
-		return Result{}, err
+		return Result{}, d.advise(err)
 	case outcome == inbox.Duplicate:
+		f.reportDuplicate(d)
 		return Result{Ending: Duplicate}, nil
 	}
 	return Result{Ending: Applied}, nil
+}
+
+// advise adds the likely cause and its remedy to a refusal of the inbox.
+func (d *Delivery) advise(err error) error {
+	switch {
+	case errors.Is(err, inbox.ErrBlocked) && d.admitted == "":
+		return fmt.Errorf("%w: %s", err, blockedAdvice)
+	case errors.Is(err, inbox.ErrPayloadMismatch) && header.MayBeCopied(d.Message.UUID, d.event.ID):
+		return fmt.Errorf("%w%s", err, header.CopiedAdvice)
+	}
+	return err
 }
 
 // once runs the effect in the event's transaction. An event of a call shares none, because its first transaction rolls back.

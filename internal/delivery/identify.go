@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ThreeDotsLabs/watermill/components/requeuer"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
@@ -36,7 +37,7 @@ type identity struct {
 //
 // The consumer is that of the inbox row that the event comes from, that of its Feed, the given one, or the name of the router's handler, in that
 // order. The id is that of the row, the event_id, or one that is derived from the record, in that order. A dead-letter record that
-// was put back on its event's topic is that event.
+// was put back on its event's topic is that event. For Watermill's Requeuer, each poison message is an event of its own.
 func (d *Delivery) Identify(consumer string) {
 	msg, e := d.Message, &d.event
 	header.Unpack(msg)
@@ -64,12 +65,34 @@ func (d *Delivery) Identify(consumer string) {
 		e.ID = d.row.EventID
 	case header.IsOwnID(id, e.Delivery, e.Payload):
 		e.ID, d.badID = id, event.ValidateID(id)
+		if d.isPoison() && d.isRequeuer() {
+			e.ID = poisonID(e)
+		}
 	case e.HasDelivery:
 		e.ID, d.derived = event.DeriveID(e.Delivery, e.Payload), true
 	default:
 		d.derived = true
 		d.badID = fmt.Errorf("%w, and the message has no topic, partition and offset to derive an id from", ErrMissingEventID)
 	}
+}
+
+// isPoison reports whether the message is a copy that Watermill's PoisonQueue has made, on its poison topic. Unlike a dead-letter record,
+// such a copy keeps the event_id, however often the event fails.
+func (d *Delivery) isPoison() bool {
+	from := d.event.Headers[TopicKey]
+	return from != "" && from != d.event.Delivery.Topic && !isReturned(d.event.Headers, from)
+}
+
+// isRequeuer reports whether the handler has the name that Watermill's Requeuer gives itself.
+func (d *Delivery) isRequeuer() bool { return message.HandlerNameFromCtx(d.ctx) == "requeuer" }
+
+// poisonID identifies a poison message by its record. On a broker without offsets, the failed handler and the Requeuer's count tell
+// the messages of one event apart.
+func poisonID(e *inbox.Event) string {
+	if e.HasDelivery {
+		return event.DeriveID(e.Delivery, e.Payload)
+	}
+	return "derived:" + header.Digest(e.ID, e.Headers[TopicKey], e.Headers[HandlerKey], e.Headers[requeuer.RetriesKey], string(e.Payload))
 }
 
 // current returns the event with the message as it is now. A Tracer or a hook may have changed that since Identify.

@@ -10,18 +10,19 @@ type Result struct {
 // Ending is a way in which an attempt ends without an error.
 type Ending int
 
-// After the first four endings, the message may be acknowledged.
+// After the first five endings, the message may be acknowledged. That does nothing to a nacked message.
 const (
 	Applied   Ending = iota + 1 // the effect or the skip has committed
 	Duplicate                   // the inbox has the event already
 	Poisoned                    // the effect is rolled back, and a misplaced PoisonQueue has published the event
+	Nacked                      // the effect is rolled back, because the handler has nacked the message
 	Accepted                    // the next link of a user's chain has returned nil
 
 	Unfinished // the transaction is rolled back, because the route needs a token or a call
 	Elsewhere  // the transaction is rolled back, because only another process knows the event's type or format
 )
 
-// Finished reports whether the consumer is finished with the event.
+// Finished reports whether the consumer is finished with the delivery.
 func (r Result) Finished() bool { return r.Ending >= Applied && r.Ending <= Accepted }
 
 // Attempt tries an event once, or several times until a try ends without an error.

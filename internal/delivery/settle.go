@@ -12,6 +12,7 @@ package delivery
 //	no live process has a route for the event     done, as a skip             ack      OnApplied
 //	the inbox has this id and payload already     unchanged                   ack      OnDuplicate
 //	a misplaced PoisonQueue has taken the event   unchanged                   ack
+//	the handler has nacked and returned nil       unchanged                   nack
 //	the delivery's context has ended              unchanged                   nack
 //	only another process knows its type or format parked, blocks its key      ack      OnDisposed
 //	an event of its key is parked                 blocked, behind that event  ack      OnDisposed
@@ -205,6 +206,20 @@ func Interrupted(ctx context.Context, msg *message.Message, err error) error {
 		logRepeats(guard.OrStandardError(nil), nil, &d,
 			fmt.Errorf("its context ends before each delivery does: move Timeout after Drain, and look at the subscriber's own limit: %w", err))
 	}
+	return nack(ctx, msg)
+}
+
+// Redeliver ends a delivery that has neither failed nor taken effect. Like Interrupted, it nacks the message and returns nil. But
+// without a router's context, the caller may take nil for a success. It then returns an infrastructure error with the reason.
+func (d *Delivery) Redeliver(reason string) error {
+	d.trace.setOutcome(notAttempted, "")
+	if err := nack(d.ctx, d.Message); err != nil || message.HandlerNameFromCtx(d.ctx) != "" {
+		return err
+	}
+	return fmt.Errorf("middleware: %w: %s: deliver the message again", inbox.ErrInfrastructure, reason)
+}
+
+func nack(ctx context.Context, msg *message.Message) error {
 	if position := transport.KeyPositionOf(ctx); position != nil {
 		position.Message.Nack() // msg may be a copy, whose nack the subscriber would not see
 	}

@@ -108,6 +108,19 @@ func TestEveryWayInWhichADeliveryEnds(t *testing.T) {
 			ending{answer: ack, attempts: 1},
 		},
 		{
+			"the handler has nacked and returned nil",
+			func(s *scene) answer {
+				s.wrap = func(h message.HandlerFunc) message.HandlerFunc {
+					return func(msg *message.Message) ([]*message.Message, error) {
+						defer msg.Nack()
+						return h(msg)
+					}
+				}
+				return answerOf(s.start(placed), first(s))
+			},
+			ending{answer: nack, attempts: 1},
+		},
+		{
 			"the delivery's context has ended",
 			func(s *scene) answer {
 				ctx, cancel := context.WithCancel(s.t.Context())

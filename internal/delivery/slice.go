@@ -280,11 +280,27 @@ func (s *slice) attempt(ctx context.Context, members []*member) (_ []inbox.Outco
 			return err
 		}
 		s.config.Effect.describeHandler(ctx, txcontext.Handled{})
-		if s.Script != nil {
-			return s.Script.Around(ctx, tx, func(ctx context.Context, tx *sql.Tx) error { return route.Handle(ctx, tx, items) })
+		handle := func(ctx context.Context, tx *sql.Tx) error {
+			if err := route.Handle(ctx, tx, items); err != nil {
+				return err
+			}
+			return firstNacked(members)
 		}
-		return route.Handle(ctx, tx, items)
+		if s.Script != nil {
+			return s.Script.Around(ctx, tx, handle)
+		}
+		return handle(ctx, tx)
 	})
+}
+
+// firstNacked returns the failure of the first member that the handler has nacked, or nil.
+func firstNacked(members []*member) error {
+	for _, m := range members {
+		if answered(m.Message.Nacked()) {
+			return &SliceFailure{Message: m.Message, Err: errNacked}
+		}
+	}
+	return nil
 }
 
 // committed acknowledges members and calls their hooks.

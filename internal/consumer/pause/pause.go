@@ -60,6 +60,15 @@ func (w *Watch) Free() bool {
 	return len(r.paused) == 0 && time.Since(r.at) < maxAge
 }
 
+// Paused is like Has, but first replaces a reading that is missing or too old.
+func (w *Watch) Paused(ctx context.Context, stopping <-chan struct{}, db *sql.DB, consumer string) bool {
+	if w.Free() {
+		return false
+	}
+	w.Wait(ctx, stopping, db, "") // no consumer has that name, so this waits only for the reading
+	return w.Has(consumer)
+}
+
 // Note stores the result of a query that began at the given time.
 func (w *Watch) Note(paused []string, at time.Time) {
 	w.mu.Lock()

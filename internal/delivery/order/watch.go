@@ -52,9 +52,11 @@ func NewWatch(inner message.HandlerFunc, logger watermill.LoggerAdapter) *Watch 
 	return &Watch{inner: inner, logger: logger, unapplied: map[string]bool{}}
 }
 
-// LookAround reports a Deduplicator among the callers.
-func (w *Watch) LookAround(ctx context.Context, consumer string) {
-	w.Report(ofFrames(around(ctx))&Deduplicator, consumer)
+// LookAround logs and returns a Deduplicator among the callers. Without one, it returns 0.
+func (w *Watch) LookAround(ctx context.Context, consumer string) Kind {
+	found := ofFrames(around(ctx)) & Deduplicator
+	w.Report(found, consumer)
+	return found
 }
 
 // Report logs each misplaced kind once.
