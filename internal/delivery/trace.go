@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"context"
 	"errors"
 	"maps"
 
@@ -32,7 +33,7 @@ func (t Trace) Run(d *Delivery, deliver Step) error {
 	header.Unpack(msg)
 	keys := LogKeys(msg, t.Consumer)
 	step := event.Step{Topic: keys.Topic, Consumer: keys.Consumer}
-	if message.SubscriberNameFromCtx(d.ctx) == "kafka.Subscriber" { // Millrace's or Watermill's
+	if fromKafka(d.ctx) {
 		step.System = "kafka"
 	}
 	r := t.start(msg, step)
@@ -42,6 +43,16 @@ func (t Trace) Run(d *Delivery, deliver Step) error {
 	}
 	d.trace = r
 	return r.run(d, r.delivery, deliver)
+}
+
+// fromKafka reports whether a Kafka subscriber has delivered the message: Millrace's, Watermill's, or one behind a Feed.
+func fromKafka(ctx context.Context) bool {
+	if ticketOf(ctx) == nil {
+		return message.SubscriberNameFromCtx(ctx) == "kafka.Subscriber"
+	}
+	_, hasOffset := Locate(ctx)
+	_, replayed := inbox.ReplayedFromContext(ctx)
+	return hasOffset && !replayed
 }
 
 // start begins the step of a delivery. It returns nil if the Tracer does not record that.
