@@ -44,6 +44,7 @@ func TestEventsFromAroundTheStopComeFirstAfterAMove(t *testing.T) {
 		"lower ids":                      {lower, nil, true},
 		"lower ids, renewed twice":       {lower, []string{renew, renew}, false},
 		"lower ids, renewed by hand":     {lower, []string{byHand}, true},
+		"lower ids in a clone":           {lower, []string{clone}, true},
 		"lower ids in a clone, renewed":  {lower, []string{clone, renew}, false},
 		"lower ids, renewed in each way": {lower, []string{byHand, renew}, true},
 	} {

@@ -110,13 +110,13 @@ var (
 		"move_timer(text, text, text, timestamptz)", "outbox_valid(text, text, text, integer, text, text, bigint)", "outbox_wake_up()",
 		"publish(text, text, jsonb, text, text, bigint, integer, text, text, text, text, timestamptz, jsonb, bytea, boolean, integer)",
 		"publish_outbox(boolean)", "read_until(text, text)", "require_anchor(text)",
-		"release_call(text, text, uuid, integer)",
+		"release_call(text, text, uuid, integer)", "sequences_in_use(boolean)",
 		"take_call(text, text, text, text, bytea, uuid, interval, timestamptz, bigint, integer, boolean, text, bytea, boolean, interval, boolean)",
 	}
 	// privateFunctions are revoked from PUBLIC, which gets them back from a dump without privileges. Triggers are among them, because
 	// a role could attach one to a table of its own.
 	privateFunctions = []string{
-		"renew_transaction_ids()", "renew_statistics()",
+		"renew_transaction_ids()", "renew_rows()", "renew_statistics()", withdrawRefill,
 		startCursor, "log_number_at(text, timestamp with time zone)", "log_receipts(text, bigint, bigint)", "log_unbroken_from(text, bigint)",
 		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
 		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])", replaceOutcome,
@@ -131,6 +131,7 @@ const (
 	replaceOutcome = "replace_outcome(text, text, text, bytea, text, text)"
 	appendLog      = "append_log(text, text[], bigint, timestamp with time zone, boolean, text)"
 	startCursor    = "start_cursor(text, text, timestamp with time zone, timestamp with time zone)"
+	withdrawRefill = "withdraw_refill(text, text, timestamp with time zone)"
 	readLog        = "read_log(text, bigint, integer, bigint, text)"
 )
 
@@ -247,7 +248,7 @@ var rights = map[Purpose][]Right{
 		on("inbox", "UPDATE", "state due_at replays rounds key_hash sequence owner replay_id corrected_by updated_at"),
 		// A refill inserts inbox rows, after it has checked that retention did not delete rows of that time.
 		on("inbox", "INSERT", "consumer event_id state topic kafka_partition kafka_offset record_time payload_hash attempts rounds due_at record_key payload headers key_hash sequence"),
-		on("ledger_control", "SELECT"), on("retention_consumer", "SELECT"),
+		on("ledger_control", "SELECT"), on("retention_consumer", "SELECT"), on(withdrawRefill, "EXECUTE"),
 		on("inbox_consumer", "SELECT"), on("inbox_process", "SELECT"), on("inbox_route", "SELECT"), on("retention_topic", "SELECT"),
 		on("inbox", "UPDATE", "skip"), on("unskip(text, text[])", "EXECUTE"), // it dismisses skipped events, or refills them
 		on("inbox_key", "SELECT DELETE"), on("inbox_key", "INSERT", "consumer topic key_hash"), on("inbox_key", "UPDATE", "since"), // to lock it

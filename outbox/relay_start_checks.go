@@ -41,16 +41,18 @@ func (s *Subscriber) checkStart(ctx context.Context, standBy bool) error {
 }
 
 // checkSequence fails if the sequence was reset below the stored positions. Later events would get positions that may have
-// receipts already.
+// receipts already. Another cluster's transaction ids are only logged, because the relay then reads the outbox again.
 func (s *Subscriber) checkSequence(ctx context.Context) error {
 	var last, highest int64
-	var name string
-	if err := postgres.QueryRow(ctx, s.db, postgres.Statement(sequenceSQL, s.config.Schema)).Scan(&last, &highest, &name); err != nil {
+	var foreign bool
+	if err := postgres.QueryRow(ctx, s.db, postgres.Statement(sequenceSQL, s.config.Schema)).Scan(&last, &highest, &foreign); err != nil {
 		return fmt.Errorf("outbox: check position sequence: %w", explain(err))
 	}
 	if last < highest {
-		return fmt.Errorf("%w: last value %d, highest position %d; with writers stopped, run: select setval('%s', %d)",
-			ErrSequenceBehind, last, highest, name, highest)
+		return fmt.Errorf("%w: last value %d, highest position %d; %s", ErrSequenceBehind, last, highest, postgres.RenewalStep(s.config.Schema))
+	}
+	if foreign {
+		s.logger.Error("Events bear transaction ids of another cluster", errors.New(postgres.RenewalStep(s.config.Schema)), nil)
 	}
 	return nil
 }

@@ -63,15 +63,4 @@ with s as materialized (
          select greatest(c.cleaned_until, f.at) as cleaned_until,
                 case when c.consumed_until is not null then least(c.consumed_until + $2::bigint * interval '1 millisecond', b.watermark) end as consumed_until) w
 )
-select coalesce(greatest(
-         (select xid from {{schema}}.outbox order by xid desc, position desc limit 1),
-         (select r.xid
-            from {{schema}}.outbox_shard h
-           cross join lateral (select b.xid from {{schema}}.outbox_receipt_batch b where b.shard = h.shard order by b.bucket desc, b.id desc limit 1) r
-           order by r.xid desc limit 1),
-         (select i.xid
-            from {{schema}}.inbox_topic t
-           cross join lateral (
-                 select i.xid from {{schema}}.inbox i where i.consumer = t.consumer and i.topic = t.topic
-                  order by date_trunc('second', i.updated_at at time zone 'UTC') desc limit 1) i
-           order by i.xid desc limit 1)) >= pg_snapshot_xmax(s.snapshot), false) from s
+select {{foreign_ids}}

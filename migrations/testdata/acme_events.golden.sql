@@ -2809,4 +2809,100 @@ $$;
 grant execute on function "acme_events".first_blocked, "acme_events".first_due to public;
 
 insert into "acme_events".schema_version (version_id, is_applied) values (42, true);
-comment on table "acme_events".schema_version is 'version 42';
+
+-- The step after a move also raises the sequences, and a refill can take back what nobody reads.
+
+-- After an earlier move by logical replication, this migration could not be recorded otherwise.
+do $$ begin
+  perform setval('"acme_events".schema_version_id_seq', max(id)) from "acme_events".schema_version
+   having max(id) > coalesce(pg_sequence_last_value('"acme_events".schema_version_id_seq'), 0);
+end $$;
+
+-- Lists each sequence with the last number that it has handed out, and the highest number in use. Unless it is thorough, it reads
+-- only the newest receipts and the unfinished inbox rows. Every role may call it, because it reveals no event.
+create function "acme_events".sequences_in_use(thorough boolean) returns table (name regclass, handed_out bigint, highest bigint)
+language plpgsql security definer set search_path = pg_catalog, pg_temp set jit = off as $$
+begin
+  return query
+  select u.name::regclass, coalesce(pg_sequence_last_value(u.name::regclass), 0), coalesce(u.highest, 0)
+    from (values
+      ('"acme_events".audit_id_seq', (select max(id) from "acme_events".audit)),
+      ('"acme_events".inbox_duplicate_id_seq', (select max(id) from "acme_events".inbox_duplicate)),
+      ('"acme_events".inbox_sequence', greatest((select max(sequence) from "acme_events".inbox where thorough),
+                                  (select max(sequence) from "acme_events".inbox where state in ('parked', 'blocked')),
+                                  (select max(sequence) from "acme_events".inbox where state = 'dead'))),
+      ('"acme_events".ledger_finding_id_seq', greatest((select max(id) from "acme_events".ledger_finding), (select max(id) from "acme_events".ledger_history))),
+      ('"acme_events".ledger_run_number_seq', greatest((select max(number) from "acme_events".ledger_run),
+                                         (select max(greatest(first_run, end_run)) from "acme_events".ledger_history))),
+      ('"acme_events".ledger_tally_id_seq', (select max(id) from "acme_events".ledger_tally)),
+      ('"acme_events".outbox_parked_entry_seq', (select max(entry) from "acme_events".outbox_parked)),
+      -- A frontier remembers the positions of events that retention has deleted.
+      ('"acme_events".outbox_position_seq', (
+        select max(greatest(s.frontier_position, (select o.position from "acme_events".outbox o where o.shard = s.shard order by o.position desc limit 1)))
+          from "acme_events".outbox_shard s)),
+      ('"acme_events".outbox_receipt_batch_id_seq', greatest((select max(id) from "acme_events".outbox_receipt_batch where thorough), (
+        select max((select b.id from "acme_events".outbox_receipt_batch b where b.shard = s.shard order by b.bucket desc, b.id desc limit 1))
+          from "acme_events".outbox_shard s))),
+      ('"acme_events".outbox_timer_id_seq', (select max(id) from "acme_events".outbox_timer)),
+      ('"acme_events".schema_version_id_seq', (select max(id) from "acme_events".schema_version))) u(name, highest);
+end
+$$;
+grant execute on function "acme_events".sequences_in_use(boolean) to public;
+
+alter function "acme_events".renew_transaction_ids() rename to renew_rows;
+
+-- The one step after a move. It adapts the transaction ids, and raises the sequences, which logical replication does not copy.
+-- It returns how many rows it has rewritten. The owner calls it.
+create function "acme_events".renew_transaction_ids() returns bigint language plpgsql set search_path = pg_catalog, pg_temp as $$
+declare
+  -- The frontiers are read before renew_rows lowers them. But setval comes last, because it gives the transaction an id,
+  -- and a frontier's snapshot must be older than that id.
+  behind constant jsonb := (select jsonb_object_agg(name, highest) from "acme_events".sequences_in_use(true) where handed_out < highest);
+  renewed constant bigint := "acme_events".renew_rows();
+begin
+  perform setval(key::regclass, greatest(value::bigint, pg_sequence_last_value(key::regclass))) from jsonb_each_text(behind);
+  return renewed;
+end
+$$;
+revoke all on function "acme_events".renew_transaction_ids() from public;
+
+-- Deletes the rows that refills have added since a time, frees their keys, and returns the number of rows. It deletes none if
+-- one of them is claimed. A row that the broker has delivered has a record_time, and stays.
+create function "acme_events".withdraw_refill(of_consumer text, of_topic text, added_since timestamptz) returns bigint
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+  withdrawn bigint;
+  keys bytea[];
+  freed bytea;
+  next_id text;
+begin
+  perform from "acme_events".inbox_key where consumer = of_consumer and topic = of_topic order by key_hash for update;
+  with added as materialized (
+    select event_id, claim from "acme_events".inbox
+     where consumer = of_consumer and topic = of_topic and state in ('parked', 'blocked')
+       and created_at >= added_since and record_time is null and attempts = 0 and rounds < 0
+       for update
+  ), gone as (
+    delete from "acme_events".inbox
+     where consumer = (select of_consumer) and event_id = any(array(select event_id from added)) and not exists (select from added where claim > 0)
+    returning key_hash
+  )
+  select count(*), coalesce(array_agg(distinct key_hash) filter (where key_hash is not null), '{}') into withdrawn, keys from gone;
+  foreach freed in array keys loop
+    select event_id into next_id from "acme_events".inbox
+     where consumer = of_consumer and topic = of_topic and key_hash = freed and state in ('parked', 'blocked')
+     order by state = 'blocked', sequence limit 1;
+    if found then
+      update "acme_events".inbox set state = 'parked', due_at = "acme_events".clock(), updated_at = "acme_events".clock()
+       where consumer = (select of_consumer) and event_id = next_id and (state = 'blocked') is true;
+    else
+      delete from "acme_events".inbox_key where consumer = of_consumer and topic = of_topic and key_hash = freed;
+    end if;
+  end loop;
+  return withdrawn;
+end
+$$;
+revoke all on function "acme_events".withdraw_refill(text, text, timestamptz) from public;
+
+insert into "acme_events".schema_version (version_id, is_applied) values (43, true);
+comment on table "acme_events".schema_version is 'version 43';

@@ -15,15 +15,20 @@ import (
 func TestAClaimKeepsAFrontierOnlyWhereItsSnapshotMeansTheSame(t *testing.T) {
 	t.Parallel()
 	const (
-		past      = `'10:10:'`
-		future    = `(select format('%s:%1$s:', pg_current_xact_id()::text::bigint + 1000000))::pg_snapshot`
-		elsewhere = `'1/2/3'`
+		past       = `'10:10:'`
+		future     = `(select format('%s:%1$s:', pg_current_xact_id()::text::bigint + 1000000))::pg_snapshot`
+		elsewhere  = `'1/2/3'`
+		sameSystem = `millrace.anchor() || '0'`
 	)
 	for name, c := range map[string]struct {
 		anchor, snapshot, lane, xid string
 		kept                        bool
 	}{
-		"the same cluster":                    {`millrace.anchor()`, future, future, `'9000000000'`, true},
+		"the same cluster":                    {`millrace.anchor()`, past, past, `'9000000000'`, true},
+		"a restart":                           {sameSystem, past, past, `'9000000000'`, true},
+		"a clone with lower ids":              {sameSystem, future, past, `'20'`, false},
+		"a clone's lane":                      {sameSystem, past, future, `'20'`, false},
+		"a snapshot from the future":          {`millrace.anchor()`, future, past, `'20'`, false},
 		"ids that continue":                   {elsewhere, past, past, `'20'`, true},
 		"lower ids":                           {elsewhere, future, past, `'20'`, false},
 		"ids below the snapshot of a lane":    {elsewhere, past, future, `'20'`, false},

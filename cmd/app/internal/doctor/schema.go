@@ -117,7 +117,7 @@ func (e *examination) shardCount(ctx context.Context) (Check, error) {
 var sequenceSQL string
 
 var sequence = subject{
-	names: []string{"schema.sequence", "schema.sequence_cache"},
+	names: []string{"schema.sequence", "schema.moved", "schema.sequence_cache"},
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		var name string
@@ -133,12 +133,35 @@ var sequence = subject{
 		case !readable:
 			found[0] = skipped("schema.sequence", "this role may not look at %s: grant it SELECT; a relay cannot start without that right", name)
 		case last.Int64 < highest.Int64:
-			found[0] = failed("schema.sequence", "it would hand out %d again, the highest position is %d: with writers stopped, run: select setval('%s', %d)",
-				last.Int64+1, highest.Int64, name, highest.Int64)
+			found[0] = failed("schema.sequence", "it would hand out %d again, the highest position is %d: %s",
+				last.Int64+1, highest.Int64, postgres.RenewalStep(e.config.Schema))
 		}
+		found = append(found, e.renewed(ctx))
 		if cache != 1 {
 			return append(found, failed("schema.sequence_cache", "%d: each connection hands out positions of its own, far from the order of commits; run: alter sequence %s cache 1", cache, name)), nil
 		}
 		return append(found, ok("schema.sequence_cache", "1")), nil
 	},
+}
+
+const behindSQL = `select coalesce(string_agg(name::text, ', '), '') from {{schema}}.sequences_in_use(false) where handed_out < highest`
+
+// renewed looks for the traces of a move whose last step was left out.
+func (e *examination) renewed(ctx context.Context) Check {
+	const name = "schema.moved"
+	var behind string
+	if err := e.DB.QueryRowContext(ctx, e.sql(behindSQL)).Scan(&behind); err != nil {
+		return skipped(name, "%s", e.reason(ctx, err))
+	}
+	if behind != "" {
+		return failed(name, "%s would hand out numbers that are in use: %s", behind, postgres.RenewalStep(e.config.Schema))
+	}
+	var foreign bool
+	if err := e.DB.QueryRowContext(ctx, e.sql("select {{foreign_ids}}")).Scan(&foreign); err != nil {
+		return skipped(name, "%s", e.reason(ctx, err))
+	}
+	if foreign {
+		return warning(name, "rows bear transaction ids of another cluster: %s", postgres.RenewalStep(e.config.Schema))
+	}
+	return ok(name, "all sequences and transaction ids fit the rows")
 }

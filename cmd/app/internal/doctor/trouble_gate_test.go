@@ -33,7 +33,17 @@ func TestEachTroubleIsToldByItsOwnCheck(t *testing.T) {
 	}{
 		"sequence was reset": {
 			func(p *patient) { p.execute("alter sequence millrace.outbox_position_seq restart") },
-			only("schema.sequence", doctor.Failed), "setval('millrace.outbox_position_seq', 3)",
+			func(*patient) statuses {
+				return statuses{"schema.sequence": doctor.Failed, "schema.moved": doctor.Failed}
+			}, "select millrace.renew_transaction_ids()",
+		},
+		"another sequence was not copied": {
+			func(p *patient) { p.execute("alter sequence millrace.schema_version_id_seq restart") },
+			only("schema.moved", doctor.Failed), "schema_version_id_seq",
+		},
+		"ids of another cluster": {
+			func(p *patient) { p.execute("update millrace.outbox_receipt_batch set xid = '1000000000000'") },
+			only("schema.moved", doctor.Warning), "select millrace.renew_transaction_ids()",
 		},
 		"sequence hands out in advance": {
 			func(p *patient) { p.execute("alter sequence millrace.outbox_position_seq cache 10") },

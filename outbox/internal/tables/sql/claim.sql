@@ -6,7 +6,7 @@
 -- $1 relay_id, $2 claim_id (made by the claimer beforehand, so that a lost answer can be resolved), $3 at most so many,
 -- $4 relay ids seen to be dead though their lease lies in the future, $5 anchor.
 -- Rows: shard, claim_version, frontier snapshot, frontier position, whether it was taken over, takeovers without progress,
--- suspect (0 = none) and how often. Indexes: outbox_shard_pkey; in another cluster also outbox_lane_pkey and outbox_xid_position_idx.
+-- suspect (0 = none) and how often. Indexes: outbox_shard_pkey, outbox_lane_pkey; in another cluster also outbox_xid_position_idx.
 with seen as materialized (
   select c.shard, c.claim_version, c.relay_id is not null as taken_over
     from {{schema}}.outbox_shard c
