@@ -261,10 +261,22 @@ type outsideEvent struct {
 // hear returns $1 to $12 of classify.sql, with what the witnesses say about a page of events. The page is the start of a statement that
 // classify.sql continues, and args are its parameters from $13 on.
 func (r *run) hear(ctx context.Context, read reader, page string, args ...any) ([]any, error) {
+	heard, err := r.hearWitnesses(ctx, read, page, args)
+	if err != nil {
+		return nil, err
+	}
+	excused, err := r.excuseCompacted(ctx, read, heard, page, args)
+	if err != nil {
+		return nil, err
+	}
+	return r.classifyArguments(heard, excused)
+}
+
+func (r *run) hearWitnesses(ctx context.Context, read reader, page string, args []any) ([]outsideEvent, error) {
 	readers := slices.DeleteFunc(slices.Clone(r.plan.Proof.Readers), func(t topicReader) bool { return t.Witness == "" })
-	nothingHeard, err := r.classifyArguments(nil)
+	nothingHeard, err := r.classifyArguments(nil, nil)
 	if err != nil || len(readers) == 0 {
-		return nothingHeard, err
+		return nil, err
 	}
 	var events []outsideEvent
 	if err := read(ctx, &events, page+classifySQL+outsideEventsSQL, append(nothingHeard, args...)...); err != nil {
@@ -299,7 +311,7 @@ func (r *run) hear(ctx context.Context, read reader, page string, args ...any) (
 			}
 		}
 	}
-	return r.classifyArguments(events)
+	return events, nil
 }
 
 // endOutside stores the findings about witnesses and their readers, and notes for retention which readers the run vouches for.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/ledger/internal/successor"
 	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
 
@@ -62,6 +63,7 @@ type run struct {
 	lease       *lease.Row
 
 	outside   map[string]witness.Witness
+	searches  map[topicReader]*successor.Search
 	readEarly map[string]spans     // the offsets that readEarlier has read, by partition
 	flagged   map[string][]Finding // the current findings about records, by subject
 }
@@ -101,7 +103,7 @@ func (l *Ledger) begin(ctx context.Context, incremental bool) (*run, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &run{Ledger: l, id: id, lease: held, outside: l.witnesses(), readEarly: map[string]spans{}}
+	r := &run{Ledger: l, id: id, lease: held, outside: l.witnesses(), searches: map[topicReader]*successor.Search{}, readEarly: map[string]spans{}}
 	held.ID = id
 	var plan string
 	// Read the lease before the commit. Afterwards it could belong to a process that took the run over.

@@ -340,8 +340,8 @@ func (r *run) storePlan(ctx context.Context) error {
 }
 
 // classifyArguments returns $1 to $12 of classify.sql: the watermark, the run, the partitions, the readers and incarnations, what witnesses
-// have said, and the base's snapshot and run.
-func (r *run) classifyArguments(heard []outsideEvent) ([]any, error) {
+// have said, the result of excuseCompacted, and the base's snapshot and run.
+func (r *run) classifyArguments(heard []outsideEvent, excused map[string]string) ([]any, error) {
 	var (
 		topics             []string
 		partitions, starts []int64
@@ -353,7 +353,7 @@ func (r *run) classifyArguments(heard []outsideEvent) ([]any, error) {
 		starts, ends, compact = append(starts, p.Start), append(ends, p.End), append(compact, p.Compacted)
 	}
 	readers, err := json.Marshal(map[string]any{
-		"readers": r.plan.Proof.Readers, "bounds": r.plan.Bounds, "lives": r.plan.Incarnations,
+		"readers": r.plan.Proof.Readers, "bounds": r.plan.Bounds, "lives": r.plan.Incarnations, "excused": excused,
 		"cutoffs": r.plan.Cutoffs, "trusted_until": r.plan.trustedUntil(), "log_closed_at": r.plan.LogClosedAt,
 	})
 	if err != nil {

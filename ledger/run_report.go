@@ -132,13 +132,16 @@ const (
 // StateOffsetCommitted is Consumed on weaker evidence: for at least one Reader, only its committed offset says so.
 const StateOffsetCommitted = "offset_committed"
 
+// StateCompacted is Consumed without an inbox row: the topic is compacted, and the consumer has finished a later event of the key instead.
+const StateCompacted = "compacted"
+
 // categories maps each state to its category.
 var categories = map[string]Category{
 	StateNoEvent: NoIntent,
 
 	StateFailedBySource: KnownFailure, StateDiscarded: KnownFailure, StateSuperseded: KnownFailure,
 
-	StateDone: Consumed, StateOffsetCommitted: Consumed,
+	StateDone: Consumed, StateOffsetCommitted: Consumed, StateCompacted: Consumed,
 
 	StateAwaiting: PublishedPending, StateExpired: PublishedPending, StateNoConsumer: PublishedPending, StateParked: PublishedPending,
 	StateBlocked: PublishedPending, StateDead: PublishedPending,
@@ -154,7 +157,7 @@ var categories = map[string]Category{
 var leastFarFirst = []string{
 	StateMissing, StateUnknown, StateQuarantined, StateRelayBlocked, StateRetrying, StateScheduled, StatePending,
 	StateDead, StateParked, StateBlocked, StateExpired, StateAwaiting, StateNoConsumer, StateDiscarded, StateSuperseded,
-	StateOffsetCommitted, StateDone,
+	StateCompacted, StateOffsetCommitted, StateDone,
 }
 
 // categorize sums the states by category and returns every category. An unrecognised state counts as Unknown.

@@ -14,6 +14,9 @@
 ), heard as materialized (
   -- What witnesses say about each event, by outside reader.
   select event_id, states::jsonb from unnest($9::text[], $10::text[]) h(event_id, states)
+), excused as materialized (
+  -- The state 'compacted', by consumer and event: see pass_compacted.go.
+  select $8::text::jsonb -> 'excused' as states
 ), buckets as materialized (
   select distinct shard, position >> 10 as bucket from e
 ), receipts as materialized (
@@ -109,7 +112,8 @@
                  (select (select k.state from {{schema}}.inbox k
                            where k.consumer = c.consumer and k.event_id between o.metadata ->> 'event_id' and o.metadata ->> 'event_id'
                              and pg_visible_in_snapshot(k.xid, (select snapshot from s)) order by k.event_id)
-                    from {{schema}}.outbox o where o.event_id = e.event_id), '') as state
+                    from {{schema}}.outbox o where o.event_id = e.event_id),
+                 (table excused) ->> (c.consumer || '/' || e.event_id), '') as state
             from relayed e
             join readers c on c.topic = e.sent_topic and c.witness is null
           offset 0) here
@@ -118,18 +122,18 @@
   select n, position, relay, consumer, forgotten, heard, false,
          case when heard in ('skipped', 'lost', 'earlier', 'owed') or heard = 'unknown' and forgotten then '' else heard end
     from (select e.n, e.position, e.relay, c.consumer, c.forgotten or (e.sent_at <= c.waived_until) is true as forgotten,
-                 coalesce(h.states ->> c.consumer, 'unknown') as heard
+                 coalesce((table excused) ->> (c.consumer || '/' || e.event_id), h.states ->> c.consumer, 'unknown') as heard
             from relayed e
             join readers c on c.topic = e.sent_topic and c.witness is not null and (e.sent_at <= c.begins_after) is not true
             left join heard h on h.event_id = e.event_id) outside
    where heard <> 'before_start'
 ), summed as (
   -- It lists only the events that some consumer has not done.
-  select n, bool_and(state in ('done', 'offset_committed', 'discarded', 'superseded')) as final, bool_or(state <> '') as begun,
-         bool_and(state in ('done', 'offset_committed', 'discarded', 'superseded') or forgotten and state = '') as closed,
+  select n, bool_and(state in ('done', 'offset_committed', 'compacted', 'discarded', 'superseded')) as final, bool_or(state <> '') as begun,
+         bool_and(state in ('done', 'offset_committed', 'compacted', 'discarded', 'superseded') or forgotten and state = '') as closed,
          bool_or(state = 'discarded') as discarded, bool_or(state = 'dead') as dead, bool_or(state = 'parked') as parked, bool_or(state = 'blocked') as blocked,
-         bool_or(state = 'superseded') as superseded, bool_or(state = 'unknown') as unknown,
-         jsonb_object_agg(consumer, heard) filter (where heard not in ('done', 'offset_committed', 'discarded', 'superseded') and not forgotten) as outside
+         bool_or(state = 'superseded') as superseded, bool_or(state = 'unknown') as unknown, bool_or(state = 'compacted') as compacted,
+         jsonb_object_agg(consumer, heard) filter (where heard not in ('done', 'offset_committed', 'compacted', 'discarded', 'superseded') and not forgotten) as outside
     from read where n in (select n from read where state <> 'done') group by n
 ), judged as materialized (
   -- An event is settled if neither the relay nor a consumer has anything left to do with it.
@@ -138,7 +142,8 @@
               when e.relay = 'missing' then 'missing'
               when not (e.relay in ('published', 'expired', 'compacted') or coalesce(t.begun, false)) then e.relay
               when t.n is null and e.relay <> 'expired' then 'no_consumer'
-              when t.final then case when t.discarded then 'discarded' when t.superseded then 'superseded' else 'offset_committed' end
+              when t.final then case when t.discarded then 'discarded' when t.superseded then 'superseded'
+                                     when t.compacted then 'compacted' else 'offset_committed' end
               when t.unknown then 'unknown'
               when t.dead then 'dead'
               when t.parked then 'parked'

@@ -4,7 +4,8 @@
 -- $1 to $3 as there.
 with proof as materialized (
   select id, snapshot, watermark, case when not whole then events_since end as events_since,
-         plan -> 'consumers' as consumers, coalesce(plan -> 'witnesses', '[]') as witnesses
+         plan -> 'consumers' as consumers, coalesce(plan -> 'witnesses', '[]') as witnesses,
+         plan -> 'topics' as partitions, plan -> 'proof' -> 'readers' as readers, events_since as counted_since
     from {{schema}}.ledger_run
    where state = 'done' and anchor = (select {{schema}}.anchor())
    order by watermark desc
@@ -82,6 +83,17 @@ with proof as materialized (
    cross join lateral (
          select f.shard, f.position from {{schema}}.ledger_current f
           where f.shard = k.shard and f.position between k.first and k.last and f.state = 'open' offset 0) f
+), compacted as materialized (
+  -- Only a run knows whether a consumer has a later event in place of a compacted one. The proof lists the events that are not settled.
+  select e.tid, r.consumer,
+         not exists (select from {{schema}}.ledger_exception x
+                      where x.run_id = r.id and x.position = e.position and x.shard = e.shard and not x.tallied offset 0) as settled
+    from (select proof.id, proof.counted_since, r.consumer, r.topic
+            from proof cross join lateral jsonb_to_recordset(nullif(proof.readers, 'null')) r(consumer text, topic text, forgotten boolean)
+           where r.forgotten is not true and proof.id = (select run_id from {{schema}}.ledger_proof)
+             and proof.partitions @> jsonb_build_array(jsonb_build_object('topic', r.topic, 'compacted', true)) offset 0) r
+    join sent e on e.sent_to = r.topic
+   where e.record and e.first is not null and not e.young and coalesce(e.created_at >= r.counted_since, true)
 ), awaited as materialized (
   select * from (
     select e.tid,
@@ -92,7 +104,8 @@ with proof as materialized (
            and coalesce(i.state not in ('done', 'discarded', 'superseded'),
                         -- A restored event shares its transaction with its receipt. It was consumed, but its inbox rows may be gone.
                         (e.xid = e.first and e.created_at < (select restored_until from {{schema}}.ledger_control)) is not true
-                        and not {{schema}}.before_start(e.new_at, e.starts, e.sent_at, e.kafka_partition, e.kafka_offset)) as unfinished
+                        and not {{schema}}.before_start(e.new_at, e.starts, e.sent_at, e.kafka_partition, e.kafka_offset)
+                        and (e.tid, e.consumer) not in (select tid, consumer from compacted where settled)) as unfinished
       from (-- In this order, one probe after the other reads the same pages.
             select e.*, pair.consumer, pair.waived_until, pair.new_at, pair.starts
               from sent e join pair on pair.topic = e.sent_to and not pair.outside
@@ -133,6 +146,8 @@ with proof as materialized (
               when (e.run_id, e.shard, e.position) in (table flagged) or (e.shard, e.position) in (table still_open) then 'flagged'
               when e.tid in (select tid from awaited where unfinished union all table awaited_outside) then 'not_consumed'
               when e.tid in (select tid from awaited where owed) then 'skipped'
+              -- A run must see that this event is finished, or the compacted events of its key would wait for ever.
+              when e.tid in (select tid from compacted where not settled) then 'unreconciled'
               else '' end as verdict
     from checked e
 )

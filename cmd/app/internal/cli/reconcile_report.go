@@ -171,11 +171,14 @@ func (r reconcileTable) show(t table.Writer) {
 	if n := r.States[ledger.StateOffsetCommitted]; n > 0 {
 		t.AppendRow(table.Row{ledger.StateOffsetCommitted, n, "weaker evidence: a reader's offset does not show that it has handled them"})
 	}
+	if n := r.States[ledger.StateCompacted]; n > 0 {
+		t.AppendRow(table.Row{ledger.StateCompacted, n, "not awaited: the consumer has finished a later event of their key"})
+	}
 	if n := r.States[ledger.StateNoConsumer]; n > 0 {
 		t.AppendRow(table.Row{ledger.StateNoConsumer, n, "published to a topic that no known consumer reads, which is normal for a .dlq topic"})
 	}
 	if r.expired() {
-		t.AppendRow(table.Row{"expired", "", "Kafka deleted these events: use reconcile refill, or retention forget"})
+		t.AppendRow(table.Row{"expired", "", "Kafka deleted these events: use reconcile refill, or retention forget if the consumer was added or renamed since"})
 	}
 	for _, o := range r.OpenTransactions {
 		t.AppendRow(table.Row{"open transaction", o.ID, fmt.Sprintf("%s old, process %d %s", age(o.AgeMS), o.PID, o.Application)})
