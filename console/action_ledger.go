@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -30,8 +31,17 @@ func (c *console) repair(ctx context.Context, ch *change) error {
 		return nil
 	}
 	plan, err := c.ledger.PlanRepair(ctx, request)
+	var topics []string
 	for _, e := range plan.Events {
 		ch.add(e.EventID, "missing in its topic", nil)
+		topics = append(topics, e.Topic)
+	}
+	if publisher, ok := c.config.Publisher.(*kafka.Publisher); ok {
+		warnings, refusal := publisher.CheckPartitioner(ctx, topics...)
+		if refusal != nil {
+			warnings = append(warnings, "The repair will be refused: "+refusal.Error())
+		}
+		ch.Warnings = append(ch.Warnings, warnings...)
 	}
 	ch.Summary = prose.Count(ch.Count, "event")
 	if plan.AtRisk > 0 {

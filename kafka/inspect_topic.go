@@ -127,6 +127,37 @@ func (p *Publisher) CheckKeys(ctx context.Context, topic string, msg *message.Me
 	return nil
 }
 
+// CheckPartitioner compares the default partitioner with the newest records of topics. It returns ErrKeysMove if they fit only the
+// other partitioner, and a warning for each topic that does not show which one fits. It checks nothing if PublisherConfig has a
+// Partitioner or AllowMovedKeys. A repair calls it before it sends, so call it yourself only to preview a repair.
+func (p *Publisher) CheckPartitioner(ctx context.Context, topics ...string) (warnings []string, err error) {
+	const setting = "kafka.partitioner (MILLRACE_KAFKA_PARTITIONER, PublisherConfig.Partitioner)"
+	if p.partitionerGiven || p.config.AllowMovedKeys {
+		return nil, nil
+	}
+	for _, topic := range slices.Compact(slices.Sorted(slices.Values(topics))) {
+		limited, cancel := context.WithTimeout(ctx, checkKeysTimeout)
+		format, err := InspectTopic(limited, p.config.Connection, topic, nil)
+		cancel()
+		why := "its records do not show it"
+		switch {
+		case ctx.Err() != nil:
+			return warnings, ctx.Err()
+		case err != nil:
+			why = err.Error()
+		case format.Partitions == 1, slices.Equal(format.Partitioners, []Partitioner{p.config.Partitioner}):
+			continue
+		case len(format.Partitioners) == 1:
+			return warnings, fmt.Errorf("kafka: topic %q: %w: its newest records fit only the partitioner %q. Set %s to that of your relay",
+				topic, ErrKeysMove, format.Partitioners[0], setting)
+		}
+		warnings = append(warnings, fmt.Sprintf("The partitioner of topic %s is unknown (%s), so %q is assumed. "+
+			"If your relay partitions like watermill-kafka, set %s to %q, or events take effect out of order.",
+			topic, why, p.config.Partitioner, setting, PartitionerSarama))
+	}
+	return warnings, nil
+}
+
 // remedies lists what to change so that record is keyed and placed like the topic's records. If record is nil, it
 // checks only the partitioner.
 func (f TopicFormat) remedies(partitioner Partitioner, record *kgo.Record) (remedies []string) {

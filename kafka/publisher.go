@@ -23,6 +23,8 @@ type Publisher struct {
 	logger     watermill.LoggerAdapter
 	producer   *producer.Producer
 	inspecting chan struct{} // a token for each topic that CheckKeys is reading
+
+	partitionerGiven bool
 }
 
 var _ message.Publisher = (*Publisher)(nil)
@@ -32,6 +34,7 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 	if logger == nil {
 		logger = watermill.NopLogger{}
 	}
+	partitionerGiven := config.Partitioner != ""
 	config.setDefaults()
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("kafka: invalid PublisherConfig: %w", err)
@@ -40,7 +43,7 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 	if err != nil {
 		return nil, fmt.Errorf("kafka: compression: %w", err)
 	}
-	p := &Publisher{config: config, logger: logger, inspecting: make(chan struct{}, inspectedAtOnce)}
+	p := &Publisher{config: config, logger: logger, inspecting: make(chan struct{}, inspectedAtOnce), partitionerGiven: partitionerGiven}
 	_, own := config.Marshaler.(Marshaler)
 	p.producer, err = producer.New(producer.Config{
 		Connect: p.connect, Record: p.record, OtherKeys: !own, Partition: config.Partitioner.partition, Compressor: compressor,

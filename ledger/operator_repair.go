@@ -228,6 +228,8 @@ type RepairEvent struct {
 // this database and Config.Peers. For other services it assumes the dedup window of this database's cleaners, 14 days by default, and
 // skips the events that have used up about 95 % of it. Name them in RepairRequest.EventIDs to send them anyway.
 //
+// With a kafka.Publisher, Repair first calls its CheckPartitioner. It logs the warnings, and sends nothing after kafka.ErrKeysMove.
+//
 // Repair can return ErrNotFound, inbox.ErrUnexpectedCount, ErrRepairHeld, ErrRepairLost, ErrRefused, ErrStopped and ErrCancelled. A
 // refusal or a connection error names its event.
 func (l *Ledger) Repair(ctx context.Context, publisher Publisher, request RepairRequest) (RepairReport, error) {
@@ -251,6 +253,9 @@ func (l *Ledger) repair(ctx context.Context, publisher Publisher, request Repair
 		return report, err
 	}
 	report = RepairReport{RunID: plan.RunID, Found: plan.Found, Skipped: plan.Skipped, AtRisk: plan.AtRisk, Events: []RepairEvent{}}
+	if err := l.checkPartitioner(ctx, publisher, request, risky); err != nil {
+		return report, err
+	}
 	r := &repairRun{Ledger: l, publisher: publisher, request: request, risk: risky, report: &report}
 	r.lease = lease.OnRow(l.db, l.query(repairRenewSQL), l.config.Lease, ErrRepairLost)
 	if err := l.beginRepair(ctx, request, r); err != nil || r.id == "" {

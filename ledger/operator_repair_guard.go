@@ -20,6 +20,32 @@ var repairSentSQL string
 // repairConsumersSQL leaves out forgotten consumers. A consumer of this database has no witness.
 const repairConsumersSQL = `select consumer, coalesce(witness, '') from {{schema}}.inbox_consumer where topic = $1::text and awaited`
 
+// repairTopicsSQL continues repair_pick.sql.
+const repairTopicsSQL = `select distinct topic from picked where not left_out`
+
+// partitionerChecker is a Publisher that can compare its partitioner with the records of topics.
+type partitionerChecker interface {
+	CheckPartitioner(ctx context.Context, topics ...string) (warnings []string, err error)
+}
+
+// checkPartitioner refuses a repair that would put keys on other partitions than the relay does.
+func (l *Ledger) checkPartitioner(ctx context.Context, publisher Publisher, request RepairRequest, risky risk) error {
+	checker, ok := publisher.(partitionerChecker)
+	if !ok {
+		return nil
+	}
+	topics, err := postgres.Collect(ctx, l.db, func(topic *string) []any { return []any{topic} },
+		l.query(repairPickSQL+repairTopicsSQL), request.arguments(risky.ids)...)
+	if err != nil {
+		return err
+	}
+	warnings, err := checker.CheckPartitioner(ctx, topics...)
+	for _, warning := range warnings {
+		l.logger.Error("The repair may put keys on other partitions", errors.New(warning), nil)
+	}
+	return err
+}
+
 // risk says which events of a repair could take effect twice.
 type risk struct {
 	ids    []string      // sorted

@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/control"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -38,6 +39,7 @@ func newReconcileRepair(a *app) *cobra.Command {
 		Long: `Sends the events again that a reconciliation found missing in their topic. They keep their event_id, key, headers and
 payload, and their order for each key. A consumer that already has an event skips it as a duplicate.
 Events near or past the end of the dedup window could take effect twice, and are sent only if you name them.
+Set kafka.partitioner to that of your relay. Without it, the command refuses a topic whose records fit only "sarama".
 
 Count the events with --dry-run, then add --confirm N, or use --yes. Events named with --event need no confirmation.
 After an interruption, run the command again: it sends only the rest. Check the result with "millrace reconcile run".
@@ -73,16 +75,7 @@ or another process is repairing.`,
 			if err != nil {
 				return err
 			}
-			if f.DryRun {
-				plan, err := l.PlanRepair(ctx, request)
-				if err != nil {
-					return err
-				}
-				return a.repaired(repairReport{
-					RunID: plan.RunID, Found: plan.Found, Count: plan.Count, Skipped: plan.Skipped, DryRun: true, Events: plan.Events, AtRisk: plan.AtRisk,
-				})
-			}
-			return a.repair(ctx, db, l, c, request)
+			return a.repair(ctx, db, l, c, request, f.DryRun)
 		})
 	})
 	f.Define(cmd, "events that are sent")
@@ -114,16 +107,19 @@ func usageOfFlags(err error) error {
 }
 
 // repair sends the events with the same publisher settings as the relay.
-func (a *app) repair(ctx context.Context, db *sql.DB, l *ledger.Ledger, c config.Config, request ledger.RepairRequest) (err error) {
+func (a *app) repair(ctx context.Context, db *sql.DB, l *ledger.Ledger, c config.Config, request ledger.RepairRequest, dryRun bool) (err error) {
 	brokers, err := command.Connection(c.Kafka)
 	if err != nil {
 		return err
 	}
-	publisher, err := newSender(db, c, brokers, a.Logger(c.Log))
+	publisher, err := newSender(db, a.forRepairs(c), brokers, a.Logger(c.Log))
 	if err != nil {
 		return command.Usage(err)
 	}
 	defer func() { err = errors.Join(err, publisher.Close()) }()
+	if dryRun {
+		return a.planRepair(ctx, l, publisher, request)
+	}
 	done, err := l.Repair(ctx, publisher, request)
 	err = errors.Join(err, control.StopOnInterrupt(ctx, db, c.Schema, done.RepairID, request.By.Actor))
 	if done.RepairID == "" && err != nil {
@@ -139,6 +135,35 @@ func (a *app) repair(ctx context.Context, db *sql.DB, l *ledger.Ledger, c config
 			command.ErrPartly, done.Count-done.Sent)
 	}
 	return errors.Join(err, a.repaired(report))
+}
+
+// forRepairs removes the default partitioner, so that a repair knows that nobody has chosen one.
+func (a *app) forRepairs(c config.Config) config.Config {
+	if !a.Given("kafka.partitioner") {
+		c.Kafka.Partitioner = ""
+	}
+	return c
+}
+
+func (a *app) planRepair(ctx context.Context, l *ledger.Ledger, publisher *kafka.Publisher, request ledger.RepairRequest) error {
+	plan, err := l.PlanRepair(ctx, request)
+	if err != nil {
+		return err
+	}
+	var topics []string
+	for _, e := range plan.Events {
+		topics = append(topics, e.Topic)
+	}
+	warnings, err := publisher.CheckPartitioner(ctx, topics...)
+	if err != nil {
+		return err
+	}
+	for _, warning := range warnings {
+		a.Say("Warning: %s", warning)
+	}
+	return a.repaired(repairReport{
+		RunID: plan.RunID, Found: plan.Found, Count: plan.Count, Skipped: plan.Skipped, DryRun: true, Events: plan.Events, AtRisk: plan.AtRisk,
+	})
 }
 
 func (a *app) repaired(r repairReport) error {
