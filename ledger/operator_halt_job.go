@@ -131,8 +131,11 @@ func (r *refillRun) drive(ctx context.Context) error {
 		if err := r.fill(ctx, r.keys); err != nil {
 			return err
 		}
-		return r.releaseAll(ctx)
+		return r.handOver(ctx)
 	})
+	if errors.Is(err, errNoUptake) {
+		err = r.withdraw(ctx)
+	}
 	if !errors.Is(err, ErrCancelled) {
 		return errors.Join(err, r.end(ctx, r.done.Load(), err == nil))
 	}
@@ -148,6 +151,14 @@ func (r *refillRun) asJob(ctx context.Context, haltable bool, work func(context.
 	return r.untilHalted(ctx, work, func(ctx context.Context) postgres.Row {
 		return postgres.QueryRow(ctx, r.db, r.query(refillProgressSQL), r.report.RefillID, r.done.Load(), r.config.Lease.Milliseconds(), haltable)
 	})
+}
+
+// handOver leaves all keys to the consumer.
+func (r *refillRun) handOver(ctx context.Context) error {
+	if err := r.releaseAll(ctx); err != nil {
+		return err
+	}
+	return r.awaitUptake(ctx)
 }
 
 // releaseAll also frees the keys that an interrupted refill has left blocked.

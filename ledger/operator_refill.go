@@ -140,6 +140,9 @@ type RefillReport struct {
 	// DeletedBefore is set, it also names files without a manifest, and says why an archive was not read at all. It also
 	// says why Kafka could not be read.
 	Unread []string `json:"unread,omitempty"`
+	// Warnings say how the refill can do harm. For example, the consumer has already handled later events of the same keys.
+	// Read those of PlanRefill before you call Refill.
+	Warnings []string `json:"warnings,omitempty"`
 
 	RefillID string `json:"refill_id,omitempty"` // names the job; "" = a plan, or nothing to add
 }
@@ -158,6 +161,9 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 	if err == nil {
 		err = p.find(ctx)
 	}
+	if err == nil {
+		err = p.weigh(ctx)
+	}
 	if err != nil {
 		err = fmt.Errorf("ledger: plan refill: %w", err)
 	}
@@ -172,6 +178,10 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 // Refill first blocks every affected key, so later records from the topic wait behind the refilled events. Records handled before
 // that moment have already overtaken them. For strict order, start the refill while the consumer is stopped, then start the
 // consumer. The consumer must run, because Refill pauses while MaxWaiting events wait for it.
+//
+// A consumer that does not declare itself may have no inbox.Subscriber. If it is in this database and Config.Connection is set, Refill
+// watches it. If its group has members, it is not paused, and it claims no event for 20 s, Refill removes the events again and fails.
+// A refill of skipped events only warns.
 //
 // To rebuild a consumer from the whole past, set New and Archive, and choose an unused name. The consumer may also read the topic
 // from its start: each event still takes effect once. RefillReport.DeletedBefore and Unread say whether a part of the past is missing.
@@ -203,11 +213,17 @@ func (p *refillPlan) carryOut(ctx context.Context) error {
 	if expected := p.request.Expect; expected != nil && *expected != p.report.Found {
 		return fmt.Errorf("%w: %d would be refilled, not %d", inbox.ErrUnexpectedCount, p.report.Found, *expected)
 	}
+	if err := p.weigh(ctx); err != nil {
+		return err
+	}
 	if err := p.inbox.Withhold(ctx, p.erased); err != nil {
 		return err
 	}
 	run, err := newRefillRun(ctx, p)
 	if err != nil {
+		return err
+	}
+	if err := run.doubtUptake(ctx); err != nil {
 		return err
 	}
 	if err := run.begin(ctx); err != nil {
@@ -219,7 +235,10 @@ func (p *refillPlan) carryOut(ctx context.Context) error {
 	if err := run.load(ctx, func(*string) bool { return false }); err != nil { // for its erased events
 		return err
 	}
-	return run.releaseAll(ctx)
+	if err = run.handOver(ctx); errors.Is(err, errNoUptake) {
+		return run.withdraw(ctx)
+	}
+	return err
 }
 
 // checkRights refuses a peer's read-only role before a job is recorded.

@@ -28,6 +28,7 @@ type refillPlan struct {
 	report  RefillReport
 	inbox   refill.Inbox
 	history refill.History
+	traits  refill.Traits
 
 	keys    []*lostKey      // in the outbox order of their first events
 	erased  []refill.Event  // of the outbox
@@ -40,7 +41,9 @@ type refillPlan struct {
 	left     remaining
 	purged   int
 
-	archivedUnplaced int64 // events without an offset that only the archive has
+	archivedUnplaced int64      // events without an offset that only the archive has
+	oldest           time.Time  // when the oldest event was sent
+	cleanedUntil     *time.Time // retention may have deleted older events
 }
 
 // lostKey is a record key and its events that the consumer does not have, or one event without a key.
@@ -128,6 +131,7 @@ func (p *refillPlan) find(ctx context.Context) error {
 	if err := p.fromPrimary(ctx, &cleaned, refillCleanedSQL, request.Topic); err != nil {
 		return err
 	}
+	p.cleanedUntil = cleaned.Until
 	doubts, err := p.surveyArchive(ctx, cleaned)
 	if err != nil {
 		return err
@@ -169,6 +173,7 @@ func (p *refillPlan) count(e refill.Event) bool {
 		return false
 	default:
 		p.report.Found++
+		p.noteSent(e.SentAt)
 		if len(p.report.First) < maxFirst {
 			p.report.First = append(p.report.First, e.ID)
 		}

@@ -38,6 +38,7 @@ type refillRun struct {
 	stored storedRefill
 	store  *inbox.Store
 	ends   []partitionEnd
+	uptake uptake
 	room   int          // events that may be added before the waiting ones are counted again
 	lease  *lease.Lease // the hold on the keys
 	done   atomic.Int64 // events of this job that are in the inbox
@@ -322,6 +323,9 @@ func (r *refillRun) wait(ctx context.Context) error {
 		}
 		if r.room = r.request.MaxWaiting - waiting; r.room > 0 {
 			break
+		}
+		if err := r.checkUptake(ctx); err != nil {
+			return err
 		}
 		if err := r.lease.Wait(ctx, refillPoll); err != nil {
 			return err

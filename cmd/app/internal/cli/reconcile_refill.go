@@ -28,6 +28,9 @@ command tells you to.
 Count the events with --dry-run, then add its --confirm N and --as-of WATERMARK, or use --yes. After an interruption,
 run the command again. Otherwise the keys stay blocked for an hour.
 
+Read the dry run's warnings. If a running consumer on your own router claims no event for 20 s, the command removes the
+events again and exits with 1. That check needs the brokers.
+
 For a consumer in another service's database, add --peer. Your role there needs "migrate grants --operator".
 
 Exit codes: 4 some events are missing, or an archive file is missing or damaged,
@@ -59,7 +62,7 @@ with 4. If another service wrote those events, run the command there, with --pee
 	cmd.Flags().BoolVar(&request.NotReceived, "not-received", false, "only the events of this consumer's not_received findings")
 	cmd.Flags().BoolVar(&request.Skipped, "skipped", false, "deliver the events that the consumer skipped because it had no route")
 	cmd.Flags().StringVar(&request.Type, "type", "", "with --skipped: only this type of event, even without a route")
-	cmd.Flags().String("kafka-brokers", "", "with --skipped: also read the topic, at host:port,host:port (MILLRACE_KAFKA_BROKERS)")
+	cmd.Flags().String("kafka-brokers", "", "to see whether the consumer runs, and to read skipped events: host:port,host:port (MILLRACE_KAFKA_BROKERS)")
 	return cmd
 }
 
@@ -97,7 +100,7 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 			if (request.New || request.Skipped) && request.Archive == "" {
 				request.Archive = c.Retention.Archive
 			}
-			brokers, err := brokersOfRefill(*request, c)
+			brokers, err := a.brokersOfRefill(*request, c)
 			if err != nil {
 				return err
 			}
@@ -126,6 +129,9 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 			err = errors.Join(err, control.StopOnInterrupt(ctx, db, c.Schema, report.RefillID, request.By.Actor))
 			if request.Peer == "" && (errors.Is(err, ledger.ErrNotFound) || errors.Is(err, inbox.ErrNotFound)) {
 				a.warnOfUnknownNames(cmd, db, c.Schema)
+			}
+			for _, warning := range report.Warnings {
+				a.Say("Warning: %s", warning)
 			}
 			switch {
 			case err != nil && report.Refilled == 0:
@@ -161,12 +167,17 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 	return cmd
 }
 
-// brokersOfRefill returns no brokers unless the refill can use them.
-func brokersOfRefill(request ledger.RefillRequest, c config.Config) (kafka.Connection, error) {
-	if !request.Skipped || len(c.Kafka.Brokers) == 0 {
+// brokersOfRefill returns the brokers, if there are any. Only a refill of skips depends on them.
+func (a *app) brokersOfRefill(request ledger.RefillRequest, c config.Config) (kafka.Connection, error) {
+	if len(c.Kafka.Brokers) == 0 {
 		return kafka.Connection{}, nil
 	}
-	return command.Connection(c.Kafka)
+	brokers, err := command.Connection(c.Kafka)
+	if err == nil || request.Skipped {
+		return brokers, err
+	}
+	a.Say("Warning: Kafka cannot be asked whether the consumer runs: %v", err)
+	return kafka.Connection{}, nil
 }
 
 var rangePattern = regexp.MustCompile(`^(\d+):(\d+)-(\d+)$`)

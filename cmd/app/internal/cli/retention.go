@@ -142,8 +142,11 @@ var keptRemedies = map[string]string{
 	retention.KeptUnsettled:    "the events are not sent yet. See: millrace outbox stats",
 	retention.KeptUnreconciled: "first run: millrace reconcile run",
 	retention.KeptFlagged:      "repair or explain the findings of: millrace reconcile report. For a deleted topic, run: millrace retention forget-topic TOPIC",
-	retention.KeptNotConsumed: "check the consumer and its dead letters, and reconcile if it is in a peer. If it has missed events, run: millrace reconcile refill. " +
-		"If it is retired, or the refill refuses because inbox rows were deleted, run: millrace retention forget CONSUMER",
+	retention.KeptNotConsumed: "check the consumer and its dead letters, and reconcile if it is in a peer or the topic is compacted. " +
+		"If it has missed events, first read the warnings of: millrace reconcile refill --dry-run. " +
+		"If it was added or renamed after the events were sent, a refill can double their effects. " +
+		"Then wait until it has no lag and no dead letters, and run: millrace retention forget CONSUMER. " +
+		"Also forget it if it is retired, or if the refill refuses because inbox rows were deleted",
 	retention.KeptNotFinal: "replay or discard the events of: millrace dlq list",
 	retention.KeptSkipped: "a consumer has skipped these events, and now has a route for them. See: millrace doctor. " +
 		"Deliver them with: millrace reconcile refill --skipped. Or give them up with: millrace inbox dismiss",

@@ -1,0 +1,55 @@
+package refill
+
+import (
+	"context"
+	_ "embed"
+	"strings"
+	"time"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+var (
+	//go:embed sql/traits.sql
+	traitsSQL string
+	//go:embed sql/handled.sql
+	handledSQL string
+)
+
+const (
+	beforeRosterSQL = `select to_regclass('{{schema}}.inbox_process') is null`
+	heartbeatSQL    = `(select max(seen_at) from {{schema}}.inbox_process where consumer = $1::text and topic = $2::text)`
+)
+
+// Traits are the facts about a consumer that decide whether a refill is safe.
+type Traits struct {
+	Declared      bool       // its processes declare themselves, so they read the inbox
+	FirstFinished *time.Time // nil if it has no finished row
+
+	beforeRoster bool // a peer's tables know neither declarations nor skips
+}
+
+// Traits reads the consumer's traits.
+func (i Inbox) Traits(ctx context.Context) (t Traits, err error) {
+	if err := postgres.QueryRow(ctx, i.DB, i.query(beforeRosterSQL)).Scan(&t.beforeRoster); err != nil {
+		return t, err
+	}
+	heartbeat := heartbeatSQL
+	if t.beforeRoster {
+		heartbeat = "null"
+	}
+	statement := i.query(strings.ReplaceAll(traitsSQL, "{{heartbeat}}", heartbeat))
+	err = postgres.QueryRow(ctx, i.DB, statement, i.Consumer, i.Topic).Scan(&t.Declared, &t.FirstFinished)
+	return t, err
+}
+
+// Handled reports for each event whether it has taken effect.
+func (i Inbox) Handled(ctx context.Context, t Traits, ids []string) ([]bool, error) {
+	statement := handledSQL
+	if t.beforeRoster {
+		statement = strings.ReplaceAll(statement, "{{took_effect}}", "i.state = 'done'")
+	}
+	return postgres.Collect(ctx, i.DB, func(is *bool) []any { return []any{is} }, i.query(statement), i.Consumer, pq.StringArray(ids))
+}

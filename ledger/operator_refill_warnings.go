@@ -1,0 +1,84 @@
+package ledger
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/ledger/internal/successor"
+)
+
+const mayNotRead = "Consumer %s has not declared itself, so it may not read its inbox. " +
+	"Without an inbox.Subscriber, it gets no refilled event, and their keys stay blocked."
+
+const ifRenamed = "If it has handled the events under another name, or without Dedup, they take effect twice. " +
+	"To release them without a refill, use: millrace retention forget"
+
+// weigh adds the warnings to the report.
+func (p *refillPlan) weigh(ctx context.Context) error {
+	err := p.ask(ctx, func(ctx context.Context) (err error) {
+		p.traits, err = p.inbox.Traits(ctx)
+		return err
+	})
+	if err != nil || p.report.Found == 0 {
+		return err
+	}
+	name, first := p.request.name(), p.traits.FirstFinished
+	if !p.traits.Declared {
+		p.warn(mayNotRead, name)
+	}
+	switch {
+	case p.request.New:
+	case first == nil:
+		p.warn("Consumer %s has no finished inbox row of this topic. %s", name, ifRenamed)
+	case !p.traits.Declared && p.oldest.Before(*first):
+		p.warn("Some events were sent before the oldest finished inbox row of consumer %s. %s", name, ifRenamed)
+	}
+	if first == nil && !p.history.Purges.Any() {
+		return nil
+	}
+	return p.warnOfOvertaken(ctx)
+}
+
+// warnOfOvertaken warns of events that would take effect after a later event of their key.
+func (p *refillPlan) warnOfOvertaken(ctx context.Context) error {
+	const harm = "A handler that stores the latest state then goes back to an older one, or restores what was deleted."
+	search := successor.Search{Topic: p.request.Topic, Read: p.fromPrimary, Has: func(ctx context.Context, ids []string) ([]bool, error) {
+		return p.inbox.Handled(ctx, p.traits, ids)
+	}}
+	overtaken := 0
+	for _, k := range p.keys {
+		for _, e := range k.events {
+			if k.key == nil || e.Waiting {
+				continue
+			}
+			is, err := search.Overtaken(ctx, successor.Event{Key: *k.key, Shard: e.Shard, Position: e.Position, SentAt: e.SentAt})
+			if err != nil {
+				return fmt.Errorf("look for later events of the keys: %w", err)
+			}
+			if is {
+				overtaken++
+			}
+		}
+	}
+	hidden := p.report.FromTopic+p.report.Archived > 0 || p.cleanedUntil != nil && p.oldest.Before(*p.cleanedUntil)
+	switch {
+	case overtaken > 0:
+		p.warn("For at least %s, the consumer has already handled a later event of the same key. %s", prose.Count(overtaken, "event"), harm)
+	case hidden && p.report.Keys > 0:
+		p.warn("The consumer may have handled later events of the same keys, which the outbox no longer has. %s", harm)
+	}
+	return nil
+}
+
+// noteSent keeps the time at which the oldest event of the refill was sent.
+func (p *refillPlan) noteSent(microseconds int64) {
+	if sent := time.UnixMicro(microseconds); p.oldest.IsZero() || sent.Before(p.oldest) {
+		p.oldest = sent
+	}
+}
+
+func (p *refillPlan) warn(format string, args ...any) {
+	p.report.Warnings = append(p.report.Warnings, fmt.Sprintf(format, args...))
+}
