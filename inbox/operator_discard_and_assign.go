@@ -161,7 +161,8 @@ func (s *Store) Assign(ctx context.Context, owner string, op Operation, by By) (
 }
 
 // Retry makes parked events due, so that their consumer tries them now. A filter selects only parked events: its State must be
-// empty, StateParked or StateWaiting. Blocked events keep their order, and follow the parked event of their key.
+// empty, StateParked or StateWaiting. Blocked events keep their order, and follow the parked event of their key. An event that
+// finishes meanwhile no longer matches the filter, so the result leaves it out.
 //
 // The try is an ordinary round. It counts towards the limits of Park, and waits for a pause, a rate limit or a circuit breaker. An
 // event whose handler or call is running gets no second try, and one that a refill holds keeps its time. An event that waits between two
@@ -177,6 +178,9 @@ func (s *Store) Retry(ctx context.Context, op Operation, by By) ([]Change, error
 	})
 	if err != nil {
 		return nil, fmt.Errorf("inbox: retry: %w", err)
+	}
+	if op.Events == nil {
+		changes = slices.DeleteFunc(changes, func(c Change) bool { return c.Err != nil })
 	}
 	return changes, nil
 }

@@ -35,7 +35,7 @@ The try is an ordinary round: it keeps the idempotency key, and waits for a paus
 For dead letters, use "dlq replay".
 
 Name the events, or select them with filters. With filters, count them with --dry-run, then add --confirm N, or use
---yes.` + stdinHelp + `
+--yes. An event that finishes meanwhile is left out.` + stdinHelp + `
 
 Exit codes: 4 only some named events changed, 5 no such event, 6 the event is not parked, or the count differs.`,
 	}, inbox.StateParked, "made due", func(ctx context.Context, d deadLetters, op inbox.Operation, by inbox.By) ([]inbox.Change, error) {

@@ -149,3 +149,21 @@ func TestOneCustomersWaitingEventsAreFoundRetriedAndDiscarded(t *testing.T) {
 	require.Equal(t, 180, testkit.Scan[int](t, db, changed))
 	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state = 'discarded' and record_key = 'other'"))
 }
+
+func TestRetryByFilterSucceedsIfAnEventFinishesMeanwhile(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "e-1")
+	bury(t, db, "billing", "e-2")
+	testkit.Exec(t, db, "update millrace.inbox set state = 'parked', due_at = now() + '1 hour'")
+	handler := testkit.Begin(t, db)
+	testkit.Exec(t, handler, `lock table millrace.audit; -- so the command waits between its selection and its change
+		update millrace.inbox set state = 'done', due_at = null where event_id = 'e-1'`)
+	committed := make(chan error, 1)
+	go func() {
+		defer func() { committed <- handler.Commit() }()
+		testkit.AwaitLocks(t, db, 1)
+	}()
+	require.Regexp(t, "(?i)1 made due", operate(t, dsn)(0, "dlq", "retry", "--consumer", "billing", "--reason", "r", "--yes").stdout)
+	require.NoError(t, <-committed)
+}
