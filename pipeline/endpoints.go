@@ -11,7 +11,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/metrics"
 )
 
@@ -19,7 +18,7 @@ import (
 //
 //	GET /metrics  all metrics of this pipeline, for Prometheus
 //	GET /livez    200 while the process answers
-//	GET /readyz   200 while the pipeline and the handlers of Subscriber run, and PostgreSQL answers
+//	GET /readyz   200 while the pipeline and the handlers of Subscriber run, and PostgreSQL answers; a full pool may last 30 s
 //
 // The metrics go into your registry. With nil, Endpoints makes one that also has the metrics of Go and of the process.
 //
@@ -96,9 +95,18 @@ func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	if !p.Router().IsRunning() || p.stopping.Load() {
 		http.Error(w, "starting or stopping", http.StatusServiceUnavailable)
-	} else if err := p.chainsHealth(); err != nil {
+		return
+	}
+	if err := p.chainsHealth(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	} else if _, err := postgres.Exec(ctx, p.db, "select"); err != nil {
+		return
+	}
+	switch full, err := p.probe.Ping(ctx, p.db); {
+	case full && err == nil:
+		http.Error(w, "ready, but the pool is full", http.StatusOK)
+	case full:
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	case err != nil:
 		http.Error(w, "PostgreSQL is unreachable", http.StatusServiceUnavailable)
 	}
 }

@@ -40,6 +40,7 @@ type Pipeline struct {
 	router            *router.Router
 	log               *pgbroker.Broker // nil on Kafka
 	standstills       standstills
+	probe             postgres.Probe
 	subscriberMetrics atomic.Pointer[metrics.SubscriberCollector] // nil before Endpoints
 	stopping          atomic.Bool
 	upkeep            upkeep

@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"database/sql"
 	_ "embed"
 	"encoding/json"
 	"errors"
@@ -33,7 +34,7 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 
 // Health returns nil while events can flow, and otherwise an error that names each problem:
 //   - The router is not running.
-//   - PostgreSQL does not answer, or Millrace's tables were emptied.
+//   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A subscriber has ended its subscription, or no handler has subscribed to a result of Subscriber.
 //   - A handler still runs 15 s after its time limit: ErrHandlerHangs.
@@ -55,9 +56,10 @@ func (r *Router) Health(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	var errs []error
-	if err := postgres.CheckRows(ctx, r.db, r.config.Schema); err != nil {
+	full, err := r.probe.Ask(ctx, r.db, func(ctx context.Context, conn *sql.Conn) error { return postgres.CheckRows(ctx, conn, r.config.Schema) })
+	if err != nil {
 		errs = append(errs, fmt.Errorf("database: %w", err))
-	} else {
+	} else if !full {
 		errs = append(errs, r.parkedHealth(ctx, declared))
 	}
 	errs = append(errs, r.relayHealth())

@@ -52,6 +52,7 @@ type Router struct {
 	upkeep    loop.Group
 	process   *roster.Process
 	monitor   *activity.Monitor
+	probe     postgres.Probe
 	series    *series.Set
 	lifecycle lifecycle
 
