@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery"
 )
 
 // External makes a call outside the database, such as a payment or an email, and records the outcome. Prefer [Call], unless one handler
@@ -65,7 +66,8 @@ func (x External) Validate() error {
 // configuration errors always match inbox.ErrInfrastructure.
 //
 // Under Dedup, only one attempt of an event runs Do at a time. Attempts can still overlap after a process was frozen. They all
-// return the outcome that was recorded first.
+// return the outcome that was recorded first. While a Call route of another process makes the same step, Do waits for its outcome.
+// After half the time of ctx, it returns inbox.ErrInfrastructure instead, so that wait uses up no attempt.
 func (x External) Do(ctx context.Context, step string, call func(ctx context.Context, key string) (outcome []byte, err error)) ([]byte, error) {
 	x.identify(ctx)
 	x.nameConsumer(ctx)
@@ -77,7 +79,8 @@ func (x External) Do(ctx context.Context, step string, call func(ctx context.Con
 	}
 	record := external.Record{Schema: cmp.Or(x.Schema, postgres.DefaultSchema), Consumer: x.Consumer, EventID: x.EventID, Step: step}
 	record.Aggregate = x.aggregate(ctx)
-	done, outcome, err := record.Begin(ctx, x.DB)
+	delivery.NoteStep(ctx, step)
+	done, outcome, err := record.BeginAfterLease(ctx, x.DB)
 	if err != nil || done {
 		return outcome, err
 	}

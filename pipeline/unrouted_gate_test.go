@@ -233,6 +233,16 @@ func TestTheRetriesOfARemovedRouteAreLeftToItsProcessAndThenDead(t *testing.T) {
 	})
 }
 
+func TestAnEventWithTheRecordOfACallIsNeverSkipped(t *testing.T) {
+	inEachMode(t, func(r *release) {
+		testkit.Exec(r, r.db, `insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state)
+			values ($1, 'e-6', 'refund', 'a', 'begun'), ($1, 'e-118', 'refund', 'b', 'begun'), ('another', 'e-119', 'refund', 'c', 'begun')`, r.consumer)
+		r.write()
+		r.start("placed")
+		r.await("dead 2, done 60, skipped refunded open 58")
+	})
+}
+
 func TestAnEventThatOnlyMiddlewareHasPostponedIsStillSkipped(t *testing.T) {
 	r := newRelease(t, release{})
 	r.config.Middleware = []message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {

@@ -68,7 +68,9 @@ func (s source) String() string { return strings.TrimLeft(fmt.Sprintf("%T", s.Su
 
 func (s source) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	steps := s.router.steps(s.consumer, s.topic)
-	consumer := transport.Consumer{Activity: steps.Activity, Process: steps.Process, Workers: s.workers, UsersChain: s.consumer.usersChain}
+	consumer := transport.Consumer{
+		Activity: steps.Activity, Timeout: steps.Timeout, Process: steps.Process, Workers: s.workers, UsersChain: s.consumer.usersChain,
+	}
 	if s.sliced {
 		taker, err := delivery.NewSliceTaker(steps, s.consumer.debezium)
 		if err != nil {

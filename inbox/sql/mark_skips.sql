@@ -1,7 +1,8 @@
--- Does what mark_batch.sql does, and inserts a presumed skip as a skip, unless a live process has a route for its type. It is a
--- statement of its own, because it needs further rights and takes longer to plan.
+-- Does what mark_batch.sql does, and inserts a presumed skip as a skip, unless a live process has a route for its type or it has
+-- the record of a call. It is a statement of its own, because it needs further rights and takes longer to plan.
 -- $1 to $13: as in mark_batch.sql. $14: the types of the presumed skips, empty for other events.
--- Row: that of mark_batch.sql, and the ids that were inserted as skips. Index: inbox_pkey, inbox_key_pkey, inbox_process_pkey.
+-- Row: that of mark_batch.sql, and the ids that were inserted as skips.
+-- Indexes: inbox_pkey, inbox_key_pkey, inbox_process_pkey, external_effect_pkey.
 with batch as materialized (
   select {{limits}},
          $4::text::text[] as event_ids, $6::text::text[] as topics, $7::text::integer[] as partitions, $8::text::bigint[] as offsets,
@@ -19,7 +20,8 @@ with batch as materialized (
            as e(id, attempts, topic, kafka_partition, kafka_offset, record_time, payload_hash, key_hash, type)
     left join lateral (
            select e.type, 'open' as skip
-            where e.type <> '' and not exists (select from live r where r.topic = e.topic and (r.others or e.type = any(r.types)))) s on true
+            where e.type <> '' and not exists (select from live r where r.topic = e.topic and (r.others or e.type = any(r.types)))
+              and (select x.step from {{schema}}.external_effect x where x.consumer = $3::text and x.event_id = e.id order by x.step limit 1) is null) s on true
    where not exists (
            select from {{schema}}.inbox_key k
             where k.consumer = $3::text and k.topic = e.topic and k.key_hash = e.key_hash offset 0)

@@ -149,7 +149,7 @@ func (e *callState) beginRun(ctx context.Context) (context.Context, error) {
 		return ctx, nil
 	}
 	admitted := e.run.Report().Ran || e.throttle.Admits(&e.ticket) // the inbox repeats a transaction that fails to serialize
-	ctx, e.run = handlerrun.Begin(ctx, admitted, e.outcome)
+	ctx, e.run = handlerrun.Begin(e.lease.Own(ctx), admitted, e.outcome)
 	if e.route != nil && !e.isCall() && !admitted {
 		e.run.EnterHandler()
 		return ctx, errUnfinished

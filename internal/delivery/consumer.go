@@ -111,10 +111,10 @@ func (c *Consumer) attempt(d *Delivery) (Result, error) {
 func (c *Consumer) transact(d *Delivery) (Result, error) {
 	limit := Limit(d.Message, c.config.Timeout)
 	defer limit.End()
-	span := c.config.Activity.Run(d.watched(), c.config.Timeout)
+	d.span = c.config.Activity.Run(d.watched(), c.config.Timeout)
 	result, err := Attempt(c.effect.Apply).Recovered(d)
 	err = limit.Explain(err)
-	span.EndAttempt(err != nil && inbox.IsInfrastructure(err))
+	d.span.EndAttempt(err != nil && inbox.IsInfrastructure(err))
 	c.config.Outage.Notice(err)
 	return result, err
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
@@ -28,6 +29,7 @@ type Delivery struct {
 
 	ticket      *ticket // nil unless a Feed has sent the message
 	pass        pass
+	span        activity.Span
 	call        *callState // nil unless the consumer has a rate limit or a call
 	lastAttempt bool       // set by a failed attempt that only a later round may repeat
 	unrouted    *unrouted  // set by an attempt for an event without a route

@@ -142,6 +142,7 @@ func (f *Effect) Apply(d *Delivery) (_ Result, err error) {
 		if nacked { // a batch repeats an effect that has failed
 			return errNacked
 		}
+		d.span.Enter()
 		ctx, err := d.call.beginRun(ctx)
 		if err != nil {
 			return err

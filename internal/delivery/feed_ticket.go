@@ -107,6 +107,7 @@ func (t *ticket) watch(d *Delivery, effect func(context.Context, *sql.Tx) error)
 	return func(ctx context.Context, tx *sql.Tx) (err error) {
 		deadline, _ := ctx.Deadline() // the inbox limits each effect
 		span := t.feed.config.Activity.Run(d.watched(), time.Until(deadline).Round(time.Millisecond))
+		span.Enter()
 		defer func() { span.EndAttempt(err != nil && inbox.IsInfrastructure(err)) }()
 		err = effect(ctx, tx)
 		if script := t.feed.script; script != nil && script.Attempted(d.event.ID, err) {

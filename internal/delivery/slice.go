@@ -262,6 +262,7 @@ func (s *slice) attempt(ctx context.Context, members []*member) (_ []inbox.Outco
 	}
 	ctx = s.routes.presume(ctx, unrouted...)
 	return s.store.OnceAll(ctx, events, s.config.Effect.BatchConfig().Limits, func(ctx context.Context, tx *sql.Tx, fresh []int) error {
+		span.Enter()
 		if s.starting {
 			s.count(s.partition, len(fresh))
 			return errFirstEvents
@@ -276,7 +277,7 @@ func (s *slice) attempt(ctx context.Context, members []*member) (_ []inbox.Outco
 				skipped = append(skipped, roster.Unrouted{EventID: m.event.ID, Type: m.skippedType})
 			}
 		}
-		if err := s.routes.skip(ctx, tx, skipped...); err != nil || route == nil {
+		if err := s.routes.skip(ctx, tx, nil, skipped...); err != nil || route == nil {
 			return err
 		}
 		s.config.Effect.describeHandler(ctx, txcontext.Handled{})

@@ -5,6 +5,7 @@ package delivery
 // that process. So duplicates, blocked keys, batches and claims need no second set of rules.
 //
 // An event that a handler has attempted is never skipped, because that would delete its payload and its errors. It becomes a dead letter.
+// The record of a call proves an attempt too, even if the event has moved here before its first delivery could write an inbox row.
 
 import (
 	"context"
@@ -12,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"sync"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -43,21 +45,23 @@ func (t *Routes) Declare(consumer string, process *roster.Process) {
 }
 
 // skip records that events are skipped, or returns routedElsewhere or routeRemoved. A process that could not declare itself
-// records nothing.
-func (t *Routes) skip(ctx context.Context, tx *sql.Tx, events ...roster.Unrouted) error {
+// records nothing. ownSteps are the calls that middleware has made in this attempt.
+func (t *Routes) skip(ctx context.Context, tx *sql.Tx, ownSteps []string, events ...roster.Unrouted) error {
 	if events = t.unrecorded(ctx, events); len(events) == 0 {
 		return nil
 	}
 	own, declared, err := t.process.Declared(ctx, t.consumer, t.topic)
-	var routed routedElsewhere
+	var kept []roster.Unrouted
 	if declared {
-		routed, err = t.process.Skip(ctx, tx, own, events)
+		kept, err = t.process.Skip(ctx, tx, own, events, ownSteps)
 	}
 	switch {
 	case err != nil:
 		return failure.Infrastructure("record a skip", err)
-	case len(routed) > 0:
-		return routed
+	case len(kept) == 1 && kept[0].Attempted:
+		return routeRemoved(kept[0].Type)
+	case len(kept) > 0: // a slice leaves each of them to a delivery of its own
+		return routedElsewhere(kept)
 	}
 	for _, e := range events {
 		if e.Attempted {
@@ -90,10 +94,22 @@ type unrouted struct {
 	presumed  *roster.Presumed // may be nil
 	role      string           // of the transaction before the middleware, which may set another; "" without middleware
 	eventType atomic.Pointer[string]
-	handled   atomic.Bool
+	handled   atomic.Bool // a handler has had the event
+
+	mu    sync.Mutex
+	steps []string
 }
 
 type unroutedKey struct{}
+
+// NoteStep is told of each step of handlers.External. Middleware may make a call for every event, and that must not prevent a skip.
+func NoteStep(ctx context.Context, step string) {
+	if u, ok := ctx.Value(unroutedKey{}).(*unrouted); ok {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		u.steps = append(u.steps, step)
+	}
+}
 
 // follow returns nil for a message that has a route.
 func (t *Routes) follow(ctx context.Context, tx *sql.Tx, msg *message.Message, eventID string, wrapped bool) (*unrouted, error) {
@@ -124,7 +140,11 @@ func (u *unrouted) end(ctx context.Context, tx *sql.Tx, eventID string, attempte
 			return fmt.Errorf("record a skip: %w", err) // the middleware may have aborted the transaction
 		}
 	}
-	return u.routes.skip(ctx, tx, roster.Unrouted{EventID: eventID, Type: *u.eventType.Load(), Attempted: attempted})
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	err := u.routes.skip(ctx, tx, u.steps, roster.Unrouted{EventID: eventID, Type: *u.eventType.Load(), Attempted: attempted})
+	u.handled.Store(event.IsPermanent(err)) // only routeRemoved is permanent
+	return err
 }
 
 // NewerFormat is the error of a handler that knows a type only up to the format Known.

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -18,6 +19,8 @@ type Consumer struct {
 	Taker Taker
 	// Activity says what the consumer is doing, for BusyUntil in the subscriber's stats.
 	Activity *activity.Consumer
+	// Timeout limits one attempt or call.
+	Timeout time.Duration
 	// Process lets the inbox's subscriber leave the events that only another process has a route for.
 	Process *roster.Process
 	// Workers is the same for both subscribers of a topic. It is nil if parked events borrow no worker.

@@ -14,7 +14,6 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
-	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // These times are multiples of SubscriberConfig.SaveInterval.
@@ -23,8 +22,10 @@ const (
 	lookIntervals = 3
 	// offerIntervals is how long a cursor is reserved for the replica that it was offered to.
 	offerIntervals = 2
-	// calmIntervals is how long a consumer must have had no slow handler before one of its topics moves.
+	// calmIntervals is how long a topic must have had no slow handler before it moves.
 	calmIntervals = 3
+	// trialIntervals is how long a replica must have sent heartbeats before it gets a topic.
+	trialIntervals = 9
 )
 
 // lateHeartbeat is the age from which a heartbeat suggests that its process is dead.
@@ -170,7 +171,7 @@ func (s *share) even(tenures map[pair]*tenure, rows []declared) {
 		case t == nil:
 		case d.process == own:
 			pairs = append(pairs, d.pair)
-		case s.replicas[d.process].mayTake(d, latest):
+		case s.replicas[d.process].mayTake(d, latest, trialIntervals*t.sub.config.SaveInterval):
 			takers[d.pair] = append(takers[d.pair], d)
 		}
 	}
@@ -193,13 +194,13 @@ func (s *share) even(tenures map[pair]*tenure, rows []declared) {
 	}
 }
 
-// mayTake requires a second heartbeat, so a replica that keeps crashing gets nothing. That heartbeat must be younger than this process's latest
-// tenure, because the process may have that topic from that replica's death.
-func (r *replica) mayTake(d declared, latestTenure time.Time) bool {
-	return d.heartbeat.After(r.firstHeartbeat) && d.age < time.Since(latestTenure) && time.Now().After(r.notBefore)
+// mayTake requires heartbeats for the time trial, so a replica that keeps crashing gets nothing. The last must be younger than this
+// process's latest tenure, because the process may have that topic from that replica's death.
+func (r *replica) mayTake(d declared, latestTenure time.Time, trial time.Duration) bool {
+	return d.heartbeat.Sub(r.firstHeartbeat) >= trial && d.age < time.Since(latestTenure) && time.Now().After(r.notBefore)
 }
 
-// isSlow reports whether a hand-over would have to wait for a handler, or for the throttle.
+// isSlow reports whether a hand-over would have to wait long for a handler or a call.
 func (s *subscription) isSlow() bool {
-	return time.Since(s.activity.BusyUntil(s.topic, transport.Nowhere)) < calmIntervals*s.config.SaveInterval || s.activity.Stats().Overdue > 0
+	return time.Since(s.activity.LongUntil(s.topic)) < calmIntervals*s.config.SaveInterval || s.activity.Stats().Overdue > 0
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/outbox/pgbroker"
@@ -38,7 +39,7 @@ func (s system) declare(consumers ...string) replica {
 	b, db := s.broker(s.consumerDSN)
 	r := replica{s, b, roster.NewProcess(db, "millrace", watermill.NopLogger{}), activity.NewMonitor(db, watermill.NopLogger{})}
 	for _, name := range consumers {
-		r.process.Add(roster.Subscription{Consumer: name, Topic: "orders"})
+		r.process.Add(roster.Subscription{Consumer: name, Topic: "orders", Types: []string{"paid"}, Formats: map[string]int{"paid": 2}})
 	}
 	require.NoError(s, r.process.Declare(s.Context()))
 	return r
@@ -57,7 +58,8 @@ func (r replica) consume(config pgbroker.SubscriberConfig) reader {
 	subscriber, err := r.broker.NewSubscriber(config)
 	require.NoError(r, err)
 	r.Cleanup(func() { require.NoError(r, subscriber.Close()) })
-	messages, err := transport.Consumer{Process: r.process, Activity: r.monitor.Consumer(config.Consumer)}.Subscribe(r.Context(), subscriber, "orders")
+	consumer := transport.Consumer{Process: r.process, Activity: r.monitor.Consumer(config.Consumer), Timeout: time.Hour}
+	messages, err := consumer.Subscribe(r.Context(), subscriber, "orders")
 	require.NoError(r, err)
 	return reader{subscriber, r.T, messages}
 }
@@ -108,15 +110,18 @@ func TestReplicasShareTheTopicsThatTheyHave(t *testing.T) {
 	testkit.Never(t, s.beat("last_value > 0 from moves"), aWhile, interval, "even shares stay")
 }
 
-func TestATopicStaysWhileItsHandlerIsSlow(t *testing.T) {
+func TestATopicStaysForASlowCallButNotForAWait(t *testing.T) {
 	s := newSystem(t)
 	first := s.start("a", "b")
 	s.await(first.reads() + " = 2")
+	order := activity.Event{Event: logkeys.Event{Topic: "orders"}}
 	var spans []activity.Span
 	for _, name := range []string{"a", "b"} {
-		spans = append(spans, first.monitor.Consumer(name).Run(activity.Event{}, time.Hour))
+		spans = append(spans, first.monitor.Consumer(name).Call(order, time.Hour))
+		first.monitor.Consumer(name).Wait(order)
+		first.monitor.Consumer(name).Run(order, time.Hour) // it waits for the pool
 	}
-	require.Eventually(t, func() bool { return first.monitor.Consumer("b").Stats().Longest > time.Second }, time.Minute, often)
+	require.Eventually(t, func() bool { return first.monitor.Consumer("b").Stats().Longest > 5*time.Second }, time.Minute, often)
 	second := s.start("a", "b")
 	testkit.Never(t, s.beat(first.reads()+" < 2"), aWhile, interval)
 
@@ -165,17 +170,45 @@ func TestAnOlderReplicaGetsItsShare(t *testing.T) {
 	testkit.Never(t, s.beat("last_value > 0 from moves"), time.Second+aWhile, interval)
 }
 
-func TestOnlyMillracesOwnConsumerLetsGoBeforeItsLastHandlerEnds(t *testing.T) {
+func TestAMoveCancelsNoHandlerButAShutdownDoes(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1")
+	first := s.declare("a", "b")
+	moving := first.consume(pgbroker.SubscriberConfig{Consumer: "a", CloseTimeout: often})
+	first.consume(pgbroker.SubscriberConfig{Consumer: "b"}).gets("a1")
+	running := moving.hold("a1")
+	s.countMoves()
+	s.declare("a")
+	require.Eventually(t, s.beat("last_value > 0 from moves"), time.Minute, interval)
+	require.NoError(t, running.Context().Err())
+	require.NoError(t, moving.Close())
+	require.Error(t, running.Context().Err())
+}
+
+func TestACursorGoesBeforeItsLastHandlerEndsOnlyToReplicasWithItsRoutes(t *testing.T) {
+	const equal = "types = types"
 	for name, c := range map[string]struct {
-		own         bool
+		foreign     bool
 		parallelism int
+		replicas    []string // how each differs
 		letsGo      bool
-	}{"own": {true, 0, true}, "one at a time": {true, 1, false}, "another caller": {false, 0, false}} {
+	}{
+		"equal":             {replicas: []string{equal, "types = '{}', stopped = true"}, letsGo: true},
+		"more routes":       {replicas: []string{`types = '{paid, sent}', formats = '{"paid": 3, "sent": 1}'`, "types = '{}', others = true"}, letsGo: true},
+		"one lacks a route": {replicas: []string{equal, "types = '{sent}'"}},
+		"an older format":   {replicas: []string{`formats = '{"paid": 1}'`}},
+		"no replica yet":    {},
+		"one at a time":     {replicas: []string{equal}, parallelism: 1},
+		"another caller":    {replicas: []string{equal}, foreign: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSystem(t)
 			s.send("a1")
+			for _, change := range c.replicas {
+				testkit.Exec(t, s.db, "update millrace.inbox_process set "+change+" where process = $1", s.declare("billing").process.ID())
+			}
 			read := s.read
-			if c.own {
+			if !c.foreign {
 				read = s.declare("billing").consume
 			}
 			first := read(pgbroker.SubscriberConfig{Consumer: "billing", Parallelism: c.parallelism, CloseTimeout: time.Hour})

@@ -97,8 +97,8 @@ func (c SubscriberConfig) Validate() error {
 // beside its successor for a moment. The inbox still lets each event take effect once, and in order.
 //
 // Under a consumer of package pipeline or router, the replicas share the topics of their consumers evenly. A subscription that ends
-// then hands its cursor over after a second, even if handlers still run, unless Parallelism is 1. Any other caller, and a wrapped
-// Subscriber, keeps its topics until the last handler has ended.
+// then hands its cursor over after a second, even if handlers still run. That needs a Parallelism above 1, and live replicas that all
+// have its routes. Otherwise it keeps its topic until the last handler has ended, as does a wrapped Subscriber or that of another caller.
 type Subscriber struct {
 	hasChains
 	broker *Broker

@@ -46,6 +46,8 @@ type subscription struct {
 	workers    *chains.Workers
 	share      *share // nil without process; set by Broker.join
 
+	handlerTimeout time.Duration // 0 without process
+
 	tenure       atomic.Pointer[tenure] // nil while it waits
 	reads, saves trouble
 }
@@ -58,7 +60,8 @@ func (s *Subscriber) newSubscription(ctx context.Context, topic string, output c
 		process = consumer.Process
 	}
 	return &subscription{
-		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity, usersChain: consumer.UsersChain,
+		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity,
+		usersChain: consumer.UsersChain, handlerTimeout: consumer.Timeout,
 		process: process, cursor: s.newCursor(topic, process), reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
 		workers: chains.NewWorkers(chains.Config{
 			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: logger, Parallelism: config.Parallelism,
@@ -72,6 +75,9 @@ func (s *subscription) run(ctx context.Context) {
 		return
 	}
 	defer s.workers.Start()()
+	closing, closed := postgres.Outlast(ctx, s.config.CloseTimeout) // this also limits a move that has begun before
+	defer closed()
+	context.AfterFunc(closing, s.workers.GiveUp)
 	// A cancelled take could still commit, and nobody would give its lease back.
 	taking, cancel := postgres.Outlast(ctx, postgres.LastWords)
 	defer cancel()

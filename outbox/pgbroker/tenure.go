@@ -2,6 +2,7 @@ package pgbroker
 
 import (
 	"context"
+	_ "embed"
 	"errors"
 	"slices"
 	"sync"
@@ -17,8 +18,11 @@ import (
 	"github.com/millrace-go/millrace/outbox/internal/wakeup"
 )
 
-// letGoAfter is how long a topic waits for the last handlers of a tenure, if the inbox keeps the order from then on.
+// letGoAfter is how long a topic waits for the last handlers of a tenure, if another process can finish their events.
 const letGoAfter = time.Second
+
+//go:embed sql/replaceable.sql
+var replaceableSQL string
 
 // tenure lasts while a subscription has its cursor and the database keeps its anchor. One goroutine reads, and another saves.
 type tenure struct {
@@ -56,16 +60,7 @@ func (s *subscription) serve(ctx context.Context, start place) {
 
 	cause := context.Cause(reading)
 	handlers := t.stopDelivering(cause)
-	var patience <-chan time.Time
-	if s.process != nil && !s.usersChain && s.config.Parallelism > 1 {
-		patience = time.After(letGoAfter)
-	}
-	var early bool
-	select {
-	case <-handlers:
-	case <-patience:
-		early = true
-	}
+	early := s.awaitHandlers(saving, handlers)
 	stopSaving()
 	beside.Wait()
 	to, _ := errors.AsType[*offer](cause)
@@ -81,14 +76,37 @@ func (t *tenure) stopDelivering(cause error) <-chan struct{} {
 	s, ended := t.sub, make(chan struct{})
 	go func() {
 		defer close(ended)
-		if endsTenure(cause) {
+		switch {
+		case endsTenure(cause):
 			t.partition.Drop()
 			s.logger.Info("Starting over", watermill.LogFields{"reason": cause.Error()})
-		} else {
+		case errors.As(cause, new(*offer)): // nothing forces this move, so a call and its transaction each get their whole time
+			s.workers.Release(max(s.config.CloseTimeout, 2*s.handlerTimeout), t.partition)
+		default:
 			s.workers.Release(s.config.CloseTimeout, t.partition)
 		}
 	}()
 	return ended
+}
+
+// awaitHandlers waits for the last handlers of a tenure. It returns early if the inbox keeps their order, and every successor has their
+// routes. A successor without a route would park the event of a running call, whose own transaction would then count as a duplicate.
+func (s *subscription) awaitHandlers(ctx context.Context, ended <-chan struct{}) (early bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() { <-ended; cancel() }()
+	for s.process != nil && !s.usersChain && s.config.Parallelism > 1 && backoff.Sleep(ctx, letGoAfter) == nil {
+		var replaceable bool
+		err := s.subscriber.broker.ask(ctx, replaceableSQL, []any{s.config.Consumer, s.topic, s.process.ID()}, &replaceable)
+		if replaceable {
+			return true
+		}
+		if err != nil { // the saves report an outage
+			s.logger.Debug("The routes of the other replicas cannot be read", watermill.LogFields{"error": err.Error()})
+		}
+	}
+	<-ended
+	return false
 }
 
 func (t *tenure) release(ctx context.Context, to *offer) {

@@ -166,3 +166,23 @@ func TestAPoolIsUsedUpOnlyIfCallersWaitLong(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyTheUsersCodeRunsLong(t *testing.T) {
+	monitored(t, func(t *testing.T, r rig) {
+		r.Wait(record("throttled", 0))
+		r.Call(parked("retried"), limit)
+		attempt, call := r.Run(record("waits for the pool", 0), limit), r.Call(record("quick", 0), limit)
+		pass(4900 * time.Millisecond)
+		call.End()
+		pass(10 * time.Second)
+		require.Zero(t, r.LongUntil("orders"))
+
+		attempt.Enter()
+		pass(5 * time.Second)
+		require.Zero(t, time.Since(r.LongUntil("orders")))
+		require.Zero(t, r.LongUntil("invoices"))
+		attempt.End()
+		pass(time.Second)
+		require.Equal(t, time.Second, time.Since(r.LongUntil("orders")))
+	})
+}

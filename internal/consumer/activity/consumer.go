@@ -18,6 +18,8 @@ import (
 const (
 	// slow is the time from which a handler explains why other events wait.
 	slow = time.Second
+	// long is the time from which a handler or a call keeps its topic from moving to another process.
+	long = 5 * time.Second
 	// grace is the time that a handler has to return after its context has ended.
 	grace = 2 * time.Second
 	// memory is how long an event counts as hindered without another attempt.
@@ -38,6 +40,7 @@ type Consumer struct {
 	spans    []span // their places are reused, so that an event costs no allocation
 	free     []int
 	busy     time.Time            // the end of the last span that explained a wait
+	long     map[string]time.Time // by topic: the end of the last span that ran long
 	parked   map[string]time.Time // by topic: the end of the last span of a parked event
 	hindered map[string]time.Time // by id: when the database last failed the event's attempt
 	troubled bool                 // the database has failed the latest attempt
@@ -60,6 +63,7 @@ type span struct {
 
 	kind     kind
 	began    time.Time
+	entered  time.Time // when the user's code began; zero while the span waits
 	limit    time.Duration
 	futile   bool // the database has failed the previous attempt of the event or the consumer, so this one shows no progress
 	reported bool
@@ -80,6 +84,11 @@ func (s *span) counts() bool { return s.kind != unused && !s.futile }
 // explains reports whether the span is a good reason for other events to wait. They may need its key, its turn or its connection.
 func (s *span) explains(now time.Time) bool { return s.counts() && now.Sub(s.began) >= slow }
 
+// runsLong leaves out parked events, because a move of their topic does not wait for them.
+func (s *span) runsLong(now time.Time) bool {
+	return !s.Parked && !s.entered.IsZero() && now.Sub(s.entered) >= long
+}
+
 // Span is an attempt, a call or a wait that has begun. Call End once.
 type Span struct {
 	consumer *Consumer
@@ -93,7 +102,7 @@ func (c *Consumer) Run(e Event, limit time.Duration) Span {
 
 // Call begins a call of another system, which holds no connection.
 func (c *Consumer) Call(e Event, limit time.Duration) Span {
-	return c.begin(span{Event: e, kind: calling, limit: limit})
+	return c.begin(span{Event: e, kind: calling, entered: time.Now(), limit: limit})
 }
 
 // Wait begins a wait at the throttle, or for the call of another delivery. It has no time limit.
@@ -115,6 +124,16 @@ func (c *Consumer) begin(s span) Span {
 	place := c.free[len(c.free)-1]
 	c.spans[place], c.free = s, c.free[:len(c.free)-1]
 	return Span{c, place}
+}
+
+// Enter notes that an attempt has its connection and its inbox row, so that its handler begins.
+func (s Span) Enter() {
+	if c := s.consumer; c != nil {
+		now := time.Now()
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.spans[s.place].entered = now
+	}
 }
 
 // End ends the span.
@@ -141,6 +160,9 @@ func (s Span) EndAttempt(hindered bool) {
 	if ended.explains(now) {
 		c.busy = now
 	}
+	if ended.runsLong(now) {
+		c.long[ended.Topic] = now
+	}
 	if ended.Parked && ended.counts() {
 		c.parked[ended.Topic] = now
 	}
@@ -163,6 +185,18 @@ func (c *Consumer) BusyUntil(topic string, partition int32) time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.busyUntil(time.Now(), func(e *Event) bool { return !e.Parked && e.Topic == topic && e.Partition == partition })
+}
+
+// LongUntil returns the last moment at which a handler or a call for one of a topic's records had run for five seconds or more. Waits
+// for the pool and the throttle do not count.
+func (c *Consumer) LongUntil(topic string) time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	if slices.ContainsFunc(c.spans, func(s span) bool { return s.Topic == topic && s.runsLong(now) }) {
+		return now
+	}
+	return c.long[topic]
 }
 
 // ParkedBusyUntil is BusyUntil for the parked events of a topic. Any work on one of them counts too, because they have no offset that

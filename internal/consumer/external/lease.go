@@ -1,6 +1,7 @@
 package external
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -69,6 +70,13 @@ func (l *Lease) Record(step string) Record {
 	return Record{Schema: l.schema, Consumer: l.event.Consumer, EventID: l.event.ID, Step: step, Aggregate: l.event.Aggregate}
 }
 
+type holderKey struct{}
+
+// Own returns the context for the user's code of the lease's delivery. With it, Record.BeginAfterLease does not wait for this lease.
+func (l *Lease) Own(ctx context.Context) context.Context {
+	return context.WithValue(ctx, holderKey{}, l.holder)
+}
+
 // Answer says what follows Take.
 type Answer string
 
@@ -100,32 +108,49 @@ func (l *Lease) Take(ctx context.Context, step string, admitted bool) (answer An
 // Wait pauses at least once, and until no delivery has the lease or its holder has abandoned it. Call it between two tries of Take.
 // Each try passes the crash guard, where a suspect stops all other handlers of its process.
 func (l *Lease) Wait(ctx context.Context) error {
-	for looks := 0; ; {
+	other := watch{db: l.db, schema: l.schema, consumer: l.event.Consumer, eventID: l.event.ID}
+	for {
 		if err := backoff.Sleep(ctx, busyPause); err != nil {
 			return err
 		}
 		if l.running.has(l.event.ID) {
 			continue
 		}
-		var until time.Time
-		var runOut bool
-		looking, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
-		err := postgres.QueryRow(looking, l.db, l.query(heldSQL), l.event.Consumer, l.event.ID).Scan(&until, &runOut)
-		cancel()
-		switch {
-		case errors.Is(err, sql.ErrNoRows):
-			return nil
-		case err != nil:
-			return failure.Infrastructure("wait for the lease of a call", err)
-		case !runOut:
-			looks = 0
-		case looks < graceLooks:
-			looks++
-		default:
-			l.abandoned = sql.NullTime{Time: until, Valid: true}
-			return nil
+		if over, err := other.look(ctx); over || err != nil {
+			l.abandoned = cmp.Or(other.abandoned, l.abandoned)
+			return err
 		}
 	}
+}
+
+// watch follows the lease that another delivery has of an event.
+type watch struct {
+	db                        *sql.DB
+	schema, consumer, eventID string
+
+	runOut    int          // looks in a row that have found the lease run out
+	abandoned sql.NullTime // the lease's end, after graceLooks of them
+}
+
+// look reports whether the holder has released or abandoned the lease. Call it once in busyPause.
+func (w *watch) look(ctx context.Context) (over bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
+	defer cancel()
+	var until time.Time
+	var runOut bool
+	switch err := postgres.QueryRow(ctx, w.db, postgres.Statement(heldSQL, w.schema), w.consumer, w.eventID).Scan(&until, &runOut); {
+	case errors.Is(err, sql.ErrNoRows):
+		return true, nil
+	case err != nil:
+		return false, failure.Infrastructure("wait for the lease of a call", err)
+	case !runOut:
+		w.runOut = 0
+	case w.runOut < graceLooks:
+		w.runOut++
+	default:
+		w.abandoned = sql.NullTime{Time: until, Valid: true}
+	}
+	return w.abandoned.Valid, nil
 }
 
 // Renew extends the lease, unless another delivery has taken it.

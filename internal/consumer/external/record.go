@@ -12,12 +12,14 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
 var (
@@ -70,7 +72,36 @@ func (r Record) Key() string {
 
 // Begin records that a try begins. If the step is done, it returns the outcome, and no call is needed.
 func (r Record) Begin(ctx context.Context, db postgres.Executor) (done bool, outcome []byte, err error) {
-	outcome, err = queryOutcome(ctx, db, postgres.Statement(beginSQL, r.Schema), &done, r.Consumer, r.EventID, r.Step, r.Key(), postgres.Nullable(r.Aggregate))
+	return r.begin(ctx, db, false)
+}
+
+// BeginAfterLease is Begin for a caller that takes no lease. If the step has begun under another delivery's lease, it waits for the
+// outcome or for the end of that lease. It gives up after half the time of ctx, because a call that began later could not finish.
+func (r Record) BeginAfterLease(ctx context.Context, db *sql.DB) (done bool, outcome []byte, err error) {
+	began := time.Now()
+	deadline, limited := ctx.Deadline()
+	other := watch{db: db, schema: r.Schema, consumer: r.Consumer, eventID: r.EventID}
+	for looks := 1; ; looks++ {
+		if done, outcome, err = r.begin(ctx, db, true); !errors.Is(err, sql.ErrNoRows) {
+			return done, outcome, err
+		}
+		over, err := other.look(ctx)
+		late := limited && time.Until(deadline) < time.Since(began)+2*busyPause
+		switch {
+		case err != nil:
+			return false, nil, err
+		case over, late && other.runOut == looks: // a short time limit has no room for all graceLooks
+			return r.Begin(ctx, db)
+		case late, backoff.Sleep(ctx, busyPause) != nil:
+			return false, nil, r.failed("begin", errors.New("another delivery of the event is still making this call"))
+		}
+	}
+}
+
+func (r Record) begin(ctx context.Context, db postgres.Executor, respectLease bool) (done bool, outcome []byte, err error) {
+	own, _ := ctx.Value(holderKey{}).(string)
+	outcome, err = queryOutcome(ctx, db, postgres.Statement(beginSQL, r.Schema), &done,
+		r.Consumer, r.EventID, r.Step, r.Key(), postgres.Nullable(r.Aggregate), respectLease, own)
 	return done, outcome, r.failed("begin", err)
 }
 

@@ -121,8 +121,9 @@ type Unrouted struct {
 }
 
 // Skip marks the rows of events as skipped, in the transaction that has made them done. It returns the events that a live process
-// has a route for, with their types as the tables name them. If there are any, roll tx back.
-func (p *Process) Skip(ctx context.Context, tx *sql.Tx, s Subscription, events []Unrouted) (routed []Unrouted, err error) {
+// has a route for, with their types as the tables name them. It also returns the other events that have the record of a call, as
+// Attempted. The records of ownSteps do not count. If Skip returns any event, roll tx back.
+func (p *Process) Skip(ctx context.Context, tx *sql.Tx, s Subscription, events []Unrouted, ownSteps []string) (kept []Unrouted, err error) {
 	var ids, types pq.StringArray
 	p.mu.Lock()
 	for _, e := range events {
@@ -133,8 +134,8 @@ func (p *Process) Skip(ctx context.Context, tx *sql.Tx, s Subscription, events [
 		ids, types = append(ids, e.EventID), append(types, name)
 	}
 	p.mu.Unlock()
-	routed, err = postgres.Collect(ctx, tx, func(e *Unrouted) []any { return []any{&e.EventID, &e.Type} },
-		p.skip, s.Consumer, s.Topic, ids, types, pq.Array(s.Types))
+	kept, err = postgres.Collect(ctx, tx, func(e *Unrouted) []any { return []any{&e.EventID, &e.Type, &e.Attempted} },
+		p.skip, s.Consumer, s.Topic, ids, types, pq.Array(s.Types), pq.Array(ownSteps))
 	if postgres.Unencodable(err) && len(events) == 1 { // the next attempt stores the type in ASCII
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -143,5 +144,5 @@ func (p *Process) Skip(ctx context.Context, tx *sql.Tx, s Subscription, events [
 		}
 		p.unencodable[types[0]] = true
 	}
-	return routed, err
+	return kept, err
 }
