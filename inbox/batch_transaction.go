@@ -92,7 +92,7 @@ func (t *sharedTx) handle(members []*member) error {
 func (t *sharedTx) share(members []*member) error {
 	detach := t.endWithout(members)
 	defer detach()
-	if err := t.begin(members[0].event.Consumer); err != nil {
+	if err := t.begin(&members[0].event); err != nil {
 		return err
 	}
 	taken, err := t.take(members)

@@ -28,8 +28,8 @@ type effectTx struct {
 }
 
 // begin waits for a slot and a connection. Call end in any case.
-func (t *effectTx) begin(consumer string) (err error) {
-	if t.slot, err = t.store.pool.acquire(t.ctx, t.store.db, consumer); err != nil {
+func (t *effectTx) begin(first *Event) (err error) {
+	if t.slot, err = t.store.pool.acquire(t.ctx, t.store.db, first); err != nil {
 		return err
 	}
 	ctx := t.ctx

@@ -45,12 +45,12 @@ type slot struct {
 }
 
 // acquire waits for a slot. ctx is the transaction's context: its end frees the connection, so it also frees the slot.
-func (p *pool) acquire(ctx context.Context, db *sql.DB, consumer string) (slot, error) {
+func (p *pool) acquire(ctx context.Context, db *sql.DB, e *Event) (slot, error) {
 	connections := postgres.PoolLimit(db)
 	if txcontext.From(ctx).Exists() || connections == 0 { // a nested call could wait for its caller's slot
 		return slot{}, nil
 	}
-	held, err := p.slots.Acquire(ctx, consumer, postgres.HandlerConnections(connections))
+	held, err := p.slots.Acquire(ctx, e.Consumer, e.Replayed, postgres.HandlerConnections(connections))
 	if err != nil {
 		return slot{}, infrastructure(fmt.Sprintf("wait for a connection of the pool (its limit is %d)", connections), err)
 	}

@@ -44,7 +44,7 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	defer t.end()
 	detach := context.AfterFunc(ctx, t.cancel) // until the events are taken, as in Once
 	defer detach()
-	if err := t.begin(events[0].Consumer); err != nil {
+	if err := t.begin(&events[0]); err != nil {
 		return nil, err
 	}
 	take := t.take

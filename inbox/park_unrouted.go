@@ -69,28 +69,16 @@ func (s *Store) Leave(ctx context.Context, e Event, eventType string) (Outcome, 
 	})
 }
 
-// routedHere completes a claim statement, whose arguments are $1 to $7. A process that could not declare itself claims every event.
-func (s *subscription) routedHere(ctx context.Context, statement string, arguments ...any) (string, []any, error) {
-	condition := "true"
-	if s.process != nil {
-		own, declared, err := s.process.Declared(ctx, s.config.Consumer, s.topic)
-		if err != nil {
-			return "", nil, err
+// routedHere returns the condition for the events that a process with these routes claims, and its arguments from $10 on.
+func routedHere(own roster.Subscription) (condition string, arguments []any, err error) {
+	if own.Others {
+		if len(own.Formats) == 0 {
+			return "true", nil, nil
 		}
-		if own.Others {
-			own.Types = nil
-		}
-		if declared && (!own.Others || len(own.Formats) > 0) {
-			formats, err := json.Marshal(own.Formats)
-			if err != nil {
-				return "", nil, err
-			}
-			condition = strings.Replace(routedHereSQL, "{{format_elsewhere}}", roster.FormatElsewhereSQL, 1)
-			arguments = append(arguments, pq.Array(own.Types), string(formats), s.process.ID())
-		}
+		own.Types = nil
 	}
-	statement = strings.Replace(statement, "{{attempted}}", attemptedSQL, 1)
-	return s.store.query(strings.ReplaceAll(statement, "{{routed_here}}", condition)), arguments, nil
+	formats, err := json.Marshal(own.Formats)
+	return strings.Replace(routedHereSQL, "{{format_elsewhere}}", roster.FormatElsewhereSQL, 1), []any{pq.Array(own.Types), string(formats)}, err
 }
 
 // Skips selects a consumer's skipped events.

@@ -30,7 +30,7 @@ var ErrClosed = sentinel.New(sentinel.Closed, "subscriber is closed")
 // Other events continue meanwhile.
 //
 // The Subscriber claims each event that it emits, so only one replica attempts the event each time it is due. If a claim expires
-// while the handler runs, the event still takes effect only once.
+// while the handler runs, another replica can take the event, which still takes effect only once.
 type Subscriber struct {
 	store  *Store
 	config SubscriberConfig
@@ -74,7 +74,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	sub := &subscription{
 		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), delays: delays{}, floor: noFloor,
 		answers: make(chan answer), interval: s.config.PollInterval, process: consumer.Process, workers: consumer.Workers,
-		slicer: slicer{taker: consumer.Taker, ended: make(chan sliceEnd), depth: transport.MaxSliceEvents},
+		slicer: slicer{taker: consumer.Taker, ended: make(chan sliceEnd), depth: transport.MaxSliceEvents}, crew: s.store.pool.slots.NewCrew(),
 	}
 	s.running.Go(func() {
 		defer close(sub.messages)
@@ -145,7 +145,8 @@ type SubscriberConfig struct {
 	Parallelism int
 	// ClaimTime is how long other replicas leave an emitted event alone. The default is 150 s: four attempts of 30 s and a margin.
 	// Keep it above the time your middleware chain needs for one message, or another claim can take the event and waste that work.
-	// The events of a killed or frozen process wait this long, or one attempt longer if they were blocked.
+	// The events of a killed or frozen process wait this long, or one attempt longer if they were blocked. The consumers of packages
+	// router and pipeline send heartbeats, so their claims also end about 10 s after their process.
 	ClaimTime time.Duration
 	// SweepInterval is how often the Subscriber releases blocked events whose key has no parked event. It also does so at its
 	// start. Manual changes cause that state, and above read committed a crash can too. The default is 1 min.

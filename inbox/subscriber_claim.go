@@ -10,9 +10,12 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
@@ -46,7 +49,7 @@ type claimed struct {
 // fill claims and emits a due event for each free worker.
 func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
 	sliceFloor, sliceErr := s.offerSlices(ctx, handling, cutOff)
-	s.borrowed += s.workers.Borrow()
+	s.borrowWorkers()
 	defer s.returnWorkers()
 	free := s.config.Parallelism + s.borrowed - s.inHand
 	if free == 0 {
@@ -63,19 +66,13 @@ func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
 	}
 	for _, first := range due.events {
 		s.inHand++
+		s.working.add(first.id)
 		go func() {
 			a := s.takeTurn(ctx, handling, cutOff, first, due.at)
 			a.since = due.at
 			s.answers <- a
 		}()
 	}
-}
-
-// returnWorkers returns the borrowed workers that have no event.
-func (s *subscription) returnWorkers() {
-	needed := max(s.inHand-s.config.Parallelism, 0)
-	s.workers.Return(s.borrowed - needed)
-	s.borrowed = needed
 }
 
 func (s *subscription) lowerFloor(to time.Time) {
@@ -97,7 +94,7 @@ type claims struct {
 func (s *subscription) claim(handling context.Context, n int) (claims, error) {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
-	statement, arguments, err := s.routedHere(ctx, claimSQL,
+	statement, arguments, err := s.completeClaim(ctx, claimSQL,
 		s.config.Consumer, s.topic, n, s.config.BatchBytes, s.config.ClaimTime.Milliseconds(), s.taker != nil, s.floor)
 	if err != nil {
 		return claims{floor: s.floor}, fmt.Errorf("inbox: claim: %w", err)
@@ -124,6 +121,30 @@ func (s *subscription) claim(handling context.Context, n int) (claims, error) {
 		}
 	}
 	return due, errors.Join(errs...)
+}
+
+// completeClaim completes a claim statement, whose arguments are $1 to $7. A process that could not declare itself claims every
+// event, and its claims last their whole time.
+func (s *subscription) completeClaim(ctx context.Context, statement string, arguments ...any) (_ string, _ []any, err error) {
+	var own roster.Subscription
+	var process sql.NullString
+	if s.process != nil {
+		if own, process.Valid, err = s.process.Declared(ctx, s.config.Consumer, s.topic); err != nil {
+			return "", nil, err
+		}
+	}
+	condition, routes := "true", []any(nil)
+	if process.Valid {
+		process.String = s.process.ID()
+		if err = s.process.Refresh(ctx, roster.Silence); err != nil { // others would end the claims of a silent process
+			return "", nil, err
+		}
+		if condition, routes, err = routedHere(own); err != nil {
+			return "", nil, err
+		}
+	}
+	statement = strings.ReplaceAll(strings.Replace(statement, "{{attempted}}", attemptedSQL, 1), "{{routed_here}}", condition)
+	return s.store.query(statement), slices.Concat(arguments, []any{process, pq.Array(s.working.list())}, routes), nil
 }
 
 // claimedRow has the columns that each statement returns for a claimed event.

@@ -11,6 +11,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/consumer/pause"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -45,7 +46,13 @@ type look struct {
 	began time.Time
 	full  bool
 	done  chan struct{}
-	due   map[source]sql.NullTime // the earliest due_at, if an event is due; set before done is closed
+	hints map[source]hint // set before done is closed
+}
+
+// hint is what a look says of one source.
+type hint struct {
+	first   sql.NullTime // the earliest due_at, if an event is due
+	silence sql.NullTime // the latest heartbeat of a silent process; it changes when another process falls silent
 }
 
 // watch adds a source to the schema's poller, until forget is called.
@@ -75,24 +82,22 @@ func (l *poller) lastPoll(interval time.Duration) time.Time {
 	return l.epoch.Add(time.Since(l.epoch).Truncate(interval))
 }
 
-// firstDue returns the earliest due_at of the source's due events, by a query since the last poll.
-func (l *poller) firstDue(ctx context.Context, store *Store, s source, interval time.Duration) (first time.Time, due bool) {
+// ask returns the source's hint, if a query since the last poll has one.
+func (l *poller) ask(ctx context.Context, store *Store, s source, interval time.Duration) (h hint, known bool) {
 	current, sources := l.join(interval)
 	if sources != nil {
 		// After an error no source is idle, so each subscription meets and reports the error in its own claim.
-		if current.due, _ = store.firstDue(ctx, sources, current.full); current.full && current.due != nil {
+		if current.hints, _ = store.hints(ctx, sources, current.full); current.full && current.hints != nil {
 			l.noteFull(time.Since(current.began))
 		}
 		close(current.done)
 	}
 	select {
 	case <-current.done:
-		if at, known := current.due[s]; known {
-			return at.Time, at.Valid
-		}
+		h, known = current.hints[s]
 	case <-ctx.Done():
 	}
-	return noFloor, true
+	return h, known
 }
 
 // noteFull plans the next query of all due events. One slow query changes nothing, because it may only have waited.
@@ -114,8 +119,8 @@ func (l *poller) join(interval time.Duration) (*look, []source) {
 	return l.latest, slices.Clone(l.sources)
 }
 
-// firstDue runs the query of a look. The same query tells this process's deliveries which consumers are paused.
-func (s *Store) firstDue(ctx context.Context, sources []source, full bool) (map[source]sql.NullTime, error) {
+// hints runs the query of a look. The same query tells this process's deliveries which consumers are paused.
+func (s *Store) hints(ctx context.Context, sources []source, full bool) (map[source]hint, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	var consumers, topics, paused []string
@@ -124,23 +129,24 @@ func (s *Store) firstDue(ctx context.Context, sources []source, full bool) (map[
 	}
 	type row struct {
 		source
-		first sql.NullTime
+		hint
 		pause bool
 	}
 	began := time.Now()
-	rows, err := postgres.Collect(ctx, s.db, func(r *row) []any { return []any{&r.consumer, &r.topic, &r.first, &r.pause} },
-		s.query(idleSQL), pq.Array(consumers), pq.Array(topics), sql.NullInt64{Int64: recently.Milliseconds(), Valid: !full})
+	rows, err := postgres.Collect(ctx, s.db, func(r *row) []any { return []any{&r.consumer, &r.topic, &r.first, &r.pause, &r.silence} },
+		s.query(idleSQL), pq.Array(consumers), pq.Array(topics), sql.NullInt64{Int64: recently.Milliseconds(), Valid: !full},
+		roster.Silence.Milliseconds())
 	if err != nil {
 		return nil, err
 	}
-	due := map[source]sql.NullTime{}
+	hints := map[source]hint{}
 	for _, r := range rows {
 		if r.pause {
 			paused = append(paused, r.consumer)
 		} else {
-			due[r.source] = r.first
+			hints[r.source] = r.hint
 		}
 	}
 	pause.Of(s.db, s.schema).Note(paused, began)
-	return due, nil
+	return hints, nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox/internal/slots"
 	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
@@ -45,6 +46,9 @@ type subscription struct {
 	borrowed int                // how many of them run on the topic's workers
 	crowded  atomic.Bool        // due events may be waiting for a worker
 	floor    time.Time          // see subscriber_claim.go
+	crew     *slots.Crew
+	working  working
+	orphans  orphanSearch
 	config   SubscriberConfig
 	logger   watermill.LoggerAdapter
 	topic    string
@@ -78,6 +82,7 @@ func (s *subscription) run(ctx context.Context) {
 	statements, endStatements := postgres.Outlast(ctx, s.config.CloseTimeout+postgres.LastWords)
 	defer endStatements()
 	s.statements = statements
+	defer s.sendHeartbeats()()
 	defer func() {
 		for s.inHand > 0 {
 			s.settle(ctx, <-s.answers)
@@ -91,6 +96,7 @@ func (s *subscription) run(ctx context.Context) {
 	defer poll.Stop()
 	defer sweep.Stop()
 	s.sweep(ctx) // the process before this one may have died between a commit and its release
+	s.findFirstOrphans(ctx)
 	for look := true; ; {
 		if look && ctx.Err() == nil {
 			interval := s.interval
@@ -121,14 +127,19 @@ func (s *subscription) run(ctx context.Context) {
 
 // poll reports whether a claim may find an event.
 func (s *subscription) poll(ctx context.Context, shared *poller, own source) bool {
-	first, due := noFloor, true
+	h, known := hint{}, false
 	if !s.failing {
-		first, due = shared.firstDue(ctx, s.store, own, s.interval)
+		h, known = shared.ask(ctx, s.store, own, s.interval)
 	}
-	if due {
-		s.lowerFloor(first)
+	if !known {
+		s.floor = noFloor
+		return true
 	}
-	return due || s.crowded.Load()
+	if h.first.Valid {
+		s.lowerFloor(h.first.Time)
+	}
+	released := s.orphans.due(h.silence.Time, s.interval) && s.endOrphans(ctx)
+	return released || h.first.Valid || s.crowded.Load()
 }
 
 // settleReady settles an answer and those that wait behind it, so that one claim serves all their workers. It reports whether one was
@@ -208,6 +219,7 @@ func (c claimed) answered(until <-chan struct{}) (answer, bool) {
 // take the event at once.
 func (s *subscription) settle(ctx context.Context, a answer) {
 	s.inHand--
+	s.working.remove(a.id)
 	s.returnWorkers()
 	s.lowerFloor(a.since)
 	if f := a.follower; f != nil {

@@ -41,6 +41,7 @@ type slicer struct {
 type sliceEnd struct {
 	records []transport.Record // nil if its handler was abandoned
 	since   time.Time          // as in answer
+	parked  []string           // the first event of each key
 }
 
 // offerSlices claims and offers slices until enough are open, or no event is due. It returns the floor for the next slice.
@@ -54,7 +55,14 @@ func (s *subscription) offerSlices(ctx, handling context.Context, cutOff func())
 			return at, nil
 		}
 		s.open++
-		go func() { s.ended <- sliceEnd{s.offer(ctx, handling, cutOff, records), at} }()
+		var parked []string
+		for i, r := range records {
+			if i == 0 || r.Chain != records[i-1].Chain {
+				parked = append(parked, r.Row.EventID)
+				s.working.add(r.Row.EventID)
+			}
+		}
+		go func() { s.ended <- sliceEnd{s.offer(ctx, handling, cutOff, records), at, parked} }()
 	}
 	return s.floor, nil
 }
@@ -64,7 +72,7 @@ func (s *subscription) claimSlice(handling context.Context) (records []transport
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
 	chain := 0
-	statement, arguments, err := s.routedHere(ctx, sliceClaimSQL,
+	statement, arguments, err := s.completeClaim(ctx, sliceClaimSQL,
 		s.config.Consumer, s.topic, transport.MaxSliceEvents, transport.MaxSliceBytes, s.config.ClaimTime.Milliseconds(), s.depth-1, s.floor)
 	if err != nil {
 		return nil, at, fmt.Errorf("inbox: claim a slice: %w", err)
@@ -121,6 +129,9 @@ func (s *subscription) offer(ctx, handling context.Context, cutOff func(), recor
 // endSlice ends the claims of the events that were not handled.
 func (s *subscription) endSlice(end sliceEnd) {
 	s.open--
+	for _, id := range end.parked {
+		s.working.remove(id)
+	}
 	s.lowerFloor(end.since)
 	records := end.records
 	var ids pq.StringArray

@@ -78,6 +78,8 @@ func (s *subscription) takeTurn(ctx, handling context.Context, cutOff func(), e 
 			a.follower = follower
 			return a
 		}
+		s.working.add(next.id)
+		s.working.remove(e.id)
 		e = next
 	}
 }

@@ -200,6 +200,7 @@ var rights = map[Purpose][]Right{
 		on("inbox", "SELECT DELETE"), // it deletes what it wrote in the same transaction, when a batch comes apart
 		on("inbox", "INSERT", "consumer event_id state topic kafka_partition kafka_offset record_time payload_hash attempts rounds deaths due_at record_key payload headers error_class first_error last_error stack fingerprint key_hash sequence"),
 		on("inbox", "UPDATE", "state attempts deaths due_at record_key payload headers error_class first_error last_error stack fingerprint updated_at claim rounds key_hash"),
+		on("inbox", "UPDATE", "claimed_by claimed_until"),
 		on("inbox_key", "SELECT DELETE"), on("inbox_key", "INSERT", "consumer topic key_hash"), on("inbox_key", "UPDATE", "since"), // to lock it
 		on("inbox_duplicate", "INSERT", "consumer event_id kind topic kafka_partition kafka_offset"),
 		on("inbox_offset", "SELECT INSERT"), on("inbox_offset", "UPDATE", "topic_id next_offset began_at recreated_at"),

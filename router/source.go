@@ -42,13 +42,10 @@ func (r *Router) sourcesOf(c *consumer, topic string, subscriber message.Subscri
 
 // sharedWorkers lets a topic's parked events borrow idle workers.
 func (c *consumer) sharedWorkers(topic string) *transport.Workers {
-	switch {
-	case c.permits != nil: // parked events may use the consumer's whole Parallelism already
+	if c.permits != nil { // parked events may use the consumer's whole Parallelism already
 		return nil
-	case c.routes[topic].HasCalls(): // a call joins no batch, and holds no connection
-		return &transport.Workers{}
 	}
-	return &transport.Workers{Batch: c.config.Batch}
+	return &transport.Workers{Batch: c.config.Batch, Waits: c.routes[topic].HasCalls() || c.calls.Rate != nil}
 }
 
 func (c *consumer) takesSlices(topic string) bool {

@@ -1,7 +1,8 @@
 -- Claims parked events that are due, oldest first. No other subscriber gets them until the claim expires, and a handler's change
 -- must name the claim. A paused consumer gets only events replayed during its pause.
 -- $1 consumer, $2 topic, $3 most rows, $4 most bytes of payload, which only the first row may exceed, $5 milliseconds of the claim,
--- $6 whether to leave to slice_claim.sql the events that it takes, $7 the earliest due_at, 'epoch' = any. routed_here.sql adds $8 to $10.
+-- $6 whether to leave to slice_claim.sql the events that it takes, $7 the earliest due_at, 'epoch' = any.
+-- $8 the process, null if it is not declared, $9 the event_ids that its workers still have. routed_here.sql adds $10 and $11.
 -- Rows: the event, its due_at before the claim, and whether the statement has reached one of its limits.
 -- Indexes: inbox_due_idx, inbox_pause_pkey. The clock is volatile, so it limits an index scan only as a subquery.
 with due as materialized (
@@ -12,16 +13,17 @@ with due as materialized (
      and (select coalesce(max(since), '-infinity') from {{schema}}.inbox_pause where consumer = $1::text)
          <= case when replays > 0 and rounds = 0 then updated_at else '-infinity' end
      and not ($6::boolean and claim = 0 and (rounds < 0 or replays > 0) and not exists (select from {{schema}}.inbox_pause where consumer = $1::text))
-     and {{routed_here}}
+     and event_id <> all($9::text[]) and {{routed_here}}
    order by due_at
    limit $3::integer
      for update skip locked
 ), counted as materialized (
-  select consumer, event_id, due_at, sum(bytes) over (rows unbounded preceding) as bytes, row_number() over () as n
+  select consumer, event_id, due_at, sum(bytes) over (rows unbounded preceding) as bytes, row_number() over () as n,
+         {{schema}}.clock() + $5::bigint * interval '1 millisecond' as until
     from due
 ), claimed as (
   update {{schema}}.inbox i
-     set claim = i.claim + 1, due_at = {{schema}}.clock() + $5::bigint * interval '1 millisecond'
+     set claim = i.claim + 1, due_at = counted.until, claimed_until = counted.until, claimed_by = $8::uuid
     from counted
    where i.consumer = counted.consumer and i.event_id = counted.event_id and (counted.bytes <= $4::bigint or counted.n = 1)
   returning counted.n, counted.due_at, i.event_id, i.claim, i.rounds, i.deaths, i.attempts, i.kafka_partition, i.kafka_offset, i.record_time,

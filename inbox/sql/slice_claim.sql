@@ -2,7 +2,8 @@
 -- never claimed, and has only waited or was replayed. So the events of a slice whose process has died come back one by one, with
 -- crash notes. A paused consumer gets none.
 -- $1 consumer, $2 topic, $3 most rows, $4 most bytes of payload, which only the first row may exceed, $5 milliseconds of the claim,
--- $6 most followers of one event, $7 the earliest due_at, 'epoch' = any. routed_here.sql adds $8 to $10.
+-- $6 most followers of one event, $7 the earliest due_at, 'epoch' = any.
+-- $8 the process, null if it is not declared, $9 the event_ids that its workers still have. routed_here.sql adds $10 and $11.
 -- Rows: the event as in claim.sql, and whether the event is the first of its key. Indexes: inbox_due_idx, inbox_key_idx, inbox_pause_pkey.
 with head as materialized ( -- it is read on demand, so it locks only the rows that the slice has room for
   select consumer, event_id, topic, key_hash, octet_length(payload) as bytes
@@ -11,7 +12,7 @@ with head as materialized ( -- it is read on demand, so it locks only the rows t
      and due_at >= coalesce(nullif($7::timestamptz, 'epoch'), '-infinity')
      and claim = 0 and (rounds < 0 or replays > 0)
      and not exists (select from {{schema}}.inbox_pause where consumer = $1::text)
-     and {{routed_here}}
+     and event_id <> all($9::text[]) and {{routed_here}}
    order by due_at
    limit $3::integer
      for update skip locked
@@ -32,12 +33,13 @@ with head as materialized ( -- it is read on demand, so it locks only the rows t
           where unbroken) c
    limit $3::integer
 ), counted as materialized (
-  select consumer, event_id, first, sum(coalesce(bytes, 0)) over (rows unbounded preceding) as bytes, row_number() over () as n
+  select consumer, event_id, first, sum(coalesce(bytes, 0)) over (rows unbounded preceding) as bytes, row_number() over () as n,
+         {{schema}}.clock() + $5::bigint * interval '1 millisecond' as until
     from chained
 ), claimed as (
   -- It claims a follower that an operator has just closed too. No slice can take that row, so its key continues one by one.
   update {{schema}}.inbox i
-     set claim = i.claim + 1, due_at = case when i.state = 'parked' then {{schema}}.clock() + $5::bigint * interval '1 millisecond' end
+     set claim = i.claim + 1, due_at = case when i.state = 'parked' then counted.until end, claimed_until = counted.until, claimed_by = $8::uuid
     from counted
    where i.consumer = counted.consumer and i.event_id = counted.event_id and (counted.bytes <= $4::bigint or counted.n = 1)
   returning counted.n, counted.first, i.event_id, i.claim, i.rounds, i.deaths, i.attempts, i.kafka_partition, i.kafka_offset, i.record_time,

@@ -13,7 +13,8 @@ with limits as materialized (
 ), taken as (
   update {{schema}}.inbox i
      set state = 'done', due_at = null, attempts = i.attempts + 1, updated_at = {{schema}}.clock(), record_key = null,
-         payload = null, headers = null, error_class = null, first_error = null, last_error = null, stack = null, fingerprint = null
+         payload = null, headers = null, error_class = null, first_error = null, last_error = null, stack = null, fingerprint = null,
+         claimed_by = null, claimed_until = null
     from mine
    where i.consumer = mine.consumer and i.event_id = mine.event_id
   returning i.event_id, i.key_hash, mine.state

@@ -13,7 +13,7 @@
 with limits as materialized (
   select {{limits}}
 ), mine as materialized (
-  select i.consumer, i.event_id
+  select i.consumer, i.event_id, i.claimed_by
     from limits, {{schema}}.inbox i
    where i.consumer = (select $3::text) and i.event_id = $4::text
      and case when $8::bytea is null then i.state = 'parked' and i.claim = $6::bigint
@@ -22,12 +22,13 @@ with limits as materialized (
 ), taken as (
   update {{schema}}.inbox i
      set state = 'done', due_at = null, attempts = i.attempts + $5::integer, updated_at = {{schema}}.clock(), record_key = null,
-         payload = null, headers = null, error_class = null, first_error = null, last_error = null, stack = null, fingerprint = null
+         payload = null, headers = null, error_class = null, first_error = null, last_error = null, stack = null, fingerprint = null,
+         claimed_by = null, claimed_until = null
     from mine
    where i.consumer = mine.consumer and i.event_id = mine.event_id
   returning i.topic, i.key_hash, i.sequence
 ), follower as materialized (
-  select consumer, event_id,
+  select consumer, event_id, {{schema}}.clock() + $9::bigint * interval '1 millisecond' as until,
          $9::bigint > 0 and unrouted_type is null and not exists (select from {{schema}}.inbox_pause where consumer = $3::text) as claimed
     from {{schema}}.inbox
    where consumer = (select $3::text) and (state = 'blocked' and updated_at < coalesce($10::timestamptz, 'infinity')) is true
@@ -37,7 +38,8 @@ with limits as materialized (
 ), released as (
   update {{schema}}.inbox i
      set state = 'parked', claim = i.claim + f.claimed::integer, updated_at = {{schema}}.clock(),
-         due_at = {{schema}}.clock() + case when f.claimed then $9::bigint else 0 end * interval '1 millisecond'
+         due_at = case when f.claimed then f.until else {{schema}}.clock() end,
+         claimed_until = case when f.claimed then f.until end, claimed_by = (select claimed_by from mine)
     from follower f
    where i.consumer = f.consumer and i.event_id = f.event_id
   returning f.claimed, i.event_id, i.claim, i.rounds, i.deaths, i.attempts, i.kafka_partition, i.kafka_offset, i.record_time,

@@ -73,7 +73,7 @@ func TestAClaimReadsOnlyDueEvents(t *testing.T) {
 	t.Parallel()
 	conn := outgrown(t)
 	prepare(t, conn, source(t, "inbox/sql/claim.sql"))
-	testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 10, 1000, 1000, false, 'epoch')", 20)
+	testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 10, 1000, 1000, false, 'epoch', null, '{}')", 20)
 }
 
 func TestTheSearchForStrandedKeysReadsEachRowOnce(t *testing.T) {

@@ -4,6 +4,7 @@ package recovery_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"net/url"
 	"sync"
@@ -22,6 +23,16 @@ import (
 	"github.com/millrace-go/millrace/router"
 )
 
+const (
+	workTime  = 2 * time.Second // so 16 workers handle 8 events a second, and the four that parked events always have handle 2
+	perSecond = 3
+	growth    = 24 // of the backlog, at which the trouble ends
+)
+
+var patient = handlers.ConsumerConfig{
+	Retry: &middleware.Retry{MaxRetries: middleware.NoRetries}, Park: &middleware.Park{MaxRounds: 1000, MaxDelay: 2 * time.Second},
+}
+
 var operator = inbox.By{Actor: "test", Reason: "test"}
 
 func TestTheBacklogReturnsToItsSize(t *testing.T) {
@@ -32,17 +43,17 @@ func TestTheBacklogReturnsToItsSize(t *testing.T) {
 
 // tryEachTrouble runs all trials at once, because they mostly wait. t.Parallel would allow only one for each core.
 func tryEachTrouble(t *testing.T, broker pipeline.Broker) {
-	const (
-		workTime  = 2 * time.Second // so 16 workers handle 8 events a second, and the four that parked events always have handle 2
-		perSecond = 3
-		growth    = 24 // of the backlog, at which the trouble ends
-	)
 	down := func(s *service) func() { return s.fail(errDown) }
-	config := handlers.ConsumerConfig{
-		Retry: &middleware.Retry{MaxRetries: middleware.NoRetries}, Park: &middleware.Park{MaxRounds: 1000, MaxDelay: 2 * time.Second},
-	}
 	var trials sync.WaitGroup
 	defer trials.Wait()
+	for name, run := range map[string]func(*testing.T){
+		"a kill and a restart":                func(t *testing.T) { killDuringTheDrain(t, broker, false, false) },
+		"a kill during calls, and a survivor": func(t *testing.T) { killDuringTheDrain(t, broker, true, true) },
+		"batches":                             func(t *testing.T) { failWithBatches(t, broker) },
+		"a small pool":                        func(t *testing.T) { hangOnASmallPool(t, broker) },
+	} {
+		trials.Go(func() { t.Run(name, run) })
+	}
 	for name, trial := range map[string]struct {
 		route    func(*service) handlers.Route
 		trouble  func(*service) (end func())
@@ -60,7 +71,7 @@ func tryEachTrouble(t *testing.T, broker pipeline.Broker) {
 			s := newService(t, broker)
 			s.dsn = testkit.As(s.t, s.dsn, migrations.Writer, migrations.Relay, migrations.Consumer)
 			s.workTime, s.config.Upkeep.Mode = workTime, router.UpkeepOff
-			s.start(config, trial.route(s))
+			s.start(patient, trial.route(s))
 			s.write(perSecond, trial.keys)
 			usual := s.usualBacklog(2 * perSecond)
 			end := trial.trouble(s)
@@ -73,6 +84,51 @@ func tryEachTrouble(t *testing.T, broker pipeline.Broker) {
 		}
 		trials.Go(func() { t.Run(name, run) })
 	}
+}
+
+// slowCommitSQL makes each transaction with effects take two seconds, however many it has.
+const slowCommitSQL = `create function slow_commit() returns trigger language plpgsql as $$ begin
+	if current_setting('test.slept', true) is distinct from 'yes' then perform set_config('test.slept', 'yes', true), pg_sleep(2); end if;
+	return null;
+end $$;
+create constraint trigger slow after insert on effect initially deferred for each row execute function slow_commit()`
+
+// failWithBatches needs over eight transactions at a time for its blocked events, although three serve the topic.
+func failWithBatches(t *testing.T, broker pipeline.Broker) {
+	const rate = 4
+	s := newService(t, broker)
+	testkit.Exec(t, s.db, slowCommitSQL)
+	s.config.Batch = 30
+	s.start(patient, s.handler())
+	s.write(rate, 20)
+	usual := s.usualBacklog(2 * rate)
+	repair := s.fail(errDown)
+	s.await("keys are blocked", patience, func() bool { return s.count("millrace.inbox where state = 'blocked'") >= growth })
+	repair()
+	s.awaitRecovery(usual+rate, patience)
+	s.assertOrder()
+}
+
+// hangOnASmallPool lets the retries of more keys hang than the pool has connections.
+func hangOnASmallPool(t *testing.T, broker pipeline.Broker) {
+	const hangingKeys = 12
+	s := newService(t, broker)
+	s.dsn, s.config.HandlerTimeout = s.dsn+"&pool_max_conns=10", time.Hour
+	trouble, end := context.WithCancel(t.Context())
+	defer end()
+	s.start(patient, s.queued.On(func(ctx context.Context, tx *sql.Tx, j job) error {
+		if _, parked := inbox.ReplayedFromContext(ctx); parked {
+			<-trouble.Done()
+		} else if j.Key > 0 && j.Key <= hangingKeys && trouble.Err() == nil {
+			return errDown
+		}
+		return book(ctx, tx, j, struct{}{})
+	}))
+	s.write(perSecond, hangingKeys+4)
+	s.await("other keys continue", patience, func() bool { return s.count("effect") > hangingKeys })
+	end()
+	s.awaitRecovery(perSecond, patience)
+	s.assertOrder()
 }
 
 // polledCall has a provider that answers each job's first request with "ask again".

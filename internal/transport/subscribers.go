@@ -21,7 +21,8 @@ type Consumer struct {
 	Activity *activity.Consumer
 	// Timeout limits one attempt or call.
 	Timeout time.Duration
-	// Process lets the inbox's subscriber leave the events that only another process has a route for.
+	// Process lets the inbox's subscriber leave the events that only another process has a route for, and lets its claims end
+	// with the process.
 	Process *roster.Process
 	// Workers is the same for both subscribers of a topic. It is nil if parked events borrow no worker.
 	Workers *Workers

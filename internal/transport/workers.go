@@ -7,8 +7,10 @@ import "sync/atomic"
 //
 // New events come first. A quarter of the workers is never lent, and a worker that returns goes to a new event that waits for one.
 type Workers struct {
-	// Batch is how many workers share one connection. A parked event has a connection of its own, so it borrows that many.
+	// Batch is how many workers share one connection. A parked event has a connection of its own.
 	Batch int
+	// Waits says that the workers mostly hold no connection, because they wait for a call or for the rate limit.
+	Waits bool
 
 	busy atomic.Pointer[chan struct{}] // an element for each worker that delivers or is lent
 }
@@ -41,32 +43,34 @@ func (w *Workers) Give() {
 	}
 }
 
-// Borrow takes the workers that new events can spare, and returns how many parked events may run on them. It does not wait.
-func (w *Workers) Borrow() (events int) {
+// Lendable returns how many workers can be lent while no new event has one.
+func (w *Workers) Lendable() int {
 	if w == nil || w.busy.Load() == nil {
 		return 0
 	}
-	busy, taken := *w.busy.Load(), 0
-	for range cap(busy)*3/4 - len(busy) {
+	return cap(*w.busy.Load()) * 3 / 4
+}
+
+// Borrow takes the workers that new events can spare, up to most, and returns their number. It does not wait.
+func (w *Workers) Borrow(most int) (taken int) {
+	lendable := w.Lendable()
+	if lendable == 0 {
+		return 0
+	}
+	busy := *w.busy.Load()
+	for range min(lendable-len(busy), most) {
 		select {
 		case busy <- struct{}{}:
 			taken++
 		default:
 		}
 	}
-	for range taken % w.weight() {
+	return taken
+}
+
+// Return gives back borrowed workers.
+func (w *Workers) Return(workers int) {
+	for range workers {
 		w.Give()
 	}
-	return taken / w.weight()
 }
-
-// Return gives back the workers of that many parked events.
-func (w *Workers) Return(events int) {
-	for ; events > 0; events-- {
-		for range w.weight() {
-			w.Give()
-		}
-	}
-}
-
-func (w *Workers) weight() int { return max(w.Batch, 1) }

@@ -256,7 +256,7 @@ var bugs = []bug{
 	},
 	{
 		name: "parked events borrow no workers", what: "new events queue behind blocked keys, and the backlog never ends",
-		edits:     []edit{{"internal/transport/workers.go", "cap(busy)*3/4 - len(busy)", "0"}},
+		edits:     []edit{{"internal/transport/workers.go", "min(lendable-len(busy), most)", "0"}},
 		scenarios: []scenario{in("./integration/recovery", "TestTheBacklogReturnsToItsSize")},
 	},
 	{

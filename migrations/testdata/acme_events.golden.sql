@@ -2905,4 +2905,13 @@ $$;
 revoke all on function "acme_events".withdraw_refill(text, text, timestamptz) from public;
 
 insert into "acme_events".schema_version (version_id, is_applied) values (43, true);
-comment on table "acme_events".schema_version is 'version 43';
+
+-- The claim on a parked event names its process, so that it can end with that process.
+
+-- Both columns count only while claimed_until equals due_at. So a statement that moves due_at need not know them.
+alter table "acme_events".inbox
+  add column claimed_by    uuid,        -- as in inbox_process; null = a process that is not declared
+  add column claimed_until timestamptz; -- the due_at that this process has set; with another due_at, its claim is over
+
+insert into "acme_events".schema_version (version_id, is_applied) values (44, true);
+comment on table "acme_events".schema_version is 'version 44';

@@ -1,7 +1,7 @@
 // Package slots shares a limited number of transactions fairly among consumers.
 //
 // A free slot goes to the waiting consumer that holds the fewest. The last free slot is kept for the consumers that hold none, so
-// a slow consumer cannot take them all. A lone consumer may.
+// a slow consumer cannot take them all. A lone consumer may. Parked events leave a slot to new events, because retries tend to hang.
 package slots
 
 import (
@@ -19,6 +19,8 @@ type Pool struct {
 	unnamed      int // handlers that have not named their consumer
 	replaying    int // running subscriptions to parked events
 	limit, held  int
+	parked       int    // slots that parked events hold
+	workers      int    // of all crews
 	alone        bool   // the held slot was the only one, and stays so even if a reduction ends
 	tickets      uint64 // orders the waiters
 	reduced      int    // the number of slots until reducedUntil
@@ -33,6 +35,7 @@ type consumer struct {
 
 type waiter struct {
 	ticket  uint64
+	parked  bool
 	of      int // set before granted is closed
 	granted chan struct{}
 }
@@ -44,10 +47,12 @@ type Slot struct {
 
 	pool     *Pool
 	consumer *consumer
+	parked   bool
 }
 
-// Acquire waits for one of limit slots until ctx ends. The latest limit applies to all waiters.
-func (p *Pool) Acquire(ctx context.Context, name string, limit int) (Slot, error) {
+// Acquire waits for one of limit slots until ctx ends. The latest limit applies to all waiters. parked says that the transaction is
+// that of a parked event.
+func (p *Pool) Acquire(ctx context.Context, name string, parked bool, limit int) (Slot, error) {
 	if err := ctx.Err(); err != nil {
 		return Slot{}, err
 	}
@@ -55,19 +60,19 @@ func (p *Pool) Acquire(ctx context.Context, name string, limit int) (Slot, error
 	c := p.named(name)
 	p.limit = limit
 	p.grant() // after this, no waiter may take a slot, so this call overtakes nobody
-	if size := p.size(); p.admits(c, size) {
-		p.take(c, size)
+	if size := p.size(); p.admits(c, size) && p.fits(parked, size) {
+		p.take(c, parked, size)
 		p.mu.Unlock()
-		return Slot{size, p, c}, nil
+		return Slot{size, p, c, parked}, nil
 	}
 	p.tickets++
-	w := &waiter{ticket: p.tickets, granted: make(chan struct{})}
+	w := &waiter{ticket: p.tickets, parked: parked, granted: make(chan struct{})}
 	c.waiting = append(c.waiting, w)
 	p.mu.Unlock()
 
 	select {
 	case <-w.granted:
-		return Slot{w.of, p, c}, nil
+		return Slot{w.of, p, c, parked}, nil
 	case <-ctx.Done():
 	}
 	p.mu.Lock()
@@ -75,7 +80,7 @@ func (p *Pool) Acquire(ctx context.Context, name string, limit int) (Slot, error
 	if i := slices.Index(c.waiting, w); i >= 0 {
 		c.waiting = slices.Delete(c.waiting, i, i+1)
 	} else {
-		p.free(c)
+		p.free(c, parked)
 	}
 	return Slot{}, ctx.Err()
 }
@@ -84,7 +89,7 @@ func (p *Pool) Acquire(ctx context.Context, name string, limit int) (Slot, error
 func (s Slot) Release() {
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
-	s.pool.free(s.consumer)
+	s.pool.free(s.consumer, s.parked)
 }
 
 // Reduce lowers the number of slots for a while. It never weakens a reduction that is in force.
@@ -182,43 +187,51 @@ func (p *Pool) admits(c *consumer, size int) bool {
 	return p.unnamed <= p.replaying && !slices.ContainsFunc(p.consumers, func(other *consumer) bool { return other.held == 0 })
 }
 
-func (p *Pool) take(c *consumer, size int) {
+// fits reports whether one more transaction keeps parked events within their limit.
+func (p *Pool) fits(parked bool, size int) bool { return !parked || p.parked < p.parkedLimit(size) }
+
+func (p *Pool) take(c *consumer, parked bool, size int) {
 	c.held++
 	p.held++
+	if parked {
+		p.parked++
+	}
 	p.alone = size == 1
 }
 
-func (p *Pool) free(c *consumer) {
+func (p *Pool) free(c *consumer, parked bool) {
 	c.held--
 	p.held--
+	if parked {
+		p.parked--
+	}
 	p.alone = false
 	p.grant()
 }
 
 // grant gives free slots to waiters.
 func (p *Pool) grant() {
-	for c := p.next(); c != nil; c = p.next() {
-		size := p.size()
-		if !p.admits(c, size) {
-			return
-		}
-		w := c.waiting[0]
-		c.waiting = slices.Delete(c.waiting, 0, 1)
-		p.take(c, size)
+	size := p.size()
+	for c, i := p.next(size); c != nil && p.admits(c, size); c, i = p.next(size) {
+		w := c.waiting[i]
+		c.waiting = slices.Delete(c.waiting, i, i+1)
+		p.take(c, w.parked, size)
 		w.of = size
 		close(w.granted)
 	}
 }
 
-// next returns the waiting consumer that holds the fewest slots, or nil. Among equals, it is the one that has waited longest.
-func (p *Pool) next() (next *consumer) {
+// next returns the waiting consumer that holds the fewest slots, or nil, and the place of its first waiter that fits. Among equals, it
+// is the one that has waited longest.
+func (p *Pool) next(size int) (next *consumer, place int) {
 	for _, c := range p.consumers {
-		if len(c.waiting) == 0 {
+		i := slices.IndexFunc(c.waiting, func(w *waiter) bool { return p.fits(w.parked, size) })
+		if i < 0 {
 			continue
 		}
-		if next == nil || c.held < next.held || c.held == next.held && c.waiting[0].ticket < next.waiting[0].ticket {
-			next = c
+		if next == nil || c.held < next.held || c.held == next.held && c.waiting[i].ticket < next.waiting[place].ticket {
+			next, place = c, i
 		}
 	}
-	return next
+	return next, place
 }

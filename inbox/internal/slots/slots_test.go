@@ -15,10 +15,14 @@ const limit = 4
 
 // ask starts n calls, one after the other, and returns the slots that they get.
 func ask(ctx context.Context, p *slots.Pool, consumer string, n int) chan slots.Slot {
+	return askFor(ctx, p, consumer, false, n)
+}
+
+func askFor(ctx context.Context, p *slots.Pool, consumer string, parked bool, n int) chan slots.Slot {
 	got := make(chan slots.Slot, n)
 	for range n {
 		go func() {
-			if s, err := p.Acquire(ctx, consumer, limit); err == nil {
+			if s, err := p.Acquire(ctx, consumer, parked, limit); err == nil {
 				got <- s
 			}
 		}()
@@ -119,7 +123,7 @@ func TestASingleSlotPassesInTurnAndStaysSingleWhileItIsHeld(t *testing.T) {
 func TestAFreeSlotCostsNoAllocation(t *testing.T) {
 	p, ctx := &slots.Pool{}, t.Context()
 	require.Zero(t, testing.AllocsPerRun(100, func() {
-		s, err := p.Acquire(ctx, "mail", limit)
+		s, err := p.Acquire(ctx, "mail", false, limit)
 		if err != nil {
 			t.Fatal(err)
 		}

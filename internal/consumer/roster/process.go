@@ -30,6 +30,10 @@ const (
 	// below the 15 seconds after which the view inbox_gaps suspects an outage.
 	heartbeatInterval = 10 * time.Second
 
+	// Silence is the time without a heartbeat after which a process loses its claims on parked events. It exceeds heartbeatInterval,
+	// so that an idle process needs no heartbeat before it claims an event.
+	Silence = heartbeatInterval + time.Second
+
 	// retryInterval follows a sign that the database did not answer.
 	retryInterval = time.Second
 
@@ -81,6 +85,7 @@ type Process struct {
 	counted       int             // how many have had their skipped events counted
 	unencodable   map[string]bool // types that the database's encoding has refused
 	stopped       bool
+	signed        time.Time // the start of the latest heartbeat that the database has answered
 }
 
 // NewProcess returns a process without subscriptions. It does not contact the database.
@@ -107,17 +112,7 @@ func (p *Process) Add(subscriptions ...Subscription) {
 
 // Declare makes sure that the database has answered for every subscription. Once it has, Declare runs no statement. A refusal
 // is logged, and is no error: the process then works like one that declares nothing.
-func (p *Process) Declare(ctx context.Context) error {
-	if p.settled() {
-		return nil
-	}
-	return p.inTurn(ctx, func(ctx context.Context) error {
-		if p.settled() {
-			return nil
-		}
-		return p.sign(ctx)
-	})
-}
+func (p *Process) Declare(ctx context.Context) error { return p.signUnless(ctx, p.settled) }
 
 // Declared returns a subscription, and whether the database has its declaration. It calls Declare first.
 func (p *Process) Declared(ctx context.Context, consumer, topic string) (Subscription, bool, error) {
@@ -169,7 +164,29 @@ func (p *Process) Live(ctx context.Context, ended func() bool, await func(contex
 	})
 }
 
-// signOff sends the last heartbeat, which says that the silence after it is no outage. If it fails, the process counts as killed.
+// Refresh sends a heartbeat, unless the latest is younger than age. It also works after Live has returned.
+func (p *Process) Refresh(ctx context.Context, age time.Duration) error {
+	return p.signUnless(ctx, func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return time.Since(p.signed) < age
+	})
+}
+
+// signUnless asks again when it has the turn, so that concurrent callers share one statement.
+func (p *Process) signUnless(ctx context.Context, needless func() bool) error {
+	if needless() {
+		return nil
+	}
+	return p.inTurn(ctx, func(ctx context.Context) error {
+		if needless() {
+			return nil
+		}
+		return p.sign(ctx)
+	})
+}
+
+// signOff sends a heartbeat that says that the silence after it is no outage. If it fails, the process counts as killed.
 func (p *Process) signOff(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), signOffTimeout)
 	defer cancel()
@@ -224,6 +241,7 @@ func (p *Process) sign(ctx context.Context) error {
 	for i, s := range subscriptions {
 		declarations[i] = declaration{s, i >= confirmed, stopped}
 	}
+	began := time.Now()
 	document, err := json.Marshal(declarations)
 	if err == nil {
 		_, err = postgres.Exec(ctx, p.db, postgres.Statement(declareSQL, p.schema), p.id, p.name, string(document))
@@ -237,7 +255,7 @@ func (p *Process) sign(ctx context.Context) error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.answered = len(subscriptions)
+	p.answered, p.signed = len(subscriptions), began
 	if err == nil {
 		p.confirmed = len(subscriptions)
 	}

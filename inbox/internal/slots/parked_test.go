@@ -1,0 +1,35 @@
+package slots_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/inbox/internal/slots"
+)
+
+func TestParkedEventsLeaveSlotsToNewEventsAndOtherConsumers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &slots.Pool{}
+		p.AddReplays("view")
+		parked := askFor(t.Context(), p, "mail", true, limit)
+		require.Len(t, parked, 2)
+		arriving := ask(t.Context(), p, "mail", 2)
+		require.Len(t, arriving, 1)
+		release(arriving)
+		require.Len(t, arriving, 1, "it overtakes the parked events that wait")
+		release(parked)
+		require.Len(t, parked, 2)
+		require.Len(t, ask(t.Context(), p, "view", 1), 1)
+	})
+}
+
+func TestCrewsShareThreeQuartersOfTheSlots(t *testing.T) {
+	p := &slots.Pool{}
+	mail, view := p.NewCrew(), p.NewCrew()
+	require.Equal(t, 12, mail.Grow(4, 90, 22))
+	require.Zero(t, view.Grow(4, 12, 22))
+	mail.Set(5)
+	require.Equal(t, 7, view.Grow(4, 12, 22))
+}
