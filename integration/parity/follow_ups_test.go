@@ -23,7 +23,7 @@ func (c call) publish(ctx context.Context) error {
 	return c.outbox.Publish(c.followUpTopic(), msg)
 }
 
-// followUps are the events that a handler writes. Consume derives their ids, links them and joins transactions; Handle and the chain
+// followUps are the events that a handler writes. Consume derives their ids, links them and joins transactions; Handle and the chains
 // do so only with settings. The handler of a slice belongs to no single event, so its follow-ups inherit nothing.
 var followUps = []scenario{
 	{
@@ -34,7 +34,7 @@ var followUps = []scenario{
 			see("effects", "a"),
 			see("inbox", "a done attempts=1"),
 			see("outbox", "e1c474e6-ae59-5301-a51c-f46855ca107e key=k tenant=acme cause=a correlation=order trace=delivery",
-				but(onSlice|handle|chain, "generated-id")),
+				but(onSlice|handle|chains, "generated-id")),
 			see("committed", "1"),
 			see("hooks a", "applied"),
 			see("spans a", "deliver applied; attempt applied", but(onSlice, "deliver applied")),
@@ -52,7 +52,7 @@ var followUps = []scenario{
 			see("inbox", "a done attempts=1"),
 			see("outbox", "9d484518-4a52-533b-b3c4-4c3e6720c8fb key=k tenant=acme cause=a correlation=order trace=delivery",
 				but(onSlice, "generated-id"),
-				but(handle|chain, "generated-id key=k tenant=acme cause=a correlation=order trace=delivery")),
+				but(handle|chains, "generated-id key=k tenant=acme cause=a correlation=order trace=delivery")),
 			see("committed", "1"),
 			see("hooks a", "applied"),
 			see("spans a", "deliver applied; attempt applied", but(onSlice, "deliver applied")),
@@ -71,7 +71,7 @@ var followUps = []scenario{
 			see("effects", "a"),
 			see("inbox", "a done attempts=1"),
 			see("outbox", "ed616331-8fbf-5df1-b4eb-26f51299114d key=k tenant=acme cause=a correlation=order trace=delivery",
-				but(onSlice|handle|chain, "generated-id")),
+				but(onSlice|handle|chains, "generated-id")),
 			see("committed", "1"),
 			see("hooks a", "applied"),
 			see("spans a", "deliver applied; attempt applied",
@@ -112,7 +112,7 @@ var followUps = []scenario{
 			see("inbox", "a done attempts=2", but(onSlice, "a done attempts=1")),
 			see("outbox", "8b97d015-c437-509c-9c90-df36bfd7cddc key=k tenant=acme cause=a correlation=order trace=delivery",
 				but(onSlice, "generated-id"),
-				but(handle|chain, "generated-id; generated-id")),
+				but(handle|chains, "generated-id; generated-id")),
 			see("committed", "1"),
 			see("hooks a", "retried transient; applied", but(onSlice, "applied")),
 			see("spans a", "deliver applied; attempt transient; attempt applied",
@@ -133,13 +133,13 @@ var followUps = []scenario{
 		},
 		want: []line{
 			see("calls", "a"),
-			see("effects", "", but(handle|chain, "a")),
-			see("inbox", "a dead attempts=1 deaths=1 permanent", but(handle|chain, "a done attempts=1")),
+			see("effects", "", but(handle|chains, "a")),
+			see("inbox", "a dead attempts=1 deaths=1 permanent", but(handle|chains, "a done attempts=1")),
 			see("outbox", "dlq:follow-up-returned:a:1 permanent attempts=1",
-				but(handle|chain, "3c520238-de4a-56b2-bde6-26acff635536 key=k cause=a correlation=order trace=delivery")),
+				but(handle|chains, "3c520238-de4a-56b2-bde6-26acff635536 key=k cause=a correlation=order trace=delivery")),
 			see("committed", "1"),
-			see("hooks a", "dead permanent", but(handle|chain, "applied")),
-			see("spans a", "deliver dead permanent; attempt permanent", but(handle|chain, "deliver applied; attempt applied")),
+			see("hooks a", "dead permanent", but(handle|chains, "applied")),
+			see("spans a", "deliver dead permanent; attempt permanent", but(handle|chains, "deliver applied; attempt applied")),
 			see("outer a", "topic nil"),
 		},
 	},

@@ -40,14 +40,16 @@ var identities = []scenario{
 		},
 	},
 	{
+		// Subscriber takes the UUID by itself, and the chain on watermill-kafka has IDFromUUID.
 		name: "id-ignores-uuid", play: twice(uuidHeader, "uuid"),
 		want: []line{
-			see("calls", "a; a"),
-			see("effects", "a; a"),
-			see("inbox", "derived(record 1) done attempts=1, derived(record 2) done attempts=1"),
+			see("calls", "a; a", but(subscribed|stock, "a")),
+			see("effects", "a; a", but(subscribed|stock, "a")),
+			see("inbox", "derived(record 1) done attempts=1, derived(record 2) done attempts=1", but(subscribed|stock, "uuid done attempts=1")),
 			see("committed", "2"),
-			see("hooks a", "applied; applied"),
-			see("spans a", "deliver applied; attempt applied; deliver applied; attempt applied"),
+			see("hooks a", "applied; applied", but(subscribed|stock, "applied; duplicate")),
+			see("spans a", "deliver applied; attempt applied; deliver applied; attempt applied",
+				but(subscribed|stock, "deliver applied; attempt applied; deliver duplicate; attempt duplicate")),
 			see("outer a", "topic nil; topic nil"),
 		},
 	},

@@ -18,7 +18,10 @@ import (
 // sendDuringPause pauses the consumer, and checks that it leaves the event a alone.
 func sendDuringPause(r *run) {
 	require.NoError(r.t, r.store.Pause(r.t.Context(), r.name, operator, false))
-	r.until("the consumer to notice its pause", func() bool { return r.logged(watermill.InfoLogLevel, "Consumer is paused") })
+	promised := time.Now().Add(3 * time.Second) // only a reader of the inbox logs a pause
+	r.until("the consumer to notice its pause", func() bool {
+		return r.logged(watermill.InfoLogLevel, "Consumer is paused") || r.way == stock && time.Now().After(promised)
+	})
 	r.send(record("a"))
 	testkit.Never(r.t, func() bool { return r.seen.line("calls") != "" }, 200*time.Millisecond, tick)
 }
@@ -165,7 +168,8 @@ var interruptions = []scenario{
 			see("hooks a", "applied"),
 			see("spans a", "deliver not_attempted; attempt not_attempted; deliver applied; attempt applied",
 				but(onSlice, "deliver not_attempted; deliver not_attempted; deliver applied; attempt applied")),
-			see("outer a", "topic nil nacked; topic nil", but(onSlice, "topic nil")),
+			see("outer a", "topic nil nacked; topic nil", but(onSlice, "topic nil"),
+				but(subscribed, "topic error handler's not-attempted permanent; topic nil")), // it has no Drain
 		},
 	},
 	{
@@ -180,7 +184,7 @@ var interruptions = []scenario{
 			see("spans a", "deliver not_attempted; attempt transient; deliver applied; attempt applied",
 				but(onSlice, "deliver not_attempted; deliver not_attempted; attempt transient; deliver not_attempted; "+
 					"deliver applied; attempt applied")),
-			see("outer a", "topic nil nacked; topic nil"),
+			see("outer a", "topic nil nacked; topic nil", but(subscribed, "topic error handler's infrastructure not-attempted; topic nil")),
 		},
 	},
 	{

@@ -14,18 +14,21 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/pipeline"
 )
 
 // kafkaTopic is a topic with one partition.
 type kafkaTopic struct {
 	r      *run
 	client *kgo.Client
-	group  string
 }
 
 func newKafkaTopic(r *run) broker {
-	r.topic = testkit.Topic(r.t, 1)
-	return kafkaTopic{r, testkit.Client(r.t, kgo.ManualFlushing()), testkit.Group(r.t)}
+	r.topic, r.group = testkit.Topic(r.t, 1), testkit.Group(r.t)
+	if r.way == subscribed {
+		r.group = r.name
+	}
+	return kafkaTopic{r, testkit.Client(r.t, kgo.ManualFlushing())}
 }
 
 func (k kafkaTopic) send(records ...*kgo.Record) {
@@ -45,13 +48,17 @@ func (k kafkaTopic) send(records ...*kgo.Record) {
 
 func (k kafkaTopic) subscriber(_, _ string) (message.Subscriber, error) {
 	return kafka.NewSubscriber(kafka.SubscriberConfig{
-		Connection: kafka.Connection{Brokers: testkit.Kafka(k.r.t)}, ConsumerGroup: k.group,
+		Connection: kafka.Connection{Brokers: testkit.Kafka(k.r.t)}, ConsumerGroup: k.r.group,
 		NackResendDelay: 10 * time.Millisecond, CloseTimeout: k.r.grace,
 	}, nil)
 }
 
+func (k kafkaTopic) pipelineConfig() pipeline.Config {
+	return pipeline.Config{Brokers: testkit.Kafka(k.r.t)}
+}
+
 func (k kafkaTopic) committed() int64 {
-	offsets, err := kadm.NewClient(k.client).FetchOffsets(k.r.t.Context(), k.group)
+	offsets, err := kadm.NewClient(k.client).FetchOffsets(k.r.t.Context(), k.r.group)
 	require.NoError(k.r.t, err)
 	offset, _ := offsets.Lookup(k.r.topic, 0)
 	return offset.At

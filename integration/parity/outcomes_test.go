@@ -20,6 +20,8 @@ var (
 	errBroken = errors.New("broken")
 	// errNamed makes the handler of a slice name the failed event with Item.Fail.
 	errNamed = fmt.Errorf("%w, and named", errBroken)
+	// errNack makes the handler nack its message and return nil.
+	errNack = event.Permanent(errors.New("nack"))
 )
 
 func deliverA(r *run) { r.deliver(record("a")) }
@@ -160,6 +162,16 @@ var outcomes = []scenario{
 		},
 	},
 	{
+		name: "nack", play: deliverA, handle: failsAtFirst(2, errNack), retry: noRetries, racing: spansAndOthers,
+		want: []line{
+			see("calls", "a; a; a"),
+			see("effects", "a"),
+			see("inbox", "a done attempts=1"),
+			see("committed", "1"),
+			see("hooks a", "applied"),
+		},
+	},
+	{
 		name: "dead-after-retries", play: deliverA, handle: fails("a", errBroken),
 		want: []line{
 			see("calls", "a; a; a", but(onSlice, "a; a; a; a")),
@@ -183,7 +195,7 @@ var outcomes = []scenario{
 			see("committed", "3"),
 			see("hooks a", "dead permanent"),
 			see("hooks b", "applied"),
-			see("hooks copy", "duplicate"),
+			see("hooks copy", "duplicate", but(stock, "dead")), // a poisoned event has no inbox row
 			see("spans a", "deliver dead permanent; attempt permanent",
 				but(onSlice, "deliver not_attempted; deliver dead permanent; attempt permanent")),
 			see("spans b", "deliver applied; attempt applied", but(onSlice, "deliver applied")),

@@ -38,7 +38,8 @@ type scenario struct {
 	alone  bool     // it stops all other handlers of the process, so no other scenario may run
 	racing []string // kinds of observations that depend on timing, and are not compared
 
-	want []line
+	ignored []string // kinds that onStock does not compare
+	want    []line
 }
 
 // line states what a scenario must show for one kind of observation. The test fails if it observes a kind that has no line.
@@ -71,16 +72,20 @@ func see(what, want string, differ ...difference) line { return line{what, want,
 
 func but(ways way, want string) difference { return difference{ways, want} }
 
+func (l line) of(w way) string {
+	want := l.want
+	for _, d := range l.differ {
+		if d.ways&w != 0 {
+			want = d.want
+		}
+	}
+	return want
+}
+
 func (s scenario) expected(w way, b broker) map[string]string {
 	all := map[string]string{}
 	for _, l := range s.want {
-		want := l.want
-		for _, d := range l.differ {
-			if d.ways&w != 0 {
-				want = d.want
-			}
-		}
-		if want != "" {
+		if want := l.of(w); want != "" {
 			all[l.what] = b.translate(want)
 		}
 	}
@@ -88,10 +93,10 @@ func (s scenario) expected(w way, b broker) map[string]string {
 }
 
 func TestParity(t *testing.T) {
-	compare(t, newKafkaTopic, slices.Concat(outcomes, laterRounds, retriesAfter, interruptions, identities, followUps, usersCode))
+	compare(t, ways, newKafkaTopic, slices.Concat(outcomes, laterRounds, retriesAfter, interruptions, identities, followUps, usersCode))
 }
 
-func compare(t *testing.T, newBroker func(*run) broker, scenarios []scenario) {
+func compare(t *testing.T, ways []way, newBroker func(*run) broker, scenarios []scenario) {
 	databases := map[way]database{}
 	for _, w := range ways {
 		db, dsn := testkit.MigratedDatabase(t)

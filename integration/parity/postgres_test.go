@@ -18,7 +18,9 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox/pgbroker"
+	"github.com/millrace-go/millrace/pipeline"
 )
 
 // TestParityOnPostgres expects the same lines as on Kafka. It leaves out the records without a valid id, which no outbox holds.
@@ -26,7 +28,7 @@ func TestParityOnPostgres(t *testing.T) {
 	withOwnID := slices.DeleteFunc(slices.Clone(identities), func(s scenario) bool {
 		return s.name != "id-before-uuid" && s.name != "id-replaced-by-middleware"
 	})
-	compare(t, newLogTopic, slices.Concat(outcomes, laterRounds, retriesAfter, interruptions, withOwnID, followUps, usersCode))
+	compare(t, ways, newLogTopic, slices.Concat(outcomes, laterRounds, retriesAfter, interruptions, withOwnID, followUps, usersCode))
 }
 
 // logTopic is a topic of the log in PostgreSQL.
@@ -66,6 +68,10 @@ func (l logTopic) subscriber(consumer, _ string) (message.Subscriber, error) {
 	return log.NewSubscriber(pgbroker.SubscriberConfig{
 		Consumer: consumer, NackResendDelay: 10 * time.Millisecond, SaveInterval: pollInterval, CloseTimeout: l.r.grace,
 	})
+}
+
+func (logTopic) pipelineConfig() pipeline.Config {
+	return pipeline.Config{Broker: pipeline.Postgres, Subscriber: kafka.SubscriberConfig{CommitInterval: pollInterval}}
 }
 
 func (l logTopic) committed() int64 {

@@ -25,6 +25,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pipeline"
 )
 
 const (
@@ -44,6 +45,7 @@ var operator = inbox.By{Actor: "operator", Reason: "parity"}
 type broker interface {
 	send(records ...*kgo.Record) // as one batch, so that they arrive together
 	subscriber(consumer, topic string) (message.Subscriber, error)
+	pipelineConfig() pipeline.Config
 	committed() int64
 	translate(line string) string // makes a line of the table fit this broker
 }
@@ -58,7 +60,7 @@ type run struct {
 	admin, db    *sql.DB
 	network      *network
 	store        *inbox.Store // the operator's
-	topic        string
+	topic, group string
 	logger       *watermill.CaptureLoggerAdapter
 	outbox       *outbox.ContextPublisher
 	stopConsumer func() // nil while the consumer is stopped
@@ -95,7 +97,7 @@ func play(t *testing.T, s scenario, w way, in database, newBroker func(*run) bro
 	r.stop()
 	r.look()
 	r.readTables()
-	return s.expected(w, r.broker), r.seen.lines(strings.NewReplacer(append(r.names, r.topic, "TOPIC")...), s.racing)
+	return s.expected(w, r.broker), r.seen.lines(strings.NewReplacer(append(r.names, r.topic, "TOPIC")...), slices.Concat(s.racing, s.ignored))
 }
 
 func (r *run) warmUp() {
@@ -169,6 +171,9 @@ func (r *run) until(what string, done func() bool) {
 func (r *run) stop() {
 	if r.stopConsumer == nil {
 		return
+	}
+	if r.way == stock { // watermill-kafka can miss an ack while it closes
+		r.until("the commit", func() bool { return r.committed()-r.skipped >= int64(r.seen.settled()) })
 	}
 	r.stopConsumer()
 	r.stopConsumer = nil

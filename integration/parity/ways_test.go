@@ -20,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pipeline"
 	"github.com/millrace-go/millrace/router"
 )
 
@@ -33,12 +34,18 @@ const (
 	handle
 	chain
 	viaCall
+	subscribed
+	stock
+
+	chains = chain | subscribed | stock
 )
 
-var ways = []way{on, batch, onSlice, handle, chain, viaCall}
+var ways = []way{on, batch, onSlice, handle, chain, viaCall, subscribed}
 
 func (w way) String() string {
-	return map[way]string{on: "On", batch: "Batch", onSlice: "OnSlice", handle: "Handle", chain: "chain", viaCall: "Call"}[w]
+	return map[way]string{
+		on: "On", batch: "Batch", onSlice: "OnSlice", handle: "Handle", chain: "chain", viaCall: "Call", subscribed: "Subscriber", stock: "watermill-kafka",
+	}[w]
 }
 
 const (
@@ -51,8 +58,13 @@ type thing struct{ Name string }
 // start starts the consumer.
 func (r *run) start() {
 	build := r.onRouter
-	if r.way == chain {
+	switch r.way {
+	case chain:
 		build = r.byHand
+	case subscribed:
+		build = r.onSubscriber
+	case stock:
+		build = r.onWatermillKafka
 	}
 	r.stopConsumer = testkit.Run(r.t, build())
 }
@@ -113,47 +125,76 @@ func (r *run) withoutRoutes(rt *router.Router) error {
 
 // byHand builds the chain that package middleware documents, around the route of On.
 func (r *run) byHand() testkit.Component {
-	rt, err := message.NewRouter(message.RouterConfig{}, r.logger)
-	require.NoError(r.t, err)
-	r.outbox, err = outbox.NewContextPublisher(outbox.PublisherConfig{Tracer: r}, r.logger)
-	require.NoError(r.t, err)
-	retry := r.retries()
-	retry.OnRetried = r.retried
-	rt.AddMiddleware(r.outerMiddleware()...)
-	rt.AddMiddleware(
-		middleware.Drain,
-		middleware.Trace{Tracer: r, Consumer: r.name}.Middleware,
-		middleware.DeadLetter{DB: r.db, Consumer: r.name, Publisher: r.outbox, Park: r.park, Logger: r.logger, OnDisposed: r.disposed}.Middleware,
-		retry.Middleware,
-		middleware.Timeout(cmp.Or(r.timeout, 30*time.Second)),
-		middleware.Recoverer,
-		middleware.Dedup{
-			DB: r.db, Consumer: r.name, Outbox: r.outbox, OutboxTopic: r.followUpTopic(), Logger: r.logger,
-			OnApplied: r.applied, OnDuplicate: r.duplicate, OnMismatched: r.mismatched,
-		}.Middleware,
-	)
-	rt.AddMiddleware(r.innerMiddleware()...)
-
-	routes, err := handlers.ByRoute([]handlers.Route{r.declared().On(r.handleOne)}, r.logger)
-	require.NoError(r.t, err)
+	rt := r.ownRouter()
+	rt.AddMiddleware(middleware.Drain)
+	rt.AddMiddleware(r.links(r.name)...)
 	records, err := r.subscriber(r.name, r.topic)
 	require.NoError(r.t, err)
 	replays, err := inbox.NewSubscriber(r.db, inbox.SubscriberConfig{Consumer: r.name, PollInterval: pollInterval}, r.logger)
 	require.NoError(r.t, err)
-	rt.AddConsumerHandler(r.name, r.topic, records, routes[r.topic])
-	rt.AddConsumerHandler(r.name+".replay", r.topic, replays, routes[r.topic])
-	return ownRouter{rt, records, replays}
+	rt.AddConsumerHandler(r.name, r.topic, records, r.routed())
+	rt.AddConsumerHandler(r.name+".replay", r.topic, replays, r.routed())
+	return closing{rt, func() error { return errors.Join(records.Close(), replays.Close()) }}
 }
 
-// ownRouter also waits for its subscribers when it closes, so that the offsets are committed.
-type ownRouter struct {
+// onSubscriber builds the chain that a pipeline's Subscriber documents. It has no Drain, and only the subscriber knows the consumer.
+func (r *run) onSubscriber() testkit.Component {
+	config := r.pipelineConfig()
+	config.ConsumeOnly, config.ReplayInterval = true, pollInterval
+	config.Subscriber.NackResendDelay, config.Subscriber.CloseTimeout = 10*time.Millisecond, r.grace
+	p, err := pipeline.New(r.db, config, r.logger)
+	require.NoError(r.t, err)
+	events, err := p.Subscriber(r.name)
+	require.NoError(r.t, err)
+	rt := r.ownRouter()
+	rt.AddMiddleware(r.links("")...)
+	rt.AddConsumerHandler(r.name+"-handler", r.topic, events, r.routed())
+	testkit.Run(r.t, p)
+	return closing{rt, p.Close}
+}
+
+func (r *run) ownRouter() *message.Router {
+	rt, err := message.NewRouter(message.RouterConfig{}, r.logger)
+	require.NoError(r.t, err)
+	r.outbox, err = outbox.NewContextPublisher(outbox.PublisherConfig{Tracer: r}, r.logger)
+	require.NoError(r.t, err)
+	rt.AddMiddleware(r.outerMiddleware()...)
+	return rt
+}
+
+func (r *run) links(consumer string) []message.HandlerMiddleware {
+	retry := r.retries()
+	retry.OnRetried = r.retried
+	return append([]message.HandlerMiddleware{
+		middleware.Trace{Tracer: r, Consumer: consumer}.Middleware,
+		middleware.DeadLetter{DB: r.db, Consumer: consumer, Publisher: r.outbox, Park: r.park, Logger: r.logger, OnDisposed: r.disposed}.Middleware,
+		retry.Middleware,
+		middleware.Timeout(cmp.Or(r.timeout, 30*time.Second)),
+		middleware.Recoverer,
+		r.dedup(consumer).Middleware,
+	}, r.innerMiddleware()...)
+}
+
+func (r *run) dedup(consumer string) middleware.Dedup {
+	return middleware.Dedup{
+		DB: r.db, Consumer: consumer, Outbox: r.outbox, OutboxTopic: r.followUpTopic(), Logger: r.logger,
+		OnApplied: r.applied, OnDuplicate: r.duplicate, OnMismatched: r.mismatched,
+	}
+}
+
+func (r *run) routed() message.NoPublishHandlerFunc {
+	routes, err := handlers.ByRoute([]handlers.Route{r.declared().On(r.handleOne)}, r.logger)
+	require.NoError(r.t, err)
+	return routes[r.topic]
+}
+
+// closing also waits for a router's subscribers when it closes, so that the offsets are committed.
+type closing struct {
 	*message.Router
-	records, replays message.Subscriber
+	subscribers func() error
 }
 
-func (o ownRouter) Close() error {
-	return errors.Join(o.Router.Close(), o.records.Close(), o.replays.Close())
-}
+func (c closing) Close() error { return errors.Join(c.Router.Close(), c.subscribers()) }
 
 func (r *run) declared() handlers.Event[thing] {
 	return handlers.Event[thing]{Topic: r.topic, Type: eventType}
@@ -170,7 +211,7 @@ func (r *run) retries() middleware.Retry {
 
 func (r *run) outerMiddleware() []message.HandlerMiddleware {
 	all := slices.Concat([]message.HandlerMiddleware{r.watchDeliveries}, r.outer)
-	if r.debezium && r.way&(handle|chain) != 0 { // they have no ConsumerConfig
+	if r.debezium && r.way&(handle|chains) != 0 { // they have no ConsumerConfig
 		all = append(all, middleware.IDFromDebezium)
 	}
 	return all
@@ -204,7 +245,12 @@ func (r *run) handleOne(ctx context.Context, tx *sql.Tx, e thing) error {
 	if e.Name != warmUp {
 		r.seen.add("calls", e.Name)
 	}
-	return r.apply(ctx, tx, e.Name)
+	err := r.apply(ctx, tx, e.Name)
+	if msg, ok := handlers.MessageFromContext(ctx); ok && errors.Is(err, errNack) {
+		msg.Nack()
+		return nil
+	}
+	return err
 }
 
 func (r *run) handleSlice(ctx context.Context, tx *sql.Tx, items []handlers.Item[thing]) error {
@@ -216,7 +262,9 @@ func (r *run) handleSlice(ctx context.Context, tx *sql.Tx, items []handlers.Item
 		r.seen.add("calls", strings.Join(names, "+"))
 	}
 	for _, item := range items {
-		if err := r.apply(ctx, tx, item.Value.Name); errors.Is(err, errNamed) {
+		if err := r.apply(ctx, tx, item.Value.Name); errors.Is(err, errNack) {
+			item.Message.Nack()
+		} else if errors.Is(err, errNamed) {
 			return item.Fail(err)
 		} else if err != nil {
 			return err
