@@ -29,7 +29,10 @@ func (k *Kit) chainsHealth() (err error) {
 	return err
 }
 
-// Attempted does for the test's own chain what Kit.watch and Kit.noteNack do on the kit's router.
+// Busy keeps Drain waiting.
+func (s *subscription) Busy() (done func()) { return s.kit.busy() }
+
+// Attempted does for the test's own chain what Kit.watch and Kit.noteDelivery do on the kit's router.
 func (s *subscription) Attempted(eventID string, err error) (rollBack bool) {
 	k, key := s.kit, consumed{s.consumer, eventID}
 	if err != nil {

@@ -55,13 +55,12 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	err := s.add(f)
 	if err == nil {
 		err = s.start(ctx, f)
+		go s.end(ctx, f)
 	}
 	if err != nil {
 		stop()
-		f.end()
 		return nil, prefixed(fmt.Errorf("consumer %q: %w", s.consumer.name, err))
 	}
-	go f.end()
 	return f.out, nil
 }
 
@@ -89,9 +88,9 @@ func (s *subscriber) add(f *feed) (err error) {
 	if f.broker, err = r.newSubscriber(c.name, f.topic); err != nil {
 		return errors.Join(err, f.replays.Close())
 	}
+	declared := subscriptionsOf(c.name, []handlers.Route{{Topic: f.topic}})
+	r.process.Add(declared...)
 	if previous == nil {
-		declared := subscriptionsOf(c.name, []handlers.Route{{Topic: f.topic}})
-		r.process.Add(declared...)
 		r.declared = append(r.declared, declared...)
 	}
 	r.feeds[c.name][f.topic], s.feeds = f, append(s.feeds, f)
@@ -115,6 +114,14 @@ func (s *subscriber) start(ctx context.Context, f *feed) error {
 		f.running.Go(func() { f.forward(ctx, in, chain) })
 	}
 	return nil
+}
+
+// end waits until both sources of a feed have ended.
+func (s *subscriber) end(ctx context.Context, f *feed) {
+	f.running.Wait()
+	s.router.process.Withdraw(ctx, s.consumer.name, f.topic)
+	close(f.ended)
+	close(f.out) // last, so that the receiver can subscribe again
 }
 
 // Close ends the subscriptions, and waits for their running handlers. Other subscribers of the same name continue.
@@ -183,13 +190,6 @@ func (f *feed) forward(ctx context.Context, in <-chan *message.Message, chain *d
 	for msg := range in {
 		f.running.Go(func() { chain.Pass(msg, f.out, ctx.Done(), gone) })
 	}
-}
-
-// end waits until both sources have ended.
-func (f *feed) end() {
-	f.running.Wait()
-	close(f.ended)
-	close(f.out) // last, so that the receiver can subscribe again
 }
 
 func (f *feed) hasEnded() bool {

@@ -66,6 +66,9 @@ func NewFeed(config Config, topic string, broker message.Subscriber) (*Feed, err
 // Pass waits for the end of a pause or an outage, sends a copy of msg to out, and answers msg as the chain answers the copy.
 // It sends nothing once stop is closed. It gives up the answer when gone is closed, because the subscriber then no longer waits for it.
 func (f *Feed) Pass(msg *message.Message, out chan<- *message.Message, stop, gone <-chan struct{}) {
+	if f.script != nil {
+		defer f.script.Busy()()
+	}
 	ctx := msg.Context()
 	_, claimed := inbox.ReplayedFromContext(ctx) // the claim has looked at the pause
 	if !claimed && !f.settler.awaitResume(ctx, f.config.Name) || f.config.Outage.Wait(ctx) != nil {

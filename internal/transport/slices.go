@@ -33,6 +33,8 @@ type Taker interface {
 type Scripted interface {
 	// Around calls the handler of a slice, in that slice's transaction.
 	Around(ctx context.Context, tx *sql.Tx, handle Handle) error
+	// Busy makes the test wait for a delivery to a user's chain, until done is called.
+	Busy() (done func())
 	// Attempted gets the result of each effect in a user's chain, and reports whether a successful one must roll back and run again.
 	Attempted(eventID string, err error) (rollBack bool)
 }

@@ -56,6 +56,9 @@ type Subscription struct {
 
 	// Formats has the newest format that the process knows of each type. It may know any format of the other types.
 	Formats map[string]int `json:"formats,omitempty"`
+
+	// After Withdraw, one heartbeat says that the subscription has stopped, and later ones omit it.
+	withdrawn, silent bool
 }
 
 // declaration is an element of the argument of declare_consumers.
@@ -96,11 +99,15 @@ func NewProcess(db *sql.DB, schema string, logger watermill.LoggerAdapter) *Proc
 	}
 }
 
-// Add adds subscriptions to the next declaration.
+// Add adds subscriptions to the next declaration. It also brings back a withdrawn one.
 func (p *Process) Add(subscriptions ...Subscription) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range subscriptions {
+		if i := p.indexOf(s.Consumer, s.Topic); i >= 0 && p.subscriptions[i].withdrawn {
+			p.subscriptions[i].withdrawn, p.subscriptions[i].silent, p.answered = false, false, min(p.answered, i)
+			continue
+		}
 		stored := make([]string, len(s.Types)) // never nil, which would be null in SQL
 		for i, name := range s.Types {
 			stored[i] = storedType(name)
@@ -202,11 +209,24 @@ func (p *Process) signOff(ctx context.Context) {
 	}
 }
 
+// Withdraw signs one added subscription off, while the process continues. Other replicas would otherwise hand its topic to this one.
+func (p *Process) Withdraw(ctx context.Context, consumer, topic string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), signOffTimeout)
+	defer cancel()
+	p.mu.Lock()
+	i := p.indexOf(consumer, topic)
+	p.subscriptions[i].withdrawn = true
+	p.mu.Unlock()
+	if err := p.inTurn(ctx, p.sign); err != nil { // the next heartbeat says it
+		p.logger.Debug("A consumer could not say that it stops", watermill.LogFields{"consumer": consumer, "error": err.Error()})
+	}
+}
+
 // uncounted returns each confirmed subscription once.
 func (p *Process) uncounted() []Subscription {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	added := p.subscriptions[p.counted:p.confirmed]
+	added := slices.Clone(p.subscriptions[p.counted:p.confirmed])
 	p.counted = p.confirmed
 	return added
 }
@@ -237,9 +257,11 @@ func (p *Process) sign(ctx context.Context) error {
 	if len(subscriptions) == 0 {
 		return nil
 	}
-	declarations := make([]declaration, len(subscriptions))
+	declarations := make([]declaration, 0, len(subscriptions))
 	for i, s := range subscriptions {
-		declarations[i] = declaration{s, i >= confirmed, stopped}
+		if !s.silent {
+			declarations = append(declarations, declaration{s, i >= confirmed, stopped || s.withdrawn})
+		}
 	}
 	began := time.Now()
 	document, err := json.Marshal(declarations)
@@ -258,6 +280,9 @@ func (p *Process) sign(ctx context.Context) error {
 	p.answered, p.signed = len(subscriptions), began
 	if err == nil {
 		p.confirmed = len(subscriptions)
+		for i, s := range subscriptions {
+			p.subscriptions[i].silent = s.withdrawn && p.subscriptions[i].withdrawn
+		}
 	}
 	return nil
 }
