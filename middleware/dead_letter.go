@@ -52,9 +52,9 @@ const (
 // must write in the transaction of the message's context, as outbox.NewContextPublisher does. Without Publisher, only the inbox
 // row is written. If another delivery has dealt with the event meanwhile, the message is only acknowledged.
 //
-// With DB, run an inbox.Subscriber for each consumer. It emits parked and replayed events. Even without Park, a replay blocks its
-// record key, and DeadLetter stores later messages of that key unchanged behind it. With DB, deliveries also wait here while
-// their consumer is paused: see inbox.Store.Pause.
+// With DB, use a pipeline's Subscriber, or run an inbox.Subscriber for each consumer. Both emit parked and replayed events.
+// Even without Park, a replay blocks its record key, and DeadLetter stores later messages of that key unchanged behind it.
+// With DB, deliveries also wait here while their consumer is paused: see inbox.Store.Pause.
 //
 // # The record
 //

@@ -1,8 +1,8 @@
 // Package middleware makes a handler's effect happen once, and keeps failed events where you can inspect them. Each middleware
 // works alone on any Watermill router.
 //
-// A pipeline adds them for you. On your own router, a service needs [Dedup], [Retry] and [DeadLetter]. Use this order, outermost
-// first:
+// A pipeline adds them for you. On your own router, a service needs [Dedup], [Recoverer], [Retry] and [DeadLetter], and takes
+// its subscribers from the pipeline's Subscriber. Use this order, outermost first:
 //
 //	router.AddMiddleware(
 //		middleware.Drain,                                                  // a shutdown is not a failure
@@ -17,7 +17,7 @@
 // For spans, add [Trace] after Drain. If you also use Watermill's middleware, call [CheckOrder].
 //
 // [Retry] covers failures that last seconds. For longer failures, set DeadLetter.Park. A parked event blocks only its own record
-// key. An inbox.Subscriber runs it through the same chain again, until it takes effect or becomes a dead letter. Parking needs a
+// key. That subscriber runs it through the same chain again, until it takes effect or becomes a dead letter. Parking needs a
 // database. Without DB, [DeadLetter] works like Watermill's poison queue.
 //
 // An error is permanent (event.Permanent), infrastructure (inbox.IsInfrastructure) or else transient. An outage never

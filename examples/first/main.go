@@ -1,4 +1,5 @@
-// Command first is the README's first program. It writes one event and handles it, and runs until you press Ctrl-C.
+// Command first is the README's first program: a Watermill service with its own router. It writes one event and handles it, and runs
+// until you press Ctrl-C.
 package main
 
 import (
@@ -7,42 +8,77 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"syscall"
 
-	"github.com/millrace-go/millrace/handlers"
+	"github.com/ThreeDotsLabs/watermill"
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-type deposit struct {
-	Account string
-	Cents   int
-}
+var logger = watermill.NewSlogLogger(nil)
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}}, nil)
-	check(err)
+	config := pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}}
+	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay on the partitions that watermill-kafka gave them
+	p := must(pipeline.Open(ctx, os.Getenv("DATABASE_URL"), config, logger))
 	defer func() { check(p.Close()) }()
-	_, err = p.DB().ExecContext(ctx, "create table if not exists entry (account text, cents int)")
-	check(err)
-	serve(ctx, p)
+	must(p.DB().ExecContext(ctx, "create table if not exists invoice (order_id text)"))
+
+	tx := must(p.DB().BeginTx(ctx, nil))
+	check(place(tx, "4711"))
+	check(tx.Commit())
+
+	serve(ctx, p, must(message.NewRouter(message.RouterConfig{}, logger)))
 }
 
-var deposited = handlers.Event[deposit]{Topic: "deposits", Type: "account.deposited",
-	Aggregate: "account", AggregateID: func(d deposit) string { return d.Account }}
-
-func serve(ctx context.Context, p *pipeline.Pipeline) {
-	check(p.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(book)))
-	check(p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error { // your rows and the event commit together
-		return deposited.Publish(ctx, p.Outbox(), deposit{Account: "ann", Cents: 500})
-	}))
-	check(p.Run(ctx)) // relays and handles until Ctrl-C
+func place(tx *sql.Tx, order string) error { // your rows and the event commit together
+	publisher := must(wsql.NewPublisher(tx, wsql.PublisherConfig{SchemaAdapter: outbox.SchemaAdapter{}}, nil))
+	msg := message.NewMessage(watermill.NewUUID(), []byte(order))
+	msg.Metadata.Set("partition_key", order) // the events of one key stay in order
+	return publisher.Publish("orders", msg)
 }
 
-func book(ctx context.Context, tx *sql.Tx, d deposit) error { // commits once for each event
-	log.Printf("booking %d cents", d.Cents)
-	_, err := tx.ExecContext(ctx, "insert into entry values ($1, $2)", d.Account, d.Cents)
+func serve(ctx context.Context, p *pipeline.Pipeline, router *message.Router) {
+	router.AddMiddleware(
+		middleware.DeadLetter{DB: p.DB(), Publisher: p.Outbox(), Topic: "poison", Logger: logger}.Middleware,
+		middleware.Retry{}.Middleware,
+		logFailures, // your own
+		middleware.Recoverer,
+		middleware.Dedup{DB: p.DB(), Logger: logger}.Middleware,
+	)
+	router.AddConsumerHandler("bill", "orders", must(p.Subscriber("orders.billing")), bill)
+	go func() { check(p.Run(ctx)) }() // sends events, checks for lost ones, and deletes old rows
+	check(router.Run(ctx))
+}
+
+func bill(msg *message.Message) error {
+	log.Printf("billing order %s", msg.Payload)
+	tx, _ := event.TxFromContext(msg.Context()) // commits once for each event
+	_, err := tx.ExecContext(msg.Context(), "insert into invoice values ($1)", string(msg.Payload))
 	return err
+}
+
+func logFailures(next message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		produced, err := next(msg)
+		if err != nil {
+			logger.Error("An attempt has failed", err, middleware.LogFields(msg))
+		}
+		return produced, err
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
 }
 
 func check(err error) {

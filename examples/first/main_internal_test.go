@@ -14,7 +14,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-func TestTheFirstProgramBooksItsDeposit(t *testing.T) {
+func TestTheFirstProgramBillsItsOrder(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	t.Setenv("DATABASE_URL", dsn)
 	t.Setenv("KAFKA_BROKER", testkit.Kafka(t)[0])
@@ -27,9 +27,9 @@ func TestTheFirstProgramBooksItsDeposit(t *testing.T) {
 
 	ctx := t.Context()
 	assert.EventuallyWithT(t, func(t *assert.CollectT) {
-		var cents int
-		require.NoError(t, db.QueryRowContext(ctx, "select cents from entry").Scan(&cents))
-		require.Equal(t, 500, cents)
+		var order string
+		require.NoError(t, db.QueryRowContext(ctx, "select order_id from invoice").Scan(&order))
+		require.Equal(t, "4711", order)
 	}, time.Minute, 20*time.Millisecond)
 	require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGINT))
 	testkit.Receive(t, ended)

@@ -9,9 +9,6 @@ import (
 	"os"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/components/cqrs"
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/millrace-go/millrace/handlers"
@@ -19,7 +16,6 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
 	"github.com/millrace-go/millrace/pipeline"
-	"github.com/millrace-go/millrace/router"
 )
 
 // Payment is the payload of the shop's events.
@@ -140,22 +136,6 @@ func ProjectPayment(ctx context.Context, tx *sql.Tx, update func(context.Context
 	}
 	view := handlers.Projection{Table: "order_view", Key: []string{"order_id"}, Version: "version"}
 	return view.Apply(ctx, tx, []any{e.AggregateID}, e.AggregateVersion, update)
-}
-
-// RunOwnRouter adds a cqrs handler to a router that the application has already, and runs that router.
-func RunOwnRouter(
-	ctx context.Context, own *message.Router, db *sql.DB, subscribe func(consumer, topic string) (message.Subscriber, error),
-	handler cqrs.EventHandler, logger watermill.LoggerAdapter,
-) error {
-	mounted, err := router.Mount(own, db, router.Config{SubscriberConstructor: subscribe}, logger)
-	if err != nil {
-		return err
-	}
-	err = mounted.Consume("shipping", handlers.ConsumerConfig{}, handlers.CQRSEvent("orders", cqrs.JSONMarshaler{}, handler))
-	if err != nil {
-		return err
-	}
-	return errors.Join(own.Run(ctx), mounted.Close())
 }
 
 // Live is a liveness probe that fails only while a restart would help.

@@ -6,5 +6,7 @@
 //
 // The programs with lib/pq start from the offset tables of watermill-sql v3, and those with pgx from the queue table of v4. All
 // need a table orders (id text primary key), and "after" needs the migrations.
-// Their tests are in integration/move, and also make the usual mistakes on purpose.
+//
+// Service shows the move of cqrs handlers.
+// The programs' tests are in integration/move, and also make the usual mistakes on purpose.
 package move

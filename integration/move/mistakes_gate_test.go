@@ -289,7 +289,7 @@ type (
 	shipOrder struct{}
 )
 
-// addMiddleware is the chain of the guide.
+// addMiddleware is the guide's chain for a team that keeps its subscriber and PoisonQueue.
 func addMiddleware(router *message.Router, db *sql.DB, producer message.Publisher) error {
 	poison, err := wmiddleware.PoisonQueueWithFilter(producer, "poison", func(err error) bool { return !inbox.IsInfrastructure(err) })
 	if err != nil {

@@ -170,14 +170,22 @@ func (l *live) replaceConsumer(replace func()) {
 }
 
 func (l *live) stopWithoutLag() {
-	require.Eventually(l.t, func() bool {
-		lags, err := l.admin.Lag(l.t.Context(), l.group)
-		return err == nil && lags.Ok() && len(lags[l.group].Lag) > 0 && lags[l.group].Lag.Total() == 0
-	}, patience, 5*tick)
+	l.awaitNoLag(l.group)
 	l.stopConsumer()
-	require.Eventually(l.t, func() bool {
-		groups, err := l.admin.DescribeGroups(l.t.Context(), l.group)
-		return err == nil && groups[l.group].State == "Empty"
+	l.awaitEmpty(l.group)
+}
+
+func (s *shop) awaitNoLag(group string) {
+	require.Eventually(s.t, func() bool {
+		lags, err := s.admin.Lag(s.t.Context(), group)
+		return err == nil && lags.Ok() && len(lags[group].Lag) > 0 && lags[group].Lag.Total() == 0
+	}, patience, 5*tick)
+}
+
+func (s *shop) awaitEmpty(group string) {
+	require.Eventually(s.t, func() bool {
+		groups, err := s.admin.DescribeGroups(s.t.Context(), group)
+		return err == nil && groups[group].State == "Empty"
 	}, patience, tick)
 }
 

@@ -145,7 +145,7 @@ func (d deadLetters) awaitConsumer(ctx context.Context, ref inbox.Ref) string {
 			return "The consumer took the event. " + result
 		case time.Since(began) >= claimPatience:
 			return fmt.Sprintf("warning: the event is not handled yet: no process of consumer %q is running, or it is busy.\n"+
-				"A router of your own needs a handler on inbox.NewSubscriber for replays.\n"+
+				"A router of your own needs the pipeline's Subscriber for replays.\n"+
 				"Start your program with that consumer. Until then the event stays parked. %s", ref.Consumer, result)
 		}
 	}

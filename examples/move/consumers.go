@@ -1,0 +1,61 @@
+package move
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/components/cqrs"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+// Service is what a service on Watermill has before its move.
+type Service struct {
+	DB          *sql.DB
+	DatabaseURL string
+	Brokers     []string
+	PoisonTopic string
+	Processor   cqrs.EventProcessorConfig
+	Handlers    []cqrs.EventHandler
+}
+
+// Run sends the service's events, and runs its handlers on its router, until ctx ends.
+func (s Service) Run(ctx context.Context, router *message.Router, logger watermill.LoggerAdapter) error {
+	db, databaseURL, brokers, poisonTopic, processorConfig := s.DB, s.DatabaseURL, s.Brokers, s.PoisonTopic, s.Processor
+
+	config := pipeline.Config{Brokers: brokers}
+	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay on their partitions
+	config.Forwarder.Outbox.DirectURL = databaseURL        // a commit wakes the relay, which otherwise polls
+	config.Upkeep.Mode = pipeline.UpkeepOn                 // finds lost events, and deletes rows after 14 days
+	p, err := pipeline.New(db, config, logger)
+	if err != nil {
+		return err
+	}
+
+	router.AddMiddleware(
+		middleware.DeadLetter{DB: db, Publisher: p.Outbox(), Topic: poisonTopic, Logger: logger}.Middleware,
+		middleware.Retry{}.Middleware,
+		middleware.Recoverer,
+		middleware.Dedup{DB: db, Logger: logger}.Middleware,
+	)
+	processorConfig.SubscriberConstructor = func(h cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+		return p.Subscriber(h.HandlerName)
+	}
+	processor, err := cqrs.NewEventProcessorWithConfig(router, processorConfig)
+	if err != nil {
+		return err
+	}
+	if err := processor.AddHandlers(s.Handlers...); err != nil {
+		return err
+	}
+
+	both, ctx := errgroup.WithContext(ctx)
+	both.Go(func() error { return p.Run(ctx) })
+	both.Go(func() error { return router.Run(ctx) })
+	return both.Wait()
+}
