@@ -146,6 +146,27 @@ func TestAnAckThatBypassesTheInboxIsReportedAndBlocksNoKey(t *testing.T) {
 	require.Contains(t, m.metrics(), `millrace_consumer_unrecorded_acks_total{consumer="billing"} 2`)
 }
 
+func TestTheNackOfACopyMakesNoDeadLetter(t *testing.T) {
+	t.Parallel()
+	m := newTeam(t)
+	copying := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) { return h(msg.CopyWithContext()) }
+	}
+	var attempts atomic.Int32
+	m.run(func(msg *message.Message) error {
+		switch attempts.Add(1) {
+		case 1:
+			return event.RetryAfter(errors.New("not yet"), time.Millisecond)
+		case 2:
+			msg.Nack()
+		}
+		return nil
+	}, copying, middleware.DeadLetter{DB: m.db}.Middleware, middleware.Dedup{DB: m.db}.Middleware)
+	m.write("a", "b")
+	m.await(m.rows, "b done")
+	require.Equal(t, "a done, b done", m.rows())
+}
+
 func TestAMistakeInAChainIsNamedAndItsEventWaits(t *testing.T) {
 	t.Parallel()
 	for remedy, link := range map[string]func(*sql.DB) message.HandlerMiddleware{

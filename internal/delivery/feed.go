@@ -78,7 +78,8 @@ func (f *Feed) Pass(msg *message.Message, out chan<- *message.Message, stop, gon
 	if KnownByUUID(msg) {
 		TakeUUID(msg)
 	}
-	t, sent := &ticket{feed: f}, msg.Copy()
+	sent := msg.Copy()
+	t := &ticket{feed: f, sent: sent}
 	sent.SetContext(context.WithValue(ctx, ticketKey{}, t))
 	select {
 	case out <- sent:

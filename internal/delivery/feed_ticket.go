@@ -24,6 +24,7 @@ type ticketKey struct{}
 // they have done with it.
 type ticket struct {
 	feed *Feed
+	sent *message.Message
 
 	taken   sync.Once
 	handler string // the name of the router's handler that has got the message

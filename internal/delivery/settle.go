@@ -223,6 +223,9 @@ func nack(ctx context.Context, msg *message.Message) error {
 	if position := transport.KeyPositionOf(ctx); position != nil {
 		position.Message.Nack() // msg may be a copy, whose nack the subscriber would not see
 	}
+	if t := ticketOf(ctx); t != nil {
+		t.sent.Nack() // for the same reason
+	}
 	if msg.Nack() {
 		return nil
 	}
