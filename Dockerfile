@@ -1,7 +1,7 @@
 # syntax=docker/dockerfile:1
 
 # Go compiles for the target by itself, so another platform needs no emulator.
-FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+FROM --platform=$BUILDPLATFORM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN --mount=type=cache,target=/go/pkg/mod go mod download

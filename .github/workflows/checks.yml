@@ -25,7 +25,7 @@ jobs:
     timeout-minutes: ${{ inputs.steps == 'full' && 300 || 75 }}
     # As root on Debian, .ci/run installs the programs that it needs.
     container:
-      image: golang:1.26
+      image: golang:1.27
       # Tests kill processes, whose remains need an init. PostgreSQL and Chromium need shared memory.
       options: --init --shm-size=10g
     env:

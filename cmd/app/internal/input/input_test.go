@@ -57,6 +57,7 @@ func TestEveryFormOfAFileGivesTheSameRecords(t *testing.T) {
 func TestARefusalNamesItsCause(t *testing.T) {
 	for cause, file := range map[string]string{
 		"spreadsheet": "PK\x03\x04", "CSV": "id;payload\n", "XML": "<events>", "YAML": "- a: 1", "CR alone": "# top\r{}\r{}",
+		"contains the control character":       "{\"a\tb\": 1}",
 		"line 2, column 2: “ is a curly quote": "\n{“a”: 1}", "trailing comma": `{"a": 1,}`, "no NaN": `{"a": NaN}`,
 		"Windows-1252": "{\"a\": \"\xfc\"}", "single quote": "{'a': 1}", "backslash": `{"a": "C:\dir"}`, "ends too early": `{"a": 1`,
 		"ends inside": `[{"a": 1},`, "missing quote": "[{\"a: 1},\n{}]", "gzip file is cut off": gzipped(t, `{"a": 1}`)[:20],
