@@ -70,3 +70,34 @@ func TestAConsumerAddedLateReadsFromTheBeginningWithItsOwnSettings(t *testing.T)
 	require.EqualValues(t, 6, late.Load())
 	require.Len(t, kit.DeadLetters(), 2)
 }
+
+func TestAStalePlanCountsNoAttempt(t *testing.T) {
+	t.Parallel()
+	kit := millracetest.New(t, millracetest.Config{
+		Setup: "create table price (cents int); insert into price values (1)", Router: router.Config{Retry: middleware.Retry{MaxRetries: middleware.NoRetries}},
+	})
+	const read = "select cents from price"
+	var failures atomic.Int32
+	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(func(ctx context.Context, tx *sql.Tx, _ OrderPaid) error {
+		err := tx.QueryRowContext(ctx, read).Scan(new(int))
+		if err != nil {
+			failures.Add(1)
+		}
+		return err
+	})))
+	var all []*sql.Tx
+	for range kit.DB().Stats().MaxOpenConnections { // each connection caches the plan
+		tx, err := kit.DB().Begin()
+		require.NoError(t, err)
+		require.NoError(t, tx.QueryRow(read).Scan(new(int)))
+		all = append(all, tx)
+	}
+	for _, tx := range all {
+		require.NoError(t, tx.Commit())
+	}
+	_, err := kit.DB().Exec("alter table price alter cents type bigint")
+	require.NoError(t, err)
+	kit.Deliver("orders", paid("4711"))
+	require.Positive(t, failures.Load())
+	require.Empty(t, kit.DeadLetters())
+}

@@ -4,6 +4,8 @@ import (
 	"errors"
 
 	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/consumer/failure"
 )
 
 // eventError carries the log keys of an event to eventLogger. Watermill's router logs a handler's error with only the
@@ -21,6 +23,10 @@ type eventLogger struct{ watermill.LoggerAdapter }
 func (l eventLogger) Error(text string, err error, fields watermill.LogFields) {
 	if named, ok := errors.AsType[*eventError](err); ok {
 		fields = fields.Add(named.fields)
+		if failure.DiskFull(err) { // the router's outage logs that once for all events
+			l.Debug(text, fields.Add(watermill.LogFields{"error": err.Error()}))
+			return
+		}
 	}
 	l.LoggerAdapter.Error(text, err, fields)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 	"github.com/millrace-go/millrace/middleware"
@@ -39,6 +40,9 @@ func (r *Router) chain(c *consumer, topic string, chained bool) message.HandlerM
 			if err == nil && copied && isNacked(msg) { // the router would acknowledge the original
 				err = errCopied
 				reported.Do(func() { r.logger.Error("Middleware passes on a copy of each message", err, middleware.LogFields(msg)) })
+			}
+			if failure.DiskFull(err) { // the disk may have refused only the row of a failed event
+				r.outage.Notice(err)
 			}
 			if err != nil {
 				return nil, &eventError{err, middleware.LogFields(msg)}

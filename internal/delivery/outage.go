@@ -32,6 +32,11 @@ var (
 		Begins: "The database allows no more connections; messages wait",
 		Lasts:  "The database still allows no more connections",
 	}
+	diskFull = outage.Lines{
+		Begins: "The database's disk is full; messages wait until you free space",
+		Lasts:  "The database's disk is still full",
+		Ends:   "The database's disk has room again",
+	}
 	poolExhausted = outage.Lines{
 		Begins: "All connections of the pool are in use; messages wait. If the database answers, raise SetMaxOpenConns or pool_max_conns",
 		Lasts:  "All connections of the pool are still in use",
@@ -40,11 +45,14 @@ var (
 
 // Outage makes the messages of all consumers wait while the database is unavailable. One goroutine probes the database, instead
 // of every message. An outage begins with an infrastructure error and ends when the database accepts writes.
+//
+// A server with a full disk passes the probe. So each such error begins an outage of one pause, and the next attempts are the probe.
 type Outage struct {
 	db      *sql.DB
 	logger  watermill.LoggerAdapter
 	closing <-chan struct{}
 	log     outage.Log
+	disk    outage.Log
 
 	mu      sync.Mutex
 	over    chan struct{} // closed when the outage ends; nil without an outage
@@ -76,8 +84,16 @@ func (o *Outage) Wait(ctx context.Context) error {
 	}
 }
 
-// Notice begins an outage if the error may mean that the database is unavailable.
+// Notice begins an outage if the error may mean that the database is unavailable. err is nil after a success.
 func (o *Outage) Notice(err error) {
+	var least time.Duration
+	switch {
+	case failure.DiskFull(err):
+		o.disk.Failed(o.logger, diskFull, loggable(err), nil)
+		least = outagePause
+	case err == nil && !o.disk.FailedWithin(2*outagePause): // some rows still fit on a full disk
+		o.disk.Ended(o.logger, diskFull, nil)
+	}
 	if !inbox.IsInfrastructure(err) || errors.Is(err, inbox.ErrBlocked) || failure.LostRace(err) {
 		return
 	}
@@ -90,12 +106,12 @@ func (o *Outage) Notice(err error) {
 	}
 	if o.over == nil {
 		o.over = make(chan struct{})
-		o.working.Go(o.probe)
+		o.working.Go(func() { o.probe(least) })
 	}
 }
 
-// probe ends the outage when the database accepts writes or the router closes.
-func (o *Outage) probe() {
+// probe ends the outage when the database accepts writes or the router closes. It first waits for the time least.
+func (o *Outage) probe(least time.Duration) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	o.working.Go(func() {
@@ -105,6 +121,7 @@ func (o *Outage) probe() {
 		case <-ctx.Done():
 		}
 	})
+	_ = backoff.Sleep(ctx, least) // the first round looks at ctx
 	for {
 		err := outbox.Reconnect(ctx, o.db)
 		if err == nil {

@@ -176,6 +176,7 @@ func (s *slice) commit(ctx context.Context, members []*member) {
 	}
 	switch {
 	case err == nil:
+		s.config.Outage.Notice(nil)
 		s.committed(members, outcomes)
 	case errors.As(err, new(routedElsewhere)):
 		for _, m := range members {

@@ -38,7 +38,7 @@ const (
 	Postponed                 // marked by event.RetryAfter
 	Unwound                   // a panic or runtime.Goexit
 	Declared                  // marked as an outage, or from a closed publisher
-	Conflict                  // a serialization failure or a deadlock
+	Conflict                  // a serialization failure, a deadlock, or a plan that a migration has outdated
 	LockTimeout               // lock_timeout or NOWAIT ended a wait for a lock
 	CancelledWait             // a statement was cancelled while it waited for a row
 	Refused                   // a server lacks a resource, or is read-only
@@ -84,6 +84,8 @@ func kindOfState(err error) Kind {
 	switch class := postgres.Class(err); {
 	case malformed(err):
 		return Plain
+	case stalePlan(err):
+		return Conflict
 	case waitedForRow(err):
 		return CancelledWait
 	case class == postgres.ConnectionClass, class == postgres.AuthorizationClass:
@@ -101,6 +103,16 @@ func malformed(err error) bool {
 	var byPGX *pgconn.PgError
 	return postgres.State(err) == postgres.ProtocolViolation &&
 		(errors.As(err, &byPQ) && !byPQ.Fatal() || errors.As(err, &byPGX) && byPGX.Severity != "FATAL")
+}
+
+// stalePlan reports whether a table has changed the result type of a prepared statement. pgx then prepares the statement again, so
+// each connection fails once. The routine's name is the same in every language.
+func stalePlan(err error) bool {
+	const routine = "RevalidateCachedQuery"
+	var byPQ *pq.Error
+	var byPGX *pgconn.PgError
+	return postgres.State(err) == postgres.FeatureNotSupported &&
+		(errors.As(err, &byPQ) && byPQ.Routine == routine || errors.As(err, &byPGX) && byPGX.Routine == routine)
 }
 
 // rowWait matches the context that PostgreSQL adds to an error only while a statement waits for another transaction's row
@@ -126,6 +138,11 @@ func (k Kind) infrastructure() bool {
 // Doubtful reports whether an error counts as infrastructure although the database answered. Such an error usually passes, but some
 // events cause it every time. Outages, waits for a lock and a handler's own ErrInfrastructure are not doubtful.
 func Doubtful(err error) bool { return errors.As(err, new(doubtful)) && IsInfrastructure(err) }
+
+// DiskFull reports whether an error counts as infrastructure because a disk is full.
+func DiskFull(err error) bool {
+	return IsInfrastructure(err) && postgres.State(err) == postgres.DiskFull
+}
 
 // LostRace reports whether an error is a conflict with another transaction. That proves that the database is available.
 func LostRace(err error) bool {

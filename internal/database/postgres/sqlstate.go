@@ -31,6 +31,7 @@ const (
 	UndefinedTable           = "42P01"
 	DuplicateObject          = "42710"
 	DuplicateStatement       = "42P05" // the session has that prepared statement already
+	DiskFull                 = "53100"
 	TooManyConnections       = "53300"
 	ProgramLimitExceeded     = "54000" // among others: a value is too large for JSON
 	NotInPrerequisiteState   = "55000" // among others: recovery is in progress
