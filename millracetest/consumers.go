@@ -32,7 +32,10 @@ type process struct {
 }
 
 // Consume adds a consumer, like Consume of a pipeline. So your function that adds consumers to a handlers.Registrar takes a Kit too.
-// A consumer that you add after a Drain reads its topics from their beginning. No event waits for RateLimit or for a circuit breaker.
+// A consumer that you add after a Drain reads its topics from their beginning.
+//
+// The kit ignores StartNewest, StartAt and the pauses of Retry. No event waits for RateLimit or for a circuit breaker. The broker
+// delivers one event at a time, whatever Batch and Parallelism say.
 func (k *Kit) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
 	k.t.Helper()
 	if config.Retry != nil {

@@ -46,8 +46,19 @@ func findServer(address string) (s server, err error) {
 		return s, fmt.Errorf("ServerURL or %s must be a URL, such as postgres://user:password@localhost:5432/postgres", serverVariable)
 	}
 	s.address = *parsed
-	s.admin, err = postgres.OpenDB("pgx/v5", address)
+	if s.admin, err = postgres.OpenDB("pgx/v5", address); err == nil {
+		s.admin.SetMaxIdleConns(0) // it is idle during the whole test
+	}
 	return s, err
+}
+
+// explainRefusal replaces the remedy for a service that gets no connection, because the kit sets the size of its pools itself.
+func explainRefusal(err error) error {
+	if postgres.State(err) != postgres.TooManyConnections {
+		return err
+	}
+	return fmt.Errorf("%s: each running test needs up to %d connections, and as many again with Kit.Pool: "+
+		"lower -parallel and -p of go test, or raise the server's limit, such as max_connections", postgres.Message(err), connections)
 }
 
 // urlOf removes the parameters that would override the path, or a test would run in the database that they name.

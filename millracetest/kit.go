@@ -44,8 +44,8 @@ type Config struct {
 	// the order of writing only if your first script has one shard.
 	Migrate func(url string) error
 
-	// Router has the settings of your consumers, such as Schema, Retry and Park. The kit replaces the broker and shortens the pauses
-	// of Retry. It delivers one event at a time, so Batch has no effect.
+	// Router has the settings of your consumers, such as Schema, Retry and Park. The kit ignores Publisher,
+	// SubscriberConstructor, ConsumeOnly, ReplayInterval and the pauses of Retry. It delivers one event at a time, so Batch has no effect.
 	Router router.Config
 
 	// RollBackFirst rolls back the first successful attempt of each event, and handles the event again. A write outside the handler's
@@ -219,7 +219,7 @@ func (k *Kit) logUnfinished() {
 	refused, err := timers.List(ctx, k.db, k.config.Router.Schema, timers.Filter{State: timers.Refused}, most)
 	unknown, callsErr := calls.List(ctx, k.db, k.config.Router.Schema, calls.Filter{}, most)
 	if err := errors.Join(err, callsErr); err != nil { // the test may have changed the tables on purpose
-		k.t.Logf("millracetest: close: %v", err)
+		k.t.Logf("millracetest: close: %v", explainRefusal(err))
 	}
 	for _, t := range refused {
 		k.t.Logf("millracetest: the outbox refuses the timer of %s: %s", t, t.LastError)
@@ -255,7 +255,7 @@ func (k *Kit) statement(template string) string {
 func (k *Kit) check(doing string, err error) {
 	k.t.Helper()
 	if err != nil {
-		k.t.Errorf("millracetest: %s: %v", doing, err)
+		k.t.Errorf("millracetest: %s: %v", doing, explainRefusal(err))
 		k.t.FailNow()
 	}
 }

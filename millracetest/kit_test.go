@@ -4,11 +4,14 @@ package millracetest_test
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -114,6 +117,20 @@ func TestTheKitFailsAWrongTestAndSaysWhy(t *testing.T) {
 	require.Contains(t, said, "must be a URL")
 	require.NotContains(t, said, "hidden")
 	require.Contains(t, failure(millracetest.Config{Driver: "pq"}, nil), `Driver: "pq" is none of`)
+}
+
+func TestTheKitSaysHowToFitTheServersConnections(t *testing.T) {
+	t.Parallel()
+	db, address := testkit.MigratedDatabase(t)
+	role := "limited_" + strings.ToLower(rand.Text())
+	testkit.Exec(t, db, "create role "+role+" login password 'example' connection limit 0")
+	defer testkit.Exec(t, db, "drop role "+role)
+	server, err := url.Parse(address)
+	require.NoError(t, err)
+	server.User = url.UserPassword(role, "example")
+	said := failure(millracetest.Config{ServerURL: server.String()}, nil)
+	require.Regexp(t, "too many connections.*up to 8 connections.*-parallel", said)
+	require.NotContains(t, said, "pool_max_conns")
 }
 
 type logging struct {

@@ -19,7 +19,7 @@ func (l *testLog) Error(msg string, err error, fields watermill.LogFields) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.t != nil {
-		l.t.Logf("millracetest: %s: %v %v", msg, err, fields)
+		l.t.Logf("millracetest: %s: %v %v", msg, explainRefusal(err), fields)
 	}
 }
 
