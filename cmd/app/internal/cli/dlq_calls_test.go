@@ -51,6 +51,8 @@ func TestAnOperatorReplacesOnlyAnOperatorsOutcome(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, []byte(content), 0o600))
 		require.Equal(t, warns, strings.Contains(record(0, "--outcome-file", file, "--dry-run"), "broken JSON"), "%q", content)
 	}
+	require.Contains(t, record(0, "--outcome-file", os.DevNull, "--dry-run"), "file is empty")
+	require.NotContains(t, record(0, "--empty", "--dry-run"), "Warning")
 	record(5, "--outcome", "1", "--replace")
 	require.Contains(t, record(0, "--outcome", `{"ID": 17`), "broken JSON")
 	record(5, "--outcome", "1")

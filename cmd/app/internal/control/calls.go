@@ -151,6 +151,10 @@ or the number differs from --confirm.`,
 		if filter.replace && (len(args) != 1 || filter.since+filter.until != "") {
 			return command.Usage(errors.New("--replace needs an event's id, and takes neither --since nor --until"))
 		}
+		if cmd.Flags().Changed("outcome-file") && len(bytes.TrimSpace(content)) == 0 {
+			c.Say("Warning: the outcome's file is empty or blank, which handlers.Call cannot decode as JSON. Use --empty for a call that returns nothing. " +
+				"To fix a recorded outcome, repeat the command with --replace.")
+		}
 		if err := brokenJSON(content); err != nil {
 			c.Say("Warning: the outcome looks like broken JSON, which handlers.Call cannot decode: %v. Its bytes are not changed. "+
 				"To fix a recorded outcome, repeat the command with --replace.", err)
