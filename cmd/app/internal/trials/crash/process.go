@@ -2,6 +2,7 @@ package crash
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -63,14 +64,17 @@ func start(o order, log io.Writer, hear func(word)) (*process, error) {
 		return nil, fmt.Errorf("start %s: %w", o.Role, err)
 	}
 	go func() {
-		p.listen(output, hear)
-		p.err = p.cmd.Wait()
+		failure := p.listen(output, hear)
+		if p.err = p.cmd.Wait(); p.err != nil && failure != "" {
+			p.err = fmt.Errorf("%w: %s", p.err, failure)
+		}
 		close(p.exited)
 	}()
 	return p, nil
 }
 
-func (p *process) listen(output io.Reader, hear func(word)) {
+// listen reads the worker's lines, and returns the error with which it has ended, or "".
+func (p *process) listen(output io.Reader, hear func(word)) (failure string) {
 	once := map[chan struct{}]func(){}
 	for _, c := range []chan struct{}{p.running, p.reached, p.fenced, p.foreign} {
 		once[c] = sync.OnceFunc(func() { close(c) })
@@ -81,6 +85,7 @@ func (p *process) listen(output io.Reader, hear func(word)) {
 			continue
 		}
 		hear(said)
+		failure = cmp.Or(failure, said.Failure)
 		p.mu.Lock()
 		p.crossed = max(p.crossed, said.Crossed)
 		p.mu.Unlock()
@@ -90,6 +95,7 @@ func (p *process) listen(output io.Reader, hear func(word)) {
 			}
 		}
 	}
+	return failure
 }
 
 func (p *process) signal(s syscall.Signal) {

@@ -97,6 +97,7 @@ func (c Config) run(ctx context.Context, one Case) (result Result, err error) {
 		return result, err
 	}
 	if err := one.play(ctx, s, one.source(c.Seed), &result); err != nil {
+		s.reportWorkers(&result) // one of them may be the cause
 		return result, err
 	}
 	if one.Action != "" && !result.Reached {
@@ -140,12 +141,7 @@ func (s *stage) judge(ctx context.Context, result *Result) error {
 	}
 	count(h, result.Observed)
 	result.Kills = s.kills
-	result.add(s.unwell...)
-	for _, p := range s.processes {
-		if err := p.unwell(); err != nil {
-			result.add(err.Error())
-		}
-	}
+	s.reportWorkers(result)
 	if len(s.open()) > 0 {
 		result.add(fmt.Sprintf("%d operations were never acknowledged", len(s.open())))
 	}
@@ -160,6 +156,18 @@ func (s *stage) judge(ctx context.Context, result *Result) error {
 		result.add(fmt.Sprintf("%d healthy events became dead letters because consumers were killed", condemned))
 	}
 	return s.deadLetters(ctx, h, result)
+}
+
+// reportWorkers adds the failures of workers that are not reported yet.
+func (s *stage) reportWorkers(result *Result) {
+	result.add(s.unwell...)
+	s.unwell = nil
+	for _, p := range s.processes {
+		if err := p.unwell(); err != nil {
+			result.add(err.Error())
+			p.told = true
+		}
+	}
 }
 
 // deadLetters checks that each dead letter has a record on the dead-letter topic.

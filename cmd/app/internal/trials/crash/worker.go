@@ -44,6 +44,7 @@ func Work(encoded string, stdin io.Reader, stdout, stderr io.Writer) int {
 	}
 	if err != nil {
 		_, _ = fmt.Fprintf(stderr, "%s: %v\n", w.Role, err)
+		w.say(word{Failure: err.Error()})
 		return 1
 	}
 	return 0
@@ -118,6 +119,8 @@ type word struct {
 	Outcome    lab.Outcome `json:"outcome,omitempty"`
 	// Fenced says that the relay's receipts were refused, because others own its shards.
 	Fenced bool `json:"fenced,omitempty"`
+	// Failure is the error with which the worker ends.
+	Failure string `json:"failure,omitempty"`
 	// Foreign says that the consumer has logged an error about the offsets of another database.
 	Foreign bool  `json:"foreign,omitempty"`
 	Crossed int64 `json:"crossed,omitempty"` // how many reads and writes began or ended
