@@ -25,26 +25,33 @@ const (
 )
 
 // Kills returns cases that send n SIGKILLs in total to writers, relays and consumers under load. each is the limit for one case.
+// The cases take turns among the ways to consume.
 func Kills(n, each int) []Case {
 	var all []Case
 	for ; n > 0; n -= each {
-		c := kills{number: min(n, each), batch: []int{1, 50}[len(all)%2]}
+		c := kills{number: min(n, each), batch: []int{1, 50}[len(all)%2], way: []way{onPipeline, onSubscriber, onStock}[len(all)%3]}
 		all = append(all, Case{Name: KillsCase, Action: Kill, Relays: 3, Batch: c.batch, nth: len(all), play: c.play})
 	}
 	return all
 }
 
-type kills struct{ number, batch int }
+type kills struct {
+	number, batch int
+	way           way
+}
 
 func (k kills) play(ctx context.Context, s *stage, r *rand.Rand, result *Result) error {
 	result.What, result.Expected = "SIGKILL at random times under load", "nothing lost, every effect once, order kept"
-	s.batch = k.batch
+	if s.onPostgres && k.way == onStock {
+		k.way = onPipeline
+	}
+	s.batch, result.Observed["consumer"] = k.batch, string(k.way)
 	t := &turn{stage: s, result: result}
 	if err := t.relayWith(ctx, 3); err != nil {
 		return err
 	}
 	for range 2 {
-		if err := t.working(ctx, order{Role: consumerRole}); err != nil {
+		if err := t.working(ctx, order{Role: consumerRole, Way: k.way}); err != nil {
 			return err
 		}
 	}
@@ -103,6 +110,14 @@ func (k kills) strike(ctx context.Context, s *stage, r *rand.Rand) error {
 			return err
 		}
 		live := s.live(writerRole, relayRole, relayRole, relayRole, consumerRole)
+		if s.kills == 0 && k.way != onPipeline { // or a short case might not test its way at all
+			if err := s.progress(ctx, consumerRole); err != nil {
+				return err
+			}
+			if live = s.live(consumerRole); len(live) == 0 {
+				return errors.New("no consumer runs")
+			}
+		}
 		if len(live) == 0 {
 			continue
 		}
@@ -113,7 +128,7 @@ func (k kills) strike(ctx context.Context, s *stage, r *rand.Rand) error {
 		if victim.order.Role == writerRole {
 			continue
 		}
-		if _, err := s.start(order{Role: victim.order.Role, Name: successorName}); err != nil {
+		if _, err := s.start(order{Role: victim.order.Role, Name: successorName, Way: k.way}); err != nil {
 			return err
 		}
 		if err := s.progress(ctx, victim.order.Role); err != nil {

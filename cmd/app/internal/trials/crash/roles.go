@@ -160,6 +160,14 @@ const sessionTimeout = 6 * time.Second
 
 // consume handles events until the worker is stopped.
 func (w *worker) consume(ctx context.Context) error {
+	journal, err := w.journal()
+	if err != nil {
+		return err
+	}
+	c := &consumer{worker: w, journal: journal}
+	if w.Way == onStock {
+		return c.runOnStock(ctx)
+	}
 	park, timeout := middleware.Park{}, 10*time.Second
 	if w.Fail == failOnce {
 		timeout = 3 * time.Second // The claim of a parked event lasts this long for each attempt.
@@ -178,12 +186,10 @@ func (w *worker) consume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.Router().AddMiddleware(w.outermost)
-	journal, err := w.journal()
-	if err != nil {
-		return err
+	if w.Way == onSubscriber {
+		return c.runOnSubscriber(ctx, p)
 	}
-	c := &consumer{worker: w, journal: journal}
+	p.Router().AddMiddleware(w.outermost)
 	if w.Calls {
 		err = p.Consume(w.Group, handlers.ConsumerConfig{}, c.callRoute())
 	} else {
@@ -192,14 +198,17 @@ func (w *worker) consume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	go func() {
-		select {
-		case <-p.Running():
-			w.say(word{Running: true})
-		case <-ctx.Done():
-		}
-	}()
+	go w.announce(ctx, p.Running())
 	return p.Run(ctx)
+}
+
+// announce tells the parent when the consumer runs.
+func (w *worker) announce(ctx context.Context, running <-chan struct{}) {
+	select {
+	case <-running:
+		w.say(word{Running: true})
+	case <-ctx.Done():
+	}
 }
 
 // listener is a logger that tells the parent of an error about another database.
