@@ -83,6 +83,14 @@ func TestTheSearchForStrandedKeysReadsEachRowOnce(t *testing.T) {
 	testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 100)", 4000)
 }
 
+func TestTheSearchForOrphansReadsEachParkedRowOnce(t *testing.T) {
+	t.Parallel()
+	conn := outgrown(t)
+	testkit.Exec(t, conn, "update millrace.inbox set claimed_by = gen_random_uuid(), claimed_until = due_at where state = 'parked' and sequence <= 100")
+	prepare(t, conn, source(t, "inbox/sql/orphans.sql"))
+	testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', '00000000-0000-0000-0000-000000000001', 1000, true, null)", 1500)
+}
+
 // lookups returns the project's statements that match lookup, by file.
 func lookups(t *testing.T) map[string][]string {
 	t.Helper()

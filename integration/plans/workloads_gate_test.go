@@ -146,11 +146,12 @@ func (w workload) measure(t *testing.T, rows int, before, after string) (each in
 	return total / max(sample, handled), where
 }
 
-// withoutSweeps cancels the search for stranded keys. That reads all waiting events once a minute, and has a test of its own.
-type withoutSweeps struct{ header string }
+// withoutSweeps cancels the searches for stranded keys and for orphans. They read all waiting events, once a minute or when a process
+// starts or ends, and have tests of their own.
+type withoutSweeps struct{ stranded, orphans string }
 
 func (w withoutSweeps) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
-	if !strings.HasPrefix(data.SQL, w.header) {
+	if !strings.HasPrefix(data.SQL, w.stranded) && !strings.HasPrefix(data.SQL, w.orphans) {
 		return ctx
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -165,8 +166,9 @@ func (w workload) run(t *testing.T, dsn string, done func() bool) int {
 	t.Helper()
 	settings, err := pgxpool.ParseConfig(dsn + "&pool_max_conns=4&application_name=measured")
 	require.NoError(t, err)
-	header, _, _ := strings.Cut(source(t, "inbox/sql/stranded.sql"), "\n")
-	settings.ConnConfig.Tracer = withoutSweeps{header}
+	orphans, _, _ := strings.Cut(source(t, "inbox/sql/orphans.sql"), "\n")
+	stranded, _, _ := strings.Cut(source(t, "inbox/sql/stranded.sql"), "\n")
+	settings.ConnConfig.Tracer = withoutSweeps{stranded, orphans}
 	pool, err := pgxpool.NewWithConfig(t.Context(), settings)
 	require.NoError(t, err)
 	defer pool.Close()
