@@ -61,7 +61,7 @@ func serve(ctx context.Context, p *pipeline.Pipeline, router *message.Router) {
 
 func bill(msg *message.Message) error {
 	log.Printf("billing order %s", msg.Payload)
-	tx, _ := event.TxFromContext(msg.Context()) // commits once for each event
+	tx, _ := event.TxFromContext(msg.Context()) // write through it: it commits once for each event
 	_, err := tx.ExecContext(msg.Context(), "insert into invoice values ($1)", string(msg.Payload))
 	return err
 }
