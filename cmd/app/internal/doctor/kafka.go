@@ -48,7 +48,7 @@ var brokerSettings = subject{
 		case value == "true" && e.config.Publisher.AllowAutoTopicCreation:
 			return []Check{warning(name, "%s=true, and kafka.create_topics is on: a misspelt topic is created with default settings. Create topics first, and turn one setting off", autoCreate)}, nil
 		case value == "true":
-			return []Check{warning(name, "%s=true: other programs create a misspelt topic by writing to it (the relay does not); set it to false", autoCreate)}, nil
+			return []Check{warning(name, "%s=true: other programs create a misspelt topic by writing to it (Millrace's publisher does not, by default); set it to false", autoCreate)}, nil
 		case e.config.Publisher.AllowAutoTopicCreation:
 			return []Check{warning(name, "%s=%s, so kafka.create_topics has no effect: create topics first, and turn it off", autoCreate, value)}, nil
 		}
@@ -88,6 +88,12 @@ func (e *examination) brokerSetting(ctx context.Context, key string) (string, er
 	return "", fmt.Errorf("the broker does not report %s", key)
 }
 
+// The doctor has only its own configuration. These texts keep a reader from taking that for the configuration of a service.
+const (
+	ownSetting     = `This is the setting that "millrace run" would use here; doctor cannot see that of a relay in your program`
+	otherPublisher = "Doctor cannot see the settings of another publisher"
+)
+
 var producer = subject{
 	kafkaClient: true,
 	names:       []string{"producer.acks", "producer.partitioner", "producer.compression", "producer.max_message_bytes"},
@@ -98,10 +104,11 @@ var producer = subject{
 			partitioner = "sarama: FNV-1a, as sarama and stock watermill-kafka place keys; writers with Kafka's Java client place them elsewhere"
 		}
 		return []Check{
-			ok("producer.acks", "acks=all, not configurable: an event counts as sent when every in-sync replica has it"),
-			ok("producer.partitioner", "%s", partitioner),
-			ok("producer.compression", "%s", p.Compression),
-			ok("producer.max_message_bytes", "%d, before compression; a larger event is quarantined", p.MaxMessageBytes),
+			ok("producer.acks", "Millrace's publisher always waits for every in-sync replica. %s. With watermill-kafka's, set Producer.RequiredAcks "+
+				"to sarama.WaitForAll: its default can lose events", otherPublisher),
+			ok("producer.partitioner", "%s. %s", partitioner, ownSetting),
+			ok("producer.compression", "%s. %s", p.Compression, ownSetting),
+			ok("producer.max_message_bytes", "%d, before compression; a larger event is quarantined. %s", p.MaxMessageBytes, ownSetting),
 		}, nil
 	},
 }
@@ -123,7 +130,7 @@ var idempotence = subject{
 		case err != nil:
 			return nil, fmt.Errorf("producer id: %w", err)
 		}
-		return []Check{ok(name, "idempotent, not configurable; the broker gives producer ids, so it drops a batch that is sent again")}, nil
+		return []Check{ok(name, "the broker gives this login producer ids, so it drops a batch that Millrace's publisher sends again. %s", otherPublisher)}, nil
 	},
 }
 
@@ -132,10 +139,11 @@ var consumer = subject{
 	kafkaClient: true,
 	names:       []string{"consumer.start", "consumer.isolation", "consumer.session_timeout"},
 	look: func(context.Context, *examination) ([]Check, error) {
+		const whose = "This is the default of Millrace's subscriber; doctor cannot see your SubscriberConfig.%s, or another subscriber's setting"
 		return []Check{
-			ok("consumer.start", "oldest, by default: a group without offsets skips nothing; SubscriberConfig.Start changes it"),
-			ok("consumer.isolation", "read_uncommitted, by default: the relay does not use Kafka's transactions; SubscriberConfig.ReadCommitted changes it"),
-			ok("consumer.session_timeout", "45s, by default: a dead member keeps its partitions for this long; SubscriberConfig.SessionTimeout changes it"),
+			ok("consumer.start", "oldest: a group without offsets skips nothing. "+whose, "Start"),
+			ok("consumer.isolation", "read_uncommitted: Millrace's publisher does not use Kafka's transactions. "+whose, "ReadCommitted"),
+			ok("consumer.session_timeout", "45s: a dead member keeps its partitions for this long. "+whose, "SessionTimeout"),
 		}, nil
 	},
 }

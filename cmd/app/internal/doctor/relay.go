@@ -251,7 +251,7 @@ func (e *examination) trigger(ctx context.Context) (Check, error) {
 func (e *examination) listen(ctx context.Context) (Check, error) {
 	const name = "wake_up.listen"
 	if e.config.DirectURL == "" {
-		return skipped(name, "relay.wake_up is off: new events are found by polling"), nil
+		return skipped(name, "relay.wake_up is off: new events are found by polling. %s", ownSetting), nil
 	}
 	if !e.config.ListenElsewhere {
 		// LISTEN through a pooler would leave a pooled server process listening, and no client could stop it.
@@ -285,7 +285,8 @@ func (e *examination) listen(ctx context.Context) (Check, error) {
 		case err != nil:
 			return Check{}, err
 		case notification.Payload == mark:
-			return ok(name, "a notification arrives, so an idle relay is woken"), nil
+			return ok(name, "a notification arrives at this command's address. Doctor cannot see whether a relay in your program listens: "+
+				"a forwarder without Outbox.DirectURL only polls"), nil
 		}
 	}
 }

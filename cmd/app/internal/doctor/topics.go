@@ -127,7 +127,7 @@ func topicExists(name string, detail kadm.TopicDetail, create bool) (check Check
 	switch {
 	case errors.Is(detail.Err, kerr.UnknownTopicOrPartition) || detail.Err == nil && len(detail.Partitions) == 0:
 		if create {
-			return warning(check.Name, "the topic is missing; the relay lets the broker create it with the cluster's defaults, see broker.auto_create_topics"), false
+			return warning(check.Name, "the topic is missing; \"millrace run\" would let the broker create it with the cluster's defaults, see broker.auto_create_topics"), false
 		}
 		return failed(check.Name, "the topic is missing, so its events wait: create it. To send them elsewhere, see \"millrace outbox edit --help\""), false
 	case errors.Is(detail.Err, kerr.TopicAuthorizationFailed):
@@ -178,11 +178,11 @@ func (e *examination) topicMaxBytes(topic string, settings map[string]string) Ch
 	case sent > taken && e.debezium:
 		return failed(name, "the topic takes %d, and later events overtake one that it refuses: set the connector's producer.override.max.request.size and MILLRACE_KAFKA_MAX_MESSAGE_BYTES to %[1]d, or raise the topic's max.message.bytes", taken)
 	case sent > taken:
-		return failed(name, "the topic takes %d and the relay sends up to %d: batches are refused and split; set MILLRACE_KAFKA_MAX_MESSAGE_BYTES to %d, or raise the topic's max.message.bytes", taken, sent, taken)
+		return failed(name, "the topic takes %d and \"millrace run\" would send up to %d: batches are refused and split; set MILLRACE_KAFKA_MAX_MESSAGE_BYTES to %d, or raise the topic's max.message.bytes", taken, sent, taken)
 	case sent < taken:
-		return ok(name, "the topic takes %d; the relay sends %d at most and quarantines what is larger", taken, sent)
+		return ok(name, `the topic takes %d; "millrace run" would send %d at most, and quarantine a larger event`, taken, sent)
 	}
-	return ok(name, "%d, the relay's limit too", taken)
+	return ok(name, `%d, which is also the limit that "millrace run" would use`, taken)
 }
 
 func topicCleanup(topic string, settings map[string]string) Check {
