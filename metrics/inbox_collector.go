@@ -180,21 +180,21 @@ func (c *InboxCollector) collectPauses(ctx context.Context, gauge gauge) {
 }
 
 func (c *InboxCollector) collectAside(ctx context.Context, gauge gauge) error {
-	consumers := map[string][]float64{}
-	err := postgres.Each(ctx, c.db, c.aside, []any{c.config.MaxConsumers}, func(scan postgres.Scan) error {
-		var consumer string
-		values := make([]float64, 2*len(asideStates))
-		err := scan(append([]any{&consumer}, pointers(values)...)...)
-		consumers[consumer] = values
-		return err
-	})
+	type row struct {
+		consumer string
+		values   []float64
+	}
+	rows, err := postgres.CollectPlanned(ctx, c.db, postgres.ByIndex, func(r *row) []any {
+		r.values = make([]float64, 2*len(asideStates))
+		return append([]any{&r.consumer}, pointers(r.values)...)
+	}, c.aside, c.config.MaxConsumers)
 	if err != nil {
 		return err
 	}
-	for consumer, values := range consumers {
+	for _, r := range rows {
 		for i, state := range asideStates {
-			gauge(c.events, values[i], consumer, state)
-			gauge(c.oldest, values[len(asideStates)+i], consumer, state)
+			gauge(c.events, r.values[i], r.consumer, state)
+			gauge(c.oldest, r.values[len(asideStates)+i], r.consumer, state)
 		}
 	}
 	return nil

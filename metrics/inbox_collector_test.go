@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/migrations"
@@ -88,7 +89,7 @@ func TestLookingAtTheInboxReadsOnlyWhatIsAside(t *testing.T) {
 	r.execute("vacuum analyze millrace.inbox")
 	statement, err := os.ReadFile("sql/aside.sql")
 	require.NoError(t, err)
-	query := strings.ReplaceAll(strings.ReplaceAll(string(statement), "{{schema}}", "millrace"), "$1::int", "100")
+	query := strings.ReplaceAll(postgres.Statement(string(statement), "millrace"), "$1::int", "100")
 	plan := strings.Join(testkit.Column[string](t, r.db, "explain "+query), "\n")
 	require.NotContains(t, plan, "Seq Scan on inbox")
 }

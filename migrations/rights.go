@@ -143,6 +143,8 @@ const (
 	timerContent = "due_at event_id kind aggregate_type aggregate_id event_version tenant partition_key payload metadata"
 	// auditEntry leaves out the time and the transaction id, so an author cannot set them.
 	auditEntry = "actor action subject reason detail"
+	// replayTimes tells the metrics since when a replayed event has waited. It leaves out actors and reasons.
+	replayTimes = "at action subject"
 )
 
 // rights is the only list of what each purpose may do, apart from commonFunctions. The database refuses everything else.
@@ -187,6 +189,7 @@ var rights = map[Purpose][]Right{
 		on("audit", "INSERT", auditEntry),          // what it skips because of a policy
 		on("inbox", "SELECT", inboxFacts),          // for the metrics of consumers and replays
 		on("inbox", "SELECT", "key_hash sequence"), // it reads waiting events in the order of their index
+		on("audit", "SELECT", replayTimes),
 		on("external_unknown", "SELECT", "consumer"),
 		on("inbox_pause", "SELECT"),
 		// It reports consumers, reconciliation and retention whose own processes have died.
@@ -210,7 +213,7 @@ var rights = map[Purpose][]Right{
 		// Its skips and purge marks follow a topic to another id.
 		on("inbox_skip", "SELECT"), on("inbox_purged", "INSERT"), on("inbox_purged", "UPDATE", "below duplicates_below steps moved_by moved_since"),
 		on("inbox_sequence", "USAGE"),
-		on("inbox_pause", "SELECT"),
+		on("inbox_pause", "SELECT"), on("audit", "SELECT", replayTimes),
 		// If PostgreSQL is the broker, it reads the sent events of every topic.
 		on("require_broker(text)", "EXECUTE"), on(readLog, "EXECUTE"), on("outbox_log", "SELECT", "topic first events at"),
 		on(startCursor, "EXECUTE"), on("renew_statistics()", "EXECUTE"),

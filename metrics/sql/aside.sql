@@ -4,10 +4,9 @@
 -- Rows: consumer, parked, blocked, dead, and the age of the oldest of each in seconds, 0 without any. Indexes: inbox_due_idx,
 -- inbox_key_idx, inbox_dead_idx; the table holds far more rows in state done.
 with aside as materialized (
-  -- A replayed dead letter had waited for a person, so its age counts from the replay.
-  (select consumer, state, case when deaths > 0 then updated_at else created_at end as created_at from {{schema}}.inbox where state = 'parked' limit 100000)
+  (select consumer, state, coalesce({{replayed_at}}, created_at) as created_at from {{schema}}.inbox i where state = 'parked' limit 100000)
    union all
-  (select consumer, state, case when deaths > 0 then updated_at else created_at end from {{schema}}.inbox where state = 'blocked' limit 100000)
+  (select consumer, state, coalesce({{replayed_at}}, created_at) from {{schema}}.inbox i where state = 'blocked' limit 100000)
    union all
   (select consumer, state, created_at from {{schema}}.inbox where state = 'dead' limit 100000)
 )

@@ -16,3 +16,9 @@ const (
 		`where route.consumer = i.consumer and route.topic = i.topic and (route.others or i.unrouted_type = any(route.types)) ` +
 		`and route.seen_at > (select max(seen_at) from {{schema}}.inbox_process where consumer = i.consumer) - interval '1 minute' offset 0))`
 )
+
+// replayedAt is {{replayed_at}}: when the inbox row i was last replayed, or null if it has never been dead. A dead letter had waited
+// for a person, so its wait counts from then. Each round changes updated_at, so that column serves only if the audit has no row.
+// Index: audit_subject_idx.
+const replayedAt = `(case when i.deaths > 0 then coalesce((select max(a.at) from {{schema}}.audit a ` +
+	`where a.subject = i.consumer || '/' || i.event_id and a.action = 'inbox.replay'), i.updated_at) end)`

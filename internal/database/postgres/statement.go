@@ -60,11 +60,13 @@ const (
 // before statement_timeout does. It is null without a statement_timeout. {{plain_session}} is true if the session needs neither
 // {{overrides}} nor {{lock_share}}. {{handling}} turns the setting millrace.handling on until the transaction ends.
 // {{by_index}} is one column. It makes the transaction's later statements read by index, whatever the statistics say.
-// inbox_terms.go explains {{took_effect}}, {{skipped}} and {{owed}}, and frontier_term.go explains {{frontier_holds}} and {{foreign_ids}}.
+// inbox_terms.go explains {{took_effect}}, {{skipped}}, {{owed}} and {{replayed_at}}.
+// frontier_term.go explains {{frontier_holds}} and {{foreign_ids}}.
 func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{took_effect}}", tookEffect)
 	template = strings.ReplaceAll(template, "{{skipped}}", skipped)
 	template = strings.ReplaceAll(template, "{{owed}}", owed)
+	template = strings.ReplaceAll(template, "{{replayed_at}}", replayedAt)
 	template = strings.ReplaceAll(template, "{{frontier_holds}}", frontierHolds)
 	template = strings.ReplaceAll(template, "{{foreign_ids}}", foreignIDs)
 	template = strings.ReplaceAll(template, "{{limits}}", limits)

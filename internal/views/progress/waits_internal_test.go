@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
@@ -43,5 +44,24 @@ func TestTheLongestWaitIsFoundAtABoundedCost(t *testing.T) {
 		require.NoError(t, tx.Rollback())
 		require.GreaterOrEqual(t, oldest, 2*time.Hour, statistics)
 		require.Less(t, after-before, 250, statistics)
+	}
+}
+
+func TestAReplayedEventWaitsSinceItsLatestReplay(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	store, err := inbox.NewStore(db, inbox.Config{})
+	require.NoError(t, err)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, created_at)
+		values ('mail', 'a', 'dead', 'orders', '', '{}', now() - interval '9 days')`)
+	for range 2 {
+		testkit.Exec(t, db, "update millrace.inbox set state = 'dead', due_at = null, deaths = deaths + 1")
+		require.NoError(t, store.Replay(t.Context(), "mail", "a", inbox.By{Actor: "ann", Reason: "mended"}))
+		testkit.Exec(t, db, "update millrace.audit set at = at - interval '1 h'") // the row stays as fresh as after a round
+	}
+	for _, purpose := range []migrations.Purpose{migrations.Relay, migrations.Consumer, migrations.Operator} {
+		waits, err := Waits(t.Context(), testkit.Open(t, "postgres", testkit.As(t, dsn, purpose)), "millrace")
+		require.NoError(t, err)
+		require.Equal(t, time.Hour, waits[0].Oldest.Truncate(time.Hour), purpose)
 	}
 }

@@ -10,21 +10,20 @@ with recursive pair(consumer, topic) as (
           order by consumer, topic, key_hash, sequence limit 1) n
 ), event as (
   select p.consumer, i.* from pair p cross join lateral (
-         select topic, state as counted, due_at, deaths, record_time, created_at, updated_at from {{schema}}.inbox
+         select topic, state as counted, due_at, event_id, deaths, record_time, created_at, updated_at from {{schema}}.inbox
           where consumer = p.consumer and topic = p.topic and state in ('parked', 'blocked')
           order by key_hash, sequence limit $1::integer) i
   union all
   select p.consumer, i.* from (select distinct consumer from pair) p cross join lateral (
-         (select topic, null::text, due_at, deaths, record_time, created_at, updated_at from {{schema}}.inbox
+         (select topic, null::text, due_at, event_id, deaths, record_time, created_at, updated_at from {{schema}}.inbox
            where consumer = p.consumer and state = 'parked' order by due_at limit $1::integer / 2)
          union all
-         (select topic, null, due_at, deaths, record_time, created_at, updated_at from {{schema}}.inbox
+         (select topic, null, due_at, event_id, deaths, record_time, created_at, updated_at from {{schema}}.inbox
            where consumer = p.consumer and state = 'parked' order by due_at desc limit $1::integer / 2)) i
 ), measured as (
-  -- A replayed dead letter had waited for a person, so only its latest wait counts.
   select consumer, topic, count(*) filter (where counted = 'parked') as parked, count(*) filter (where counted = 'blocked') as blocked,
-         min(case when deaths > 0 then updated_at else least(record_time, created_at) end) as since, min(due_at) as due_at
-    from event group by consumer, topic
+         min(coalesce({{replayed_at}}, least(record_time, created_at))) as since, min(due_at) as due_at
+    from event i group by consumer, topic
 )
 select consumer, topic, parked, blocked,
        (least(greatest(extract(epoch from now - since), 0), 9e9) * 1e9)::bigint, (least(greatest(extract(epoch from now - least(due_at, now)), 0), 9e9) * 1e9)::bigint,
