@@ -50,6 +50,10 @@ func (r *run) end(ctx context.Context) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
+	notCompared, err := r.notCompared(ctx)
+	if err != nil {
+		return Report{}, fmt.Errorf("consumers without stored offsets: %w", err)
+	}
 	var report Report
 	err = r.fenced(ctx, func(tx *sql.Tx) error {
 		if _, err := tx.ExecContext(ctx, r.query(historyLockSQL)); err != nil {
@@ -65,6 +69,7 @@ func (r *run) end(ctx context.Context) (Report, error) {
 			next.Sources[name] = mark
 		}
 		report = r.report(parts, tallies, next)
+		report.NotCompared = notCompared
 		if report.Inputs, err = r.inputs(ctx, tx, next); err != nil {
 			return fmt.Errorf("inputs: %w", err)
 		}

@@ -41,6 +41,9 @@ type Report struct {
 	// them. They do not change Balanced. In States, they are done at a consumer of this database, and unfinished at that of a peer.
 	Skips []SkipReport `json:"skips,omitempty"`
 
+	// NotCompared lists the consumers whose lost events are no findings. They do not change Balanced.
+	NotCompared []NotComparedReport `json:"not_compared,omitempty"`
+
 	OpenTransactions []OpenTransaction `json:"open_transactions"`
 	Anomalies        []Finding         `json:"anomalies"`       // open and explained ones, the first 1000
 	AnomaliesTotal   int64             `json:"anomalies_total"` // open ones

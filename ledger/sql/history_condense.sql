@@ -24,5 +24,8 @@ with done as materialized (
 ), losses as (
   delete from {{schema}}.ledger_part where run_id = any(array(select id from older where not condensed)) and pass = 'skipped'
 )
-update {{schema}}.ledger_run set condensed = true, report = report || '{"anomalies": []}', plan = plan - 'offsets' - 'behind'
+update {{schema}}.ledger_run
+   set condensed = true, plan = plan - 'offsets' - 'behind',
+       report = report || '{"anomalies": []}' || jsonb_strip_nulls(jsonb_build_object(
+                  'not_compared', (select jsonb_agg(c - 'event_ids') from jsonb_array_elements(report -> 'not_compared') c)))
  where id = any(array(select id from older where not condensed))

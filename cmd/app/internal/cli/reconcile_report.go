@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/offsets/uncompared"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -143,6 +145,18 @@ func inputRow(i ledger.InputReport) table.Row {
 	return table.Row{i.Consumer + " reads " + i.Topic, i.Passed + i.Awaiting, words}
 }
 
+func notComparedRow(c ledger.NotComparedReport) table.Row {
+	name, why := c.Consumer+" reads "+c.Topic, "not compared with the topic: no stored offsets"
+	switch {
+	case c.BehindCommit == nil:
+		return table.Row{name, "", why + ", and its group's commit is unknown. See: millrace doctor"}
+	case *c.BehindCommit == 0:
+		return table.Row{name, "", why}
+	}
+	return table.Row{name, *c.BehindCommit, fmt.Sprintf("%s. Warning: %s behind the group's commit. %s",
+		why, prose.Count(*c.BehindCommit, "awaited event"), uncompared.Advice)}
+}
+
 // shownFindings limits the number of findings in a table.
 const shownFindings = 50
 
@@ -156,6 +170,9 @@ func (r reconcileTable) show(t table.Writer) {
 	t.AppendRow(table.Row{"sum", r.Sum, inWords(r.States)})
 	for _, c := range r.Consumers {
 		t.AppendRow(table.Row{"consumer " + c.Name, c.Events, inWords(c.States)})
+	}
+	for _, c := range r.NotCompared {
+		t.AppendRow(notComparedRow(c))
 	}
 	for _, s := range r.Skips {
 		t.AppendRow(table.Row{"skipped by " + s.Consumer, s.Events, fmt.Sprintf("type %q of %s has a route now: use reconcile refill --skipped, or inbox dismiss", s.Type, s.Topic)})
