@@ -90,7 +90,7 @@ func New(db *sql.DB, config Config) (http.Handler, error) {
 	c.cleaner, errs[4] = retention.NewCleaner(db, config.Retention, config.Logger)
 	c.templates, errs[5] = template.New("").Funcs(functions).ParseFS(files, "templates/*.html")
 	c.control, errs[6] = job.NewControl(db, job.Config{Schema: config.Schema})
-	c.source, errs[7] = verdict.NewSource(db, config.Schema)
+	c.source, errs[7] = verdict.NewSource(db, config.Retention)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("console: %w", err)
 	}

@@ -47,7 +47,7 @@ func tone(state string) string {
 		return "good"
 	case "dead", "dead letters", "failed", "quarantined", "unavailable", "stalled", "away", "stopped", "open", "mismatch", "lost events", "not sending", "refused", "outcome unknown":
 		return "bad"
-	case "parked", "blocked", "retrying", "paused", "pending", "behind", "running", "catching up", "stopping", "cancelling", "interrupted", "overdue":
+	case "parked", "blocked", "retrying", "paused", "pending", "behind", "running", "catching up", "stopping", "cancelling", "interrupted", "overdue", "group not found":
 		return "warn"
 	}
 	return "plain"

@@ -5,11 +5,15 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/lib/pq"
+
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
@@ -58,21 +62,32 @@ func (c *console) overview(ctx context.Context, p *page) (err error) {
 	awaitPeers()
 	v.Verdict = verdict.Judge(&out, &v.Inflow, p.Peers.All)
 	if of := v.Headline.Errors; of != nil && of.Most <= maxErrors {
-		if v.Headline.Symptoms, err = c.errorLines(ctx, p, *of, v.Flow.Now); err != nil {
+		lines, err := c.errorLines(ctx, p, *of, v.Flow.Now)
+		if err != nil {
 			return err
 		}
+		v.Headline.Symptoms = slices.Concat(lines, v.Headline.Symptoms)
 	}
 	v.drawWaiting(&out)
 	p.Data = v
 	return nil
 }
 
-// errorLines names the most frequent errors of dead letters.
+// errorLines names the most frequent errors of dead letters or parked events.
 func (c *console) errorLines(ctx context.Context, p *page, of verdict.ErrorsOf, now time.Time) ([]string, error) {
-	return shared(ctx, c, p, fmt.Sprint("errors ", of), longer, func(ctx context.Context) (lines []string, err error) {
+	rest := longer
+	if of.ParkedBy != nil {
+		rest = briefly
+	}
+	return shared(ctx, c, p, fmt.Sprint("errors ", of), rest, func(ctx context.Context) (lines []string, err error) {
 		var selection inbox.Selection
 		if of.Recent {
 			selection.Filter.Since = now.Add(-time.Minute)
+		}
+		if of.ParkedBy != nil {
+			if selection.Events, err = c.failedAndParked(ctx, of.ParkedBy); err != nil || len(selection.Events) == 0 {
+				return nil, err
+			}
 		}
 		counts, err := c.store.Errors(ctx, selection)
 		for _, e := range counts {
@@ -80,6 +95,15 @@ func (c *console) errorLines(ctx context.Context, p *page, of verdict.ErrorsOf, 
 		}
 		return verdict.Few(lines), err
 	})
+}
+
+// failedAndParked returns a limited number of events, so that the error of a large outage is named too.
+func (c *console) failedAndParked(ctx context.Context, consumers []string) (events []inbox.Ref, err error) {
+	err = c.read(ctx, func(r *reader) {
+		events = reading.Rows(ctx, r.Reader, r.File("parked"), func(e *inbox.Ref) []any { return []any{&e.Consumer, &e.EventID} },
+			pq.Array(consumers), inbox.MaxSelection)
+	})
+	return events, err
 }
 
 func (v *overviewPage) drawWaiting(out *verdict.Outflow) {
@@ -92,6 +116,9 @@ func (v *overviewPage) drawWaiting(out *verdict.Outflow) {
 	}
 	if !v.LagKnown {
 		v.Unread.Now = "Unread: unknown"
+	}
+	if waiting := v.Flow.Waiting(); waiting > 0 {
+		v.Unread.Now += ", " + prose.Number(waiting) + " parked or blocked"
 	}
 	if left := out.Left(); left > 0 {
 		v.Unsent.Outlook = "about " + prose.Span(left) + " left"

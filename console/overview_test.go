@@ -120,6 +120,9 @@ func TestABadDeployIsOneHeadlineUntilItsConsumerIsPaused(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 300)
 	s.startRelay()
+	require.Regexp(t, `(?s)Also.*Reconciliation is .* behind`, s.says("warn: 30 dead letters in billing"))
+	s.exec(`insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
+		values (gen_random_uuid(), 'done', pg_current_snapshot(), '0/0', '', now(), '{}', '{}', true)`)
 	require.NotContains(t, s.says("warn: 30 dead letters in billing"), "Also")
 
 	s.exec("update millrace.inbox set updated_at = now() where state = 'dead'")
@@ -184,4 +187,26 @@ func TestAnOverdueSeriesIsShown(t *testing.T) {
 	require.Contains(t, s.says("bad: 1 overdue series"), "due 3 days ago")
 	require.Regexp(t, `(?s)id="series".*key nightly.*overdue.*key hourly.*waiting`, s.get("outbox"))
 	require.NotContains(t, s.send(console.Viewer, "outbox", "").Body.String(), "nightly")
+}
+
+func TestAProvidersOutageIsInTheChartAndItsErrorInTheHeadline(t *testing.T) {
+	t.Parallel()
+	s := newQuietSite(t)
+	s.startRelay()
+	s.write("orders", 47, 60, 60)
+	s.sendAt("true", "60")
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, created_at)
+		select 'billing', event_id, 'blocked', topic, '', '{}', created_at from millrace.outbox;
+		update millrace.inbox i set state = 'parked', due_at = now() + interval '1 h', fingerprint = position = 1,
+		       last_error = case when position = 1 then 'bad card' else 'the provider is down' end
+		  from millrace.outbox o where o.event_id = i.event_id and position <= 5`)
+	page := s.says("warn: Consumer billing has parked 5 events and blocked 42, for up to 60 s")
+	require.Contains(t, page, `class="symptoms"><li>4 in billing: the provider is down`)
+	const chart, present = `aria-label="unread events, at most 47"`, `(?s).*<rect x="119" width="1"`
+	require.Regexp(t, chart+present, page)
+
+	s.exec("update millrace.inbox set state = 'done', due_at = null, updated_at = millrace.clock() - interval '20 s'")
+	page = s.says("good: Nothing needs a person")
+	require.Contains(t, page, chart, "the chart remembers the outage")
+	require.NotRegexp(t, chart+present, page)
 }

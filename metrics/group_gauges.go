@@ -8,7 +8,7 @@ import (
 
 // groupGauges show consumers from outside their processes. They are the same on each broker, so one set of alerts serves.
 type groupGauges struct {
-	measured, lag, members, committed, paused *prometheus.Desc
+	measured, lag, members, committed, paused, missing *prometheus.Desc
 }
 
 func newGroupGauges() groupGauges {
@@ -19,11 +19,12 @@ func newGroupGauges() groupGauges {
 		members:   group("members", "Members of the consumer that read the topic."),
 		committed: group("committed_offsets", "How far the consumer has committed; it changes while the consumer advances."),
 		paused:    group("paused", "1 if an operator has paused the consumer."),
+		missing:   group("missing", "1 if no group of the consumer's name reads the topic or has commits on it, so its lag is unknown."),
 	}
 }
 
 func (g groupGauges) describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{g.measured, g.lag, g.members, g.committed, g.paused} {
+	for _, d := range []*prometheus.Desc{g.measured, g.lag, g.members, g.committed, g.paused, g.missing} {
 		out <- d
 	}
 }
@@ -31,6 +32,10 @@ func (g groupGauges) describe(out chan<- *prometheus.Desc) {
 func (g groupGauges) collect(gauge gauge, consumers []groups.Consumer, complete bool) {
 	gauge(g.measured, truth(complete))
 	for _, consumer := range consumers {
+		gauge(g.missing, truth(consumer.GroupMissing), consumer.Name, consumer.Topic)
+		if consumer.GroupMissing {
+			continue
+		}
 		var committed int64
 		for _, p := range consumer.Partitions {
 			committed += max(0, p.Committed)

@@ -43,8 +43,8 @@ func (c KafkaConfig) Validate() error {
 // running consumer, so register it in a process that survives your consumers. All processes on one database report the same
 // values, so aggregate them with max.
 //
-// A consumer is watched once the group of its name has a committed offset. Forget a consumer that is gone for good, as retention
-// also requires.
+// A consumer is watched once the group of its name has a committed offset. If that group has no member either,
+// millrace_group_missing names the consumer. Forget a consumer that is gone for good, as retention also requires.
 type KafkaCollector struct {
 	db     *sql.DB
 	config KafkaConfig

@@ -34,7 +34,7 @@ func TestConsumerIsWatchedWithoutItsProcessUntilItIsForgotten(t *testing.T) {
 	}
 	for _, read := range []string{topic, other} {
 		testkit.Commit(t, group, read, 0)
-		r.execute("insert into millrace.retention_consumer (consumer, topic) values ($1, $2), ('on another broker', $2)", group, read)
+		r.execute("insert into millrace.retention_consumer (consumer, topic) values ($1, $2), ('misnamed', $2)", group, read)
 	}
 	member := testkit.Client(t, kgo.ConsumerGroup(group), kgo.DisableAutoCommit())
 	require.NoError(t, member.ProduceSync(t.Context(), &kgo.Record{Topic: topic}, &kgo.Record{Topic: topic}, &kgo.Record{Topic: topic}).FirstErr())
@@ -44,9 +44,10 @@ func TestConsumerIsWatchedWithoutItsProcessUntilItIsForgotten(t *testing.T) {
 		s = r.watch(purpose)
 		s.become(map[string]float64{
 			"kafka_up": 1, "group_measured": 1, name("lag", topic): 2, name("members", topic): 0, name("committed_offsets", topic): 1, name("paused", topic): 0,
+			name("missing", topic): 0, "group_missing{consumer=misnamed,topic=" + topic + "}": 1,
 		})
 	}
-	require.Len(t, s.values(), 2+4*2, "a consumer without a group is not watched")
+	require.Len(t, s.values(), 2+5*2+2, "a consumer without a group has no lag")
 
 	member.AddConsumeTopics(topic)
 	r.execute("insert into millrace.inbox_pause (consumer, actor, reason) values ($1, 'test', 'test')", group)

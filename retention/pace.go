@@ -50,7 +50,8 @@ func (c *Cleaner) Pace(ctx context.Context) (Pace, error) {
 
 func (c *Cleaner) readPace(ctx context.Context) (pace Pace, err error) {
 	var unproven, oldest float64
-	err = c.uncompiled(ctx, func(db postgres.Executor) error {
+	const readOnly = true // so that the console and top also work on a standby
+	err = c.uncompiledTx(ctx, readOnly, func(db postgres.Executor) error {
 		return postgres.QueryRow(ctx, db, c.query(paceSQL+paceReadSQL), pacePeriod.Milliseconds()).
 			Scan(&pace.Written, &pace.Proven, &pace.Deleted, &unproven, &oldest)
 	})

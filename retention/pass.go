@@ -304,7 +304,11 @@ func (p *pass) batchOnce(ctx context.Context, f func(tx *sql.Tx) error) error {
 
 // uncompiled runs f in a transaction of its own, without lease and locks.
 func (c *Cleaner) uncompiled(ctx context.Context, f func(db postgres.Executor) error) error {
-	tx, endTx, err := postgres.Begin(ctx, c.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	return c.uncompiledTx(ctx, false, f)
+}
+
+func (c *Cleaner) uncompiledTx(ctx context.Context, readOnly bool, f func(db postgres.Executor) error) error {
+	tx, endTx, err := postgres.Begin(ctx, c.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: readOnly})
 	if err != nil {
 		return fmt.Errorf("begin: %w", err)
 	}

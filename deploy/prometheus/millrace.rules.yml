@@ -280,6 +280,14 @@ groups:
           summary: The lag and members of consumers of {{ $labels.job }} cannot be read, so a dead consumer may wake nobody.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumersunwatched
 
+      - alert: MillraceGroupMissing
+        expr: max by (job, consumer) (millrace_group_missing) == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: Kafka has no group for consumer {{ $labels.consumer }}, so no alert sees its lag.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracegroupmissing
+
       - alert: MillraceConsumerDown
         expr: |
           sum by (job, consumer) (millrace:group_lag and max by (job, consumer, topic) (max_over_time(millrace_group_members[1m])) == 0) > 0

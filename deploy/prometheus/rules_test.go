@@ -77,6 +77,7 @@ millrace_role_running{job="relay",instance="a",role="reconcile"} 1x600
 millrace_group_measured{job="relay",instance="a"} 1x600
 millrace_inbox_skipped_events{job="relay",instance="a",consumer="mails",topic="orders",event_type="viewed",routed="false"} 0+5x600
 millrace_group_lag{job="relay",instance="a",consumer="mails",topic="orders"} 5x600
+millrace_group_missing{job="relay",instance="a",consumer="mails",topic="orders"} 0x600
 millrace_group_members{job="relay",instance="a",consumer="mails",topic="orders"} 2x600
 millrace_group_committed_offsets{job="relay",instance="a",consumer="mails",topic="orders"} 0+100x600
 millrace_group_paused{job="relay",instance="a",consumer="mails",topic="orders"} 0x600
@@ -309,6 +310,7 @@ func TestEachAlertRingsForItsTroubleAndForNothingElse(t *testing.T) {
 		{"MillraceMetricsMissing", 11, []string{of("consumer_measured", "1x39 0x300", `,consumer="mails"`)}},
 		{"MillracePartitionStalled", 10, []string{of("consumer_stalled_seconds", "0x39 0+15x300", partition)}},
 		{"MillraceConsumersUnwatched", 20, []string{of("group_measured", "1x39 0x300")}},
+		{"MillraceGroupMissing", 20, []string{of("group_missing", "0x39 1x300", group)}},
 		{"MillraceConsumerDown", 11, []string{of("group_members", "2x39 0x300", group), of("group_committed_offsets", "0+100x39 3900x300", group)}},
 		{"MillraceConsumerAbsent", 20, []string{of("group_members", "2x39 0x300", group), of("group_lag", "0x340", group)}},
 		{"MillraceConsumerStuck", 16, []string{of("group_committed_offsets", "0+100x39 3900x300", group)}},

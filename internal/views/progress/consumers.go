@@ -29,6 +29,9 @@ type Consumer struct {
 	Partitions  []Partition
 	Group       Members
 
+	GroupMissing  bool // see MissingGroups; its lag is unknown
+	StoresOffsets bool // it has read the topic in the group of its name
+
 	// Only Cursors sets these.
 	Reader string        // the process that reads the topic
 	Oldest time.Duration // the age of the first unread event
@@ -45,8 +48,8 @@ func (c Consumer) Lag() (lag int64) {
 // Down reports whether records wait for a consumer that no process runs and no operator has paused.
 func (c Consumer) Down() bool { return c.Members == 0 && c.Lag() > 0 && !c.Paused }
 
-// Consumers returns the consumers that the database knows, by name and topic. It leaves out a consumer that an operator has
-// forgotten, or whose name is no group with commits on the topic. That consumer may read through another group or broker.
+// Consumers returns the consumers that the database knows: first those whose group is missing, and then those whose group has
+// commits on the topic. It leaves out a consumer that an operator has forgotten.
 //
 // If only some groups cannot be read, Consumers returns the others with the error.
 func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Client) ([]Consumer, error) {
@@ -58,15 +61,22 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 	admin := ask.Kafka(client)
 	committed := admin.FetchManyOffsets(ctx, distinct(known, func(c Consumer) string { return c.Name })...)
 	var errs []error
+	var uncommitted []Consumer
 	known = slices.DeleteFunc(known, func(c Consumer) bool {
 		group := committed[c.Name]
-		if group.Err != nil && !errors.Is(group.Err, kerr.GroupIDNotFound) && len(errs) == 0 {
+		switch {
+		case group.Err == nil && len(group.Fetched[c.Topic]) > 0:
+			return false
+		case group.Err == nil || errors.Is(group.Err, kerr.GroupIDNotFound):
+			uncommitted = append(uncommitted, c)
+		case len(errs) == 0:
 			errs = append(errs, fmt.Errorf("committed offsets of %s: %w", c.Name, group.Err))
 		}
-		return group.Err != nil || len(group.Fetched[c.Topic]) == 0
+		return true
 	})
-	if len(known) == 0 {
-		return nil, errors.Join(errs...)
+	all, err := MissingGroups(ctx, client, uncommitted)
+	if errs = append(errs, err); len(known) == 0 {
+		return all, errors.Join(errs...)
 	}
 	groups, err := admin.DescribeGroups(ctx, distinct(known, func(c Consumer) string { return c.Name })...)
 	if err != nil {
@@ -76,7 +86,6 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 	if err != nil {
 		return nil, err
 	}
-	var all []Consumer
 	for _, c := range known {
 		group, described := groups[c.Name]
 		if group.Err != nil {
@@ -92,7 +101,7 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 }
 
 func knownConsumers(ctx context.Context, db *sql.DB, schema string) ([]Consumer, error) {
-	known, err := postgres.Collect(ctx, db, func(c *Consumer) []any { return []any{&c.Name, &c.Topic, &c.Paused} },
+	known, err := postgres.Collect(ctx, db, func(c *Consumer) []any { return []any{&c.Name, &c.Topic, &c.Paused, &c.StoresOffsets} },
 		postgres.Statement(consumersSQL, schema))
 	if err != nil {
 		return nil, fmt.Errorf("list consumers: %w", err)

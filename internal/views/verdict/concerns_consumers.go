@@ -95,6 +95,17 @@ func (v *Inflow) absent(tone string) []Concern {
 	return []Concern{c}
 }
 
+func (v *Inflow) missingGroups() []Concern {
+	missing := v.where(func(c Consumer) bool { return c.State == "group not found" })
+	if missing == nil {
+		return nil
+	}
+	return []Concern{{Tone: "warn", Title: who(missing, "has no Kafka group of its name", "have no Kafka group of their name"), Link: link("consumers"),
+		lines:   each(missing, "Group not found", "doctor"),
+		Detail:  "The lag is unknown, and retention deletes no inbox rows of such a consumer.",
+		Outlook: "When the consumer runs in the group of its name. " + progress.MissingGroupAdvice + "."}}
+}
+
 func (v *Inflow) deadMembers() []Concern {
 	waiting := v.where(func(c Consumer) bool { return c.deadMember })
 	if waiting == nil {
@@ -135,7 +146,7 @@ func findBehind(out *Outflow, in *Inflow) (b behind) {
 	}
 	if lag, lines := in.lags(stuck); stuck != nil {
 		b.stuck = []Concern{{Tone: "bad", Title: who(stuck, "makes", "make") + " no progress; " + lag.waiting(), Link: link("consumers"), Symptoms: lines,
-			lines:  each(stuck, "Consumer makes no progress", "lag"),
+			lines: each(stuck, "Consumer makes no progress", "lag"), Errors: parkedBy(stuck),
 			Detail: "A process reads the topic, but finishes no event. Read its log.", Outlook: "When the handler returns, or you restart the program."}}
 	}
 	return b
@@ -150,7 +161,7 @@ func (b behind) concerns(f *Flow) []Concern {
 		lag.events += c.Lag
 	}
 	c := Concern{Tone: "warn", Title: who(b.consumers, "is", "are") + " behind; " + lag.waiting(), Link: link("consumers"),
-		lines:  each(b.consumers, "Consumer is behind", "lag"),
+		lines: each(b.consumers, "Consumer is behind", "lag"), Errors: parkedBy(b.consumers),
 		Detail: "Look for a slow handler, or " + f.either("start more processes.", "raise Parallelism or Batch. One process at a time reads a topic."), Outlook: b.slowest.outlook("handled")}
 	switch {
 	case b.left == 0 && !slices.ContainsFunc(b.consumers, func(c Consumer) bool { return !c.limited }):
@@ -204,37 +215,6 @@ func (v *Inflow) deadLetters() []Concern {
 		c.Title = "At least " + c.Title
 	case len(owners) == 1:
 		c.Title += " in " + owners[0].Name
-	}
-	return []Concern{c}
-}
-
-// retrying returns the concern of consumers that park more events than they handle, or whose parked events have waited long.
-func (v *Inflow) retrying() []Concern {
-	parking := v.where(func(c Consumer) bool {
-		return c.wait.Late() && !c.forgotten || c.Parked >= manyFailures && c.Parked > c.Handled && c.Pause == nil && c.State != "away"
-	})
-	if parking == nil {
-		return nil
-	}
-	var parked backlog
-	var blocked int64
-	var overdue time.Duration
-	for _, c := range parking {
-		parked.events, parked.oldest, overdue = parked.events+c.Parked, max(parked.oldest, c.wait.Oldest), max(overdue, c.wait.Overdue)
-		blocked += c.Blocked
-	}
-	c := Concern{Tone: "warn", Title: who(parking, "has", "have") + " parked " + prose.Count(parked.events, "event"), Link: link("failures", "state", "parked"),
-		Command: "dlq groups --state parked", Detail: "They wait for another attempt, or behind a failed event of their key.",
-		Outlook: "When an attempt succeeds. After the last attempt, an event becomes a dead letter."}
-	if blocked > 0 {
-		c.Title += " and blocked " + prose.Number(blocked)
-	}
-	if slices.ContainsFunc(parking, Consumer.Capped) {
-		c.Title += " or more"
-	}
-	c.Title += ", for up to " + prose.Span(max(parked.oldest, time.Second))
-	if overdue > progress.TooLate {
-		c.Detail = "An attempt has been due for " + prose.Span(overdue) + ". Check that the consumer runs, and look for a slow handler, a rate limit or an open circuit breaker."
 	}
 	return []Concern{c}
 }

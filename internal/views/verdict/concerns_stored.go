@@ -47,27 +47,6 @@ func (f *Flow) stuckTimers() (found []Concern) {
 	return found
 }
 
-// skipped returns the concern of events that were skipped before their consumer had its route.
-func (f *Flow) skipped() []Concern {
-	var all int64
-	var lines []string
-	capped := len(f.Skips) == maxSkipTypes
-	for _, s := range f.Skips {
-		all, capped = all+s.Events, capped || s.Events == maxSkips
-		lines = append(lines, prose.Number(s.Events)+" of type "+s.Type+" in "+s.Consumer+".")
-	}
-	if all == 0 {
-		return nil
-	}
-	c := Concern{Tone: "bad", Title: prose.Count(all, "skipped event") + " with a route", Link: link("consumers"), Command: "inbox stats", Symptoms: Few(lines),
-		Detail:  `They came before their consumer had its route, so they have had no effect. See them with "millrace inbox stats".`,
-		Outlook: "When you refill or dismiss them."}
-	if capped {
-		c.Title = "At least " + c.Title
-	}
-	return []Concern{c}
-}
-
 // unknownCalls returns the concern of external calls that may or may not have taken effect.
 func (f *Flow) unknownCalls() []Concern {
 	var all int64

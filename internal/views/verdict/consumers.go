@@ -21,6 +21,7 @@ type Consumer struct {
 	Reader                              string        // the process that reads the topic from PostgreSQL's log
 
 	forgotten, stuck bool
+	storesOffsets    bool
 	working          bool  // it has handled or skipped an event in the last minute
 	deadMember       bool  // its events wait, because its group waits for a member
 	limited, calling bool  // it takes the tokens of a rate limit; a call of it runs within its time limit
@@ -49,7 +50,7 @@ func (c Consumer) urgency() int {
 		return 5
 	case c.LongestWait() > tooOld:
 		return 4
-	case c.Dead > 0:
+	case c.Dead > 0, c.State == "group not found":
 		return 3
 	case c.Parked+c.Blocked > 0, c.Pause != nil:
 		return 2
@@ -91,7 +92,7 @@ func NewInflow(f Flow, groups []inbox.Group, k Kafka) Inflow {
 		case f.Alone:
 			one.compareCursor(&f)
 		case k.answered:
-			one.compare(k.groups, k.members, one.working)
+			one.compare(k, one.working)
 			one.deadMember, one.Oldest = one.waitsForMember(&f, k.members), k.ages[[2]string{one.Name, one.Topic}]
 		}
 		switch {
@@ -117,10 +118,18 @@ func NewInflow(f Flow, groups []inbox.Group, k Kafka) Inflow {
 }
 
 // compare sets the state from the Kafka group that has the consumer's name.
-func (c *Consumer) compare(groups []progress.Group, members progress.Members, atWork bool) {
+func (c *Consumer) compare(k Kafka, atWork bool) {
+	groups, members := k.groups, k.members
+	if slices.ContainsFunc(k.missing, func(m progress.Consumer) bool { return m.Name == c.Name && m.Topic == c.Topic }) {
+		c.State = "group not found"
+		if c.storesOffsets { // Kafka deletes a group that has been away for long
+			c.State, c.elsewhere = "away", members.Ignore(c.Name, c.Topic)
+		}
+		return
+	}
 	n := slices.IndexFunc(groups, func(g progress.Group) bool { return g.Group == c.Name })
-	if n < 0 { // Kafka deletes a group that has been away for long. A consumer at work uses a group with another name.
-		if !atWork {
+	if n < 0 { // a consumer at work gets its events in another way
+		if !atWork && c.Name != progress.Requeuer {
 			c.State = "away"
 		}
 		return

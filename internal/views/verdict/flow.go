@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/progress"
@@ -48,10 +47,10 @@ type Flow struct {
 	Timers                timers.Totals
 	Series                timers.SeriesTotals
 	Calls                 []calls.Total
-	Skips                 []roster.Skipped // of types that have a route now
-	Now                   time.Time        // by the database's clock
-	Alone                 bool             // PostgreSQL is the broker
+	Now                   time.Time // by the database's clock
+	Alone                 bool      // PostgreSQL is the broker
 
+	facts   Facts
 	cursors []progress.Consumer
 	sending pace
 	unowned int // shards
@@ -95,7 +94,7 @@ func (f *Flow) readConsumers(ctx context.Context, r *reading.Reader) {
 	}, r.Now, present.Seconds())
 	failing := reading.Rows(ctx, r, r.File("failing"), func(c *Consumer) []any { return []any{&c.Name, &c.Topic, &c.failed} }, r.Now)
 	f.Consumers = reading.Rows(ctx, r, r.File("consumers"), func(c *Consumer) []any {
-		return []any{&c.Name, &c.Topic, &c.LastActive, &c.forgotten}
+		return []any{&c.Name, &c.Topic, &c.LastActive, &c.forgotten, &c.storesOffsets}
 	})
 	f.signs = reading.Rows(ctx, r, progress.SignsSQL, (*progress.Signs).Fields)
 	type reason struct {

@@ -20,6 +20,7 @@ type Kafka struct {
 	answered bool
 	groups   []progress.Group
 	members  progress.Members
+	missing  []progress.Consumer
 	ages     progress.Ages
 	arriving map[string]float64 // records a second, by topic
 }
@@ -38,11 +39,30 @@ func ReadKafka(ctx context.Context, client *kgo.Client, consumers []Consumer) (k
 			k.members, err = progress.MembersOf(ctx, client, k.groups)
 		}
 		if err == nil {
+			k.missing, err = progress.MissingGroups(ctx, client, k.uncommitted(consumers))
+		}
+		if err == nil {
 			k.arriving, err = arriving(ctx, client, k.groups)
 		}
 	}
 	k.answered = err == nil
 	return k, err
+}
+
+// uncommitted returns the consumers whose name has no commit on their topic.
+func (k *Kafka) uncommitted(consumers []Consumer) (found []progress.Consumer) {
+	committed := map[[2]string]bool{}
+	for _, g := range k.groups {
+		for _, p := range g.Partitions {
+			committed[[2]string{g.Group, p.Topic}] = true
+		}
+	}
+	for _, c := range consumers {
+		if !c.forgotten && !committed[[2]string{c.Name, c.Topic}] {
+			found = append(found, progress.Consumer{Name: c.Name, Topic: c.Topic})
+		}
+	}
+	return found
 }
 
 // ReadAges adds the ages of the groups' first unread records. It opens connections for each group that has a lag.

@@ -37,7 +37,7 @@ func NewPeers(inboxes []peers.Inbox, ask func([]Consumer) (Kafka, error)) (all [
 		for n := range peer.Lines {
 			one := &peer.Lines[n]
 			if k.answered {
-				one.compare(k.groups, k.members, one.LastActive != nil && time.Since(*one.LastActive) < standstill)
+				one.compare(k, one.LastActive != nil && time.Since(*one.LastActive) < standstill)
 			}
 			if peer.Consumers[n].Paused && one.State != "lost events" {
 				one.State = "paused"

@@ -25,6 +25,7 @@ const (
 // no history of its own. The cost does not depend on the size of the outbox.
 type Sample struct {
 	events    []sampled
+	aside     []wait  // the events that are parked or blocked now, which are too few for a sample, and may come from other outboxes
 	from, now float64 // Unix seconds, like all its times
 }
 
@@ -37,6 +38,8 @@ type sampled struct {
 	offset    int64
 	consumers pq.StringArray
 	received  pq.Float64Array // by each of consumers
+
+	began, ended pq.Float64Array // its finished waits in inboxes
 }
 
 // Unfinished keeps the reading fresh while the outbox has a backlog, and for a minute after that, while the consumers take it up.
@@ -62,8 +65,10 @@ func (s *Sample) read(ctx context.Context, r *reading.Reader, period time.Durati
 		strides = append(strides, 1<<bits.Len64(uint64((edges[n+1]-edges[n])/most)))
 	}
 	s.events = reading.Rows(ctx, r, r.File("sample"), func(e *sampled) []any {
-		return []any{&e.weight, &e.topic, &e.due, &e.sent, &e.partition, &e.offset, &e.consumers, &e.received}
+		return []any{&e.weight, &e.topic, &e.due, &e.sent, &e.partition, &e.offset, &e.consumers, &e.received, &e.began, &e.ended}
 	}, pq.Array(edges[:3]), pq.Array(edges[1:]), pq.Array(strides))
+	r.Row(ctx, "select {{by_index}}", nil, new(string))
+	s.aside = reading.Rows(ctx, r, r.File("aside"), func(w *wait) []any { return []any{&w.events, &w.from} }, progress.MaxWaiting)
 }
 
 // Pending estimates how many events are not sent.
@@ -109,10 +114,10 @@ type wait struct {
 // Level is the number of events that waited at a time in Unix seconds.
 type Level struct{ At, Events int64 }
 
-// Levels returns how many events waited in the outbox, and how many waited in Kafka for each of the consumers. They begin shortly
-// before the first wait of the period, so that an incident of five minutes is more than a sliver.
-func (s Sample) Levels(consumers []Consumer) (unsent, unread []Level) {
-	var inOutbox, inBroker []wait
+// Levels returns how many events waited in the outbox, and how many waited for each of the consumers: unread, parked or blocked.
+// They begin shortly before the first wait of the period, so that an incident of five minutes is more than a sliver.
+func (s Sample) Levels(consumers []Consumer) (unsent, unfinished []Level) {
+	var inOutbox, atConsumers []wait
 	first := s.now
 	add := func(to *[]wait, w wait) {
 		if w.until > s.from && min(w.until, s.now)-w.from >= shortestWait.Seconds() {
@@ -125,19 +130,25 @@ func (s Sample) Levels(consumers []Consumer) (unsent, unread []Level) {
 			continue
 		}
 		for _, at := range e.received {
-			add(&inBroker, wait{e.weight, e.sent, at})
+			add(&atConsumers, wait{e.weight, e.sent, at})
+		}
+		for n, from := range e.began {
+			add(&atConsumers, wait{e.weight, from, e.ended[n]})
 		}
 		for _, c := range consumers {
 			if e.unreadBy(c) {
-				add(&inBroker, wait{e.weight, e.sent, math.Inf(1)})
+				add(&atConsumers, wait{e.weight, e.sent, math.Inf(1)})
 			}
 		}
+	}
+	for _, w := range s.aside {
+		add(&atConsumers, wait{w.events, w.from, math.Inf(1)})
 	}
 	length := s.now - s.from
 	if first < s.now {
 		length = min(length, max(1.25*(s.now-first), shortestChart.Seconds()))
 	}
-	return s.levels(inOutbox, length), s.levels(inBroker, length)
+	return s.levels(inOutbox, length), s.levels(atConsumers, length)
 }
 
 func (s Sample) levels(waits []wait, length float64) (all []Level) {

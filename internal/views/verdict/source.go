@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/calls"
@@ -18,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/views/timers"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/retention"
 )
 
 // The readings stop counting at these numbers.
@@ -42,15 +42,18 @@ type Source struct {
 	operator *outbox.Operator
 	store    *inbox.Store
 	ledger   *ledger.Ledger
+	cleaner  *retention.Cleaner // only reads the pace
 }
 
-// NewSource runs no statement.
-func NewSource(db *sql.DB, schema string) (*Source, error) {
+// NewSource runs no statement. upkeep names the schema, and says what is kept if no cleaner has recorded its settings.
+func NewSource(db *sql.DB, upkeep retention.Config) (*Source, error) {
+	schema := upkeep.Schema
 	s := &Source{db: db, schema: schema}
-	var errs [3]error
+	var errs [4]error
 	s.operator, errs[0] = outbox.NewOperator(db, outbox.OperatorConfig{Schema: schema})
 	s.store, errs[1] = inbox.NewStore(db, inbox.Config{Schema: schema})
 	s.ledger, errs[2] = ledger.New(db, ledger.Config{Schema: schema}, nil)
+	s.cleaner, errs[3] = retention.NewCleaner(db, upkeep, nil)
 	return s, cmp.Or(errs[:]...)
 }
 
@@ -59,12 +62,13 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 	if err = reading.Run(ctx, s.db, s.schema, files, func(r *reading.Reader) { f.read(ctx, r) }); err != nil {
 		return f, err
 	}
-	waits, err := progress.Waits(ctx, s.db, s.schema)
-	if err != nil {
-		return f, err
+	for _, c := range conditions {
+		if err := c.Read(s, ctx, &f.facts); err != nil {
+			return f, err
+		}
 	}
-	f.addWaits(waits)
-	var errs [10]error
+	f.addWaits(f.facts.waits)
+	var errs [9]error
 	f.Relays, errs[0] = s.operator.Relays(ctx)
 	f.Held, errs[1] = s.operator.Held(ctx)
 	f.Paused, errs[2] = s.operator.Paused(ctx)
@@ -72,10 +76,9 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 	f.PausedConsumers, errs[4] = s.store.Pauses(ctx)
 	f.Timers, errs[5] = timers.Count(ctx, s.db, s.schema, maxTimers)
 	f.Calls, errs[6] = calls.Count(ctx, s.db, s.schema, maxCallers)
-	f.Skips, errs[7] = roster.Skips(ctx, s.db, s.schema, roster.SkipFilter{Routed: true, Most: maxSkips, Types: maxSkipTypes})
-	f.Series, errs[8] = timers.CountSeries(ctx, s.db, s.schema)
-	if f.Alone, errs[9] = eventlog.InUse(ctx, s.db, s.schema); f.Alone {
-		f.cursors, errs[9] = progress.Cursors(ctx, s.db, s.schema)
+	f.Series, errs[7] = timers.CountSeries(ctx, s.db, s.schema)
+	if f.Alone, errs[8] = eventlog.InUse(ctx, s.db, s.schema); f.Alone {
+		f.cursors, errs[8] = progress.Cursors(ctx, s.db, s.schema)
 	}
 	for _, relay := range f.Relays {
 		if relay.Live {

@@ -1,7 +1,8 @@
-// Package verdict has the one list of conditions that need a person. The console and the command top both show it.
+// Package verdict has the one list of conditions that need a person. The console and the command top both show it, and the
+// command doctor shares its Conditions.
 //
-// A Source and ReadKafka read the facts, NewOutflow and NewInflow combine them, and Judge lists the concerns. To add a condition, put its
-// facts into Flow and its Concern into Judge.
+// A Source and ReadKafka read the facts, NewOutflow and NewInflow combine them, and Judge lists the concerns. To add a condition, put it
+// into conditions, into Judge and into the doctor's subjects.
 package verdict
 
 import (
@@ -31,7 +32,7 @@ type Concern struct {
 	Link        string   // the page with more
 	Action      *Offer
 	Command     string    // of millrace, with more; a terminal leaves out a concern that has neither this nor lines
-	Errors      *ErrorsOf // the dead letters whose errors are symptoms; they are read only for the headline
+	Errors      *ErrorsOf // the events whose errors are symptoms; they are read only for the headline
 
 	lines []Line // replace the title in a terminal, which shows no symptoms
 }
@@ -54,10 +55,11 @@ func (v Verdict) Lines() (lines []Line) {
 	return lines
 }
 
-// ErrorsOf selects all dead letters, or those of the last minute.
+// ErrorsOf selects all dead letters, those of the last minute, or parked events.
 type ErrorsOf struct {
-	Recent bool
-	Most   int64 // how many they are
+	Recent   bool
+	Most     int64    // how many dead letters they are
+	ParkedBy []string // consumers
 }
 
 // Offer is a link that answers a concern.
@@ -89,8 +91,9 @@ func Judge(out *Outflow, in *Inflow, others []Peer) (v Verdict) {
 	} else {
 		all = append(all, behind.concerns(f)...)
 	}
-	all = slices.Concat(all, f.stuckTimers(), in.retrying(), f.findings(), f.skipped(), f.unknownCalls(),
-		dead, in.absent("warn"), in.replays(), ofPeers(others))
+	of := func(c Condition) []Concern { return c.Judge(&f.facts).Concerns }
+	all = slices.Concat(all, f.stuckTimers(), of(Waiting), f.findings(), of(Skipped), f.unknownCalls(),
+		dead, in.absent("warn"), in.missingGroups(), of(Unconsumed), of(Upkeep), in.replays(), ofPeers(others))
 	if out.kafkaError != nil && !out.kafkaDown() {
 		all = append(all, Concern{Tone: "warn", Title: "This console cannot read Kafka", Link: link("consumers"),
 			Detail: "The lag is unknown. If the relays continue to send, check the console's own brokers and login.", Symptoms: []string{out.kafkaError.Error()}})

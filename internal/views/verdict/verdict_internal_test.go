@@ -9,6 +9,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/retention"
 )
 
 func TestOnlyAnUnexplainedWaitIsNoProgress(t *testing.T) {
@@ -21,7 +22,7 @@ func TestOnlyAnUnexplainedWaitIsNoProgress(t *testing.T) {
 	testkit.Exec(t, db, `
 		insert into millrace.inbox_rate values ('limited', now() - interval '5 min', '1 h'), ('token unused', now() - interval '5 min', '1 s');
 		insert into millrace.inbox_call (consumer, event_id, deaths, lease_until) values ('calling', 'e', 0, now() + interval '1 h'), ('call hangs', 'e', 0, now())`)
-	source, err := NewSource(testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Operator)), "millrace")
+	source, err := NewSource(testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Operator)), retention.Config{Schema: "millrace"})
 	require.NoError(t, err)
 	f, err := source.Flow(t.Context())
 	require.NoError(t, err)
@@ -41,7 +42,7 @@ func TestVerdictOnPostgresAlone(t *testing.T) {
 		values ('dead', 'orders', 0, 'p', now()), ('hangs', 'orders', 0, 'p', 'infinity'), ('slow', 'orders', 0, 'p', 'infinity'),
 		       ('just woken', 'orders', 1, 'p', 'infinity'), ('done', 'orders', 2, 'p', 'infinity');
 		insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('slow', 'b', 'done', 'orders', '')`)
-	source, err := NewSource(testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Operator)), "millrace")
+	source, err := NewSource(testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Operator)), retention.Config{Schema: "millrace"})
 	require.NoError(t, err)
 	f, err := source.Flow(t.Context())
 	require.NoError(t, err)

@@ -277,3 +277,16 @@ func TestSettingsThatLoseAcknowledgedEventsAreNamed(t *testing.T) {
 		require.Contains(t, check.Detail, setting+"="+value)
 	}
 }
+
+func TestACheckOfSettingsSaysWhatItCannotSee(t *testing.T) {
+	t.Parallel()
+	p := newPatient(t)
+	p.config.Timeout = time.Minute
+	checks := p.examine()
+	for _, name := range []string{
+		"producer.acks", "producer.partitioner", "producer.compression", "producer.max_message_bytes", "producer.idempotence",
+		"consumer.start", "consumer.isolation", "consumer.session_timeout", "wake_up.listen",
+	} {
+		require.Contains(t, checks[name].Detail, "cannot see", name)
+	}
+}

@@ -8,11 +8,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/lib/pq"
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	kafkabroker "github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/prose"
 	offsettables "github.com/millrace-go/millrace/internal/offsets/tables"
+	"github.com/millrace-go/millrace/internal/offsets/uncompared"
 	"github.com/millrace-go/millrace/internal/views/progress"
 )
 
@@ -40,14 +43,50 @@ var committedOffsets = subject{
 			return nil, err
 		}
 		found, err := kafkabroker.Disagreements(ctx, e.DB, e.config.Schema, groups, nil)
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
-		case len(found) > 0:
-			return []Check{warning(name, `%s. Such partitions: %d, see "millrace lag"`, found[0], len(found))}, nil
 		}
-		return []Check{ok(name, "no committed offset is ahead of this database or comes from another")}, nil
+		check := ok(name, "no signed commit is ahead of this database or comes from another")
+		if len(found) > 0 {
+			check = warning(name, `%s. Such partitions: %d, see "millrace lag"`, found[0], len(found))
+		}
+		if err := e.addUncompared(ctx, &check); err != nil {
+			check.Detail += "; consumers without stored offsets are not checked: " + e.reason(ctx, err)
+			if check.Status == OK && postgres.State(err) != postgres.InsufficientPrivilege { // a consumer's role can check only the signatures
+				check.Status = Skipped
+			}
+		}
+		return []Check{check}, nil
 	},
+}
+
+// awaitedSQL lists this database's consumers and their topics, as two arrays.
+const awaitedSQL = `select array_agg(consumer), array_agg(topic) from {{schema}}.inbox_consumer where awaited and witness is null`
+
+// addUncompared names the consumers that store no offsets, and warns of the events that their groups have passed.
+func (e *examination) addUncompared(ctx context.Context, check *Check) error {
+	var consumers, topics pq.StringArray
+	if err := postgres.QueryRow(ctx, e.DB, e.sql(awaitedSQL)).Scan(&consumers, &topics); err != nil {
+		return err
+	}
+	found, err := uncompared.Search{DB: e.DB, Schema: e.config.Schema, Kafka: e.Kafka}.Among(ctx, consumers, topics)
+	var passed []string
+	for _, c := range found {
+		if err = cmp.Or(err, c.Err); len(c.EventIDs) > 0 {
+			passed = append(passed, fmt.Sprintf("%s has %s of %s behind its group's commit", c.Name, prose.Count(*c.Passed, "awaited event"), c.Topic))
+		}
+	}
+	switch {
+	case passed != nil:
+		text := fmt.Sprintf("not compared, because no offsets are stored: %s. %s", strings.Join(passed, "; "), uncompared.Advice)
+		if check.Status == Warning {
+			text = check.Detail + "; " + text
+		}
+		*check = warning(check.Name, "%s", text)
+	case found != nil:
+		check.Detail += fmt.Sprintf("; not compared, because no offsets are stored: %d, such as %s on %s", len(found), found[0].Name, found[0].Topic)
+	}
+	return err
 }
 
 var topicIDs = subject{
@@ -95,12 +134,18 @@ var logReaders = subject{
 // judgeMembers warns of consumers that do not run. err says why the list may be incomplete.
 func judgeMembers(consumers []progress.Consumer, signs []progress.Signs, err error) ([]Check, error) {
 	const name = "consumer.members"
-	var absent, waiting []string
+	var absent, missing, waiting []string
 	for _, c := range consumers {
 		if c.Group.Dead(c.Name, c.Topic, signs) || c.Group.Rebalancing(c.Name) {
 			waiting = append(waiting, c.Name)
 		}
-		if c.Members == 0 && !c.Paused {
+		switch {
+		case c.Members > 0 || c.Paused:
+		case c.GroupMissing && c.StoresOffsets:
+			absent = append(absent, c.Name+" on "+c.Topic+" (its group has no commits)")
+		case c.GroupMissing:
+			missing = append(missing, c.Name+" on "+c.Topic)
+		default:
 			absent = append(absent, fmt.Sprintf("%s on %s (waiting records: %d)", c.Name, c.Topic, c.Lag()))
 		}
 	}
@@ -108,6 +153,10 @@ func judgeMembers(consumers []progress.Consumer, signs []progress.Signs, err err
 	if len(absent) > 0 {
 		problems = append(problems, fmt.Sprintf("consumers that no process runs: %d, such as %s. Start them; for one that is gone for good, run: millrace retention forget",
 			len(absent), strings.Join(absent[:min(len(absent), maxHolders)], "; ")))
+	}
+	if len(missing) > 0 {
+		problems = append(problems, fmt.Sprintf("consumers whose group cannot be found: %d, such as %s. Their lag is unknown, and their inbox rows stay. "+
+			"Check that they run. %s", len(missing), strings.Join(missing[:min(len(missing), maxHolders)], "; "), progress.MissingGroupAdvice))
 	}
 	if waiting = slices.Compact(waiting); len(waiting) > 0 {
 		problems = append(problems, fmt.Sprintf("groups that wait for a dead member, or a slow one: %d, such as %s. A killed process stays in its group "+

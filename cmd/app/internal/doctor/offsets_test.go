@@ -55,3 +55,45 @@ func TestADeadMemberIsNamed(t *testing.T) {
 	testkit.Client(t, kgo.WithContext(t.Context()), kgo.ConsumerGroup(group), kgo.ConsumeTopics(p.topic)) // its successor
 	require.Eventually(t, func() bool { return named("-1 hour") }, time.Minute, 50*time.Millisecond)
 }
+
+func TestAConsumerWhoseGroupCannotBeFoundIsNamed(t *testing.T) {
+	t.Parallel()
+	p, name := newPatient(t), testkit.Group(t)
+	p.config.Timeout = time.Minute
+	p.role(doctor.ForRelay)
+	p.execute("insert into millrace.retention_consumer (consumer, topic) values ($1, $2), ('requeuer', $2), ($1, 'of-another-broker')", name, p.topic)
+	testkit.Commit(t, "orders."+name, p.topic, 0)
+	checks := p.examine()
+	require.Equal(t, doctor.Warning, checks["consumer.members"].Status)
+	require.Regexp(t, "cannot be found: 1, such as "+name+" on "+p.topic+".*adopt import", checks["consumer.members"].Detail)
+	require.Contains(t, checks["consumer.waiting"].Detail, "unknown")
+
+	p.execute("insert into millrace.inbox_offset (consumer, topic, kafka_partition, topic_id, next_offset) values ($1, $2, 0, '', 0)", name, p.topic)
+	require.Contains(t, p.examine()["consumer.members"].Detail, "no process runs: 1", "its group has expired")
+
+	testkit.Client(t, kgo.ConsumerGroup(name), kgo.ConsumeTopics(p.topic), kgo.DisableAutoCommit())
+	require.Eventually(t, func() bool { return p.examine()["consumer.members"].Status == doctor.OK }, time.Minute, 50*time.Millisecond,
+		"a member needs no commit")
+}
+
+func TestAwaitedEventsBehindTheCommitAreAWarning(t *testing.T) {
+	t.Parallel()
+	p, group := newPatient(t), testkit.Group(t)
+	p.config.Timeout = time.Minute
+	p.role(doctor.ForOperator)
+	producer := testkit.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	for _, id := range []string{"a", "b", "c"} {
+		record := &kgo.Record{Topic: p.topic, Headers: []kgo.RecordHeader{{Key: "event_id", Value: []byte(id)}}}
+		require.NoError(t, producer.ProduceSync(t.Context(), record).FirstErr())
+	}
+	p.execute("insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ($1, 'a', 'done', $2, '')", group, p.topic)
+	testkit.Commit(t, group, p.topic, 1)
+	check := p.examine()["consumer.offsets"]
+	require.Equal(t, doctor.OK, check.Status, check.Detail)
+	require.Contains(t, check.Detail, "not compared")
+
+	testkit.Commit(t, group, p.topic, 3)
+	check = p.examine()["consumer.offsets"]
+	require.Equal(t, doctor.Warning, check.Status, check.Detail)
+	require.Regexp(t, group+" has 2 awaited events.*reconcile run --json", check.Detail)
+}

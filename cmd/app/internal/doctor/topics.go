@@ -180,7 +180,7 @@ func (e *examination) topicMaxBytes(topic string, settings map[string]string) Ch
 	case sent > taken:
 		return failed(name, "the topic takes %d and \"millrace run\" would send up to %d: batches are refused and split; set MILLRACE_KAFKA_MAX_MESSAGE_BYTES to %d, or raise the topic's max.message.bytes", taken, sent, taken)
 	case sent < taken:
-		return ok(name, `the topic takes %d; "millrace run" would send %d at most, and quarantine a larger event`, taken, sent)
+		return ok(name, `the topic takes %d; "millrace run" with these settings sends %d at most, and quarantines a larger event`, taken, sent)
 	}
 	return ok(name, `%d, which is also the limit that "millrace run" would use`, taken)
 }

@@ -347,7 +347,6 @@ func TestPreparedTransactionsSlotsAndStandbysAreTold(t *testing.T) {
 	p.reopen(nil)
 	require.Equal(t, map[string]doctor.Status{
 		"postgres.primary": doctor.Failed, "wake_up.listen": doctor.Skipped, "outbox.shards": doctor.Skipped, "outbox.suspects": doctor.Skipped,
-		"retention.pace": doctor.Skipped,
 	}, p.changed(before))
 	require.Contains(t, p.examine()["outbox.shards"].Detail, "recovery")
 }

@@ -65,3 +65,16 @@ func TestALongWaitIsAWarningWhereverItIs(t *testing.T) {
 	found := checks[slices.IndexFunc(checks, func(c doctor.Check) bool { return c.Name == "consumer.waiting" })]
 	require.Contains(t, found.Detail, "consumer billing has an unread event of topic orders that is 1h")
 }
+
+func TestManyWaitingEventsAreAWarningUnlessMoreAreFinished(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, due_at)
+		select 'mail', n, 'parked', 'orders', '', '{}', now() + interval '1 h' from generate_series(1, 10) n`)
+	require.Regexp(t, "^warning: consumer mail has 10 parked", checkAsRelay(t, dsn, "consumer.waiting"))
+	testkit.Exec(t, db, "insert into millrace.retention_consumer (consumer, topic, forgotten_at) values ('mail', 'orders', now())")
+	require.Regexp(t, "^ok", checkAsRelay(t, dsn, "consumer.waiting"), "it is forgotten")
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, updated_at)
+		select 'mail', n, 'done', 'orders', '', now() + interval '1 h' from generate_series(11, 20) n`)
+	require.Regexp(t, "^ok", checkAsRelay(t, dsn, "consumer.waiting"), "it has returned, and keeps up")
+}

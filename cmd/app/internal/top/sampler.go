@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/verdict"
 	"github.com/millrace-go/millrace/metrics"
+	"github.com/millrace-go/millrace/retention"
 )
 
 const (
@@ -54,7 +55,8 @@ func newSampler(db *sql.DB, c config.Config) (*sampler, error) {
 	}
 	s := &sampler{db: db, schema: c.Schema, registry: prometheus.NewRegistry(), alone: c.Broker == config.PostgresBroker, read: map[string]*meter{}}
 	s.registry.MustRegister(outbox, inbox)
-	if s.judge.source, err = verdict.NewSource(db, c.Schema); err != nil {
+	upkeep := retention.Config{Schema: c.Schema, Outbox: c.Retention.Outbox, OtherBroker: c.Broker == config.OtherBroker}
+	if s.judge.source, err = verdict.NewSource(db, upkeep); err != nil {
 		return nil, err
 	}
 	if len(c.Kafka.Brokers) > 0 {

@@ -145,3 +145,21 @@ func TestTopNamesWhatTheConsoleNames(t *testing.T) {
 		require.Regexp(t, line, shown)
 	}
 }
+
+func TestTopNamesWhatTheDoctorNames(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, `select millrace.require_broker('postgres');
+		insert into millrace.outbox (event_id, topic, created_at) values ('a', 'odrers', now() - interval '3 days');
+		insert into millrace.outbox_log (topic, first, events, bytes, event_ids, at) values ('odrers', 0, 1, 0, '{a}', now())`)
+	shown, _ := run(t, 0, testkit.As(t, dsn, migrations.Operator))
+	require.Regexp(t, `(?s)Topic has no consumer: odrers.*Reconciliation is 3 days behind`, shown)
+}
+
+func TestAnIdleConsumerInAnotherGroupIsNotCalledStopped(t *testing.T) {
+	db, dsn := testkit.MigratedDatabase(t)
+	name := testkit.Group(t)
+	testkit.Exec(t, db, "insert into millrace.retention_consumer (consumer, topic) values ($1, $2), ('requeuer', $2)", name, testkit.Topic(t, 1))
+	shown, _ := run(t, 0, dsn, "--kafka-brokers", strings.Join(testkit.Kafka(t), ","))
+	require.Contains(t, shown, "Group not found: "+name)
+	require.NotRegexp(t, "Consumer is not running|: requeuer", shown)
+}

@@ -1,0 +1,98 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/views/verdict"
+	"github.com/millrace-go/millrace/retention"
+)
+
+// These subjects are judged by package verdict, so that top and the console agree with them.
+var (
+	skippedEvents = subject{
+		names: []string{"consumer.skipped"},
+		needs: postgresService,
+		look: func(ctx context.Context, e *examination) ([]Check, error) {
+			return e.judge(ctx, "consumer.skipped", verdict.Skipped, verdict.Facts{})
+		},
+	}
+	unconsumedTopics = subject{
+		alone: true,
+		names: []string{"consumer.topics"},
+		needs: postgresService,
+		look: func(ctx context.Context, e *examination) ([]Check, error) {
+			return e.judge(ctx, "consumer.topics", verdict.Unconsumed, verdict.Facts{})
+		},
+	}
+	upkeepPace = subject{
+		names: []string{"retention.pace"},
+		needs: postgresService,
+		look: func(ctx context.Context, e *examination) ([]Check, error) {
+			return e.judge(ctx, "retention.pace", verdict.Upkeep, verdict.Facts{})
+		},
+	}
+	longestWait = subject{
+		names: []string{"consumer.waiting"},
+		needs: postgresService,
+		look: func(ctx context.Context, e *examination) ([]Check, error) {
+			unread, gap := e.unread(ctx) // other checks report the broker, and the inbox is still worth a result
+			checks, err := e.judge(ctx, "consumer.waiting", verdict.Waiting, verdict.Facts{Unread: unread})
+			if err == nil && gap != nil && checks[0].Status == OK {
+				checks[0].Detail += "; the age of some unread events is unknown: see consumer.members"
+			}
+			return checks, err
+		},
+	}
+)
+
+func (e *examination) judge(ctx context.Context, name string, c verdict.Condition, facts verdict.Facts) ([]Check, error) {
+	source, err := verdict.NewSource(e.DB, retention.Config{Schema: e.config.Schema, Outbox: e.config.OutboxAge, OtherBroker: e.OtherBroker})
+	if err == nil {
+		err = c.Read(source, ctx, &facts)
+	}
+	if postgres.State(err) == postgres.InsufficientPrivilege {
+		return []Check{skipped(name, "this role cannot read it: use an operator's role")}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	result := c.Judge(&facts)
+	if result.Concerns != nil {
+		return []Check{warning(name, "%s", result.Text)}, nil
+	}
+	return []Check{ok(name, "%s", result.Text)}, nil
+}
+
+// unread returns the age of each consumer's first unread event. After an error, some may be left out.
+func (e *examination) unread(ctx context.Context) (waits []progress.Wait, err error) {
+	ctx, cancel := context.WithTimeout(ctx, e.config.Timeout/2)
+	defer cancel()
+	var consumers []progress.Consumer
+	var ages progress.Ages
+	switch {
+	case e.Alone:
+		consumers, err = progress.Cursors(ctx, e.DB, e.config.Schema)
+	case e.Kafka == nil:
+		return nil, errors.New("there is no connection to Kafka")
+	default:
+		if consumers, err = progress.Consumers(ctx, e.DB, e.config.Schema, e.Kafka); err != nil {
+			return nil, err
+		}
+		var groups []progress.Group
+		for _, c := range consumers {
+			groups = append(groups, progress.Group{Group: c.Name, Partitions: c.Partitions})
+		}
+		ages, err = progress.ReadAges(ctx, e.Kafka, groups)
+	}
+	for _, c := range consumers {
+		waits = append(waits, progress.Wait{Consumer: c.Name, Topic: c.Topic, Paused: c.Paused, Oldest: max(c.Oldest, ages[[2]string{c.Name, c.Topic}])})
+	}
+	if slices.ContainsFunc(consumers, func(c progress.Consumer) bool { return c.GroupMissing }) {
+		err = errors.Join(err, progress.ErrNoGroup)
+	}
+	return waits, err
+}
