@@ -164,10 +164,11 @@ func (s *service) awaitRecovery(size int, limit time.Duration) {
 		return s.backlog() <= size && s.count("effect where n < $1", written) >= written
 	})
 	s.t.Logf("the backlog has returned from %d to %d in %s", peak, size, time.Since(began).Round(time.Second))
-	assert.Zero(testkit.Promise(s.t), s.count("(select from effect group by n having count(*) > 1) doubled"))
-	assert.Zero(s.t, s.count("millrace.inbox where state = 'dead'"))
+	assert.Zero(testkit.Promise(s.t), s.count("(select from effect group by n having count(*) > 1) doubled"), "doubled effects")
+	assert.Empty(s.t, testkit.Column[string](s.t, s.db, "select last_error from millrace.inbox where state = 'dead'"), "dead letters")
 }
 
 func (s *service) assertOrder() {
-	assert.Zero(testkit.Promise(s.t), s.count("(select n < lag(n) over (partition by key order by seq) as late from effect) e where late"))
+	assert.Empty(testkit.Promise(s.t), testkit.Column[string](s.t, s.db, `select string_agg(n || ' at ' || at::time, ', ' order by seq) from effect
+		group by key having array_agg(n order by seq) <> array_agg(n order by n)`), "keys out of order")
 }
