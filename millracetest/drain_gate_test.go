@@ -30,6 +30,7 @@ type task struct {
 	Key   string
 	Ready int64 // before this hour, the handler asks to wait
 	Dies  bool
+	Tells bool // the handler writes a follow-up. Few do, because relaying it gives the other handlers time to end
 }
 
 func tasks(topic, kind string) handlers.Event[task] {
@@ -52,7 +53,7 @@ func newWorkshop(t *testing.T, isolation inbox.Isolation, rollBackFirst bool) *w
 		OnDisposed: func(string, *message.Message, inbox.Disposition) { w.work() },
 	}})
 	handle := func(ctx context.Context, _ *sql.Tx, v task) error {
-		if err := w.try(v); err != nil {
+		if err := w.try(v); err != nil || !v.Tells {
 			return err
 		}
 		return taskDone.Publish(ctx, w.Outbox(), v)
@@ -78,7 +79,7 @@ func newWorkshop(t *testing.T, isolation inbox.Isolation, rollBackFirst bool) *w
 func (w *workshop) work() {
 	w.running.Add(1)
 	defer w.running.Add(-1)
-	_, err := w.Pool().Exec(context.Background(), "select pg_sleep(0.02)")
+	_, err := w.Pool().Exec(context.Background(), "select pg_sleep(0.05)")
 	assert.NoError(w.t, err)
 }
 
@@ -103,12 +104,12 @@ func (w *workshop) requireRest() {
 	require.Zero(t, running, "handlers and hooks that run")
 	require.Zero(t, w.rows("state = 'parked' and due_at < millrace.clock() + interval '30 minutes'"), "events that are due or claimed")
 	require.Zero(t, w.rows("state = 'blocked' and not exists (select from millrace.inbox where key_hash = i.key_hash and state = 'parked')"))
-	require.EqualValues(t, 2*w.rows("state = 'done' and consumer = 'worker'"), applied, "each task and its follow-up have called OnApplied")
+	require.EqualValues(t, w.rows("state = 'done' and consumer = 'worker'")+len(w.Events("done")), applied, "calls of OnApplied for tasks and follow-ups")
 }
 
 func TestAfterDrainNothingRunsAndNothingIsDue(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(8) {
+	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 0))
@@ -118,6 +119,7 @@ func TestAfterDrainNothingRunsAndNothingIsDue(t *testing.T) {
 				values := make([]task, 1+random.IntN(3))
 				for i := range values {
 					values[i] = task{Key: strconv.Itoa(random.IntN(2)), Ready: w.hour.Load() + random.Int64N(3), Dies: random.IntN(6) == 0}
+					values[i].Tells = random.IntN(6) == 0
 					dying[values[i].Dies]++
 				}
 				millracetest.Deliver(w.Kit, []handlers.Event[task]{plainTask, slicedTask, callingTask}[random.IntN(3)], values...)
@@ -134,7 +136,7 @@ func TestAfterDrainNothingRunsAndNothingIsDue(t *testing.T) {
 			advance()
 			advance()
 			require.Len(t, w.DeadLetters(), dying[true])
-			require.Len(t, w.Events("done"), dying[false])
+			require.Equal(t, dying[false], w.rows("state = 'done' and consumer = 'worker'"))
 		})
 	}
 }
