@@ -42,7 +42,11 @@ func TestEachTroubleIsToldByItsOwnCheck(t *testing.T) {
 			only("schema.moved", doctor.Failed), "schema_version_id_seq",
 		},
 		"ids of another cluster": {
-			func(p *patient) { p.execute("update millrace.outbox_receipt_batch set xid = '1000000000000'") },
+			func(p *patient) {
+				p.execute(`with old as (delete from millrace.outbox_receipt_batch returning *)
+					insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, xid)
+					select shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, '1000000000000' from old`)
+			},
 			only("schema.moved", doctor.Warning), "select millrace.renew_transaction_ids()",
 		},
 		"sequence hands out in advance": {
