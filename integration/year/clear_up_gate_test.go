@@ -136,7 +136,7 @@ func (w *world) remedy(shown advice, giveUp bool) {
 	w.take("reconcile")
 }
 
-// remedyConsumer forgets a consumer that still runs only if the history gives events a reason to wait for it, and a refill refuses.
+// remedyConsumer forgets a consumer that still runs only if the history gives events a reason to wait for it, and no refill helps.
 func (w *world) remedyConsumer(c *consumer, shown advice, giveUp bool) {
 	const forget = "retention forget"
 	if shown.names(retention.KeptNotFinal, "dlq list") {
@@ -144,7 +144,7 @@ func (w *world) remedyConsumer(c *consumer, shown advice, giveUp bool) {
 	}
 	if (giveUp || !c.deployed) && shown.names(retention.KeptSkipped, "inbox dismiss") {
 		w.dismiss(c)
-	} else if shown.names(retention.KeptSkipped, "reconcile refill --skipped") {
+	} else if shown.names(retention.KeptSkipped, "reconcile refill --skipped") && !w.leavesOut("refill-skips", c) {
 		w.refill("refill-skips", c)
 	}
 	switch {
@@ -153,7 +153,7 @@ func (w *world) remedyConsumer(c *consumer, shown advice, giveUp bool) {
 			w.forget(c)
 		}
 	case w.oracle.mayHold(c.name) && shown.names(retention.KeptNotConsumed, "reconcile refill"):
-		if w.refill("refill", c) == refused && giveUp && shown.names(retention.KeptNotConsumed, forget) {
+		if (w.leavesOut("refill", c) || w.refill("refill", c) == refused) && giveUp && shown.names(retention.KeptNotConsumed, forget) {
 			w.forget(c)
 		}
 	}

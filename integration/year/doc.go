@@ -3,14 +3,15 @@
 // Some faults need several ordinary changes to meet: a deploy, an expiry and a pass of retention, weeks apart. So the package moves
 // clock() and expires records itself. Services run only within a step, until their work is done, so the clock can jump between steps.
 //
-// A shop writes two topics and has three consumers. A fourth consumer runs in a peer. An oracle, which shares no code with Millrace,
-// checks four rules:
+// A shop writes two topics and has five consumers. Two of them have a Watermill router of their own: one on the pipeline's Subscriber,
+// and one on watermill-kafka. A sixth consumer runs in a peer. An oracle, which shares no code with Millrace, checks five rules:
 //
 //  1. No effect is missing or doubled while Millrace reports nothing, unless the history holds a deliberate skip or override.
 //  2. No event is deleted while a consumer that Millrace could know of needs it.
 //  3. Every old row that stays has a reason that an operator is shown, with a command that ends it. Each history ends with those
 //     commands, without an override. Then no table may mention an event, except the list of erased ones.
 //  4. A call is repeated only after a restore or retention has lost its record, and with the same idempotency key.
+//  5. A paused consumer takes no event from its topic.
 //
 // A history that begins with the step "postgres" has PostgreSQL as its broker until the step "switch". Nothing in it damages the log,
 // so there a reported loss is a failure too.

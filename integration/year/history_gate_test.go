@@ -83,7 +83,8 @@ func generateOnPostgres(seed uint64) history {
 		return h
 	}
 	at := yearSteps/4 + d.IntN(yearSteps/2)
-	return slices.Concat(h[:at], history{"try-switch"}, h[at:at+2], history{"switch", "add books " + d.topicOf[books]}, h[at+2:])
+	onKafka := history{"switch", "add books " + d.topicOf[books], "add loyalty " + d.topicOf[loyalty]}
+	return slices.Concat(h[:at], history{"try-switch"}, h[at:at+2], onKafka, h[at+2:])
 }
 
 func (d dice) year() history {

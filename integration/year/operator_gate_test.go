@@ -155,6 +155,7 @@ func (w *world) inUse() []string {
 }
 
 func (w *world) reconcile(incremental bool) (open []finding) {
+	warned := map[pair]bool{}
 	for _, home := range w.inUse() {
 		run := w.ledger(home).Run
 		if incremental {
@@ -163,9 +164,14 @@ func (w *world) reconcile(incremental bool) (open []finding) {
 		report := must(run(w.t.Context()))
 		w.log("    %s: %v %v", home, report.States, openFindings(report))
 		open = append(open, openFindings(report)...)
+		for _, c := range report.NotCompared {
+			for _, id := range c.EventIDs {
+				warned[pair{c.Consumer, id}] = c.Consumer == loyalty
+			}
+		}
 	}
 	w.observe()
-	w.oracle.reconciled(open, w.doctorNamesSkips)
+	w.oracle.reconciled(open, warned, w.doctorNamesSkips)
 	return open
 }
 

@@ -20,6 +20,7 @@ const (
 	eternalRow   rule = "an old row stays, and no command ends it"
 	falseAlarm   rule = "a finding reports a loss in the log, and there is none"
 	repeatedCall rule = "a call was repeated, and no case of the guide explains it"
+	ignoredPause rule = "a paused consumer has taken an event from its topic"
 	stepFailed   rule = "a step failed"
 	day               = 24 * time.Hour
 	skipsAreKept      = 13 * day // a little less than the shortest dedup window
@@ -45,6 +46,16 @@ type sight struct {
 	waiting map[pair]int // parked or blocked
 	outbox  map[string]bool
 	inTopic map[string]bool
+}
+
+// gained returns the events that have taken effect in a consumer since this sight.
+func (s sight) gained(consumer string, effects map[pair]int) (all []pair) {
+	for p, n := range effects {
+		if p.consumer == consumer && n > s.effects[p] {
+			all = append(all, p)
+		}
+	}
+	return all
 }
 
 // fact is an event that the shop has committed.
@@ -186,6 +197,15 @@ func (o *oracle) ran(consumer string, caughtUp, loggedError bool) {
 	})
 }
 
+// waited follows a shift of a paused consumer, and checks the fifth rule.
+func (o *oracle) waited(consumer string, before sight) {
+	for _, p := range before.gained(consumer, o.effects) {
+		if before.waiting[p] == 0 {
+			fail(ignoredPause, "%s has handled %s", consumer, p.event)
+		}
+	}
+}
+
 // lacks reports whether a consumer should still get the event.
 func (o *oracle) lacks(consumer string, e *fact, d *debt) bool {
 	r := o.readers[consumer]
@@ -204,7 +224,8 @@ func (f finding) covers(consumer string, e *fact) bool {
 }
 
 // reconciled checks the first rule for missing effects. namesSkips asks whether doctor tells of a consumer's skipped events.
-func (o *oracle) reconciled(open []finding, namesSkips func(consumer string) bool) {
+// warned has the events that the run lists for a consumer without stored offsets.
+func (o *oracle) reconciled(open []finding, warned map[pair]bool, namesSkips func(consumer string) bool) {
 	o.stale = false
 	for _, f := range open {
 		handled := pair{f.consumer, f.event}
@@ -223,6 +244,8 @@ func (o *oracle) reconciled(open []finding, namesSkips func(consumer string) boo
 			case !d.due || !o.lacks(consumer, e, d):
 			case slices.ContainsFunc(open, func(f finding) bool { return f.covers(consumer, e) }):
 			case d.logged && !o.outbox[e.id]: // no run can know of it
+			case warned[pair{consumer, e.id}]:
+			case consumer == loyalty && !o.outbox[e.id] && !o.inTopic[e.id]: // only stored offsets could tell of it
 			case o.waiting[pair{consumer, e.id}] > 0: // for the next shift, as after a refill
 			case d.failed && o.dead[pair{consumer, e.id}] > 0:
 			case d.skipGone():
@@ -271,6 +294,11 @@ func (o *oracle) mayHold(consumer string) (may bool) {
 	o.owed(consumer, func(e *fact, d *debt) {
 		may = may || o.outbox[e.id] && (o.effects[pair{consumer, e.id}] == 0 || d.purged || o.outlived && homeOf(consumer) == shop)
 	})
+	if consumer == loyalty { // it has no start, so even the events from before its time wait for it
+		may = may || slices.ContainsFunc(o.events, func(e *fact) bool {
+			return e.topic == o.readers[loyalty].topic && o.outbox[e.id] && o.effects[pair{loyalty, e.id}] == 0
+		})
+	}
 	return may || o.disturbed[o.readers[consumer].topic]
 }
 
@@ -280,6 +308,13 @@ func (o *oracle) waive(consumer string) { o.owed(consumer, func(_ *fact, d *debt
 
 func (o *oracle) waiveEvents(consumer string, ids []string) {
 	o.owed(consumer, func(e *fact, d *debt) { d.waived = d.waived || slices.Contains(ids, e.id) })
+}
+
+// passedOver waives events, even those that the consumer is not owed yet.
+func (o *oracle) passedOver(consumer string, ids []string) {
+	for _, id := range ids {
+		o.owe(consumer, o.event(id)).waived = true
+	}
 }
 
 func (o *oracle) forgot(consumer string) {

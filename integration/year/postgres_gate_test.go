@@ -7,12 +7,14 @@ import (
 	"strings"
 )
 
-// needKafka lists the steps that do nothing while PostgreSQL is the broker. The peer's consumer takes no step then.
+// needKafka lists the steps that do nothing while PostgreSQL is the broker. The consumers that need Kafka take no step then.
 var needKafka = []string{"lose-group", "rewind", "skip-ahead", "expire", "truncate", "truncate-read", "recreate", "mirror", "renumber", "repair"}
+
+func needsKafka(consumer string) bool { return consumer == books || consumer == loyalty }
 
 func appliesOnPostgres(step string) bool {
 	words := strings.Fields(step)
-	return !slices.Contains(needKafka, words[0]) && !slices.Contains(words, books) && !slices.Contains(words, peer)
+	return !slices.Contains(needKafka, words[0]) && !slices.ContainsFunc(words, needsKafka) && !slices.Contains(words, peer)
 }
 
 // beginOnPostgres makes PostgreSQL the shop's broker. Only a history's first step can.

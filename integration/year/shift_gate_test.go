@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
@@ -32,6 +33,7 @@ type shift struct {
 	format int // of those events; the default is 1
 
 	relayOnly bool
+	absent    string             // a consumer that does not run
 	releases  map[string]release // by consumer
 }
 
@@ -50,12 +52,13 @@ func (w *world) work(s shift) {
 	}
 	var running []*consumer
 	for _, name := range consumers {
-		if c := w.consumers[name]; c.deployed && !s.relayOnly && (homeOf(name) == shop || !w.onPostgres) {
+		if c := w.consumers[name]; c.deployed && !s.relayOnly && name != s.absent && (!needsKafka(name) || !w.onPostgres) {
 			w.broker.create(c.topic)
 			running = append(running, c)
 		}
 	}
-	logs := watermill.NewCaptureLogger()
+	w.observe()
+	before, logs := w.oracle.sight, watermill.NewCaptureLogger()
 	w.serve(ctx, s, running, logs)
 
 	complained := map[string]bool{}
@@ -66,12 +69,17 @@ func (w *world) work(s shift) {
 		}
 	}
 	for _, c := range running {
-		w.oracle.declared(c.name, c.topic, c.routes)
+		if c.name != loyalty || len(before.gained(loyalty, w.count("effect"))) > 0 { // it counts from an inbox row
+			w.oracle.declared(c.name, c.topic, c.routes)
+		}
 	}
 	w.readTopics(ctx)
 	w.observe()
 	w.oracle.provider.check(w.now)
 	for _, c := range running {
+		if c.paused {
+			w.oracle.waited(c.name, before)
+		}
 		w.oracle.ran(c.name, !c.paused && !s.releases[c.name].leavesEvents(), complained[c.name])
 	}
 }
@@ -88,9 +96,16 @@ func (w *world) readTopics(ctx context.Context) {
 }
 
 func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger watermill.LoggerAdapter) {
+	var stock *stockService
+	if c := w.consumers[loyalty]; slices.Contains(running, c) {
+		stock = w.newStockService(c, s.releases[loyalty], logger)
+		defer stock.Close()
+		start(ctx, loyalty, stock)
+	}
 	var processes []process
 	for _, home := range homes {
-		p := process{db: w.db[home], consumers: slices.DeleteFunc(slices.Clone(running), func(c *consumer) bool { return homeOf(c.name) != home })}
+		elsewhere := func(c *consumer) bool { return homeOf(c.name) != home || c.name == loyalty }
+		p := process{db: w.db[home], consumers: slices.DeleteFunc(slices.Clone(running), elsewhere)}
 		if home == peer && len(p.consumers) == 0 {
 			continue
 		}
@@ -105,15 +120,15 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 		p.Pipeline = must(pipeline.Open(ctx, w.address(home)+"&pool_max_conns=5", config, logger))
 		defer p.Close()
 		for _, c := range p.consumers {
-			check(c.mount(p.Pipeline, s.releases[c.name], w.oracle.provider.call))
+			if c.name == shipping {
+				router := c.onSubscriber(p.Pipeline, s.releases[shipping], logger)
+				defer router.Close()
+				start(ctx, shipping, router)
+			} else {
+				check(c.mount(p.Pipeline, s.releases[c.name], w.oracle.provider.call))
+			}
 		}
-		ended := make(chan error, 1)
-		go func() { ended <- p.Run(context.WithoutCancel(ctx)) }()
-		select {
-		case <-p.Running():
-		case err := <-ended:
-			fail(stepFailed, "%s does not start: %v", home, err)
-		}
+		start(ctx, home, p)
 		processes = append(processes, p)
 	}
 
@@ -125,6 +140,9 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 		return some("unsent", w.db[shop].column("select event_id from millrace.outbox_status where state not in ('sent', 'discarded')"))
 	}
 	await(ctx, unsent)
+	if stock != nil {
+		await(ctx, func() string { return stock.behind(w.broker) })
+	}
 	for _, p := range processes {
 		await(ctx, func() string { return p.behind(ctx, w, true) })
 		for _, c := range p.consumers {
@@ -136,6 +154,16 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 		}
 		await(ctx, unsent) // the records of dead letters
 		check(p.Close())
+	}
+}
+
+func start(ctx context.Context, name string, c testkit.Component) {
+	ended := make(chan error, 1)
+	go func() { ended <- c.Run(context.WithoutCancel(ctx)) }()
+	select {
+	case <-c.Running():
+	case err := <-ended:
+		fail(stepFailed, "%s does not start: %v", name, err)
 	}
 }
 
@@ -197,15 +225,18 @@ type consumer struct {
 	paused   bool
 }
 
-// mount adds the consumer to a process. Each of the shop's consumers takes another way through Millrace.
+var errBug = event.Permanent(errors.New("a bug"))
+
+func (c *consumer) apply(ctx context.Context, tx *sql.Tx, id string) error {
+	_, err := tx.ExecContext(ctx, "insert into effect values ($1, $2)", c.name, id)
+	return err
+}
+
+// mount adds a consumer with routes to a process. Each of the shop's consumers takes another way through Millrace.
 func (c *consumer) mount(p *pipeline.Pipeline, r release, call func(id, key string)) error {
-	apply := func(ctx context.Context, tx *sql.Tx, id string) error {
-		_, err := tx.ExecContext(ctx, "insert into effect values ($1, $2)", c.name, id)
-		return err
-	}
 	applyAll := func(ctx context.Context, tx *sql.Tx, items []handlers.Item[string]) error {
 		for _, item := range items {
-			if err := apply(ctx, tx, item.Value); err != nil {
+			if err := c.apply(ctx, tx, item.Value); err != nil {
 				return err
 			}
 		}
@@ -218,15 +249,15 @@ func (c *consumer) mount(p *pipeline.Pipeline, r release, call func(id, key stri
 		}
 		switch {
 		case r.faulty && eventType == secondType:
-			return declared.On(func(context.Context, *sql.Tx, string) error { return event.Permanent(errors.New("a bug")) })
+			return declared.On(func(context.Context, *sql.Tx, string) error { return errBug })
 		case c.name == search:
 			return declared.OnSlice(applyAll)
 		case c.name == mail:
 			return handlers.Call(declared, "send",
 				func(_ context.Context, key, id string) (string, error) { call(id, key); return id, nil },
-				func(ctx context.Context, tx *sql.Tx, _, result string) error { return apply(ctx, tx, result) })
+				func(ctx context.Context, tx *sql.Tx, _, result string) error { return c.apply(ctx, tx, result) })
 		}
-		return declared.On(apply)
+		return declared.On(c.apply)
 	}
 	routes := []handlers.Route{route(firstType)}
 	if c.routes && !r.firstTypeOnly {

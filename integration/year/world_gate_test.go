@@ -17,6 +17,7 @@ import (
 const (
 	shop, peer                   = "shop", "accounts" // the databases
 	mail, billing, search, books = "mail", "billing", "search", "books"
+	shipping, loyalty            = "shipping", "loyalty"
 	firstType, secondType        = "placed", "refunded"
 
 	topicAge = 7 * day
@@ -26,7 +27,7 @@ const (
 
 var (
 	homes     = []string{shop, peer}
-	consumers = []string{mail, billing, search, books}
+	consumers = []string{mail, billing, search, books, shipping, loyalty}
 	topics    = []string{"orders", "payments"}
 	customers = []string{"ann", "bob", "eve", "ida", "max"}
 )
@@ -110,7 +111,7 @@ func (w *world) take(step string) {
 }
 
 func (w *world) changeConsumer(verb string, c *consumer, topic string, n int) {
-	if c.topic == "" && verb != "add" && verb != "pause" && verb != "resume" {
+	if c.topic == "" && verb != "add" && verb != "pause" && verb != "resume" || w.leavesOut(verb, c) {
 		return
 	}
 	switch verb {
@@ -147,6 +148,7 @@ func (w *world) changeConsumer(verb string, c *consumer, topic string, n int) {
 		w.broker.reset(w.t.Context(), c.name, c.topic, verb == "skip-ahead")
 		if verb == "skip-ahead" {
 			w.oracle.waive(c.name)
+			w.oracle.passedOver(c.name, w.passedBy(c.name))
 		}
 	case "refill", "refill-skips", "rebuild":
 		w.refill(verb, c)
@@ -170,7 +172,8 @@ func (w *world) changeTopic(verb, topic string, n int) {
 		for _, topic := range topics {
 			w.broker.create(topic)
 		}
-		w.broker.loseWhatComes(w.t.Context(), func() { w.work(shift{topic: topic, events: n, relayOnly: verb == "truncate"}) })
+		// Only stored offsets show that a commit lies beyond the lost records.
+		w.broker.loseWhatComes(w.t.Context(), func() { w.work(shift{topic: topic, events: n, relayOnly: verb == "truncate", absent: loyalty}) })
 		w.oracle.disturbed[topic] = true
 	case "recreate":
 		w.broker.remove(topic)
@@ -269,6 +272,7 @@ func (w *world) backUp(home string) {
 	for _, name := range consumersOf(home) {
 		paused[name] = w.consumers[name].paused
 	}
+	commits := w.broker.commits()[loyalty]
 	w.restores[home] = func() {
 		w.reconnect(func() { w.copyDatabase(home+"_backup", home) })
 		w.take("restart")
@@ -278,6 +282,7 @@ func (w *world) backUp(home string) {
 		}
 		if home == shop {
 			w.cleanedAt = cleanedAt
+			w.moveGroupBack(w.t.Context(), commits)
 		}
 		if onPostgres && !w.onPostgres {
 			w.switchAgain()
