@@ -63,7 +63,7 @@ func (f facts) obstacles() (o obstacles) {
 	// The switch drops a slot that has older changes. A slot that it did not make may be all that a stopped connector has left.
 	stopped := f.SlotState == SlotIdle || f.SlotState == SlotLost
 	o.add(stopped && !f.SlotForeign && f.Slot != f.RecordedSlot && (f.Published || !f.PublicationExists),
-		"slot %s exists and may have older changes. Choose another name, or run: select pg_drop_replication_slot('%[1]s')", f.Slot)
+		"slot %s exists and may have older changes. Choose another name. Or, if no connector needs those changes, run: select pg_drop_replication_slot('%[1]s')", f.Slot)
 	return o
 }
 

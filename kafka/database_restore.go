@@ -15,7 +15,8 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
-var errForeign = errors.New("a consumer of another database committed it: give each database its own consumer group, or reset the group's offsets")
+var errForeign = errors.New("a consumer of another database committed it: give each database its own consumer group. " +
+	"Once the other consumer has left, reconcile, and reset the group's offsets to the first records that this database lacks")
 
 // awaitState asks the database what it holds, until it answers. Reading earlier could put new events before lost ones. The state
 // is zero if commits cannot be signed yet. A signed commit is never taken unchecked, because the next commit would replace it.

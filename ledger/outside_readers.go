@@ -50,7 +50,7 @@ type hearing struct {
 const notGiven = "this process has no setting for it"
 
 // orRetire ends a remedy for a witness that is gone.
-const orRetire = "or retire its consumers with millrace retention forget"
+const orRetire = "or retire its consumers with millrace retention forget if they are gone for good"
 
 // standIn ends the name of the reader that stands for a peer's consumers while they are not known.
 const standIn = "/*"

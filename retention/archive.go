@@ -175,7 +175,7 @@ func (c *Cleaner) forgetArchive(ctx context.Context, dir string, by inbox.By, dr
 		return err
 	}
 	if slices.ContainsFunc(files, func(file fs.DirEntry) bool { return strings.HasSuffix(file.Name(), archive.Suffix) }) {
-		return fmt.Errorf("%w: delete the files in %s first, or erasures would miss their events", ErrArchiveExists, dir)
+		return fmt.Errorf("%w: erasures would miss the events in %s. It may have their only copy: if nobody needs them, delete the files first", ErrArchiveExists, dir)
 	}
 	var known pq.StringArray
 	if err := postgres.QueryRow(ctx, c.db, c.query(archiveForgetSQL), dir, by.Actor, by.Reason, dryRun).Scan(&known); err != nil {

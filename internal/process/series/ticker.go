@@ -77,7 +77,7 @@ func (t *ticker) advance(ctx context.Context) error {
 	}
 	if tickedUntil.Sub(now) > clockTolerance {
 		t.since = time.Time{}
-		return fmt.Errorf("the database's clock went back, and the series is silent until %s: to resume earlier, delete its row in outbox_series",
+		return fmt.Errorf("the database's clock went back, and the series is silent until %s: if the clock is right now, and you cannot wait, delete its row in outbox_series",
 			tickedUntil.UTC().Format(time.RFC3339))
 	}
 

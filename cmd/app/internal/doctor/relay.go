@@ -160,7 +160,7 @@ var held = subject{
 			return found, err
 		}
 		if len(pauses) > 0 {
-			return append(found, warning("outbox.paused", "%d, such as %s, by %s. End a pause with: millrace outbox resume", len(pauses), pauses[0], pauses[0].Actor)), nil
+			return append(found, warning("outbox.paused", "%d, such as %s, by %s. When the reason for a pause is gone, run: millrace outbox resume", len(pauses), pauses[0], pauses[0].Actor)), nil
 		}
 		return append(found, ok("outbox.paused", "nothing")), nil
 	},

@@ -25,7 +25,7 @@ var slots = subject{
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		return e.replicas(ctx, "horizon.slots", slotsSQL, "replication slots",
-			"drop unused slots with pg_drop_replication_slot(), or restart their readers")
+			"restart their readers. Use pg_drop_replication_slot() only if a reader is gone for good, because a stopped connector or standby would lose its changes")
 	},
 }
 

@@ -131,7 +131,7 @@ func bloat(all []table) Check {
 		return fmt.Sprintf("%s %d MiB for %d rows", t.name, t.size>>20, t.live)
 	})
 	if large != "" {
-		return warning("tables.bloat", "%s: vacuum could not clean up in time: see horizon.*, then run vacuum full on it", large)
+		return warning("tables.bloat", "%s: vacuum could not clean up in time: see horizon.*, then run vacuum full on it, at a time when its readers and writers can wait", large)
 	}
 	return ok("tables.bloat", "outbox_shard, outbox_relay, outbox_lane and outbox_control are small")
 }
@@ -149,7 +149,7 @@ func logged(all []table) Check {
 		return t.name
 	})
 	if unlogged != "" {
-		return warning("tables.logged", "a crash or failover empties the unlogged tables %s: run: alter table ... set logged", unlogged)
+		return warning("tables.logged", "a crash or failover empties the unlogged tables %s: at a time when their readers and writers can wait, run: alter table ... set logged", unlogged)
 	}
 	return ok("tables.logged", "events, receipts and inbox rows survive a crash")
 }
@@ -199,7 +199,7 @@ var horizon = subject{
 			return nil, err
 		}
 		check := e.holding(name, holders,
-			"an open writing transaction slows the relays and blocks vacuum. End it with pg_terminate_backend(pid), and set idle_in_transaction_session_timeout")
+			"an open writing transaction slows the relays and blocks vacuum. If it is no backup or migration, and its work may roll back, end it with pg_terminate_backend(pid). Set idle_in_transaction_session_timeout")
 		if hidden > 0 {
 			check.Detail += fmt.Sprintf("; this role cannot see the age of %d more: grant it pg_read_all_stats", hidden)
 		}
@@ -225,7 +225,7 @@ var prepared = subject{
 			return nil, err
 		}
 		return []Check{e.holding("horizon.prepared", holders,
-			"an unfinished prepared transaction blocks vacuum. Run COMMIT PREPARED or ROLLBACK PREPARED")}, nil
+			"an unfinished prepared transaction blocks vacuum. Run COMMIT PREPARED or ROLLBACK PREPARED, as its coordinator has decided")}, nil
 	},
 }
 

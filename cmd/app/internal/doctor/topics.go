@@ -129,7 +129,8 @@ func topicExists(name string, detail kadm.TopicDetail, create bool) (check Check
 		if create {
 			return warning(check.Name, "the topic is missing; \"millrace run\" would let the broker create it with the cluster's defaults, see broker.auto_create_topics"), false
 		}
-		return failed(check.Name, "the topic is missing, so its events wait: create it. To send them elsewhere, see \"millrace outbox edit --help\""), false
+		return failed(check.Name, "the topic is missing, so its events wait: create it. If it was deleted, first stop the relays, and repair it before you start them. "+
+			"To send the events elsewhere, see \"millrace outbox edit --help\""), false
 	case errors.Is(detail.Err, kerr.TopicAuthorizationFailed):
 		return failed(check.Name, "this user may not describe the topic: allow Describe and Write"), false
 	case detail.Err != nil:
