@@ -37,9 +37,10 @@ var (
 //
 // # Pauses
 //
-// While the consumer is paused (inbox.Store.Pause), a message waits until the resume or the end of its context. Dedup then nacks it
-// and returns nil, as [Drain] does, so the wait never counts as a failure. Outer middleware must pass on the router's message, because
-// the nack of a copy is lost. Without a router, Dedup returns an infrastructure error instead of nil.
+// While the consumer is paused (inbox.Store.Pause), a message waits until the resume or the end of its context. If that context has
+// ended or has a deadline, Dedup then nacks the message and returns nil, as [Drain] does, so the wait never counts as a failure.
+// Outer middleware must pass on the router's message, because the nack of a copy is lost.
+// Without a router, Dedup returns an infrastructure error instead of nil.
 // Events from the inbox do not wait. Under Watermill's Deduplicator or InstantAck, Dedup logs that the pause cannot hold.
 //
 // # Returned messages

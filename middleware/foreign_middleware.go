@@ -37,7 +37,7 @@ type foreignGuard struct{ effect *delivery.Effect }
 // deliver makes an attempt, unless the consumer is paused.
 func (s foreignGuard) deliver(d *delivery.Delivery) error {
 	s.effect.ReportDeduplicator(d)
-	if waited := s.effect.AwaitResume(d); waited {
+	if redeliver := s.effect.AwaitResume(d); redeliver {
 		return d.Redeliver("the consumer was paused")
 	}
 	return s.attempt(d)

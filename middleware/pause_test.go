@@ -62,6 +62,21 @@ func TestDedupWaitsDuringAPauseAndNothingFails(t *testing.T) {
 	require.Zero(t, failures.get())
 }
 
+func TestAPauseLosesNoCopiedMessage(t *testing.T) {
+	t.Parallel()
+	r := pausedRig(t)
+	copying := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) { return h(msg.CopyWithContext()) }
+	}
+	r.router([]message.HandlerMiddleware{copying, middleware.Dedup{DB: r.db}.Middleware}, map[string]message.NoPublishHandlerFunc{"billing": write})
+	acked := make(chan error, 1)
+	go func() { acked <- r.source.Publish("orders", event.New("order.paid", nil)) }()
+	testkit.Never(t, func() bool { return r.effects() > 0 }, 500*time.Millisecond, tick)
+	require.NoError(t, r.store.Resume(t.Context(), "billing", onCall, false))
+	require.NoError(t, testkit.Await(t, acked, patience, "the message still waits"))
+	require.Equal(testkit.Promise(t), 1, r.effects())
+}
+
 func TestWithoutARouterAPauseIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	r := pausedRig(t)

@@ -29,11 +29,11 @@ func (k *Settler) admit(d *Delivery) (pass, error) {
 	return k.crashes.admit(d)
 }
 
-// AwaitResume makes a delivery that no Settler has admitted wait while its consumer is paused. If it has waited, end the delivery with
-// Redeliver, because the wait has used up the time of outer middleware such as Timeout.
+// AwaitResume makes a delivery that no Settler has admitted wait while its consumer is paused. If it returns true, end the delivery
+// with Redeliver.
 //
 // It does not wait if the message would never come again.
-func (f *Effect) AwaitResume(d *Delivery) (waited bool) {
+func (f *Effect) AwaitResume(d *Delivery) (redeliver bool) {
 	consumer := d.event.Consumer
 	if d.event.Replayed || d.admitted == consumer {
 		return false
@@ -52,8 +52,10 @@ func (f *Effect) AwaitResume(d *Delivery) (waited bool) {
 		}
 		return false
 	}
-	f.pauses.Wait(d.ctx, event.Stopping(d.ctx), f.DB, consumer)
-	return true
+	resumed := f.pauses.Wait(d.ctx, event.Stopping(d.ctx), f.DB, consumer)
+	// The wait has used up a part of any deadline. Without one, continuing is safer, because the nack of a copied message is lost.
+	_, limited := d.ctx.Deadline()
+	return !resumed || limited
 }
 
 // awaitResume waits while the consumer is paused. It returns false if the subscriber stops first.
