@@ -56,7 +56,7 @@ func (b *Batch) Message(i int) (*message.Message, error) {
 }
 
 // Wait blocks until every earlier batch of the topic has called Leave or has ended. The router runs each message in its own
-// goroutine, and Wait restores the order in which the batches were read.
+// goroutine, and Wait restores the order in which the batches were read. After an error, do not send the batch.
 func (b *Batch) Wait(ctx context.Context) error { return b.events.Wait(ctx) }
 
 // Leave lets the next batch of the topic continue.

@@ -24,6 +24,8 @@ type Batch struct {
 	Suspect    bool  // record its only event as the shard's suspect before sending it
 	Partitions int32 // the topic's confirmed number; 0 = unknown
 
+	left atomic.Bool // Leave has been called
+
 	mu       sync.Mutex
 	ended    bool
 	Verdicts []verdict
@@ -43,11 +45,23 @@ var errNoVerdict = fmt.Errorf("the carrier message ended without a verdict on th
 // Len returns the number of events.
 func (b *Batch) Len() int { return len(b.Items) }
 
-// Wait blocks until every earlier batch of the topic has called Leave or has ended.
-func (b *Batch) Wait(ctx context.Context) error { return b.turns.wait(ctx, b.Ticket) }
+// Wait blocks until every earlier batch of the topic has called Leave or has ended. It returns event.ErrNotAttempted if a batch of
+// this generation has never reached the publisher, as during a shutdown. This batch could overtake that one.
+func (b *Batch) Wait(ctx context.Context) error {
+	if err := b.turns.wait(ctx, b.Ticket); err != nil {
+		return err
+	}
+	if b.turns.dropped.Load() == b.Generation {
+		return event.ErrNotAttempted
+	}
+	return nil
+}
 
 // Leave lets the next batch of the topic continue.
-func (b *Batch) Leave() { b.turns.leave(b.Ticket) }
+func (b *Batch) Leave() {
+	b.left.Store(true)
+	b.turns.leave(b.Ticket)
+}
 
 // Report records the verdict on the i-th event. Only the first report counts. It is safe for concurrent use.
 func (b *Batch) Report(i int, receipt event.Receipt, err error) {
@@ -68,6 +82,9 @@ func (b *Batch) Reported() bool {
 
 // end stops accepting reports. An event without a verdict counts as not attempted.
 func (b *Batch) end() []verdict {
+	if !b.left.Load() && !b.Reported() {
+		b.turns.dropped.Store(b.Generation)
+	}
 	b.Leave()
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -82,6 +99,8 @@ func (b *Batch) end() []verdict {
 
 // turnstile lets batches pass in the order of their tickets.
 type turnstile struct {
+	dropped atomic.Uint64 // the last generation with a batch that the publisher never saw
+
 	mu     sync.Mutex
 	next   uint64
 	left   map[uint64]bool
