@@ -17,7 +17,7 @@
 // For spans, add [Trace] after Drain. If you also use Watermill's middleware, call [CheckOrder].
 //
 // [Retry] covers failures that last seconds. For longer failures, set DeadLetter.Park. A parked event blocks only its own record
-// key. That subscriber runs it through the same chain again, until it takes effect or becomes a dead letter. Parking needs a
+// key. A pipeline's Subscriber runs it through the same chain again, until it takes effect or becomes a dead letter. Parking needs a
 // database. Without DB, [DeadLetter] works like Watermill's poison queue.
 //
 // An error is permanent (event.Permanent), infrastructure (inbox.IsInfrastructure) or else transient. An outage never
