@@ -146,6 +146,23 @@ func TestAnAckThatBypassesTheInboxIsReportedAndBlocksNoKey(t *testing.T) {
 	require.Contains(t, m.metrics(), `millrace_consumer_unrecorded_acks_total{consumer="billing"} 2`)
 }
 
+func TestAHandlersOwnAckWaitsForItsCommit(t *testing.T) {
+	t.Parallel()
+	m := newTeam(t)
+	var attempts atomic.Int32
+	m.run(func(msg *message.Message) error {
+		msg.Ack()
+		if attempts.Add(1) == 1 {
+			return inbox.ErrInfrastructure
+		}
+		return nil
+	}, middleware.Dedup{DB: m.db}.Middleware)
+	m.write("a", "b")
+	m.await(m.rows, "b done")
+	require.Equal(testkit.Promise(t), "a done, b done", m.rows())
+	require.Contains(t, m.metrics(), `millrace_consumer_unrecorded_acks_total{consumer="billing"} 0`)
+}
+
 func TestTheNackOfACopyMakesNoDeadLetter(t *testing.T) {
 	t.Parallel()
 	m := newTeam(t)

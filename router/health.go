@@ -75,7 +75,7 @@ func (r *Router) Health(ctx context.Context) error {
 		}
 	}
 	for _, name := range fed {
-		errs = append(errs, r.feedsHealth(name))
+		errs = append(errs, r.feedsHealth(name, true))
 	}
 	return prefixed(errors.Join(errs...))
 }

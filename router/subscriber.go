@@ -139,10 +139,10 @@ func (s *subscriber) Close() error {
 	return nil
 }
 
-// Health returns an error unless the consumer's handlers are subscribed. It does not block.
-func (s *subscriber) Health() error { return s.router.feedsHealth(s.consumer.name) }
+// Health returns an error unless the consumer's handlers are subscribed. It does not block. It decides readiness, so it ignores the broker.
+func (s *subscriber) Health() error { return s.router.feedsHealth(s.consumer.name, false) }
 
-func (r *Router) feedsHealth(consumer string) error {
+func (r *Router) feedsHealth(consumer string, withBroker bool) error {
 	r.mu.Lock()
 	feeds := maps.Clone(r.feeds[consumer])
 	r.mu.Unlock()
@@ -153,7 +153,7 @@ func (r *Router) feedsHealth(consumer string) error {
 	for _, topic := range slices.Sorted(maps.Keys(feeds)) {
 		if f := feeds[topic]; f.hasEnded() {
 			errs = append(errs, fmt.Errorf("consumer %s: its subscription to %s has ended: check that your router and its handler still run", consumer, topic))
-		} else if err := transport.HealthOf(f.broker); err != nil {
+		} else if err := transport.HealthOf(f.broker); withBroker && err != nil {
 			errs = append(errs, fmt.Errorf("consumer %s: %w", consumer, err))
 		}
 	}

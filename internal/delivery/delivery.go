@@ -116,7 +116,7 @@ func stopping(ctx context.Context) bool {
 	}
 }
 
-// answered reports whether a message has the answer, which is its Acked or Nacked.
+// answered reports whether a message's Acked or Nacked channel is closed.
 func answered(answer <-chan struct{}) bool {
 	select {
 	case <-answer:

@@ -79,7 +79,7 @@ func (f *Feed) Pass(msg *message.Message, out chan<- *message.Message, stop, gon
 		TakeUUID(msg)
 	}
 	sent := msg.Copy()
-	t := &ticket{feed: f, sent: sent}
+	t := &ticket{feed: f, sent: sent, linkEnded: make(chan struct{}, 1)}
 	sent.SetContext(context.WithValue(ctx, ticketKey{}, t))
 	select {
 	case out <- sent:
@@ -89,7 +89,10 @@ func (f *Feed) Pass(msg *message.Message, out chan<- *message.Message, stop, gon
 	}
 	select {
 	case <-sent.Acked():
-		if t.recorded.Load() || ctx.Err() == nil && f.settleUnrecorded(msg) {
+		if !t.awaitLinks(gone) {
+			return
+		}
+		if t.recorded.Load() || ctx.Err() == nil && !t.interrupted.Load() && f.settleUnrecorded(msg) {
 			msg.Ack()
 			return
 		}
@@ -127,7 +130,7 @@ func (f *Feed) misfit(consumer, schema string) error {
 		return fmt.Errorf("Consumer of Dedup or DeadLetter is %q, but the subscriber's name is %q: "+
 			"give the subscriber the name that has inbox rows, and leave Consumer empty", consumer, f.config.Name)
 	case schema != "" && schema != f.settler.Schema:
-		return fmt.Errorf("Schema of Dedup or DeadLetter is %q, but the subscriber's is %q: set the same in all three", schema, f.settler.Schema)
+		return fmt.Errorf("Schema of Dedup or DeadLetter is %q, but the subscriber's is %q: set the same in the pipeline and in both", schema, f.settler.Schema)
 	}
 	return nil
 }

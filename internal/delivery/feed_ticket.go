@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,9 +28,13 @@ type ticket struct {
 	taken   sync.Once
 	handler string // the name of the router's handler that has got the message
 
-	recorded atomic.Bool  // the inbox has the event's result
-	panicked atomic.Bool  // a panic has passed the outermost link
-	failure  atomic.Value // the class of the last attempt's error, or ""
+	links     atomic.Int32 // that are running
+	linkEnded chan struct{}
+
+	interrupted atomic.Bool  // the database has failed after the handler's own ack
+	recorded    atomic.Bool  // the inbox has the event's result
+	panicked    atomic.Bool  // a panic has passed the outermost link
+	failure     atomic.Value // the class of the last attempt's error, or ""
 }
 
 // ticketOf returns nil unless a Feed has sent the message. A handler can pass its context on to another handler, for example through
@@ -66,14 +69,36 @@ func (d *Delivery) RunLink(consumer, schema string, step Step) error {
 	f := t.feed
 	if err := f.misfit(consumer, schema); err != nil {
 		f.misfits.Failed(f.settler.Logger, chainDiffers, err, logFields(d.event, nil))
-		return fmt.Errorf("middleware: %w: %w", inbox.ErrInfrastructure, err)
+		return d.Redeliver(err.Error()) // PoisonQueue would take an error
 	}
 	f.compared.Do(func() { f.compareNames(d.ctx, t.handler) })
 	returned := false
-	defer func() { t.panicked.Store(!returned) }()
+	t.links.Add(1)
+	defer func() {
+		t.panicked.Store(!returned)
+		t.links.Add(-1)
+		select {
+		case t.linkEnded <- struct{}{}:
+		default:
+		}
+	}()
 	err := step(d)
 	returned = true
+	t.interrupted.Store(err != nil && inbox.IsInfrastructure(err) && answered(t.sent.Acked()))
 	return err
+}
+
+// awaitLinks waits until no link runs, because a handler that calls Ack itself has not committed yet. It returns false if gone is
+// closed first.
+func (t *ticket) awaitLinks(gone <-chan struct{}) bool {
+	for t.links.Load() > 0 {
+		select {
+		case <-t.linkEnded:
+		case <-gone:
+			return false
+		}
+	}
+	return true
 }
 
 // once is batch.Once, and reports the attempt to the consumer's hooks. So they also see the retries of Watermill's Retry.
