@@ -27,6 +27,7 @@ var constant = map[string]string{
 	"millrace_role_running":            "it ends with its process",
 	"millrace_consumer_foreign_offset": "it is 1 or absent",
 
+	"millrace_group_missing":             "the example reads in the group of its name",
 	"millrace_consumer_breaker_open":     "the example makes no calls",
 	"millrace_consumer_gate_waiting":     "the example has no rate limit",
 	"millrace_consumer_overdue_handlers": "the example's handler obeys its context",
