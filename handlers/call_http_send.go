@@ -37,7 +37,7 @@ func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error
 		GetConn: func(string) { x.traced.Store(true) },
 		GotConn: func(httptrace.GotConnInfo) { x.connections.Add(1) },
 	})
-	response, err := watched.Do(request.WithContext(ctx))
+	response, err := watched.Do(request.WithContext(ctx)) //nolint:gosec // the caller chooses the URL and the client
 	if err != nil {
 		return nil, x.failure(request, err)
 	}

@@ -49,8 +49,8 @@ func TestDedupWaitsDuringAPauseAndNothingFails(t *testing.T) {
 	go func() { acked <- r.source.Publish("orders", event.New("order.paid", nil)) }()
 	select {
 	case <-waiting:
-	case <-acked:
-		t.Fatal("the message is acknowledged during the pause")
+	case err := <-acked:
+		t.Fatal("the message is acknowledged during the pause:", err)
 	}
 	require.Zero(t, r.effects())
 	require.Equal(t, 3, deliveries.get())

@@ -97,8 +97,8 @@ func TestAfterReleaseRunsBetweenAnyTwoCallers(t *testing.T) {
 	for range 50 {
 		callers.Go(func() {
 			var tenants string
-			assert.NoError(t, s.db.QueryRow("select set_config('app.tenant', concat(current_setting('app.tenant', true), 'a'), false)").Scan(&tenants))
-			assert.Equal(t, "a", tenants)
+			err := s.db.QueryRow("select set_config('app.tenant', concat(current_setting('app.tenant', true), 'a'), false)").Scan(&tenants)
+			assert.Equal(t, "a", tenants, err)
 		})
 	}
 	callers.Wait()

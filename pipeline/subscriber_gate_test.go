@@ -68,7 +68,9 @@ func TestASubscriberKeepsItsTopicWhileAHandlerRuns(t *testing.T) {
 	testkit.Receive(t, entered)
 	closed := make(chan error, 1)
 	go func() { closed <- router.Close() }()
-	free := func() bool { return testkit.Scan[bool](t, m.db, "select lease_until <= clock_timestamp() from millrace.inbox_cursor") }
+	free := func() bool {
+		return testkit.Scan[bool](t, m.db, "select lease_until <= clock_timestamp() from millrace.inbox_cursor")
+	}
 	testkit.Never(t, free, 2*time.Second, 50*time.Millisecond)
 	release()
 	require.NoError(t, testkit.Receive(t, closed))
