@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -83,6 +84,11 @@ func (k *Kit) newSubscription(consumer, topic string) (message.Subscriber, error
 	b.mu.Lock() // a test can start several routers at once
 	defer b.mu.Unlock()
 	s := &subscription{kit: k, consumer: consumer, topic: topic, messages: make(chan *message.Message)}
+	for _, earlier := range b.subscriptions {
+		if earlier.consumer == consumer && earlier.topic == topic && earlier.closed.Load() { // a restarted router continues where it has stopped
+			s.next = earlier.next
+		}
+	}
 	b.subscriptions = append(b.subscriptions, s)
 	return s, nil
 }
@@ -93,6 +99,7 @@ type subscription struct {
 	consumer, topic string
 	next            int // the first record that it has not passed
 	messages        chan *message.Message
+	sending         sync.Mutex // keeps messages open, because a test can stop its router at any time
 	closed          atomic.Bool
 
 	taker         transport.Taker // nil unless a route takes slices
@@ -113,6 +120,8 @@ func (s *subscription) Close() error {
 }
 
 func (s *subscription) end() {
+	s.sending.Lock()
+	defer s.sending.Unlock()
 	if !s.closed.Swap(true) {
 		close(s.messages)
 	}
@@ -125,7 +134,9 @@ func (s *subscription) deliver(ctx context.Context, r record) error {
 	for {
 		msg := clone(r.msg)
 		msg.SetContext(event.ContextWithDelivery(handling, r.delivery))
-		s.messages <- msg // the router takes it at once
+		if err := s.send(msg); err != nil {
+			return err
+		}
 		select {
 		case <-msg.Acked():
 			return nil
@@ -136,4 +147,14 @@ func (s *subscription) deliver(ctx context.Context, r record) error {
 			return err
 		}
 	}
+}
+
+func (s *subscription) send(msg *message.Message) error {
+	s.sending.Lock()
+	defer s.sending.Unlock()
+	if s.closed.Load() {
+		return errors.New("its router has stopped during a delivery: stop it only after Deliver, Drain or Advance has returned")
+	}
+	s.messages <- msg // the router takes it at once
+	return nil
 }

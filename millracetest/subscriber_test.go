@@ -70,3 +70,21 @@ func TestAdvanceTakesAChainThroughItsRoundsAlsoAfterARestart(t *testing.T) {
 	require.Len(t, dead, 1)
 	require.Equal(t, "orders.billing", dead[0].Consumer)
 }
+
+func TestARestartedRouterContinuesAfterItsAcknowledgedEvents(t *testing.T) {
+	t.Parallel()
+	kit := millracetest.New(t, millracetest.Config{})
+	var deliveries atomic.Int32
+	count := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			deliveries.Add(1)
+			return h(msg)
+		}
+	}
+	for _, id := range []string{"a", "b"} {
+		stop := runOwnRouter(t, kit, func(*message.Message) error { return nil }, count, middleware.Dedup{DB: kit.DB()}.Middleware)
+		kit.Deliver("orders", message.NewMessage(id, nil))
+		stop()
+	}
+	require.EqualValues(t, 2, deliveries.Load())
+}
