@@ -32,7 +32,8 @@ var (
 
 // Facts is what the conditions have read.
 type Facts struct {
-	// Unread has the ages of the consumers' first unread events. Judge needs none, because findBehind also knows the consumers' paces.
+	// Unread has the ages of the consumers' first unread events. Only the doctor sets it, because its role may lack the
+	// rights for Source.Backlogs.
 	Unread []progress.Wait
 
 	waits      []progress.Wait
@@ -130,7 +131,7 @@ func (f *Facts) judgeUpkeep() Result {
 		c.Detail = fmt.Sprintf("An event has waited %s for a reconciliation, so the tables grow. Turn on Upkeep in a service or use: "+
 			"millrace run --roles reconcile,retention. If one of them runs, read its log", pace.Unproven.Round(time.Second))
 	case pace.Overdue > upkeepLate && pace.Deleted <= slow:
-		c.Title = "Retention is " + prose.Span(pace.Overdue) + " behind"
+		c.Title, c.Link = "Retention is "+prose.Span(pace.Overdue)+" behind", link("retention")
 		c.Detail = fmt.Sprintf("Events are %s past their age, so the tables grow. Check that a cleaner runs, and see why rows stay: "+
 			"millrace retention run --dry-run", pace.Overdue.Round(time.Second))
 	case late > upkeepLate:

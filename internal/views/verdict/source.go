@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -93,6 +95,25 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 func (s *Source) Sample(ctx context.Context, period time.Duration) (taken Sample, err error) {
 	err = reading.Run(ctx, s.db, s.schema, files, func(r *reading.Reader) { taken.read(ctx, r, period) })
 	return taken, err
+}
+
+// Backlogs returns the concerns of Judge about running consumers that stand still or are behind. client is nil on PostgreSQL alone.
+func (s *Source) Backlogs(ctx context.Context, client *kgo.Client) ([]Concern, error) {
+	f, err := s.Flow(ctx)
+	if err != nil {
+		return nil, err
+	}
+	sample, err := s.Sample(ctx, time.Hour)
+	var k Kafka
+	if err == nil && client != nil {
+		k, err = ReadKafka(ctx, client, f.Consumers)
+	}
+	if err != nil {
+		return nil, err
+	}
+	out, in := NewOutflow(f, sample, nil), NewInflow(f, nil, k)
+	b := findBehind(&out, &in)
+	return append(b.stuck, b.concerns(&f)...), nil
 }
 
 // DeadLetters counts the dead letters by consumer and topic, the largest group first. more says that it has stopped counting. It is

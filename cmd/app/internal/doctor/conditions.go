@@ -41,16 +41,22 @@ var (
 		look: func(ctx context.Context, e *examination) ([]Check, error) {
 			unread, gap := e.unread(ctx) // other checks report the broker, and the inbox is still worth a result
 			checks, err := e.judge(ctx, "consumer.waiting", verdict.Waiting, verdict.Facts{Unread: unread})
-			if err == nil && gap != nil && checks[0].Status == OK {
+			if err != nil || checks[0].Status != OK {
+				return checks, err
+			}
+			if gap != nil {
 				checks[0].Detail += "; the age of some unread events is unknown: see consumer.members"
 			}
-			return checks, err
+			if len(unread) > 0 {
+				checks[0] = e.judgePace(ctx, checks[0])
+			}
+			return checks, nil
 		},
 	}
 )
 
 func (e *examination) judge(ctx context.Context, name string, c verdict.Condition, facts verdict.Facts) ([]Check, error) {
-	source, err := verdict.NewSource(e.DB, retention.Config{Schema: e.config.Schema, Outbox: e.config.OutboxAge, OtherBroker: e.OtherBroker})
+	source, err := e.source()
 	if err == nil {
 		err = c.Read(source, ctx, &facts)
 	}
@@ -67,7 +73,29 @@ func (e *examination) judge(ctx context.Context, name string, c verdict.Conditio
 	return []Check{ok(name, "%s", result.Text)}, nil
 }
 
-// unread returns the age of each consumer's first unread event. After an error, some may be left out.
+// judgePace turns a passed check into a warning if a consumer does not keep up, although its unread events are not old yet.
+func (e *examination) judgePace(ctx context.Context, passed Check) Check {
+	limited, cancel := context.WithTimeout(ctx, e.config.Timeout/2)
+	defer cancel()
+	var concerns []verdict.Concern
+	source, err := e.source()
+	if err == nil {
+		concerns, err = source.Backlogs(limited, e.Kafka)
+	}
+	if len(concerns) > 0 {
+		return warning(passed.Name, "%s. %s See: millrace lag", concerns[0].Title, concerns[0].Detail)
+	}
+	if err != nil {
+		passed.Detail += "; the consumers' pace is unknown: " + e.reason(ctx, err)
+	}
+	return passed
+}
+
+func (e *examination) source() (*verdict.Source, error) {
+	return verdict.NewSource(e.DB, retention.Config{Schema: e.config.Schema, Outbox: e.config.OutboxAge, OtherBroker: e.OtherBroker})
+}
+
+// unread returns the age of the first unread event of each consumer with a lag. After an error, some may be left out.
 func (e *examination) unread(ctx context.Context) (waits []progress.Wait, err error) {
 	ctx, cancel := context.WithTimeout(ctx, e.config.Timeout/2)
 	defer cancel()
@@ -89,7 +117,10 @@ func (e *examination) unread(ctx context.Context) (waits []progress.Wait, err er
 		ages, err = progress.ReadAges(ctx, e.Kafka, groups)
 	}
 	for _, c := range consumers {
-		waits = append(waits, progress.Wait{Consumer: c.Name, Topic: c.Topic, Paused: c.Paused, Oldest: max(c.Oldest, ages[[2]string{c.Name, c.Topic}])})
+		if c.Lag() > 0 {
+			oldest := max(c.Oldest, ages[[2]string{c.Name, c.Topic}])
+			waits = append(waits, progress.Wait{Consumer: c.Name, Topic: c.Topic, Paused: c.Paused, Oldest: oldest})
+		}
 	}
 	if slices.ContainsFunc(consumers, func(c progress.Consumer) bool { return c.GroupMissing }) {
 		err = errors.Join(err, progress.ErrNoGroup)

@@ -78,3 +78,23 @@ func TestManyWaitingEventsAreAWarningUnlessMoreAreFinished(t *testing.T) {
 		select 'mail', n, 'done', 'orders', '', now() + interval '1 h' from generate_series(11, 20) n`)
 	require.Regexp(t, "^ok", checkAsRelay(t, dsn, "consumer.waiting"), "it has returned, and keeps up")
 }
+
+func TestAYoungBacklogIsAWarningIfItsConsumerStandsStill(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, `select millrace.require_broker('postgres');
+		insert into millrace.outbox_log (topic, first, events, bytes, event_ids, at) values ('orders', 0, 1, 0, '{a}', now() - interval '1 min');
+		insert into millrace.inbox_cursor (consumer, topic, owner_name, lease_until) values ('billing', 'orders', 'p', 'infinity')`)
+	checkAs := func(purpose migrations.Purpose) string {
+		services := doctor.Services{DB: testkit.Open(t, "postgres", testkit.As(t, dsn, purpose)), Alone: true}
+		checks, err := doctor.Examine(t.Context(), services, doctor.Config{Timeout: time.Minute})
+		require.NoError(t, err)
+		found := checks[slices.IndexFunc(checks, func(c doctor.Check) bool { return c.Name == "consumer.waiting" })]
+		return string(found.Status) + ": " + found.Detail
+	}
+	require.Regexp(t, "^warning: Consumer billing makes no progress", checkAs(migrations.Operator))
+	require.Regexp(t, "^ok: .*pace is unknown.*permission denied", checkAs(migrations.Relay))
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, updated_at)
+		values ('billing', 'b', 'done', 'orders', '', now() + interval '1 h')`)
+	require.Regexp(t, "^ok: the longest wait is .*billing$", checkAs(migrations.Operator))
+}
