@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -84,7 +85,7 @@ func (d *Delivery) isPoison() bool {
 }
 
 // isRequeuer reports whether the handler has the name that Watermill's Requeuer gives itself.
-func (d *Delivery) isRequeuer() bool { return message.HandlerNameFromCtx(d.ctx) == "requeuer" }
+func (d *Delivery) isRequeuer() bool { return message.HandlerNameFromCtx(d.ctx) == roster.Requeuer }
 
 // poisonID identifies a poison message by its record. On a broker without offsets, the failed handler and the Requeuer's count tell
 // the messages of one event apart.

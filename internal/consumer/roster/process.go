@@ -25,6 +25,9 @@ import (
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
 
+// Requeuer is the name that Watermill gives the handler of its Requeuer. Nobody can choose that name, so its group may have any other.
+const Requeuer = "requeuer"
+
 const (
 	// heartbeatInterval lets several heartbeats fail within the minute for which the view inbox_route trusts one. It must stay
 	// below the 15 seconds after which the view inbox_gaps suspects an outage.

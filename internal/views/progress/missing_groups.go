@@ -9,11 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
-
-// Requeuer is the name that Watermill gives the handler of its Requeuer. Nobody can choose that name, so its group may have any other.
-const Requeuer = "requeuer"
 
 // MissingGroupAdvice follows a list of consumers whose group is missing.
 const MissingGroupAdvice = `If the group has another name, stop the consumer, run "millrace adopt import --consumer NAME --topic TOPIC --group OLD", ` +
@@ -22,7 +20,7 @@ const MissingGroupAdvice = `If the group has another name, stop the consumer, ru
 // MissingGroups takes consumers whose name has no commit on their topic. It returns those whose name has no member that reads the
 // topic either. It leaves out the topics that Kafka does not show: they are deleted, or belong to another broker.
 func MissingGroups(ctx context.Context, client *kgo.Client, uncommitted []Consumer) (missing []Consumer, err error) {
-	uncommitted = slices.DeleteFunc(slices.Clone(uncommitted), func(c Consumer) bool { return c.Name == Requeuer })
+	uncommitted = slices.DeleteFunc(slices.Clone(uncommitted), func(c Consumer) bool { return c.Name == roster.Requeuer })
 	if len(uncommitted) == 0 {
 		return nil, nil
 	}

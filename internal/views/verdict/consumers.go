@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/views/progress"
 )
 
@@ -129,7 +130,7 @@ func (c *Consumer) compare(k Kafka, atWork bool) {
 	}
 	n := slices.IndexFunc(groups, func(g progress.Group) bool { return g.Group == c.Name })
 	if n < 0 { // a consumer at work gets its events in another way
-		if !atWork && c.Name != progress.Requeuer {
+		if !atWork && c.Name != roster.Requeuer {
 			c.State = "away"
 		}
 		return
