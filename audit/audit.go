@@ -75,9 +75,7 @@ func (f *Filter) setDefaults() {
 func (f Filter) Validate() error {
 	f.setDefaults()
 	errs := []error{postgres.ValidateSchema(f.Schema)}
-	if text := f.Actor + " " + f.Action; !postgres.IsText(text) {
-		errs = append(errs, errors.New("Actor or Action is not valid UTF-8 without NUL"))
-	}
+	errs = append(errs, postgres.ValidateTexts(map[string]string{"Actor": f.Actor, "Action": f.Action}))
 	if !f.Until.IsZero() && f.Until.Before(f.Since) {
 		errs = append(errs, errors.New("Until is before Since"))
 	}

@@ -14,6 +14,8 @@ import (
 // A listener gets the events from its start on, in order for each key. It has no inbox, transaction or consumer group, so it leaves
 // nothing behind, and retention does not wait for it. It can get an event twice, and misses the events of the time when its process
 // does not run. Its error or panic is logged, and the event is not delivered again. Use a consumer for work that must not be lost.
+//
+// A listener runs concurrently for different keys, so guard the memory that it changes.
 type Listener Route
 
 // Listen returns the listener that calls handle for each event of this type, with the payload in its current version. Events of

@@ -102,7 +102,7 @@ func TestListPagesThroughEveryDeadLetterOnce(t *testing.T) {
 	_, err := store.List(t.Context(), inbox.Filter{Limit: inbox.MaxPage + 1})
 	require.ErrorContains(t, err, "Limit")
 	_, err = store.List(t.Context(), inbox.Filter{Consumer: "\x00"})
-	require.Error(t, err)
+	require.ErrorContains(t, err, "Consumer is not valid")
 }
 
 func TestErrorsThatDifferInTheirDataHaveOneFingerprint(t *testing.T) {

@@ -83,14 +83,11 @@ func (f Filter) Validate() error {
 	if max(len(f.Error), len(f.Pattern)) > maxErrorFilter {
 		errs = append(errs, fmt.Errorf("Error or Pattern has more than %d bytes", maxErrorFilter))
 	}
-	for _, s := range []string{
-		f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, f.EventType, f.Tenant, f.Error, f.Pattern, f.After.Consumer, f.After.EventID,
-	} {
-		if !postgres.IsText(s) {
-			errs = append(errs, errors.New("a field is not valid UTF-8 without NUL"))
-			break
-		}
-	}
+	errs = append(errs, postgres.ValidateTexts(map[string]string{
+		"Consumer": f.Consumer, "Topic": f.Topic, "EventID": f.EventID, "ErrorClass": f.ErrorClass, "Fingerprint": f.Fingerprint,
+		"Owner": f.Owner, "EventType": f.EventType, "Tenant": f.Tenant, "Error": f.Error, "Pattern": f.Pattern,
+		"After.Consumer": f.After.Consumer, "After.EventID": f.After.EventID,
+	}))
 	return errors.Join(errs...)
 }
 

@@ -93,8 +93,11 @@ func (r RefillRequest) Validate() error {
 	if r.NotReceived && (r.Skipped || r.New || len(r.Ranges) > 0 || r.Peer != "") {
 		errs = append(errs, errors.New("NotReceived selects events by their findings, so it cannot be combined with offsets, skips, a rebuild or a peer"))
 	}
-	if r.Type != "" && (!r.Skipped || !postgres.IsText(r.Type)) {
-		errs = append(errs, fmt.Errorf("Type %q must be a text, and needs Skipped", r.Type))
+	if r.Type != "" && !r.Skipped {
+		errs = append(errs, fmt.Errorf("Type %q selects among skipped events, so it needs Skipped", r.Type))
+	}
+	if !postgres.IsText(r.Type) {
+		errs = append(errs, fmt.Errorf("Type %q is not valid UTF-8 without NUL", r.Type))
 	}
 	if r.AsOf != "" && !snapshotPattern.MatchString(r.AsOf) {
 		errs = append(errs, fmt.Errorf("AsOf %q is not the watermark of a plan", r.AsOf))

@@ -170,12 +170,10 @@ func (f ParkedFilter) Validate() error {
 	if f.Limit < 0 || f.Limit > MaxParked {
 		errs = append(errs, fmt.Errorf("Limit %d is not between 1 and %d", f.Limit, MaxParked))
 	}
-	for _, s := range []string{f.Topic, f.Owner, f.ErrorClass, f.AggregateType, f.AggregateID, f.Tenant, f.Key, f.EventType} {
-		if !postgres.IsText(s) {
-			errs = append(errs, errors.New("a field is not valid UTF-8 without NUL"))
-			break
-		}
-	}
+	errs = append(errs, postgres.ValidateTexts(map[string]string{
+		"Topic": f.Topic, "Owner": f.Owner, "ErrorClass": f.ErrorClass, "AggregateType": f.AggregateType,
+		"AggregateID": f.AggregateID, "Tenant": f.Tenant, "Key": f.Key, "EventType": f.EventType,
+	}))
 	return errors.Join(errs...)
 }
 

@@ -29,7 +29,7 @@ func (c Config) ignoredOfKafka() error {
 	return errors.Join(errs...)
 }
 
-// replaced names the fields that are set in given and differ in used. It never shows a value, which may be a secret.
+// replaced names the fields that the user has set and the pipeline overrides. It never shows a value, which may be a secret.
 func replaced(owner string, given, used kafka.Connection) error {
 	var errs []error
 	for field, value := range reflect.ValueOf(given).Fields() {

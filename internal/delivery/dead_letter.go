@@ -21,7 +21,7 @@ import (
 
 const notCopied = "Cannot copy a dead letter to its topic; the inbox still has it"
 
-var errFeedsItself = errors.New("the consumer would read its own record: choose a dead-letter topic that does not lead back to it")
+var errFeedsItself = errors.New("the consumer would read its own dead letters: choose a dead-letter topic that does not lead back to it")
 
 // bury stores the event as a dead letter, and publishes its record in the same transaction. It must finish even if a shutdown
 // starts meanwhile. A dead letter blocks no key, so the later events of its key continue.

@@ -1,12 +1,27 @@
 package postgres
 
 import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
 
 // IsText reports whether PostgreSQL's text and jsonb can hold s unchanged.
 func IsText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
+
+// ValidateTexts takes values by the names of their fields, and returns an error that names each field that fails IsText.
+func ValidateTexts(fields map[string]string) error {
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		if !IsText(fields[name]) {
+			errs = append(errs, fmt.Errorf("%s is not valid UTF-8 without NUL", name))
+		}
+	}
+	return errors.Join(errs...)
+}
 
 // Nullable makes every driver store a nil slice as NULL and an empty slice as an empty value.
 func Nullable(b []byte) any {
