@@ -37,10 +37,10 @@ var (
 //
 // # Pauses
 //
-// While the consumer is paused (inbox.Store.Pause), a message waits until the resume or the end of its context. If that context has
-// ended or has a deadline, Dedup then nacks the message and returns nil, as [Drain] does, so the wait never counts as a failure.
-// Outer middleware must pass on the router's message, because the nack of a copy is lost.
-// Without a router, Dedup returns an infrastructure error instead of nil.
+// While the consumer is paused (inbox.Store.Pause), a message waits for the resume. If its context ends or has a deadline, Dedup
+// nacks the message and returns nil, as [Drain] does, so the wait never counts as a failure.
+// If outer middleware has passed on a copy, a subscriber that is not Millrace's misses that nack. Dedup then keeps the message until
+// the resume, and returns an infrastructure error. Without a router, it returns such an error at once.
 // Events from the inbox do not wait. Under Watermill's Deduplicator or InstantAck, Dedup logs that the pause cannot hold.
 //
 // # Returned messages

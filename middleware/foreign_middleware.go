@@ -37,8 +37,8 @@ type foreignGuard struct{ effect *delivery.Effect }
 // deliver makes an attempt, unless the consumer is paused.
 func (s foreignGuard) deliver(d *delivery.Delivery) error {
 	s.effect.ReportDeduplicator(d)
-	if redeliver := s.effect.AwaitResume(d); redeliver {
-		return d.Redeliver("the consumer was paused")
+	if ended, err := s.effect.AwaitResume(d); ended {
+		return err
 	}
 	return s.attempt(d)
 }

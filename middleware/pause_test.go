@@ -62,12 +62,13 @@ func TestDedupWaitsDuringAPauseAndNothingFails(t *testing.T) {
 	require.Zero(t, failures.get())
 }
 
+func copying(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) { return h(msg.CopyWithContext()) }
+}
+
 func TestAPauseLosesNoCopiedMessage(t *testing.T) {
 	t.Parallel()
 	r := pausedRig(t)
-	copying := func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) { return h(msg.CopyWithContext()) }
-	}
 	r.router([]message.HandlerMiddleware{copying, middleware.Dedup{DB: r.db}.Middleware}, map[string]message.NoPublishHandlerFunc{"billing": write})
 	acked := make(chan error, 1)
 	go func() { acked <- r.source.Publish("orders", event.New("order.paid", nil)) }()

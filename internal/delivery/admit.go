@@ -7,7 +7,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/delivery/order"
 )
 
 // errStopping ends a delivery that was waiting when its subscriber began to stop. It is not a failure of the event.
@@ -27,35 +26,6 @@ func (k *Settler) admit(d *Delivery) (pass, error) {
 		d.admitted = d.event.Consumer
 	}
 	return k.crashes.admit(d)
-}
-
-// AwaitResume makes a delivery that no Settler has admitted wait while its consumer is paused. If it returns true, end the delivery
-// with Redeliver.
-//
-// It does not wait if the message would never come again.
-func (f *Effect) AwaitResume(d *Delivery) (redeliver bool) {
-	consumer := d.event.Consumer
-	if d.event.Replayed || d.admitted == consumer {
-		return false
-	}
-	if !f.pauses.Paused(d.ctx, event.Stopping(d.ctx), f.DB, consumer) {
-		f.ignoresPause.Store(false)
-		return false
-	}
-	obstacle := f.around
-	if answered(d.Message.Acked()) {
-		obstacle = order.InstantAck
-	}
-	if obstacle != 0 {
-		if !f.ignoresPause.Swap(true) {
-			f.Logger.Error("The pause cannot hold, so the consumer continues", obstacle.Misplaced(), logFields(d.event, nil))
-		}
-		return false
-	}
-	resumed := f.pauses.Wait(d.ctx, event.Stopping(d.ctx), f.DB, consumer)
-	// The wait has used up a part of any deadline. Without one, continuing is safer, because the nack of a copied message is lost.
-	_, limited := d.ctx.Deadline()
-	return !resumed || limited
 }
 
 // awaitResume waits while the consumer is paused. It returns false if the subscriber stops first.
