@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -52,7 +53,7 @@ var brokers = map[string]pipeline.Broker{"Kafka": "", "PostgreSQL": pipeline.Pos
 
 func newService(t testing.TB, broker pipeline.Broker) *service {
 	db, dsn := testkit.MigratedDatabase(t)
-	testkit.Exec(t, db, `create table effect (seq int generated always as identity, key int, n int, at timestamptz default clock_timestamp());
+	testkit.Exec(t, db, `create table effect (seq int generated always as identity, key int, n int, pid int, at timestamptz default clock_timestamp());
 		grant all on effect to public`)
 	s := &service{
 		t: t, db: db, dsn: dsn, consumer: "worker",
@@ -102,7 +103,7 @@ func (s *service) call() handlers.Route {
 }
 
 func book(ctx context.Context, tx *sql.Tx, j job, _ struct{}) error {
-	_, err := tx.ExecContext(ctx, "insert into effect (key, n) values ($1, $2)", j.Key, j.N)
+	_, err := tx.ExecContext(ctx, "insert into effect (key, n, pid) values ($1, $2, $3)", j.Key, j.N, os.Getpid())
 	return err
 }
 
@@ -143,8 +144,8 @@ func (s *service) await(what string, limit time.Duration, holds func() bool) {
 			course = append(course, s.backlog())
 		}
 		if time.Since(began) > limit {
-			require.FailNow(s.t, "not in time: "+what, "the backlog every 10 s: %v; the inbox has %v", course,
-				testkit.Column[string](s.t, s.db, "select count(*) || ' ' || state from millrace.inbox group by state"))
+			require.FailNow(s.t, "not in time: "+what, "the backlog every 10 s: %v; the inbox has %v; dead letters: %v", course,
+				testkit.Column[string](s.t, s.db, "select count(*) || ' ' || state from millrace.inbox group by state"), s.deadLetters())
 		}
 		require.NoError(s.t, backoff.Sleep(s.t.Context(), 200*time.Millisecond))
 	}
@@ -164,11 +165,35 @@ func (s *service) awaitRecovery(size int, limit time.Duration) {
 		return s.backlog() <= size && s.count("effect where n < $1", written) >= written
 	})
 	s.t.Logf("the backlog has returned from %d to %d in %s", peak, size, time.Since(began).Round(time.Second))
-	assert.Zero(testkit.Promise(s.t), s.count("(select from effect group by n having count(*) > 1) doubled"), "doubled effects")
-	assert.Empty(s.t, testkit.Column[string](s.t, s.db, "select last_error from millrace.inbox where state = 'dead'"), "dead letters")
+	s.assertNoKey("count(*) > count(distinct n)", "doubled effects")
+	assert.Empty(s.t, s.deadLetters(), "dead letters")
+}
+
+func (s *service) deadLetters() []string {
+	return testkit.Column[string](s.t, s.db, "select concat(event_id, ': ', last_error) from millrace.inbox where state = 'dead'")
 }
 
 func (s *service) assertOrder() {
-	assert.Empty(testkit.Promise(s.t), testkit.Column[string](s.t, s.db, `select string_agg(n || ' at ' || at::time, ', ' order by seq) from effect
-		group by key having array_agg(n order by seq) <> array_agg(n order by n)`), "keys out of order")
+	s.t.Helper()
+	s.assertNoKey("array_agg(n order by seq) <> array_agg(n order by n)", "effects out of order")
+}
+
+// historySQL lists the effects of a key, each with its event's way. The first stage that is out of order has the fault: the position
+// belongs to the writer, the offset to the relay, the time of the inbox row to the subscriber, and the effect to the inbox.
+const historySQL = `select string_agg(concat_ws(' | ', 'job ' || e.n, o.event_id, 'position ' || o.position,
+		format('sent to %s/%s at %s under claim %s', r.kafka_partition, r.kafka_offset, r.sent_at::time, r.claim_version),
+		format('inbox row from %s/%s at %s, sequence %s, claim %s', i.kafka_partition, i.kafka_offset, i.created_at::time, i.sequence, i.claim),
+		format('effect at %s in process %s', e.at::time, e.pid)), e'\n' order by e.seq)
+	from effect e
+	left join millrace.outbox o on convert_from(o.payload, 'UTF8')::jsonb ->> 'N' = e.n::text
+	left join millrace.outbox_receipt r using (shard, position)
+	left join millrace.inbox i using (event_id)
+	where e.key = $1`
+
+// assertNoKey fails with the history of each key whose effects meet the condition.
+func (s *service) assertNoKey(having, what string) {
+	s.t.Helper()
+	for _, key := range testkit.Column[int](s.t, s.db, "select key from effect group by key having "+having) {
+		assert.Fail(testkit.Promise(s.t), fmt.Sprint("key ", key, " has ", what), testkit.Scan[string](s.t, s.db, historySQL, key))
+	}
 }

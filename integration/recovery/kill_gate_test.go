@@ -3,10 +3,12 @@
 package recovery_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"io"
 	"log"
+	"log/slog"
 	"os"
 	"os/exec"
 	"sync"
@@ -59,6 +61,7 @@ func killDuringTheDrain(t *testing.T, broker pipeline.Broker, calls, survivor bo
 	s.await("events are claimed", patience, func() bool { return s.count(claimed) > 0 })
 	kill()
 	killed := time.Now()
+	t.Logf("the kill was at %s", killed.Format(time.RFC3339Nano))
 	testkit.Exec(t, s.db, "create table interrupted as select event_id from "+claimed)
 	if !survivor {
 		successor.start(t)
@@ -86,13 +89,19 @@ func (r replica) start(t *testing.T) (kill func()) {
 	executable, err := os.Executable()
 	require.NoError(t, err)
 	cmd := exec.Command(executable)
-	cmd.Env, cmd.Stderr = append(os.Environ(), replicaVariable+"="+string(settings)), os.Stderr
+	var logged bytes.Buffer
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), replicaVariable+"="+string(settings)), &logged, os.Stderr
 	_, err = cmd.StdinPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
 	kill = sync.OnceFunc(func() {
 		require.NoError(t, cmd.Process.Kill())
 		require.EqualError(t, cmd.Wait(), "signal: killed")
+	})
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the log of process %d:\n%s", cmd.Process.Pid, &logged)
+		}
 	})
 	t.Cleanup(kill)
 	return kill
@@ -112,7 +121,7 @@ func runReplica(settings string) error {
 	}()
 	config := pipeline.Config{Broker: r.Broker, Brokers: r.Brokers, NoDeadLetterRecords: true, HandlerTimeout: time.Hour}
 	config.Subscriber.SessionTimeout = sessionTimeout
-	p, err := pipeline.Open(ctx, r.DSN, config, watermill.NopLogger{})
+	p, err := pipeline.Open(ctx, r.DSN, config, watermill.NewSlogLogger(slog.New(slog.NewTextHandler(os.Stdout, nil))))
 	if err != nil {
 		return err
 	}
