@@ -82,6 +82,7 @@ func newWriter(config PublisherConfig, logger watermill.LoggerAdapter) (*writer,
 		logger = watermill.NopLogger{}
 	}
 	envelope.SelfTest(logger)
+	delaySelfTest(logger)
 	if err := config.ignored(); err != nil {
 		logger.Error("A setting is ignored", err, nil)
 	}
