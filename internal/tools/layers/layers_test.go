@@ -40,6 +40,17 @@ func TestBansNameFoldersThatExist(t *testing.T) {
 	}
 }
 
+// These three packages make a whole service on PostgreSQL alone.
+func TestAServiceOnPostgresBuildsNoKafkaClient(t *testing.T) {
+	imports := readImports(t)
+	for _, name := range []string{"./router", "./outbox/pgbroker", "./pgxtx"} {
+		require.NotEmpty(t, imports[name], name)
+		for _, reached := range imports.reached(name, true) {
+			assert.False(t, under(reached, kafkaClients), "%s depends on %s", name, reached)
+		}
+	}
+}
+
 func TestWrongImportsAreFound(t *testing.T) {
 	for _, c := range []struct {
 		imports graph

@@ -19,6 +19,8 @@ var layers = []string{
 // notLibraries are the folders that no user's service builds in.
 const notLibraries = "./cmd ./config ./console ./lab ./millracetest ./examples ./integration ./internal/tools"
 
+const kafkaClients = "./kafka github.com/twmb/franz-go github.com/IBM/sarama github.com/ThreeDotsLabs/watermill-kafka"
+
 // bans forbids imports that the layers would allow.
 var bans = []ban{
 	{
@@ -40,7 +42,7 @@ var bans = []ban{
 	{
 		why: "a program on another broker would build a Kafka client", indirectly: true,
 		in:    "./event ./migrations ./outbox ./forwarder ./inbox ./pgxtx ./millracetest ./handlers ./middleware ./router ./retention ./erasure",
-		never: "./kafka github.com/twmb/franz-go github.com/IBM/sarama github.com/ThreeDotsLabs/watermill-kafka",
+		never: kafkaClients,
 	},
 	{
 		why: "the relay's decisions are tested without a database, so the engine does no I/O", in: "./outbox/internal/engine",
