@@ -83,6 +83,7 @@ func (s *scene) start(eventType string) *delivery.Consumer {
 	s.config = delivery.Config{
 		Name: consumerName, Routes: routes, Process: process, Timeout: time.Minute,
 		Retry:    delivery.Retry{MaxRetries: 1, InitialInterval: time.Microsecond},
+		Permits:  make(delivery.Permits, 16),
 		Outage:   delivery.NewOutage(s.db, s.t.Context().Done(), logger),
 		Activity: activity.NewMonitor(s.db, logger).Consumer(consumerName),
 		Settler: delivery.SettlerConfig{DB: s.db, Park: s.park, Logger: logger, OnDisposed: func(_ *message.Message, d inbox.Disposition) {
