@@ -3,6 +3,8 @@
 package pipeline_test
 
 import (
+	"fmt"
+	"net/http"
 	"sync"
 	"testing"
 	"time"
@@ -87,4 +89,20 @@ func TestAChainsOverdueHandlerIsShown(t *testing.T) {
 	}, middleware.Dedup{DB: m.db, HandlerTimeout: 500 * time.Millisecond}.Middleware)
 	m.write("a")
 	m.await(m.metrics, `millrace_consumer_overdue_handlers{consumer="billing"} 1`)
+}
+
+func TestReadinessIgnoresTheBrokerOfASubscriber(t *testing.T) {
+	t.Parallel()
+	broker := testkit.StartKafka(t)
+	m := newTeamOn(t, testkit.Migrated(t), pipeline.Config{Brokers: broker.Brokers()})
+	m.topic = testkit.TopicOn(t, broker.Brokers(), 1)
+	stop := m.run(nothing, m.chain()...)
+	m.write("a")
+	m.await(m.rows, "a done")
+	require.NoError(t, broker.Stop())
+	m.await(func() string { return fmt.Sprint(m.p.Health(t.Context())) }, "consumer billing: kafka: reading")
+	ready := m.get("/readyz")
+	require.Equal(t, http.StatusOK, ready.Code, ready.Body.String())
+	testkit.RestartKafka(t, broker) // so that the consumer can leave its group
+	stop()
 }

@@ -209,6 +209,30 @@ func TestAMistakeInAChainIsNamedAndItsEventWaits(t *testing.T) {
 	}
 }
 
+func TestAChainThatMisfitsItsSubscriberPoisonsNothing(t *testing.T) {
+	t.Parallel()
+	for setting, dedup := range map[string]middleware.Dedup{"Consumer": {Consumer: "other"}, "Schema": {Schema: "other"}} {
+		t.Run(setting, func(t *testing.T) {
+			t.Parallel()
+			m := newTeam(t)
+			dedup.DB = m.db
+			var poisoned atomic.Bool
+			poison, err := wmiddleware.PoisonQueueWithFilter(m.p.Outbox(), "poison", func(error) bool {
+				poisoned.Store(true)
+				return true
+			})
+			require.NoError(t, err)
+			stop := m.run(nothing, poison, dedup.Middleware)
+			m.write("a")
+			m.await(m.errors, setting+" of Dedup")
+			stop()
+			m.run(nothing, m.chain()...)
+			m.await(m.rows, "a done")
+			require.False(testkit.Promise(t), poisoned.Load())
+		})
+	}
+}
+
 func TestASubscriberThatLeavesTheHandlersRowsBehindSaysSo(t *testing.T) {
 	t.Parallel()
 	m := newTeam(t)
