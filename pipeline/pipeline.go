@@ -148,7 +148,7 @@ func (p *Pipeline) logPool() {
 	connections := postgres.PoolLimit(p.db)
 	allowed := postgres.HandlerConnections(connections)
 	if connections > 0 && p.transactions > allowed {
-		p.logger.Info("The pool limits how many handlers run at the same time; raise SetMaxOpenConns or pool_max_conns for more", watermill.LogFields{
+		p.logger.Info("The pool limits how many handlers run at the same time; raise pool_max_conns (without a pgx pool, SetMaxOpenConns)", watermill.LogFields{
 			"max_open_connections": connections, "transactions": allowed, "transactions_wanted": p.transactions,
 		})
 	}

@@ -38,7 +38,7 @@ var (
 		Ends:   "The database's disk has room again",
 	}
 	poolExhausted = outage.Lines{
-		Begins: "All connections of the pool are in use; messages wait. If the database answers, raise SetMaxOpenConns or pool_max_conns",
+		Begins: "All connections of the pool are in use; messages wait. If the database answers, raise pool_max_conns (without a pgx pool, SetMaxOpenConns)",
 		Lasts:  "All connections of the pool are still in use",
 	}
 )

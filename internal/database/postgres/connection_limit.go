@@ -62,5 +62,5 @@ func ExplainRefusal(err error) error {
 	if State(err) != TooManyConnections {
 		return err
 	}
-	return fmt.Errorf("%w: lower pool_max_conns in the services' URLs (or their SetMaxOpenConns), or raise that limit", err)
+	return fmt.Errorf("%w: lower pool_max_conns in the services' URLs (without a pgx pool, SetMaxOpenConns), or raise that limit", err)
 }

@@ -48,7 +48,7 @@ func TestServiceLogsFewLines(t *testing.T) {
 
 func TestParallelismAboveThePoolIsLogged(t *testing.T) {
 	log, _ := serve(t, pipeline.Config{Broker: pipeline.Postgres}, handlers.ConsumerConfig{Parallelism: 30})
-	require.Regexp(t, "The pool limits", texts(log, watermill.InfoLogLevel))
+	require.Regexp(t, "The pool limits.*without a pgx pool, SetMaxOpenConns", texts(log, watermill.InfoLogLevel))
 }
 
 // serve runs two consumers, whose names end in a and b, until both have handled an event and a reconciliation has ended.
