@@ -113,6 +113,7 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 		}
 		ch.Rows = append(ch.Rows, previewRow{part.Consumer + " on " + part.Topic, note})
 	}
+	ch.Warnings = append(ch.Warnings, inspection.ReplayWarnings(ctx, c.db, c.config.Schema, plan)...)
 	unknown, err := c.store.UnknownCalls(ctx, request)
 	if err != nil {
 		return err
@@ -169,7 +170,11 @@ func (c *console) resumeReplay(ctx context.Context, ch *change) error {
 }
 
 func (c *console) retry(ctx context.Context, ch *change) error {
-	return c.operate(ctx, ch, "dlq retry", func(op inbox.Operation) ([]inbox.Change, error) { return c.store.Retry(ctx, op, ch.by) })
+	return c.operate(ctx, ch, "dlq retry", func(op inbox.Operation) ([]inbox.Change, error) {
+		changes, err := c.store.Retry(ctx, op, ch.by)
+		ch.Warnings = append(ch.Warnings, inspection.RetryWarnings(ctx, c.db, c.config.Schema, changes)...)
+		return changes, err
+	})
 }
 
 func (c *console) discard(ctx context.Context, ch *change) error {
@@ -223,17 +228,11 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 	if err != nil {
 		return err
 	}
-	for _, row := range history.Rows {
-		if row.TookEffect() {
-			ch.Warnings = append(ch.Warnings, row.Consumer+" has handled the original, and will handle the correction too.")
-		}
-		if row.CorrectedBy != "" {
-			ch.Warnings = append(ch.Warnings, "This event was corrected for "+row.Consumer+", and every consumer receives that correction.")
-		}
+	warnings, err := inspection.CorrectionWarnings(ctx, c.db, c.config.Schema, c.store, ref.EventID)
+	if err != nil {
+		return err
 	}
-	for _, call := range history.Recorded {
-		ch.Warnings = append(ch.Warnings, call.CorrectionWarning())
-	}
+	ch.Warnings = append(ch.Warnings, warnings...)
 	payload, payloadErr := ch.askPayload(original.Payload) // reported once the form has all its fields
 	correction := inbox.Correction{Ref: ref, Payload: payload, DryRun: !ch.apply}
 	var version string

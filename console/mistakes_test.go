@@ -62,3 +62,12 @@ func TestARefusedChangeAlsoSaysWhyItHasNoPreview(t *testing.T) {
 	s := newSite(t, 10)
 	require.Regexp(t, `Give a reason.*must be a whole number`, s.expect(http.StatusConflict, "outbox-confirm?topic=orders", "confirm=1&partitions=x"))
 }
+
+func TestAPreviewWarnsOfAConsumerThatMayNotReadItsInbox(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 20)
+	s.parkCall("e00000010")
+	for _, path := range []string{"dlq-replay?consumer=billing", "dlq-retry?state=waiting&consumer=billing"} {
+		require.Contains(t, s.get(path), "billing has not declared itself", path)
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/transport/ask"
@@ -85,7 +86,7 @@ func (r *refillRun) checkUptake(ctx context.Context) error {
 	}
 	if seen.Claimed || traits.Declared {
 		u.doubted = false
-		r.report.Warnings = slices.DeleteFunc(r.report.Warnings, func(w string) bool { return w == fmt.Sprintf(mayNotRead, r.request.Consumer) })
+		r.report.Warnings = slices.DeleteFunc(r.report.Warnings, func(w string) bool { return w == roster.MayNotRead(r.request.Consumer) })
 	}
 	ignored := false
 	if u.doubted && seen.Offered {

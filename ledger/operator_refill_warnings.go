@@ -5,12 +5,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/ledger/internal/successor"
 )
-
-const mayNotRead = "Consumer %s has not declared itself, so it may not read its inbox. " +
-	"Without an inbox.Subscriber, it gets no refilled event, and their keys stay blocked."
 
 const ifRenamed = "If it has handled the events under another name, or without Dedup, they take effect twice. " +
 	"To release them without a refill, use: millrace retention forget"
@@ -26,7 +24,7 @@ func (p *refillPlan) weigh(ctx context.Context) error {
 	}
 	name, first := p.request.name(), p.traits.FirstFinished
 	if !p.traits.Declared {
-		p.warn(mayNotRead, name)
+		p.warn("%s", roster.MayNotRead(name))
 	}
 	switch {
 	case p.request.New:

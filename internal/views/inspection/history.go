@@ -36,10 +36,9 @@ type History struct {
 	Steps       []Step    `json:"steps"`
 	Absent      []Absence `json:"without_result,omitempty"`
 
-	Written  *outbox.EventDetail `json:"-"` // nil = not in this outbox
-	Rows     []inbox.DeadLetter  `json:"-"` // one for each consumer that has the event
-	Calls    []calls.Call        `json:"-"` // those with an unknown outcome
-	Recorded []calls.Recorded    `json:"-"` // all calls; only ReadHistory sets it
+	Written *outbox.EventDetail `json:"-"` // nil = not in this outbox
+	Rows    []inbox.DeadLetter  `json:"-"` // one for each consumer that has the event
+	Calls   []calls.Call        `json:"-"` // those with an unknown outcome
 }
 
 // Absence is a consumer of the event's topic that has no inbox row for the event.

@@ -10,11 +10,12 @@ import (
 )
 
 // readCalls adds the calls that have an outcome or are still being attempted. NewHistory has added the unknown ones.
-func (r *History) readCalls(ctx context.Context, db *sql.DB, schema string) (err error) {
-	if r.Recorded, err = calls.OfEvent(ctx, db, schema, "", r.EventID); err != nil {
+func (r *History) readCalls(ctx context.Context, db *sql.DB, schema string) error {
+	recorded, err := calls.OfEvent(ctx, db, schema, "", r.EventID)
+	if err != nil {
 		return err
 	}
-	for _, c := range r.Recorded {
+	for _, c := range recorded {
 		switch {
 		case c.DoneAt != nil:
 			r.addCall("call done", *c.DoneAt, c.Consumer, c.Step, c.Key)

@@ -53,6 +53,9 @@ func (f *Facts) judgeWaits() Result {
 		w := f.troubled[0]
 		text := fmt.Sprintf("consumer %s has %d parked and %d blocked events of topic %s. The oldest has waited for %s, and retries are %s overdue. "+
 			"See why with: millrace dlq groups --state parked", w.Consumer, w.Parked, w.Blocked, w.Topic, w.Oldest.Round(time.Second), w.Overdue.Round(time.Second))
+		if w.Overdue > progress.TooLate {
+			text += ". Retries need a running consumer, and a router of your own needs the pipeline's Subscriber"
+		}
 		return Result{text, []Concern{retrying(f.troubled)}}
 	}
 	waits := slices.DeleteFunc(slices.Concat(f.waits, f.Unread), func(w progress.Wait) bool { return w.Paused || w.Oldest == 0 })

@@ -8,20 +8,18 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
 var (
-	//go:embed sql/traits.sql
-	traitsSQL string
+	//go:embed sql/first_finished.sql
+	firstFinishedSQL string
 	//go:embed sql/handled.sql
 	handledSQL string
 )
 
-const (
-	beforeRosterSQL = `select to_regclass('{{schema}}.inbox_process') is null`
-	heartbeatSQL    = `(select max(seen_at) from {{schema}}.inbox_process where consumer = $1::text and topic = $2::text)`
-)
+const beforeRosterSQL = `select to_regclass('{{schema}}.inbox_process') is null`
 
 // Traits are the facts about a consumer that decide whether a refill is safe.
 type Traits struct {
@@ -36,12 +34,12 @@ func (i Inbox) Traits(ctx context.Context) (t Traits, err error) {
 	if err := postgres.QueryRow(ctx, i.DB, i.query(beforeRosterSQL)).Scan(&t.beforeRoster); err != nil {
 		return t, err
 	}
-	heartbeat := heartbeatSQL
-	if t.beforeRoster {
-		heartbeat = "null"
+	if !t.beforeRoster {
+		if t.Declared, err = roster.IsDeclared(ctx, i.DB, i.Schema, i.Consumer, i.Topic); err != nil {
+			return t, err
+		}
 	}
-	statement := i.query(strings.ReplaceAll(traitsSQL, "{{heartbeat}}", heartbeat))
-	err = postgres.QueryRow(ctx, i.DB, statement, i.Consumer, i.Topic).Scan(&t.Declared, &t.FirstFinished)
+	err = postgres.QueryRow(ctx, i.DB, i.query(firstFinishedSQL), i.Consumer, i.Topic).Scan(&t.FirstFinished)
 	return t, err
 }
 

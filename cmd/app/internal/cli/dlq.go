@@ -43,6 +43,7 @@ Exit codes: 4 only some named events changed, 5 no such event, 6 the event is no
 		if slices.ContainsFunc(changes, func(c inbox.Change) bool { return c.State == inbox.StateDead }) {
 			a.Say("For dead letters, use: millrace dlq replay")
 		}
+		d.warn(inspection.RetryWarnings(ctx, d.db, d.config.Schema, changes))
 		return changes, err
 	})
 }
@@ -71,6 +72,12 @@ func (a *app) dlq(f func(ctx context.Context, d deadLetters, args []string) erro
 	})
 }
 
+func (d deadLetters) warn(warnings []string) {
+	for _, warning := range warnings {
+		d.app.Say("warning: %s", warning)
+	}
+}
+
 // consumer returns the given consumer. If none was given, it looks up the consumer that has the event.
 func (d deadLetters) consumer(ctx context.Context, given, eventID string) (string, error) {
 	if given != "" {
@@ -84,7 +91,7 @@ func (d deadLetters) consumer(ctx context.Context, given, eventID string) (strin
 	case err != nil:
 		return "", err
 	case len(consumers) == 0:
-		return "", fmt.Errorf("event %s: %w in any inbox. Find event ids with: millrace dlq list", eventID, inbox.ErrNotFound)
+		return "", fmt.Errorf("event %s: %w in any inbox", eventID, inbox.ErrNotFound)
 	case len(consumers) > 1:
 		return "", command.Usage(fmt.Errorf("several consumers know event %s: add --consumer %s", eventID, strings.Join(consumers, ", or ")))
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/input"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/usertext"
-	"github.com/millrace-go/millrace/internal/views/calls"
+	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -181,6 +181,7 @@ must be dead, parked or blocked. You do not need a replay afterwards.
 
 The new event has its own event_id, and names the original in corrects_event_id. It keeps the aggregate, key and other
 metadata. Every consumer of the topic receives it, even a consumer that handled the original, and makes its calls again.
+If the event has failed in several consumers, correct it in one, and discard it in the others.
 
 If the original is in this outbox, its version is taken, so add --aggregate-version next. If your writer sets its own
 versions, raise the version in its table and give that number instead, or its next event can be refused.
@@ -210,13 +211,11 @@ taken.`,
 					return err
 				}
 			}
-			made, err := calls.OfEvent(ctx, d.db, d.config.Schema, "", c.EventID)
+			warnings, err := inspection.CorrectionWarnings(ctx, d.db, d.config.Schema, d.store, c.EventID)
 			if err != nil {
 				return err
 			}
-			for _, call := range made {
-				a.Say("Warning: %s", call.CorrectionWarning())
-			}
+			d.warn(warnings)
 			publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Schema: d.config.Schema}, nil)
 			if err != nil {
 				return err

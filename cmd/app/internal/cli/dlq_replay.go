@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/control"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/views/inspection"
 )
 
 // dlqReplay holds the flags of "dlq replay".
@@ -74,6 +75,11 @@ another process runs the replay.`,
 		if r.request.Events, err = d.named(ctx, a, cmd, r.filter.Consumer, args); err != nil {
 			return err
 		}
+		plan, err := d.store.PlanReplay(ctx, r.request)
+		if err != nil {
+			return err
+		}
+		d.warn(inspection.ReplayWarnings(ctx, d.db, d.config.Schema, plan))
 		if err := r.warnOfCalls(ctx, a, d); err != nil {
 			return err
 		}
@@ -82,7 +88,7 @@ another process runs the replay.`,
 		}
 		switch {
 		case r.DryRun:
-			report, err := r.plan(ctx, d)
+			report, err := r.preview(plan)
 			switch {
 			case err != nil || r.request.Events != nil:
 			case report.Count == 0:
@@ -92,7 +98,7 @@ another process runs the replay.`,
 			}
 			return errors.Join(err, a.Document(report, report.show, report.Errors.show))
 		case len(r.request.Events) == 1 && !r.wait && !r.detach:
-			report, err := r.one(ctx, d)
+			report, err := r.one(ctx, d, plan)
 			if err == nil {
 				report.note = d.awaitConsumer(ctx, r.request.Events[0])
 			}
@@ -215,20 +221,16 @@ func (r *dlqReplay) resumed(ctx context.Context, a *app, d deadLetters, cmd *cob
 	return r.drive(ctx, a, d, job.ID)
 }
 
-// plan says what would be replayed.
-func (r *dlqReplay) plan(ctx context.Context, d deadLetters) (dlqReplayReport, error) {
-	plan, err := d.store.PlanReplay(ctx, r.request)
-	if err != nil {
-		return dlqReplayReport{}, err
-	}
+// preview says what would be replayed.
+func (r *dlqReplay) preview(plan inbox.ReplayPlan) (dlqReplayReport, error) {
 	report := newDLQReplayPlan(plan, r.request.Events)
 	report.DryRun, report.overtaken, report.Errors = true, r.overtaken, plan.Errors
 	return report, report.problem()
 }
 
 // one releases a single event, at once and without a job.
-func (r *dlqReplay) one(ctx context.Context, d deadLetters) (dlqReplayReport, error) {
-	report, err := r.plan(ctx, d)
+func (r *dlqReplay) one(ctx context.Context, d deadLetters, plan inbox.ReplayPlan) (dlqReplayReport, error) {
+	report, err := r.preview(plan)
 	report.DryRun, report.Errors = false, nil
 	if err != nil {
 		return report, err

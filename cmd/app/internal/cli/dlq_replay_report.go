@@ -126,8 +126,8 @@ func (r dlqReplayReport) show(t table.Writer) {
 // claimPatience is twice the default interval at which a consumer looks for replayed events.
 const claimPatience = 2 * time.Second
 
-// awaitConsumer waits briefly for a consumer to claim a released event, and describes the outcome. Consumers do not register in the
-// database, so a claim is the only sign of one. The event is already released, so a failed read does not fail the command.
+// awaitConsumer waits briefly for a consumer to claim a released event, and describes the outcome.
+// The event is already released, so a failed read does not fail the command.
 func (d deadLetters) awaitConsumer(ctx context.Context, ref inbox.Ref) string {
 	result := "See the result with:\n  millrace event trace " + ref.EventID
 	ticker := time.NewTicker(claimPatience / 10)
@@ -144,8 +144,7 @@ func (d deadLetters) awaitConsumer(ctx context.Context, ref inbox.Ref) string {
 		case e.DueAt == nil || e.DueAt.After(e.UpdatedAt): // a claim moves due_at into the future
 			return "The consumer took the event. " + result
 		case time.Since(began) >= claimPatience:
-			return fmt.Sprintf("warning: the event is not handled yet: no process of consumer %q is running, or it is busy.\n"+
-				"A router of your own needs the pipeline's Subscriber for replays.\n"+
+			return fmt.Sprintf("warning: the event is not handled yet: no process of consumer %q is running and reads the inbox, or it is busy.\n"+
 				"Start your program with that consumer. Until then the event stays parked. %s", ref.Consumer, result)
 		}
 	}

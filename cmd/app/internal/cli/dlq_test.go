@@ -421,7 +421,7 @@ func TestAReplayWarnsOfUnknownCalls(t *testing.T) {
 	testkit.Exec(t, db, `insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state)
 		values ('billing', 'known', 'charge', 'k', 'done'), ('billing', 'unknown', 'charge', 'k', 'begun')`)
 	require.Contains(t, do(0, "dlq", "replay", "--consumer", "billing", "--reason", "r", "--dry-run").stderr, "for 1 of these events, a call's outcome is unknown")
-	require.NotContains(t, do(0, "dlq", "replay", "known", "--reason", "r", "--dry-run").stderr, "warning")
+	require.NotContains(t, do(0, "dlq", "replay", "known", "--reason", "r", "--dry-run").stderr, "outcome is unknown")
 }
 
 func TestOutcomesAreRecordedByFilter(t *testing.T) {

@@ -76,13 +76,13 @@ func (a *App) Execute(root *cobra.Command, args []string) int {
 	case code == codeInterrupted:
 		a.Say("interrupted: stopped cleanly. %s", a.Resume)
 	case err != nil:
-		a.Say("%s: %s%s", root.Name(), err, nextStep(err))
+		a.Say("%s: %s%s", root.Name(), err, nextStep(command, err))
 	}
 	return code
 }
 
 // nextStep returns a line with the remedy for errors of the libraries, which know no commands or flags.
-func nextStep(err error) string {
+func nextStep(cmd *cobra.Command, err error) string {
 	switch {
 	case errors.Is(err, inbox.ErrUnexpectedCount), errors.Is(err, outbox.ErrUnexpectedCount):
 		return "\nNothing was changed. Count again with --dry-run."
@@ -90,7 +90,7 @@ func nextStep(err error) string {
 		return "\nSee what is paused with: millrace outbox stats"
 	case errors.Is(err, inbox.ErrNotPaused):
 		return "\nSee what is paused with: millrace consumer paused"
-	case errors.Is(err, outbox.ErrNotFound):
+	case errors.Is(err, outbox.ErrNotFound) && strings.Contains(cmd.Use, "EVENT_ID"): // the error of a missing job or finding matches too
 		return "\nFind event ids with: millrace event search"
 	case postgres.State(err) == postgres.InsufficientPrivilege:
 		return "\nThe database role lacks a right. See: millrace migrate grants --help"

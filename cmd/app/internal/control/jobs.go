@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/jedib0t/go-pretty/v6/table"
@@ -73,9 +74,9 @@ func (r jobsReport) show(t table.Writer) {
 	t.AppendHeader(table.Row{"job", "kind", "state", "events", "of", "began", "by", "reason"})
 	for _, j := range r.Jobs {
 		t.AppendRow(table.Row{j.ID, j.Kind, j.State, fmt.Sprintf("%d/%d", j.Done, j.Total), j.Subject, j.BeganAt.Format(time.RFC3339), j.Actor, j.Reason})
-		if j.State == "running" && !j.Driven {
-			t.SetCaption("A replay waits for a process. Start one with: millrace run --roles replay")
-		}
+	}
+	if slices.ContainsFunc(r.Jobs, func(j job.Job) bool { return j.State == "running" && !j.Driven }) {
+		t.SetCaption("A replay waits for a process. Start one with: millrace run --roles replay")
 	}
 	if len(r.Jobs) == 0 {
 		t.SetCaption("There is no job.")

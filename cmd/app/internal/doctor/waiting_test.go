@@ -54,7 +54,7 @@ func TestALongWaitIsAWarningWhereverItIs(t *testing.T) {
 		values ('mail', 'a', 'parked', 'orders', '', '{}', now() + interval '1 h', now() - interval '2 min')`)
 	require.Regexp(t, "^ok: the longest wait is 2m.* parked events: 1; .*dlq groups", checkAsRelay(t, dsn, "consumer.waiting"))
 	testkit.Exec(t, db, "update millrace.inbox set due_at = created_at")
-	require.Regexp(t, "^warning: consumer mail has 1 parked.* retries are 2m", checkAsRelay(t, dsn, "consumer.waiting"))
+	require.Regexp(t, "^warning: consumer mail has 1 parked.* retries are 2m.*Subscriber", checkAsRelay(t, dsn, "consumer.waiting"))
 
 	testkit.Exec(t, db, `insert into millrace.inbox_pause (consumer, actor, reason) values ('mail', 'ann', 'why');
 		select millrace.require_broker('postgres');
