@@ -29,8 +29,6 @@ var (
 const (
 	// lockCarrierSQL locks the carrier's row, and makes it if the table was emptied.
 	lockCarrierSQL = `insert into {{schema}}.outbox_carrier default values on conflict (one) do update set one = true`
-	// limitsSQL limits a transaction of the switch: $1 idle time and $2 wait for a lock, in milliseconds.
-	limitsSQL = `select {{limits}}, set_config('jit', 'off', true)`
 	// lockWritersSQL waits for every transaction that has written an event, and makes later ones wait. Readers continue.
 	lockWritersSQL = `lock table {{schema}}.outbox in share row exclusive mode`
 	// publishSQL adds the outbox to the recorded publication, or takes it out.

@@ -46,8 +46,9 @@ func (s *steps) refuse(found obstacles) error {
 
 // inTransaction runs a step, and repeats it until the deadline while others are in its way.
 func (s *steps) inTransaction(ctx context.Context, step func(context.Context, *sql.Tx) error) error {
+	limited := postgres.Tx{Idle: postgres.SettleTimeout, Lock: lockWait, Durable: true, Planning: postgres.Uncompiled}
 	for {
-		err := s.try(ctx, step)
+		err := limited.Run(ctx, s.db, func(tx *sql.Tx) error { return step(ctx, tx) })
 		var inTheWay string
 		switch state := postgres.State(err); {
 		case state == postgres.LockNotAvailable, state == postgres.Deadlock:
@@ -64,21 +65,6 @@ func (s *steps) inTransaction(ctx context.Context, step func(context.Context, *s
 			return err
 		}
 	}
-}
-
-func (s *steps) try(ctx context.Context, step func(context.Context, *sql.Tx) error) error {
-	tx, end, err := postgres.Begin(ctx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return err
-	}
-	defer end()
-	if err := s.execute(ctx, tx, stmt(limitsSQL, postgres.Milliseconds(postgres.SettleTimeout), postgres.Milliseconds(lockWait))); err != nil {
-		return err
-	}
-	if err := step(ctx, tx); err != nil {
-		return err
-	}
-	return tx.Commit()
 }
 
 type statement struct {

@@ -136,7 +136,7 @@ func (e *erasing) plan(ctx context.Context) (found events, err error) {
 	if e.logged, err = eventlog.InUse(ctx, e.db, e.Schema); err != nil {
 		return found, err
 	}
-	err = e.transact(ctx, func(tx *sql.Tx) error {
+	err = unlimited.Run(ctx, e.db, func(tx *sql.Tx) error {
 		if found, err = e.findEverywhere(ctx, tx); err != nil {
 			return err
 		}
@@ -219,7 +219,7 @@ func (e *erasing) discard(ctx context.Context, open []Open) error {
 
 // finish follows the commit. It rewrites the archives, and checks that no relay still has an event in memory.
 func (e *erasing) finish(ctx context.Context, found events) error {
-	err := e.transact(ctx, func(tx *sql.Tx) error {
+	err := unlimited.Run(ctx, e.db, func(tx *sql.Tx) error {
 		if err := e.lockArchives(ctx, tx); err != nil {
 			return err
 		}

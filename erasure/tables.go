@@ -16,8 +16,6 @@ import (
 )
 
 var (
-	//go:embed sql/limits.sql
-	limitsSQL string
 	//go:embed sql/lock.sql
 	lockSQL string
 	//go:embed sql/withhold.sql
@@ -41,11 +39,12 @@ const lockTimeout = 500 * time.Millisecond
 // apply erases the events in the tables, in one transaction. It searches again under its lock, because from then on no consumer can
 // store a copy. It returns ErrOpen if an event has yet to be discarded.
 func (e *erasing) apply(ctx context.Context, found events) (events, error) {
-	err := e.transact(ctx, func(tx *sql.Tx) error {
+	err := unlimited.Run(ctx, e.db, func(tx *sql.Tx) error {
 		if err := e.archives.noteUnfinished(); err != nil {
 			return err
 		}
-		if _, err := tx.ExecContext(ctx, e.query(lockSQL), postgres.Milliseconds(lockTimeout)); err != nil {
+		limits := postgres.Tx{Idle: postgres.SettleTimeout, Lock: lockTimeout}
+		if _, err := tx.ExecContext(ctx, e.query(limits.In(lockSQL))); err != nil {
 			return fmt.Errorf("lock: %w", err)
 		}
 		ids, err := e.find(ctx, tx, found.ids)
@@ -156,23 +155,9 @@ func (e *erasing) checkRelays(ctx context.Context, tx *sql.Tx, found events) err
 	return err
 }
 
-// transact runs f in a transaction. Each statement has a fresh snapshot, so it sees the transactions that a lock has waited for.
-func (e *erasing) transact(ctx context.Context, f func(tx *sql.Tx) error) error {
-	tx, endTx, err := postgres.Begin(ctx, e.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return fmt.Errorf("begin: %w", err)
-	}
-	defer endTx()
-	if _, err := tx.ExecContext(ctx, e.query(limitsSQL)); err != nil {
-		return fmt.Errorf("limits: %w", err)
-	}
-	if err := f(tx); err != nil {
-		return err
-	}
-	if err := tx.Commit(); err != nil {
-		return fmt.Errorf("commit: %w", err)
-	}
-	return nil
+// unlimited may stay idle while files are searched. Table scans are off, because the planner cannot know how few rows an array of ids selects.
+var unlimited = postgres.Tx{
+	Idle: postgres.NoLimit, Lock: postgres.NoLimit, Statement: postgres.NoLimit, Durable: true, Planning: postgres.Uncompiled | postgres.NoSeqScan,
 }
 
 func (e *erasing) query(statement string) string { return postgres.Statement(statement, e.Schema) }

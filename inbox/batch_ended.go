@@ -132,13 +132,5 @@ func (s *Store) insertAlone(ctx context.Context, rows *queue) error {
 	if len(rows.runs) == 0 {
 		return nil
 	}
-	tx, endTx, err := postgres.Begin(ctx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return err
-	}
-	defer endTx()
-	if err := insertQueued(ctx, tx, []*queue{rows}); err != nil {
-		return err
-	}
-	return commit(ctx, tx)
+	return ownTx.Run(ctx, s.db, func(tx *sql.Tx) error { return insertQueued(ctx, tx, []*queue{rows}) })
 }

@@ -152,7 +152,7 @@ func (t *soleTx) prepareOpening(due time.Duration) {
 		Context: t.ctx,
 		Setup: []string{
 			s.isolation.begin(),
-			"set local idle_in_transaction_session_timeout = '" + postgres.Milliseconds(t.limits.IdleTimeout) + "'",
+			"set local " + postgres.IdleSetting + " = '" + postgres.Milliseconds(t.limits.IdleTimeout) + "'",
 			"set local lock_timeout = '" + postgres.Milliseconds(t.limits.LockTimeout) + "'",
 		},
 	}

@@ -86,7 +86,7 @@ func (t *sharedTx) releaseTakenAfterwards() {
 	t.endTx()
 	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()
-	err := t.store.inShortTx(ctx, func(tx *sql.Tx) error { return t.store.releaseKeys(ctx, tx, t.keys, false) })
+	err := shortTx.Run(ctx, t.store.db, func(tx *sql.Tx) error { return t.store.releaseKeys(ctx, tx, t.keys, false) })
 	if err != nil {
 		t.store.logger.Info("Cannot release the next events of a slice's keys; they wait for the next sweep",
 			watermill.LogFields{"consumer": t.keys.consumer, "topic": t.keys.topic, "error": err.Error()})

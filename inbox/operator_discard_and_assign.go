@@ -335,9 +335,6 @@ func (s *Store) refuseCalling(ctx context.Context, tx *sql.Tx, consumers, eventI
 	return fmt.Errorf("%w for event %q: try again, or pause consumer %q first", ErrCalling, calling[0].EventID, calling[0].Consumer)
 }
 
-// operateLimitsSQL bounds the transaction of an operator.
-const operateLimitsSQL = `select {{limits}}`
-
 // operateTries is how often an operation is tried when it loses a race for locks. Such races are expected, because an operation
 // locks the rows and keys of many events.
 const operateTries = 5
@@ -345,32 +342,15 @@ const operateTries = 5
 // operate runs f in a transaction, which f's context carries. Time limits keep a frozen process from keeping locks. If f loses a
 // race for locks, it runs again. It also runs again for a while after ErrCalling, because the call needs the locks to finish.
 func (s *Store) operate(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
+	limited := postgres.Tx{Idle: postgres.SettleTimeout, Lock: postgres.SettleTimeout, Durable: true, Commit: commit}
 	began := time.Now()
 	return backoff.Retry(ctx, func() (again bool, err error) {
 		for range operateTries {
-			if err = s.operateOnce(ctx, f); !failure.LostRace(err) {
+			err = limited.Run(ctx, s.db, func(tx *sql.Tx) error { return f(event.ContextWithTx(ctx, tx), tx) })
+			if !failure.LostRace(err) {
 				break
 			}
 		}
 		return errors.Is(err, ErrCalling) && time.Since(began) < external.LeaseTime, err
 	})
-}
-
-func (s *Store) operateOnce(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
-	tx, endTx, err := postgres.Begin(ctx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return fmt.Errorf("begin: %w", err)
-	}
-	defer endTx()
-	limit := postgres.Milliseconds(postgres.SettleTimeout)
-	if _, err := tx.ExecContext(ctx, s.query(operateLimitsSQL), limit, limit); err != nil {
-		return fmt.Errorf("begin: %w", err)
-	}
-	if err := f(event.ContextWithTx(ctx, tx), tx); err != nil {
-		return err
-	}
-	if err := commit(ctx, tx); err != nil {
-		return fmt.Errorf("commit: %w", err)
-	}
-	return nil
 }

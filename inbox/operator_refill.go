@@ -56,7 +56,7 @@ func (s *Store) Refill(ctx context.Context, e Event, place int64, hold time.Dura
 func (s *Store) refillOne(ctx context.Context, e Event, place int64, hold time.Duration, skipped bool) (Outcome, error) {
 	return s.settle(ctx, e, "refill", func(tx *sql.Tx, e Event) (Outcome, error) {
 		r := refilling{Store: s, consumer: e.Consumer, topic: e.Delivery.Topic, events: []Event{e}, places: []int64{place}, hold: hold, holdKeyless: true, skipped: skipped}
-		_, err := s.limit(ctx, tx, shortSQL)
+		_, err := tx.ExecContext(ctx, "select "+shortTx.Settings())
 		if err == nil {
 			err = r.run(ctx, tx)
 		}
@@ -94,7 +94,7 @@ func (r *refilling) all(ctx context.Context) (added int, err error) {
 		return 0, fmt.Errorf("inbox: refill: %d places for %d events", len(r.places), len(r.events))
 	}
 	for repeats := 0; ; repeats++ { // a consumer that handles one of the keys takes its locks in another order
-		err = r.inShortTx(ctx, func(tx *sql.Tx) error { return r.run(ctx, tx) })
+		err = shortTx.Run(ctx, r.db, func(tx *sql.Tx) error { return r.run(ctx, tx) })
 		if err == nil || !failure.LostRace(err) || repeats == maxRepeats || !pauseBefore(ctx, repeats) {
 			break
 		}
@@ -302,7 +302,7 @@ func (s *Store) RefillWaiting(ctx context.Context, consumer, topic string, limit
 	if limit < 1 {
 		return 0, errors.New("inbox: waiting: the limit is not above 0")
 	}
-	err = s.inShortTx(ctx, func(tx *sql.Tx) error {
+	err = shortTx.Run(ctx, s.db, func(tx *sql.Tx) error {
 		return tx.QueryRowContext(ctx, s.query(refillWaitingSQL), consumer, topic, limit).Scan(&n)
 	})
 	if err != nil {

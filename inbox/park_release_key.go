@@ -99,18 +99,13 @@ func (s *Store) stranded(ctx context.Context, consumer, topic string) ([]recordK
 func (s *Store) sweepKey(ctx context.Context, key recordKey) (changed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*postgres.SettleTimeout) // two statements may wait for a lock
 	defer cancel()
-	tx, endTx, err := postgres.Begin(ctx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return false, err
-	}
-	defer endTx()
-	limit := postgres.Milliseconds(postgres.SettleTimeout)
-	if _, err := tx.ExecContext(ctx, s.query(restoreKeySQL), limit, limit, key.consumer, key.topic, key.hash); err != nil {
-		return false, err
-	}
-	changed, err = s.releaseNext(ctx, tx, key, false)
-	if err != nil {
-		return false, err
-	}
-	return changed, tx.Commit()
+	err = postgres.Tx{}.Run(ctx, s.db, func(tx *sql.Tx) (err error) {
+		limit := postgres.Milliseconds(postgres.SettleTimeout)
+		if _, err := tx.ExecContext(ctx, s.query(restoreKeySQL), limit, limit, key.consumer, key.topic, key.hash); err != nil {
+			return err
+		}
+		changed, err = s.releaseNext(ctx, tx, key, false)
+		return err
+	})
+	return changed, err
 }

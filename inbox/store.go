@@ -167,18 +167,17 @@ func (s *Store) settle(ctx context.Context, e Event, doing string, end ending) (
 }
 
 func (s *Store) trySettle(ctx context.Context, e Event, doing string, end ending) (Outcome, error) {
-	tx, endTx, err := postgres.Begin(ctx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return 0, infrastructure(doing+": begin", err)
-	}
-	defer endTx()
-
-	outcome, err := end(tx, e)
-	if err != nil {
-		return 0, err
-	}
-	if err := commit(ctx, tx); err != nil {
-		return 0, infrastructure(doing+": commit", err)
+	var outcome Outcome
+	var failed error // end has said whether it is an outage
+	err := ownTx.Run(ctx, s.db, func(tx *sql.Tx) error {
+		outcome, failed = end(tx, e)
+		return failed
+	})
+	switch {
+	case failed != nil:
+		return 0, failed
+	case err != nil:
+		return 0, infrastructure(doing, err)
 	}
 	return outcome, nil
 }

@@ -8,34 +8,25 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// inShortTx commits work in a read committed transaction, which a frozen process cannot keep open.
-func (s *Store) inShortTx(ctx context.Context, work func(*sql.Tx) error) error {
-	return s.inTxWith(ctx, shortSQL, func(tx *sql.Tx, _ time.Time) error { return work(tx) })
-}
+var (
+	// ownTx has no settings, because its first statement makes those that it needs.
+	ownTx = postgres.Tx{Commit: commit}
+	// shortTx reads by index, and a frozen process cannot keep it open.
+	shortTx = postgres.Tx{Idle: postgres.SettleTimeout, Lock: postgres.SettleTimeout, Durable: true, Planning: postgres.ByIndex, Commit: commit}
+)
 
-// shortSQL bounds how long a transaction may be idle or wait for a lock, and makes it read by index.
-const shortSQL = "concat({{limits}}, {{by_index}})"
+// beginClaimSQL makes a claim fail on a server that default_transaction_read_only has fenced, so that the consumer leaves it. lib/pq
+// overrides that setting, because it begins each transaction with READ WRITE.
+var beginClaimSQL = shortTx.In("select {{schema}}.clock(), concat({{settings}}, " +
+	"case when current_setting('default_transaction_read_only')::boolean then set_config('transaction_read_only', 'on', true) end)")
 
-// inTxWith commits work in a read committed transaction that begins with settings. It tells work the database's time.
-func (s *Store) inTxWith(ctx context.Context, settings string, work func(tx *sql.Tx, now time.Time) error) error {
-	tx, endTx, err := postgres.Begin(ctx, s.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return err
-	}
-	defer endTx()
-	now, err := s.limit(ctx, tx, settings)
-	if err != nil {
-		return err
-	}
-	if err := work(tx, now); err != nil {
-		return err
-	}
-	return commit(ctx, tx)
-}
-
-// limit applies settings to tx, and returns the database's time.
-func (s *Store) limit(ctx context.Context, tx *sql.Tx, settings string) (now time.Time, err error) {
-	limit := postgres.Milliseconds(postgres.SettleTimeout)
-	err = tx.QueryRowContext(ctx, s.query("select {{schema}}.clock(), "+settings), limit, limit).Scan(&now, new(string))
-	return now, err
+// inClaimTx commits work with the settings of shortTx. It tells work the database's time.
+func (s *Store) inClaimTx(ctx context.Context, work func(tx *sql.Tx, now time.Time) error) error {
+	return ownTx.Run(ctx, s.db, func(tx *sql.Tx) error {
+		var now time.Time
+		if err := tx.QueryRowContext(ctx, s.query(beginClaimSQL)).Scan(&now, new(string)); err != nil {
+			return err
+		}
+		return work(tx, now)
+	})
 }

@@ -27,11 +27,6 @@ import (
 //go:embed sql/claim.sql
 var claimSQL string
 
-// claimSettingsSQL makes a claim fail on a server that default_transaction_read_only has fenced, so that the consumer leaves it. lib/pq
-// overrides that setting, because it begins each transaction with READ WRITE.
-const claimSettingsSQL = "concat(" + shortSQL +
-	", case when current_setting('default_transaction_read_only')::boolean then set_config('transaction_read_only', 'on', true) end)"
-
 var errRaw = errors.New("only the record's raw bytes are stored, because it could not be decoded: correct the payload")
 
 // noFloor lets a claim begin at the start of the index.
@@ -101,7 +96,7 @@ func (s *subscription) claim(handling context.Context, n int) (claims, error) {
 	}
 	var due claims
 	var rows []claimedRow
-	err = s.store.inTxWith(ctx, claimSettingsSQL, func(tx *sql.Tx, now time.Time) (err error) {
+	err = s.store.inClaimTx(ctx, func(tx *sql.Tx, now time.Time) (err error) {
 		due.at = now
 		rows, err = postgres.Collect(ctx, tx, func(r *claimedRow) []any { return append(r.columns(), &due.floor, &due.more) }, statement, arguments...)
 		return err

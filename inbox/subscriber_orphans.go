@@ -119,7 +119,7 @@ func (s *subscription) searchOrphans(ctx context.Context, end bool) (found []orp
 	if _, declared, err := s.process.Declared(ctx, s.config.Consumer, s.topic); !declared {
 		return nil, err
 	}
-	err = s.store.inShortTx(ctx, func(tx *sql.Tx) (err error) {
+	err = shortTx.Run(ctx, s.store.db, func(tx *sql.Tx) (err error) {
 		found, err = postgres.Collect(ctx, tx, func(o *orphan) []any { return []any{&o.id, &o.locked, &o.ended} }, s.store.query(orphansSQL),
 			s.config.Consumer, s.topic, s.process.ID(), roster.Silence.Milliseconds(), end, pq.Array(s.orphans.locked))
 		return err

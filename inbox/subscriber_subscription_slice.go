@@ -95,7 +95,7 @@ func (s *subscription) claimSlice(handling context.Context) (records []transport
 		records = append(records, transport.Record{Message: e.msg, Delivery: d, Chain: chain, Row: &transport.Row{EventID: e.id, Claim: e.claim}})
 		return nil
 	}
-	err = s.store.inTxWith(ctx, claimSettingsSQL, func(tx *sql.Tx, now time.Time) error {
+	err = s.store.inClaimTx(ctx, func(tx *sql.Tx, now time.Time) error {
 		at = now
 		return postgres.Each(ctx, tx, statement, arguments, read)
 	})

@@ -5,5 +5,7 @@ import (
 	"time"
 )
 
+const PagePlanning = pagePlanning
+
 // Step makes a run if one is due, and returns the time until the next.
 func (s *Schedule) Step(ctx context.Context) (time.Duration, error) { return s.step(ctx) }

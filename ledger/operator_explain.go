@@ -86,22 +86,28 @@ func (l *Ledger) storeExplanations(ctx context.Context, request ExplainRequest, 
 	if request.Kind == KindPeerUnreachable {
 		return 0, errors.New("a run without the peer's answer cannot balance: make the peer reachable, or retire it")
 	}
-	tx, endTx, err := postgres.Begin(ctx, l.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	err = postgres.Tx{}.Run(ctx, l.db, func(tx *sql.Tx) error {
+		if err := l.lockHistory(ctx, tx); err != nil {
+			return err
+		}
+		err := tx.QueryRowContext(ctx, l.query(explainSQL), request.Kind, subject, request.Topic, request.By.Actor, request.By.Reason, request.DryRun).Scan(&n)
+		switch {
+		case err != nil:
+			return err
+		case request.Expect != nil && *request.Expect != n && !request.DryRun:
+			return fmt.Errorf("%w: %d findings, not %d", inbox.ErrUnexpectedCount, n, *request.Expect)
+		case n == 0:
+			return ErrNotFound
+		}
+		return nil
+	})
 	if err != nil {
 		return 0, err
 	}
-	defer endTx()
-	if _, err := tx.ExecContext(ctx, l.query(historyLockSQL)); err != nil {
-		return 0, err
-	}
-	err = tx.QueryRowContext(ctx, l.query(explainSQL), request.Kind, subject, request.Topic, request.By.Actor, request.By.Reason, request.DryRun).Scan(&n)
-	switch {
-	case err != nil:
-		return 0, err
-	case request.Expect != nil && *request.Expect != n && !request.DryRun:
-		return 0, fmt.Errorf("%w: %d findings, not %d", inbox.ErrUnexpectedCount, n, *request.Expect)
-	case n == 0:
-		return 0, ErrNotFound
-	}
-	return n, tx.Commit()
+	return n, nil
+}
+
+func (l *Ledger) lockHistory(ctx context.Context, tx *sql.Tx) error {
+	_, err := tx.ExecContext(ctx, l.query(postgres.Tx{Idle: idleLimit}.In(historyLockSQL)))
+	return err
 }

@@ -145,39 +145,38 @@ func (l *Ledger) intend(ctx context.Context, request IntendRequest, write func(c
 // intendOne reports whether it wrote the event.
 func (l *Ledger) intendOne(
 	ctx context.Context, request IntendRequest, runID string, i Intent, write func(context.Context, *sql.Tx, Intent) error,
-) (bool, error) {
-	tx, endTx, err := postgres.Begin(ctx, l.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return false, err
-	}
-	defer endTx()
-	if err := tx.QueryRowContext(ctx, l.query(intendLockSQL), runID).Scan(new(bool)); errors.Is(err, sql.ErrNoRows) {
-		return false, ErrNotFound
-	} else if err != nil {
-		return false, err
-	}
-	isWritten := func(eventID string) (is bool, err error) {
-		err = tx.QueryRowContext(ctx, l.query(intendWrittenSQL), i.AggregateType, i.AggregateID, i.AggregateVersion, eventID).Scan(&is)
-		return is, err
-	}
-	if there, err := isWritten(""); err != nil || there {
-		return false, err
-	}
-	if err := write(event.ContextWithTx(ctx, tx), tx, i); err != nil {
-		return false, err
-	}
-	there, err := isWritten(i.EventID)
-	switch {
-	case err != nil:
-		return false, err
-	case !there && i.EventID != "":
-		return false, fmt.Errorf("%w, under event_id %s", ErrNotIntended, i.EventID)
-	case !there:
-		return false, ErrNotIntended
-	}
-	if _, err := tx.ExecContext(ctx, l.query(intendAuditSQL), request.By.Actor, request.By.Reason, runID, i.Source, i.ID,
-		i.AggregateType, i.AggregateID, i.AggregateVersion); err != nil {
-		return false, err
-	}
-	return true, tx.Commit()
+) (wrote bool, err error) {
+	err = postgres.Tx{}.Run(ctx, l.db, func(tx *sql.Tx) error {
+		if err := tx.QueryRowContext(ctx, l.query(intendLockSQL), runID).Scan(new(bool)); errors.Is(err, sql.ErrNoRows) {
+			return ErrNotFound
+		} else if err != nil {
+			return err
+		}
+		isWritten := func(eventID string) (is bool, err error) {
+			err = tx.QueryRowContext(ctx, l.query(intendWrittenSQL), i.AggregateType, i.AggregateID, i.AggregateVersion, eventID).Scan(&is)
+			return is, err
+		}
+		if there, err := isWritten(""); err != nil || there {
+			return err
+		}
+		if err := write(event.ContextWithTx(ctx, tx), tx, i); err != nil {
+			return err
+		}
+		there, err := isWritten(i.EventID)
+		switch {
+		case err != nil:
+			return err
+		case !there && i.EventID != "":
+			return fmt.Errorf("%w, under event_id %s", ErrNotIntended, i.EventID)
+		case !there:
+			return ErrNotIntended
+		}
+		if _, err := tx.ExecContext(ctx, l.query(intendAuditSQL), request.By.Actor, request.By.Reason, runID, i.Source, i.ID,
+			i.AggregateType, i.AggregateID, i.AggregateVersion); err != nil {
+			return err
+		}
+		wrote = true
+		return nil
+	})
+	return wrote, err
 }

@@ -282,43 +282,41 @@ func (l *Ledger) repair(ctx context.Context, publisher Publisher, request Repair
 
 // beginRepair stores the events to send. If there are none, it leaves r.id empty.
 func (l *Ledger) beginRepair(ctx context.Context, request RepairRequest, r *repairRun) error {
-	tx, endTx, err := postgres.Begin(ctx, l.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return err
-	}
-	defer endTx()
-	if err := requirePrimary(ctx, tx); err != nil {
-		return err
-	}
-	// This lock makes retention and other repairs wait.
-	if err := postgres.OnlyRow(ctx, tx, beginLockSQL, l.config.Schema, "ledger_control"); err != nil {
-		return err
-	}
-	var unfinished string
-	var driven bool
-	switch err := tx.QueryRowContext(ctx, l.query(repairRunningSQL)).Scan(&unfinished, &driven); {
-	case errors.Is(err, sql.ErrNoRows):
-	case err != nil:
-		return err
-	case driven:
-		return fmt.Errorf("%w: %s", ErrRepairHeld, unfinished)
-	default:
-		if _, err := tx.ExecContext(ctx, l.query(repairSupersedeSQL), unfinished); err != nil {
-			return err
-		}
-	}
 	id := uuid.Must(uuid.NewV7()).String()
 	var until sql.NullTime
 	var found, count int64
-	err = tx.QueryRowContext(ctx, l.query(repairPickSQL+repairBeginSQL), append(request.arguments(r.risk.ids), request.limit(), id, request.By.Actor,
-		request.By.Reason, request.PerSecond, l.config.Lease.Milliseconds())...).Scan(&found, &count, &until)
-	switch {
-	case err != nil:
-		return err
-	case request.Expect != nil && *request.Expect != count:
-		return fmt.Errorf("%w: %d would be sent, not %d", inbox.ErrUnexpectedCount, count, *request.Expect)
-	}
-	if err := tx.Commit(); err != nil {
+	err := postgres.Tx{}.Run(ctx, l.db, func(tx *sql.Tx) error {
+		if err := requirePrimary(ctx, tx); err != nil {
+			return err
+		}
+		// This lock makes retention and other repairs wait.
+		if err := postgres.OnlyRow(ctx, tx, beginLockSQL, l.config.Schema, "ledger_control"); err != nil {
+			return err
+		}
+		var unfinished string
+		var driven bool
+		switch err := tx.QueryRowContext(ctx, l.query(repairRunningSQL)).Scan(&unfinished, &driven); {
+		case errors.Is(err, sql.ErrNoRows):
+		case err != nil:
+			return err
+		case driven:
+			return fmt.Errorf("%w: %s", ErrRepairHeld, unfinished)
+		default:
+			if _, err := tx.ExecContext(ctx, l.query(repairSupersedeSQL), unfinished); err != nil {
+				return err
+			}
+		}
+		err := tx.QueryRowContext(ctx, l.query(repairPickSQL+repairBeginSQL), append(request.arguments(r.risk.ids), request.limit(), id, request.By.Actor,
+			request.By.Reason, request.PerSecond, l.config.Lease.Milliseconds())...).Scan(&found, &count, &until)
+		switch {
+		case err != nil:
+			return err
+		case request.Expect != nil && *request.Expect != count:
+			return fmt.Errorf("%w: %d would be sent, not %d", inbox.ErrUnexpectedCount, count, *request.Expect)
+		}
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	r.report.Count, r.report.Waiting = count, count

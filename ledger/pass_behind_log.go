@@ -40,7 +40,7 @@ func (r *run) behind(ctx context.Context) ([]behindLog, error) {
 		return list, nil
 	}
 	var committedThen []behindLog
-	if err := r.read(ctx, r.db, untimedSQL, &committedThen, committedSQL); err != nil {
+	if err := r.read(ctx, r.db, postgres.Uncompiled, &committedThen, committedSQL); err != nil {
 		return nil, fmt.Errorf("read the consumers' earlier offsets: %w", err)
 	}
 	then := map[behindLog]int64{}

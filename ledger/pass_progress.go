@@ -197,23 +197,17 @@ func (r *run) storeFindings(ctx context.Context, tx *sql.Tx, findings []Finding)
 
 // fenced runs f in a transaction that holds the lease.
 func (r *run) fenced(ctx context.Context, f func(tx *sql.Tx) error) error {
-	tx, endTx, err := postgres.Begin(ctx, r.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return err
-	}
-	defer endTx()
-	limit := postgres.Milliseconds(postgres.SettleTimeout)
-	err = tx.QueryRowContext(ctx, r.query(fenceSQL), limit, r.id, r.lease.Until, r.anchor).Scan(new(string))
-	switch {
-	case errors.Is(err, sql.ErrNoRows):
-		return ErrLost
-	case err != nil:
-		return err
-	}
-	if err := f(tx); err != nil {
-		return err
-	}
-	return tx.Commit()
+	limits := untimedTx
+	limits.Idle, limits.Lock = postgres.SettleTimeout, postgres.SettleTimeout
+	return postgres.Tx{}.Run(ctx, r.db, func(tx *sql.Tx) error {
+		switch err := tx.QueryRowContext(ctx, r.query(limits.In(fenceSQL)), r.id, r.lease.Until, r.anchor).Scan(new(string)); {
+		case errors.Is(err, sql.ErrNoRows):
+			return ErrLost
+		case err != nil:
+			return err
+		}
+		return f(tx)
+	})
 }
 
 // The passes of a run, in their order.

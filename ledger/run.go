@@ -23,10 +23,6 @@ const replicaPoll = 50 * time.Millisecond
 var (
 	//go:embed sql/renew.sql
 	renewSQL string
-	//go:embed sql/limits.sql
-	limitsSQL string
-	//go:embed sql/untimed.sql
-	untimedSQL string
 	//go:embed sql/begin_running.sql
 	beginRunningSQL string
 	//go:embed sql/begin_abandon.sql
@@ -36,6 +32,17 @@ var (
 	//go:embed sql/begin_resume.sql
 	beginResumeSQL string
 )
+
+const (
+	idleLimit = time.Minute
+
+	// pagePlanning reads a page in index order, and looks its rows up one by one. Those look-ups still use nested loops. Joins between
+	// intermediate results use hashing, even if the planner expects few rows.
+	pagePlanning = postgres.IndexScans | postgres.NoNestedLoop | postgres.NoIncrementalSort
+)
+
+// untimedTx lifts the role's time limits, because a statement that exceeds them would stop every run at the same place.
+var untimedTx = postgres.Tx{Idle: idleLimit, Statement: postgres.NoLimit, Durable: true, Planning: postgres.Uncompiled}
 
 const (
 	// releaseSQL gives a run's lease back. It changes no row if the lease was lost.
@@ -85,37 +92,32 @@ func (l *Ledger) begin(ctx context.Context, incremental bool) (*run, error) {
 		return nil, err
 	}
 	held := lease.OnRow(l.db, l.query(renewSQL), l.config.Lease, ErrLost)
-	tx, endTx, err := postgres.Begin(ctx, l.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	r := &run{Ledger: l, lease: held, outside: l.witnesses(), searches: map[topicReader]*successor.Search{}, readEarly: map[string]spans{}}
+	err = untimedTx.Run(ctx, l.db, func(tx *sql.Tx) error {
+		if err := postgres.OnlyRow(ctx, tx, beginLockSQL, l.config.Schema, "ledger_control"); err != nil {
+			return err
+		}
+		id, err := l.interrupted(ctx, tx, wanted)
+		if err == nil && id == "" {
+			id, err = l.beginNew(ctx, tx, lsn, wanted)
+		}
+		if err != nil {
+			return err
+		}
+		r.id, held.ID = id, id
+		var plan string
+		// Read the lease before the commit. Afterwards it could belong to a process that took the run over.
+		err = tx.QueryRowContext(ctx, l.query(runSQL), id).Scan(&r.watermark.Snapshot, &r.watermark.LSN, &r.anchor, &r.watermark.Time, &r.since, &r.eventsSince, &r.floor,
+			&plan, &r.lease.Until)
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal([]byte(plan), &r.plan)
+	})
 	if err != nil {
 		return nil, err
 	}
-	defer endTx()
-	if _, err := tx.ExecContext(ctx, l.query(untimedSQL)); err != nil {
-		return nil, err
-	}
-	if err := postgres.OnlyRow(ctx, tx, beginLockSQL, l.config.Schema, "ledger_control"); err != nil {
-		return nil, err
-	}
-	id, err := l.interrupted(ctx, tx, wanted)
-	if err == nil && id == "" {
-		id, err = l.beginNew(ctx, tx, lsn, wanted)
-	}
-	if err != nil {
-		return nil, err
-	}
-	r := &run{Ledger: l, id: id, lease: held, outside: l.witnesses(), searches: map[topicReader]*successor.Search{}, readEarly: map[string]spans{}}
-	held.ID = id
-	var plan string
-	// Read the lease before the commit. Afterwards it could belong to a process that took the run over.
-	err = tx.QueryRowContext(ctx, l.query(runSQL), id).Scan(&r.watermark.Snapshot, &r.watermark.LSN, &r.anchor, &r.watermark.Time, &r.since, &r.eventsSince, &r.floor,
-		&plan, &r.lease.Until)
-	if err == nil {
-		err = json.Unmarshal([]byte(plan), &r.plan)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return r, tx.Commit()
+	return r, nil
 }
 
 func requirePrimary(ctx context.Context, db postgres.Executor) error {
@@ -280,7 +282,7 @@ func (r *run) caughtUp(ctx context.Context) error {
 // survey runs a statement that may scan whole tables, and renews the lease meanwhile. The statement returns one JSON document.
 func (r *run) survey(ctx context.Context, into any, statement string, args ...any) error {
 	return r.lease.While(ctx, func(ctx context.Context) error {
-		return r.read(ctx, r.evidenceDB(), untimedSQL, into, statement, args...)
+		return r.read(ctx, r.evidenceDB(), postgres.Uncompiled, into, statement, args...)
 	})
 }
 
@@ -291,14 +293,14 @@ func (r *run) surveyByIndex(ctx context.Context, into any, statement string, arg
 
 // evidence reads a page as one JSON document, from the replica if there is one.
 func (r *run) evidence(ctx context.Context, into any, statement string, args ...any) error {
-	return r.read(ctx, r.evidenceDB(), limitsSQL, into, statement, args...)
+	return r.read(ctx, r.evidenceDB(), pagePlanning, into, statement, args...)
 }
 
 // classifier returns a reader for statements with classifySQL. It turns sorts off, so that inbox_pkey wins for a small inbox too.
 // Another index would read all of a consumer's rows for each event, including those that arrive meanwhile.
 func (r *run) classifier(db *sql.DB) reader {
 	return func(ctx context.Context, into any, statement string, args ...any) error {
-		return r.read(ctx, db, limitsSQL+", set_config('enable_sort', 'off', true)", into, statement, args...)
+		return r.read(ctx, db, pagePlanning|postgres.NoSort, into, statement, args...)
 	}
 }
 
@@ -311,22 +313,13 @@ func (r *run) evidenceDB() *sql.DB {
 
 // fromPrimary reads a page from the primary, so the result is at least as recent as all earlier reads.
 func (l *Ledger) fromPrimary(ctx context.Context, into any, statement string, args ...any) error {
-	return l.read(ctx, l.db, limitsSQL, into, statement, args...)
+	return l.read(ctx, l.db, pagePlanning, into, statement, args...)
 }
 
-func (l *Ledger) read(ctx context.Context, db *sql.DB, settings string, into any, statement string, args ...any) error {
-	tx, endTx, err := postgres.Begin(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
-	if err != nil {
-		return err
-	}
-	defer endTx()
-	if _, err := tx.ExecContext(ctx, l.query(settings)); err != nil {
-		return err
-	}
-	if err := document(tx.QueryRowContext(ctx, l.query(statement), args...), into); err != nil {
-		return err
-	}
-	return tx.Commit()
+func (l *Ledger) read(ctx context.Context, db *sql.DB, planning postgres.Planning, into any, statement string, args ...any) error {
+	reading := untimedTx
+	reading.ReadOnly, reading.Planning = true, planning
+	return reading.Run(ctx, db, func(tx *sql.Tx) error { return document(tx.QueryRowContext(ctx, l.query(statement), args...), into) })
 }
 
 func document(row interface{ Scan(...any) error }, into any) error {

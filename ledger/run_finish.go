@@ -56,7 +56,7 @@ func (r *run) end(ctx context.Context) (Report, error) {
 	}
 	var report Report
 	err = r.fenced(ctx, func(tx *sql.Tx) error {
-		if _, err := tx.ExecContext(ctx, r.query(historyLockSQL)); err != nil {
+		if err := r.lockHistory(ctx, tx); err != nil {
 			return err
 		}
 		tallies, err := r.addTallies(ctx, tx, next)

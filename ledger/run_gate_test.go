@@ -224,9 +224,7 @@ func TestNoPageReadsMoreThanItsPart(t *testing.T) {
 		for _, mode := range []string{"force_custom_plan", "force_generic_plan"} {
 			exec("begin")
 			exec("set local plan_cache_mode = " + mode)
-			limits, err := os.ReadFile("sql/limits.sql")
-			require.NoError(t, err)
-			exec(postgres.Statement(string(limits), ledger.DefaultSchema))
+			exec("select " + postgres.Tx{Planning: ledger.PagePlanning}.Settings())
 			for _, s := range statements {
 				var statement strings.Builder
 				for _, file := range strings.Fields(s.files) {

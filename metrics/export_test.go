@@ -1,3 +1,3 @@
 package metrics
 
-const WaitingPlanSQL = waitingPlanSQL
+var WaitingPlanSQL = "select " + waitingTx.Settings()

@@ -61,9 +61,8 @@ var (
 	upkeepSQL string
 )
 
-// waitingPlanSQL keeps waiting.sql on its indexes whatever the statistics say, until the transaction ends. Compiling that statement
-// would take far longer than running it.
-const waitingPlanSQL = `select set_config('jit', 'off', true), set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true)`
+// waitingTx has one snapshot. Both searches must see the same frontiers, or an event could count twice.
+var waitingTx = postgres.Tx{Snapshot: true, ReadOnly: true, Rollback: true, Planning: postgres.IndexScans}
 
 // OutboxCollector exports the state of the outbox, and when it was last reconciled and cleaned. Each scrape queries the database and
 // omits the metrics of failed or slow queries. All processes on one database report the same values, so aggregate them
@@ -177,31 +176,24 @@ func (c *OutboxCollector) collectUpkeep(ctx context.Context, gauge gauge) {
 }
 
 func (c *OutboxCollector) collectWaiting(ctx context.Context, gauge gauge) {
-	// Both searches must see the same frontiers, or an event could count twice.
-	tx, endTx, err := postgres.Begin(ctx, c.db, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
-	if err != nil {
-		return
-	}
-	defer endTx()
-	if _, err := tx.ExecContext(ctx, waitingPlanSQL); err != nil {
-		return
-	}
 	var pending, oldest float64
-	var heldNotFound bool
-	if tx.QueryRowContext(ctx, c.waiting).Scan(&pending, &oldest, &heldNotFound) != nil {
-		return
-	}
-	if heldNotFound {
-		held, age, err := c.searchHeld(ctx, tx)
-		if err != nil {
-			return
+	err := waitingTx.Run(ctx, c.db, func(tx *sql.Tx) error {
+		var heldNotFound bool
+		if err := tx.QueryRowContext(ctx, c.waiting).Scan(&pending, &oldest, &heldNotFound); err != nil {
+			return err
 		}
+		if !heldNotFound {
+			c.searched.Store(nil)
+			return nil
+		}
+		held, age, err := c.searchHeld(ctx, tx)
 		pending, oldest = min(pending+held, maxPending), max(oldest, age)
-	} else {
-		c.searched.Store(nil)
+		return err
+	})
+	if err == nil {
+		gauge(c.pending, pending)
+		gauge(c.oldest, oldest)
 	}
-	gauge(c.pending, pending)
-	gauge(c.oldest, oldest)
 }
 
 func (c *OutboxCollector) collectParked(ctx context.Context, gauge gauge) {

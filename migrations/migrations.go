@@ -183,7 +183,7 @@ func status(ctx context.Context, db *sql.DB, config Config) ([]Migration, error)
 	for i, s := range m.scripts {
 		migrations[i] = Migration{Version: s.version, Name: s.name}
 	}
-	return migrations, m.inTx(ctx, true, func(tx *sql.Tx) error {
+	return migrations, readOnly.Run(ctx, m.db, func(tx *sql.Tx) error {
 		var exists bool
 		table := m.config.qualified("schema_version")
 		if err := tx.QueryRowContext(ctx, "select to_regclass($1) is not null", table).Scan(&exists); err != nil || !exists {

@@ -63,7 +63,7 @@ func (m *migrator) step(ctx context.Context, change func(*sql.Tx, *patience) err
 	var logged time.Time
 	var p patience
 	for {
-		refusal := m.inTx(ctx, false, func(tx *sql.Tx) error {
+		refusal := postgres.Tx{}.Run(ctx, m.db, func(tx *sql.Tx) error {
 			if err := m.lock(ctx, tx); err != nil {
 				return err
 			}
@@ -88,7 +88,7 @@ func (m *migrator) step(ctx context.Context, change func(*sql.Tx, *patience) err
 
 // holders names the oldest sessions that use the schema, and lists the transactions that hold these tables.
 func (m *migrator) holders(ctx context.Context, tables []string) (sessions string, holding []string, err error) {
-	err = m.inTx(ctx, true, func(tx *sql.Tx) error {
+	err = readOnly.Run(ctx, m.db, func(tx *sql.Tx) error {
 		if err := tx.QueryRowContext(ctx, holdersSQL, m.config.Schema).Scan(&sessions); err != nil {
 			return err
 		}
@@ -98,19 +98,8 @@ func (m *migrator) holders(ctx context.Context, tables []string) (sessions strin
 	return sessions, holding, err
 }
 
-// inTx runs fn in a transaction. Reads need one too: outside a transaction, a pooler may send the two halves of a lib/pq statement
-// to different sessions. Read Committed lets a step see the work of the process that it waited for.
-func (m *migrator) inTx(ctx context.Context, readOnly bool, fn func(*sql.Tx) error) error {
-	tx, endTx, err := postgres.Begin(ctx, m.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: readOnly})
-	if err != nil {
-		return err
-	}
-	defer endTx()
-	if err := fn(tx); err != nil {
-		return err
-	}
-	return tx.Commit()
-}
+// readOnly is for every read. Outside a transaction, a pooler may send the two halves of a lib/pq statement to different sessions.
+var readOnly = postgres.Tx{ReadOnly: true}
 
 // lock waits for other migrating processes, without blocking other work. Then it limits the wait for tables.
 func (m *migrator) lock(ctx context.Context, tx *sql.Tx) error {

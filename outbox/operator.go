@@ -16,12 +16,8 @@ import (
 //go:embed sql/operator_audit.sql
 var operatorAuditSQL string
 
-const (
-	// operatorControlSQL makes the relays read parked rows and pauses again after the transaction commits.
-	operatorControlSQL = `update {{schema}}.outbox_control set version = version + 1`
-	// operatorUncompiledSQL turns JIT off for the transaction. Compiling the operator's statements takes longer than running them.
-	operatorUncompiledSQL = `set local jit = off`
-)
+// operatorControlSQL makes the relays read parked rows and pauses again after the transaction commits.
+const operatorControlSQL = `update {{schema}}.outbox_control set version = version + 1`
 
 var (
 	// ErrNotFound means that there is no such event in the outbox.
@@ -112,7 +108,7 @@ func operatorRows[T any](ctx context.Context, db postgres.Querier, statement str
 // uncompiled runs f in a transaction without JIT compilation, which takes longer than the operator's large statements themselves.
 func (o *Operator) uncompiled(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
 	return readCommitted(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
-		if _, err := tx.ExecContext(ctx, operatorUncompiledSQL); err != nil {
+		if _, err := tx.ExecContext(ctx, "select "+postgres.Tx{Planning: postgres.Uncompiled}.Settings()); err != nil {
 			return err
 		}
 		return f(ctx, tx)

@@ -130,25 +130,23 @@ func (t Tables) lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome
 	if err := event.ValidateID(eventID); err != nil {
 		return Outcome{}, event.Permanent(err)
 	}
-	tx, endTx, err := postgres.Begin(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return Outcome{}, err
-	}
-	defer endTx()
-	find := func() (o Outcome, err error) {
-		err = tx.QueryRowContext(ctx, query, eventID).Scan(&o.Position, &o.Shard, &o.Topic, &o.CreatedAt)
-		o.Committed = err == nil
-		return o, err
-	}
-	outcome, err := find()
-	if !errors.Is(err, sql.ErrNoRows) {
-		return outcome, err
-	}
-	probed, err := postgres.Affected(tx.ExecContext(ctx, postgres.Statement(lookupProbeSQL, t.schema()), eventID))
-	if err != nil || probed > 0 {
-		return Outcome{}, err
-	}
-	return find()
+	var o Outcome
+	err = postgres.Tx{Rollback: true}.Run(ctx, db, func(tx *sql.Tx) error {
+		find := func() error {
+			err := tx.QueryRowContext(ctx, query, eventID).Scan(&o.Position, &o.Shard, &o.Topic, &o.CreatedAt)
+			o.Committed = err == nil
+			return err
+		}
+		if err := find(); !errors.Is(err, sql.ErrNoRows) {
+			return err
+		}
+		probed, err := postgres.Affected(tx.ExecContext(ctx, postgres.Statement(lookupProbeSQL, t.schema()), eventID))
+		if err != nil || probed > 0 {
+			return err
+		}
+		return find()
+	})
+	return o, err
 }
 
 // Record is an event as a relay sends it.

@@ -44,40 +44,35 @@ type Manifest struct {
 
 // archive writes the lines of events to a file and returns its name. An erasure that has committed since the lines were read may
 // have searched the directory already, so its events lose their content here. A later one waits for the file.
-func (p *pass) archive(ctx context.Context, events []Event, lines [][]byte) (string, error) {
-	tx, endTx, err := postgres.Begin(ctx, p.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return "", fmt.Errorf("begin: %w", err)
-	}
-	defer endTx()
-	limit := postgres.Milliseconds(6 * postgres.SettleTimeout)
-	if _, err := tx.ExecContext(ctx, p.query(limitsSQL), limit, limit, limit); err != nil {
-		return "", fmt.Errorf("limits: %w", err)
-	}
+func (p *pass) archive(ctx context.Context, events []Event, lines [][]byte) (name string, err error) {
 	ids := make([]string, len(events))
 	for n, e := range events {
 		ids[n] = e.EventID
 	}
-	erased, err := erasedAmong(ctx, tx, p.config.Schema, ids)
-	if err != nil {
-		return "", err
-	}
-	for n, id := range ids {
-		if !erased[id] {
-			continue
+	const limit = 6 * postgres.SettleTimeout
+	err = postgres.Tx{Idle: limit, Lock: limit, Statement: limit, Durable: true, Planning: rowByRow}.Run(ctx, p.db, func(tx *sql.Tx) error {
+		erased, err := erasedAmong(ctx, tx, p.config.Schema, ids)
+		if err != nil {
+			return err
 		}
-		if lines[n], err = archive.Erase(lines[n]); err != nil {
-			return "", err
+		for n, id := range ids {
+			if !erased[id] {
+				continue
+			}
+			if lines[n], err = archive.Erase(lines[n]); err != nil {
+				return err
+			}
 		}
-	}
-	name, err := writeArchive(p.config.Archive, events, lines)
-	if err != nil {
-		return "", err
-	}
-	if err := tx.Commit(); err != nil { // the lock may have ended early, and the events stay in the outbox
+		written, err := writeArchive(p.config.Archive, events, lines)
+		if err == nil {
+			name = written
+		}
+		return err
+	})
+	if err != nil && name != "" { // the lock may have ended early, and the events stay in the outbox
 		return "", errors.Join(err, archive.Remove(filepath.Join(p.config.Archive, name)))
 	}
-	return name, nil
+	return name, err
 }
 
 // erasedAmong returns the ids of erased events. No erasure commits until tx has ended.

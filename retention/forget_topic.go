@@ -2,6 +2,7 @@ package retention
 
 import (
 	"context"
+	"database/sql"
 	_ "embed"
 	"errors"
 	"fmt"
@@ -96,8 +97,8 @@ func (c *Cleaner) countTopic(ctx context.Context, topic string, redirected pq.In
 	statement := c.judging(topicPageSQL, topicCountSQL)
 	for last, rows := (place{shard: -1}), c.span; rows == c.span; {
 		var page ForgottenTopic
-		err := c.uncompiled(ctx, func(db postgres.Executor) error {
-			return postgres.QueryRow(ctx, db, statement, "infinity", "infinity", "infinity", last.shard, last.position, c.span, topic, redirected).
+		err := untimedTx.Run(ctx, c.db, func(tx *sql.Tx) error {
+			return postgres.QueryRow(ctx, tx, statement, "infinity", "infinity", "infinity", last.shard, last.position, c.span, topic, redirected).
 				Scan(&rows, &last.shard, &last.position, &page.Events, &page.Unsent, &page.Unconsumed)
 		})
 		if err != nil {

@@ -3,6 +3,7 @@ package retention
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	_ "embed"
 	"fmt"
 	"time"
@@ -50,9 +51,10 @@ func (c *Cleaner) Pace(ctx context.Context) (Pace, error) {
 
 func (c *Cleaner) readPace(ctx context.Context) (pace Pace, err error) {
 	var unproven, oldest float64
-	const readOnly = true // so that the console and top also work on a standby
-	err = c.uncompiledTx(ctx, readOnly, func(db postgres.Executor) error {
-		return postgres.QueryRow(ctx, db, c.query(paceSQL+paceReadSQL), pacePeriod.Milliseconds()).
+	reading := untimedTx
+	reading.ReadOnly = true // so that the console and top also work on a standby
+	err = reading.Run(ctx, c.db, func(tx *sql.Tx) error {
+		return postgres.QueryRow(ctx, tx, c.query(paceSQL+paceReadSQL), pacePeriod.Milliseconds()).
 			Scan(&pace.Written, &pace.Proven, &pace.Deleted, &unproven, &oldest)
 	})
 	if err != nil {
@@ -83,8 +85,8 @@ func seconds(s float64) time.Duration {
 // measure stores the progress since the last measurement, and puts the pace into the Stats.
 func (p *pass) measure(ctx context.Context) error {
 	deleted := p.result.Deleted["outbox"]
-	err := p.uncompiled(ctx, func(db postgres.Executor) error {
-		_, err := postgres.Exec(ctx, db, p.query(paceSQL+paceNoteSQL), pacePeriod.Milliseconds(), deleted-p.reported)
+	err := untimedTx.Run(ctx, p.db, func(tx *sql.Tx) error {
+		_, err := postgres.Exec(ctx, tx, p.query(paceSQL+paceNoteSQL), pacePeriod.Milliseconds(), deleted-p.reported)
 		return err
 	})
 	if err != nil {

@@ -25,8 +25,6 @@ var (
 	renewSQL string
 	//go:embed sql/pressure.sql
 	pressureSQL string
-	//go:embed sql/limits.sql
-	limitsSQL string
 	//go:embed sql/run_abandon.sql
 	runAbandonSQL string
 )
@@ -34,9 +32,6 @@ var (
 const (
 	// cutsSQL subtracts ages in milliseconds from $2, or from the current time if $2 is null or later.
 	cutsSQL = `select least({{schema}}.clock(), $2::timestamptz) - age * interval '1 millisecond' from unnest($1::bigint[]) with ordinality u(age, n) order by n`
-	// uncompiledSQL sets the planner for reading a page. Rows are looked up one by one, so JIT and repeated scans of small tables cost
-	// more than they save. The role's time limits are lifted, because a page that exceeds them would stop every pass at the same place.
-	uncompiledSQL = `select set_config('jit', 'off', true), set_config('enable_seqscan', 'off', true), set_config('statement_timeout', '0', true), {{overrides}}`
 	// controlLockSQL keeps reconciliations from beginning until this transaction has ended.
 	controlLockSQL = `select one from {{schema}}.ledger_control for update`
 )
@@ -254,7 +249,7 @@ func (p *pass) search(ctx context.Context, f func(db postgres.Executor) error) e
 	if err := p.step(ctx); err != nil {
 		return err
 	}
-	return p.timed(func() error { return p.uncompiled(ctx, f) })
+	return p.timed(func() error { return untimedTx.Run(ctx, p.db, func(tx *sql.Tx) error { return f(tx) }) })
 }
 
 // batch runs f under the lease and the lock that retention shares with reconciliation. It stops the pass if a lock is not
@@ -271,56 +266,31 @@ func (p *pass) batch(ctx context.Context, f func(tx *sql.Tx) error) error {
 }
 
 func (p *pass) batchOnce(ctx context.Context, f func(tx *sql.Tx) error) error {
-	tx, endTx, err := postgres.Begin(ctx, p.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return fmt.Errorf("begin: %w", err)
-	}
-	defer endTx()
-	limit := postgres.Milliseconds(max(p.config.Lease/2, p.config.LockTimeout))
-	if _, err := tx.ExecContext(ctx, p.query(limitsSQL), postgres.Milliseconds(p.config.LockTimeout), limit, limit); err != nil {
-		return fmt.Errorf("limits: %w", err)
-	}
-	if err := postgres.OnlyRow(ctx, tx, controlLockSQL, p.config.Schema, "ledger_control"); err != nil {
-		return fmt.Errorf("lock: %w", err)
-	}
-	if err := p.lease.Renew(ctx, p.renewal(tx)); err != nil {
-		return err
-	}
-	var noFloor bool
-	if err := tx.QueryRowContext(ctx, p.query(runAbandonSQL), p.config.Patience.Milliseconds()).Scan(&noFloor, &p.floor); err != nil {
-		return fmt.Errorf("reconciliations: %w", err)
-	}
-	if noFloor || p.floor.Valid && !p.beside {
-		return errReconciling
-	}
-	if err := f(tx); err != nil {
-		return err
-	}
-	if err := tx.Commit(); err != nil {
-		return fmt.Errorf("commit: %w", err)
-	}
-	return nil
+	limit := max(p.config.Lease/2, p.config.LockTimeout)
+	limited := postgres.Tx{Idle: limit, Lock: p.config.LockTimeout, Statement: limit, Durable: true, Planning: rowByRow}
+	return limited.Run(ctx, p.db, func(tx *sql.Tx) error {
+		if err := postgres.OnlyRow(ctx, tx, controlLockSQL, p.config.Schema, "ledger_control"); err != nil {
+			return fmt.Errorf("lock: %w", err)
+		}
+		if err := p.lease.Renew(ctx, p.renewal(tx)); err != nil {
+			return err
+		}
+		var noFloor bool
+		if err := tx.QueryRowContext(ctx, p.query(runAbandonSQL), p.config.Patience.Milliseconds()).Scan(&noFloor, &p.floor); err != nil {
+			return fmt.Errorf("reconciliations: %w", err)
+		}
+		if noFloor || p.floor.Valid && !p.beside {
+			return errReconciling
+		}
+		return f(tx)
+	})
 }
 
-// uncompiled runs f in a transaction of its own, without lease and locks.
-func (c *Cleaner) uncompiled(ctx context.Context, f func(db postgres.Executor) error) error {
-	return c.uncompiledTx(ctx, false, f)
-}
+// rowByRow is for rows that are looked up one by one. Scanning a small table for each would be most of the cost.
+const rowByRow = postgres.Uncompiled | postgres.NoSeqScan
 
-func (c *Cleaner) uncompiledTx(ctx context.Context, readOnly bool, f func(db postgres.Executor) error) error {
-	tx, endTx, err := postgres.Begin(ctx, c.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: readOnly})
-	if err != nil {
-		return fmt.Errorf("begin: %w", err)
-	}
-	defer endTx()
-	if _, err := tx.ExecContext(ctx, c.query(uncompiledSQL)); err != nil {
-		return fmt.Errorf("limits: %w", err)
-	}
-	if err := f(tx); err != nil {
-		return err
-	}
-	return tx.Commit()
-}
+// untimedTx lifts the role's time limits, because a page that exceeds them would stop every pass at the same place.
+var untimedTx = postgres.Tx{Statement: postgres.NoLimit, Durable: true, Planning: rowByRow}
 
 // lockLost reports whether err is a lock timeout or a deadlock.
 func lockLost(err error) bool {

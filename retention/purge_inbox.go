@@ -122,20 +122,15 @@ func (c *Cleaner) Forget(ctx context.Context, consumer, topic string, by inbox.B
 	if err := by.Validate(); err != nil {
 		return 0, fmt.Errorf("retention: forget: %w", err)
 	}
-	tx, endTx, err := postgres.Begin(ctx, c.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return 0, fmt.Errorf("retention: forget: %w", err)
-	}
-	defer endTx()
-	if _, err = tx.ExecContext(ctx, c.query(consumerNoteSQL)); err == nil {
-		err = tx.QueryRowContext(ctx, c.query(consumerForgetSQL), consumer, topic, by.Actor, by.Reason).Scan(&topics)
-	}
-	if err == nil && topics == 0 {
-		err = fmt.Errorf("%w: %q", ErrNoConsumer, consumer)
-	}
-	if err == nil && !dryRun {
-		err = tx.Commit()
-	}
+	err = postgres.Tx{Rollback: dryRun}.Run(ctx, c.db, func(tx *sql.Tx) (err error) {
+		if _, err = tx.ExecContext(ctx, c.query(consumerNoteSQL)); err == nil {
+			err = tx.QueryRowContext(ctx, c.query(consumerForgetSQL), consumer, topic, by.Actor, by.Reason).Scan(&topics)
+		}
+		if err == nil && topics == 0 {
+			err = fmt.Errorf("%w: %q", ErrNoConsumer, consumer)
+		}
+		return err
+	})
 	if err != nil {
 		return 0, fmt.Errorf("retention: forget: %w", err)
 	}

@@ -230,37 +230,33 @@ func (r *restoring) firstCount(eventID string) bool {
 }
 
 func (r *restoring) batch(ctx context.Context, lines [][]byte) error {
-	tx, endTx, err := postgres.Begin(ctx, r.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return fmt.Errorf("begin: %w", err)
+	limited := postgres.Tx{
+		Idle: postgres.SettleTimeout, Lock: r.config.LockTimeout, Statement: 6 * postgres.SettleTimeout,
+		Durable: true, Planning: rowByRow, Rollback: r.config.DryRun,
 	}
-	defer endTx()
-	limit := postgres.Milliseconds(postgres.SettleTimeout)
-	if _, err := tx.ExecContext(ctx, postgres.Statement(limitsSQL, r.config.Schema), postgres.Milliseconds(r.config.LockTimeout), postgres.Milliseconds(6*postgres.SettleTimeout), limit); err != nil {
-		return fmt.Errorf("limits: %w", err)
-	}
-	if lines, err = r.wanted(ctx, tx, lines); err != nil || len(lines) == 0 {
+	var rows int64
+	err := limited.Run(ctx, r.db, func(tx *sql.Tx) (err error) {
+		if lines, err = r.wanted(ctx, tx, lines); err != nil || len(lines) == 0 {
+			return err
+		}
+		records := "[" + string(bytes.Join(lines, []byte(","))) + "]"
+		var present int64
+		var different string
+		if err := tx.QueryRowContext(ctx, r.query(restoreCheckSQL), records).Scan(&present, &different); err != nil {
+			return fmt.Errorf("compare: %w", err)
+		}
+		if different != "" {
+			return fmt.Errorf("event %s: %w", different, ErrDifferent)
+		}
+		if r.config.DryRun {
+			rows = int64(len(lines)) - present
+			return nil
+		}
+		rows, err = r.add(ctx, tx, lines, records)
 		return err
-	}
-	records := "[" + string(bytes.Join(lines, []byte(","))) + "]"
-	var present int64
-	var different string
-	if err := tx.QueryRowContext(ctx, r.query(restoreCheckSQL), records).Scan(&present, &different); err != nil {
-		return fmt.Errorf("compare: %w", err)
-	}
-	if different != "" {
-		return fmt.Errorf("event %s: %w", different, ErrDifferent)
-	}
-	if r.config.DryRun {
-		r.restored.Rows, r.restored.Present = r.restored.Rows+int64(len(lines))-present, r.restored.Present+present
-		return nil
-	}
-	rows, err := r.add(ctx, tx, lines, records)
+	})
 	if err != nil {
 		return err
-	}
-	if err := tx.Commit(); err != nil {
-		return fmt.Errorf("commit: %w", err)
 	}
 	r.restored.Rows, r.restored.Present = r.restored.Rows+rows, r.restored.Present+int64(len(lines))-rows
 	return nil

@@ -141,15 +141,11 @@ func readCommitted(ctx context.Context, db *sql.DB, statement string, answer any
 	if !errors.Is(err, sql.ErrNoRows) {
 		return outcome, err
 	}
-	tx, endTx, err := postgres.Begin(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return nil, err
-	}
-	defer endTx()
-	if outcome, err = queryOutcome(ctx, tx, statement, answer, args...); err != nil {
-		return nil, err
-	}
-	return outcome, tx.Commit()
+	err = postgres.Tx{}.Run(ctx, db, func(tx *sql.Tx) (err error) {
+		outcome, err = queryOutcome(ctx, tx, statement, answer, args...)
+		return err
+	})
+	return outcome, err
 }
 
 // queryOutcome runs a statement that returns an answer, an outcome, and whether that is null.

@@ -93,15 +93,10 @@ func (p *Process) atReadCommitted(ctx context.Context, statement func(on postgre
 		}
 		p.inserts.strict.Store(true)
 	}
-	tx, end, err := postgres.Begin(ctx, p.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
+	return postgres.Tx{}.Run(ctx, p.db, func(tx *sql.Tx) error {
+		_, err := statement(tx)
 		return err
-	}
-	defer end()
-	if _, err := statement(tx); err != nil {
-		return err
-	}
-	return tx.Commit()
+	})
 }
 
 // noticeDenial keeps a consumer running whose role has the grants of an earlier release.

@@ -7,7 +7,7 @@ import (
 )
 
 // Begin starts a transaction. Its statements, COMMIT included, return at most Grace after ctx has ended. Defer end: it rolls back
-// an open transaction and returns once the pool has the connection again.
+// an open transaction and returns once the pool has the connection again. Millrace's own transactions use Tx.
 func Begin(ctx context.Context, db *sql.DB, options *sql.TxOptions) (tx *sql.Tx, end func(), err error) {
 	tx, l, err := beginOnLoan(ctx, db, options)
 	if err != nil {

@@ -4,7 +4,7 @@
 //	query := postgres.Statement("select topic from {{schema}}.outbox_topic", schema)
 //	topics, err := postgres.Collect(ctx, db, func(t *string) []any { return []any{t} }, query)
 //
-// Use a pool only through Begin, Exec, Query, QueryRow, Collect, Each, Ping and OnConn. They return when their context has ended,
+// Use a pool only through Tx, Begin, Exec, Query, QueryRow, Collect, Each, Ping and OnConn. They return when their context has ended,
 // even if the driver continues to wait for a silent server.
 //
 // Each caller decides what a SQLSTATE means. A code can be an outage for the inbox but not for retention.

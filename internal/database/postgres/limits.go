@@ -12,6 +12,9 @@ const SettleTimeout = 10 * time.Second
 // of two or three.
 func HandlerConnections(pool int) int { return pool - min(2, pool/2) }
 
+// IdleSetting limits how long a transaction may run no statement.
+const IdleSetting = "idle_in_transaction_session_timeout"
+
 // Milliseconds returns a time limit as the value of a setting. The least is 1, because 0 turns a limit off.
 func Milliseconds(d time.Duration) string {
 	return strconv.FormatInt(max(d.Milliseconds(), 1), 10) + "ms"

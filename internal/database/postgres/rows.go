@@ -40,35 +40,20 @@ func Collect[T any](ctx context.Context, db Querier, places func(*T) []any, quer
 	return list, nil
 }
 
-// Planning has the planner's settings for a read.
-type Planning string
-
-const (
-	// Uncompiled is for a read whose estimate grows with a table although its work does not. PostgreSQL would compile it.
-	Uncompiled Planning = `set_config('jit', 'off', true)`
-	// ByIndex is for a read that must follow the order of its indexes, whatever the statistics say.
-	ByIndex Planning = byIndex
-)
-
 // CollectPlanned works like Collect, with the planner's settings. If db is a transaction, they last until it ends.
-func CollectPlanned[T any](ctx context.Context, db Querier, planning Planning, places func(*T) []any, query string, args ...any) ([]T, error) {
+func CollectPlanned[T any](ctx context.Context, db Querier, planning Planning, places func(*T) []any, query string, args ...any) (list []T, err error) {
 	pool, isPool := db.(*sql.DB)
 	if !isPool {
-		if err := QueryRow(ctx, db, "select "+string(planning)).Scan(new(string)); err != nil {
+		if err := QueryRow(ctx, db, "select "+Tx{Planning: planning}.Settings()).Scan(new(string)); err != nil {
 			return nil, err
 		}
 		return Collect(ctx, db, places, query, args...)
 	}
-	tx, end, err := Begin(ctx, pool, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
-	if err != nil {
-		return nil, err
-	}
-	defer end()
-	list, err := CollectPlanned(ctx, tx, planning, places, query, args...)
-	if err != nil {
-		return nil, err
-	}
-	return list, tx.Commit()
+	err = Tx{ReadOnly: true, Planning: planning}.Run(ctx, pool, func(tx *sql.Tx) (err error) {
+		list, err = Collect(ctx, tx, places, query, args...)
+		return err
+	})
+	return list, err
 }
 
 // Scan copies the columns of one row, like sql.Rows.Scan.

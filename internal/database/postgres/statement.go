@@ -29,7 +29,7 @@ func Quote(name string) string {
 }
 
 const (
-	limits = `set_config('idle_in_transaction_session_timeout', $1::text, true), set_config('lock_timeout', $2::text, true), ` + overrides
+	limits = `set_config('` + IdleSetting + `', $1::text, true), set_config('lock_timeout', $2::text, true), ` + overrides
 
 	// overrides undoes two session settings for one transaction. With synchronous_commit off, a crash can lose a commit that was
 	// reported; every other value waits for the local disk. transaction_timeout exists from PostgreSQL 17. It ends the session without
@@ -40,12 +40,6 @@ const (
 	// lockShare is a third of statement_timeout, because a statement waits for two locks to get one contended row.
 	lockShare = `ceil(date_part('epoch', nullif(current_setting('statement_timeout'), '0')::interval) * 1000 / 3)::bigint`
 
-	// byIndex leaves the planner only index scans and nested loops, so ORDER BY chooses the index. A step without such a plan still
-	// runs, but its estimated cost would start the JIT compiler.
-	byIndex = `concat(set_config('enable_sort', 'off', true), set_config('enable_incremental_sort', 'off', true), ` +
-		`set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), ` +
-		`set_config('enable_hashjoin', 'off', true), set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true))`
-
 	// handling tells the inbox's transaction from one that a handler has begun after it.
 	handling = `set_config('millrace.handling', 'on', true)`
 
@@ -53,6 +47,8 @@ const (
 	plainSession = `current_setting('synchronous_commit') <> 'off' and coalesce(current_setting('transaction_timeout', true), '0') = '0' ` +
 		`and current_setting('statement_timeout') = '0'`
 )
+
+var byIndex = Tx{Planning: ByIndex}.Settings()
 
 // Statement fills in a template. {{schema}} becomes the quoted schema. {{limits}} becomes a select list that limits how long the
 // transaction may be idle ($1) and may wait for a lock ($2); pass both through Milliseconds. It includes {{overrides}}, which makes

@@ -63,48 +63,45 @@ func (t *ticker) due(now time.Time) bool {
 func (t *ticker) advance(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	tx, end, err := postgres.Begin(ctx, t.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return err
-	}
-	defer end()
-	if _, err := tx.ExecContext(ctx, t.statement("select {{limits}}"), postgres.Milliseconds(idleTimeout), postgres.Milliseconds(lockTimeout)); err != nil {
-		return err
-	}
-	var tickedUntil, expected, now time.Time
-	if err := tx.QueryRowContext(ctx, t.statement(lockSQL), t.Topic, t.Type, t.Key).Scan(&tickedUntil, &expected, &now); err != nil {
-		return err
-	}
-	if tickedUntil.Sub(now) > clockTolerance {
-		t.since = time.Time{}
-		return fmt.Errorf("the database's clock went back, and the series is silent until %s: if the clock is right now, and you cannot wait, delete its row in outbox_series",
-			tickedUntil.UTC().Format(time.RFC3339))
-	}
+	var since, now, next time.Time
+	err := postgres.Tx{Idle: idleTimeout, Lock: lockTimeout, Durable: true}.Run(ctx, t.db, func(tx *sql.Tx) error {
+		var tickedUntil, expected time.Time
+		if err := tx.QueryRowContext(ctx, t.statement(lockSQL), t.Topic, t.Type, t.Key).Scan(&tickedUntil, &expected, &now); err != nil {
+			return err
+		}
+		if tickedUntil.Sub(now) > clockTolerance {
+			t.since = time.Time{}
+			return fmt.Errorf("the database's clock went back, and the series is silent until %s: if the clock is right now, and you cannot wait, delete its row in outbox_series",
+				tickedUntil.UTC().Format(time.RFC3339))
+		}
 
-	// A starting process catches up only from the instant that the series expected next. Otherwise a schedule that moves from 03:00
-	// to 04:00 at noon would tick a second time that day.
-	since, starting := t.since, t.since.IsZero()
-	if starting {
-		since = earlier(now, expected.Add(-time.Nanosecond))
-	}
-	var last time.Time
-	next := t.Next(later(since, tickedUntil))
-	for !next.After(now) {
-		last, next = next, t.Next(next)
-	}
-	if !last.IsZero() {
-		// The row gets the time and not the instant. So of two schedules, only one catches up.
-		tickedUntil = now
-		if err := t.publish(event.ContextWithTx(ctx, tx), Tick{Name: t.Name, At: last, Now: now}); err != nil {
-			return err
+		// A starting process catches up only from the instant that the series expected next. Otherwise a schedule that moves from 03:00
+		// to 04:00 at noon would tick a second time that day.
+		since = t.since
+		starting := since.IsZero()
+		if starting {
+			since = earlier(now, expected.Add(-time.Nanosecond))
 		}
-	}
-	if starting || !last.IsZero() || expected.Before(now) {
-		if _, err := tx.ExecContext(ctx, t.statement(advanceSQL), t.Topic, t.Type, t.Key, tickedUntil.UTC(), next.UTC()); err != nil {
-			return err
+		var last time.Time
+		next = t.Next(later(since, tickedUntil))
+		for !next.After(now) {
+			last, next = next, t.Next(next)
 		}
-	}
-	if err := tx.Commit(); err != nil {
+		if !last.IsZero() {
+			// The row gets the time and not the instant. So of two schedules, only one catches up.
+			tickedUntil = now
+			if err := t.publish(event.ContextWithTx(ctx, tx), Tick{Name: t.Name, At: last, Now: now}); err != nil {
+				return err
+			}
+		}
+		if starting || !last.IsZero() || expected.Before(now) {
+			if _, err := tx.ExecContext(ctx, t.statement(advanceSQL), t.Topic, t.Type, t.Key, tickedUntil.UTC(), next.UTC()); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	t.since, t.looked, t.next = earlier(since, now), now, next

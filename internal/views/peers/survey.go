@@ -114,23 +114,20 @@ func (s *Survey) Ask(ctx context.Context, question func(context.Context, *Contac
 func gather[T any](ctx context.Context, s *Survey, question func(context.Context, *reader) (T, error)) ([]T, error) {
 	var mu sync.Mutex
 	given := map[*Contact]T{}
+	snapshot := postgres.Tx{
+		Snapshot: true, ReadOnly: true, Rollback: true,
+		Idle: longestStatement, Statement: longestStatement, Planning: postgres.IndexScans | postgres.NoWorkers,
+	}
 	err := s.Ask(ctx, func(ctx context.Context, c *Contact) error {
-		tx, end, err := postgres.Begin(ctx, c.DB, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
-		if err != nil {
+		return snapshot.Run(ctx, c.DB, func(tx *sql.Tx) error {
+			answer, err := question(ctx, &reader{Contact: c, tx: tx})
+			if err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				given[c] = answer
+			}
 			return err
-		}
-		defer end()
-		r := &reader{Contact: c, tx: tx}
-		if _, err := tx.ExecContext(ctx, c.statement("limits"), postgres.Milliseconds(longestStatement)); err != nil {
-			return err
-		}
-		answer, err := question(ctx, r)
-		if err == nil {
-			mu.Lock()
-			defer mu.Unlock()
-			given[c] = answer
-		}
-		return err
+		})
 	})
 	answers := make([]T, len(s.all))
 	for n, c := range s.all {

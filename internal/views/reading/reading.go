@@ -17,12 +17,10 @@ import (
 // Timeout limits one reading.
 const Timeout = 5 * time.Second
 
-var (
-	//go:embed sql/limits.sql
-	limitsSQL string
-	//go:embed sql/handled.sql
-	handledSQL string
-)
+//go:embed sql/handled.sql
+var handledSQL string
+
+var beginSQL = postgres.Tx{Statement: Timeout, Planning: postgres.IndexScans | postgres.NoWorkers}.In("select {{schema}}.clock(), {{settings}}")
 
 // Reader is the transaction of a reading. After an error it runs no further statement.
 type Reader struct {
@@ -36,18 +34,12 @@ type Reader struct {
 
 // Run calls f with a Reader and returns the Reader's first error. files has the caller's folder sql.
 func Run(ctx context.Context, db *sql.DB, schema string, files embed.FS, f func(*Reader)) error {
-	tx, end, err := postgres.Begin(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
-	if err != nil {
-		return err
-	}
-	defer end()
-	r := &Reader{Tx: tx, Schema: schema, files: files}
-	r.Row(ctx, limitsSQL, []any{postgres.Milliseconds(Timeout)}, &r.Now)
-	f(r)
-	if r.Err != nil {
+	return postgres.Tx{ReadOnly: true}.Run(ctx, db, func(tx *sql.Tx) error {
+		r := &Reader{Tx: tx, Schema: schema, files: files}
+		r.Row(ctx, beginSQL, nil, &r.Now, new(string))
+		f(r)
 		return r.Err
-	}
-	return tx.Commit()
+	})
 }
 
 // File returns a statement of the folder sql.

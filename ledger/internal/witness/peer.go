@@ -26,8 +26,6 @@ var (
 	readersSQL string
 	//go:embed sql/rows.sql
 	rowsSQL string
-	//go:embed sql/limits.sql
-	limitsSQL string
 )
 
 // The formats in which a peer's tables changed in a way that matters here.
@@ -178,24 +176,18 @@ func (p *Peer) read(ctx context.Context, into any, statement string, args ...any
 	return json.Unmarshal(document, into)
 }
 
-// inPeer asks a question in a read-only transaction.
+// inPeer asks a question in a read-only transaction, whose limits end it if this side goes away.
 func inPeer[T any](ctx context.Context, p *Peer, question func(context.Context, *sql.Tx) (T, error)) (none T, err error) {
 	bounded, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
+	limited := postgres.Tx{ReadOnly: true, Idle: p.Timeout, Statement: p.Timeout, Planning: postgres.IndexScans}
 	// With an Attend of its own, a lost connection to the peer does not end the caller's work.
 	answer, err := postgres.Attend(bounded, func(ctx context.Context) (answer T, err error) {
-		tx, endTx, err := postgres.Begin(ctx, p.DB, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
-		if err != nil {
-			return answer, err
-		}
-		defer endTx()
-		if _, err := tx.ExecContext(ctx, limitsSQL, postgres.Milliseconds(p.Timeout)); err != nil {
-			return answer, err
-		}
-		if answer, err = question(ctx, tx); err != nil {
-			return answer, err
-		}
-		return answer, tx.Commit()
+		err = limited.Run(ctx, p.DB, func(tx *sql.Tx) (err error) {
+			answer, err = question(ctx, tx)
+			return err
+		})
+		return answer, err
 	})
 	switch {
 	case err == nil:

@@ -22,22 +22,8 @@ const (
 	writePause = 10 * time.Minute
 )
 
-// uncompiledSQL gives a transaction the planner's settings of Direct. It also ends the transaction of a frozen relay.
-const uncompiledSQL = `select set_config('jit', 'off', true), set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
-	set_config('idle_in_transaction_session_timeout', '10s', true)`
-
-// beginUncompiled begins a transaction for a rare read whose estimated cost grows with the table. PostgreSQL would compile such a
-// statement, which takes longer than running it. Defer end.
-func beginUncompiled(ctx context.Context, db *sql.DB) (tx *sql.Tx, end func(), err error) {
-	if tx, end, err = postgres.Begin(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted}); err != nil {
-		return nil, nil, err
-	}
-	if _, err := tx.ExecContext(ctx, uncompiledSQL); err != nil {
-		end()
-		return nil, nil, err
-	}
-	return tx, end, nil
-}
+// rareRead has the planner's settings of Direct. It is for a read on the pool whose estimated cost grows with the table.
+var rareRead = postgres.Tx{Idle: postgres.SettleTimeout, Planning: postgres.IndexScans, Rollback: true}
 
 // Direct is the relay's own connection for its frequent statements. It prepares them, because planning takes as long as running,
 // and it gets rows in binary. It is only an optimisation: after any failure the pool is used instead. A nil Direct is valid.

@@ -141,20 +141,22 @@ func (r Reader) ask(ctx context.Context, query string, args []any, expected int)
 		}
 		r.direct.failed()
 	}
-	var on postgres.Querier = r.db
-	if query == r.late {
-		tx, end, err := beginUncompiled(ctx, r.db)
+	var res answer
+	read := func(on postgres.Querier) error {
+		rows, err := postgres.Query(ctx, on, query, args...)
 		if err != nil {
-			return answer{}, fmt.Errorf("read: %w", err)
+			return fmt.Errorf("read: %w", err)
 		}
-		defer end()
-		on = tx
+		res, err = r.scan(rows, expected)
+		return err
 	}
-	rows, err := postgres.Query(ctx, on, query, args...)
-	if err != nil {
-		return answer{}, fmt.Errorf("read: %w", err)
+	var err error
+	if query == r.late {
+		err = rareRead.Run(ctx, r.db, func(tx *sql.Tx) error { return read(tx) })
+	} else {
+		err = read(r.db)
 	}
-	return r.scan(rows, expected)
+	return res, err
 }
 
 func (r Reader) scan(rows *postgres.Rows, expected int) (answer, error) {

@@ -107,25 +107,22 @@ func (s *Sweeper) plan(highest int64, full bool) {
 func (s *Sweeper) Again(items []*engine.Item) { *s.found = items[0].Position - 1 }
 
 func (s *Sweeper) window(ctx context.Context, args ...any) (items []*engine.Item, err error) {
-	tx, end, err := beginUncompiled(ctx, s.db)
-	if err != nil {
-		return nil, fmt.Errorf("sweep: %w", err)
-	}
-	defer end()
-	err = postgres.Each(ctx, tx, s.query, args, func(scan postgres.Scan) error {
-		var raw sql.RawBytes
-		if err := scan(&raw); err != nil {
-			return err
-		}
-		row, err := stored.ReadWire(raw)
-		if err != nil {
-			return err
-		}
-		delay := row.Num()
-		i := itemOf(&row)
-		i.Delay = delay
-		items = append(items, i)
-		return row.End()
+	err = rareRead.Run(ctx, s.db, func(tx *sql.Tx) error {
+		return postgres.Each(ctx, tx, s.query, args, func(scan postgres.Scan) error {
+			var raw sql.RawBytes
+			if err := scan(&raw); err != nil {
+				return err
+			}
+			row, err := stored.ReadWire(raw)
+			if err != nil {
+				return err
+			}
+			delay := row.Num()
+			i := itemOf(&row)
+			i.Delay = delay
+			items = append(items, i)
+			return row.End()
+		})
 	})
 	if err != nil {
 		return nil, fmt.Errorf("sweep: %w", err)

@@ -18,12 +18,8 @@ import (
 //go:embed sql/next.sql
 var nextSQL string
 
-const (
-	// limitsSQL keeps a frozen process from holding timers and aggregates.
-	limitsSQL = `select {{limits}}`
-	// fireSQL fires the timers $1, and waits only for the aggregate of $2. It returns the timers that remain; an empty error means busy.
-	fireSQL = `select timer_id, coalesce(error, '') from {{schema}}.fire_timers($1::bigint[], $2::bigint)`
-)
+// fireSQL fires the timers $1, and waits only for the aggregate of $2. It returns the timers that remain; an empty error means busy.
+const fireSQL = `select timer_id, coalesce(error, '') from {{schema}}.fire_timers($1::bigint[], $2::bigint)`
 
 const (
 	// pageSize is the most timers in one transaction. More than 64 subtransactions would slow the whole server down.
@@ -96,25 +92,17 @@ func (f *Firer) fireAfterWait(ctx context.Context, busy []int64, n int) (fired b
 func (f *Firer) fire(ctx context.Context, ids []int64, waitFor int64) (busy []int64, refused bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statementBound)
 	defer cancel()
-	tx, end, err := postgres.Begin(ctx, f.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return nil, false, err
-	}
-	defer end()
-	bound := postgres.Milliseconds(lockBound)
-	if _, err := tx.ExecContext(ctx, postgres.Statement(limitsSQL, f.schema), bound, bound); err != nil {
-		return nil, false, err
-	}
 	type remaining struct {
 		id     int64
 		reason string
 	}
-	left, err := postgres.Collect(ctx, tx, func(r *remaining) []any { return []any{&r.id, &r.reason} },
-		postgres.Statement(fireSQL, f.schema), pq.Array(ids), waitFor)
+	var left []remaining
+	err = postgres.Tx{Idle: lockBound, Lock: lockBound, Durable: true}.Run(ctx, f.db, func(tx *sql.Tx) (err error) {
+		left, err = postgres.Collect(ctx, tx, func(r *remaining) []any { return []any{&r.id, &r.reason} },
+			postgres.Statement(fireSQL, f.schema), pq.Array(ids), waitFor)
+		return err
+	})
 	if err != nil {
-		return nil, false, err
-	}
-	if err := tx.Commit(); err != nil {
 		return nil, false, err
 	}
 	for _, r := range left {

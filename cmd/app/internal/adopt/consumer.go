@@ -3,6 +3,7 @@ package adopt
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	_ "embed"
 	"encoding/json"
 	"errors"
@@ -227,17 +228,14 @@ func (j *job) rollBackConsumer(ctx context.Context) error {
 	if err := j.advance(ctx, own, old); err != nil {
 		return err
 	}
-	tx, end, err := j.begin(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
-	if j.report.Changed, err = postgres.Affected(tx.ExecContext(ctx, j.onInbox(unmarkTopicSQL), j.consumer, j.topics[0])); err != nil {
-		return err
-	}
-	if err := j.audit(ctx, tx, actionRollback, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": reached}); err != nil {
-		return err
-	}
-	j.report.notef("You can start the old consumer in group %q.", old.name)
-	return tx.Commit()
+	return j.transaction().Run(ctx, j.db, func(tx *sql.Tx) (err error) {
+		if j.report.Changed, err = postgres.Affected(tx.ExecContext(ctx, j.onInbox(unmarkTopicSQL), j.consumer, j.topics[0])); err != nil {
+			return err
+		}
+		if err := j.audit(ctx, tx, actionRollback, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": reached}); err != nil {
+			return err
+		}
+		j.report.notef("You can start the old consumer in group %q.", old.name)
+		return nil
+	})
 }

@@ -41,18 +41,9 @@ type job struct {
 
 func (j *job) sql(template string) string { return postgres.Statement(template, j.config.Schema) }
 
-// begin starts a transaction in which each statement sees the latest commits, whatever the role's default is.
-func (j *job) begin(ctx context.Context) (*sql.Tx, func(), error) {
-	tx, end, err := postgres.Begin(ctx, j.db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	if err != nil {
-		return nil, nil, err
-	}
-	limits := j.sql("select {{limits}}, set_config('statement_timeout', '0', true), set_config('jit', 'off', true)")
-	if _, err := tx.ExecContext(ctx, limits, postgres.Milliseconds(idleLimit), postgres.Milliseconds(max(j.wait, idleLimit))); err != nil {
-		end()
-		return nil, nil, err
-	}
-	return tx, end, nil
+// transaction has no limit for a statement, because one statement copies the whole backlog.
+func (j *job) transaction() postgres.Tx {
+	return postgres.Tx{Idle: idleLimit, Lock: max(j.wait, idleLimit), Statement: postgres.NoLimit, Durable: true, Planning: postgres.Uncompiled}
 }
 
 // proceed reports whether the change may follow its examination.

@@ -174,24 +174,21 @@ func (j *job) on(s source, template string) string {
 		"{{state}}", state, "{{next}}", next, "{{payload}}", payload, "{{body}}", body).Replace(j.sql(template))
 }
 
-// beginChange starts the transaction of an import or rollback. These run one at a time, because they share functions.
-func (j *job) beginChange(ctx context.Context, s source) (*sql.Tx, func(), error) {
-	tx, end, err := j.begin(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	var adopted bool
-	if _, err = tx.ExecContext(ctx, "select pg_advisory_xact_lock(hashtextextended('millrace adopt', 0))"); err == nil {
-		err = tx.QueryRowContext(ctx, adoptedSQL, s.quoted).Scan(&adopted)
-	}
-	if postgres.State(err) == postgres.LockNotAvailable || err == nil && adopted != s.adopted() {
-		err = fmt.Errorf("%w: another import or rollback ran at the same time: run the same again", command.ErrConflict)
-	}
-	if err != nil {
-		end()
-		return nil, nil, err
-	}
-	return tx, end, nil
+// inChange runs the transaction of an import or rollback. These run one at a time, because they share functions.
+func (j *job) inChange(ctx context.Context, s source, work func(*sql.Tx) error) error {
+	return j.transaction().Run(ctx, j.db, func(tx *sql.Tx) (err error) {
+		var adopted bool
+		if _, err = tx.ExecContext(ctx, "select pg_advisory_xact_lock(hashtextextended('millrace adopt', 0))"); err == nil {
+			err = tx.QueryRowContext(ctx, adoptedSQL, s.quoted).Scan(&adopted)
+		}
+		if postgres.State(err) == postgres.LockNotAvailable || err == nil && adopted != s.adopted() {
+			err = fmt.Errorf("%w: another import or rollback ran at the same time: run the same again", command.ErrConflict)
+		}
+		if err != nil {
+			return err
+		}
+		return work(tx)
+	})
 }
 
 // lock waits for open writers and for the old forwarder's batch, and then keeps both out. Watermill's subscriber selects,

@@ -85,65 +85,62 @@ func (j *job) importTable(ctx context.Context) error {
 // handOver is one transaction, so a kill leaves either the old forwarder or the relay in charge of every row. It copies the backlog
 // before it locks the table, and corrects the copy under the lock. No relay sees a copy before the commit.
 func (j *job) handOver(ctx context.Context, s source, topics []string) error {
-	tx, end, err := j.beginChange(ctx, s)
-	if err != nil {
-		return err
-	}
-	defer end()
-	j.app.Progress().Doing("copying pending rows")
-	for _, statement := range []string{functionReadSQL, functionWriteSQL, copiedTableSQL} {
-		if _, err := tx.ExecContext(ctx, j.sql(statement)); err != nil {
+	var locked time.Time
+	err := j.inChange(ctx, s, func(tx *sql.Tx) error {
+		j.app.Progress().Doing("copying pending rows")
+		for _, statement := range []string{functionReadSQL, functionWriteSQL, copiedTableSQL} {
+			if _, err := tx.ExecContext(ctx, j.sql(statement)); err != nil {
+				return err
+			}
+		}
+		if _, err := tx.ExecContext(ctx, j.on(s, copySQL), s.rules.String()); err != nil {
 			return err
 		}
-	}
-	if _, err := tx.ExecContext(ctx, j.on(s, copySQL), s.rules.String()); err != nil {
-		return err
-	}
-	if _, err := tx.ExecContext(ctx, "analyze pg_temp.adopt_copied"); err != nil {
-		return err
-	}
-	if j.alone() { // the import has checked nothing in Kafka, so no relay may send these rows there
-		if err := eventlog.Require(ctx, tx, j.config.Schema, true); err != nil {
+		if _, err := tx.ExecContext(ctx, "analyze pg_temp.adopt_copied"); err != nil {
 			return err
 		}
+		if j.alone() { // the import has checked nothing in Kafka, so no relay may send these rows there
+			if err := eventlog.Require(ctx, tx, j.config.Schema, true); err != nil {
+				return err
+			}
+		}
+		mode, err := j.importMode(ctx, tx, s)
+		if err != nil {
+			return err
+		}
+		if err := j.lock(ctx, tx, s, mode); err != nil {
+			return err
+		}
+		locked = time.Now()
+		if err := j.requireLevelGroups(ctx, tx, s); err != nil {
+			return err
+		}
+		if _, err := tx.ExecContext(ctx, j.on(s, copySQL), s.rules.String()); err != nil {
+			return err
+		}
+		var problem string
+		var copied []string
+		if err := tx.QueryRowContext(ctx, j.on(s, takeSQL)).Scan(&j.report.Changed, &problem, pq.Array(&copied)); err != nil {
+			return err
+		}
+		if problem != "" {
+			return fmt.Errorf("%w, and nothing was changed: table %s, %s", command.ErrTrouble, s.quoted, problem)
+		}
+		if err := j.fence(ctx, tx, s); err != nil {
+			return err
+		}
+		if _, err := tx.ExecContext(ctx, j.trigger(s)); err != nil {
+			return err
+		}
+		topics = union(topics, copied)
+		if err := j.noteHistory(ctx, tx, topics, !s.fires); err != nil {
+			return err
+		}
+		return j.audit(ctx, tx, actionImport, s.quoted, map[string]any{"rules": s.rules, "topics": topics})
+	})
+	if err == nil {
+		j.report.LockedMS = time.Since(locked).Milliseconds()
 	}
-	mode, err := j.importMode(ctx, tx, s)
-	if err != nil {
-		return err
-	}
-	if err := j.lock(ctx, tx, s, mode); err != nil {
-		return err
-	}
-	locked := time.Now()
-	if err := j.requireLevelGroups(ctx, tx, s); err != nil {
-		return err
-	}
-	if _, err := tx.ExecContext(ctx, j.on(s, copySQL), s.rules.String()); err != nil {
-		return err
-	}
-	var problem string
-	var copied []string
-	if err := tx.QueryRowContext(ctx, j.on(s, takeSQL)).Scan(&j.report.Changed, &problem, pq.Array(&copied)); err != nil {
-		return err
-	}
-	if problem != "" {
-		return fmt.Errorf("%w, and nothing was changed: table %s, %s", command.ErrTrouble, s.quoted, problem)
-	}
-	if err := j.fence(ctx, tx, s); err != nil {
-		return err
-	}
-	if _, err := tx.ExecContext(ctx, j.trigger(s)); err != nil {
-		return err
-	}
-	topics = union(topics, copied)
-	if err := j.noteHistory(ctx, tx, topics, !s.fires); err != nil {
-		return err
-	}
-	if err := j.audit(ctx, tx, actionImport, s.quoted, map[string]any{"rules": s.rules, "topics": topics}); err != nil {
-		return err
-	}
-	err = tx.Commit()
-	j.report.LockedMS = time.Since(locked).Milliseconds()
 	return err
 }
 
@@ -249,41 +246,39 @@ func (j *job) examineUnsent(ctx context.Context, on postgres.Querier, topics []s
 
 // handBack is one transaction, like handOver.
 func (j *job) handBack(ctx context.Context, s source, topics []string, from string) error {
-	tx, end, err := j.beginChange(ctx, s)
-	if err != nil {
+	var locked time.Time
+	err := j.inChange(ctx, s, func(tx *sql.Tx) (err error) {
+		// No relay can register or renew its lease under this lock.
+		if _, err := tx.ExecContext(ctx, j.sql("lock table {{schema}}.outbox_relay in share mode")); err != nil {
+			return err
+		}
+		if err := j.lock(ctx, tx, s, "access exclusive"); err != nil { // DROP TRIGGER needs this mode
+			return err
+		}
+		locked = time.Now()
+		if _, err := j.examineUnsent(ctx, tx, topics, from); err != nil || len(j.report.Problems) > 0 {
+			return err
+		}
+		if _, err := tx.ExecContext(ctx, j.on(s, "drop trigger if exists millrace_adopt on {{table}}")); err != nil {
+			return err
+		}
+		j.report.Changed, err = postgres.Affected(tx.ExecContext(ctx, j.on(s, unsentSQL+giveBackSQL), pq.Array(topics), from, s.rules.PlainTopic != ""))
+		if err != nil {
+			return fmt.Errorf("move unsent events to %s: %w", s.quoted, err)
+		}
+		c, err := readCatalog(ctx, tx)
+		if err == nil && !j.sharesOutbox(c, s) {
+			_, err = tx.ExecContext(ctx, j.sql("drop function if exists {{schema}}.adopt_redirect, {{schema}}.adopt_write, {{schema}}.adopt_read"))
+		}
+		if err != nil {
+			return err
+		}
+		return j.audit(ctx, tx, actionRollback, s.quoted, map[string]any{"topics": topics})
+	})
+	if err != nil || len(j.report.Problems) > 0 {
 		return err
 	}
-	defer end()
-	// No relay can register or renew its lease under this lock.
-	if _, err := tx.ExecContext(ctx, j.sql("lock table {{schema}}.outbox_relay in share mode")); err != nil {
-		return err
-	}
-	if err := j.lock(ctx, tx, s, "access exclusive"); err != nil { // DROP TRIGGER needs this mode
-		return err
-	}
-	locked := time.Now()
-	if _, err := j.examineUnsent(ctx, tx, topics, from); err != nil || len(j.report.Problems) > 0 {
-		return err
-	}
-	if _, err := tx.ExecContext(ctx, j.on(s, "drop trigger if exists millrace_adopt on {{table}}")); err != nil {
-		return err
-	}
-	j.report.Changed, err = postgres.Affected(tx.ExecContext(ctx, j.on(s, unsentSQL+giveBackSQL), pq.Array(topics), from, s.rules.PlainTopic != ""))
-	if err != nil {
-		return fmt.Errorf("move unsent events to %s: %w", s.quoted, err)
-	}
-	c, err := readCatalog(ctx, tx)
-	if err == nil && !j.sharesOutbox(c, s) {
-		_, err = tx.ExecContext(ctx, j.sql("drop function if exists {{schema}}.adopt_redirect, {{schema}}.adopt_write, {{schema}}.adopt_read"))
-	}
-	if err != nil {
-		return err
-	}
-	if err := j.audit(ctx, tx, actionRollback, s.quoted, map[string]any{"topics": topics}); err != nil {
-		return err
-	}
-	err = tx.Commit()
 	j.report.LockedMS = time.Since(locked).Milliseconds()
 	j.report.notef("%d events were moved to %s. Its rows need the old forwarder.", j.report.Changed, s.quoted)
-	return err
+	return nil
 }

@@ -180,11 +180,16 @@ func (j *job) examine(ctx context.Context, s source) ([]string, error) {
 
 // survey counts the pending rows and returns the topics that the rows name.
 func (j *job) survey(ctx context.Context, s source) (topics []string, err error) {
-	tx, end, err := j.begin(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer end() // the rollback removes the function
+	trial := j.transaction()
+	trial.Rollback = true // that removes the function
+	err = trial.Run(ctx, j.db, func(tx *sql.Tx) (err error) {
+		topics, err = j.surveyIn(ctx, tx, s)
+		return err
+	})
+	return topics, err
+}
+
+func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []string, err error) {
 	if _, err := tx.ExecContext(ctx, postgres.Statement(functionReadSQL, "pg_temp")); err != nil {
 		return nil, err
 	}

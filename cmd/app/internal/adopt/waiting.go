@@ -87,14 +87,11 @@ func (r rounds) succeeded() bool {
 // readTables adds the old handler's poison messages that wait in a table of watermill-sql or in the outbox. It reads them in one
 // snapshot, because a requeuer can move a message from one table to another.
 func (m *marking) readTables(ctx context.Context, poison map[identity]*poisoned) error {
-	tx, end, err := postgres.Begin(ctx, m.db, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
-	if err != nil {
-		return err
-	}
-	defer end()
-	if _, err := tx.ExecContext(ctx, "set local statement_timeout = 0; set local jit = off"); err != nil {
-		return err
-	}
+	snapshot := postgres.Tx{Snapshot: true, ReadOnly: true, Rollback: true, Statement: postgres.NoLimit, Planning: postgres.Uncompiled}
+	return snapshot.Run(ctx, m.db, func(tx *sql.Tx) error { return m.readTablesIn(ctx, tx, poison) })
+}
+
+func (m *marking) readTablesIn(ctx context.Context, tx *sql.Tx, poison map[identity]*poisoned) error {
 	c, err := readCatalog(ctx, tx)
 	if err != nil {
 		return err

@@ -58,12 +58,7 @@ var relays = subject{
 //go:embed sql/overlooked.sql
 var overlookedSQL string
 
-const (
-	// byIndexSQL makes this transaction read rows in index order, even if the statistics expect few rows. It also turns off JIT, which
-	// does not pay for a statement that runs once.
-	byIndexSQL = `select set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`
-	parkedSQL  = `select state, count(*), (extract(epoch from {{schema}}.clock() - min(created_at)) * 1000)::bigint from {{schema}}.outbox_parked group by state`
-)
+const parkedSQL = `select state, count(*), (extract(epoch from {{schema}}.clock() - min(created_at)) * 1000)::bigint from {{schema}}.outbox_parked group by state`
 
 var shards = subject{
 	names: []string{"outbox.shards", "outbox.suspects"}, ofRelays: true,
@@ -124,15 +119,9 @@ var overlooked = subject{
 }
 
 func (e *examination) countOverlooked(ctx context.Context) (events int, err error) {
-	tx, err := e.DB.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
-	if err != nil {
-		return 0, err
-	}
-	defer tx.Rollback() //nolint:errcheck // nothing was written
-	if _, err := tx.ExecContext(ctx, byIndexSQL); err != nil {
-		return 0, err
-	}
-	err = tx.QueryRowContext(ctx, e.sql(overlookedSQL)).Scan(&events)
+	// Rows are read in index order, even if the statistics expect few.
+	ordered := postgres.Tx{ReadOnly: true, Planning: postgres.Uncompiled | postgres.NoBitmapScan | postgres.NoSort}
+	err = ordered.Run(ctx, e.DB, func(tx *sql.Tx) error { return tx.QueryRowContext(ctx, e.sql(overlookedSQL)).Scan(&events) })
 	return events, err
 }
 
