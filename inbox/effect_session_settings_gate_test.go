@@ -162,7 +162,7 @@ func TestOnlyTheFirstOfManyDuplicatesTriesBothInserts(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, c.outcome, outcome)
 		}
-		for parameters, expected := range map[int]int{9: c.plain, 10: c.returning} {
+		for parameters, expected := range map[int]int{9: c.plain, 12: c.returning} {
 			executions := testkit.Scan[int](t, db, `select generic_plans + custom_plans from pg_prepared_statements
 				where from_sql and cardinality(parameter_types) = $1`, parameters)
 			require.Equal(t, expected, executions, "the insert with %d parameters", parameters)

@@ -142,9 +142,9 @@ const (
 const skipsAfterMiss = 1000
 
 // prepareOpening chooses the prepared statement that inserts or takes the event's row, if one does.
-// A plan that was prepared while inbox_key was empty scans that table until the next ANALYZE: 9 to 13 ms with 100,000 blocked keys.
+// If mark_plain.sql was planned while inbox_key was empty, it scans that table until the next ANALYZE: 9 to 13 ms with 100,000 blocked keys.
 func (t *soleTx) prepareOpening(due time.Duration) {
-	s, e, effectLock := t.store, t.event, t.limits.effectLock(due)
+	s, e := t.store, t.event
 	if s.noPrepare || e.skip != nil && !e.Replayed {
 		return
 	}
@@ -160,21 +160,34 @@ func (t *soleTx) prepareOpening(due time.Duration) {
 		t.prepareTake(t.opening, due, nil)
 		return
 	}
-	hash := sha256.Sum256(e.Payload)
-	t.opening.Statement = s.query(markPlainSQL)
-	t.opening.Args = slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], postgres.Nullable(e.keyHash())})
+	t.opening.Statement, t.opening.Args = s.query(markPlainSQL), e.rowArgs()
 	// Only mark.sql gives the effect its own lock limit.
-	if t.plain = effectLock == t.limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0; !t.plain {
-		t.opening.Statement, t.opening.Args = s.query(markSQL), append(t.opening.Args, effectLock)
+	if t.plain = t.limits.effectLock(due) == t.limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0; !t.plain {
+		t.opening.Statement, t.opening.Args = s.query(markSQL), t.withLimits(t.opening.Args, due)
 	}
+}
+
+// rowArgs returns the parameters of mark_plain.sql.
+func (e *Event) rowArgs() []any {
+	hash := sha256.Sum256(e.Payload)
+	return slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], postgres.Nullable(e.keyHash())})
+}
+
+// withLimits returns the parameters of mark.sql.
+func (t *soleTx) withLimits(row []any, due time.Duration) []any {
+	return append(row, postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(t.limits.LockTimeout), t.limits.effectLock(due))
 }
 
 // insert returns false if the event has a row already or its key is blocked.
 func (t *soleTx) insert(due time.Duration) (bool, error) {
-	s, o, effectLock := t.store, t.opening, t.limits.effectLock(due)
-	if o == nil {
-		rows, err := s.insertAll(t.ctx, t.tx, []*Event{t.event}, t.limits, effectLock)
+	s, o := t.store, t.opening
+	switch {
+	case t.event.skip != nil:
+		rows, err := s.insertAll(t.ctx, t.tx, []*Event{t.event}, t.limits, t.limits.effectLock(due))
 		return rows.count == 1, err
+	case o == nil:
+		n, err := postgres.Affected(t.tx.ExecContext(t.ctx, s.query(markSQL), t.withLimits(t.event.rowArgs(), due)...))
+		return n == 1, err
 	}
 	execute := func(statement prepared, args []any) (int64, error) {
 		return postgres.Affected(statement.begin(t.ctx, t.tx, s.isolation, strings.Join(o.Setup[1:], "; ")+";", args...))
@@ -189,7 +202,7 @@ func (t *soleTx) insert(due time.Duration) (bool, error) {
 	}
 	if t.plain && n == 0 && err == nil {
 		s.skipPlain.Store(skipsAfterMiss)
-		n, err = execute(s.mark, append(o.Args, effectLock))
+		n, err = execute(s.mark, t.withLimits(o.Args, due))
 	}
 	return n == 1, err
 }

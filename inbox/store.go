@@ -70,8 +70,7 @@ type Config struct {
 	// Schema is the schema of the tables: up to 63 lower-case letters, digits and underscores. The default is DefaultSchema.
 	Schema string
 	// NoPrepare keeps the Store from sending PREPARE, EXECUTE and SET. Set it behind a pooler that pins a session when it sees them,
-	// such as RDS Proxy. The server then plans a statement for each event, unless events share a Batch. Limits are still set for
-	// each transaction, with set_config. The default is false.
+	// such as RDS Proxy. Limits are still set for each transaction, with set_config. The default is false.
 	NoPrepare bool
 	// Isolation is the level of the transactions in which effects run. The default is ReadCommitted.
 	Isolation Isolation

@@ -107,6 +107,7 @@ var (
 		"clock()", "conflicting_event(text, text, text, bigint, text, text)", "durable()", "edits_of(text)", "emptied()", "erased(text[])",
 		"first_blocked(text, text, bytea, bigint)", "first_due(text, text, timestamptz, timestamptz, timestamptz)",
 		"inbox_valid(text, text, text, timestamptz, jsonb)", "last_version(text, text)", "lineage()", "log_closed_at()", "log_end(text)",
+		"mark_event(text, text, integer, text, integer, bigint, timestamptz, bytea, bytea, text, text, bigint)",
 		"move_timer(text, text, text, timestamptz)", "outbox_valid(text, text, text, integer, text, text, bigint)", "outbox_wake_up()",
 		"publish(text, text, jsonb, text, text, bigint, integer, text, text, text, text, timestamptz, jsonb, bytea, boolean, integer)",
 		"publish_outbox(boolean)", "read_until(text, text)", "require_anchor(text)",

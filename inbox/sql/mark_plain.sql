@@ -1,4 +1,4 @@
--- Does what mark.sql does, in a session where mark.sql would change no setting. It is cheaper, because it returns no row.
+-- Does what mark.sql does, in a session where mark.sql would change no setting. It is cheaper, because it is a bare insert.
 -- Use it only if the effect has the same lock_timeout as this statement.
 -- $1 to $9: as in mark.sql.
 -- Rows affected: 1, or 0 if the event has a row already, its key is blocked, or the session needs mark.sql.

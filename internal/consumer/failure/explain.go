@@ -59,8 +59,9 @@ func ended(how string, err error) error {
 
 // Infrastructure marks an error of one of the inbox's own statements as an outage.
 func Infrastructure(doing string, err error) error {
-	if state := postgres.State(err); state == postgres.UndefinedTable || state == postgres.UndefinedSchema {
-		return fmt.Errorf("inbox: %s: %w: the tables are missing, run the migrations first: %w", doing, ErrInfrastructure, err)
+	switch postgres.State(err) {
+	case postgres.UndefinedTable, postgres.UndefinedSchema, postgres.UndefinedFunction:
+		return fmt.Errorf("inbox: %s: %w: the tables are missing or too old, run the migrations first: %w", doing, ErrInfrastructure, err)
 	}
 	return fmt.Errorf("inbox: %s: %w: %w", doing, ErrInfrastructure, err)
 }

@@ -43,7 +43,7 @@ const (
 	// handling tells the inbox's transaction from one that a handler has begun after it.
 	handling = `set_config('millrace.handling', 'on', true)`
 
-	// plainSession must test every setting that overrides and lockShare read.
+	// plainSession must test every setting that overrides and lockShare read. The SQL function mark_event has a copy of both.
 	plainSession = `current_setting('synchronous_commit') <> 'off' and coalesce(current_setting('transaction_timeout', true), '0') = '0' ` +
 		`and current_setting('statement_timeout') = '0'`
 )

@@ -166,6 +166,7 @@ var marks = []struct {
 	{purgeStatement, []string{"chosen as materialized", ".inbox where ctid = any(array(table chosen))"}},
 	{placeStatement, []string{".ledger_part (run_id, pass, name, place"}},
 	{takeStatement, []string{"set state = 'done', due_at = null"}},
+	{markStatement, []string{".mark_event($1"}},
 	{markStatement, []string{"insert into", ".inbox\n", "'done', "}},
 }
 
