@@ -30,6 +30,9 @@ var (
 // unmarkTopicSQL deletes the marks and dead letters that an import wrote and nobody has changed.
 const unmarkTopicSQL = `delete from {{schema}}.inbox where consumer = $1 and topic = $2 and {{imported}}`
 
+// unfinishedSQL counts the events that a consumer has acknowledged to Kafka, and that have had no effect yet.
+const unfinishedSQL = `select count(*) from {{schema}}.inbox where consumer = $1 and topic = $2 and state in ('parked', 'blocked', 'dead')`
+
 // importedStack takes the place of a stack trace in an imported dead letter, and identifies it.
 const importedStack = "imported from a poison topic"
 
@@ -135,7 +138,23 @@ func (j *job) examineConsumer(ctx context.Context, runningf func(string, ...any)
 	if m.mismatched > 0 {
 		j.report.notef("%d records have the id of a record with another payload. If they are read again, they become dead letters.", m.mismatched)
 	}
-	return old, own, nil
+	return old, own, j.noteUnfinished(ctx)
+}
+
+// noteUnfinished warns if the old group is named like another consumer of Millrace, whose offsets have passed unfinished events.
+func (j *job) noteUnfinished(ctx context.Context) error {
+	if j.group == j.consumer {
+		return nil
+	}
+	var unfinished int64
+	if err := postgres.QueryRow(ctx, j.db, j.sql(unfinishedSQL), j.group, j.topics[0]).Scan(&unfinished); err != nil {
+		return err
+	}
+	if unfinished > 0 {
+		j.report.notef("Consumer %q has %d parked, blocked or dead events. The import counts them as handled, so %q will not get them. "+
+			"Finish them under the old name first.", j.group, unfinished, j.consumer)
+	}
+	return nil
 }
 
 func (j *job) planConsumer(ctx context.Context) error {

@@ -87,6 +87,19 @@ func TestRollbackOfAConsumerRefusesToRepeatOrSkipEvents(t *testing.T) {
 	require.EqualValues(t, 3, s.committed(old))
 }
 
+func TestAnImportFromAnotherConsumerNamesItsUnfinishedEvents(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	old := testkit.Group(t)
+	require.NoError(t, s.kafka.Publish(s.topic, entry("a")))
+	s.commitEnds(old)
+	require.NotContains(t, s.run(0, s.ofConsumer("plan", "--group", old)...).text, "under the old name")
+
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, due_at)
+		values ('` + old + `', 'a', 'parked', '` + s.topic + `', '', '{}', now())`)
+	require.Contains(t, s.run(0, s.ofConsumer("plan", "--group", old)...).text, "has 1 parked, blocked or dead events")
+}
+
 func TestRollbackOfAConsumerMovesTheGroupOfItsImport(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, queue)
