@@ -40,7 +40,8 @@ var (
 // While the consumer is paused (inbox.Store.Pause), a message waits for the resume. If its context ends or has a deadline, Dedup
 // nacks the message and returns nil, as [Drain] does, so the wait never counts as a failure.
 // If outer middleware has passed on a copy, a subscriber that is not Millrace's misses that nack. Dedup then keeps the message until
-// the resume, and returns an infrastructure error. Without a router, it returns such an error at once.
+// the resume, even through the router's CloseTimeout, and returns an infrastructure error, which a PoisonQueue can take.
+// Without a router, Dedup returns such an error instead of nil.
 // Events from the inbox do not wait. Under Watermill's Deduplicator or InstantAck, Dedup logs that the pause cannot hold.
 //
 // # Returned messages

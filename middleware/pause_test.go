@@ -78,6 +78,27 @@ func TestAPauseLosesNoCopiedMessage(t *testing.T) {
 	require.Equal(testkit.Promise(t), 1, r.effects())
 }
 
+func TestAContextThatMiddlewareHasCancelledIsNoShutdown(t *testing.T) {
+	t.Parallel()
+	r := pausedRig(t)
+	result := make(chan error, 1)
+	cancelled := func(h message.HandlerFunc) message.HandlerFunc { // as Watermill's Timeout leaves it for a retry
+		return func(msg *message.Message) ([]*message.Message, error) {
+			ctx, cancel := context.WithTimeout(msg.Context(), patience)
+			cancel()
+			msg.SetContext(ctx)
+			_, err := h(msg)
+			result <- err
+			return nil, nil
+		}
+	}
+	chain := []message.HandlerMiddleware{cancelled, copying, middleware.Dedup{DB: r.db}.Middleware}
+	r.router(chain, map[string]message.NoPublishHandlerFunc{"billing": write})
+	require.NoError(t, r.source.Publish("orders", event.New("order.paid", nil)))
+	require.Error(testkit.Promise(t), <-result, "without an error, the router acknowledges the event")
+	require.Zero(t, r.effects())
+}
+
 func TestWithoutARouterAPauseIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	r := pausedRig(t)

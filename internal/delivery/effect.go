@@ -83,7 +83,8 @@ type Effect struct {
 
 	started, looked, noted, poisonedAgain sync.Once
 	ignoresPause                          atomic.Bool // the log says that the current pause cannot hold
-	awaited                               sync.Map    // nackedEvent → *context.CancelFunc, which ends its handOver
+	awaited                               sync.Map    // nackedRecord → *context.CancelFunc, which ends its handOver
+	missesNacks                           atomic.Bool // a handOver has failed
 }
 
 // NewEffect returns the Effect of a handler. wrapped says whether foreign middleware may be part of that handler.

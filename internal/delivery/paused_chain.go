@@ -24,8 +24,16 @@ const wasPaused = "the consumer was paused"
 var errNackUnseen = fmt.Errorf("middleware: %w: the message was nacked and has had no effect, so deliver it again: "+
 	"if its consumer was paused, check that middleware before Dedup passes on the router's message and not a copy", inbox.ErrInfrastructure)
 
-// nackedEvent is the key of Effect.awaited.
-type nackedEvent struct{ consumer, id string }
+// nackedRecord is the key of Effect.awaited. A duplicate elsewhere in the topic is no redelivery.
+type nackedRecord struct {
+	consumer, id string
+	partition    int32
+	offset       int64
+}
+
+func (d *Delivery) nackedRecord() nackedRecord {
+	return nackedRecord{d.event.Consumer, d.event.ID, d.event.Delivery.Partition, d.event.Delivery.Offset}
+}
 
 // AwaitResume makes a delivery that no Settler has admitted wait while its consumer is paused. If ended is true, return err and make
 // no attempt.
@@ -36,10 +44,14 @@ func (f *Effect) AwaitResume(d *Delivery) (ended bool, err error) {
 	if d.event.Replayed || d.admitted == consumer {
 		return false, nil
 	}
-	if answered(d.Message.Nacked()) && !seesEveryNack(d.ctx) { // an outer Retry has not accepted the error
+	if f.missesNacks.Load() && answered(d.Message.Nacked()) { // an outer Retry has not accepted the error
 		return true, errNackUnseen
 	}
-	if release, ok := f.awaited.Load(nackedEvent{consumer, d.event.ID}); ok {
+	// Such an attempt fails before its handler, and handOver could not tell whether the subscriber gives the message up.
+	if (d.badID != nil || errors.Is(d.ctx.Err(), context.Canceled)) && !seesEveryNack(d.ctx) {
+		return false, nil
+	}
+	if release, ok := f.awaited.Load(d.nackedRecord()); ok {
 		(*release.(*context.CancelFunc))()
 	}
 	if !f.pauseHolds(d) {
@@ -79,7 +91,7 @@ func (f *Effect) pauseHolds(d *Delivery) bool {
 func (f *Effect) handOver(d *Delivery) error {
 	held, release := context.WithCancel(context.WithoutCancel(d.ctx))
 	defer release()
-	key := nackedEvent{d.event.Consumer, d.event.ID}
+	key := d.nackedRecord()
 	if earlier, ok := f.awaited.Swap(key, &release); ok {
 		(*earlier.(*context.CancelFunc))()
 	}
@@ -98,6 +110,7 @@ func (f *Effect) handOver(d *Delivery) error {
 	case <-held.Done():
 		return nil
 	case <-time.After(redeliveryTime):
+		f.missesNacks.Store(true)
 		return errNackUnseen
 	}
 }
