@@ -1,5 +1,5 @@
 // Package measure has what "millrace bench" and the comparison in bench/ share, so that their figures mean the same: the
-// counting of a topic's records, and the plain producer that shows what the broker can take.
+// counting of a topic's records, the plain producer that shows what the broker can take, and Watermill's forwarder.
 package measure
 
 import "time"

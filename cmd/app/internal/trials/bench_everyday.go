@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/trials/bench"
+	"github.com/millrace-go/millrace/internal/tools/measure"
 )
 
 const maxEverydayRounds = 100
@@ -170,12 +171,10 @@ type spread struct {
 }
 
 func spreadOf(values []float64, round func(float64) float64) *spread {
-	n := len(values)
-	if n == 0 {
+	if len(values) == 0 {
 		return nil
 	}
-	slices.Sort(values)
-	return &spread{round((values[(n-1)/2] + values[n/2]) / 2), round(values[0]), round(values[n-1])}
+	return &spread{round(measure.Median(values)), round(slices.Min(values)), round(slices.Max(values))}
 }
 
 func (s *spread) text(verb, unit string) string {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/trials/crash"
+	"github.com/millrace-go/millrace/internal/tools/measure"
 )
 
 type labSumFlags struct {
@@ -226,20 +227,8 @@ func (s *labSums) finish() {
 	s.Planted = slices.SortedFunc(maps.Values(s.planted), func(a, b *labPlanted) int { return cmp.Compare(a.Bug, b.Bug) })
 	for _, p := range s.Planted {
 		s.Failed += p.Missed
-		p.Median = median(p.Caught)
+		p.Median = measure.Median(p.Caught)
 	}
-}
-
-func median(of []int) float64 {
-	if len(of) == 0 {
-		return 0
-	}
-	sorted := slices.Sorted(slices.Values(of))
-	half := len(sorted) / 2
-	if len(sorted)%2 == 1 {
-		return float64(sorted[half])
-	}
-	return float64(sorted[half-1]+sorted[half]) / 2
 }
 
 // with adds an element to a sorted list, unless the list has it already.

@@ -98,7 +98,7 @@ func TestTheRateLeavesOutTheFirstAppend(t *testing.T) {
 	}
 }
 
-func TestPercentilesAndMedian(t *testing.T) {
+func TestPercentiles(t *testing.T) {
 	var all []time.Duration
 	for n := 100; n > 0; n-- {
 		all = append(all, time.Duration(n)*time.Millisecond)
@@ -108,8 +108,6 @@ func TestPercentilesAndMedian(t *testing.T) {
 	require.InDelta(t, 100.0, bench.Percentile(all, 100), 1e-9)
 	require.InDelta(t, 1.0, bench.Percentile(all[99:], 50), 1e-9)
 	require.Zero(t, bench.Percentile(nil, 50))
-	require.Equal(t, 98*time.Millisecond, bench.Median(all[:5]))
-	require.Zero(t, bench.Median(nil))
 }
 
 func TestWritersShareTheAggregatesAndEachKeepsItsOrder(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 
 var (
 	Percentile = percentile
-	Median     = median
 	NthOf      = nthOf
 	Own        = own
 )

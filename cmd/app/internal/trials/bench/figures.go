@@ -95,11 +95,3 @@ func percentile(all []time.Duration, p int) float64 {
 	index := (len(sorted)*p + 99) / 100
 	return float64(sorted[index-1].Microseconds()) / 1000
 }
-
-// median returns the middle value. For an even count, it returns the lower of the two middle values.
-func median(all []time.Duration) time.Duration {
-	if len(all) == 0 {
-		return 0
-	}
-	return slices.Sorted(slices.Values(all))[(len(all)-1)/2]
-}

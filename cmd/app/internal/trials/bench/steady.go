@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/tools/measure"
 )
 
 // The workloads of Steady.
@@ -227,7 +228,7 @@ func (t *trial) vacuum(ctx context.Context) error {
 	tables := "millrace.outbox, millrace.outbox_receipt_batch, millrace.inbox, millrace.ledger_tally, millrace.ledger_exception, " +
 		"millrace.ledger_seen, millrace.ledger_part, millrace.ledger_run, millrace.ledger_proof, millrace.aggregate_version"
 	if t.system == SystemWatermill {
-		tables = stockQueueTable + ", handled"
+		tables = measure.ForwarderTable + ", handled"
 	}
 	if backoff.Sleep(ctx, t.Window/2) == nil {
 		if err := t.execute(ctx, "analyze "+tables); err != nil || t.system == SystemWithoutUpkeep {

@@ -9,16 +9,14 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/IBM/sarama"
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
-	wsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
-	"github.com/ThreeDotsLabs/watermill/components/forwarder"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/child"
+	"github.com/millrace-go/millrace/internal/tools/measure"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 	"github.com/millrace-go/millrace/retention"
@@ -113,14 +111,11 @@ func (t *trial) messages(ctx context.Context, numbers []int) []*message.Message 
 }
 
 const (
-	stockQueue      = "outbox"
-	stockQueueTable = "watermill_" + stockQueue
-	stockAgesSQL    = "select 0, extract(epoch from now() - coalesce(min(handled_at), now()))::float8 from handled"
-	stockDeleteSQL  = "delete from handled where handled_at < now() - $1::float8 * interval '1 second'"
+	stockAgesSQL   = "select 0, extract(epoch from now() - coalesce(min(handled_at), now()))::float8 from handled"
+	stockDeleteSQL = "delete from handled where handled_at < now() - $1::float8 * interval '1 second'"
 )
 
-// stockSchema reads large batches, and spares PostgreSQL the parsing of JSON.
-var stockSchema = wsql.PostgreSQLQueueSchema{SubscribeBatchSize: 1000, GeneratePayloadType: func(string) string { return "bytea" }}
+var stockForwarder = measure.Forwarder{Tuned: true}
 
 // runWatermill drives Watermill's nearest equivalent: its forwarder on a queue table that deletes acknowledged rows, a handler with
 // an insert-or-ignore for each partition, and a periodic DELETE. It keeps no sent event, counts no versions and proves nothing.
@@ -135,16 +130,23 @@ func (t *trial) runWatermill(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("make tables: %w", err)
 	}
+	if err := stockForwarder.CreateTables(pool); err != nil {
+		return err
+	}
 	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: patience}, t.logger)
 	if err != nil {
 		return err
 	}
-	publisher, err := t.stockPublisher()
+	config := stockForwarder.PublisherConfig(t.Brokers.Brokers)
+	if err := t.connectStock(config.OverwriteSaramaConfig); err != nil {
+		return err
+	}
+	publisher, err := wkafka.NewPublisher(config, t.logger)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, publisher.Close()) }()
-	if err := errors.Join(t.addStockForwarder(router, pool, publisher), t.addStockConsumer(router, pool)); err != nil {
+	if err := errors.Join(stockForwarder.Add(router, pool, publisher, t.logger), t.addStockConsumer(router, pool)); err != nil {
 		return err
 	}
 	both, ctx := errgroup.WithContext(ctx)
@@ -159,35 +161,6 @@ func (t *trial) runWatermill(ctx context.Context) (err error) {
 		return t.drive(ctx, contestant{run: router.Run, close: router.Close, commit: commit, agesSQL: stockAgesSQL})
 	})
 	return both.Wait()
-}
-
-// stockPublisher gives the guarantees of Millrace's publisher: all replicas, idempotent, and one partition for each aggregate.
-func (t *trial) stockPublisher() (*wkafka.Publisher, error) {
-	config := wkafka.DefaultSaramaSyncPublisherConfig()
-	config.Producer.RequiredAcks, config.Producer.Idempotent, config.Net.MaxOpenRequests = sarama.WaitForAll, true, 1
-	if err := t.connectStock(config); err != nil {
-		return nil, err
-	}
-	return wkafka.NewPublisher(wkafka.PublisherConfig{
-		Brokers: t.Brokers.Brokers, OverwriteSaramaConfig: config,
-		Marshaler: wkafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) {
-			return msg.Metadata[event.AggregateIDKey], nil
-		}),
-	}, t.logger)
-}
-
-func (t *trial) addStockForwarder(router *message.Router, pool *sql.DB, publisher message.Publisher) error {
-	queue, err := wsql.NewSubscriber(wsql.BeginnerFromStdSQL(pool), wsql.SubscriberConfig{
-		SchemaAdapter: stockSchema, OffsetsAdapter: wsql.PostgreSQLQueueOffsetsAdapter{DeleteOnAck: true}, PollInterval: 10 * time.Millisecond,
-	}, t.logger)
-	if err != nil {
-		return err
-	}
-	if err := queue.SubscribeInitialize(stockQueue); err != nil {
-		return err
-	}
-	_, err = forwarder.NewForwarder(queue, publisher, t.logger, forwarder.Config{ForwarderTopic: stockQueue, Router: router})
-	return err
 }
 
 func (t *trial) addStockConsumer(router *message.Router, pool *sql.DB) error {
@@ -218,9 +191,5 @@ func (t *trial) publishStock(ctx context.Context, tx *sql.Tx, numbers []int) err
 	if err := t.business(ctx, tx, numbers[0]); err != nil {
 		return err
 	}
-	queue, err := wsql.NewPublisher(wsql.TxFromStdSQL(tx), wsql.PublisherConfig{SchemaAdapter: stockSchema}, nil)
-	if err != nil {
-		return err
-	}
-	return forwarder.NewPublisher(queue, forwarder.PublisherConfig{ForwarderTopic: stockQueue}).Publish(t.writers.topic, t.messages(ctx, numbers)...)
+	return stockForwarder.Write(tx, t.writers.topic, t.messages(ctx, numbers))
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/tools/measure"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -87,9 +88,9 @@ func (b *stage) compareWrites(ctx context.Context, connections int) (Writes, err
 		P50Milliseconds: percentile(own.each, 50), P99Milliseconds: percentile(own.each, 99),
 		StockP50Milliseconds: percentile(stock.each, 50), StockP99Milliseconds: percentile(stock.each, 99),
 	}
-	w.Seconds = writeRounds * median(own.rounds).Seconds()
-	w.Unprepared = writeRounds * median(unprepared.rounds).Seconds()
-	w.Stock = writeRounds * median(stock.rounds).Seconds()
+	w.Seconds = writeRounds * time.Duration(measure.Median(own.rounds)).Seconds()
+	w.Unprepared = writeRounds * time.Duration(measure.Median(unprepared.rounds)).Seconds()
+	w.Stock = writeRounds * time.Duration(measure.Median(stock.rounds)).Seconds()
 	w.EventsPerSecond, w.StockPerSecond = float64(w.Events)/w.Seconds, float64(w.Events)/w.Stock
 	w.Lost, w.Reordered, err = b.countWritten(ctx, own.committed+unprepared.committed)
 	return w, err
