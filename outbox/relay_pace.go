@@ -9,6 +9,13 @@ const (
 	// tightPoll is the shortest pause after a read that has reached the end of the outbox.
 	tightPoll = 5 * time.Millisecond
 
+	// wokenPoll replaces tightPoll while wake-ups arrive. The next read then only has to find a transaction that overlapped
+	// another, and so did not notify.
+	wokenPoll = 50 * time.Millisecond
+
+	// wakeUpMemory is how long a wake-up shows that wake-ups arrive. An open connection does not show it: the trigger may be off.
+	wakeUpMemory = time.Second
+
 	// gatherPause is the pause between reads under a steady flow. Half of it is added to the median delay.
 	gatherPause = 35 * time.Millisecond
 
@@ -38,7 +45,15 @@ type pace struct {
 	behind    int           // events of the reads since the last one that reached the end
 	rate      float64       // events a second, as of the last read
 	last      time.Time
+	woken     time.Time // by the last wake-up
+	unread    bool      // no read has begun since then
 }
+
+// wake records a wake-up.
+func (p *pace) wake(now time.Time) { p.woken, p.unread, p.pause = now, true, wokenPoll }
+
+// begin records the start of a read.
+func (p *pace) begin() { p.unread = false }
 
 // after records a read that found this many events, and returns the pause until the next read.
 func (p *pace) after(found int, now time.Time, longest time.Duration) time.Duration {
@@ -50,11 +65,17 @@ func (p *pace) after(found int, now time.Time, longest time.Duration) time.Durat
 	}
 	if found > 0 || p.gathering {
 		p.pause = tightPoll
+		if !p.gathering && now.Sub(p.woken) < wakeUpMemory {
+			p.pause = wokenPoll
+		}
 	}
 	if p.gathering = p.rate >= gatherRate; p.gathering {
 		return min(gatherPause, longest)
 	}
-	pause := p.pause
+	if p.unread { // the wake-up came during this read, which may not have seen its commit
+		return tightPoll
+	}
+	pause := min(p.pause, longest)
 	p.pause = min(pause*2, longest)
 	return pause
 }

@@ -21,6 +21,10 @@ func (f *flow) play(interval, length time.Duration) {
 		for ; !next.After(f.now); next = next.Add(interval) {
 			found++
 		}
+		if found > 0 && !f.gathering {
+			f.wake(f.now)
+		}
+		f.begin()
 		pause := f.after(found, f.now, time.Second)
 		if !f.gathering {
 			pause = min(pause, max(next.Sub(f.now), tightPoll))
@@ -48,6 +52,39 @@ func TestASlowFlowSharesOnlyReceipts(t *testing.T) {
 	require.False(t, f.gathering)
 	require.True(t, f.gathersReceipts(f.now))
 	require.False(t, f.gathersReceipts(f.now.Add(time.Second)))
+}
+
+func TestAQuietFlowNeedsAtMostTwoReadsForEachEvent(t *testing.T) {
+	for _, interval := range []time.Duration{45 * time.Millisecond, 55 * time.Millisecond, 100 * time.Millisecond} {
+		f := newFlow()
+		f.play(interval, 200*interval)
+		require.LessOrEqual(t, f.reads, 400, "for 200 events, one every %s", interval)
+	}
+}
+
+func TestAWakeUpIsFollowedByReadsForCommitsThatDidNotNotify(t *testing.T) {
+	for found := range 2 { // the event may belong to another relay
+		f := newFlow()
+		f.pause = time.Second
+		f.wake(f.now)
+		f.begin()
+		require.Equal(t, 50*time.Millisecond, f.after(found, f.now, time.Second))
+		require.Equal(t, 100*time.Millisecond, f.after(0, f.now, time.Second))
+		require.Equal(t, 10*time.Millisecond, f.after(1, f.now, 10*time.Millisecond), "PollInterval is the limit")
+	}
+}
+
+func TestAWakeUpDuringAReadIsNotLost(t *testing.T) {
+	f := newFlow()
+	f.begin()
+	f.wake(f.now)
+	require.Equal(t, tightPoll, f.after(1, f.now, time.Second))
+}
+
+func TestARelayPollsQuicklyWhenWakeUpsHaveStopped(t *testing.T) {
+	f := newFlow()
+	f.play(50*time.Millisecond, time.Second)
+	require.Equal(t, tightPoll, f.after(1, f.now.Add(time.Second), time.Second))
 }
 
 func TestOneLargeTransactionIsNoFlow(t *testing.T) {

@@ -155,12 +155,12 @@ func (x *session) loop() {
 	}
 }
 
-// woken makes the session read soon, and often for a while.
+// woken makes the session read soon.
 func (x *session) woken() {
 	if x.reads.failures > 0 || x.reads.pace.gathering {
 		return
 	}
-	x.reads.pace.pause = tightPoll
+	x.reads.pace.wake(time.Now())
 	if soon := x.reads.began.Add(tightPoll); soon.Before(x.reads.at) {
 		x.reads.at = soon
 	}

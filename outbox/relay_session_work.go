@@ -45,6 +45,7 @@ func (x *session) startRead() {
 		return
 	}
 	r.intake, r.running, r.began = intakeOpen, true, x.now
+	r.pace.begin()
 	plan := x.reader.PlanRecent
 	if !x.now.Before(r.thoroughAt) {
 		plan, r.thoroughAt = x.reader.Plan, x.now.Add(thoroughPause)
