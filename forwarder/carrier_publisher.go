@@ -32,12 +32,15 @@ type carrierPublisher struct {
 	move     *moveCheck
 	pack     bool
 
+	parallelism int // keys at a time; 0 if out is a Producer
+
 	mu      sync.Mutex
 	refused map[string]uint64 // by topic, the highest generation in which an event failed
+	failed  map[string]bool   // the topics whose last batch failed
 }
 
 func newCarrierPublisher(source *outbox.Subscriber, out message.Publisher, middlewares []message.HandlerMiddleware) *carrierPublisher {
-	p := &carrierPublisher{source: source, out: out, refused: map[string]uint64{}}
+	p := &carrierPublisher{source: source, out: out, refused: map[string]uint64{}, failed: map[string]bool{}}
 	if producer, ok := out.(Producer); ok && len(middlewares) == 0 {
 		p.producer = producer
 	}
@@ -142,9 +145,30 @@ func (p *carrierPublisher) awaitTurn(b *outbox.Batch) bool {
 	return err == nil
 }
 
-// forwardEach sends one event after the other and stops at the first that fails.
+// forwardEach gives the publisher one event in each call.
 func (p *carrierPublisher) forwardEach(b *outbox.Batch) {
-	for i := range b.Len() {
+	sent, alone := make([]bool, b.Len()), 0
+	if p.parallelism < 2 {
+		alone = b.Len()
+	} else if p.takeFailure(b.Topic()) {
+		alone = min(aloneAfterFailure, b.Len())
+	}
+	if !p.forwardOneByOne(b, sent[:alone]) {
+		return
+	}
+	err := p.forwardKeys(b, alone, sent)
+	if p.forwardOneByOne(b, sent) && err != nil {
+		p.logger.Info("Parallel sends failed, but the publisher accepted the events one by one",
+			watermill.LogFields{"topic": b.Topic(), "error": err.Error()})
+	}
+}
+
+// forwardOneByOne sends and marks each event that is false in sent. It stops at the first that fails, and then returns false.
+func (p *carrierPublisher) forwardOneByOne(b *outbox.Batch, sent []bool) bool {
+	for i := range sent {
+		if sent[i] {
+			continue
+		}
 		msg, err := b.Message(i)
 		receipt := event.Receipt{Partition: -1, Offset: -1}
 		if err == nil {
@@ -153,9 +177,11 @@ func (p *carrierPublisher) forwardEach(b *outbox.Batch) {
 		b.Report(i, receipt, err)
 		if err != nil {
 			p.refuse(b)
-			return
+			return false
 		}
+		sent[i] = true
 	}
+	return true
 }
 
 func (p *carrierPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {
@@ -222,4 +248,14 @@ func (p *carrierPublisher) refuse(b *outbox.Batch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.refused[b.Topic()] = max(p.refused[b.Topic()], b.Generation())
+	p.failed[b.Topic()] = true
+}
+
+// takeFailure reports whether the topic's last batch failed, and forgets that.
+func (p *carrierPublisher) takeFailure(topic string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	failed := p.failed[topic]
+	delete(p.failed, topic)
+	return failed
 }

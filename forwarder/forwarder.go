@@ -26,11 +26,20 @@ type Config struct {
 	// "outbox".
 	Topic string
 
+	// Parallelism is how many keys of a topic the relay sends at the same time through a Watermill publisher. Try 64 if the relay
+	// lags. The publisher and Middlewares must then be safe for concurrent use. The default is 1.
+	//
+	// Each key keeps its order, and events without a key have none. If a parallel send fails, the relay sends that event and the
+	// rest of its batch one by one, also in RunOnce. Only a failure of an event that was sent alone counts as an attempt.
+	//
+	// A [Producer], such as kafka.Publisher, does not need the setting. The relay then ignores it, and logs that.
+	Parallelism int
+
 	// Middlewares wrap the publishing of each event. They see the event as it was written to the outbox.
 	//
-	// With any middleware, events are sent one by one and each waits for the broker. Expect a few thousand events a second
-	// instead of tens of thousands. If a middleware returns nil without calling its handler, the event stays unsent and is tried
-	// again.
+	// With any middleware, a Producer gets events one by one, and each waits for the broker. Expect a few thousand
+	// events a second instead of tens of thousands. If a middleware returns nil without calling its handler, the event stays
+	// unsent and is tried again.
 	Middlewares []message.HandlerMiddleware
 
 	// Tracer records each send. Unlike Middlewares, it keeps the batches. The default is nil: the relay records nothing, and still
@@ -66,6 +75,9 @@ func (c Config) Validate() error {
 	var errs []error
 	if err := c.Outbox.Validate(); err != nil {
 		errs = append(errs, fmt.Errorf("Outbox: %w", err))
+	}
+	if c.Parallelism < 0 {
+		errs = append(errs, fmt.Errorf("Parallelism %d is negative", c.Parallelism))
 	}
 	for n, m := range c.Middlewares {
 		if m == nil {
@@ -103,7 +115,7 @@ type Forwarder struct {
 // NewForwarder returns a forwarder that sends the events of db to publisher. It fails if config is invalid or publisher is nil.
 // The logger may be nil.
 //
-// Any message.Publisher works and gets one event at a time. A [Producer], such as kafka.Publisher, gets whole batches and reports
+// Any message.Publisher works and gets one event per call. A [Producer], such as kafka.Publisher, gets whole batches and reports
 // the partition and offset of each event. Close the publisher yourself, after the forwarder has stopped.
 func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger watermill.LoggerAdapter) (*Forwarder, error) {
 	config.setDefaults()
@@ -134,6 +146,11 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 	}
 	carriers := newCarrierPublisher(subscriber, publisher, config.Middlewares)
 	carriers.tracer, carriers.logger, carriers.pack = config.Tracer, logger, config.PackMetadata
+	if _, batches := publisher.(Producer); !batches {
+		carriers.parallelism = config.Parallelism
+	} else if config.Parallelism > 1 {
+		logger.Error("A setting is ignored", errors.New("the relay's Parallelism is ignored, because its publisher takes batches: remove it"), nil)
+	}
 	checker, isKafka := publisher.(keyChecker)
 	if isKafka {
 		carriers.system = "kafka"

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	_ "github.com/lib/pq"
 	"github.com/stretchr/testify/require"
@@ -26,6 +27,7 @@ import (
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/measure"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/middleware"
@@ -49,6 +51,9 @@ type relayOrder struct {
 	Pause time.Duration
 	// Signal is the signal that the process sends itself between the first acknowledgement and its receipt.
 	Signal syscall.Signal
+	// Parallelism replaces the publisher with that of watermill-kafka. The process is then killed once KillAfter is acknowledged.
+	Parallelism int
+	KillAfter   string
 }
 
 // process carries out an order as the only thing in its process, and returns the exit code.
@@ -81,14 +86,14 @@ func (o *relayOrder) run() error {
 		return err
 	}
 	defer db.Close()
-	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: kafka.Connection{Brokers: o.Brokers}}, nil)
+	publisher, err := o.publisher()
 	if err != nil {
 		return err
 	}
 	defer publisher.Close()
 	config := outbox.SubscriberConfig{Lease: o.Lease, PollInterval: cmp.Or(o.PollInterval, 20*time.Millisecond), BatchSize: o.BatchSize, CloseTimeout: o.CloseTimeout}
 	logger := watermill.NewStdLoggerWithOut(os.Stdout, false, false)
-	f, err := forwarder.NewForwarder(db, &signalling{Publisher: publisher, signal: o.Signal, pause: o.Pause}, forwarder.Config{Outbox: config}, logger)
+	f, err := forwarder.NewForwarder(db, publisher, forwarder.Config{Outbox: config, Parallelism: o.Parallelism}, logger)
 	if err != nil {
 		return err
 	}
@@ -105,6 +110,41 @@ func (o *relayOrder) run() error {
 		}
 	}()
 	return f.Run(ctx)
+}
+
+func (o *relayOrder) publisher() (message.Publisher, error) {
+	if o.Parallelism == 0 {
+		publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: kafka.Connection{Brokers: o.Brokers}}, nil)
+		return &signalling{Publisher: publisher, signal: o.Signal, pause: o.Pause}, err
+	}
+	return newWatermillPublisher(o.Brokers, func(id string) {
+		if id == o.KillAfter {
+			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+			select {} // the signal may take a moment to reach every thread
+		}
+	})
+}
+
+// watermillPublisher is watermill-kafka's publisher with acks=all. It calls a hook after each acknowledgement.
+type watermillPublisher struct {
+	message.Publisher
+	acknowledged func(id string)
+}
+
+func newWatermillPublisher(brokers []string, acknowledged func(id string)) (message.Publisher, error) {
+	config := measure.Forwarder{Tuned: true}.PublisherConfig(brokers)
+	client := config.OverwriteSaramaConfig
+	client.Producer.Retry.Max, client.Metadata.Retry.Max = 1, 0 // so that the relay sees an outage soon
+	publisher, err := wkafka.NewPublisher(config, nil)
+	return watermillPublisher{publisher, acknowledged}, err
+}
+
+func (p watermillPublisher) Publish(topic string, msgs ...*message.Message) error {
+	err := p.Publisher.Publish(topic, msgs...)
+	if err == nil {
+		p.acknowledged(msgs[0].UUID)
+	}
+	return err
 }
 
 // signalling sends its own process a signal between the broker's acknowledgement and the receipt, once.

@@ -129,6 +129,7 @@ func New(t testing.TB, config Config) *Kit {
 	k.series = series.NewSet(k.Outbox(), k.db, config.Router.Schema)
 	var err error
 	config.Router.Forwarder.Outbox.Schema = config.Router.Schema
+	config.Router.Forwarder.Parallelism = 1 // a test's events arrive in the same order in every run
 	k.relay, err = forwarder.NewForwarder(k.db, &k.broker, config.Router.Forwarder, nil)
 	k.check("create the relay", err)
 	t.Cleanup(k.close)
