@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/tools/measure"
 	"github.com/millrace-go/millrace/internal/tools/service"
 )
 
@@ -38,7 +39,7 @@ func compare(ctx context.Context, o options, say func(format string, args ...any
 	if err != nil {
 		return results{}, err
 	}
-	r = results{Payload: payloadBytes, Aggregates: aggregates, Partitions: partitions, Runs: o.runs}
+	r = results{Payload: payloadBytes, Aggregates: o.keys, Partitions: partitions, Runs: o.runs}
 	err = s.serve(ctx, map[string]string{"wal_level": "logical"}, func() error {
 		r.Postgres, r.Kafka = s.postgres.Source(), s.kafka.Source()
 		return s.turns(ctx, contenders, &r)
@@ -100,8 +101,12 @@ func (s *stage) contenders(ctx context.Context) ([]contender, error) {
 			binary := filepath.Join(s.dir, "millrace")
 			err = buildMillrace(ctx, binary)
 			all = append(all, millrace{binary})
+		case nameOneByOne:
+			all = append(all, stockPublisher{parallelism: 1})
+		case nameParallel:
+			all = append(all, stockPublisher{parallelism: 64})
 		case nameStock, nameStockTuned:
-			all = append(all, stock{tuned: name == nameStockTuned})
+			all = append(all, stock{measure.Forwarder{Tuned: name == nameStockTuned}})
 		case nameDebezium, nameDebeziumTuned:
 			if jars == "" {
 				s.say("Looking for Debezium %s, which is fetched through Maven once", service.DebeziumVersion)
@@ -125,7 +130,7 @@ func (s *stage) turns(ctx context.Context, contenders []contender, r *results) e
 		if err := createTopics(ctx, s.client, warm, raw); err != nil {
 			return err
 		}
-		perSecond, err := plainLimit(ctx, s.brokers, warm, raw, s.options.events)
+		perSecond, err := plainLimit(ctx, s.brokers, warm, raw, s.options.events, s.options.keys)
 		if err = errors.Join(err, deleteTopics(ctx, s.client, warm, raw)); err != nil {
 			return fmt.Errorf("plain producer: %w", err)
 		}

@@ -19,12 +19,13 @@ func TestTheWholeComparison(t *testing.T) {
 	t.Setenv("TMPDIR", temporary)
 	o := defaults()
 	o.events, o.stockEvents, o.runs, o.embedded = 1500, 1200, 2, true
-	o.contenders = []string{nameMillrace, nameStock, nameStockTuned}
+	o.contenders = []string{nameMillrace, nameStock, nameStockTuned, nameParallel}
+	o.keys = 200
 	r, err := compare(t.Context(), o, t.Logf)
 	require.NoError(t, err)
 	require.False(t, r.trouble())
 	require.Len(t, r.Limits, 2)
-	require.Len(t, r.Results, 3)
+	require.Len(t, r.Results, 4)
 	for i, one := range r.Results {
 		require.Equal(t, o.contenders[i], one.Contender)
 		require.Len(t, one.Runs, 2)

@@ -101,7 +101,7 @@ func (d debezium) fill(ctx context.Context, t *turn) error {
 func (debezium) write(ctx context.Context, t *turn, numbers []int) error {
 	var ids, of, payloads []string
 	for _, n := range numbers {
-		ids, of, payloads = append(ids, eventID(n)), append(of, aggregate(n)), append(payloads, string(payload(n)))
+		ids, of, payloads = append(ids, eventID(n)), append(of, aggregate(n, t.keys)), append(payloads, string(payload(n, t.keys)))
 	}
 	_, err := t.db.ExecContext(ctx, debeziumInsert, pq.Array(ids), t.topic, pq.Array(of), eventType, pq.Array(payloads))
 	return err

@@ -1,6 +1,7 @@
 // The command bench compares the relay with Watermill's forwarder and Debezium's outbox event router. Both move events
 // from a PostgreSQL outbox to Kafka, and both run with default and with tuned settings. The command also measures a plain
 // producer on the same broker. It is a separate module, so that users of the library do not get its dependencies.
+// The relay runs with its own Kafka publisher, and with that of watermill-kafka.
 //
 //	go run . --events 200000 --runs 3 --out results.json
 //

@@ -99,7 +99,8 @@ func present(o options, comparison func(context.Context) (report, error)) int {
 func parse(args []string) (options, error) {
 	o := defaults()
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
-	flags.IntVar(&o.stockEvents, "stock-events", o.stockEvents, "at most so many for Watermill's forwarder, which is slow")
+	flags.IntVar(&o.stockEvents, "stock-events", o.stockEvents, "at most so many for the relays that send one by one, which is slow")
+	flags.IntVar(&o.keys, "keys", o.keys, "aggregates that the events are spread across")
 	err := o.parse(flags, args)
 	return o, err
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The test binary runs as Watermill's forwarder if stockMarker is set.
+// The test binary runs as a relay if stockMarker is set.
 func TestMain(m *testing.M) {
 	if settings, is := os.LookupEnv(stockMarker); is {
 		os.Exit(runStock(settings))

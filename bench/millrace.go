@@ -15,7 +15,11 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-const nameMillrace = "millrace"
+const (
+	nameMillrace = "millrace"
+	nameOneByOne = "millrace-watermill-kafka"
+	nameParallel = "millrace-watermill-kafka-parallel"
+)
 
 // millrace is the product, as its users run it.
 type millrace struct{ binary string }
@@ -51,7 +55,8 @@ func (millrace) fill(ctx context.Context, t *turn) error {
 		return outbox.InTx(ctx, t.db, func(ctx context.Context, _ *sql.Tx) error {
 			var messages []*message.Message
 			for _, n := range numbers {
-				msg := event.New(eventType, payload(n), event.Aggregate("order", aggregate(n), version(n)), event.WithID(eventID(n)))
+				of := event.Aggregate("order", aggregate(n, t.keys), version(n, t.keys))
+				msg := event.New(eventType, payload(n, t.keys), of, event.WithID(eventID(n)))
 				msg.SetContext(ctx)
 				messages = append(messages, msg)
 			}
@@ -73,3 +78,32 @@ func (m millrace) command(t *turn) (*exec.Cmd, error) {
 }
 
 func (millrace) clean(context.Context, *turn) error { return nil }
+
+// stockPublisher is Millrace's relay with the publisher of Watermill's tuned forwarder.
+type stockPublisher struct {
+	millrace
+
+	parallelism int
+}
+
+func (s stockPublisher) name() string {
+	if s.parallelism > 1 {
+		return nameParallel
+	}
+	return nameOneByOne
+}
+
+func (s stockPublisher) settings() string {
+	return fmt.Sprintf("forwarder.NewForwarder with Parallelism %d; %s", s.parallelism, tunedPublisher)
+}
+
+func (s stockPublisher) events(o options) int {
+	if s.parallelism > 1 {
+		return o.events
+	}
+	return min(o.events, o.stockEvents)
+}
+
+func (s stockPublisher) command(t *turn) (*exec.Cmd, error) {
+	return stockSettings{Tuned: true, Parallelism: s.parallelism}.command(t)
+}

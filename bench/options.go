@@ -10,6 +10,7 @@ import (
 // options is what to compare.
 type options struct {
 	events, stockEvents int
+	keys                int
 	runs                int
 	out                 string
 	contenders          []string
@@ -19,8 +20,8 @@ type options struct {
 
 func defaults() options {
 	return options{
-		events: 200_000, stockEvents: 20_000, runs: 3, out: "results.json", timeout: 2 * time.Hour,
-		contenders: []string{nameMillrace, nameStock, nameStockTuned, nameDebezium, nameDebeziumTuned},
+		events: 200_000, stockEvents: 20_000, keys: aggregates, runs: 3, out: "results.json", timeout: 2 * time.Hour,
+		contenders: []string{nameMillrace, nameOneByOne, nameParallel, nameStock, nameStockTuned, nameDebezium, nameDebeziumTuned},
 	}
 }
 
@@ -36,6 +37,9 @@ func (o *options) validate(known []string) error {
 	}
 	if o.events < 1 || o.events > 10_000_000 || o.stockEvents < 1 {
 		errs = append(errs, errors.New("events, stock-events: between 1 and 10,000,000"))
+	}
+	if o.keys < 1 {
+		errs = append(errs, errors.New("keys: at least 1"))
 	}
 	if o.runs < 1 {
 		errs = append(errs, errors.New("runs: at least 1"))

@@ -30,7 +30,9 @@ type change struct {
 	Note  string `json:"note"`
 }
 
-func newChange(n int) change { return change{n, aggregate(n), strings.Repeat("x", payloadBytes-50)} }
+func newChange(n int) change {
+	return change{n, aggregate(n, aggregates), strings.Repeat("x", payloadBytes-50)}
+}
 
 // Kind implements river.JobArgs.
 func (change) Kind() string { return eventType }

@@ -192,7 +192,7 @@ func (t *queueTurn) latency(ctx context.Context, events int) (milliseconds float
 		}
 		all[i] = time.Since(began).Seconds() * 1000
 	}
-	return median(all), nil
+	return measure.Median(all), nil
 }
 
 // took counts handled events in memory, because asking the database would be measured too.

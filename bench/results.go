@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/millrace-go/millrace/internal/tools/measure"
 )
 
 // figures holds the measurements of one run of a contender.
@@ -61,9 +63,9 @@ type limit struct {
 func newResult(name, settings string, events int, runs []figures) result {
 	r := result{
 		Contender: name, Settings: settings, Events: events, Runs: runs,
-		EventsPerSecond: median(each(runs, func(f figures) float64 { return f.EventsPerSecond })),
-		LimitRatio:      median(each(runs, func(f figures) float64 { return ratio(f.EventsPerSecond, f.LimitPerSecond) })),
-		CPUPerEvent:     median(each(runs, func(f figures) float64 { return f.CPUPerEvent })),
+		EventsPerSecond: measure.Median(each(runs, func(f figures) float64 { return f.EventsPerSecond })),
+		LimitRatio:      measure.Median(each(runs, func(f figures) float64 { return ratio(f.EventsPerSecond, f.LimitPerSecond) })),
+		CPUPerEvent:     measure.Median(each(runs, func(f figures) float64 { return f.CPUPerEvent })),
 	}
 	for _, f := range runs {
 		r.RSSMiB = max(r.RSSMiB, f.RSSMiB)
@@ -81,7 +83,7 @@ func (r *results) relate() {
 	for _, l := range r.Limits {
 		limits = append(limits, l.EventsPerSecond)
 	}
-	r.Limit = median(limits)
+	r.Limit = measure.Median(limits)
 	own := slices.IndexFunc(r.Results, func(one result) bool { return one.Contender == nameMillrace })
 	if own < 0 {
 		return
@@ -91,7 +93,7 @@ func (r *results) relate() {
 		for run, f := range r.Results[i].Runs {
 			all = append(all, ratio(r.Results[own].Runs[run].EventsPerSecond, f.EventsPerSecond))
 		}
-		r.Results[i].MillraceRatio = median(all)
+		r.Results[i].MillraceRatio = measure.Median(all)
 	}
 }
 

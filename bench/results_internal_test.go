@@ -7,13 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMedian(t *testing.T) {
-	require.Zero(t, median(nil))
-	require.InDelta(t, 5, median([]float64{5}), 1e-9)
-	require.InDelta(t, 2, median([]float64{9, 1, 2}), 1e-9)
-	require.InDelta(t, 2.5, median([]float64{9, 1, 3, 2}), 1e-9)
-}
-
 func TestRatiosAreTakenWithinATurn(t *testing.T) {
 	// The machine is ten times as fast in the second turn: the ratios stay.
 	ours := []figures{{EventsPerSecond: 50, LimitPerSecond: 100, RSSMiB: 3}, {EventsPerSecond: 500, LimitPerSecond: 1000, RSSMiB: 9}}
@@ -48,7 +41,7 @@ func TestNothingToCompareWithIsNoRatio(t *testing.T) {
 func TestOptionsThatCanNotWorkAreRefused(t *testing.T) {
 	for _, args := range []string{
 		"--events 0", "--stock-events 0", "--runs 0", "--timeout 0s", "--contenders nobody", "--contenders millrace,millrace",
-		"--embedded-kafka", "surplus",
+		"--embedded-kafka", "--keys 0", "surplus",
 	} {
 		_, err := parse(strings.Fields(args))
 		require.Error(t, err, args)

@@ -3,20 +3,13 @@ package main
 import (
 	"fmt"
 	"slices"
-)
 
-// median returns the middle value, or the mean of the two middle values. It returns 0 for an empty list.
-func median(all []float64) float64 {
-	if len(all) == 0 {
-		return 0
-	}
-	sorted := slices.Sorted(slices.Values(all))
-	return (sorted[(len(all)-1)/2] + sorted[len(all)/2]) / 2
-}
+	"github.com/millrace-go/millrace/internal/tools/measure"
+)
 
 // spread formats the median and the range of a list that is not empty.
 func spread(all []float64, verb string) string {
-	return fmt.Sprintf(verb+" ("+verb+" to "+verb+")", median(all), slices.Min(all), slices.Max(all))
+	return fmt.Sprintf(verb+" ("+verb+" to "+verb+")", measure.Median(all), slices.Min(all), slices.Max(all))
 }
 
 // ratio is a over b, or 0 if there is nothing to compare with.

@@ -12,15 +12,16 @@ type tally struct {
 
 	appends measure.Meter
 	events  int
+	keys    int
 }
 
-func newTally(events int) *tally { return &tally{events: events} }
+func newTally(events, keys int) *tally { return &tally{events: events, keys: keys} }
 
 // add counts the next record of a partition. A record counts as an event only if its payload matches exactly.
 func (t *tally) add(r *kgo.Record) {
 	t.appends.Add(r.Timestamp)
-	if n, ok := number(r.Value); ok && n < t.events {
-		t.Add(n, n%aggregates, r.Partition)
+	if n, ok := number(r.Value, t.keys); ok && n < t.events {
+		t.Add(n, n%t.keys, r.Partition)
 	}
 }
 

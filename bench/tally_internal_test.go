@@ -11,13 +11,13 @@ import (
 
 func records(numbers ...int) (all []*kgo.Record) {
 	for _, n := range numbers {
-		all = append(all, &kgo.Record{Value: payload(n), Timestamp: time.UnixMilli(int64(1000 * len(all)))})
+		all = append(all, &kgo.Record{Value: payload(n, aggregates), Timestamp: time.UnixMilli(int64(1000 * len(all)))})
 	}
 	return all
 }
 
 func count(events int, all []*kgo.Record) *tally {
-	t := newTally(events)
+	t := newTally(events, aggregates)
 	for _, r := range all {
 		t.add(r)
 	}
@@ -69,10 +69,10 @@ func TestTheRateLeavesOutTheFirstAppendAndCopies(t *testing.T) {
 
 func TestEventsAreJSONOf300BytesInTheSpellingOfJSONB(t *testing.T) {
 	for _, n := range []int{0, 999, 9_999_999} {
-		p := payload(n)
+		p := payload(n, aggregates)
 		require.Len(t, p, payloadBytes)
 		require.True(t, json.Valid(p))
-		got, ok := number(p)
+		got, ok := number(p, aggregates)
 		require.True(t, ok)
 		require.Equal(t, n, got)
 	}

@@ -44,11 +44,11 @@ func scan(ctx context.Context, brokers []string, topic string, f func(*kgo.Recor
 }
 
 // plainLimit is how many records a second a plain producer gets onto the broker.
-func plainLimit(ctx context.Context, brokers []string, warm, topic string, events int) (float64, error) {
+func plainLimit(ctx context.Context, brokers []string, warm, topic string, events, keys int) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, topicTimeout)
 	defer cancel()
 	return measure.PlainRate(ctx, []kgo.Opt{kgo.SeedBrokers(brokers...)}, warm, topic, events, func(n int) (kgo.Record, error) {
-		return kgo.Record{Key: []byte(aggregate(n)), Value: payload(n), Headers: []kgo.RecordHeader{
+		return kgo.Record{Key: []byte(aggregate(n, keys)), Value: payload(n, keys), Headers: []kgo.RecordHeader{
 			{Key: "event_id", Value: []byte(eventID(n))}, {Key: "event_type", Value: []byte(eventType)},
 		}}, nil
 	})

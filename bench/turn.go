@@ -39,6 +39,7 @@ type contender interface {
 type turn struct {
 	id       string
 	events   int
+	keys     int
 	database *url.URL
 	db       *sql.DB
 	admin    *kgo.Client
@@ -50,7 +51,7 @@ type turn struct {
 // take runs one turn of a relay.
 func (s *stage) take(ctx context.Context, c contender, run int) (f figures, err error) {
 	err = s.inTurn(ctx, c.name(), run, func(t *turn) (err error) {
-		t.events, t.dir = c.events(s.options), filepath.Join(s.dir, t.id)
+		t.events, t.keys, t.dir = c.events(s.options), s.options.keys, filepath.Join(s.dir, t.id)
 		if err := os.Mkdir(t.dir, 0o700); err != nil {
 			return err
 		}
@@ -128,7 +129,7 @@ func (t *turn) relay(ctx context.Context, c contender) (f figures, err error) {
 		f.RSSMiB = float64(rss) / (1 << 20)
 	}
 	f.CPUPerEvent = float64(p.CPU().Microseconds()) / float64(t.events)
-	counted := newTally(t.events)
+	counted := newTally(t.events, t.keys)
 	if err := scan(ctx, t.brokers, t.topic, counted.add); err != nil {
 		return figures{}, err
 	}
