@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -37,6 +38,7 @@ type carrierPublisher struct {
 	mu      sync.Mutex
 	refused map[string]uint64 // by topic, the highest generation in which an event failed
 	failed  map[string]bool   // the topics whose last batch failed
+	logged  time.Time         // by logFallback
 }
 
 func newCarrierPublisher(source *outbox.Subscriber, out message.Publisher, middlewares []message.HandlerMiddleware) *carrierPublisher {
@@ -158,8 +160,7 @@ func (p *carrierPublisher) forwardEach(b *outbox.Batch) {
 	}
 	err := p.forwardKeys(b, alone, sent)
 	if p.forwardOneByOne(b, sent) && err != nil {
-		p.logger.Info("Parallel sends failed, but the publisher accepted the events one by one",
-			watermill.LogFields{"topic": b.Topic(), "error": err.Error()})
+		p.logFallback(b.Topic(), err)
 	}
 }
 

@@ -30,7 +30,7 @@ type Config struct {
 	// lags. The publisher and Middlewares must then be safe for concurrent use. The default is 1.
 	//
 	// Each key keeps its order, and events without a key have none. If a parallel send fails, the relay sends that event and the
-	// rest of its batch one by one, also in RunOnce. Only a failure of an event that was sent alone counts as an attempt.
+	// rest of its batch one by one, also in RunOnce. The failed send counts as no attempt, but can leave a duplicate.
 	//
 	// A [Producer], such as kafka.Publisher, does not need the setting. The relay then ignores it, and logs that.
 	Parallelism int

@@ -2,7 +2,9 @@ package forwarder
 
 import (
 	"sync"
+	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"golang.org/x/sync/errgroup"
 
@@ -56,6 +58,17 @@ func (p *carrierPublisher) forwardKeys(b *outbox.Batch, first int, sent []bool) 
 		})
 	}
 	return sending.Wait()
+}
+
+// logFallback names an error of forwardKeys that the outbox never sees, at most once a minute.
+func (p *carrierPublisher) logFallback(topic string, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.logged) >= time.Minute {
+		p.logged = time.Now()
+		p.logger.Info("Parallel sends failed, but the publisher accepted the events one by one",
+			watermill.LogFields{"topic": topic, "error": err.Error()})
+	}
 }
 
 // byKey returns a closed channel that holds the events of each key, from the index first on. An event without a key stands alone.
