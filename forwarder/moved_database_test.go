@@ -72,6 +72,12 @@ func TestEventsFromAroundTheStopComeFirstAfterAMove(t *testing.T) {
 			publish(t, db, "orders", orderEvent(1, 2))
 			publish(t, db, "held", orderEvent(2, 2))
 
+			if c.ids == 0 && c.steps == nil { // after a real move, no transaction is older than the copied events
+				require.Eventually(t, func() (ended bool) {
+					const query = `select bool_and(xid < pg_snapshot_xmin(pg_current_snapshot())) from millrace.outbox`
+					return db.QueryRowContext(t.Context(), query).Scan(&ended) == nil && ended
+				}, soon, tick, "another test's transaction is still open")
+			}
 			moveBy(t, db, c.ids)
 			for _, step := range c.steps {
 				testkit.Exec(t, db, step)
