@@ -110,7 +110,9 @@ func (f *Effect) handOver(d *Delivery) error {
 	case <-held.Done():
 		return nil
 	case <-time.After(redeliveryTime):
-		f.missesNacks.Store(true)
+		if !f.missesNacks.Swap(true) { // PoisonQueue would hide the error
+			f.Logger.Error("A paused event was not delivered again", errNackUnseen, logFields(d.event, nil))
+		}
 		return errNackUnseen
 	}
 }
