@@ -29,8 +29,9 @@ type Config struct {
 	// Parallelism is how many keys of a topic the relay sends at the same time through a Watermill publisher. Try 64 if the relay
 	// lags. The publisher and Middlewares must then be safe for concurrent use. The default is 1.
 	//
-	// Each key keeps its order, and events without a key have none. If a parallel send fails, the relay sends that event and the
-	// rest of its batch one by one, also in RunOnce. The failed send counts as no attempt, but can leave a duplicate.
+	// The publisher gets each key's events in order, and events without a key in any order. On Kafka, it must partition by event.Key.
+	// If a parallel send fails, the relay sends that event and the rest of its batch one by one, also in RunOnce. The failed send
+	// counts as no attempt, but can leave a duplicate.
 	//
 	// A [Producer], such as kafka.Publisher, does not need the setting. The relay then ignores it, and logs that.
 	Parallelism int
