@@ -30,8 +30,17 @@ type change struct {
 	Note  string `json:"note"`
 }
 
-func newChange(n int) change {
-	return change{n, aggregate(n, aggregates), strings.Repeat("x", payloadBytes-50)}
+func (t *queueTurn) newChange(n int) change {
+	return change{n, aggregate(n, t.keysAt(n)), strings.Repeat("x", payloadBytes-50)}
+}
+
+// keysAt returns the number of keys at the nth event. After the backlog there are always many, because writers overlap and may
+// commit in any order.
+func (t *queueTurn) keysAt(n int) int {
+	if n < t.options.events {
+		return t.options.keys
+	}
+	return aggregates
 }
 
 // Kind implements river.JobArgs.
@@ -41,7 +50,10 @@ func (t *queueTurn) errorLog() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: &t.logLevel}))
 }
 
-type millraceQueue struct{ slices, kafka bool }
+type millraceQueue struct {
+	batch               int
+	loop, slices, kafka bool
+}
 
 func (m millraceQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
 	if err := migrations.Up(ctx, t.db, migrations.Config{}); err != nil {
@@ -51,12 +63,12 @@ func (m millraceQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
 	if m.kafka {
 		config = pipeline.Config{Brokers: t.brokers}
 	}
-	p, err := pipeline.Open(ctx, t.database.String(), config, watermill.NewSlogLogger(t.errorLog()))
+	p, err := pipeline.Open(ctx, t.dsn, config, watermill.NewSlogLogger(t.errorLog()))
 	if err != nil {
 		return queue{}, err
 	}
 	changed := handlers.Event[change]{Topic: t.topic, Type: eventType, Aggregate: "order", AggregateID: func(c change) string { return c.Order }}
-	if err := p.Consume(t.id, handlers.ConsumerConfig{}, m.route(t, changed)); err != nil {
+	if err := p.Consume(t.id, handlers.ConsumerConfig{Batch: m.batch}, m.route(t, changed)); err != nil {
 		return queue{}, errors.Join(err, p.Close())
 	}
 	write := func(ctx context.Context, numbers []int) error {
@@ -65,7 +77,7 @@ func (m millraceQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
 				return err
 			}
 			for _, n := range numbers {
-				if err := changed.Publish(ctx, p.Outbox(), newChange(n)); err != nil {
+				if err := changed.Publish(ctx, p.Outbox(), t.newChange(n)); err != nil {
 					return err
 				}
 			}
@@ -76,12 +88,23 @@ func (m millraceQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
 }
 
 func (m millraceQueue) route(t *queueTurn, changed handlers.Event[change]) handlers.Route {
-	if !m.slices {
-		return changed.On(func(ctx context.Context, tx *sql.Tx, c change) error {
-			defer t.took(1)
-			_, err := tx.ExecContext(ctx, effectSQL, c.Event)
-			return err
+	handle := func(ctx context.Context, tx *sql.Tx, c change) error {
+		defer t.took(1)
+		_, err := tx.ExecContext(ctx, effectSQL, c.Event)
+		return err
+	}
+	if m.loop {
+		return changed.OnSlice(func(ctx context.Context, tx *sql.Tx, items []handlers.Item[change]) error {
+			for _, item := range items {
+				if err := handle(ctx, tx, item.Value); err != nil {
+					return item.Fail(err)
+				}
+			}
+			return nil
 		})
+	}
+	if !m.slices {
+		return changed.On(handle)
 	}
 	return changed.OnSlice(func(ctx context.Context, tx *sql.Tx, items []handlers.Item[change]) error {
 		defer t.took(len(items))
@@ -125,7 +148,7 @@ func openWatermillSQL(_ context.Context, t *queueTurn) (queue, error) {
 	write := func(ctx context.Context, numbers []int) error {
 		messages := make([]*message.Message, len(numbers))
 		for i, n := range numbers {
-			encoded, err := json.Marshal(newChange(n))
+			encoded, err := json.Marshal(t.newChange(n))
 			if err != nil {
 				return err
 			}
@@ -178,7 +201,7 @@ func (r riverQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
 	write := func(ctx context.Context, numbers []int) error {
 		jobs := make([]river.InsertManyParams, len(numbers))
 		for i, n := range numbers {
-			jobs[i].Args = newChange(n)
+			jobs[i].Args = t.newChange(n)
 		}
 		return t.insertAnd(ctx, orderSQL, numbers[0], func(tx pgx.Tx) error {
 			_, err := client.InsertManyTx(ctx, tx, jobs)

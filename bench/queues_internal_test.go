@@ -31,6 +31,16 @@ func TestEveryQueueTakesEffectOnce(t *testing.T) {
 	}
 }
 
+// Only lower bounds of times are checked, which a busy machine cannot break.
+func TestEachEventOfOneKeyPaysForTheDistance(t *testing.T) {
+	o, err := parseQueues(strings.Fields("--events 10 --runs 1 --duration 5ms --lone-events 1 --contenders millrace-batch --keys 1 --rtt 10ms --commit 20ms"))
+	require.NoError(t, err)
+	r, err := compareQueues(t.Context(), o, t.Logf)
+	require.NoError(t, err)
+	require.False(t, r.trouble())
+	require.Less(t, r.Results[0].Runs[0].EventsPerSecond, 23.0, "an event takes three round trips and a commit")
+}
+
 func TestAFaultyQueueIsTrouble(t *testing.T) {
 	faulty := queueContender{name: "faulty", open: func(_ context.Context, turn *queueTurn) (queue, error) {
 		return queue{run: func(context.Context) error { return nil }, write: func(ctx context.Context, numbers []int) error {

@@ -55,6 +55,9 @@ type queueTurn struct {
 	*turn
 	queue
 
+	options    queueOptions
+	distance   distance
+	dsn        string        // of the database at that distance
 	pool       *pgxpool.Pool // as large as that of pipeline.Open
 	postmaster int
 	logLevel   slog.LevelVar
@@ -65,10 +68,12 @@ type queueTurn struct {
 
 // takeQueue measures a backlog, a steady flow and lone events, and then checks the effects of all three.
 func (s *stage) takeQueue(ctx context.Context, o queueOptions, c queueContender, run int) (f queueFigures, err error) {
-	err = s.inQueueTurn(ctx, c.name, run, c.open, func(t *queueTurn) error {
+	err = s.inQueueTurn(ctx, o, c.name, run, c.open, func(t *queueTurn) error {
+		t.distance.off.Store(true)
 		if err := batches(o.events, func(numbers []int) error { return t.write(ctx, numbers) }); err != nil {
 			return err
 		}
+		t.distance.off.Store(false)
 		t.written = o.events
 		if err := t.exec(ctx, "analyze", "checkpoint"); err != nil {
 			return err
@@ -80,19 +85,19 @@ func (s *stage) takeQueue(ctx context.Context, o queueOptions, c queueContender,
 		group.Go(func() error {
 			defer stop()
 			defer t.logLevel.Set(slog.LevelError + 1) // watermill-sql logs its own shutdown as an error
-			return t.measure(running, o, &f)
+			return t.measure(running, &f)
 		})
 		if err := group.Wait(); err != nil {
 			return err
 		}
-		return t.count(ctx, o.events, &f)
+		return t.count(ctx, &f)
 	})
 	return f, err
 }
 
 // costWithoutEvents returns the cost of the writer's and the handler's transaction alone.
 func (s *stage) costWithoutEvents(ctx context.Context, o queueOptions, run int) (microseconds float64, err error) {
-	err = s.inQueueTurn(ctx, "application", run, openApplication, func(t *queueTurn) (err error) {
+	err = s.inQueueTurn(ctx, o, "application", run, openApplication, func(t *queueTurn) (err error) {
 		microseconds, err = t.cost(ctx, o.duration)
 		return err
 	})
@@ -107,14 +112,19 @@ func openApplication(_ context.Context, t *queueTurn) (queue, error) {
 	}}, nil
 }
 
-func (s *stage) inQueueTurn(ctx context.Context, name string, run int, open openQueue, work func(*queueTurn) error) error {
+func (s *stage) inQueueTurn(ctx context.Context, o queueOptions, name string, run int, open openQueue, work func(*queueTurn) error) error {
 	return s.inTurn(ctx, name, run, func(base *turn) (err error) {
-		t := &queueTurn{turn: base, postmaster: s.postgres.PID(), moved: make(chan struct{}, 1)}
+		t := &queueTurn{turn: base, options: o, distance: distance{rtt: o.rtt}, postmaster: s.postgres.PID(), moved: make(chan struct{}, 1)}
 		t.logLevel.Set(slog.LevelError)
 		if err := t.exec(ctx, ordersTableSQL, effectsTableSQL); err != nil {
 			return err
 		}
-		if t.pool, err = pgxpool.New(ctx, postgres.WithDefault(t.database.String(), "pool_max_conns", "24")); err != nil {
+		var stopProxy func() error
+		if t.dsn, stopProxy, err = t.distance.open(ctx, t.database.String()); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, stopProxy()) }()
+		if t.pool, err = pgxpool.New(ctx, postgres.WithDefault(t.dsn, "pool_max_conns", "24")); err != nil {
 			return err
 		}
 		defer t.pool.Close()
@@ -128,17 +138,17 @@ func (s *stage) inQueueTurn(ctx context.Context, name string, run int, open open
 	})
 }
 
-func (t *queueTurn) measure(ctx context.Context, o queueOptions, f *queueFigures) (err error) {
+func (t *queueTurn) measure(ctx context.Context, f *queueFigures) (err error) {
 	if err := t.awaitHandled(ctx); err != nil {
 		return err
 	}
 	if err := t.exec(ctx, "vacuum analyze"); err != nil { // or the flow would pay for the backlog's autovacuum
 		return err
 	}
-	if f.PostgresCPU, err = t.cost(ctx, o.duration); err != nil {
+	if f.PostgresCPU, err = t.cost(ctx, t.options.duration); err != nil {
 		return err
 	}
-	if f.LatencyMS, err = t.latency(ctx, o.lone); err != nil {
+	if f.LatencyMS, err = t.latency(ctx, t.options.lone); err != nil {
 		return err
 	}
 	// The lock waits for the last handler's commit, which a shutdown could prevent.
@@ -218,7 +228,7 @@ func (t *queueTurn) awaitHandled(ctx context.Context) error {
 }
 
 // count checks the committed effects, and takes the backlog's rate from their times.
-func (t *queueTurn) count(ctx context.Context, backlog int, f *queueFigures) error {
+func (t *queueTurn) count(ctx context.Context, f *queueFigures) error {
 	rows, err := t.pool.Query(ctx, "select n, at from effects order by id")
 	if err != nil {
 		return err
@@ -230,7 +240,7 @@ func (t *queueTurn) count(ctx context.Context, backlog int, f *queueFigures) err
 		at      time.Time
 	)
 	_, err = pgx.ForEachRow(rows, []any{&n, &at}, func() error {
-		if effects.Add(n, n%aggregates, 0); n < backlog {
+		if effects.Add(n, n%t.keysAt(n), 0); n < t.options.events {
 			drain.Add(at)
 		}
 		return nil

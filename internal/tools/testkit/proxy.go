@@ -3,36 +3,18 @@ package testkit
 import (
 	"context"
 	"net"
-	"net/url"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/tools/proxy"
 )
 
-// Proxy listens until the test ends, and returns the DSN with the listener's address. It calls serve in a goroutine for each
-// connection, with the address of the DSN's server. The test's cleanup waits for those calls.
+// Proxy runs proxy.Listen until the test ends. The test's cleanup waits for the calls of serve.
 func Proxy(t testing.TB, dsn string, serve func(client net.Conn, address string)) (through string) {
 	t.Helper()
-	address, err := url.Parse(dsn)
+	through, stop, err := proxy.Listen(context.Background(), dsn, serve)
 	require.NoError(t, err)
-	server := address.Host
-	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	var serving sync.WaitGroup
-	serving.Go(func() {
-		for {
-			client, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			serving.Go(func() { serve(client, server) })
-		}
-	})
-	t.Cleanup(func() {
-		require.NoError(t, listener.Close())
-		serving.Wait()
-	})
-	address.Host = listener.Addr().String()
-	return address.String()
+	t.Cleanup(func() { require.NoError(t, stop()) })
+	return through
 }
