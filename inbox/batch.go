@@ -13,25 +13,27 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox/internal/slots"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 const (
-	// batchesAtOnce is how many transactions of a Batch run at the same time. While one waits for the server or a handler, the
-	// others work.
-	batchesAtOnce = 3
 	// cautiousBatches is how many transactions use savepoints after a transaction without them has failed. If one event in a
 	// thousand fails, about one batch in twenty contains a failure.
 	cautiousBatches = 20
-	// calmBatches is how many batches in a row must lose no race before a shrunk batch grows by a quarter.
+	// calmBatches is how many full batches in a row must lose no race before a shrunk batch grows by a quarter.
 	calmBatches = 16
-	// busyWait is how long an event waits for company while batchesAtOnce transactions are open, unless BatchConfig.Wait is set.
+	// busyWait is how long an event waits for company while there is no room, unless BatchConfig.Wait is set.
 	busyWait = 2 * time.Millisecond
 )
 
 // Batch lets concurrent calls of Once share a transaction. Up to Size events need one begin, one insert of inbox rows and one
-// commit. Up to three such transactions run at the same time. A Batch is safe for concurrent use.
+// commit. A Batch is safe for concurrent use.
+//
+// On a pool with a limit, the calls spread over up to 16 transactions, and otherwise over three. Beyond three for each consumer, all
+// Batches of a pool together use at most three quarters of the connections that effects may have.
 //
 // Use it for effects of a few statements. A slow effect delays its whole batch, and locks are kept until the batch ends.
 //
@@ -71,11 +73,13 @@ type Batch struct {
 	mu      sync.Mutex
 	waiting []*member // in the order of their calls
 	awaited *member   // the waiting member for which a timer runs
+	width   int       // over how many transactions the events spread
 	running int       // shared transactions
+	sharing int       // their members
 	single  int       // events in a transaction of their own
 	caution int       // how many more transactions use savepoints
 	size    int       // at most config.Size
-	calm    int       // batches since the last lost race or the last growth
+	calm    int       // events since the last lost race or the last growth
 
 	unshared atomic.Bool // an effect has ended a shared transaction
 }
@@ -89,8 +93,8 @@ type BatchConfig struct {
 	// Size is the largest number of events that share a transaction, at most MaxBatchSize. With 0, the default, or 1, each event has
 	// its own transaction.
 	Size int
-	// Wait is how long an event waits for its batch to fill. By default it starts at once, and events gather only while three
-	// transactions are open. A Wait gives fuller batches under light load, but limits each key to one event in that time.
+	// Wait is how long an event waits for its batch to fill. By default it starts at once, and events gather only while the
+	// other transactions are open. A Wait gives fuller batches under light load, but limits each key to one event in that time.
 	Wait time.Duration
 	// Limits apply to each event, as in Store.Once. IdleTimeout also applies to the shared transaction.
 	Limits Limits
@@ -140,19 +144,25 @@ func (b *Batch) Once(ctx context.Context, e Event, effect func(ctx context.Conte
 	if err := e.Validate(); err != nil {
 		return 0, fmt.Errorf("inbox: %w", err)
 	}
-	if b.startSingle() {
+	e.batched = true
+	if b.startSingle(transport.BatchesAtOnce(postgres.HandlerConnections(postgres.PoolLimit(b.store.db)))) {
 		defer b.endSingle()
 		return b.store.Once(ctx, e, b.config.Limits, effect)
 	}
 	m := newMember(ctx, e, b.config.Limits)
 	b.join(m)
+	defer func() { // also after a panic, which waits until the member is settled
+		if m.single {
+			b.endSingle()
+		}
+	}()
 	if !m.handle(effect) {
 		if b.leave(m) {
 			return 0, infrastructure("wait for a batch", context.Cause(ctx))
 		}
 		<-m.settled // the wait is short, because the transaction skips this member
 	}
-	if m.outcome == 0 && m.err == nil {
+	if m.single {
 		if b.config.OnFallback != nil && m.reason != nil {
 			about := logkeys.Consumed(e.Consumer, e.Delivery.Topic, e.ID, e.Headers)
 			guard.Hook(b.store.logger, "OnFallback", about, func() { b.config.OnFallback(e, m.reason) })
@@ -163,10 +173,11 @@ func (b *Batch) Once(ctx context.Context, e Event, effect func(ctx context.Conte
 }
 
 // startSingle reports whether an event has no reason to wait and nobody to share with. If so, call endSingle after its transaction.
-func (b *Batch) startSingle() bool {
+func (b *Batch) startSingle(width int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.waiting) > 0 || !b.hasRoom() {
+	b.width = width
+	if len(b.waiting) > 0 || !b.hasRoom(1) {
 		return false
 	}
 	b.single++
@@ -177,12 +188,28 @@ func (b *Batch) endSingle() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.single--
+	if b.size == 1 { // there are no batches that could let it grow
+		b.resize(1, false)
+	}
 	b.depart()
 }
 
-// hasRoom reports whether a transaction may start however few events it has. Waiting would bring no company if the next event
-// has the same key, because a subscriber delivers that event only after this one.
-func (b *Batch) hasRoom() bool { return b.config.Wait == 0 && b.running+b.single < batchesAtOnce }
+// hasRoom reports whether a transaction of n events may start without waiting for company. Waiting would bring none if the next
+// event has the same key, because a subscriber delivers that event only after this one.
+//
+// Beyond the first few, a transaction must have its even share of all events. Otherwise a backlog would splinter into many short
+// transactions beside a few long ones.
+func (b *Batch) hasRoom(n int) bool {
+	open := b.running + b.single
+	hasShare := n >= b.size || n*b.width >= b.sharing+b.single+n
+	return b.config.Wait == 0 && (open < transport.MinBatchesAtOnce || open < b.width && hasShare)
+}
+
+// mayShare reports whether a batch may start once it is full or has waited. Events in their own transactions do not count, so that
+// slow ones stop no others.
+func (b *Batch) mayShare() bool {
+	return b.running < transport.MinBatchesAtOnce || b.config.Wait > 0 && b.running < b.width
+}
 
 func (b *Batch) join(m *member) {
 	b.mu.Lock()
@@ -212,13 +239,14 @@ func (b *Batch) wake() {
 // depart starts every batch that has room, is full, or whose first member has waited long enough.
 func (b *Batch) depart() {
 	wait := cmp.Or(b.config.Wait, busyWait)
-	for b.running < batchesAtOnce && len(b.waiting) > 0 &&
-		(b.hasRoom() || len(b.waiting) >= b.size || time.Since(b.waiting[0].since) >= wait) {
+	for len(b.waiting) > 0 &&
+		(b.hasRoom(len(b.waiting)) || b.mayShare() && (len(b.waiting) >= b.size || time.Since(b.waiting[0].since) >= wait)) {
 		members := b.pick()
 		b.running++
+		b.sharing += len(members)
 		go b.handle(members) // its members wait for it
 	}
-	if b.running < batchesAtOnce && len(b.waiting) > 0 && b.waiting[0] != b.awaited {
+	if b.mayShare() && len(b.waiting) > 0 && b.waiting[0] != b.awaited {
 		b.awaited = b.waiting[0]
 		time.AfterFunc(wait-time.Since(b.awaited.since), b.wake)
 	}
@@ -256,7 +284,15 @@ func (b *Batch) handle(members []*member) {
 	}
 	b.mu.Lock()
 	b.running--
-	b.resize(len(members), lostRace)
+	b.sharing -= len(members)
+	for _, m := range members {
+		if m.single = m.outcome == 0 && m.err == nil; m.single {
+			b.single++
+		}
+	}
+	if len(members) > 1 {
+		b.resize(len(members), lostRace)
+	}
 	b.depart()
 	b.mu.Unlock()
 	for _, m := range members {
@@ -264,13 +300,14 @@ func (b *Batch) handle(members []*member) {
 	}
 }
 
-// resize adapts the size to the result of a batch of n events.
+// resize adapts the size to the result of a batch of n events. A lost race can stop all open transactions, so small batches
+// grow later if many are open.
 func (b *Batch) resize(n int, lostRace bool) {
-	b.calm++
+	b.calm += n
 	switch {
 	case lostRace:
-		b.size, b.calm = max(1, min(b.size, n/2)), 0
-	case b.calm >= calmBatches:
+		b.size, b.calm = max(1, min(b.size, n)/2), 0
+	case b.calm >= calmBatches*max(b.size, min(b.running+b.single, b.width)):
 		b.size, b.calm = min(b.config.Size, b.size+1+b.size/4), 0
 	}
 }

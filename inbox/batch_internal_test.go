@@ -25,14 +25,37 @@ func TestAnEventDepartsInTimeWhenTheOneBeforeItHasLeft(t *testing.T) {
 func TestALoneEventStartsWithoutATimerAndOthersGatherBehindThreeTransactions(t *testing.T) {
 	b, err := NewBatch(nil, BatchConfig{Size: 60})
 	require.NoError(t, err)
-	for range batchesAtOnce {
-		require.True(t, b.startSingle())
+	for range 3 {
+		require.True(t, b.startSingle(3))
 	}
-	require.False(t, b.startSingle())
+	require.False(t, b.startSingle(3))
 	b.endSingle()
 
 	next := newMember(t.Context(), Event{ID: "a"}, Limits{})
 	next.since = next.since.Add(time.Hour) // no timer can start it
 	b.join(next)
 	testkit.Await(t, next.settled, 20*time.Second, "the event waits although a transaction has ended")
+}
+
+func TestAFurtherTransactionWaitsForItsShareOfABacklog(t *testing.T) {
+	backlog := &Batch{size: 60, width: 16, running: 15, sharing: 15 * 30}
+	require.False(t, backlog.hasRoom(29))
+	require.True(t, backlog.hasRoom(30))
+	fewKeys := &Batch{size: 60, width: 16, single: 15}
+	require.True(t, fewKeys.hasRoom(1))
+}
+
+func TestAfterManyLostRacesEventsRunAloneForAWhile(t *testing.T) {
+	b, err := NewBatch(nil, BatchConfig{Size: 60})
+	require.NoError(t, err)
+	for range 15 {
+		b.resize(30, true)
+		require.True(t, b.startSingle(16))
+	}
+	for range 15 * calmBatches {
+		require.Equal(t, 1, b.size)
+		require.True(t, b.startSingle(16))
+		b.endSingle()
+	}
+	require.Equal(t, 2, b.size)
 }

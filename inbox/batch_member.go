@@ -21,6 +21,7 @@ type member struct {
 	wrote    bool    // the effect has run, and no savepoint has undone it
 	later    *queue  // its queued rows, in a transaction without savepoints
 	salvaged bool    // outcome and err hold although the transaction failed
+	single   bool    // it falls back, and Batch.single counts it
 	outcome  Outcome // with neither outcome nor err, the event falls back to Store.Once
 	err      error
 	reason   error // why the event falls back

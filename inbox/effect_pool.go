@@ -50,7 +50,13 @@ func (p *pool) acquire(ctx context.Context, db *sql.DB, e *Event) (slot, error) 
 	if txcontext.From(ctx).Exists() || connections == 0 { // a nested call could wait for its caller's slot
 		return slot{}, nil
 	}
-	held, err := p.slots.Acquire(ctx, e.Consumer, e.Replayed, postgres.HandlerConnections(connections))
+	use := slots.Ordinary
+	if e.Replayed {
+		use = slots.Parked
+	} else if e.batched {
+		use = slots.Batched
+	}
+	held, err := p.slots.Acquire(ctx, e.Consumer, use, postgres.HandlerConnections(connections))
 	if err != nil {
 		return slot{}, infrastructure(fmt.Sprintf("wait for a connection of the pool (its limit is %d)", connections), err)
 	}

@@ -43,8 +43,9 @@ type Event struct {
 	// Returned is set if the event arrived as a dead-letter record that was put back on the event's topic.
 	Returned Returned
 
-	skip  *roster.Presumed // nil unless its row may be inserted as a skip
-	ascii bool             // headers and error texts are stored in ASCII, because the database's encoding has refused them
+	skip    *roster.Presumed // nil unless its row may be inserted as a skip
+	batched bool             // its transaction counts as one of a Batch
+	ascii   bool             // headers and error texts are stored in ASCII, because the database's encoding has refused them
 }
 
 // Returned describes a dead-letter record that was put back on the topic of its event, for Millrace's own packages.

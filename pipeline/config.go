@@ -82,7 +82,8 @@ type Config struct {
 	// Batch is how many events of a consumer may share one transaction, up to inbox.MaxBatchSize. In a batch, your handler may
 	// run again because another event failed: see middleware.Dedup. Default: 0, each event has its own transaction.
 	//
-	// With a Batch above 1, Subscriber.Parallelism defaults to 4 times Batch, at least 16, so one batch fills while three are handled.
+	// With a Batch above 1, Subscriber.Parallelism defaults to 4 times Batch, at least 16. On a pool with a limit, that default
+	// grows with the connections to 16 times Batch, at most 480, unless the consumer has a Call or a RateLimit.
 	Batch int
 
 	// DeriveEventIDs gives the events that a handler writes the same ids each time, also after a restore of the database.
@@ -165,7 +166,7 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("Brokers: missing: list Kafka's addresses, or set Broker to pipeline.Postgres"))
 	default:
 		field("Publisher", c.Publisher.Validate())
-		field("Subscriber", sizedFor(c.Subscriber, c.Batch).Validate())
+		field("Subscriber", sizedFor(c.Subscriber, c.Batch, 0).Validate())
 	}
 	if c.Subscriber.ConsumerGroup != "" {
 		errs = append(errs, errors.New("Subscriber.ConsumerGroup is set: each consumer has a group of its own name"))

@@ -4,14 +4,22 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
 )
+
+// eventsInLine is the most events that a subscriber delivers by default for each transaction on a large pool. Fuller batches save
+// little, and an event's wait for the handlers before it counts towards its HandlerTimeout.
+const eventsInLine = 30
 
 var _ handlers.Registrar = (*Pipeline)(nil)
 
@@ -32,7 +40,11 @@ func (p *Pipeline) Consume(name string, config handlers.ConsumerConfig, routes .
 		}
 		config.StartNewest, config.StartAt = false, time.Time{} // the router refuses them, because it makes no subscriber
 	}
-	return p.add(subscriber, cmp.Or(config.Batch, p.config.Batch), func() error { return p.router.Consume(name, config, routes...) })
+	batch := cmp.Or(config.Batch, p.config.Batch)
+	if config.RateLimit.Events > 0 || slices.ContainsFunc(routes, func(r handlers.Route) bool { return delivery.DeclarationOf(r).Calls }) {
+		subscriber = sizedFor(subscriber, batch, 0) // their events share no transaction, and a larger pool must not mean more calls
+	}
+	return p.add(subscriber, batch, func() error { return p.router.Consume(name, config, routes...) })
 }
 
 // guardedSubscriber returns the settings of a subscriber that refuses the offsets of another database.
@@ -66,7 +78,7 @@ func (p *Pipeline) HandleWithEvents(consumer, topic, publishTopic string, handle
 func (p *Pipeline) add(subscriber kafka.SubscriberConfig, batch int, toRouter func() error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.adding = sizedFor(subscriber, batch)
+	p.adding = sizedFor(subscriber, batch, postgres.PoolLimit(p.db))
 	if err := toRouter(); err != nil {
 		return prefixed(err)
 	}
@@ -110,10 +122,11 @@ func (p *Pipeline) subscribers() map[string]source {
 	return maps.Clone(p.consumers)
 }
 
-// sizedFor lets a subscriber deliver enough events to fill batches. See Config.Batch.
-func sizedFor(config kafka.SubscriberConfig, batch int) kafka.SubscriberConfig {
+// sizedFor lets a subscriber deliver enough events for the batches of a pool with that limit. See Config.Batch.
+func sizedFor(config kafka.SubscriberConfig, batch, poolLimit int) kafka.SubscriberConfig {
 	if batch > 1 {
-		config.Parallelism = cmp.Or(config.Parallelism, max(4*batch, defaultParallelism))
+		spread := transport.BatchesAtOnce(postgres.HandlerConnections(poolLimit)) * min(batch, eventsInLine)
+		config.Parallelism = cmp.Or(config.Parallelism, max(4*batch, spread, defaultParallelism))
 	}
 	return config
 }

@@ -79,6 +79,18 @@ func ListPaid() handlers.Route {
 	})
 }
 
+// InALoop runs an ordinary handler for each event of a slice, so that the events of one key share a commit.
+func InALoop(handle func(context.Context, *sql.Tx, Payment) error) handlers.Route {
+	return paid.OnSlice(func(ctx context.Context, tx *sql.Tx, items []handlers.Item[Payment]) error {
+		for _, item := range items {
+			if err := handle(ctx, tx, item.Value); err != nil {
+				return item.Fail(err)
+			}
+		}
+		return nil
+	})
+}
+
 // Wrap adds middleware before and after the pipeline's own chain.
 func Wrap(p *pipeline.Pipeline, route handlers.Route) error {
 	p.Router().AddMiddleware(custom.Tenant)                                  // before

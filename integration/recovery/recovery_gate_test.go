@@ -93,7 +93,7 @@ const slowCommitSQL = `create function slow_commit() returns trigger language pl
 end $$;
 create constraint trigger slow after insert on effect initially deferred for each row execute function slow_commit()`
 
-// failWithBatches needs over eight transactions at a time for its blocked events, although three serve the topic.
+// failWithBatches needs over eight transactions at a time for its blocked events, which share none.
 func failWithBatches(t *testing.T, broker pipeline.Broker) {
 	const rate = 4
 	s := newService(t, broker)

@@ -2,6 +2,19 @@ package transport
 
 import "sync/atomic"
 
+const (
+	// MinBatchesAtOnce is how many transactions a topic with Batch runs on a pool without a limit, where more could use up the server's
+	// connections. While one waits for the server or a handler, the others work.
+	MinBatchesAtOnce = 3
+	// maxBatchesAtOnce is the default number of a topic's transactions without Batch.
+	maxBatchesAtOnce = 16
+)
+
+// BatchesAtOnce returns over how many transactions a topic with Batch spreads its events, if handlers may use so many connections.
+func BatchesAtOnce(connections int) int {
+	return min(max(connections, MinBatchesAtOnce), maxBatchesAtOnce)
+}
+
 // Workers counts the busy workers of a consumer's topic, so that the topic's parked events can borrow idle ones. The broker's
 // subscription lends, and the inbox's subscription borrows. A nil Workers lends none. It is safe for concurrent use.
 //

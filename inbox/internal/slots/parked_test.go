@@ -13,7 +13,7 @@ func TestParkedEventsLeaveSlotsToNewEventsAndOtherConsumers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &slots.Pool{}
 		p.AddReplays("view")
-		parked := askFor(t.Context(), p, "mail", true, limit)
+		parked := askFor(t.Context(), p, "mail", slots.Parked, limit, limit)
 		require.Len(t, parked, 2)
 		arriving := ask(t.Context(), p, "mail", 2)
 		require.Len(t, arriving, 1)

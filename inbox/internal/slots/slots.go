@@ -2,6 +2,7 @@
 //
 // A free slot goes to the waiting consumer that holds the fewest. The last free slot is kept for the consumers that hold none, so
 // a slow consumer cannot take them all. A lone consumer may. Parked events leave a slot to new events, because retries tend to hang.
+// Batches leave a quarter, because they keep a connection long, and the application would wait for it.
 package slots
 
 import (
@@ -10,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // Pool has the slots of one sql.DB. It never forgets a consumer. The zero value is ready for concurrent use.
@@ -20,6 +23,7 @@ type Pool struct {
 	replaying    int // running subscriptions to parked events
 	limit, held  int
 	parked       int    // slots that parked events hold
+	batched      int    // slots that batches hold
 	workers      int    // of all crews
 	alone        bool   // the held slot was the only one, and stays so even if a reduction ends
 	tickets      uint64 // orders the waiters
@@ -30,15 +34,26 @@ type Pool struct {
 type consumer struct {
 	name    string
 	held    int
+	batched int
 	waiting []*waiter
 }
 
 type waiter struct {
 	ticket  uint64
-	parked  bool
+	use     Use
 	of      int // set before granted is closed
 	granted chan struct{}
 }
+
+// Use says what a slot is for.
+type Use int
+
+// The uses of a slot.
+const (
+	Ordinary Use = iota
+	Parked       // an event that has waited in the inbox
+	Batched      // new events of a consumer with Batch, together or alone
+)
 
 // Slot is the permission to run one transaction.
 type Slot struct {
@@ -47,12 +62,11 @@ type Slot struct {
 
 	pool     *Pool
 	consumer *consumer
-	parked   bool
+	use      Use
 }
 
-// Acquire waits for one of limit slots until ctx ends. The latest limit applies to all waiters. parked says that the transaction is
-// that of a parked event.
-func (p *Pool) Acquire(ctx context.Context, name string, parked bool, limit int) (Slot, error) {
+// Acquire waits for one of limit slots until ctx ends. The latest limit applies to all waiters.
+func (p *Pool) Acquire(ctx context.Context, name string, use Use, limit int) (Slot, error) {
 	if err := ctx.Err(); err != nil {
 		return Slot{}, err
 	}
@@ -60,19 +74,19 @@ func (p *Pool) Acquire(ctx context.Context, name string, parked bool, limit int)
 	c := p.named(name)
 	p.limit = limit
 	p.grant() // after this, no waiter may take a slot, so this call overtakes nobody
-	if size := p.size(); p.admits(c, size) && p.fits(parked, size) {
-		p.take(c, parked, size)
+	if size := p.size(); p.admits(c, size) && p.fits(c, use, size) {
+		p.take(c, use, size)
 		p.mu.Unlock()
-		return Slot{size, p, c, parked}, nil
+		return Slot{size, p, c, use}, nil
 	}
 	p.tickets++
-	w := &waiter{ticket: p.tickets, parked: parked, granted: make(chan struct{})}
+	w := &waiter{ticket: p.tickets, use: use, granted: make(chan struct{})}
 	c.waiting = append(c.waiting, w)
 	p.mu.Unlock()
 
 	select {
 	case <-w.granted:
-		return Slot{w.of, p, c, parked}, nil
+		return Slot{w.of, p, c, use}, nil
 	case <-ctx.Done():
 	}
 	p.mu.Lock()
@@ -80,7 +94,7 @@ func (p *Pool) Acquire(ctx context.Context, name string, parked bool, limit int)
 	if i := slices.Index(c.waiting, w); i >= 0 {
 		c.waiting = slices.Delete(c.waiting, i, i+1)
 	} else {
-		p.free(c, parked)
+		p.free(c, use)
 	}
 	return Slot{}, ctx.Err()
 }
@@ -89,7 +103,7 @@ func (p *Pool) Acquire(ctx context.Context, name string, parked bool, limit int)
 func (s Slot) Release() {
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
-	s.pool.free(s.consumer, s.parked)
+	s.pool.free(s.consumer, s.use)
 }
 
 // Reduce lowers the number of slots for a while. It never weakens a reduction that is in force.
@@ -187,26 +201,39 @@ func (p *Pool) admits(c *consumer, size int) bool {
 	return p.unnamed <= p.replaying && !slices.ContainsFunc(p.consumers, func(other *consumer) bool { return other.held == 0 })
 }
 
-// fits reports whether one more transaction keeps parked events within their limit.
-func (p *Pool) fits(parked bool, size int) bool { return !parked || p.parked < p.parkedLimit(size) }
-
-func (p *Pool) take(c *consumer, parked bool, size int) {
-	c.held++
-	p.held++
-	if parked {
-		p.parked++
+// fits reports whether one more transaction keeps its use within its limit. The batches of other consumers may hang, so a
+// consumer's first batches always fit.
+func (p *Pool) fits(c *consumer, use Use, size int) bool {
+	switch use {
+	case Parked:
+		return p.parked < p.parkedLimit(size)
+	case Batched:
+		return p.batched < size*3/4 || c.batched < transport.MinBatchesAtOnce
 	}
+	return true
+}
+
+func (p *Pool) take(c *consumer, use Use, size int) {
+	p.count(c, use, 1)
 	p.alone = size == 1
 }
 
-func (p *Pool) free(c *consumer, parked bool) {
-	c.held--
-	p.held--
-	if parked {
-		p.parked--
-	}
+func (p *Pool) free(c *consumer, use Use) {
+	p.count(c, use, -1)
 	p.alone = false
 	p.grant()
+}
+
+func (p *Pool) count(c *consumer, use Use, slots int) {
+	c.held += slots
+	p.held += slots
+	switch use {
+	case Parked:
+		p.parked += slots
+	case Batched:
+		c.batched += slots
+		p.batched += slots
+	}
 }
 
 // grant gives free slots to waiters.
@@ -215,7 +242,7 @@ func (p *Pool) grant() {
 	for c, i := p.next(size); c != nil && p.admits(c, size); c, i = p.next(size) {
 		w := c.waiting[i]
 		c.waiting = slices.Delete(c.waiting, i, i+1)
-		p.take(c, w.parked, size)
+		p.take(c, w.use, size)
 		w.of = size
 		close(w.granted)
 	}
@@ -225,7 +252,7 @@ func (p *Pool) grant() {
 // is the one that has waited longest.
 func (p *Pool) next(size int) (next *consumer, place int) {
 	for _, c := range p.consumers {
-		i := slices.IndexFunc(c.waiting, func(w *waiter) bool { return p.fits(w.parked, size) })
+		i := slices.IndexFunc(c.waiting, func(w *waiter) bool { return p.fits(c, w.use, size) })
 		if i < 0 {
 			continue
 		}

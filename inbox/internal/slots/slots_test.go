@@ -15,14 +15,14 @@ const limit = 4
 
 // ask starts n calls, one after the other, and returns the slots that they get.
 func ask(ctx context.Context, p *slots.Pool, consumer string, n int) chan slots.Slot {
-	return askFor(ctx, p, consumer, false, n)
+	return askFor(ctx, p, consumer, slots.Ordinary, n, limit)
 }
 
-func askFor(ctx context.Context, p *slots.Pool, consumer string, parked bool, n int) chan slots.Slot {
+func askFor(ctx context.Context, p *slots.Pool, consumer string, use slots.Use, n, limit int) chan slots.Slot {
 	got := make(chan slots.Slot, n)
 	for range n {
 		go func() {
-			if s, err := p.Acquire(ctx, consumer, parked, limit); err == nil {
+			if s, err := p.Acquire(ctx, consumer, use, limit); err == nil {
 				got <- s
 			}
 		}()
@@ -34,6 +34,20 @@ func askFor(ctx context.Context, p *slots.Pool, consumer string, parked bool, n 
 func release(from chan slots.Slot) {
 	(<-from).Release()
 	synctest.Wait()
+}
+
+func TestConsumersWithBatchesEvenOutWithinThreeQuartersOfTheSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &slots.Pool{}
+		mail := askFor(t.Context(), p, "mail", slots.Batched, 30, 22)
+		view := askFor(t.Context(), p, "view", slots.Batched, 30, 22)
+		require.Equal(t, []int{16, 3}, []int{len(mail), len(view)})
+		for range 12 {
+			release(mail)
+		}
+		require.Equal(t, []int{8, 8}, []int{len(mail), len(view)})
+		require.Len(t, askFor(t.Context(), p, "bill", slots.Ordinary, 30, 22), 6)
+	})
 }
 
 func TestTheLastSlotIsKeptOnlyForAnotherConsumer(t *testing.T) {
@@ -123,7 +137,7 @@ func TestASingleSlotPassesInTurnAndStaysSingleWhileItIsHeld(t *testing.T) {
 func TestAFreeSlotCostsNoAllocation(t *testing.T) {
 	p, ctx := &slots.Pool{}, t.Context()
 	require.Zero(t, testing.AllocsPerRun(100, func() {
-		s, err := p.Acquire(ctx, "mail", false, limit)
+		s, err := p.Acquire(ctx, "mail", slots.Ordinary, limit)
 		if err != nil {
 			t.Fatal(err)
 		}
