@@ -167,6 +167,7 @@ func (b *Batch) Once(ctx context.Context, e Event, effect func(ctx context.Conte
 			about := logkeys.Consumed(e.Consumer, e.Delivery.Topic, e.ID, e.Headers)
 			guard.Hook(b.store.logger, "OnFallback", about, func() { b.config.OnFallback(e, m.reason) })
 		}
+		e.due = m.due
 		return b.store.Once(ctx, e, b.config.Limits, effect)
 	}
 	return m.outcome, m.err

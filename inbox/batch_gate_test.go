@@ -358,3 +358,15 @@ func TestASlowEffectLeavesThoseBehindItToTransactionsOfTheirOwn(t *testing.T) {
 	require.Equal(t, 3, r.transactions())
 	require.EqualValues(t, 2, r.fallbacks.Load())
 }
+
+func TestTheWaitForABatchCostsAnEventThatRunsAloneNoAttempt(t *testing.T) {
+	t.Parallel()
+	r := newBatchRig(t, "pgx", inbox.BatchConfig{Size: 2, Wait: 1100 * time.Millisecond})
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	done := <-r.once(ctx, some(1)[0], func(ctx context.Context, _ *sql.Tx) error {
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	require.ErrorIs(t, done.err, inbox.ErrInfrastructure)
+}

@@ -45,6 +45,7 @@ type Event struct {
 
 	skip    *roster.Presumed // nil unless its row may be inserted as a skip
 	batched bool             // its transaction counts as one of a Batch
+	due     time.Duration    // how long its effect could take before it waited for a batch
 	ascii   bool             // headers and error texts are stored in ASCII, because the database's encoding has refused them
 }
 

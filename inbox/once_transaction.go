@@ -55,7 +55,7 @@ func (t *soleTx) take(due time.Duration) (taken bool, err error) {
 
 // apply runs the effect and commits.
 func (t *soleTx) apply(ctx context.Context, due time.Duration, effect func(ctx context.Context, tx *sql.Tx) error) error {
-	run := t.newRun(ctx, t.event.Consumer, due)
+	run := t.newRun(ctx, t.event.Consumer, max(due, t.event.due))
 	defer func() { run.done() }()
 	queued, err := t.call(ctx, run, effect)
 	if err == nil && queued {

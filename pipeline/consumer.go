@@ -18,7 +18,7 @@ import (
 )
 
 // eventsInLine is the most events that a subscriber delivers by default for each transaction on a large pool. Fuller batches save
-// little, and an event's wait for the handlers before it counts towards its HandlerTimeout.
+// little, and need more memory and keep their locks longer.
 const eventsInLine = 30
 
 var _ handlers.Registrar = (*Pipeline)(nil)

@@ -38,6 +38,7 @@ type Consumer struct {
 	config  Config
 	settler *Settler
 	effect  *Effect
+	start   *slowStart
 
 	gathers bool // skips share statements, because no middleware must see them in a transaction
 }
@@ -55,7 +56,7 @@ func NewConsumer(config Config, handler message.HandlerFunc, wrapped bool) (*Con
 	}
 	effect.routes, effect.process = config.Routes, config.Process
 	gathers := config.Routes != nil && !order.Wraps(handler, config.Routes.Handle)
-	return &Consumer{config: config, settler: settler, effect: effect, gathers: gathers}, nil
+	return &Consumer{config: config, settler: settler, effect: effect, start: slowStartFor(config), gathers: gathers}, nil
 }
 
 // Handle is the whole way of a message. After nil, the router acknowledges the message, unless Interrupted has nacked it. After an
@@ -100,6 +101,11 @@ func (c *Consumer) attempt(d *Delivery) (Result, error) {
 	if d.call != nil {
 		return c.attemptInSteps(d)
 	}
+	entered, err := c.start.enter(d.Message.Context())
+	if err != nil {
+		return Result{}, err
+	}
+	defer c.start.leave(entered)
 	if err := c.config.awaitPermit(d.Message.Context()); err != nil {
 		return Result{}, err
 	}

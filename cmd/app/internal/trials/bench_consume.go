@@ -72,7 +72,7 @@ func newBenchConsume(a *app) *cobra.Command {
   - a pipeline whose handler takes slices, with one insert for each slice
 
 Each handler inserts one row into a table without a unique key. The pipelines queue that insert (event.QueueInsert),
-unless you add --await. "bare" measures the awaited inserts alone, 60 in each of three concurrent transactions. That is
+unless you add --await. "bare" measures the awaited inserts alone, 60 in each of 16 concurrent transactions. That is
 the limit with --await. Use --round-trip to simulate a remote database.
 
 "bare_slice" is the work of slices without router and order, on two connections, or on one with --keys 1.

@@ -129,7 +129,7 @@ func entryTable(consumer string) string {
 func (b *stage) consume(ctx context.Context, c *consumer, run func(*consumer, context.Context) error) (Consumed, error) {
 	b.Progress(c.name, 0, 1)
 	var err error
-	if c.db, err = c.trips.open(b.Driver, b.url, singleParallelism+4); err != nil {
+	if c.db, err = c.trips.open(b.Driver, b.url, singleParallelism+8); err != nil {
 		return Consumed{}, err
 	}
 	defer c.db.Close()

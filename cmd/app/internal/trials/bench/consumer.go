@@ -206,7 +206,7 @@ func (c *consumer) await(ctx context.Context) error {
 }
 
 // bareConnections is the number of concurrent transactions. An inbox.Batch uses the same number.
-const bareConnections = 3
+const bareConnections = 16
 
 // runBare runs only the handler's statements, in transactions of one batch each, without Kafka, router or inbox. This is the
 // upper limit for a consumer whose handlers wait for their statements.

@@ -1,0 +1,65 @@
+package delivery
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+// maxPlaces is the largest Parallelism of Millrace's subscribers.
+const maxPlaces = 10_000
+
+// slowStart limits the attempts of a topic with Batch. Its subscriber delivers many events for each connection, and an attempt's
+// time runs while it waits for the handlers before it. Behind slow handlers, most attempts would run out of time. So there is one
+// attempt for each connection at first, and more only while attempts end quickly. A nil slowStart sets no limit.
+type slowStart struct {
+	places Permits // those beyond the limit stay taken
+	quick  time.Duration
+	least  int
+
+	mu    sync.Mutex
+	limit int
+}
+
+// slowStartFor returns nil without Batch, with the consumer's own Parallelism, and on a pool without a limit.
+func slowStartFor(c Config) *slowStart {
+	connections := postgres.PoolLimit(c.Effect.DB)
+	if c.Effect.Batch <= 1 || c.Permits != nil || connections == 0 {
+		return nil
+	}
+	least := max(connections, 16) // even a small pool's first events share transactions
+	s := &slowStart{places: make(Permits, maxPlaces), quick: c.Timeout / 8, least: least, limit: least}
+	for range maxPlaces - least {
+		s.places <- struct{}{}
+	}
+	return s
+}
+
+// enter waits for a place. Unless it fails, call leave after the attempt.
+func (s *slowStart) enter(ctx context.Context) (entered time.Time, err error) {
+	if s == nil {
+		return time.Time{}, nil
+	}
+	err = s.places.take(ctx)
+	return time.Now(), err
+}
+
+// leave frees two places after a quick attempt if all were taken, and none after a slow one.
+func (s *slowStart) leave(entered time.Time) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch slow := time.Since(entered) > s.quick; {
+	case slow && s.limit > s.least:
+		s.limit--
+		return
+	case !slow && s.limit < maxPlaces && len(s.places) == maxPlaces:
+		s.limit++
+		s.places.give()
+	}
+	s.places.give()
+}
