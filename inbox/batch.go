@@ -79,7 +79,7 @@ type Batch struct {
 	single  int       // events in a transaction of their own
 	caution int       // how many more transactions use savepoints
 	size    int       // at most config.Size
-	calm    int       // events since the last lost race or the last growth
+	calm    int       // events since the size was last adapted
 
 	unshared atomic.Bool // an effect has ended a shared transaction
 }
@@ -190,7 +190,7 @@ func (b *Batch) endSingle() {
 	defer b.mu.Unlock()
 	b.single--
 	if b.size == 1 { // there are no batches that could let it grow
-		b.resize(1, false)
+		b.resize(1, 1, false)
 	}
 	b.depart()
 }
@@ -286,13 +286,17 @@ func (b *Batch) handle(members []*member) {
 	b.mu.Lock()
 	b.running--
 	b.sharing -= len(members)
+	inTime := 0
 	for _, m := range members {
+		if !errors.Is(m.reason, errNoTime) {
+			inTime++
+		}
 		if m.single = m.outcome == 0 && m.err == nil; m.single {
 			b.single++
 		}
 	}
 	if len(members) > 1 {
-		b.resize(len(members), lostRace)
+		b.resize(len(members), inTime, lostRace)
 	}
 	b.depart()
 	b.mu.Unlock()
@@ -301,13 +305,15 @@ func (b *Batch) handle(members []*member) {
 	}
 }
 
-// resize adapts the size to the result of a batch of n events. A lost race can stop all open transactions, so small batches
-// grow later if many are open.
-func (b *Batch) resize(n int, lostRace bool) {
+// resize adapts the size to the result of a batch of n events, which had the time to start inTime of them. A lost race can stop
+// all open transactions, so small batches grow later if many are open.
+func (b *Batch) resize(n, inTime int, lostRace bool) {
 	b.calm += n
 	switch {
 	case lostRace:
 		b.size, b.calm = max(1, min(b.size, n)/2), 0
+	case inTime < n && b.width > transport.MinBatchesAtOnce: // the others run alone, which slows a busy server down further
+		b.size, b.calm = min(b.size, max(b.size*3/4, inTime*3/4, 1)), 0
 	case b.calm >= calmBatches*max(b.size, min(b.running+b.single, b.width)):
 		b.size, b.calm = min(b.config.Size, b.size+1+b.size/4), 0
 	}

@@ -49,7 +49,7 @@ func TestAfterManyLostRacesEventsRunAloneForAWhile(t *testing.T) {
 	b, err := NewBatch(nil, BatchConfig{Size: 60})
 	require.NoError(t, err)
 	for range 15 {
-		b.resize(30, true)
+		b.resize(30, 30, true)
 		require.True(t, b.startSingle(16))
 	}
 	for range 15 * calmBatches {
@@ -58,4 +58,14 @@ func TestAfterManyLostRacesEventsRunAloneForAWhile(t *testing.T) {
 		b.endSingle()
 	}
 	require.Equal(t, 2, b.size)
+}
+
+func TestBatchesThatRunOutOfTimeShrinkUntilTheyFit(t *testing.T) {
+	b := &Batch{size: 60, width: 16}
+	b.resize(30, 1, false)
+	require.Equal(t, 45, b.size, "one slow effect changes little")
+	for range 16 {
+		b.resize(30, 20, false)
+	}
+	require.Equal(t, 15, b.size)
 }
