@@ -125,8 +125,8 @@ type Dedup struct {
 	// Batch is how many concurrent events may share a transaction, at most inbox.MaxBatchSize. With 0, the default, or 1, each event
 	// has its own transaction. Use it for handlers of a few statements; see inbox.Batch.
 	//
-	// Your subscriber must deliver many messages at once: they spread over up to 16 transactions, or three on a pool without a
-	// limit. If another event of the batch fails, your handler may be rolled back and called again in the same attempt.
+	// Your subscriber should deliver four to eight times as many messages at once, because they spread over up to 16
+	// transactions. If another event of the batch fails, your handler may be rolled back and called again in the same attempt.
 	Batch int
 	// BatchWait is how long an event waits for its batch to fill. By default it starts at once: see inbox.BatchConfig.Wait.
 	BatchWait time.Duration

@@ -87,6 +87,11 @@ func (c *Consumer) deliver(d *Delivery) error {
 func (c *Consumer) deliverAlone(d *Delivery) error {
 	if d.call = c.newCallState(d); d.call != nil {
 		defer c.release(d) // only after the event is settled, or another delivery would call again at once
+	} else if c.start != nil && !d.event.Replayed { // before the admission, so that a pause also stops the events that wait here
+		if err := c.start.places.take(d.ctx); err != nil {
+			return err
+		}
+		defer c.start.leave(time.Now())
 	}
 	if err := c.settler.Deliver(d, c.attempts); err != nil {
 		return c.settler.GiveBack(d, c.attempts, err)
@@ -101,11 +106,6 @@ func (c *Consumer) attempt(d *Delivery) (Result, error) {
 	if d.call != nil {
 		return c.attemptInSteps(d)
 	}
-	entered, err := c.start.enter(d.Message.Context())
-	if err != nil {
-		return Result{}, err
-	}
-	defer c.start.leave(entered)
 	if err := c.config.awaitPermit(d.Message.Context()); err != nil {
 		return Result{}, err
 	}

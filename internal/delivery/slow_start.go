@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"context"
 	"sync"
 	"time"
 
@@ -11,9 +10,9 @@ import (
 // maxPlaces is the largest Parallelism of Millrace's subscribers.
 const maxPlaces = 10_000
 
-// slowStart limits the attempts of a topic with Batch. Its subscriber delivers many events for each connection, and an attempt's
+// slowStart limits the admitted deliveries of a topic with Batch. Its subscriber delivers many events for each connection, and an attempt's
 // time runs while it waits for the handlers before it. Behind slow handlers, most attempts would run out of time. So there is one
-// attempt for each connection at first, and more only while attempts end quickly. A nil slowStart sets no limit.
+// place for each connection at first, and more only while deliveries end quickly. Take a place, and call leave afterwards.
 type slowStart struct {
 	places Permits // those beyond the limit stay taken
 	quick  time.Duration
@@ -37,20 +36,8 @@ func slowStartFor(c Config) *slowStart {
 	return s
 }
 
-// enter waits for a place. Unless it fails, call leave after the attempt.
-func (s *slowStart) enter(ctx context.Context) (entered time.Time, err error) {
-	if s == nil {
-		return time.Time{}, nil
-	}
-	err = s.places.take(ctx)
-	return time.Now(), err
-}
-
-// leave frees two places after a quick attempt if all were taken, and none after a slow one.
+// leave frees two places after a quick delivery if all were taken, and none after a slow one.
 func (s *slowStart) leave(entered time.Time) {
-	if s == nil {
-		return
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch slow := time.Since(entered) > s.quick; {

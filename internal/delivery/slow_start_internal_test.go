@@ -27,8 +27,8 @@ func TestABacklogEntersBatchesOnlyAsFarAsItsAttemptsEndInTime(t *testing.T) {
 			for range workers {
 				working.Go(func() {
 					for range 3 {
-						entered, err := s.enter(t.Context())
-						assert.NoError(t, err)
+						assert.NoError(t, s.places.take(t.Context()))
+						entered := time.Now()
 						connections <- struct{}{}
 						<-time.After(handler)
 						<-connections

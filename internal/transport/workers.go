@@ -6,7 +6,7 @@ const (
 	// MinBatchesAtOnce is how many transactions a topic with Batch runs on a pool without a limit, where more could use up the server's
 	// connections. While one waits for the server or a handler, the others work.
 	MinBatchesAtOnce = 3
-	// maxBatchesAtOnce is the default number of a topic's transactions without Batch.
+	// maxBatchesAtOnce equals the default number of a topic's transactions without Batch.
 	maxBatchesAtOnce = 16
 )
 
