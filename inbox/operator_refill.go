@@ -56,7 +56,7 @@ func (s *Store) Refill(ctx context.Context, e Event, place int64, hold time.Dura
 func (s *Store) refillOne(ctx context.Context, e Event, place int64, hold time.Duration, skipped bool) (Outcome, error) {
 	return s.settle(ctx, e, "refill", func(tx *sql.Tx, e Event) (Outcome, error) {
 		r := refilling{Store: s, consumer: e.Consumer, topic: e.Delivery.Topic, events: []Event{e}, places: []int64{place}, hold: hold, holdKeyless: true, skipped: skipped}
-		_, err := tx.ExecContext(ctx, "select "+shortTx.Settings())
+		err := shortTx.Apply(ctx, tx)
 		if err == nil {
 			err = r.run(ctx, tx)
 		}

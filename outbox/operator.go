@@ -108,7 +108,7 @@ func operatorRows[T any](ctx context.Context, db postgres.Querier, statement str
 // uncompiled runs f in a transaction without JIT compilation, which takes longer than the operator's large statements themselves.
 func (o *Operator) uncompiled(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
 	return readCommitted(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
-		if _, err := tx.ExecContext(ctx, "select "+postgres.Tx{Planning: postgres.Uncompiled}.Settings()); err != nil {
+		if err := (postgres.Tx{Planning: postgres.Uncompiled}).Apply(ctx, tx); err != nil {
 			return err
 		}
 		return f(ctx, tx)

@@ -27,7 +27,9 @@ func TestABacklogEntersBatchesOnlyAsFarAsItsAttemptsEndInTime(t *testing.T) {
 			for range workers {
 				working.Go(func() {
 					for range 3 {
-						assert.NoError(t, s.places.take(t.Context()))
+						if !assert.NoError(t, s.places.take(t.Context())) {
+							return
+						}
 						entered := time.Now()
 						connections <- struct{}{}
 						<-time.After(handler)

@@ -39,10 +39,8 @@ func (t Tx) Run(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) error
 		return err
 	}
 	defer end()
-	if settings := t.Settings(); settings != "" {
-		if _, err := tx.ExecContext(ctx, "select "+settings); err != nil {
-			return err
-		}
+	if err := t.Apply(ctx, tx); err != nil {
+		return err
 	}
 	if err := work(tx); err != nil || t.Rollback {
 		return err
@@ -56,6 +54,16 @@ func (t Tx) Run(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) error
 		return fmt.Errorf("commit: %w", err)
 	}
 	return nil
+}
+
+// Apply makes the Settings in a transaction that has begun.
+func (t Tx) Apply(ctx context.Context, tx *sql.Tx) error {
+	settings := t.Settings()
+	if settings == "" {
+		return nil
+	}
+	_, err := tx.ExecContext(ctx, "select "+settings) //nolint:gosec // settings has only constants and numbers
+	return err
 }
 
 // Settings returns one column that applies the limits, Durable and Planning, or "" if none is set. To save Run's round trip, select
