@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -27,7 +26,8 @@ func TestABacklogEntersBatchesOnlyAsFarAsItsAttemptsEndInTime(t *testing.T) {
 			for range workers {
 				working.Go(func() {
 					for range 3 {
-						if !assert.NoError(t, s.places.take(t.Context())) {
+						if err := s.places.take(t.Context()); err != nil {
+							t.Error(err)
 							return
 						}
 						entered := time.Now()
