@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Tx describes a transaction of Millrace's own, in which no handler runs. The zero Tx changes no setting. It is read committed
-// whatever the session's default is, so a statement sees the transactions that an earlier one has waited for.
+// Tx describes a transaction of Millrace's own, in which no handler runs. The zero Tx changes no setting. Its isolation level is
+// read committed, even if the session has another default. So after a wait for a lock, the next statement sees the holder's commit.
 type Tx struct {
 	// The time limits, or NoLimit. Zero keeps the session's limit. Idle ends the transaction of a frozen process.
 	Idle, Lock, Statement time.Duration
