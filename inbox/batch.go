@@ -27,6 +27,10 @@ const (
 	calmBatches = 16
 	// busyWait is how long an event waits for company while there is no room, unless BatchConfig.Wait is set.
 	busyWait = 2 * time.Millisecond
+	// quickEffect is less than a statement takes across a network. Effects that only queue their rows take about a fifth of it.
+	quickEffect = 100 * time.Microsecond
+	// quickBatches is how many other batches it takes to outweigh any number of quick ones. On a busy processor, some only look slow.
+	quickBatches = 16
 )
 
 // Batch lets concurrent calls of Once share a transaction. Up to Size events need one begin, one insert of inbox rows and one
@@ -80,6 +84,7 @@ type Batch struct {
 	caution int       // how many more transactions use savepoints
 	size    int       // at most config.Size
 	calm    int       // events since the size was last adapted
+	quick   int       // by how many the recent quick batches outnumber the others
 
 	unshared atomic.Bool // an effect has ended a shared transaction
 }
@@ -199,10 +204,10 @@ func (b *Batch) endSingle() {
 // event has the same key, because a subscriber delivers that event only after this one.
 //
 // Beyond the first few, a transaction must have its even share of all events. Otherwise a backlog would splinter into many short
-// transactions beside a few long ones.
+// transactions beside a few long ones. While effects are quick, it must be full: a smaller one would take about as long.
 func (b *Batch) hasRoom(n int) bool {
 	open := b.running + b.single
-	hasShare := n >= b.size || n*b.width >= b.sharing+b.single+n
+	hasShare := n >= b.size || b.quick == 0 && n*b.width >= b.sharing+b.single+n
 	return b.config.Wait == 0 && (open < transport.MinBatchesAtOnce || open < b.width && hasShare)
 }
 
@@ -277,13 +282,14 @@ func (b *Batch) pick() (picked []*member) {
 }
 
 func (b *Batch) handle(members []*member) {
-	spoilt, lostRace := b.share(members, b.cautious())
-	if spoilt {
+	result := b.share(members, b.cautious())
+	if result.spoilt {
 		b.beCautious()
-		_, lostAgain := b.share(slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.err != nil || m.reason != nil }), true)
-		lostRace = lostRace || lostAgain
+		again := b.share(slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.err != nil || m.reason != nil }), true)
+		result.lostRace = result.lostRace || again.lostRace
 	}
 	b.mu.Lock()
+	b.notePace(result.quick)
 	b.running--
 	b.sharing -= len(members)
 	inTime := 0
@@ -296,12 +302,22 @@ func (b *Batch) handle(members []*member) {
 		}
 	}
 	if len(members) > 1 {
-		b.resize(len(members), inTime, lostRace)
+		b.resize(len(members), inTime, result.lostRace)
 	}
 	b.depart()
 	b.mu.Unlock()
 	for _, m := range members {
 		close(m.settled)
+	}
+}
+
+// notePace counts a batch that is about to end. It does not count as quick if each event could have had a transaction of its own,
+// because a few busy keys only lose by waiting for each other.
+func (b *Batch) notePace(quick bool) {
+	if quick && len(b.waiting)+b.sharing+b.single > b.width {
+		b.quick = min(b.quick+1, quickBatches)
+	} else {
+		b.quick = max(b.quick-1, 0)
 	}
 }
 
@@ -319,11 +335,17 @@ func (b *Batch) resize(n, inTime int, lostRace bool) {
 	}
 }
 
-// share handles members in one transaction. It reports whether an effect spoilt it, and whether it lost a race for a lock. If it is
-// spoilt, the caller repeats the members that have neither err nor reason.
-func (b *Batch) share(members []*member, savepoints bool) (spoilt, lostRace bool) {
+// batchResult is what a Batch learns from one shared transaction.
+type batchResult struct {
+	spoilt   bool // by an effect, so the members that have neither err nor reason must run again
+	lostRace bool // for a lock
+	quick    bool // it has committed, and its effects took less than quickEffect on average
+}
+
+// share handles members in one transaction.
+func (b *Batch) share(members []*member, savepoints bool) batchResult {
 	if len(members) <= 1 || b.unshared.Load() {
-		return false, false
+		return batchResult{}
 	}
 	t := &sharedTx{effectTx: effectTx{store: b.store, limits: b.config.Limits}, savepoints: savepoints}
 	reason := t.handle(members)
@@ -331,14 +353,14 @@ func (b *Batch) share(members []*member, savepoints bool) (spoilt, lostRace bool
 		b.unshared.Store(true)
 	}
 	if errors.Is(reason, errSpoilt) {
-		return true, t.lostRace
+		return batchResult{spoilt: true, lostRace: t.lostRace}
 	}
 	for _, m := range members {
 		if m.reason == nil {
 			m.reason = reason
 		}
 	}
-	return false, t.lostRace
+	return batchResult{lostRace: t.lostRace, quick: reason == nil && t.inEffects < time.Duration(len(members))*quickEffect}
 }
 
 func (b *Batch) cautious() bool {

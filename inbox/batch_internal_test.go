@@ -45,6 +45,23 @@ func TestAFurtherTransactionWaitsForItsShareOfABacklog(t *testing.T) {
 	require.True(t, fewKeys.hasRoom(1))
 }
 
+func TestQuickEffectsOpenFurtherTransactionsOnlyForFullBatches(t *testing.T) {
+	b := &Batch{size: 60, width: 16, running: 3, sharing: 3 * 30}
+	for range 1000 {
+		b.notePace(true)
+	}
+	for range quickBatches {
+		require.False(t, b.hasRoom(59))
+		require.True(t, b.hasRoom(60))
+		b.notePace(false)
+	}
+	require.True(t, b.hasRoom(6), "effects that have become slow spread again")
+
+	fewKeys := &Batch{size: 60, width: 16, running: 3, sharing: 10}
+	fewKeys.notePace(true)
+	require.True(t, fewKeys.hasRoom(1))
+}
+
 func TestAfterManyLostRacesEventsRunAloneForAWhile(t *testing.T) {
 	b, err := NewBatch(nil, BatchConfig{Size: 60})
 	require.NoError(t, err)

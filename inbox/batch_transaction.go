@@ -43,6 +43,7 @@ type sharedTx struct {
 	savepoints bool          // each effect has a savepoint, so a failure undoes only that effect
 	xid        string        // as it was when the transaction took its events
 	startFor   time.Duration // how long it starts effects
+	inEffects  time.Duration // how long all its effects took
 	queues     []*queue      // of effects without a savepoint
 	keys       *takenKeys    // nil unless the events have waited in the inbox
 
@@ -226,6 +227,7 @@ func (t *sharedTx) apply(taken []*member) error {
 			return err
 		}
 	}
+	t.inEffects = time.Since(start)
 	return nil
 }
 
