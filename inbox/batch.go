@@ -27,10 +27,10 @@ const (
 	calmBatches = 16
 	// busyWait is how long an event waits for company while there is no room, unless BatchConfig.Wait is set.
 	busyWait = 2 * time.Millisecond
-	// quickEffect is less than a statement takes across a network. Effects that only queue their rows take about a fifth of it.
-	quickEffect = 100 * time.Microsecond
-	// quickBatches is how many other batches it takes to outweigh any number of quick ones. On a busy processor, some only look slow.
-	quickBatches = 16
+	// fillWait is how long an event waits for a full batch while effects are quick. The open transactions may have met slow effects.
+	fillWait = 10 * time.Millisecond
+	// maxQuickLead is above 1 because one slow batch proves little: a busy processor also delays quick effects.
+	maxQuickLead = 16
 )
 
 // Batch lets concurrent calls of Once share a transaction. Up to Size events need one begin, one insert of inbox rows and one
@@ -76,7 +76,7 @@ type Batch struct {
 
 	mu      sync.Mutex
 	waiting []*member // in the order of their calls
-	awaited *member   // the waiting member for which a timer runs
+	wakeAt  time.Time // of the latest timer
 	width   int       // over how many transactions the events spread
 	running int       // shared transactions
 	sharing int       // their members
@@ -84,7 +84,8 @@ type Batch struct {
 	caution int       // how many more transactions use savepoints
 	size    int       // at most config.Size
 	calm    int       // events since the size was last adapted
-	quick   int       // by how many the recent quick batches outnumber the others
+
+	quickLead int // by how many the recent batches with quick effects outnumber the others
 
 	unshared atomic.Bool // an effect has ended a shared transaction
 }
@@ -204,11 +205,16 @@ func (b *Batch) endSingle() {
 // event has the same key, because a subscriber delivers that event only after this one.
 //
 // Beyond the first few, a transaction must have its even share of all events. Otherwise a backlog would splinter into many short
-// transactions beside a few long ones. While effects are quick, it must be full: a smaller one would take about as long.
+// transactions beside a few long ones.
 func (b *Batch) hasRoom(n int) bool {
 	open := b.running + b.single
-	hasShare := n >= b.size || b.quick == 0 && n*b.width >= b.sharing+b.single+n
+	hasShare := n >= b.size || n*b.width >= b.sharing+b.single+n && !b.filling()
 	return b.config.Wait == 0 && (open < transport.MinBatchesAtOnce || open < b.width && hasShare)
+}
+
+// filling reports whether a transaction beyond the first few must be full. If effects are quick, a small batch costs almost as much.
+func (b *Batch) filling() bool {
+	return b.quickLead > 0 && (len(b.waiting) == 0 || time.Since(b.waiting[0].since) < fillWait)
 }
 
 // mayShare reports whether a batch may start once it is full or has waited. Events in their own transactions do not count, so that
@@ -252,9 +258,20 @@ func (b *Batch) depart() {
 		b.sharing += len(members)
 		go b.handle(members) // its members wait for it
 	}
-	if b.mayShare() && len(b.waiting) > 0 && b.waiting[0] != b.awaited {
-		b.awaited = b.waiting[0]
-		time.AfterFunc(wait-time.Since(b.awaited.since), b.wake)
+	switch {
+	case len(b.waiting) == 0:
+	case b.mayShare():
+		b.wakeAfter(wait)
+	case b.quickLead > 0:
+		b.wakeAfter(fillWait)
+	}
+}
+
+// wakeAfter calls depart once the first member has waited so long.
+func (b *Batch) wakeAfter(wait time.Duration) {
+	if at := b.waiting[0].since.Add(wait); !at.Equal(b.wakeAt) {
+		b.wakeAt = at
+		time.AfterFunc(time.Until(at), b.wake)
 	}
 }
 
@@ -311,13 +328,13 @@ func (b *Batch) handle(members []*member) {
 	}
 }
 
-// notePace counts a batch that is about to end. It does not count as quick if each event could have had a transaction of its own,
-// because a few busy keys only lose by waiting for each other.
+// notePace records whether a batch's effects were quick. Call it while sharing still includes the batch. No batch counts as quick
+// while there are too few events to fill one, or while each event can have its own transaction.
 func (b *Batch) notePace(quick bool) {
-	if quick && len(b.waiting)+b.sharing+b.single > b.width {
-		b.quick = min(b.quick+1, quickBatches)
+	if quick && len(b.waiting)+b.sharing+b.single > max(b.size, b.width) {
+		b.quickLead = min(b.quickLead+1, maxQuickLead)
 	} else {
-		b.quick = max(b.quick-1, 0)
+		b.quickLead = max(b.quickLead-1, 0)
 	}
 }
 
@@ -337,9 +354,9 @@ func (b *Batch) resize(n, inTime int, lostRace bool) {
 
 // batchResult is what a Batch learns from one shared transaction.
 type batchResult struct {
-	spoilt   bool // by an effect, so the members that have neither err nor reason must run again
-	lostRace bool // for a lock
-	quick    bool // it has committed, and its effects took less than quickEffect on average
+	spoilt   bool // an effect spoilt the transaction, so the members with neither err nor reason must run again
+	lostRace bool // the transaction lost a race for a lock
+	quick    bool // see quickEffect
 }
 
 // share handles members in one transaction.
@@ -360,7 +377,7 @@ func (b *Batch) share(members []*member, savepoints bool) batchResult {
 			m.reason = reason
 		}
 	}
-	return batchResult{lostRace: t.lostRace, quick: reason == nil && t.inEffects < time.Duration(len(members))*quickEffect}
+	return batchResult{lostRace: t.lostRace, quick: t.quick}
 }
 
 func (b *Batch) cautious() bool {

@@ -17,8 +17,8 @@ import (
 	"github.com/millrace-go/millrace/kafka"
 )
 
-// eventsInLine is the most events that a subscriber delivers by default for each transaction on a large pool. Fuller batches save
-// little, and need more memory and keep their locks longer.
+// eventsInLine is the most events that a subscriber delivers by default for each transaction on a large pool. If handlers run
+// statements, fuller batches save little, and need more memory and keep their locks longer.
 const eventsInLine = 30
 
 var _ handlers.Registrar = (*Pipeline)(nil)
