@@ -31,6 +31,7 @@ func TestBatchesWidenOnlyWithinTheLimitsOfPoolAndSubscriber(t *testing.T) {
 	for name, c := range map[string]struct {
 		pool, moreConsumers     int
 		own                     handlers.ConsumerConfig
+		withCall                bool
 		subscriber              kafka.SubscriberConfig
 		delivered, transactions between
 	}{
@@ -41,6 +42,8 @@ func TestBatchesWidenOnlyWithinTheLimitsOfPoolAndSubscriber(t *testing.T) {
 		"three consumers":    {pool: 6, moreConsumers: 2, delivered: between{96, 96}, transactions: between{3, 4}},
 		"own Parallelism":    {pool: 24, own: handlers.ConsumerConfig{Parallelism: 5}, delivered: between{5, 5}, transactions: between{5, 5}},
 		"shared Parallelism": {pool: 24, subscriber: kafka.SubscriberConfig{Parallelism: 9}, delivered: between{9, 9}, transactions: between{9, 9}},
+		"RateLimit":          {pool: 24, own: handlers.ConsumerConfig{RateLimit: handlers.RateLimit{Events: 1000}}, delivered: between{32, 32}, transactions: between{16, 22}},
+		"Call":               {pool: 24, withCall: true, delivered: between{32, 32}, transactions: between{16, 22}},
 		"MaxInFlight":        {pool: 24, subscriber: kafka.SubscriberConfig{MaxInFlight: 4}, delivered: between{4, 8}, transactions: between{4, 8}},
 		"MaxInFlightBytes":   {pool: 24, subscriber: kafka.SubscriberConfig{MaxInFlightBytes: 20_000}, delivered: between{4, 40}, transactions: between{4, 16}},
 	} {
@@ -61,12 +64,17 @@ func TestBatchesWidenOnlyWithinTheLimitsOfPoolAndSubscriber(t *testing.T) {
 			})
 			hanging, release := context.WithCancel(t.Context())
 			defer release()
+			routes := []handlers.Route{{Topic: topic, Handler: func(*message.Message) error {
+				transactions.Add(1)
+				<-hanging.Done()
+				return nil
+			}}}
+			if c.withCall {
+				send := func(context.Context, string, int) (int, error) { return 0, nil }
+				routes = append(routes, handlers.Call(handlers.Event[int]{Topic: topic, Type: "other"}, "send", send, nil))
+			}
 			for range 1 + c.moreConsumers {
-				require.NoError(t, p.Consume(testkit.Group(t), c.own, handlers.Route{Topic: topic, Handler: func(*message.Message) error {
-					transactions.Add(1)
-					<-hanging.Done()
-					return nil
-				}}))
+				require.NoError(t, p.Consume(testkit.Group(t), c.own, routes...))
 			}
 			ended := started(t.Context(), t, p)
 			require.Eventually(t, func() bool {

@@ -1,0 +1,52 @@
+package delivery_test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/pause"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+)
+
+func TestAPauseHoldsEventsThatWaitForTheSlowStart(t *testing.T) {
+	t.Parallel()
+	const places, events = 16, 24
+	s := newScene(t)
+	s.db.SetMaxOpenConns(places)
+	s.start(placed)
+	config := s.config
+	config.Routes, config.Permits, config.Effect.Batch, config.Effect.OnApplied = nil, nil, 2, nil
+	var begun atomic.Int32
+	release := make(chan struct{})
+	consumer, err := delivery.NewConsumer(config, func(*message.Message) ([]*message.Message, error) {
+		begun.Add(1)
+		<-release
+		return nil, nil
+	}, false)
+	require.NoError(t, err)
+	answers := make(chan answer, events)
+	for n := range events {
+		msg := record(t.Context(), fmt.Sprint("e", n), "")
+		msg.SetContext(event.ContextWithDelivery(t.Context(), event.Delivery{Topic: topic, Offset: int64(n)}))
+		go func() { answers <- answerOf(consumer, msg) }()
+	}
+	require.Eventually(t, func() bool { return begun.Load() > 0 }, time.Minute, time.Millisecond)
+
+	pauses, later := pause.Of(s.db, ""), time.Now().Add(time.Hour) // no reading of the table replaces a later one
+	pauses.Note([]string{consumerName}, later)
+	close(release)
+	require.Equal(t, ack, testkit.Receive(t, answers))
+	testkit.Never(t, func() bool { return 1+len(answers) > places }, 500*time.Millisecond, time.Millisecond)
+
+	pauses.Note(nil, later)
+	for range events - 1 {
+		require.Equal(t, ack, testkit.Receive(t, answers))
+	}
+}
