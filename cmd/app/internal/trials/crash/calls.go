@@ -19,15 +19,23 @@ var (
 	callCountsSQL string
 )
 
+// openProvider returns a pool for the calls that no fault reaches. A call that lost its connection would fail, and rightly repeat.
+func (w *worker) openProvider() *sql.DB {
+	provider := sql.OpenDB(&connector{dsn: w.DSN, trigger: &trigger{}})
+	provider.SetMaxOpenConns(4)
+	provider.SetMaxIdleConns(4)
+	return provider
+}
+
 // callRoute makes a call before each effect. A table of the journal plays the provider, because it outlives the worker.
-func (c *consumer) callRoute() handlers.Route {
+func (c *consumer) callRoute(provider *sql.DB) handlers.Route {
 	type change struct{ Operation int }
 	call := func(ctx context.Context, key string, e change) (string, error) {
 		id, previous := eventID(e.Operation), ""
 		if e.Operation >= aggregates {
 			previous = eventID(e.Operation - aggregates)
 		}
-		_, err := c.db.ExecContext(ctx, inSchema(c.Schema, callNoteSQL), id, key, previous)
+		_, err := provider.ExecContext(ctx, inSchema(c.Schema, callNoteSQL), id, key, previous)
 		return id, err
 	}
 	then := func(ctx context.Context, tx *sql.Tx, e change, result string) error {

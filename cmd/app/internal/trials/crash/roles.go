@@ -191,7 +191,9 @@ func (w *worker) consume(ctx context.Context) error {
 	}
 	p.Router().AddMiddleware(w.outermost)
 	if w.Calls {
-		err = p.Consume(w.Group, handlers.ConsumerConfig{}, c.callRoute())
+		provider := w.openProvider()
+		defer provider.Close()
+		err = p.Consume(w.Group, handlers.ConsumerConfig{}, c.callRoute(provider))
 	} else {
 		err = p.Handle(w.Group, w.Topic, handlers.Raw(c.handle))
 	}
