@@ -553,7 +553,7 @@ create table ledger_tally (
   constraint ledger_tally_pkey primary key (id)
 ) with (autovacuum_vacuum_scale_factor=0.02);
 
--- One row for each event, as it was written. Only an erasure updates it.
+-- One row for each event, as it was written. Only an erasure and a move update it.
 create table outbox (
   position          bigint not null generated always as identity,
   event_id          text collate "C" not null,
