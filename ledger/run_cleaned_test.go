@@ -141,6 +141,25 @@ func TestAForeignRecordInATopicMadeAnewIsFlagged(t *testing.T) {
 	require.Equal(t, []string{"extra_in_topic " + s.topic + "/0/1"}, found(s.run(s.config())))
 }
 
+func TestInboxRowsBeyondTheEndOfATopicAreNoFaultOnceTheirEventsWent(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 2)
+	s.changes("o", 8, 1)
+	s.settled()
+	testkit.DeleteTopic(t, testkit.Kafka(t), s.topic)
+	testkit.MakeTopic(t, testkit.Kafka(t), s.topic, 1)
+	s.aged(20)
+	for _, lost := range s.run(s.bare()).Anomalies {
+		require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), lost.Kind, lost.Subject, by))
+	}
+	require.EqualValues(t, 8, s.clean(retention.Config{}).Deleted["outbox"])
+	require.Equal(t, 2, value[int](s, "select count(distinct kafka_partition) from millrace.inbox"))
+
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, payload_hash)
+		select 'projector', 'unknown', 'done', $1, 0, max(kafka_offset) + 1, '' from millrace.inbox where kafka_partition = 0`, s.topic)
+	require.Equal(t, []string{"effect_without_event projector/unknown"}, found(s.run(s.bare())))
+}
+
 func TestManyDiscardedEventsDoNotKeepOthers(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, 1)

@@ -318,8 +318,8 @@ var rights = map[Purpose][]Right{
 		on("ledger_history", "SELECT DELETE"), on("ledger_current", "SELECT"),
 		on("ledger_proof", "SELECT", "run_id"), on("ledger_exception", "SELECT"), // they say what outside readers have finished
 		on("ledger_repair", "SELECT DELETE"), on("ledger_resend", "SELECT DELETE"),
-		on("outbox_cleaned", "SELECT"), on("outbox_cleaned", "INSERT", "topic kafka_partition judged_below"),
-		on("outbox_cleaned", "UPDATE", "judged_below xid"),
+		on("outbox_cleaned", "SELECT"), on("outbox_cleaned", "INSERT", "topic kafka_partition judged_below judged_ever"),
+		on("outbox_cleaned", "UPDATE", "judged_below judged_ever xid"),
 		on("retention_control", "SELECT UPDATE"), on("retention_consumer", "SELECT INSERT UPDATE"),
 		on("inbox_consumer", "SELECT"), on("retention_topic", "SELECT INSERT UPDATE"),
 		on("inbox_process", "SELECT"), on("inbox", "SELECT", "unrouted_type skip"), // it keeps owed skips

@@ -3,7 +3,7 @@
 -- $1 events written before and $2 discarded before; $3 events with a copy sent since this time stay; $4 and $5 name the page. A
 -- page with more than $6 events or, unless it has only one, $7 bytes of payload is left alone.
 -- One row: whether it fits, events in the page, deleted events, receipts and parked rows, as JSON why others stay, and the run that
--- proves them. Index: outbox_parked_pkey.
+-- proves them. Indexes: outbox_parked_pkey, outbox_cleaned_pkey.
 , size as materialized (
   select count(*) as events, count(*) <= 1 or count(*) <= $6::integer and sum(bytes) <= $7::bigint as fits from page
 ), gone as (
@@ -30,6 +30,20 @@
            from unnest(b.positions, b.kafka_partitions, b.kafka_offsets, b.attempts) u(position, kafka_partition, kafka_offset, attempt)
           where (b.shard, u.position) not in (table gone))
    where ctid = any(array(select tid from counted where going between 1 and held - 1))
+), ends as materialized (
+  select t.* from proof cross join lateral jsonb_to_recordset(nullif(proof.partitions, 'null')) t(topic text, partition integer, "end" bigint)
+), beyond as (
+  -- outbox_cleaned.sql records only where the partitions end now. If one was truncated or recreated, inbox rows can lie beyond that
+  -- end, and a run would report them as effects without events. A topic that is gone gets no first row, or runs would keep reading it.
+  insert into {{schema}}.outbox_cleaned as c (topic, kafka_partition, judged_below, judged_ever)
+  select g.topic, g.partition, 0, g.last + 1
+    from (select sent_to as topic, kafka_partition as partition, max(kafka_offset) as last
+            from sent where kafka_offset >= 0 and ((shard, position) in (table gone)) is true group by 1, 2) g
+    left join ends e using (topic, partition)
+   where g.last >= coalesce(e."end", 0)
+     and (g.topic in (select topic from ends) or exists (select from {{schema}}.outbox_cleaned k where k.topic = g.topic offset 0))
+      on conflict (topic, kafka_partition) do update set judged_ever = excluded.judged_ever, xid = excluded.xid
+   where c.judged_ever < excluded.judged_ever
 )
 select fits, events, (select count(*) from gone), coalesce((select sum(going) from counted), 0)::bigint, (select count(*) from unparked),
        (select coalesce(jsonb_object_agg(verdict, n), '{}')::text
