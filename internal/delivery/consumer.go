@@ -88,10 +88,10 @@ func (c *Consumer) deliverAlone(d *Delivery) error {
 	if d.call = c.newCallState(d); d.call != nil {
 		defer c.release(d) // only after the event is settled, or another delivery would call again at once
 	} else if c.start != nil && !d.event.Replayed { // before the admission, so that a pause also stops the events that wait here
-		if err := c.start.places.take(d.ctx); err != nil {
+		if err := c.start.enter(d); err != nil {
 			return err
 		}
-		defer c.start.leave(time.Now())
+		defer c.start.leave(d)
 	}
 	if err := c.settler.Deliver(d, c.attempts); err != nil {
 		return c.settler.GiveBack(d, c.attempts, err)
@@ -110,6 +110,9 @@ func (c *Consumer) attempt(d *Delivery) (Result, error) {
 		return Result{}, err
 	}
 	defer c.config.Permits.give()
+	if c.start != nil {
+		return c.start.attempt(d, c.transact)
+	}
 	return c.transact(d)
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -31,6 +32,7 @@ type Delivery struct {
 	pass        pass
 	span        activity.Span
 	call        *callState // nil unless the consumer has a rate limit or a call
+	placed      time.Time  // when it took its place in the slow start; zero without a place
 	lastAttempt bool       // set by a failed attempt that only a later round may repeat
 	unrouted    *unrouted  // set by an attempt for an event without a route
 }

@@ -10,9 +10,9 @@ import (
 // maxPlaces is the largest Parallelism of Millrace's subscribers.
 const maxPlaces = 10_000
 
-// slowStart limits the admitted deliveries of a topic with Batch. Its subscriber delivers many events for each connection, and an attempt's
-// time runs while it waits for the handlers before it. Behind slow handlers, most attempts would run out of time. So there is one
-// place for each connection at first, and more only while deliveries end quickly. Take a place, and call leave afterwards.
+// slowStart limits the admitted deliveries of a topic with Batch. Its subscriber delivers many events for each connection, and an
+// attempt's time runs while it waits for the handlers before it. Behind slow handlers, most attempts would run out of time. So a
+// delivery needs a place. There is one place for each connection at first, and more only while deliveries end quickly.
 type slowStart struct {
 	places Permits // those beyond the limit stay taken
 	quick  time.Duration
@@ -36,11 +36,36 @@ func slowStartFor(c Config) *slowStart {
 	return s
 }
 
-// leave frees two places after a quick delivery if all were taken, and none after a slow one.
-func (s *slowStart) leave(entered time.Time) {
+// enter waits for a place. After nil, call leave.
+func (s *slowStart) enter(d *Delivery) error {
+	if err := s.places.take(d.ctx); err != nil {
+		return err
+	}
+	d.placed = time.Now()
+	return nil
+}
+
+// attempt leaves the place after a quick failure, or the pauses between retries would stop other keys. A retry takes no place,
+// because the events in the places may be waiting for this one, if it is a suspect.
+func (s *slowStart) attempt(d *Delivery, run Attempt) (Result, error) {
+	began := time.Now()
+	result, err := run(d)
+	if err != nil && time.Since(began) <= s.quick {
+		s.leave(d)
+	}
+	return result, err
+}
+
+// leave frees two places after a quick delivery if all were taken, and none after a slow one. It does nothing if d has no place.
+func (s *slowStart) leave(d *Delivery) {
+	if d.placed.IsZero() {
+		return
+	}
+	slow := time.Since(d.placed) > s.quick
+	d.placed = time.Time{}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch slow := time.Since(entered) > s.quick; {
+	switch {
 	case slow && s.limit > s.least:
 		s.limit--
 		return

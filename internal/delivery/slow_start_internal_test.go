@@ -26,18 +26,18 @@ func TestABacklogEntersBatchesOnlyAsFarAsItsAttemptsEndInTime(t *testing.T) {
 			for range workers {
 				working.Go(func() {
 					for range 3 {
-						if err := s.places.take(t.Context()); err != nil {
+						d := &Delivery{ctx: t.Context()}
+						if err := s.enter(d); err != nil {
 							t.Error(err)
 							return
 						}
-						entered := time.Now()
 						connections <- struct{}{}
 						<-time.After(handler)
 						<-connections
-						if time.Since(entered) > timeout/2 {
+						if time.Since(d.placed) > timeout/2 {
 							late.Add(1)
 						}
-						s.leave(entered)
+						s.leave(d)
 					}
 				})
 			}
@@ -48,5 +48,26 @@ func TestABacklogEntersBatchesOnlyAsFarAsItsAttemptsEndInTime(t *testing.T) {
 		require.Zero(t, lateWith(time.Millisecond))
 		require.InDelta(t, workers, s.limit, 16)
 		require.Less(t, lateWith(2*time.Second), int32(2*workers), "the limit falls when handlers become slow")
+	})
+}
+
+func TestOnlyAQuickFailureGivesUpItsPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &slowStart{places: make(Permits, maxPlaces), quick: time.Second}
+		d := &Delivery{ctx: t.Context()}
+		takenAfter := func(handler time.Duration) int {
+			_, err := s.attempt(d, func(*Delivery) (Result, error) {
+				<-time.After(handler)
+				return Result{}, sql.ErrNoRows
+			})
+			require.ErrorIs(t, err, sql.ErrNoRows)
+			return len(s.places)
+		}
+		require.NoError(t, s.enter(&Delivery{ctx: t.Context()}))
+		require.NoError(t, s.enter(d))
+		require.Equal(t, 2, takenAfter(2*time.Second))
+		require.Equal(t, 1, takenAfter(time.Millisecond))
+		s.leave(d)
+		require.Len(t, s.places, 1, "the other delivery keeps its place")
 	})
 }

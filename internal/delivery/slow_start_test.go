@@ -1,7 +1,10 @@
 package delivery_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -49,4 +52,42 @@ func TestAPauseHoldsEventsThatWaitForTheSlowStart(t *testing.T) {
 	for range events - 1 {
 		require.Equal(t, ack, testkit.Receive(t, answers))
 	}
+}
+
+func TestEventsThatWaitForARetryStopNoOthersInTheSlowStart(t *testing.T) {
+	t.Parallel()
+	const places, failing = 16, 24
+	s := newScene(t)
+	s.db.SetMaxOpenConns(places)
+	s.start(placed)
+	config := s.config
+	config.Routes, config.Permits, config.Effect.Batch, config.Effect.OnApplied = nil, nil, 2, nil
+	var waiting atomic.Int32
+	config.Retry = delivery.Retry{
+		MaxRetries: 1, InitialInterval: time.Hour, MaxInterval: time.Hour, OnRetryHook: func(int, time.Duration) { waiting.Add(1) },
+	}
+	consumer, err := delivery.NewConsumer(config, func(msg *message.Message) ([]*message.Message, error) {
+		if msg.UUID == "healthy" {
+			return nil, nil
+		}
+		return nil, errors.New("out of stock")
+	}, false)
+	require.NoError(t, err)
+	var deliveries sync.WaitGroup
+	defer deliveries.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	answers := make(chan answer, failing+1)
+	deliver := func(id string, offset int) {
+		msg := record(ctx, id, "")
+		msg.SetContext(event.ContextWithDelivery(ctx, event.Delivery{Topic: topic, Offset: int64(offset)}))
+		deliveries.Go(func() { answers <- answerOf(consumer, msg) })
+	}
+	for n := range failing {
+		deliver(fmt.Sprint("e", n), n)
+	}
+	require.Eventually(t, func() bool { return waiting.Load() >= places }, time.Minute, time.Millisecond)
+
+	deliver("healthy", failing)
+	require.Equal(t, ack, testkit.Receive(t, answers))
 }
