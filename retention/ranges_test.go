@@ -48,10 +48,13 @@ func TestDeletingDuringAReconciliationLeavesARecreatedPartitionUnchecked(t *test
 	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
+	r.exec(`update millrace.ledger_run set plan = plan || report`)
 	r.running(day)
 	r.exec(`update millrace.ledger_run set plan = '{"topics":[{"topic":"orders","partition":0,"end":3}]}' where state = 'running'`)
+	last := r.count("select max(kafka_offset) from millrace.outbox_receipt")
 	require.EqualValues(t, 5, r.clean(retention.Config{}).Deleted["outbox"])
-	require.Zero(t, r.count("select count(*) from millrace.outbox_cleaned"))
+	require.Zero(t, r.count("select count(*) from millrace.outbox_cleaned where judged_below > 0"))
+	require.Equal(t, last+1, r.count("select coalesce(max(judged_ever), 0) from millrace.outbox_cleaned"), "inbox rows below it are no findings")
 }
 
 func TestAKeptEventNeitherSlowsDeletingNorMakesAPassReadAllYoungEvents(t *testing.T) {

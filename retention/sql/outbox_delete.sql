@@ -30,20 +30,19 @@
            from unnest(b.positions, b.kafka_partitions, b.kafka_offsets, b.attempts) u(position, kafka_partition, kafka_offset, attempt)
           where (b.shard, u.position) not in (table gone))
    where ctid = any(array(select tid from counted where going between 1 and held - 1))
-), ends as materialized (
-  select t.* from proof cross join lateral jsonb_to_recordset(nullif(proof.partitions, 'null')) t(topic text, partition integer, "end" bigint)
 ), beyond as (
-  -- outbox_cleaned.sql records only where the partitions end now. If one was truncated or recreated, inbox rows can lie beyond that
-  -- end, and a run would report them as effects without events. A topic that is gone gets no first row, or runs would keep reading it.
-  insert into {{schema}}.outbox_cleaned as c (topic, kafka_partition, judged_below, judged_ever)
+  -- Records the deleted offsets that outbox_cleaned does not cover, or a run would report their inbox rows as effects without events.
+  -- outbox_cleaned.sql is not enough after a truncation or a recreation, because it records only where the partitions end now.
+  -- A topic that is gone gets no first row, or runs would keep reading it.
+  insert into {{schema}}.outbox_cleaned (topic, kafka_partition, judged_below, judged_ever)
   select g.topic, g.partition, 0, g.last + 1
     from (select sent_to as topic, kafka_partition as partition, max(kafka_offset) as last
             from sent where kafka_offset >= 0 and ((shard, position) in (table gone)) is true group by 1, 2) g
-    left join ends e using (topic, partition)
-   where g.last >= coalesce(e."end", 0)
-     and (g.topic in (select topic from ends) or exists (select from {{schema}}.outbox_cleaned k where k.topic = g.topic offset 0))
+   where not exists (select from {{schema}}.outbox_cleaned k
+                      where k.topic = g.topic and k.kafka_partition = g.partition and g.last < greatest(k.judged_below, k.judged_ever) offset 0)
+     and ((select partitions from proof) @> jsonb_build_array(jsonb_build_object('topic', g.topic))
+          or exists (select from {{schema}}.outbox_cleaned k where k.topic = g.topic offset 0))
       on conflict (topic, kafka_partition) do update set judged_ever = excluded.judged_ever, xid = excluded.xid
-   where c.judged_ever < excluded.judged_ever
 )
 select fits, events, (select count(*) from gone), coalesce((select sum(going) from counted), 0)::bigint, (select count(*) from unparked),
        (select coalesce(jsonb_object_agg(verdict, n), '{}')::text
