@@ -33,7 +33,7 @@ type Config struct {
 	// If a parallel send fails, the relay sends that event and the rest of its batch one by one, also in RunOnce. The failed send
 	// counts as no attempt, but can leave a duplicate.
 	//
-	// A [Producer], such as kafka.Publisher, does not need the setting. The relay then ignores it, and logs that.
+	// With a [Producer], such as kafka.Publisher, the relay ignores the setting and logs that, also if you set Middlewares.
 	Parallelism int
 
 	// Middlewares wrap the publishing of each event. They see the event as it was written to the outbox.
@@ -150,7 +150,7 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 	if _, batches := publisher.(Producer); !batches {
 		carriers.parallelism = config.Parallelism
 	} else if config.Parallelism > 1 {
-		logger.Error("A setting is ignored", errors.New("the relay's Parallelism is ignored, because its publisher takes batches: remove it"), nil)
+		logger.Error("A setting is ignored", errors.New("the relay's Parallelism is ignored, because it works only with a Watermill publisher: remove it"), nil)
 	}
 	checker, isKafka := publisher.(keyChecker)
 	if isKafka {

@@ -27,7 +27,8 @@ const (
 	calmBatches = 16
 	// busyWait is how long an event waits for company while there is no room, unless BatchConfig.Wait is set.
 	busyWait = 2 * time.Millisecond
-	// fillWait is how long an event waits for a full batch while effects are quick. The open transactions may have met slow effects.
+	// fillWait is how long an event waits for a full batch while effects are quick. Afterwards an even share is enough, because the
+	// open transactions may have met slow effects.
 	fillWait = 10 * time.Millisecond
 	// maxQuickLead is above 1 because one slow batch proves little: a busy processor also delays quick effects.
 	maxQuickLead = 16
@@ -85,7 +86,7 @@ type Batch struct {
 	size    int       // at most config.Size
 	calm    int       // events since the size was last adapted
 
-	quickLead int // by how many the recent batches with quick effects outnumber the others
+	quickLead int // rises with each batch of quick effects and falls with each other one, from 0 to maxQuickLead
 
 	unshared atomic.Bool // an effect has ended a shared transaction
 }
@@ -212,7 +213,8 @@ func (b *Batch) hasRoom(n int) bool {
 	return b.config.Wait == 0 && (open < transport.MinBatchesAtOnce || open < b.width && hasShare)
 }
 
-// filling reports whether a transaction beyond the first few must be full. If effects are quick, a small batch costs almost as much.
+// filling reports whether a transaction beyond the first few must be full. If effects are quick, a small batch costs almost as much
+// as a full one.
 func (b *Batch) filling() bool {
 	return b.quickLead > 0 && (len(b.waiting) == 0 || time.Since(b.waiting[0].since) < fillWait)
 }
