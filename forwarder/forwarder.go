@@ -114,7 +114,7 @@ type Forwarder struct {
 }
 
 // NewForwarder returns a forwarder that sends the events of db to publisher. It fails if config is invalid or publisher is nil.
-// The logger may be nil.
+// With a nil logger, the forwarder logs nothing.
 //
 // Any message.Publisher works and gets one event per call. A [Producer], such as kafka.Publisher, gets whole batches and reports
 // the partition and offset of each event. Close the publisher yourself, after the forwarder has stopped.
