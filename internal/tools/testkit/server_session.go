@@ -18,14 +18,21 @@ func onServer(statement string) error {
 	if err != nil {
 		return err
 	}
-	defer func() {
+	defer putSession(ctx, session)
+	return session.Exec(ctx, statement).Close()
+}
+
+// putSession keeps a connection for the next statement, or closes it. After a slow write, pgx leaves a goroutine reading from the
+// connection. SyncConn ends it.
+func putSession(ctx context.Context, session *pgconn.PgConn) {
+	if session.SyncConn(ctx) == nil {
 		select {
 		case idleSessions <- session:
+			return
 		default:
-			_ = session.Close(ctx) // the statement's result stands either way
 		}
-	}()
-	return session.Exec(ctx, statement).Close()
+	}
+	_ = session.Close(ctx) // the statement's result stands either way
 }
 
 func takeSession(ctx context.Context) (*pgconn.PgConn, error) {
