@@ -18,14 +18,27 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-func TestAPauseHoldsEventsThatWaitForTheSlowStart(t *testing.T) {
-	t.Parallel()
-	const places, events = 16, 24
-	s := newScene(t)
+// batching returns the settings of a consumer with batches, whose slow start begins with the given number of places.
+func (s *scene) batching(places int) delivery.Config {
 	s.db.SetMaxOpenConns(places)
 	s.start(placed)
 	config := s.config
 	config.Routes, config.Permits, config.Effect.Batch, config.Effect.OnApplied = nil, nil, 2, nil
+	return config
+}
+
+// recordAt returns an event without a key, delivered from the given offset.
+func recordAt(ctx context.Context, id string, offset int) *message.Message {
+	msg := record(ctx, id, "")
+	msg.SetContext(event.ContextWithDelivery(ctx, event.Delivery{Topic: topic, Offset: int64(offset)}))
+	return msg
+}
+
+func TestAPauseHoldsEventsThatWaitForTheSlowStart(t *testing.T) {
+	t.Parallel()
+	const places, events = 16, 24
+	s := newScene(t)
+	config := s.batching(places)
 	var begun atomic.Int32
 	release := make(chan struct{})
 	consumer, err := delivery.NewConsumer(config, func(*message.Message) ([]*message.Message, error) {
@@ -36,8 +49,7 @@ func TestAPauseHoldsEventsThatWaitForTheSlowStart(t *testing.T) {
 	require.NoError(t, err)
 	answers := make(chan answer, events)
 	for n := range events {
-		msg := record(t.Context(), fmt.Sprint("e", n), "")
-		msg.SetContext(event.ContextWithDelivery(t.Context(), event.Delivery{Topic: topic, Offset: int64(n)}))
+		msg := recordAt(t.Context(), fmt.Sprint("e", n), n)
 		go func() { answers <- answerOf(consumer, msg) }()
 	}
 	require.Eventually(t, func() bool { return begun.Load() > 0 }, time.Minute, time.Millisecond)
@@ -58,10 +70,7 @@ func TestEventsThatWaitForARetryStopNoOthersInTheSlowStart(t *testing.T) {
 	t.Parallel()
 	const places, failing = 16, 24
 	s := newScene(t)
-	s.db.SetMaxOpenConns(places)
-	s.start(placed)
-	config := s.config
-	config.Routes, config.Permits, config.Effect.Batch, config.Effect.OnApplied = nil, nil, 2, nil
+	config := s.batching(places)
 	var waiting atomic.Int32
 	config.Retry = delivery.Retry{
 		MaxRetries: 1, InitialInterval: time.Hour, MaxInterval: time.Hour, OnRetryHook: func(int, time.Duration) { waiting.Add(1) },
@@ -79,8 +88,7 @@ func TestEventsThatWaitForARetryStopNoOthersInTheSlowStart(t *testing.T) {
 	defer stop()
 	answers := make(chan answer, failing+1)
 	deliver := func(id string, offset int) {
-		msg := record(ctx, id, "")
-		msg.SetContext(event.ContextWithDelivery(ctx, event.Delivery{Topic: topic, Offset: int64(offset)}))
+		msg := recordAt(ctx, id, offset)
 		deliveries.Go(func() { answers <- answerOf(consumer, msg) })
 	}
 	for n := range failing {
