@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -269,4 +270,39 @@ func TestEventsFromBeforeAPeersConsumerBeganWaitUntilItIsForgotten(t *testing.T)
 	s.exec(`update millrace.outbox set created_at = now() - interval '20 days'`)
 	s.exec(`update millrace.outbox_receipt_batch set sent_at = sent_at - interval '20 days'; update millrace.retention_consumer set forgotten_at = forgotten_at - interval '20 days'`)
 	require.EqualValues(t, 5, s.deleted(), "it has returned, so three later events wait for it")
+}
+
+func TestConsumersOfPeersCountAndRetentionWaitsForThem(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 2)
+	billing, mail := s.service(), s.service()
+	s.sent(1)
+	billing.takes("projector", s)
+	mail.takes("projector", s)
+	s.sent(2)
+	s.settled()
+	billing.takes("projector", s)
+	s.aged(20)
+	config := s.config()
+	s.run(config)
+	require.Zero(t, s.clean(retention.Config{Peers: []string{"billing"}}).Deleted["outbox"], "no run was given the peer yet")
+
+	config.Peers = []ledger.Peer{billing.as("billing"), mail.as("mail")}
+	reconciler, err := ledger.New(testkit.Open(t, "postgres", testkit.As(t, s.dsn, migrations.Reconcile)), config, nil)
+	require.NoError(t, err)
+	report, err := reconciler.Run(t.Context())
+	require.NoError(t, err)
+	require.True(t, report.Balanced)
+	require.Equal(t, map[string]int64{"done": 4, "awaiting": 4}, report.States)
+	require.Equal(t, []ledger.ConsumerReport{
+		{Name: "projector", Events: 8, States: map[string]int64{"done": 8}},
+		{Name: "billing/projector", Peer: "billing", Events: 8, States: map[string]int64{"done": 8}},
+		{Name: "mail/projector", Peer: "mail", Events: 8, States: map[string]int64{"done": 4, "awaiting": 4}},
+	}, report.Consumers)
+	require.EqualValues(t, 4, s.deleted())
+
+	mail.takes("projector", s)
+	require.Zero(t, s.deleted(), "only a run can tell")
+	require.EqualValues(t, 4, s.run(config).Consumers[2].States["done"])
+	require.EqualValues(t, 4, s.deleted())
 }

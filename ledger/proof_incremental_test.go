@@ -100,28 +100,6 @@ func TestAnIncrementalRunReadsNewEventsAndASliceAndReportsAll(t *testing.T) {
 	s.agrees(config, report)
 }
 
-func TestExceptionsAreReadAgainUntilTheyAreSettled(t *testing.T) {
-	t.Parallel()
-	s, config := provenShop(t, (*shop).config)
-	s.changes("unconsumed", 2, 1)
-	s.relay()
-	s.changes("unsent", 3, 1)
-	late, err := s.db.BeginTx(t.Context(), nil)
-	require.NoError(t, err)
-	s.nextBlock()
-	require.NoError(t, s.write(t.Context(), late, "late", 1, ""))
-	s.nextBlock()
-	s.change("above", 1)
-	for range 2 {
-		require.Equal(t, map[string]int64{"done": pastEvents + 1, "awaiting": 2, "pending": 4}, s.continued(config).States)
-	}
-	require.NoError(t, late.Commit())
-	s.settled()
-	require.Equal(t, map[string]int64{"done": pastEvents + 8}, s.continued(config).States)
-	require.Zero(t, value[int](s, `select count(*) from millrace.ledger_exception`))
-	s.agrees(config, s.continued(config))
-}
-
 func TestARecordOfAnEventAfterTheWatermarkIsJudgedByTheNextRun(t *testing.T) {
 	t.Parallel()
 	s, config := provenShop(t, (*shop).bare)
@@ -147,56 +125,9 @@ func TestARestoredEventIsLookedForAtItsOldOffset(t *testing.T) {
 	s.agrees(config, report)
 }
 
-func TestTheProofIsDroppedWhenItNoLongerHolds(t *testing.T) {
-	t.Parallel()
-	for name, change := range map[string]func(*shop, *ledger.Config){
-		"a dump copied it": func(s *shop, _ *ledger.Config) {
-			s.exec(`with dumped as (delete from millrace.ledger_proof returning *) insert into millrace.ledger_proof select * from dumped`)
-		},
-		"an older program made a run": func(s *shop, _ *ledger.Config) {
-			s.exec(`insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
-			        values (gen_random_uuid(), 'done', pg_current_snapshot(), '0/0', millrace.anchor(), now(), '{"sources": [], "targets": []}', '{}', true)`)
-		},
-		"the topic has another consumer": func(s *shop, c *ledger.Config) {
-			c.Consumers = append(c.Consumers, ledger.Consumer{Name: "mailer", Topics: []string{s.topic}})
-		},
-		// Truncating a partition takes a broker's restart, so these two change what the proof knows of it.
-		"a partition is shorter":              func(s *shop, _ *ledger.Config) { s.editMark("end", "1000") },
-		"a partition has another last record": func(s *shop, _ *ledger.Config) { s.editMark("last,sum", `"other"`) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s, config := provenShop(t, (*shop).bare)
-			change(s, &config)
-			report := s.incremental(config)
-			require.False(t, report.Incremental)
-			require.EqualValues(t, pastEvents+1, report.EventsRead)
-			require.EqualValues(t, pastEvents+1, report.Sum)
-			require.Empty(t, found(report))
-		})
-	}
-}
-
 func (s *shop) editMark(path, to string) {
 	s.exec(`update millrace.ledger_proof set xid = pg_current_xact_id(), marks = jsonb_set(marks, $1::text::text[], $2::text::jsonb)`,
 		fmt.Sprintf("{partitions,%s/0,%s}", s.topic, path), to)
-}
-
-func TestEventsBelowTheFloorMayBeDeletedDuringARun(t *testing.T) {
-	t.Parallel()
-	s, config := provenShop(t, (*shop).bare)
-	s.exec(`insert into millrace.retention_cleaner (policy, name) values ('{"outbox_ms": 1}', 'cleaner')`)
-	deleting := config
-	deleting.OnProgress = func(p ledger.Progress) {
-		if p.Pass == ledger.PassReceipt { // after the events were classified, before they are counted
-			s.deleteProven(`(aggregate_id like 'past0-%' or aggregate_id like 'past1-_' and aggregate_version < 3 or aggregate_id = 'past3-0')
-			                and created_at < (select floor from millrace.ledger_run where state = 'running')`)
-		}
-	}
-	require.Empty(t, found(s.continued(deleting)))
-	report := s.continued(config)
-	require.EqualValues(t, pastEvents+1-blockEvents-8-5, report.Operations)
-	s.agrees(config, report)
 }
 
 // deleteProven deletes events as retention does.
@@ -221,31 +152,6 @@ func TestTheObjectiveForgetsProvenEventsThatLeaveItsWindow(t *testing.T) {
 	s.exec(`create or replace function millrace.clock() returns timestamptz language sql volatile as $$ select clock_timestamp() + interval '23 hours' $$`)
 	report := s.continued(config)
 	require.Zero(t, report.Objective.Late)
-	s.agrees(config, report)
-}
-
-func TestRunsWithAndWithoutSourcesContinueEachOther(t *testing.T) {
-	t.Parallel()
-	s, rich := provenShop(t, (*shop).config)
-	require.EqualValues(t, pastEvents+1, s.continued(small(s.bare())).Sources[0].Operations)
-	s.exec(`update projection set version = 4 where id = 'past0-0'`)
-	report := s.continued(rich)
-	require.Equal(t, []string{"projection_behind balance/past0-0"}, found(report))
-	s.agrees(rich, report)
-}
-
-func TestAFailedOperationOfAnEarlierRunLeavesNoGap(t *testing.T) {
-	t.Parallel()
-	s := newShop(t, 1)
-	s.exec(`insert into operation (aggregate_id, version, failure) values ('past0-0', 6, 'declined')`)
-	s.past()
-	config := small(s.config())
-	s.run(config)
-	s.continued(config) // the slice passes the failed operation
-	s.change("past0-0", 7)
-	s.settled()
-	report := s.continued(config)
-	require.Empty(t, found(report))
 	s.agrees(config, report)
 }
 

@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
@@ -139,4 +140,32 @@ func TestAfterDrainNothingRunsAndNothingIsDue(t *testing.T) {
 			require.Equal(t, dying[false], w.rows("state = 'done' and consumer = 'worker'"))
 		})
 	}
+}
+
+func TestAdvanceEndsTheWaitOfRetryAfter(t *testing.T) {
+	t.Parallel()
+	kit := millracetest.New(t, millracetest.Config{})
+	calls := 0
+	require.NoError(t, kit.Consume("seats", handlers.ConsumerConfig{}, booked.On(func(context.Context, *sql.Tx, booking) error {
+		calls++
+		return event.RetryAfter(errors.New("HTTP 429"), time.Hour)
+	})))
+	millracetest.Deliver(kit, booked, booking{"x", "a"})
+	kit.Advance(50 * time.Minute)
+	require.Equal(t, 1, calls)
+	kit.Advance(200 * time.Hour)
+	require.Equal(t, 101, calls, "one call, and 100 rounds")
+	require.Len(t, kit.DeadLetters(), 1)
+}
+
+func TestTheKitNamesACallWithoutAnOutcome(t *testing.T) {
+	t.Parallel()
+	require.Contains(t, logOf(func(kit *millracetest.Kit) {
+		kit.Handle("billing", "orders", handlers.JSON(func(ctx context.Context, _ *sql.Tx, _ OrderPaid) error {
+			_, err := handlers.External{DB: kit.DB()}.Do(ctx, "charge", func(context.Context, string) ([]byte, error) { return nil, io.EOF })
+			return event.Permanent(err)
+		}))
+		kit.Deliver("orders", paid("1", event.WithID("e-1")))
+		require.Len(t, kit.DeadLetters(), 1)
+	}), `consumer "billing" has no outcome of the external call "charge" for event "e-1"`)
 }

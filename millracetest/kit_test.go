@@ -161,15 +161,3 @@ func TestTheKitNamesARefusedTimer(t *testing.T) {
 		kit.Advance(time.Hour)
 	}))
 }
-
-func TestTheKitNamesACallWithoutAnOutcome(t *testing.T) {
-	t.Parallel()
-	require.Contains(t, logOf(func(kit *millracetest.Kit) {
-		kit.Handle("billing", "orders", handlers.JSON(func(ctx context.Context, _ *sql.Tx, _ OrderPaid) error {
-			_, err := handlers.External{DB: kit.DB()}.Do(ctx, "charge", func(context.Context, string) ([]byte, error) { return nil, io.EOF })
-			return event.Permanent(err)
-		}))
-		kit.Deliver("orders", paid("1", event.WithID("e-1")))
-		require.Len(t, kit.DeadLetters(), 1)
-	}), `consumer "billing" has no outcome of the external call "charge" for event "e-1"`)
-}

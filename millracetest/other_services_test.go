@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -79,22 +78,6 @@ func TestTheValuesOfOneCallShareASlice(t *testing.T) {
 		require.Equal(t, "a b c d e", invoices(kit))
 		require.Len(t, kit.DeadLetters(), 1)
 	}
-}
-
-func TestAdvanceEndsTheWaitOfRetryAfter(t *testing.T) {
-	t.Parallel()
-	kit := millracetest.New(t, millracetest.Config{})
-	calls := 0
-	require.NoError(t, kit.Consume("seats", handlers.ConsumerConfig{}, booked.On(func(context.Context, *sql.Tx, booking) error {
-		calls++
-		return event.RetryAfter(errors.New("HTTP 429"), time.Hour)
-	})))
-	millracetest.Deliver(kit, booked, booking{"x", "a"})
-	kit.Advance(50 * time.Minute)
-	require.Equal(t, 1, calls)
-	kit.Advance(200 * time.Hour)
-	require.Equal(t, 101, calls, "one call, and 100 rounds")
-	require.Len(t, kit.DeadLetters(), 1)
 }
 
 func TestAListenerGetsOnlyLaterEventsAndSurvivesItsFailures(t *testing.T) {

@@ -45,9 +45,10 @@ var serverDSN = sync.OnceValues(func() (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	server, err := service.StartPostgres(ctx, service.PostgresConfig{
-		StateDir:  dir,
-		Version:   os.Getenv("MILLRACE_TEST_POSTGRES_VERSION"),
-		Settings:  map[string]string{"fsync": "off", "max_connections": "500"}, // a test that crashes a server has its own; several run side by side
+		StateDir: dir,
+		Version:  os.Getenv("MILLRACE_TEST_POSTGRES_VERSION"),
+		// A test that crashes a server has its own, so this one need not survive a crash. Many tests share its connections.
+		Settings:  map[string]string{"fsync": "off", "full_page_writes": "off", "max_connections": "500"},
 		Temporary: true,
 	})
 	if err != nil {
