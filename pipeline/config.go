@@ -83,8 +83,11 @@ type Config struct {
 	// run again because another event failed: see middleware.Dedup. Default: 0, each event has its own transaction.
 	//
 	// With a Batch above 1, Subscriber.Parallelism defaults to 4 times Batch, at least 16. On a pool with a limit, that default
-	// grows with the connections to 16 times Batch, at most 480, unless the consumer has a Call or a RateLimit. On such a pool, a
-	// topic starts with one event for each connection, at least 16, and admits more only while its handlers are quick.
+	// grows with the connections to 16 times Batch, at most 480, unless the consumer has a Call or a RateLimit.
+	//
+	// On a pool with a limit, a topic starts with one event for each connection, at least 16, unless the consumer has its own
+	// Parallelism. It admits more only while its handlers are quick. An event whose attempt fails after more than an eighth of
+	// HandlerTimeout counts as admitted until its last Retry, so keep those pauses short.
 	Batch int
 
 	// DeriveEventIDs gives the events that a handler writes the same ids each time, also after a restore of the database.

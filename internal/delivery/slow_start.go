@@ -45,8 +45,11 @@ func (s *slowStart) enter(d *Delivery) error {
 	return nil
 }
 
-// attempt leaves the place after a quick failure, or the pauses between retries would stop other keys. A retry takes no place,
-// because the events in the places may be waiting for this one, if it is a suspect.
+// attempt runs one attempt and frees the place after a quick failure. Otherwise the pauses between retries would stop other keys.
+// After a slow failure the place stays taken, so that slow retries cannot crowd the pool.
+//
+// A retry takes no place: a suspect runs alone, so the events that hold the places may be waiting for it. The price is that
+// nothing here limits the retries of quick failures.
 func (s *slowStart) attempt(d *Delivery, run Attempt) (Result, error) {
 	began := time.Now()
 	result, err := run(d)
