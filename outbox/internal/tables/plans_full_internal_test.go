@@ -197,7 +197,7 @@ func hotStatements(t *testing.T, db *sql.DB, end int64) []statement {
 		{"store", storeSQL, []any{shards, claims, versions, snapshots, from, anchor, well}, nil, 0, 2000},
 		{"save lanes", laneSaveSQL, []any{shards, claims, versions, anchor, topics, snapshots, from, well, repeated("stalled", 64), none, versions}, nil, 0, 4000},
 		{"drop lanes", laneDropSQL, []any{shards, claims, versions, anchor, topics}, nil, 0, 4000},
-		{"sequence", ofOutbox("sequence.sql"), nil, []string{position}, 64, 1000},
+		{"sequence", ofOutbox("sequence.sql"), nil, []string{position, late}, 64, 1000},
 		{"next version", ofOutbox("next_version.sql"), []any{"order", "17"}, []string{"outbox_aggregate_version_key"}, 1, 100},
 	}
 }
