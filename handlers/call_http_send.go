@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,7 +24,7 @@ const maxErrorBody = 64 << 10
 //
 // Any other status gives the error of [HTTPError] together with the response, so you can turn an answer such as 402 into a result.
 // Its body then has at most 64 KiB, and needs no Close. The client's CheckRedirect decides which redirects are followed. If a
-// redirect hides the outcome, as HTTPError describes, the response is nil.
+// redirect hides the outcome, as HTTPError describes, the response is nil. That includes redirects that the client's Transport follows.
 //
 // A network error is Refused only if the request was never written, as when the connection is refused. net/http repeats a request
 // with the header Idempotency-Key if a reused connection drops. The first one may have taken effect, so no error is Refused then.
@@ -42,7 +43,8 @@ func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error
 		return nil, x.failure(request, err)
 	}
 	answer := fmt.Errorf("%s: HTTP %d", target(request), response.StatusCode)
-	if err := redirectError(x.last, succeeded(response), answer); err != nil {
+	// A transport that has a client of its own follows redirects itself, and only response.Request shows those.
+	if err := cmp.Or(redirectError(x.last, succeeded(response), answer), redirectError(response.Request, succeeded(response), answer)); err != nil {
 		response.Body.Close()
 		return nil, err
 	}
@@ -55,7 +57,15 @@ func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error
 		answer = fmt.Errorf("%w, with an incomplete body: %w", answer, x.hide(err))
 	}
 	response.Body = io.NopCloser(bytes.NewReader(body))
-	return response, statusError(response, answer, x.connections.Load() > x.requests)
+	return response, statusError(response, answer, x.connections.Load() > max(x.requests, requestsUpTo(response.Request)))
+}
+
+// requestsUpTo counts last and the requests that were redirected to it.
+func requestsUpTo(last *http.Request) int32 {
+	if last == nil || last.Response == nil {
+		return 1
+	}
+	return 1 + requestsUpTo(last.Response.Request)
 }
 
 func target(request *http.Request) string {
@@ -77,11 +87,10 @@ func (x *exchange) RoundTrip(request *http.Request) (*http.Response, error) {
 	x.last = request
 	x.requests++
 	u := request.URL
-	x.secrets = append(x.secrets, u.User.String(), u.EscapedPath(), u.Path, u.RawQuery)
+	x.secrets = append(x.secrets, u.User.String(), u.User.Username(), u.RequestURI(), u.EscapedPath(), u.Path, u.RawQuery)
 	response, err := x.transport.RoundTrip(request)
 	if response != nil {
-		location := response.Header.Get("Location")
-		x.secrets = append(x.secrets, location, strconv.Quote(location))
+		x.secrets = append(x.secrets, response.Header.Get("Location"))
 		response.Request = cmp.Or(response.Request, request)
 	}
 	return response, err
@@ -102,16 +111,32 @@ func (x *exchange) failure(request *http.Request, err error) error {
 	return err
 }
 
-// hide removes the secrets from an error's text. A transport, a CheckRedirect or a broken Location can put them there.
+var (
+	// absoluteURL matches a URL in a text, without punctuation after it. The groups are the scheme and the host.
+	absoluteURL = regexp.MustCompile(`(?i)(https?://)(?:[^\s"/?#]*@)?([^\s"/?#]*)(?:[/?#](?:(?:\\.|[^\s"])*[^\s":,;)])?)?`)
+	// relativeURL matches a Location as net/http quotes it.
+	relativeURL = regexp.MustCompile(`"[/?](?:\\.|[^"])*"`)
+	// ordinary matches a part of a URL that an error can also contain by chance, such as 1, /o or timeout.
+	ordinary = regexp.MustCompile(`^(.{0,5}|[a-z]+)$`)
+)
+
+// hide removes the secrets from an error's text. A transport, a CheckRedirect or a broken Location can put them there. Each URL is
+// cut down to its host, because a transport may have followed redirects that x has not seen.
 func (x *exchange) hide(err error) error {
 	text := err.Error()
 	slices.SortFunc(x.secrets, func(a, b string) int { return len(b) - len(a) }) // one may be a part of another
 	for _, secret := range x.secrets {
-		if strings.Trim(secret, `/"`) != "" {
-			text = strings.ReplaceAll(text, secret, "...")
+		if ordinary.MatchString(secret) {
+			continue
 		}
+		mask := "..."
+		if secret[0] == '/' {
+			mask = "/..." // still ends the host
+		}
+		quoted := strconv.Quote(secret)
+		text = strings.NewReplacer(secret, mask, quoted[1:len(quoted)-1], mask).Replace(text)
 	}
-	return rewordedError{err, text}
+	return rewordedError{err, relativeURL.ReplaceAllString(absoluteURL.ReplaceAllString(text, "$1$2"), `"..."`)}
 }
 
 type rewordedError struct {

@@ -69,6 +69,13 @@ func marksOfSending(t *testing.T, client *http.Client, method, url string) strin
 	return marksOf(err)
 }
 
+type transportFunc func(*http.Request) (*http.Response, error)
+
+func (f transportFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// around returns a client whose transport is send. Libraries that retry pass the Do of a second client.
+func around(send transportFunc) *http.Client { return &http.Client{Transport: send} }
+
 func TestARedirectHidesNoOutcome(t *testing.T) {
 	server := scriptedProvider(t)
 	for script, want := range map[string]string{
@@ -80,6 +87,7 @@ func TestARedirectHidesNoOutcome(t *testing.T) {
 	} {
 		method, path, _ := strings.Cut(script, " ")
 		assert.Equal(t, want, marksOfSending(t, server.Client(), method, server.URL+path), script)
+		assert.Equal(t, want, marksOfSending(t, around(server.Client().Do), method, server.URL+path), "inside the transport: "+script)
 		response, err := server.Client().Do(secretRequest(t.Context(), t, method, server.URL+path))
 		require.NoError(t, err)
 		response.Body.Close()
@@ -96,9 +104,7 @@ func TestSendHTTPObeysTheClientsRuleForRedirects(t *testing.T) {
 	assert.Equal(t, "again", marksOfSending(t, client, http.MethodPost, server.URL+"/308/200"))
 }
 
-type opaqueTransport struct{}
-
-func (opaqueTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func giveUp(r *http.Request) (*http.Response, error) {
 	return nil, fmt.Errorf("giving up on %s", r.URL)
 }
 
@@ -110,7 +116,7 @@ func TestOnlyARequestThatWasNeverWrittenIsRefusedByTheNetwork(t *testing.T) {
 	assert.Equal(t, "again", post("/302/%25zz"), "the Location cannot be parsed")
 	assert.Equal(t, "done", post("/200"))
 	assert.Equal(t, "again", post("/drop-once/429"), "net/http has repeated the request, and only that copy was refused")
-	assert.Equal(t, "again", marksOfSending(t, &http.Client{Transport: opaqueTransport{}}, http.MethodPost, server.URL))
+	assert.Equal(t, "again", marksOfSending(t, around(giveUp), http.MethodPost, server.URL))
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -131,4 +137,34 @@ func TestSendHTTPReturnsTheAnswerOfARefusal(t *testing.T) {
 	body, err := io.ReadAll(response.Body)
 	require.NoError(t, err)
 	assert.Equal(t, strings.Repeat("declined", 8<<10), string(body))
+}
+
+func TestErrorsOfSendHTTPAreWholeAndHaveNoSecret(t *testing.T) {
+	server := scriptedProvider(t)
+	host := server.Listener.Addr().String()
+	failure := func(client *http.Client, url string) string {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, http.NoBody)
+		require.NoError(t, err)
+		_, err = handlers.SendHTTP(client, request) //nolint:bodyclose // there is no response
+		require.Error(t, err)
+		return err.Error()
+	}
+	for _, rest := range []string{"/drop", "/302/drop/secret?secret", "/302/%25zz/secret?secret", `/drop?q={"a":"secret"}`} {
+		for _, user := range []string{"secret@", "secret:x@", "secret-4711:@", "x:secret@"} {
+			text := failure(around(server.Client().Do), "http://"+user+host+rest)
+			assert.NotContains(t, text, "secret")
+			assert.Contains(t, text, `"http://`+host+`": `)
+		}
+	}
+
+	const cause = "giving up after 1 attempt: dial tcp 127.0.0.1:1: i/o timeout"
+	givesUp := around(func(r *http.Request) (*http.Response, error) { return nil, fmt.Errorf("%s: %s", r.URL.Redacted(), cause) })
+	for _, url := range []string{host + "/?1", host + "/o", host + "?timeout", "tcp@" + host + "/a", "1:1@" + host + "/a?b=cd ef"} {
+		assert.Equal(t, "POST "+host+": http://"+host+": "+cause, failure(givesUp, "http://"+url))
+	}
+
+	namesParts := around(func(r *http.Request) (*http.Response, error) {
+		return nil, fmt.Errorf("%s may not call %s with %s", r.URL.User.Username(), r.URL.Path, r.URL.RawQuery)
+	})
+	assert.Equal(t, "POST "+host+": ... may not call /... with ...", failure(namesParts, "http://key-4711:x@"+host+"/hooks/4711?token=4711"))
 }
