@@ -33,3 +33,20 @@ func TestCrewsShareThreeQuartersOfTheSlots(t *testing.T) {
 	mail.Set(5)
 	require.Equal(t, 7, view.Grow(4, 12, 22))
 }
+
+func TestHangingRetriesLeaveASlotToTheParkedEventsOfAnotherConsumer(t *testing.T) {
+	for _, arriving := range []int{0, 1} {
+		synctest.Test(t, func(t *testing.T) {
+			const size = 8
+			p := &slots.Pool{}
+			require.Len(t, askFor(t.Context(), p, "billing", slots.Ordinary, arriving, size), arriving)
+			p.AddReplays("billing")
+			askFor(t.Context(), p, "mail", slots.Parked, 2*size, size)
+			for range 3 {
+				parked := askFor(t.Context(), p, "billing", slots.Parked, 1, size)
+				require.Len(t, parked, 1)
+				release(parked)
+			}
+		})
+	}
+}

@@ -34,6 +34,7 @@ type Pool struct {
 type consumer struct {
 	name    string
 	held    int
+	parked  int
 	batched int
 	waiting []*waiter
 }
@@ -201,12 +202,12 @@ func (p *Pool) admits(c *consumer, size int) bool {
 	return p.unnamed <= p.replaying && !slices.ContainsFunc(p.consumers, func(other *consumer) bool { return other.held == 0 })
 }
 
-// fits reports whether one more transaction keeps its use within its limit. The batches of other consumers may hang, so a
-// consumer's first batches always fit.
+// fits reports whether one more transaction keeps its use within its limit. The transactions of other consumers may hang, so a
+// consumer's first parked event and its first batches always fit.
 func (p *Pool) fits(c *consumer, use Use, size int) bool {
 	switch use {
 	case Parked:
-		return p.parked < p.parkedLimit(size)
+		return p.parked < p.parkedLimit(size) || c.parked == 0
 	case Batched:
 		return p.batched < size*3/4 || c.batched < transport.MinBatchesAtOnce
 	}
@@ -229,6 +230,7 @@ func (p *Pool) count(c *consumer, use Use, slots int) {
 	p.held += slots
 	switch use {
 	case Parked:
+		c.parked += slots
 		p.parked += slots
 	case Batched:
 		c.batched += slots
