@@ -2,16 +2,27 @@ package guides
 
 import (
 	"context"
+	"database/sql"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/outbox"
 )
 
 // txKey is the context key under which an application's repositories look for their transaction.
 type txKey struct{}
 
-// ShareTransaction lets those repositories write in the transaction of the inbox.
+// InTransaction replaces the function with which those repositories begin or reuse a transaction. In a handler it joins the
+// handler's transaction, and fails if that is weaker than level.
+func InTransaction(ctx context.Context, db *sql.DB, level sql.IsolationLevel, fn func(context.Context) error) error {
+	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+		return fn(context.WithValue(ctx, txKey{}, tx))
+	})
+}
+
+// ShareTransaction puts the statements that a handler runs outside InTransaction into its transaction too. Never use it without
+// InTransaction: code that reuses the transaction under txKey would lose its isolation level, and with it concurrent updates.
 func ShareTransaction(next message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		ctx := msg.Context()

@@ -1,13 +1,18 @@
 package guides
 
 import (
+	"context"
 	"database/sql"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/examples/jointest"
+	"github.com/millrace-go/millrace/millracetest"
+	"github.com/millrace-go/millrace/pgxtx"
 )
 
 func TestRepositoriesFindTheTransactionOfTheAttempt(t *testing.T) {
@@ -21,4 +26,35 @@ func TestRepositoriesFindTheTransactionOfTheAttempt(t *testing.T) {
 	require.NoError(t, err)
 	require.Same(t, tx, shared)
 	require.Nil(t, msg.Context().Value(txKey{}))
+}
+
+func TestRepositoriesKeepTheirIsolation(t *testing.T) {
+	jointest.KeepsOverlappingChanges(t, func(_ *testing.T, kit *millracetest.Kit) jointest.Change {
+		return func(ctx context.Context, edit func(string) string) error {
+			return InTransaction(ctx, kit.DB(), sql.LevelRepeatableRead, func(ctx context.Context) error {
+				tx := ctx.Value(txKey{}).(*sql.Tx)
+				var marks string
+				if err := tx.QueryRowContext(ctx, jointest.Read).Scan(&marks); err != nil {
+					return err
+				}
+				_, err := tx.ExecContext(ctx, jointest.Write+"$1", edit(marks))
+				return err
+			})
+		}
+	})
+}
+
+func TestRepositoriesOnPGXKeepTheirIsolation(t *testing.T) {
+	jointest.KeepsOverlappingChanges(t, func(_ *testing.T, kit *millracetest.Kit) jointest.Change {
+		return func(ctx context.Context, edit func(string) string) error {
+			return pgxtx.TxConfig{Isolation: pgx.RepeatableRead}.Join(ctx, kit.Pool(), func(ctx context.Context, tx pgx.Tx) error {
+				var marks string
+				if err := tx.QueryRow(ctx, jointest.Read).Scan(&marks); err != nil {
+					return err
+				}
+				_, err := tx.Exec(ctx, jointest.Write+"$1", edit(marks))
+				return err
+			})
+		}
+	})
 }

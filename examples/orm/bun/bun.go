@@ -9,10 +9,14 @@ import (
 	"github.com/uptrace/bun"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/outbox"
 )
 
 // Template ties transactions to a pool's dialect and hooks. bun lets no other package do that, and bun.Tx{Tx: tx} panics.
-type Template struct{ ended bun.Tx }
+type Template struct {
+	db    *sql.DB
+	ended bun.Tx
+}
 
 // NewTemplate begins and ends one transaction. Call it once.
 func NewTemplate(ctx context.Context, db *bun.DB) (Template, error) {
@@ -20,16 +24,28 @@ func NewTemplate(ctx context.Context, db *bun.DB) (Template, error) {
 	if err != nil {
 		return Template{}, err
 	}
-	return Template{tx}, tx.Rollback()
+	return Template{db.DB, tx}, tx.Rollback()
 }
 
 // Handler adapts a handler that uses bun.
 func Handler[T any](template Template, handle func(context.Context, bun.Tx, T) error) func(context.Context, *sql.Tx, T) error {
 	return func(ctx context.Context, tx *sql.Tx, value T) error {
-		own := template.ended
-		own.Tx = tx
-		return handle(ctx, own, value)
+		return handle(ctx, template.wrap(tx), value)
 	}
+}
+
+// Join replaces RunInTx in code that a handler may call, also on your own router. It is outbox.JoinTx, so it fails if the handler's
+// transaction is weaker than level. bun's own RunInTx and BeginTx ignore their options inside another transaction.
+func Join(ctx context.Context, template Template, level sql.IsolationLevel, fn func(context.Context, bun.Tx) error) error {
+	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, template.db, func(ctx context.Context, tx *sql.Tx) error {
+		return fn(ctx, template.wrap(tx))
+	})
+}
+
+func (t Template) wrap(tx *sql.Tx) bun.Tx {
+	own := t.ended
+	own.Tx = tx
+	return own
 }
 
 // Context returns a context in which events are written in tx. It returns event.ErrNoTx for a pool.

@@ -2,6 +2,7 @@ package buntx_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/uptrace/bun/dialect/pgdialect"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/examples/jointest"
 	buntx "github.com/millrace-go/millrace/examples/orm/bun"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/millracetest"
@@ -71,4 +73,22 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 	var rows string
 	require.NoError(t, kit.DB().QueryRow("select concat(array(table deposits), array(select cents from entries))").Scan(&rows))
 	require.Equal(t, "{500}{500}", rows)
+}
+
+func TestBunKeepsItsIsolation(t *testing.T) {
+	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
+		t.Helper()
+		template, err := buntx.NewTemplate(t.Context(), bun.NewDB(kit.DB(), pgdialect.New()))
+		require.NoError(t, err)
+		return func(ctx context.Context, edit func(string) string) error {
+			return buntx.Join(ctx, template, sql.LevelRepeatableRead, func(ctx context.Context, tx bun.Tx) error {
+				var marks string
+				if err := tx.NewRaw(jointest.Read).Scan(ctx, &marks); err != nil {
+					return err
+				}
+				_, err := tx.ExecContext(ctx, jointest.Write+"?", edit(marks))
+				return err
+			})
+		}
+	})
 }

@@ -13,6 +13,7 @@ import (
 	entsql "entgo.io/ent/dialect/sql"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/outbox"
 )
 
 // Driver runs each statement in the *sql.Tx that its context carries, or else on the pool.
@@ -41,11 +42,17 @@ func (d Driver) Query(ctx context.Context, query string, args, v any) error {
 // Tx implements dialect.Driver. ent also calls it by itself, for example to update a row.
 func (d Driver) Tx(ctx context.Context) (dialect.Tx, error) { return d.BeginTx(ctx, nil) }
 
-// BeginTx sets a savepoint if ctx carries a transaction, whose options then apply.
+// BeginTx sets a savepoint if ctx carries a transaction. It fails if that transaction is weaker than options.Isolation.
 func (d Driver) BeginTx(ctx context.Context, options *sql.TxOptions) (dialect.Tx, error) {
 	tx, ok := event.TxFromContext(ctx)
 	if !ok {
 		return d.pool.BeginTx(ctx, options)
+	}
+	if options != nil && options.Isolation != sql.LevelDefault {
+		onlyCheck := func(context.Context, *sql.Tx) error { return nil }
+		if err := (outbox.TxConfig{Isolation: options.Isolation}).JoinTx(ctx, d.pool.DB(), onlyCheck); err != nil {
+			return nil, err
+		}
 	}
 	if _, err := tx.ExecContext(ctx, "savepoint ent"); err != nil {
 		return nil, err

@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"entgo.io/ent/dialect"
+	entsql "entgo.io/ent/dialect/sql"
 	"entgo.io/ent/dialect/sql/sqlgraph"
 	"entgo.io/ent/schema/field"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/examples/jointest"
 	enttx "github.com/millrace-go/millrace/examples/orm/ent"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/millracetest"
@@ -72,4 +74,33 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 	var rows string
 	require.NoError(t, kit.DB().QueryRow("select concat(array(table deposits), array(select cents from entries))").Scan(&rows))
 	require.Equal(t, "{500}{500}", rows)
+}
+
+func TestEntKeepsItsIsolation(t *testing.T) {
+	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
+		t.Helper()
+		driver := enttx.NewDriver(kit.DB())
+		return func(ctx context.Context, edit func(string) string) error {
+			tx, err := driver.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+			if err != nil {
+				return err
+			}
+			if err := changeForm(ctx, tx, edit); err != nil {
+				return errors.Join(err, tx.Rollback())
+			}
+			return tx.Commit()
+		}
+	})
+}
+
+func changeForm(ctx context.Context, tx dialect.Tx, edit func(string) string) error {
+	var rows entsql.Rows
+	if err := tx.Query(ctx, jointest.Read, []any{}, &rows); err != nil {
+		return err
+	}
+	marks, err := entsql.ScanString(rows)
+	if err := errors.Join(err, rows.Close()); err != nil {
+		return err
+	}
+	return tx.Exec(ctx, jointest.Write+"$1", []any{edit(marks)}, nil)
 }

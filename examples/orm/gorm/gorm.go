@@ -1,4 +1,4 @@
-// Package gormtx shares transactions between GORM and Millrace. Copy the function that you need.
+// Package gormtx shares transactions between GORM and Millrace. Copy the part that you need.
 package gormtx
 
 import (
@@ -9,15 +9,32 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/outbox"
 )
 
 // Handler adapts a handler that uses GORM. Write through its tx: orm itself is outside the transaction, even with WithContext.
 func Handler[T any](orm *gorm.DB, handle func(context.Context, *gorm.DB, T) error) func(context.Context, *sql.Tx, T) error {
 	return func(ctx context.Context, tx *sql.Tx, value T) error {
-		session := orm.Session(&gorm.Session{NewDB: true, Context: ctx}) // without Context, the next line would change orm itself
-		session.Statement.ConnPool = tx
-		return handle(ctx, session, value)
+		return handle(ctx, session(ctx, orm, tx), value)
 	}
+}
+
+// Join replaces orm.Transaction in code that a handler may call, also on your own router. It is outbox.JoinTx, so it fails if the
+// handler's transaction is weaker than level. GORM's own Transaction ignores its options inside another transaction.
+func Join(ctx context.Context, orm *gorm.DB, level sql.IsolationLevel, fn func(context.Context, *gorm.DB) error) error {
+	db, err := orm.DB()
+	if err != nil {
+		return err
+	}
+	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+		return fn(ctx, session(ctx, orm, tx))
+	})
+}
+
+func session(ctx context.Context, orm *gorm.DB, tx *sql.Tx) *gorm.DB {
+	own := orm.Session(&gorm.Session{NewDB: true, Context: ctx}) // without Context, the next line would change orm itself
+	own.Statement.ConnPool = tx
+	return own
 }
 
 // Context returns a context in which events are written in tx. It returns event.ErrNoTx for a pool.

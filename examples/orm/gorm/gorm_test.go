@@ -2,6 +2,7 @@ package gormtx_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/examples/jointest"
 	gormtx "github.com/millrace-go/millrace/examples/orm/gorm"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/millracetest"
@@ -73,4 +75,21 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 	var rows string
 	require.NoError(t, kit.DB().QueryRow("select concat(array(table deposits), array(select cents from entries))").Scan(&rows))
 	require.Equal(t, "{500}{500}", rows)
+}
+
+func TestGORMKeepsItsIsolation(t *testing.T) {
+	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
+		t.Helper()
+		orm, err := gorm.Open(postgres.New(postgres.Config{Conn: kit.DB()}), &gorm.Config{PrepareStmt: true})
+		require.NoError(t, err)
+		return func(ctx context.Context, edit func(string) string) error {
+			return gormtx.Join(ctx, orm, sql.LevelRepeatableRead, func(_ context.Context, tx *gorm.DB) error {
+				var marks string
+				if err := tx.Raw(jointest.Read).Scan(&marks).Error; err != nil {
+					return err
+				}
+				return tx.Exec(jointest.Write+"?", edit(marks)).Error
+			})
+		}
+	})
 }

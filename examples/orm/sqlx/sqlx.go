@@ -9,10 +9,14 @@ import (
 	"github.com/jmoiron/sqlx"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/outbox"
 )
 
 // Template has the settings of a pool's transactions. sqlx lets no other package set them, and &sqlx.Tx{Tx: tx} cannot run NamedExec.
-type Template struct{ ended sqlx.Tx }
+type Template struct {
+	db    *sql.DB
+	ended sqlx.Tx
+}
 
 // NewTemplate begins and ends one transaction. Call it once.
 func NewTemplate(ctx context.Context, db *sqlx.DB) (Template, error) {
@@ -20,16 +24,28 @@ func NewTemplate(ctx context.Context, db *sqlx.DB) (Template, error) {
 	if err != nil {
 		return Template{}, err
 	}
-	return Template{*tx}, tx.Rollback()
+	return Template{db.DB, *tx}, tx.Rollback()
 }
 
 // Handler adapts a handler that uses sqlx.
 func Handler[T any](template Template, handle func(context.Context, *sqlx.Tx, T) error) func(context.Context, *sql.Tx, T) error {
 	return func(ctx context.Context, tx *sql.Tx, value T) error {
-		own := template.ended
-		own.Tx = tx
-		return handle(ctx, &own, value)
+		return handle(ctx, template.wrap(tx), value)
 	}
+}
+
+// Join replaces BeginTxx in code that a handler may call, also on your own router. It is outbox.JoinTx, so it fails if the handler's
+// transaction is weaker than level.
+func Join(ctx context.Context, template Template, level sql.IsolationLevel, fn func(context.Context, *sqlx.Tx) error) error {
+	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, template.db, func(ctx context.Context, tx *sql.Tx) error {
+		return fn(ctx, template.wrap(tx))
+	})
+}
+
+func (t Template) wrap(tx *sql.Tx) *sqlx.Tx {
+	own := t.ended
+	own.Tx = tx
+	return &own
 }
 
 // Context returns a context in which events are written in tx. It returns event.ErrNoTx for a pool.

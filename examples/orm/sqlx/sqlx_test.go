@@ -2,6 +2,7 @@ package sqlxtx_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/examples/jointest"
 	sqlxtx "github.com/millrace-go/millrace/examples/orm/sqlx"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/millracetest"
@@ -67,4 +69,22 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 	var rows string
 	require.NoError(t, kit.DB().QueryRow("select concat(array(table deposits), array(select cents from entries))").Scan(&rows))
 	require.Equal(t, "{500}{500}", rows)
+}
+
+func TestSQLXKeepsItsIsolation(t *testing.T) {
+	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
+		t.Helper()
+		template, err := sqlxtx.NewTemplate(t.Context(), sqlx.NewDb(kit.DB(), "pgx"))
+		require.NoError(t, err)
+		return func(ctx context.Context, edit func(string) string) error {
+			return sqlxtx.Join(ctx, template, sql.LevelRepeatableRead, func(ctx context.Context, tx *sqlx.Tx) error {
+				var marks string
+				if err := tx.GetContext(ctx, &marks, jointest.Read); err != nil {
+					return err
+				}
+				_, err := tx.NamedExecContext(ctx, jointest.Write+":marks", map[string]any{"marks": edit(marks)})
+				return err
+			})
+		}
+	})
 }

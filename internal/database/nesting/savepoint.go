@@ -70,10 +70,14 @@ func (t Target) Require(ctx context.Context, level string) error {
 	} else {
 		err = t.Tx.SQL.QueryRowContext(ctx, "show transaction_isolation").Scan(&actual)
 	}
-	if err == nil && slices.Index(levels, actual) < wanted {
-		return fmt.Errorf("%w: it runs at %s, and this call needs %s: raise Isolation of the consumer or of the outermost call", ErrCannotJoin, actual, level)
+	if err != nil || slices.Index(levels, actual) >= wanted {
+		return err
 	}
-	return err
+	setting := "the isolation of the call that began the transaction, such as TxConfig.Isolation"
+	if t.Outer != nil && t.Outer.Rows != nil {
+		setting = "the consumer's ConsumerConfig.Isolation, or Dedup.Isolation in a chain that you built yourself"
+	}
+	return fmt.Errorf("%w: it runs at %s, and this call needs %s: raise %s", ErrCannotJoin, actual, level, setting)
 }
 
 // Run calls fn in a savepoint. It returns fn's error as Explain does, and starts its own errors with prefix.
