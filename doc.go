@@ -42,7 +42,7 @@
 // Package event marks a handler's errors as permanent or delayed, and adds metadata. Package outbox has JoinTx for code that has
 // only a pool, and package pgxtx has the same for a pgx.Tx.
 //
-// For a broker such as NATS, use package router instead of pipeline. To keep your own Watermill router, use a pipeline's Subscriber
-// with package middleware. Packages inbox, forwarder and kafka are the other parts of a pipeline. The remaining packages serve operators,
+// For a broker such as NATS, use package router instead of pipeline. To keep your own Watermill router, use a pipeline's Middleware
+// and Subscriber. Packages middleware, inbox, forwarder and kafka are the parts of a pipeline. The remaining packages serve operators,
 // as the command does.
 package millrace

@@ -1,8 +1,8 @@
 // Package middleware makes a handler's effect happen once, and keeps failed events where you can inspect them. Each middleware
 // works alone on any Watermill router.
 //
-// A pipeline adds them for you. On your own router, a service needs [Dedup], [Recoverer], [Retry] and [DeadLetter], and takes
-// its subscribers from the pipeline's Subscriber. Use this order, outermost first:
+// A pipeline adds them for you, and its Middleware does that on your own router. A chain that you build yourself needs [Dedup],
+// [Recoverer], [Retry] and [DeadLetter], and takes its subscribers from the pipeline's Subscriber. Use this order, outermost first:
 //
 //	router.AddMiddleware(
 //		middleware.Drain,                                                  // a shutdown is not a failure

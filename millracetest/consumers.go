@@ -38,11 +38,8 @@ type process struct {
 // delivers one event at a time, whatever Batch and Parallelism say.
 func (k *Kit) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
 	k.t.Helper()
-	if config.Retry != nil {
-		config.Retry = new(hurried(*config.Retry))
-	}
+	config = withoutWaits(config)
 	config.NoCircuitBreaker = true
-	config.StartNewest, config.StartAt = false, time.Time{} // a test has no past
 	if config.RateLimit.Events > 0 && config.RateLimit.Validate() == nil {
 		config.RateLimit = handlers.RateLimit{Events: math.MaxInt32} // the limit's other rules stay
 	}
@@ -83,6 +80,15 @@ func (k *Kit) Handle(consumer, topic string, handler message.NoPublishHandlerFun
 
 // Router returns the router, for HandleWithEvents. Add to it before the first Drain or Advance. The kit runs and closes it.
 func (k *Kit) Router() *router.Router { return k.first }
+
+// withoutWaits removes the settings of a consumer that have no meaning in a test.
+func withoutWaits(config handlers.ConsumerConfig) handlers.ConsumerConfig {
+	if config.Retry != nil {
+		config.Retry = new(hurried(*config.Retry))
+	}
+	config.StartNewest, config.StartAt = false, time.Time{} // a test has no past
+	return config
+}
 
 func hurried(retry middleware.Retry) middleware.Retry {
 	retry.InitialInterval, retry.MaxInterval = time.Millisecond, time.Millisecond

@@ -6,15 +6,26 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/transport"
 )
+
+// Middleware is the one middleware for your own router, like Middleware of a pipeline. It has the settings of Config.Router.
+func (k *Kit) Middleware(h message.HandlerFunc) message.HandlerFunc { return k.first.Middleware(h) }
 
 // Subscriber returns a consumer as a subscriber for your own router, like Subscriber of a pipeline. Run that router, and wait for its
 // Running before you call Deliver, Drain or Advance.
 //
-// RollBackFirst repeats everything after Dedup in your chain. The kit cannot shorten the pauses of your Retry.
+// RollBackFirst repeats everything after Middleware, or after Dedup in a chain of your own. The kit cannot shorten the pauses of a Retry
+// that you add.
 func (k *Kit) Subscriber(name string) (message.Subscriber, error) {
-	subscriber, err := k.first.Subscriber(name)
+	return k.SubscriberWith(name, handlers.ConsumerConfig{})
+}
+
+// SubscriberWith is Subscriber with settings of the consumer's own, like SubscriberWith of a pipeline. It ignores the same settings as
+// Consume.
+func (k *Kit) SubscriberWith(name string, config handlers.ConsumerConfig) (message.Subscriber, error) {
+	subscriber, err := k.first.SubscriberWith(name, withoutWaits(config))
 	if err == nil {
 		k.chains = append(k.chains, subscriber)
 	}

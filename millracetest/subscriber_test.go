@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/millracetest"
@@ -87,4 +88,34 @@ func TestARestartedRouterContinuesAfterItsAcknowledgedEvents(t *testing.T) {
 		stop()
 	}
 	require.EqualValues(t, 2, deliveries.Load())
+}
+
+func TestMiddlewareParksForADayOfTheKitsClock(t *testing.T) {
+	t.Parallel()
+	kit := millracetest.New(t, millracetest.Config{RollBackFirst: true, Setup: "create table invoice (id text)"})
+	billing, err := kit.SubscriberWith("orders.billing", handlers.ConsumerConfig{
+		Retry: &middleware.Retry{MaxRetries: 1, InitialInterval: time.Hour, MaxInterval: time.Hour},
+		Park:  &middleware.Park{MinDelay: 5 * time.Hour, MaxDelay: 5 * time.Hour},
+	})
+	require.NoError(t, err)
+	router, handled := message.NewDefaultRouter(nil), atomic.Int32{}
+	router.AddMiddleware(kit.Middleware)
+	router.AddConsumerHandler("bill", "orders", billing, func(msg *message.Message) error {
+		if msg.UUID == "a" {
+			return errors.New("no credit")
+		}
+		handled.Add(1)
+		tx, _ := event.TxFromContext(msg.Context())
+		_, err := tx.Exec("insert into invoice values ($1)", msg.UUID)
+		return err
+	})
+	testkit.Run(t, router)
+
+	kit.Deliver("orders", message.NewMessage("a", nil), message.NewMessage("b", nil))
+	require.EqualValues(t, 2, handled.Load())
+	require.Equal(t, []string{"b"}, testkit.Column[string](t, kit.DB(), "select id from invoice"))
+	kit.Advance(24 * time.Hour)
+	require.Empty(t, kit.DeadLetters())
+	kit.Advance(7 * time.Hour)
+	require.Len(t, kit.DeadLetters(), 1)
 }

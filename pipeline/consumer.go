@@ -29,7 +29,21 @@ var _ handlers.Registrar = (*Pipeline)(nil)
 //
 // The consumer stops at offsets that a consumer of another database committed: see kafka.SubscriberConfig.RefuseForeignOffsets.
 func (p *Pipeline) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
-	subscriber := p.guardedSubscriber()
+	subscriber, config := p.subscriberFor(config)
+	batch := cmp.Or(config.Batch, p.config.Batch)
+	if config.RateLimit.Events > 0 || slices.ContainsFunc(routes, func(r handlers.Route) bool { return delivery.DeclarationOf(r).Calls }) {
+		subscriber = sizedFor(subscriber, batch, 0) // their events share no transaction, and a larger pool must not mean more calls
+	}
+	return p.add(subscriber, batch, func() error { return p.router.Consume(name, config, routes...) })
+}
+
+// subscriberFor splits a consumer's settings into those of its subscriber and those for the router. That subscriber refuses the offsets
+// of another database.
+func (p *Pipeline) subscriberFor(config handlers.ConsumerConfig) (kafka.SubscriberConfig, handlers.ConsumerConfig) {
+	subscriber := p.config.Subscriber
+	if _, inInbox := subscriber.OffsetStore.(*inbox.Store); inInbox {
+		subscriber.RefuseForeignOffsets = true
+	}
 	if config.Parallelism > 0 {
 		subscriber.Parallelism = config.Parallelism
 	}
@@ -40,20 +54,7 @@ func (p *Pipeline) Consume(name string, config handlers.ConsumerConfig, routes .
 		}
 		config.StartNewest, config.StartAt = false, time.Time{} // the router refuses them, because it makes no subscriber
 	}
-	batch := cmp.Or(config.Batch, p.config.Batch)
-	if config.RateLimit.Events > 0 || slices.ContainsFunc(routes, func(r handlers.Route) bool { return delivery.DeclarationOf(r).Calls }) {
-		subscriber = sizedFor(subscriber, batch, 0) // their events share no transaction, and a larger pool must not mean more calls
-	}
-	return p.add(subscriber, batch, func() error { return p.router.Consume(name, config, routes...) })
-}
-
-// guardedSubscriber returns the settings of a subscriber that refuses the offsets of another database.
-func (p *Pipeline) guardedSubscriber() kafka.SubscriberConfig {
-	subscriber := p.config.Subscriber
-	if _, inInbox := subscriber.OffsetStore.(*inbox.Store); inInbox {
-		subscriber.RefuseForeignOffsets = true
-	}
-	return subscriber
+	return subscriber, config
 }
 
 // Handle adds a consumer whose handler gets every event of the topic, and takes effect once for each. Prefer Consume, unless you have a

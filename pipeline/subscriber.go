@@ -6,60 +6,128 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/kafka"
 )
 
-// Subscriber returns a consumer as a subscriber for a Watermill router of your own. It adds no middleware, so your router needs
-// this chain, in which Retry and Recoverer may be Watermill's:
+// Middleware is the one middleware that a Watermill router of your own needs for the handlers of Subscriber and SubscriberWith:
 //
-//	router.AddMiddleware(middleware.DeadLetter{DB: db}.Middleware, middleware.Retry{}.Middleware,
-//		middleware.Recoverer, middleware.Dedup{DB: db}.Middleware)
+//	router.AddMiddleware(p.Middleware, logFailures)
 //	billing, err := p.Subscriber("orders.billing")
 //	router.AddConsumerHandler("bill", "orders", billing, bill)
 //
+// For their messages, it is the chain DeadLetter, Retry, Recoverer and Dedup of package middleware, with the settings, logger, tracer and
+// hooks of the pipeline and of that consumer. Your handler gets its transaction from event.TxFromContext. Middleware that you add
+// afterwards runs inside that transaction, in each attempt. Isolation, joining, derived ids and the tenant default as under Consume.
+// Returned messages go through the outbox, and not through the handler's publisher or the router's publisher decorators.
+//
+// # Failures
+//
+// An event whose retries fail is parked, and gets further rounds for a day. Only its key waits meanwhile. It then becomes a dead letter,
+// and a replay gives it another day. Park.MaxRounds replaces the day, and an empty ConsumerConfig.Park turns parking off.
+//
+// Middleware in front sees no error of these handlers, also not in an outage or a shutdown. The message is then nacked instead.
+//
+// # Other handlers
+//
+// Messages of other subscribers and other pipelines pass unchanged, with one Info line for each handler. So you can move one handler at
+// a time, and keep Watermill's Retry and PoisonQueue in front for the others.
+//
+// # Mistakes
+//
+// The event waits, and the log says why, in these cases:
+//   - Its handler has a second Dedup or DeadLetter.
+//   - Middleware in front has passed on msg.Copy(), or has replaced the context by one that is not derived from it. Middleware then cannot
+//     tell whose message it is. So it holds each such message that has an event_id, and returns an error when the pipeline closes.
+func (p *Pipeline) Middleware(h message.HandlerFunc) message.HandlerFunc {
+	return p.router.Middleware(h)
+}
+
+// Subscriber returns a consumer as a subscriber for a Watermill router of your own. Add [Pipeline.Middleware] to that router.
+//
 // The subscriber delivers the broker's events, and those that wait in the inbox. It declares the consumer, stores its offsets, and
 // waits during a pause. A message without an event_id is known by its UUID. Run both the pipeline and your router, in any order.
-// Health and /readyz fail until a handler has subscribed, and after one has stopped.
+// Health and /readyz fail until a handler has subscribed, and after one has stopped. To retire one handler of several, also close its
+// subscriber.
 //
 // The name is the consumer and its group, whatever the handler is called, so never change it. A name can have one handler for each
-// topic: Subscribe refuses a second. If Dedup or DeadLetter has another Consumer or Schema, the events wait, and the log says why.
+// topic: Subscribe refuses a second.
 //
-// Each partition is delivered in order, and up to 16 partitions at the same time. With Postgres, a topic is one partition. Set
-// Config.Subscriber.Parallelism to deliver different keys at the same time instead.
+// Each partition is delivered in order until an event is parked, and up to 16 partitions at the same time. With Postgres, a topic is one
+// partition. To deliver different keys at the same time instead, use SubscriberWith, or set Config.Subscriber.Parallelism for all
+// consumers. Config.Batch does not apply.
 //
-// An ack is logged and counted if neither Dedup nor DeadLetter has stored its event, as after PoisonQueue or a filter in front of
-// Dedup. If that event came from the inbox, it becomes a dead letter.
+// An ack is logged and counted if the inbox has not stored its event, as after a filter in front of Middleware. If that event came from
+// the inbox, it becomes a dead letter.
 //
-// # Settings
+// # A chain of your own
 //
-// Config's Subscriber, ReplayInterval, CloseTimeout and hooks apply. These fields and Open's defaults for them do not reach your
-// chain, so set them on its middleware:
+// Instead of Middleware, you can add this chain, in which Retry and Recoverer may be Watermill's:
+//
+//	router.AddMiddleware(middleware.DeadLetter{DB: db}.Middleware, middleware.Retry{}.Middleware,
+//		middleware.Recoverer, middleware.Dedup{DB: db}.Middleware)
+//
+// If Dedup or DeadLetter has another Consumer or Schema, the events wait, and the log says why. Config's Subscriber, ReplayInterval,
+// CloseTimeout and hooks apply. These fields and Open's defaults for them do not reach such a chain, so set them on its middleware:
 //   - Dedup: Schema, HandlerTimeout, Isolation, Batch, NoPrepare, JoinTransactions, DeriveEventIDs and InheritTenant.
 //   - DeadLetter: Schema, Park and MaxCrashes. Its Publisher and Topic replace NoDeadLetterRecords and DeadLetterTopic.
 //   - Further middleware: Retry, Tracer and Middleware.
 //
-// Config's Retry and HandlerTimeout only say how long other replicas leave a parked event to this one, by default about 150 s. Raise
+// Config's Retry and HandlerTimeout then only say how long other replicas leave a parked event to this one, by default about 150 s. Raise
 // them if your chain can take longer for one message.
 func (p *Pipeline) Subscriber(name string) (subscriber message.Subscriber, err error) {
-	config := p.guardedSubscriber()
-	if p.config.Broker == Postgres {
-		config.Parallelism = cmp.Or(config.Parallelism, 1)
+	return p.SubscriberWith(name, handlers.ConsumerConfig{})
+}
+
+// SubscriberWith is [Pipeline.Subscriber] with settings of the consumer's own, which [Pipeline.Middleware] obeys:
+//
+//	reports, err := p.SubscriberWith("orders.reports", handlers.ConsumerConfig{HandlerTimeout: 5 * time.Minute})
+//
+// A Parallelism or Batch above 1 lets this consumer handle different keys at the same time. Events of one key stay in order.
+// RateLimit, NoCircuitBreaker and IdempotencyKeyLifetime need Consume, and are refused.
+//
+// The topics of one name share a subscriber of the broker. So a second call with that name is refused if it changes Parallelism, the
+// start, or the number of events that Batch needs at the same time.
+func (p *Pipeline) SubscriberWith(name string, config handlers.ConsumerConfig) (subscriber message.Subscriber, err error) {
+	source, config := p.subscriberFor(config)
+	if p.config.Broker == Postgres && config.Batch <= 1 {
+		source.Parallelism = cmp.Or(source.Parallelism, 1)
 	}
-	err = p.add(config, 0, func() error {
-		made, err := p.router.Subscriber(name)
+	err = p.add(source, config.Batch, func() error {
+		wanted := reading{p.adding.Parallelism, p.adding.Start, p.adding.StartAt.Round(0).UTC()}
+		if earlier, ok := p.chains[name]; ok && earlier.reading != wanted {
+			return fmt.Errorf("router: %w", fmt.Errorf("consumer %q has a subscriber with another Parallelism, Batch or start, "+
+				"which count for all its topics: pass the same values, or choose another name", name))
+		}
+		made, err := p.router.SubscriberWith(name, config)
 		if err != nil {
 			return err
 		}
 		if _, err := p.newSubscriber(name, ""); err != nil { // now, because Subscribe has neither mu nor these settings
-			return fmt.Errorf("router: %w", err)
+			return fmt.Errorf("router: %w", errors.Join(err, made.Close()))
 		}
-		subscriber, p.chains[name] = made, made
+		subscriber, p.chains[name] = made, chain{made, wanted}
 		return nil
 	})
 	return subscriber, err
+}
+
+// chain is a consumer on a user's router.
+type chain struct {
+	subscriber message.Subscriber
+	reading    reading
+}
+
+// reading has the settings of a broker's subscriber that a consumer can choose.
+type reading struct {
+	parallelism int
+	start       kafka.StartPosition
+	startAt     time.Time
 }
 
 // chainsHealth names each consumer of Subscriber whose handlers are not subscribed.
@@ -68,7 +136,7 @@ func (p *Pipeline) chainsHealth() error {
 	defer p.mu.Unlock()
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(p.chains)) {
-		errs = append(errs, transport.HealthOf(p.chains[name]))
+		errs = append(errs, transport.HealthOf(p.chains[name].subscriber))
 	}
 	return errors.Join(errs...)
 }

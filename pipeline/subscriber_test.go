@@ -352,8 +352,11 @@ func TestAnEventOfASubscriberTakesNoMoreRoundTripsThanUnderConsume(t *testing.T)
 	require.NoError(t, p.Consume("shipping", handlers.ConsumerConfig{}, handlers.Route{Topic: writer.topic, Handler: nothing}))
 	consume := median(testkit.Run(t, p))
 	m := newTeamOn(t, db, config)
-	subscriber := median(m.run(nothing, m.chain()...))
-	t.Logf("round trips: %d under Consume, %d through Subscriber", consume, subscriber)
-	require.Positive(t, subscriber)
-	require.LessOrEqual(t, subscriber, consume)
+	for name, chain := range map[string][]message.HandlerMiddleware{"chain": m.chain(), "Middleware": {m.p.Middleware}} {
+		m.name = name
+		subscriber := median(m.run(nothing, chain...))
+		t.Logf("round trips: %d under Consume, %d under %s", consume, subscriber, name)
+		require.Positive(t, subscriber)
+		require.LessOrEqual(t, subscriber, consume)
+	}
 }

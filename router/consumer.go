@@ -45,6 +45,7 @@ type consumer struct {
 	calls        delivery.CallConfig
 	debezium     bool
 	usersChain   bool // it comes from Subscriber, and has no handlers here
+	ownSettings  bool // SubscriberWith has got a setting that only Middleware obeys
 }
 
 // Consume adds a consumer with its routes and its own settings, as handlers.Registrar describes. Call it before Run.
@@ -67,11 +68,16 @@ func (r *Router) Consume(name string, config handlers.ConsumerConfig, routes ...
 		c.handlers[topic] = routes.Handle
 		c.breakers = slices.AppendSeq(c.breakers, maps.Values(routes.AddBreakers(!config.NoCircuitBreaker)))
 	}
-	if config.Parallelism > 0 {
-		c.permits = make(delivery.Permits, config.Parallelism)
-	}
-	c.calls = r.callsOf(c, config)
+	r.completeSettings(c, config)
 	return prefixed(r.add(c))
+}
+
+// completeSettings adds the settings that Config does not have.
+func (r *Router) completeSettings(c *consumer, own handlers.ConsumerConfig) {
+	if own.Parallelism > 0 {
+		c.permits = make(delivery.Permits, own.Parallelism)
+	}
+	c.calls = r.callsOf(c, own)
 }
 
 // callsOf returns the settings of a consumer's rate limit and calls.
@@ -110,7 +116,7 @@ func (c *consumer) claimTime() time.Duration {
 	return c.config.Retry.MaxTime(c.config.HandlerTimeout) + claimMargin
 }
 
-// of returns the settings of a consumer that Consume adds.
+// of returns the settings of a consumer that Consume or SubscriberWith adds.
 func (c Config) of(own handlers.ConsumerConfig) (Config, error) {
 	c.JoinTransactions, c.DeriveEventIDs, c.InheritTenant = true, true, true
 	c.Retry, c.Park = *cmp.Or(own.Retry, &c.Retry), *cmp.Or(own.Park, &c.Park)
@@ -188,9 +194,7 @@ func (r *Router) add(c *consumer) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("consumer %s: %w", c.name, err), replays.Close())
 	}
-	c.inner = slices.Concat(c.config.Middleware, c.inner)
-	order.ReportHiding(r.logger, c.name, c.inner...)
-	c.inner = order.WatchCalls(c.inner, r.logger, middleware.LogFields)
+	r.completeInner(c)
 	for i, topic := range c.topics() {
 		handle := func(name string, source message.Subscriber) *message.Handler {
 			h := r.router.AddHandler(name, topic, source, c.publishTopic, r.outbox, c.handlers[topic])
@@ -211,6 +215,13 @@ func (r *Router) add(c *consumer) error {
 	r.declared = append(r.declared, c.declared...)
 	r.asksLevel = r.asksLevel || c.config.Isolation == ""
 	return nil
+}
+
+// completeInner adds the shared middleware to the consumer's own, and watches both for hidden failures.
+func (r *Router) completeInner(c *consumer) {
+	c.inner = slices.Concat(c.config.Middleware, c.inner)
+	order.ReportHiding(r.logger, c.name, c.inner...)
+	c.inner = order.WatchCalls(c.inner, r.logger, middleware.LogFields)
 }
 
 // newReplays returns the subscriber for the events that wait in the inbox.

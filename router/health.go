@@ -36,7 +36,8 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 //   - The router is not running.
 //   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
-//   - A subscriber has ended its subscription, or no handler has subscribed to a result of Subscriber.
+//   - A subscriber has ended its subscription, or no handler has subscribed to a result of Subscriber. A result that you have closed
+//     does not count while another one runs.
 //   - A handler still runs 15 s after its time limit: ErrHandlerHangs.
 //   - A consumer's parked events have been due for 15 s, and it has not worked on any of them in that time.
 //   - The publisher or a subscriber has a method "Health() error", and it returns an error. That method must not block.
@@ -44,7 +45,7 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 // Health returns within 3 s and is safe for concurrent use. Use it as a readiness probe. Restart only on ErrHandlerHangs.
 func (r *Router) Health(ctx context.Context) error {
 	r.mu.Lock()
-	stopped, subscriptions, declared := r.stopped, r.subscriptions, r.declared
+	stopped, subscriptions, declared := r.stopped, r.subscriptions, r.watchedSubscriptions()
 	fed := slices.Sorted(maps.Keys(r.feeds))
 	r.mu.Unlock()
 	switch {
@@ -83,7 +84,7 @@ func (r *Router) Health(ctx context.Context) error {
 // parkedHealth names the parked events that stand still. It asks the database only about subscriptions that show no activity.
 func (r *Router) parkedHealth(ctx context.Context, declared []roster.Subscription) error {
 	patience := activity.MaxStandstill + r.config.ReplayInterval
-	idle := slices.DeleteFunc(slices.Clone(declared), func(s roster.Subscription) bool {
+	idle := slices.DeleteFunc(declared, func(s roster.Subscription) bool {
 		consumer := r.monitor.Consumer(s.Consumer)
 		if pause.Of(r.db, r.config.Schema).Has(s.Consumer) {
 			consumer.ExcuseParked(s.Topic)

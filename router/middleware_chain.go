@@ -2,7 +2,6 @@ package router
 
 import (
 	"fmt"
-	"slices"
 	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -22,9 +21,7 @@ var errCopied = fmt.Errorf("router: %w: the delivery was interrupted, and its me
 // starts, so it has every Observer. chained says whether the topic's subscriber has key chains.
 func (r *Router) chain(c *consumer, topic string, chained bool) message.HandlerMiddleware {
 	return func(h message.HandlerFunc) message.HandlerFunc {
-		for _, link := range slices.Backward(c.inner) {
-			h = link(h)
-		}
+		h = wrap(h, c.inner)
 		// Middleware that was added to Watermill's router after the consumer is part of h too.
 		wrapped := c.routes == nil || c.routes[topic].Wrapped() || order.Wraps(h, c.handlers[topic])
 		steps := r.steps(c, topic)

@@ -17,7 +17,7 @@ type Mounted struct{ router *Router }
 
 var _ handlers.Registrar = (*Mounted)(nil)
 
-// Mount prepares your router for consumers. To keep your own middleware chain, use a pipeline's Subscriber instead. Of config, only
+// Mount prepares your router for consumers. To keep your Watermill handlers, use Router.Middleware and Subscriber instead. Of config, only
 // SubscriberConstructor is required. The logger may be nil.
 //
 // Mount runs no relay and no upkeep, and refuses a Config that asks for them. For a relay on the same router, set

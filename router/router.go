@@ -34,7 +34,7 @@ const (
 	lastChance = 200 * time.Millisecond
 )
 
-// ErrClosed is returned by Run, Consume, Subscriber, Handle and HandleWithEvents after Close.
+// ErrClosed is returned by Run, Consume, Subscriber, SubscriberWith, Handle and HandleWithEvents after Close.
 var ErrClosed = sentinel.New(sentinel.Closed, "router is closed")
 
 // Router is a relay and any number of consumers on one Watermill router.
@@ -47,6 +47,7 @@ type Router struct {
 	forwarder *forwarder.Forwarder // nil with ConsumeOnly
 	outbox    *outbox.ContextPublisher
 	outage    *delivery.Outage
+	composer  *delivery.Composer
 	mounted   bool               // on a router that the user runs
 	cleaner   *retention.Cleaner // nil without upkeep
 	upkeep    loop.Group
@@ -62,6 +63,7 @@ type Router struct {
 	subscriptions    []subscription
 	declared         []roster.Subscription
 	feeds            map[string]map[string]*feed // by the name given to Subscriber, and by topic
+	subscribers      []*subscriber               // the results of Subscriber that are not closed
 	observers        []Observer
 	asksLevel        bool          // a consumer has no Isolation
 	stop             chan struct{} // closed when closing begins
@@ -94,7 +96,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 		db: db, config: config, logger: logger, process: roster.NewProcess(db, config.Schema, logger), feeds: map[string]map[string]*feed{},
 		monitor: activity.NewMonitor(db, logger), stop: make(chan struct{}), cutOff: make(chan struct{}), ended: make(chan struct{}),
 	}
-	r.outage = delivery.NewOutage(db, r.stop, logger)
+	r.outage, r.composer = delivery.NewOutage(db, r.stop, logger), delivery.NewComposer(r.stop, logger)
 	if err := r.compose(); err != nil {
 		return nil, prefixed(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 
@@ -14,14 +13,23 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/delivery"
-	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // Subscriber returns a consumer as a subscriber for a Watermill router of your own. It merges the messages of SubscriberConstructor's
-// subscriber with the events that wait in the inbox. Subscriber of package pipeline describes the middleware that your router needs.
+// subscriber with the events that wait in the inbox. Add Middleware to your router. Subscriber of package pipeline has the details.
 func (r *Router) Subscriber(name string) (message.Subscriber, error) {
+	return r.SubscriberWith(name, handlers.ConsumerConfig{})
+}
+
+// SubscriberWith is Subscriber with settings of the consumer's own, which Middleware obeys. Like Consume, it refuses StartNewest and
+// StartAt, and Parallelism only limits what your subscriber delivers. SubscriberWith of package pipeline has the details.
+func (r *Router) SubscriberWith(name string, config handlers.ConsumerConfig) (message.Subscriber, error) {
 	if err := inbox.ValidateConsumer(name); err != nil {
 		return nil, prefixed(err)
+	}
+	c, err := r.fedConsumer(name, config)
+	if err != nil {
+		return nil, prefixed(fmt.Errorf("consumer %q: %w", name, err))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -35,9 +43,40 @@ func (r *Router) Subscriber(name string) (message.Subscriber, error) {
 	case r.feeds[name] == nil:
 		r.feeds[name] = map[string]*feed{}
 	}
-	c := &consumer{name: name, config: r.config, usersChain: true}
-	c.config.Batch = 0
-	return &subscriber{router: r, consumer: c}, nil
+	if earlier := r.openSubscriber(name); earlier != nil {
+		permits := earlier.consumer.permits
+		if cap(permits) != config.Parallelism {
+			return nil, prefixed(fmt.Errorf("consumer %q has a subscriber with Parallelism %d, which counts for all its topics: "+
+				"pass the same value instead of %d", name, cap(permits), config.Parallelism))
+		}
+		c.permits = permits
+	}
+	s := &subscriber{router: r, consumer: c}
+	r.subscribers = append(r.subscribers, s)
+	return s, nil
+}
+
+// fedConsumer returns a consumer whose handlers are on a user's router.
+func (r *Router) fedConsumer(name string, own handlers.ConsumerConfig) (*consumer, error) {
+	shared := r.config
+	shared.Batch = 0 // a batch runs keys in parallel, which a Watermill handler may not expect
+	settings, err := shared.of(own)
+	c := &consumer{name: name, config: settings, inner: own.Middleware, debezium: own.DebeziumRouter, usersChain: true}
+	errs := []error{err, c.validate()}
+	if own.RateLimit != (handlers.RateLimit{}) {
+		errs = append(errs, errors.New("RateLimit needs Consume: on your own router, add Watermill's Throttle before Middleware"))
+	}
+	if own.NoCircuitBreaker || own.IdempotencyKeyLifetime != 0 {
+		errs = append(errs, errors.New("NoCircuitBreaker and IdempotencyKeyLifetime are for handlers.Call, which needs Consume: remove them"))
+	}
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	c.ownSettings = own.Retry != nil || own.Park != nil || own.HandlerTimeout != 0 || own.Batch != 0 || own.Isolation != "" ||
+		own.DebeziumRouter || len(own.Middleware) > 0
+	r.completeSettings(c, own)
+	r.completeInner(c)
+	return c, nil
 }
 
 // subscriber is the result of one call of Subscriber. The router's mutex guards closed and feeds.
@@ -51,7 +90,7 @@ type subscriber struct {
 // Subscribe declares the consumer for the topic, and delivers until ctx ends, or the subscriber or its router closes.
 func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	ctx, stop := s.router.untilClosing(ctx)
-	f := &feed{topic: topic, stop: stop, out: make(chan *message.Message), ended: make(chan struct{})}
+	f := &feed{of: s, topic: topic, stop: stop, out: make(chan *message.Message), ended: make(chan struct{})}
 	err := s.add(f)
 	if err == nil {
 		err = s.start(ctx, f)
@@ -100,10 +139,12 @@ func (s *subscriber) add(f *feed) (err error) {
 
 func (s *subscriber) start(ctx context.Context, f *feed) error {
 	r, c := s.router, s.consumer
-	chain, err := delivery.NewFeed(r.steps(c, f.topic), f.topic, f.broker)
+	steps := r.steps(c, f.topic)
+	chain, err := delivery.NewFeed(steps, f.topic, f.broker, r.composer)
 	if err != nil {
 		return err
 	}
+	chain.Links, chain.OwnSettings = linksOf(c, steps), c.ownSettings
 	r.declare(ctx)
 	arriving, waiting := r.sourcesOf(c, f.topic, f.broker, f.replays)
 	for _, source := range []message.Subscriber{arriving, waiting} {
@@ -128,6 +169,7 @@ func (s *subscriber) end(ctx context.Context, f *feed) {
 func (s *subscriber) Close() error {
 	s.router.mu.Lock()
 	s.closed = true
+	s.router.subscribers = slices.DeleteFunc(s.router.subscribers, func(other *subscriber) bool { return other == s })
 	feeds := s.feeds
 	s.router.mu.Unlock()
 	for _, f := range feeds {
@@ -139,25 +181,12 @@ func (s *subscriber) Close() error {
 	return nil
 }
 
-// Health returns an error unless the consumer's handlers are subscribed. It does not block. It decides readiness, so it ignores the broker.
-func (s *subscriber) Health() error { return s.router.feedsHealth(s.consumer.name, false) }
-
-func (r *Router) feedsHealth(consumer string, withBroker bool) error {
-	r.mu.Lock()
-	feeds := maps.Clone(r.feeds[consumer])
-	r.mu.Unlock()
-	if len(feeds) == 0 {
-		return fmt.Errorf("consumer %s: no handler has subscribed: run your router, and wait until it is running", consumer)
+// openSubscriber returns one of the consumer's subscribers that is not closed, or nil. The caller holds mu.
+func (r *Router) openSubscriber(consumer string) *subscriber {
+	if i := slices.IndexFunc(r.subscribers, func(s *subscriber) bool { return s.consumer.name == consumer }); i >= 0 {
+		return r.subscribers[i]
 	}
-	var errs []error
-	for _, topic := range slices.Sorted(maps.Keys(feeds)) {
-		if f := feeds[topic]; f.hasEnded() {
-			errs = append(errs, fmt.Errorf("consumer %s: its subscription to %s has ended: check that your router and its handler still run", consumer, topic))
-		} else if err := transport.HealthOf(f.broker); withBroker && err != nil {
-			errs = append(errs, fmt.Errorf("consumer %s: %w", consumer, err))
-		}
-	}
-	return errors.Join(errs...)
+	return nil
 }
 
 // feeding reports whether a user's handler has subscribed. The caller holds mu.
@@ -172,6 +201,7 @@ func (r *Router) feeding() bool {
 
 // feed is the subscription of a user's handler. It merges the broker's messages with the events that wait in the inbox.
 type feed struct {
+	of      *subscriber
 	topic   string
 	broker  message.Subscriber
 	replays *inbox.Subscriber

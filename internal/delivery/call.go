@@ -203,7 +203,10 @@ func (c *Consumer) record(ctx context.Context, d *Delivery, outcome []byte) ([]b
 func (d *Delivery) callTimes(failed error, wait time.Duration) (external.Times, error) {
 	e := d.call
 	requested, _ := sentinel.WaitOf(failed)
-	if e == nil || !e.patient && !e.isCall() || !d.event.Replayed && requested <= 0 {
+	if e == nil {
+		return d.ticket.tried(d.ctx)
+	}
+	if !e.patient && !e.isCall() || !d.event.Replayed && requested <= 0 {
 		return external.Times{}, nil
 	}
 	var step string

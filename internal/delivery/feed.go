@@ -26,7 +26,7 @@ var (
 		Lasts:  "Events are still acknowledged that the inbox has not recorded",
 	}
 	errUnrecorded = errors.New("neither Dedup nor DeadLetter has stored the event before its ack: " +
-		"add Dedup, put filters after it, and replace PoisonQueue by a DeadLetter with DB")
+		"add the pipeline's Middleware or Dedup, put filters after it, and replace PoisonQueue by a DeadLetter with DB")
 
 	panicsEscape = outage.Lines{
 		Begins: "A panic counts as no attempt, so its event is delivered again without end",
@@ -38,29 +38,36 @@ var (
 		Begins: "The middleware does not fit its subscriber; events wait",
 		Lasts:  "The middleware still does not fit its subscriber",
 	}
+	errSettingsUnused = errors.New("the ConsumerConfig of SubscriberWith does not reach a chain of your own: use the pipeline's Middleware instead")
 )
 
 // Feed gives the messages of a consumer's topic to a user's chain. It adds no middleware: the chain makes the attempts and stores
 // their result, and reports through each message's ticket. A Feed is safe for concurrent use.
 type Feed struct {
-	config  Config
-	topic   string
-	script  transport.Scripted // nil outside the test kit
-	settler *Settler
+	// Links is the chain that the pipeline's Middleware gives to the messages. OwnSettings says that only this chain obeys all settings of
+	// the consumer. Set both before the first Pass.
+	Links       []message.HandlerMiddleware
+	OwnSettings bool
+
+	config   Config
+	topic    string
+	script   transport.Scripted // nil outside the test kit
+	settler  *Settler
+	composer *Composer
 
 	compared                    sync.Once
 	unrecorded, panics, misfits outage.Log
 }
 
 // NewFeed returns the Feed for the messages of a topic, which broker and the inbox deliver.
-func NewFeed(config Config, topic string, broker message.Subscriber) (*Feed, error) {
+func NewFeed(config Config, topic string, broker message.Subscriber, composer *Composer) (*Feed, error) {
 	config.Settler.Publisher, config.Settler.MaxCrashes = nil, NoCrashLimit // both are up to the chain
 	settler, err := NewSettler(config.Settler)
 	if err != nil {
 		return nil, err
 	}
 	script, _ := broker.(transport.Scripted)
-	return &Feed{config: config, topic: topic, script: script, settler: settler}, nil
+	return &Feed{config: config, topic: topic, script: script, settler: settler, composer: composer}, nil
 }
 
 // Pass waits for the end of a pause or an outage, sends a copy of msg to out, and answers msg as the chain answers the copy.
@@ -92,12 +99,13 @@ func (f *Feed) Pass(msg *message.Message, out chan<- *message.Message, stop, gon
 		if !t.awaitLinks(gone) {
 			return
 		}
-		if t.recorded.Load() || ctx.Err() == nil && !t.interrupted.Load() && f.settleUnrecorded(msg) {
+		interrupted := ctx.Err() != nil || t.interrupted.Load() || f.composer.released.Load()
+		if t.recorded.Load() || !interrupted && f.settleUnrecorded(msg) {
 			msg.Ack()
 			return
 		}
 	case <-sent.Nacked():
-		if t.panicked.Load() && !stopping(ctx) {
+		if t.links.Load() == 0 && t.panicked.Load() && !stopping(ctx) { // a running link has not seen the end of its attempts
 			f.panics.Failed(f.settler.Logger, panicsEscape, errNoRecoverer, LogKeys(msg, f.config.Name).Fields())
 		}
 	case <-gone:

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
@@ -30,10 +31,15 @@ type ticket struct {
 
 	links     atomic.Int32 // that are running
 	linkEnded chan struct{}
+	effects   atomic.Int32 // handlers that are running in their transaction
 
-	interrupted atomic.Bool  // the database has failed after the handler's own ack
+	composed atomic.Bool                    // the pipeline's Middleware has got the message
+	day      atomic.Pointer[external.Lease] // nil unless this is a later round of a patient event
+
+	refused     atomic.Bool  // a link does not fit, so no transaction may commit
+	interrupted atomic.Bool  // the delivery has failed, and an ack does not change that
 	recorded    atomic.Bool  // the inbox has the event's result
-	panicked    atomic.Bool  // a panic has passed the outermost link
+	panicked    atomic.Bool  // a panic has passed DeadLetter
 	failure     atomic.Value // the class of the last attempt's error, or ""
 }
 
@@ -67,25 +73,54 @@ func (d *Delivery) RunLink(consumer, schema string, step Step) error {
 		return step(d)
 	}
 	f := t.feed
-	if err := f.misfit(consumer, schema); err != nil {
-		f.misfits.Failed(f.settler.Logger, chainDiffers, err, logFields(d.event, nil))
-		return d.Redeliver(err.Error()) // PoisonQueue would take an error
+	if t.inChain() {
+		return t.refuse(d, errSecondChain)
 	}
-	f.compared.Do(func() { f.compareNames(d.ctx, t.handler) })
+	if err := f.misfit(consumer, schema); err != nil {
+		return t.refuse(d, err)
+	}
+	f.compared.Do(func() {
+		f.compareNames(d.ctx, t.handler)
+		if f.OwnSettings && !t.composed.Load() {
+			f.settler.Logger.Error("A setting is ignored", errSettingsUnused, logFields(d.event, nil))
+		}
+	})
 	returned := false
+	defer t.beginLink()()
+	defer func() { t.panicked.Store(!returned && d.admitted != "") }()
+	err := step(d)
+	returned = true
+	t.interrupted.Store(err != nil && inbox.IsInfrastructure(err) && answered(t.sent.Acked()))
+	return err
+}
+
+// beginLink keeps the Feed from judging an ack until end is called.
+func (t *ticket) beginLink() (end func()) {
 	t.links.Add(1)
-	defer func() {
-		t.panicked.Store(!returned)
+	return func() {
 		t.links.Add(-1)
 		select {
 		case t.linkEnded <- struct{}{}:
 		default:
 		}
-	}()
-	err := step(d)
-	returned = true
-	t.interrupted.Store(err != nil && inbox.IsInfrastructure(err) && answered(t.sent.Acked()))
-	return err
+	}
+}
+
+// refuse makes the event wait, because its chain has a mistake. A Dedup in front then rolls back, also if it has only a copy of the
+// message and so misses the nack.
+func (t *ticket) refuse(d *Delivery, mistake error) error {
+	t.feed.misfits.Failed(t.feed.settler.Logger, chainDiffers, mistake, LogKeys(d.Message, "").Fields())
+	t.refused.Store(true)
+	return t.giveBack(d, mistake.Error())
+}
+
+// giveBack has the event delivered again. On a router it returns no error, because PoisonQueue would take that.
+func (t *ticket) giveBack(d *Delivery, reason string) error {
+	t.interrupted.Store(true)
+	if answered(t.sent.Acked()) { // by the handler; the Feed waits for the running links, and then nacks
+		return nil
+	}
+	return d.Redeliver(reason)
 }
 
 // awaitLinks waits until no link runs, because a handler that calls Ack itself has not committed yet. It returns false if gone is
@@ -103,9 +138,15 @@ func (t *ticket) awaitLinks(gone <-chan struct{}) bool {
 
 // once is batch.Once, and reports the attempt to the consumer's hooks. So they also see the retries of Watermill's Retry.
 func (t *ticket) once(ctx context.Context, d *Delivery, batch *inbox.Batch, e inbox.Event, effect func(context.Context, *sql.Tx) error) (inbox.Outcome, error) {
-	config := &t.feed.config
-	previous, _ := t.failure.Swap(inbox.ClassPanic).(string) // this class stays if the attempt does not return
-	if hook := config.Retry.OnRetried; hook != nil && previous != "" {
+	config, composed := &t.feed.config, t.composed.Load()
+	if composed {
+		if err := config.awaitPermit(ctx); err != nil {
+			return 0, err
+		}
+		defer config.Permits.give()
+	}
+	previous, _ := t.failure.Swap(inbox.ClassPanic).(string)                        // this class stays if the attempt does not return
+	if hook := config.Retry.OnRetried; hook != nil && previous != "" && !composed { // a composed Retry has the hook
 		guard.Hook(config.Effect.Logger, "OnRetried", logKeysOf(e), func() { hook(d.Message, previous) })
 	}
 	effect = t.watch(d, effect)
@@ -135,7 +176,11 @@ func (t *ticket) watch(d *Delivery, effect func(context.Context, *sql.Tx) error)
 		span := t.feed.config.Activity.Run(d.watched(), time.Until(deadline).Round(time.Millisecond))
 		span.Enter()
 		defer func() { span.EndAttempt(err != nil && inbox.IsInfrastructure(err)) }()
-		err = effect(ctx, tx)
+		t.effects.Add(1)
+		defer t.effects.Add(-1)
+		if err = effect(ctx, tx); err == nil && t.refused.Load() {
+			return errNacked
+		}
 		if script := t.feed.script; script != nil && script.Attempted(d.event.ID, err) {
 			return errRehearsed
 		}

@@ -32,8 +32,8 @@ package delivery
 // "again" returns an error to the router, which logs it and nacks the message. GiveBack has the one exception. "again" also follows
 // if the event cannot be stored, or if its key changes between blocked and free maxUnblocked times.
 // If a dead letter is refused for 30 s and its error is not permanent, the event is parked instead.
-// By default, an event of handlers.Call has a round left until a day after its first try. Waits that refusals ask for extend that
-// day, to at most a week.
+// By default, an event of handlers.Call or of a pipeline's Middleware has a round left until a day after its first try. Waits that
+// a call's refusals ask for extend that day, to at most a week.
 // The panic of a hook in this table is only logged.
 //
 // (1) A stuck event always blocks its key. It is dead if Park has a limit and no round is left, or if it is a dead letter's record.
@@ -123,7 +123,7 @@ func (k *Settler) settle(d *Delivery, result Result, failed error) (unblocked bo
 func (k *Settler) facts(d *Delivery, result Result, failed error, wait time.Duration) (fate.Facts, error) {
 	f := fate.Facts{
 		Result: k.result(d, result, failed), CanPark: k.canPark(d), WasDead: d.event.Returned.Own || d.row.Deaths > 0,
-		Rounds: d.rounds(), MaxRounds: k.Park.MaxRounds, Patient: d.call != nil && d.call.patient,
+		Rounds: d.rounds(), MaxRounds: k.Park.MaxRounds, Patient: d.call != nil && d.call.patient || d.ticket.patient(),
 	}
 	if f.Result != fate.Failed && f.Result != fate.Postponed {
 		return f, nil

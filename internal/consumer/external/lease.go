@@ -159,6 +159,9 @@ func (l *Lease) Renew(ctx context.Context) error {
 	return err
 }
 
+// Inherit says that an earlier delivery may have stored the event's times, which Release then deletes once the event no longer waits.
+func (l *Lease) Inherit() { l.stored = true }
+
 // Release ends the lease. It runs no statement if the lease was not taken.
 func (l *Lease) Release(ctx context.Context) error {
 	defer l.running.leave(l)

@@ -1,0 +1,139 @@
+package delivery
+
+// A pipeline's Middleware composes the links of package middleware for the messages of its Feeds. It stands among a team's own
+// middleware, which may copy a message, or turn each error into an ack. This file has what such a composed chain needs beyond its links.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/external"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/outage"
+)
+
+var (
+	errSecondChain = errors.New("the pipeline's Middleware contains Dedup and DeadLetter, and this handler has another one of them: " +
+		"remove it from the router, and add it only to the handlers of other subscribers")
+	errOuterDeadline = errors.New("a deadline in front of the pipeline's Middleware has ended the delivery, which counts as no attempt: " +
+		"move Timeout after Middleware, or set HandlerTimeout instead")
+
+	contextIsLost = outage.Lines{
+		Begins: "A message has lost its router's context; its event waits",
+		Lasts:  "Messages still lose their router's context",
+	}
+	errContextLost = errors.New("middleware in front of the pipeline's Middleware has replaced the message's context, or passed on msg.Copy(): " +
+		"derive each context from msg.Context(), and copy with CopyWithContext")
+)
+
+// Composer is the Middleware of one pipeline or router. It is safe for concurrent use.
+type Composer struct {
+	closing <-chan struct{}
+	logger  watermill.LoggerAdapter
+
+	strays   outage.Log
+	released atomic.Bool // Hold has returned an error, so an ack may be that of a PoisonQueue
+}
+
+// NewComposer returns a Composer that holds messages until closing is closed.
+func NewComposer(closing <-chan struct{}, logger watermill.LoggerAdapter) *Composer {
+	return &Composer{closing: closing, logger: logger}
+}
+
+// FeedOf returns the Feed that has sent the message, or nil if that is none of the Composer's.
+func (c *Composer) FeedOf(msg *message.Message) *Feed {
+	if t := ticketOf(msg.Context()); t != nil && t.feed.composer == c {
+		return t.feed
+	}
+	return nil
+}
+
+// IsStray reports whether a message may be a Feed's, although it has no ticket. A router names its handler in each context, so such a
+// message has lost its context on the way.
+func IsStray(msg *message.Message) bool {
+	return msg.Metadata[event.IDKey] != "" && message.HandlerNameFromCtx(msg.Context()) == ""
+}
+
+// Hold keeps a stray message until the router closes. Its handler would run without a transaction, a nack might reach only a copy, and a
+// PoisonQueue would take an error.
+func (c *Composer) Hold(msg *message.Message) error {
+	c.strays.Failed(c.logger, contextIsLost, errContextLost, LogKeys(msg, "").Fields())
+	<-c.closing
+	c.released.Store(true)
+	return fmt.Errorf("%w: %w", errStopping, errContextLost)
+}
+
+// Serve gives a message of the Feed to its composed chain, whose handler is next. It answers an error of the chain with a nack, because
+// a Retry or PoisonQueue in front must not see it. report gets that error, unless a shutdown or a rebalance has caused it.
+func (f *Feed) Serve(msg *message.Message, chain, next message.HandlerFunc, report func(error)) ([]*message.Message, error) {
+	GrowStack(false) // the router starts a goroutine for each message
+	d := New(msg)
+	t := ticketOf(d.ctx)
+	switch {
+	case t.inChain():
+		return next(msg) // Middleware was added twice
+	case !t.composed.Load() && t.links.Load() > 0:
+		return nil, t.refuse(&d, errSecondChain)
+	}
+	t.composed.Store(true)
+	defer t.beginLink()()
+	defer f.beginRound(d.ctx, t)()
+	_, err := chain(msg)
+	if err == nil {
+		return nil, nil
+	}
+	if errors.Is(d.ctx.Err(), context.DeadlineExceeded) {
+		report(fmt.Errorf("%w: %s", errOuterDeadline, Describe(err)))
+	} else if !isStop(d.ctx, err) {
+		report(err)
+	}
+	return nil, t.giveBack(&d, Describe(err))
+}
+
+// inChain reports whether the caller runs inside the transaction of a composed chain.
+func (t *ticket) inChain() bool { return t.composed.Load() && t.effects.Load() > 0 }
+
+// patient reports whether the event has rounds for a day, like that of a call. t may be nil.
+func (t *ticket) patient() bool {
+	return t != nil && t.composed.Load() && t.feed.config.Calls.Patient
+}
+
+// beginRound lets a patient event's day count from the first of its later rounds that fails. The inbox keeps that time as it does for a
+// call, and end deletes it once the event no longer waits. An event's first attempts need no statement for that.
+func (f *Feed) beginRound(ctx context.Context, t *ticket) (end func()) {
+	row, replayed := inbox.ReplayedFromContext(ctx)
+	if !t.patient() || !replayed || row.Rounds < 0 {
+		return func() {}
+	}
+	k := f.settler
+	day := external.NewLease(k.DB, k.Schema, f.config.Calls.Running, external.Event{Consumer: row.Consumer, ID: row.EventID, Deaths: row.Deaths})
+	if row.Rounds > 0 {
+		day.Inherit()
+	}
+	t.day.Store(day)
+	return func() {
+		ctx, cancel := postgres.Settling(ctx)
+		defer cancel()
+		if err := day.Release(ctx); err != nil {
+			k.Logger.Info("Cannot delete the time of an event's first round; a later round deletes it",
+				watermill.LogFields{"consumer": row.Consumer, "event_id": row.EventID, "error": Describe(err)})
+		}
+	}
+}
+
+// tried returns how long the later rounds of a patient event have been failing. t may be nil.
+func (t *ticket) tried(ctx context.Context) (external.Times, error) {
+	if t == nil || t.day.Load() == nil {
+		return external.Times{}, nil
+	}
+	ctx, cancel := postgres.Settling(ctx)
+	defer cancel()
+	return t.day.Load().Times(ctx, "", 0, false)
+}

@@ -1,0 +1,260 @@
+package pipeline_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"reflect"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+// runWith runs a handler for each topic under the one middleware.
+func (m *team) runWith(config handlers.ConsumerConfig, handler message.NoPublishHandlerFunc, topics ...string) {
+	router := message.NewDefaultRouter(nil)
+	router.AddMiddleware(m.p.Middleware)
+	for _, topic := range append(topics, m.topic) {
+		subscriber, err := m.p.SubscriberWith(m.name, config)
+		require.NoError(m.t, err)
+		router.AddConsumerHandler(topic, topic, subscriber, handler)
+	}
+	testkit.Run(m.t, router)
+}
+
+// writeKeys publishes events whose ids are their keys.
+func (m *team) writeKeys(topic string, keys ...string) {
+	require.NoError(m.t, m.p.JoinTx(m.t.Context(), func(ctx context.Context, tx *sql.Tx) (err error) {
+		for _, key := range keys {
+			err = errors.Join(err, m.p.Outbox().Publish(topic, event.InTx(ctx, event.New("x", nil, event.WithID(key), event.PartitionKey(key)), tx)))
+		}
+		return err
+	}))
+}
+
+func (m *team) awaitTrue(query string) {
+	m.t.Helper()
+	require.Eventually(m.t, func() bool { return testkit.Scan[bool](m.t, m.db, query) }, patience, 20*time.Millisecond, query)
+}
+
+// inTx returns a value from the transaction of a handler.
+func inTx(t *testing.T, msg *message.Message, query string) (value string) {
+	t.Helper()
+	tx, _ := event.TxFromContext(msg.Context())
+	assert.NoError(t, tx.QueryRowContext(msg.Context(), query).Scan(&value))
+	return value
+}
+
+func TestEachSettingOfSubscriberWithWorksOrIsRefused(t *testing.T) {
+	t.Parallel()
+	failing := func(*message.Message) error { return errors.New("no credit") }
+	once := &middleware.Retry{MaxRetries: middleware.NoRetries}
+	refused := func(config handlers.ConsumerConfig, remedy string) func(*team) {
+		return func(m *team) {
+			_, err := m.p.SubscriberWith(m.name, config)
+			require.ErrorContains(m.t, err, remedy)
+			require.NoError(m.t, m.p.Health(m.t.Context()))
+		}
+	}
+	skipsThePast := func(config func() handlers.ConsumerConfig) func(*team) {
+		return func(m *team) {
+			m.write("a")
+			m.awaitTrue("select count(*) > 0 from millrace.outbox_log")
+			m.runWith(config(), nothing)
+			m.awaitTrue("select count(*) > 0 from millrace.inbox_cursor")
+			m.write("b")
+			m.await(m.rows, "b done")
+			require.Equal(m.t, "b done", m.rows())
+		}
+	}
+	cases := map[string]func(m *team){
+		"Retry": func(m *team) {
+			m.runWith(handlers.ConsumerConfig{Retry: &middleware.Retry{MaxRetries: 5, InitialInterval: time.Millisecond}, Park: &middleware.Park{}}, failing)
+			m.write("a")
+			m.awaitTrue("select count(*) = 1 from millrace.inbox where state = 'dead' and attempts = 6 and rounds = 0")
+		},
+		"Park": func(m *team) {
+			m.runWith(handlers.ConsumerConfig{Retry: once, Park: &middleware.Park{MaxRounds: 2, MinDelay: time.Millisecond}}, failing)
+			m.write("a")
+			m.awaitTrue("select count(*) = 1 from millrace.inbox where state = 'dead' and attempts = 3")
+		},
+		"StartNewest": skipsThePast(func() handlers.ConsumerConfig { return handlers.ConsumerConfig{StartNewest: true} }),
+		"StartAt":     skipsThePast(func() handlers.ConsumerConfig { return handlers.ConsumerConfig{StartAt: time.Now()} }),
+		"HandlerTimeout": func(m *team) {
+			left := make(chan time.Duration, 1)
+			m.runWith(handlers.ConsumerConfig{HandlerTimeout: time.Hour}, func(msg *message.Message) error {
+				deadline, _ := msg.Context().Deadline()
+				left <- time.Until(deadline)
+				return nil
+			})
+			m.write("a")
+			require.InDelta(m.t, 60, testkit.Receive(m.t, left).Minutes(), 5)
+		},
+		"Parallelism": func(m *team) {
+			var running atomic.Int32
+			entered, release := make(chan bool, 6), make(chan struct{})
+			m.runWith(handlers.ConsumerConfig{Parallelism: 2}, func(*message.Message) error {
+				assert.LessOrEqual(m.t, running.Add(1), int32(2), "over all topics")
+				defer running.Add(-1)
+				entered <- true
+				<-release
+				return nil
+			}, "refunds")
+			m.writeKeys(m.topic, "a", "b", "c")
+			testkit.Receive(m.t, entered)
+			testkit.Receive(m.t, entered)
+			m.writeKeys("refunds", "d", "e", "f")
+			m.await(m.metrics, `millrace_consumer_in_flight{consumer="billing",partition="0",topic="refunds"} 3`)
+			close(release)
+			m.await(m.rows, "a done, b done, c done, d done, e done, f done")
+		},
+		"Batch": func(m *team) {
+			keys, transactions := make([]string, 200), make(chan string, 1000)
+			for i := range keys {
+				keys[i] = fmt.Sprint(i)
+			}
+			m.writeKeys(m.topic, keys...)
+			m.runWith(handlers.ConsumerConfig{Batch: 20}, func(msg *message.Message) error {
+				transactions <- inTx(m.t, msg, "select transaction_timestamp()::text || pg_backend_pid()")
+				return nil
+			})
+			distinct := map[string]bool{}
+			for range keys {
+				distinct[testkit.Receive(m.t, transactions)] = true
+			}
+			require.Less(m.t, len(distinct), len(keys))
+		},
+		"Isolation": func(m *team) {
+			level := make(chan string, 1)
+			m.runWith(handlers.ConsumerConfig{Isolation: inbox.RepeatableRead}, func(msg *message.Message) error {
+				level <- inTx(m.t, msg, "show transaction_isolation")
+				return nil
+			})
+			m.write("a")
+			require.Equal(m.t, "repeatable read", testkit.Receive(m.t, level))
+		},
+		"DebeziumRouter": func(m *team) {
+			subscriber, err := m.p.SubscriberWith(m.name, handlers.ConsumerConfig{DebeziumRouter: true})
+			require.NoError(m.t, err)
+			router := message.NewDefaultRouter(nil)
+			router.AddMiddleware(passing(func(msg *message.Message) *message.Message {
+				msg.Metadata = message.Metadata{"id": "17"} // as the record of another service's table has it
+				return msg
+			}), m.p.Middleware)
+			router.AddConsumerHandler("bill", m.topic, subscriber, nothing)
+			testkit.Run(m.t, router)
+			m.write("a")
+			m.await(m.rows, "orders:17 done")
+		},
+		"Middleware": func(m *team) {
+			seen := make(chan string, 1)
+			m.runWith(handlers.ConsumerConfig{Middleware: []message.HandlerMiddleware{passing(func(msg *message.Message) *message.Message {
+				seen <- inTx(m.t, msg, "select event_id from millrace.inbox")
+				return msg
+			})}}, nothing)
+			m.write("a")
+			require.Equal(m.t, "a", testkit.Receive(m.t, seen))
+		},
+		"RateLimit":              refused(handlers.ConsumerConfig{RateLimit: handlers.RateLimit{Events: 1}}, "add Watermill's Throttle"),
+		"NoCircuitBreaker":       refused(handlers.ConsumerConfig{NoCircuitBreaker: true}, "needs Consume"),
+		"IdempotencyKeyLifetime": refused(handlers.ConsumerConfig{IdempotencyKeyLifetime: time.Hour}, "needs Consume"),
+	}
+	for field := range reflect.TypeFor[handlers.ConsumerConfig]().Fields() {
+		t.Run(field.Name, func(t *testing.T) {
+			t.Parallel()
+			require.Contains(t, cases, field.Name)
+			m := newTeam(t)
+			m.await(func() string { return fmt.Sprint(m.p.Health(t.Context())) }, "<nil>")
+			cases[field.Name](m)
+		})
+	}
+}
+
+func TestTheSharedBatchDoesNotReachASubscriber(t *testing.T) {
+	t.Parallel()
+	m := newTeamOn(t, testkit.Migrated(t), pipeline.Config{Broker: pipeline.Postgres, Batch: 20})
+	keys, seen := make([]string, 40), make(chan string, 40)
+	for i := range keys {
+		keys[i] = fmt.Sprint(i)
+	}
+	m.writeKeys(m.topic, keys...)
+	var running atomic.Int32
+	m.runWith(handlers.ConsumerConfig{}, func(msg *message.Message) error {
+		assert.EqualValues(t, 1, running.Add(1))
+		defer running.Add(-1)
+		seen <- inTx(t, msg, "select transaction_timestamp()::text || pg_backend_pid()")
+		return nil
+	})
+	transactions := map[string]bool{}
+	for range keys {
+		transactions[testkit.Receive(t, seen)] = true
+	}
+	require.Len(t, transactions, len(keys))
+}
+
+func TestTheTopicsOfANameNeedTheSameSubscriber(t *testing.T) {
+	t.Parallel()
+	m := newTeam(t)
+	_, err := m.p.SubscriberWith(m.name, handlers.ConsumerConfig{Parallelism: 4})
+	require.NoError(t, err)
+	for _, config := range []handlers.ConsumerConfig{{}, {Parallelism: 8}, {Parallelism: 4, StartNewest: true}} {
+		_, err = m.p.SubscriberWith(m.name, config)
+		require.ErrorContains(t, err, `pipeline: consumer "billing" has a subscriber with another Parallelism, Batch or start`)
+	}
+	_, err = m.p.SubscriberWith(m.name, handlers.ConsumerConfig{Parallelism: 4, HandlerTimeout: time.Minute})
+	require.NoError(t, err)
+}
+
+func TestAChainOfYourOwnIsToldThatItIgnoresAConsumersSettings(t *testing.T) {
+	t.Parallel()
+	m := newTeam(t)
+	subscriber, err := m.p.SubscriberWith(m.name, handlers.ConsumerConfig{Isolation: inbox.Serializable})
+	require.NoError(t, err)
+	router := message.NewDefaultRouter(nil)
+	router.AddConsumerHandler("bill", m.topic, subscriber, nothing).AddMiddleware(m.chain()...)
+	testkit.Run(t, router)
+	m.write("a")
+	m.await(m.errors, "does not reach a chain of your own")
+}
+
+func TestMiddlewareHasTheDefaultsOfConsume(t *testing.T) {
+	t.Parallel()
+	admin, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, admin, `do $$ begin execute format('alter database %I set default_transaction_isolation = ''repeatable read''', current_database()); end $$`)
+	db, err := sql.Open("postgres", dsn)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, db.Close()) })
+	m := newTeamOn(t, db, pipeline.Config{Broker: pipeline.Postgres, Retry: middleware.Retry{InitialInterval: time.Millisecond}})
+	seen := make(chan string, 2)
+	m.runWith(handlers.ConsumerConfig{}, func(msg *message.Message) error {
+		err := outbox.InTx(msg.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
+			return m.p.Outbox().Publish("invoices", event.InTx(ctx, event.New("billed", nil), tx))
+		})
+		seen <- inTx(t, msg, `select concat_ws(' ', current_setting('transaction_isolation'), tenant, event_id) from millrace.outbox where topic = 'invoices'`)
+		if len(seen) == 1 {
+			return errors.New("the first attempt fails after its write")
+		}
+		return err
+	})
+	require.NoError(t, m.p.JoinTx(t.Context(), func(ctx context.Context, tx *sql.Tx) error {
+		return m.p.Outbox().Publish(m.topic, event.InTx(ctx, event.New("x", nil, event.WithID("a"), event.Tenant("acme")), tx))
+	}))
+	m.await(m.rows, "a done")
+	first := <-seen
+	require.Contains(t, first, "repeatable read acme ")
+	require.Equal(t, first, <-seen, "the id is derived")
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.outbox where topic = 'invoices'"))
+}

@@ -1,0 +1,70 @@
+package router
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/middleware"
+)
+
+// Middleware is the one middleware that a Watermill router of your own needs for the handlers of Subscriber and SubscriberWith. It makes
+// each of their events take effect once, and retries, parks and dead-letters them. Other messages pass unchanged. Middleware of package
+// pipeline has the details.
+func (r *Router) Middleware(h message.HandlerFunc) message.HandlerFunc {
+	var chains sync.Map // by *delivery.Feed; Watermill calls a middleware for each handler, so there is usually one
+	var passes sync.Once
+	return func(msg *message.Message) ([]*message.Message, error) {
+		feed := r.composer.FeedOf(msg)
+		switch {
+		case feed != nil:
+		case delivery.IsStray(msg):
+			return nil, prefixed(r.composer.Hold(msg))
+		default:
+			passes.Do(func() {
+				r.logger.Info("The handler has another subscriber, so Middleware passes its messages on unchanged",
+					watermill.LogFields{"handler": message.HandlerNameFromCtx(msg.Context())})
+			})
+			return h(msg)
+		}
+		chain, known := chains.Load(feed)
+		if !known {
+			chain, _ = chains.LoadOrStore(feed, sync.OnceValue(func() message.HandlerFunc { return wrap(h, feed.Links) }))
+		}
+		return feed.Serve(msg, chain.(func() message.HandlerFunc)(), h, func(err error) {
+			if failure.DiskFull(err) { // the disk may have refused only the row of a failed event
+				r.outage.Notice(err)
+			}
+			eventLogger{r.logger}.Error("The event is delivered again", &eventError{err, middleware.LogFields(msg)}, nil)
+		})
+	}
+}
+
+// linksOf returns the chain that Middleware gives to a consumer with these settings, outermost first.
+func linksOf(c *consumer, steps delivery.Config) (links []message.HandlerMiddleware) {
+	if c.debezium {
+		links = append(links, middleware.IDFromDebezium)
+	}
+	// The message's ticket calls the hooks of these two, as it does for a chain that the user has built.
+	s, dedup := steps.Settler, middleware.Dedup(steps.Effect)
+	dedup.OnApplied, dedup.OnDuplicate, dedup.OnMismatched = nil, nil, nil
+	deadLetter := middleware.DeadLetter{
+		DB: s.DB, Schema: s.Schema, Publisher: s.Publisher, Topic: s.Topic, MaxBytes: s.MaxBytes, Park: middleware.Park(s.Park),
+		MaxCrashes: s.MaxCrashes, Logger: s.Logger,
+	}
+	return slices.Concat(links, []message.HandlerMiddleware{
+		middleware.Trace(steps.Trace).Middleware, deadLetter.Middleware, middleware.Retry(steps.Retry).Middleware, middleware.Recoverer, dedup.Middleware,
+	}, c.inner)
+}
+
+// wrap puts the links around h, the first one outermost.
+func wrap(h message.HandlerFunc, links []message.HandlerMiddleware) message.HandlerFunc {
+	for _, link := range slices.Backward(links) {
+		h = link(h)
+	}
+	return h
+}
