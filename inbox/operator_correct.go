@@ -187,6 +187,7 @@ func (d DeadLetter) correctedBy(c Correction) *message.Message {
 	msg := message.NewMessage(c.NewID, c.Payload)
 	maps.Copy(msg.Metadata, d.Headers)
 	delete(msg.Metadata, "_watermill_message_uuid") // Watermill's Kafka marshaler adds its own
+	delete(msg.Metadata, event.UUIDKey)
 	delete(msg.Metadata, event.DeliverAtKey)
 	delete(msg.Metadata, delay.DelayedUntilKey)
 	delete(msg.Metadata, delay.DelayedForKey)

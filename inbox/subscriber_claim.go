@@ -20,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/transport"
 )
@@ -181,7 +182,7 @@ func (s *subscription) messageOf(ctx context.Context, r *claimedRow) (claimed, e
 		}
 		ctx = event.ContextWithDelivery(ctx, d)
 	}
-	msg := message.NewMessageWithContext(ctx, r.EventID, present(r.payload, r.tombstone))
+	msg := message.NewMessageWithContext(ctx, header.UUID(metadata, r.EventID), present(r.payload, r.tombstone))
 	msg.Metadata = metadata
 	return claimed{id: r.EventID, claim: r.Claim, msg: msg, mark: mark}, nil
 }

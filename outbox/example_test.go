@@ -201,6 +201,27 @@ func ExampleWithKeys() {
 	// Output: 4711 <nil>
 }
 
+// WithEventIDs makes two events of a message that is published twice.
+func ExampleWithEventIDs() {
+	db, drop := exampleDatabase()
+	defer drop()
+	events, _ := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
+	publisher := outbox.WithEventIDs(events)
+
+	var written int
+	err := outbox.InTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
+		msg := message.NewMessageWithContext(ctx, "4711-paid", nil)
+		for _, topic := range []string{"orders", "audit"} {
+			if err := publisher.Publish(topic, msg); err != nil {
+				return err
+			}
+		}
+		return tx.QueryRow("select count(*) from millrace.outbox").Scan(&written)
+	})
+	fmt.Println(written, err)
+	// Output: 2 <nil>
+}
+
 // When the answer to COMMIT is lost, the event tells whether the transaction took effect.
 func ExampleLookup() {
 	ctx := context.Background()

@@ -19,7 +19,7 @@ type Edit struct {
 	Topic string
 
 	// Metadata adds or replaces keys, and a nil value removes a key. You cannot edit the keys that identify the event: event_id,
-	// aggregate_type, aggregate_id, aggregate_version, partition_key and deliver_at.
+	// aggregate_type, aggregate_id, aggregate_version, partition_key, deliver_at and millrace_uuid.
 	Metadata map[string]*string
 
 	// Retry says whether to try the event again at once. If it is nil, retrying and quarantined events are tried again.
@@ -29,6 +29,7 @@ type Edit struct {
 // identity lists the metadata keys that an edit must not change.
 var identity = []string{
 	event.IDKey, event.AggregateTypeKey, event.AggregateIDKey, event.AggregateVersionKey, event.PartitionKeyKey, event.DeliverAtKey,
+	event.UUIDKey,
 }
 
 // Validate returns an error that lists every invalid field.

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"database/sql"
 	_ "embed"
 	"errors"
@@ -74,13 +75,15 @@ func newInsertion(topic string, messages []*message.Message, maxRecordBytes int)
 			continue
 		}
 		row, size, err := check(topic, msg, maxRecordBytes)
+		advice := idAdvice(msg)
 		if err != nil {
+			if row.EventID == "" {
+				err = fmt.Errorf("%w%s", err, advice)
+			}
 			errs = append(errs, fmt.Errorf("message %d (%s %q): %w", i, event.IDKey, clip(row.EventID), err))
 			continue
 		}
-		if header.MayBeCopied(msg.UUID, row.EventID) {
-			in.idAdvice = header.CopiedAdvice
-		}
+		in.idAdvice = cmp.Or(advice, in.idAdvice)
 		if earlier, ok := first[row.EventID]; ok {
 			errs = append(errs, fmt.Errorf("%w: messages %d and %d have the same %s %q%s", event.ErrInvalid, earlier, i, event.IDKey, row.EventID, in.idAdvice))
 			continue
@@ -102,6 +105,10 @@ func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event
 		identified.Metadata[event.IDKey] = msg.UUID
 		msg = identified
 	}
+	if header.HasCopiedUUID(msg.Metadata, msg.UUID) {
+		msg = msg.Copy()
+		delete(msg.Metadata, event.UUIDKey)
+	}
 	e, err := event.Parse(msg)
 	errs := []error{err}
 	if _, own := msg.Metadata[event.DeliverAtKey]; !own {
@@ -111,7 +118,7 @@ func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event
 	invalid := func(format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%w: "+format, append([]any{event.ErrInvalid}, args...)...))
 	}
-	size := batchOverhead + len(e.PartitionKey) + len(msg.Payload) + headerOverhead + len(uuidHeader) + len(e.ID)
+	size := batchOverhead + len(e.PartitionKey) + len(msg.Payload) + headerOverhead + len(uuidHeader) + len(header.UUID(msg.Metadata, e.ID))
 	for key, value := range msg.Metadata {
 		size += headerOverhead + len(key) + len(value)
 		switch {

@@ -45,7 +45,7 @@ func NewPublisher(tx *sql.Tx, config PublisherConfig, logger watermill.LoggerAda
 }
 
 // Publish writes the messages in order, under the context of the first message. Without messages it does nothing. An event's id
-// is its metadata event_id, or the message UUID if that key is missing. The messages are not changed.
+// is its metadata event_id, or the message UUID if that key is missing: see [WithEventIDs]. The messages are not changed.
 //
 // Publish checks all messages before it runs any SQL. It refuses bad ones with event.ErrInvalid, a permanent error that lists
 // every problem. The transaction stays usable then.

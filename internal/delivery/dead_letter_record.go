@@ -106,7 +106,7 @@ func describeOriginal(to, original message.Metadata) {
 	for name, value := range original {
 		switch name {
 		case event.VersionKey, event.KindKey, event.AggregateTypeKey, event.AggregateIDKey, event.AggregateVersionKey, event.DeliverAtKey,
-			delay.DelayedUntilKey, delay.DelayedForKey, header.PackedKey:
+			delay.DelayedUntilKey, delay.DelayedForKey, header.PackedKey, event.UUIDKey:
 			name = originalPrefix + name
 		case event.TypeKey, event.TenantKey:
 			if len(value) > maxColumn {
@@ -141,7 +141,7 @@ func restoreOriginal(record message.Metadata) message.Metadata {
 	m := maps.Clone(record)
 	for _, name := range []string{
 		event.IDKey, event.VersionKey, event.KindKey, event.AggregateTypeKey, event.AggregateIDKey, event.AggregateVersionKey,
-		event.DeliverAtKey, delay.DelayedUntilKey, delay.DelayedForKey, event.TypeKey, event.TenantKey,
+		event.DeliverAtKey, delay.DelayedUntilKey, delay.DelayedForKey, event.TypeKey, event.TenantKey, event.UUIDKey,
 	} {
 		if value, ok := m[originalPrefix+name]; ok {
 			m[name] = value

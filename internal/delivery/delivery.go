@@ -102,6 +102,9 @@ func (d *Delivery) asArrived(a arrival) *Delivery {
 	if others := header.Others(d.ctx); others != "" {
 		a.metadata[event.OtherHeadersKey] = others
 	}
+	if header.HasCopiedUUID(a.metadata, a.uuid) {
+		delete(a.metadata, event.UUIDKey)
+	}
 	kept.call, kept.unrouted = d.call, d.unrouted
 	kept.failures = d.inherited.failures // a RetryError has the number of this delivery's own attempts
 	kept.Identify(d.event.Consumer)

@@ -136,7 +136,7 @@ func (f *Effect) Apply(d *Delivery) (_ Result, err error) {
 		msg.SetContext(ctx)
 	}()
 	if e.Returned.RecordID != "" { // the handler gets the event, not its dead-letter record
-		msg.UUID = e.ID
+		msg.UUID = header.UUID(e.Headers, e.ID)
 	}
 	msg.Metadata = withID(e.Headers, e.ID)
 	metadata := msg.Metadata

@@ -54,6 +54,9 @@ func (c *EffectConfig) publish(ctx context.Context, e inbox.Event, metadata mess
 		}
 		copies[i] = follow(e, metadata, msg, i)
 		copies[i].SetContext(ctx)
+		if copies[i].UUID != msg.UUID { // Outbox may be an outbox.WithEventIDs
+			copies[i].SetContext(followup.WithOwnUUID(ctx, msg.UUID))
+		}
 		if f != nil { // Outbox may be a publisher that does not ask package followup
 			f.complete(topic, copies[i])
 		}
@@ -74,14 +77,9 @@ func follow(e inbox.Event, incoming message.Metadata, msg *message.Message, inde
 		msg.UUID = id
 		msg.Metadata[event.IDKey] = id
 		msg.Metadata[event.CausationIDKey] = e.ID
+		delete(msg.Metadata, event.UUIDKey)
 	}
-	if at := msg.Metadata[event.DeliverAtKey]; at != "" && at == incoming[event.DeliverAtKey] {
-		delete(msg.Metadata, event.DeliverAtKey) // copied from the incoming message, whose time has passed
-	}
-	if msg.Metadata[delay.DelayedUntilKey] == incoming[delay.DelayedUntilKey] && msg.Metadata[delay.DelayedForKey] == incoming[delay.DelayedForKey] {
-		delete(msg.Metadata, delay.DelayedUntilKey)
-		delete(msg.Metadata, delay.DelayedForKey)
-	}
+	header.DropCopiedDelay(msg, incoming)
 	if delayed && msg.Metadata[delay.DelayedForKey] == "" && msg.Metadata[delay.DelayedUntilKey] == "" {
 		delay.Message(msg, wait)
 	}
@@ -122,6 +120,13 @@ func (c *EffectConfig) followUps(consumer string, cause txcontext.Handled) *foll
 
 // complete changes msg.
 func (f *followUps) complete(topic string, msg *message.Message) {
+	mark, marked := followup.MarkOf(msg.Context(), msg.Metadata[event.IDKey])
+	if marked && header.IsHandled(mark.EventID, f.cause) { // its context has not told outbox.WithEventIDs of the handler
+		header.Split(msg, f.cause)
+		_, msg.Metadata[event.IDKey] = followup.NewID()
+		header.NoteUUID(msg)
+		mark.Generated = true
+	}
 	if f.link {
 		header.Link(msg, f.cause)
 	}
@@ -137,7 +142,7 @@ func (f *followUps) complete(topic string, msg *message.Message) {
 		msg.Metadata[event.CausationIDKey] = id
 	}
 	generated := msg.Metadata[event.IDKey]
-	if !followup.Generated(msg.UUID, generated) {
+	if !mark.Generated && !followup.Generated(msg.UUID, generated) {
 		return
 	}
 	if f.derived == nil {
@@ -150,7 +155,10 @@ func (f *followUps) complete(topic string, msg *message.Message) {
 		f.counts[kind]++
 		f.derived[generated] = id
 	}
-	msg.UUID, msg.Metadata[event.IDKey] = id, id
+	msg.Metadata[event.IDKey] = id
+	if !mark.Generated {
+		msg.UUID = id
+	}
 }
 
 // producedID derives an event_id. Never change the result, because it must be the same after an upgrade.

@@ -77,6 +77,9 @@ func Restore(record *kgo.Record) (*kgo.Record, error) {
 	if row, adopted := headers[adoptedRowKey]; adopted && slices.Equal(row, uuid) {
 		uuid = headers[event.IDKey]
 	}
+	if own := headers[event.UUIDKey]; len(own) > 0 && slices.Equal(uuid, headers[event.IDKey]) {
+		uuid = own
+	}
 
 	restored := *record
 	restored.Headers = append(make([]kgo.RecordHeader, 0, 1+len(headers)), kgo.RecordHeader{Key: wkafka.UUIDHeaderKey, Value: uuid})

@@ -42,6 +42,12 @@ func TestAnAdoptedRowHasTheIDOfItsOriginal(t *testing.T) {
 	require.Equal(t, record(wkafka.UUIDHeaderKey, "original", "adopted_row", "row", "event_id", "original", "event_kind", "fact"), restored)
 }
 
+func TestAnEventKeepsItsOwnUUID(t *testing.T) {
+	restored, err := debezium.Restore(record("event_id", "a", "event_kind", "fact", debezium.MetadataHeader, `{"millrace_uuid": "own"}`))
+	require.NoError(t, err)
+	require.Equal(t, record(wkafka.UUIDHeaderKey, "own", "event_id", "a", "event_kind", "fact", "millrace_uuid", "own"), restored)
+}
+
 func TestMetadataThatNoRelayWouldSendIsAnError(t *testing.T) {
 	for _, metadata := range []string{"", "{", `["a"]`, `{"a": 1}`, `{"millrace_erased": {}}`, `{"_watermill_message_uuid": "b"}`} {
 		r := record("event_id", "a", "event_kind", "fact", debezium.MetadataHeader, metadata)

@@ -3,6 +3,7 @@ package envelope
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -39,6 +40,41 @@ func OpenAll(topic string, messages []*message.Message) (destination string, ope
 // Open returns the destination and the content of a message that is being published. Any message but an envelope is returned
 // as it is. A message with an event_id is never an envelope. Errors match event.ErrInvalid.
 func Open(topic string, msg *message.Message) (string, *message.Message, error) {
+	destination, inner, err := content(topic, msg)
+	if inner == msg {
+		return destination, msg, err
+	}
+	inner.UUID = cmp.Or(inner.UUID, msg.UUID) // Watermill allows an empty UUID
+	// A decorator below the wrapper can only mark the envelope. These marks decide when and in which order the event is sent.
+	for _, key := range []string{event.PartitionKeyKey, delay.DelayedUntilKey, delay.DelayedForKey} {
+		_, own := inner.Metadata[key]
+		if value, marked := msg.Metadata[key]; marked && !own {
+			inner.Metadata[key] = value
+		}
+	}
+	return destination, inner, nil
+}
+
+// Change returns a copy of a message that is being published, as change has left it. Of an envelope, change gets the content, and
+// the result is an envelope again. Errors of the envelope's format match event.ErrInvalid.
+func Change(topic string, msg *message.Message, change func(*message.Message)) (*message.Message, error) {
+	destination, inner, err := content(topic, msg)
+	if err != nil {
+		return nil, err
+	}
+	changed := msg.CopyWithContext()
+	if inner == msg {
+		change(changed)
+		return changed, nil
+	}
+	change(inner)
+	changed.SetContext(inner.Context())
+	changed.Payload, err = json.Marshal(envelope{destination, inner.UUID, inner.Payload, inner.Metadata})
+	return changed, err
+}
+
+// content returns the message in an envelope as it was wrapped, or else msg.
+func content(topic string, msg *message.Message) (string, *message.Message, error) {
 	if msg == nil || msg.Metadata[event.IDKey] != "" {
 		return topic, msg, nil
 	}
@@ -50,15 +86,7 @@ func Open(topic string, msg *message.Message) (string, *message.Message, error) 
 	if topic != DefaultTopic && wrapperCall() == "" {
 		return topic, msg, nil
 	}
-	inner.UUID = cmp.Or(inner.UUID, msg.UUID) // Watermill allows an empty UUID
 	inner.SetContext(msg.Context())
-	// A decorator below the wrapper can only mark the envelope. These marks decide when and in which order the event is sent.
-	for _, key := range []string{event.PartitionKeyKey, delay.DelayedUntilKey, delay.DelayedForKey} {
-		_, own := inner.Metadata[key]
-		if value, marked := msg.Metadata[key]; marked && !own {
-			inner.Metadata[key] = value
-		}
-	}
 	return destination, inner, nil
 }
 

@@ -3,6 +3,7 @@ package header
 import (
 	"encoding/base64"
 
+	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
@@ -32,6 +33,29 @@ func Link(msg *message.Message, handled txcontext.Handled) {
 func InheritTenant(msg *message.Message, handled txcontext.Handled) {
 	if _, own := msg.Metadata[event.TenantKey]; !own {
 		carry(event.TenantKey, handled, msg)
+	}
+}
+
+// IsHandled reports whether id is the event_id of the handled event, as in metadata that a handler has copied.
+func IsHandled(id string, handled txcontext.Handled) bool {
+	return id != "" && id == handled.Metadata[event.IDKey]
+}
+
+// Split makes a message with the metadata of the handled event a follow-up of that event. The caller gives it another event_id.
+func Split(msg *message.Message, handled txcontext.Handled) {
+	msg.Metadata[event.CausationIDKey] = handled.EventID
+	DropCopiedDelay(msg, handled.Metadata)
+}
+
+// DropCopiedDelay removes a delay that msg has from the handled event, because that time has passed.
+func DropCopiedDelay(msg *message.Message, handled message.Metadata) {
+	m := msg.Metadata
+	if at := m[event.DeliverAtKey]; at != "" && at == handled[event.DeliverAtKey] {
+		delete(m, event.DeliverAtKey)
+	}
+	if m[delay.DelayedUntilKey] == handled[delay.DelayedUntilKey] && m[delay.DelayedForKey] == handled[delay.DelayedForKey] {
+		delete(m, delay.DelayedUntilKey)
+		delete(m, delay.DelayedForKey)
 	}
 }
 

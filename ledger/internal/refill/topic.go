@@ -153,7 +153,11 @@ func unmarshal(record *kgo.Record) (*message.Message, event.Delivery) {
 	for _, h := range record.Headers {
 		msg.Metadata[h.Key] = string(h.Value)
 	}
+	msg.UUID = msg.Metadata[wkafka.UUIDHeaderKey]
 	delete(msg.Metadata, wkafka.UUIDHeaderKey)
 	header.Unpack(msg)
+	if header.HasCopiedUUID(msg.Metadata, msg.UUID) {
+		delete(msg.Metadata, event.UUIDKey)
+	}
 	return msg, event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Key: record.Key, Timestamp: record.Timestamp}
 }

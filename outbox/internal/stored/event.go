@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 )
 
@@ -31,7 +32,7 @@ const (
 // key, and null removes one. So a value is usually stored once, and the published metadata still comes back exactly. That
 // includes cases that a column cannot express, such as "007" for 7, or an absent key that has a default.
 //
-// The message UUID is not stored. It comes back as the event_id.
+// The message UUID comes back as the event_id, unless the metadata has event.UUIDKey.
 type Event struct {
 	Shard            int16
 	EventID          string
@@ -71,8 +72,8 @@ func New(topic string, msg *message.Message, e event.Event) (Event, error) {
 	}
 	spelt := make(message.Metadata, len(msg.Metadata))
 	s.spell(spelt)
-	if header, ok := onlyTraceparent(msg.Metadata, spelt); ok {
-		s.Metadata = []byte(`{"` + event.TraceparentKey + `":"` + header + `"}`)
+	if traceparent, ok := onlyTraceparent(msg.Metadata, spelt); ok {
+		s.Metadata = []byte(`{"` + event.TraceparentKey + `":"` + traceparent + `"}`)
 		return s, nil
 	}
 	changes := map[string]*string{}
@@ -96,9 +97,9 @@ func New(topic string, msg *message.Message, e event.Event) (Event, error) {
 
 // onlyTraceparent reports whether the metadata is spelt plus a traceparent that needs no escapes. With a Tracer, most events are
 // like that, and they need no JSON encoder.
-func onlyTraceparent(metadata, spelt message.Metadata) (header string, ok bool) {
-	header, ok = metadata[event.TraceparentKey]
-	if !ok || len(metadata) != len(spelt)+1 || strings.TrimLeft(header, "0123456789abcdef-") != "" {
+func onlyTraceparent(metadata, spelt message.Metadata) (traceparent string, ok bool) {
+	traceparent, ok = metadata[event.TraceparentKey]
+	if !ok || len(metadata) != len(spelt)+1 || strings.TrimLeft(traceparent, "0123456789abcdef-") != "" {
 		return "", false
 	}
 	for key, value := range spelt {
@@ -106,7 +107,7 @@ func onlyTraceparent(metadata, spelt message.Metadata) (header string, ok bool) 
 			return "", false
 		}
 	}
-	return header, true
+	return traceparent, true
 }
 
 // Message rebuilds the published message. Relays call it for every event, so it must be fast.
@@ -122,15 +123,21 @@ func (s *Event) Message() (*message.Message, error) {
 		return msg, nil
 	}
 	err := change(msg.Metadata, string(s.Metadata))
-	if msg.Metadata[adoptedRowKey] == s.EventID {
-		msg.UUID = msg.Metadata[event.IDKey]
+	if s.isNamedBy(msg.Metadata) {
+		msg.UUID = header.UUID(msg.Metadata, msg.Metadata[event.IDKey])
 	}
 	return msg, err
 }
 
 // IsRowOf reports whether msg can be a result of Message.
 func (s *Event) IsRowOf(msg *message.Message) bool {
-	return msg.UUID == s.EventID || msg.Metadata[adoptedRowKey] == s.EventID
+	free := msg.UUID == msg.Metadata[event.UUIDKey] // such a UUID may be the id of another row
+	return s.isNamedBy(msg.Metadata) || msg.UUID == s.EventID && !free
+}
+
+// isNamedBy is false for the row's own metadata only if SQL has overridden its event_id there.
+func (s *Event) isNamedBy(metadata message.Metadata) bool {
+	return metadata[event.IDKey] == s.EventID || metadata[adoptedRowKey] == s.EventID
 }
 
 // Erased reports whether the event has lost its content. Its mark is an object, so Message fails, also in older programs. The

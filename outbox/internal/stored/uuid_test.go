@@ -1,0 +1,18 @@
+package stored_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/outbox/internal/stored"
+)
+
+func TestAUUIDThatIsTheIDOfAnotherRowDoesNotNameThatRow(t *testing.T) {
+	first, second := stored.Event{EventID: "a"}, stored.Event{EventID: "b", Metadata: []byte(`{"millrace_uuid": "a"}`)}
+	msg, err := second.Message()
+	require.NoError(t, err)
+	require.Equal(t, "a", msg.UUID)
+	require.True(t, second.IsRowOf(msg))
+	require.False(t, first.IsRowOf(msg))
+}
