@@ -46,7 +46,7 @@ const (
 )
 
 // DeadLetter stores a failed message and then acknowledges it. Without DB, it only publishes a dead-letter record through any
-// Publisher, as Watermill's PoisonQueue does.
+// Publisher, as Watermill's PoisonQueue does. Like that, it leaves ReasonPoisonedKey in the message's metadata for outer middleware.
 //
 // With DB, one transaction stores the whole event in the inbox, ready for a replay, and publishes the record to Topic. Publisher
 // must write in the transaction of the message's context, as outbox.NewContextPublisher does. Without Publisher, only the inbox

@@ -47,7 +47,7 @@ var (
 // # Returned messages
 //
 // Dedup publishes the messages that your handler returns through Outbox, in the same transaction. They do not reach the router,
-// which would publish them after the commit and could lose them.
+// which would publish them after the commit and could lose them. Dedup logs once if the handler has another publisher than Outbox.
 //
 // A returned message needs its own event_id. If it has none, or that of the incoming event, Dedup derives one from consumer,
 // incoming event_id and index. Dedup also fills in causation_id, correlation_id and the trace context unless you set them.
@@ -61,7 +61,7 @@ var (
 // [ErrOrder], and intervenes when it sees that an event would be lost or an effect doubled.
 // Add IgnoreErrors and Duplicator before Dedup too, and leave AckCommandHandlingErrors of cqrs off. Otherwise the writes of a failed
 // or repeated handler are committed. Dedup logs the first two if they follow it directly; see also [CheckOrder].
-// The batches of a relay on the same router skip Dedup.
+// The batches of a relay on the same router skip Dedup, as do the messages without an id that Watermill's forwarder sends.
 //
 // Watermill's Requeuer gets each poison message of an event, with its event_id unchanged. For any other handler of a poison topic,
 // the event's second poison message is a duplicate. Dedup logs that once.

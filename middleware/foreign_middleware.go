@@ -17,7 +17,7 @@ import (
 // This file has what the steps need only in a user's chain, where a relay's batches pass and any middleware can be their neighbour.
 
 // forEvents identifies each message and gives it to step. The batches of a relay go to h instead: a router applies its middleware to
-// the relay's handler too, and a batch is not an event.
+// the relay's handler too, and a batch is not an event. The same holds for an envelope without an id that Watermill's forwarder sends.
 func forEvents(h message.HandlerFunc, consumer, schema string, step delivery.Step) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		// The key is outbox.BatchTokenKey. Any producer can set that, but only the router sets the subscriber's name.
@@ -25,7 +25,9 @@ func forEvents(h message.HandlerFunc, consumer, schema string, step delivery.Ste
 			return h(msg)
 		}
 		d := delivery.New(msg)
-		d.Identify(consumer)
+		if d.Identify(consumer); d.IsForwarded() {
+			return h(msg)
+		}
 		err := d.RunLink(consumer, schema, step)
 		return d.Produced, err
 	}

@@ -28,7 +28,8 @@ type Delivery struct {
 	progress
 	inherited progress // as the previous link of a user's chain left it
 
-	ticket      *ticket // nil unless a Feed has sent the message
+	ticket      *ticket          // nil unless a Feed has sent the message
+	delivered   *message.Message // the router's message, if Message is the result of asArrived
 	pass        pass
 	span        activity.Span
 	call        *callState // nil unless the consumer has a rate limit or a call
@@ -105,7 +106,7 @@ func (d *Delivery) asArrived(a arrival) *Delivery {
 	if header.HasCopiedUUID(a.metadata, a.uuid) {
 		delete(a.metadata, event.UUIDKey)
 	}
-	kept.call, kept.unrouted = d.call, d.unrouted
+	kept.call, kept.unrouted, kept.delivered = d.call, d.unrouted, d.Message
 	kept.failures = d.inherited.failures // a RetryError has the number of this delivery's own attempts
 	kept.Identify(d.event.Consumer)
 	return kept

@@ -85,6 +85,7 @@ type Effect struct {
 	ignoresPause                          atomic.Bool // the log says that the current pause cannot hold
 	awaited                               sync.Map    // nackedRecord → *context.CancelFunc, which ends its handOver
 	missesNacks                           atomic.Bool // a handOver has failed
+	bypassed                              sync.Once
 }
 
 // NewEffect returns the Effect of a handler. wrapped says whether foreign middleware may be part of that handler.

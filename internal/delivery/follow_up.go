@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
@@ -25,26 +27,29 @@ var (
 	ErrNoOutbox = errors.New("the handler returned messages: set Dedup.Outbox to publish them in its transaction")
 	// ErrNoOutboxTopic means that there is no topic for returned messages.
 	ErrNoOutboxTopic = errors.New("the handler returned messages: set Dedup.OutboxTopic, or add it with a publish topic (HandleWithEvents)")
+
+	errChannelBypassed = errors.New("they go through the outbox to the broker: let their handler read the broker, or publish to the GoChannel inside this handler")
 )
 
 // producedIDs is the namespace of the event_ids derived for follow-ups.
 var producedIDs = uuid.MustParse("5a0fb38c-9d0c-5f1e-8ac5-3d1f0b6ad5f3")
 
 // publish writes copies of the returned messages to the outbox, in the transaction that ctx carries.
-func (c *EffectConfig) publish(ctx context.Context, e inbox.Event, metadata message.Metadata, produced []*message.Message, f *followUps) error {
+func (f *Effect) publish(ctx context.Context, e inbox.Event, metadata message.Metadata, produced []*message.Message, next *followUps) error {
 	if len(produced) == 0 {
 		return nil
 	}
-	topic := c.OutboxTopic
+	topic := f.OutboxTopic
 	if topic == "" {
 		topic = message.PublishTopicFromCtx(ctx)
 	}
 	switch {
-	case c.Outbox == nil:
+	case f.Outbox == nil:
 		return event.Permanent(fmt.Errorf("middleware: %w", ErrNoOutbox))
 	case topic == "":
 		return event.Permanent(fmt.Errorf("middleware: %w", ErrNoOutboxTopic))
 	}
+	f.reportPublisher(ctx, e)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), postgres.SettleTimeout)
 	defer cancel()
 	copies := make([]*message.Message, len(produced))
@@ -57,14 +62,30 @@ func (c *EffectConfig) publish(ctx context.Context, e inbox.Event, metadata mess
 		if copies[i].UUID != msg.UUID { // Outbox may be an outbox.WithEventIDs
 			copies[i].SetContext(followup.WithOwnUUID(ctx, msg.UUID))
 		}
-		if f != nil { // Outbox may be a publisher that does not ask package followup
-			f.complete(topic, copies[i])
+		if next != nil { // Outbox may be a publisher that does not ask package followup
+			next.complete(topic, copies[i])
 		}
 	}
-	if err := c.Outbox.Publish(topic, copies...); err != nil {
+	if err := f.Outbox.Publish(topic, copies...); err != nil {
 		return fmt.Errorf("middleware: publish returned messages: %w", err)
 	}
 	return nil
+}
+
+// reportPublisher logs once that the handler's own publisher does not get the messages that the handler returns.
+func (f *Effect) reportPublisher(ctx context.Context, e inbox.Event) {
+	f.bypassed.Do(func() {
+		// These are Watermill's names for the publisher's type.
+		publisher, outbox := message.PublisherNameFromCtx(ctx), strings.TrimLeft(fmt.Sprintf("%T", f.Outbox), "*")
+		fields := logFields(e, watermill.LogFields{"publisher": publisher})
+		switch publisher {
+		case "", "<nil>", "message.disabledPublisher", "outbox.ContextPublisher", outbox:
+		case "gochannel.GoChannel":
+			f.Logger.Error("Returned messages do not reach the handler's GoChannel", errChannelBypassed, fields)
+		default:
+			f.Logger.Info("Returned messages go through the outbox, and not through the handler's publisher", fields)
+		}
+	})
 }
 
 // follow returns a copy of msg that is linked to the incoming event.

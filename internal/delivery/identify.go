@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/format/envelope"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -23,6 +24,10 @@ import (
 
 // ErrMissingEventID means that a record has no event_id, and that none can or may be derived.
 var ErrMissingEventID = errors.New("missing event_id")
+
+// namelessAdvice is for a message without a handler's name. On a router, one Consumer would make all handlers share their inbox rows.
+const namelessAdvice = "middleware has replaced the message's context, or passed on msg.Copy(): derive each context from msg.Context(), " +
+	"and copy with CopyWithContext; only if you call the handler without a router, set Consumer"
 
 // identity says which event a message is.
 type identity struct {
@@ -49,7 +54,11 @@ func (d *Delivery) Identify(consumer string) {
 		e.Consumer = message.HandlerNameFromCtx(d.ctx)
 	}
 	if err := inbox.ValidateConsumer(e.Consumer); err != nil {
-		d.badName = fmt.Errorf("middleware: %w: set Consumer: %w", inbox.ErrInfrastructure, err)
+		remedy := "set Consumer"
+		if e.Consumer == "" {
+			remedy = namelessAdvice
+		}
+		d.badName = fmt.Errorf("middleware: %w: %s: %w", inbox.ErrInfrastructure, remedy, err)
 	}
 	e.Delivery, e.HasDelivery = Locate(d.ctx)
 	if !e.Replayed && isReturned(msg.Metadata, e.Delivery.Topic) {
@@ -74,7 +83,20 @@ func (d *Delivery) Identify(consumer string) {
 	default:
 		d.derived = true
 		d.badID = fmt.Errorf("%w, and the message has no topic, partition and offset to derive an id from", ErrMissingEventID)
+		if KnownByUUID(msg) {
+			d.badID = fmt.Errorf("%w: put IDFromUUID first, or keep this handler out of Dedup", d.badID)
+		}
 	}
+}
+
+// IsForwarded reports whether Watermill's forwarder is passing the message on, and no inbox row could identify it. As a dead letter, such a
+// message would never be sent.
+func (d *Delivery) IsForwarded() bool {
+	if d.ticket != nil || !errors.Is(d.badID, ErrMissingEventID) {
+		return false
+	}
+	_, _, enveloped := envelope.Unwrap(d.Message.Payload)
+	return enveloped || message.HandlerNameFromCtx(d.ctx) == envelope.DefaultHandler || d.event.Delivery.Topic == envelope.DefaultTopic
 }
 
 // isPoison reports whether the message is a copy that Watermill's PoisonQueue has made, on its poison topic. Unlike a dead-letter record,

@@ -17,6 +17,9 @@ import (
 // DefaultTopic is the topic to which Watermill sends envelopes unless ForwarderTopic is set.
 const DefaultTopic = "forwarder_topic"
 
+// DefaultHandler is the name of the forwarder's handler unless HandlerName is set.
+const DefaultHandler = "events_forwarder"
+
 // ErrNone means that a payload is not an envelope.
 var ErrNone = errors.New("the payload is not an envelope of Watermill's forwarder")
 
