@@ -137,7 +137,8 @@ func NewBatch(store *Store, config BatchConfig) (*Batch, error) {
 }
 
 // Once works like Store.Once, with the same guarantees and errors, but may share the transaction. A replayed or returned event
-// always gets its own transaction.
+// always gets its own transaction. So does an event whose Attempts are above 1, because its next failure would delay a whole batch.
+// The effect's time limit starts when its turn has come.
 //
 // Once returns ErrBlocked while an earlier event of the key is parked. If ctx ends before effect starts, Once returns
 // ErrInfrastructure, which does not count as an attempt.
@@ -151,7 +152,11 @@ func (b *Batch) Once(ctx context.Context, e Event, effect func(ctx context.Conte
 	if err := e.Validate(); err != nil {
 		return 0, fmt.Errorf("inbox: %w", err)
 	}
-	e.batched = true
+	if e.Attempts > 1 {
+		e.use = slots.Retry
+		return b.store.Once(ctx, e, b.config.Limits, effect)
+	}
+	e.use = slots.Batched
 	if b.startSingle(transport.BatchesAtOnce(postgres.HandlerConnections(postgres.PoolLimit(b.store.db)))) {
 		defer b.endSingle()
 		return b.store.Once(ctx, e, b.config.Limits, effect)

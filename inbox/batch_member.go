@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 )
 
@@ -12,6 +13,7 @@ import (
 type member struct {
 	ctx     context.Context //nolint:containedctx // each member has the one of its call
 	event   Event
+	terms   admission.Terms
 	since   time.Time
 	due     time.Duration // how long the effect may take
 	turn    chan turn
@@ -36,7 +38,7 @@ type turn struct {
 
 func newMember(ctx context.Context, e Event, limits Limits) *member {
 	return &member{
-		ctx: ctx, event: e, since: time.Now(), due: limits.handlerTime(ctx),
+		ctx: ctx, event: e, terms: admission.Of(ctx, e.Consumer, e.ID), since: time.Now(), due: limits.handlerTime(ctx),
 		turn: make(chan turn), settled: make(chan struct{}),
 	}
 }

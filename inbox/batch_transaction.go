@@ -10,6 +10,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -96,14 +97,15 @@ func (t *sharedTx) handle(members []*member) error {
 func (t *sharedTx) share(members []*member) error {
 	detach := t.endWithout(members)
 	defer detach()
-	if err := t.begin(&members[0].event); err != nil {
+	terms := admission.Terms{BeginTimeout: members[0].terms.BeginTimeout} // apply checks each member
+	if err := t.begin(&members[0].event, terms); err != nil {
 		return err
 	}
 	taken, err := t.take(members)
 	if err != nil {
 		return infrastructure("batch: take events", err)
 	}
-	if !detach() {
+	if !detach() || !t.begunInTime() {
 		return infrastructure("batch: take events", context.Canceled)
 	}
 	t.extend(t.limits.IdleTimeout)
@@ -215,7 +217,10 @@ func (t *sharedTx) apply(taken []*member) error {
 		}
 	}
 	for _, m := range taken {
-		switch {
+		switch revoked := m.terms.Check(); {
+		case revoked != nil:
+			m.err = revoked
+			continue
 		case m.ctx.Err() != nil:
 			m.err = infrastructure("batch", context.Cause(m.ctx))
 			continue
@@ -236,7 +241,7 @@ func (t *sharedTx) apply(taken []*member) error {
 
 // effect runs the effect of one member. An error means that the transaction is over.
 func (t *sharedTx) effect(m *member) error {
-	run := t.newRun(m.ctx, m.event.Consumer, m.due)
+	run := t.newRun(m.ctx, &m.event, m.due)
 	defer func() { run.done() }()
 	m.begun = true
 	queued, err := t.returned(run, m.takeTurn(t.ctx, turn{ctx: &run.watch, tx: t.tx}))
@@ -317,7 +322,7 @@ func (t *sharedTx) judge(m *member, run *effectRun, err error, company failure.C
 	case failure.AgainAlone:
 		m.begun, m.reason = false, err
 	default:
-		m.err = verdict.Explain(err)
+		m.err = run.explain(verdict.Explain(err))
 	}
 }
 

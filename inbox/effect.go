@@ -3,9 +3,12 @@ package inbox
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/consumer/admission"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
@@ -22,15 +25,23 @@ type effectTx struct {
 	tx       *sql.Tx
 	held     *postgres.Held
 	endTx    func()
-	lifetime *time.Timer // cancels the transaction; it runs from the first effect on
+	lifetime *time.Timer // cancels the transaction; it runs from the first effect on, or from the slot on with a BeginTimeout
 	idle     bool        // after an effect, pgx reported that the session is in no transaction
 	silent   bool        // an effect ran out of time while the database did not answer
 }
 
 // begin waits for a slot and a connection. Call end in any case.
-func (t *effectTx) begin(first *Event) (err error) {
-	if t.slot, err = t.store.pool.acquire(t.ctx, t.store.db, first); err != nil {
+func (t *effectTx) begin(first *Event, terms admission.Terms) (err error) {
+	stop := t.store.keepClaim(t.ctx, first, t.limits.HandlerTimeout)
+	t.slot, err = t.store.pool.acquire(t.ctx, t.store.db, first)
+	if stop(); err != nil {
 		return err
+	}
+	if err := terms.Check(); err != nil {
+		return err
+	}
+	if terms.BeginTimeout > 0 {
+		t.lifetime = time.AfterFunc(terms.BeginTimeout, t.cancel)
 	}
 	ctx := t.ctx
 	if t.opening != nil {
@@ -41,6 +52,9 @@ func (t *effectTx) begin(first *Event) (err error) {
 	}
 	return nil
 }
+
+// begunInTime stops the BeginTimeout. It returns false if that has cancelled the transaction.
+func (t *effectTx) begunInTime() bool { return t.lifetime == nil || t.lifetime.Stop() }
 
 // end rolls back unless the transaction is over, and frees its connection and its slot.
 func (t *effectTx) end() {
@@ -72,19 +86,24 @@ type effectRun struct {
 	ctx     context.Context //nolint:containedctx // the context under the watch, or that of the insert of the queued rows
 	done    context.CancelFunc
 	allowed time.Duration
-	late    bool // waiting has left the effect less than half its time
+	late    bool      // waiting has left the effect less than half its time before the deadline of its caller
+	limit   time.Time // when HandlerTimeout ends; zero if the caller's deadline comes first
+	event   *Event
 }
 
 // newRun prepares the run of an effect that could take due before it had to wait. Call done afterwards.
-func (t *effectTx) newRun(ctx context.Context, consumer string, due time.Duration) *effectRun {
+func (t *effectTx) newRun(ctx context.Context, e *Event, due time.Duration) *effectRun {
 	t.extend(max(due, t.limits.IdleTimeout))
-	run := &effectRun{allowed: t.limits.handlerTime(ctx)}
+	run := &effectRun{allowed: t.limits.handlerTime(ctx), event: e}
+	if run.allowed == t.limits.HandlerTimeout {
+		run.limit = time.Now().Add(run.allowed)
+	}
 	run.late = run.allowed < due/2
 	own := txcontext.Tx{SQL: t.tx, Queue: run.later.add}
 	if t.held != nil {
 		own.Conn = t.held
 	}
-	run.scope.Pool, run.scope.Rows, run.scope.Handler.Consumer = t.store.db, &run.later, consumer
+	run.scope.Pool, run.scope.Rows, run.scope.Handler.Consumer = t.store.db, &run.later, e.Consumer
 	run.ctx, run.done = context.WithTimeout(run.scope.Begin(ctx, own), run.allowed)
 	run.watch.Context = run.ctx
 	return run
@@ -93,7 +112,20 @@ func (t *effectTx) newRun(ctx context.Context, consumer string, due time.Duratio
 // returned takes the result of an effect. It reports whether the effect has queued rows.
 func (t *effectTx) returned(run *effectRun, result error) (queued bool, err error) {
 	t.idle = t.held.Idle()
+	if result == nil && run.overran() {
+		failure.ReportLateSuccess(t.store.db, t.store.logger, run.event.Consumer, run.allowed, run.event.logFields())
+	}
 	return run.later.close(guard.Safe(result))
+}
+
+func (r *effectRun) overran() bool { return !r.limit.IsZero() && !time.Now().Before(r.limit) }
+
+// explain names HandlerTimeout in the error of a run that has outlasted it, unless the database is at fault.
+func (r *effectRun) explain(err error) error {
+	if err == nil || !r.overran() || errors.Is(err, ErrInfrastructure) {
+		return err
+	}
+	return &failure.Overrun{Limit: r.allowed, Err: err}
 }
 
 // insertRowsOf inserts the queued rows of a successful effect. The insert has the effect's remaining time, at least insertTime, and

@@ -50,11 +50,9 @@ func (p *pool) acquire(ctx context.Context, db *sql.DB, e *Event) (slot, error) 
 	if txcontext.From(ctx).Exists() || connections == 0 { // a nested call could wait for its caller's slot
 		return slot{}, nil
 	}
-	use := slots.Ordinary
+	use := e.use
 	if e.Replayed {
-		use = slots.Parked
-	} else if e.batched {
-		use = slots.Batched
+		use = slots.Retry
 	}
 	held, err := p.slots.Acquire(ctx, e.Consumer, use, postgres.HandlerConnections(connections))
 	if err != nil {

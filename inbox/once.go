@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"database/sql"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -63,6 +65,8 @@ const knownSQL = `select exists (select from {{schema}}.inbox where consumer = (
 //   - ErrPayloadMismatch if the event_id is known with another payload.
 //   - ErrBlocked if an event with the same record key is parked.
 //   - The effect's own error otherwise, and also context.DeadlineExceeded if the effect timed out.
+//
+// An effect that returns nil after Limits.HandlerTimeout has succeeded. That is logged as an error, once for each consumer.
 func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ctx context.Context, tx *sql.Tx) error) (Outcome, error) {
 	if err := errors.Join(e.Validate(), limits.Validate()); err != nil {
 		return 0, fmt.Errorf("inbox: %w", err)
@@ -99,7 +103,7 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 		t.mark = markOf(ctx, e)
 	}
 	t.prepareOpening(due)
-	if err := t.begin(&e); err != nil {
+	if err := t.begin(&e, admission.Of(ctx, e.Consumer, e.ID)); err != nil {
 		return 0, err
 	}
 	taken, err := t.take(due)
@@ -112,8 +116,8 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 	if !taken {
 		return s.disposed(t.ctx, t.tx, e)
 	}
-	if !detach() {
-		return 0, infrastructure("take event", context.Cause(ctx))
+	if !detach() || !t.begunInTime() {
+		return 0, infrastructure("take event", cmp.Or(context.Cause(ctx), context.DeadlineExceeded))
 	}
 	if err := t.apply(ctx, due, effect); err != nil {
 		return 0, err

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
@@ -44,7 +45,7 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	defer t.end()
 	detach := context.AfterFunc(ctx, t.cancel) // until the events are taken, as in Once
 	defer detach()
-	if err := t.begin(&events[0]); err != nil {
+	if err := t.begin(&events[0], admission.Terms{}); err != nil {
 		return nil, err
 	}
 	take := t.take
@@ -106,7 +107,7 @@ func sortOut(members, taken []*member) (outcomes []Outcome, fresh []int) {
 func (t *sharedTx) applyAll(taken []*member, effect func(ctx context.Context, tx *sql.Tx) error) (err error) {
 	if len(taken) > 0 {
 		first := taken[0]
-		run := t.newRun(first.ctx, first.event.Consumer, first.due)
+		run := t.newRun(first.ctx, &first.event, first.due)
 		defer run.done()
 		_, err = t.returned(run, guard.Contained(func() error { return effect(&run.watch, t.tx) }))
 		t.queues, first.later = []*queue{&run.later}, &run.later

@@ -55,7 +55,7 @@ func (t *soleTx) take(due time.Duration) (taken bool, err error) {
 
 // apply runs the effect and commits.
 func (t *soleTx) apply(ctx context.Context, due time.Duration, effect func(ctx context.Context, tx *sql.Tx) error) error {
-	run := t.newRun(ctx, t.event.Consumer, max(due, t.event.due))
+	run := t.newRun(ctx, t.event, max(due, t.event.due))
 	defer func() { run.done() }()
 	queued, err := t.call(ctx, run, effect)
 	if err == nil && queued {
@@ -63,9 +63,9 @@ func (t *soleTx) apply(ctx context.Context, due time.Duration, effect func(ctx c
 	}
 	defer t.hurryAfter(ctx, err != nil)()
 	if err != nil {
-		return t.failed(run, err)
+		return run.explain(t.failed(run, err))
 	}
-	return t.commit(run)
+	return run.explain(t.commit(run))
 }
 
 // call runs the effect. A panic continues, but the effect may have ended the transaction before it.
@@ -97,6 +97,7 @@ func (t *soleTx) hurryAfter(ctx context.Context, rollsBack bool) (stop func() bo
 // failed rolls back after an effect's error. Both drivers drop the connection when a statement's context ends, so a lost
 // connection is an outage only if the database does not answer. Otherwise a statement that always times out would repeat for ever.
 func (t *soleTx) failed(run *effectRun, err error) error {
+	defer t.hurryAfter(run.ctx, true)()
 	f, err := t.observe(run, err)
 	f.Tx = t.rollBack(t.probe(f, err))
 	if f.Tx == failure.Lost && f.Error != failure.Permanent {

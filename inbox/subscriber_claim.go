@@ -166,7 +166,8 @@ func (s *subscription) messageOf(ctx context.Context, r *claimedRow) (claimed, e
 	if err != nil {
 		return claimed{}, fmt.Errorf("event %q: %w", r.EventID, err)
 	}
-	mark := &replayMark{Replayed: r.Replayed}
+	mark := &replayMark{Replayed: r.Replayed, length: s.config.ClaimTime}
+	mark.renewed.Store(new(time.Now()))
 	mark.Consumer = s.config.Consumer
 	ctx = context.WithValue(ctx, replayedKey{}, mark)
 	if r.attempted {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"database/sql"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/consumer/pause"
@@ -24,6 +25,9 @@ const (
 // replayMark is the mark in the context of a Subscriber's message. Through it, the event's transaction hands its follower to the worker.
 type replayMark struct {
 	Replayed
+
+	length  time.Duration // of its claim
+	renewed atomic.Pointer[time.Time]
 
 	claimTime time.Duration // for the follower; with 0, the transaction only makes it due
 	turn      sql.NullTime  // when the turn began, by the database's clock; not valid for its first event

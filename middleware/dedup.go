@@ -115,8 +115,9 @@ type Dedup struct {
 	// second transaction, which commits again in each attempt, and log an error. See outbox.InTx for the exceptions.
 	JoinTransactions bool
 
-	// HandlerTimeout limits the handler. The default is 30 s. An earlier deadline from Timeout also applies, so raise both to give a
-	// handler more time.
+	// HandlerTimeout limits the handler. The default is 30 s. It begins with the handler, after the wait for a connection or a batch.
+	// An earlier deadline from Timeout also applies, so raise both to give a handler more time. A handler that returns nil after the
+	// limit has succeeded, which is logged as an error once for each consumer.
 	HandlerTimeout time.Duration
 	// IdleTimeout and LockTimeout: see inbox.Limits.
 	IdleTimeout time.Duration

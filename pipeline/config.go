@@ -76,7 +76,7 @@ type Config struct {
 	// committed, with an error in the log if the database's default is stricter.
 	Isolation inbox.Isolation
 
-	// HandlerTimeout bounds one attempt of a handler. Default 30 s.
+	// HandlerTimeout bounds one attempt of a handler. It begins with the handler, after the wait for a connection or a batch. Default 30 s.
 	HandlerTimeout time.Duration
 
 	// Batch is how many events of a consumer may share one transaction, up to inbox.MaxBatchSize. In a batch, your handler may
@@ -84,10 +84,6 @@ type Config struct {
 	//
 	// With a Batch above 1, Subscriber.Parallelism defaults to 4 times Batch, at least 16. On a pool with a limit, that default
 	// grows with the connections to 16 times Batch, at most 480, unless the consumer has a Call or a RateLimit.
-	//
-	// On a pool with a limit, a topic starts with one event for each connection, at least 16, unless the consumer has its own
-	// Parallelism. It admits more only while its handlers are quick. An event whose attempt fails after more than an eighth of
-	// HandlerTimeout counts as admitted until its last Retry, so keep those pauses short.
 	Batch int
 
 	// DeriveEventIDs gives the events that a handler writes the same ids each time, also after a restore of the database.

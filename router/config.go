@@ -71,7 +71,7 @@ type Config struct {
 	// committed, with an error in the log if the database's default is stricter.
 	Isolation inbox.Isolation
 
-	// HandlerTimeout bounds one attempt of a handler. Default 30 s.
+	// HandlerTimeout bounds one attempt of a handler. It begins with the handler, after the wait for a connection or a batch. Default 30 s.
 	HandlerTimeout time.Duration
 
 	// Batch is how many events of a consumer may share one transaction, up to inbox.MaxBatchSize. In a batch, your handler may

@@ -33,6 +33,21 @@ func (k *Settler) awaitResume(ctx context.Context, consumer string) bool {
 	return k.pauses == nil || k.pauses.Free() || k.pauses.Wait(ctx, event.Stopping(ctx), k.DB, consumer)
 }
 
+// revocation returns the check that ends an admission at a pause, a rebalance or a shutdown. With Batch, hundreds of admitted events
+// can wait behind slow handlers, and would all still run. It returns nil for other deliveries, which wait behind few.
+func (c *Consumer) revocation(d *Delivery) func() error {
+	if c.config.Effect.Batch <= 1 || d.call != nil || d.event.Replayed {
+		return nil
+	}
+	ctx, consumer := d.ctx, d.event.Consumer
+	return func() error {
+		if stopping(ctx) || c.effect.pauses.Has(consumer) {
+			return errStopping // the next delivery waits for the resume
+		}
+		return nil
+	}
+}
+
 // awaitPermit admits one attempt or slice: it waits for a permit, and then for the end of an outage. Only a shutdown or a rebalance ends
 // these waits early. Call Permits.give afterwards, unless it fails. The pause between two attempts takes no permit.
 func (c *Config) awaitPermit(ctx context.Context) error {

@@ -44,16 +44,23 @@ func limitOf(ctx context.Context, d time.Duration) TimeLimit {
 // Explain replaces the error of an attempt that failed after its time by the transient ErrTimeout, unless the error wraps
 // inbox.ErrInfrastructure. An attempt that succeeds late has succeeded.
 func (l TimeLimit) Explain(err error) error {
-	late := err != nil && l.before.Err() == nil && errors.Is(l.attempt.Err(), context.DeadlineExceeded)
-	if late && !errors.Is(err, inbox.ErrInfrastructure) {
-		// Keep only the text and the wait. The timeout caused this error, so it must not count as permanent or as an outage.
-		timedOut := fmt.Errorf("middleware: %w, after %s: %s", ErrTimeout, l.length, Describe(err))
-		if wait, asked := sentinel.WaitOf(err); asked {
-			return event.RetryAfter(timedOut, wait)
-		}
-		return timedOut
+	if err == nil || !l.passed() || errors.Is(err, inbox.ErrInfrastructure) {
+		return err
 	}
-	return err
+	return timedOut(err, l.length)
+}
+
+func (l TimeLimit) passed() bool {
+	return l.before.Err() == nil && errors.Is(l.attempt.Err(), context.DeadlineExceeded)
+}
+
+// timedOut keeps only the text and the wait of err. The timeout has caused it, so it must not count as permanent or as an outage.
+func timedOut(err error, after time.Duration) error {
+	replaced := fmt.Errorf("middleware: %w, after %s: %s", ErrTimeout, after, Describe(err))
+	if wait, asked := sentinel.WaitOf(err); asked {
+		return event.RetryAfter(replaced, wait)
+	}
+	return replaced
 }
 
 // End restores the message's context, so that the next attempt gets the full time.

@@ -134,6 +134,9 @@ func (c *Consumer) call(ctx context.Context, d *Delivery) (outcome []byte, err e
 	})
 	span.End()
 	if err == nil {
+		if limit.passed() {
+			failure.ReportLateSuccess(c.settler.DB, c.settler.Logger, d.event.Consumer, limit.length, logFields(d.event, nil))
+		}
 		return outcome, nil
 	}
 	settling, cancel := postgres.Settling(ctx)
@@ -141,6 +144,9 @@ func (c *Consumer) call(ctx context.Context, d *Delivery) (outcome []byte, err e
 	err = withoutVerdict(e.record().Fail(settling, c.settler.DB, err))
 	if inbox.IsInfrastructure(err) { // such as a refused connection: it is an outage of the other system, not of the inbox's database
 		err = errors.New(Describe(err))
+	}
+	if limit.passed() {
+		err = &failure.Overrun{Limit: limit.length, Err: err}
 	}
 	return nil, limit.Explain(err)
 }

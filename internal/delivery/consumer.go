@@ -1,12 +1,15 @@
 package delivery
 
 import (
+	"errors"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/consumer/admission"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 )
@@ -27,7 +30,7 @@ type Config struct {
 	Outage  *Outage
 	// Activity is told of each attempt, call and wait at the throttle.
 	Activity *activity.Consumer
-	// Timeout limits one attempt, without its wait for a permit or for the end of an outage.
+	// Timeout limits a call, and the begin of a transaction. It equals Effect.HandlerTimeout, by which the inbox limits the handler.
 	Timeout time.Duration
 	// Chained says that the subscriber has key chains and no wrapper, so that its messages may step aside.
 	Chained bool
@@ -38,7 +41,6 @@ type Consumer struct {
 	config  Config
 	settler *Settler
 	effect  *Effect
-	start   *slowStart
 
 	gathers bool // skips share statements, because no middleware must see them in a transaction
 }
@@ -56,7 +58,7 @@ func NewConsumer(config Config, handler message.HandlerFunc, wrapped bool) (*Con
 	}
 	effect.routes, effect.process = config.Routes, config.Process
 	gathers := config.Routes != nil && !order.Wraps(handler, config.Routes.Handle)
-	return &Consumer{config: config, settler: settler, effect: effect, start: slowStartFor(config), gathers: gathers}, nil
+	return &Consumer{config: config, settler: settler, effect: effect, gathers: gathers}, nil
 }
 
 // Handle is the whole way of a message. After nil, the router acknowledges the message, unless Interrupted has nacked it. After an
@@ -87,11 +89,6 @@ func (c *Consumer) deliver(d *Delivery) error {
 func (c *Consumer) deliverAlone(d *Delivery) error {
 	if d.call = c.newCallState(d); d.call != nil {
 		defer c.release(d) // only after the event is settled, or another delivery would call again at once
-	} else if c.start != nil && !d.event.Replayed { // before the admission, so that a pause also stops the events that wait here
-		if err := c.start.enter(d); err != nil {
-			return err
-		}
-		defer c.start.leave(d)
 	}
 	if err := c.settler.Deliver(d, c.attempts); err != nil {
 		return c.settler.GiveBack(d, c.attempts, err)
@@ -110,19 +107,22 @@ func (c *Consumer) attempt(d *Delivery) (Result, error) {
 		return Result{}, err
 	}
 	defer c.config.Permits.give()
-	if c.start != nil {
-		return c.start.attempt(d, c.transact)
-	}
 	return c.transact(d)
 }
 
-// transact runs the event's transaction within the time limit.
+// transact runs the event's transaction. The wait for its turn has no time limit.
 func (c *Consumer) transact(d *Delivery) (Result, error) {
-	limit := Limit(d.Message, c.config.Timeout)
-	defer limit.End()
+	ctx := d.Message.Context()
+	d.terms = &admission.Terms{BeginTimeout: c.config.Timeout, Revoked: c.revocation(d)}
 	d.span = c.config.Activity.Run(d.watched(), c.config.Timeout)
 	result, err := Attempt(c.effect.Apply).Recovered(d)
-	err = limit.Explain(err)
+	if errors.Is(err, errStopping) {
+		d.span.End()
+		return result, err
+	}
+	if overrun, ok := errors.AsType[*failure.Overrun](err); ok && ctx.Err() == nil {
+		err = timedOut(err, overrun.Limit)
+	}
 	d.span.EndAttempt(err != nil && inbox.IsInfrastructure(err))
 	c.config.Outage.Notice(err)
 	return result, err

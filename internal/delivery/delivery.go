@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -12,6 +11,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
@@ -32,10 +32,10 @@ type Delivery struct {
 	delivered   *message.Message // the router's message, if Message is the result of asArrived
 	pass        pass
 	span        activity.Span
-	call        *callState // nil unless the consumer has a rate limit or a call
-	placed      time.Time  // when it took its place in the slow start; zero without a place
-	lastAttempt bool       // set by a failed attempt that only a later round may repeat
-	unrouted    *unrouted  // set by an attempt for an event without a route
+	call        *callState       // nil unless the consumer has a rate limit or a call
+	terms       *admission.Terms // nil in a user's chain
+	lastAttempt bool             // set by a failed attempt that only a later round may repeat
+	unrouted    *unrouted        // set by an attempt for an event without a route
 }
 
 // progress is the part of a Delivery that outer steps tell inner ones.

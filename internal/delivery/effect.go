@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -120,7 +121,7 @@ func (f *Effect) Apply(d *Delivery) (_ Result, err error) {
 	msg, ctx := d.Message, d.Message.Context()
 	f.checkSurroundings(ctx)
 	defer func() {
-		if err != nil {
+		if err != nil && !errors.Is(err, errStopping) {
 			logRepeats(f.Logger, f.DB, d, err)
 		}
 	}()
@@ -146,6 +147,7 @@ func (f *Effect) Apply(d *Delivery) (_ Result, err error) {
 			return errNacked
 		}
 		d.span.Enter()
+		defer d.span.Leave()
 		ctx, err := d.call.beginRun(ctx)
 		if err != nil {
 			return err
@@ -233,6 +235,9 @@ func (d *Delivery) advise(err error) error {
 func (f *Effect) once(ctx context.Context, d *Delivery, e inbox.Event, effect func(context.Context, *sql.Tx) error) (inbox.Outcome, error) {
 	if d.ticket != nil {
 		return d.ticket.once(ctx, d, f.batch, e, effect)
+	}
+	if d.terms != nil {
+		ctx = admission.With(ctx, e.Consumer, e.ID, *d.terms)
 	}
 	if d.call != nil {
 		d.call.route, _, _ = f.routes.Lookup(d.Message) // Routes.Handle returns the error

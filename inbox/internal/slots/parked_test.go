@@ -13,7 +13,7 @@ func TestParkedEventsLeaveSlotsToNewEventsAndOtherConsumers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &slots.Pool{}
 		p.AddReplays("view")
-		parked := askFor(t.Context(), p, "mail", slots.Parked, limit, limit)
+		parked := askFor(t.Context(), p, "mail", slots.Retry, limit, limit)
 		require.Len(t, parked, 2)
 		arriving := ask(t.Context(), p, "mail", 2)
 		require.Len(t, arriving, 1)
@@ -41,9 +41,9 @@ func TestHangingRetriesLeaveASlotToTheParkedEventsOfAnotherConsumer(t *testing.T
 			p := &slots.Pool{}
 			require.Len(t, askFor(t.Context(), p, "billing", slots.Ordinary, arriving, size), arriving)
 			p.AddReplays("billing")
-			askFor(t.Context(), p, "mail", slots.Parked, 2*size, size)
+			askFor(t.Context(), p, "mail", slots.Retry, 2*size, size)
 			for range 3 {
-				parked := askFor(t.Context(), p, "billing", slots.Parked, 1, size)
+				parked := askFor(t.Context(), p, "billing", slots.Retry, 1, size)
 				require.Len(t, parked, 1)
 				release(parked)
 			}

@@ -52,7 +52,7 @@ type Use int
 // The uses of a slot.
 const (
 	Ordinary Use = iota
-	Parked       // an event that has waited in the inbox
+	Retry        // an event that has waited in the inbox, or has failed under Batch
 	Batched      // new events of a consumer with Batch, together or alone
 )
 
@@ -206,7 +206,7 @@ func (p *Pool) admits(c *consumer, size int) bool {
 // consumer's first parked event and its first batches always fit.
 func (p *Pool) fits(c *consumer, use Use, size int) bool {
 	switch use {
-	case Parked:
+	case Retry:
 		return p.parked < p.parkedLimit(size) || c.parked == 0
 	case Batched:
 		return p.batched < size*3/4 || c.batched < transport.MinBatchesAtOnce
@@ -229,7 +229,7 @@ func (p *Pool) count(c *consumer, use Use, slots int) {
 	c.held += slots
 	p.held += slots
 	switch use {
-	case Parked:
+	case Retry:
 		c.parked += slots
 		p.parked += slots
 	case Batched:

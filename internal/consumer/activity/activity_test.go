@@ -66,6 +66,7 @@ func (r rig) standing() time.Duration { return time.Since(r.ParkedBusyUntil("ord
 func TestAStallBeginsAtTheTimeLimit(t *testing.T) {
 	monitored(t, func(t *testing.T, r rig) {
 		hung := r.Run(record("hung", 0), limit)
+		hung.Enter()
 		pass(limit)
 		require.Zero(t, r.stalled(0)+r.stalled(1)+r.standing())
 		require.Empty(t, r.log.Captured())
@@ -82,6 +83,20 @@ func TestAStallBeginsAtTheTimeLimit(t *testing.T) {
 		lines := r.log.Captured()[watermill.ErrorLogLevel]
 		require.Len(t, lines, 2)
 		require.Equal(t, []any{"hung", "slow"}, []any{lines[0].Fields["event_id"], lines[1].Fields["event_id"]})
+	})
+}
+
+func TestOnlyARunningHandlerIsOverdue(t *testing.T) {
+	monitored(t, func(t *testing.T, r rig) {
+		attempt := r.Run(record("in a batch", 0), limit)
+		pass(time.Hour)
+		attempt.Enter()
+		pass(limit)
+		require.Zero(t, r.stalled(0))
+		attempt.Leave()
+		pass(time.Hour)
+		require.Zero(t, r.Stats().Overdue)
+		require.Empty(t, r.log.Captured())
 	})
 }
 
@@ -113,7 +128,7 @@ func TestQuickOrHinderedAttemptsHideNoStall(t *testing.T) {
 
 func TestParkedEventsStandBehindAHungOneUnlessOthersMove(t *testing.T) {
 	monitored(t, func(t *testing.T, r rig) {
-		r.Run(parked("hung"), limit)
+		r.Run(parked("hung"), limit).Enter()
 		r.Wait(record("first delivery", 0))
 		pass(limit + time.Minute)
 		require.Equal(t, time.Minute, r.standing())

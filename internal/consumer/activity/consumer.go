@@ -63,21 +63,24 @@ type span struct {
 
 	kind     kind
 	began    time.Time
-	entered  time.Time // when the user's code began; zero while the span waits
+	entered  time.Time // when the user's code last began; zero until then
+	left     bool      // that code has returned, and the attempt waits for its batch or its commit
 	limit    time.Duration
 	futile   bool // the database has failed the previous attempt of the event or the consumer, so this one shows no progress
 	reported bool
 }
 
-// until returns how far the span has come within its time limit.
+// until returns how far the span has come within its time limit. That limit begins again with the user's code.
 func (s *span) until(now time.Time) time.Time {
-	if s.kind != waiting && now.Sub(s.began) > s.limit {
-		return s.began.Add(s.limit)
+	if end := later(s.began, s.entered).Add(s.limit); s.kind != waiting && now.After(end) {
+		return end
 	}
 	return now
 }
 
-func (s *span) overdue(now time.Time) bool { return s.kind != unused && now.Sub(s.until(now)) >= grace }
+func (s *span) running() bool { return !s.entered.IsZero() && !s.left }
+
+func (s *span) overdue(now time.Time) bool { return s.running() && now.Sub(s.until(now)) >= grace }
 
 func (s *span) counts() bool { return s.kind != unused && !s.futile }
 
@@ -132,7 +135,16 @@ func (s Span) Enter() {
 		now := time.Now()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.spans[s.place].entered = now
+		c.spans[s.place].entered, c.spans[s.place].left = now, false
+	}
+}
+
+// Leave notes that the handler has returned. A batch may call it again.
+func (s Span) Leave() {
+	if c := s.consumer; c != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.spans[s.place].left = true
 	}
 }
 

@@ -1,0 +1,65 @@
+package middleware_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
+)
+
+func TestDedupNamesItsTimeLimitAndLogsALateSuccessOnce(t *testing.T) {
+	t.Parallel()
+	db, log := testkit.Migrated(t), watermill.NewCaptureLogger()
+	outlast := func(consumer string, result error) error {
+		dedup := middleware.Dedup{DB: db, Consumer: consumer, HandlerTimeout: 20 * time.Millisecond, Logger: log}
+		_, err := dedup.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			<-msg.Context().Done()
+			return nil, result
+		})(event.New("placed", nil))
+		return err
+	}
+	err := outlast("billing", context.DeadlineExceeded)
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+	require.ErrorContains(t, err, "HandlerTimeout of 20ms")
+	require.Empty(t, log.Captured()[watermill.ErrorLogLevel])
+
+	for _, consumer := range []string{"billing", "billing", "mail"} {
+		require.NoError(t, outlast(consumer, nil))
+	}
+	lines := log.Captured()[watermill.ErrorLogLevel]
+	require.Len(t, lines, 2)
+	require.ErrorContains(t, lines[0].Err, "HandlerTimeout of 20ms")
+	require.Equal(t, []any{"billing", "mail"}, []any{lines[0].Fields["consumer"], lines[1].Fields["consumer"]})
+}
+
+func TestTheTimeLimitOfDedupBeginsWithTheHandlerInABatch(t *testing.T) {
+	t.Parallel()
+	const events, limit = 8, time.Minute
+	var previous atomic.Pointer[time.Time] // when the previous handler ran
+	previous.Store(new(time.Now()))
+	dedup := middleware.Dedup{DB: testkit.Migrated(t), Consumer: "billing", HandlerTimeout: limit, Batch: events, BatchWait: time.Hour}
+	handler := dedup.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		deadline, _ := msg.Context().Deadline()
+		assert.GreaterOrEqual(t, deadline.Sub(*previous.Swap(new(time.Now()))), limit)
+		return nil, nil
+	})
+	var calls errgroup.Group
+	for n := range events {
+		calls.Go(func() error {
+			_, err := handler(event.New("placed", nil, event.PartitionKey(fmt.Sprint(n))))
+			return err
+		})
+	}
+	require.NoError(t, calls.Wait())
+}
