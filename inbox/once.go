@@ -52,8 +52,8 @@ const knownSQL = `select exists (select from {{schema}}.inbox where consumer = (
 //
 // Until ctx ends, Once waits for a connection and for any transaction that handles the same event. The effect's time limit starts
 // after that wait. If the pool has a limit (SetMaxOpenConns), the effects of all its Stores leave two connections free, or one in a
-// pool of two or three. One more connection is kept for consumers that hold none, and parked events that hold two leave the last to new
-// events. The commit is durable even if synchronous_commit is off.
+// pool of two or three. One more connection is kept for consumers that hold none, and parked events take at most three quarters of
+// the rest, but two in a tiny pool and one for each consumer. The commit is durable even if synchronous_commit is off.
 //
 // If an effect times out while it waits for a second connection, the pool runs fewer effects at once for a while. That timeout
 // counts as an attempt only if the limit was already one effect.

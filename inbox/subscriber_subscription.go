@@ -9,7 +9,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox/internal/slots"
 	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
@@ -46,7 +45,6 @@ type subscription struct {
 	borrowed int                // how many of them run on the topic's workers
 	crowded  atomic.Bool        // due events may be waiting for a worker
 	floor    time.Time          // see subscriber_claim.go
-	crew     *slots.Crew
 	working  working
 	orphans  orphanSearch
 	config   SubscriberConfig

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // unlimitedBorrow is how many workers a consumer with Batch may always borrow on a pool without a limit: as many as a consumer
@@ -18,8 +19,7 @@ func (s *subscription) borrowWorkers() {
 	switch {
 	case s.workers == nil || s.workers.Waits:
 	case connections > 0:
-		has := s.config.Parallelism + s.borrowed
-		most = s.crew.Grow(has, s.workers.Lendable()-s.borrowed, postgres.HandlerConnections(connections))
+		most = transport.Share(postgres.HandlerConnections(connections)) - s.config.Parallelism - s.borrowed
 	case s.workers.Batch > 1: // its many workers were meant to share a few connections
 		most = max(s.workers.Lendable()/s.workers.Batch, unlimitedBorrow) - s.borrowed
 	}
@@ -31,9 +31,6 @@ func (s *subscription) returnWorkers() {
 	needed := max(s.inHand-s.config.Parallelism, 0)
 	s.workers.Return(s.borrowed - needed)
 	s.borrowed = needed
-	if s.workers == nil || !s.workers.Waits {
-		s.crew.Set(s.inHand)
-	}
 }
 
 // working lists the parked events that a subscription's workers and slices have. A claim leaves them out, because a handler that

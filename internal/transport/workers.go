@@ -10,6 +10,10 @@ const (
 	maxBatchesAtOnce = 16
 )
 
+// Share returns how many of n workers or connections retries may take, because they tend to hang. The batches of a pool have the same
+// share, because they keep their connections long.
+func Share(n int) int { return n * 3 / 4 }
+
 // BatchesAtOnce returns over how many transactions a topic with Batch spreads its events, if handlers may use so many connections.
 func BatchesAtOnce(connections int) int {
 	return min(max(connections, MinBatchesAtOnce), maxBatchesAtOnce)
@@ -18,7 +22,7 @@ func BatchesAtOnce(connections int) int {
 // Workers counts the busy workers of a consumer's topic, so that the topic's parked events can borrow idle ones. The broker's
 // subscription lends, and the inbox's subscription borrows. A nil Workers lends none. It is safe for concurrent use.
 //
-// New events come first. A quarter of the workers is never lent, and a worker that returns goes to a new event that waits for one.
+// New events come first. Only the Share of the workers is lent, and a worker that returns goes to a new event that waits for one.
 type Workers struct {
 	// Batch is how many workers share one connection. A parked event has a connection of its own.
 	Batch int
@@ -61,7 +65,7 @@ func (w *Workers) Lendable() int {
 	if w == nil || w.busy.Load() == nil {
 		return 0
 	}
-	return cap(*w.busy.Load()) * 3 / 4
+	return Share(cap(*w.busy.Load()))
 }
 
 // Borrow takes the workers that new events can spare, up to most, and returns their number. It does not wait.

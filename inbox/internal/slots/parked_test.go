@@ -25,13 +25,12 @@ func TestParkedEventsLeaveSlotsToNewEventsAndOtherConsumers(t *testing.T) {
 	})
 }
 
-func TestCrewsShareThreeQuartersOfTheSlots(t *testing.T) {
-	p := &slots.Pool{}
-	mail, view := p.NewCrew(), p.NewCrew()
-	require.Equal(t, 12, mail.Grow(4, 90, 22))
-	require.Zero(t, view.Grow(4, 12, 22))
-	mail.Set(5)
-	require.Equal(t, 7, view.Grow(4, 12, 22))
+func TestRetriesTakeThreeQuartersOfTheSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &slots.Pool{}
+		require.Len(t, askFor(t.Context(), p, "mail", slots.Retry, 30, 22), 16)
+		require.Len(t, askFor(t.Context(), p, "mail", slots.Ordinary, 30, 22), 6)
+	})
 }
 
 func TestHangingRetriesLeaveASlotToTheParkedEventsOfAnotherConsumer(t *testing.T) {

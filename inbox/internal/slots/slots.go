@@ -1,8 +1,7 @@
 // Package slots shares a limited number of transactions fairly among consumers.
 //
 // A free slot goes to the waiting consumer that holds the fewest. The last free slot is kept for the consumers that hold none, so
-// a slow consumer cannot take them all. A lone consumer may. Parked events leave a slot to new events, because retries tend to hang.
-// Batches leave a quarter, because they keep a connection long, and the application would wait for it.
+// a slow consumer cannot take them all. A lone consumer may. Retries and batches each take at most transport.Share of the slots.
 package slots
 
 import (
@@ -22,20 +21,17 @@ type Pool struct {
 	unnamed      int // handlers that have not named their consumer
 	replaying    int // running subscriptions to parked events
 	limit, held  int
-	parked       int    // slots that parked events hold
-	batched      int    // slots that batches hold
-	workers      int    // of all crews
-	alone        bool   // the held slot was the only one, and stays so even if a reduction ends
-	tickets      uint64 // orders the waiters
-	reduced      int    // the number of slots until reducedUntil
+	used         [uses]int // held slots
+	alone        bool      // the held slot was the only one, and stays so even if a reduction ends
+	tickets      uint64    // orders the waiters
+	reduced      int       // the number of slots until reducedUntil
 	reducedUntil time.Time
 }
 
 type consumer struct {
 	name    string
 	held    int
-	parked  int
-	batched int
+	used    [uses]int
 	waiting []*waiter
 }
 
@@ -54,6 +50,7 @@ const (
 	Ordinary Use = iota
 	Retry        // an event that has waited in the inbox, or has failed under Batch
 	Batched      // new events of a consumer with Batch, together or alone
+	uses
 )
 
 // Slot is the permission to run one transaction.
@@ -202,16 +199,14 @@ func (p *Pool) admits(c *consumer, size int) bool {
 	return p.unnamed <= p.replaying && !slices.ContainsFunc(p.consumers, func(other *consumer) bool { return other.held == 0 })
 }
 
-// fits reports whether one more transaction keeps its use within its limit. The transactions of other consumers may hang, so a
-// consumer's first parked event and its first batches always fit.
+// assured is how many slots a consumer may have for a use whatever the others hold, because their transactions may hang.
+var assured = [uses]int{Retry: 1, Batched: transport.MinBatchesAtOnce}
+
+// fits reports whether one more transaction keeps its use within its share. Besides the slot that is kept for other consumers, the
+// share leaves one to other uses. In a tiny pool it is still two, or backlogs would hardly end.
 func (p *Pool) fits(c *consumer, use Use, size int) bool {
-	switch use {
-	case Retry:
-		return p.parked < p.parkedLimit(size) || c.parked == 0
-	case Batched:
-		return p.batched < size*3/4 || c.batched < transport.MinBatchesAtOnce
-	}
-	return true
+	share := max(min(transport.Share(size), size-min(len(p.consumers), 2)), 2)
+	return use == Ordinary || p.used[use] < share || c.used[use] < assured[use]
 }
 
 func (p *Pool) take(c *consumer, use Use, size int) {
@@ -228,14 +223,8 @@ func (p *Pool) free(c *consumer, use Use) {
 func (p *Pool) count(c *consumer, use Use, slots int) {
 	c.held += slots
 	p.held += slots
-	switch use {
-	case Retry:
-		c.parked += slots
-		p.parked += slots
-	case Batched:
-		c.batched += slots
-		p.batched += slots
-	}
+	c.used[use] += slots
+	p.used[use] += slots
 }
 
 // grant gives free slots to waiters.
