@@ -24,7 +24,7 @@ import (
 // For their messages, it is the chain DeadLetter, Retry, Recoverer and Dedup of package middleware, with the settings, logger, tracer and
 // hooks of the pipeline and of that consumer. Your handler gets its transaction from event.TxFromContext. Middleware that you add
 // afterwards runs inside that transaction, in each attempt. Isolation, joining, derived ids and the tenant default as under Consume.
-// Returned messages go through the outbox, and not through the handler's publisher or the router's publisher decorators.
+// Returned messages keep their UUIDs, and go through the outbox instead of the handler's publisher and the router's publisher decorators.
 //
 // # Failures
 //

@@ -10,6 +10,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/outbox"
 )
 
 // Middleware is the one middleware that a Watermill router of your own needs for the handlers of Subscriber and SubscriberWith. It makes
@@ -52,6 +53,7 @@ func linksOf(c *consumer, steps delivery.Config) (links []message.HandlerMiddlew
 	// The message's ticket calls the hooks of these two, as it does for a chain that the user has built.
 	s, dedup := steps.Settler, middleware.Dedup(steps.Effect)
 	dedup.OnApplied, dedup.OnDuplicate, dedup.OnMismatched = nil, nil, nil
+	dedup.Outbox = outbox.WithEventIDs(dedup.Outbox) // a returned message keeps its UUID, as on Watermill
 	deadLetter := middleware.DeadLetter{
 		DB: s.DB, Schema: s.Schema, Publisher: s.Publisher, Topic: s.Topic, MaxBytes: s.MaxBytes, Park: middleware.Park(s.Park),
 		MaxCrashes: s.MaxCrashes, Logger: s.Logger,
