@@ -12,7 +12,7 @@ import (
 
 // ErrOrder means that middleware is in a place where it loses events or doubles effects. The text names the middleware and says
 // where it belongs. CheckOrder returns it before the router runs. Dedup logs it with a handler's first events. After a failed
-// attempt, Dedup may return it or store it with a dead letter: see docs/guides/move-from-watermill.md#order-of-middleware.
+// attempt, Dedup may return it or store it with a dead letter: see docs/guides/middleware.md#order-of-middleware.
 var ErrOrder = order.ErrOrder
 
 // CheckOrder returns ErrOrder for each unsafe middleware in a chain, with its place. Pass the chain outermost first, as to

@@ -30,7 +30,7 @@ func main() {
 	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay on the partitions that watermill-kafka gave them
 	p := must(pipeline.Open(ctx, os.Getenv("DATABASE_URL"), config, logger))
 	defer func() { check(p.Close()) }()
-	must(p.DB().ExecContext(ctx, "create table if not exists invoice (order_id text)"))
+	must(p.DB().ExecContext(ctx, "create table if not exists orders (id text); create table if not exists invoice (order_id text)"))
 
 	tx := must(p.DB().BeginTx(ctx, nil))
 	check(place(tx, "4711"))
@@ -40,6 +40,7 @@ func main() {
 }
 
 func place(tx *sql.Tx, order string) error { // your rows and the event commit together
+	must(tx.Exec("insert into orders values ($1)", order))
 	publisher := must(wsql.NewPublisher(tx, wsql.PublisherConfig{SchemaAdapter: outbox.SchemaAdapter{}}, nil))
 	msg := message.NewMessage(watermill.NewUUID(), []byte(order))
 	msg.Metadata.Set("partition_key", order) // the events of one key stay in order
@@ -47,13 +48,7 @@ func place(tx *sql.Tx, order string) error { // your rows and the event commit t
 }
 
 func serve(ctx context.Context, p *pipeline.Pipeline, router *message.Router) {
-	router.AddMiddleware(
-		middleware.DeadLetter{DB: p.DB(), Publisher: p.Outbox(), Topic: "poison", Logger: logger}.Middleware,
-		middleware.Retry{}.Middleware,
-		logFailures, // your own
-		middleware.Recoverer,
-		middleware.Dedup{DB: p.DB(), Logger: logger}.Middleware,
-	)
+	router.AddMiddleware(p.Middleware, logFailures) // Millrace's one middleware, then your own
 	router.AddConsumerHandler("bill", "orders", must(p.Subscriber("orders.billing")), bill)
 	go func() { check(p.Run(ctx)) }() // sends events, checks for lost ones, and deletes old rows
 	check(router.Run(ctx))

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/kafka"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -32,17 +31,13 @@ func (s Service) Run(ctx context.Context, router *message.Router, logger watermi
 	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay on their partitions
 	config.Forwarder.Outbox.DirectURL = databaseURL        // a commit wakes the relay, which otherwise polls
 	config.Upkeep.Mode = pipeline.UpkeepOn                 // finds lost events, and deletes rows after 14 days
+	config.DeadLetterTopic = poisonTopic                   // gets a copy of each event that a moved handler gives up
 	p, err := pipeline.New(db, config, logger)
 	if err != nil {
 		return err
 	}
 
-	router.AddMiddleware(
-		middleware.DeadLetter{DB: db, Publisher: p.Outbox(), Topic: poisonTopic, Logger: logger}.Middleware,
-		middleware.Retry{}.Middleware,
-		middleware.Recoverer,
-		middleware.Dedup{DB: db, Logger: logger}.Middleware,
-	)
+	router.AddMiddleware(p.Middleware)
 	processorConfig.SubscriberConstructor = func(h cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
 		return p.Subscriber(h.HandlerName)
 	}
