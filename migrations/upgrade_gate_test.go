@@ -15,11 +15,16 @@ import (
 
 func TestUpgradeFromEachVersionKeepsEveryRow(t *testing.T) {
 	t.Parallel()
+	const firstPassingOn = 46 // before that migration, a role can still have the rights of lastGranted
 	for version := released; version <= newest; version++ {
 		t.Run(fmt.Sprint(version), func(t *testing.T) {
 			t.Parallel()
-			db, _ := databaseAt(t, version)
+			db, dsn := databaseAt(t, version)
 			fill(t, db)
+			var roles migrations.Roles
+			if version >= lastGranted && version < firstPassingOn {
+				roles = grantAsBefore(t, db, dsn)
+			}
 			// The queries name the columns of this version, so that added columns do not count as a change.
 			queries := strings.Split(testkit.Scan[string](t, db, `select string_agg(q, ';') from (
 				select format('select %s from %s', string_agg(quote_ident(attname), ', '), c.oid::regclass) as q
@@ -32,6 +37,9 @@ func TestUpgradeFromEachVersionKeepsEveryRow(t *testing.T) {
 			require.Equal(t, newest, testkit.Scan[int](t, db, "select max(version_id) from millrace.schema_version"))
 			require.Equal(t, before, contents(t, db, queries))
 			require.Equal(t, stored, testkit.Scan[string](t, db, files), "no big table is rewritten")
+			if roles != nil {
+				requireGranted(t, db, roles)
+			}
 
 			downTo(t, db, version)
 			require.Equal(t, before, contents(t, db, queries))

@@ -48,7 +48,7 @@ func newMigrateUp(a *app) *cobra.Command {
 it at once, also through a pooler. While a table is in use, it lets writers pass and tries again. It waits up to
 5 seconds for running handlers. If yours take longer, run "consumer pause" first and "consumer resume" afterwards.
 
-To upgrade, run this command with the new binary. Repeat "migrate grants" if you use it. Then restart your relays and
+To upgrade, run this command with the new binary. From 0.5.0 or older, repeat "migrate grants". Then restart your relays and
 programs one at a time.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {

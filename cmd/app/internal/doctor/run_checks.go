@@ -271,7 +271,7 @@ func (e *examination) reason(ctx context.Context, err error) string {
 	case postgres.State(err) != "":
 		switch postgres.State(err) {
 		case postgres.UndefinedTable, postgres.UndefinedSchema, postgres.UndefinedColumn, postgres.UndefinedFunction:
-			return "the tables are missing or outdated: see schema.version"
+			return `the tables are missing or outdated: run "millrace migrate up"`
 		}
 		return "PostgreSQL says: " + postgres.Message(err)
 	default:

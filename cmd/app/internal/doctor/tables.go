@@ -41,7 +41,7 @@ var tables = subject{
 			return nil, err
 		}
 		if len(all) == 0 {
-			return nil, fmt.Errorf("schema %s has no tables: see schema.version", e.config.Schema)
+			return nil, fmt.Errorf(`schema %s has no tables: run "millrace migrate up"`, e.config.Schema)
 		}
 		return []Check{autovacuum(running, all), updated(all), deadRows(all), bloat(all), logged(all)}, nil
 	},
