@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"net/http"
@@ -18,7 +19,8 @@ import (
 //
 //	GET /metrics  all metrics of this pipeline, for Prometheus
 //	GET /livez    200 while the process answers
-//	GET /readyz   200 while the pipeline and the handlers of Subscriber run, and PostgreSQL answers; a full pool may last 30 s
+//	GET /readyz   200 while the pipeline and the handlers of Subscriber run, and PostgreSQL answers; a full pool may last 30 s.
+//	              503 with the remedy while the database lacks a migration or a right that the relay or the consumers use
 //
 // The metrics go into your registry. With nil, Endpoints makes one that also has the metrics of Go and of the process.
 //
@@ -94,14 +96,17 @@ func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), healthTimeout)
 	defer cancel()
 	if !p.Router().IsRunning() || p.stopping.Load() {
-		http.Error(w, "starting or stopping", http.StatusServiceUnavailable)
+		http.Error(w, errors.Join(errors.New("starting or stopping"), p.setup.Fault()).Error(), http.StatusServiceUnavailable)
 		return
 	}
 	if err := p.chainsHealth(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	switch full, err := p.probe.Ping(ctx, p.db); {
+	full, err := p.probe.Ask(ctx, p.db, func(ctx context.Context, conn *sql.Conn) error { return p.setup.Ask(ctx, conn) })
+	switch fault := p.setup.Fault(); {
+	case fault != nil && err == nil:
+		http.Error(w, fault.Error(), http.StatusServiceUnavailable)
 	case full && err == nil:
 		http.Error(w, "ready, but the pool is full", http.StatusOK)
 	case full:

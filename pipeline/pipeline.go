@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/loop"
+	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox"
@@ -41,6 +42,7 @@ type Pipeline struct {
 	log               *pgbroker.Broker // nil on Kafka
 	standstills       standstills
 	probe             postgres.Probe
+	setup             *setup.Check
 	subscriberMetrics atomic.Pointer[metrics.SubscriberCollector] // nil before Endpoints
 	stopping          atomic.Bool
 	upkeep            upkeep
@@ -77,6 +79,12 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 	config.setDefaults()
 	p := &Pipeline{db: db, config: config, logger: logger, consumers: map[string]source{}, chains: map[string]chain{}}
 	p.standstills.wholeTopics = config.Broker == Postgres
+	p.setup = setup.NewCheck(db, config.Schema, func() setup.Uses {
+		return setup.Uses{
+			Relay: !config.ConsumeOnly, Consumer: len(p.subscribers()) > 0,
+			Log: config.Broker == Postgres, Offsets: config.Broker != Postgres && config.Subscriber.OffsetStore == nil,
+		}
+	}, logger)
 	if err := p.composeUpkeep(); err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
 	}
@@ -132,12 +140,15 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 
 // Run works until ctx ends or you call Close, and returns when everything has stopped. It returns nil unless starting or closing
 // fails. A second call returns an error.
+//
+// If the tables are too old or the role lacks a right, Run logs the step and continues. Health and /readyz fail until you have
+// taken that step. Only a relay without any tables ends Run, with outbox.ErrNotMigrated.
 func (p *Pipeline) Run(ctx context.Context) error {
-	defer p.lifecycle.Watch(p.Running(), slices.Sorted(maps.Keys(p.subscribers())))()
+	defer p.lifecycle.Watch(p.Running(), p.setup.Passed(), slices.Sorted(maps.Keys(p.subscribers())))()
 	defer context.AfterFunc(ctx, func() { p.stopping.Store(true) })()
 	defer p.upkeep.Start(ctx, p.Running())()
 	defer p.receipts.Start(ctx, p.Running())()
-	return prefixed(p.router.Run(ctx))
+	return prefixed(p.router.Run(setup.With(ctx, p.setup)))
 }
 
 // logPool says so if the pool is too small even for one consumer. Consumers are rarely all busy at once, and the router logs it if

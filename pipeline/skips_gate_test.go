@@ -324,8 +324,9 @@ func TestSkipsWorkWithEarlierGrants(t *testing.T) {
 	s.await("done 18, skipped viewed open 18")
 	require.Equal(t, 18, s.updates())
 	lines := s.log.Captured()[watermill.ErrorLogLevel]
-	require.Len(t, lines, 1)
-	require.Contains(t, lines[0].Msg, "migrate grants")
+	require.Len(t, lines, 2)
+	require.ErrorContains(t, lines[0].Err, "inbox (unrouted_type, skip)")
+	require.Contains(t, lines[1].Msg, "migrate grants")
 }
 
 func TestAShutdownLosesNoEventBehindMiddlewareThatCopies(t *testing.T) {

@@ -58,6 +58,7 @@ func (r *Router) declare(ctx context.Context) {
 			r.lifecycle.running.Go(func() { r.series.Run(live, r.logger) })
 			r.lifecycle.running.Go(func() { r.monitor.Run(live) })
 			r.lifecycle.running.Go(func() { r.renewStatistics(live) })
+			r.lifecycle.running.Go(func() { r.setup.Load().Watch(live, r.outage.Wait) })
 			r.process.Live(live, func() bool { return r.mounted && r.router.IsClosed() }, r.outage.Wait)
 		})
 	})

@@ -102,8 +102,10 @@ func TestARoleThatMayNotDeclareSaysSoAndConsumes(t *testing.T) {
 		return testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state = 'done'") == 2
 	}, time.Minute, 5*time.Millisecond)
 	logged := log.Captured()[watermill.ErrorLogLevel]
-	require.Len(t, logged, 1)
-	require.Contains(t, logged[0].Msg, "migrate grants")
+	require.Len(t, logged, 2)
+	require.ErrorContains(t, logged[0].Err, "declare_consumers")
+	require.Contains(t, logged[1].Msg, "migrate grants")
+	require.ErrorContains(t, r.Health(t.Context()), "migrate grants --consumer "+name)
 }
 
 // runRouter starts a router, and closes it with the test or when stop is called.

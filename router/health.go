@@ -35,6 +35,7 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 // Health returns nil while events can flow, and otherwise an error that names each problem:
 //   - The router is not running.
 //   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
+//   - The database lacks a migration, or the role a right, that the relay or the consumers use.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A subscriber has ended its subscription, or no handler has subscribed to a result of Subscriber. A result that you have closed
 //     does not count while another one runs.
@@ -48,17 +49,23 @@ func (r *Router) Health(ctx context.Context) error {
 	stopped, subscriptions, declared := r.stopped, r.subscriptions, r.watchedSubscriptions()
 	fed := slices.Sorted(maps.Keys(r.feeds))
 	r.mu.Unlock()
+	check := r.setup.Load()
 	switch {
 	case stopped:
 		return prefixed(ErrClosed)
 	case !r.router.IsRunning():
-		return prefixed(errors.New("it is not running yet"))
+		return prefixed(errors.Join(errors.New("it is not running yet"), check.Fault()))
 	}
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	var errs []error
-	full, err := r.probe.Ask(ctx, r.db, func(ctx context.Context, conn *sql.Conn) error { return postgres.CheckRows(ctx, conn, r.config.Schema) })
-	if err != nil {
+	full, err := r.probe.Ask(ctx, r.db, func(ctx context.Context, conn *sql.Conn) error {
+		if err := check.Ask(ctx, conn); err != nil || check.Fault() != nil {
+			return err
+		}
+		return postgres.CheckRows(ctx, conn, r.config.Schema)
+	})
+	if err = errors.Join(err, check.Fault()); err != nil {
 		errs = append(errs, fmt.Errorf("database: %w", err))
 	} else if !full {
 		errs = append(errs, r.parkedHealth(ctx, declared))

@@ -9,6 +9,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -22,6 +23,7 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/internal/process/series"
+	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -54,6 +56,7 @@ type Router struct {
 	process   *roster.Process
 	monitor   *activity.Monitor
 	probe     postgres.Probe
+	setup     atomic.Pointer[setup.Check] // Run replaces it with a pipeline's
 	series    *series.Set
 	lifecycle lifecycle
 
@@ -97,6 +100,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 		monitor: activity.NewMonitor(db, logger), stop: make(chan struct{}), cutOff: make(chan struct{}), ended: make(chan struct{}),
 	}
 	r.outage, r.composer = delivery.NewOutage(db, r.stop, logger), delivery.NewComposer(r.stop, logger)
+	r.setup.Store(setup.NewCheck(db, config.Schema, r.uses, logger))
 	if err := r.compose(); err != nil {
 		return nil, prefixed(err)
 	}
@@ -160,6 +164,10 @@ func (r *Router) Run(ctx context.Context) error {
 	r.mu.Unlock()
 
 	postgres.ReportDriver(ctx, r.db, r.logger)
+	if !r.awaitSetup(ctx) {
+		close(r.ended)
+		return r.Close()
+	}
 	r.declare(ctx)
 	defer r.upkeep.Start(ctx, r.router.Running())()
 

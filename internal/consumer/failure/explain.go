@@ -60,8 +60,10 @@ func ended(how string, err error) error {
 // Infrastructure marks an error of one of the inbox's own statements as an outage.
 func Infrastructure(doing string, err error) error {
 	switch postgres.State(err) {
-	case postgres.UndefinedTable, postgres.UndefinedSchema, postgres.UndefinedFunction:
+	case postgres.UndefinedTable, postgres.UndefinedSchema, postgres.UndefinedFunction, postgres.UndefinedColumn:
 		return fmt.Errorf("inbox: %s: %w: the tables are missing or too old, run the migrations first: %w", doing, ErrInfrastructure, err)
+	case postgres.InsufficientPrivilege:
+		return fmt.Errorf(`inbox: %s: %w: the role lacks a right, which "millrace doctor --for consumer" names: %w`, doing, ErrInfrastructure, err)
 	}
 	return fmt.Errorf("inbox: %s: %w: %w", doing, ErrInfrastructure, err)
 }

@@ -20,14 +20,6 @@ type Probe struct {
 	failing   bool      // the database has failed a check, and only its answer ends that
 }
 
-// Ping is Ask with an empty statement.
-func (p *Probe) Ping(ctx context.Context, db *sql.DB) (full bool, err error) {
-	return p.Ask(ctx, db, func(ctx context.Context, conn *sql.Conn) error {
-		_, err := conn.ExecContext(ctx, "select")
-		return err
-	})
-}
-
 // Ask returns the result of ask. full means that ask has not run, because the pool had no free connection. For brieflyFull, that is no
 // error, and Ask does not wait for a connection, because its caller may have only a second.
 func (p *Probe) Ask(ctx context.Context, db *sql.DB, ask func(context.Context, *sql.Conn) error) (full bool, err error) {

@@ -26,20 +26,23 @@ func Begin(logger watermill.LoggerAdapter, settings watermill.LogFields) *Lifecy
 	return &Lifecycle{logger: logger}
 }
 
-// Watch logs that the service is ready once running is closed. Call the result when the service has stopped, or has failed to start.
-// Only the first call of Watch counts, because a service runs once.
-func (l *Lifecycle) Watch(running <-chan struct{}, consumers []string) (stopped func()) {
+// Watch logs that the service is ready once running and setUp are closed. Call the result when the service has stopped, or has failed
+// to start. Only the first call of Watch counts, because a service runs once.
+func (l *Lifecycle) Watch(running, setUp <-chan struct{}, consumers []string) (stopped func()) {
 	if l == nil || l.watched.Swap(true) {
 		return func() {}
 	}
 	ended := make(chan struct{})
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		select {
-		case <-running:
-			l.logger.Info("Millrace is ready", watermill.LogFields{"consumers": strings.Join(consumers, ",")})
-		case <-ended:
+		for _, stage := range []<-chan struct{}{setUp, running} {
+			select {
+			case <-stage:
+			case <-ended:
+				return
+			}
 		}
+		l.logger.Info("Millrace is ready", watermill.LogFields{"consumers": strings.Join(consumers, ",")})
 	})
 	return func() {
 		close(ended)

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -22,6 +23,7 @@ import (
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
+	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -92,6 +94,7 @@ type health struct {
 	db       *sql.DB
 	schema   string
 	troubles string
+	setup    *setup.Check
 	sends    func() error
 	client   *kgo.Client // a separate client, because the relay's client is busy during trouble; nil without Kafka
 	running  <-chan struct{}
@@ -117,7 +120,9 @@ type part struct {
 	uneasy bool   // some events can still be relayed
 }
 
-func newHealth(db *sql.DB, schema string, relay *forwarder.Forwarder, more ...prometheus.Collector) (*health, error) {
+func newHealth(
+	db *sql.DB, schema string, toLog bool, relay *forwarder.Forwarder, logger watermill.LoggerAdapter, more ...prometheus.Collector,
+) (*health, error) {
 	registry, err := newRegistry(db, schema, relay, more...)
 	if err != nil {
 		return nil, err
@@ -125,6 +130,7 @@ func newHealth(db *sql.DB, schema string, relay *forwarder.Forwarder, more ...pr
 	return &health{
 		db: db, schema: schema, troubles: postgres.Statement(troublesSQL, schema), sends: func() error { return nil },
 		running: relay.Running(), stats: relay.Stats, registry: registry,
+		setup: setup.NewCheck(db, schema, func() setup.Uses { return setup.Uses{Relay: true, Log: toLog} }, logger),
 	}, nil
 }
 
@@ -185,10 +191,13 @@ func (h *health) ask(ctx context.Context) (r readiness) {
 	answers := r.addDatabase(ctx, h.db, h.schema)
 	var held int
 	var quarantined bool
-	unknown := !answers || postgres.QueryRow(ctx, h.db, h.troubles).Scan(&held, &quarantined) != nil
+	unknown := !answers || h.setup.Ask(ctx, h.db) != nil || postgres.QueryRow(ctx, h.db, h.troubles).Scan(&held, &quarantined) != nil
 	pinging.Wait()
 	stats := h.stats()
 
+	if fault := h.setup.Fault(); fault != nil {
+		r.add("set-up", fault.Error(), true, true)
+	}
 	if h.client != nil {
 		r.add("kafka", "Kafka is unreachable", brokerErr != nil, true)
 	}

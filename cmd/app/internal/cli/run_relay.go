@@ -32,7 +32,7 @@ func (a *app) relayToLog(ctx context.Context, db *sql.DB, c config.Config, logge
 	if err != nil {
 		return command.Usage(err)
 	}
-	health, err := newHealth(db, c.Schema, relay, more...)
+	health, err := newHealth(db, c.Schema, true, relay, logger, more...)
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (a *app) relayToKafka(
 		return command.Usage(err)
 	}
 	defer loop.Group{receipts}.Start(ctx, relay.Running())()
-	health, err := newHealth(db, c.Schema, relay, more...)
+	health, err := newHealth(db, c.Schema, false, relay, logger, more...)
 	if err != nil {
 		return err
 	}

@@ -3,18 +3,15 @@ package doctor
 import (
 	"context"
 	_ "embed"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/migrations"
 )
-
-//go:embed sql/rights.sql
-var rightsSQL string
 
 // anchorFunctions has only anchor(), which calls other functions with the rights of its owner.
 var anchorFunctions = []migrations.Right{{Kind: migrations.Function, Object: "anchor()", Privilege: "EXECUTE"}}
@@ -97,31 +94,11 @@ func (e *examination) purpose(name, purpose string, lacking []string) Check {
 
 // lacking returns the rights that the connected role does not have.
 func (e *examination) lacking(ctx context.Context, rights []migrations.Right) ([]string, error) {
-	kinds, objects, privileges, columns := []string{"schema"}, []string{e.config.Schema}, []string{"USAGE"}, []string{""}
-	for _, r := range rights {
-		object := e.schema() + "." + r.Object
-		if r.Kind == migrations.Sequence {
-			r.Privilege = "USAGE, SELECT" // either says that the role may look at it
-		}
-		kinds, objects, privileges = append(kinds, r.Kind), append(objects, object), append(privileges, r.Privilege)
-		columns = append(columns, strings.Join(r.Columns, " "))
+	gaps, err := setup.Lacking(ctx, e.DB, e.config.Schema, rights)
+	if err == nil && gaps.Outdated {
+		return nil, setup.ErrOutdated
 	}
-	var lacking []string
-	err := postgres.Each(ctx, e.DB, rightsSQL, []any{pq.Array(kinds), pq.Array(objects), pq.Array(privileges), pq.Array(columns)}, func(scan postgres.Scan) error {
-		var object, privilege, columns string
-		if err := scan(&object, &privilege, &columns); err != nil {
-			return err
-		}
-		if columns != "" {
-			columns = " (" + columns + ")"
-		}
-		lacking = append(lacking, fmt.Sprintf("%s on %s%s", privilege, object, columns))
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	return lacking, nil
+	return gaps.Names(), err
 }
 
 //go:embed sql/role.sql

@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/views/peers"
+	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
@@ -271,7 +272,7 @@ func (e *examination) reason(ctx context.Context, err error) string {
 	case postgres.State(err) != "":
 		switch postgres.State(err) {
 		case postgres.UndefinedTable, postgres.UndefinedSchema, postgres.UndefinedColumn, postgres.UndefinedFunction:
-			return `the tables are missing or outdated: run "millrace migrate up"`
+			return setup.ErrOutdated.Error()
 		}
 		return "PostgreSQL says: " + postgres.Message(err)
 	default:

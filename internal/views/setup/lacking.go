@@ -1,0 +1,85 @@
+// Package setup says whether a database has the tables, and a role the rights, that a process uses. A [Check] decides a process's
+// readiness with that, and [Lacking] serves doctor.
+package setup
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+var (
+	//go:embed sql/schema.sql
+	schemaSQL string
+	//go:embed sql/lacking.sql
+	lackingSQL string
+)
+
+// schemaKind is the Kind of the right to use the schema.
+const schemaKind = "schema"
+
+// ErrOutdated means that the schema lacks a migration.
+var ErrOutdated = errors.New(`the tables are missing or outdated: run "millrace migrate up"`)
+
+// Gaps is what a role lacks of some rights.
+type Gaps struct {
+	Rights   []migrations.Right // each with only the lacking columns
+	Outdated bool               // some of their objects or columns do not exist
+
+	schema, role string
+	installed    bool          // the schema has an outbox
+	version      sql.NullInt64 // null if a dump has left out the comments
+}
+
+// Lacking returns the rights that the connected role does not have. If the role cannot use the schema, it returns only that right.
+func Lacking(ctx context.Context, db postgres.Querier, schema string, rights []migrations.Right) (Gaps, error) {
+	g, usable := Gaps{schema: schema}, false
+	if err := postgres.QueryRow(ctx, db, schemaSQL, schema).Scan(&g.role, &g.installed, &usable, &g.version); err != nil {
+		return Gaps{}, err
+	}
+	if g.Outdated = !g.installed; g.Outdated || !usable {
+		g.Rights = []migrations.Right{{Kind: schemaKind, Privilege: "USAGE"}}
+		return g, nil
+	}
+	var kinds, objects, privileges, columns []string
+	for _, r := range rights {
+		kinds, objects, privileges = append(kinds, r.Kind), append(objects, r.Object), append(privileges, r.Privilege)
+		columns = append(columns, strings.Join(r.Columns, " "))
+	}
+	args := []any{schema, pq.Array(kinds), pq.Array(objects), pq.Array(privileges), pq.Array(columns)}
+	err := postgres.Each(ctx, db, lackingSQL, args, func(scan postgres.Scan) error {
+		var n int
+		var lacking string
+		var absent bool
+		if err := scan(&n, &lacking, &absent); err != nil {
+			return err
+		}
+		r := rights[n-1]
+		r.Columns = strings.Fields(lacking)
+		g.Rights, g.Outdated = append(g.Rights, r), g.Outdated || absent
+		return nil
+	})
+	return g, err
+}
+
+// Names returns each lacking right as GRANT spells it.
+func (g Gaps) Names() []string {
+	names := make([]string, len(g.Rights))
+	for i, r := range g.Rights {
+		names[i] = fmt.Sprintf("%s on %s.%s", r.Privilege, postgres.Quote(g.schema), r.Object)
+		if r.Kind == schemaKind {
+			names[i] = r.Privilege + " on " + g.schema
+		} else if len(r.Columns) > 0 {
+			names[i] += " (" + strings.Join(r.Columns, ", ") + ")"
+		}
+	}
+	return names
+}
