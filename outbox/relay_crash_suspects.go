@@ -22,6 +22,17 @@ func (s *Subscriber) SetBrokerCheck(check func(ctx context.Context, topic string
 	s.brokerCheck = check
 }
 
+// logGuard tells the operator why the relay is slow while the crash guard acts, and when that ends.
+func (x *session) logGuard(b *engine.Batch) {
+	switch {
+	case b.Alone && !x.alone:
+		x.sub.logger.Info("Several relays in a row died with unsent events: sending one event at a time, to find one that crashes relays", nil)
+	case !b.Alone && x.alone:
+		x.sub.logger.Info("The search for an event that crashes relays has ended: sending in batches again", nil)
+	}
+	x.alone = b.Alone
+}
+
 // suspect records that the batch's only event is about to be sent. If it cannot, it reports a failure for the event. Call survived
 // when the batch has ended. The record is cleared then, after harmlessAfter, or when the relay is told to stop, whichever is first.
 func (x *session) suspect(b *engine.Batch) (survived func()) {

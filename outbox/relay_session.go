@@ -48,6 +48,7 @@ type session struct {
 	work     sync.WaitGroup
 
 	once  bool // the session ends when the pending events have been tried once
+	alone bool // the crash guard has limited the last batch to one event
 	phase phase
 	began time.Time
 

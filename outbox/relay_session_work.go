@@ -128,6 +128,7 @@ func (x *session) startBatches() {
 		if b == nil {
 			return
 		}
+		x.logGuard(b)
 		x.send(b)
 	}
 	x.wakeBy(x.now) // more may be ready
@@ -216,6 +217,9 @@ func (x *session) announce(ctx context.Context) error {
 }
 
 func (x *session) startStore() {
+	if x.engine.StoreNow() {
+		x.storing.at = x.now
+	}
 	if !x.storing.ready(x.now) { // a frontier can wait for the next step
 		return
 	}

@@ -21,6 +21,7 @@ type Batch struct {
 	turns      *turnstile
 	heard      *atomic.Bool // the topic's
 	Items      []*Item
+	Alone      bool  // a guard allows only one event at a time
 	Suspect    bool  // record its only event as the shard's suspect before sending it
 	Partitions int32 // the topic's confirmed number; 0 = unknown
 

@@ -31,6 +31,7 @@ type Engine struct {
 	drain    *drain
 	limit    int   // events still to be read; -1 = no limit
 	Window   int64 // how many positions a read may cover when it skips events
+	storeNow bool  // a shard has been cleared
 	suspects int   // least number of events that a guard sends one by one
 
 	partitions map[string]int32 // confirmed numbers, by topic
@@ -77,6 +78,7 @@ func (e *Engine) Adopt(c Claimed) {
 		e.Lose(old)
 	}
 	s := newShard(c.Token, c.Frontier, c.ResumeTo)
+	s.counted = c.Takeovers > 0
 	e.Shards[c.Shard] = s
 	e.adoptLanes(s, c)
 	e.adoptKeys(s, c.Keys)
@@ -229,7 +231,7 @@ func (e *Engine) place(i *Item) {
 	if e.dropDiscarded(i) {
 		return
 	}
-	if s := i.Shard; s.guard != nil && s.guard.tries >= crashTries && s.guard.suspect == i.Position {
+	if i.crashesRelays() {
 		e.convict(i)
 		return
 	}
@@ -267,6 +269,12 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 		if q.doubt.ask && q.inFlight == 0 && !q.waits(now) {
 			e.sendCanaryFirst(q)
 		}
+		if guarded && !q.waits(now) && q.ready[0].crashesRelays() {
+			// A released follower does not pass through place. A refusal also parks the events behind it.
+			q.ready[0].refused = errCrashes
+			e.parkRefused(q)
+			continue
+		}
 		// Events that a stuck publisher holds cannot be freed, so a topic sends at most half of the memory.
 		rows := min(size, min(q.allowance, max(e.config.MaxUnsettled/2, 1))-q.sending.Rows)
 		items := q.next(now, e.unpaused(q, rows), e.config.MaxUnsettledBytes/2)
@@ -277,6 +285,7 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 		b := &Batch{
 			Topic: q.topic, Generation: q.generation, Ticket: q.ticket, turns: q.turns, heard: &q.heard, Partitions: e.partitions[q.topic],
 			Items: items, Verdicts: make([]verdict, len(items)),
+			Alone:   guarded,
 			Suspect: guarded && items[0].Shard.guard != nil && items[0].Attempts == 0, // this relay has survived an earlier attempt
 		}
 		q.ticket++

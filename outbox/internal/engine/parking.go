@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -169,6 +170,11 @@ func (e *Engine) park(i *Item, as ParkedAs) {
 
 // refuse parks an event that the broker has refused. Only a permanent error quarantines it.
 func (e *Engine) refuse(i *Item) {
+	if errors.Is(i.refused, errCrashes) {
+		i.refused = nil
+		e.convict(i)
+		return
+	}
 	f, lasting := failureOf(i.refused), isLasting(i.refused)
 	i.refused = nil
 	attempts := 1

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -61,6 +62,8 @@ type Shard struct {
 	inFlight int // events with the publisher, in a statement, or waiting for their receipt
 
 	guard     *guard
+	counted   bool           // the database counts takeovers without progress
+	cleared   bool           // this owner has found nothing more to send, so that count is to be reset
 	discarded map[int64]bool // positions of the pending events that this owner has discarded
 }
 
@@ -83,7 +86,7 @@ type lane struct {
 	exists   bool // the database has a row for the lane, perhaps outdated
 
 	wanted int  // rows to ask for, adapted to earlier reads
-	empty  bool // a read found nothing left; only a limited run uses this
+	empty  bool // a read has found nothing left
 	tried  bool // it was read since it was opened or rewound
 	merged bool // it has caught up with the main lane, which reads its topic again
 }
@@ -162,8 +165,8 @@ func (l *lane) advance(to Frontier) *mark {
 
 // moved records that a read has given the lane a mark.
 func (l *lane) moved() {
-	if l.Topic != "" {
-		l.tried, l.Shard.moving[l], l.Shard.changed[l] = true, true, true
+	if l.tried = true; l.Topic != "" {
+		l.Shard.moving[l], l.Shard.changed[l] = true, true
 	}
 }
 
@@ -241,13 +244,24 @@ type guard struct {
 	left    int   // events to send until the guard ends
 }
 
-// guarded says whether events have to be sent one at a time.
+var errCrashes = errors.New("the event crashes relays")
+
+// crashesRelays reports whether enough relays have ended while sending this event alone.
+func (i *Item) crashesRelays() bool {
+	g := i.Shard.guard
+	return g != nil && g.tries >= crashTries && g.suspect == i.Position
+}
+
+// guarded says whether events have to be sent one at a time. It first clears the shards in which no event is left to suspect.
 func (e *Engine) guarded(now time.Time) bool {
 	guarded := false
 	loaded := e.loading == Room{} && len(e.releases) == 0 && !e.DueIn(now) // no parked event waits to be loaded
 	for _, s := range e.Shards {
-		if s.guard != nil && loaded && s.rows == 0 && e.hasBeenRead(s) {
+		if (s.guard != nil || s.counted && !s.cleared) && loaded && s.rows == 0 && e.hasBeenRead(s) {
 			s.guard = nil // every possible suspect has been sent
+			if e.isIdle(s) {
+				s.cleared, e.storeNow = true, true
+			}
 		}
 		guarded = guarded || s.guard != nil
 	}
@@ -256,8 +270,18 @@ func (e *Engine) guarded(now time.Time) bool {
 
 // hasBeenRead reports whether all events that an earlier owner could have read are settled, except those of held topics.
 func (e *Engine) hasBeenRead(s *Shard) bool {
-	unread := func(l *lane) bool { return l != nil && (l.ResumeTo > 0 || len(l.marks) > 0) }
+	unread := func(l *lane) bool { return l != nil && (!l.tried || l.ResumeTo > 0 || len(l.marks) > 0) } // the first read finds the late events
 	return !unread(s.Main) && !slices.ContainsFunc(e.open, func(q *topicQueue) bool { return !q.isHeld() && unread(s.lanes[q.topic]) })
+}
+
+// isIdle reports whether every lane has been read to its end, except those of paused topics.
+func (e *Engine) isIdle(s *Shard) bool {
+	for topic, l := range s.lanes {
+		if !l.empty && !l.merged && !e.paused.Topics[topic] {
+			return false
+		}
+	}
+	return s.Main.empty && !s.leaving
 }
 
 // passedGuard counts an event that was sent without a crash.

@@ -13,7 +13,7 @@ const storeLanes = 5000
 type TokenFrontier struct {
 	Token
 	Frontier
-	Well bool // the owner has made progress, which resets the count of takeovers
+	Well bool // the owner has made progress or has nothing to send, which resets the count of takeovers
 }
 
 // StorePlan is the progress to write down. Write the lanes first, because a shard's frontier relies on them.
@@ -24,6 +24,13 @@ type StorePlan struct {
 	saving, dropping []*lane
 	moved            []*Shard
 	at               time.Time
+}
+
+// StoreNow reports once that a count of takeovers is to be reset. That cannot wait, because the next kill would add to the count.
+func (e *Engine) StoreNow() bool {
+	now := e.storeNow
+	e.storeNow = false
+	return now
 }
 
 // BeginStore returns the progress to write down, and false if there is none.
@@ -56,6 +63,9 @@ func (e *Engine) EndStore(p StorePlan, lanes, frontiers bool) {
 	if frontiers {
 		for n, s := range p.moved {
 			s.Main.stored, s.Main.storedAt = p.Frontiers[n].Frontier, p.at
+			if p.Frontiers[n].Well {
+				s.counted, s.cleared = false, false
+			}
 		}
 	}
 }
@@ -70,12 +80,12 @@ func (e *Engine) GiveBack() []TokenFrontier {
 	return of
 }
 
-// planStore returns the shards whose frontier is worth storing. Either its position moved, or its snapshot changed and the last
-// write is a minute old.
+// planStore returns the shards whose frontier is worth storing. The shard was cleared, its position moved, or its snapshot changed
+// and the last write is a minute old.
 func (e *Engine) planStore(now time.Time) []*Shard {
 	return e.sorted(func(s *Shard) bool {
 		l, to := s.Main, s.storable()
-		return to.Position != l.stored.Position || to != l.stored && now.Sub(l.storedAt) > time.Minute
+		return s.cleared || to.Position != l.stored.Position || to != l.stored && now.Sub(l.storedAt) > time.Minute
 	})
 }
 
@@ -124,7 +134,7 @@ func (e *Engine) dropped(lanes []*lane) {
 func tokenFrontiers(shards []*Shard) []TokenFrontier {
 	of := make([]TokenFrontier, len(shards))
 	for n, s := range shards {
-		of[n] = TokenFrontier{s.Token, s.storable(), s.guard == nil && s.storable().Position > s.Main.stored.Position}
+		of[n] = TokenFrontier{s.Token, s.storable(), s.cleared || s.guard == nil && s.storable().Position > s.Main.stored.Position}
 	}
 	return of
 }
