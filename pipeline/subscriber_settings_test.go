@@ -72,7 +72,7 @@ func TestEachSettingOfSubscriberWithWorksOrIsRefused(t *testing.T) {
 	skipsThePast := func(config func() handlers.ConsumerConfig) func(*team) {
 		return func(m *team) {
 			m.write("a")
-			m.awaitTrue("select count(*) > 0 from millrace.outbox_log")
+			m.awaitTrue("select state = 'sent' from millrace.outbox_status")
 			m.runWith(config(), nothing)
 			m.awaitTrue("select count(*) > 0 from millrace.inbox_cursor")
 			m.write("b")
@@ -181,6 +181,47 @@ func TestEachSettingOfSubscriberWithWorksOrIsRefused(t *testing.T) {
 			cases[field.Name](m)
 		})
 	}
+}
+
+func TestAShutdownBeginsNoHandlerThatWaitsForItsBatch(t *testing.T) {
+	t.Parallel()
+	db := testkit.Migrated(t)
+	db.SetMaxOpenConns(5)
+	m, keys := newTeamOn(t, db, pipeline.Config{Broker: pipeline.Postgres}), make([]string, 60)
+	for i := range keys {
+		keys[i] = fmt.Sprint(i)
+	}
+	m.writeKeys(m.topic, keys...)
+	var delivered, begun atomic.Int32
+	subscriber, err := m.p.SubscriberWith(m.name, handlers.ConsumerConfig{Batch: 20})
+	require.NoError(t, err)
+	router := message.NewDefaultRouter(nil)
+	router.AddMiddleware(passing(func(msg *message.Message) *message.Message {
+		delivered.Add(1)
+		return msg
+	}), m.p.Middleware)
+	router.AddConsumerHandler("bill", m.topic, subscriber, func(msg *message.Message) error {
+		begun.Add(1)
+		<-event.Stopping(msg.Context())
+		return nil
+	})
+	testkit.Run(t, router)
+	require.Eventually(t, func() bool { return delivered.Load() == 60 && begun.Load() == 3 }, patience, 10*time.Millisecond)
+	require.NoError(t, m.p.Close())
+	require.EqualValues(t, 3, begun.Load())
+	require.Empty(t, m.errors())
+}
+
+func TestAnErrorAfterTheHandlerTimeoutIsNeverPermanent(t *testing.T) {
+	t.Parallel()
+	m := newTeam(t)
+	m.runWith(handlers.ConsumerConfig{HandlerTimeout: 200 * time.Millisecond, Retry: &middleware.Retry{MaxRetries: middleware.NoRetries}},
+		func(msg *message.Message) error {
+			<-msg.Context().Done()
+			return event.Permanent(errors.New("the answer is cut off"))
+		})
+	m.write("a")
+	m.awaitTrue("select count(*) = 1 from millrace.inbox where state = 'parked' and last_error like '%HandlerTimeout of 200ms%'")
 }
 
 func TestTheSharedBatchDoesNotReachASubscriber(t *testing.T) {

@@ -7,6 +7,8 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/admission"
+	"github.com/millrace-go/millrace/internal/consumer/pause"
 )
 
 // errStopping ends a delivery that was waiting when its subscriber began to stop. It is not a failure of the event.
@@ -33,19 +35,20 @@ func (k *Settler) awaitResume(ctx context.Context, consumer string) bool {
 	return k.pauses == nil || k.pauses.Free() || k.pauses.Wait(ctx, event.Stopping(ctx), k.DB, consumer)
 }
 
-// revocation returns the check that ends an admission at a pause, a rebalance or a shutdown. With Batch, hundreds of admitted events
-// can wait behind slow handlers, and would all still run. It returns nil for other deliveries, which wait behind few.
-func (c *Consumer) revocation(d *Delivery) func() error {
-	if c.config.Effect.Batch <= 1 || d.call != nil || d.event.Replayed {
-		return nil
-	}
-	ctx, consumer := d.ctx, d.event.Consumer
-	return func() error {
-		if stopping(ctx) || c.effect.pauses.Has(consumer) {
-			return errStopping // the next delivery waits for the resume
+// terms returns the terms of an attempt. With Batch, a pause, a rebalance or a shutdown revokes the admission: hundreds of admitted
+// events can wait behind slow handlers, and would all still run. Other deliveries wait behind few.
+func (c *Config) terms(d *Delivery, pauses *pause.Watch) admission.Terms {
+	terms := admission.Terms{BeginTimeout: c.Timeout}
+	if c.Effect.Batch > 1 && d.call == nil && !d.event.Replayed {
+		ctx, consumer := d.ctx, d.event.Consumer
+		terms.Revoked = func() error {
+			if stopping(ctx) || pauses.Has(consumer) {
+				return errStopping // the next delivery waits for the resume
+			}
+			return nil
 		}
-		return nil
 	}
+	return terms
 }
 
 // awaitPermit admits one attempt or slice: it waits for a permit, and then for the end of an outage. Only a shutdown or a rebalance ends

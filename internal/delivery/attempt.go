@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
@@ -52,6 +53,14 @@ func (l TimeLimit) Explain(err error) error {
 
 func (l TimeLimit) passed() bool {
 	return l.before.Err() == nil && errors.Is(l.attempt.Err(), context.DeadlineExceeded)
+}
+
+// explainOverrun is Explain for the time limit that the inbox gives a handler. ctx is the delivery's context.
+func explainOverrun(ctx context.Context, err error) error {
+	if overrun, ok := errors.AsType[*failure.Overrun](err); ok && ctx.Err() == nil {
+		return timedOut(err, overrun.Limit)
+	}
+	return err
 }
 
 // timedOut keeps only the text and the wait of err. The timeout has caused it, so it must not count as permanent or as an outage.

@@ -8,8 +8,6 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
-	"github.com/millrace-go/millrace/internal/consumer/admission"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery/order"
 )
@@ -113,16 +111,14 @@ func (c *Consumer) attempt(d *Delivery) (Result, error) {
 // transact runs the event's transaction. The wait for its turn has no time limit.
 func (c *Consumer) transact(d *Delivery) (Result, error) {
 	ctx := d.Message.Context()
-	d.terms = &admission.Terms{BeginTimeout: c.config.Timeout, Revoked: c.revocation(d)}
+	d.terms = new(c.config.terms(d, c.effect.pauses))
 	d.span = c.config.Activity.Run(d.watched(), c.config.Timeout)
 	result, err := Attempt(c.effect.Apply).Recovered(d)
 	if errors.Is(err, errStopping) {
 		d.span.End()
 		return result, err
 	}
-	if overrun, ok := errors.AsType[*failure.Overrun](err); ok && ctx.Err() == nil {
-		err = timedOut(err, overrun.Limit)
-	}
+	err = explainOverrun(ctx, err)
 	d.span.EndAttempt(err != nil && inbox.IsInfrastructure(err))
 	c.config.Outage.Notice(err)
 	return result, err

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
@@ -139,20 +140,27 @@ func (t *ticket) awaitLinks(gone <-chan struct{}) bool {
 // once is batch.Once, and reports the attempt to the consumer's hooks. So they also see the retries of Watermill's Retry.
 func (t *ticket) once(ctx context.Context, d *Delivery, batch *inbox.Batch, e inbox.Event, effect func(context.Context, *sql.Tx) error) (inbox.Outcome, error) {
 	config, composed := &t.feed.config, t.composed.Load()
-	if composed {
+	admitted := ctx
+	if composed { // as under Consume
 		if err := config.awaitPermit(ctx); err != nil {
 			return 0, err
 		}
 		defer config.Permits.give()
+		admitted = admission.With(ctx, e.Consumer, e.ID, config.terms(d, t.feed.settler.pauses))
 	}
 	previous, _ := t.failure.Swap(inbox.ClassPanic).(string)                        // this class stays if the attempt does not return
 	if hook := config.Retry.OnRetried; hook != nil && previous != "" && !composed { // a composed Retry has the hook
 		guard.Hook(config.Effect.Logger, "OnRetried", logKeysOf(e), func() { hook(d.Message, previous) })
 	}
 	effect = t.watch(d, effect)
-	outcome, err := batch.Once(ctx, e, effect)
+	outcome, err := batch.Once(admitted, e, effect)
 	if errors.Is(err, errRehearsed) {
-		outcome, err = batch.Once(ctx, e, effect)
+		outcome, err = batch.Once(admitted, e, effect)
+	}
+	if errors.Is(err, errStopping) {
+		return 0, err
+	} else if composed {
+		err = explainOverrun(ctx, err)
 	}
 	switch {
 	case err == nil, errors.Is(err, inbox.ErrBlocked):
