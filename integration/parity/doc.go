@@ -1,7 +1,8 @@
 // Package parity tests that all ways to consume an event follow the same rules, and records where they differ.
 //
-// Each scenario runs through seven ways: Event.On, the same with Batch, Event.OnSlice, handlers.Call, Router.Handle, and two chains of
-// package middleware on a plain Watermill router. One chain builds its subscribers, and the other has a pipeline's Subscriber.
+// Each scenario runs through eight ways. Five are Event.On, the same with Batch, Event.OnSlice, handlers.Call and Router.Handle.
+// Three have a plain Watermill router, with a pipeline's Middleware or with one of two chains of package middleware. One chain builds
+// its subscribers, and the other has a pipeline's Subscriber.
 // The tests use only the exported API, so a changed line is a change that users can see.
 // The table runs on Kafka, and with PostgreSQL as the broker. A third chain, on watermill-kafka, runs the scenarios that need no DeadLetter.
 //

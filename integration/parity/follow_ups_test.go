@@ -24,7 +24,8 @@ func (c call) publish(ctx context.Context) error {
 }
 
 // followUps are the events that a handler writes. Consume derives their ids, links them and joins transactions; Handle and the chains
-// do so only with settings. The handler of a slice belongs to no single event, so its follow-ups inherit nothing.
+// do so only with settings. Middleware is like Consume, but adds no link or key to an event that a Watermill handler has published
+// without them. The handler of a slice belongs to no single event, so its follow-ups inherit nothing.
 var followUps = []scenario{
 	{
 		name: "follow-up-of-a-publisher", play: deliverCause,
@@ -34,6 +35,7 @@ var followUps = []scenario{
 			see("effects", "a"),
 			see("inbox", "a done attempts=1"),
 			see("outbox", "e1c474e6-ae59-5301-a51c-f46855ca107e key=k tenant=acme cause=a correlation=order trace=delivery",
+				but(composed, "e1c474e6-ae59-5301-a51c-f46855ca107e tenant=acme"),
 				but(onSlice|handle|chains, "generated-id")),
 			see("committed", "1"),
 			see("hooks a", "applied"),
@@ -71,6 +73,7 @@ var followUps = []scenario{
 			see("effects", "a"),
 			see("inbox", "a done attempts=1"),
 			see("outbox", "ed616331-8fbf-5df1-b4eb-26f51299114d key=k tenant=acme cause=a correlation=order trace=delivery",
+				but(composed, "ed616331-8fbf-5df1-b4eb-26f51299114d tenant=acme"),
 				but(onSlice|handle|chains, "generated-id")),
 			see("committed", "1"),
 			see("hooks a", "applied"),
@@ -111,6 +114,7 @@ var followUps = []scenario{
 			see("effects", "a"),
 			see("inbox", "a done attempts=2", but(onSlice, "a done attempts=1")),
 			see("outbox", "8b97d015-c437-509c-9c90-df36bfd7cddc key=k tenant=acme cause=a correlation=order trace=delivery",
+				but(composed, "8b97d015-c437-509c-9c90-df36bfd7cddc tenant=acme"),
 				but(onSlice, "generated-id"),
 				but(handle|chains, "generated-id; generated-id")),
 			see("committed", "1"),
@@ -133,13 +137,14 @@ var followUps = []scenario{
 		},
 		want: []line{
 			see("calls", "a"),
-			see("effects", "", but(handle|chains, "a")),
-			see("inbox", "a dead attempts=1 deaths=1 permanent", but(handle|chains, "a done attempts=1")),
+			see("effects", "", but(handle|chains|composed, "a")),
+			see("inbox", "a dead attempts=1 deaths=1 permanent", but(handle|chains|composed, "a done attempts=1")),
 			see("outbox", "dlq:follow-up-returned:a:1 permanent attempts=1",
-				but(handle|chains, "3c520238-de4a-56b2-bde6-26acff635536 key=k cause=a correlation=order trace=delivery")),
+				but(handle|chains, "3c520238-de4a-56b2-bde6-26acff635536 key=k cause=a correlation=order trace=delivery"),
+				but(composed, "3c520238-de4a-56b2-bde6-26acff635536 key=k tenant=acme cause=a correlation=order trace=delivery")),
 			see("committed", "1"),
-			see("hooks a", "dead permanent", but(handle|chains, "applied")),
-			see("spans a", "deliver dead permanent; attempt permanent", but(handle|chains, "deliver applied; attempt applied")),
+			see("hooks a", "dead permanent", but(handle|chains|composed, "applied")),
+			see("spans a", "deliver dead permanent; attempt permanent", but(handle|chains|composed, "deliver applied; attempt applied")),
 			see("outer a", "topic nil"),
 		},
 	},

@@ -43,13 +43,13 @@ var identities = []scenario{
 		// Subscriber takes the UUID by itself, and the chain on watermill-kafka has IDFromUUID.
 		name: "id-ignores-uuid", play: twice(uuidHeader, "uuid"),
 		want: []line{
-			see("calls", "a; a", but(subscribed|stock, "a")),
-			see("effects", "a; a", but(subscribed|stock, "a")),
-			see("inbox", "derived(record 1) done attempts=1, derived(record 2) done attempts=1", but(subscribed|stock, "uuid done attempts=1")),
+			see("calls", "a; a", but(byUUID, "a")),
+			see("effects", "a; a", but(byUUID, "a")),
+			see("inbox", "derived(record 1) done attempts=1, derived(record 2) done attempts=1", but(byUUID, "uuid done attempts=1")),
 			see("committed", "2"),
-			see("hooks a", "applied; applied", but(subscribed|stock, "applied; duplicate")),
+			see("hooks a", "applied; applied", but(byUUID, "applied; duplicate")),
 			see("spans a", "deliver applied; attempt applied; deliver applied; attempt applied",
-				but(subscribed|stock, "deliver applied; attempt applied; deliver duplicate; attempt duplicate")),
+				but(byUUID, "deliver applied; attempt applied; deliver duplicate; attempt duplicate")),
 			see("outer a", "topic nil; topic nil"),
 		},
 	},

@@ -123,7 +123,8 @@ var interruptions = []scenario{
 				"attempt infrastructure; attempt applied",
 				but(onSlice, "deliver not_attempted; deliver infrastructure; attempt infrastructure; attempt infrastructure; "+
 					"deliver applied; attempt applied")),
-			see("outer a", "topic error handler's infrastructure; topic nil"),
+			see("outer a", "topic error handler's infrastructure; topic nil",
+				but(composed, "topic nil nacked; topic nil")), // a PoisonQueue in front would take the error
 		},
 	},
 	{

@@ -25,7 +25,7 @@ func watchAttempts(r *run) message.HandlerMiddleware {
 }
 
 // usersCode shows what handlers, hooks, tracers and middleware get. The outer middleware looks before and after the chain.
-// With inner middleware, OnSlice gets every event as a message.
+// With inner middleware, OnSlice gets every event as a message. Middleware limits only the handler, so its hooks have no deadline.
 var usersCode = []scenario{
 	{
 		name: "contexts", play: deliverA, showContext: true,
@@ -42,7 +42,7 @@ var usersCode = []scenario{
 			see("context-of-handler a", "attempt-span deadline delivery handler-name message outer-value stopping tx",
 				but(onSlice, "deadline stopping tx")),
 			see("context-of-hook a", "attempt-span deadline delivery handler-name outer-value stopping",
-				but(onSlice, "deliver-span delivery stopping")),
+				but(onSlice, "deliver-span delivery stopping"), but(composed, "attempt-span delivery handler-name outer-value stopping")),
 			see("context-of-outer a", "delivery handler-name outer-value stopping; delivery handler-name outer-value stopping",
 				but(onSlice, "")),
 			see("metadata-of-hook a", "event_id event_type label traceparent"),
@@ -67,6 +67,8 @@ var usersCode = []scenario{
 				but(onSlice, "deliver not_attempted; deliver dead permanent; attempt permanent; deliver applied")),
 			see("steps a", "deliver TOPIC contexts-of-a-replay kafka; attempt TOPIC contexts-of-a-replay kafka; "+
 				"deliver TOPIC contexts-of-a-replay; attempt TOPIC contexts-of-a-replay",
+				but(composed, "deliver TOPIC contexts-of-a-replay kafka; attempt TOPIC contexts-of-a-replay kafka; "+ // a pipeline knows its broker
+					"deliver TOPIC contexts-of-a-replay kafka; attempt TOPIC contexts-of-a-replay kafka"),
 				but(onSlice, "deliver TOPIC contexts-of-a-replay kafka; deliver TOPIC contexts-of-a-replay kafka; "+
 					"attempt TOPIC contexts-of-a-replay kafka; deliver TOPIC contexts-of-a-replay kafka")),
 			see("outer a", "topic nil; inbox nil", but(onSlice, "topic nil")),
@@ -76,7 +78,9 @@ var usersCode = []scenario{
 					"deadline stopping tx")),
 			see("context-of-hook a", "deliver-span delivery handler-name outer-value stopping; "+
 				"attempt-span deadline delivery handler-name outer-value replayed stopping",
-				but(onSlice, "deliver-span delivery handler-name outer-value stopping; deliver-span delivery replayed stopping")),
+				but(onSlice, "deliver-span delivery handler-name outer-value stopping; deliver-span delivery replayed stopping"),
+				but(composed, "deliver-span delivery handler-name outer-value stopping; "+
+					"attempt-span delivery handler-name outer-value replayed stopping")),
 			see("context-of-outer a", "delivery handler-name outer-value stopping; delivery handler-name outer-value stopping; "+
 				"delivery handler-name outer-value replayed stopping; "+
 				"delivery handler-name outer-value replayed stopping",
@@ -105,7 +109,8 @@ var usersCode = []scenario{
 				but(onSlice, "attempt-span deadline delivery handler-name outer-value stopping tx; "+
 					"attempt-span deadline delivery handler-name outer-value stopping tx")),
 			see("context-of-hook a", "deliver-span delivery handler-name outer-value stopping; "+
-				"attempt-span deadline delivery handler-name outer-value stopping"),
+				"attempt-span deadline delivery handler-name outer-value stopping",
+				but(composed, "deliver-span delivery handler-name outer-value stopping; attempt-span delivery handler-name outer-value stopping")),
 			see("context-of-inner a", "attempt-span deadline delivery handler-name outer-value stopping tx; "+
 				"attempt-span deadline delivery handler-name outer-value stopping tx",
 				but(viaCall, thrice("attempt-span deadline delivery handler-name outer-value stopping tx"))),

@@ -35,16 +35,19 @@ const (
 	chain
 	viaCall
 	subscribed
+	composed
 	stock
 
-	chains = chain | subscribed | stock
+	chains = chain | subscribed | stock // built by hand
+	byUUID = subscribed | composed | stock
 )
 
-var ways = []way{on, batch, onSlice, handle, chain, viaCall, subscribed}
+var ways = []way{on, batch, onSlice, handle, chain, viaCall, subscribed, composed}
 
 func (w way) String() string {
 	return map[way]string{
-		on: "On", batch: "Batch", onSlice: "OnSlice", handle: "Handle", chain: "chain", viaCall: "Call", subscribed: "Subscriber", stock: "watermill-kafka",
+		on: "On", batch: "Batch", onSlice: "OnSlice", handle: "Handle", chain: "chain", viaCall: "Call", subscribed: "Subscriber",
+		composed: "Middleware", stock: "watermill-kafka",
 	}[w]
 }
 
@@ -63,15 +66,16 @@ func (r *run) start() {
 		build = r.byHand
 	case subscribed:
 		build = r.onSubscriber
+	case composed:
+		build = r.onMiddleware
 	case stock:
 		build = r.onWatermillKafka
 	}
 	r.stopConsumer = testkit.Run(r.t, build())
 }
 
-// onRouter builds the five ways of package router.
-func (r *run) onRouter() testkit.Component {
-	rt, err := router.New(r.db, router.Config{
+func (r *run) routerConfig() router.Config {
+	return router.Config{
 		ConsumeOnly: true, SubscriberConstructor: r.subscriber, ReplayInterval: pollInterval,
 		Retry: r.retries(), Park: r.park, HandlerTimeout: r.timeout, Tracer: r,
 		OnApplied:    func(_ string, msg *message.Message) { r.applied(msg) },
@@ -79,7 +83,12 @@ func (r *run) onRouter() testkit.Component {
 		OnMismatched: func(_ string, msg *message.Message) { r.mismatched(msg) },
 		OnRetried:    func(_ string, msg *message.Message, class string) { r.retried(msg, class) },
 		OnDisposed:   func(_ string, msg *message.Message, d inbox.Disposition) { r.disposed(msg, d) },
-	}, r.logger)
+	}
+}
+
+// onRouter builds the five ways of package router.
+func (r *run) onRouter() testkit.Component {
+	rt, err := router.New(r.db, r.routerConfig(), r.logger)
 	require.NoError(r.t, err)
 	r.outbox = rt.Outbox()
 	rt.Router().AddMiddleware(r.outerMiddleware()...)
@@ -139,11 +148,7 @@ func (r *run) byHand() testkit.Component {
 
 // onSubscriber builds the chain that a pipeline's Subscriber documents. It has no Drain, and only the subscriber knows the consumer.
 func (r *run) onSubscriber() testkit.Component {
-	config := r.pipelineConfig()
-	config.ConsumeOnly, config.ReplayInterval = true, pollInterval
-	config.Subscriber.NackResendDelay, config.Subscriber.CloseTimeout = 10*time.Millisecond, r.grace
-	p, err := pipeline.New(r.db, config, r.logger)
-	require.NoError(r.t, err)
+	p := r.newPipeline(r.pipelineConfig())
 	events, err := p.Subscriber(r.name)
 	require.NoError(r.t, err)
 	rt := r.ownRouter()
@@ -151,6 +156,33 @@ func (r *run) onSubscriber() testkit.Component {
 	rt.AddConsumerHandler(r.name+"-handler", r.topic, events, r.routed())
 	testkit.Run(r.t, p)
 	return closing{rt, p.Close}
+}
+
+// onMiddleware gives a pipeline the settings that onRouter gives a router, and puts its Middleware around the route of On.
+func (r *run) onMiddleware() testkit.Component {
+	config, shared := r.pipelineConfig(), r.routerConfig()
+	config.Retry, config.HandlerTimeout, config.Tracer = shared.Retry, shared.HandlerTimeout, shared.Tracer
+	config.OnApplied, config.OnDuplicate, config.OnMismatched = shared.OnApplied, shared.OnDuplicate, shared.OnMismatched
+	config.OnRetried, config.OnDisposed = shared.OnRetried, shared.OnDisposed
+	p := r.newPipeline(config)
+	events, err := p.SubscriberWith(r.name, handlers.ConsumerConfig{Park: &r.park, DebeziumRouter: r.debezium}) // Park instead of the day
+	require.NoError(r.t, err)
+	rt, handler := r.ownRouter(), r.routed()
+	r.outbox = p.Outbox()
+	rt.AddMiddleware(p.Middleware)
+	rt.AddMiddleware(r.innerMiddleware()...)
+	rt.AddHandler(r.name+"-handler", r.topic, events, r.followUpTopic(), r.outbox,
+		func(msg *message.Message) ([]*message.Message, error) { return nil, handler(msg) })
+	testkit.Run(r.t, p)
+	return closing{rt, p.Close}
+}
+
+func (r *run) newPipeline(config pipeline.Config) *pipeline.Pipeline {
+	config.ConsumeOnly, config.ReplayInterval = true, pollInterval
+	config.Subscriber.NackResendDelay, config.Subscriber.CloseTimeout = 10*time.Millisecond, r.grace
+	p, err := pipeline.New(r.db, config, r.logger)
+	require.NoError(r.t, err)
+	return p
 }
 
 func (r *run) ownRouter() *message.Router {
