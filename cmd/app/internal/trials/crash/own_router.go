@@ -22,22 +22,19 @@ type way string
 
 const (
 	onPipeline   way = "pipeline"        // the pipeline's own router
-	onSubscriber way = "subscriber"      // a user's router on pipeline.Subscriber
+	onSubscriber way = "subscriber"      // a user's router with the pipeline's Middleware and subscriber
 	onStock      way = "watermill-kafka" // a user's router on watermill-kafka's subscriber, with a poison queue
 )
 
-// runOnSubscriber runs the pipeline, and a router on its subscriber.
+// runOnSubscriber runs the pipeline, and a router with its Middleware and its subscriber.
 func (c *consumer) runOnSubscriber(ctx context.Context, p *pipeline.Pipeline) error {
-	subscriber, err := p.Subscriber(c.Group)
+	subscriber, err := p.SubscriberWith(c.Group, handlers.ConsumerConfig{Batch: c.Batch})
 	if err != nil {
 		return err
 	}
-	deadLetter := middleware.DeadLetter{DB: c.db, Schema: c.Schema, Publisher: p.Outbox(), Logger: c.logger}
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() error { return p.Run(ctx) })
-	both.Go(func() error {
-		return c.runRouter(ctx, subscriber, deadLetter.Middleware, middleware.Retry{}.Middleware, middleware.Recoverer)
-	})
+	both.Go(func() error { return c.runRouter(ctx, subscriber, p.Middleware) })
 	return both.Wait()
 }
 
@@ -62,17 +59,17 @@ func (c *consumer) runOnStock(ctx context.Context) error {
 		return err
 	}
 	retry := wmiddleware.Retry{MaxRetries: 3, InitialInterval: 100 * time.Millisecond}
-	return c.runRouter(ctx, subscriber, middleware.IDFromUUID, poison, middleware.Drain, retry.Middleware, wmiddleware.Recoverer)
+	dedup := middleware.Dedup{DB: c.db, Schema: c.Schema, Batch: c.Batch, Logger: c.logger}
+	return c.runRouter(ctx, subscriber, middleware.IDFromUUID, poison, middleware.Drain, retry.Middleware, wmiddleware.Recoverer, dedup.Middleware)
 }
 
-// runRouter handles events behind a chain and Dedup, until the worker is stopped.
+// runRouter handles events behind a chain, until the worker is stopped.
 func (c *consumer) runRouter(ctx context.Context, subscriber message.Subscriber, chain ...message.HandlerMiddleware) error {
 	router, err := message.NewRouter(message.RouterConfig{}, c.logger)
 	if err != nil {
 		return err
 	}
 	router.AddMiddleware(chain...)
-	router.AddMiddleware(middleware.Dedup{DB: c.db, Schema: c.Schema, Batch: c.Batch, Logger: c.logger}.Middleware)
 	router.AddConsumerHandler(c.Group, c.Topic, subscriber, handlers.Raw(c.handle))
 	go c.announce(ctx, router.Running())
 	return router.Run(ctx)
