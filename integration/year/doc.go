@@ -3,8 +3,9 @@
 // Some faults need several ordinary changes to meet: a deploy, an expiry and a pass of retention, weeks apart. So the package moves
 // clock() and expires records itself. Services run only within a step, until their work is done, so the clock can jump between steps.
 //
-// A shop writes two topics and has five consumers. Two of them have a Watermill router of their own: one on the pipeline's Subscriber,
-// and one on watermill-kafka. A sixth consumer runs in a peer. An oracle, which shares no code with Millrace, checks five rules:
+// A shop writes two topics and has five consumers. Two of them have a Watermill router of their own: one with the pipeline's Subscriber
+// and Middleware, and one on watermill-kafka. A sixth consumer runs in a peer. An oracle, which shares no code with Millrace, checks
+// five rules:
 //
 //  1. No effect is missing or doubled while Millrace reports nothing, unless the history holds a deliberate skip or override.
 //  2. No event is deleted while a consumer that Millrace could know of needs it.

@@ -25,8 +25,8 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// Two consumers have a Watermill router of their own. shipping reads from the pipeline's Subscriber. loyalty keeps lib/pq, PoisonQueue
-// and watermill-kafka's subscriber, so it does not declare itself, store offsets or read its inbox.
+// Two consumers have a Watermill router of their own. shipping has the pipeline's Subscriber and Middleware. loyalty keeps lib/pq,
+// PoisonQueue and watermill-kafka's subscriber, so it does not declare itself, store offsets or read its inbox.
 
 func (c *consumer) hasOwnRouter() bool { return c.name == shipping || c.name == loyalty }
 
@@ -57,8 +57,7 @@ func (c *consumer) handler(r release) message.NoPublishHandlerFunc {
 // onSubscriber returns the router of shipping.
 func (c *consumer) onSubscriber(p *pipeline.Pipeline, r release, logger watermill.LoggerAdapter) *message.Router {
 	router := message.NewDefaultRouter(logger)
-	router.AddMiddleware(middleware.DeadLetter{DB: p.DB(), Logger: logger}.Middleware, middleware.Retry{}.Middleware,
-		middleware.Recoverer, middleware.Dedup{DB: p.DB(), Logger: logger}.Middleware)
+	router.AddMiddleware(p.Middleware)
 	router.AddConsumerHandler("ship", c.topic, must(p.Subscriber(c.name)), c.handler(r))
 	return router
 }
