@@ -25,7 +25,7 @@ func watchAttempts(r *run) message.HandlerMiddleware {
 }
 
 // usersCode shows what handlers, hooks, tracers and middleware get. The outer middleware looks before and after the chain.
-// With inner middleware, OnSlice gets every event as a message. Middleware limits only the handler, so its hooks have no deadline.
+// With inner middleware, OnSlice gets every event as a message. The chains have Timeout, whose deadline also reaches their hooks.
 var usersCode = []scenario{
 	{
 		name: "contexts", play: deliverA, showContext: true,
@@ -41,8 +41,8 @@ var usersCode = []scenario{
 			see("outer a", "topic nil", but(onSlice, "")),
 			see("context-of-handler a", "attempt-span deadline delivery handler-name message outer-value stopping tx",
 				but(onSlice, "deadline stopping tx")),
-			see("context-of-hook a", "attempt-span deadline delivery handler-name outer-value stopping",
-				but(onSlice, "deliver-span delivery stopping"), but(composed, "attempt-span delivery handler-name outer-value stopping")),
+			see("context-of-hook a", "attempt-span delivery handler-name outer-value stopping",
+				but(onSlice, "deliver-span delivery stopping"), but(chains, "attempt-span deadline delivery handler-name outer-value stopping")),
 			see("context-of-outer a", "delivery handler-name outer-value stopping; delivery handler-name outer-value stopping",
 				but(onSlice, "")),
 			see("metadata-of-hook a", "event_id event_type label traceparent"),
@@ -77,18 +77,18 @@ var usersCode = []scenario{
 				but(onSlice, "deadline stopping tx; attempt-span deadline delivery handler-name outer-value stopping tx; "+
 					"deadline stopping tx")),
 			see("context-of-hook a", "deliver-span delivery handler-name outer-value stopping; "+
-				"attempt-span deadline delivery handler-name outer-value replayed stopping",
+				"attempt-span delivery handler-name outer-value replayed stopping",
 				but(onSlice, "deliver-span delivery handler-name outer-value stopping; deliver-span delivery replayed stopping"),
-				but(composed, "deliver-span delivery handler-name outer-value stopping; "+
-					"attempt-span delivery handler-name outer-value replayed stopping")),
+				but(chains, "deliver-span delivery handler-name outer-value stopping; "+
+					"attempt-span deadline delivery handler-name outer-value replayed stopping")),
 			see("context-of-outer a", "delivery handler-name outer-value stopping; delivery handler-name outer-value stopping; "+
 				"delivery handler-name outer-value replayed stopping; "+
 				"delivery handler-name outer-value replayed stopping",
 				but(onSlice, "delivery handler-name outer-value stopping; delivery handler-name outer-value stopping")),
 			see("metadata-of-hook a", "event_id event_type label traceparent; event_id event_type label traceparent"),
-			see("metadata-of-outer a", "event_id event_type label; event_id event_type label traceparent; "+
+			see("metadata-of-outer a", "event_id event_type label; event_id event_type label reason_poisoned traceparent; "+
 				"event_id event_type label traceparent; event_id event_type label traceparent",
-				but(onSlice, "event_id event_type label; event_id event_type label traceparent")),
+				but(onSlice, "event_id event_type label; event_id event_type label reason_poisoned traceparent")),
 		},
 	},
 	{
@@ -109,8 +109,8 @@ var usersCode = []scenario{
 				but(onSlice, "attempt-span deadline delivery handler-name outer-value stopping tx; "+
 					"attempt-span deadline delivery handler-name outer-value stopping tx")),
 			see("context-of-hook a", "deliver-span delivery handler-name outer-value stopping; "+
-				"attempt-span deadline delivery handler-name outer-value stopping",
-				but(composed, "deliver-span delivery handler-name outer-value stopping; attempt-span delivery handler-name outer-value stopping")),
+				"attempt-span delivery handler-name outer-value stopping",
+				but(chains, "deliver-span delivery handler-name outer-value stopping; attempt-span deadline delivery handler-name outer-value stopping")),
 			see("context-of-inner a", "attempt-span deadline delivery handler-name outer-value stopping tx; "+
 				"attempt-span deadline delivery handler-name outer-value stopping tx",
 				but(viaCall, thrice("attempt-span deadline delivery handler-name outer-value stopping tx"))),
