@@ -13,4 +13,8 @@
 // handler. That needs Linux. docs/reference/figures.md has the method.
 //
 //	go run . queues
+//
+// Further contenders run only if you name them. They compare a router of your own with Consume, and with plain Watermill on Kafka:
+//
+//	go run . queues --backlog-only --contenders watermill-kafka,own-router-batch,consume-batch
 package main

@@ -101,17 +101,17 @@ func parse(args []string) (options, error) {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.IntVar(&o.stockEvents, "stock-events", o.stockEvents, "at most so many for the relays that send one by one, which is slow")
 	flags.IntVar(&o.keys, "keys", o.keys, "aggregates that the events are spread across")
-	err := o.parse(flags, args)
+	err := o.parse(flags, args, o.contenders)
 	return o, err
 }
 
 // parse adds the flags that both comparisons have, with the values of o as their defaults.
-func (o *options) parse(flags *flag.FlagSet, args []string) error {
-	known, names := o.contenders, strings.Join(o.contenders, ",")
+func (o *options) parse(flags *flag.FlagSet, args, known []string) error {
+	names := strings.Join(o.contenders, ",")
 	flags.IntVar(&o.events, "events", o.events, "events of each contender")
 	flags.IntVar(&o.runs, "runs", o.runs, "how often the contenders take turns, at least 3 for medians that mean something")
 	flags.StringVar(&o.out, "out", o.out, "file for the results as JSON, \"\" = none")
-	flags.StringVar(&names, "contenders", names, "which of them, with commas between")
+	flags.StringVar(&names, "contenders", names, "with commas between; any of "+strings.Join(known, ", "))
 	flags.BoolVar(&o.embedded, "embedded-kafka", false, "use the embedded Kafka, whose figures mean nothing: to try the program out")
 	flags.DurationVar(&o.timeout, "timeout", o.timeout, "give up after")
 	if err := flags.Parse(args); err != nil {

@@ -23,6 +23,8 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
+var errNoTransaction = errors.New("the message has no transaction")
+
 // change is the event that every queue encodes and decodes. Its JSON has about payloadBytes.
 type change struct {
 	Event int    `json:"event"`
@@ -67,11 +69,19 @@ func (m millraceQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
 	if err != nil {
 		return queue{}, err
 	}
-	changed := handlers.Event[change]{Topic: t.topic, Type: eventType, Aggregate: "order", AggregateID: func(c change) string { return c.Order }}
-	if err := p.Consume(t.id, handlers.ConsumerConfig{Batch: m.batch}, m.route(t, changed)); err != nil {
+	if err := p.Consume(t.id, handlers.ConsumerConfig{Batch: m.batch}, m.route(t)); err != nil {
 		return queue{}, errors.Join(err, p.Close())
 	}
-	write := func(ctx context.Context, numbers []int) error {
+	return queue{write: t.writeThrough(p), run: p.Run, close: p.Close}, nil
+}
+
+func (t *queueTurn) changed() handlers.Event[change] {
+	return handlers.Event[change]{Topic: t.topic, Type: eventType, Aggregate: "order", AggregateID: func(c change) string { return c.Order }}
+}
+
+func (t *queueTurn) writeThrough(p *pipeline.Pipeline) func(ctx context.Context, numbers []int) error {
+	changed := t.changed()
+	return func(ctx context.Context, numbers []int) error {
 		return p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
 			if _, err := tx.ExecContext(ctx, orderSQL, numbers[0]); err != nil {
 				return err
@@ -84,19 +94,20 @@ func (m millraceQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
 			return nil
 		})
 	}
-	return queue{write, p.Run, p.Close}, nil
 }
 
-func (m millraceQueue) route(t *queueTurn, changed handlers.Event[change]) handlers.Route {
-	handle := func(ctx context.Context, tx *sql.Tx, c change) error {
-		defer t.took(1)
-		_, err := tx.ExecContext(ctx, effectSQL, c.Event)
-		return err
-	}
+func (t *queueTurn) insertEffect(ctx context.Context, tx *sql.Tx, c change) error {
+	defer t.took(1)
+	_, err := tx.ExecContext(ctx, effectSQL, c.Event)
+	return err
+}
+
+func (m millraceQueue) route(t *queueTurn) handlers.Route {
+	changed := t.changed()
 	if m.loop {
 		return changed.OnSlice(func(ctx context.Context, tx *sql.Tx, items []handlers.Item[change]) error {
 			for _, item := range items {
-				if err := handle(ctx, tx, item.Value); err != nil {
+				if err := t.insertEffect(ctx, tx, item.Value); err != nil {
 					return item.Fail(err)
 				}
 			}
@@ -104,7 +115,7 @@ func (m millraceQueue) route(t *queueTurn, changed handlers.Event[change]) handl
 		})
 	}
 	if !m.slices {
-		return changed.On(handle)
+		return changed.On(t.insertEffect)
 	}
 	return changed.OnSlice(func(ctx context.Context, tx *sql.Tx, items []handlers.Item[change]) error {
 		defer t.took(len(items))
@@ -139,7 +150,7 @@ func openWatermillSQL(_ context.Context, t *queueTurn) (queue, error) {
 		}
 		tx, ok := wsql.TxFromContext(msg.Context())
 		if !ok {
-			return errors.New("the message has no transaction")
+			return errNoTransaction
 		}
 		defer t.took(1)
 		_, err := tx.ExecContext(msg.Context(), effectSQL, c.Event)
@@ -162,7 +173,7 @@ func openWatermillSQL(_ context.Context, t *queueTurn) (queue, error) {
 			return publisher.Publish(topic, messages...)
 		})
 	}
-	return queue{write, router.Run, subscriber.Close}, subscriber.SubscribeInitialize(topic)
+	return queue{write: write, run: router.Run, close: subscriber.Close}, subscriber.SubscribeInitialize(topic)
 }
 
 // riverQueue fetches at most one job for each worker in each cooldown, which is 100 ms by default.

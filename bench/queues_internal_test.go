@@ -31,6 +31,27 @@ func TestEveryQueueTakesEffectOnce(t *testing.T) {
 	}
 }
 
+func TestEveryConsumerOnKafkaTakesEffectOnce(t *testing.T) {
+	o := smallQueues(t)
+	o.contenders, o.keys, o.backlogOnly = namesOf(kafkaContenders()), 10, true
+	r, err := compareQueues(t.Context(), o, t.Logf)
+	require.NoError(t, err)
+	require.False(t, r.trouble())
+	require.Len(t, r.Ratios, 18, "six own routers against two peers, and six of Consume against Watermill")
+}
+
+func TestAFlowOnKafkaHasTotalAndAddedCPU(t *testing.T) {
+	o := smallQueues(t)
+	o.contenders = []string{"watermill-kafka", "own-router-pq"}
+	r, err := compareQueues(t.Context(), o, t.Logf)
+	require.NoError(t, err)
+	require.False(t, r.trouble())
+	for _, one := range r.Results {
+		require.Positive(t, one.Runs[0].LatencyMS)
+		require.GreaterOrEqual(t, one.Runs[0].TotalPostgresCPU, one.Runs[0].PostgresCPU)
+	}
+}
+
 // Only lower bounds of times are checked, which a busy machine cannot break.
 func TestEachEventOfOneKeyPaysForTheDistance(t *testing.T) {
 	o, err := parseQueues(strings.Fields("--events 10 --runs 1 --duration 5ms --lone-events 1 --contenders millrace-batch --keys 1 --rtt 10ms --commit 20ms"))

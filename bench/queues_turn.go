@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -19,7 +20,8 @@ import (
 )
 
 const (
-	flowInterval = time.Second / 200
+	// connections is the size of each pool, and the default of pipeline.Open.
+	connections = 24
 	// lonePause is longer than River's FetchCooldown, and no multiple of a contender's poll interval.
 	lonePause = 173 * time.Millisecond
 
@@ -33,6 +35,8 @@ const (
 type queue struct {
 	// write commits one business row and these events in one transaction.
 	write func(ctx context.Context, numbers []int) error
+	// fill makes the backlog. If it is nil, write does that.
+	fill func(ctx context.Context) error
 	// run handles events until ctx ends. The handler inserts a row into effects, and then calls queueTurn.took.
 	run   func(ctx context.Context) error
 	close func() error // may be nil
@@ -42,13 +46,19 @@ type openQueue func(ctx context.Context, t *queueTurn) (queue, error)
 
 // queueFigures holds the measurements of one turn.
 type queueFigures struct {
-	EventsPerSecond float64 `json:"events_per_second"`         // of a backlog, from the first effect to the last
-	PostgresCPU     float64 `json:"postgres_cpu_us_per_event"` // at 200 a second, without that of the business transactions
-	LatencyMS       float64 `json:"p50_ms"`                    // from the writer's BEGIN to the end of the handler's insert
-	Lost            int     `json:"lost"`
-	Duplicated      int     `json:"duplicated"`
-	Reordered       int     `json:"reordered"`
+	EventsPerSecond  float64 `json:"events_per_second"`               // of a backlog, from the first effect to the last
+	PostgresCPU      float64 `json:"postgres_cpu_us_per_event"`       // of the steady flow, without that of the business transactions
+	TotalPostgresCPU float64 `json:"total_postgres_cpu_us_per_event"` // with it
+	LatencyMS        float64 `json:"p50_ms"`                          // from the writer's BEGIN to the end of the handler's insert
+	Lost             int     `json:"lost"`
+	Duplicated       int     `json:"duplicated"`
+	Reordered        int     `json:"reordered"`
 }
+
+func (f queueFigures) rate() float64     { return f.EventsPerSecond }
+func (f queueFigures) addedCPU() float64 { return f.PostgresCPU }
+func (f queueFigures) totalCPU() float64 { return f.TotalPostgresCPU }
+func (f queueFigures) latency() float64  { return f.LatencyMS }
 
 // queueTurn is a turn whose contender runs in this process.
 type queueTurn struct {
@@ -57,8 +67,8 @@ type queueTurn struct {
 
 	options    queueOptions
 	distance   distance
-	dsn        string        // of the database at that distance
-	pool       *pgxpool.Pool // as large as that of pipeline.Open
+	dsn        string // of the database at that distance
+	pool       *pgxpool.Pool
 	postmaster int
 	logLevel   slog.LevelVar
 	written    int
@@ -70,7 +80,10 @@ type queueTurn struct {
 func (s *stage) takeQueue(ctx context.Context, o queueOptions, c queueContender, run int) (f queueFigures, err error) {
 	err = s.inQueueTurn(ctx, o, c.name, run, c.open, func(t *queueTurn) error {
 		t.distance.off.Store(true)
-		if err := batches(o.events, func(numbers []int) error { return t.write(ctx, numbers) }); err != nil {
+		if t.fill == nil {
+			t.fill = t.writeBacklog
+		}
+		if err := t.fill(ctx); err != nil {
 			return err
 		}
 		t.distance.off.Store(false)
@@ -95,8 +108,15 @@ func (s *stage) takeQueue(ctx context.Context, o queueOptions, c queueContender,
 	return f, err
 }
 
+func (t *queueTurn) writeBacklog(ctx context.Context) error {
+	return batches(t.options.events, func(numbers []int) error { return t.write(ctx, numbers) })
+}
+
 // costWithoutEvents returns the cost of the writer's and the handler's transaction alone.
 func (s *stage) costWithoutEvents(ctx context.Context, o queueOptions, run int) (microseconds float64, err error) {
+	if o.backlogOnly {
+		return 0, nil
+	}
 	err = s.inQueueTurn(ctx, o, "application", run, openApplication, func(t *queueTurn) (err error) {
 		microseconds, err = t.cost(ctx, o.duration)
 		return err
@@ -124,7 +144,7 @@ func (s *stage) inQueueTurn(ctx context.Context, o queueOptions, name string, ru
 			return err
 		}
 		defer func() { err = errors.Join(err, stopProxy()) }()
-		if t.pool, err = pgxpool.New(ctx, postgres.WithDefault(t.dsn, "pool_max_conns", "24")); err != nil {
+		if t.pool, err = pgxpool.New(ctx, postgres.WithDefault(t.dsn, "pool_max_conns", strconv.Itoa(connections))); err != nil {
 			return err
 		}
 		defer t.pool.Close()
@@ -138,26 +158,33 @@ func (s *stage) inQueueTurn(ctx context.Context, o queueOptions, name string, ru
 	})
 }
 
-func (t *queueTurn) measure(ctx context.Context, f *queueFigures) (err error) {
+func (t *queueTurn) measure(ctx context.Context, f *queueFigures) error {
 	if err := t.awaitHandled(ctx); err != nil {
 		return err
 	}
-	if err := t.exec(ctx, "vacuum analyze"); err != nil { // or the flow would pay for the backlog's autovacuum
-		return err
-	}
-	if f.PostgresCPU, err = t.cost(ctx, t.options.duration); err != nil {
-		return err
-	}
-	if f.LatencyMS, err = t.latency(ctx, t.options.lone); err != nil {
-		return err
+	if !t.options.backlogOnly {
+		if err := t.measureFlow(ctx, f); err != nil {
+			return err
+		}
 	}
 	// The lock waits for the last handler's commit, which a shutdown could prevent.
 	return t.exec(ctx, "begin; lock table effects in share mode; commit")
 }
 
+func (t *queueTurn) measureFlow(ctx context.Context, f *queueFigures) (err error) {
+	if err := t.exec(ctx, "vacuum analyze"); err != nil { // or the flow would pay for the backlog's autovacuum
+		return err
+	}
+	if f.TotalPostgresCPU, err = t.cost(ctx, t.options.duration); err != nil {
+		return err
+	}
+	f.LatencyMS, err = t.latency(ctx, t.options.lone)
+	return err
+}
+
 // cost warms the contender up, and returns PostgreSQL's processor time for each event of a steady flow.
 func (t *queueTurn) cost(ctx context.Context, duration time.Duration) (microseconds float64, err error) {
-	events := int(duration / flowInterval)
+	events := int(duration / t.options.flowInterval())
 	if err := t.flow(ctx, events/6); err != nil {
 		return 0, err
 	}
@@ -177,7 +204,7 @@ func (t *queueTurn) flow(ctx context.Context, events int) error {
 	var writers errgroup.Group
 	began := time.Now()
 	for i := range events {
-		if err := backoff.Sleep(ctx, time.Until(began.Add(time.Duration(i)*flowInterval))); err != nil {
+		if err := backoff.Sleep(ctx, time.Until(began.Add(time.Duration(i)*t.options.flowInterval()))); err != nil {
 			return errors.Join(err, writers.Wait())
 		}
 		n := t.written
