@@ -117,7 +117,7 @@ var (
 	// privateFunctions are revoked from PUBLIC, which gets them back from a dump without privileges. Triggers are among them, because
 	// a role could attach one to a table of its own.
 	privateFunctions = []string{
-		"renew_transaction_ids()", "renew_rows()", "renew_statistics()", withdrawRefill,
+		"renew_transaction_ids()", "renew_rows()", "renew_statistics()", withdrawRefill, readRecent,
 		startCursor, "log_number_at(text, timestamp with time zone)", "log_receipts(text, bigint, bigint)", "log_unbroken_from(text, bigint)",
 		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
 		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])", replaceOutcome,
@@ -133,6 +133,7 @@ const (
 	appendLog      = "append_log(text, text[], bigint, timestamp with time zone, boolean, text)"
 	startCursor    = "start_cursor(text, text, timestamp with time zone, timestamp with time zone)"
 	withdrawRefill = "withdraw_refill(text, text, timestamp with time zone)"
+	readRecent     = "read_recent(text, integer[], bigint[], bigint, integer)"
 	readLog        = "read_log(text, bigint, integer, bigint, text)"
 )
 
@@ -166,7 +167,7 @@ var rights = map[Purpose][]Right{
 	Relay: slices.Concat(
 		on("outbox_timer", "SELECT", "id due_at retry_at failures"), on("outbox_timer_id_seq", "SELECT"), on("fire_timers(bigint[], bigint)", "EXECUTE"),
 		on("outbox_series", "SELECT", "next_at"), // for the metrics
-		on("outbox", "SELECT"),
+		on("outbox", "SELECT"), on(readRecent, "EXECUTE"),
 		on("outbox_receipt_batch", "SELECT"),
 		on("outbox_receipt_batch", "INSERT", "shard bucket positions kafka_partitions kafka_offsets attempts topic claim_version"),
 		on("outbox_relay", "SELECT DELETE"), on("outbox_relay", "INSERT", "relay_id name lease_ms lease_until carrier broker"), on("outbox_relay", "UPDATE", "lease_until"),

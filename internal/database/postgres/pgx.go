@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 
 	"github.com/jackc/pgx/v5"
@@ -22,6 +23,16 @@ func PGX(conn any) *pgx.Conn {
 		return c.Conn()
 	}
 	return nil
+}
+
+// KeepsStatements reports whether a pool prepares each statement once for a connection, as pgx does by default.
+func KeepsStatements(ctx context.Context, db *sql.DB) (keeps bool, err error) {
+	err = OnConn(ctx, db, func(_ context.Context, conn *sql.Conn) error {
+		c := PGX(driverConn(conn))
+		keeps = c != nil && c.Config().DefaultQueryExecMode == pgx.QueryExecModeCacheStatement
+		return nil
+	})
+	return keeps, err
 }
 
 // closePGX closes a pgx connection. database/sql would only return it to its pgxpool.Pool, if it has one.

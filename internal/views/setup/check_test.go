@@ -61,18 +61,19 @@ func TestOnlyARightThatTheProcessUsesCounts(t *testing.T) {
 		testkit.Exec(t, db, "grant "+c.right+" to "+name)
 	}
 	testkit.Exec(t, db, "revoke select on millrace.audit, millrace.ledger_run from "+name) // only the metrics read them
+	testkit.Exec(t, db, "revoke execute on function millrace.read_recent from "+name)
 	require.NoError(t, fault(t, role, setup.Uses{Relay: true, Consumer: true}))
 }
 
 // If this fails after you have added a migration, set the constant format to its version.
-func TestOnlyAMigrationOfRightsMayBePending(t *testing.T) {
+func TestOnlyADispensableMigrationMayBePending(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	all, err := migrations.Status(t.Context(), db, migrations.Config{})
 	require.NoError(t, err)
 	for pending := len(all) - 1; ; pending-- {
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
-		if !strings.HasSuffix(all[pending].Name, "_rights.sql") {
+		if name := all[pending].Name; !strings.HasSuffix(name, "_rights.sql") && !strings.HasSuffix(name, "_read_recent.sql") {
 			break
 		}
 		require.NoError(t, fault(t, db, setup.Uses{Relay: true, Consumer: true}))

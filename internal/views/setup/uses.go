@@ -7,7 +7,7 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-// format is the newest migration that adds more than rights. A process works on the tables of that version.
+// format is the oldest version on whose tables a process works. Later migrations add only rights, or what a process can do without.
 const format = 45
 
 // Uses says what a process does in the database. Writing and upkeep are not among it: a write returns its error to the caller, and
@@ -27,6 +27,8 @@ var (
 	// A relay reads these tables only for the metrics.
 	relayReports = strings.Fields(`audit outbox_series inbox inbox_lag inbox_pause inbox_topic inbox_offset inbox_consumer inbox_process
 		external_unknown retention_consumer retention_control ledger_run replay replay_event`)
+	// Without these, a relay is only slower.
+	relaySpares = strings.Fields("read_recent")
 	// A consumer works without these.
 	consumerSpares = strings.Fields("audit renew_statistics")
 	// Without these, a relay's start fails.
@@ -66,7 +68,7 @@ func (u Uses) rights() (list []migrations.Right) {
 
 func (u Uses) needs(purpose migrations.Purpose, r migrations.Right) bool {
 	switch {
-	case among(ofOthers, r), r.Object == "schema_version":
+	case among(ofOthers, r), among(relaySpares, r), r.Object == "schema_version":
 		return false
 	case among(ofLog, r):
 		return u.Log

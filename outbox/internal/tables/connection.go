@@ -27,7 +27,6 @@ var rareRead = postgres.Tx{Idle: postgres.SettleTimeout, Planning: postgres.Inde
 
 // Direct is the relay's own connection for its frequent statements. It prepares them, because planning takes as long as running,
 // and it gets rows in binary. It is only an optimisation: after any failure the pool is used instead. A nil Direct is valid.
-// A database function would keep its plan too, but each change to the query would need a migration.
 type Direct struct {
 	db        *sql.DB
 	connector *cuttable

@@ -46,13 +46,15 @@ type Reader struct {
 	query, late string
 	large       string
 	recent      string
+	function    *recentFunction
 	anchor      string
 }
 
 // NewReader returns a Reader whose reads fail with ErrAnchor if the database has another anchor. own may be nil.
 func NewReader(db *sql.DB, own *Direct, schema, anchor string) Reader {
 	return Reader{db: db, direct: own, query: loadSQL(readSQL, schema), late: loadSQL(readLateSQL, schema),
-		large: loadSQL(readLargeSQL, schema), recent: loadSQL(readRecentSQL, schema), anchor: anchor}
+		large: loadSQL(readLargeSQL, schema), recent: loadSQL(readRecentSQL, schema),
+		function: &recentFunction{call: loadSQL(callRecentSQL, schema)}, anchor: anchor}
 }
 
 // Plan returns a function that runs the read. It copies the lanes' state first, so the engine may change them while the read
@@ -134,13 +136,26 @@ type answer struct {
 }
 
 func (r Reader) ask(ctx context.Context, query string, args []any, expected int) (answer, error) {
-	if rows, ok := r.direct.query(ctx, query, args); ok { //nolint:rowserrcheck // scan checks it
-		res, err := r.scan(&postgres.Rows{Rows: rows}, expected)
-		if err == nil {
-			return res, nil
-		}
+	if res, ok := r.askDirect(ctx, query, args, expected); ok {
+		return res, nil
+	}
+	return r.askPool(ctx, query, args, expected)
+}
+
+// askDirect returns false if the caller should use the pool.
+func (r Reader) askDirect(ctx context.Context, query string, args []any, expected int) (answer, bool) {
+	rows, ok := r.direct.query(ctx, query, args) //nolint:rowserrcheck // scan checks it
+	if !ok {
+		return answer{}, false
+	}
+	res, err := r.scan(&postgres.Rows{Rows: rows}, expected)
+	if err != nil {
 		r.direct.failed()
 	}
+	return res, err == nil
+}
+
+func (r Reader) askPool(ctx context.Context, query string, args []any, expected int) (answer, error) {
 	var res answer
 	read := func(on postgres.Querier) error {
 		rows, err := postgres.Query(ctx, on, query, args...)

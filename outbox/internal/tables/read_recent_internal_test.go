@@ -28,6 +28,7 @@ func TestReadingRecentTransactionsFindsWhatSearchingEachShardFinds(t *testing.T)
 	}
 	testkit.Exec(t, db, "update millrace.outbox_shard set relay_id = null, claim_id = null where shard = 1")
 	reader := NewReader(db, own, postgres.DefaultSchema, register.Anchor)
+	onPool := NewReader(testkit.Open(t, "postgres", dsn+"&binary_parameters=yes"), nil, postgres.DefaultSchema, register.Anchor)
 	random := rand.New(rand.NewPCG(1, 1))
 	var open []*sql.Tx
 	caughtUp, late := 0, 0
@@ -61,8 +62,13 @@ func TestReadingRecentTransactionsFindsWhatSearchingEachShardFinds(t *testing.T)
 		if p.CaughtUp {
 			caughtUp, late = caughtUp+1, late+got.Late
 		}
+		pooled, err := onPool.PlanRecent(p)(t.Context())
+		require.NoError(t, err)
+		pooled.Snapshot = got.Snapshot
+		require.Equal(testkit.Promise(t), want, pooled, "round %d", round)
 		e.Take(p, got)
 	}
+	require.Nil(t, onPool.function.refused.Load())
 	require.Greater(t, caughtUp, 40)
 	require.Positive(t, late)
 }
