@@ -130,7 +130,7 @@ func testBenchReports(t *testing.T) {
 	})
 	t.Run("reconcile", func(t *testing.T) {
 		t.Parallel()
-		fields := []string{"balanced", "findings", "operations", "seconds_per_million", "sum", "written_meanwhile"}
+		fields := []string{"balanced", "findings", "operations", "postgres_cpu_us_per_event", "seconds_per_million", "sum", "written_meanwhile"}
 		report := benchmark(t, true, fields, "reconcile", "--events", "1500", "--rate", "100")
 		positive(t, report, "seconds", "seconds_per_million", "events_per_second", "rss_mb", "cpu_seconds", "written_meanwhile")
 		require.Equal(t, true, report["balanced"])
@@ -141,7 +141,7 @@ func testBenchReports(t *testing.T) {
 	})
 	t.Run("retention", func(t *testing.T) {
 		t.Parallel()
-		fields := []string{"baseline_p99_ms", "deadlocks", "rounds", "wrongly_deleted"}
+		fields := []string{"baseline_p99_ms", "deadlocks", "postgres_cpu_us_per_event", "rounds", "wrongly_deleted"}
 		for _, name := range []string{
 			"baseline_p99_ms", "handled", "p99_ms", "seconds", "tables", "tables[].table", "tables[].filled_mb", "tables[].filled_index_mb",
 			"tables[].cleaned_mb", "tables[].cleaned_index_mb",
@@ -175,6 +175,7 @@ func testBenchReports(t *testing.T) {
 			cost := one.(map[string]any)
 			require.Nil(t, cost["postgres_cpu_us_per_event"], "the benchmark has not started the server")
 			require.Contains(t, cost["wal_bytes_per_event"], "median")
+			require.Contains(t, cost["total_cpu_us_per_event"], "median")
 		}
 	})
 	t.Run("steady", func(t *testing.T) {

@@ -71,6 +71,8 @@ func newBenchConsume(a *app) *cobra.Command {
   - a pipeline with Batch 60
   - a pipeline whose handler takes slices, with one insert for each slice
 
+The pipelines come from pipeline.New, on the plain driver. With pgx, pipeline.Open saves one round trip in each transaction.
+
 Each handler inserts one row into a table without a unique key. The pipelines queue that insert (event.QueueInsert),
 unless you add --await. "bare" measures the awaited inserts alone, 60 in each of 16 concurrent transactions. That is
 the limit with --await. Use --round-trip to simulate a remote database.

@@ -34,6 +34,7 @@ func newBenchEveryday(a *app) *cobra.Command {
 		Short: "Measure what an ordinary event adds to PostgreSQL's work",
 		Long: `A service writes one business row and one event in each transaction, and a handler inserts a row for each event.
 Each round first measures those two transactions without events, and subtracts their cost from that of each system.
+The total CPU includes those transactions.
 A figure is the median of the rounds, with their range in brackets. The defaults take about five minutes.
 
 Systems:
@@ -104,6 +105,11 @@ type everydayCost struct {
 	CPU             *spread `json:"cpu_us_per_event"`
 	WALBytes        *spread `json:"wal_bytes_per_event"`
 	Bytes           *spread `json:"bytes_per_event"`
+
+	// The totals include the application's own transactions.
+	TotalPostgresCPU *spread `json:"total_postgres_cpu_us_per_event"`
+	TotalRatio       *spread `json:"total_ratio"` // of TotalPostgresCPU to Watermill's in the same round
+	TotalCPU         *spread `json:"total_cpu_us_per_event"`
 }
 
 // newEverydayReport needs rounds that begin with the application, and have the same systems in the same order.
@@ -111,15 +117,16 @@ func newEverydayReport(rounds [][]bench.SteadyRun) everydayReport {
 	r := everydayReport{Rounds: len(rounds)}
 	stock := slices.IndexFunc(rounds[0], func(run bench.SteadyRun) bool { return run.System == bench.SystemWatermill })
 	for n := 1; n < len(rounds[0]); n++ {
-		var rate, postgres, ratio, cpu, wal, bytes []float64
+		var rate, postgres, ratio, cpu, wal, bytes, totalPostgres, totalRatio, totalCPU []float64
 		for _, round := range rounds {
 			bare, run := round[0], round[n]
 			rate, cpu = append(rate, run.EventsPerSecond), append(cpu, run.CPU-bare.CPU)
 			wal, bytes = append(wal, run.WALBytesPerEvent-bare.WALBytesPerEvent), append(bytes, run.BytesPerEvent-bare.BytesPerEvent)
+			totalCPU = append(totalCPU, run.CPU)
 			if added, known := addedToPostgres(round, n); known {
-				postgres = append(postgres, added)
+				postgres, totalPostgres = append(postgres, added), append(totalPostgres, *run.PostgresCPU)
 				if byStock, _ := addedToPostgres(round, stock); byStock > 0 {
-					ratio = append(ratio, added/byStock)
+					ratio, totalRatio = append(ratio, added/byStock), append(totalRatio, *run.PostgresCPU / *round[stock].PostgresCPU)
 				}
 			}
 			if n != stock {
@@ -129,6 +136,7 @@ func newEverydayReport(rounds [][]bench.SteadyRun) everydayReport {
 		r.Systems = append(r.Systems, everydayCost{
 			System: rounds[0][n].System, EventsPerSecond: spreadOf(rate, tenths), PostgresCPU: spreadOf(postgres, math.Round),
 			Ratio: spreadOf(ratio, thousandths), CPU: spreadOf(cpu, math.Round), WALBytes: spreadOf(wal, math.Round), Bytes: spreadOf(bytes, math.Round),
+			TotalPostgresCPU: spreadOf(totalPostgres, math.Round), TotalRatio: spreadOf(totalRatio, thousandths), TotalCPU: spreadOf(totalCPU, math.Round),
 		})
 	}
 	return r
@@ -154,7 +162,9 @@ func (r everydayReport) show(t table.Writer) {
 		t.AppendRows([]table.Row{
 			{c.System, c.EventsPerSecond.text("%.0f", "/s"), "adds for each event:"},
 			{"  PostgreSQL's CPU", c.PostgresCPU.text("%.0f", " µs"), "against Watermill: " + c.Ratio.text("%.2f", "")},
+			{"    in total", c.TotalPostgresCPU.text("%.0f", " µs"), "against Watermill: " + c.TotalRatio.text("%.2f", "")},
 			{"  the service's CPU", c.CPU.text("%.0f", " µs"), ""},
+			{"    in total", c.TotalCPU.text("%.0f", " µs"), ""},
 			{"  WAL", c.WALBytes.text("%.0f", " B"), ""},
 			{"  tables and indexes", c.Bytes.text("%.0f", " B"), ""},
 		})

@@ -14,15 +14,21 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/trials/bench"
 )
 
+const upkeepCostNote = `
+
+PostgreSQL's CPU includes the events that are written meanwhile, so add --rate 1 to see the cost of upkeep alone.
+It is known only on Linux, and only if the benchmark starts the server.`
+
 // reconcileBenchReport holds the cost of a reconciliation.
 type reconcileBenchReport struct {
 	benchReport
-	SecondsPerMillion float64 `json:"seconds_per_million"`
-	Operations        int64   `json:"operations"`
-	Sum               int64   `json:"sum"`
-	Balanced          bool    `json:"balanced"`
-	Findings          int64   `json:"findings"`
-	WrittenMeanwhile  int     `json:"written_meanwhile"`
+	SecondsPerMillion float64  `json:"seconds_per_million"`
+	Operations        int64    `json:"operations"`
+	Sum               int64    `json:"sum"`
+	Balanced          bool     `json:"balanced"`
+	Findings          int64    `json:"findings"`
+	WrittenMeanwhile  int      `json:"written_meanwhile"`
+	PostgresCPU       *float64 `json:"postgres_cpu_us_per_event"`
 }
 
 func newBenchReconcile(a *app) *cobra.Command {
@@ -38,24 +44,29 @@ aggregates.
 seconds and events_per_second describe the reconciliation, and rss_mb and cpu_seconds its process. The fields for limit
 and latency are null. lost, duplicated and reordered are counted from the topic.
 
-Exit code 3: the run does not balance.` + benchKafkaNote,
+Exit code 3: the run does not balance.` + upkeepCostNote + benchKafkaNote,
 	}
 	a.benchCommand(cmd, benchmark{
 		kafka: true, events: 100_000,
 		check: func() error { return checkRate(rate) },
 		measure: func(ctx context.Context, config bench.Config, s *command.Services) (report, error) {
 			config.Rate = rate
+			config.PostgresPID, _ = serverIDs(s)()
 			found, err := bench.Reconcile(ctx, config)
 			return reconcileBenchReport{
 				benchReport:       newBenchReport(found.Figures, s),
 				SecondsPerMillion: thousandths(1e6 * found.Seconds / max(float64(found.Operations), 1)),
 				Operations:        found.Operations, Sum: found.Sum, Balanced: found.Balanced, Findings: found.Findings,
-				WrittenMeanwhile: found.Meanwhile,
+				WrittenMeanwhile: found.Meanwhile, PostgresCPU: microsecondsEach(found.PostgresSeconds, found.Events),
 			}, err
 		},
 	})
 	cmd.Flags().Float64Var(&rate, "rate", 300, "events a second that are written meanwhile")
 	return cmd
+}
+
+func microsecondsEach(seconds *float64, events int) *float64 {
+	return rounded(seconds, func(s float64) float64 { return tenths(s * 1e6 / float64(max(events, 1))) })
 }
 
 func checkRate(rate float64) error {
@@ -83,6 +94,7 @@ func (r reconcileBenchReport) show(t table.Writer) {
 		{"seconds", r.Seconds, fmt.Sprintf("%.1f s per million", r.SecondsPerMillion)},
 		{"memory", told(r.RSSMiB, "%.1f MiB"), "largest resident set of the reconciling process"},
 		{"CPU", told(r.CPUSeconds, "%.2f s"), "of the reconciling process"},
+		{"PostgreSQL's CPU", told(r.PostgresCPU, "%.1f µs"), "for each event"},
 		{"sum", r.Sum, balanced},
 		{"findings", command.Verdict(int(r.Findings)), ""},
 	})
@@ -97,6 +109,7 @@ type retentionBenchReport struct {
 	BaselineP99    float64          `json:"baseline_p99_ms"`
 	Deadlocks      int64            `json:"deadlocks"`
 	WronglyDeleted int              `json:"wrongly_deleted"`
+	PostgresCPU    *float64         `json:"postgres_cpu_us_per_event"`
 	Rounds         []retentionRound `json:"rounds"`
 }
 
@@ -134,7 +147,7 @@ p50_ms and p99_ms run from delivery to commit during the deletion. ratio compare
 events_per_second, rss_mb and cpu_seconds describe the cleaners. Sizes are measured before the deletion and after
 autovacuum. Compare rounds only if --rows far exceeds the live events, which the next round also deletes.
 
-Exit code 3: a row was deleted wrongly, or a deadlock occurred.` + benchKafkaNote,
+Exit code 3: a row was deleted wrongly, or a deadlock occurred.` + upkeepCostNote + benchKafkaNote,
 	}
 	a.benchCommand(cmd, benchmark{
 		kafka: true, events: 100_000, count: "rows",
@@ -149,6 +162,7 @@ Exit code 3: a row was deleted wrongly, or a deadlock occurred.` + benchKafkaNot
 		},
 		measure: func(ctx context.Context, config bench.Config, s *command.Services) (report, error) {
 			config.Rounds, config.Rate, config.Baseline = rounds, rate, baseline
+			config.PostgresPID, _ = serverIDs(s)()
 			done, err := bench.Retain(ctx, config)
 			return newRetentionBenchReport(done, s), err
 		},
@@ -163,6 +177,7 @@ func newRetentionBenchReport(done bench.Retained, s *command.Services) retention
 	r := retentionBenchReport{
 		benchReport: newBenchReport(done.Figures, s),
 		BaselineP99: thousandths(done.BaselineP99), Deadlocks: done.Deadlocks, WronglyDeleted: done.WronglyDeleted,
+		PostgresCPU: microsecondsEach(done.PostgresSeconds, done.Events),
 	}
 	if r.P99 != nil && r.BaselineP99 > 0 {
 		ratio := thousandths(*r.P99 / r.BaselineP99)
@@ -203,6 +218,7 @@ func (r retentionBenchReport) show(t table.Writer) {
 		{"ratio", told(r.Ratio, "%.2f"), fmt.Sprintf("to a p99 of %.1f ms before", r.BaselineP99)},
 		{"memory", told(r.RSSMiB, "%.1f MiB"), "largest resident set of a cleaner"},
 		{"CPU", told(r.CPUSeconds, "%.2f s"), "of the cleaners"},
+		{"PostgreSQL's CPU", told(r.PostgresCPU, "%.1f µs"), "for each old event, without the later autovacuum"},
 		{"deadlocks", command.Verdict(int(r.Deadlocks)), ""},
 		{"wrongly deleted", command.Verdict(r.WronglyDeleted), ""},
 	})

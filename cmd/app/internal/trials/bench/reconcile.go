@@ -38,7 +38,8 @@ type Reconciliation struct {
 	Operations, Sum int64
 	Balanced        bool
 	Findings        int64
-	Meanwhile       int // events that were written while it ran
+	Meanwhile       int      // events that were written while it ran
+	PostgresSeconds *float64 // of processor time, also for those events; nil if unknown
 }
 
 // Reconcile measures a reconciling process over config.Events operations. Each has an event, a receipt, a record, an inbox row
@@ -133,6 +134,7 @@ func (b *stage) reconcile(ctx context.Context, w *writing, p *projector, r *Reco
 		return err
 	}
 	var report ledger.Report
+	postgresUsed := b.meterPostgres()
 	used, err := b.with("reconcile", 1, []string{"MILLRACE_RECONCILE_PLAN_FILE=" + plan}, func(process *child.Process) error {
 		began := time.Now()
 		return process.Wait(ctx, func(ctx context.Context) (bool, error) {
@@ -155,6 +157,7 @@ func (b *stage) reconcile(ctx context.Context, w *writing, p *projector, r *Reco
 		return err
 	}
 	r.used(used)
+	r.PostgresSeconds = postgresUsed()
 	r.Events, r.Seconds, r.Meanwhile = b.Events, report.Seconds, w.total()
 	r.EventsPerSecond = float64(report.Operations) / max(report.Seconds, time.Millisecond.Seconds())
 	r.Operations, r.Sum, r.Balanced, r.Findings = report.Operations, report.Sum, report.Balanced, report.AnomaliesTotal

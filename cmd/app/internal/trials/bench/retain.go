@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -18,10 +19,11 @@ const Cleaners = 3
 type Retained struct {
 	Figures // Events are rows of all rounds, Seconds from the start of the cleaners until the last old row is gone, latencies those of handlers meanwhile
 
-	BaselineP99    float64 // milliseconds; of handlers before
-	Deadlocks      int64
-	WronglyDeleted int
-	Rounds         []RetainedRound
+	BaselineP99     float64 // milliseconds; of handlers before
+	Deadlocks       int64
+	WronglyDeleted  int
+	PostgresSeconds *float64 // of all rounds
+	Rounds          []RetainedRound
 }
 
 // RetainedRound holds the figures of one round of filling and cleaning.
@@ -30,7 +32,8 @@ type RetainedRound struct {
 	BaselineP99, P99    float64 // milliseconds
 	Handled             int     // while cleaners worked
 	Filled, Cleaned     []TableSize
-	CPUSeconds          float64 // of all cleaners
+	CPUSeconds          float64  // of all cleaners
+	PostgresSeconds     *float64 // of processor time, also for the events handled meanwhile; nil if unknown
 	RSSMiB              *float64
 	baseline, latencies []time.Duration
 }
@@ -80,6 +83,10 @@ func (r *Retained) add(round retainRound, rows int) {
 	r.Rounds = append(r.Rounds, round.did)
 	r.Events += rows
 	r.WronglyDeleted += round.wrong
+	if seconds := round.did.PostgresSeconds; seconds != nil {
+		r.PostgresSeconds = cmp.Or(r.PostgresSeconds, new(0.0))
+		*r.PostgresSeconds += *seconds
+	}
 }
 
 // sum takes the rounds together.

@@ -202,14 +202,14 @@ func (r *retainRound) live(ctx context.Context, w *writing, p *projector) error 
 			return err
 		}
 		r.did.baseline = p.take()
-		began := time.Now()
+		began, postgresUsed := time.Now(), r.meterPostgres()
 		used, err := r.with("retention", Cleaners, []string{"MILLRACE_RETENTION_INTERVAL=1s"}, func(cleaner *child.Process) error {
 			return r.awaitCleaned(ctx, cleaner, p)
 		})
 		if err != nil {
 			return err
 		}
-		r.did.latencies = p.take()
+		r.did.latencies, r.did.PostgresSeconds = p.take(), postgresUsed()
 		r.did.Seconds, r.did.Handled, r.did.CPUSeconds = time.Since(began).Seconds(), len(r.did.latencies), used.cpu.Seconds()
 		r.did.BaselineP99, r.did.P99 = percentile(r.did.baseline, 99), percentile(r.did.latencies, 99)
 		if used.rssTold {

@@ -45,6 +45,9 @@ type Config struct {
 	Rounds   int
 	Baseline time.Duration
 
+	// PostgresPID lets Reconcile and Retain read the server's processor time. It is 0 if that is unknown.
+	PostgresPID int
+
 	// Driver of all consumers in Consume, default DriverPQ.
 	Driver string
 	// Await has the handlers in Consume wait for the answer to their insert instead of queueing it.
