@@ -155,7 +155,10 @@ func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Messag
 	consumed := consumerMessage(record)
 	msg, err := unmarshal(unmarshaler, consumed)
 	if err == nil {
-		err = identify(msg, d)
+		invented := inventsUUID(unmarshaler, record, msg)
+		if err = identify(msg, d); invented {
+			header.NoteUUID(msg)
+		}
 	}
 	if err != nil {
 		d.Undecodable = err
@@ -198,6 +201,19 @@ func unmarshal(unmarshaler wkafka.Unmarshaler, record *sarama.ConsumerMessage) (
 		err = errors.New("unmarshaler returned no message")
 	}
 	return msg, guard.Safe(err)
+}
+
+// inventsUUID reports whether msg has no event_id, and a UUID that a second call of the Unmarshaler does not repeat. As the id, such a
+// UUID would make another event of each delivery. A failure of that call proves nothing, and must not change a stable id.
+func inventsUUID(unmarshaler wkafka.Unmarshaler, record *kgo.Record, msg *message.Message) bool {
+	sent := func(h kgo.RecordHeader) bool { return h.Key == wkafka.UUIDHeaderKey && string(h.Value) == msg.UUID }
+	if msg.Metadata[event.IDKey] != "" || msg.UUID == "" || slices.ContainsFunc(record.Headers, sent) {
+		return false
+	}
+	again := consumerMessage(record)
+	again.Value = bytes.Clone(again.Value) // an Unmarshaler that decrypts in place must not spoil the payload of msg
+	second, err := unmarshal(unmarshaler, again)
+	return err == nil && second.UUID != msg.UUID
 }
 
 // identify fills in a missing event_id and UUID. It runs after every Unmarshaler, including the user's.

@@ -225,6 +225,8 @@ func (d *Delivery) advise(err error) error {
 	switch {
 	case errors.Is(err, inbox.ErrBlocked) && d.admitted == "":
 		return fmt.Errorf("%w: %s", err, blockedAdvice)
+	case errors.Is(err, inbox.ErrPayloadMismatch) && tookUUID(d.ctx):
+		return fmt.Errorf("%w%s", err, repeatedUUIDAdvice)
 	case errors.Is(err, inbox.ErrPayloadMismatch) && header.MayBeCopied(d.Message.UUID, d.event.ID):
 		return fmt.Errorf("%w%s", err, header.CopiedAdvice)
 	}

@@ -84,6 +84,7 @@ func (f *Feed) Pass(msg *message.Message, out chan<- *message.Message, stop, gon
 	}
 	if KnownByUUID(msg) {
 		TakeUUID(msg)
+		ctx = msg.Context()
 	}
 	sent := msg.Copy()
 	t := &ticket{feed: f, sent: sent, linkEnded: make(chan struct{}, 1)}

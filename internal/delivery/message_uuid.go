@@ -1,6 +1,8 @@
 package delivery
 
 import (
+	"context"
+
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
@@ -14,6 +16,9 @@ func KnownByUUID(msg *message.Message) bool {
 	if _, replayed := inbox.ReplayedFromContext(ctx); replayed || msg.UUID == id || event.ValidateID(msg.UUID) != nil {
 		return false
 	}
+	if id != "" && msg.UUID == msg.Metadata[event.UUIDKey] { // the subscriber has derived the id, because this UUID is random
+		return false
+	}
 	record, _ := Locate(ctx)
 	return !header.IsOwnID(id, record, msg.Payload)
 }
@@ -24,4 +29,14 @@ func TakeUUID(msg *message.Message) {
 		msg.Metadata = message.Metadata{}
 	}
 	msg.Metadata[event.IDKey] = msg.UUID
+	msg.SetContext(context.WithValue(msg.Context(), tookUUIDKey{}, true))
 }
+
+type tookUUIDKey struct{}
+
+// tookUUID reports whether TakeUUID has identified the message with this context.
+func tookUUID(ctx context.Context) bool { return ctx.Value(tookUUIDKey{}) != nil }
+
+// repeatedUUIDAdvice ends the error about a repeated id that is from TakeUUID.
+const repeatedUUIDAdvice = " (the message has no event_id, so its UUID is the id: the producer or the subscriber's Unmarshaler " +
+	"must give each event a UUID or an event_id of its own)"
