@@ -29,8 +29,9 @@ import (
 func New(a *command.App) *cobra.Command {
 	return command.Group("adopt", "Move from Watermill's SQL tables and consumers",
 		newStep(a, "plan", "Show what an import would do", `Without flags, examines every table of watermill-sql in the database. It counts
-the pending rows, and looks at the topics to check that no key would move.
+the pending rows, and on Kafka checks that no key would move.
 With --consumer, counts the handled records and poison messages of a consumer.
+Only --consumer needs Kafka: a table can move with any broker.
 It changes nothing. The exit code is 3 if a problem prevents the import.`, (*job).planTables, (*job).planConsumer),
 		newStep(a, "import", "Hand a table or a consumer over to Millrace", `With --table, moves the pending rows to the outbox, and adds a trigger that sends
 later inserts there too. Old writers and the old forwarder may continue to run.
@@ -148,10 +149,10 @@ func (f *flags) check(cmd *cobra.Command, changes bool) error {
 
 func run(a *command.App, cmd *cobra.Command, f flags, do step) error {
 	// A table can be handed back while Kafka is down.
-	need := command.Need{Postgres: true, Tables: true, Kafka: f.consumer != "" || cmd.Name() != "rollback", Alone: f.consumer == ""}
+	need := command.Need{Postgres: true, Tables: true, Kafka: f.consumer != "" || cmd.Name() != "rollback", AnyBroker: f.consumer == ""}
 	return a.WithDatabase(cmd, need, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) (err error) {
 		j := &job{flags: f, app: a, db: db, config: c, report: newReport(f.confirmation.DryRun)}
-		if need.Kafka && !j.alone() {
+		if need.Kafka && j.onKafka() {
 			if j.connection, err = command.CheckedConnection(ctx, c.Kafka); err != nil {
 				return err
 			}
@@ -175,6 +176,9 @@ func run(a *command.App, cmd *cobra.Command, f flags, do step) error {
 
 // alone reports whether PostgreSQL is the broker.
 func (j *job) alone() bool { return j.config.Broker == config.PostgresBroker }
+
+// onKafka reports whether the command can ask the broker.
+func (j *job) onKafka() bool { return !j.alone() && j.config.Broker != config.OtherBroker }
 
 // union returns the sorted names of all lists, each once.
 func union(lists ...[]string) []string {

@@ -60,12 +60,13 @@ func (j *job) importTable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	j.noteUnchecked(uncheckedOfImport)
 	relays, err := j.relays(ctx, j.db)
 	if err != nil {
 		return err
 	}
 	if len(relays) == 0 {
-		j.report.notef(noRelay)
+		j.report.notef("%s", j.noRelay())
 	}
 	if ok, err := j.proceed(); !ok {
 		return err
@@ -156,7 +157,7 @@ func (j *job) trigger(s source) string {
 // noteHistory stores where the old forwarder's records end. A repeated import adds topics but raises no offset, because that would
 // hide foreign records from reconciliation.
 func (j *job) noteHistory(ctx context.Context, tx *sql.Tx, topics []string, raise bool) error {
-	if len(topics) == 0 || j.alone() {
+	if len(topics) == 0 || !j.onKafka() {
 		return nil
 	}
 	asking, cancel := context.WithTimeout(ctx, endsTimeout)
@@ -204,6 +205,7 @@ func (j *job) rollBackTable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	j.noteUnchecked("that the broker has kept the events that the relay has sent. Only unsent events return to the table")
 	if err := j.noteReturningGroups(ctx, s); err != nil {
 		return err
 	}

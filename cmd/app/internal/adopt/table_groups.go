@@ -51,7 +51,7 @@ func (j *job) examineGroups(ctx context.Context, s source) error {
 	case err != nil || len(all) < 2:
 		return err
 	case !j.alone():
-		j.report.problemf("The groups %q read table %s, which gets no rows after the import. Move all but the forwarder to Kafka, and delete their rows from %s. "+
+		j.report.problemf("The groups %q read table %s, which gets no rows after the import. Move all but the forwarder to the broker, and delete their rows from %s. "+
 			"Keep a copy of those rows: without its row, a group that returns to the table handles all of it again.", all.names(), s.quoted, s.rules.Offsets)
 	case all.level():
 		j.report.notef("The groups %q stand at the same row of table %s. Give each a consumer, and keep their rows in %s for a rollback.",

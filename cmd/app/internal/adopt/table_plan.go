@@ -1,7 +1,6 @@
 package adopt
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -9,14 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -25,8 +24,6 @@ var (
 	functionReadSQL string
 	//go:embed sql/survey.sql
 	surveySQL string
-	//go:embed sql/metadata.sql
-	metadataSQL string
 )
 
 const (
@@ -44,7 +41,11 @@ const poisonRow = "it is a poison message"
 // requeueTable is the default table of watermill-sql's DelayedRequeuer.
 const requeueTable = "watermill_requeue"
 
-const noRelay = `No relay is running, so imported events wait in the outbox. Start one, for example with "millrace run".`
+// plainRow is how function_read.sql describes a row without an envelope.
+const plainRow = "it is not an envelope of the forwarder (for a table of plain messages, add --plain-topic)"
+
+const uncheckedOfImport = "that the topics exist, that your publisher gives events the keys and format of the old one, " +
+	"or where your consumers stand. Keep the broker's name for each consumer's group or queue: a new one can repeat or miss events"
 
 var partitionerNames = map[kafka.Partitioner]string{kafka.PartitionerJava: "java", kafka.PartitionerSarama: "sarama"}
 
@@ -78,7 +79,23 @@ func (j *job) planTables(ctx context.Context) error {
 			return err
 		}
 	}
+	j.noteUnchecked(uncheckedOfImport)
 	return nil
+}
+
+// noteUnchecked says what the command leaves to the user on a broker that it cannot ask.
+func (j *job) noteUnchecked(what string) {
+	if j.config.Broker == config.OtherBroker {
+		j.report.notef("This command does not connect to your broker. So it cannot check %s.", what)
+	}
+}
+
+func (j *job) noRelay() string {
+	how := `, for example with "millrace run"`
+	if j.config.Broker == config.OtherBroker {
+		how = " in your program, with package router"
+	}
+	return "No relay is running, so imported events wait in the outbox. Start one" + how + "."
 }
 
 // staysWithRequeuer reports whether a table has only poison messages. Such a table needs no import.
@@ -111,7 +128,7 @@ func (j *job) verifyTables(ctx context.Context) error {
 	}
 	relays, err := j.relays(ctx, j.db)
 	if err == nil && len(relays) == 0 {
-		j.report.problemf(noRelay)
+		j.report.problemf("%s", j.noRelay())
 	}
 	return err
 }
@@ -194,6 +211,7 @@ func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []stri
 		return nil, err
 	}
 	t := tableReport{Table: s.quoted, Kind: s.kind, Adopted: s.fires}
+	var plain, firstPlain int64
 	err = postgres.Each(ctx, tx, j.on(s, surveySQL), []any{s.rules.String()}, func(scan postgres.Scan) error {
 		var topic, problem string
 		var pending, first int64
@@ -207,6 +225,8 @@ func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []stri
 			j.report.Importable += pending
 		case problem == poisonRow && pending > 0:
 			j.report.problemf("Table %s has %d poison messages, which are not for the forwarder. "+keepRequeuer, s.quoted, pending)
+		case problem == plainRow && pending > 0:
+			plain, firstPlain = pending, first
 		case pending > 0 && len(j.report.Problems) < maxRowProblems:
 			j.report.problemf("Table %s, offset %d (%d such rows): %s. Repair or delete these rows.", s.quoted, first, pending, problem)
 		case pending == 0 && !s.adopted() && len(j.report.Notes) < maxRowProblems:
@@ -214,47 +234,24 @@ func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []stri
 		}
 		return nil
 	})
+	if plain > 0 && len(topics) == 0 {
+		j.report.problemf("Table %s has %d pending rows from offset %d on that are plain messages, not envelopes of the forwarder. "+
+			"Name their topic: --table %s --plain-topic TOPIC.", s.quoted, plain, firstPlain, usertext.ShellWord(s.quoted))
+	} else if plain > 0 {
+		j.report.problemf("Table %s, offset %d (%d such rows): it is not an envelope of the forwarder, as other rows are. Repair or delete these rows.",
+			s.quoted, firstPlain, plain)
+	}
 	j.report.Pending += t.Pending
 	j.report.Tables = append(j.report.Tables, t)
 	if err == nil && !s.adopted() {
-		err = j.examineMetadata(ctx, tx, s)
+		err = j.examineSample(ctx, tx, s)
 	}
 	return topics, err
 }
 
-// examineMetadata warns of messages that the import takes, but that the application could not publish once it writes to the outbox.
-// They are no problem, because old rows keep their metadata after the writers are corrected.
-func (j *job) examineMetadata(ctx context.Context, tx *sql.Tx, s source) error {
-	var sampled, refused int
-	var first error
-	err := postgres.Each(ctx, tx, j.on(s, metadataSQL), []any{s.rules.String()}, func(scan postgres.Scan) error {
-		var offset int64
-		var metadata []byte
-		if err := scan(&offset, &metadata); err != nil {
-			return err
-		}
-		msg := message.NewMessage("", nil)
-		if err := json.Unmarshal(metadata, &msg.Metadata); err != nil {
-			return err
-		}
-		sampled++
-		msg.Metadata[event.IDKey] = "checked by the survey"
-		if _, err := event.Parse(msg); err != nil {
-			refused++
-			first = cmp.Or(first, fmt.Errorf("offset %d: %w", offset, err))
-		}
-		return nil
-	})
-	if refused > 0 {
-		j.report.notef("Warning: %d of the newest %d rows of %s have metadata that Millrace's publishers refuse (%s). "+
-			"Complete or rename those keys before your code writes to the outbox.", refused, sampled, s.quoted, strings.ReplaceAll(first.Error(), "\n", "; "))
-	}
-	return err
-}
-
 // examineTopic checks that the relay would give records the keys and partitions that the old publisher gave them.
 func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
-	if j.alone() {
+	if !j.onKafka() {
 		if len(r.Keys) == 0 && !r.AllowKeyChange {
 			j.report.problemf("The table keeps the order of topic %s, and Millrace orders only by key. Add a --key, such as fixed:all, or --allow-key-change.", topic)
 		}

@@ -7,11 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill"
 	sql4 "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/router"
 )
 
 const offsets = `"watermill_offsets_Shop.events"`
@@ -258,4 +261,62 @@ func TestPlanWarnsOfMetadataThatPublishRefuses(t *testing.T) {
 	s.write(entry("b", "aggregate_type", "account", "aggregate_id", "ann"))
 	s.exec("update " + table + " set acked = true")
 	require.Regexp(t, "1 of the newest 2 rows.*offset 2.*aggregate_version", s.run(0, "adopt", "plan").text)
+}
+
+func TestPlanWarnsOfUUIDsThatPublishRefuses(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	s.write(entry("a"), entry("a", "_watermill_requeuer_retries", "1"), entry("a", "event_id", "chosen"))
+	require.NotContains(t, s.run(0, "adopt", "plan").text, "Warning")
+	s.write(entry("a"), entry(""))
+	require.Regexp(t, "2 of the newest 5 rows.*UUID.*outbox.WithEventIDs", s.run(0, "adopt", "plan").text)
+}
+
+func TestOwnUUIDsSurviveImportAndRollback(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	s.write(entry("u", "event_id", "a", "millrace_uuid", "u"), entry("u", "event_id", "b", "millrace_uuid", "u"), entry("c", "millrace_uuid", "copied"))
+	s.run(0, s.importing()...)
+	require.Equal(t, "a b c", s.outbox())
+	s.run(0, rollingBack()...)
+	require.Equal(t, "u u c", s.value(`string_agg(payload ->> 'uuid', ' ' order by "offset") from `+table+" where not acked"))
+}
+
+func TestPlanAsksForTheTopicOfPlainRows(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queueDelete)
+	s.exec("insert into " + table + " (uuid, payload, metadata) values ('a', '{}', '{}'), ('b', 'no JSON', '{}')")
+	text := s.run(3, "adopt", "plan").text
+	require.Regexp(t, "2 pending rows.*--plain-topic TOPIC", text)
+	require.NotContains(t, text, "delete")
+	s.write(entry("c"))
+	require.Regexp(t, `offset 1 \(2 such rows\).*Repair or delete`, s.run(3, "adopt", "plan").text)
+}
+
+func TestATableMovesAndReturnsWithAnotherBroker(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, offsetV4)
+	s.brokers = nil
+	run := func(code int, args ...string) result {
+		r := s.run(code, append(args, "--broker", "other")...)
+		require.Contains(t, r.text, "cannot check")
+		require.NotRegexp(t, "Kafka|millrace run", r.text)
+		return r
+	}
+	s.write(entry("a"), entry("b"))
+	require.Contains(t, run(3, "adopt", "plan").text, "orders only by key")
+	require.Equal(t, 2, run(0, "adopt", "plan", "--key", "account").Importable)
+	run(0, s.importing()...)
+	s.write(entry("c"))
+	require.Equal(testkit.Promise(t), "a b c", s.outbox())
+	require.Contains(t, run(3, "adopt", "verify").text, "No relay is running")
+	require.Equal(t, 3, run(0, rollingBack()...).Changed)
+
+	run(0, s.importing()...)
+	relay, err := router.New(s.db, router.Config{Publisher: gochannel.NewGoChannel(gochannel.Config{}, nil)}, watermill.NopLogger{})
+	require.NoError(t, err)
+	s.start(relay.Run)
+	s.await("count(*) = 3 from millrace.outbox_receipt")
+	run(0, "adopt", "verify")
+	require.Contains(t, s.run(2, s.ofConsumer("plan", "--broker", "other")...).text, "needs Kafka")
 }

@@ -17,10 +17,13 @@ begin
     problem := 'it is a poison message'; -- table_plan.go knows this text
     return;
   else
-    envelope := convert_from(body, 'UTF8')::jsonb;
+    -- A plain payload need not be JSON. An envelope in another format names its field as Go does.
+    if position('destination_topic'::bytea in body) > 0 or position('DestinationTopic'::bytea in body) > 0 then
+      envelope := convert_from(body, 'UTF8')::jsonb;
+    end if;
     topic := envelope ->> 'destination_topic';
     if topic is null then
-      problem := 'it is not an envelope of the forwarder (for a table of plain messages, add --plain-topic)';
+      problem := 'it is not an envelope of the forwarder (for a table of plain messages, add --plain-topic)'; -- table_plan.go knows this text
       return;
     end if;
     uuid := envelope ->> 'uuid';
@@ -28,6 +31,9 @@ begin
     metadata := envelope -> 'metadata';
   end if;
   metadata := coalesce(nullif(metadata, 'null'), '{}');
+  if metadata ->> 'millrace_uuid' <> uuid then -- copied from another message
+    metadata := metadata - 'millrace_uuid';
+  end if;
   if length(topic) > 249 or topic collate "C" !~ '^[a-zA-Z0-9._-]+$' or topic in ('.', '..') then
     problem := format('Kafka allows no topic %L', left(topic, 255));
   elsif exists (select from jsonb_each(metadata) m where jsonb_typeof(m.value) <> 'string') then

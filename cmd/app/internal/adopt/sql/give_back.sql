@@ -11,13 +11,13 @@
               'tenant', o.tenant, 'partition_key', nullif(o.partition_key, coalesce(o.aggregate_id, '')))
               || (o.metadata - 'adopted_row') || coalesce(u.metadata_override, '{}')) as metadata
 ), wrapped as (
-  select position, case when $3::boolean and length(event_id) <= 36 then event_id else gen_random_uuid()::text end as uuid,
+  select position, case when $3::boolean and length(own.uuid) <= 36 then own.uuid else gen_random_uuid()::text end as uuid,
          case when $3::boolean then payload
-              else convert_to(json_build_object('destination_topic', topic, 'uuid', event_id, 'metadata', metadata,
+              else convert_to(json_build_object('destination_topic', topic, 'uuid', own.uuid, 'metadata', metadata,
                                                 'payload', replace(encode(payload, 'base64'), chr(10), ''))::text, 'UTF8') end as body,
          -- A delayed subscriber never reads a row without this key.
          case when $3::boolean then metadata else jsonb_build_object('_watermill_delayed_until', created_at) end as metadata
-    from moved
+    from moved, lateral (select coalesce(metadata ->> 'millrace_uuid', event_id) as uuid) own
 )
 insert into {{table}} (uuid, payload, metadata, {{state}})
 select uuid, {{body}}, metadata::json, {{next}} from wrapped order by position
