@@ -155,14 +155,14 @@ func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Messag
 	consumed := consumerMessage(record)
 	msg, err := unmarshal(unmarshaler, consumed)
 	if err == nil {
-		invented := inventsUUID(unmarshaler, record, msg)
-		if err = identify(msg, d); invented {
-			header.NoteUUID(msg)
-		}
+		err = identify(msg, d)
 	}
 	if err != nil {
 		d.Undecodable = err
-		msg = undecoded(consumed)
+		return undecoded(consumed), d
+	}
+	if inventsUUID(unmarshaler, record, msg, d) {
+		header.NoteUUID(msg)
 	}
 	return msg, d
 }
@@ -203,11 +203,12 @@ func unmarshal(unmarshaler wkafka.Unmarshaler, record *sarama.ConsumerMessage) (
 	return msg, guard.Safe(err)
 }
 
-// inventsUUID reports whether msg has no event_id, and a UUID that a second call of the Unmarshaler does not repeat. As the id, such a
+// inventsUUID reports whether msg has a derived id, and a UUID that a second call of the Unmarshaler does not repeat. As the id, such a
 // UUID would make another event of each delivery. A failure of that call proves nothing, and must not change a stable id.
-func inventsUUID(unmarshaler wkafka.Unmarshaler, record *kgo.Record, msg *message.Message) bool {
+func inventsUUID(unmarshaler wkafka.Unmarshaler, record *kgo.Record, msg *message.Message, d event.Delivery) bool {
+	id := msg.Metadata[event.IDKey]
 	sent := func(h kgo.RecordHeader) bool { return h.Key == wkafka.UUIDHeaderKey && string(h.Value) == msg.UUID }
-	if msg.Metadata[event.IDKey] != "" || msg.UUID == "" || slices.ContainsFunc(record.Headers, sent) {
+	if msg.UUID == id || slices.ContainsFunc(record.Headers, sent) || header.IsOwnID(id, d, msg.Payload) {
 		return false
 	}
 	again := consumerMessage(record)

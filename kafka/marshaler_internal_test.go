@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/IBM/sarama"
+	"github.com/ThreeDotsLabs/watermill"
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
@@ -85,4 +87,22 @@ func TestEveryUnmarshalerGetsDebeziumsRecordAsARelaySendsIt(t *testing.T) {
 	require.Equal(t, want, msg.Metadata)
 	_, err = Marshaler{}.Unmarshal(consumerMessage(damaged))
 	require.True(t, event.IsPermanent(err))
+}
+
+// renaming gives each message of Marshaler another UUID. That message has a derived event_id already.
+type renaming struct{}
+
+func (renaming) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, error) {
+	msg, err := Marshaler{}.Unmarshal(record)
+	if err == nil {
+		msg.UUID = watermill.NewUUID()
+	}
+	return msg, err
+}
+
+func TestARandomUUIDIsNotedBehindTheDefaultMarshalerToo(t *testing.T) {
+	msg, _ := decode(renaming{}, &kgo.Record{Topic: "orders"})
+	require.Equal(t, msg.UUID, msg.Metadata[event.UUIDKey])
+	msg, _ = decode(renaming{}, &kgo.Record{Topic: "orders", Headers: []kgo.RecordHeader{{Key: event.IDKey, Value: []byte("own")}}})
+	require.NotContains(t, msg.Metadata, event.UUIDKey)
 }
