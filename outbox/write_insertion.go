@@ -244,7 +244,8 @@ type SchemaAdapter struct {
 var _ wsql.SchemaAdapter = SchemaAdapter{}
 
 // InsertQuery checks the messages like Publisher and returns one statement that writes them. The statement has no ON CONFLICT
-// clause, so writing an event twice fails. Without messages the statement does nothing.
+// clause, so writing an event twice fails on outbox_pkey: if your UUIDs repeat, use [WithEventIDs]. Without messages the
+// statement does nothing.
 func (a SchemaAdapter) InsertQuery(topic string, messages message.Messages) (wsql.Query, error) {
 	config := PublisherConfig{Schema: a.Schema, MaxRecordBytes: a.MaxRecordBytes, KeepEnvelopes: a.KeepEnvelopes}
 	if err := config.Validate(); err != nil {
