@@ -23,8 +23,6 @@ const (
 	// cautiousBatches is how many transactions use savepoints after a transaction without them has failed. If one event in a
 	// thousand fails, about one batch in twenty contains a failure.
 	cautiousBatches = 20
-	// calmBatches is how many full batches in a row must lose no race before a shrunk batch grows by a quarter.
-	calmBatches = 16
 	// busyWait is how long an event waits for company while there is no room, unless BatchConfig.Wait is set.
 	busyWait = 2 * time.Millisecond
 	// fillWait is how long an event waits for a full batch while effects are quick. Afterwards an even share is enough, because the
@@ -44,7 +42,7 @@ const (
 //
 // Effects that share a transaction can lock rows in any order and deadlock. So an effect in a batch waits for a lock for only a
 // twentieth of PostgreSQL's deadlock_timeout, 50 ms by default. After that it waits alone, for up to Limits.LockTimeout. Each
-// lost race halves the size of the next batches, and the size grows again while they lose none.
+// lost race halves the number of transactions, down to three, and only then their size. Both grow again while no race is lost.
 //
 // Effects run one after the other in call order, each on the goroutine of its caller. Two events with the same id or key never
 // share a transaction.
@@ -78,7 +76,8 @@ type Batch struct {
 	mu      sync.Mutex
 	waiting []*member // in the order of their calls
 	wakeAt  time.Time // of the latest timer
-	width   int       // over how many transactions the events spread
+	widest  int       // over how many transactions the pool lets the events spread
+	givenUp int       // how many of those are unused after lost races
 	running int       // shared transactions
 	sharing int       // their members
 	single  int       // events in a transaction of their own
@@ -186,10 +185,10 @@ func (b *Batch) Once(ctx context.Context, e Event, effect func(ctx context.Conte
 }
 
 // startSingle reports whether an event has no reason to wait and nobody to share with. If so, call endSingle after its transaction.
-func (b *Batch) startSingle(width int) bool {
+func (b *Batch) startSingle(widest int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.width = width
+	b.widest = widest
 	if len(b.waiting) > 0 || !b.hasRoom(1) {
 		return false
 	}
@@ -202,7 +201,7 @@ func (b *Batch) endSingle() {
 	defer b.mu.Unlock()
 	b.single--
 	if b.size == 1 { // there are no batches that could let it grow
-		b.resize(1, 1, false)
+		b.resize(1, 1)
 	}
 	b.depart()
 }
@@ -214,8 +213,8 @@ func (b *Batch) endSingle() {
 // transactions beside a few long ones.
 func (b *Batch) hasRoom(n int) bool {
 	open := b.running + b.single
-	hasShare := n >= b.size || n*b.width >= b.sharing+b.single+n && !b.filling()
-	return b.config.Wait == 0 && (open < transport.MinBatchesAtOnce || open < b.width && hasShare)
+	hasShare := n >= b.size || n*b.width() >= b.sharing+b.single+n && !b.filling()
+	return b.config.Wait == 0 && (open < transport.MinBatchesAtOnce || open < b.width() && hasShare)
 }
 
 // filling reports whether a transaction beyond the first few must be full. If effects are quick, a small batch costs almost as much
@@ -227,7 +226,7 @@ func (b *Batch) filling() bool {
 // mayShare reports whether a batch may start once it is full or has waited. Events in their own transactions do not count, so that
 // slow ones stop no others.
 func (b *Batch) mayShare() bool {
-	return b.running < transport.MinBatchesAtOnce || b.config.Wait > 0 && b.running < b.width
+	return b.running < transport.MinBatchesAtOnce || b.config.Wait > 0 && b.running < b.width()
 }
 
 func (b *Batch) join(m *member) {
@@ -263,7 +262,7 @@ func (b *Batch) depart() {
 		members := b.pick()
 		b.running++
 		b.sharing += len(members)
-		go b.handle(members) // its members wait for it
+		go b.handle(members, b.width()) // its members wait for it
 	}
 	switch {
 	case len(b.waiting) == 0:
@@ -305,7 +304,7 @@ func (b *Batch) pick() (picked []*member) {
 	return picked
 }
 
-func (b *Batch) handle(members []*member) {
+func (b *Batch) handle(members []*member, width int) {
 	result := b.share(members, b.cautious())
 	if result.spoilt {
 		b.beCautious()
@@ -325,8 +324,10 @@ func (b *Batch) handle(members []*member) {
 			b.single++
 		}
 	}
-	if len(members) > 1 {
-		b.resize(len(members), inTime, result.lostRace)
+	if result.lostRace {
+		b.giveWay(len(members), width)
+	} else if len(members) > 1 {
+		b.resize(len(members), inTime)
 	}
 	b.depart()
 	b.mu.Unlock()
@@ -338,24 +339,10 @@ func (b *Batch) handle(members []*member) {
 // notePace records whether a batch's effects were quick. Call it while sharing still includes the batch. No batch counts as quick
 // while there are too few events to fill one, or while each event can have its own transaction.
 func (b *Batch) notePace(quick bool) {
-	if quick && len(b.waiting)+b.sharing+b.single > max(b.size, b.width) {
+	if quick && len(b.waiting)+b.sharing+b.single > max(b.size, b.width()) {
 		b.quickLead = min(b.quickLead+1, maxQuickLead)
 	} else {
 		b.quickLead = max(b.quickLead-1, 0)
-	}
-}
-
-// resize adapts the size to the result of a batch of n events, which had the time to start inTime of them. A lost race can stop
-// all open transactions, so small batches grow later if many are open.
-func (b *Batch) resize(n, inTime int, lostRace bool) {
-	b.calm += n
-	switch {
-	case lostRace:
-		b.size, b.calm = max(1, min(b.size, n)/2), 0
-	case inTime < n && b.width > transport.MinBatchesAtOnce: // the others run alone, which slows a busy server down further
-		b.size, b.calm = min(b.size, max(b.size*3/4, inTime*3/4, 1)), 0
-	case b.calm >= calmBatches*max(b.size, min(b.running+b.single, b.width)):
-		b.size, b.calm = min(b.config.Size, b.size+1+b.size/4), 0
 	}
 }
 

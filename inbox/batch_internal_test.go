@@ -43,15 +43,15 @@ func TestALoneEventStartsWithoutATimerAndOthersGatherBehindThreeTransactions(t *
 }
 
 func TestAFurtherTransactionWaitsForItsShareOfABacklog(t *testing.T) {
-	backlog := &Batch{size: 60, width: 16, running: 15, sharing: 15 * 30}
+	backlog := &Batch{size: 60, widest: 16, running: 15, sharing: 15 * 30}
 	require.False(t, backlog.hasRoom(29))
 	require.True(t, backlog.hasRoom(30))
-	fewKeys := &Batch{size: 60, width: 16, single: 15}
+	fewKeys := &Batch{size: 60, widest: 16, single: 15}
 	require.True(t, fewKeys.hasRoom(1))
 }
 
 func TestQuickEffectsOpenFurtherTransactionsOnlyForFullBatches(t *testing.T) {
-	b := &Batch{size: 60, width: 16, running: 3, sharing: 3 * 30}
+	b := &Batch{size: 60, widest: 16, running: 3, sharing: 3 * 30}
 	for range 1000 {
 		b.notePace(true)
 	}
@@ -62,14 +62,14 @@ func TestQuickEffectsOpenFurtherTransactionsOnlyForFullBatches(t *testing.T) {
 	}
 	require.True(t, b.hasRoom(6), "effects that have become slow spread again")
 
-	fewKeys := &Batch{size: 60, width: 16, running: 3, sharing: 3 * 10}
+	fewKeys := &Batch{size: 60, widest: 16, running: 3, sharing: 3 * 10}
 	fewKeys.notePace(true)
 	require.True(t, fewKeys.hasRoom(2))
 }
 
 func TestAnEventPassesThreeBatchesThatHangAfterQuickOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &Batch{size: 60, width: 16, running: 3, sharing: 3 * 2, quickLead: maxQuickLead}
+		b := &Batch{size: 60, widest: 16, running: 3, sharing: 3 * 2, quickLead: maxQuickLead}
 		m := newMember(t.Context(), Event{ID: "a"}, Limits{})
 		b.join(m)
 		<-m.settled // alone, so that no database is needed
@@ -107,11 +107,34 @@ func TestABatchLearnsWhetherItsEffectsAreQuick(t *testing.T) {
 	})
 }
 
+func TestLostRacesNarrowBatchesBeforeTheyShrinkThem(t *testing.T) {
+	b := &Batch{config: BatchConfig{Size: 60}, size: 60, widest: 16}
+	shape := func() [2]int { return [2]int{b.width(), b.size} }
+	b.giveWay(30, 16)
+	require.Equal(t, [2]int{8, 60}, shape())
+	for range 15 {
+		b.giveWay(30, 16)
+	}
+	require.Equal(t, [2]int{3, 60}, shape(), "these batches were open together")
+	for range 3 {
+		b.giveWay(60, 3)
+	}
+	require.Equal(t, [2]int{3, 30}, shape())
+	for b.size < 60 {
+		require.Equal(t, 3, b.width())
+		b.resize(b.size, b.size)
+	}
+	for range 6 * calmBatches {
+		b.resize(60, 60)
+	}
+	require.Equal(t, [2]int{16, 60}, shape())
+}
+
 func TestAfterManyLostRacesEventsRunAloneForAWhile(t *testing.T) {
 	b, err := NewBatch(nil, BatchConfig{Size: 60})
 	require.NoError(t, err)
 	for range 15 {
-		b.resize(30, 30, true)
+		b.giveWay(b.size, 3)
 		require.True(t, b.startSingle(16))
 	}
 	for range 15 * calmBatches {
@@ -123,11 +146,11 @@ func TestAfterManyLostRacesEventsRunAloneForAWhile(t *testing.T) {
 }
 
 func TestBatchesThatRunOutOfTimeShrinkUntilTheyFit(t *testing.T) {
-	b := &Batch{size: 60, width: 16}
-	b.resize(30, 1, false)
+	b := &Batch{size: 60, widest: 16}
+	b.resize(30, 1)
 	require.Equal(t, 45, b.size, "one slow effect changes little")
 	for range 16 {
-		b.resize(30, 20, false)
+		b.resize(30, 20)
 	}
 	require.Equal(t, 15, b.size)
 }

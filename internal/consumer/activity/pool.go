@@ -27,7 +27,8 @@ const (
 
 var (
 	errPool = errors.New("requests and handlers wait for a connection: keep slow calls out of transactions with handlers.Call, " +
-		"lower a slow consumer's Parallelism, or raise pool_max_conns (without a pgx pool, SetMaxOpenConns)")
+		"lower a slow consumer's Parallelism, or raise pool_max_conns (without a pgx pool, SetMaxOpenConns); " +
+		"behind a pooler, keep the pools of all replicas together within the pooler's size instead")
 	poolUsedUp = outage.Lines{
 		Begins: "The pool is used up",
 		Lasts:  "The pool is still used up",
