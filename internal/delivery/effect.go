@@ -15,7 +15,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/consumer/pause"
@@ -129,60 +128,10 @@ func (f *Effect) Apply(d *Delivery) (_ Result, err error) {
 		return Result{}, err
 	}
 	f.noteHandler(d)
-	e, nacked := d.current(), false
-	arrived := arrival{msg.UUID, msg.Metadata, msg.Payload}
-	defer func() { // the next attempt starts from the original
-		if !nacked { // after a nack, the subscriber may be copying the message
-			msg.UUID, msg.Metadata, msg.Payload = arrived.uuid, arrived.metadata, arrived.payload
-		}
-		msg.SetContext(ctx)
-	}()
-	if e.Returned.RecordID != "" { // the handler gets the event, not its dead-letter record
-		msg.UUID = header.UUID(e.Headers, e.ID)
-	}
-	msg.Metadata = withID(e.Headers, e.ID)
-	metadata := msg.Metadata
-	outcome, err := f.once(f.routes.presume(ctx, d), d, e, func(ctx context.Context, tx *sql.Tx) error {
-		if nacked { // a batch repeats an effect that has failed
-			return errNacked
-		}
-		d.span.Enter()
-		defer d.span.Leave()
-		ctx, err := d.call.beginRun(ctx)
-		if err != nil {
-			return err
-		}
-		inherited := handled(e, metadata)
-		f.describeHandler(ctx, inherited)
-		msg.SetContext(ctx)
-		msg.Payload, msg.Metadata = e.Payload, maps.Clone(metadata)
-		follow := f.followUps(e.Consumer, inherited)
-		if follow != nil {
-			followup.Begin(tx, follow.complete)
-			defer followup.End(tx)
-		}
-		skipped, err := f.routes.follow(ctx, tx, msg, e.ID, f.wrapped)
-		if err != nil {
-			return err
-		}
-		d.unrouted = skipped
-		var produced []*message.Message
-		if f.wrapped {
-			produced, err = f.watch.Call(msg, e)
-		} else {
-			produced, err = f.handler(msg)
-		}
-		if err := d.call.endRun(err); err != nil {
-			return withoutVerdict(guard.Safe(err))
-		}
-		if nacked = answered(msg.Nacked()); nacked {
-			return errNacked
-		}
-		if err := skipped.end(ctx, tx, e.ID, d.attempted()); err != nil {
-			return err
-		}
-		return f.publish(ctx, e, metadata, produced, follow)
-	})
+	r := f.newRun(d)
+	defer r.restore(ctx)
+	e := r.event
+	outcome, err := f.once(f.routes.presume(ctx, d), d, e, r.run)
 	msg.SetContext(ctx)
 	if answered(msg.Acked()) {
 		f.watch.Report(order.InstantAck, e.Consumer)

@@ -1,0 +1,108 @@
+package delivery
+
+import (
+	"context"
+	"database/sql"
+	"maps"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/process/guard"
+)
+
+// effectRun is the part of an attempt that happens in the event's transaction. The inbox may run it more than once. Each step adds
+// one feature and calls the next: run, withFollowUps, withSkip, callHandler.
+type effectRun struct {
+	effect   *Effect
+	delivery *Delivery
+	event    inbox.Event
+	arrived  arrival
+	metadata message.Metadata // each run gets a copy
+	nacked   bool
+}
+
+// newRun gives the message the identity that the handler must see. Call restore afterwards.
+func (f *Effect) newRun(d *Delivery) *effectRun {
+	msg, e := d.Message, d.current()
+	r := &effectRun{effect: f, delivery: d, event: e, arrived: arrival{msg.UUID, msg.Metadata, msg.Payload}, metadata: withID(e.Headers, e.ID)}
+	if e.Returned.RecordID != "" { // the handler gets the event, not its dead-letter record
+		msg.UUID = header.UUID(e.Headers, e.ID)
+	}
+	msg.Metadata = r.metadata
+	return r
+}
+
+// restore lets the next attempt start from the message as it arrived.
+func (r *effectRun) restore(ctx context.Context) {
+	msg := r.delivery.Message
+	if !r.nacked { // after a nack, the subscriber may be copying the message
+		msg.UUID, msg.Metadata, msg.Payload = r.arrived.uuid, r.arrived.metadata, r.arrived.payload
+	}
+	msg.SetContext(ctx)
+}
+
+// run shows the running handler to Health, and rolls back if the route still needs a token.
+func (r *effectRun) run(ctx context.Context, tx *sql.Tx) error {
+	if r.nacked { // a batch repeats an effect that has failed
+		return errNacked
+	}
+	r.delivery.span.Enter()
+	defer r.delivery.span.Leave()
+	ctx, err := r.delivery.call.beginRun(ctx)
+	if err != nil {
+		return err
+	}
+	return r.withFollowUps(ctx, tx)
+}
+
+// withFollowUps links the events that the handler writes or returns to the handled event.
+func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
+	inherited := handled(r.event, r.metadata)
+	r.effect.describeHandler(ctx, inherited)
+	follow := r.effect.followUps(r.event.Consumer, inherited)
+	if follow != nil {
+		followup.Begin(tx, follow.complete)
+		defer followup.End(tx)
+	}
+	produced, err := r.withSkip(ctx, tx)
+	if err != nil {
+		return err
+	}
+	return r.effect.publish(ctx, r.event, r.metadata, produced, follow)
+}
+
+// withSkip records a skip if the event has no route, even after the middleware.
+func (r *effectRun) withSkip(ctx context.Context, tx *sql.Tx) ([]*message.Message, error) {
+	d, msg := r.delivery, r.delivery.Message
+	msg.SetContext(ctx)
+	msg.Payload, msg.Metadata = r.event.Payload, maps.Clone(r.metadata)
+	skipped, err := r.effect.routes.follow(ctx, tx, msg, r.event.ID, r.effect.wrapped)
+	if err != nil {
+		return nil, err
+	}
+	d.unrouted = skipped
+	produced, err := r.callHandler(msg)
+	if err != nil {
+		return nil, err
+	}
+	return produced, skipped.end(ctx, tx, r.event.ID, d.attempted())
+}
+
+// callHandler also fails if the route has asked for a call, or if the handler has nacked the message.
+func (r *effectRun) callHandler(msg *message.Message) (produced []*message.Message, err error) {
+	if f := r.effect; f.wrapped {
+		produced, err = f.watch.Call(msg, r.event)
+	} else {
+		produced, err = f.handler(msg)
+	}
+	if err := r.delivery.call.endRun(err); err != nil {
+		return nil, withoutVerdict(guard.Safe(err))
+	}
+	if r.nacked = answered(msg.Nacked()); r.nacked {
+		return nil, errNacked
+	}
+	return produced, nil
+}
