@@ -14,7 +14,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/admission"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -76,7 +75,6 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 	if err != nil {
 		return 0, err
 	}
-	e.skip = roster.PresumedIn(ctx, e.Consumer, e.ID)
 	due := limits.handlerTime(ctx)
 	for repeats := 0; ; repeats++ {
 		outcome, err := s.attempt(ctx, e, limits, effect)
@@ -149,7 +147,7 @@ const skipsAfterMiss = 1000
 // If mark_plain.sql was planned while inbox_key was empty, it scans that table until the next ANALYZE: 9 to 13 ms with 100,000 blocked keys.
 func (t *soleTx) prepareOpening(due time.Duration) {
 	s, e := t.store, t.event
-	if s.noPrepare || e.skip != nil && !e.Replayed {
+	if s.noPrepare {
 		return
 	}
 	t.opening = &postgres.Opening{
@@ -185,11 +183,7 @@ func (t *soleTx) withLimits(row []any, due time.Duration) []any {
 // insert returns false if the event has a row already or its key is blocked.
 func (t *soleTx) insert(due time.Duration) (bool, error) {
 	s, o := t.store, t.opening
-	switch {
-	case t.event.skip != nil:
-		rows, err := s.insertAll(t.ctx, t.tx, []*Event{t.event}, t.limits, t.limits.effectLock(due))
-		return rows.count == 1, err
-	case o == nil:
+	if o == nil {
 		n, err := postgres.Affected(t.tx.ExecContext(t.ctx, s.query(markSQL), t.withLimits(t.event.rowArgs(), due)...))
 		return n == 1, err
 	}
