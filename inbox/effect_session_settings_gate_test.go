@@ -148,24 +148,3 @@ func TestASettingThatChangesBetweenEventsAppliesToTheNext(t *testing.T) {
 		require.Equal(t, inbox.Applied, outcome, c.expected)
 	}
 }
-
-func TestOnlyTheFirstOfManyDuplicatesTriesBothInserts(t *testing.T) {
-	t.Parallel()
-	store, db := oneSession(t)
-	const events = 20
-	for _, c := range []struct {
-		outcome          inbox.Outcome
-		plain, returning int
-	}{{inbox.Applied, events, 0}, {inbox.Duplicate, events + 1, events}} {
-		for n := range events {
-			outcome, err := store.Once(t.Context(), paid(strconv.Itoa(n)), inbox.Limits{}, executing())
-			require.NoError(t, err)
-			require.Equal(t, c.outcome, outcome)
-		}
-		for parameters, expected := range map[int]int{9: c.plain, 12: c.returning} {
-			executions := testkit.Scan[int](t, db, `select generic_plans + custom_plans from pg_prepared_statements
-				where from_sql and cardinality(parameter_types) = $1`, parameters)
-			require.Equal(t, expected, executions, "the insert with %d parameters", parameters)
-		}
-	}
-}

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/millrace-go/millrace/event"
@@ -27,8 +26,6 @@ var ErrBlocked = errors.New("events of this key are parked")
 var (
 	//go:embed sql/mark.sql
 	markSQL string
-	//go:embed sql/mark_plain.sql
-	markPlainSQL string
 	//go:embed sql/duplicate.sql
 	duplicateSQL string
 )
@@ -139,68 +136,40 @@ const (
 	NotBlocked
 )
 
-// skipsAfterMiss is how many events go straight to mark.sql after mark_plain.sql has inserted nothing. Otherwise every duplicate, and
-// every event in a session with its own settings, would need both statements.
-const skipsAfterMiss = 1000
-
 // prepareOpening chooses the prepared statement that inserts or takes the event's row, if one does.
-// If mark_plain.sql was planned while inbox_key was empty, it scans that table until the next ANALYZE: 9 to 13 ms with 100,000 blocked keys.
 func (t *soleTx) prepareOpening(due time.Duration) {
-	s, e := t.store, t.event
-	if s.noPrepare {
+	if t.store.noPrepare {
 		return
 	}
-	t.opening = &postgres.Opening{
-		Context: t.ctx,
-		Setup: []string{
-			s.isolation.begin(),
-			"set local " + postgres.IdleSetting + " = '" + postgres.Milliseconds(t.limits.IdleTimeout) + "'",
-			"set local lock_timeout = '" + postgres.Milliseconds(t.limits.LockTimeout) + "'",
-		},
-	}
-	if e.Replayed {
-		t.prepareTake(t.opening, due, nil)
+	o := &postgres.Opening{Context: t.ctx, Setup: []string{t.store.isolation.begin()}}
+	if t.opening = o; !t.event.Replayed {
+		o.Statement, o.Args = t.store.query(markSQL), t.markArgs(due)
 		return
 	}
-	t.opening.Statement, t.opening.Args = s.query(markPlainSQL), e.rowArgs()
-	// Only mark.sql gives the effect its own lock limit.
-	if t.plain = t.limits.effectLock(due) == t.limits.LockTimeout.Milliseconds() && s.skipPlain.Add(-1) < 0; !t.plain {
-		t.opening.Statement, t.opening.Args = s.query(markSQL), t.withLimits(t.opening.Args, due)
-	}
+	// Unlike a call of a function, take.sql can wait for a lock before it has set its limits.
+	o.Setup = append(o.Setup,
+		"set local "+postgres.IdleSetting+" = '"+postgres.Milliseconds(t.limits.IdleTimeout)+"'",
+		"set local lock_timeout = '"+postgres.Milliseconds(t.limits.LockTimeout)+"'")
+	t.prepareTake(o, due, nil)
 }
 
-// rowArgs returns the parameters of mark_plain.sql.
-func (e *Event) rowArgs() []any {
-	hash := sha256.Sum256(e.Payload)
-	return slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], postgres.Nullable(e.keyHash())})
-}
-
-// withLimits returns the parameters of mark.sql.
-func (t *soleTx) withLimits(row []any, due time.Duration) []any {
-	return append(row, postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(t.limits.LockTimeout), t.limits.effectLock(due))
+// markArgs returns the parameters of mark.sql.
+func (t *soleTx) markArgs(due time.Duration) []any {
+	e, hash := t.event, sha256.Sum256(t.event.Payload)
+	return slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], postgres.Nullable(e.keyHash()),
+		postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(t.limits.LockTimeout), t.limits.effectLock(due)})
 }
 
 // insert returns false if the event has a row already or its key is blocked.
-func (t *soleTx) insert(due time.Duration) (bool, error) {
-	s, o := t.store, t.opening
-	if o == nil {
-		n, err := postgres.Affected(t.tx.ExecContext(t.ctx, s.query(markSQL), t.withLimits(t.event.rowArgs(), due)...))
-		return n == 1, err
-	}
-	execute := func(statement prepared, args []any) (int64, error) {
-		return postgres.Affected(statement.begin(t.ctx, t.tx, s.isolation, strings.Join(o.Setup[1:], "; ")+";", args...))
-	}
-	n, err := o.Rows, o.Failure
-	switch {
+func (t *soleTx) insert(due time.Duration) (inserted bool, err error) {
+	var n int64
+	switch s, o := t.store, t.opening; {
+	case o == nil:
+		n, err = postgres.Affected(t.tx.ExecContext(t.ctx, s.query(markSQL), t.markArgs(due)...))
 	case o.Sent:
-	case t.plain:
-		n, err = execute(s.markPlain, o.Args)
+		n, err = o.Rows, o.Failure
 	default:
-		n, err = execute(s.mark, o.Args)
-	}
-	if t.plain && n == 0 && err == nil {
-		s.skipPlain.Store(skipsAfterMiss)
-		n, err = execute(s.mark, t.withLimits(o.Args, due))
+		n, err = postgres.Affected(s.mark.begin(t.ctx, t.tx, s.isolation, o.Args...))
 	}
 	return n == 1, err
 }

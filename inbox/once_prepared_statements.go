@@ -19,20 +19,9 @@ import (
 // prepared is a statement that each database session keeps parsed and planned. Its name is a hash of its text, so clients that
 // share a session through a pooler agree on it.
 //
-// PREPARE and EXECUTE are sent as plain SQL with literal values. Settings, preparation and execution then need one round trip,
+// PREPARE and EXECUTE are sent as plain SQL with literal values. Preparation and execution then need one round trip,
 // with every driver and pooler.
 type prepared struct{ prepare, execute string }
-
-// newPreparedPair returns two statements that a session prepares together, so begin restarts only the session's first transaction.
-// If a session has only one of them, begin prepares the missing one and then fails on the other. PREPARE survives the rollback,
-// so the next transaction has both.
-func newPreparedPair(first, second string) (a, b prepared) {
-	// The hash renames both statements when either changes. Otherwise two versions behind one pooler would prepare one name twice.
-	pair := fmt.Sprintf("/* %x */ ", sha256.Sum256([]byte(first+second)))
-	a, b = newPrepared(pair+first), newPrepared(pair+second)
-	a.prepare, b.prepare = a.prepare+b.prepare, b.prepare+a.prepare
-	return a, b
-}
 
 // newPrepared needs a statement that casts each parameter to its type.
 func newPrepared(statement string) prepared {
@@ -41,10 +30,10 @@ func newPrepared(statement string) prepared {
 	return prepared{prepare: "prepare " + name + " as " + statement + ";", execute: "execute " + name}
 }
 
-// begin executes settings and then the statement, in a transaction at level that has written nothing. If the session lacks the
+// begin executes the statement, in a transaction at level that has written nothing. If the session lacks the
 // statement, begin restarts the transaction and prepares it. The driver does not notice the restart. ROLLBACK AND CHAIN would not
 // work here, because it would use the session's default isolation.
-func (p prepared) begin(ctx context.Context, tx *sql.Tx, level Isolation, settings string, args ...any) (sql.Result, error) {
+func (p prepared) begin(ctx context.Context, tx *sql.Tx, level Isolation, args ...any) (sql.Result, error) {
 	literals := make([]string, len(args))
 	for n, arg := range args {
 		var err error
@@ -53,13 +42,13 @@ func (p prepared) begin(ctx context.Context, tx *sql.Tx, level Isolation, settin
 		}
 	}
 	execute := p.execute + "(" + strings.Join(literals, ", ") + ")"
-	result, err := tx.ExecContext(ctx, settings+execute)
+	result, err := tx.ExecContext(ctx, execute)
 	if postgres.State(err) == postgres.UndefinedStatement {
 		begin := level.begin()
 		if errors.As(err, new(*pq.Error)) { // lib/pq asks for READ WRITE; other drivers use the session's default
 			begin += " read write"
 		}
-		result, err = tx.ExecContext(ctx, "rollback; "+begin+";"+settings+p.prepare+execute) // PREPARE needs the lock limit too
+		result, err = tx.ExecContext(ctx, "rollback; "+begin+";"+p.prepare+execute)
 	}
 	return result, err
 }

@@ -4,7 +4,6 @@ import (
 	"database/sql"
 	"fmt"
 	"math"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -39,7 +38,7 @@ func TestBytesAndExtremeNumbersReachAPreparedStatement(t *testing.T) {
 			for _, blob := range [][]byte{{}, []byte("text"), {0, 255, '\'', '\\'}} {
 				tx, err := db.BeginTx(t.Context(), nil)
 				require.NoError(t, err)
-				_, err = keep.begin(t.Context(), tx, ReadCommitted, "", blob, int32(math.MinInt32), math.MaxInt32, int64(math.MinInt64), int64(math.MaxInt64))
+				_, err = keep.begin(t.Context(), tx, ReadCommitted, blob, int32(math.MinInt32), math.MaxInt32, int64(math.MinInt64), int64(math.MaxInt64))
 				require.NoError(t, err, "%s, %s", driver, setting)
 				kept := testkit.Scan[string](t, tx, "show test.kept")
 				require.NoError(t, tx.Rollback())
@@ -80,9 +79,9 @@ func TestPreparedStatementsSurviveTheSessionsThatForgetThem(t *testing.T) {
 				t.Helper()
 				testkit.Exec(t, db, statement)
 			}
-			exec("create table kept_" + driver + " (n int, isolation text, timeout text)")
+			exec("create table kept_" + driver + " (n int, isolation text)")
 			insert := newPrepared("insert into kept_" + driver +
-				" values ($1::int, current_setting('transaction_isolation'), current_setting('lock_timeout'))")
+				" values ($1::int, current_setting('transaction_isolation'))")
 			prepared := func() int {
 				t.Helper()
 				return testkit.Scan[int](t, db, "select count(*) from pg_prepared_statements where from_sql")
@@ -92,7 +91,7 @@ func TestPreparedStatementsSurviveTheSessionsThatForgetThem(t *testing.T) {
 				exec("set default_transaction_isolation = 'serializable'")
 				tx, err := db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 				require.NoError(t, err)
-				result, err := insert.begin(t.Context(), tx, ReadCommitted, "set local lock_timeout = '7s';", n)
+				result, err := insert.begin(t.Context(), tx, ReadCommitted, n)
 				require.NoError(t, err, before)
 				rows, err := result.RowsAffected()
 				require.NoError(t, err)
@@ -101,30 +100,9 @@ func TestPreparedStatementsSurviveTheSessionsThatForgetThem(t *testing.T) {
 				require.Equal(t, 1, prepared())
 			}
 			kept := testkit.Scan[int](t, db, "select count(distinct n) from kept_"+driver+
-				" where isolation = 'read committed' and timeout = '7s'")
+				" where isolation = 'read committed'")
 			require.Equal(t, 5, kept)
 		})
-	}
-}
-
-func TestASessionWithHalfAPairFailsOnlyOnce(t *testing.T) {
-	t.Parallel()
-	db := testkit.DB(t)
-	db.SetMaxOpenConns(1)
-	run := func(p prepared) error {
-		tx, err := db.BeginTx(t.Context(), nil)
-		require.NoError(t, err)
-		_, err = p.begin(t.Context(), tx, ReadCommitted, "", 1)
-		require.NoError(t, tx.Rollback())
-		return err
-	}
-	a, b := newPreparedPair("select $1::int", "select $1::bigint")
-	require.NoError(t, run(a))
-	for _, lost := range []prepared{b, a} {
-		testkit.Exec(t, db, strings.Replace(lost.execute, "execute", "deallocate", 1))
-		require.ErrorContains(t, run(lost), "already exists")
-		require.NoError(t, run(a))
-		require.NoError(t, run(b))
 	}
 }
 
@@ -140,7 +118,7 @@ func TestTheFirstTransactionOfASessionMayWriteWhereTheNextMay(t *testing.T) {
 			for n := range 2 {
 				tx, err := db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 				require.NoError(t, err)
-				_, err = nothing.begin(t.Context(), tx, ReadCommitted, "", n)
+				_, err = nothing.begin(t.Context(), tx, ReadCommitted, n)
 				require.NoError(t, err)
 				require.Equal(t, expected, testkit.Scan[string](t, tx, "show transaction_read_only"))
 				require.NoError(t, tx.Commit())
@@ -156,11 +134,11 @@ func TestAnErrorOfAPreparedStatementIsItsOwn(t *testing.T) {
 	for range 2 { // without it, and with it
 		tx, err := db.BeginTx(t.Context(), nil)
 		require.NoError(t, err)
-		_, err = divide.begin(t.Context(), tx, ReadCommitted, "", 0)
+		_, err = divide.begin(t.Context(), tx, ReadCommitted, 0)
 		state := postgres.State(err)
 		require.Equal(t, "22012", state)
 		require.NoError(t, tx.Rollback())
-		_, err = divide.begin(t.Context(), tx, ReadCommitted, "", "no text: \xff")
+		_, err = divide.begin(t.Context(), tx, ReadCommitted, "no text: \xff")
 		require.ErrorContains(t, err, "$1")
 	}
 }

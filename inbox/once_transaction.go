@@ -26,7 +26,6 @@ const doneSQL = `select exists (select from {{schema}}.inbox where consumer = (s
 type soleTx struct {
 	effectTx
 	event *Event
-	plain bool // the opening has mark_plain.sql
 
 	intact bool // after the effect, the server confirmed that the session is still in this transaction
 

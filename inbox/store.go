@@ -28,9 +28,7 @@ type Store struct {
 	isolation  Isolation
 	logger     watermill.LoggerAdapter
 	pool       *pool
-
-	mark, markPlain prepared
-	skipPlain       atomic.Int64 // how many more events skip markPlain
+	mark       prepared
 
 	failing atomic.Int32 // subscriptions whose last claim failed
 	outage  outage.Log
@@ -47,7 +45,7 @@ func NewStore(db *sql.DB, config Config) (*Store, error) {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
 	s := &Store{db: db, schema: config.Schema, noPrepare: config.NoPrepare, isolation: config.Isolation, logger: config.Logger, pool: poolOf(db)}
-	s.mark, s.markPlain = newPreparedPair(s.query(markSQL), s.query(markPlainSQL))
+	s.mark = newPrepared(s.query(markSQL))
 	return s, nil
 }
 

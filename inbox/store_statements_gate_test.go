@@ -56,7 +56,6 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		arrays = `'{e1,e4}', '{orders,orders}', '{0,0}', '{1,2}', '{a,b}'`
 	)
 	statements := []struct{ files, arguments, state string }{
-		{"mark_plain", `'c1', 'new', 1, 'orders', 0, 1, now(), '', '1'`, ""},
 		{"mark_batch", limits + `'c1', '{a,b}', '{1,1}', '{orders,orders}', '{0,0}', '{1,2}', '{now,now}', '{a,b}', '{a,b}', 1000, true`, ""},
 		{"taken_batch", `'c1', '{e1,e4}', '1000'`, ""},
 		{"unmark_batch", `'c1', '{a,b}', '1000'`, ""},

@@ -42,10 +42,6 @@ const (
 
 	// handling tells the inbox's transaction from one that a handler has begun after it.
 	handling = `set_config('millrace.handling', 'on', true)`
-
-	// plainSession must test every setting that overrides and lockShare read. The SQL function mark_event has a copy of both.
-	plainSession = `current_setting('synchronous_commit') <> 'off' and coalesce(current_setting('transaction_timeout', true), '0') = '0' ` +
-		`and current_setting('statement_timeout') = '0'`
 )
 
 var byIndex = Tx{Planning: ByIndex}.Settings()
@@ -53,8 +49,8 @@ var byIndex = Tx{Planning: ByIndex}.Settings()
 // Statement fills in a template. {{schema}} becomes the quoted schema. {{limits}} becomes a select list that limits how long the
 // transaction may be idle ($1) and may wait for a lock ($2); pass both through Milliseconds. It includes {{overrides}}, which makes
 // the commit durable and turns transaction_timeout off. {{lock_share}} is the longest lock_timeout, in milliseconds, that ends a wait
-// before statement_timeout does. It is null without a statement_timeout. {{plain_session}} is true if the session needs neither
-// {{overrides}} nor {{lock_share}}. {{handling}} turns the setting millrace.handling on until the transaction ends.
+// before statement_timeout does. It is null without a statement_timeout. The SQL function mark_event has a copy of both.
+// {{handling}} turns the setting millrace.handling on until the transaction ends.
 // {{by_index}} is one column. It makes the transaction's later statements read by index, whatever the statistics say.
 // inbox_terms.go explains {{took_effect}}, {{skipped}}, {{owed}} and {{replayed_at}}.
 // frontier_term.go explains {{frontier_holds}} and {{foreign_ids}}.
@@ -71,7 +67,6 @@ func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{by_index}}", byIndex)
 	template = strings.ReplaceAll(template, "{{all_metadata}}", allMetadata)
 	template = strings.ReplaceAll(template, "{{handling}}", handling)
-	template = strings.ReplaceAll(template, "{{plain_session}}", plainSession)
 	return strings.ReplaceAll(template, "{{schema}}", Quote(schema))
 }
 
