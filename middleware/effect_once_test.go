@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/migrations"
 )
 
 var drivers = []string{"postgres", "pgx"}
@@ -271,7 +272,7 @@ func TestAMissingSchemaOrConfigurationGivesNoEventUp(t *testing.T) {
 func TestTheSchemaMayBeAReservedWord(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	testkit.Exec(t, r.db, `alter schema millrace rename to "order"`)
+	require.NoError(t, migrations.Up(t.Context(), r.db, migrations.Config{Schema: "order"}))
 	handle := middleware.Dedup{DB: r.db, Consumer: "projection", Schema: "order"}.Middleware(
 		func(msg *message.Message) ([]*message.Message, error) { return nil, write(msg) })
 	_, err := handle(event.New("order.paid", nil))
