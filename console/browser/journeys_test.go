@@ -5,6 +5,7 @@ package browser_test
 import (
 	"net/http"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -109,4 +110,19 @@ func TestUpdatesContinueUnderAFilterAndSayWhenTheyWait(t *testing.T) {
 	s.see("#pause", "Resume updates")
 	s.page.MustElement("#pause").MustClick()
 	s.see("#pause", "Pause updates")
+}
+
+func TestALongKeyLeavesRoomForTheError(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.place(strings.Repeat("4711", 50), "Euro")
+	s.await(1, "millrace.inbox where state = 'dead'")
+	s.page.MustSetViewport(1280, 800, 1, false)
+	s.open("/operator/failures")
+	s.see("td[data-label=Key]", "4711")
+	widths := s.page.MustEval(`() => {
+		const key = document.querySelector("td[data-label=Key]");
+		return {key: key.offsetWidth, error: key.previousElementSibling.offsetWidth};
+	}`)
+	require.Greater(t, widths.Get("error").Int(), widths.Get("key").Int())
 }

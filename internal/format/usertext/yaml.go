@@ -2,6 +2,7 @@ package usertext
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -25,11 +26,22 @@ type Document struct {
 	Values map[string]any
 	// Lines has the line of each key, by its path with dots.
 	Lines map[string]int
+
+	items map[string]int // the line of each item of a list
+}
+
+// Line returns the line of a key. For a missing key it returns the line of the nearest item or key around it, or 0.
+func (d Document) Line(path string) int {
+	line := cmp.Or(d.Lines[path], d.items[path])
+	if dot := strings.LastIndexByte(path, '.'); line == 0 && dot >= 0 {
+		return d.Line(path[:dot])
+	}
+	return line
 }
 
 // YAML reads a file with one document. Errors quote no value. They quote a key only if known reports true for its path.
 func YAML(text []byte, known func(path string) bool) (Document, error) {
-	d := Document{Lines: map[string]int{}}
+	d := Document{Lines: map[string]int{}, items: map[string]int{}}
 	if err := UTF8(text, 1); err != nil {
 		return d, err
 	}
@@ -73,6 +85,9 @@ func (d Document) prepare(node *yaml.Node, prefix string, depth int, known func(
 	}
 	for i, child := range node.Content {
 		path := fmt.Sprint(prefix, i)
+		if node.Kind == yaml.SequenceNode {
+			d.items[path] = child.Line
+		}
 		if node.Kind == yaml.MappingNode && i%2 == 1 {
 			key := node.Content[i-1]
 			if len(key.Value) > maxValue {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +16,9 @@ import (
 
 // replayReleased is the state of a single event that was handed to its consumer, which has yet to handle it.
 const replayReleased = "released"
+
+// onlyIDs names the usual cause of an unknown id in a list.
+const onlyIDs = "A list must have no header and no other columns"
 
 // overtaken holds the events of a replay after which newer versions took effect.
 type overtaken struct {
@@ -82,6 +86,9 @@ func (r dlqReplayReport) problem() error {
 	case r.Count > 0:
 		return nil // a plan has no results
 	case r.refusals[inbox.RefusedUnknown] == r.Skipped:
+		if r.Skipped > 1 {
+			return fmt.Errorf("%w: the inbox has none of the %d event ids. %s", inbox.ErrNotFound, r.Skipped, onlyIDs)
+		}
 		return inbox.ErrNotFound
 	case r.EventID != "" && r.refusals[inbox.RefusedNotDead] == 1:
 		return fmt.Errorf("event %s of %s is %s: %w", r.EventID, r.Consumer, r.Parts[0].State, inbox.ErrNotDead)
@@ -104,6 +111,10 @@ func (r dlqReplayReport) show(t table.Writer) {
 		t.AppendRows([]table.Row{{"replay", r.ReplayID}, {"state", r.State}})
 	}
 	for _, part := range r.Parts {
+		if part.Refusal == inbox.RefusedUnknown { // it has no topic and no state
+			t.AppendRow(table.Row{cmp.Or(part.Consumer, "any consumer"), fmt.Sprintf("%d not found", part.Count)})
+			continue
+		}
 		what := cmp.Or(part.Refusal, replayed)
 		t.AppendRow(table.Row{part.Consumer + ", " + part.Topic, fmt.Sprintf("%d %s: %s", part.Count, part.State, what)})
 	}
@@ -119,7 +130,10 @@ func (r dlqReplayReport) show(t table.Writer) {
 		t.AppendRow(table.Row{e.Consumer + ", " + e.EventID, "overtaken: " + versions(e)})
 	}
 	for _, e := range r.Events {
-		t.AppendRow(table.Row{e.Consumer + ", " + e.EventID, e.Result + ": " + e.Detail})
+		if e.Detail == inbox.RefusedUnknown {
+			e.Detail = "the inbox has no event with this id. " + onlyIDs
+		}
+		t.AppendRow(table.Row{strings.TrimPrefix(e.Consumer+", "+e.EventID, ", "), e.Result + ": " + e.Detail})
 	}
 }
 

@@ -69,6 +69,8 @@ func (a *app) readRefs(ctx context.Context) (refs []inbox.Ref, err error) {
 		switch {
 		case len(line) == 0:
 			continue
+		case bytes.ContainsRune(line, '\r'):
+			return nil, fmt.Errorf("line %d: %s", number, input.OnlyCR)
 		case len(refs) == inbox.MaxSelection:
 			return nil, fmt.Errorf("too many event ids: give at most %d, or use filters", inbox.MaxSelection)
 		case line[0] == '{':

@@ -73,6 +73,25 @@ func TestEventIDsComeFromStandardInput(t *testing.T) {
 	require.Equal(t, "e-10 e-5 e-6 e-7", testkit.Scan[string](t, db, "select string_agg(event_id, ' ' order by event_id) from millrace.inbox where state = 'dead'"))
 }
 
+func TestAReplayExplainsAListFromASpreadsheet(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	buryTwoKinds(t, db, 2)
+	replay := func(code int, stdin string) string {
+		t.Helper()
+		cmd := command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn}, "dlq", "replay", "-", "--dry-run")
+		cmd.Stdin = strings.NewReader(stdin)
+		done := run(t, cmd)
+		require.Equal(t, code, done.code, done.stderr)
+		return strings.Join(strings.Fields(done.stdout+done.stderr), " ")
+	}
+	shown := replay(0, "event_id\r\ne-1\r\ne-2\r\n")
+	require.Regexp(t, `any consumer\W+1 not found`, shown)
+	require.Regexp(t, `[^,] event_id\W+skipped: the inbox has no event with this id.*no header`, shown)
+	require.Contains(t, replay(5, "e-1,billing\ne-2,billing\n"), "no other columns")
+	require.Contains(t, replay(2, "e-1\re-2\r"), "line 1: the lines end with CR alone")
+}
+
 func TestAConsumerIsPausedListedAndResumed(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)

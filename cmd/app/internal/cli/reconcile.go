@@ -237,23 +237,32 @@ func readPlan(name string) (reconcilePlan, error) {
 		}
 		return plan, fmt.Errorf("reconcile.plan_file %s: %w (there are sources, targets, consumers, readers and producers, see millrace reconcile run --help)", name, err)
 	}
-	return plan, plan.validate(name)
+	return plan, plan.validate(name, content)
 }
 
-func (p reconcilePlan) validate(file string) error {
+// validate names each empty field with its line. The ledger checks the rest, but knows no lines.
+func (p reconcilePlan) validate(file string, content usertext.Document) error {
 	var errs []error
-	wrong := func(list string, n int, field string) {
-		errs = append(errs, fmt.Errorf("reconcile.plan_file %s: %s[%d].%s is missing", file, list, n, field))
+	need := func(list string, n int, field string, length int) {
+		if length == 0 {
+			line := content.Line(fmt.Sprintf("%s.%d.%s", list, n, field))
+			errs = append(errs, fmt.Errorf("reconcile.plan_file %s: line %d: %s[%d].%s is missing or empty", file, line, list, n, field))
+		}
 	}
 	for n, s := range p.Sources {
-		if s.Query == "" {
-			wrong("sources", n, "query")
-		}
+		need("sources", n, "name", len(s.Name))
+		need("sources", n, "aggregate_types", len(s.AggregateTypes))
+		need("sources", n, "query", len(s.Query))
 	}
 	for n, t := range p.Targets {
-		if t.Query == "" {
-			wrong("targets", n, "query")
-		}
+		need("targets", n, "name", len(t.Name))
+		need("targets", n, "consumer", len(t.Consumer))
+		need("targets", n, "aggregate_type", len(t.AggregateType))
+		need("targets", n, "query", len(t.Query))
+	}
+	for n, c := range p.Consumers {
+		need("consumers", n, "name", len(c.Name))
+		need("consumers", n, "topics", len(c.Topics))
 	}
 	return errors.Join(errs...)
 }

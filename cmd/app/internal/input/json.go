@@ -14,10 +14,10 @@ import (
 	"github.com/millrace-go/millrace/internal/format/usertext"
 )
 
-const (
-	maxFields = 100_000
-	onlyCR    = "the lines end with CR alone: save the file with LF or CRLF"
-)
+// OnlyCR explains a file whose lines no command can split.
+const OnlyCR = "the lines end with CR alone: save the file with LF or CRLF"
+
+const maxFields = 100_000
 
 // CheckJSON explains why text is not one JSON value in UTF-8. The text begins on the given line of its file. The error quotes
 // one character at most, because a payload may be confidential.
@@ -69,7 +69,7 @@ func mistake(before, rest []byte, parser string) string {
 	case r >= utf8.RuneSelf:
 		return fmt.Sprintf("the character %#U is outside a string: remove it", r)
 	case strings.Contains(parser, "after top-level") && bytes.HasSuffix(before, []byte("\r")):
-		return onlyCR
+		return OnlyCR
 	case strings.Contains(parser, "after top-level"):
 		return "something follows the JSON value: remove it, or give each event its own line"
 	case strings.Contains(parser, "beginning of"):

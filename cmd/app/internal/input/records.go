@@ -131,7 +131,7 @@ func (r *Records) readLine() (Record, error) {
 		// Joined files have a byte order mark in the middle, and the copy command of Windows ends them with Ctrl-Z.
 		record.Text = bytes.TrimSpace(bytes.Trim(record.Text, usertext.ByteOrderMark+"\x1a"))
 		if !bytes.HasPrefix(record.Text, []byte("{")) && bytes.Contains(record.Text, []byte("\r{")) {
-			record.Err = errors.New(onlyCR) // a comment would otherwise hide the whole file
+			record.Err = errors.New(OnlyCR) // a comment would otherwise hide the whole file
 		}
 		return record, nil
 	}
