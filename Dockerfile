@@ -39,6 +39,7 @@ ENV PATH=/bin
 USER 65532:65532
 ENTRYPOINT ["/millrace"]
 CMD ["run"]
+# "-Y off" keeps the request away from a proxy in http_proxy.
 # Ready: it relays, and PostgreSQL and Kafka answer. Set MILLRACE_LISTEN=:8481 to serve other containers too.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=10s \
-    CMD ["/bin/wget", "-q", "-O", "/dev/null", "http://127.0.0.1:8481/readyz"]
+    CMD ["/bin/wget", "-Y", "off", "-q", "-O", "/dev/null", "http://127.0.0.1:8481/readyz"]
