@@ -176,8 +176,10 @@ func (f facts) problems() []Problem {
 	return problems
 }
 
+// needsLogical also holds on PostgreSQL 19, which decodes at the level replica once it has a logical slot. Debezium 3.6 runs
+// "show wal_level" at its start, and refuses any other value than logical.
 func (f facts) needsLogical() string {
-	return fmt.Sprintf("wal_level is %s, but Debezium needs logical: set it, and restart the server", f.WALLevel)
+	return fmt.Sprintf("wal_level is %s, but Debezium needs logical on every version of PostgreSQL: set it, and restart the server", f.WALLevel)
 }
 
 func (f facts) needsInsertsOnly() string {

@@ -17,7 +17,7 @@ func TestLiteralsArriveAsTheyWere(t *testing.T) {
 	_, dsn := testkit.Database(t)
 	at := time.Date(2026, 2, 3, 4, 5, 6, 789_012_000, time.UTC)
 	for _, driver := range []string{"postgres", "pgx"} {
-		for _, setting := range []string{"on", "off"} {
+		for _, setting := range stringSettings(t) {
 			db := testkit.Open(t, driver, dsn)
 			db.SetMaxOpenConns(1)
 			testkit.Exec(t, db, "set standard_conforming_strings = "+setting)

@@ -33,7 +33,7 @@ func TestBytesAndExtremeNumbersReachAPreparedStatement(t *testing.T) {
 	_, dsn := testkit.Database(t)
 	keep := newPrepared("select set_config('test.kept', concat_ws(' ', encode($1::bytea, 'hex'), $2::int, $3::int, $4::bigint, $5::bigint), true)")
 	for _, driver := range []string{"postgres", "pgx"} {
-		for _, setting := range []string{"on", "off"} {
+		for _, setting := range stringSettings(t) {
 			db := testkit.Open(t, driver, dsn+"&standard_conforming_strings="+setting)
 			for _, blob := range [][]byte{{}, []byte("text"), {0, 255, '\'', '\\'}} {
 				tx, err := db.BeginTx(t.Context(), nil)
@@ -47,6 +47,15 @@ func TestBytesAndExtremeNumbersReachAPreparedStatement(t *testing.T) {
 			}
 		}
 	}
+}
+
+// stringSettings returns the values of standard_conforming_strings that the server accepts. PostgreSQL 19 refuses "off".
+func stringSettings(t *testing.T) []string {
+	t.Helper()
+	if testkit.Scan[int](t, testkit.DB(t), "show server_version_num") >= 190000 {
+		return []string{"on"}
+	}
+	return []string{"on", "off"}
 }
 
 func literals(t *testing.T, args ...any) (found []any) {

@@ -70,8 +70,8 @@ type PostgresConfig struct {
 	// same data on the same address. Default: DefaultStateDir().
 	StateDir string
 
-	// Version is the major version wanted, "14" to "18". Default: the version of the data kept in StateDir, else the
-	// one on PATH or under /usr/lib/postgresql, else the newest that can be downloaded. A version that is not
+	// Version is the major version wanted, "14" to "19". Default: the version of the data kept in StateDir, else the
+	// one on PATH or under /usr/lib/postgresql, else a download of 18. A version that is not
 	// installed is downloaded once and kept in the user's cache directory.
 	Version string
 

@@ -22,11 +22,12 @@ var downloads = map[string]string{
 	"16": string(embedded.V16),
 	"17": string(embedded.V17),
 	"18": string(embedded.V18),
+	"19": "19.0.0", // the library has no constant for it yet
 }
 
 const (
-	oldestVersion  = 14
-	newestDownload = "18"
+	oldestVersion   = 14
+	defaultDownload = "18"
 )
 
 // downloadTimeout bounds the wait for another process that is fetching the same binaries.
@@ -56,7 +57,7 @@ func findBinaries(ctx context.Context, s Spec, version string) (binaries, error)
 		}
 	}
 	if version == "" {
-		version = newestDownload
+		version = defaultDownload
 	}
 	release, known := downloads[version]
 	if !known {
