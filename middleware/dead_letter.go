@@ -84,14 +84,16 @@ const (
 //   - The dead letter cannot be written. That error is joined to the handler's error.
 //
 // Publisher may refuse a record with a permanent event.ErrInvalid, for example because it is too large. With DB, DeadLetter logs
-// that and still writes the inbox row. It does the same if the record would come back to this consumer.
+// that and still writes the inbox row. It does the same if the role may not publish, or if the record would come back to this
+// consumer.
 //
 // # Errors that never pass
 //
 // A serialization failure, a deadlock or a lack of resources in your handler's own statement uses up no attempts. With DB, an event
 // that has such errors for 30 s is parked and blocks its key, even without Park. It gets further rounds with Park's delays, and
 // becomes a dead letter only after Park.MaxRounds, if you set that. Outages, waits for a lock and your own inbox.ErrInfrastructure
-// park nothing. An event whose record Publisher keeps refusing is parked too, unless its own error is permanent.
+// park nothing. An event whose record Publisher keeps refusing is parked too. If its own error is permanent, it becomes a dead letter
+// without a record.
 type DeadLetter struct {
 	// DB is the database of the inbox.
 	DB *sql.DB

@@ -19,7 +19,12 @@ import (
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
-const notCopied = "Cannot copy a dead letter to its topic; the inbox still has it"
+const (
+	notCopied = "Cannot copy a dead letter to its topic; the inbox still has it"
+
+	savepointSQL = "savepoint dead_letter_record"
+	rollbackSQL  = "rollback to savepoint dead_letter_record"
+)
 
 var errFeedsItself = errors.New("the consumer would read its own dead letters: choose a dead-letter topic that does not lead back to it")
 
@@ -44,13 +49,22 @@ func (k *Settler) bury(d *Delivery, cause error) (err error) {
 		}
 		record := k.record(d, e, death, deaths)
 		record.SetContext(ctx)
-		err := k.publish(ctx, tx, topic, record, DeadLetterID(e.Consumer, uuid.NewString(), deaths))
-		if k.store != nil && event.IsPermanent(err) && errors.Is(err, event.ErrInvalid) {
-			// The publisher wrote nothing and would refuse the record again. The inbox row still keeps the event.
-			k.Logger.Error(notCopied, err, logFields(e, watermill.LogFields{"topic": topic}))
-			return nil
+		if tx == nil {
+			return k.send(topic, record)
 		}
-		return err
+		if _, err := tx.ExecContext(ctx, savepointSQL); err != nil {
+			return err
+		}
+		err := k.publish(ctx, tx, topic, record, DeadLetterID(e.Consumer, uuid.NewString(), deaths))
+		why := k.withoutRecord(d, cause, err)
+		if why == nil {
+			return err
+		}
+		if _, back := tx.ExecContext(ctx, rollbackSQL); back != nil {
+			return errors.Join(err, back)
+		}
+		k.Logger.Error(notCopied, why, logFields(e, watermill.LogFields{"topic": topic}))
+		return nil
 	}
 	if k.store == nil {
 		err = publish(ctx, nil, 1)
@@ -114,27 +128,39 @@ func (k *Settler) feedsItself(e inbox.Event) bool {
 	return k.Topic != "" && (k.Topic == e.Delivery.Topic || strings.Contains(e.ID, "dlq:"+e.Consumer+":"))
 }
 
-// publish publishes the record, under spareID if its own id is taken. A taken id always belongs to another death: a record of
-// this death would have committed with the inbox row, and Bury would have returned Duplicate.
+// publish publishes the record after savepointSQL, under spareID if its own id is taken. A taken id always belongs to another death: a
+// record of this death would have committed with the inbox row, and Bury would have returned Duplicate.
 func (k *Settler) publish(ctx context.Context, tx *sql.Tx, topic string, record *message.Message, spareID string) error {
-	if tx == nil {
-		return k.send(topic, record)
-	}
-	if _, err := tx.ExecContext(ctx, "savepoint dead_letter_record"); err != nil {
-		return err
-	}
 	err := k.send(topic, record)
-	if postgres.State(err) != postgres.UniqueViolation && !postgres.Unencodable(err) {
+	if postgres.State(err) != postgres.UniqueViolation {
 		return err
 	}
-	if _, back := tx.ExecContext(ctx, "rollback to savepoint dead_letter_record"); back != nil {
+	if _, back := tx.ExecContext(ctx, rollbackSQL); back != nil {
 		return errors.Join(err, back)
-	}
-	if postgres.Unencodable(err) {
-		return event.Permanent(fmt.Errorf("%w: the database's encoding cannot store the record: %s", event.ErrInvalid, Describe(err)))
 	}
 	record.UUID, record.Metadata[event.IDKey] = spareID, spareID
 	return k.send(topic, record)
+}
+
+// withoutRecord takes the result of publish, and returns the reason to store the dead letter without its record. It returns nil if the
+// record is written or worth another try. An event that must not run again cannot be parked, so its tries end after 30 s.
+func (k *Settler) withoutRecord(d *Delivery, cause, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case postgres.Unencodable(err):
+		return fmt.Errorf("%w: the database's encoding cannot store the record: %s", event.ErrInvalid, Describe(err))
+	case event.IsPermanent(err) && errors.Is(err, event.ErrInvalid):
+		return err
+	case postgres.State(err) == postgres.InsufficientPrivilege:
+		return fmt.Errorf(`the role may not publish: add --writer to its "millrace migrate grants", or set NoDeadLetterRecords: %s`, Describe(err))
+	case event.IsPermanent(cause) || errors.Is(cause, errCrashes):
+		outage := inbox.IsInfrastructure(err) || postgres.Class(err) == postgres.InterventionClass
+		if stuck := k.noteFailure(d, err, !outage); stuck {
+			return fmt.Errorf("the publisher keeps refusing the record: %s", Describe(err))
+		}
+	}
+	return nil
 }
 
 // send turns a panic of Publisher into an error.

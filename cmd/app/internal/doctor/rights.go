@@ -17,10 +17,11 @@ import (
 var anchorFunctions = []migrations.Right{{Kind: migrations.Function, Object: "anchor()", Privilege: "EXECUTE"}}
 
 var rights = subject{
-	names: append(rightsNames(), "rights.anchor", "rights.public"),
+	names: append(rightsNames(), "rights.anchor", "rights.public", "rights.records"),
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		var found []Check
+		consumes := false
 		for _, purpose := range Purposes {
 			if purpose == ForErasure && !slices.Contains(e.config.For, purpose) { // few roles should have it
 				continue
@@ -30,6 +31,7 @@ var rights = subject{
 				return nil, err
 			}
 			found = append(found, e.purpose("rights."+purpose, purpose, lacking))
+			consumes = consumes || purpose == ForConsumer && len(lacking) == 0
 		}
 		lacking, err := e.lacking(ctx, anchorFunctions)
 		if err != nil {
@@ -43,8 +45,26 @@ var rights = subject{
 		if len(lacking) > 0 {
 			anchor = e.purpose(anchor.Name, ForRelay, lacking)
 		}
-		return append(found, anchor, public), nil
+		records, err := e.deadLetterRecords(ctx, consumes || slices.Contains(e.config.For, ForConsumer))
+		if err != nil {
+			return nil, err
+		}
+		return append(found, anchor, public, records), nil
 	},
+}
+
+// deadLetterRecords checks that a consumer's role can write the record of a dead letter to the outbox.
+func (e *examination) deadLetterRecords(ctx context.Context, consumes bool) (Check, error) {
+	const name = "rights.records"
+	if !consumes {
+		return ok(name, "this role is no consumer, so it publishes no records of dead letters"), nil
+	}
+	lacking, err := e.lacking(ctx, slices.DeleteFunc(migrations.Rights(migrations.Writer), func(r migrations.Right) bool { return r.Object != "outbox" }))
+	if len(lacking) > 0 {
+		return warning(name, `this role may not publish, so its dead letters get no record in their topic: `+
+			`add --writer to its "millrace migrate grants", unless its programs set NoDeadLetterRecords`), err
+	}
+	return ok(name, "this role may publish the records of dead letters"), err
 }
 
 // publicSQL lists those of the functions $2 in the schema $1 that every role may call.

@@ -59,3 +59,19 @@ func (p *patient) role(purpose string) string {
 	p.reopen(func(u *url.URL) { u.User = login.User })
 	return login.User.Username()
 }
+
+func TestAConsumerThatCannotPublishRecordsIsWarned(t *testing.T) {
+	t.Parallel()
+	p := newPatient(t)
+	role := p.role(doctor.ForConsumer)
+	p.config.For = []string{doctor.ForConsumer}
+	before := p.examine()
+	require.Equal(t, doctor.Warning, before["rights.records"].Status)
+	require.Contains(t, before["rights.records"].Detail, "--writer")
+	p.execute("grant select, insert on millrace.outbox to " + role)
+	require.Equal(t, doctor.OK, p.examine()["rights.records"].Status)
+
+	p.role(doctor.ForRelay)
+	p.config.For = []string{doctor.ForRelay}
+	require.Equal(t, doctor.OK, p.examine()["rights.records"].Status)
+}
