@@ -47,10 +47,7 @@ func (t *effectTx) begin(first *Event, terms admission.Terms) (err error) {
 	if t.opening != nil {
 		ctx = t.opening
 	}
-	if t.tx, t.held, t.endTx, err = postgres.Hold(ctx, t.store.db, t.store.isolation.options()); err != nil {
-		return infrastructure("begin", err)
-	}
-	return nil
+	return t.connect(ctx)
 }
 
 // begunInTime stops the BeginTimeout. It returns false if that has cancelled the transaction.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"net"
 	"time"
 
@@ -31,6 +32,23 @@ var (
 func IsInfrastructure(err error) bool { return failure.IsInfrastructure(err) }
 
 func infrastructure(doing string, err error) error { return failure.Infrastructure(doing, err) }
+
+// connect begins the transaction. A failure is an outage, unless a hook of the pool refuses ctx twice, and lets another transaction
+// begin after each refusal.
+func (t *effectTx) connect(ctx context.Context) (err error) {
+	db, options := t.store.db, t.store.isolation.options()
+	for again := false; ; again = true {
+		t.tx, t.held, t.endTx, err = postgres.Hold(ctx, db, options)
+		switch {
+		case err == nil:
+			return nil
+		case IsInfrastructure(err) || !postgres.OthersCanBegin(ctx, db, options, err):
+			return infrastructure("begin", err)
+		case again:
+			return fmt.Errorf("inbox: the pool refuses this event a connection: %w", err)
+		}
+	}
+}
 
 // The rest of this file collects the facts about a failed attempt. failure.Judge decides what they mean.
 

@@ -179,7 +179,7 @@ func (s *Store) recognize(ctx context.Context, e Event) (Event, error) {
 	if e.Returned.RecordID == "" {
 		return e, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
+	ctx, cancel := context.WithTimeout(postgres.Bookkeeping(ctx), postgres.SettleTimeout)
 	defer cancel()
 	var known bool
 	err := postgres.QueryRow(ctx, s.db, s.query(knownSQL), e.Consumer, e.Returned.RecordID).Scan(&known)

@@ -166,7 +166,7 @@ func (s *Store) settle(ctx context.Context, e Event, doing string, end ending) (
 func (s *Store) trySettle(ctx context.Context, e Event, doing string, end ending) (Outcome, error) {
 	var outcome Outcome
 	var failed error // end has said whether it is an outage
-	err := ownTx.Run(ctx, s.db, func(tx *sql.Tx) error {
+	err := ownTx.Run(postgres.Bookkeeping(ctx), s.db, func(tx *sql.Tx) error {
 		outcome, failed = end(tx, e)
 		return failed
 	})

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"io"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -140,4 +141,41 @@ func TestAFullPoolWithHooksIsRecognised(t *testing.T) {
 	})
 	require.ErrorIs(t, err, inbox.ErrInfrastructure, "the attempt does not count")
 	require.ErrorContains(t, err, "raise MaxConns")
+}
+
+func TestAHooksRefusalCountsOnlyWhileOtherTransactionsCanBegin(t *testing.T) {
+	t.Parallel()
+	refused := errors.New("refused")
+	for name, c := range map[string]struct {
+		refuse func(ofTenant bool, call int64) error
+		outage bool
+		ran    bool
+	}{
+		"one tenant": {refuse: func(ofTenant bool, _ int64) error { return map[bool]error{true: refused}[ofTenant] }},
+		"everybody":  {refuse: func(bool, int64) error { return refused }, outage: true},
+		"an outage that ends meanwhile": {
+			refuse: func(_ bool, call int64) error { return map[int64]error{1: refused}[call] }, ran: true,
+		},
+		"a lost connection": {
+			refuse: func(ofTenant bool, _ int64) error { return map[bool]error{true: io.ErrUnexpectedEOF}[ofTenant] }, outage: true,
+		},
+		"a hook that asks to wait": {
+			refuse: func(ofTenant bool, _ int64) error { return map[bool]error{true: inbox.ErrInfrastructure}[ofTenant] }, outage: true,
+		},
+	} {
+		var calls atomic.Int64
+		s := hookedShop(t, func(config *pgxpool.Config) {
+			config.PrepareConn = func(ctx context.Context, _ *pgx.Conn) (bool, error) {
+				return true, c.refuse(ctx.Value(tenantKey{}) != nil, calls.Add(1))
+			}
+		})
+		ran := false
+		_, err := s.store.Once(context.WithValue(t.Context(), tenantKey{}, "a"), delivered("e"), inbox.Limits{}, func(context.Context, *sql.Tx) error {
+			ran = true
+			return nil
+		})
+		require.Equal(t, c.ran, ran, name)
+		require.Equal(t, c.ran, err == nil, name)
+		require.Equal(t, c.outage, inbox.IsInfrastructure(err), name)
+	}
 }

@@ -258,7 +258,7 @@ func (c *Consumer) release(d *Delivery) {
 // try runs a statement whose failure is only logged, because the idempotency key and the inbox row still protect the event. It logs
 // nothing if failed is empty.
 func (c *Consumer) try(d *Delivery, failed string, statement func(context.Context) error) (succeeded bool) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(d.ctx), renewalGap)
+	ctx, cancel := context.WithTimeout(postgres.Bookkeeping(context.WithoutCancel(d.ctx)), renewalGap)
 	defer cancel()
 	err := statement(ctx)
 	if err != nil && failed != "" {

@@ -149,7 +149,7 @@ func (n *crashNotes) write(ctx context.Context, e inbox.Event, limit int) (resul
 		return notNoted, 0
 	}
 	// A shutdown lets the statement finish. A cancelled statement could leave a note that is never withdrawn.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout)
+	ctx, cancel := context.WithTimeout(postgres.Bookkeeping(context.WithoutCancel(ctx)), noteTimeout)
 	defer cancel()
 	state := ""
 	if e.Replayed {
@@ -182,7 +182,7 @@ func (n *crashNotes) clear(ctx context.Context, e inbox.Event) {
 }
 
 func (n *crashNotes) end(ctx context.Context, template string, args ...any) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout)
+	ctx, cancel := context.WithTimeout(postgres.Bookkeeping(context.WithoutCancel(ctx)), noteTimeout)
 	defer cancel()
 	select {
 	case n.ending <- struct{}{}:

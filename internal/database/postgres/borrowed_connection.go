@@ -75,7 +75,7 @@ func (l *loan) begin(ctx context.Context, start func(context.Context, *sql.Conn)
 	if ctx.Value(attendedKey{}) != nil {
 		ctx, l.cancel = context.WithTimeout(ctx, longestCall)
 	}
-	if l.conn, err = acquire(ctx, l.db); err != nil {
+	if l.conn, err = acquireFor(ctx, l.db); err != nil {
 		l.cancel()
 		return ExplainRefusal(err)
 	}

@@ -89,8 +89,9 @@ func Outlast(ctx context.Context, by time.Duration) (context.Context, context.Ca
 }
 
 // Settling returns the context for a write that records finished work. It ends after SettleTimeout, or LastWords after ctx.
+// It is marked by Bookkeeping.
 func Settling(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, end := Outlast(ctx, LastWords)
+	ctx, end := Outlast(Bookkeeping(ctx), LastWords)
 	ctx, cancel := context.WithTimeout(ctx, SettleTimeout)
 	return ctx, func() {
 		cancel()
