@@ -152,7 +152,7 @@ func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Messag
 			return msg, d
 		}
 	}
-	consumed := consumerMessage(record)
+	consumed, value := consumerMessage(record), bytes.Clone(record.Value) // an Unmarshaler may decrypt in place
 	msg, err := unmarshal(unmarshaler, consumed)
 	if err == nil {
 		err = identify(msg, d)
@@ -161,7 +161,7 @@ func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Messag
 		d.Undecodable = err
 		return undecoded(consumed), d
 	}
-	if inventsUUID(unmarshaler, record, msg, d) {
+	if inventsUUID(unmarshaler, record, value, msg, d) {
 		header.NoteUUID(msg)
 	}
 	return msg, d
@@ -205,14 +205,15 @@ func unmarshal(unmarshaler wkafka.Unmarshaler, record *sarama.ConsumerMessage) (
 
 // inventsUUID reports whether msg has a derived id, and a UUID that a second call of the Unmarshaler does not repeat. As the id, such a
 // UUID would make another event of each delivery. A failure of that call proves nothing, and must not change a stable id.
-func inventsUUID(unmarshaler wkafka.Unmarshaler, record *kgo.Record, msg *message.Message, d event.Delivery) bool {
+// value is the record's value before the first call.
+func inventsUUID(unmarshaler wkafka.Unmarshaler, record *kgo.Record, value []byte, msg *message.Message, d event.Delivery) bool {
 	id := msg.Metadata[event.IDKey]
 	sent := func(h kgo.RecordHeader) bool { return h.Key == wkafka.UUIDHeaderKey && string(h.Value) == msg.UUID }
 	if msg.UUID == id || slices.ContainsFunc(record.Headers, sent) || header.IsOwnID(id, d, msg.Payload) {
 		return false
 	}
 	again := consumerMessage(record)
-	again.Value = bytes.Clone(again.Value) // an Unmarshaler that decrypts in place must not spoil the payload of msg
+	again.Value = value
 	second, err := unmarshal(unmarshaler, again)
 	return err == nil && second.UUID != msg.UUID
 }

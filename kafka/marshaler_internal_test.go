@@ -106,3 +106,28 @@ func TestARandomUUIDIsNotedBehindTheDefaultMarshalerToo(t *testing.T) {
 	msg, _ = decode(renaming{}, &kgo.Record{Topic: "orders", Headers: []kgo.RecordHeader{{Key: event.IDKey, Value: []byte("own")}}})
 	require.NotContains(t, msg.Metadata, event.UUIDKey)
 }
+
+// decrypting changes the record's value in place. Its UUID is the plain text, and random for the text "new".
+type decrypting struct{}
+
+func (decrypting) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, error) {
+	for i := range record.Value {
+		record.Value[i] ^= 0x20
+	}
+	switch plain := string(record.Value); plain {
+	case "old":
+		return message.NewMessage(plain, record.Value), nil
+	case "new":
+		return message.NewMessage(watermill.NewUUID(), record.Value), nil
+	default:
+		return message.NewMessage("damaged", nil), nil
+	}
+}
+
+func TestAnUnmarshalerThatDecryptsInPlaceGetsTheSameRecordTwice(t *testing.T) {
+	msg, _ := decode(decrypting{}, &kgo.Record{Topic: "orders", Value: []byte("OLD")})
+	require.NotContains(t, msg.Metadata, event.UUIDKey, "a stable UUID is the id")
+	msg, _ = decode(decrypting{}, &kgo.Record{Topic: "orders", Value: []byte("NEW")})
+	require.Equal(t, msg.UUID, msg.Metadata[event.UUIDKey])
+	require.Equal(t, "new", string(msg.Payload))
+}
