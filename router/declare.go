@@ -9,6 +9,7 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/views/setup"
 )
 
 // subscriptionsOf returns what a process declares for a consumer with these routes.
@@ -58,7 +59,7 @@ func (r *Router) declare(ctx context.Context) {
 			r.lifecycle.running.Go(func() { r.series.Run(live, r.logger) })
 			r.lifecycle.running.Go(func() { r.monitor.Run(live) })
 			r.lifecycle.running.Go(func() { r.renewStatistics(live) })
-			r.lifecycle.running.Go(func() { r.setup.Load().Watch(live, r.outage.Wait) })
+			r.lifecycle.running.Go(func() { setup.Watch(live, r.setup.Load, r.outage.Wait) })
 			r.process.Live(live, func() bool { return r.mounted && r.router.IsClosed() }, r.outage.Wait)
 		})
 	})

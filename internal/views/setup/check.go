@@ -117,9 +117,10 @@ func (c *Check) look(ctx context.Context) {
 }
 
 // Watch looks again while something is missing or unknown, until ctx ends. It first calls await, which blocks while somebody else
-// probes an unavailable database.
-func (c *Check) Watch(ctx context.Context, await func(context.Context) error) {
+// probes an unavailable database. It calls current each time, because a pipeline's Run can bring its Check after the watch has begun.
+func Watch(ctx context.Context, current func() *Check, await func(context.Context) error) {
 	for pause := time.Duration(0); backoff.Sleep(ctx, pause) == nil && await(ctx) == nil; pause = interval {
+		c := current()
 		if found := c.found.Load(); found == nil || found.fault != nil || found.uses != c.uses() {
 			c.look(ctx)
 		}
