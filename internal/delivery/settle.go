@@ -32,7 +32,7 @@ package delivery
 // "again" returns an error to the router, which logs it and nacks the message. GiveBack has the one exception. "again" also follows
 // if the event cannot be stored, or if its key changes between blocked and free maxUnblocked times.
 // If a dead letter is refused for 30 s and its error is not permanent, the event is parked instead.
-// Otherwise it is stored without its record.
+// If its error is permanent, it is stored without its record after those 30 s.
 // By default, an event of handlers.Call or of a pipeline's Middleware has a round left until a day after its first try. Waits that
 // a call's refusals ask for extend that day, to at most a week.
 // The panic of a hook in this table is only logged.
