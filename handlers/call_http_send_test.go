@@ -158,7 +158,9 @@ func TestErrorsOfSendHTTPAreWholeAndHaveNoSecret(t *testing.T) {
 	}
 
 	const cause = "giving up after 1 attempt: dial tcp 127.0.0.1:1: i/o timeout"
-	givesUp := around(func(r *http.Request) (*http.Response, error) { return nil, fmt.Errorf("%s: %s", r.URL.Redacted(), cause) })
+	givesUp := around(func(r *http.Request) (*http.Response, error) {
+		return nil, fmt.Errorf("%s: %s", r.URL.Redacted(), cause)
+	})
 	for _, url := range []string{host + "/?1", host + "/o", host + "?timeout", "tcp@" + host + "/a", "1:1@" + host + "/a?b=cd ef"} {
 		assert.Equal(t, "POST "+host+": http://"+host+": "+cause, failure(givesUp, "http://"+url))
 	}
