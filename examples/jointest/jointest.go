@@ -27,7 +27,7 @@ const (
 type Change func(ctx context.Context, edit func(marks string) string) error
 
 // KeepsOverlappingChanges lets another transaction commit between the read and the write of a change. Both changes must be kept,
-// or a weaker handler's transaction must give an error that names the setting. It tries Consume, an own router and no handler.
+// or a weaker handler's transaction must give an error that names the setting. It tries each way to consume, and no handler.
 func KeepsOverlappingChanges(t *testing.T, recipe func(*testing.T, *millracetest.Kit) Change) {
 	t.Helper()
 	start := func(t *testing.T) (*millracetest.Kit, func(context.Context) error) {
@@ -55,17 +55,24 @@ func KeepsOverlappingChanges(t *testing.T, recipe func(*testing.T, *millracetest
 		}
 		require.Equal(t, "ab", marks(t, kit))
 	})
-	for setting, consume := range map[string]consumer{"ConsumerConfig.Isolation": declared, "Dedup.Isolation": onOwnRouter} {
-		t.Run(setting, func(t *testing.T) {
+	for name, way := range map[string]struct {
+		consume consumer
+		setting string
+	}{
+		"Consume":    {declared, "ConsumerConfig.Isolation"},
+		"Middleware": {underMiddleware, "ConsumerConfig.Isolation"},
+		"own chain":  {underOwnChain, "Dedup.Isolation"},
+	} {
+		t.Run(name, func(t *testing.T) {
 			kit, change := start(t)
-			consume(t, kit, "weak", inbox.ReadCommitted, change)
+			way.consume(t, kit, "weak", inbox.ReadCommitted, change)
 			kit.Deliver("weak", message.NewMessage("1", []byte("1")))
 			require.Empty(t, marks(t, kit))
 			dead := kit.DeadLetters()
 			require.Len(t, dead, 1)
-			require.Contains(t, dead[0].LastError, setting)
+			require.Contains(t, dead[0].LastError, way.setting)
 
-			consume(t, kit, "strong", inbox.RepeatableRead, change)
+			way.consume(t, kit, "strong", inbox.RepeatableRead, change)
 			kit.Deliver("strong", message.NewMessage("2", []byte("2")))
 			require.Equal(t, "ab", marks(t, kit))
 		})
@@ -82,13 +89,24 @@ func declared(t *testing.T, kit *millracetest.Kit, name string, level inbox.Isol
 	require.NoError(t, kit.Consume(name, config, handlers.Route{Topic: name, Handler: handler}))
 }
 
-func onOwnRouter(t *testing.T, kit *millracetest.Kit, name string, level inbox.Isolation, change func(context.Context) error) {
+func underMiddleware(t *testing.T, kit *millracetest.Kit, name string, level inbox.Isolation, change func(context.Context) error) {
 	t.Helper()
-	router, err := message.NewRouter(message.RouterConfig{}, nil)
+	subscriber, err := kit.SubscriberWith(name, handlers.ConsumerConfig{Isolation: level, Park: &middleware.Park{}})
 	require.NoError(t, err)
-	router.AddMiddleware(middleware.DeadLetter{DB: kit.DB()}.Middleware, middleware.Dedup{DB: kit.DB(), Isolation: level}.Middleware)
+	runRouter(t, name, subscriber, change, kit.Middleware)
+}
+
+func underOwnChain(t *testing.T, kit *millracetest.Kit, name string, level inbox.Isolation, change func(context.Context) error) {
+	t.Helper()
 	subscriber, err := kit.Subscriber(name)
 	require.NoError(t, err)
+	runRouter(t, name, subscriber, change, middleware.DeadLetter{DB: kit.DB()}.Middleware, middleware.Dedup{DB: kit.DB(), Isolation: level}.Middleware)
+}
+
+func runRouter(t *testing.T, name string, subscriber message.Subscriber, change func(context.Context) error, chain ...message.HandlerMiddleware) {
+	t.Helper()
+	router := message.NewDefaultRouter(nil)
+	router.AddMiddleware(chain...)
 	router.AddConsumerHandler(name, name, subscriber, func(msg *message.Message) error { return change(msg.Context()) })
 	ended := make(chan error, 1)
 	go func() { ended <- router.Run(t.Context()) }()
