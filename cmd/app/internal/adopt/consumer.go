@@ -193,7 +193,7 @@ func (j *job) importConsumer(ctx context.Context) error {
 		}
 	}
 	if j.report.DeadLetters > 0 {
-		j.report.notef("Before you replay the dead letters in a router of your own, add middleware.DeadLetter, and use the pipeline's Subscriber.")
+		j.report.notef("Before you replay the dead letters in a router of your own, use the pipeline's Middleware and Subscriber.")
 	}
 	// The audit comes first, so a rollback knows the old group whenever its offsets were copied.
 	err = j.audit(ctx, j.db, actionImport, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": old.next})
