@@ -41,7 +41,7 @@ func (p prepared) begin(ctx context.Context, tx *sql.Tx, level Isolation, args .
 			return nil, fmt.Errorf("$%d: %w", n+1, err)
 		}
 	}
-	execute := p.execute + "(" + strings.Join(literals, ", ") + ")"
+	execute := p.execute + "(" + strings.Join(literals, ", ") + ")" //nolint:gosec // literal has quoted each argument
 	result, err := tx.ExecContext(ctx, execute)
 	if postgres.State(err) == postgres.UndefinedStatement {
 		begin := level.begin()
