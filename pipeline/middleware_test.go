@@ -269,6 +269,42 @@ func TestAFailingEventIsParkedForADayAndOnlyItsKeyWaits(t *testing.T) {
 	}, "[]")
 }
 
+func TestAPayloadThatMiddlewareInFrontReplacesIsChangedOnceAlsoAfterParking(t *testing.T) {
+	t.Parallel()
+	m := newTeamOn(t, testkit.Migrated(t), pipeline.Config{
+		Broker: pipeline.Postgres, ReplayInterval: 10 * time.Millisecond,
+		Retry: middleware.Retry{MaxRetries: middleware.NoRetries}, Park: middleware.Park{MinDelay: time.Millisecond, MaxDelay: time.Millisecond},
+	})
+	decoding := passing(func(msg *message.Message) *message.Message {
+		msg.Payload = append([]byte("decoded "), msg.Payload...)
+		msg.Metadata["decoded"] += msg.Metadata["encoding"]
+		delete(msg.Metadata, "encoding")
+		return msg
+	})
+	var mended atomic.Bool
+	handled := make(chan string, 3)
+	m.run(func(msg *message.Message) error {
+		if msg.UUID == "b" && !mended.Load() {
+			return errors.New("not announced yet")
+		}
+		handled <- fmt.Sprintf("%s, %q, %q", msg.Payload, msg.Metadata["decoded"], msg.Metadata["encoding"])
+		return nil
+	}, decoding, m.p.Middleware)
+	require.NoError(t, m.p.JoinTx(t.Context(), func(ctx context.Context, tx *sql.Tx) (err error) {
+		for _, id := range []string{"a", "b", "c"} {
+			msg := event.New("x", []byte(id), event.WithID(id), event.PartitionKey("ann"), event.Meta("encoding", "gzip"))
+			err = errors.Join(err, m.p.Outbox().Publish(m.topic, event.InTx(ctx, msg, tx)))
+		}
+		return err
+	}))
+	m.await(m.rows, "a done, b parked, c blocked")
+	mended.Store(true)
+	for _, id := range []string{"a", "b", "c"} {
+		require.Equal(testkit.Promise(t), "decoded "+id+`, "gzip", ""`, testkit.Receive(t, handled))
+	}
+	m.awaitTrue("select count(*) = 3 from millrace.inbox where state = 'done' and payload_hash = sha256(event_id::bytea)")
+}
+
 func TestMiddlewareCallsEachHookOnce(t *testing.T) {
 	t.Parallel()
 	var retried atomic.Int32

@@ -59,7 +59,8 @@ func linksOf(c *consumer, steps delivery.Config) (links []message.HandlerMiddlew
 		MaxCrashes: s.MaxCrashes, Logger: s.Logger,
 	}
 	return slices.Concat(links, []message.HandlerMiddleware{
-		middleware.Trace(steps.Trace).Middleware, deadLetter.Middleware, middleware.Retry(steps.Retry).Middleware, middleware.Recoverer, dedup.Middleware,
+		delivery.AsDelivered, middleware.Trace(steps.Trace).Middleware,
+		deadLetter.Middleware, middleware.Retry(steps.Retry).Middleware, middleware.Recoverer, dedup.Middleware,
 	}, c.inner)
 }
 

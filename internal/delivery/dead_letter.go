@@ -80,20 +80,20 @@ func (k *Settler) bury(d *Delivery, cause error) (err error) {
 			"attempts": d.row.Attempts + e.Attempts, "error_class": death.Class,
 		}))
 		k.disposed(d, inbox.StateDead, death.Class)
-		d.markPoisoned(death.LastError)
+		markPoisoned(d.delivered, death.LastError)
 	}
 	return nil
 }
 
-// markPoisoned tells outer middleware that the event is given up, as Watermill's PoisonQueue does.
-func (d *Delivery) markPoisoned(reason string) {
-	if d.delivered == nil {
+// markPoisoned tells outer middleware that the event is given up, as Watermill's PoisonQueue does. msg may be nil.
+func markPoisoned(msg *message.Message, reason string) {
+	if msg == nil {
 		return
 	}
-	if d.delivered.Metadata == nil {
-		d.delivered.Metadata = message.Metadata{}
+	if msg.Metadata == nil {
+		msg.Metadata = message.Metadata{}
 	}
-	d.delivered.Metadata[ReasonKey] = reason
+	msg.Metadata[ReasonKey] = reason
 }
 
 // death describes a failure to the inbox.

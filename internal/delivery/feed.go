@@ -87,7 +87,7 @@ func (f *Feed) Pass(msg *message.Message, out chan<- *message.Message, stop, gon
 		ctx = msg.Context()
 	}
 	sent := msg.Copy()
-	t := &ticket{feed: f, sent: sent, linkEnded: make(chan struct{}, 1)}
+	t := &ticket{feed: f, delivered: msg, sent: sent, linkEnded: make(chan struct{}, 1)}
 	sent.SetContext(context.WithValue(ctx, ticketKey{}, t))
 	select {
 	case out <- sent:

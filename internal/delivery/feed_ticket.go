@@ -24,8 +24,10 @@ type ticketKey struct{}
 // ticket travels in the context of a Feed's message. It tells Dedup and DeadLetter whose message they have, and tells the Feed what
 // they have done with it.
 type ticket struct {
-	feed *Feed
-	sent *message.Message
+	feed      *Feed
+	delivered *message.Message                // the subscriber's
+	sent      *message.Message                // its copy for the router
+	changed   atomic.Pointer[message.Message] // see AsDelivered
 
 	taken   sync.Once
 	handler string // the name of the router's handler that has got the message

@@ -1,0 +1,50 @@
+package delivery
+
+// Middleware in front of a composed chain may change the payload, for example to decompress it. An event from the inbox passes that
+// middleware again, so the inbox must keep the event as its subscriber has delivered it. Only the handler gets the changes.
+
+import (
+	"bytes"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+)
+
+// AsDelivered is the link that gives the later ones the subscriber's message, if middleware has replaced its payload. It leaves a message
+// that has also got another event_id, as from IDFromDebezium, because the subscriber's message would be another event.
+func AsDelivered(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		t := ticketOf(msg.Context())
+		if bytes.Equal(msg.Payload, t.delivered.Payload) || msg.Metadata[event.IDKey] != t.delivered.Metadata[event.IDKey] {
+			return h(msg)
+		}
+		t.changed.Store(msg)
+		delivered := t.delivered.Copy()
+		delivered.SetContext(msg.Context())
+		produced, err := h(delivered)
+		if reason, dead := delivered.Metadata[ReasonKey]; dead {
+			markPoisoned(msg, reason)
+		}
+		return produced, err
+	}
+}
+
+// applyChanges repeats on the handler's message what AsDelivered has undone. t may be nil.
+func (t *ticket) applyChanges(msg *message.Message) {
+	if t == nil || t.changed.Load() == nil {
+		return
+	}
+	changed, before := t.changed.Load(), t.delivered.Metadata
+	msg.UUID, msg.Payload = changed.UUID, changed.Payload
+	for key := range before {
+		if _, kept := changed.Metadata[key]; !kept {
+			delete(msg.Metadata, key)
+		}
+	}
+	for key, value := range changed.Metadata {
+		if earlier, had := before[key]; !had || earlier != value {
+			msg.Metadata[key] = value
+		}
+	}
+}
