@@ -25,6 +25,11 @@ const (
 	cautiousBatches = 20
 	// busyWait is how long an event waits for company while there is no room, unless BatchConfig.Wait is set.
 	busyWait = 2 * time.Millisecond
+	// fillWait is how long an event waits for a full batch while effects are quick. Afterwards an even share is enough, because the
+	// open transactions may have met slow effects.
+	fillWait = 10 * time.Millisecond
+	// maxQuickLead is above 1 because one slow batch proves little: a busy processor also delays quick effects.
+	maxQuickLead = 16
 )
 
 // Batch lets concurrent calls of Once share a transaction. Up to Size events need one begin, one insert of inbox rows and one
@@ -79,6 +84,8 @@ type Batch struct {
 	caution int       // how many more transactions use savepoints
 	size    int       // at most config.Size
 	calm    int       // events since the size was last adapted
+
+	quickLead int // rises with each batch of quick effects and falls with each other one, from 0 to maxQuickLead
 
 	unshared atomic.Bool // an effect has ended a shared transaction
 }
@@ -206,8 +213,14 @@ func (b *Batch) endSingle() {
 // transactions beside a few long ones.
 func (b *Batch) hasRoom(n int) bool {
 	open := b.running + b.single
-	hasShare := n >= b.size || n*b.width() >= b.sharing+b.single+n
+	hasShare := n >= b.size || n*b.width() >= b.sharing+b.single+n && !b.filling()
 	return b.config.Wait == 0 && (open < transport.MinBatchesAtOnce || open < b.width() && hasShare)
+}
+
+// filling reports whether a transaction beyond the first few must be full. If effects are quick, a small batch costs almost as much
+// as a full one.
+func (b *Batch) filling() bool {
+	return b.quickLead > 0 && (len(b.waiting) == 0 || time.Since(b.waiting[0].since) < fillWait)
 }
 
 // mayShare reports whether a batch may start once it is full or has waited. Events in their own transactions do not count, so that
@@ -251,9 +264,17 @@ func (b *Batch) depart() {
 		b.sharing += len(members)
 		go b.handle(members, b.width()) // its members wait for it
 	}
-	if len(b.waiting) == 0 || !b.mayShare() {
-		return
+	switch {
+	case len(b.waiting) == 0:
+	case b.mayShare():
+		b.wakeAfter(wait)
+	case b.quickLead > 0:
+		b.wakeAfter(fillWait)
 	}
+}
+
+// wakeAfter calls depart once the first member has waited so long.
+func (b *Batch) wakeAfter(wait time.Duration) {
 	if at := b.waiting[0].since.Add(wait); !at.Equal(b.wakeAt) {
 		b.wakeAt = at
 		time.AfterFunc(time.Until(at), b.wake)
@@ -291,6 +312,7 @@ func (b *Batch) handle(members []*member, width int) {
 		result.lostRace = result.lostRace || again.lostRace
 	}
 	b.mu.Lock()
+	b.notePace(result.quick)
 	b.running--
 	b.sharing -= len(members)
 	inTime := 0
@@ -314,10 +336,21 @@ func (b *Batch) handle(members []*member, width int) {
 	}
 }
 
+// notePace records whether a batch's effects were quick. Call it while sharing still includes the batch. No batch counts as quick
+// while there are too few events to fill one, or while each event can have its own transaction.
+func (b *Batch) notePace(quick bool) {
+	if quick && len(b.waiting)+b.sharing+b.single > max(b.size, b.width()) {
+		b.quickLead = min(b.quickLead+1, maxQuickLead)
+	} else {
+		b.quickLead = max(b.quickLead-1, 0)
+	}
+}
+
 // batchResult is what a Batch learns from one shared transaction.
 type batchResult struct {
 	spoilt   bool // an effect spoilt the transaction, so the members with neither err nor reason must run again
 	lostRace bool // the transaction lost a race for a lock
+	quick    bool // see quickEffect
 }
 
 // share handles members in one transaction.
@@ -338,7 +371,7 @@ func (b *Batch) share(members []*member, savepoints bool) batchResult {
 			m.reason = reason
 		}
 	}
-	return batchResult{lostRace: t.lostRace}
+	return batchResult{lostRace: t.lostRace, quick: t.quick}
 }
 
 func (b *Batch) cautious() bool {

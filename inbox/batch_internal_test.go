@@ -1,11 +1,16 @@
 package inbox
 
 import (
+	"context"
+	"database/sql"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -43,6 +48,63 @@ func TestAFurtherTransactionWaitsForItsShareOfABacklog(t *testing.T) {
 	require.True(t, backlog.hasRoom(30))
 	fewKeys := &Batch{size: 60, widest: 16, single: 15}
 	require.True(t, fewKeys.hasRoom(1))
+}
+
+func TestQuickEffectsOpenFurtherTransactionsOnlyForFullBatches(t *testing.T) {
+	b := &Batch{size: 60, widest: 16, running: 3, sharing: 3 * 30}
+	for range 1000 {
+		b.notePace(true)
+	}
+	for range maxQuickLead {
+		require.False(t, b.hasRoom(59))
+		require.True(t, b.hasRoom(60))
+		b.notePace(false)
+	}
+	require.True(t, b.hasRoom(6), "effects that have become slow spread again")
+
+	fewKeys := &Batch{size: 60, widest: 16, running: 3, sharing: 3 * 10}
+	fewKeys.notePace(true)
+	require.True(t, fewKeys.hasRoom(2))
+}
+
+func TestAnEventPassesThreeBatchesThatHangAfterQuickOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &Batch{size: 60, widest: 16, running: 3, sharing: 3 * 2, quickLead: maxQuickLead}
+		m := newMember(t.Context(), Event{ID: "a"}, Limits{})
+		b.join(m)
+		<-m.settled // alone, so that no database is needed
+		require.Equal(t, fillWait, time.Since(m.since))
+	})
+}
+
+func TestABatchLearnsWhetherItsEffectsAreQuick(t *testing.T) {
+	t.Parallel()
+	_, dsn := testkit.MigratedDatabase(t)
+	leadAfter := func(t *testing.T, ids ...string) int {
+		store, err := NewStore(testkit.Open(t, "postgres", dsn), Config{})
+		require.NoError(t, err)
+		b, err := NewBatch(store, BatchConfig{Size: len(ids), Wait: time.Hour})
+		require.NoError(t, err)
+		b.sharing = 100 // a backlog
+		var calls errgroup.Group
+		for _, id := range ids {
+			calls.Go(func() error {
+				e := Event{Consumer: "billing", ID: id, Delivery: event.Delivery{Topic: "orders"}}
+				_, err := b.Once(t.Context(), e, func(ctx context.Context, tx *sql.Tx) error {
+					_, err := tx.ExecContext(ctx, "select pg_sleep(0.001)")
+					return err
+				})
+				return err
+			})
+		}
+		require.NoError(t, calls.Wait())
+		return b.quickLead
+	}
+	require.Zero(t, leadAfter(t, "a", "b"))
+	synctest.Test(t, func(t *testing.T) { // its clock stands still during a statement
+		require.Equal(t, 1, leadAfter(t, "c", "d"))
+		require.Zero(t, leadAfter(t, "a", "b"), "duplicates say nothing about effects")
+	})
 }
 
 func TestLostRacesNarrowBatchesBeforeTheyShrinkThem(t *testing.T) {

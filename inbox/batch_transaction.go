@@ -21,6 +21,9 @@ const (
 	batchTime = time.Second
 	// batchLockTimeout limits the wait for another transaction that handles one of the events. It is short because all members wait.
 	batchLockTimeout = 100 * time.Millisecond
+	// quickEffect is the average time below which a transaction's effects count as quick. An effect that only queues a row takes
+	// about 20 µs. A statement across a network takes longer than this limit.
+	quickEffect = 100 * time.Microsecond
 
 	savepointSQL     = "savepoint millrace_event"
 	checkSQL         = "select pg_current_xact_id_if_assigned()::text"
@@ -51,6 +54,7 @@ type sharedTx struct {
 	inserting  bool // the queues are being emptied
 	committing bool // until then, ErrOutcomeUnknown can only be about another transaction that an effect ran
 	lostRace   bool
+	quick      bool // see quickEffect
 
 	culprit *member // the effect that has ended the transaction, if that is known
 	escaped bool    // a statement has shown that the session left the transaction
@@ -231,6 +235,7 @@ func (t *sharedTx) apply(taken []*member) error {
 			return err
 		}
 	}
+	t.quick = time.Since(start) < time.Duration(len(taken))*quickEffect
 	return nil
 }
 
