@@ -6,18 +6,22 @@ import (
 	"database/sql"
 	_ "embed"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
 var (
 	//go:embed sql/mark_batch.sql
 	markBatchSQL string
+	//go:embed sql/mark_skips.sql
+	markSkipsSQL string
 	//go:embed sql/taken_batch.sql
 	takenBatchSQL string
 	//go:embed sql/duplicates_batch.sql
@@ -26,25 +30,69 @@ var (
 
 // take inserts the inbox rows and returns the members that got one. It sets the outcome or error of the other members.
 func (t *sharedTx) take(members []*member) (taken []*member, err error) {
-	n, effectLock := len(members), batchTime.Milliseconds()
-	ids, c, topics, attempts := make([]string, n), columns.For(n), make(pq.StringArray, n), make(pq.Int64Array, n)
+	events, ids := make([]*Event, len(members)), make([]string, len(members))
+	effectLock := batchTime.Milliseconds()
 	for i, m := range members {
-		e := &m.event
-		c.Set(i, e.ID, e.Delivery, e.HasDelivery, e.Payload)
-		ids[i], topics[i], attempts[i] = e.ID, e.Delivery.Topic, int64(e.attempts())
+		m.event.skip = roster.PresumedIn(m.ctx, m.event.Consumer, m.event.ID)
+		events[i], ids[i] = &m.event, m.event.ID
 		effectLock = min(effectLock, t.limits.effectLock(m.due))
 	}
-	var inserted int
-	var deadlockMS int64
-	err = t.tx.QueryRowContext(t.ctx, t.store.query(markBatchSQL),
-		postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(min(t.limits.LockTimeout, batchLockTimeout)), members[0].event.Consumer,
-		c.IDs, attempts, topics, c.Partitions, c.Offsets, c.Times, c.PayloadHashes, c.KeyHashes, effectLock, n > 1).
-		Scan(&inserted, &t.xid, &deadlockMS, new(string))
-	t.startFor = min(batchTime, time.Duration(deadlockMS)*time.Millisecond/2)
-	if err != nil || inserted == n {
+	limits := t.limits
+	limits.LockTimeout = min(limits.LockTimeout, batchLockTimeout)
+	rows, err := t.store.insertAll(t.ctx, t.tx, events, limits, effectLock)
+	t.xid, t.startFor = rows.xid, min(batchTime, time.Duration(rows.deadlockMS)*time.Millisecond/2)
+	if err != nil || rows.count == len(members) {
 		return members, err
 	}
 	return t.tell(members, ids)
+}
+
+// inserted is the result of mark_batch.sql.
+type inserted struct {
+	count      int
+	xid        string // of the transaction
+	deadlockMS int64  // the session's deadlock_timeout
+}
+
+// insertAll inserts the rows of one consumer's events. Later statements wait for a lock for at most effectLock milliseconds.
+func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limits Limits, effectLock int64) (rows inserted, err error) {
+	n := len(events)
+	c, topics, attempts := columns.For(n), make(pq.StringArray, n), make(pq.Int64Array, n)
+	for i, e := range events {
+		c.Set(i, e.ID, e.Delivery, e.HasDelivery, e.Payload)
+		topics[i], attempts[i] = e.Delivery.Topic, int64(e.attempts())
+	}
+	args := []any{
+		postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout), events[0].Consumer,
+		c.IDs, attempts, topics, c.Partitions, c.Offsets, c.Times, c.PayloadHashes, c.KeyHashes, effectLock, n > 1,
+	}
+	results := []any{&rows.count, &rows.xid, &rows.deadlockMS, new(string)}
+	if slices.ContainsFunc(events, func(e *Event) bool { return e.skip != nil }) {
+		err = s.insertWithSkips(ctx, tx, events, args, results)
+	} else {
+		err = tx.QueryRowContext(ctx, s.query(markBatchSQL), args...).Scan(results...)
+	}
+	return rows, err
+}
+
+// insertWithSkips runs mark_skips.sql in the place of mark_batch.sql, and tells each presumed skip how its row was inserted.
+func (s *Store) insertWithSkips(ctx context.Context, tx *sql.Tx, events []*Event, args, results []any) error {
+	types := make(pq.StringArray, len(events))
+	for i, e := range events {
+		if e.skip != nil {
+			types[i] = e.skip.Type
+		}
+	}
+	var skipped pq.StringArray
+	err := tx.QueryRowContext(ctx, s.query(markSkipsSQL), append(args, types)...).Scan(append(results, &skipped)...)
+	slices.Sort(skipped)
+	for _, e := range events {
+		if e.skip != nil {
+			_, found := slices.BinarySearch(skipped, e.ID)
+			e.skip.Note(found, err)
+		}
+	}
+	return err
 }
 
 // rowsOf returns the ids that have a row, and for each whether this transaction has inserted it.

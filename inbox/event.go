@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox/internal/slots"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -43,9 +44,10 @@ type Event struct {
 	// Returned is set if the event arrived as a dead-letter record that was put back on the event's topic.
 	Returned Returned
 
-	use   slots.Use     // of its transaction, unless it is replayed
-	due   time.Duration // how long its effect could take before it waited for a batch
-	ascii bool          // headers and error texts are stored in ASCII, because the database's encoding has refused them
+	skip  *roster.Presumed // nil unless its row may be inserted as a skip
+	use   slots.Use        // of its transaction, unless it is replayed
+	due   time.Duration    // how long its effect could take before it waited for a batch
+	ascii bool             // headers and error texts are stored in ASCII, because the database's encoding has refused them
 }
 
 // Returned describes a dead-letter record that was put back on the topic of its event, for Millrace's own packages.

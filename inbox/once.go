@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/admission"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -72,6 +73,7 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 	if err != nil {
 		return 0, err
 	}
+	e.skip = roster.PresumedIn(ctx, e.Consumer, e.ID)
 	due := limits.handlerTime(ctx)
 	for repeats := 0; ; repeats++ {
 		outcome, err := s.attempt(ctx, e, limits, effect)
@@ -138,7 +140,7 @@ const (
 
 // prepareOpening chooses the prepared statement that inserts or takes the event's row, if one does.
 func (t *soleTx) prepareOpening(due time.Duration) {
-	if t.store.noPrepare {
+	if t.store.noPrepare || t.event.skip != nil && !t.event.Replayed {
 		return
 	}
 	o := &postgres.Opening{Context: t.ctx, Setup: []string{t.store.isolation.begin()}}
@@ -164,6 +166,9 @@ func (t *soleTx) markArgs(due time.Duration) []any {
 func (t *soleTx) insert(due time.Duration) (inserted bool, err error) {
 	var n int64
 	switch s, o := t.store, t.opening; {
+	case t.event.skip != nil:
+		rows, err := s.insertAll(t.ctx, t.tx, []*Event{t.event}, t.limits, t.limits.effectLock(due))
+		return rows.count == 1, err
 	case o == nil:
 		n, err = postgres.Affected(t.tx.ExecContext(t.ctx, s.query(markSQL), t.markArgs(due)...))
 	case o.Sent:

@@ -57,6 +57,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 	)
 	statements := []struct{ files, arguments, state string }{
 		{"mark_batch", limits + `'c1', '{a,b}', '{1,1}', '{orders,orders}', '{0,0}', '{1,2}', '{now,now}', '{a,b}', '{a,b}', 1000, true`, ""},
+		{"mark_skips", limits + `'c1', '{a}', '{1}', '{orders}', '{0}', '{1}', '{now}', '{a}', '{a}', 1000, true, '{a}'`, ""},
 		{"taken_batch", `'c1', '{e1,e4}', '1000'`, ""},
 		{"unmark_batch", `'c1', '{a,b}', '1000'`, ""},
 		{"take", limits + `'c1', 'e1', 1, 0, 1000, null, 1000, '2030-01-01'`, ""},

@@ -156,7 +156,7 @@ func TestAFewSkipsNeedNoSlice(t *testing.T) {
 	require.Equal(t, 24, testkit.Scan[int](t, s.db, "select count(*) from written where level = 'read committed'"))
 }
 
-func TestASkipInATransactionIsRecordedOrLeftToANewerProcess(t *testing.T) {
+func TestASkipInATransactionUpdatesNoRow(t *testing.T) {
 	t.Parallel()
 	passOn := []message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) ([]*message.Message, error) { return h(msg) }
@@ -171,9 +171,11 @@ func TestASkipInATransactionIsRecordedOrLeftToANewerProcess(t *testing.T) {
 			s.send(1, "viewed", "placed")
 			s.run()
 			s.await("done 6, skipped viewed open 6")
+			first := s.updates()
 			s.send(10, "viewed", "placed")
 			s.await("done 66, skipped viewed open 66")
 			s.requireEffects(66, "true")
+			require.Equal(t, first, s.updates())
 
 			testkit.Exec(t, s.db, `insert into millrace.inbox_process (consumer, topic, process, name, types, others)
 				values ($1, $2, gen_random_uuid(), 'newer', '{placed, viewed}', false)`, s.consumer, s.topic)
@@ -183,7 +185,7 @@ func TestASkipInATransactionIsRecordedOrLeftToANewerProcess(t *testing.T) {
 	}
 }
 
-func TestMiddlewareDecidesWhetherAnEventIsSkipped(t *testing.T) {
+func TestMiddlewareOverrulesAPresumedSkip(t *testing.T) {
 	s := newSkipper(t, release{})
 	tenant := testkit.Role(t, testkit.DSN(t))
 	testkit.Exec(t, s.db, "alter table effect add role text default current_user; grant "+tenant+" to "+

@@ -7,7 +7,7 @@
 -- Row: how many were taken, the transaction's id, and deadlock_timeout in milliseconds.
 -- Arrays are parameters of type text: pgx would take the literal of an array apart and put it together again.
 -- The planner parses a parameter of unnest a second time, to count its rows. So only the short $5 is passed to it directly.
--- Index: inbox_pkey, inbox_key_pkey.
+-- Change mark_skips.sql together with it. Index: inbox_pkey, inbox_key_pkey.
 with batch as materialized (
   select {{limits}},
          $4::text::text[] as event_ids, $6::text::text[] as topics, $7::text::integer[] as partitions, $8::text::bigint[] as offsets,

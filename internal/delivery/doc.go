@@ -16,7 +16,7 @@
 // A delivery is one arrival of an event at a consumer. A permit allows one attempt within the consumer's Parallelism. An effect is a
 // handler's writes in the transaction of the inbox row. A handler run is one way through the middleware to the route, in one
 // transaction, and an event of a call has two. A delivery waits at the throttle for its circuit breaker and its rate limit. A gathered
-// skip shares one INSERT with others. Stock means Watermill's own, unchanged.
+// skip shares one INSERT with others, and a presumed skip is inserted before middleware has run. Stock means Watermill's own, unchanged.
 //
 // Do not change the texts of errors, or their prefixes such as "middleware:". Stored dead letters are grouped by those texts.
 package delivery

@@ -131,7 +131,7 @@ func (f *Effect) Apply(d *Delivery) (_ Result, err error) {
 	r := f.newRun(d)
 	defer r.restore(ctx)
 	e := r.event
-	outcome, err := f.once(ctx, d, e, r.run)
+	outcome, err := f.once(f.routes.presume(ctx, d), d, e, r.run)
 	msg.SetContext(ctx)
 	if answered(msg.Acked()) {
 		f.watch.Report(order.InstantAck, e.Consumer)

@@ -212,6 +212,9 @@ func (t *Routes) Handle(msg *message.Message) ([]*message.Message, error) {
 		return nil, nil
 	case followed != nil:
 		followed.handled.Store(true)
+		if err := followed.retract(msg.Context()); err != nil {
+			return nil, err
+		}
 	}
 	if v := handlerrun.From(msg.Context()); route.Calls {
 		v.EnterCall(route.breaker)

@@ -254,9 +254,14 @@ func (s *slice) attempt(ctx context.Context, members []*member) (_ []inbox.Outco
 	span := s.config.Activity.Run(members[0].watched(), s.config.Timeout)
 	defer func() { span.EndAttempt(err != nil && inbox.IsInfrastructure(err)) }()
 	events := make([]inbox.Event, len(members))
+	var unrouted []*Delivery
 	for i, m := range members {
 		events[i], m.passed = m.event, false
+		if m.route == nil && !s.starting {
+			unrouted = append(unrouted, &m.Delivery)
+		}
 	}
+	ctx = s.routes.presume(ctx, unrouted...)
 	return s.store.OnceAll(ctx, events, s.config.Effect.BatchConfig().Limits, func(ctx context.Context, tx *sql.Tx, fresh []int) error {
 		span.Enter()
 		if s.starting {

@@ -47,7 +47,7 @@ func (t *Routes) Declare(consumer string, process *roster.Process) {
 // skip records that events are skipped, or returns routedElsewhere or routeRemoved. A process that could not declare itself
 // records nothing. ownSteps are the calls that middleware has made in this attempt.
 func (t *Routes) skip(ctx context.Context, tx *sql.Tx, ownSteps []string, events ...roster.Unrouted) error {
-	if len(events) == 0 {
+	if events = t.unrecorded(ctx, events); len(events) == 0 {
 		return nil
 	}
 	own, declared, err := t.process.Declared(ctx, t.consumer, t.topic)
@@ -90,7 +90,9 @@ func (d *Delivery) metNoHandler() bool {
 // unrouted follows an event that arrived without a route through the consumer's middleware. That may still give it a type that has one.
 type unrouted struct {
 	routes    *Routes
-	role      string // of the transaction before the middleware, which may set another; "" without middleware
+	tx        *sql.Tx
+	presumed  *roster.Presumed // may be nil
+	role      string           // of the transaction before the middleware, which may set another; "" without middleware
 	eventType atomic.Pointer[string]
 	handled   atomic.Bool // a handler has had the event
 
@@ -110,14 +112,15 @@ func NoteStep(ctx context.Context, step string) {
 }
 
 // follow returns nil for a message that has a route.
-func (t *Routes) follow(ctx context.Context, tx *sql.Tx, msg *message.Message, wrapped bool) (*unrouted, error) {
+func (t *Routes) follow(ctx context.Context, tx *sql.Tx, msg *message.Message, eventID string, wrapped bool) (*unrouted, error) {
 	if t == nil {
 		return nil, nil
 	}
-	if route, _, err := t.Lookup(msg); route != nil || err != nil {
+	presumed := roster.PresumedIn(ctx, t.consumer, eventID)
+	if route, _, err := t.Lookup(msg); presumed == nil && (route != nil || err != nil) {
 		return nil, nil //nolint:nilerr // Handle returns that error
 	}
-	u := &unrouted{routes: t}
+	u := &unrouted{routes: t, tx: tx, presumed: presumed}
 	if wrapped {
 		if err := tx.QueryRowContext(ctx, readRoleSQL).Scan(&u.role); err != nil {
 			return nil, failure.Infrastructure("record a skip", err)
@@ -130,7 +133,7 @@ func (t *Routes) follow(ctx context.Context, tx *sql.Tx, msg *message.Message, w
 // end records the skip, unless the middleware has led the event to a handler, or has kept it from the routes.
 func (u *unrouted) end(ctx context.Context, tx *sql.Tx, eventID string, attempted bool) error {
 	if u == nil || u.handled.Load() || u.eventType.Load() == nil {
-		return nil
+		return u.retract(ctx)
 	}
 	if u.role != "" {
 		if _, err := tx.ExecContext(ctx, setRoleSQL, u.role); err != nil {

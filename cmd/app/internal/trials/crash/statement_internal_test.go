@@ -19,7 +19,7 @@ func TestStatementsAreToldByTheirMarks(t *testing.T) {
 		replayStatement: {"replay.sql"}, purgeStatement: {"inbox.sql"}, takeStatement: {"take.sql", "slice_take.sql"},
 		cleanStatement: {"outbox_delete.sql"}, placeStatement: {"part_store.sql"}, leaseStatement: {"take.sql"}, outcomeStatement: {"end.sql"},
 		appendStatement: {"append.sql"}, fetchStatement: {"read.sql"}, cursorStatement: {"take.sql"}, saveStatement: {"save.sql"},
-		markStatement: {"mark.sql", "mark_batch.sql"},
+		markStatement: {"mark.sql", "mark_batch.sql", "mark_skips.sql"},
 	}
 	got := map[statement][]string{}
 	for _, folder := range []string{"inbox", "outbox", "outbox/internal/tables", "outbox/pgbroker", "retention", "ledger", "internal/consumer/external"} {
