@@ -116,8 +116,8 @@ func stalePlan(err error) bool {
 }
 
 // rowWait matches the context that PostgreSQL adds to an error only while a statement waits for another transaction's row
-// (XactLockTableWaitErrorCb). A server that speaks another language does not match.
-var rowWait = regexp.MustCompile(`^while [a-z ]+ \(\d+,\d+\) (of tuple )?in relation `)
+// (XactLockTableWaitErrorCb). PostgreSQL 19 names the lock in a line before it. A server that speaks another language does not match.
+var rowWait = regexp.MustCompile(`^(waiting for .+\n)?while [a-z ]+ \(\d+,\d+\) (of tuple )?in relation `)
 
 // waitedForRow reports whether a statement was cancelled while it waited for a row. Usually lock_timeout ends the wait first, but not
 // if the statement had used most of its time before.
