@@ -391,13 +391,11 @@ func TestAnotherDatabasesOffsetIsLoggedOrRefused(t *testing.T) {
 
 func TestRunningConsumerSignsItsCommitsOnceTheMigrationHasRun(t *testing.T) {
 	b, db, dsn := newBooks(t, 1)
+	b.work(dsn, 10)
+	b.commit(10, "")
 	downToUnsignedOffsets(t, db)
-	b.startOn(testkit.Open(t, "postgres", dsn))
-	b.send(10)
-	b.awaitCommitted()
-	b.await(func() bool {
-		return testkit.Scan[int](t, db, "select coalesce(max(next_offset), 0) from millrace.inbox_offset") == 10
-	})
+	p, _ := b.startOn(testkit.Open(t, "postgres", dsn))
+	b.await(func() bool { return len(b.stats(p)) == 1 })
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
 	b.await(func() bool {
 		return testkit.Scan[bool](t, db, "select began_at is not null from millrace.inbox_offset")
