@@ -33,14 +33,14 @@ func main() {
 	must(p.DB().ExecContext(ctx, "create table if not exists orders (id text); create table if not exists invoice (order_id text)"))
 
 	tx := must(p.DB().BeginTx(ctx, nil))
-	check(place(tx, "4711"))
+	check(place(ctx, tx, "4711"))
 	check(tx.Commit())
 
 	serve(ctx, p, must(message.NewRouter(message.RouterConfig{}, logger)))
 }
 
-func place(tx *sql.Tx, order string) error { // your rows and the event commit together
-	must(tx.Exec("insert into orders values ($1)", order))
+func place(ctx context.Context, tx *sql.Tx, order string) error { // your rows and the event commit together
+	must(tx.ExecContext(ctx, "insert into orders values ($1)", order))
 	publisher := must(wsql.NewPublisher(tx, wsql.PublisherConfig{SchemaAdapter: outbox.SchemaAdapter{}}, nil))
 	msg := message.NewMessage(watermill.NewUUID(), []byte(order))
 	msg.Metadata.Set("partition_key", order) // the events of one key stay in order
