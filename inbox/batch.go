@@ -136,7 +136,7 @@ func NewBatch(store *Store, config BatchConfig) (*Batch, error) {
 }
 
 // Once works like Store.Once, with the same guarantees and errors, but may share the transaction. A replayed or returned event
-// always gets its own transaction. So does an event whose Attempts are above 1, because its next failure would delay a whole batch.
+// always gets its own transaction. An event whose Attempts are above 1 gets one too, because its failure would delay a whole batch.
 // The effect's time limit starts when its turn has come.
 //
 // Once returns ErrBlocked while an earlier event of the key is parked. If ctx ends before effect starts, Once returns

@@ -18,7 +18,7 @@ var errUUIDTooLate = fmt.Errorf("middleware: %w: %w: move IDFromUUID before Dead
 // does an event that both Watermill's forwarder and the relay have sent.
 //
 // The producer must give each event its own UUID. A message whose UUID is empty or not a valid event_id is left as it is.
-// So is a message of kafka.Subscriber whose Unmarshaler makes a new UUID in each call.
+// IDFromUUID also leaves a message of kafka.Subscriber whose Unmarshaler makes a new UUID in each call.
 //
 // A consumer that ran without IDFromUUID knows its earlier events by derived ids. Add it while that consumer has nothing left to
 // read, and do not read those records again.
