@@ -33,38 +33,48 @@ func MigratedDatabase(t testing.TB) (*sql.DB, string) {
 	return Open(t, "postgres", dsn), dsn
 }
 
-// migratedTemplate creates the template for migrated databases and returns its name. So the migrations run once for each server. If several
-// processes create the template at the same time, the first to finish wins.
+// migratedTemplate returns the name of the template for migrated databases.
 var migratedTemplate = sync.OnceValues(func() (string, error) {
 	server, err := serverDSN()
 	if err != nil {
 		return "", err
 	}
+	return ensureTemplate(server)
+})
+
+// templateName contains a hash of the migrations, so a changed migration gets another template.
+func templateName() (string, error) {
 	statements, err := migrations.SQL(migrations.Config{})
+	return fmt.Sprintf("millrace-migrated-%x", sha256.Sum256([]byte(statements)))[:40], err
+}
+
+// ensureTemplate creates the template unless the server has it, and returns its name. So the migrations run once for each server. If several
+// processes create the template at the same time, the first to finish wins.
+func ensureTemplate(server string) (string, error) {
+	name, err := templateName()
 	if err != nil {
 		return "", err
 	}
-	name := fmt.Sprintf("millrace-migrated-%x", sha256.Sum256([]byte(statements)))[:40]
 	exists, err := databaseExists(server, name)
 	if err != nil || exists {
 		return name, err
 	}
 	draft := name + "-" + uuid.NewString()[:8]
-	if err := onServer("create database " + pq.QuoteIdentifier(draft)); err != nil {
+	if err := execute(server, "create database " + pq.QuoteIdentifier(draft)); err != nil {
 		return "", err
 	}
 	if err := migrate(server, draft); err != nil {
 		return "", err
 	}
-	renameErr := onServer(fmt.Sprintf("alter database %s rename to %s", pq.QuoteIdentifier(draft), pq.QuoteIdentifier(name)))
+	renameErr := execute(server, fmt.Sprintf("alter database %s rename to %s", pq.QuoteIdentifier(draft), pq.QuoteIdentifier(name)))
 	if renameErr == nil {
 		return name, nil
 	}
 	if exists, err = databaseExists(server, name); err != nil || !exists {
 		return "", errors.Join(renameErr, err)
 	}
-	return name, onServer("drop database " + pq.QuoteIdentifier(draft))
-})
+	return name, execute(server, "drop database " + pq.QuoteIdentifier(draft))
+}
 
 func databaseExists(server, name string) (bool, error) {
 	return holds(server, "exists (select from pg_database where datname = $1)", name)

@@ -4,13 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/tools/service"
 )
@@ -42,29 +39,27 @@ var serverDSN = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if err := copySeed(dir); err != nil {
+		return "", errors.Join(err, os.RemoveAll(dir))
+	}
+	server, err := startShared(dir, true)
+	if err != nil {
+		return "", errors.Join(err, os.RemoveAll(dir))
+	}
+	return server.DSN(), nil
+})
+
+// startShared starts a server that many tests can share.
+func startShared(dir string, temporary bool) (*service.Postgres, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	server, err := service.StartPostgres(ctx, service.PostgresConfig{
+	return service.StartPostgres(ctx, service.PostgresConfig{
 		StateDir: dir,
 		Version:  os.Getenv("MILLRACE_TEST_POSTGRES_VERSION"),
 		// A test that crashes a server has its own, so this one need not survive a crash. Many tests share its connections.
 		Settings:  map[string]string{"fsync": "off", "full_page_writes": "off", "max_connections": "500"},
-		Temporary: true,
+		Temporary: temporary,
 	})
-	if err != nil {
-		return "", errors.Join(err, os.RemoveAll(dir))
-	}
-	return server.DSN(), cheapenLogin(server.DSN())
-})
-
-// cheapenLogin stores the example password as an MD5 hash. Tests log in thousands of times, and SCRAM is slow by design.
-func cheapenLogin(dsn string) error {
-	address, err := url.Parse(dsn)
-	if err != nil {
-		return err
-	}
-	password, _ := address.User.Password()
-	return execute(dsn, "set password_encryption = md5; alter role current_user password "+pq.QuoteLiteral(password))
 }
 
 // brokers are the addresses of the process's broker, which ends like the PostgreSQL server.
