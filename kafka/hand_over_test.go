@@ -21,6 +21,7 @@ import (
 )
 
 func TestCommitNeverPassesAnUnhandledMessage(t *testing.T) {
+	t.Parallel()
 	topic, name := newTopic(t, shared, 1, nil), group()
 	var sent []*message.Message
 	for i := range 100 {
@@ -59,6 +60,7 @@ func TestCommitNeverPassesAnUnhandledMessage(t *testing.T) {
 // Members join and leave while messages flow, and every message is handled. A message is repeated only if an earlier
 // message was still undelivered when its partition moved.
 func TestRebalanceLosesNothing(t *testing.T) {
+	t.Parallel()
 	topic, name := newTopic(t, shared, 6, nil), group()
 	published := make(chan int)
 	stop := make(chan struct{})
@@ -144,6 +146,7 @@ func TestRebalanceLosesNothing(t *testing.T) {
 }
 
 func TestLostPartitionIsNotCommitted(t *testing.T) {
+	t.Parallel()
 	cluster, connection := faulty(t)
 	require.NoError(t, cluster.CreateTopic("t", 1, nil))
 	produceRaw(t, connection, &kgo.Record{Topic: "t", Value: []byte("x")})
@@ -163,6 +166,7 @@ func TestLostPartitionIsNotCommitted(t *testing.T) {
 }
 
 func TestCloseWaitsForMessagesInHand(t *testing.T) {
+	t.Parallel()
 	topic, name := newTopic(t, shared, 1, nil), group()
 	publish(t, topic, keyed("k", 0, 2)...)
 	s := subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: name})
@@ -186,6 +190,7 @@ func TestCloseWaitsForMessagesInHand(t *testing.T) {
 }
 
 func TestDoneContextEndsTheSubscription(t *testing.T) {
+	t.Parallel()
 	topic, name := newTopic(t, shared, 1, nil), group()
 	publish(t, topic, keyed("k", 0, 2)...)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -201,6 +206,7 @@ func TestDoneContextEndsTheSubscription(t *testing.T) {
 }
 
 func TestCloseUnderLoadEndsEverySubscription(t *testing.T) {
+	t.Parallel()
 	topic := newTopic(t, shared, 6, nil)
 	var sent []*message.Message
 	for i := range 2000 {

@@ -16,6 +16,7 @@ import (
 )
 
 func TestInspectTopicFindsPartitionerAndKey(t *testing.T) {
+	t.Parallel()
 	topic := newTopic(t, shared, 4, nil)
 	inspect := func(partitioner kafka.Partitioner, n int) kafka.TopicFormat {
 		byOrder := wkafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) { return msg.Metadata["order"], nil })

@@ -23,6 +23,7 @@ import (
 )
 
 func TestRefusedBatchIsSentAgainLater(t *testing.T) {
+	t.Parallel()
 	cluster, connection := faulty(t)
 	require.NoError(t, cluster.CreateTopic("t", 1, nil))
 	p, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection}, nil)
@@ -41,6 +42,7 @@ func TestRefusedBatchIsSentAgainLater(t *testing.T) {
 
 // A record that only the leader acknowledged is lost if the leader dies.
 func TestEveryInSyncReplicaIsWaitedFor(t *testing.T) {
+	t.Parallel()
 	cluster, connection := faulty(t)
 	require.NoError(t, cluster.CreateTopic("t", 1, nil))
 	var acks atomic.Int64
@@ -56,6 +58,7 @@ func TestEveryInSyncReplicaIsWaitedFor(t *testing.T) {
 }
 
 func TestBrokersVerdictsAreClassified(t *testing.T) {
+	t.Parallel()
 	for verdict, check := range map[*kerr.Error]func(*testing.T, error){
 		kerr.TopicAuthorizationFailed:   func(t *testing.T, err error) { require.ErrorIs(t, err, kafka.ErrTopicDenied) },
 		kerr.ClusterAuthorizationFailed: func(t *testing.T, err error) { require.False(t, event.IsPermanent(err)) },
@@ -105,11 +108,13 @@ func passingFaults(t *testing.T, answers ...*kerr.Error) []string {
 }
 
 func TestPassingFaultsNeitherFailNorDuplicate(t *testing.T) {
+	t.Parallel()
 	require.Equal(testkit.Promise(t), numbers(0, 500), passingFaults(t, kerr.NotLeaderForPartition, kerr.RequestTimedOut,
 		kerr.NotEnoughReplicasAfterAppend, kerr.NotEnoughReplicas, kerr.KafkaStorageError))
 }
 
 func TestLostAnswerIsNoDuplicate(t *testing.T) {
+	t.Parallel()
 	cluster, connection := faulty(t)
 	require.NoError(t, cluster.CreateTopic("t", 1, nil))
 	p, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection}, nil)
@@ -124,6 +129,7 @@ func TestLostAnswerIsNoDuplicate(t *testing.T) {
 }
 
 func TestSilentBrokerIsAnErrorAndNotTheEnd(t *testing.T) {
+	t.Parallel()
 	cluster, connection := faulty(t)
 	require.NoError(t, cluster.CreateTopic("t", 1, nil))
 	p, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection, DeliveryTimeout: 500 * time.Millisecond}, nil)
@@ -155,10 +161,13 @@ func TestSilentBrokerIsAnErrorAndNotTheEnd(t *testing.T) {
 }
 
 func TestCloseGivesUpOnASilentBroker(t *testing.T) {
+	t.Parallel()
 	cluster, connection := faulty(t)
 	require.NoError(t, cluster.CreateTopic("t", 1, nil))
+	var requested atomic.Bool
 	cluster.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
+		requested.Store(true)
 		return nil, nil, true
 	})
 	p, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection, ChunkSize: 1, CloseTimeout: 200 * time.Millisecond}, nil)
@@ -166,6 +175,7 @@ func TestCloseGivesUpOnASilentBroker(t *testing.T) {
 	first := start(t.Context(), t, p, "t", 1, keyed("k", 0, 1)...)
 	later := start(t.Context(), t, p, "t", 2, keyed("k", 1, 1)...)
 	missing := start(t.Context(), t, p, "missing", 2, keyed("k", 1, 1)...)
+	require.Eventually(t, requested.Load, time.Minute, time.Millisecond, "the first message has reached the broker")
 	began := time.Now()
 	require.NoError(t, p.Close())
 	require.Less(t, time.Since(began), 20*time.Second)
@@ -177,6 +187,7 @@ func TestCloseGivesUpOnASilentBroker(t *testing.T) {
 }
 
 func TestOneRequestCarriesWhatWaitsForItsBroker(t *testing.T) {
+	t.Parallel()
 	cluster, connection := faulty(t)
 	require.NoError(t, cluster.CreateTopic("t", 6, nil))
 	p, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection, ChunkSize: 1}, nil)
@@ -202,6 +213,7 @@ func TestOneRequestCarriesWhatWaitsForItsBroker(t *testing.T) {
 
 // Partitions move among three brokers while messages are sent.
 func TestLeadersMoveUnderLoad(t *testing.T) {
+	t.Parallel()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(3))
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
@@ -230,6 +242,7 @@ func TestLeadersMoveUnderLoad(t *testing.T) {
 }
 
 func TestDeadBrokerIsAnErrorAndNotTheEnd(t *testing.T) {
+	t.Parallel()
 	cluster, connection := faulty(t)
 	require.NoError(t, cluster.CreateTopic("t", 1, nil))
 	p, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection, DeliveryTimeout: 500 * time.Millisecond}, nil)
@@ -250,6 +263,7 @@ func TestDeadBrokerIsAnErrorAndNotTheEnd(t *testing.T) {
 // The broker refuses batches at random. The caller resends from the first unsettled message, with the next generation.
 // Apart from duplicates, the topic is always in order.
 func TestLaneKeepsOrderUnderErrors(t *testing.T) {
+	t.Parallel()
 	cluster, connection := faulty(t)
 	require.NoError(t, cluster.CreateTopic("t", 1, nil))
 	p, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection, ChunkSize: 5, DeliveryTimeout: time.Second}, nil)
@@ -286,6 +300,7 @@ func firsts(values []string) []string {
 }
 
 func TestCloseUnderLoadReportsEveryMessage(t *testing.T) {
+	t.Parallel()
 	_, connection := faulty(t)
 	for range 5 {
 		topic := newTopic(t, connection, 6, nil)
@@ -317,6 +332,7 @@ func TestCloseUnderLoadReportsEveryMessage(t *testing.T) {
 
 // The leader freezes with its connections open, and the cluster elects another one.
 func TestAnotherLeaderIsFoundWhenTheLastOneIsSilent(t *testing.T) {
+	t.Parallel()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(2))
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
@@ -363,6 +379,7 @@ func appendsAndRefuses(t *testing.T, cluster *kfake.Cluster, connection kafka.Co
 // Some errors can occur after the batch was written. The next batch must not reuse its sequence numbers. Otherwise the
 // broker would acknowledge the next batch as a duplicate without writing it.
 func TestBatchThatMayBeWrittenTakesNoOtherWithIt(t *testing.T) {
+	t.Parallel()
 	for _, refusal := range []*kerr.Error{kerr.UnknownServerError, kerr.PolicyViolation} {
 		t.Run(refusal.Message, func(t *testing.T) {
 			cluster, connection := faulty(t)
