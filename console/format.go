@@ -21,8 +21,7 @@ var functions = template.FuncMap{
 	"link": link, "number": prose.Number, "rounded": prose.Rounded, "count": prose.Count, "span": prose.Span,
 	"tone": tone, "short": short, "visible": visible,
 	"ago":   func(t time.Time) string { return prose.Span(max(time.Since(t), time.Second)) + " ago" },
-	"words": func(name any) string { return strings.ReplaceAll(fmt.Sprint(name), "_", " ") },
-	"tick":  tick, "isText": postgres.IsText,
+	"words": words, "tick": tick, "isText": postgres.IsText,
 	"list": func(values ...string) []string { return values },
 }
 
@@ -38,6 +37,18 @@ func linkWith(name string, query url.Values, pairs []any) string {
 		}
 	}
 	return strings.TrimSuffix("./"+name+"?"+query.Encode(), "?")
+}
+
+// words returns the label of a category, a kind of finding or a reason. Most names explain themselves.
+func words(name any) string {
+	switch name := fmt.Sprint(name); name {
+	case "no_intent":
+		return "operation without event"
+	case "published_pending":
+		return "sent, not yet handled"
+	default:
+		return strings.ReplaceAll(name, "_", " ")
+	}
 }
 
 // tone returns the style of a state.

@@ -131,7 +131,8 @@ func (r *refillRun) withdraw(ctx context.Context) error {
 		return fmt.Errorf("%w. The refilled events still block their keys: check migrations and grants, and refill again: %w", reason, err)
 	}
 	if events == 0 {
-		return fmt.Errorf("%w. No event was taken back, because the consumer may have begun just now: refill again", reason)
+		return fmt.Errorf("%w. The refill has removed none of its events, because the consumer may have claimed one just now. "+
+			"Check with millrace lag that it handles them, and refill again to add the rest", reason)
 	}
 	r.report.Refilled = max(r.report.Refilled-events, 0)
 	r.done.Store(max(r.done.Load()-events, 0))

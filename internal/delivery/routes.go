@@ -74,7 +74,8 @@ type SliceRoute struct {
 	Handle func(ctx context.Context, tx *sql.Tx, items []any) error
 }
 
-// Declared holds a Declaration. handlers.Route embeds it, and gains no exported name by that.
+// Declared lets a handlers.Route carry its Declaration to this package. An exported field or method would become part of the public
+// API, so Route embeds this type, whose field and method are unexported.
 type Declared struct{ value Declaration }
 
 func (d Declared) declaration() Declaration { return d.value }

@@ -12,7 +12,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// maxValue fits the longest aggregate of the outbox. Other producers can send longer headers.
+// maxValue is the number of bytes at which a logged value is cut, because another producer's header can have any length. It fits the
+// longest aggregate of the outbox: a type and an id of 255 bytes each, and the slash between them.
 const maxValue = 511
 
 // Event is all that a log line may say about an event's content.

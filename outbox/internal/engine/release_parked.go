@@ -171,8 +171,9 @@ func (e *Engine) FollowersInMemory(of []KeyRow) (m Memory) {
 	return m
 }
 
-// SkippedTopics returns the topics that a search for due rows must skip: those that are held and not being probed. While refused
-// events take a quarter of the memory, it adds their topics, so that other events can still be read.
+// SkippedTopics returns the topics whose parked events the relay must not load now, even if they are due. Held topics are among them,
+// because nothing is sent there. Events that are being retried can also fill the relay's memory, and leave no room for new events.
+// So while they take over a quarter of it, their topics are skipped too.
 func (e *Engine) SkippedTopics() []string {
 	topics := make([]string, 0, len(e.held))
 	for _, q := range e.held {
