@@ -1,48 +1,50 @@
 // Package millrace adds a transactional outbox and an inbox on PostgreSQL to Watermill. An event exists only if its transaction
 // commits, arrives in the order of its key, and takes effect once in your database.
 //
-// This package has no code. A service needs these three:
+// This package has no code. A service needs these:
 //
-//   - [github.com/millrace-go/millrace/handlers] declares events, and routes them to your functions.
-//   - [github.com/millrace-go/millrace/pipeline] sends the events and runs your consumers, on PostgreSQL alone or with Kafka.
+//   - [github.com/millrace-go/millrace/pipeline] sends the events, and has the middleware and the subscribers for your router.
+//   - [github.com/millrace-go/millrace/outbox] writes an event in your transaction.
+//   - [github.com/millrace-go/millrace/event] gives a handler its transaction, and marks errors as permanent or delayed.
 //   - [github.com/millrace-go/millrace/millracetest] tests the same code on a real PostgreSQL.
 //
 // # A service
 //
-// Declare each type of event once. The events of one aggregate, here an order, arrive in order:
+// Publish in the transaction that changes your data, here with watermill-sql's publisher:
 //
-//	var paid = handlers.Event[Payment]{
-//		Topic: "orders", Type: "order.paid",
-//		Aggregate: "order", AggregateID: func(p Payment) string { return p.Order },
+//	_, err := tx.ExecContext(ctx, "insert into orders values ($1)", order)
+//	publisher, err := wsql.NewPublisher(tx, wsql.PublisherConfig{SchemaAdapter: outbox.SchemaAdapter{}}, nil)
+//	msg := message.NewMessage(watermill.NewUUID(), []byte(order))
+//	msg.Metadata.Set("partition_key", order) // the events of one key stay in order
+//	err = publisher.Publish("orders", msg)
+//
+// Open a pipeline, add its middleware to your router, and run both. Without Kafka, set Broker to pipeline.Postgres instead of Brokers:
+//
+//	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{Brokers: brokers}, logger)
+//	defer p.Close()
+//	billing, err := p.Subscriber("orders.billing")
+//	router.AddMiddleware(p.Middleware)
+//	router.AddConsumerHandler("bill", "orders", billing, bill)
+//	go func() { failed <- p.Run(ctx) }()
+//	err = router.Run(ctx)
+//
+// Your handler writes through the transaction in its message's context, which commits once for each event:
+//
+//	func bill(msg *message.Message) error {
+//		tx, _ := event.TxFromContext(msg.Context())
+//		_, err := tx.ExecContext(msg.Context(), "insert into invoice values ($1)", string(msg.Payload))
+//		return err
 //	}
 //
-// Open a pipeline, add your consumers, and run it. For Kafka, set Brokers instead of Broker, and create each topic and its .dlq topic:
-//
-//	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{Broker: pipeline.Postgres}, nil)
-//	defer p.Close()
-//	err = p.Consume("billing", handlers.ConsumerConfig{}, paid.On(bill)) // bill writes through the *sql.Tx that it gets
-//	err = p.Run(ctx)
-//
-// Publish in the transaction that changes your data:
-//
-//	err := p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
-//		if _, err := tx.ExecContext(ctx, "update orders set paid = true where id = $1", payment.Order); err != nil {
-//			return err
-//		}
-//		return paid.Publish(ctx, p.Outbox(), payment)
-//	})
-//
-// Package handlers also shows how to call another system, set a timer, and publish on a schedule.
-//
-// On your machine, "millrace dev --broker postgres -- go run ." starts a database with Millrace's tables, and sets DATABASE_URL.
-// On a server, "millrace migrate up --database-url URL" creates the tables. The command is in cmd/app/millrace.
+// The whole program is examples/first. On your machine, "millrace dev -- go run ." starts a broker and a database with Millrace's
+// tables, and sets DATABASE_URL and KAFKA_BROKER. On a server, "millrace migrate up --database-url URL" creates the tables, and you
+// create each topic and its .dlq topic. The command is in cmd/app/millrace.
 //
 // # The other packages
 //
-// Package event marks a handler's errors as permanent or delayed, and adds metadata. Package outbox has JoinTx for code that has
-// only a pool, and package pgxtx has the same for a pgx.Tx.
+// With [github.com/millrace-go/millrace/handlers], a new service declares typed events and needs no router. That package also calls
+// other systems, sets timers, and publishes on a schedule. Package pgxtx writes and handles events in a pgx.Tx.
 //
-// For a broker such as NATS, use package router instead of pipeline. To keep your own Watermill router, use a pipeline's Middleware
-// and Subscriber. Packages middleware, inbox, forwarder and kafka are the parts of a pipeline. The remaining packages serve operators,
-// as the command does.
+// For a broker such as NATS, use package router instead of pipeline. Packages middleware, inbox, forwarder and kafka are the parts of
+// a pipeline. The remaining packages serve operators, as the command does.
 package millrace

@@ -17,6 +17,7 @@ import (
 // reducedFor is how long a pool has fewer slots after an effect starved, in multiples of that effect's time limit.
 const reducedFor = 4
 
+// pools is global, because all stores of a pool together must leave two connections free. They also share one poll.
 var pools attachment.Map[sql.DB, *pool]
 
 // pool is the state that all Stores of one sql.DB share. It limits the transactions of effects. If they held every connection, an

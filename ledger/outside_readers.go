@@ -15,6 +15,9 @@ import (
 	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
 
+// A run reads a peer's inbox, or asks Kafka for a reader's offsets. It remembers the answers, because the other service deletes its
+// old inbox rows.
+
 var (
 	//go:embed sql/outside_readers.sql
 	outsideReadersSQL string

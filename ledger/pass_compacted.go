@@ -12,6 +12,9 @@ import (
 	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
 
+// A run settles a compacted event once the consumer has finished a later event of its key. Retention takes that from the proof, and
+// keeps the later event until a run has seen it finished.
+
 var (
 	//go:embed sql/compacted.sql
 	compactedSQL string

@@ -11,6 +11,8 @@ import (
 )
 
 // Without Kafka, a run has no topic to read. It trusts the receipts, and finds a lost event by the inbox row that does not come.
+// Each consumer gets a cutoff, and an event that was sent before it must have an inbox row. On PostgreSQL, that is the time of the
+// cursor's first unread log row, in the watermark's snapshot: see the SQL function read_until.
 
 // The values of Report.Broker.
 const (

@@ -63,6 +63,7 @@ func TestSchemaFileAndPageAreCurrent(t *testing.T) {
 		relations = append(relations, p.owner)
 	}
 	require.ElementsMatch(t, relations, slices.Collect(maps.Keys(s.purposes)), "%s needs a line for each table and view", tablesPage)
+	require.Contains(t, readText(t, "../README.md"), fmt.Sprintf("[%d tables]", len(s.parts["table"])))
 
 	for _, view := range s.parts["view"] {
 		const definition = "select pg_get_viewdef($1::regclass)"

@@ -1,12 +1,18 @@
-// Package pipeline runs the relay and your consumers on one Watermill router.
+// Package pipeline runs the relay, and makes your handlers take effect once.
 //
 // A service with its own Watermill router adds [Pipeline.Middleware] to it, takes each handler's subscriber from [Pipeline.Subscriber],
-// and calls [Pipeline.Run] at the same time as the router's Run. [Open] opens a pool, and [New] takes yours.
+// and calls [Pipeline.Run] at the same time as the router's Run. [Open] opens a pool, and [New] takes yours:
+//
+//	p, err := pipeline.Open(ctx, databaseURL, pipeline.Config{Brokers: brokers}, logger) // or Broker: pipeline.Postgres
+//	defer p.Close()
+//	billing, err := p.Subscriber("orders.billing")
+//	router.AddMiddleware(p.Middleware)
+//	router.AddConsumerHandler("bill", "orders", billing, bill) // bill writes through event.TxFromContext
+//	go func() { failed <- p.Run(ctx) }()
+//	err = router.Run(ctx)
 //
 // A service without a router needs [Pipeline.Consume], [Pipeline.JoinTx], [Pipeline.Outbox] and [Pipeline.Run]:
 //
-//	p, err := pipeline.Open(ctx, databaseURL, pipeline.Config{Broker: pipeline.Postgres}, nil) // or Brokers, for Kafka
-//	defer p.Close()
 //	err = p.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
 //	err = p.Run(ctx)
 //

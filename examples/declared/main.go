@@ -1,4 +1,5 @@
-// Command declared is the README's new service. It writes one event and handles it, and runs until you press Ctrl-C.
+// Command declared is a new service, which declares its event and needs no router. It writes one event and handles it, and runs
+// until you press Ctrl-C.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Command first is the README's first program: a Watermill service with its own router. It writes one event and handles it, and runs
+// Command first is the README's program: a Watermill service with its own router. It writes one event and handles it, and runs
 // until you press Ctrl-C.
 package main
 

@@ -1,11 +1,9 @@
 package guides
 
 import (
-	"database/sql"
 	"net/http"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	wmetrics "github.com/ThreeDotsLabs/watermill/components/metrics"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/prometheus/client_golang/prometheus"
@@ -39,16 +37,4 @@ func RouterMetrics(p *pipeline.Pipeline, router *message.Router) (http.Handler, 
 	registry := prometheus.NewRegistry()
 	wmetrics.NewPrometheusMetricsBuilder(registry, "", "").AddPrometheusRouterMetrics(router)
 	return p.Endpoints(registry)
-}
-
-// BuildChain adds the links of p.Middleware one by one.
-func BuildChain(db *sql.DB, p *pipeline.Pipeline, router *message.Router, logger watermill.LoggerAdapter) error {
-	chain := []message.HandlerMiddleware{
-		middleware.DeadLetter{DB: db, Publisher: p.Outbox(), Park: middleware.Park{MaxRounds: 400}, Logger: logger}.Middleware,
-		middleware.Retry{}.Middleware,
-		middleware.Recoverer,
-		middleware.Dedup{DB: db, Outbox: p.Outbox(), Logger: logger}.Middleware,
-	}
-	router.AddMiddleware(chain...)
-	return middleware.CheckOrder(chain...)
 }

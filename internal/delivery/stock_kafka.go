@@ -29,7 +29,8 @@ const (
 
 type stockKafkaKeys struct{ partition, offset, timestamp, key any }
 
-// knownKafkaKeys is nil until the process has seen a message of Watermill's Kafka subscriber.
+// knownKafkaKeys is nil until the process has seen a message of Watermill's Kafka subscriber. It is global because each
+// middleware derives ids from that subscriber's offsets.
 var knownKafkaKeys atomic.Pointer[stockKafkaKeys]
 
 // ForgetKafkaKeys makes the next message of Watermill's Kafka subscriber the first one of the process, for a test.

@@ -14,7 +14,7 @@ import (
 const NextVersion = "next"
 
 // completers has a func(topic string, msg *message.Message) for each *sql.Tx in which such a handler is running. The handlers of a
-// batch run one after the other.
+// batch run one after the other. It is global because outbox.NewPublisher gets only a transaction.
 var completers sync.Map
 
 // Begin makes Complete call complete for the events of tx, until End.

@@ -114,7 +114,7 @@ func (s *Scope) Ended() bool {
 	return s.ended.Load() || s.Rows != nil && s.Rows.Closed() || s.Outer != nil && s.Outer.Ended()
 }
 
-// sources has the pgx pool that stands behind a sql.DB.
+// sources has the pgx pool that stands behind a sql.DB. By it, pgxtx.Join recognises the transaction of a handler on pgxtx.OpenDB.
 var sources attachment.Map[sql.DB, any]
 
 // SharePool makes SamePool treat db and pool as one. pool must not refer to db, or neither is ever freed.

@@ -22,6 +22,7 @@ const maxAge = 3 * time.Second
 
 const pausedSQL = `select consumer from {{schema}}.inbox_pause`
 
+// watches is global, because DeadLetter uses the reading of an inbox.Subscriber that it does not know.
 var watches attachment.Map[sql.DB, *sync.Map] // by schema
 
 // Watch holds the paused consumers of one schema. It is safe for concurrent use.

@@ -32,6 +32,7 @@ type history struct {
 	reported    time.Duration // how long the event had been failing at its last report
 }
 
+// The histories are global, because DeadLetter, Dedup and the handler of replays see the same event, but do not know each other.
 var (
 	mu            sync.Mutex
 	patience      = 30 * time.Second

@@ -29,7 +29,7 @@ func HandlerOf(ctx context.Context) *txcontext.Scope {
 var ErrNotJoined = errors.New("call outbox.JoinTx or pgxtx.Join instead, or set the consumer's JoinTransactions; " +
 	"if it must commit by itself, call outbox.IndependentTx or pgxtx.Independent")
 
-// reported holds each place that Report or ReportName has logged.
+// reported holds each place that Report or ReportName has logged, so that the process logs each mistake once.
 var reported sync.Map
 
 type place struct {

@@ -10,6 +10,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/attachment"
 )
 
+// poolStates is global, so that a pool's driver and isolation level are logged once, and JoinTx needs no second connection.
 var poolStates attachment.Map[sql.DB, *PoolState]
 
 // PoolState is what all users of a pool know about it. It is safe for concurrent use.
