@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/components/requeuer"
@@ -11,6 +12,7 @@ import (
 	wmiddleware "github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
@@ -163,4 +165,28 @@ func TestErrorsNameCopiedMetadata(t *testing.T) {
 			check(t, "UUID differs.*copied.*delete event_id", err.Error())
 		}
 	}
+}
+
+// After the nack, the message belongs to its subscriber again.
+func TestABatchDoesNotRepeatTheHandlerOfANackedMessage(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	var calls atomicCounter
+	handle := middleware.Dedup{DB: r.db, Consumer: "billing", Batch: 2, BatchWait: time.Hour}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		if msg.UUID == "nacked" {
+			calls.add()
+			defer msg.Nack()
+		}
+		return nil, write(msg)
+	})
+	var batch errgroup.Group
+	for _, id := range []string{"nacked", "other"} {
+		batch.Go(func() error {
+			_, err := handle(event.New("order.paid", nil, event.WithID(id)))
+			return err
+		})
+	}
+	require.ErrorIs(t, batch.Wait(), inbox.ErrInfrastructure)
+	require.Equal(t, 1, calls.get())
+	require.Equal(testkit.Promise(t), []string{"other"}, testkit.Column[string](t, r.db, "select event_id from effect"))
 }

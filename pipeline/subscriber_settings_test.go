@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -244,6 +245,17 @@ func TestTheSharedBatchDoesNotReachASubscriber(t *testing.T) {
 		transactions[testkit.Receive(t, seen)] = true
 	}
 	require.Len(t, transactions, len(keys))
+}
+
+func TestTheSharedBatchDoesNotReachASubscriberWithParallelKeys(t *testing.T) {
+	t.Parallel()
+	config := pipeline.Config{Broker: pipeline.Postgres, Batch: 20}
+	config.Subscriber.Parallelism = 20
+	m := newTeamOn(t, testkit.Migrated(t), config)
+	m.writeKeys(m.topic, strings.Split("abcdefghijklmnopqrst", "")...)
+	m.runWith(handlers.ConsumerConfig{}, func(*message.Message) error { return nil })
+	m.awaitTrue("select count(*) = 20 from millrace.inbox")
+	require.Equal(t, 20, testkit.Scan[int](t, m.db, "select count(distinct xid) from millrace.inbox"))
 }
 
 func TestTheTopicsOfANameNeedTheSameSubscriber(t *testing.T) {

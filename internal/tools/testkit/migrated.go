@@ -60,7 +60,7 @@ func ensureTemplate(server string) (string, error) {
 		return name, err
 	}
 	draft := name + "-" + uuid.NewString()[:8]
-	if err := execute(server, "create database " + pq.QuoteIdentifier(draft)); err != nil {
+	if err := execute(server, "create database "+pq.QuoteIdentifier(draft)); err != nil {
 		return "", err
 	}
 	if err := migrate(server, draft); err != nil {
@@ -73,7 +73,7 @@ func ensureTemplate(server string) (string, error) {
 	if exists, err = databaseExists(server, name); err != nil || !exists {
 		return "", errors.Join(renameErr, err)
 	}
-	return name, execute(server, "drop database " + pq.QuoteIdentifier(draft))
+	return name, execute(server, "drop database "+pq.QuoteIdentifier(draft))
 }
 
 func databaseExists(server, name string) (bool, error) {

@@ -1,0 +1,101 @@
+package delivery_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+)
+
+// pass gives msg to a Feed whose router answers with chain, and returns the answer that the subscriber gets. A nil chain is a router
+// that has stopped.
+func (s *scene) pass(msg *message.Message, chain func(*message.Message)) answer {
+	s.t.Helper()
+	feed, err := delivery.NewFeed(s.config, topic, nil, delivery.NewComposer(nil, watermill.NopLogger{}))
+	require.NoError(s.t, err)
+	out, stop := make(chan *message.Message), make(chan struct{})
+	if chain == nil {
+		close(stop)
+	} else {
+		go func() { chain(<-out) }()
+	}
+	feed.Pass(msg, out, stop, s.t.Context().Done())
+	if msg.Nack() { // it fails only after an ack
+		return nack
+	}
+	return ack
+}
+
+func TestAFeedNacksAMessageAfterItsRouterHasStopped(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.start(placed)
+	require.Equal(testkit.Promise(t), nack, s.pass(record(t.Context(), "e1", "{}"), nil))
+}
+
+func TestAFeedNacksAMessageWhoseDeliveryEndsInAPause(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.start(placed)
+	store, err := inbox.NewStore(s.db, inbox.Config{})
+	require.NoError(t, err)
+	require.NoError(t, store.Pause(t.Context(), consumerName, inbox.By{Actor: "ann", Reason: "a faulty handler"}, false))
+	ending, end := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer end()
+	require.Equal(testkit.Promise(t), nack, s.pass(record(ending, "e2", "{}"), nil))
+}
+
+// A PoisonQueue acknowledges the error of a handler whose context a shutdown has ended.
+func TestAFeedTakesAnUnrecordedAckOnlyFromADeliveryThatWasNotInterrupted(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.start(placed)
+	require.Equal(t, ack, s.pass(record(t.Context(), "e1", "{}"), func(msg *message.Message) { msg.Ack() }))
+
+	ctx, shutDown := context.WithCancel(t.Context())
+	require.Equal(testkit.Promise(t), nack, s.pass(record(ctx, "e2", "{}"), func(msg *message.Message) {
+		shutDown()
+		msg.Ack()
+	}))
+}
+
+func TestAFeedNacksADroppedParkedEventThatItCannotGiveUp(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.park, s.err = delivery.Park{MaxRounds: 5, MinDelay: time.Millisecond}, errDeclined
+	s.earlier(s.start(placed), record(t.Context(), "e1", "{}"))
+	testkit.Exec(t, s.db, "alter table millrace.inbox add check (state <> 'dead')")
+
+	require.Equal(testkit.Promise(t), nack, s.pass(s.nextRound(), func(msg *message.Message) { msg.Ack() }))
+	require.Equal(t, "e1 parked", s.rows())
+}
+
+// A random UUID differs in each delivery of a record, so as an id it would double the effect.
+func TestAFeedKeepsTheDerivedIDOfAMessageWithARandomUUID(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.start(placed)
+	idAtTheRouter := func(random bool) (id string) {
+		msg := record(t.Context(), "a-uuid", "{}")
+		place, _ := event.DeliveryFromContext(msg.Context())
+		msg.Metadata[event.IDKey] = event.DeriveID(place, msg.Payload)
+		if random {
+			msg.Metadata[event.UUIDKey] = msg.UUID
+		}
+		s.pass(msg, func(msg *message.Message) {
+			id = msg.Metadata[event.IDKey]
+			msg.Nack()
+		})
+		return id
+	}
+	require.Equal(t, "a-uuid", idAtTheRouter(false))
+	require.Contains(testkit.Promise(t), idAtTheRouter(true), "derived:")
+}
