@@ -410,3 +410,71 @@ func TestANackAfterARecoveredPanicGetsNoAdvice(t *testing.T) {
 		})
 	}
 }
+
+func TestAMessageThatGetsAnotherIDAndPayloadInFrontIsThatEvent(t *testing.T) {
+	t.Parallel()
+	m := newTeam(t)
+	unwrapping := passing(func(msg *message.Message) *message.Message {
+		msg.Metadata[event.IDKey], msg.Payload = "inner", []byte("inner")
+		return msg
+	})
+	var handled atomic.Int32
+	m.run(func(*message.Message) error { handled.Add(1); return nil }, unwrapping, m.p.Middleware)
+	m.write("a", "its copy")
+	m.awaitTrue("select (select count(*) from millrace.inbox) + count(*) = 2 from millrace.inbox_duplicate")
+	require.Equal(testkit.Promise(t), "inner done", m.rows())
+	require.EqualValues(testkit.Promise(t), 1, handled.Load())
+}
+
+func TestAHandlerThatInheritsAnothersContextKeepsItsOwnInboxRows(t *testing.T) {
+	t.Parallel()
+	m, local := newTeam(t), gochannel.NewGoChannel(gochannel.Config{PreserveContext: true, BlockPublishUntilSubscriberAck: true}, nil)
+	passed := make(chan error, 1)
+	passOn := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			defer func() { passed <- local.Publish("local", msg.CopyWithContext()) }()
+			return h(msg)
+		}
+	}
+	succeed := func(*message.Message) error { return nil }
+	router := m.router(succeed, passOn, m.p.Middleware)
+	router.AddConsumerHandler("mail", "local", local, succeed).AddMiddleware(middleware.Dedup{DB: m.db}.Middleware)
+	testkit.Run(t, router)
+	m.write("a")
+	require.NoError(t, testkit.Receive(t, passed))
+	require.Equal(testkit.Promise(t), []string{"billing", "mail"}, testkit.Column[string](t, m.db, "select consumer from millrace.inbox order by 1"))
+}
+
+func TestTheFirstParkingOfAFailedEventIsLoggedAsAnError(t *testing.T) {
+	t.Parallel()
+	const parked, dead = "A handler has failed, and its event is parked", "Event is given up"
+	for name, c := range map[string]struct {
+		handler message.NoPublishHandlerFunc
+		want    []string
+	}{
+		"an error": {func(*message.Message) error { return errors.New("no such account") }, []string{parked, dead}},
+		"a panic":  {func(*message.Message) error { panic("no such account") }, []string{parked + " with its stack", dead + " with its stack"}},
+		"a wait":   {func(*message.Message) error { return event.RetryAfter(errors.New("busy"), time.Millisecond) }, []string{dead}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := newTeamOn(t, testkit.Migrated(t), pipeline.Config{
+				Broker: pipeline.Postgres, ReplayInterval: 10 * time.Millisecond,
+				Retry: middleware.Retry{MaxRetries: middleware.NoRetries}, Park: middleware.Park{MaxRounds: 3, MinDelay: time.Millisecond, MaxDelay: time.Millisecond},
+			})
+			m.run(c.handler, m.p.Middleware)
+			m.write("a")
+			logged := func() (lines string) {
+				for _, line := range m.log.Captured()[watermill.ErrorLogLevel] {
+					if strings.Contains(fmt.Sprint(line.Fields["stack"]), "middleware_test.go") {
+						line.Msg += " with its stack"
+					}
+					lines += line.Msg + "\n"
+				}
+				return lines
+			}
+			m.await(logged, dead)
+			require.Equal(t, strings.Join(c.want, "\n")+"\n", logged())
+		})
+	}
+}

@@ -53,7 +53,7 @@ type Config struct {
 	Retry middleware.Retry
 
 	// Park configures further attempts after Retry gives up. The event waits in the inbox while other events continue.
-	// Default: no parking, the event becomes a dead letter at once.
+	// By default, Middleware and handlers.Call park it for a day. Under other handlers, it becomes a dead letter at once.
 	Park middleware.Park
 
 	// MaxCrashes is how many processes may die while they handle one event, before it becomes a dead letter. See

@@ -76,13 +76,21 @@ func (k *Settler) bury(d *Delivery, cause error) (err error) {
 	}
 	k.forget(d)
 	if outcome == inbox.Applied { // otherwise another delivery has dealt with the event
-		k.Logger.Error("Event is given up", errors.New(death.LastError), logFields(e, watermill.LogFields{
+		k.Logger.Error("Event is given up", errors.New(death.LastError), logFields(e, withStack(watermill.LogFields{
 			"attempts": d.row.Attempts + e.Attempts, "error_class": death.Class,
-		}))
+		}, cause)))
 		k.disposed(d, inbox.StateDead, death.Class)
 		markPoisoned(d.delivered, death.LastError)
 	}
 	return nil
+}
+
+// withStack adds the stack to a log line's fields if the handler has panicked.
+func withStack(fields watermill.LogFields, cause error) watermill.LogFields {
+	if trace := stack(cause); trace != "" {
+		return fields.Add(watermill.LogFields{"stack": trace})
+	}
+	return fields
 }
 
 // markPoisoned tells outer middleware that the event is given up, as Watermill's PoisonQueue does. msg may be nil.

@@ -66,11 +66,22 @@ func (p Park) wait(d *Delivery, cause error) time.Duration {
 
 // park stores a failed event for another round.
 func (k *Settler) park(d *Delivery, cause error, delay time.Duration) error {
-	_, err := k.schedule(d, cause, delay, k.Park.Policy)
-	if err == nil {
-		k.forget(d)
+	outcome, err := k.schedule(d, cause, delay, k.Park.Policy)
+	if err != nil {
+		return err
 	}
-	return err
+	k.forget(d)
+	if outcome == inbox.Parked && !d.event.Replayed && needsAPerson(d, cause) {
+		k.Logger.Error("A handler has failed, and its event is parked", errors.New(Describe(cause)), logFields(d.stored(nil), withStack(nil, cause)))
+	}
+	return nil
+}
+
+// needsAPerson reports whether an event's first parking is logged as an error. A panic is a bug. And a team that has moved its handler
+// under the pipeline's Middleware still watches its log for errors, because Watermill logs each failure as one.
+func needsAPerson(d *Delivery, cause error) bool {
+	_, asked := sentinel.WaitOf(cause)
+	return classify(cause) == inbox.ClassPanic || !asked && d.ticket != nil && d.ticket.composed.Load()
 }
 
 // parkStuck parks an event that kept failing without using up attempts. Its key has waited so far, and continues to wait. The event is

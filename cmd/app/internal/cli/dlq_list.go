@@ -7,6 +7,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jedib0t/go-pretty/v6/table"
@@ -258,6 +259,9 @@ func (r dlqShowReport) show(t table.Writer) {
 	}
 	for _, c := range r.Calls {
 		t.AppendRow(table.Row{"call " + c.Step, fmt.Sprintf("%s at %s, idempotency key %s", c.State, cmp.Or(c.DoneAt, &c.BegunAt).Format(time.RFC3339), c.Key)})
+	}
+	if r.ErrorClass == inbox.ClassPanic {
+		t.AppendRow(table.Row{"stack", strings.ReplaceAll(r.Stack, "\t", "    ")})
 	}
 	t.AppendRow(table.Row{"payload", r.Cell()})
 }

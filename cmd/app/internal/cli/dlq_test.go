@@ -43,6 +43,14 @@ var deadLetterFields = []string{
 	"offset", "owner", "partition", "payload_bytes", "replay_id", "replays", "state", "topic", "updated_at",
 }
 
+func TestDLQShowPrintsTheStackOfAPanic(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "e-1")
+	testkit.Exec(t, db, `update millrace.inbox set error_class = 'panic', stack = E'main.bill()\n\tbilling.go:17'`)
+	require.Regexp(t, `(?s)stack +main\.bill\(\).*billing\.go:17`, operate(t, dsn)(0, "dlq", "show", "e-1").stdout)
+}
+
 func TestAnEventIDMeansTheOnlyConsumerInWhichItHasFailed(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
