@@ -116,19 +116,23 @@ func (j *job) groups(ctx context.Context, rollback bool) (old, own group, err er
 	return old, own, err
 }
 
-// examineConsumer counts the records that lack their inbox row. It tells runningf if the old consumer still runs.
-func (j *job) examineConsumer(ctx context.Context, runningf func(string, ...any)) (old, own group, err error) {
+// examineConsumer counts the records that lack their inbox row. It tells earlyf what must change before Millrace's consumer starts.
+func (j *job) examineConsumer(ctx context.Context, earlyf func(string, ...any)) (old, own group, err error) {
 	if old, own, err = j.groups(ctx, false); err != nil {
 		return old, own, err
 	}
 	if len(old.next) == 0 {
-		return old, own, fmt.Errorf(`%w: group %q has no offsets on topic %s: check --group with "millrace lag"`, command.ErrNotFound, j.group, j.topics[0])
+		return old, own, fmt.Errorf(`%w: group %q has no offsets on topic %s: check --group with "millrace lag". If the group is right, %s`,
+			command.ErrNotFound, j.group, j.topics[0], j.resetAdvice(j.topics[0]))
 	}
 	switch {
 	case old.name != own.name && old.reading && own.reading:
 		j.report.problemf("The groups %q and %q both read the topic, so events take effect twice. Stop the old consumer.", old.name, own.name)
 	case old.reading && (old.name != own.name || !old.millrace):
-		runningf("A consumer of group %q is running. If it is the old one, stop it and run the import before you start Millrace's.", old.name)
+		earlyf("A consumer of group %q is running. If it is the old one, stop it and run the import before you start Millrace's.", old.name)
+	}
+	if err := j.examineUncommitted(ctx, old, own, earlyf); err != nil {
+		return old, own, err
 	}
 	m := &marking{job: j, next: old.next}
 	if err := m.run(ctx); err != nil {
@@ -139,6 +143,36 @@ func (j *job) examineConsumer(ctx context.Context, runningf func(string, ...any)
 		j.report.notef("%d records have the id of a record with another payload. If they are read again, they become dead letters.", m.mismatched)
 	}
 	return old, own, j.noteUnfinished(ctx)
+}
+
+// examineUncommitted names the partitions in which neither group has an offset. By default, watermill-kafka begins such a partition at
+// its end, and commits only after the next record. Millrace's consumer would begin at the oldest record.
+func (j *job) examineUncommitted(ctx context.Context, old, own group, earlyf func(string, ...any)) error {
+	topic := j.topics[0]
+	starts, ends, err := j.bounds(ctx, topic)
+	if err != nil {
+		return err
+	}
+	var partitions []string
+	var records int64
+	for _, n := range slices.Sorted(maps.Keys(ends[topic])) {
+		_, inOld := old.next[n]
+		_, inOwn := own.next[n]
+		if kept := ends[topic][n].Offset - starts[topic][n].Offset; kept > 0 && !inOld && !inOwn {
+			partitions, records = append(partitions, fmt.Sprint(n)), records+kept
+		}
+	}
+	if list := strings.Join(partitions, ","); list != "" {
+		earlyf("Group %q has no offset in the partitions %s, so Millrace's consumer would handle all their %d records. To choose, %s.",
+			old.name, list, records, j.resetAdvice(topic+":"+list))
+	}
+	return nil
+}
+
+// resetAdvice says how to give the old group the offsets that it lacks. partitions is a value for --topic of Kafka's tool.
+func (j *job) resetAdvice(partitions string) string {
+	return fmt.Sprintf(`stop its consumers, run "kafka-consumer-groups.sh --bootstrap-server BROKER --group %s --topic %s --reset-offsets --to-latest --execute", `+
+		"and import again. If the old consumer was to read those records, use --to-earliest instead", j.group, partitions)
 }
 
 // noteUnfinished warns if the old group is named like another consumer of Millrace, whose offsets have passed unfinished events.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -57,6 +58,28 @@ func TestOnlyPoisonMessagesThatNeverSucceededBecomeDeadLetters(t *testing.T) {
 		"string_agg(concat_ws(' ', event_id, state, last_error), ', ' order by event_id) from millrace.inbox where event_id not like 'derived:%'"))
 	s.run(0, s.ofConsumer("rollback", "--yes")...)
 	require.Equal(t, "0", s.value("count(*) from millrace.inbox"))
+}
+
+// watermill-kafka begins at the newest record, and commits only the partitions that have had a record since.
+func TestRecordsInAPartitionWithoutAnOffsetFailTheVerification(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	client := testkit.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	for _, partition := range []int32{0, 1, 1} {
+		require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: s.topic, Partition: partition}).FirstErr())
+	}
+	require.Contains(t, s.run(5, s.ofConsumer("plan")...).text, "--reset-offsets")
+
+	var first kadm.Offsets
+	first.AddOffset(s.topic, 0, 1, -1)
+	require.NoError(t, ask.Kafka(client).CommitAllOffsets(t.Context(), s.group, first))
+	const warning = "no offset in the partitions 1, so Millrace's consumer would handle all their 2 records"
+	require.Contains(t, s.run(0, s.ofConsumer("import", "--yes")...).text, warning)
+	require.Contains(t, s.run(3, s.ofConsumer("verify")...).text, warning)
+
+	s.commitEnds(s.group)
+	s.run(0, s.ofConsumer("import", "--yes")...)
+	require.NotContains(t, s.run(0, s.ofConsumer("verify")...).text, "no offset")
 }
 
 func TestRollbackOfAConsumerRefusesToRepeatOrSkipEvents(t *testing.T) {

@@ -17,11 +17,9 @@ var groupsSQL string
 
 // tableGroup is a consumer group of watermill-sql. An import leaves its offset alone, so it continues there after a rollback.
 type tableGroup struct {
-	name    string
-	acked   int64
-	level   bool // no group is ahead of it
-	next    int64
-	nextXID string
+	name  string
+	acked int64
+	level bool // no group is ahead of it
 }
 
 type tableGroups []tableGroup
@@ -30,7 +28,7 @@ func (j *job) groupsOf(ctx context.Context, on postgres.Querier, s source) (tabl
 	if s.kind != kindOffset {
 		return nil, nil
 	}
-	return postgres.Collect(ctx, on, func(g *tableGroup) []any { return []any{&g.name, &g.acked, &g.level, &g.next, &g.nextXID} }, j.on(s, groupsSQL))
+	return postgres.Collect(ctx, on, func(g *tableGroup) []any { return []any{&g.name, &g.acked, &g.level} }, j.on(s, groupsSQL))
 }
 
 func (all tableGroups) level() bool {
@@ -61,9 +59,10 @@ func (j *job) examineGroups(ctx context.Context, s source) error {
 			"Stop the writers until the groups have caught up, stop the groups, and plan again.", all.names(), s.quoted)
 		for _, g := range all {
 			if !g.level {
-				j.report.notef("Group %q is behind, at offset %d. If it is stuck, stop it and handle the message at offset %d by hand. Then skip that message, "+
-					"and start the group again: update %s set offset_acked = %[3]d, last_processed_transaction_id = '%[5]s' where consumer_group = %s;",
-					g.name, g.acked, g.next, s.rules.Offsets, g.nextXID, pq.QuoteLiteral(g.name))
+				j.report.notef("Group %q is behind, at offset %d. It stores its offset only after a whole batch, so it may have handled later rows. "+
+					"If it is stuck, stop it, take the failing message's UUID from its log, and handle that message by hand. Then skip up to it, and start the group again: "+
+					`update %s set (offset_acked, last_processed_transaction_id) = (select "offset", transaction_id from %s where uuid = 'UUID') where consumer_group = %s;`,
+					g.name, g.acked, s.rules.Offsets, s.quoted, pq.QuoteLiteral(g.name))
 			}
 		}
 	}

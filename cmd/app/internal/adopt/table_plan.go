@@ -63,7 +63,7 @@ func (j *job) planTables(ctx context.Context) error {
 		chosen = []source{s}
 	}
 	if len(chosen) == 0 {
-		return fmt.Errorf("%w: this database has no table of watermill-sql v2, v3 or v4: check --database-url", command.ErrNotFound)
+		return fmt.Errorf("%w: this database has no table of watermill-sql v2, v3 or v4: check --database-url, or plan only a consumer with --consumer and --topic", command.ErrNotFound)
 	}
 	for _, s := range chosen {
 		var stays bool
@@ -240,6 +240,10 @@ func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []stri
 	} else if plain > 0 {
 		j.report.problemf("Table %s, offset %d (%d such rows): it is not an envelope of the forwarder, as other rows are. Repair or delete these rows.",
 			s.quoted, firstPlain, plain)
+	}
+	if j.alone() && s.kind == kindOffset && t.Pending > 0 && !s.adopted() {
+		j.report.notef("Table %s has %d pending rows. watermill-sql stores its offset only after a whole batch, so a subscriber that was stopped may have handled "+
+			"some of them. Those would take effect twice. To be sure, pause the writers until no row is pending, and then stop the subscribers.", s.quoted, t.Pending)
 	}
 	j.report.Pending += t.Pending
 	j.report.Tables = append(j.report.Tables, t)

@@ -235,7 +235,8 @@ func TestLevelGroupsAreImportedAndAllReturn(t *testing.T) {
 	importing := s.importing("--broker", "postgres")
 	refused := s.run(3, importing...)
 	require.Contains(t, refused.text, "different rows")
-	s.exec(regexp.MustCompile(`update .*;`).FindString(strings.Join(refused.Notes, "\n")))
+	skip := regexp.MustCompile(`update .*;`).FindString(strings.Join(refused.Notes, "\n"))
+	s.exec(strings.Replace(skip, "UUID", s.value("uuid from "+table+` where "offset" = 2`), 1))
 
 	moving := s.begin()
 	testkit.Exec(t, moving, "update "+offsets+" set offset_acked = 3 where consumer_group = 'books'")
@@ -246,7 +247,9 @@ func TestLevelGroupsAreImportedAndAllReturn(t *testing.T) {
 	require.Contains(t, (<-done).text, "moved apart")
 	s.exec("update " + offsets + " set offset_acked = 2")
 
-	require.Equal(t, 1, s.run(0, importing...).Changed)
+	imported := s.run(0, importing...)
+	require.Equal(t, 1, imported.Changed)
+	require.Contains(t, imported.text, "would take effect twice", "a stopped group may have handled the pending row")
 	s.write(entry("d"))
 	require.Contains(t, strings.Join(s.run(0, append(rollingBack(), "--broker", "postgres")...).Notes, " "), `["ann's" "books"] continue`)
 	require.Equal(testkit.Promise(t), "c c d d", s.value(`string_agg(payload ->> 'uuid', ' ' order by "offset") from `+table+", "+offsets+

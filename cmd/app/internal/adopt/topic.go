@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -27,14 +28,23 @@ const (
 	fetchBytes = 2 << 20
 )
 
+// bounds returns the first offset and the end of each of a topic's partitions.
+func (j *job) bounds(ctx context.Context, topic string) (starts, ends kadm.ListedOffsets, err error) {
+	starts, startsErr := j.admin.ListStartOffsets(ctx, topic)
+	ends, err = j.admin.ListEndOffsets(ctx, topic)
+	if err = errors.Join(startsErr, err, starts.Error(), ends.Error()); errors.Is(err, kerr.UnknownTopicOrPartition) {
+		return nil, nil, fmt.Errorf("%w: Kafka has no topic %s", command.ErrNotFound, topic)
+	} else if err != nil {
+		return nil, nil, fmt.Errorf("ends of topic %s: %w", topic, err)
+	}
+	return starts, ends, nil
+}
+
 // read visits the records of a topic up to its present end. If first is not nil, it returns the offset at which to start.
 func (j *job) read(ctx context.Context, topic string, first func(partition int32, end int64) int64, visit func(*kgo.Record) error) error {
-	starts, startsErr := j.admin.ListStartOffsets(ctx, topic)
-	ends, err := j.admin.ListEndOffsets(ctx, topic)
-	if err = errors.Join(startsErr, err, starts.Error(), ends.Error()); errors.Is(err, kerr.UnknownTopicOrPartition) {
-		return fmt.Errorf("%w: Kafka has no topic %s", command.ErrNotFound, topic)
-	} else if err != nil {
-		return fmt.Errorf("ends of topic %s: %w", topic, err)
+	starts, ends, err := j.bounds(ctx, topic)
+	if err != nil {
+		return err
 	}
 	open, done, total := map[int32]kgo.Offset{}, 0, 0
 	for n, end := range ends[topic] {
