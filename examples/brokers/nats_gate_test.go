@@ -3,15 +3,18 @@
 package brokers_test
 
 import (
+	"errors"
 	"os/exec"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	watermillnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/brokers/jetstream"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -67,6 +70,46 @@ func TestAMessageRemovedFromNATSIsFoundAndRefilled(t *testing.T) {
 	r.await("count(*) = 3 from millrace.inbox where state = 'done'")
 	r.await("balanced from millrace.ledger_run where state = 'done' order by watermark desc limit 1")
 	r.await("count(*) = 0 from millrace.outbox")
+}
+
+// TestAConsumerMovesOnNATS follows "Move a consumer" of docs/guides/other-brokers.md.
+func TestAConsumerMovesOnNATS(t *testing.T) {
+	t.Parallel()
+	r := rig{database{t, testkit.Migrated(t)}, jetstream.NewRouter, startNATS(t), "orders"}
+	conn, err := nats.Connect(r.url)
+	require.NoError(t, err)
+	defer conn.Close()
+	js, err := conn.JetStream()
+	require.NoError(t, err)
+
+	old, err := watermillnats.NewSubscriber(watermillnats.SubscriberConfig{
+		URL: r.url, JetStream: watermillnats.JetStreamConfig{AutoProvision: true, DurablePrefix: "mails"},
+	}, nil)
+	require.NoError(t, err)
+	messages, err := old.Subscribe(t.Context(), r.topic)
+	require.NoError(t, err)
+	handled, err := new(watermillnats.NATSMarshaler).Marshal(r.topic, event.New("order.changed", nil, event.WithID("a1")))
+	require.NoError(t, err)
+	_, err = js.PublishMsg(handled)
+	require.NoError(t, err)
+	testkit.Receive(t, messages).Ack()
+	require.NoError(t, old.Close())
+	require.Eventually(t, func() bool {
+		_, err := js.ConsumerInfo(r.topic, "mails")
+		return errors.Is(err, nats.ErrConsumerNotFound)
+	}, patience, tick, "the client deletes a durable that it has created")
+
+	_, err = js.AddConsumer(r.topic, &nats.ConsumerConfig{
+		Durable: "mails", DeliverGroup: "mails", DeliverSubject: "to.mails", DeliverPolicy: nats.DeliverNewPolicy, AckPolicy: nats.AckExplicitPolicy,
+	})
+	require.NoError(t, err)
+	r.write(r.topic, "a2")
+	r.run(succeed)
+	r.await("count(*) > 0 from millrace.inbox where event_id = 'a2'")
+	require.Equal(testkit.Promise(t), []string{"a2"}, testkit.Column[string](t, r.db, "select event_id from millrace.inbox"))
+	moved, err := js.ConsumerInfo(r.topic, "mails")
+	require.NoError(t, err)
+	require.Equal(t, 1, moved.Config.MaxAckPending)
 }
 
 func TestProgramsOnOtherBrokersBuildNoKafkaClient(t *testing.T) {

@@ -30,7 +30,7 @@ const (
 	headerRoom = 4 << 10
 )
 
-// NewRouter creates a stream for each key of topics, and returns a router on them. It fails if a stream exists with other settings.
+// NewRouter creates a stream for each key of topics, and returns a router on them. An existing stream keeps its settings.
 func NewRouter(db *sql.DB, url string, topics map[string][]string, config router.Config, logger watermill.LoggerAdapter) (_ *router.Router, err error) {
 	conn, err := nats.Connect(url, nats.MaxReconnects(-1)) // by default, the client gives up after 60 attempts
 	if err != nil {
@@ -49,7 +49,7 @@ func NewRouter(db *sql.DB, url string, topics map[string][]string, config router
 		_, err = js.AddStream(&nats.StreamConfig{
 			Name: name(topic), Subjects: []string{topic}, Storage: nats.FileStorage, MaxAge: MaxAge, Discard: nats.DiscardNew,
 		})
-		if err != nil {
+		if err != nil && !errors.Is(err, nats.ErrStreamNameAlreadyInUse) {
 			return nil, fmt.Errorf("create the stream of topic %s: %w", topic, err)
 		}
 	}
@@ -70,19 +70,31 @@ func NewRouter(db *sql.DB, url string, topics map[string][]string, config router
 // name replaces dots, which JetStream does not allow in the names of streams and consumers.
 func name(s string) string { return strings.ReplaceAll(s, ".", "~") }
 
+// ensureDurable creates a durable consumer, or adapts an existing one, which keeps its position. If a subscription created the durable
+// instead, the client would delete it at every shutdown.
+func ensureDurable(js nats.JetStreamManager, durable, stream string) (*nats.ConsumerInfo, error) {
+	config := &nats.ConsumerConfig{
+		Durable: durable, DeliverGroup: durable, DeliverSubject: "deliver." + stream + "." + durable, AckPolicy: nats.AckExplicitPolicy,
+	}
+	store := js.AddConsumer
+	if existing, err := js.ConsumerInfo(stream, durable); err == nil {
+		config, store = &existing.Config, js.UpdateConsumer
+	} else if !errors.Is(err, nats.ErrConsumerNotFound) {
+		return nil, err
+	}
+	config.AckWait = ackWait
+	config.MaxAckPending = 1 // with more, later messages overtake a redelivered one
+	return store(stream, config)
+}
+
 func newSubscriber(js nats.JetStreamManager, url, durable, stream string, logger watermill.LoggerAdapter) (message.Subscriber, error) {
-	// If the subscription created the durable consumer, the client would delete it at every shutdown.
-	_, err := js.AddConsumer(stream, &nats.ConsumerConfig{
-		Durable: durable, DeliverGroup: durable, DeliverSubject: "deliver." + stream + "." + durable,
-		AckPolicy: nats.AckExplicitPolicy, AckWait: ackWait,
-		MaxAckPending: 1, // with more, later messages overtake a redelivered one
-	})
+	consumer, err := ensureDurable(js, durable, stream)
 	if err != nil {
 		return nil, fmt.Errorf("create its consumer of stream %s: %w", stream, err)
 	}
 	return watermillnats.NewSubscriber(watermillnats.SubscriberConfig{
 		URL: url, NatsOptions: []nats.Option{nats.MaxReconnects(-1)}, Unmarshaler: &marshaler{},
-		QueueGroupPrefix: durable, NakDelay: watermillnats.NewStaticDelay(time.Second),
+		QueueGroupPrefix: consumer.Config.DeliverGroup, NakDelay: watermillnats.NewStaticDelay(time.Second),
 		AckWaitTimeout: time.Hour, // it cancels the delivery, so it must outlast all retries
 		JetStream: watermillnats.JetStreamConfig{
 			DurablePrefix: durable,
