@@ -17,6 +17,13 @@ import (
 	"github.com/millrace-go/millrace/kafka"
 )
 
+// The switch is one transaction. It locks the shards, so that no receipt can be written. It then reads the log's ends, waits until every
+// awaited cursor has reached them, and stores the broker. So the consumers have each event with a receipt, and Kafka gets all others in
+// order.
+//
+// It stores offset 0 for each consumer with a cursor, and no start setting goes past a stored offset. It retires no topic, because owed
+// skips and dead letters must keep their events.
+
 var (
 	//go:embed sql/broker_ends.sql
 	brokerEndsSQL string

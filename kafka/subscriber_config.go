@@ -107,9 +107,10 @@ type SubscriberConfig struct {
 	// group's offsets, StartNewest continues at the copy, and no other start lies after the copy. Records that were deleted
 	// meanwhile are reported to OnLost. Default: nil, such a group starts as if it had never run.
 	//
-	// With an inbox.Store, commits also name its database. After a restore or a failover, the subscriber reads the lost
-	// events again, also from a mirror of the topic. To find them, it starts every partition only when the database answers. A
-	// group without offsets then starts after the records whose inbox rows were deleted, whatever its start settings say.
+	// With an inbox.Store, but not with a wrapper of it, commits also name its database. After a restore or a failover, the
+	// subscriber reads the lost events again, also from a mirror of the topic. To find them, it starts every partition only when the
+	// database answers. A group without offsets then starts after the records whose inbox rows were deleted, whatever its start
+	// settings say.
 	//
 	// On a broker without topic ids, a recreated topic inherits the copy, so StartNewest can skip its first records.
 	OffsetStore OffsetStore

@@ -18,6 +18,10 @@ import (
 	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
 
+// The proof is checked in two ways. A run rereads the last proven record of each partition, its seal. It also looks for each event of the
+// rolling slice, the old part that it checks again, at the offset of its receipt. If either record is gone, and has neither expired nor
+// been compacted, the run drops the proof.
+
 var (
 	//go:embed sql/plan_past.sql
 	planPastSQL string
