@@ -463,7 +463,7 @@ func TestTheFirstParkingOfAFailedEventIsLoggedAsAnError(t *testing.T) {
 				Retry: middleware.Retry{MaxRetries: middleware.NoRetries}, Park: middleware.Park{MaxRounds: 3, MinDelay: time.Millisecond, MaxDelay: time.Millisecond},
 			})
 			m.run(c.handler, m.p.Middleware)
-			m.write("a")
+			m.write("a", "its follower")
 			logged := func() (lines string) {
 				for _, line := range m.log.Captured()[watermill.ErrorLogLevel] {
 					if strings.Contains(fmt.Sprint(line.Fields["stack"]), "middleware_test.go") {
@@ -473,8 +473,9 @@ func TestTheFirstParkingOfAFailedEventIsLoggedAsAnError(t *testing.T) {
 				}
 				return lines
 			}
-			m.await(logged, dead)
-			require.Equal(t, strings.Join(c.want, "\n")+"\n", logged())
+			m.await(m.rows, "a dead, its follower dead")
+			require.Eventually(t, func() bool { return strings.Count(logged(), dead) == 2 }, patience, 20*time.Millisecond)
+			require.Equal(t, strings.Repeat(strings.Join(c.want, "\n")+"\n", 2), logged())
 		})
 	}
 }

@@ -71,13 +71,13 @@ func (k *Settler) park(d *Delivery, cause error, delay time.Duration) error {
 		return err
 	}
 	k.forget(d)
-	if outcome == inbox.Parked && !d.event.Replayed && needsAPerson(d, cause) {
+	if outcome == inbox.Parked && d.row.Attempts == 0 && needsAPerson(d, cause) {
 		k.Logger.Error("A handler has failed, and its event is parked", errors.New(Describe(cause)), logFields(d.stored(nil), withStack(nil, cause)))
 	}
 	return nil
 }
 
-// needsAPerson reports whether an event's first parking is logged as an error. A panic is a bug. And a team that has moved its handler
+// needsAPerson reports whether an event's first failed round is logged as an error. A panic is a bug. And a team that has moved its handler
 // under the pipeline's Middleware still watches its log for errors, because Watermill logs each failure as one.
 func needsAPerson(d *Delivery, cause error) bool {
 	_, asked := sentinel.WaitOf(cause)
