@@ -101,6 +101,7 @@ func TestAConsumerMovesOnNATS(t *testing.T) {
 
 	_, err = js.AddConsumer(r.topic, &nats.ConsumerConfig{
 		Durable: "mails", DeliverGroup: "mails", DeliverSubject: "to.mails", DeliverPolicy: nats.DeliverNewPolicy, AckPolicy: nats.AckExplicitPolicy,
+		MaxDeliver: 3,
 	})
 	require.NoError(t, err)
 	r.write(r.topic, "a2")
@@ -110,6 +111,7 @@ func TestAConsumerMovesOnNATS(t *testing.T) {
 	moved, err := js.ConsumerInfo(r.topic, "mails")
 	require.NoError(t, err)
 	require.Equal(t, 1, moved.Config.MaxAckPending)
+	require.Equal(t, -1, moved.Config.MaxDeliver)
 }
 
 func TestProgramsOnOtherBrokersBuildNoKafkaClient(t *testing.T) {

@@ -30,7 +30,8 @@ const (
 	headerRoom = 4 << 10
 )
 
-// NewRouter creates a stream for each key of topics, and returns a router on them. An existing stream keeps its settings.
+// NewRouter creates a stream for each key of topics, and returns a router on them. An existing stream keeps its settings:
+// check that it is on disk and drops no unread message, and use its own MaxAge as retention.Config.TopicRetention.
 func NewRouter(db *sql.DB, url string, topics map[string][]string, config router.Config, logger watermill.LoggerAdapter) (_ *router.Router, err error) {
 	conn, err := nats.Connect(url, nats.MaxReconnects(-1)) // by default, the client gives up after 60 attempts
 	if err != nil {
@@ -83,6 +84,7 @@ func ensureDurable(js nats.JetStreamManager, durable, stream string) (*nats.Cons
 		return nil, err
 	}
 	config.AckWait = ackWait
+	config.MaxDeliver = -1   // an outage of the database would use up a limit
 	config.MaxAckPending = 1 // with more, later messages overtake a redelivered one
 	return store(stream, config)
 }

@@ -60,8 +60,10 @@ func (j *job) examineGroups(ctx context.Context, s source) error {
 		for _, g := range all {
 			if !g.level {
 				j.report.notef("Group %q is behind, at offset %d. It stores its offset only after a whole batch, so it may have handled later rows. "+
-					"If it is stuck, stop it, take the failing message's UUID from its log, and handle that message by hand. Then skip up to it, and start the group again: "+
-					`update %s set (offset_acked, last_processed_transaction_id) = (select "offset", transaction_id from %s where uuid = 'UUID') where consumer_group = %s;`,
+					"If it is stuck, stop it, take the failing message's UUID from its log, and handle that message by hand. If your handler writes in the "+
+					"subscriber's transaction, also handle the rows before that message. Then skip up to it, and start the group again: "+
+					`update %s set (offset_acked, last_processed_transaction_id) = (select "offset", transaction_id from %s where uuid = 'UUID' `+
+					`and (transaction_id, "offset") > (last_processed_transaction_id, coalesce(offset_acked, 0)) order by 2, 1 limit 1) where consumer_group = %s;`,
 					g.name, g.acked, s.rules.Offsets, s.quoted, pq.QuoteLiteral(g.name))
 			}
 		}
