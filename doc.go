@@ -28,6 +28,9 @@
 //	go func() { failed <- p.Run(ctx) }()
 //	err = router.Run(ctx)
 //
+// If watermill-kafka has written to your topics, also set Publisher.Partitioner to kafka.PartitionerSarama, so that keys stay on their
+// partitions.
+//
 // Your handler writes through the transaction in its message's context, which commits once for each event:
 //
 //	func bill(msg *message.Message) error {

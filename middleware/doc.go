@@ -1,7 +1,7 @@
 // Package middleware makes a handler's effect happen once, and keeps failed events where you can inspect them. Each middleware
 // works alone on any Watermill router.
 //
-// Prefer a pipeline's Middleware, which is all of them in one. A chain that you build yourself needs [Dedup], [Recoverer], [Retry]
+// Prefer a pipeline's Middleware, which replaces the chain below. A chain that you build yourself needs [Dedup], [Recoverer], [Retry]
 // and [DeadLetter], and takes its subscribers from the pipeline's Subscriber. Use this order, outermost first:
 //
 //	router.AddMiddleware(
