@@ -94,7 +94,8 @@ func removeOldSeeds(dir string) error {
 func copyData(from, to string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	if output, err := exec.CommandContext(ctx, "cp", "-Rp", filepath.Join(from, "postgres"), to).CombinedOutput(); err != nil {
+	cp := exec.CommandContext(ctx, "cp", "-Rp", filepath.Join(from, "postgres"), to) //nolint:gosec // both are the kit's own directories
+	if output, err := cp.CombinedOutput(); err != nil {
 		return fmt.Errorf("copy the data of PostgreSQL: %w: %s", err, output)
 	}
 	return nil
