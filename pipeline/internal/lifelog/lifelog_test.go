@@ -31,10 +31,7 @@ func TestServiceLogsFewLines(t *testing.T) {
 			require.Empty(t, log.Captured()[watermill.ErrorLogLevel])
 			want := []string{
 				"Millrace is starting", "Millrace is ready", "Reconciliation has ended", "Millrace has stopped",
-				"Claimed shards: this relay sends the events in these parts of the outbox",
-			}
-			if config.Broker == pipeline.Postgres {
-				want = append(want, "A new consumer begins", "A new consumer begins")
+				"Claimed shards: this relay sends the events in these parts of the outbox", "A new consumer begins", "A new consumer begins",
 			}
 			require.ElementsMatch(t, want, texts(log, watermill.InfoLogLevel))
 			lines := log.Captured()[watermill.InfoLogLevel]
@@ -63,7 +60,7 @@ func serve(t *testing.T, config pipeline.Config, settings handlers.ConsumerConfi
 	for _, name := range []string{consumer + "b", consumer + "a"} {
 		require.NoError(t, p.Consume(name, settings, counted.On(func(context.Context, *sql.Tx, int) error { return nil })))
 	}
-	require.NoError(t, p.JoinTx(t.Context(), func(ctx context.Context, _ *sql.Tx) error { return counted.Publish(ctx, p.Outbox(), 1) }))
+	sendEarlier(t, url, config, counted)
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -77,6 +74,20 @@ func serve(t *testing.T, config pipeline.Config, settings handlers.ConsumerConfi
 	stop()
 	require.NoError(t, testkit.Receive(t, ended))
 	return log, consumer
+}
+
+// sendEarlier gives the broker an event before any consumer starts. On Kafka, a new consumer is logged only if its topic has a past.
+func sendEarlier(t *testing.T, url string, config pipeline.Config, counted handlers.Event[int]) {
+	t.Helper()
+	config.Upkeep.Mode = pipeline.UpkeepOff
+	p, err := pipeline.Open(t.Context(), url, config, watermill.NopLogger{})
+	require.NoError(t, err)
+	stop := testkit.Run(t, p)
+	defer stop()
+	require.NoError(t, p.JoinTx(t.Context(), func(ctx context.Context, _ *sql.Tx) error { return counted.Publish(ctx, p.Outbox(), 1) }))
+	require.Eventually(t, func() bool {
+		return testkit.Scan[bool](t, p.DB(), "select exists (select from millrace.outbox_receipt)")
+	}, time.Minute, 20*time.Millisecond)
 }
 
 func texts(log *watermill.CaptureLoggerAdapter, level watermill.LogLevel) (all []string) {
