@@ -28,10 +28,14 @@ func (s *scene) pass(msg *message.Message, chain func(*message.Message)) answer 
 		go func() { chain(<-out) }()
 	}
 	feed.Pass(msg, out, stop, s.t.Context().Done())
-	if msg.Nack() { // it fails only after an ack
+	select {
+	case <-msg.Nacked():
 		return nack
+	case <-msg.Acked():
+		return ack
+	default:
+		return "no answer"
 	}
-	return ack
 }
 
 func TestAFeedNacksAMessageAfterItsRouterHasStopped(t *testing.T) {
