@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +16,9 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 )
+
+// useRetry is for an operator who takes a failing event for a dead letter while it is still parked.
+const useRetry = "For parked events, use: millrace dlq retry"
 
 // dlqReplay holds the flags of "dlq replay".
 type dlqReplay struct {
@@ -79,6 +83,9 @@ another process runs the replay.`,
 		if err != nil {
 			return err
 		}
+		if slices.ContainsFunc(plan.Parts, func(p inbox.ReplayPart) bool { return p.State == inbox.StateParked }) {
+			a.Say(useRetry)
+		}
 		d.warn(inspection.ReplayWarnings(ctx, d.db, d.config.Schema, plan))
 		if err := r.warnOfCalls(ctx, a, d); err != nil {
 			return err
@@ -92,7 +99,7 @@ another process runs the replay.`,
 			switch {
 			case err != nil || r.request.Events != nil:
 			case report.Count == 0:
-				a.Say(nothingMatches, "dlq")
+				a.Say(nothingMatches+"\n"+useRetry, "dlq")
 			default:
 				report.note = fmt.Sprintf("To proceed, replace --dry-run with: --confirm %d", report.Count)
 			}
@@ -253,7 +260,7 @@ func (r *dlqReplay) one(ctx context.Context, d deadLetters, plan inbox.ReplayPla
 func (r *dlqReplay) run(ctx context.Context, a *app, d deadLetters) error {
 	job, err := d.store.BeginReplay(ctx, r.request, r.by)
 	if errors.Is(err, inbox.ErrNotFound) && r.request.Events == nil {
-		a.Say(nothingMatches, "dlq")
+		a.Say(nothingMatches+"\n"+useRetry, "dlq")
 		report := dlqReplayReport{}
 		return a.Document(report, report.show)
 	}

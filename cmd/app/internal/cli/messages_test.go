@@ -197,6 +197,19 @@ func TestANameThatMatchesNothingIsSaidWithTheNearest(t *testing.T) {
 	}
 }
 
+func TestAReplayOfAParkedEventNamesRetry(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	bury(t, db, "billing", "e-1")
+	const hint = "millrace dlq retry"
+	require.NotContains(t, do(0, "dlq", "replay", "e-1", "--dry-run").stderr, hint)
+	testkit.Exec(t, db, "update millrace.inbox set state = 'parked', due_at = '2040-01-01Z'")
+	require.Contains(t, do(6, "dlq", "replay", "e-1", "--reason", "r").stderr, hint)
+	require.Contains(t, do(0, "dlq", "replay", "--consumer", "billing", "--dry-run").stderr, hint)
+	require.Contains(t, do(0, "dlq", "replay", "--consumer", "billing", "--reason", "r", "--yes").stderr, hint)
+}
+
 func TestAReplayThatNoConsumerTakesIsSaidAndListed(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
