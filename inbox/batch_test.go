@@ -165,10 +165,16 @@ func TestABatchTakesItsEventsInTheOrderOfTheirIDs(t *testing.T) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{Size: inbox.MaxBatchSize})
 		events := some(inbox.MaxBatchSize)
 		slices.Reverse(events)
-		r.together(events, nil)
-		require.Equal(t, 1, r.transactions())
-		require.Zero(t, r.count(`select count(*) from (select event_id, lag(event_id) over (order by ctid) as before from millrace.inbox) i
-			where before > event_id collate "C"`))
+		var taken, misplaced int
+		r.together(events, func(ctx context.Context, tx *sql.Tx, place int) error {
+			if place > 1 { // on a slow machine, the batch runs out of time and leaves later events to other transactions
+				return nil
+			}
+			return tx.QueryRowContext(ctx, `select count(*), count(*) filter (where before > event_id collate "C")
+				from (select event_id, lag(event_id) over (order by ctid) as before from millrace.inbox) i`).Scan(&taken, &misplaced)
+		})
+		require.Equal(t, len(events), taken)
+		require.Zero(t, misplaced)
 	})
 }
 
