@@ -184,6 +184,9 @@ func (c *hostileCall) misbehave(moves []move) (_, last []move) {
 	}
 	ending := pick(c.r, endings...)
 	restarts := strings.HasSuffix(ending.name, "BEGIN") || strings.HasSuffix(ending.name, "CHAIN")
+	if restarts { // if the time limit ends as a statement succeeds, lib/pq drops the connection and returns no error
+		c.ctx = context.WithoutCancel(c.given)
+	}
 	if ending.name == sqlRestart.name || restarts && len(last) > 0 && last[0].name == ignoredDisconnection.name {
 		last = []move{returns("an error", errFailed)}
 	}
