@@ -1,5 +1,5 @@
--- Lists the consumer groups of a table. Rows: the group, its offset, and whether it stands with the foremost, in the order in which
--- watermill-sql reads the table.
+-- Lists the consumer groups of a table. Rows: the group, its offset, and whether it has read as far as the foremost group.
+-- watermill-sql reads by transaction id first, so the highest offset need not be the foremost.
 with foremost as (
   select last_processed_transaction_id as xid, coalesce(offset_acked, 0) as acked from {{offsets}} order by 1 desc, 2 desc limit 1
 )
