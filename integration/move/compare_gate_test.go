@@ -33,6 +33,8 @@ var differences = []struct {
 	{"Metadata", "the keys of the metadata", everybody, "label order_id", "event_id label millrace_uuid order_id partition_key"},
 	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", "event_id label millrace_uuid order_id partition_key"},
 	{"Reserved metadata", "an aggregate_id alone", only(writer), "accepted", "refused"},
+	{"Reserved metadata", "an aggregate_id alone", only(handler), "accepted", "an error that names aggregate_type"},
+	{"Reserved metadata", "the events of a handler that has ignored the result of Publish", only(downstream), "1", "0"},
 	{"Reserved metadata", "an event_version of text", only(writer), "accepted", "refused"},
 	{"Reserved metadata", "a repeated event_id", only(writer), "accepted", "refused"},
 	{"Reserved metadata", "U+0000 in the metadata", only(writer), "accepted", "refused"},
@@ -48,6 +50,7 @@ var differences = []struct {
 
 	{"Isolation", "a transaction at the level Repeatable Read", only(handler), "repeatable read", "an error that names Isolation"},
 	{"Isolation", "its own new rows, read through the pool", only(handler), "1", "0"},
+	{"Isolation", "a goroutine's transaction beside another", only(handler), "written", "an error that names goroutine"},
 
 	{"Returned messages", "the number of returned messages", only(front), "1", "0"},
 	{"Returned messages", "the metadata of a returned message", only(downstream), "decorated label order_id",

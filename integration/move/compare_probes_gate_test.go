@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -27,7 +28,7 @@ import (
 var probes = []func(*billing){
 	(*billing).probeMessage, (*billing).probeUUIDs, (*billing).probePayloads, (*billing).probeMetadata, (*billing).probeOrder,
 	(*billing).probeFailure, (*billing).probeDuplicate, (*billing).probeIsolation, (*billing).probeReturned, (*billing).probePanic,
-	(*billing).probeShutdown,
+	(*billing).probePool, (*billing).probeGoroutines, (*billing).probeIgnoredRefusal, (*billing).probeShutdown,
 }
 
 var errNotYet = errors.New("not yet")
@@ -220,12 +221,7 @@ func (b *billing) probeIsolation() {
 			err := b.inTx(msg.Context(), level, func(ctx context.Context, tx *sql.Tx) error {
 				return tx.QueryRowContext(ctx, "show transaction_isolation").Scan(&got)
 			})
-			if err != nil && strings.Contains(err.Error(), "Isolation") {
-				got = "an error that names Isolation"
-			} else if err != nil {
-				got = err.Error()
-			}
-			b.note("a transaction at the level "+level.String(), handler, got)
+			b.note("a transaction at the level "+level.String(), handler, outcome(got, err, "Isolation"))
 		}
 		if err := b.writeInvoice(msg); err != nil {
 			return nil, err
@@ -265,6 +261,60 @@ func (b *billing) probePanic() {
 	})
 	b.deliver(labelled("panics"))
 	b.look("a panic and a success", inService, resultOf, "panics")
+}
+
+// probePool fails twice after it has published past its transaction.
+func (b *billing) probePool() {
+	b.on("uses the pool", func(msg *message.Message, call int) ([]*message.Message, error) {
+		err := b.publishOn(msg.Context(), b.db, b.invoices, labelled("on the pool"))
+		if err == nil && call <= 2 {
+			err = errNotYet
+		}
+		return nil, err
+	})
+	b.deliver(labelled("uses the pool"))
+	b.look("the events that three attempts have published on the pool", only(downstream), labelOf, "on the pool")
+}
+
+// probeGoroutines writes from a second goroutine while the first is in a transaction, and again afterwards.
+func (b *billing) probeGoroutines() {
+	b.on("goroutines", func(msg *message.Message, _ int) ([]*message.Message, error) {
+		write := func(when string) {
+			var other errgroup.Group
+			other.Go(func() error { return b.writeInvoice(msg) })
+			b.note("a goroutine's transaction "+when, handler, outcome("written", other.Wait(), "goroutine"))
+		}
+		err := b.inTx(msg.Context(), sql.LevelDefault, func(context.Context, *sql.Tx) error {
+			write("beside another")
+			return nil
+		})
+		write("after another")
+		return nil, err
+	})
+	b.deliver(labelled("goroutines"))
+}
+
+// probeIgnoredRefusal publishes a message with reserved metadata, and continues whatever the result is.
+func (b *billing) probeIgnoredRefusal() {
+	b.on("ignores", func(msg *message.Message, _ int) ([]*message.Message, error) {
+		err := b.publish(msg.Context(), b.invoices, labelled("ignored", "aggregate_id", "7"))
+		b.note("an aggregate_id alone", handler, outcome("accepted", err, "aggregate_type"))
+		return nil, b.writeInvoice(msg)
+	})
+	b.deliver(labelled("ignores"))
+	b.countInvoices("the rows of a handler that has ignored the result of Publish", "ignores")
+	b.note("the events of a handler that has ignored the result of Publish", downstream, strconv.Itoa(len(b.seen(downstream, "ignored"))))
+}
+
+// outcome returns success, or else describes err. An error that does not name the cause is returned whole.
+func outcome(success string, err error, cause string) string {
+	switch {
+	case err == nil:
+		return success
+	case strings.Contains(err.Error(), cause):
+		return "an error that names " + cause
+	}
+	return err.Error()
 }
 
 // probeShutdown stops the service while its handler runs. That handler waits until it can tell.

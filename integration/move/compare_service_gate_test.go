@@ -211,15 +211,19 @@ func (b *billing) on(label string, run script) {
 // publish writes messages in a transaction, as the service's repositories do.
 func (b *billing) publish(ctx context.Context, topic string, messages ...*message.Message) error {
 	return b.inTx(ctx, sql.LevelDefault, func(ctx context.Context, tx *sql.Tx) error {
-		rows, err := wsql.NewPublisher(tx, wsql.PublisherConfig{SchemaAdapter: b.schema}, nil)
-		if err != nil {
-			return err
-		}
-		for _, msg := range messages {
-			msg.SetContext(ctx)
-		}
-		return b.wrap(wforwarder.NewPublisher(rows, wforwarder.PublisherConfig{})).Publish(topic, messages...)
+		return b.publishOn(ctx, tx, topic, messages...)
 	})
+}
+
+func (b *billing) publishOn(ctx context.Context, on wsql.ContextExecutor, topic string, messages ...*message.Message) error {
+	rows, err := wsql.NewPublisher(on, wsql.PublisherConfig{SchemaAdapter: b.schema}, nil)
+	if err != nil {
+		return err
+	}
+	for _, msg := range messages {
+		msg.SetContext(ctx)
+	}
+	return b.wrap(wforwarder.NewPublisher(rows, wforwarder.PublisherConfig{})).Publish(topic, messages...)
 }
 
 func (b *billing) watch(by observer) message.HandlerMiddleware {

@@ -239,4 +239,6 @@ func (l *live) finish() {
 	require.NoError(t, l.kafka.Publish(l.topic, entry("foreign")))
 	l.run(0, l.importing()...)
 	require.Contains(t, l.run(3, "reconcile", "run").text, "extra_in_topic")
+	l.run(0, "reconcile", "explain", "extra_in_topic", "--topic", l.topic, "--reason", "the old publisher", "--yes")
+	l.run(0, "reconcile", "run")
 }
