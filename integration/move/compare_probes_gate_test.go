@@ -263,7 +263,7 @@ func (b *billing) probePanic() {
 	b.look("a panic and a success", inService, resultOf, "panics")
 }
 
-// probePool fails twice after it has published past its transaction.
+// probePool publishes outside its transaction, and fails twice.
 func (b *billing) probePool() {
 	b.on("uses the pool", func(msg *message.Message, call int) ([]*message.Message, error) {
 		err := b.publishOn(msg.Context(), b.db, b.invoices, labelled("on the pool"))
