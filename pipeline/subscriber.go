@@ -21,7 +21,7 @@ import (
 //	billing, err := p.Subscriber("orders.billing")
 //	router.AddConsumerHandler("bill", "orders", billing, bill)
 //
-// For their messages, it is the chain DeadLetter, Retry, Recoverer and Dedup of package middleware, with the settings, logger, tracer and
+// It handles their messages as Consume does: it drops duplicates, retries, parks and dead-letters, with the settings, logger, tracer and
 // hooks of the pipeline and of that consumer. Your handler gets its transaction from event.TxFromContext. Middleware that you add
 // afterwards runs inside that transaction, in each attempt. Isolation, joining, derived ids and the tenant default as under Consume.
 // Returned messages keep their UUIDs, and go through the outbox instead of the handler's publisher and the router's publisher decorators.

@@ -11,26 +11,26 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// AsDelivered is the link that gives the later ones the subscriber's message, if middleware has replaced its payload. It leaves a message
+// asDelivered gives the consumer the subscriber's message, if middleware has replaced its payload. It leaves a message
 // that has also got another event_id, as from IDFromDebezium, because the subscriber's message would be another event.
-func AsDelivered(h message.HandlerFunc) message.HandlerFunc {
+func asDelivered(consume message.NoPublishHandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		t := ticketOf(msg.Context())
 		if bytes.Equal(msg.Payload, t.delivered.Payload) || msg.Metadata[event.IDKey] != t.delivered.Metadata[event.IDKey] {
-			return h(msg)
+			return nil, consume(msg)
 		}
 		t.changed.Store(msg)
 		delivered := t.delivered.Copy()
 		delivered.SetContext(msg.Context())
-		produced, err := h(delivered)
+		err := consume(delivered)
 		if reason, dead := delivered.Metadata[ReasonKey]; dead {
 			markPoisoned(msg, reason)
 		}
-		return produced, err
+		return nil, err
 	}
 }
 
-// applyChanges repeats on the handler's message what AsDelivered has undone. t may be nil.
+// applyChanges repeats on the handler's message what asDelivered has undone. t may be nil.
 func (t *ticket) applyChanges(msg *message.Message) {
 	if t == nil || t.changed.Load() == nil {
 		return
