@@ -20,7 +20,7 @@ import (
 //	GET /metrics  all metrics of this pipeline, for Prometheus
 //	GET /livez    200 while the process answers
 //	GET /readyz   200 while the pipeline and the handlers of Subscriber run, and PostgreSQL answers; a full pool may last 30 s.
-//	              503 with the remedy while the database lacks a migration or a right that the relay or the consumers use
+//	              503 with the remedy while the database lacks a migration or a right without which events stop
 //
 // The metrics go into your registry. With nil, Endpoints makes one that also has the metrics of Go and of the process.
 //

@@ -31,7 +31,8 @@ var ErrHandlerHangs = router.ErrHandlerHangs
 // Health returns nil while events flow, and otherwise an error that names each problem:
 //   - The pipeline is not running, or a handler of Subscriber is not.
 //   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
-//   - The database lacks a migration, or the role a right, that the relay or the consumers use.
+//   - The database lacks a migration, or the role a right, without which the events of this process stop. Other missing
+//     rights are only logged.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A send of the relay has had no answer for 15 s.
 //   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s. A paused consumer

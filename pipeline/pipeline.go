@@ -141,8 +141,8 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 // Run works until ctx ends or you call Close, and returns when everything has stopped. It returns nil unless starting or closing
 // fails. A second call returns an error.
 //
-// If the tables are too old or the role lacks a right, Run logs the step and continues. Health and /readyz fail until you have
-// taken that step. Only a relay without any tables ends Run, with outbox.ErrNotMigrated.
+// If the tables are too old or the role lacks a right, Run logs the step and continues. If events stop for that reason, Health
+// and /readyz fail until you have taken that step. Only a relay without any tables ends Run, with outbox.ErrNotMigrated.
 func (p *Pipeline) Run(ctx context.Context) error {
 	defer p.lifecycle.Watch(p.Running(), p.setup.Passed(), slices.Sorted(maps.Keys(p.subscribers())))()
 	defer context.AfterFunc(ctx, func() { p.stopping.Store(true) })()

@@ -213,6 +213,7 @@ func (r *Router) add(c *consumer) error {
 		r.monitor.Consumer(c.name).AddBreaker(breaker.Failing)
 	}
 	r.declared = append(r.declared, c.declared...)
+	r.noteFeatures(c)
 	r.asksLevel = r.asksLevel || c.config.Isolation == ""
 	return nil
 }

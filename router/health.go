@@ -35,7 +35,8 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 // Health returns nil while events can flow, and otherwise an error that names each problem:
 //   - The router is not running.
 //   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
-//   - The database lacks a migration, or the role a right, that the relay or the consumers use.
+//   - The database lacks a migration, or the role a right, without which the events of this process stop. Other missing
+//     rights are only logged.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A subscriber has ended its subscription, or no handler has subscribed to a result of Subscriber. A result that you have closed
 //     does not count while another one runs.
@@ -63,7 +64,7 @@ func (r *Router) Health(ctx context.Context) error {
 		if err := check.Ask(ctx, conn); err != nil || check.Fault() != nil {
 			return err
 		}
-		return postgres.CheckRows(ctx, conn, r.config.Schema)
+		return check.UnlessRefused(postgres.CheckRows(ctx, conn, r.config.Schema))
 	})
 	if err = errors.Join(err, check.Fault()); err != nil {
 		errs = append(errs, fmt.Errorf("database: %w", err))

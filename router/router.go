@@ -57,6 +57,7 @@ type Router struct {
 	monitor   *activity.Monitor
 	probe     postgres.Probe
 	setup     atomic.Pointer[setup.Check] // Run replaces it with a pipeline's
+	composes  atomic.Bool                 // a handler has Middleware
 	series    *series.Set
 	lifecycle lifecycle
 
@@ -68,10 +69,11 @@ type Router struct {
 	feeds            map[string]map[string]*feed // by the name given to Subscriber, and by topic
 	subscribers      []*subscriber               // the results of Subscriber that are not closed
 	observers        []Observer
-	asksLevel        bool          // a consumer has no Isolation
-	stop             chan struct{} // closed when closing begins
-	cutOff           chan struct{} // closed when closing no longer waits for calls
-	ended            chan struct{} // closed when the router has ended or could not start
+	consumed         setup.Features // of the consumers of Consume
+	asksLevel        bool           // a consumer has no Isolation
+	stop             chan struct{}  // closed when closing begins
+	cutOff           chan struct{}  // closed when closing no longer waits for calls
+	ended            chan struct{}  // closed when the router has ended or could not start
 	closeOnce        sync.Once
 	closeErr         error
 }
@@ -100,7 +102,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 		monitor: activity.NewMonitor(db, logger), stop: make(chan struct{}), cutOff: make(chan struct{}), ended: make(chan struct{}),
 	}
 	r.outage, r.composer = delivery.NewOutage(db, r.stop, logger), delivery.NewComposer(r.stop, logger)
-	r.setup.Store(setup.NewCheck(db, config.Schema, r.uses, logger))
+	r.setCheck(setup.NewCheck(db, config.Schema, r.uses, logger))
 	if err := r.compose(); err != nil {
 		return nil, prefixed(err)
 	}

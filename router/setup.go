@@ -2,7 +2,9 @@ package router
 
 import (
 	"context"
+	"slices"
 
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/views/setup"
 )
 
@@ -12,11 +14,34 @@ func (r *Router) uses() setup.Uses {
 	return setup.Uses{Relay: r.forwarder != nil, Consumer: len(r.declared) > 0 || len(r.feeds) > 0}
 }
 
+func (r *Router) features() setup.Features {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	features := r.consumed
+	features.Days = r.composes.Load() && slices.ContainsFunc(r.subscribers, func(s *subscriber) bool { return s.consumer.calls.Patient })
+	return features
+}
+
+// noteFeatures adds those of a consumer of Consume. The caller holds mu.
+func (r *Router) noteFeatures(c *consumer) {
+	f := &r.consumed
+	f.Rate = f.Rate || c.calls.Rate != nil
+	f.Routes = f.Routes || slices.ContainsFunc(c.declared, func(s roster.Subscription) bool { return !s.Others || len(s.Formats) > 0 })
+	for _, routes := range c.routes {
+		f.Calls = f.Calls || routes.HasCalls()
+	}
+}
+
+func (r *Router) setCheck(check *setup.Check) {
+	check.Follow(r.features)
+	r.setup.Store(check)
+}
+
 // awaitSetup names a missing migration or right before anything starts. Consumers can start without it, and recover by themselves.
 // A relay that cannot start would end Run, so awaitSetup waits for that. It returns false if the router is to close meanwhile.
 func (r *Router) awaitSetup(ctx context.Context) bool {
 	if check := setup.From(ctx); check != nil {
-		r.setup.Store(check)
+		r.setCheck(check)
 	}
 	ctx, cancel := r.untilClosing(ctx)
 	defer cancel()

@@ -3,6 +3,7 @@ package setup
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,17 +32,22 @@ var lines = outage.Lines{
 	Ends:   "The database has the tables and rights that the process uses",
 }
 
-// Check remembers and logs whether one process lacks a migration or a right. It is safe for concurrent use.
-type Check struct {
-	db     *sql.DB
-	schema string
-	uses   func() Uses
-	logger watermill.LoggerAdapter
+var errHidden = errors.New("the role may not read pg_description, which has the version of the tables")
 
-	log    outage.Log
-	found  atomic.Pointer[finding] // nil until the database has answered
-	passed chan struct{}
-	pass   func()
+// Check remembers and logs whether one process lacks a migration or a right. Only those without which its events stop are a Fault.
+// A Check is safe for concurrent use.
+type Check struct {
+	db       *sql.DB
+	schema   string
+	base     func() Uses
+	features atomic.Pointer[func() Features]
+	logger   watermill.LoggerAdapter
+
+	log            outage.Log
+	spare, refused sync.Once
+	found          atomic.Pointer[finding] // nil until the database has answered
+	passed         chan struct{}
+	pass           func()
 }
 
 type finding struct {
@@ -53,7 +59,18 @@ type finding struct {
 // NewCheck does not contact the database. Each look calls uses, because a process can get consumers while it runs.
 func NewCheck(db *sql.DB, schema string, uses func() Uses, logger watermill.LoggerAdapter) *Check {
 	passed := make(chan struct{})
-	return &Check{db: db, schema: schema, uses: uses, logger: logger, passed: passed, pass: sync.OnceFunc(func() { close(passed) })}
+	return &Check{db: db, schema: schema, base: uses, logger: logger, passed: passed, pass: sync.OnceFunc(func() { close(passed) })}
+}
+
+// Follow makes each later look ask for the consumers' features, which only their router knows.
+func (c *Check) Follow(features func() Features) { c.features.Store(&features) }
+
+func (c *Check) uses() Uses {
+	uses := c.base()
+	if features := c.features.Load(); features != nil {
+		uses.Features = (*features)()
+	}
+	return uses
 }
 
 // Fault returns what the latest answer of the database has found missing, with the step that mends it. Otherwise it returns nil.
@@ -71,16 +88,39 @@ func (c *Check) Passed() <-chan struct{} { return c.passed }
 func (c *Check) Ask(ctx context.Context, on postgres.Querier) error {
 	uses := c.uses()
 	g, err := Lacking(ctx, on, c.schema, uses.rights())
-	if err != nil {
+	if err := c.UnlessRefused(err); err != nil {
 		return err
 	}
-	fault := uses.fault(g)
-	c.found.Store(&finding{uses, fault, uses.Relay && g.installed && slices.ContainsFunc(g.Rights, stopsRelay)})
+	needed, spare := g.split(uses)
+	fault := uses.fault(needed)
+	c.found.Store(&finding{uses, fault, uses.Relay && g.installed && slices.ContainsFunc(needed.Rights, stopsRelay)})
 	c.log.Note(c.logger, lines, fault)
-	if fault == nil {
-		c.pass()
+	if fault != nil {
+		return nil
 	}
+	if lacking := uses.fault(spare); lacking != nil {
+		c.spare.Do(func() {
+			c.logger.Error("The database lacks a migration or a grant; events flow without it", lacking, nil)
+		})
+	}
+	if g.hidden {
+		c.logRefusal(errHidden)
+	}
+	c.pass()
 	return nil
+}
+
+// UnlessRefused returns the error of a check, unless the role has no right to make that check. The first such refusal is logged.
+func (c *Check) UnlessRefused(err error) error {
+	if postgres.State(err) != postgres.InsufficientPrivilege {
+		return err
+	}
+	c.logRefusal(err)
+	return nil
+}
+
+func (c *Check) logRefusal(err error) {
+	c.refused.Do(func() { c.logger.Error("The database refuses a check, so readiness and Health leave it out", err, nil) })
 }
 
 func stopsRelay(r migrations.Right) bool {
@@ -95,7 +135,7 @@ func (u Uses) fault(g Gaps) error {
 	switch names := g.Names(); {
 	case flags == nil:
 		return nil
-	case g.Outdated, g.version.Valid && g.version.Int64 < format:
+	case g.Outdated:
 		return fmt.Errorf("schema %s: %w", g.schema, ErrOutdated)
 	case len(names) > 0:
 		if len(names) > maxNamed {

@@ -36,12 +36,13 @@ func TestTheDocumentedRightsAreEnough(t *testing.T) {
 	}
 }
 
-func TestOnlyARightThatTheProcessUsesCounts(t *testing.T) {
+func TestOnlyARightWithoutWhichEventsStopCounts(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	role := testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Relay, migrations.Consumer))
 	name := testkit.Scan[string](t, role, "select current_user")
 	relay, consumer := setup.Uses{Relay: true}, setup.Uses{Consumer: true}
+	with := func(f setup.Features) setup.Uses { return setup.Uses{Consumer: true, Features: f} }
 	for _, c := range []struct {
 		right, named    string
 		user, bystander setup.Uses
@@ -49,7 +50,11 @@ func TestOnlyARightThatTheProcessUsesCounts(t *testing.T) {
 		{"update (claimed_by) on millrace.inbox", `UPDATE on "millrace".inbox (claimed_by):`, consumer, relay},
 		{"usage on millrace.inbox_sequence", "inbox_sequence", consumer, relay},
 		{"delete on millrace.outbox_lane", "DELETE", relay, consumer},
-		{"execute on function millrace.fire_timers", "fire_timers", relay, consumer},
+		{"insert on millrace.inbox_call", "inbox_call", with(setup.Features{Days: true}), with(setup.Features{Rate: true, Routes: true})},
+		{"delete on millrace.external_effect", "external_effect", with(setup.Features{Calls: true}), with(setup.Features{Days: true})},
+		{"update on millrace.inbox_rate", "inbox_rate", with(setup.Features{Rate: true}), with(setup.Features{Calls: true})},
+		{"select on millrace.inbox_route", "inbox_route", with(setup.Features{Routes: true}), consumer},
+		{"select on millrace.inbox_pause", "inbox_pause", setup.Uses{Relay: true, Consumer: true}, relay},
 		{"execute on function millrace.read_log", "read_log", setup.Uses{Consumer: true, Log: true}, consumer},
 		{"insert on millrace.inbox_offset", "inbox_offset", setup.Uses{Consumer: true, Offsets: true}, consumer},
 		{"usage on schema millrace", "USAGE on millrace", consumer, setup.Uses{}},
@@ -63,6 +68,29 @@ func TestOnlyARightThatTheProcessUsesCounts(t *testing.T) {
 	testkit.Exec(t, db, "revoke select on millrace.audit, millrace.ledger_run from "+name) // only the metrics read them
 	testkit.Exec(t, db, "revoke execute on function millrace.read_recent from "+name)
 	require.NoError(t, fault(t, role, setup.Uses{Relay: true, Consumer: true}))
+}
+
+func TestARefusedCheckIsLoggedOnceAndFailsNothing(t *testing.T) {
+	t.Parallel()
+	for _, catalog := range []string{"", "pg_description", "pg_attribute"} {
+		db, dsn := testkit.MigratedDatabase(t)
+		role, log := testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Consumer)), watermill.NewCaptureLogger()
+		check := setup.NewCheck(role, migrations.DefaultSchema, func() setup.Uses { return setup.Uses{Consumer: true} }, log)
+		if catalog != "" {
+			testkit.Exec(t, db, "revoke select on pg_catalog."+catalog+" from public")
+		}
+		for range 2 {
+			require.NoError(t, check.Ask(t.Context(), role))
+			require.NoError(t, check.Fault())
+		}
+		lines := log.Captured()[watermill.ErrorLogLevel]
+		if catalog == "" {
+			require.Empty(t, lines)
+			continue
+		}
+		require.Len(t, lines, 1)
+		require.ErrorContains(t, lines[0].Err, catalog)
+	}
 }
 
 // If this fails after you have added a migration, set the constant format to its version.

@@ -36,17 +36,19 @@ type Gaps struct {
 
 	schema, role string
 	installed    bool          // the schema has an outbox
-	version      sql.NullInt64 // null if a dump has left out the comments
+	version      sql.NullInt64 // null if a dump has left out the comments, or if they are hidden
+	hidden       bool          // the role may not read comments
+	absent       []bool        // for each of Rights: its object or a column does not exist
 }
 
 // Lacking returns the rights that the connected role does not have. If the role cannot use the schema, it returns only that right.
 func Lacking(ctx context.Context, db postgres.Querier, schema string, rights []migrations.Right) (Gaps, error) {
 	g, usable := Gaps{schema: schema}, false
-	if err := postgres.QueryRow(ctx, db, schemaSQL, schema).Scan(&g.role, &g.installed, &usable, &g.version); err != nil {
+	if err := postgres.QueryRow(ctx, db, schemaSQL, schema).Scan(&g.role, &g.installed, &usable, &g.hidden, &g.version); err != nil {
 		return Gaps{}, err
 	}
-	if g.Outdated = !g.installed; g.Outdated || !usable {
-		g.Rights = []migrations.Right{{Kind: schemaKind, Privilege: "USAGE"}}
+	if !g.installed || !usable {
+		g.add(migrations.Right{Kind: schemaKind, Privilege: "USAGE"}, !g.installed)
 		return g, nil
 	}
 	var kinds, objects, privileges, columns []string
@@ -64,10 +66,28 @@ func Lacking(ctx context.Context, db postgres.Querier, schema string, rights []m
 		}
 		r := rights[n-1]
 		r.Columns = strings.Fields(lacking)
-		g.Rights, g.Outdated = append(g.Rights, r), g.Outdated || absent
+		g.add(r, absent)
 		return nil
 	})
 	return g, err
+}
+
+func (g *Gaps) add(r migrations.Right, absent bool) {
+	g.Rights, g.absent, g.Outdated = append(g.Rights, r), append(g.absent, absent), g.Outdated || absent
+}
+
+// split returns the gaps that stop a process's events, and the others.
+func (g Gaps) split(u Uses) (needed, spare Gaps) {
+	needed = Gaps{schema: g.schema, role: g.role, Outdated: g.version.Valid && g.version.Int64 < format}
+	spare = Gaps{schema: g.schema, role: g.role}
+	for i, r := range g.Rights {
+		if u.needs(r) {
+			needed.add(r, g.absent[i])
+		} else {
+			spare.add(r, g.absent[i])
+		}
+	}
+	return needed, spare
 }
 
 // Names returns each lacking right as GRANT spells it.

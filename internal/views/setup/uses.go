@@ -16,23 +16,36 @@ type Uses struct {
 	Relay, Consumer bool
 	Offsets         bool // the consumers store Kafka's offsets
 	Log             bool // PostgreSQL is the broker
+	Features
 }
 
-// These objects are named without a function's arguments. A right on any object that no list names counts as used.
+// Features says which parts of a consumer's rights the consumers of a process need.
+type Features struct {
+	Routes bool // a consumer takes only some types of a topic
+	Calls  bool // a route is a handlers.Call
+	Rate   bool // a consumer has a rate limit
+	Days   bool // a pipeline's Middleware parks events for a day, which it counts in inbox_call
+}
+
+// These objects are named without a function's arguments. A right on any object that no list names is one that events need.
 var (
 	ofOffsets = strings.Fields("inbox_offset inbox_identity inbox_purged inbox_skip")
-	ofLog     = strings.Fields("outbox_log inbox_cursor append_log read_log start_cursor require_broker")
+	ofLog     = strings.Fields("outbox_log inbox_cursor append_log read_log start_cursor require_broker require_anchor log_end")
+	ofCalls   = strings.Fields("external_effect inbox_call take_call release_call erased")
 	// Every purpose has these functions, but relays and consumers do not call them.
-	ofOthers = strings.Fields("cancel_timer move_timer last_version conflicting_event publish publish_outbox outbox_wake_up sequences_in_use")
+	ofOthers = strings.Fields(`cancel_timer move_timer last_version conflicting_event publish publish_outbox outbox_wake_up sequences_in_use
+		before_start broker_is_open durable edits_of lineage log_closed_at outbox_valid read_until`)
+	// Every purpose has these functions too, but only consumers call them.
+	ofConsumers = strings.Fields("first_blocked first_due inbox_valid mark_event")
 	// A relay reads these tables only for the metrics.
-	relayReports = strings.Fields(`audit outbox_series inbox inbox_lag inbox_pause inbox_topic inbox_offset inbox_consumer inbox_process
+	relayReports = strings.Fields(`outbox_series outbox_log inbox inbox_lag inbox_pause inbox_topic inbox_offset inbox_consumer inbox_process
 		external_unknown retention_consumer retention_control ledger_run replay replay_event`)
-	// Without these, a relay is only slower.
-	relaySpares = strings.Fields("read_recent")
-	// A consumer works without these.
-	consumerSpares = strings.Fields("audit renew_statistics")
+	// A relay sends events without these. It is slower, fires no timers, or does not notice Debezium.
+	relaySpares = strings.Fields("audit read_recent fire_timers outbox_timer outbox_carrier ledger_resend")
+	// A consumer handles events without these. It does not declare itself, or does not count crashes.
+	consumerSpares = strings.Fields("audit emptied broker renew_statistics declare_consumers inbox_suspect")
 	// Without these, a relay's start fails.
-	relayStart = strings.Fields("outbox outbox_shard outbox_position_seq append_log")
+	relayStart = strings.Fields("outbox outbox_shard outbox_position_seq append_log broker")
 )
 
 func among(list []string, r migrations.Right) bool {
@@ -51,14 +64,14 @@ func (u Uses) purposes() (list []migrations.Purpose) {
 	return list
 }
 
-// rights returns those rights of the purposes that the process uses, each once.
+// rights returns those rights of the purposes that concern the process, each once.
 func (u Uses) rights() (list []migrations.Right) {
 	for _, purpose := range u.purposes() {
 		for _, r := range migrations.Rights(purpose) {
 			listed := slices.ContainsFunc(list, func(l migrations.Right) bool {
 				return l.Object == r.Object && l.Privilege == r.Privilege && slices.Equal(l.Columns, r.Columns)
 			})
-			if !listed && u.needs(purpose, r) {
+			if !listed && u.concerns(purpose, r) {
 				list = append(list, r)
 			}
 		}
@@ -66,16 +79,41 @@ func (u Uses) rights() (list []migrations.Right) {
 	return list
 }
 
-func (u Uses) needs(purpose migrations.Purpose, r migrations.Right) bool {
+func (u Uses) concerns(purpose migrations.Purpose, r migrations.Right) bool {
 	switch {
-	case among(ofOthers, r), among(relaySpares, r), r.Object == "schema_version":
+	case among(ofOthers, r), r.Object == "schema_version":
 		return false
 	case among(ofLog, r):
 		return u.Log
 	case purpose == migrations.Relay:
-		return r.Privilege != "SELECT" || !among(relayReports, r)
-	case among(ofOffsets, r):
-		return u.Offsets
+		return !among(ofConsumers, r) && !among(ofCalls, r)
 	}
-	return !among(consumerSpares, r)
+	return u.Offsets || !among(ofOffsets, r)
+}
+
+// needs reports whether the process's events stop without a right, which may name only some of its columns.
+func (u Uses) needs(r migrations.Right) bool {
+	return r.Kind == schemaKind || slices.ContainsFunc(u.purposes(), func(purpose migrations.Purpose) bool {
+		return u.concerns(purpose, r) && !u.spares(purpose, r) && slices.ContainsFunc(migrations.Rights(purpose), func(own migrations.Right) bool {
+			inOwn := func(column string) bool { return slices.Contains(own.Columns, column) }
+			return own.Object == r.Object && own.Privilege == r.Privilege && (len(own.Columns) == 0 || slices.ContainsFunc(r.Columns, inOwn))
+		})
+	})
+}
+
+// spares reports whether the events of a purpose flow without one of its rights.
+func (u Uses) spares(purpose migrations.Purpose, r migrations.Right) bool {
+	switch {
+	case purpose == migrations.Relay:
+		return among(relaySpares, r) || among(relayReports, r)
+	case r.Object == "inbox_call" && r.Privilege != "DELETE", r.Object == "external_effect" && r.Privilege == "SELECT":
+		return !u.Calls && !u.Days
+	case among(ofCalls, r):
+		return !u.Calls
+	case r.Object == "inbox_rate":
+		return !u.Rate
+	case r.Object == "inbox_route":
+		return !u.Routes
+	}
+	return among(consumerSpares, r) || r.Object == "inbox" && r.Privilege == "DELETE" // the events of a batch then run alone
 }
