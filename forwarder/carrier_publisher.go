@@ -236,6 +236,7 @@ func (p *carrierPublisher) outgoing(msg *message.Message) (*message.Message, err
 	if p.pack {
 		return header.Pack(msg)
 	}
+	header.DecodeBinary(msg)
 	return msg, nil
 }
 

@@ -88,7 +88,7 @@ func (c Config) Validate() error {
 }
 
 // Kit is the database, relay and consumers of one test. A method that fails ends the test, so call the methods from the test's
-// goroutine. DB, Pool, Outbox and Now are also safe in handlers. Tests with separate kits can run in parallel.
+// goroutine. DB, Pool, Outbox, Publisher and Now are also safe in handlers. Tests with separate kits can run in parallel.
 type Kit struct {
 	t      testing.TB
 	config Config
@@ -186,6 +186,9 @@ func (k *Kit) URL() string { return k.url }
 
 // Outbox returns a publisher for the code under test. A publisher that your code creates works too.
 func (k *Kit) Outbox() *outbox.ContextPublisher { return k.first.Outbox() }
+
+// Publisher returns the replacement for a long-lived Watermill publisher, like Publisher of a pipeline. Drain sends its events.
+func (k *Kit) Publisher() message.Publisher { return k.first.Publisher() }
 
 func (k *Kit) close() {
 	k.t.Helper()

@@ -16,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
@@ -95,6 +96,7 @@ func newInsertion(topic string, messages []*message.Message, maxRecordBytes int)
 }
 
 func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event, int, error) {
+	mark, _ := followup.MarkOf(msg.Context(), msg.Metadata[event.IDKey])
 	if d, ok := txcontext.Delay(msg.Context()); ok && msg.Metadata[delay.DelayedForKey] == "" && msg.Metadata[delay.DelayedUntilKey] == "" {
 		msg = msg.Copy()
 		delay.Message(msg, d)
@@ -109,12 +111,12 @@ func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event
 		msg = msg.Copy()
 		delete(msg.Metadata, event.UUIDKey)
 	}
-	e, err := event.Parse(msg)
-	errs := []error{err}
-	if _, own := msg.Metadata[event.DeliverAtKey]; !own {
-		e.DeliverAt, err = delayedUntil(msg.Metadata)
-		errs = append(errs, err)
+	if _, noted := msg.Metadata[header.ReceivedKey]; noted {
+		msg = msg.Copy()
+		delete(msg.Metadata, header.ReceivedKey)
 	}
+	e, err := parse(msg, mark)
+	errs := []error{err}
 	invalid := func(format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%w: "+format, append([]any{event.ErrInvalid}, args...)...))
 	}
@@ -148,6 +150,19 @@ func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event
 		}
 	}
 	return row, size, errors.Join(errs...)
+}
+
+// parse returns the values of the row's columns.
+func parse(msg *message.Message, mark followup.Mark) (event.Event, error) {
+	if mark.Lenient {
+		return parseLeniently(msg, mark), nil
+	}
+	e, err := event.Parse(msg)
+	var badDelay error
+	if _, own := msg.Metadata[event.DeliverAtKey]; !own {
+		e.DeliverAt, badDelay = delayedUntil(msg.Metadata)
+	}
+	return e, errors.Join(err, badDelay)
 }
 
 // delayedUntil returns the time that the metadata of Watermill's delay component asks for, or the zero time.

@@ -242,7 +242,8 @@ func PrepareInsert(ctx context.Context, db *sql.DB, schema string) (*sql.Stmt, e
 // Give it the function that you gave watermill-kafka's NewWithPartitioningMarshaler. The relay keeps order only for keys that the
 // outbox knows, and a marshaler runs too late for that.
 //
-// An event with the metadata partition_key keeps that key. The messages are not changed. If key fails, nothing is written.
+// Directly around a pipeline's Publisher, key decides for every event, as it did in the marshaler. Around any other publisher, an
+// event with the metadata partition_key keeps that key. The messages are not changed. If key fails, nothing is written.
 // Watermill's forwarder.NewPublisher may be on either side: key always gets the event and its real topic. Close closes publisher.
 func WithKeys(publisher message.Publisher, key func(topic string, msg *message.Message) (string, error)) message.Publisher {
 	return &keyedPublisher{publisher, key}
@@ -254,6 +255,7 @@ type keyedPublisher struct {
 }
 
 func (p *keyedPublisher) Publish(topic string, messages ...*message.Message) error {
+	_, replaces := p.Publisher.(interface{ ReplacesKeys() })
 	keyed := slices.Clone(messages)
 	for i, msg := range messages {
 		if msg == nil {
@@ -263,15 +265,23 @@ func (p *keyedPublisher) Publish(topic string, messages ...*message.Message) err
 		if err != nil {
 			return fmt.Errorf("outbox: publish: %w", event.Permanent(err))
 		}
-		if _, own := content.Metadata[event.PartitionKeyKey]; own {
+		_, own := content.Metadata[event.PartitionKeyKey]
+		if own && !replaces {
 			continue
 		}
 		key, err := p.key(destination, content)
 		if err != nil {
 			return fmt.Errorf("outbox: publish: key of message %d: %w", i, err)
 		}
-		keyed[i] = msg.CopyWithContext()
+		if !own {
+			keyed[i] = msg.CopyWithContext()
+		} else if keyed[i], err = envelope.Change(topic, msg, dropKey); err != nil {
+			return fmt.Errorf("outbox: publish: %w", event.Permanent(err))
+		}
 		keyed[i].Metadata[event.PartitionKeyKey] = key
 	}
 	return p.Publisher.Publish(topic, keyed...)
 }
+
+// dropKey is needed for an envelope, whose own key counts only if its content has none.
+func dropKey(msg *message.Message) { delete(msg.Metadata, event.PartitionKeyKey) }

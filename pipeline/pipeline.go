@@ -171,6 +171,8 @@ func (p *Pipeline) Running() chan struct{} { return p.router.Running() }
 // Close stops fetching and reading, and waits for handlers and for events in flight. It then commits offsets, releases the shards
 // and closes the publisher. No event counts as failed because of Close. You can call it repeatedly; each call waits until all is
 // closed. After Open, it also closes the pool.
+//
+// While Run lasts, Close first waits for the events of [Pipeline.Publisher] to be sent.
 func (p *Pipeline) Close() error {
 	p.stopping.Store(true)
 	err := errors.Join(prefixed(p.router.Close()), p.upkeep.Close(), p.receipts.Close(), p.closeMetrics())

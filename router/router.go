@@ -21,6 +21,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/publishing"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/internal/process/series"
 	"github.com/millrace-go/millrace/internal/views/setup"
@@ -48,6 +49,7 @@ type Router struct {
 	router    *message.Router
 	forwarder *forwarder.Forwarder // nil with ConsumeOnly
 	outbox    *outbox.ContextPublisher
+	publisher *publishing.Publisher
 	outage    *delivery.Outage
 	composer  *delivery.Composer
 	mounted   bool               // on a router that the user runs
@@ -74,6 +76,7 @@ type Router struct {
 	stop             chan struct{}  // closed when closing begins
 	cutOff           chan struct{}  // closed when closing no longer waits for calls
 	ended            chan struct{}  // closed when the router has ended or could not start
+	flushOnce        sync.Once
 	closeOnce        sync.Once
 	closeErr         error
 }
@@ -120,6 +123,7 @@ func (r *Router) compose() (err error) {
 	if err != nil {
 		return err
 	}
+	r.publisher = publishing.New(r.db, r.outbox, r.config.Schema, r.logger)
 	r.series = series.NewSet(r.outbox, r.db, r.config.Schema)
 	if err := r.composeUpkeep(); err != nil {
 		return err
@@ -205,7 +209,10 @@ func (r *Router) Running() chan struct{} { return r.router.Running() }
 // Close stops fetching and reading, and waits for handlers and for events in flight. It then releases the shards
 // and closes the publisher. No event counts as failed because of Close. You can call it repeatedly; each call waits until all is
 // closed.
+//
+// While Run lasts, Close first waits up to CloseTimeout until the events of Publisher are sent, and logs those that remain.
 func (r *Router) Close() error {
+	r.flushOnce.Do(r.flush)
 	r.close()
 	return prefixed(r.closeErr)
 }

@@ -92,6 +92,14 @@ func DeadLetterID(consumer, eventID string, deaths int) string {
 	return id
 }
 
+// DeadLetterPrefix returns the part of its event_id by which a dead-letter record is known, or "" for other metadata.
+func DeadLetterPrefix(m message.Metadata) string {
+	if !isReturned(m, m[TopicKey]) || inbox.ValidateConsumer(m[ConsumerKey]) != nil {
+		return ""
+	}
+	return "dlq:" + m[ConsumerKey] + ":"
+}
+
 func recordKey(original *message.Message, e inbox.Event) (string, bool) {
 	if e.HasDelivery {
 		return string(e.Delivery.Key), e.Delivery.Key != nil

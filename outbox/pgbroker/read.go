@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/chains"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
@@ -84,6 +85,7 @@ func (e *entry) message() *message.Message {
 	if err != nil {
 		msg, e.delivery.Undecodable = message.NewMessage(e.item.EventID, e.item.Payload), err
 	}
+	header.DecodeBinary(msg)
 	if msg.Metadata[event.IDKey] == "" {
 		msg.Metadata[event.IDKey] = e.item.EventID
 	}

@@ -2,13 +2,17 @@ package followup
 
 import "context"
 
-// Mark is what outbox.WithEventIDs tells the outbox about a message. It travels in the message's context, which an envelope of
-// Watermill's forwarder keeps, and which is never stored.
+// Mark is what outbox.WithEventIDs or a pipeline's Publisher tells the outbox about a message. It travels in the message's context,
+// which an envelope of Watermill's forwarder keeps, and which is never stored.
 type Mark struct {
 	// EventID ties the mark to its message, because another message can inherit the context.
 	EventID string
 	// Generated means that the decorator has made the id, so a handler may derive another.
 	Generated bool
+	// Lenient makes the outbox store a reserved key that does not fit its column like any other metadata.
+	Lenient bool
+	// Unindexed extends Lenient to an aggregate that would fit.
+	Unindexed bool
 }
 
 type markKey struct{}

@@ -1,8 +1,6 @@
 package header
 
 import (
-	"encoding/base64"
-
 	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -69,5 +67,5 @@ func asText(key []byte) string {
 	if text := string(key); postgres.IsText(text) {
 		return text
 	}
-	return "base64:" + base64.StdEncoding.EncodeToString(key)
+	return toBase64(string(key))
 }

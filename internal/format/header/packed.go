@@ -44,8 +44,10 @@ func Pack(msg *message.Message) (*message.Message, error) {
 	return out, nil
 }
 
-// Unpack reverses Pack, and keeps the keys that were added on the way. It leaves a malformed message unchanged.
+// Unpack reverses Pack, and keeps the keys that were added on the way. It leaves a malformed message unchanged. It also decodes the
+// bytes that the event's carrier has left encoded.
 func Unpack(msg *message.Message) {
+	defer DecodeBinary(msg)
 	text, ok := msg.Metadata[PackedKey]
 	if !ok {
 		return

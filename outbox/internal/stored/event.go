@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// nameKey is where Watermill's cqrs marshalers put the name of an event.
-	nameKey = "name"
+	// NameKey is where Watermill's cqrs marshalers put the name of an event.
+	NameKey = "name"
 	// adoptedRowKey marks a poison message or requeued copy that the command adopt has written. Its metadata has the id of the
 	// original.
 	adoptedRowKey = "adopted_row"
@@ -68,7 +68,7 @@ func New(topic string, msg *message.Message, e event.Event) (Event, error) {
 		DeliverAt:        e.DeliverAt,
 	}
 	if s.EventType == "" {
-		s.EventType = msg.Metadata[nameKey]
+		s.EventType = msg.Metadata[NameKey]
 	}
 	spelt := make(message.Metadata, len(msg.Metadata))
 	s.spell(spelt)

@@ -1,0 +1,100 @@
+package publishing
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+)
+
+//go:embed sql/unsent.sql
+var unsentSQL string
+
+// flushPause is the shortest time between two questions of Flush.
+const flushPause = 50 * time.Millisecond
+
+var errUnsent = errors.New(`they stay in the outbox for the next relay that runs; "millrace relay status" shows why they wait`)
+
+// recent knows when each topic was published to. Unlike a list of ids, that does not grow with the events.
+type recent struct {
+	mu     sync.Mutex
+	topics map[string]period
+}
+
+type period struct{ first, last time.Time }
+
+// note records a Publish that has just written its events.
+func (r *recent) note(topic string, began time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if earlier, ok := r.topics[topic]; ok && earlier.first.Before(began) {
+		began = earlier.first
+	}
+	if r.topics == nil {
+		r.topics = map[string]period{}
+	}
+	r.topics[topic] = period{began, time.Now()}
+}
+
+func (r *recent) all() map[string]period {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return maps.Clone(r.topics)
+}
+
+// backlog counts the unsent events of a topic.
+type backlog struct {
+	topic           string
+	waiting, parked int64
+}
+
+// Flush waits until relays have sent or parked the events that were published before the call, or until ctx ends. It logs what
+// remains. It also waits for other writers' earlier events on the same topics.
+func (p *Publisher) Flush(ctx context.Context) {
+	topics := p.recent.all()
+	if len(topics) == 0 {
+		return
+	}
+	for {
+		asked := time.Now()
+		remaining, err := p.unsent(ctx, topics)
+		done := err == nil && !slices.ContainsFunc(remaining, func(b backlog) bool { return b.waiting > 0 })
+		if !done && backoff.Sleep(ctx, max(flushPause, time.Since(asked))) == nil { // a long backlog takes long to count
+			continue
+		}
+		if err != nil {
+			p.logger.Error("Closing without knowing whether the published events were sent", err, nil)
+		}
+		for _, b := range remaining {
+			p.logger.Error("Closing before all published events were sent", errUnsent,
+				watermill.LogFields{"topic": b.topic, "waiting": b.waiting, "parked": b.parked})
+		}
+		return
+	}
+}
+
+// unsent passes ages instead of times, because the database has another clock. It outlasts ctx a little, so that Flush has a result.
+func (p *Publisher) unsent(ctx context.Context, topics map[string]period) ([]backlog, error) {
+	ctx, end := postgres.Outlast(ctx, postgres.LastWords)
+	defer end()
+	var (
+		names       pq.StringArray
+		first, last pq.Int64Array
+	)
+	for topic, used := range topics {
+		names = append(names, topic)
+		first = append(first, (time.Since(used.first) + time.Second).Microseconds()) // the question takes time to arrive
+		last = append(last, time.Since(used.last).Microseconds())
+	}
+	return postgres.Collect(ctx, p.db, func(b *backlog) []any { return []any{&b.topic, &b.waiting, &b.parked} },
+		postgres.Statement(unsentSQL, p.schema), names, first, last)
+}

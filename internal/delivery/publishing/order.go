@@ -1,0 +1,66 @@
+package publishing
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+//go:embed sql/place.sql
+var placeSQL string
+
+// place keeps the order of events without a key. The outbox gives such an event the shard of its id, and a relay sends each shard in
+// order. So place changes the end of each new id until it falls into the topic's shard.
+func (p *Publisher) place(topic string, drafts ...*draft) error {
+	var (
+		keyless []*draft
+		ids     pq.StringArray
+	)
+	for _, d := range drafts {
+		if _, keyed := event.Key(d.Message); !keyed && d.origin != chosen {
+			keyless, ids = append(keyless, d), append(ids, d.id())
+		}
+	}
+	if len(keyless) == 0 || event.ValidateTopic(topic) != nil { // the outbox refuses that topic without aborting the transaction
+		return nil
+	}
+	ctx := keyless[0].Context()
+	shards, err := p.countShards(ctx)
+	if err != nil {
+		return fmt.Errorf("count the outbox's shards: %w", err)
+	}
+	err = each(ctx, postgres.Statement(placeSQL, p.schema), []any{ids, topic, shards}, func(scan postgres.Scan) error {
+		var id string
+		err := scan(&id)
+		keyless[0].Metadata[event.IDKey], keyless = id, keyless[1:]
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("choose event_ids: %w", err)
+	}
+	return nil
+}
+
+// countShards asks the database once, because the number never changes.
+func (p *Publisher) countShards(ctx context.Context) (shards int64, err error) {
+	if shards = p.shards.Load(); shards == 0 {
+		shards, err = queryNumber(ctx, postgres.Statement("select count(shard) from {{schema}}.outbox_shard", p.schema))
+		p.shards.Store(shards)
+	}
+	return shards, err
+}
+
+// each runs a query in the context's transaction.
+func each(ctx context.Context, query string, args []any, row func(postgres.Scan) error) error {
+	tx := txcontext.From(ctx)
+	if tx.Native != nil {
+		return tx.Native.Each(ctx, query, args, row)
+	}
+	return postgres.Each(ctx, tx.SQL, query, args, row)
+}

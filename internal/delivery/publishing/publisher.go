@@ -1,0 +1,148 @@
+// Package publishing is the publisher for code that was written for a broker. Publisher of package pipeline states its rules.
+//
+// It writes through the outbox's strict publisher, and removes each reason for a refusal first: it finds a transaction, gives each
+// event an id, and encodes the bytes that PostgreSQL cannot store.
+package publishing
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/envelope"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+var errEnded = fmt.Errorf("the message's context is that of a function that has returned: %w", sql.ErrTxDone)
+
+// Publisher is safe for concurrent use.
+type Publisher struct {
+	db     *sql.DB
+	outbox *outbox.ContextPublisher
+	schema string
+	logger watermill.LoggerAdapter
+
+	shards   atomic.Int64 // 0 until it is read
+	replaced sync.Once    // logs a chosen id that could not stay
+	recent   recent
+}
+
+// New returns a publisher that writes to the outbox in that schema of db.
+func New(db *sql.DB, to *outbox.ContextPublisher, schema string, logger watermill.LoggerAdapter) *Publisher {
+	return &Publisher{db: db, outbox: to, schema: schema, logger: logger}
+}
+
+// Publish writes the messages in order, and does not change them.
+func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
+	destination, opened, err := envelope.OpenAll(topic, messages)
+	if i := slices.Index(messages, nil); i >= 0 {
+		err = fmt.Errorf("%w: message %d is nil", event.ErrInvalid, i)
+	}
+	if err = event.Permanent(err); err == nil {
+		topic = destination
+		err = p.publish(topic, opened)
+	}
+	if err != nil {
+		// Callers often drop the error, because a broker rarely refuses a message.
+		p.logger.Error("Publish has failed", err, watermill.LogFields{"topic": topic, "messages": len(messages)})
+		return fmt.Errorf("publisher: %w", err)
+	}
+	return nil
+}
+
+// Close does nothing. A Watermill router closes the publisher of each handler that ends, and the other users must continue.
+func (*Publisher) Close() error { return nil }
+
+// ReplacesKeys makes the function of outbox.WithKeys decide also for a message that has a key.
+func (*Publisher) ReplacesKeys() {}
+
+// publish writes neighbours together if they have the same transaction, or none.
+func (p *Publisher) publish(topic string, messages []*message.Message) error {
+	for len(messages) > 0 {
+		tx, n := txOf(messages[0]), 1
+		for n < len(messages) && same(tx, txOf(messages[n])) {
+			n++
+		}
+		write := p.commit
+		if tx.Exists() {
+			write = p.join
+		}
+		began := time.Now()
+		if err := write(topic, messages[:n]); err != nil {
+			return err
+		}
+		p.recent.note(topic, began)
+		messages = messages[n:]
+	}
+	return nil
+}
+
+// join writes in the messages' transaction.
+func (p *Publisher) join(topic string, messages []*message.Message) error {
+	copies := make([]*message.Message, len(messages))
+	for i, msg := range messages {
+		if hasEnded(msg.Context()) {
+			return errEnded
+		}
+		copies[i] = msg.CopyWithContext()
+	}
+	return p.write(topic, copies)
+}
+
+// commit writes in a transaction of its own. Like a broker's publisher, it ignores that a request was cancelled.
+func (p *Publisher) commit(topic string, messages []*message.Message) error {
+	limited, cancel := context.WithTimeout(detached(messages[0]), postgres.SettleTimeout)
+	defer cancel()
+	began := false
+	err := outbox.InTx(limited, p.db, func(ctx context.Context, _ *sql.Tx) error {
+		began = true
+		copies := make([]*message.Message, len(messages))
+		for i, msg := range messages {
+			copies[i] = msg.Copy()
+			copies[i].SetContext(withValues{ctx, txcontext.With(detached(msg), txcontext.From(ctx))})
+		}
+		return p.write(topic, copies)
+	})
+	if !began && errors.Is(limited.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("no connection within %s (if the caller's own transaction holds one, attach that with event.InTx): %w",
+			postgres.SettleTimeout, err)
+	}
+	return err
+}
+
+// hasEnded reports whether Millrace has begun the context's transaction for a function that has returned. The driver cannot always
+// tell: in a batch, the transaction stays open for other events.
+func hasEnded(ctx context.Context) bool {
+	scope := txcontext.ScopeOf(ctx)
+	for scope != nil && scope.Outer != nil {
+		scope = scope.Outer
+	}
+	return scope != nil && scope.Ended() && same(txcontext.From(scope), txcontext.From(ctx))
+}
+
+func txOf(msg *message.Message) txcontext.Tx { return txcontext.From(msg.Context()) }
+
+func same(a, b txcontext.Tx) bool { return a.Exists() == b.Exists() && (!a.Exists() || a.Same(b)) }
+
+func detached(msg *message.Message) context.Context {
+	return txcontext.Without(context.WithoutCancel(msg.Context()))
+}
+
+// withValues ends with one context, and has the values of another, such as a message's trace and delay.
+type withValues struct {
+	context.Context                 //nolint:containedctx // it is a context
+	values          context.Context //nolint:containedctx // the same
+}
+
+func (c withValues) Value(key any) any { return c.values.Value(key) }

@@ -1,0 +1,179 @@
+package publishing
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/nesting"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+//go:embed sql/has_copy.sql
+var hasCopySQL string
+
+// chosenIDKey keeps a chosen id that the event could not have.
+const chosenIDKey = "millrace_chosen_id"
+
+var errTaken = errors.New("another event in the outbox has this event_id: give each event its own, or leave event_id out")
+
+// draft is a copy of a caller's message on its way to the outbox.
+type draft struct {
+	*message.Message
+	origin origin
+	// unindexed keeps the aggregate out of the row's columns, because another event has that version.
+	unindexed bool
+}
+
+// origin says where a draft's event_id is from.
+type origin int
+
+const (
+	random  origin = iota // so the outbox cannot have it
+	derived               // from the event that is being handled
+	chosen
+)
+
+func (d *draft) id() string { return d.Metadata[event.IDKey] }
+
+// write writes copies that have the same transaction.
+func (p *Publisher) write(topic string, copies []*message.Message) error {
+	drafts := make([]*draft, len(copies))
+	for i, msg := range copies {
+		drafts[i] = p.identify(topic, msg)
+	}
+	if err := p.place(topic, drafts...); err != nil {
+		return err
+	}
+	for len(drafts) > 0 {
+		var err error
+		n := slices.IndexFunc(drafts, (*draft).mayConflict)
+		switch {
+		case n == 0: // alone, so that a second try does not change the order
+			n, err = 1, p.writeUnlessCopy(topic, drafts[0])
+		case n < 0:
+			n = len(drafts)
+			fallthrough
+		default:
+			err = p.outbox.Publish(topic, sealed(drafts[:n]...)...)
+		}
+		if err != nil {
+			return err
+		}
+		drafts = drafts[n:]
+	}
+	return nil
+}
+
+// identify gives msg its event_id, and what it inherits in a handler's transaction.
+func (p *Publisher) identify(topic string, msg *message.Message) *draft {
+	ctx, d := msg.Context(), &draft{Message: msg, origin: chosen}
+	header.DecodeBinary(msg) // a subscriber of Watermill may have passed the encoded form on
+	mark, _ := followup.MarkOf(ctx, d.id())
+	handler := nesting.HandlerOf(ctx)
+	switch {
+	case handler != nil && header.IsHandled(d.id(), handler.Handler.Handled):
+		header.Split(msg, handler.Handler.Handled)
+		d.renew()
+	case d.id() == "" || mark.Generated || header.HasReceivedID(msg.Metadata) || delivery.DeadLetterPrefix(msg.Metadata) != "":
+		d.renew()
+	default:
+		if err := event.ValidateID(d.id()); err != nil {
+			p.replaceID(topic, d, err)
+		}
+	}
+	before := d.id()
+	msg.SetContext(followup.WithMark(ctx, followup.Mark{EventID: before, Generated: d.origin == random}))
+	d.Message = followup.Complete(txcontext.From(ctx).SQL, topic, []*message.Message{msg})[0]
+	d.SetContext(ctx)
+	if d.origin == random && d.id() != before {
+		d.origin = derived
+	}
+	return d
+}
+
+// renew gives the draft a random id. Consumers know a dead-letter record by the beginning of its id, so that part stays.
+func (d *draft) renew() {
+	d.Metadata[event.IDKey], d.origin = delivery.DeadLetterPrefix(d.Metadata)+header.AssignID(), random
+}
+
+// replaceID renews an id that the outbox cannot take.
+func (p *Publisher) replaceID(topic string, d *draft, reason error) {
+	refused := d.id()
+	d.renew()
+	d.Metadata[chosenIDKey] = refused
+	p.replaced.Do(func() {
+		p.logger.Error("An event gets a new event_id; later cases are not logged", reason,
+			watermill.LogFields{"topic": topic, chosenIDKey: fmt.Sprintf("%.*q", event.MaxIDLength, refused)})
+	})
+}
+
+func (d *draft) mayConflict() bool {
+	return d.origin != random || d.Metadata[event.AggregateVersionKey] != ""
+}
+
+// writeUnlessCopy removes one conflict after the other. None of them aborts the transaction.
+func (p *Publisher) writeUnlessCopy(topic string, d *draft) error {
+	for {
+		conflicts, err := p.outbox.PublishNew(topic, sealed(d)...)
+		switch {
+		case err != nil || len(conflicts) == 0:
+			return err
+		case conflicts[0].StoredID != d.id():
+			d.unindexed = true
+		default:
+			if isCopy, err := p.resolve(topic, d); isCopy || err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// resolve is for a draft whose id the outbox has. Unless the draft is a copy of that event, it gets a new id.
+func (p *Publisher) resolve(topic string, d *draft) (isCopy bool, err error) {
+	// PoisonQueue has taken its message from a subscriber, so nobody chose that id. One event can fail in several handlers, and again.
+	if d.Metadata[delivery.TopicKey] != "" {
+		d.renew()
+		return false, p.place(topic, d)
+	}
+	copies, err := queryNumber(d.Context(), postgres.Statement(hasCopySQL, p.schema), d.id(), topic, postgres.Nullable(d.Payload))
+	switch {
+	case err != nil:
+		return false, fmt.Errorf("compare with the stored event: %w", err)
+	case copies > 0:
+		return true, nil
+	case d.origin == chosen:
+		p.replaceID(topic, d, errTaken)
+	default:
+		d.renew()
+	}
+	return false, p.place(topic, d)
+}
+
+// sealed returns the messages that the outbox gets for the drafts.
+func sealed(drafts ...*draft) []*message.Message {
+	messages := make([]*message.Message, len(drafts))
+	for i, d := range drafts {
+		msg := d.Copy()
+		header.NoteUUID(msg)
+		header.EncodeBinary(msg)
+		msg.SetContext(followup.WithMark(d.Context(), followup.Mark{EventID: d.id(), Lenient: true, Unindexed: d.unindexed}))
+		messages[i] = msg
+	}
+	return messages
+}
+
+func queryNumber(ctx context.Context, query string, args ...any) (int64, error) {
+	return txcontext.QueryNumber(ctx, txcontext.From(ctx).SQL, outbox.ErrNoTx, query, args...)
+}

@@ -1,0 +1,49 @@
+package header
+
+import (
+	"strings"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
+
+	"github.com/millrace-go/millrace/event"
+)
+
+// ReceivedKey repeats the event_id with which a message has arrived, if that id could be taken for a chosen one. It is in the
+// metadata because only that survives every copy, also into an envelope. The outbox never stores it.
+const ReceivedKey = "millrace_received"
+
+const (
+	uuidLength   = 36
+	digestLength = 32
+	// signature is the fourth group of each result of AssignID. It begins with the variant of a UUID.
+	signature = "-a11d-"
+)
+
+// AssignID returns an event_id for an event whose publisher has chosen none. Such an id is recognisable wherever it is read. It is a
+// UUID of version 8 with the time of a UUIDv7, the signature, and 12 random digits, which the caller may replace.
+func AssignID() string {
+	id := uuid.Must(uuid.NewV7()).String()
+	return id[:14] + "8" + id[15:18] + signature + id[24:]
+}
+
+// isUnchosen reports whether id is from AssignID, or whether a subscriber has derived it. No caller has such an id before it receives it.
+func isUnchosen(id string) bool {
+	digest, derived := strings.CutPrefix(id, "derived:")
+	return derived && len(digest) == digestLength || len(id) == uuidLength && id[13:15] == "-8" && id[18:24] == signature
+}
+
+// NoteReceived makes HasReceivedID true for the metadata that a handler gets, and for its copies.
+func NoteReceived(metadata message.Metadata) {
+	if id := metadata[event.IDKey]; id == "" || isUnchosen(id) {
+		delete(metadata, ReceivedKey)
+	} else {
+		metadata[ReceivedKey] = id
+	}
+}
+
+// HasReceivedID reports whether the event_id is that of a received message. It is false once the caller has set an id of its own.
+func HasReceivedID(metadata message.Metadata) bool {
+	id := metadata[event.IDKey]
+	return isUnchosen(id) || id != "" && id == metadata[ReceivedKey]
+}
