@@ -80,6 +80,11 @@ type ConsumerConfig struct {
 	// Isolation is the level of the handlers' transactions. Without a shared setting, it is the database's default.
 	Isolation inbox.Isolation
 
+	// NoTransaction makes the result of SubscriberWith an ordinary Watermill subscriber that drops copies. Its handler gets no
+	// transaction and needs no middleware. The inbox row is written after the ack, so the handler runs at least once.
+	// SubscriberWith of package pipeline has the rules. Consume refuses it, and so do Batch, Isolation and Middleware. Default: false.
+	NoTransaction bool
+
 	// DebeziumRouter takes id, type and payload from the records that Debezium's outbox router makes of another service's table.
 	// See middleware.IDFromDebezium. Default: false. Records of Millrace's own outbox need no setting.
 	DebeziumRouter bool

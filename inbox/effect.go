@@ -32,10 +32,12 @@ type effectTx struct {
 
 // begin waits for a slot and a connection. Call end in any case.
 func (t *effectTx) begin(first *Event, terms admission.Terms) (err error) {
-	stop := t.store.keepClaim(t.ctx, first, t.limits.HandlerTimeout)
-	t.slot, err = t.store.pool.acquire(t.ctx, t.store.db, first)
-	if stop(); err != nil {
-		return err
+	if !terms.NoHandler {
+		stop := t.store.keepClaim(t.ctx, first, t.limits.HandlerTimeout)
+		t.slot, err = t.store.pool.acquire(t.ctx, t.store.db, first)
+		if stop(); err != nil {
+			return err
+		}
 	}
 	if err := terms.Check(); err != nil {
 		return err

@@ -86,7 +86,7 @@ func ValidateConsumer(name string) error {
 
 // idRefused reports whether err can mean that the database's encoding lacks a character of the id.
 func (e Event) idRefused(err error) bool {
-	return !e.Replayed && postgres.Class(err) == postgres.DataClass && postgres.Unencodable(err) && !isASCII(e.ID)
+	return !e.Replayed && postgres.Class(err) == postgres.DataClass && postgres.Unencodable(err) && !postgres.IsASCII(e.ID)
 }
 
 func (e Event) attempts() int { return max(e.Attempts, 1) }
@@ -113,7 +113,7 @@ func (e Event) columns() ([]any, error) {
 func (e Event) storedHeaders() ([]byte, error) {
 	plain := postgres.IsText
 	if e.ascii {
-		plain = isASCII
+		plain = postgres.IsASCII
 	}
 	headers, err := encodeHeadersWith(e.Headers, plain)
 	if err != nil {
@@ -213,7 +213,5 @@ func decodeHeader(raw json.RawMessage) (string, error) {
 	}
 	return string(*binary.Base64), nil
 }
-
-func isASCII(s string) bool { return postgres.IsText(s) && !strings.ContainsFunc(s, beyondASCII) }
 
 func beyondASCII(r rune) bool { return r > unicode.MaxASCII }

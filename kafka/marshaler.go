@@ -143,6 +143,11 @@ func encode(encoder sarama.Encoder) ([]byte, error) {
 
 // decode returns the message for a record. A decoding error goes into Delivery.Undecodable.
 func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Message, event.Delivery) {
+	return decodeWith(unmarshaler, record, false)
+}
+
+// decodeWith is decode. With anyID, an event_id that no inbox row can have is no error.
+func decodeWith(unmarshaler wkafka.Unmarshaler, record *kgo.Record, anyID bool) (*message.Message, event.Delivery) {
 	d := event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Key: record.Key, Timestamp: record.Timestamp}
 	if record, d.Undecodable = debezium.Restore(record); d.Undecodable != nil {
 		return undecoded(consumerMessage(record)), d
@@ -155,7 +160,9 @@ func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Messag
 	consumed, value := consumerMessage(record), bytes.Clone(record.Value) // an Unmarshaler may decrypt in place
 	msg, err := unmarshal(unmarshaler, consumed)
 	if err == nil {
-		err = identify(msg, d)
+		if err = identify(msg, d); anyID {
+			err = nil
+		}
 	}
 	if err != nil {
 		d.Undecodable = err

@@ -3,11 +3,13 @@ package kafka
 import (
 	"context"
 	"iter"
+	"slices"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/chains"
 )
 
@@ -24,9 +26,20 @@ func (s *subscription) newPartition(ctx context.Context, number int32) *chains.P
 
 func (a assignment) Decode(ctx context.Context, content any) (*message.Message, event.Delivery) {
 	record := content.(*kgo.Record)
-	msg, d := decode(a.subscription.config.Unmarshaler, record)
+	msg, d := decodeWith(a.subscription.config.Unmarshaler, record, a.subscription.anyID)
 	msg.SetContext(event.ContextWithDelivery(withOtherHeaders(ctx, record, msg, d), d))
 	return msg, d
+}
+
+func (assignment) Peek(content any) transport.Waiting {
+	record := content.(*kgo.Record)
+	for _, h := range slices.Backward(record.Headers) {
+		if h.Key == event.IDKey && len(h.Value) > 0 {
+			return transport.Waiting{ID: string(h.Value), Key: record.Key}
+		}
+	}
+	d := event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Timestamp: record.Timestamp}
+	return transport.Waiting{ID: event.DeriveID(d, record.Value), Key: record.Key}
 }
 
 // Passed marks the records for the next commit.

@@ -45,6 +45,7 @@ type subscription struct {
 	output   chan *message.Message
 	workers  *chains.Workers
 	activity *activity.Consumer // nil in a hand-built chain
+	anyID    bool               // see transport.Consumer
 
 	reads    failures // for Health
 	logged   failures
@@ -76,6 +77,7 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 		config:      config,
 		topic:       topic,
 		activity:    consumer.Activity,
+		anyID:       consumer.AnyID,
 		logger:      of.logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
 		output:      make(chan *message.Message),
 		partitions:  map[int32]*chains.Partition{},

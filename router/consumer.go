@@ -46,6 +46,8 @@ type consumer struct {
 	debezium     bool
 	usersChain   bool // it comes from Subscriber, and has no handlers here
 	ownSettings  bool // SubscriberWith has got a setting that only Middleware obeys
+
+	noTransaction *delivery.NoTransactionConfig // nil if the handlers have transactions; it lacks the parts of a topic
 }
 
 // Consume adds a consumer with its routes and its own settings, as handlers.Registrar describes. Call it before Run.
@@ -56,6 +58,9 @@ func (r *Router) Consume(name string, config handlers.ConsumerConfig, routes ...
 		return delivery.Route{Topic: r.Topic, Type: r.Type, Handler: r.Handler}
 	}, r.logger.With(watermill.LogFields{"consumer": name}))
 	settings, err := r.config.of(config)
+	if config.NoTransaction {
+		err = errors.Join(err, errors.New("NoTransaction needs SubscriberWith and a router of your own: under Consume, use handlers.Call"))
+	}
 	if err := errors.Join(invalid, err); err != nil {
 		return prefixed(fmt.Errorf("consumer %q: %w", name, err))
 	}

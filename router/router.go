@@ -63,6 +63,8 @@ type Router struct {
 	series    *series.Set
 	lifecycle lifecycle
 
+	hasHandlerTimeout bool // it is the user's, not the default
+
 	mu               sync.Mutex
 	started, stopped bool
 	sources          []io.Closer // the handlers' subscribers
@@ -99,10 +101,12 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 	if err := config.Ignored(); err != nil {
 		logger.Error("A setting is ignored", err, nil)
 	}
+	limited := config.HandlerTimeout != 0
 	config.setDefaults()
 	r := &Router{
 		db: db, config: config, logger: logger, process: roster.NewProcess(db, config.Schema, logger), feeds: map[string]map[string]*feed{},
 		monitor: activity.NewMonitor(db, logger), stop: make(chan struct{}), cutOff: make(chan struct{}), ended: make(chan struct{}),
+		hasHandlerTimeout: limited,
 	}
 	r.outage, r.composer = delivery.NewOutage(db, r.stop, logger), delivery.NewComposer(r.stop, logger)
 	r.setCheck(setup.NewCheck(db, config.Schema, r.uses, logger))

@@ -67,6 +67,7 @@ func (s source) Subscribe(ctx context.Context, topic string) (<-chan *message.Me
 	steps := s.router.steps(s.consumer, s.topic)
 	consumer := transport.Consumer{
 		Activity: steps.Activity, Timeout: steps.Timeout, Process: steps.Process, Workers: s.workers, UsersChain: s.consumer.usersChain,
+		AnyID: s.consumer.noTransaction != nil,
 	}
 	if s.sliced {
 		taker, err := delivery.NewSliceTaker(steps, s.consumer.debezium)

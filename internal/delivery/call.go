@@ -210,7 +210,7 @@ func (d *Delivery) callTimes(failed error, wait time.Duration) (external.Times, 
 	e := d.call
 	requested, _ := sentinel.WaitOf(failed)
 	if e == nil {
-		return d.ticket.tried(d.ctx)
+		return d.tried()
 	}
 	if !e.patient && !e.isCall() || !d.event.Replayed && requested <= 0 {
 		return external.Times{}, nil

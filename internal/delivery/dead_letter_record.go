@@ -63,6 +63,9 @@ func (k *Settler) record(d *Delivery, e inbox.Event, death inbox.Death, deaths i
 	m[TopicKey] = e.Delivery.Topic
 	m[HandlerKey] = message.HandlerNameFromCtx(d.ctx)
 	m[SubscriberKey] = message.SubscriberNameFromCtx(d.ctx)
+	if n := d.noTx; n != nil {
+		m[HandlerKey], m[SubscriberKey] = n.handler, n.subscriber
+	}
 	m[ConsumerKey] = e.Consumer
 	m[ErrorClassKey] = death.Class
 	m[AttemptsKey] = strconv.Itoa(max(d.row.Attempts+e.Attempts, 1))

@@ -29,6 +29,7 @@ type Delivery struct {
 	inherited progress // as the previous link of a user's chain left it
 
 	ticket      *ticket          // nil unless a Feed has sent the message
+	noTx        *noTxDelivery    // nil unless a NoTransaction has
 	delivered   *message.Message // the router's message, if Message is the result of asArrived
 	pass        pass
 	span        activity.Span
@@ -106,7 +107,10 @@ func (d *Delivery) asArrived(a arrival) *Delivery {
 	if header.HasCopiedUUID(a.metadata, a.uuid) {
 		delete(a.metadata, event.UUIDKey)
 	}
-	kept.call, kept.unrouted, kept.delivered = d.call, d.unrouted, d.Message
+	if d.noTx != nil && a.uuid != d.event.ID { // the row's id says nothing about the UUID
+		a.metadata[event.UUIDKey] = a.uuid
+	}
+	kept.call, kept.unrouted, kept.delivered, kept.noTx, kept.rowID = d.call, d.unrouted, d.Message, d.noTx, d.rowID
 	kept.failures = d.inherited.failures // a RetryError has the number of this delivery's own attempts
 	kept.Identify(d.event.Consumer)
 	return kept

@@ -7,6 +7,7 @@
 //	          effect.go    Each runs the handler in the transaction of the event's inbox row. routes.go finds that handler.
 //	          unrouted.go  Without a handler, the event is skipped, or left to another process.
 //	          call_state.go    A rate limit or a call puts a wait or the call between two transactions.
+//	          no_transaction.go    With NoTransaction, a user's router is the handler, and the row follows its ack.
 //	settle    settle.go    Every way in which a delivery can end. Package fate chooses among them.
 //
 // Begin with [Consumer.Handle], which calls the steps in order. A [Delivery] carries the state from step to step. Package router

@@ -35,8 +35,9 @@ type identity struct {
 	row   inbox.Replayed // the zero value unless the event comes from the inbox
 	// derived means that the producer has set no event_id. The id is then that of the record, or there is none.
 	derived bool
-	badID   error // why event.ID cannot be stored
-	badName error // why event.Consumer cannot be stored; only a user's chain can have such a name
+	rowID   string // replaces the event's own id; only a NoTransaction sets it
+	badID   error  // why event.ID cannot be stored
+	badName error  // why event.Consumer cannot be stored; only a user's chain can have such a name
 }
 
 // Identify finds out which event the message is, and unpacks its metadata.
@@ -73,6 +74,8 @@ func (d *Delivery) Identify(consumer string) {
 	switch id := e.Headers[event.IDKey]; {
 	case e.Replayed:
 		e.ID = d.row.EventID
+	case d.rowID != "":
+		e.ID = d.rowID
 	case header.IsOwnID(id, e.Delivery, e.Payload):
 		e.ID, d.badID = id, event.ValidateID(id)
 		if d.isPoison() && d.isRequeuer() {
@@ -115,7 +118,7 @@ func poisonID(e *inbox.Event) string {
 	if e.HasDelivery {
 		return event.DeriveID(e.Delivery, e.Payload)
 	}
-	return "derived:" + header.Digest(e.ID, e.Headers[TopicKey], e.Headers[HandlerKey], e.Headers[requeuer.RetriesKey], string(e.Payload))
+	return header.DerivedPrefix + header.Digest(e.ID, e.Headers[TopicKey], e.Headers[HandlerKey], e.Headers[requeuer.RetriesKey], string(e.Payload))
 }
 
 // current returns the event with the message as it is now. A Tracer or a hook may have changed that since Identify.
@@ -136,6 +139,9 @@ func Locate(ctx context.Context) (d event.Delivery, ok bool) {
 	}
 	if d.Topic == "" {
 		d.Topic = message.SubscribeTopicFromCtx(ctx)
+	}
+	if d.Topic == "" && noTxOf(ctx) != nil { // no router has seen the message yet
+		d.Topic = noTxOf(ctx).of.config.Topic
 	}
 	return d, ok && (d.Partition != transport.Nowhere || d.Offset != transport.Nowhere)
 }

@@ -21,6 +21,8 @@ type KeyPosition struct {
 	StepAside chan Aside
 	// Spare is a semaphore that stands in for the workers, when messages continue after they have stepped aside.
 	Spare chan struct{}
+	// Queue has the key's later records. Ask it only before the message steps aside or is answered.
+	Queue Queue
 
 	claimed atomic.Bool
 }
@@ -29,6 +31,20 @@ type KeyPosition struct {
 // repeat a message, or split it into several.
 func (p *KeyPosition) Claim(msg *message.Message) bool {
 	return msg == p.Message && !p.claimed.Swap(true)
+}
+
+// Queue has the records that wait behind a message, in the subscriber's memory.
+type Queue interface {
+	// AnyBehind reports whether a record waits.
+	AnyBehind() bool
+	// Behind returns the first of those records, up to most.
+	Behind(most int) []Waiting
+}
+
+// Waiting is a record that is not decoded yet. So ID is only the likely event_id: an Unmarshaler may set another.
+type Waiting struct {
+	ID  string
+	Key []byte // nil = no key
 }
 
 // Aside is a message that waits for others, to share a statement with them.

@@ -29,6 +29,8 @@ type Consumer struct {
 	// UsersChain says that the messages go to a user's router. Its middleware and handlers may rely on the order of a partition, and
 	// on no other process having their message.
 	UsersChain bool
+	// AnyID says that the consumer also handles a record whose event_id no inbox row can have.
+	AnyID bool
 }
 
 // IsOwn reports whether the messages go to a consumer that Millrace's router has declared.

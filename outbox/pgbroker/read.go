@@ -79,6 +79,12 @@ func (s *subscription) fill(r *chains.Record, row, edits []byte) error {
 	return nil
 }
 
+// Peek implements chains.Source.
+func (*tenure) Peek(content any) transport.Waiting {
+	e := content.(*entry)
+	return transport.Waiting{ID: e.item.EventID, Key: e.delivery.Key}
+}
+
 // message decodes the event. That fails only if somebody has damaged its row since it was sent.
 func (e *entry) message() *message.Message {
 	msg, err := e.item.Outgoing()

@@ -13,6 +13,8 @@ type Terms struct {
 	BeginTimeout time.Duration
 	// Revoked returns the reason for which the handler must not begin any more, or nil. It may be nil, and must not block.
 	Revoked func() error
+	// NoHandler says that only Millrace's own statements run in the transaction. It then needs none of the handlers' slots.
+	NoHandler bool
 }
 
 // key names the event, because a handler can pass its context to the inbox for another event.

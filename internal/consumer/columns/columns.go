@@ -29,19 +29,24 @@ func For(n int) Arrays {
 
 // Set fills in event i. located says whether the delivery has a partition and an offset.
 func (a *Arrays) Set(i int, id string, d event.Delivery, located bool, payload []byte) {
-	a.IDs[i], a.Partitions[i], a.Offsets[i], a.Times[i] = id, -1, -1, "-infinity"
-	if located {
-		a.Partitions[i], a.Offsets[i] = int64(d.Partition), d.Offset
-	}
-	if Storable(d.Timestamp) {
-		a.Times[i] = d.Timestamp.Format(time.RFC3339Nano)
-	}
+	a.Place(i, id, d, located)
 	sums := &a.sums[i]
 	sums[0] = sha256.Sum256(payload)
 	a.PayloadHashes[i], a.KeyHashes[i] = sums[0][:], sums[1][:0]
 	if d.Key != nil {
 		sums[1] = sha256.Sum256(d.Key)
 		a.KeyHashes[i] = sums[1][:]
+	}
+}
+
+// Place is Set without the hashes.
+func (a *Arrays) Place(i int, id string, d event.Delivery, located bool) {
+	a.IDs[i], a.Partitions[i], a.Offsets[i], a.Times[i] = id, -1, -1, "-infinity"
+	if located {
+		a.Partitions[i], a.Offsets[i] = int64(d.Partition), d.Offset
+	}
+	if Storable(d.Timestamp) {
+		a.Times[i] = d.Timestamp.Format(time.RFC3339Nano)
 	}
 }
 

@@ -5,10 +5,8 @@ import (
 	"database/sql"
 	_ "embed"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
-	"unicode"
 
 	"github.com/lib/pq"
 
@@ -42,9 +40,8 @@ type Arrival struct {
 }
 
 // InsertsSkip reports whether the row of an event without a route may be inserted as a skip. If not, Skip knows what to do.
-// Only ASCII is sure to reach the database and return unchanged, whatever the encodings of server and session are.
 func (p *Process) InsertsSkip(consumer, topic string, e Unrouted) bool {
-	if beyondASCII(e.EventID) || beyondASCII(e.Type) || storedType(e.Type) != e.Type {
+	if !postgres.IsASCII(e.EventID) || !postgres.IsASCII(e.Type) || storedType(e.Type) != e.Type {
 		return false
 	}
 	if denied := p.inserts.denied.Load(); p.refused.Load() || denied != nil && time.Since(*denied) < deniedFor {
@@ -55,10 +52,6 @@ func (p *Process) InsertsSkip(consumer, topic string, e Unrouted) bool {
 	return slices.ContainsFunc(p.subscriptions[:p.confirmed], func(s Subscription) bool {
 		return s.Consumer == consumer && s.Topic == topic && !slices.Contains(s.Types, e.Type)
 	})
-}
-
-func beyondASCII(s string) bool {
-	return strings.ContainsFunc(s, func(r rune) bool { return r > unicode.MaxASCII })
 }
 
 // InsertSkips records skips with one statement at read committed, and returns the ids of those that have committed.

@@ -7,9 +7,12 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
+// DerivedPrefix begins each id that a consumer derives from a record.
+const DerivedPrefix = "derived:"
+
 // IsOwnID reports whether id is an event_id that the producer has set. Package kafka derives an id for a record without one.
 func IsOwnID(id string, d event.Delivery, payload []byte) bool {
-	derived := strings.HasPrefix(id, "derived:") && id == event.DeriveID(d, payload) // the prefix spares most events the hash
+	derived := strings.HasPrefix(id, DerivedPrefix) && id == event.DeriveID(d, payload) // the prefix spares most events the hash
 	return id != "" && !derived
 }
 

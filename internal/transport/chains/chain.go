@@ -33,6 +33,27 @@ func (c *chain) head() (pending, transport.Aside) {
 	return *c.records[0], c.last
 }
 
+// AnyBehind implements transport.Queue.
+func (c *chain) AnyBehind() bool {
+	c.partition.mu.Lock()
+	defer c.partition.mu.Unlock()
+	return len(c.records) > 1
+}
+
+// Behind implements transport.Queue.
+func (c *chain) Behind(most int) (waiting []transport.Waiting) {
+	var contents []any
+	c.partition.mu.Lock()
+	for i := 1; i < len(c.records) && i <= most; i++ {
+		contents = append(contents, c.records[i].record)
+	}
+	c.partition.mu.Unlock()
+	for _, content := range contents { // outside the lock, because an id may need a hash of the payload
+		waiting = append(waiting, c.partition.source.Peek(content))
+	}
+	return waiting
+}
+
 // chainQueue gives workers the chains whose first record is ready for delivery, in order of arrival.
 type chainQueue struct {
 	mu     sync.Mutex

@@ -43,7 +43,7 @@ func (w *Workers) deliver(p *Partition, c *chain) {
 	msg, _ := p.source.Decode(p.ctx, head.record)
 	ctx, cancel := context.WithCancel(msg.Context())
 	steps := make(chan transport.Aside, 1)
-	msg.SetContext(&transport.KeyPosition{Context: ctx, Message: msg, Fetched: head.fetched, Before: before, StepAside: steps, Spare: w.spare})
+	msg.SetContext(&transport.KeyPosition{Context: ctx, Message: msg, Fetched: head.fetched, Before: before, StepAside: steps, Spare: w.spare, Queue: c})
 	verdict, aside := undelivered, transport.Aside(nil)
 	select {
 	case w.config.Output <- msg:

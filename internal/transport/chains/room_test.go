@@ -12,12 +12,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/chains"
 )
 
 type emptyMessages struct{}
 
 func (emptyMessages) Passed(chains.Position) {}
+
+func (emptyMessages) Peek(any) transport.Waiting { return transport.Waiting{} }
 
 func (emptyMessages) Decode(ctx context.Context, _ any) (*message.Message, event.Delivery) {
 	return message.NewMessageWithContext(ctx, "", nil), event.Delivery{}

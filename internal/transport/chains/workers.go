@@ -34,6 +34,8 @@ type Record struct {
 type Source interface {
 	// Decode returns a fresh message for a record's content. Its context derives from ctx, and has the delivery.
 	Decode(ctx context.Context, content any) (*message.Message, event.Delivery)
+	// Peek describes a record's content without running a user's code.
+	Peek(content any) transport.Waiting
 	// Passed says that all records up to and including this one are handled. It must not call the partition.
 	Passed(last Position)
 }

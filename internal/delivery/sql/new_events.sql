@@ -1,0 +1,9 @@
+-- Finds the events that have no inbox row, and whose keys are not blocked.
+-- $1 consumer, $2 topic. Arrays as text: $3 event_ids, $4 SHA-256 of the record keys, empty for none.
+-- One row: their places in the arrays, from 0. Indexes: inbox_pkey, inbox_key_pkey.
+select array(
+  select e.n - 1
+    from unnest($3::text::text[], $4::text::bytea[]) with ordinality as e(id, key_hash, n)
+   where not exists (select from {{schema}}.inbox i where i.consumer = (select $1::text) and i.event_id = e.id offset 0)
+     and not exists (select from {{schema}}.inbox_key k where k.consumer = $1::text and k.topic = $2::text and k.key_hash = e.key_hash offset 0)
+)::text

@@ -1,0 +1,44 @@
+package router
+
+import (
+	"errors"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/middleware"
+)
+
+var errRetryUnused = errors.New("with NoTransaction, Retry repeats a nacked event only if the ConsumerConfig has Park too: add Park, or remove Retry")
+
+// validateNoTransaction refuses the settings that describe a handler's transaction.
+func validateNoTransaction(own handlers.ConsumerConfig) error {
+	if !own.NoTransaction {
+		return nil
+	}
+	var errs []error
+	if own.Batch > 1 {
+		errs = append(errs, errors.New("Batch shares the handlers' transaction: remove it or NoTransaction"))
+	}
+	if own.Isolation != "" {
+		errs = append(errs, errors.New("Isolation is the level of the handler's transaction: remove it or NoTransaction"))
+	}
+	if len(own.Middleware) > 0 {
+		errs = append(errs, errors.New("Middleware runs in the handler's transaction: with NoTransaction, add it to your router instead"))
+	}
+	return errors.Join(errs...)
+}
+
+// completeNoTransaction adds the settings of a consumer whose handlers take no transaction.
+func (r *Router) completeNoTransaction(c *consumer, own handlers.ConsumerConfig) {
+	c.config.Isolation = inbox.ReadCommitted // only Millrace's own statements run in its transactions
+	c.noTransaction = &delivery.NoTransactionConfig{Parks: own.Park != nil, Limited: own.HandlerTimeout != 0 || r.hasHandlerTimeout}
+	if own.DebeziumRouter {
+		c.noTransaction.Outer = middleware.IDFromDebezium
+	}
+	if own.Retry != nil && own.Park == nil {
+		r.logger.Error("A setting is ignored", errRetryUnused, watermill.LogFields{"consumer": c.name})
+	}
+}
