@@ -34,7 +34,7 @@ func IsInfrastructure(err error) bool { return failure.IsInfrastructure(err) }
 func infrastructure(doing string, err error) error { return failure.Infrastructure(doing, err) }
 
 // connect begins the transaction. A failure is an outage, unless a hook of the pool refuses ctx twice, and lets another transaction
-// begin after each refusal.
+// begin after each refusal. The hook may still refuse every event, for example while a service that it asks is down.
 func (t *effectTx) connect(ctx context.Context) (err error) {
 	db, options := t.store.db, t.store.isolation.options()
 	for again := false; ; again = true {
@@ -45,7 +45,7 @@ func (t *effectTx) connect(ctx context.Context) (err error) {
 		case IsInfrastructure(err) || !postgres.OthersCanBegin(ctx, db, options, err):
 			return infrastructure("begin", err)
 		case again:
-			return fmt.Errorf("inbox: the pool refuses this event a connection: %w", err)
+			return failure.Stuck(fmt.Errorf("inbox: the pool refuses this event a connection: %w", err))
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
@@ -49,9 +50,9 @@ func (e *RetryError) Unwrap() error { return e.Last }
 
 // Run repeats an attempt after growing pauses, until it succeeds.
 //
-// It returns a *RetryError after a permanent error, after event.RetryAfter if the event can be parked, and after 1+MaxRetries
-// transient errors. Infrastructure errors have a budget of the same size, and the last one is returned as it is. A blocked key,
-// a shutdown and a rebalance end the attempts at once.
+// It returns a *RetryError after a permanent error, after event.RetryAfter or failure.Stuck if the event can be parked, and
+// after 1+MaxRetries transient errors. Infrastructure errors have a budget of the same size, and the last one is returned as it is.
+// A blocked key, a shutdown and a rebalance end the attempts at once.
 func (r Retry) Run(d *Delivery, attempt Attempt) (Result, error) {
 	ctx, msg := d.ctx, d.Message
 	defer msg.SetContext(ctx)
@@ -93,7 +94,8 @@ func (r Retry) Run(d *Delivery, attempt Attempt) (Result, error) {
 			if first == nil {
 				first = err
 			}
-			if d.failures > limit || d.lastAttempt || event.IsPermanent(err) || d.parkable && class == inbox.ClassRetryAfter {
+			parks := d.parkable && (class == inbox.ClassRetryAfter || failure.IsStuck(err))
+			if d.failures > limit || d.lastAttempt || event.IsPermanent(err) || parks {
 				return Result{}, &RetryError{Attempts: d.failures, First: first, Last: err}
 			}
 		}

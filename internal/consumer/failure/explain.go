@@ -68,6 +68,17 @@ func Infrastructure(doing string, err error) error {
 	return fmt.Errorf("inbox: %s: %w: %w", doing, ErrInfrastructure, err)
 }
 
+// Stuck marks an error for which the handler is not to blame, and which an immediate retry would not mend. The event is parked with
+// its key at once, so that it neither dies nor stops its partition. event.Permanent and event.RetryAfter in err take precedence.
+func Stuck(err error) error { return stuck{err} }
+
+// IsStuck reports whether err has the mark of Stuck, and nothing that takes precedence.
+func IsStuck(err error) bool { return errors.As(err, new(stuck)) && KindOf(err) == Plain }
+
+type stuck struct{ error }
+
+func (e stuck) Unwrap() error { return e.error }
+
 // own marks an error that looks like an outage and is none, because the inbox's database is available.
 type own struct{ error }
 

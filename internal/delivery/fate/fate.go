@@ -18,7 +18,7 @@ const (
 	Permanent               // with event.Permanent
 	Postponed               // with event.RetryAfter
 	Outage                  // with an error that is not the event's fault
-	Stuck                   // with such errors for 30 s, although the database answers
+	Stuck                   // with such errors for 30 s, although the database answers; or with failure.Stuck
 	Blocked                 // an event of the same key is parked
 	Elsewhere               // only another process has a route for the event
 	Stopped                 // a shutdown or a rebalance has ended them
