@@ -104,7 +104,8 @@ type Config struct {
 
 	// OnApplied is called after an event's effect is committed. OnDuplicate is called when an event is acknowledged because its
 	// effect was committed earlier. These two hooks and the next three run on the message's goroutine. metrics.ConsumerCollector
-	// has a method for each of them.
+	// has a method for each of them. In each call, the message's context ends after HandlerTimeout. A hook that ignores that counts
+	// as a hanging handler.
 	OnApplied   func(consumer string, msg *message.Message)
 	OnDuplicate func(consumer string, msg *message.Message)
 

@@ -67,8 +67,9 @@ func isNacked(msg *message.Message) bool {
 
 // steps returns the settings of the consumer's core for a topic.
 func (r *Router) steps(c *consumer, topic string) delivery.Config {
+	limit := delivery.HookLimit{Consumer: c.name, Activity: r.monitor.Consumer(c.name), Timeout: c.config.HandlerTimeout}
 	r.mu.Lock()
-	config := observed(c.config, r.observers)
+	config := observed(limited(c.config, limit), r.observers)
 	r.mu.Unlock()
 	retry := delivery.Retry(config.Retry)
 	retry.OnRetried = both(retry.OnRetried, bindDetail(config.OnRetried, c.name))

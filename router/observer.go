@@ -6,6 +6,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/delivery"
 )
 
 // Observer is told what becomes of the events of all consumers. Each method is called like the hook of Config with its name, and
@@ -45,6 +46,29 @@ func observed(config Config, observers []Observer) Config {
 		config.OnDisposed = bothWithDetail(config.OnDisposed, o.Disposed)
 	}
 	return config
+}
+
+// limited gives the user's hooks in config their time limit. Observers only count, so they need none.
+func limited(config Config, limit delivery.HookLimit) Config {
+	for _, field := range []*func(string, *message.Message){&config.OnApplied, &config.OnDuplicate, &config.OnMismatched} {
+		if hook := *field; hook != nil {
+			*field = func(consumer string, msg *message.Message) { limit.Run(msg, func() { hook(consumer, msg) }) }
+		}
+	}
+	config.OnRetried, config.OnDisposed = limitedWithDetail(config.OnRetried, limit), limitedWithDetail(config.OnDisposed, limit)
+	if hook := config.Retry.OnRetried; hook != nil {
+		config.Retry.OnRetried = func(msg *message.Message, class string) { limit.Run(msg, func() { hook(msg, class) }) }
+	}
+	return config
+}
+
+func limitedWithDetail[D any](hook func(string, *message.Message, D), limit delivery.HookLimit) func(string, *message.Message, D) {
+	if hook == nil {
+		return nil
+	}
+	return func(consumer string, msg *message.Message, detail D) {
+		limit.Run(msg, func() { hook(consumer, msg, detail) })
+	}
 }
 
 // both calls one hook after the other. Either may be nil.
