@@ -23,6 +23,7 @@ type effectTx struct {
 	slot     slot
 	opening  *postgres.Opening // sent with BEGIN if the pool can; may be nil
 	tx       *sql.Tx
+	session  postgres.Session
 	held     *postgres.Held
 	endTx    func()
 	lifetime *time.Timer // cancels the transaction; it runs from the first effect on, or from the slot on with a BeginTimeout

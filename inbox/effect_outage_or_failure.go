@@ -38,7 +38,8 @@ func infrastructure(doing string, err error) error { return failure.Infrastructu
 func (t *effectTx) connect(ctx context.Context) (err error) {
 	db, options := t.store.db, t.store.isolation.options()
 	for again := false; ; again = true {
-		t.tx, t.held, t.endTx, err = postgres.Hold(ctx, db, options)
+		t.tx, t.session, t.endTx, err = postgres.HoldSession(ctx, db, options)
+		t.held = t.session.Held
 		switch {
 		case err == nil:
 			return nil
@@ -137,6 +138,31 @@ func (s *Store) timedOutInSilence(ctx context.Context, err error) bool {
 		return errors.Is(err, net.ErrClosed)
 	}
 	return postgres.Silent(context.WithoutCancel(ctx), s.db, 2*answerTimeout)
+}
+
+const anchorSQL = "select {{schema}}.anchor()"
+
+// incarnation is an anchor of the database, which each restart or failover changes, and a time at which the database had it.
+type incarnation struct {
+	anchor string
+	seen   time.Time
+}
+
+// ranThrough reports whether the database answers, and has neither restarted nor been replaced since a time. Only such calls read the
+// anchor, so that a healthy event costs no statement. The first call therefore cannot tell, and the event's next delivery decides.
+func (s *Store) ranThrough(ctx context.Context, since time.Time) bool {
+	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
+	defer cancel()
+	var anchor string
+	if err := postgres.QueryRow(ctx, s.db, s.query(anchorSQL)).Scan(&anchor); err != nil {
+		return false
+	}
+	known := s.incarnation.Load()
+	if known == nil || known.anchor != anchor {
+		s.incarnation.CompareAndSwap(known, &incarnation{anchor, time.Now()})
+		return false
+	}
+	return known.seen.Before(since)
 }
 
 func (s *Store) answers(ctx context.Context) bool {

@@ -22,12 +22,16 @@ var ownRowSQL string
 // doneSQL says whether an event's transaction has committed, with an effect or as a skip.
 const doneSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done')`
 
+var errClosedEarly = errors.New("the connection was closed before COMMIT")
+
 // soleTx is the transaction of one event.
 type soleTx struct {
 	effectTx
 	event *Event
 
-	intact bool // after the effect, the server confirmed that the session is still in this transaction
+	began   time.Time // before it had a connection
+	intact  bool      // after the effect, the server confirmed that the session is still in this transaction
+	dropped bool      // the effect has succeeded, but the driver had closed the connection by then
 
 	// Only a parked event has these.
 	mark  *replayMark
@@ -57,7 +61,7 @@ func (t *soleTx) apply(ctx context.Context, due time.Duration, effect func(ctx c
 	run := t.newRun(ctx, t.event, max(due, t.event.due))
 	defer func() { run.done() }()
 	queued, err := t.call(ctx, run, effect)
-	if err == nil && queued {
+	if err == nil && queued && !t.dropped {
 		err = t.insertRowsOf(run)
 	}
 	defer t.hurryAfter(ctx, err != nil)()
@@ -72,6 +76,7 @@ func (t *soleTx) call(ctx context.Context, run *effectRun, effect func(ctx conte
 	result, returned := failure.ErrUnwound, false
 	defer func() {
 		queued, err = t.returned(run, result)
+		t.dropped = err == nil && t.session.Closed()
 		t.held.Release()
 		if !returned {
 			defer t.hurryAfter(ctx, true)()
@@ -116,6 +121,9 @@ func (t *soleTx) commit(run *effectRun) error {
 		}
 		return t.judge(f, err)
 	}
+	if t.dropped {
+		return t.notSent(run)
+	}
 	if !t.stale {
 		if err := t.store.releaseAs(t.ctx, t.tx, t.role, t.key); err != nil {
 			return t.notReleased(err)
@@ -132,6 +140,15 @@ func (t *soleTx) commit(run *effectRun) error {
 		t.releaseAfterwards()
 	}
 	return nil
+}
+
+// notSent ends a transaction whose connection was closed before COMMIT. Usually the effect has ignored a statement whose context
+// ended. That would repeat for ever if it counted as an outage.
+func (t *soleTx) notSent(run *effectRun) error {
+	f, err := t.observe(run, errClosedEarly)
+	f.Step, f.Tx = failure.Finish, t.rollBack(failure.Lost)
+	f.RanThrough = f.Tx == failure.Lost && !f.Stopped && t.store.ranThrough(t.ctx, t.began)
+	return t.judge(f, err)
 }
 
 // notReleased rolls back after a failed release. That is the first statement after the effect, so open rows show there.

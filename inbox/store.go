@@ -32,6 +32,8 @@ type Store struct {
 
 	failing atomic.Int32 // subscriptions whose last claim failed
 	outage  outage.Log
+
+	incarnation atomic.Pointer[incarnation] // see ranThrough
 }
 
 // NewStore returns a Store that uses db and never closes it. NewStore itself does not contact the database.

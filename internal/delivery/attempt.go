@@ -63,11 +63,15 @@ func explainOverrun(ctx context.Context, err error) error {
 	return err
 }
 
-// timedOut keeps only the text and the wait of err. The timeout has caused it, so it must not count as permanent or as an outage.
+// timedOut keeps only the text of err, and its request to be parked. The timeout has caused it, so it must not count as permanent or
+// as an outage.
 func timedOut(err error, after time.Duration) error {
 	replaced := fmt.Errorf("middleware: %w, after %s: %s", ErrTimeout, after, Describe(err))
 	if wait, asked := sentinel.WaitOf(err); asked {
 		return event.RetryAfter(replaced, wait)
+	}
+	if failure.IsStuck(err) {
+		return failure.Stuck(replaced)
 	}
 	return replaced
 }

@@ -26,6 +26,9 @@ func (v Verdict) Explain(err error) error {
 		return fmt.Errorf("inbox: the handler left rows or batch results open; close the rows first: %v", err) //nolint:errorlint // on purpose
 	case Ignored:
 		return fmt.Errorf("inbox: the handler ignored an error of a statement: %w", err)
+	case Dropped:
+		return Stuck(fmt.Errorf("inbox: the handler returned nil after a cancelled statement, whose context had ended; "+
+			"return that statement's error, or run it outside the transaction: %w", err))
 	case RolledBack:
 		return fmt.Errorf("inbox: the transaction ended before the inbox could commit it: %w", err)
 	case SelfCommit:

@@ -15,6 +15,9 @@ type Facts struct {
 	Starved bool
 	// Answers means that the database answered on another connection. It is only asked after Lost.
 	Answers bool
+	// RanThrough means that the database answers, and has not restarted since the transaction began. It is only asked if a successful
+	// effect has left its connection closed.
+	RanThrough bool
 }
 
 // Step is the part of an attempt that failed.
@@ -62,6 +65,7 @@ const (
 	OutOfTime                   // the handler used up its time
 	RowsOpen                    // the handler did not close its rows
 	Ignored                     // the handler ignored the error of a statement
+	Dropped                     // the handler ignored a cancelled statement, for which the driver closed the connection
 	RolledBack                  // the transaction ended before the inbox could commit it
 	SelfCommit                  // the event counts as handled, so it must not run again
 	SelfRollback                // a part of the effect may have committed, so it must not run again
@@ -145,6 +149,8 @@ func afterEffect(f Facts) Verdict {
 		return OutOfTime
 	case f.Tx == Ended:
 		return RolledBack
+	case f.Tx == Lost && f.RanThrough:
+		return Dropped
 	case f.Tx == Lost:
 		return ConnectionLost
 	case f.Error == Declared:

@@ -13,17 +13,43 @@ type Held loan
 // Hold works like Begin, and keeps a pgx connection reachable until Release or end is called, or soon after ctx ends. Call Release
 // before you use the pool again, because the pool may have no other connection.
 func Hold(ctx context.Context, db *sql.DB, options *sql.TxOptions) (tx *sql.Tx, held *Held, end func(), err error) {
+	tx, session, end, err := HoldSession(ctx, db, options)
+	return tx, session.Held, end, err
+}
+
+// Session is the connection under a transaction, with any driver.
+type Session struct {
+	Held *Held
+	raw  any
+}
+
+// HoldSession is Hold for a caller that also asks whether the connection is closed.
+func HoldSession(ctx context.Context, db *sql.DB, options *sql.TxOptions) (tx *sql.Tx, session Session, end func(), err error) {
 	tx, l, err := beginOnLoan(ctx, db, options)
 	if err != nil {
-		return nil, nil, nil, err
+		return nil, Session{}, nil, err
 	}
+	var held *Held
 	if PGX(l.raw) != nil {
 		held = (*Held)(l)
 		held.reachable.Store(true)
 	} else {
 		go l.giveBack()
 	}
-	return tx, held, l.ender(tx), nil
+	return tx, Session{held, l.raw}, l.ender(tx), nil
+}
+
+// Closed reports whether the driver has given up the connection, as both drivers do when the context of a running statement ends.
+// It sends nothing. Call it before Release.
+func (s Session) Closed() (closed bool) {
+	if s.Held == nil {
+		valid, known := unwrap(s.raw).(driver.Validator)
+		return known && !valid.IsValid()
+	}
+	return s.Held.Raw(func(driverConn any) error {
+		closed = PGX(driverConn).IsClosed()
+		return nil
+	}) == nil && closed
 }
 
 // Release ends the access through Raw. The pool gets the connection as soon as the transaction is over. h may be nil.
