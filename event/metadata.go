@@ -5,9 +5,9 @@ const (
 	// IDKey holds the event's unique identity: at most MaxIDLength bytes of UTF-8 without control characters. Deduplication,
 	// receipts and look-ups use only this key.
 	IDKey = "event_id"
-	// UUIDKey holds the message's UUID if that is not the event_id. outbox.WithEventIDs sets it, and kafka.Subscriber for a
-	// random UUID of its Unmarshaler. It identifies nothing, and is not stored if it differs from the message's UUID, as after
-	// a copy of the metadata.
+	// UUIDKey holds the message's UUID if that is not the event_id. outbox.WithEventIDs and a pipeline's Publisher set it, and
+	// kafka.Subscriber for a random UUID of its Unmarshaler. It identifies nothing, and is not stored if it differs from the
+	// message's UUID, as after a copy of the metadata.
 	UUIDKey = "millrace_uuid"
 	// TypeKey names what happened, for example "order.paid".
 	TypeKey = "event_type"

@@ -27,7 +27,7 @@ import (
 // empty UUID arrives as the event_id.
 //
 // The price is that each Publish is a new event, also of the same message. So choose the event_id of a request that a client may
-// repeat, and do not give this publisher to Watermill's Requeuer.
+// repeat, and give Watermill's Requeuer a pipeline's Publisher instead.
 //
 // The messages are not changed. Watermill's forwarder.NewPublisher may be on either side. Close closes publisher.
 func WithEventIDs(publisher message.Publisher) message.Publisher {

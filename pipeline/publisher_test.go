@@ -8,6 +8,7 @@ import (
 	"maps"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -127,6 +128,29 @@ func TestPublisherWritesInATransactionOfPgx(t *testing.T) {
 	}))
 	require.Error(t, s.Publisher().Publish("orders", plain(late, "late")))
 	assert.Equal(t, []string{"a", "b"}, s.payloads())
+}
+
+func TestPublisherFailsForAHandlerThatHasReturnedWhileItsBatchIsOpen(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres, Batch: 10})
+	var earlier sync.Map // a handler's context, by its transaction
+	late := make(chan error, 1)
+	require.NoError(t, s.Handle("billing", "orders", func(msg *message.Message) error {
+		tx, _ := event.TxFromContext(msg.Context())
+		if ctx, shared := earlier.Swap(tx, context.WithoutCancel(msg.Context())); shared {
+			select {
+			case late <- s.Publisher().Publish("late", plain(ctx.(context.Context), "a")):
+			default:
+			}
+		}
+		return nil
+	}))
+	for n := range 100 {
+		s.publish("orders", plain(t.Context(), "a", event.PartitionKeyKey, strconv.Itoa(n)))
+	}
+	testkit.Run(t, s)
+	require.ErrorIs(t, testkit.Receive(t, late), sql.ErrTxDone)
+	assert.NotContains(t, s.column("topic"), "late")
 }
 
 func TestPublisherLogsEachRefusalAndWritesNothingOfThatCall(t *testing.T) {

@@ -23,12 +23,12 @@ const base64Prefix = "base64:"
 func EncodeBinary(msg *message.Message) {
 	encoded := message.Metadata{}
 	for key, value := range msg.Metadata {
-		badKey := key == "" || key == BinaryKey || !postgres.IsText(key)
+		badKey := key == "" || key == BinaryKey || strings.HasPrefix(key, base64Prefix) || !postgres.IsText(key)
 		if !badKey && postgres.IsText(value) {
 			continue
 		}
 		delete(msg.Metadata, key)
-		if badKey || strings.HasPrefix(key, base64Prefix) {
+		if badKey {
 			key = toBase64(key)
 		}
 		encoded[key] = toBase64(value)
@@ -53,6 +53,7 @@ func DecodeBinary(msg *message.Message) {
 	}
 	decoded := maps.Clone(msg.Metadata) // a subscriber may share the map between consumers
 	delete(decoded, BinaryKey)
+	restored := message.Metadata{} // apart, because one entry's key can be the encoded key of another
 	for _, key := range keys {
 		value, ok := fromBase64(msg.Metadata[key])
 		if !ok {
@@ -65,8 +66,9 @@ func DecodeBinary(msg *message.Message) {
 			delete(decoded, key)
 			key = original
 		}
-		decoded[key] = value
+		restored[key] = value
 	}
+	maps.Copy(decoded, restored)
 	msg.Metadata = decoded
 }
 
