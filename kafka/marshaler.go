@@ -153,7 +153,7 @@ func decodeWith(unmarshaler wkafka.Unmarshaler, record *kgo.Record, anyID bool) 
 		return undecoded(consumerMessage(record)), d
 	}
 	if own, ok := unmarshaler.(Marshaler); ok {
-		if msg := own.message(record); identify(msg, d) == nil {
+		if msg := own.message(record); identify(msg, d) == nil || anyID {
 			return msg, d
 		}
 	}

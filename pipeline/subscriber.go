@@ -94,6 +94,32 @@ func (p *Pipeline) Subscriber(name string) (subscriber message.Subscriber, err e
 //
 // The topics of one name share a subscriber of the broker. So a second call with that name is refused if it changes Parallelism, the
 // start, or the number of events that Batch needs at the same time.
+//
+// # NoTransaction
+//
+// With NoTransaction, the result replaces a subscriber of watermill-kafka, and your handlers and middleware stay as they are:
+//
+//	billing, err := p.SubscriberWith("billing", handlers.ConsumerConfig{NoTransaction: true})
+//
+// The subscriber asks the inbox, gives the message to your router, and stores the inbox row after the ack. It holds no connection
+// meanwhile. Each event is handled at least once, and later copies are dropped. A handler runs again after its ack only in these cases:
+//   - Its process was killed before the row was stored. In a backlog, rows share a statement, so up to 100 events of a partition repeat,
+//     or 99 more than Parallelism. They repeat in their order, so an older event runs again after a newer one.
+//   - Another process took the event before the row was stored: after a freeze or an outage of the database, when a handler outlasted
+//     a rebalance or a shutdown, or through a refill. Otherwise an outage repeats only the write.
+//   - A copy reached another process at the same time, or arrived after retention had deleted the row.
+//
+// Only a certain copy is dropped: it has the topic, the event_id and the payload of an inbox row. A record without an event_id is a copy
+// only of itself, at the same offset. The same holds for a message that PoisonQueue has taken. Any other record is handled. If another
+// event has its id, its row gets an id that begins with "derived:".
+//
+// A nacked event is delivered again in its place, without end, as your router has left it. Its partition waits, Health names the stall,
+// and after 30 s the log names the event. Set the consumer's own Park to retry and park such an event instead, as Middleware does.
+// Middleware is not needed. It passes these messages on and only notes their errors, so that the log has their text and event.Permanent
+// makes a dead letter.
+//
+// The handler has no time limit, unless the consumer or the pipeline sets HandlerTimeout. The pipeline's Batch, Isolation, Middleware,
+// Retry and Park do not apply to it. In a backlog, a replay, a refill or an erasure can take 20 ms to reach the next event.
 func (p *Pipeline) SubscriberWith(name string, config handlers.ConsumerConfig) (subscriber message.Subscriber, err error) {
 	source, config := p.subscriberFor(config)
 	if p.config.Broker == Postgres && config.Batch <= 1 {
