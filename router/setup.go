@@ -18,7 +18,9 @@ func (r *Router) features() setup.Features {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	features := r.consumed
-	features.Days = r.composes.Load() && slices.ContainsFunc(r.subscribers, func(s *subscriber) bool { return s.consumer.calls.Patient })
+	features.Days = slices.ContainsFunc(r.subscribers, func(s *subscriber) bool {
+		return s.consumer.calls.Patient && (r.composes.Load() || s.consumer.noTransaction != nil)
+	})
 	return features
 }
 

@@ -66,7 +66,7 @@ type NoTransaction struct {
 
 // NewNoTransaction returns the NoTransaction for the messages of a topic, which config.Broker and the inbox deliver.
 func NewNoTransaction(config NoTransactionConfig) (t *NoTransaction, err error) {
-	config.Chained, config.Calls.Patient = transport.HasChains(config.Broker), config.Calls.Patient && config.Parks
+	config.Chained = transport.HasChains(config.Broker)
 	if !config.Limited {
 		config.Timeout = noLimit
 	}
