@@ -18,6 +18,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
@@ -44,6 +45,9 @@ type claimed struct {
 
 // fill claims and emits a due event for each free worker.
 func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
+	if !s.mayClaim(ctx) {
+		return
+	}
 	sliceFloor, sliceErr := s.offerSlices(ctx, handling, cutOff)
 	s.borrowWorkers()
 	defer s.returnWorkers()
@@ -68,6 +72,9 @@ func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
 			a.since = due.at
 			s.answers <- a
 		}()
+	}
+	if s.inHand == 0 { // a stand-in has caught up, so a reader gets its chance again
+		s.topicTurn.StandIn(false)
 	}
 }
 
@@ -170,6 +177,9 @@ func (s *subscription) messageOf(ctx context.Context, r *claimedRow) (claimed, e
 	mark.renewed.Store(new(time.Now()))
 	mark.Consumer = s.config.Consumer
 	ctx = context.WithValue(ctx, replayedKey{}, mark)
+	ctx = claim.WithKeeper(ctx, func(ctx context.Context) func() {
+		return s.store.keepClaim(ctx, &Event{Consumer: mark.Consumer, ID: mark.EventID, Claim: mark.Claim}, 0)
+	})
 	if r.attempted {
 		ctx = roster.WithAttempted(ctx)
 	}

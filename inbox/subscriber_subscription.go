@@ -37,6 +37,7 @@ type subscription struct {
 	statements context.Context //nolint:containedctx // ends when closing has used up its time
 
 	slicer
+	standIn
 
 	store    *Store
 	process  *roster.Process
@@ -114,6 +115,8 @@ func (s *subscription) run(ctx context.Context) {
 		case <-sweep.C:
 			s.sweep(ctx)
 			look = true
+		case <-s.topicTurn.Opened():
+			s.floor, look = noFloor, true
 		case a := <-s.answers:
 			look = s.settleReady(ctx, a)
 		case end := <-s.ended:

@@ -17,6 +17,8 @@ const unlimitedBorrow = 12
 func (s *subscription) borrowWorkers() {
 	most, connections := math.MaxInt, postgres.PoolLimit(s.store.db)
 	switch {
+	case s.topicTurn.State().Applies:
+		return
 	case s.workers == nil || s.workers.Waits:
 	case connections > 0:
 		most = transport.Share(postgres.HandlerConnections(connections)) - s.config.Parallelism - s.borrowed

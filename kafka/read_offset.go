@@ -113,6 +113,7 @@ func (s *subscription) setReadOffset(number int32, next int64) {
 		return
 	}
 	s.readOffsets[number] = &readOffset{next: next, committed: -1}
+	s.beginReading(number)
 	s.workers.Divide(len(s.readOffsets))
 	s.workers.Wake() // makeRoom must stop waiting without a limit, because there is another partition to read
 }

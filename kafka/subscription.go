@@ -44,6 +44,7 @@ type subscription struct {
 	abandon  context.CancelFunc
 	output   chan *message.Message
 	workers  *chains.Workers
+	turn     *transport.Turn    // see turn.go
 	activity *activity.Consumer // nil in a hand-built chain
 	anyID    bool               // see transport.Consumer
 
@@ -76,6 +77,7 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 	s := &subscription{
 		config:      config,
 		topic:       topic,
+		turn:        consumer.Turn,
 		activity:    consumer.Activity,
 		anyID:       consumer.AnyID,
 		logger:      of.logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
@@ -88,7 +90,7 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 	s.workers = chains.NewWorkers(chains.Config{
 		Output: s.output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: s.logger, Parallelism: config.Parallelism, ResumeDelay: resumeDelay,
 		MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
-		WholePartitions: consumer.UsersChain && !of.parallelKeys,
+		WholePartitions: consumer.UsersChain && !of.parallelKeys, Turn: consumer.Turn,
 	})
 	s.began.Store(-1)
 	base, abandon := context.WithCancel(context.Background())
@@ -150,6 +152,7 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 	})
 	stopper.Go(func() { s.logIfMissing(polling) })
 	stopper.Go(func() { s.watchJoining(polling) })
+	stopper.Go(func() { s.countPartitions(polling) })
 	stopKeeping := s.keepOffsets(ctx)
 	s.open(polling)
 	if s.config.ConsumerGroup == "" {
@@ -159,6 +162,7 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 	stop()
 	stopper.Wait()
 
+	s.turn.Leave()
 	// The partitions stay in s.partitions, because a rebalance during Close must also wait for their handlers.
 	s.workers.Release(s.config.CloseTimeout, s.allPartitions()...)
 	stopWorkers()
@@ -293,6 +297,7 @@ func (s *subscription) take(numbers []int32) []*chains.Partition {
 			delete(s.partitions, number)
 		}
 		delete(s.readOffsets, number)
+		s.turn.Leave()
 	}
 	s.workers.Divide(len(s.readOffsets))
 	s.stored.leave(numbers)

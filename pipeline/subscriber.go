@@ -66,6 +66,18 @@ func (p *Pipeline) Middleware(h message.HandlerFunc) message.HandlerFunc {
 // An ack is logged and counted if the inbox has not stored its event, as after a filter in front of Middleware. If that event came from
 // the inbox, it becomes a dead letter.
 //
+// # One message at a time
+//
+// With Postgres, or on a Kafka topic with one partition, your handler runs alone unless you set Parallelism or Batch. That also holds for
+// parked, replayed and refilled events:
+//   - Only the process that reads the topic handles them. A running attempt delays the topic's move, as that of a new event does.
+//   - They take turns with new events, one attempt at a time. In a chain of your own, DeadLetter takes one turn for a whole round.
+//   - Waiting new events go first, so parked events wait until a backlog is gone. A backlog that stands for a second lets them run.
+//   - If no reader takes a due event for 15 times ReplayInterval, as in an outage of Kafka, another process takes them until none is due.
+//
+// Handlers can still overlap beside such a process or a replica of 0.8.0, and after a process has lost its topic to a timeout. On other
+// topics and brokers, parked events run in every replica, at the same time as new events.
+//
 // # A chain of your own
 //
 // Instead of Middleware, you can add this chain, in which Retry and Recoverer may be Watermill's:

@@ -207,7 +207,7 @@ func (r *Router) add(c *consumer) error {
 			return h
 		}
 		name := c.handlerName(topic)
-		arriving, waiting := r.sourcesOf(c, topic, subscribers[i], replays)
+		arriving, waiting := r.sourcesOf(c, topic, subscribers[i], replays, nil)
 		r.sources = append(r.sources, subscribers[i])
 		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, arriving)})
 		handle(name+replaySuffix, waiting)

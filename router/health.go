@@ -94,7 +94,7 @@ func (r *Router) parkedHealth(ctx context.Context, declared []roster.Subscriptio
 	patience := activity.MaxStandstill + r.config.ReplayInterval
 	idle := slices.DeleteFunc(declared, func(s roster.Subscription) bool {
 		consumer := r.monitor.Consumer(s.Consumer)
-		if pause.Of(r.db, r.config.Schema).Has(s.Consumer) {
+		if pause.Of(r.db, r.config.Schema).Has(s.Consumer) || r.parkedWaitForTurn(s) {
 			consumer.ExcuseParked(s.Topic)
 		}
 		return time.Since(consumer.ParkedBusyUntil(s.Topic)) < patience

@@ -42,6 +42,18 @@ func (r *Router) watchedSubscriptions() []roster.Subscription {
 	})
 }
 
+// parkedWaitForTurn reports whether a subscription's parked events are another process's, or wait behind new events.
+func (r *Router) parkedWaitForTurn(s roster.Subscription) bool {
+	r.mu.Lock()
+	f := r.feeds[s.Consumer][s.Topic]
+	r.mu.Unlock()
+	if f == nil {
+		return false
+	}
+	state := f.turn.State()
+	return state.Away && !state.StandsIn || state.Yields
+}
+
 // isRetired reports whether the user has ended the feed on purpose. A router that closes also closes each of its subscribers, so that is
 // only certain while another feed runs. The caller holds mu.
 func (r *Router) isRetired(f *feed) bool { return f.of.closed && r.anyFeedRuns() }

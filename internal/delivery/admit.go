@@ -8,6 +8,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/admission"
+	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 )
 
@@ -62,6 +63,18 @@ func (c *Config) awaitPermit(ctx context.Context) error {
 		c.Permits.give()
 	}
 	return err
+}
+
+// awaitTurn waits for the topic's turn, if it has one. Call give afterwards, unless it fails. Only an admitted delivery may wait here:
+// the crash guard can keep one until all others have ended, so it must not hold the turn meanwhile.
+func (c *Config) awaitTurn(d *Delivery) (give func(), err error) {
+	if c.Turn != nil && d.event.Replayed {
+		defer claim.Keep(d.ctx)()
+	}
+	if give = c.Turn.Take(d.ctx, d.event.Replayed); give == nil {
+		return nil, errStopping
+	}
+	return give, nil
 }
 
 // Permits has one element for each attempt or slice that a consumer is running. Its capacity is the consumer's Parallelism. A nil

@@ -78,7 +78,7 @@ func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 	defer func() { d.pass.leave(err) }()
 	for tries := 1; ; tries++ {
 		d.Message.SetContext(d.ctx)
-		result, failed := attempts(d)
+		result, failed := k.round(d, attempts)
 		if result.Finished() {
 			return nil
 		}
@@ -92,4 +92,17 @@ func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 			return failed
 		}
 	}
+}
+
+// round makes the attempts. In a user's chain they take the topic's turn together, because a wait further inside would use up the time
+// of that chain's Timeout.
+func (k *Settler) round(d *Delivery, attempts Attempt) (Result, error) {
+	if t := d.ticket; t != nil && !t.isComposed() && k.store != nil && d.inherited.admitted == "" {
+		give, err := t.feed.config.awaitTurn(d)
+		if err != nil {
+			return Result{}, err
+		}
+		defer give()
+	}
+	return attempts(d)
 }

@@ -26,6 +26,8 @@ type Consumer struct {
 	Process *roster.Process
 	// Workers is the same for both subscribers of a topic. It is nil if parked events borrow no worker.
 	Workers *Workers
+	// Turn is the same for both subscribers of a topic. It is nil unless the handler may rely on running alone.
+	Turn *Turn
 	// UsersChain says that the messages go to a user's router. Its middleware and handlers may rely on the order of a partition, and
 	// on no other process having their message.
 	UsersChain bool

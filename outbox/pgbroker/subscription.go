@@ -42,6 +42,7 @@ type subscription struct {
 	activity   *activity.Consumer // nil in a hand-built chain
 	process    *roster.Process    // nil unless it reads for Millrace's own consumer
 	usersChain bool               // see transport.Consumer
+	turn       *transport.Turn
 	cursor     cursor
 	workers    *chains.Workers
 	share      *share // nil without process; set by Broker.join
@@ -61,10 +62,10 @@ func (s *Subscriber) newSubscription(ctx context.Context, topic string, output c
 	}
 	return &subscription{
 		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity,
-		usersChain: consumer.UsersChain, handlerTimeout: consumer.Timeout,
+		usersChain: consumer.UsersChain, turn: consumer.Turn, handlerTimeout: consumer.Timeout,
 		process: process, cursor: s.newCursor(topic, process), reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
 		workers: chains.NewWorkers(chains.Config{
-			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: logger, Parallelism: config.Parallelism,
+			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, Turn: consumer.Turn, Logger: logger, Parallelism: config.Parallelism,
 			MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
 		}),
 	}

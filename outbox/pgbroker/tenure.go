@@ -45,6 +45,7 @@ func (s *subscription) serve(ctx context.Context, start place) {
 	t.saved.Store(start.next)
 	t.partition = s.workers.NewPartition(ctx, transport.Nowhere, t)
 	s.tenure.Store(t)
+	s.turn.Enter()
 	defer s.reads.err.Store(nil)
 	s.logger.Debug("Reading the topic", watermill.LogFields{"from": start.next})
 
@@ -57,6 +58,7 @@ func (s *subscription) serve(ctx context.Context, start place) {
 	}
 	end(t.follow(reading))
 	t.ending.Store(true)
+	s.turn.Leave()
 
 	cause := context.Cause(reading)
 	handlers := t.stopDelivering(cause)

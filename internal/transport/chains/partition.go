@@ -85,7 +85,9 @@ func (p *Partition) Add(records iter.Seq[Record]) {
 		if record.Time.UnixMilli() <= 0 {
 			r.since = now
 		}
-		p.open++
+		if p.open++; p.open == 1 {
+			p.workers.config.Turn.Moved(true)
+		}
 		p.bytes += r.size
 		key := p.chainKey(record)
 		if c, busy := p.chains[key]; busy {
@@ -227,6 +229,7 @@ func (p *Partition) proceed(c *chain) {
 // progress moves the commit, the fetching and the window on, after records were handled. acked is how many of them were messages.
 func (p *Partition) progress(acked int) {
 	p.advance()
+	p.workers.config.Turn.Moved(p.open > 0)
 	if p.full && p.hasRoom() {
 		p.resume()
 	}
@@ -272,6 +275,7 @@ func (p *Partition) Drop() int {
 		return 0
 	}
 	p.dropped = true
+	p.workers.config.Turn.Moved(false)
 	p.cancel()
 	close(p.gone)
 	p.resume()

@@ -45,6 +45,7 @@ type Config struct {
 	Output chan<- *message.Message
 	Taker  transport.Taker    // nil unless the consumer takes slices
 	Shared *transport.Workers // nil unless parked events may borrow workers
+	Turn   *transport.Turn    // nil unless parked events take turns with these
 	Logger watermill.LoggerAdapter
 
 	Parallelism      int
@@ -80,6 +81,9 @@ func NewWorkers(config Config) *Workers {
 		spare: make(chan struct{}, config.Parallelism), drained: make(chan struct{}, 1), late: make(chan struct{}),
 	}
 	w.Divide(1)
+	if config.Parallelism > 1 && !config.WholePartitions {
+		config.Turn.Lift()
+	}
 	return w
 }
 
@@ -121,7 +125,8 @@ func (w *Workers) Wake() {
 	}
 }
 
-// Release stops the partitions, waits up to timeout for their running handlers, and then drops the partitions.
+// Release stops the partitions, waits up to timeout for their running handlers, and then drops the partitions. After the
+// Turn's Leave, it also waits for the handler of a parked event.
 func (w *Workers) Release(timeout time.Duration, partitions ...*Partition) {
 	for _, p := range partitions {
 		p.stop()
@@ -136,6 +141,11 @@ func (w *Workers) Release(timeout time.Duration, partitions ...*Partition) {
 		case <-w.late:
 		}
 		unfinished += p.Drop()
+	}
+	select {
+	case <-w.config.Turn.Vacated():
+	case <-late:
+	case <-w.late:
 	}
 	if unfinished > 0 {
 		w.config.Logger.Error("Messages not finished in time, they will be delivered again", context.DeadlineExceeded,

@@ -1,0 +1,147 @@
+package pipeline_test
+
+import (
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+var (
+	oneAttempt  = middleware.Retry{MaxRetries: middleware.NoRetries}
+	parkForLong = middleware.Park{MaxRounds: 5, MinDelay: time.Hour, MaxDelay: time.Hour}
+)
+
+// laterRounds is a handler that fails the events whose id begins with "p" when they arrive, and stays in their later rounds until release.
+type laterRounds struct {
+	entered  chan string
+	released chan struct{}
+	release  func()
+	arrivals atomic.Int32 // of the other events
+}
+
+func newLaterRounds() *laterRounds {
+	released := make(chan struct{})
+	return &laterRounds{entered: make(chan string, 10), released: released, release: sync.OnceFunc(func() { close(released) })}
+}
+
+func (l *laterRounds) handle(msg *message.Message) error {
+	_, parked := inbox.ReplayedFromContext(msg.Context())
+	switch {
+	case parked:
+		l.entered <- msg.UUID
+		<-l.released
+	case strings.HasPrefix(msg.UUID, "p"):
+		return errors.New("not yet")
+	default:
+		l.arrivals.Add(1)
+	}
+	return nil
+}
+
+func (l *laterRounds) ranBeside() bool { return l.arrivals.Load() > 0 || len(l.entered) > 0 }
+
+// runParking runs a handler whose failed events are parked at once, until makeDue.
+func (m *team) runParking(handler message.NoPublishHandlerFunc, parallelism int) *message.Router {
+	subscriber, err := m.p.SubscriberWith(m.name, handlers.ConsumerConfig{Retry: &oneAttempt, Park: &parkForLong, Parallelism: parallelism})
+	require.NoError(m.t, err)
+	router := message.NewDefaultRouter(watermill.NopLogger{})
+	router.AddConsumerHandler("bill", m.topic, subscriber, handler).AddMiddleware(m.p.Middleware)
+	testkit.Run(m.t, router)
+	return router
+}
+
+func (m *team) park(ids ...string) {
+	m.writeKeys(m.topic, ids...)
+	m.await(m.rows, strings.Join(ids, " parked, ")+" parked")
+}
+
+func (m *team) makeDue() {
+	testkit.Exec(m.t, m.db, "update millrace.inbox set due_at = clock_timestamp() where state = 'parked'")
+}
+
+// requireAlone expects that neither a new nor a parked event runs beside a parked one.
+func (m *team) requireAlone(l *laterRounds) {
+	defer l.release()
+	m.park("p1", "p2")
+	m.makeDue()
+	testkit.Receive(m.t, l.entered)
+	m.writeKeys(m.topic, "n")
+	testkit.Never(m.t, l.ranBeside, 500*time.Millisecond, 20*time.Millisecond)
+	l.release()
+	m.await(m.rows, "n done, p1 done, p2 done")
+}
+
+func (m *team) requireBeside(l *laterRounds) {
+	defer l.release()
+	m.park("p1", "p2")
+	m.makeDue()
+	testkit.Receive(m.t, l.entered)
+	testkit.Receive(m.t, l.entered)
+	m.writeKeys(m.topic, "n")
+	m.await(m.rows, "n done")
+}
+
+func TestAHandlerThatRanAloneAlsoDoesWithParkedEvents(t *testing.T) {
+	t.Parallel()
+	t.Run("Middleware", func(t *testing.T) {
+		t.Parallel()
+		m, l := newTeam(t), newLaterRounds()
+		m.runParking(l.handle, 0)
+		m.requireAlone(l)
+	})
+	t.Run("a chain of one's own", func(t *testing.T) {
+		t.Parallel()
+		m, l := newTeam(t), newLaterRounds()
+		m.run(l.handle, middleware.DeadLetter{DB: m.db, Park: parkForLong}.Middleware, middleware.Dedup{DB: m.db}.Middleware)
+		m.requireAlone(l)
+	})
+}
+
+func TestParallelismLetsParkedEventsRunBesideOthers(t *testing.T) {
+	t.Parallel()
+	m, l := newTeam(t), newLaterRounds()
+	m.runParking(l.handle, 4)
+	m.requireBeside(l)
+}
+
+func TestAReplicaLeavesParkedEventsToTheReaderOfTheirTopic(t *testing.T) {
+	t.Parallel()
+	reader, l := newTeam(t), newLaterRounds()
+	defer l.release()
+	reader.runParking(l.handle, 0)
+	reader.park("p1", "p2", "p3", "p4", "p5", "p6") // more than the reader claims at once
+	reader.makeDue()
+	testkit.Receive(t, l.entered)
+
+	replica := newTeamOn(t, reader.db, pipeline.Config{Broker: pipeline.Postgres, ReplayInterval: 20 * time.Millisecond})
+	replica.runParking(l.handle, 0)
+	testkit.Never(t, l.ranBeside, time.Second, 20*time.Millisecond)
+	l.release()
+	reader.await(reader.rows, "p1 done, p2 done, p3 done, p4 done, p5 done, p6 done")
+}
+
+func TestParkedEventsAreNotStrandedByAReaderThatIgnoresThem(t *testing.T) {
+	t.Parallel()
+	m, l := newTeam(t), newLaterRounds()
+	l.release()
+	m.runParking(l.handle, 0)
+	m.park("p1", "p2")
+	testkit.Exec(t, m.db, "update millrace.inbox_cursor set owner = gen_random_uuid(), lease_until = clock_timestamp() + interval '1 hour'")
+	require.Eventually(t, func() bool { return m.infoLines("Starting over") > 0 }, patience, 20*time.Millisecond)
+	m.makeDue()
+	m.await(m.rows, "p1 done, p2 done")
+	require.Positive(t, m.infoLines("no reader of their topic"))
+}
