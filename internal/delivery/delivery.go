@@ -36,6 +36,7 @@ type Delivery struct {
 	call        *callState       // nil unless the consumer has a rate limit or a call
 	terms       *admission.Terms // nil in a user's chain
 	lastAttempt bool             // set by a failed attempt that only a later round may repeat
+	published   bool             // a run of the handler has written to the outbox
 	unrouted    *unrouted        // set by an attempt for an event without a route
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"maps"
+	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -22,6 +23,8 @@ type effectRun struct {
 	arrived  arrival
 	metadata message.Metadata // each run gets a copy
 	nacked   bool
+
+	published atomic.Bool // the latest run has written to the outbox
 }
 
 // newRun gives the message the identity that the handler must see. Call restore afterwards.
@@ -63,10 +66,14 @@ func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
 	inherited := handled(r.event, r.metadata)
 	r.effect.describeHandler(ctx, inherited)
 	follow := r.effect.followUps(r.event.Consumer, inherited)
-	if follow != nil {
-		followup.Begin(tx, follow.complete)
-		defer followup.End(tx)
-	}
+	r.published.Store(false)
+	defer r.notePublished()
+	followup.Begin(tx, func(topic string, msg *message.Message) {
+		if r.published.Store(true); follow != nil {
+			follow.complete(topic, msg)
+		}
+	})
+	defer followup.End(tx)
 	produced, err := r.withSkip(ctx, tx)
 	if err != nil {
 		return err
@@ -96,6 +103,7 @@ func (r *effectRun) withSkip(ctx context.Context, tx *sql.Tx) ([]*message.Messag
 func (r *effectRun) callHandler(msg *message.Message) (produced []*message.Message, err error) {
 	if f := r.effect; f.wrapped {
 		produced, err = f.watch.Call(msg, r.event)
+		r.checkContext(msg.Context())
 	} else {
 		produced, err = f.handler(msg)
 	}
