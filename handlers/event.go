@@ -17,6 +17,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/format/header"
@@ -200,6 +201,10 @@ func (e Event[T]) decode(msg *message.Message) (value T, err error) {
 	return value, nil
 }
 
+// errNoEvent matches ErrNoTx. That error's remedy does not help here, because a Watermill handler has its transaction already.
+var errNoEvent = sentinel.New(sentinel.NoTx, "handlers: this is not the context of a handler of this package: "+
+	"pass on that context, or call event.Parse(msg) in a Watermill handler")
+
 // EventFromContext describes the event that a handler of this package is handling: its id, its aggregate's version, its tenant, the
 // time when it was written. Outside a handler it returns the zero value and ErrNoTx. For invalid metadata it returns the error of
 // event.Parse, as a permanent error.
@@ -209,7 +214,7 @@ func (e Event[T]) decode(msg *message.Message) (value T, err error) {
 func EventFromContext(ctx context.Context) (event.Event, error) {
 	msg, ok := MessageFromContext(ctx)
 	if !ok {
-		return event.Event{}, fmt.Errorf("handlers: this is not the context of a handler: %w", ErrNoTx)
+		return event.Event{}, errNoEvent
 	}
 	e, err := event.Parse(msg)
 	if id, notUUID := uuid.Parse(e.ID); e.Time.IsZero() && notUUID == nil && id.Version() == 7 {

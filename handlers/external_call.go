@@ -134,7 +134,7 @@ func (x *External) nameConsumer(ctx context.Context) {
 func (x External) check(step string) error {
 	ofEvent := errors.Join(event.ValidateID(x.EventID), validateStep(step))
 	if x.EventID == "" {
-		ofEvent = fmt.Errorf("the context names no event: pass on the context of a handler under Dedup, or set EventID: %w", ofEvent)
+		ofEvent = fmt.Errorf("the context names no event: pass on the context of a handler that has its transaction, or set EventID: %w", ofEvent)
 	}
 	x.EventID = ""
 	err := errors.Join(x.Validate(), ofEvent)

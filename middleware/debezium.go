@@ -11,7 +11,7 @@ import (
 	"github.com/millrace-go/millrace/internal/format/outboxrouter"
 )
 
-var errDebeziumTooLate = fmt.Errorf("middleware: %w: %w: move IDFromDebezium before DeadLetter and Dedup, to the start of the router's AddMiddleware",
+var errDebeziumTooLate = fmt.Errorf("middleware: %w: %w: move IDFromDebezium before DeadLetter, Dedup or the pipeline's Middleware, to the start of AddMiddleware",
 	inbox.ErrInfrastructure, ErrOrder)
 
 // IDFromDebezium reads the records that Debezium's outbox router makes of another service's table, so that an event that was sent

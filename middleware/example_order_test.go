@@ -12,7 +12,7 @@ import (
 
 func ExampleCheckOrder() {
 	fmt.Println(middleware.CheckOrder(middleware.Dedup{}.Middleware, wmmiddleware.Retry{MaxRetries: 3}.Middleware))
-	// Output: middleware 2 of 2: unsafe order of middleware: move Retry before Dedup in AddMiddleware, because a retry in the transaction repeats the writes of the failed attempt
+	// Output: middleware 2 of 2: unsafe order of middleware: move Retry before Dedup or the pipeline's Middleware, because a retry in the transaction repeats the writes of the failed attempt
 }
 
 func ExampleIDFromUUID() {

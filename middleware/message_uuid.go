@@ -10,7 +10,7 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery"
 )
 
-var errUUIDTooLate = fmt.Errorf("middleware: %w: %w: move IDFromUUID before DeadLetter and Dedup, to the start of the router's AddMiddleware",
+var errUUIDTooLate = fmt.Errorf("middleware: %w: %w: move IDFromUUID before DeadLetter, Dedup or the pipeline's Middleware, to the start of AddMiddleware",
 	inbox.ErrInfrastructure, ErrOrder)
 
 // IDFromUUID makes the message UUID the event_id of each message that has no event_id of its own. Add it before all other

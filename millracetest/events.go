@@ -90,9 +90,10 @@ func (k *Kit) records(positions []int64) []outbox.Record {
 }
 
 // DeadLetters returns the events that consumers have given up, oldest first and without their content. Dead letters that it has
-// returned do not fail the test.
+// returned do not fail the test. After a call, neither does a panic under Middleware whose event is still parked.
 func (k *Kit) DeadLetters() []inbox.DeadLetter {
 	k.t.Helper()
+	k.askedForDead = true
 	dead := k.list(inbox.StateDead)
 	for _, e := range dead {
 		k.expected[[2]string{e.Consumer, e.EventID}] = true

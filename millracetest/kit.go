@@ -112,6 +112,9 @@ type Kit struct {
 	rolledBack sync.Map              // by consumed
 	versions   map[[2]string]int     // of the aggregates of other services, by type and id
 	expected   map[[2]string]bool    // consumer and event_id of the dead letters that the test has seen
+
+	underMiddleware sync.Map // the names of the consumers that have passed Middleware
+	askedForDead    bool     // the test has called DeadLetters
 }
 
 // New creates a database with Millrace's tables and one shard, and drops it when the test ends. The test fails then if an event
@@ -205,7 +208,11 @@ func (k *Kit) close() {
 		return
 	}
 	for _, e := range k.list(inbox.StateParked) {
-		k.t.Logf("millracetest: consumer %q has parked event %q: %s", e.Consumer, e.EventID, k.reason(e))
+		if _, moved := k.underMiddleware.Load(e.Consumer); moved && e.ErrorClass == inbox.ClassPanic && !k.askedForDead {
+			k.t.Errorf("millracetest: consumer %q has parked event %q after a panic; call DeadLetters if you expect that: %s", e.Consumer, e.EventID, k.reason(e))
+		} else {
+			k.t.Logf("millracetest: consumer %q has parked event %q: %s", e.Consumer, e.EventID, k.reason(e))
+		}
 	}
 	for _, e := range k.list(inbox.StateDead) {
 		if !k.expected[[2]string{e.Consumer, e.EventID}] {

@@ -7,11 +7,21 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // Middleware is the one middleware for your own router, like Middleware of a pipeline. It has the settings of Config.Router.
-func (k *Kit) Middleware(h message.HandlerFunc) message.HandlerFunc { return k.first.Middleware(h) }
+//
+// Middleware parks a failed event for a day, so it makes no dead letter that would fail the test. The test therefore fails if an event is
+// still parked after a panic when it ends, unless it has called DeadLetters.
+func (k *Kit) Middleware(h message.HandlerFunc) message.HandlerFunc {
+	h = k.first.Middleware(h)
+	return func(msg *message.Message) ([]*message.Message, error) {
+		k.underMiddleware.Store(delivery.LogKeys(msg, "").Consumer, true)
+		return h(msg)
+	}
+}
 
 // Subscriber returns a consumer as a subscriber for your own router, like Subscriber of a pipeline. Run that router, and wait for its
 // Running before you call Deliver, Drain or Advance.

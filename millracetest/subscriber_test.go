@@ -119,3 +119,19 @@ func TestMiddlewareParksForADayOfTheKitsClock(t *testing.T) {
 	kit.Advance(7 * time.Hour)
 	require.Len(t, kit.DeadLetters(), 1)
 }
+
+func TestAPanicThatIsStillParkedUnderMiddlewareFailsTheTest(t *testing.T) {
+	t.Parallel()
+	panics := func(*message.Message) error { panic("no customer") }
+	said := func(handler message.NoPublishHandlerFunc, then func(*millracetest.Kit)) string {
+		return failure(millracetest.Config{}, func(kit *millracetest.Kit) {
+			defer runOwnRouter(t, kit, handler, kit.Middleware)()
+			kit.Deliver("orders", message.NewMessage("a", nil))
+			then(kit)
+		})
+	}
+	ends := func(*millracetest.Kit) {}
+	require.Regexp(t, `parked event "a" after a panic.*no customer`, said(panics, ends))
+	require.Empty(t, said(panics, func(kit *millracetest.Kit) { kit.DeadLetters() }))
+	require.Empty(t, said(func(*message.Message) error { return errors.New("no credit") }, ends))
+}

@@ -45,6 +45,13 @@ import (
 //   - Its handler has a second Dedup or DeadLetter.
 //   - Middleware in front has passed on msg.Copy(), or has replaced the context by one that is not derived from it. Middleware then cannot
 //     tell whose message it is. So it holds each such message that has an event_id, and returns an error when the pipeline closes.
+//     Health names these messages. A handler that Middleware has seen with another subscriber's message is never held.
+//
+// These mistakes are only logged as errors, once for each consumer:
+//   - Middleware after this one, or the handler, has replaced the message's context, so later writes commit by themselves. Middleware
+//     cannot see that on a copy of the message, or if the context is put back afterwards.
+//   - A failed attempt has published events, and a later attempt of that round succeeds without publishing. If a write outside the
+//     transaction is the reason, those events are lost.
 func (p *Pipeline) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	return p.router.Middleware(h)
 }

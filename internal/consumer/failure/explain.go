@@ -17,15 +17,21 @@ var ErrEndedByHandler = errors.New("a handler must not end its transaction: retu
 func (v Verdict) Explain(err error) error {
 	switch v {
 	case Failed:
-		if IsInfrastructure(err) {
+		switch {
+		case IsInfrastructure(err):
 			return own{err}
+		case IgnoredError(err): // of the handler's next statement
+			return Ignored.Explain(err)
+		case postgres.RefusedForOpenRows(err):
+			return fmt.Errorf("inbox: the handler ran a statement while rows of its transaction were open; close the rows first: %w", err)
 		}
 	case OutOfTime:
 		return fmt.Errorf("inbox: out of time: %w: %w", context.DeadlineExceeded, err)
 	case RowsOpen: // err is not wrapped, because it may look like a lost connection
 		return fmt.Errorf("inbox: the handler left rows or batch results open; close the rows first: %v", err) //nolint:errorlint // on purpose
 	case Ignored:
-		return fmt.Errorf("inbox: the handler ignored an error of a statement: %w", err)
+		return fmt.Errorf("inbox: the handler ignored an error of a statement, which aborts its transaction; "+
+			"return that error, avoid it with ON CONFLICT, or run the statement in outbox.JoinTx: %w", err)
 	case Dropped:
 		return Stuck(fmt.Errorf("inbox: the handler returned nil after a cancelled statement, whose context had ended; "+
 			"return that statement's error, or run it outside the transaction: %w", err))

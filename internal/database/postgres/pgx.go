@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -13,6 +14,12 @@ var errBusy = errors.New("conn busy")
 
 // Busy reports whether pgx sent nothing because rows or batch results were still open.
 func Busy(err error) bool { return err != nil && err.Error() == errBusy.Error() }
+
+// RefusedForOpenRows is Busy for an error that a user's code may have wrapped, and for lib/pq too, which exports none either.
+func RefusedForOpenRows(err error) bool {
+	text := err.Error()
+	return strings.Contains(text, errBusy.Error()) || strings.Contains(text, "there is already a query being processed on this connection")
+}
 
 // pgxConn is a connection of pgx's driver for database/sql.
 type pgxConn interface{ Conn() *pgx.Conn }

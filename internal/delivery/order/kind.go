@@ -50,15 +50,20 @@ func (k Kind) harm() string {
 	return "Middleware can lose events or double their effects"
 }
 
+// transaction names what begins the handler's transaction on a user's router. Each user has written one of the two.
+const transaction = "Dedup or the pipeline's Middleware"
+
 var remedies = map[Kind]string{
-	Retry:        "move Retry before Dedup in AddMiddleware, because a retry in the transaction repeats the writes of the failed attempt",
-	PoisonQueue:  "move PoisonQueue before Dedup in AddMiddleware, because it hides a failure from the transaction",
-	DeadLetter:   "move DeadLetter before Dedup in AddMiddleware, because it hides a failure from the transaction",
-	Deduplicator: "remove Watermill's Deduplicator from AddMiddleware, because it drops a failed event when it comes again; Dedup replaces it",
-	InstantAck:   "remove InstantAck from AddMiddleware, and any msg.Ack, because an event that is acknowledged before its commit can be lost",
-	IgnoreErrors: "move IgnoreErrors before Dedup, because after it the writes of a failed handler are committed",
-	Duplicator:   "move Duplicator before Dedup, because after it each effect is committed twice",
-	Throttle: "replace Throttle with handlers.ConsumerConfig.RateLimit, or move it before Timeout and Dedup in your own chain, " +
+	Retry:       "move Retry before " + transaction + ", because a retry in the transaction repeats the writes of the failed attempt",
+	PoisonQueue: "move PoisonQueue before " + transaction + ", because it hides a failure from the transaction",
+	DeadLetter:  "move DeadLetter before Dedup, or remove it under the pipeline's Middleware, because it hides a failure from the transaction",
+	Deduplicator: "remove Watermill's Deduplicator from AddMiddleware, because it drops a failed event when it comes again; " +
+		"the inbox drops duplicates instead",
+	InstantAck: "remove InstantAck from AddMiddleware, and any msg.Ack, because an event that is acknowledged before its commit can be lost",
+	IgnoreErrors: "move IgnoreErrors before Dedup, or under the pipeline's Middleware return event.Permanent instead, " +
+		"because in the transaction it commits the writes of a failed handler",
+	Duplicator: "move Duplicator before " + transaction + ", because in the transaction each effect is committed twice",
+	Throttle: "replace Throttle with handlers.ConsumerConfig.RateLimit, or move it before Timeout and " + transaction + ", " +
 		"because an event that waits inside its attempt holds a connection and uses up its time limit",
 }
 
