@@ -101,6 +101,23 @@ func TestAnUnmovedHandlerMaySetAnyContextAndBeRetried(t *testing.T) {
 	require.Empty(t, m.errors())
 }
 
+func TestAHandlerWithoutATransactionMaySetAnyContextAndBeRetried(t *testing.T) {
+	t.Parallel()
+	m := newTeam(t)
+	front, poisoned := inFront(t)
+	var attempts atomic.Int32
+	m.runOwn(func(msg *message.Message) error {
+		if msg.SetContext(context.Background()); attempts.Add(1) == 1 {
+			return errors.New("the mail server is busy")
+		}
+		return nil
+	}, handlers.ConsumerConfig{NoTransaction: true}, append(front, m.p.Middleware)...)
+	m.write("a")
+	m.await(m.rows, "a done")
+	require.Zero(t, poisoned.Load())
+	require.Empty(t, m.errors())
+}
+
 func TestAWatermillHandlersMistakeNamesItsRemedy(t *testing.T) {
 	t.Parallel()
 	const violation = "insert into invoice values (1), (1)"

@@ -55,10 +55,14 @@ func (l *laterRounds) ranBeside() bool { return l.arrivals.Load() > 0 || len(l.e
 
 // runParking runs a handler whose failed events are parked at once, until makeDue.
 func (m *team) runParking(handler message.NoPublishHandlerFunc, parallelism int) *message.Router {
-	subscriber, err := m.p.SubscriberWith(m.name, handlers.ConsumerConfig{Retry: &oneAttempt, Park: &parkForLong, Parallelism: parallelism})
+	return m.runOwn(handler, handlers.ConsumerConfig{Retry: &oneAttempt, Park: &parkForLong, Parallelism: parallelism}, m.p.Middleware)
+}
+
+func (m *team) runOwn(handler message.NoPublishHandlerFunc, config handlers.ConsumerConfig, chain ...message.HandlerMiddleware) *message.Router {
+	subscriber, err := m.p.SubscriberWith(m.name, config)
 	require.NoError(m.t, err)
 	router := message.NewDefaultRouter(watermill.NopLogger{})
-	router.AddConsumerHandler("bill", m.topic, subscriber, handler).AddMiddleware(m.p.Middleware)
+	router.AddConsumerHandler("bill", m.topic, subscriber, handler).AddMiddleware(chain...)
 	testkit.Run(m.t, router)
 	return router
 }
@@ -100,6 +104,12 @@ func TestAHandlerThatRanAloneAlsoDoesWithParkedEvents(t *testing.T) {
 		t.Parallel()
 		m, l := newTeam(t), newLaterRounds()
 		m.runParking(l.handle, 0)
+		m.requireAlone(l)
+	})
+	t.Run("NoTransaction", func(t *testing.T) {
+		t.Parallel()
+		m, l := newTeam(t), newLaterRounds()
+		m.runOwn(l.handle, handlers.ConsumerConfig{NoTransaction: true, Retry: &oneAttempt, Park: &parkForLong})
 		m.requireAlone(l)
 	})
 	t.Run("a chain of one's own", func(t *testing.T) {
