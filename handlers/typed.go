@@ -27,8 +27,10 @@ var (
 // ErrUnknownType means that ByType has no handler for an event's type. It is permanent. Add a handler, then replay the event.
 var ErrUnknownType = errors.New("no handler for this event_type: add one to handlers.ByType, or one under \"\" for all others")
 
-// ErrNoTx says that the message's context carries no transaction: middleware.Dedup is missing from the router.
-var ErrNoTx = sentinel.New(sentinel.NoTx, "no transaction in the message's context: add middleware.Dedup")
+// ErrNoTx says that the message's context carries no transaction. The consumer has NoTransaction, or the router has neither the
+// pipeline's Middleware nor middleware.Dedup, or middleware has replaced the context.
+var ErrNoTx = sentinel.New(sentinel.NoTx, "no transaction in the message's context: add the pipeline's Middleware to the router, "+
+	"remove NoTransaction from the consumer, and derive each context from msg.Context(); a chain of your own needs middleware.Dedup")
 
 // JSON returns a handler that decodes the JSON payload into a T and calls handle with the message's transaction. Prefer [Event.On],
 // which ties the type to its topic.
