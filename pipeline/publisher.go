@@ -28,8 +28,9 @@ import "github.com/ThreeDotsLabs/watermill/message"
 //
 // An event_id that was copied from a received message is not chosen, so a handler may copy metadata, or publish the message that it
 // got. The copy needs no context. Publisher knows its own ids and derived ids by their form. For any other id, the pipeline's consumers
-// add the metadata millrace_received, which the outbox never stores. From another subscriber, such an id counts as chosen, but a
-// message that PoisonQueue has taken is always written.
+// add the metadata millrace_received, which the outbox never stores. Consumers with a transaction do so only after the first call of
+// Publisher. From a listener or another subscriber, such an id counts as chosen, but a message that PoisonQueue has taken is always
+// written.
 //
 // # Metadata
 //

@@ -80,6 +80,7 @@ func (r *Router) steps(c *consumer, topic string) delivery.Config {
 	return delivery.Config{
 		Name: c.name, Routes: c.routes[topic], Process: r.process, Retry: retry, Calls: c.calls, Permits: c.permits, Outage: r.outage, Timeout: config.HandlerTimeout,
 		Trace: delivery.Trace{Tracer: config.Tracer, Consumer: c.name, Logger: r.logger}, Activity: r.monitor.Consumer(c.name),
+		NotesIDs: &r.publishes,
 		Settler: delivery.SettlerConfig{
 			DB: r.db, Schema: config.Schema, Publisher: records, Topic: config.DeadLetterTopic, MaxBytes: config.MaxMessageBytes,
 			Park: delivery.Park(config.Park), MaxCrashes: config.MaxCrashes, Logger: r.logger, OnDisposed: bindDetail(config.OnDisposed, c.name),

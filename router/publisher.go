@@ -10,7 +10,10 @@ import (
 // context, and otherwise commits by itself. Publisher of package pipeline has the details.
 //
 // The relay restores metadata that is no text, unless you set PackMetadata. If your broker takes only text, set that.
-func (r *Router) Publisher() message.Publisher { return r.publisher }
+func (r *Router) Publisher() message.Publisher {
+	r.publishes.Store(true)
+	return r.publisher
+}
 
 // flush gives the relay time to send the events of Publisher, because the process may be a job that has no successor.
 func (r *Router) flush() {

@@ -50,6 +50,7 @@ type Router struct {
 	forwarder *forwarder.Forwarder // nil with ConsumeOnly
 	outbox    *outbox.ContextPublisher
 	publisher *publishing.Publisher
+	publishes atomic.Bool // Publisher was called; other programs need no notes on received ids
 	outage    *delivery.Outage
 	composer  *delivery.Composer
 	mounted   bool               // on a router that the user runs

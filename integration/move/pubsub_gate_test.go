@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/tests"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
@@ -21,15 +22,24 @@ import (
 )
 
 func TestWatermillsSuiteFromTheOutboxToASubscriberOnKafka(t *testing.T) {
-	runWatermillsSuite(t, pipeline.Config{Brokers: testkit.Kafka(t)})
+	runWatermillsSuite(t, pipeline.Config{Brokers: testkit.Kafka(t)}, handlers.ConsumerConfig{})
 }
 
 func TestWatermillsSuiteFromTheOutboxToASubscriberOnPostgres(t *testing.T) {
-	runWatermillsSuite(t, pipeline.Config{Broker: pipeline.Postgres})
+	runWatermillsSuite(t, pipeline.Config{Broker: pipeline.Postgres}, handlers.ConsumerConfig{})
 }
 
-// runWatermillsSuite has one relay, and a pipeline for each subscriber, as the replicas of a service have.
-func runWatermillsSuite(t *testing.T, config pipeline.Config) {
+func TestWatermillsSuiteInTheFirstStageOnKafka(t *testing.T) {
+	runWatermillsSuite(t, pipeline.Config{Brokers: testkit.Kafka(t)}, handlers.ConsumerConfig{NoTransaction: true})
+}
+
+func TestWatermillsSuiteInTheFirstStageOnPostgres(t *testing.T) {
+	runWatermillsSuite(t, pipeline.Config{Broker: pipeline.Postgres}, handlers.ConsumerConfig{NoTransaction: true})
+}
+
+// runWatermillsSuite has one relay, and a pipeline for each subscriber, as the replicas of a service have. With NoTransaction, the
+// messages come straight from Publisher, without keys and on one partition.
+func runWatermillsSuite(t *testing.T, config pipeline.Config, own handlers.ConsumerConfig) {
 	db := testkit.Migrated(t)
 	db.SetMaxOpenConns(40)
 	db.SetMaxIdleConns(40)
@@ -41,16 +51,19 @@ func runWatermillsSuite(t *testing.T, config pipeline.Config) {
 	}
 	relay := open(t, config)
 	testkit.Run(t, relay)
-	oneKey := func(string, *message.Message) (string, error) { return "all", nil }
-	publisher := committing{outbox.WithEventIDs(outbox.WithKeys(relay.Outbox(), oneKey)), db}
+	publisher, partitions := relay.Publisher(), 1
+	if !own.NoTransaction {
+		oneKey := func(string, *message.Message) (string, error) { return "all", nil }
+		publisher, partitions = committing{outbox.WithEventIDs(outbox.WithKeys(relay.Outbox(), oneKey)), db}, 2
+	}
 
 	config.ConsumeOnly = true
 	inGroup := func(t *testing.T, group string) (message.Publisher, message.Subscriber) {
 		p := open(t, config)
-		subscriber, err := p.Subscriber(group)
+		subscriber, err := p.SubscriberWith(group, own)
 		require.NoError(t, err)
 		testkit.Run(t, p)
-		return publisher, initializing{subscriber, t, config.Brokers}
+		return publisher, initializing{subscriber, t, config.Brokers, partitions}
 	}
 	tests.TestPubSub(t, tests.Features{ConsumerGroups: true, GuaranteedOrder: true, Persistent: true, ForceShort: true},
 		func(t *testing.T) (message.Publisher, message.Subscriber) {
@@ -78,13 +91,14 @@ func (c committing) Publish(topic string, messages ...*message.Message) error {
 // initializing creates the suite's topics in Kafka.
 type initializing struct {
 	message.Subscriber
-	t       *testing.T
-	brokers []string
+	t          *testing.T
+	brokers    []string
+	partitions int
 }
 
 func (s initializing) SubscribeInitialize(topic string) error {
 	if _, made := madeTopics.LoadOrStore(topic, true); !made && s.brokers != nil {
-		testkit.MakeTopic(s.t, s.brokers, topic, 2)
+		testkit.MakeTopic(s.t, s.brokers, topic, s.partitions)
 	}
 	return nil
 }

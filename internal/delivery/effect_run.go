@@ -87,6 +87,9 @@ func (r *effectRun) withSkip(ctx context.Context, tx *sql.Tx) ([]*message.Messag
 	msg.SetContext(ctx)
 	msg.Payload, msg.Metadata = r.event.Payload, maps.Clone(r.metadata)
 	d.ticket.applyChanges(msg)
+	if notes := r.effect.notesIDs; notes != nil && notes.Load() {
+		header.NoteReceived(msg.Metadata)
+	}
 	skipped, err := r.effect.routes.follow(ctx, tx, msg, r.event.ID, r.effect.wrapped)
 	if err != nil {
 		return nil, err

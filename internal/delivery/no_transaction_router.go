@@ -54,6 +54,7 @@ func (d *Delivery) forRouter() *message.Message {
 	}
 	sent := message.NewMessage(uuid, e.Payload)
 	maps.Copy(sent.Metadata, e.Headers)
+	header.NoteReceived(sent.Metadata)
 	return sent
 }
 

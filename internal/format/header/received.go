@@ -29,7 +29,7 @@ func AssignID() string {
 
 // isUnchosen reports whether id is from AssignID, or whether a subscriber has derived it. No caller has such an id before it receives it.
 func isUnchosen(id string) bool {
-	digest, derived := strings.CutPrefix(id, "derived:")
+	digest, derived := strings.CutPrefix(id, DerivedPrefix)
 	return derived && len(digest) == digestLength || len(id) == uuidLength && id[13:15] == "-8" && id[18:24] == signature
 }
 
