@@ -106,6 +106,9 @@ func (r *run) prepare(ctx context.Context) error {
 	if err := r.listConsumers(ctx); err != nil {
 		return fmt.Errorf("consumers: %w", err)
 	}
+	if err := r.checkTargets(ctx); err != nil {
+		return fmt.Errorf("targets: %w", err)
+	}
 	if err := r.describeTopics(ctx, topics); err != nil {
 		return err
 	}

@@ -51,6 +51,26 @@ func TestReturnedMessagesShareTheFateOfTheEffect(t *testing.T) {
 	require.Equal(t, "other", out[2].metadata[event.CausationIDKey])
 }
 
+func TestReturnedMessagesInheritBinaryValuesAsText(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	router := message.NewDefaultRouter(nil)
+	router.AddMiddleware(r.chain()...)
+	router.AddHandler("projection", "orders", r.subscriber(), "invoices", &recorder{}, func(msg *message.Message) ([]*message.Message, error) {
+		copied := event.New("a", nil, event.Meta(event.CorrelationIDKey, msg.Metadata[event.CorrelationIDKey]))
+		return []*message.Message{message.NewMessage("", nil), copied, event.New("a", nil, event.Meta(event.CorrelationIDKey, "own"))}, nil
+	})
+	testkit.Run(t, router)
+	r.deliver(event.New("order.paid", nil, event.Meta(event.CorrelationIDKey, "\xff"), event.Meta(event.TraceparentKey, "\x00\x01")))
+
+	out := r.published()
+	require.Len(t, out, 3)
+	for i, want := range []string{"base64:/w==", "base64:/w==", "own"} {
+		require.Equal(t, want, out[i].metadata[event.CorrelationIDKey])
+		require.Equal(t, "base64:AAE=", out[i].metadata[event.TraceparentKey])
+	}
+}
+
 // Returned messages need a key to keep the order of the events that caused them.
 func TestReturnedMessagesWithoutAKeyHaveThatOfTheEventTheyFollowFrom(t *testing.T) {
 	t.Parallel()

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 
-	wmetrics "github.com/ThreeDotsLabs/watermill/components/metrics"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -64,7 +63,7 @@ func (p *Pipeline) register(registry *prometheus.Registry) error {
 			return err
 		}
 	}
-	wmetrics.NewPrometheusMetricsBuilder(registry, "", "").AddPrometheusRouterMetrics(p.Router())
+	addRouterMetrics(registry, p.Router())
 	return nil
 }
 

@@ -13,15 +13,15 @@ import (
 // neither key nor aggregate also gets the record key, which keeps the follow-ups of one key in order.
 func Link(msg *message.Message, handled txcontext.Handled) {
 	if _, keyed := event.Key(msg); !keyed && len(handled.Key) > 0 {
-		msg.Metadata[event.PartitionKeyKey] = asText(handled.Key)
+		msg.Metadata[event.PartitionKeyKey] = asText(string(handled.Key))
 	}
 	if msg.Metadata[event.CausationIDKey] == "" && handled.EventID != "" {
 		msg.Metadata[event.CausationIDKey] = handled.EventID
 	}
-	if msg.Metadata[event.CorrelationIDKey] == "" {
+	if lacksOwn(event.CorrelationIDKey, handled, msg) {
 		carry(event.CorrelationIDKey, handled, msg)
 	}
-	if msg.Metadata[event.TraceparentKey] == "" { // the two belong together
+	if lacksOwn(event.TraceparentKey, handled, msg) { // the two belong together
 		carry(event.TraceparentKey, handled, msg)
 		carry(event.TracestateKey, handled, msg)
 	}
@@ -57,15 +57,23 @@ func DropCopiedDelay(msg *message.Message, handled message.Metadata) {
 	}
 }
 
+// lacksOwn reports whether msg has no value for key, or only a copy of the handled event's that the outbox would refuse. Watermill's
+// CorrelationID middleware makes such copies.
+func lacksOwn(key string, handled txcontext.Handled, msg *message.Message) bool {
+	value := msg.Metadata[key]
+	return value == "" || value == handled.Metadata[key] && !postgres.IsText(value)
+}
+
 func carry(key string, from txcontext.Handled, to *message.Message) {
 	if value := from.Metadata[key]; value != "" {
-		to.Metadata[key] = value
+		to.Metadata[key] = asText(value)
 	}
 }
 
-func asText(key []byte) string {
-	if text := string(key); postgres.IsText(text) {
-		return text
+// asText makes another producer's binary value fit the outbox, which stores only text.
+func asText(value string) string {
+	if postgres.IsText(value) {
+		return value
 	}
-	return toBase64(string(key))
+	return toBase64(value)
 }
