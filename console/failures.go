@@ -137,6 +137,7 @@ type failuresPage struct {
 	Events            []inbox.DeadLetter
 	Next              string
 	OtherStates       []string
+	Parking           []verdict.Consumer // they have parked events, which a page of dead letters would hide
 	Consumers, Topics []string
 	Replays           []verdict.Replay
 	Calls             []calls.Call
@@ -154,6 +155,9 @@ func (c *console) failures(ctx context.Context, p *page) error {
 	v := failuresPage{Filter: filter, Replays: f.Replays, Consumers: []string{"", filter.Consumer}, Topics: []string{"", filter.Topic}}
 	for _, one := range f.Consumers {
 		v.Consumers, v.Topics = append(v.Consumers, one.Name), append(v.Topics, one.Topic)
+		if filter.State == "" && one.Parked > 0 && one.Name == cmp.Or(filter.Consumer, one.Name) && one.Topic == cmp.Or(filter.Topic, one.Topic) {
+			v.Parking = append(v.Parking, one)
+		}
 	}
 	slices.Sort(v.Consumers)
 	slices.Sort(v.Topics)

@@ -33,6 +33,20 @@ func TestEachErrorOfAGroupIsCountedAndCanBeSelected(t *testing.T) {
 	s.expect(http.StatusBadRequest, "failures?until=soon", "")
 }
 
+func TestThePageOfDeadLettersNamesParkedEvents(t *testing.T) {
+	t.Parallel()
+	const notice = "Parked events wait"
+	require.NotContains(t, newSite(t, 20).get("failures"), notice)
+	s := newSite(t, 20)
+	s.exec(`update millrace.inbox set state = 'parked', due_at = now() + '1 hour', fingerprint = 'f',
+		created_at = '2020-02-03T12:00Z', updated_at = now() where state = 'dead'`)
+	require.Regexp(t, `(?s)`+notice+`.*state=parked.*2 of billing on orders.*No dead event matches`, s.get("failures"))
+	require.NotContains(t, s.get("failures?consumer=mail"), notice)
+	parked := s.get("failures?state=parked")
+	require.NotContains(t, parked, notice)
+	require.Regexp(t, `data-label="Since">.*2020-02-03`, parked)
+}
+
 func TestOnlyTickedEventsChange(t *testing.T) {
 	t.Parallel()
 	s := twoKinds(t)

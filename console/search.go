@@ -158,7 +158,7 @@ func (s searcher) find(ctx context.Context, by string, p *page) (ids []string) {
 		wanted.Trace = match[1]
 	}
 	if p.Contents && (by == "" || by == "trace" || by == "correlation") { // a search would reveal a hidden header, or a hidden key
-		wanted.Correlation = s.text
+		wanted.Correlation, wanted.UUID = s.text, s.text
 	}
 	switch by {
 	case "":
@@ -167,7 +167,7 @@ func (s searcher) find(ctx context.Context, by string, p *page) (ids []string) {
 		}
 		ids = append(ids, s.text, p.Query.Get("q"), strings.ToLower(s.text))
 		content := sql.NullString{String: s.text, Valid: p.Contents}
-		ids = append(ids, reading.Rows(ctx, s.Reader, s.File("search_dead"), reading.Column[string], s.text, content, wanted.Trace, pageRows)...)
+		ids = append(ids, reading.Rows(ctx, s.Reader, s.File("search_failed"), reading.Column[string], s.text, content, wanted.Trace, pageRows)...)
 	case "id":
 		ids = s.starting(ctx)
 	case "cause":

@@ -27,6 +27,16 @@ func TestSearchByCorrelationAndTheStartOfAnID(t *testing.T) {
 	s.expect(http.StatusBadRequest, "search?q=a&by=colour", "")
 }
 
+func TestSearchByTheUUIDOfAMessage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 20)
+	s.exec(`update millrace.outbox set metadata = '{"millrace_uuid": "logged"}' where position = 3;
+		update millrace.inbox set headers = '{"millrace_uuid": "logged"}' where state = 'dead';
+		update millrace.inbox set state = 'parked', due_at = now() where event_id = 'e00000010'`)
+	require.Regexp(t, `(?s)3 events for.*e00000020.*e00000010.*e00000003`, s.get("search?q=logged"))
+	require.NotContains(t, s.send(console.Viewer, "search?q=logged", "").Body.String(), "e0000", "the header is hidden from this viewer")
+}
+
 func TestRecentAndDiscardedEventsAreListed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 120)

@@ -105,7 +105,7 @@ func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
 	groups, err := postgres.Collect(ctx, s.db, func(g *Group) []any {
 		return []any{
 			&g.Consumer, &g.Topic, &g.Fingerprint, &g.Count, &g.Oldest, &g.Newest, &g.ErrorClass, &g.LastError, &g.Example, &g.Owner, &g.Replays,
-			&g.Unassigned,
+			&g.Unassigned, &g.FirstFailure,
 		}
 	}, s.filtered(groupsSQL, filter.State), append(filter.arguments(), filter.Limit)...)
 	if err != nil {
@@ -113,6 +113,7 @@ func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
 	}
 	for n := range groups {
 		groups[n].Oldest, groups[n].Newest = groups[n].Oldest.UTC(), groups[n].Newest.UTC()
+		groups[n].FirstFailure = groups[n].FirstFailure.UTC()
 	}
 	return groups, nil
 }
@@ -131,6 +132,9 @@ type Group struct {
 	Owner       string    `json:"owner"`      // all owners, separated by commas; "" = none
 	Replays     int       `json:"replays"`    // the highest number of replays in the group
 	Unassigned  int64     `json:"unassigned"` // events without an owner
+
+	// FirstFailure is when the inbox first stored one of these events. Further attempts do not move it.
+	FirstFailure time.Time `json:"first_failure"`
 }
 
 //go:embed sql/keys.sql

@@ -112,6 +112,27 @@ func TestUpdatesContinueUnderAFilterAndSayWhenTheyWait(t *testing.T) {
 	s.see("#pause", "Pause updates")
 }
 
+func TestAConsumersNameStaysWholeBesideALongError(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.place("4711", "Euro")
+	s.await(1, "millrace.inbox where state = 'dead'")
+	s.exec(`update millrace.inbox set consumer = 'orders.invoices', state = 'parked', due_at = now() + '1 hour', error_class = 'panic',
+		last_error = repeat('panic: assignment to entry in nil map ', 5)`)
+	s.page.MustSetViewport(1280, 800, 1, false)
+	s.open("/operator/failures")
+	s.photograph(*incidents, "parked-hint", "light")
+	s.press(".notice a")
+	s.see("td[data-label=Consumer]", "orders.invoices")
+	s.photograph(*incidents, "parked", "light")
+	require.Equal(t, "1 1", s.page.MustEval(`() => [...document.querySelectorAll("td[data-label=Consumer]")].map(cell => {
+		const name = document.createRange();
+		name.setStart(cell.firstChild, 0);
+		name.setEnd(cell.firstChild, "orders.invoices".length);
+		return name.getClientRects().length;
+	}).join(" ")`).Str(), "lines of the name in each table")
+}
+
 func TestALongKeyLeavesRoomForTheError(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

@@ -21,17 +21,18 @@ type Event struct {
 	ID, Topic, Consumer        string
 	AggregateType, AggregateID string
 	Traceparent                string
+	UUID                       string // of the message, if that is not ID
 }
 
 // Consumed describes an event that has reached a consumer.
 func Consumed(consumer, topic, id string, metadata map[string]string) Event {
 	return Event{
-		ID: id, Topic: topic, Consumer: consumer, Traceparent: metadata[event.TraceparentKey],
+		ID: id, Topic: topic, Consumer: consumer, Traceparent: metadata[event.TraceparentKey], UUID: metadata[event.UUIDKey],
 		AggregateType: metadata[event.AggregateTypeKey], AggregateID: metadata[event.AggregateIDKey],
 	}
 }
 
-// Fields returns event_id, topic, consumer, aggregate and trace_id. It omits keys without a value.
+// Fields returns event_id, message_uuid, topic, consumer, aggregate and trace_id. It omits keys without a value.
 func (e Event) Fields() watermill.LogFields {
 	fields := watermill.LogFields{}
 	set := func(key, value string) {
@@ -40,6 +41,7 @@ func (e Event) Fields() watermill.LogFields {
 		}
 	}
 	set("event_id", e.ID)
+	set("message_uuid", e.UUID) // Watermill's name for it
 	set("topic", e.Topic)
 	set("consumer", e.Consumer)
 	set("trace_id", traceID(e.Traceparent))

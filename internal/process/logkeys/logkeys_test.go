@@ -18,6 +18,11 @@ func TestAMalformedTraceparentIsNotLogged(t *testing.T) {
 	}
 }
 
+func TestAUUIDIsLoggedIfItIsNotTheEventID(t *testing.T) {
+	require.Equal(t, "own", logkeys.Consumed("billing", "orders", "e-1", map[string]string{"millrace_uuid": "own"}).Fields()["message_uuid"])
+	require.NotContains(t, logkeys.Consumed("billing", "orders", "e-1", nil).Fields(), "message_uuid")
+}
+
 func TestAHeaderNeitherBreaksNorFloodsALine(t *testing.T) {
 	require.Equal(t, `"order/1\n\xff"`, logkeys.Event{AggregateType: "order", AggregateID: "1\n\xff"}.Fields()["aggregate"])
 	require.Len(t, logkeys.Event{AggregateID: strings.Repeat("x", 1<<20)}.Fields()["aggregate"], 511)

@@ -43,14 +43,14 @@ func (s Search) Discarded(ctx context.Context, limit int) ([]string, error) {
 
 // Headers selects events. Empty values are ignored.
 type Headers struct {
-	Trace, Correlation, Cause string // an event needs one of these
-	Tenant, Key, Type         string // and all of these
+	Trace, Correlation, Cause, UUID string // an event needs one of these
+	Tenant, Key, Type               string // and all of these
 }
 
 // Having reads one step of the outbox below a position, and returns its matches, the newest first. The next step begins below next,
 // which is 0 after the last step.
 func (s Search) Having(ctx context.Context, h Headers, below int64, limit int) (ids []string, next int64, err error) {
-	err = postgres.QueryRow(ctx, s.DB, postgres.Statement(searchHeadersSQL, s.Schema), h.Trace, h.Correlation, h.Cause, below, limit, h.Tenant, h.Key, h.Type).
+	err = postgres.QueryRow(ctx, s.DB, postgres.Statement(searchHeadersSQL, s.Schema), h.Trace, h.Correlation, h.Cause, below, limit, h.Tenant, h.Key, h.Type, h.UUID).
 		Scan((*pq.StringArray)(&ids), &next)
 	return ids, next, err
 }

@@ -78,7 +78,7 @@ func (in *Inbox) readConsumers(ctx context.Context, r *reader) (err error) {
 
 func (in *Inbox) readDead(ctx context.Context, r *reader) (err error) {
 	in.Groups, err = postgres.Collect(ctx, r.tx, func(g *inbox.Group) []any {
-		return []any{&g.Consumer, &g.Topic, &g.Fingerprint, &g.Count, &g.Oldest, &g.Newest, &g.ErrorClass, &g.LastError, &g.Example}
+		return []any{&g.Consumer, &g.Topic, &g.Fingerprint, &g.Count, &g.FirstFailure, &g.Oldest, &g.Newest, &g.ErrorClass, &g.LastError, &g.Example}
 	}, r.statement("dead_groups"), maxCounted, maxListed)
 	if err != nil {
 		return err

@@ -232,13 +232,18 @@ func (s *Event) spell(metadata message.Metadata) {
 	}
 }
 
-// LogFields names the event in a log line. The writer calls it for every event, so it finds the traceparent without decoding
-// the metadata. A valid traceparent needs no escapes in JSON.
+// LogFields names the event in a log line. The writer calls it for every event, so it finds two values without decoding
+// the metadata. A valid traceparent and a usual UUID need no escapes in JSON.
 func (s *Event) LogFields() watermill.LogFields {
-	_, rest, _ := bytes.Cut(s.Metadata, []byte(`"`+event.TraceparentKey+`":`))
-	traceparent, _, _ := bytes.Cut(bytes.TrimLeft(rest, ` "`), []byte(`"`))
+	after := func(name string) string {
+		_, rest, _ := bytes.Cut(s.Metadata, []byte(name))
+		_, rest, _ = bytes.Cut(rest, []byte(`"`))
+		value, _, _ := bytes.Cut(rest, []byte(`"`))
+		return string(value)
+	}
 	return logkeys.Event{
-		ID: s.EventID, Topic: s.Topic, AggregateType: s.AggregateType, AggregateID: s.AggregateID, Traceparent: string(traceparent),
+		ID: s.EventID, Topic: s.Topic, AggregateType: s.AggregateType, AggregateID: s.AggregateID,
+		Traceparent: after(`"` + event.TraceparentKey + `":`), UUID: after(`"` + event.UUIDKey + `":`),
 	}.Fields()
 }
 

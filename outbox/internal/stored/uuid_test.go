@@ -16,3 +16,9 @@ func TestAUUIDThatIsTheIDOfAnotherRowDoesNotNameThatRow(t *testing.T) {
 	require.True(t, second.IsRowOf(msg))
 	require.False(t, first.IsRowOf(msg))
 }
+
+func TestTheLogNamesAStoredUUID(t *testing.T) {
+	e := stored.Event{EventID: "a", Metadata: []byte(`{"original_millrace_uuid": "other", "millrace_uuid": "own"}`)}
+	require.Equal(t, "own", e.LogFields()["message_uuid"])
+	require.NotContains(t, (&stored.Event{EventID: "a"}).LogFields(), "message_uuid")
+}

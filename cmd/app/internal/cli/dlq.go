@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 )
 
@@ -210,6 +211,26 @@ func (d deadLetters) sayOtherStates(ctx context.Context, filter inbox.Filter, ne
 		d.app.Say("%s: %s. See them with the same filters in: millrace dlq list --state %s", news, strings.Join(others, ", "), state)
 	}
 	return err
+}
+
+// sayParked ends a list of dead letters with the largest groups of parked events. A failing event is parked long before it is dead,
+// so that list can be empty during an incident.
+func (d deadLetters) sayParked(ctx context.Context, filter inbox.Filter) {
+	if filter.State != inbox.StateDead || filter.Tenant+filter.Key+filter.EventType != "" { // sayOtherStates has named a customer's
+		return
+	}
+	filter.State, filter.Limit = inbox.StateParked, shownErrors
+	groups, err := d.store.Groups(ctx, filter)
+	if err != nil {
+		d.app.Say("warning: cannot look for parked events: %s", err)
+	}
+	groups = slices.DeleteFunc(groups, func(g inbox.Group) bool { return g.LastError == "" }) // a replay or a refill that has not failed
+	for _, g := range groups {
+		d.app.Say("Consumer %s has %s of topic %s: %s", g.Consumer, prose.Count(int(g.Count), "parked event"), g.Topic, command.Brief(g.LastError))
+	}
+	if len(groups) > 0 {
+		d.app.Say("Parked events wait for another attempt. See them with: millrace dlq list --state parked")
+	}
 }
 
 // changeFlags are the flags of a command that changes dead letters, selected by id or by filter.

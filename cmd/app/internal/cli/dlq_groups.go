@@ -68,6 +68,7 @@ data. Select one with --error and a part of its text.`,
 			if report.Waiting, err = d.waitingReplays(ctx, filter); err != nil {
 				return err
 			}
+			defer d.sayParked(ctx, filter)
 			err = command.Listing(a.App, report.Groups, report, report.show, report.showSelections, report.Waiting.show)
 			if err == nil && report.More {
 				a.Say("There are more groups. Raise --limit, or filter by --consumer, --topic or --class.")
@@ -83,7 +84,7 @@ data. Select one with --error and a part of its text.`,
 }
 
 func (r dlqGroupsReport) show(t table.Writer) {
-	t.AppendHeader(table.Row{"group", "consumer", "topic", "events", "oldest", "newest", "class", "owner", "errors"})
+	t.AppendHeader(table.Row{"group", "consumer", "topic", "events", "since", "latest", "class", "owner", "errors"})
 	for _, g := range r.Groups {
 		lines := []string{command.Brief(g.LastError)}
 		if len(g.Errors) > 1 {
@@ -97,7 +98,7 @@ func (r dlqGroupsReport) show(t table.Writer) {
 			t.SetCaption(severalErrors)
 		}
 		t.AppendRow(table.Row{
-			g.Fingerprint, g.Consumer, g.Topic, g.Count, g.Oldest.Format(time.RFC3339), g.Newest.Format(time.RFC3339), g.ErrorClass,
+			g.Fingerprint, g.Consumer, g.Topic, g.Count, g.FirstFailure.Format(time.RFC3339), g.Newest.Format(time.RFC3339), g.ErrorClass,
 			owners(g.Group), lines[0],
 		})
 		for _, line := range lines[1:] {

@@ -92,6 +92,7 @@ A key can be personal data, so keys appear only with --tenant, --key or --state 
 			if report.Waiting, err = d.waitingReplays(ctx, filter); err != nil {
 				return err
 			}
+			defer d.sayParked(ctx, filter)
 			return command.Listing(a.App, report.DeadLetters, report, report.show, report.Waiting.show)
 		}),
 	}
@@ -141,7 +142,7 @@ func (r dlqListReport) show(t table.Writer) {
 		}
 		t.AppendRow(table.Row{
 			d.Consumer, d.EventID, d.Topic, command.Brief(d.EventType), command.Brief(d.Tenant), keyCell(d.key), d.ErrorClass, d.Attempts, d.Owner,
-			d.UpdatedAt.Format(time.RFC3339), next, command.Brief(d.LastError),
+			d.CreatedAt.Format(time.RFC3339), next, command.Brief(d.LastError),
 		})
 	}
 	if len(r.DeadLetters) > 0 {
@@ -252,7 +253,8 @@ func (r dlqShowReport) show(t table.Writer) {
 	t.AppendRows([]table.Row{
 		{"consumer", r.Consumer}, {"event_id", r.EventID}, {"state", r.State}, {"topic", r.Topic}, {"type", r.EventType}, {"tenant", r.Tenant}, {"key", keyCell(r.key)},
 		{"attempts", r.Attempts}, {"deaths", r.Deaths}, {"replays", r.Replays}, {"class", r.ErrorClass}, {"group", r.Fingerprint}, {"owner", r.Owner}, {"corrected by", r.CorrectedBy}, {"replay", r.ReplayID},
-		{"first error", r.FirstError}, {"last error", r.LastError}, {"since", r.UpdatedAt.Format(time.RFC3339)},
+		{"first error", r.FirstError}, {"last error", r.LastError}, {"since", r.CreatedAt.Format(time.RFC3339)},
+		{"latest", r.UpdatedAt.Format(time.RFC3339)},
 	})
 	if r.DueAt != nil {
 		t.AppendRow(table.Row{"next attempt", r.DueAt.Format(time.RFC3339)})

@@ -32,6 +32,24 @@ func TestReplayAndRetryWarnOfAConsumerThatMayNotReadItsInbox(t *testing.T) {
 	warns("dlq retry --yes")
 }
 
+func TestAListOfDeadLettersNamesParkedEvents(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, testkit.As(t, dsn, migrations.Operator))
+	bury(t, db, "mail", "e-1")
+	require.Empty(t, do(0, "dlq", "list").stderr)
+	bury(t, db, "billing", "e-1")
+	bury(t, db, "billing", "e-2")
+	testkit.Exec(t, db, "update millrace.inbox set state = 'parked', due_at = now(), created_at = '2020-02-03T12:00Z' where consumer = 'billing'")
+	for _, list := range []string{"list", "groups"} {
+		require.Regexp(t, "(?s)billing has 2 parked events of topic orders: last.*--state parked", do(0, "dlq", list).stderr)
+		require.Empty(t, do(0, "dlq", list, "--consumer", "mail").stderr)
+		parked := do(0, "dlq", list, "--state", "parked")
+		require.Empty(t, parked.stderr)
+		require.Contains(t, parked.stdout, "2020-02-03T12:00:00Z", "since is the first failure")
+	}
+}
+
 func TestACorrectionWarnsOfEffectsThatItRepeats(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)

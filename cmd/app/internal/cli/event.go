@@ -56,7 +56,7 @@ type foundEvent struct {
 // eventSearch holds the conditions of a search.
 type eventSearch struct {
 	topic, eventType, aggregate, since, until string
-	tenant, key, id, correlation, cause       string
+	tenant, key, id, correlation, cause, uuid string
 	discarded                                 bool
 	metadata                                  []string
 	limit, scan                               int
@@ -69,9 +69,9 @@ func newEventSearch(a *app) *cobra.Command {
 		Short: "Find events in the outbox, the newest first",
 		Long: `Finds events in the outbox, newest first. Pass an event_id from the result to "event trace".
 
---aggregate, --id and --discarded find events of any age at once. --correlation and --caused-by read the whole outbox.
-Without one of these, the command reads only the newest --scan events of each shard, and says how far back that was. Use
---metadata for other keys, such as corrects_event_id.
+--aggregate, --id and --discarded find events of any age at once. --uuid, --correlation and --caused-by read the whole
+outbox. Without one of these, the command reads only the newest --scan events of each shard, and says how far back that
+was. Use --metadata for other keys, such as corrects_event_id.
 
   millrace event search --aggregate order-000501
   millrace event search --tenant acme --type order.paid
@@ -95,6 +95,7 @@ Without one of these, the command reads only the newest --scan events of each sh
 	flags.StringVar(&s.topic, "topic", "", "only events of this topic")
 	flags.StringVar(&s.aggregate, "aggregate", "", "only events of this aggregate, ID or TYPE/ID")
 	flags.StringVar(&s.id, "id", "", "only events whose event_id starts with this text")
+	flags.StringVar(&s.uuid, "uuid", "", "only events whose message has this UUID")
 	flags.StringVar(&s.correlation, "correlation", "", "only events with this correlation_id")
 	flags.StringVar(&s.cause, "caused-by", "", "only events that this event_id has caused")
 	flags.BoolVar(&s.discarded, "discarded", false, "only events that were discarded, in the outbox or for a consumer")
@@ -104,7 +105,7 @@ Without one of these, the command reads only the newest --scan events of each sh
 	flags.StringArrayVar(&s.metadata, "metadata", nil, "only events with the metadata KEY=VALUE (may be repeated)")
 	flags.IntVar(&s.limit, "limit", 100, "maximum number of events")
 	flags.IntVar(&s.scan, "scan", 2000, "events to read from each shard, if no flag finds events of any age")
-	cmd.MarkFlagsMutuallyExclusive("aggregate", "id", "correlation", "caused-by", "discarded")
+	cmd.MarkFlagsMutuallyExclusive("aggregate", "id", "uuid", "correlation", "caused-by", "discarded")
 	storeFlags(cmd)
 	return cmd
 }
@@ -155,7 +156,7 @@ func (s *eventSearch) run(ctx context.Context, d deadLetters) (eventSearchReport
 		}
 		statement, args = inspection.AggregateEventsSQL, append(args[:5], pq.Array(types), pq.Array(ids))
 	}
-	if s.discarded || s.id+s.correlation+s.cause != "" {
+	if s.discarded || s.id+s.uuid+s.correlation+s.cause != "" {
 		ids, err := s.candidates(ctx, inspection.Search{DB: d.db, Schema: d.config.Schema})
 		if err != nil {
 			return eventSearchReport{}, err
@@ -174,10 +175,12 @@ func (s *eventSearch) candidates(ctx context.Context, search inspection.Search) 
 		return search.Discarded(ctx, maxCandidates)
 	case s.id != "":
 		return search.Starting(ctx, s.id, maxCandidates)
+	case s.uuid != "":
+		ids = []string{s.uuid} // a UUID is usually the event_id
 	}
 	for below := int64(math.MaxInt64); below > 0 && len(ids) < maxCandidates && err == nil; {
 		var found []string
-		found, below, err = search.Having(ctx, inspection.Headers{Correlation: s.correlation, Cause: s.cause}, below, maxCandidates-len(ids))
+		found, below, err = search.Having(ctx, inspection.Headers{Correlation: s.correlation, Cause: s.cause, UUID: s.uuid}, below, maxCandidates-len(ids))
 		ids = append(ids, found...)
 	}
 	return ids, err

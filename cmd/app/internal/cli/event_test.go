@@ -14,7 +14,7 @@ func TestEventsAreFoundByTheStartOfAnIDByCorrelationAndByCause(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
 	const order = "3f2a9c1e-0000-4000-8000-000000000001"
-	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, metadata) values ('`+order+`', 'orders', '{"correlation_id": "cart-1"}');
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, metadata) values ('`+order+`', 'orders', '{"correlation_id": "cart-1", "millrace_uuid": "logged"}');
 		select setval('millrace.outbox_position_seq', 5000);
 		insert into millrace.outbox (event_id, topic, metadata) values ('mail-order-10', 'mails', '{"correlation_id": "cart-1", "causation_id": "`+order+`"}');
 		select setval('millrace.outbox_position_seq', 500000);
@@ -40,6 +40,9 @@ func TestEventsAreFoundByTheStartOfAnIDByCorrelationAndByCause(t *testing.T) {
 	require.Equal(t, []string{"mail-order-10 pending", order + " pending"}, search("--correlation", "cart-1"))
 	require.Equal(t, []string{order + " pending"}, search("--correlation", "cart-1", "--topic", "orders"))
 	require.Equal(t, []string{"mail-order-10 pending"}, search("--caused-by", order))
+	require.Equal(t, []string{order + " pending"}, search("--uuid", "logged"))
+	require.Equal(t, []string{"other pending"}, search("--uuid", "other"))
+	require.Empty(t, search("--uuid", "absent"))
 	require.Equal(t, []string{"foreign-1 discarded"}, search("--discarded"))
 	require.Empty(t, search("--id", "absent"))
 	do(2, "event", "search", "--id", "3f2", "--discarded")

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/peers"
 )
@@ -102,7 +101,7 @@ func (t tracer) trace(ctx context.Context, id string) (traceReport, error) {
 		return r, fmt.Errorf("event %q: %w. Ids that start so: %q", id, command.ErrNotFound, longer)
 	}
 	return r, fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %[1]s\n"+
-		"For a message's UUID, try:\n  millrace event search --metadata %[3]s=%[1]s", id, command.ErrNotFound, event.UUIDKey)
+		"For a message's UUID, try:\n  millrace event search --uuid %[1]s", id, command.ErrNotFound)
 }
 
 // ambiguousError means that several ids have the same start. Its exit code is that of an unknown event.
