@@ -43,7 +43,8 @@ type leakChecked struct{ m *testing.M }
 
 func (l leakChecked) Run() int {
 	code := l.m.Run()
-	if err := goleak.Find(); code == 0 && err != nil {
+	saramaMeters := goleak.IgnoreTopFunction("github.com/rcrowley/go-metrics.(*meterArbiter).tick") // it has no way to stop
+	if err := goleak.Find(saramaMeters); code == 0 && err != nil {
 		_, _ = io.WriteString(os.Stderr, err.Error()+"\n")
 		return 1
 	}
