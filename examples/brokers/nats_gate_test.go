@@ -114,6 +114,40 @@ func TestAConsumerMovesOnNATS(t *testing.T) {
 	require.Equal(t, -1, moved.Config.MaxDeliver)
 }
 
+func TestADurableThatCannotServeIsRefusedUnchanged(t *testing.T) {
+	t.Parallel()
+	url := startNATS(t)
+	service, err := jetstream.NewRouter(testkit.Migrated(t), url, map[string][]string{"orders": nil}, router.Config{}, watermill.NopLogger{})
+	require.NoError(t, err)
+	defer service.Close()
+	conn, err := nats.Connect(url)
+	require.NoError(t, err)
+	defer conn.Close()
+	js, err := conn.JetStream()
+	require.NoError(t, err)
+	_, err = conn.SubscribeSync("to.bound")
+	require.NoError(t, err)
+	for want, config := range map[string]nats.ConsumerConfig{
+		"is a pull consumer":        {Durable: "pull", AckPolicy: nats.AckExplicitPolicy},
+		"takes no acknowledgements": {Durable: "none", AckPolicy: nats.AckNonePolicy, DeliverSubject: "to.none"},
+		"delivers no payloads":      {Durable: "headers", AckPolicy: nats.AckExplicitPolicy, DeliverSubject: "to.headers", HeadersOnly: true},
+		"filters by *":              {Durable: "filter", AckPolicy: nats.AckExplicitPolicy, DeliverSubject: "to.filter", FilterSubject: "*"},
+		"has a subscriber":          {Durable: "bound", AckPolicy: nats.AckExplicitPolicy, DeliverSubject: "to.bound"},
+	} {
+		before, err := js.AddConsumer("orders", &config)
+		require.NoError(t, err)
+		require.ErrorContains(t, service.Handle(config.Durable, "orders", succeed), want)
+		after, err := js.ConsumerInfo("orders", config.Durable)
+		require.NoError(t, err)
+		require.Equal(t, before.Config, after.Config, want)
+	}
+	_, err = js.AddConsumer("orders", &nats.ConsumerConfig{
+		Durable: "free", AckPolicy: nats.AckExplicitPolicy, DeliverSubject: "to.free", FilterSubject: "orders",
+	})
+	require.NoError(t, err)
+	require.NoError(t, service.Handle("free", "orders", succeed))
+}
+
 func TestProgramsOnOtherBrokersBuildNoKafkaClient(t *testing.T) {
 	const client = `(?i)kafka|sarama|franz-go`
 	dependencies := func(packages ...string) string {

@@ -3,17 +3,24 @@
 package brokers_test
 
 import (
+	"errors"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/brokers/rabbitmq"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/router"
 )
 
 // rabbitMQServer comes with Debian's package rabbitmq-server. The program of that name on PATH would change to another user.
@@ -27,6 +34,48 @@ func TestShopOnRabbitMQ(t *testing.T) {
 func TestFailuresOnRabbitMQ(t *testing.T) {
 	t.Parallel()
 	failures(t, rabbitmq.NewRouter, startRabbitMQ(t))
+}
+
+// TestAConsumerMovesOnRabbitMQ follows "Move a consumer" of docs/guides/other-brokers.md.
+func TestAConsumerMovesOnRabbitMQ(t *testing.T) {
+	t.Parallel()
+	url := startRabbitMQ(t)
+	for topic, oldQueue := range map[string]string{"orders": "orders:mails", "payments": "payments_mails"} {
+		r := rig{database{t, testkit.Migrated(t)}, rabbitmq.NewRouter, url, topic}
+		config := amqp.NewDurablePubSubConfig(url, amqp.GenerateQueueNameConstant(oldQueue))
+		old, err := amqp.NewSubscriber(config, watermill.NopLogger{})
+		require.NoError(t, err)
+		messages, err := old.Subscribe(t.Context(), topic)
+		require.NoError(t, err)
+		queues := slices.Compact([]string{oldQueue, topic + ":mails"})
+		early, err := r.open(r.db, url, map[string][]string{topic: {"mails"}}, router.Config{}, watermill.NopLogger{})
+		if len(queues) == 1 {
+			require.ErrorContains(t, err, "Move a consumer")
+		} else { // the example's queue now fills beside the old one
+			require.NoError(t, err)
+			require.NoError(t, early.Close())
+		}
+		direct, err := amqp.NewPublisher(config, watermill.NopLogger{})
+		require.NoError(t, err)
+		require.NoError(t, direct.Publish(topic, event.New("order.changed", nil, event.WithID("a1"))))
+		testkit.Receive(t, messages).Ack()
+		require.NoError(t, errors.Join(direct.Close(), old.Close()))
+
+		conn, err := amqp091.Dial(url)
+		require.NoError(t, err)
+		channel, err := conn.Channel()
+		require.NoError(t, err)
+		for _, queue := range queues {
+			_, err = channel.QueueDelete(queue, false, false, false)
+			require.NoError(t, err)
+		}
+		require.NoError(t, conn.Close())
+
+		r.write(topic, "a2", "a3")
+		r.run(succeed)
+		r.await("count(*) > 0 from millrace.inbox where event_id = 'a3'")
+		require.Equal(testkit.Promise(t), []string{"a2", "a3"}, testkit.Column[string](t, r.db, "select event_id from millrace.inbox order by created_at"))
+	}
 }
 
 // startRabbitMQ starts a broker and its own Erlang port mapper. Both listen on loopback and end with the test.

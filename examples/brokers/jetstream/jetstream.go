@@ -63,7 +63,7 @@ func NewRouter(db *sql.DB, url string, topics map[string][]string, config router
 	config.Publisher = publisher{stock}
 	config.MaxMessageBytes = int(conn.MaxPayload()) - headerRoom
 	config.SubscriberConstructor = func(consumer, topic string) (message.Subscriber, error) {
-		return newSubscriber(js, url, name(consumer), name(topic), logger)
+		return newSubscriber(js, url, name(consumer), topic, logger)
 	}
 	return router.New(db, config, logger)
 }
@@ -73,12 +73,16 @@ func name(s string) string { return strings.ReplaceAll(s, ".", "~") }
 
 // ensureDurable creates a durable consumer, or adapts an existing one, which keeps its position. If a subscription created the durable
 // instead, the client would delete it at every shutdown.
-func ensureDurable(js nats.JetStreamManager, durable, stream string) (*nats.ConsumerInfo, error) {
+func ensureDurable(js nats.JetStreamManager, durable, topic string) (*nats.ConsumerInfo, error) {
+	stream := name(topic)
 	config := &nats.ConsumerConfig{
 		Durable: durable, DeliverGroup: durable, DeliverSubject: "deliver." + stream + "." + durable, AckPolicy: nats.AckExplicitPolicy,
 	}
 	store := js.AddConsumer
 	if existing, err := js.ConsumerInfo(stream, durable); err == nil {
+		if obstacle := obstacleOf(existing, topic); obstacle != "" {
+			return nil, fmt.Errorf("durable %s %s, and was not changed: let it finish, and replace it as in \"Move a consumer\"", durable, obstacle)
+		}
 		config, store = &existing.Config, js.UpdateConsumer
 	} else if !errors.Is(err, nats.ErrConsumerNotFound) {
 		return nil, err
@@ -89,8 +93,27 @@ func ensureDurable(js nats.JetStreamManager, durable, stream string) (*nats.Cons
 	return store(stream, config)
 }
 
-func newSubscriber(js nats.JetStreamManager, url, durable, stream string, logger watermill.LoggerAdapter) (message.Subscriber, error) {
-	consumer, err := ensureDurable(js, durable, stream)
+// obstacleOf says why Watermill's subscriber cannot use an existing durable, or returns "". The client would find out only after
+// ensureDurable has changed the settings of a consumer that may still serve the old code.
+func obstacleOf(existing *nats.ConsumerInfo, topic string) string {
+	switch c := existing.Config; {
+	case c.DeliverSubject == "":
+		return "is a pull consumer"
+	case c.AckPolicy == nats.AckNonePolicy:
+		return "takes no acknowledgements"
+	case c.HeadersOnly:
+		return "delivers no payloads"
+	case c.FilterSubject != "" && c.FilterSubject != topic:
+		return "filters by " + c.FilterSubject
+	case c.DeliverGroup == "" && existing.PushBound:
+		return "has a subscriber and no DeliverGroup"
+	}
+	return ""
+}
+
+func newSubscriber(js nats.JetStreamManager, url, durable, topic string, logger watermill.LoggerAdapter) (message.Subscriber, error) {
+	stream := name(topic)
+	consumer, err := ensureDurable(js, durable, topic)
 	if err != nil {
 		return nil, fmt.Errorf("create its consumer of stream %s: %w", stream, err)
 	}

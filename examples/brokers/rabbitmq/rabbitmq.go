@@ -34,6 +34,9 @@ func NewRouter(db *sql.DB, url string, topics map[string][]string, config router
 			if err == nil {
 				err = errors.Join(subscriber.SubscribeInitialize(topic), subscriber.Close())
 			}
+			if refusal, ok := errors.AsType[*amqp091.Error](err); ok && refusal.Code == amqp091.PreconditionFailed {
+				err = fmt.Errorf(`%w: RabbitMQ cannot change these settings, so follow "Move a consumer"`, err)
+			}
 			if err != nil {
 				return nil, fmt.Errorf("create the queue of consumer %s: %w", consumer, err)
 			}
