@@ -11,6 +11,9 @@
 //	go func() { failed <- p.Run(ctx) }()
 //	err = router.Run(ctx)
 //
+// A handler that keeps its own pool needs no middleware: set NoTransaction with [Pipeline.SubscriberWith]. Each event is then handled at
+// least once, and later copies are dropped. See docs/guides/move-from-watermill.md.
+//
 // A service without a router needs [Pipeline.Consume], [Pipeline.JoinTx], [Pipeline.Outbox] and [Pipeline.Run]:
 //
 //	err = p.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
