@@ -46,6 +46,15 @@
 // tables, and sets DATABASE_URL and KAFKA_BROKER. On a server, "millrace migrate up --database-url URL" creates the tables, and you
 // create each topic and its .dlq topic. The command is in cmd/app/millrace.
 //
+// # Which publisher
+//
+// All four ways write to the same outbox. docs/guides/write-events.md compares them.
+//
+//   - Keep watermill-sql's publisher on your transaction, with outbox.SchemaAdapter.
+//   - Replace any other Watermill publisher by the pipeline's Publisher. Without a transaction, it commits by itself.
+//   - Use the pipeline's Outbox where a missing transaction or a repeated id must be an error.
+//   - In new code with typed payloads, publish a declaration of package handlers to that Outbox.
+//
 // # The other packages
 //
 // With [github.com/millrace-go/millrace/handlers], a new service declares typed events and needs no router. That package also calls

@@ -1,13 +1,20 @@
 // Package outbox writes events in your own PostgreSQL transaction and relays them after it has committed.
 // An event exists if and only if its transaction commits.
 //
-// A service needs only [JoinTx]. Inside it, publish a declaration of package handlers to your pipeline's outbox:
+// Choose a publisher by the code that you have. docs/guides/write-events.md compares them.
+//
+//   - Keep watermill-sql's publisher on your transaction, with [SchemaAdapter].
+//   - Replace any other Watermill publisher by the pipeline's Publisher. Without a transaction, it commits by itself.
+//   - Use the pipeline's Outbox where a missing transaction or a repeated id must be an error.
+//   - In new code with typed payloads, publish a declaration of package handlers to that Outbox.
+//
+// [JoinTx] begins or joins a transaction, and puts it into the context, where the last three find it:
 //
 //	err := outbox.JoinTx(ctx, p.DB(), func(ctx context.Context, tx *sql.Tx) error {
-//		if _, err := tx.ExecContext(ctx, "update orders set paid = true where id = $1", payment.Order); err != nil {
+//		if _, err := tx.ExecContext(ctx, "update orders set paid = true where id = $1", order); err != nil {
 //			return err
 //		}
-//		return paid.Publish(ctx, p.Outbox(), payment)
+//		return p.Publisher().Publish("orders", message.NewMessageWithContext(ctx, watermill.NewUUID(), payload))
 //	})
 //
 // Without a pipeline, [NewContextPublisher] returns the outbox's publisher. docs/guides/other-ways.md compares JoinTx with [InTx].

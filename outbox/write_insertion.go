@@ -239,9 +239,11 @@ func orNull[T comparable](v T) any {
 // unreadable makes Watermill's SQL subscriber fail on each poll. Otherwise it would silently find nothing.
 const unreadable = `do $$ begin raise exception 'the outbox is read by outbox.Subscriber, not by a subscriber of watermill-sql'; end $$`
 
-// SchemaAdapter makes Watermill's SQL publisher write to the outbox. Use it if you create that publisher yourself, on a
-// transaction and without AutoInitializeSchema. Otherwise use Publisher, which also translates errors and splits long lists. The
-// zero value is ready to use. It fits watermill-sql v3, and package sqlv4 has the adapter for v4.
+// SchemaAdapter makes Watermill's SQL publisher write to the outbox. Use it if you already create that publisher on your transaction,
+// and turn AutoInitializeSchema off. The zero value is ready to use. It fits watermill-sql v3, and package sqlv4 has the adapter for v4.
+//
+// The package's comment lists the other publishers. Unlike them, this one splits no long list, and returns the driver's error in place
+// of ErrConflict. In a handler, its events inherit nothing and get no derived ids.
 //
 // It only writes: read with Subscriber. Watermill's SQL subscriber would move its offset past events that have not committed yet,
 // and it has no leases or receipts.

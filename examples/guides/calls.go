@@ -28,7 +28,9 @@ func RegisterCharges(r handlers.Registrar, bank Bank) error {
 		return err
 	}
 	config := handlers.ConsumerConfig{RateLimit: handlers.RateLimit{Events: 5, Per: time.Second}}
-	return r.Consume("bank", config, handlers.Call(invoiced, "charge", charge, then))
+	route := handlers.Call(invoiced, "charge", charge, then)
+	route.Type = "" // take every event of the topic, including plain messages
+	return r.Consume("bank", config, route)
 }
 
 var chargesURL = "https://bank.example/charges"

@@ -6,13 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"os"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
 	"github.com/millrace-go/millrace/pipeline"
@@ -79,26 +76,6 @@ func Register(r handlers.Registrar) error {
 	return r.Consume("billing", handlers.ConsumerConfig{}, paid.On(bill))
 }
 
-// Serve runs the shop until ctx ends.
-func Serve(ctx context.Context, databaseURL string, brokers []string, private *http.ServeMux) (err error) {
-	config := pipeline.Config{Brokers: brokers}
-	config.Subscriber.InstanceID = os.Getenv("INSTANCE_ID") // differs between replicas, and survives a restart
-	p, err := pipeline.Open(ctx, databaseURL, config, nil)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, p.Close()) }()
-	if err := Register(p); err != nil {
-		return err
-	}
-	endpoints, err := p.Endpoints(nil)
-	if err != nil {
-		return err
-	}
-	private.Handle("/", endpoints) // /metrics, /livez and /readyz
-	return p.Run(ctx)
-}
-
 // RegisterRefunds adds a consumer that gets each refund in its current format.
 func RegisterRefunds(r handlers.Registrar) error {
 	credit := func(ctx context.Context, tx *sql.Tx, p Payment) error {
@@ -115,17 +92,6 @@ func RegisterWithPgx(r handlers.Registrar) error {
 		return err
 	})
 	return r.Consume("revenue", handlers.ConsumerConfig{}, paid.On(count))
-}
-
-// RegisterMails adds a slow consumer with settings of its own.
-func RegisterMails(r handlers.Registrar, mail func(ctx context.Context, idempotencyKey string, p Payment) error) error {
-	mails := handlers.External{DB: r.DB()}
-	send := func(ctx context.Context, _ *sql.Tx, p Payment) error {
-		_, err := mails.Do(ctx, "invoice", func(ctx context.Context, key string) ([]byte, error) { return nil, mail(ctx, key, p) })
-		return err
-	}
-	config := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 10}, HandlerTimeout: 2 * time.Minute, Parallelism: 4}
-	return r.Consume("mails", config, invoiced.On(send))
 }
 
 // ProjectPayment updates a read model, unless the model has a newer version.

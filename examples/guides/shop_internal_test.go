@@ -9,11 +9,6 @@ import (
 	"github.com/millrace-go/millrace/millracetest"
 )
 
-const tables = `
-	create table orders (id text primary key, paid boolean not null default false);
-	create table invoice (order_id text, cents bigint);
-	insert into orders values ('4711')`
-
 func TestAPaymentIsInvoicedOnce(t *testing.T) {
 	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
 	require.NoError(t, Register(kit))

@@ -1,0 +1,127 @@
+package guides
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	wmiddleware "github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+// Checkout changes an order and publishes a plain Watermill message in one transaction.
+func Checkout(ctx context.Context, db *sql.DB, publisher message.Publisher, order string, payload []byte) error {
+	return outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+		if _, err := tx.ExecContext(ctx, "update orders set paid = true where id = $1", order); err != nil {
+			return err
+		}
+		msg := message.NewMessageWithContext(ctx, watermill.NewUUID(), payload) // ctx carries the transaction
+		msg.Metadata.Set("partition_key", order)
+		return publisher.Publish("orders", msg)
+	})
+}
+
+// Millrace is what the handlers of a router need.
+type Millrace interface { // your pipeline, or the test kit
+	Middleware(message.HandlerFunc) message.HandlerFunc
+	Subscriber(name string) (message.Subscriber, error)
+	SubscriberWith(name string, config handlers.ConsumerConfig) (message.Subscriber, error)
+	Publisher() message.Publisher
+	DB() *sql.DB
+}
+
+// AddBilling adds a Watermill handler that invoices each payment once.
+func AddBilling(router *message.Router, p Millrace) error {
+	router.AddMiddleware(p.Middleware) // once for the whole router
+	billing, err := p.Subscriber("billing")
+	if err != nil {
+		return err
+	}
+	router.AddConsumerHandler("bill", "orders", billing, func(msg *message.Message) error {
+		var payment Payment
+		if err := json.Unmarshal(msg.Payload, &payment); err != nil {
+			return event.Permanent(err) // no retry can help
+		}
+		ctx := msg.Context()
+		tx, _ := event.TxFromContext(ctx)
+		if _, err := tx.ExecContext(ctx, "insert into invoice values ($1, $2)", payment.Order, payment.Cents); err != nil {
+			return err
+		}
+		return p.Publisher().Publish("invoices", message.NewMessageWithContext(ctx, watermill.NewUUID(), msg.Payload))
+	})
+	return nil
+}
+
+// AddShipping adds a Watermill handler that has its own retries and time limit.
+func AddShipping(router *message.Router, p Millrace, ship message.NoPublishHandlerFunc) error {
+	shipping, err := p.SubscriberWith("shipping", handlers.ConsumerConfig{
+		Retry:          &middleware.Retry{MaxRetries: 1}, // Millrace's package, not Watermill's
+		Park:           &middleware.Park{MaxRounds: 10},
+		HandlerTimeout: 2 * time.Minute,
+	})
+	if err != nil {
+		return err
+	}
+	router.AddConsumerHandler("ship", "invoices", shipping, ship)
+	return nil
+}
+
+// AddMails adds a Watermill handler that calls another system, with a rate limit. Call it before you add p.Middleware.
+func AddMails(router *message.Router, p Millrace, mail func(ctx context.Context, key string, body []byte) error) error {
+	mails, err := p.Subscriber("mails")
+	if err != nil {
+		return err
+	}
+	handler := router.AddConsumerHandler("mail", "invoices", mails, func(msg *message.Message) error {
+		_, err := handlers.External{DB: p.DB()}.Do(msg.Context(), "invoice", func(ctx context.Context, key string) ([]byte, error) {
+			return nil, mail(ctx, key, msg.Payload) // send key as the header Idempotency-Key
+		})
+		return err
+	})
+	handler.AddMiddleware(wmiddleware.NewThrottle(5, time.Second).Middleware) // Watermill's
+	return nil
+}
+
+// FirstStage returns the replacements for a broker's publisher and subscriber.
+func FirstStage(p Millrace) (message.Publisher, message.Subscriber, error) {
+	publisher := p.Publisher()
+	subscriber, err := p.SubscriberWith("billing", handlers.ConsumerConfig{NoTransaction: true})
+	return publisher, subscriber, err
+}
+
+// Serve runs the shop until ctx ends.
+func Serve(ctx context.Context, databaseURL string, brokers []string, private *http.ServeMux) (err error) {
+	config := pipeline.Config{Brokers: brokers}
+	config.Subscriber.InstanceID = os.Getenv("INSTANCE_ID") // differs between replicas, and survives a restart
+	p, err := pipeline.Open(ctx, databaseURL, config, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, p.Close()) }()
+	router := message.NewDefaultRouter(watermill.NewSlogLogger(nil))
+	if err := AddBilling(router, p); err != nil {
+		return err
+	}
+	endpoints, err := p.Endpoints(nil)
+	if err != nil {
+		return err
+	}
+	private.Handle("/", endpoints) // /metrics, /livez and /readyz
+
+	both, ctx := errgroup.WithContext(ctx) // if one fails, the other stops too
+	both.Go(func() error { return p.Run(ctx) })
+	both.Go(func() error { return router.Run(ctx) })
+	return both.Wait()
+}
