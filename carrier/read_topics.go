@@ -96,7 +96,7 @@ func (t *topics) start(ctx context.Context, topic string, from time.Time) (err e
 	return nil
 }
 
-// partitions returns the number of partitions that is read of each topic that exists.
+// partitions returns, for each followed topic, how many of its partitions the client reads. It leaves out missing topics.
 func (t *topics) partitions() map[string]int32 {
 	counts := map[string]int32{}
 	for topic, p := range t.followed {

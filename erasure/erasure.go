@@ -52,7 +52,7 @@ func (r Request) Validate() error {
 		errs = append(errs, errors.New("set either AggregateType and AggregateID, or EventIDs"))
 	}
 	if name := r.AggregateType + "/" + r.AggregateID; !postgres.IsText(name) {
-		errs = append(errs, errors.New("AggregateType or AggregateID is not valid UTF-8 without NUL"))
+		errs = append(errs, errors.New("AggregateType or AggregateID has a NUL byte or invalid UTF-8"))
 	}
 	for _, id := range r.EventIDs {
 		errs = append(errs, event.ValidateID(id))

@@ -203,7 +203,7 @@ func TestNoOtherRoleCanErase(t *testing.T) {
 func TestRequestNamesEveryBadField(t *testing.T) {
 	t.Parallel()
 	err := erasure.Request{Schema: "A", AggregateID: "\x00", EventIDs: []string{""}, Archives: []string{""}}.Validate()
-	for _, part := range []string{"Schema", "set either", "without NUL", "event_id", "Archives"} {
+	for _, part := range []string{"Schema", "set either", "NUL byte", "event_id", "Archives"} {
 		require.ErrorContains(t, err, part)
 	}
 }

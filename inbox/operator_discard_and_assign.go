@@ -48,10 +48,10 @@ type By struct {
 func (b By) Validate() error {
 	var errs []error
 	if b.Actor == "" || !postgres.IsText(b.Actor) {
-		errs = append(errs, errors.New("Actor is empty or not valid UTF-8 without NUL"))
+		errs = append(errs, errors.New("Actor is empty, or has a NUL byte or invalid UTF-8"))
 	}
 	if b.Reason == "" || !postgres.IsText(b.Reason) {
-		errs = append(errs, errors.New("Reason is empty or not valid UTF-8 without NUL"))
+		errs = append(errs, errors.New("Reason is empty, or has a NUL byte or invalid UTF-8"))
 	}
 	return errors.Join(errs...)
 }
@@ -148,7 +148,7 @@ func (s *Store) discardFollowers(ctx context.Context, op Operation, by By) ([]Ch
 // Assign uses one transaction and writes an audit row for each event. Check Change.Err for events that could not be assigned.
 func (s *Store) Assign(ctx context.Context, owner string, op Operation, by By) ([]Change, error) {
 	if !postgres.IsText(owner) {
-		return nil, fmt.Errorf("inbox: assign: the owner is not valid UTF-8 without NUL")
+		return nil, fmt.Errorf("inbox: assign: the owner has a NUL byte or invalid UTF-8")
 	}
 	changes, err := s.change(ctx, op, by, anyOpen, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
 		return postgres.Collect(ctx, tx, func(c *changed) []any { return []any{&c.Consumer, &c.EventID, &c.state} },

@@ -108,7 +108,7 @@ func (r ReplayRequest) Validate() error {
 	}
 	errs = append(errs, notNegative("DedupWindow", r.DedupWindow), notNegative("MaxReplays", r.MaxReplays))
 	if !postgres.IsText(r.Override) {
-		errs = append(errs, errors.New("Override is not valid UTF-8 without NUL"))
+		errs = append(errs, errors.New("Override has a NUL byte or invalid UTF-8"))
 	}
 	if !(r.PerSecond >= 0 && r.PerSecond <= 1e6) { // NaN, too
 		errs = append(errs, fmt.Errorf("PerSecond %g is not between 0 and 1000000", r.PerSecond))

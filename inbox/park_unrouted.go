@@ -95,7 +95,7 @@ type Skips struct {
 func (k Skips) Validate() error {
 	errs := []error{ValidateConsumer(k.Consumer), event.ValidateTopic(k.Topic)}
 	if !postgres.IsText(k.Type) {
-		errs = append(errs, fmt.Errorf("%w: type %q is not valid UTF-8 without NUL", event.ErrInvalid, k.Type))
+		errs = append(errs, fmt.Errorf("%w: type %q has a NUL byte or invalid UTF-8", event.ErrInvalid, k.Type))
 	}
 	return errors.Join(errs...)
 }

@@ -97,7 +97,7 @@ func (r RefillRequest) Validate() error {
 		errs = append(errs, fmt.Errorf("Type %q selects among skipped events, so it needs Skipped", r.Type))
 	}
 	if !postgres.IsText(r.Type) {
-		errs = append(errs, fmt.Errorf("Type %q is not valid UTF-8 without NUL", r.Type))
+		errs = append(errs, fmt.Errorf("Type %q has a NUL byte or invalid UTF-8", r.Type))
 	}
 	if r.AsOf != "" && !snapshotPattern.MatchString(r.AsOf) {
 		errs = append(errs, fmt.Errorf("AsOf %q is not the watermark of a plan", r.AsOf))

@@ -73,7 +73,7 @@ func (c OperatorConfig) Validate() error {
 	c.setDefaults()
 	errs := []error{postgres.ValidateSchema(c.Schema)}
 	if !postgres.IsText(c.Actor) {
-		errs = append(errs, errors.New("Actor is not valid UTF-8 without NUL"))
+		errs = append(errs, errors.New("Actor has a NUL byte or invalid UTF-8"))
 	}
 	return errors.Join(errs...)
 }

@@ -49,7 +49,7 @@ func (op Operation) validate(actor string) error {
 		errs = append(errs, errors.New("OperatorConfig.Actor is missing"))
 	}
 	if !postgres.IsText(op.Reason) {
-		errs = append(errs, errors.New("Reason is not valid UTF-8 without NUL"))
+		errs = append(errs, errors.New("Reason has a NUL byte or invalid UTF-8"))
 	}
 	if len(op.EventIDs) > MaxParked {
 		errs = append(errs, fmt.Errorf("EventIDs are more than %d", MaxParked))

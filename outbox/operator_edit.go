@@ -47,7 +47,7 @@ func (e Edit) Validate() error {
 		case slices.Contains(identity, key):
 			errs = append(errs, fmt.Errorf("Metadata[%q] identifies the event and cannot be edited", key))
 		case key == "" || !postgres.IsText(key) || value != nil && !postgres.IsText(*value):
-			errs = append(errs, fmt.Errorf("Metadata[%q] is empty or not valid UTF-8 without NUL", key))
+			errs = append(errs, fmt.Errorf("Metadata[%q] is empty, or has a NUL byte or invalid UTF-8", key))
 		}
 	}
 	return errors.Join(errs...)
@@ -133,7 +133,7 @@ func (o *Operator) Skip(ctx context.Context, op Operation) ([]Change, error) {
 // Assign records who repairs the parked events. It works in every state. An empty owner removes the assignment.
 func (o *Operator) Assign(ctx context.Context, owner string, op Operation) ([]Change, error) {
 	if !postgres.IsText(owner) || len(owner) > maxColumnLength {
-		return nil, fmt.Errorf("outbox: assign: %w", errors.New("the owner is too long or not valid UTF-8 without NUL"))
+		return nil, fmt.Errorf("outbox: assign: %w", errors.New("the owner is too long, or has a NUL byte or invalid UTF-8"))
 	}
 	return o.operate(ctx, "assign", op, func(t *operatorTarget) error {
 		t.after.Owner = owner

@@ -42,12 +42,12 @@ func (p Pause) Validate() error {
 	}
 	for _, s := range []string{p.AggregateType, p.AggregateID} {
 		if len(s) > maxColumnLength || !postgres.IsText(s) {
-			errs = append(errs, errors.New("AggregateType or AggregateID is too long or not valid UTF-8 without NUL"))
+			errs = append(errs, errors.New("AggregateType or AggregateID is too long, or has a NUL byte or invalid UTF-8"))
 			break
 		}
 	}
 	if !postgres.IsText(p.Reason) {
-		errs = append(errs, errors.New("Reason is not valid UTF-8 without NUL"))
+		errs = append(errs, errors.New("Reason has a NUL byte or invalid UTF-8"))
 	}
 	return errors.Join(errs...)
 }

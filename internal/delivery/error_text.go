@@ -90,9 +90,9 @@ func replace(text, whole, message, routine, state, table, column, constraint str
 }
 
 var (
-	// schemaStates matches the SQLSTATEs whose messages name objects, types or limits: access rules and names (42), a missing schema or
-	// database, dependent objects, a missing prerequisite, a read-only transaction, resources (53), a text that is too long, and a
-	// sequence at its end. A syntax error (42601) is none of them, because it quotes the statement.
+	// schemaStates matches the SQLSTATEs whose messages quote no row data, but only names, types or limits. Class 42 is for rights and
+	// names, and class 53 for resources. The others mean a missing schema or database, dependent objects, a missing prerequisite, a
+	// read-only transaction, a text that is too long, and an exhausted sequence. namesOnlySchema excludes 42601, which quotes SQL.
 	schemaStates = regexp.MustCompile(`^(42...|3[DF]000|2BP01|55000|25006|53...|22001|2200H)$`)
 	// foreignRoutines matches the server's functions that report a text of a procedure or of another server, under any SQLSTATE.
 	foreignRoutines = regexp.MustCompile(`^(exec_stmt_|PLy|plperl|pltcl|throw_tcl|pgfdw|dblink)`)

@@ -23,7 +23,7 @@ func ValidateTexts(fields map[string]string) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		if !IsText(fields[name]) {
-			errs = append(errs, fmt.Errorf("%s is not valid UTF-8 without NUL", name))
+			errs = append(errs, fmt.Errorf("%s has a NUL byte or invalid UTF-8", name))
 		}
 	}
 	return errors.Join(errs...)

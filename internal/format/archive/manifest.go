@@ -13,7 +13,7 @@ import (
 // ErrDamaged is retention.ErrArchive.
 var ErrDamaged = errors.New("the archive is damaged")
 
-// Manifest is retention.Manifest.
+// Manifest describes one archive file, and is stored beside it. Package retention exports a copy of this type.
 type Manifest struct {
 	File          string    `json:"file"`
 	SHA256        string    `json:"sha256"`

@@ -22,7 +22,7 @@ import (
 const (
 	// interval is the time between two looks while something is missing, and the limit of one look.
 	interval = 2 * time.Second
-	// maxNamed keeps the step in sight if a role has no rights at all.
+	// maxNamed is the most missing rights that an error names. A longer list would hide the remedy at the error's end.
 	maxNamed = 5
 )
 

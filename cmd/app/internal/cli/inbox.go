@@ -97,7 +97,7 @@ These rows stay:
 
 Count the rows with --dry-run, then add its --confirm N and --as-of TIME, or use --yes.
 
-Exit codes: 4 rows are left to another cleaner, or it stopped early for a reconciliation or for lock waits, 6 another
+Exit codes: 4 another cleaner keeps some rows, or it stopped early for a reconciliation or for lock waits, 6 another
 cleaner is running, or the count differs.`,
 		Args: command.NoArgs,
 		PreRunE: func(cmd *cobra.Command, _ []string) error {

@@ -61,7 +61,7 @@ PostgreSQL in DIR, it reconciles first, even in a dry run.
   millrace retention run --state-dir DIR --archive old --yes
   millrace retention restore --state-dir DIR --archive old --reason test --yes
 
-Exit codes: 4 rows are left to another cleaner, or it stopped early for a reconciliation, replica lag or lock waits,
+Exit codes: 4 another cleaner keeps some rows, or it stopped early for a reconciliation, replica lag or lock waits,
 6 another cleaner is running, or the count differs.`,
 		Args: command.NoArgs,
 		PreRunE: func(cmd *cobra.Command, _ []string) error {

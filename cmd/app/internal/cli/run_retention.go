@@ -74,7 +74,7 @@ func (a *app) tellOfOthers(left, overruled []string, dryRun bool) (otherCleaners
 	if len(left) == 0 || dryRun {
 		return others, nil
 	}
-	return others, fmt.Errorf("%w: rows are left to another cleaner", command.ErrPartly)
+	return others, fmt.Errorf("%w: some rows were not deleted, because another cleaner keeps or archives them", command.ErrPartly)
 }
 
 // cleaner is a retention.Cleaner that knows the brokers.

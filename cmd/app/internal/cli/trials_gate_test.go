@@ -64,7 +64,7 @@ func TestCommandsWorkOnWhatADemoKept(t *testing.T) {
 	inDir(5, "consume", "--topic", "ordres")
 	elsewhere := run(t, command(t, millrace, []string{"MILLRACE_DATABASE_URL=postgres://nobody@127.0.0.1:1/x"}, "migrate", "down", "--yes", "--state-dir", dir))
 	require.Equal(t, 2, elsewhere.code, "which database is not to be guessed")
-	require.Contains(t, elsewhere.stderr, "leaving one out")
+	require.Contains(t, elsewhere.stderr, "remove either --state-dir")
 	// Several commands at once use the same services.
 	relay := command(t, millrace, nil, "run", "--state-dir", dir, "--listen", "127.0.0.1:0")
 	require.NoError(t, relay.Start())

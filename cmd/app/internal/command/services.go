@@ -101,7 +101,7 @@ func (a *App) localPostgres(ctx context.Context, c *config.Config, n Need, s *Se
 	switch {
 	case n.Start:
 	case given && kept:
-		return Usage(fmt.Errorf("--state-dir %s has a PostgreSQL of its own, and another one is given (--database-url, MILLRACE_DATABASE_URL or configuration): choose by leaving one out", a.StateDir))
+		return Usage(fmt.Errorf("--state-dir %s has a PostgreSQL of its own, and another one is given (--database-url, MILLRACE_DATABASE_URL or configuration): remove either --state-dir or that setting", a.StateDir))
 	case !given && !kept && a.keepsKafka():
 		return Usage(fmt.Errorf("--state-dir %s has Kafka but no PostgreSQL: set --database-url or MILLRACE_DATABASE_URL", a.StateDir))
 	case !given && !kept:
@@ -134,7 +134,7 @@ func (a *App) localKafka(ctx context.Context, c *config.Config, n Need, s *Servi
 	switch {
 	case n.Start:
 	case given && kept:
-		return Usage(fmt.Errorf("--state-dir %s has a Kafka of its own, and another one is given (--kafka-brokers, MILLRACE_KAFKA_BROKERS or configuration): choose by leaving one out", a.StateDir))
+		return Usage(fmt.Errorf("--state-dir %s has a Kafka of its own, and another one is given (--kafka-brokers, MILLRACE_KAFKA_BROKERS or configuration): remove either --state-dir or that setting", a.StateDir))
 	case !given && !kept && a.keeps("postgres"):
 		return Usage(errors.Join(fmt.Errorf("--state-dir %s has PostgreSQL but no Kafka: set --kafka-brokers or MILLRACE_KAFKA_BROKERS", a.StateDir), a.otherBrokers(n)))
 	case !given && !kept:
