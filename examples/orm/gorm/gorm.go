@@ -21,30 +21,42 @@ func Handler[T any](orm *gorm.DB, handle func(context.Context, *gorm.DB, T) erro
 
 // Join replaces orm.Transaction in code that a handler may call, also on your own router. It is outbox.JoinTx, so it fails if the
 // handler's transaction is weaker than level. GORM's own Transaction ignores its options inside another transaction.
+//
+// Like Transaction, Join keeps the conditions and scopes of orm, and sets a savepoint if orm is a transaction itself.
 func Join(ctx context.Context, orm *gorm.DB, level sql.IsolationLevel, fn func(context.Context, *gorm.DB) error) error {
 	db, err := orm.DB()
 	if err != nil {
 		return err
+	}
+	carried, _ := event.TxFromContext(ctx)
+	if own, ok := sqlTx(orm); ok && own != carried {
+		ctx = event.ContextWithTx(ctx, own)
 	}
 	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 		return fn(ctx, session(ctx, orm, tx))
 	})
 }
 
+// session returns orm in tx. The empty Scopes makes orm drop the conditions that a session with NewDB has left behind.
 func session(ctx context.Context, orm *gorm.DB, tx *sql.Tx) *gorm.DB {
-	own := orm.Session(&gorm.Session{NewDB: true, Context: ctx}) // without Context, the next line would change orm itself
+	own := orm.Scopes().Session(&gorm.Session{Context: ctx}) // without Context, the next line would change orm itself
 	own.Statement.ConnPool = tx
 	return own
 }
 
 // Context returns a context in which events are written in tx. It returns event.ErrNoTx for a pool.
 func Context(ctx context.Context, tx *gorm.DB) (context.Context, error) {
-	var conn any = tx.Statement.ConnPool
+	if inner, ok := sqlTx(tx); ok {
+		return event.ContextWithTx(ctx, inner), nil
+	}
+	return nil, fmt.Errorf("%w: GORM uses a %T: pass the argument of Transaction", event.ErrNoTx, tx.Statement.ConnPool)
+}
+
+func sqlTx(orm *gorm.DB) (*sql.Tx, bool) {
+	var conn any = orm.Statement.ConnPool
 	if prepared, ok := conn.(*gorm.PreparedStmtTX); ok {
 		conn = prepared.Tx
 	}
-	if inner, ok := conn.(*sql.Tx); ok {
-		return event.ContextWithTx(ctx, inner), nil
-	}
-	return nil, fmt.Errorf("%w: GORM uses a %T: pass the argument of Transaction", event.ErrNoTx, conn)
+	tx, ok := conn.(*sql.Tx)
+	return tx, ok
 }

@@ -93,3 +93,45 @@ func TestGORMKeepsItsIsolation(t *testing.T) {
 		}
 	})
 }
+
+func TestJoinChangesTheRowsThatTransactionChanges(t *testing.T) {
+	kit := millracetest.New(t, millracetest.Config{Setup: tables + "; insert into entries values (1, 0), (2, 0), (3, 0)"})
+	type repository = func(*gorm.DB) error
+	pay := func(tx *gorm.DB) error {
+		if err := tx.Model(&Entry{}).Where("id < 0").Update("cents", 1).Error; err != nil { // its condition must not outlast it
+			return err
+		}
+		return tx.Model(&Entry{}).Where("cents = 0").Update("cents", 1).Error
+	}
+	first := func(orm *gorm.DB) *gorm.DB { return orm.Where("id = 1") }
+	for _, prepare := range []bool{false, true} {
+		orm, err := gorm.Open(postgres.New(postgres.Config{Conn: kit.DB()}), &gorm.Config{PrepareStmt: prepare})
+		require.NoError(t, err)
+		for name, c := range map[string]struct {
+			use  func(repository) error
+			rows int64
+		}{
+			"plain":       {func(r repository) error { return r(orm) }, 3},
+			"Where":       {func(r repository) error { return r(first(orm).Session(&gorm.Session{})) }, 1},
+			"bare Where":  {func(r repository) error { return r(first(orm)) }, 1},
+			"Scopes":      {func(r repository) error { return r(orm.Scopes(first).WithContext(t.Context())) }, 1},
+			"NewDB":       {func(r repository) error { return r(first(orm).Session(&gorm.Session{NewDB: true})) }, 3},
+			"a commit":    {func(r repository) error { return first(orm).Transaction(r) }, 1},
+			"a rollback":  {func(r repository) error { tx := orm.Begin(); return errors.Join(r(tx), tx.Rollback().Error) }, 0},
+			"inside Join": {func(r repository) error { return join(t, first(orm), r) }, 1},
+		} {
+			for way, r := range map[string]repository{
+				"Transaction": func(orm *gorm.DB) error { return orm.Transaction(pay) },
+				"Join":        func(orm *gorm.DB) error { return join(t, orm, pay) },
+			} {
+				require.NoError(t, c.use(r), "%s, %s", name, way)
+				require.Equal(t, c.rows, orm.Exec("update entries set cents = 0 where cents = 1").RowsAffected, "%s, %s", name, way)
+			}
+		}
+	}
+}
+
+func join(t *testing.T, orm *gorm.DB, fn func(*gorm.DB) error) error {
+	t.Helper()
+	return gormtx.Join(t.Context(), orm, sql.LevelDefault, func(_ context.Context, tx *gorm.DB) error { return fn(tx) })
+}
