@@ -143,11 +143,12 @@ func encode(encoder sarama.Encoder) ([]byte, error) {
 
 // decode returns the message for a record. A decoding error goes into Delivery.Undecodable.
 func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Message, event.Delivery) {
-	return decodeWith(unmarshaler, record, false)
+	return decodeWith(unmarshaler, record, false, func(error) {})
 }
 
-// decodeWith is decode. With anyID, an event_id that no inbox row can have is no error.
-func decodeWith(unmarshaler wkafka.Unmarshaler, record *kgo.Record, anyID bool) (*message.Message, event.Delivery) {
+// decodeWith is decode. With anyID, an event_id that no inbox row can have is no error. unsteady is told if the Unmarshaler does
+// not repeat its result.
+func decodeWith(unmarshaler wkafka.Unmarshaler, record *kgo.Record, anyID bool, unsteady func(error)) (*message.Message, event.Delivery) {
 	d := event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Key: record.Key, Timestamp: record.Timestamp}
 	if record, d.Undecodable = debezium.Restore(record); d.Undecodable != nil {
 		return undecoded(consumerMessage(record)), d
@@ -168,8 +169,12 @@ func decodeWith(unmarshaler wkafka.Unmarshaler, record *kgo.Record, anyID bool) 
 		d.Undecodable = err
 		return undecoded(consumed), d
 	}
-	if inventsUUID(unmarshaler, record, value, msg, d) {
+	invented, err := inventsUUID(unmarshaler, record, value, msg, d)
+	if invented {
 		header.NoteUUID(msg)
+	}
+	if err != nil {
+		unsteady(err)
 	}
 	return msg, d
 }
@@ -208,21 +213,6 @@ func unmarshal(unmarshaler wkafka.Unmarshaler, record *sarama.ConsumerMessage) (
 		err = errors.New("unmarshaler returned no message")
 	}
 	return msg, guard.Safe(err)
-}
-
-// inventsUUID reports whether msg has a derived id, and a UUID that a second call of the Unmarshaler does not repeat. As the id, such a
-// UUID would make another event of each delivery. A failure of that call proves nothing, and must not change a stable id.
-// value is the record's value before the first call.
-func inventsUUID(unmarshaler wkafka.Unmarshaler, record *kgo.Record, value []byte, msg *message.Message, d event.Delivery) bool {
-	id := msg.Metadata[event.IDKey]
-	sent := func(h kgo.RecordHeader) bool { return h.Key == wkafka.UUIDHeaderKey && string(h.Value) == msg.UUID }
-	if msg.UUID == id || slices.ContainsFunc(record.Headers, sent) || header.IsOwnID(id, d, msg.Payload) {
-		return false
-	}
-	again := consumerMessage(record)
-	again.Value = value
-	second, err := unmarshal(unmarshaler, again)
-	return err == nil && second.UUID != msg.UUID
 }
 
 // identify fills in a missing event_id and UUID. It runs after every Unmarshaler, including the user's.

@@ -39,7 +39,8 @@ type SubscriberConfig struct {
 	// Unmarshaler converts a record to a message. It must be safe for concurrent use. Default: Marshaler{}.
 	//
 	// If its message has no event_id, and a UUID that is not from Watermill's header, it is called twice. A UUID that differs then, as
-	// from watermill.NewUUID, never serves as the event's id. A UUID that stays can, so it must differ for each event.
+	// from watermill.NewUUID, never serves as the event's id. A UUID that stays can, so it must differ for each event. Payloads
+	// that differ are logged as an error. If the second call and a third one fail, only a UUID that is part of the record can be the id.
 	Unmarshaler wkafka.Unmarshaler
 
 	// Parallelism is how many messages of a subscription are handled at the same time, each with a different key. With 1, each

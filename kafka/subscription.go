@@ -53,6 +53,7 @@ type subscription struct {
 	symptoms *contact.Logger
 	stored   *storedOffsets
 	member   membership
+	unsteady sync.Map // the errors of inventsUUID that are logged
 
 	began   atomic.Int64 // see learnBeginning; -1 = not known
 	renewed time.Time    // owned by poll
