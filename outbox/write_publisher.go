@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/attachment"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 	"github.com/millrace-go/millrace/internal/process/series"
@@ -85,7 +86,11 @@ type ContextPublisher struct {
 	writer *writer
 
 	seriesSlot //nolint:unused // package series reaches it through a promoted method
+	homeSlot
 }
+
+// homeSlot holds the database of the router that made the publisher. Only package nesting can read it.
+type homeSlot = nesting.Home
 
 // seriesSlot holds the recurring events of the router that made the publisher. Only package series can read it.
 type seriesSlot = series.Slot //nolint:unused // as its field
@@ -103,7 +108,7 @@ func NewContextPublisher(config PublisherConfig, logger watermill.LoggerAdapter)
 
 // Publish works like Publisher.Publish. All messages must carry the same transaction.
 func (p *ContextPublisher) Publish(topic string, messages ...*message.Message) error {
-	tx, err := txOf(messages)
+	tx, err := p.txFor(topic, messages)
 	if err != nil {
 		return err
 	}
@@ -112,7 +117,7 @@ func (p *ContextPublisher) Publish(topic string, messages ...*message.Message) e
 
 // PublishNew works like Publisher.PublishNew. All messages must carry the same transaction.
 func (p *ContextPublisher) PublishNew(topic string, messages ...*message.Message) ([]Conflict, error) {
-	tx, err := txOf(messages)
+	tx, err := p.txFor(topic, messages)
 	if err != nil {
 		return nil, err
 	}
@@ -122,6 +127,15 @@ func (p *ContextPublisher) PublishNew(topic string, messages ...*message.Message
 // Close does nothing, because the publisher holds no resources. A Watermill router closes a handler's publisher when that handler
 // ends, and the other users of the publisher must be able to continue.
 func (*ContextPublisher) Close() error { return nil }
+
+// txFor returns the messages' transaction, and logs it if that is a handler's on another database.
+func (p *ContextPublisher) txFor(topic string, messages []*message.Message) (txcontext.Tx, error) {
+	tx, err := txOf(messages)
+	if err == nil && len(messages) > 0 && messages[0] != nil {
+		nesting.ReportAway(messages[0].Context(), p, tx, topic)
+	}
+	return tx, err
+}
 
 func txOf(messages []*message.Message) (tx txcontext.Tx, err error) {
 	for i, msg := range messages {

@@ -118,7 +118,8 @@ func (p *Pipeline) routerConfig() (config router.Config, err error) {
 	return config, err
 }
 
-// Outbox returns the long-lived publisher that writes events in the transaction of their message's context.
+// Outbox returns the long-lived publisher that writes events in the transaction of their message's context. In a handler of
+// a pipeline on another database, it therefore writes to that database, and logs an error once.
 func (p *Pipeline) Outbox() *outbox.ContextPublisher { return p.router.Outbox() }
 
 // Router returns the router. Middleware and plugins that you add to it apply to every handler, including the relay's.
