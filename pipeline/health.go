@@ -33,6 +33,8 @@ var ErrHandlerHangs = router.ErrHandlerHangs
 //   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
 //   - The database lacks a migration, or the role a right, without which the events of this process stop. Other missing
 //     rights are only logged.
+//   - Unsent events count as sent, because the outbox hands out positions again.
+//   - The consumers read a topic from Kafka whose events PostgreSQL carries.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A send of the relay has had no answer for 15 s.
 //   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s. A paused consumer

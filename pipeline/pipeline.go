@@ -82,7 +82,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 	p.setup = setup.NewCheck(db, config.Schema, func() setup.Uses {
 		return setup.Uses{
 			Relay: !config.ConsumeOnly, Consumer: len(p.subscribers()) > 0,
-			Log: config.Broker == Postgres, Offsets: config.Broker != Postgres && config.Subscriber.OffsetStore == nil,
+			Kafka: config.Broker != Postgres, Log: config.Broker == Postgres, Offsets: config.Broker != Postgres && config.Subscriber.OffsetStore == nil,
 		}
 	}, logger)
 	if err := p.composeUpkeep(); err != nil {

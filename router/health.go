@@ -37,6 +37,7 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 //   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
 //   - The database lacks a migration, or the role a right, without which the events of this process stop. Other missing
 //     rights are only logged.
+//   - Unsent events count as sent, because the outbox hands out positions again.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A subscriber has ended its subscription, or no handler has subscribed to a result of Subscriber. A result that you have closed
 //     does not count while another one runs.
@@ -61,13 +62,18 @@ func (r *Router) Health(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	var errs []error
+	var stall error
 	full, err := r.probe.Ask(ctx, r.db, func(ctx context.Context, conn *sql.Conn) error {
 		if err := check.Ask(ctx, conn); err != nil || check.Fault() != nil {
 			return err
 		}
-		return check.UnlessRefused(postgres.CheckRows(ctx, conn, r.config.Schema))
+		err := check.UnlessRefused(postgres.CheckRows(ctx, conn, r.config.Schema))
+		if err == nil {
+			stall = check.Stall(ctx, conn) // the probe must not take it for an outage
+		}
+		return err
 	})
-	if err = errors.Join(err, check.Fault()); err != nil {
+	if err = errors.Join(err, check.Fault(), stall); err != nil {
 		errs = append(errs, fmt.Errorf("database: %w", err))
 	} else if !full {
 		errs = append(errs, r.parkedHealth(ctx, declared))

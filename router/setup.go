@@ -34,8 +34,17 @@ func (r *Router) noteFeatures(c *consumer) {
 	}
 }
 
+func (r *Router) topics() (topics []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range r.watchedSubscriptions() {
+		topics = append(topics, s.Topic)
+	}
+	return topics
+}
+
 func (r *Router) setCheck(check *setup.Check) {
-	check.Follow(r.features)
+	check.Follow(setup.Router{Features: r.features, Topics: r.topics})
 	r.setup.Store(check)
 }
 

@@ -67,6 +67,7 @@ func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 		d.ctx = ctx
 		d.Message.SetContext(ctx)
 	}()
+	d.ticket.noteSettler(ctx)
 	d.parkable = k.canPark(d)
 	d.pass = pass{}
 	d.pass, err = k.admit(d)

@@ -37,13 +37,13 @@ var errHidden = errors.New("the role may not read pg_description, which has the 
 // Check remembers and logs whether one process lacks a migration or a right. Only those without which its events stop are a Fault.
 // A Check is safe for concurrent use.
 type Check struct {
-	db       *sql.DB
-	schema   string
-	base     func() Uses
-	features atomic.Pointer[func() Features]
-	logger   watermill.LoggerAdapter
+	db     *sql.DB
+	schema string
+	base   func() Uses
+	router atomic.Pointer[Router]
+	logger watermill.LoggerAdapter
 
-	log            outage.Log
+	log, stalls    outage.Log
 	spare, refused sync.Once
 	found          atomic.Pointer[finding] // nil until the database has answered
 	passed         chan struct{}
@@ -62,13 +62,19 @@ func NewCheck(db *sql.DB, schema string, uses func() Uses, logger watermill.Logg
 	return &Check{db: db, schema: schema, base: uses, logger: logger, passed: passed, pass: sync.OnceFunc(func() { close(passed) })}
 }
 
-// Follow makes each later look ask for the consumers' features, which only their router knows.
-func (c *Check) Follow(features func() Features) { c.features.Store(&features) }
+// Router tells what only the router of a process knows about its consumers.
+type Router struct {
+	Features func() Features
+	Topics   func() []string
+}
+
+// Follow makes each later look ask the router. Call it before Stall.
+func (c *Check) Follow(router Router) { c.router.Store(&router) }
 
 func (c *Check) uses() Uses {
 	uses := c.base()
-	if features := c.features.Load(); features != nil {
-		uses.Features = (*features)()
+	if router := c.router.Load(); router != nil {
+		uses.Features = router.Features()
 	}
 	return uses
 }
@@ -156,13 +162,18 @@ func (c *Check) look(ctx context.Context) {
 	}
 }
 
-// Watch looks again while something is missing or unknown, until ctx ends. It first calls await, which blocks while somebody else
-// probes an unavailable database. It calls current each time, because a pipeline's Run can bring its Check after the watch has begun.
+// Watch looks again while something is missing or unknown, and otherwise for a stall now and then, until ctx ends. It first calls
+// await, which blocks while somebody else probes an unavailable database. It calls current each time, because a pipeline's Run can
+// bring its Check after the watch has begun.
 func Watch(ctx context.Context, current func() *Check, await func(context.Context) error) {
+	searched := time.Now().Add(interval - stallInterval) // the first search follows the start
 	for pause := time.Duration(0); backoff.Sleep(ctx, pause) == nil && await(ctx) == nil; pause = interval {
 		c := current()
 		if found := c.found.Load(); found == nil || found.fault != nil || found.uses != c.uses() {
 			c.look(ctx)
+		} else if time.Since(searched) >= stallInterval {
+			searched = time.Now()
+			c.lookForStall(ctx)
 		}
 	}
 }

@@ -16,6 +16,7 @@ type Uses struct {
 	Relay, Consumer bool
 	Offsets         bool // the consumers store Kafka's offsets
 	Log             bool // PostgreSQL is the broker
+	Kafka           bool // the consumers read Kafka; only a pipeline knows that
 	Features
 }
 
