@@ -9,3 +9,9 @@
 // Connect as the owner of the tables, or with a role for migrations.Erasure. The package works behind a transaction-mode pooler, with
 // lib/pq and pgx.
 package erasure
+
+// The file testdata/columns.txt says what an erasure does to each column that can hold text, bytes or JSON.
+//
+// An erasure must not miss a copy that is being stored at the same moment, such as a dead letter or an archived event. So a transaction
+// that stores such a copy first calls the SQL function erased. That function reads erased_event under a shared lock, and an erasure takes
+// the lock exclusively. So either the caller sees that the event is erased, or the erasure sees the copy.

@@ -45,3 +45,15 @@ package ledger
 // The operator:
 //
 //	operator*         findings, explanations, repairs and refills
+
+// The special cases are explained where they are handled:
+//
+//	a recreated topic                  internal/incarnations
+//	findings that outlive a run        run_history.go
+//	a compacted topic                  pass_compacted.go
+//	another broker than Kafka          run_without_kafka.go
+//	peers and readers                  outside_readers.go
+//	a consumer without stored offsets  internal/offsets/uncompared, at the root of the module
+//
+// An old event whose inbox rows may be deleted is in no count. A run still looks for its record, unless the proof covers that or events
+// are kept for ever. So retention can delete it after a restart.

@@ -42,3 +42,13 @@ package outbox
 // The operator:
 //
 //	operator*               show, retry, edit, discard and pause
+
+// An operator can change a parked event or pause a topic while the relay runs, and the relay must notice that. So the operator's
+// transaction raises the counter outbox_control.version. Each of the relay's reads also returns that counter. If it has changed, the relay
+// reloads the pauses and blocked keys, and repeats the read.
+//
+// Each parked row also has a revision number, which an operator's change raises. The relay records a failure in the row only if that
+// number has not changed since the relay read the row.
+//
+// An operator cannot discard a pending event directly, because the relay may be sending it. The operator inserts a request instead. The
+// relay lets the topic's running batches end, and starts no others. It then discards the event, unless the event was sent.

@@ -26,18 +26,6 @@ type OrderPaid struct {
 	Version int64
 }
 
-// PayWithMessage is Pay without a declaration, for a table that keeps the version.
-func PayWithMessage(ctx context.Context, db *sql.DB, publisher *outbox.ContextPublisher, id string, version int64, payload []byte) error {
-	return outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
-		const pay = "update orders set paid = true, version = version + 1 where id = $1 and version = $2"
-		if err := outbox.UpdateVersioned(ctx, tx, pay, id, version); err != nil {
-			return err
-		}
-		msg := event.New("order.paid", payload, event.Aggregate("order", id, version+1))
-		return publisher.Publish("orders", event.InTx(ctx, msg, tx))
-	})
-}
-
 // Remind schedules an event for tomorrow.
 func Remind(ctx context.Context, tx *sql.Tx, publisher *outbox.ContextPublisher, payload []byte) error {
 	msg := event.New("reminder.due", payload, event.DeliverAt(time.Now().Add(24*time.Hour)))

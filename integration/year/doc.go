@@ -17,6 +17,9 @@
 // A history that begins with the step "postgres" has PostgreSQL as its broker until the step "switch". Nothing in it damages the log,
 // so there a reported loss is a failure too.
 //
+// When you add a command that deletes rows or delivers events, add it to episodes. That changes the history of each seed, so keep a
+// history that has found a fault in TestYearsThatNeedAMend.
+//
 // A failure prints its seed and a shortened history. To play other seeds, or one history with a log of each step:
 //
 //	YEARS=40 YEAR_SEED=100 go test -tags gate ./integration/year -run 'TestYears$'

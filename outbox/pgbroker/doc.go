@@ -5,3 +5,15 @@
 //
 // Most services only set pipeline.Config.Broker. Use this package to put the parts on a router of your own.
 package pgbroker
+
+// Each danger to the log has one guard:
+//
+//   - A failover loses appends, and their numbers are used again. So append, read and save check the anchor, an identity of the running
+//     database that each restart or failover changes. The reader then begins again at the stored cursor.
+//   - If an append fails, the publisher refuses the rest of its generation.
+//   - A relay of another broker could send the events. So the first program stores the broker, and a trigger refuses other relays.
+//   - A deleted event's id can be used again. So a row of the log has the time of its youngest event, and ignores younger ones.
+//   - The cursor passes an event that was erased or deleted.
+//   - Retention could overtake a new consumer. So every event from the cursor's start on waits for it.
+//   - Retention can keep single old events, such as dead letters. So a new cursor starts after the last deleted event that was sent
+//     before retention's cut-off (start_cursor).

@@ -3,7 +3,12 @@
 // A process is live until a minute after its last heartbeat. That minute counts only while another process of its consumer sends
 // heartbeats, which shows that the database can be reached. After a shutdown, all of it counts.
 //
-// The view inbox_consumer and the function before_start define who must consume an event.
+// A process declares its subscriptions, and repeats that every 10 seconds as its heartbeat. The table retention_consumer remembers them
+// too, for older cleaners. It also has the consumers that are known only from their inbox rows, and those that reconciliation has seen in
+// other services. Retention, reconciliation, trace, doctor and the console all read them from the view inbox_consumer.
+//
+// The SQL function before_start decides whether an event lies before a consumer's start. Only a consumer of which the database has no
+// trace gets a start. Otherwise an upgrade would release the backlog of an existing consumer.
 package roster
 
 import (

@@ -1,7 +1,3 @@
-// Package producer sends records to Kafka for kafka.Publisher, whose methods state the promises.
-//
-// A message becomes an item. The destination of its topic puts it into the send queue of its partition. The queue encodes a chunk of
-// items as one record batch under its identity, and a broker sender carries the waiting batches to their broker.
 package producer
 
 import (
