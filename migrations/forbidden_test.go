@@ -121,7 +121,7 @@ func TestTheGrantsDoNotDependOnTheDefaultsForFunctions(t *testing.T) {
 	for _, names := range roles {
 		want[names[0]] = callable(names[0])
 	}
-	require.Equal(t, common, want[roles[migrations.Writer][0]], "the migrations and rights.go agree on what every role may call")
+	require.Equal(t, common, want[roles[migrations.Peer][0]], "the migrations and rights.go agree on what every role may call")
 
 	for _, defaults := range []string{"grant execute on all functions in schema millrace to public", "revoke all on all functions in schema millrace from public"} {
 		testkit.Exec(t, db, defaults)

@@ -117,7 +117,7 @@ var (
 	// privateFunctions are revoked from PUBLIC, which gets them back from a dump without privileges. Triggers are among them, because
 	// a role could attach one to a table of its own.
 	privateFunctions = []string{
-		"renew_transaction_ids()", "renew_rows()", "renew_statistics()", withdrawRefill, readRecent,
+		"renew_transaction_ids()", "renew_rows()", "renew_statistics()", withdrawRefill, readRecent, reopenHandled, writtenBefore,
 		startCursor, "log_number_at(text, timestamp with time zone)", "log_receipts(text, bigint, bigint)", "log_unbroken_from(text, bigint)",
 		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
 		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])", replaceOutcome,
@@ -133,6 +133,8 @@ const (
 	appendLog      = "append_log(text, text[], bigint, timestamp with time zone, boolean, text)"
 	startCursor    = "start_cursor(text, text, timestamp with time zone, timestamp with time zone)"
 	withdrawRefill = "withdraw_refill(text, text, timestamp with time zone)"
+	reopenHandled  = "reopen_handled(text, text, text[], timestamp with time zone, timestamp with time zone)"
+	writtenBefore  = "written_before(text[], text[])"
 	readRecent     = "read_recent(text, integer[], bigint[], bigint, integer)"
 	readLog        = "read_log(text, bigint, integer, bigint, text)"
 )
@@ -158,6 +160,7 @@ var rights = map[Purpose][]Right{
 		on("outbox", "INSERT", "event_id topic kind aggregate_type aggregate_id aggregate_version event_type event_version tenant partition_key payload metadata deliver_at"),
 		// A writer reads these columns to name a conflict, and to check a commit whose answer was lost.
 		on("outbox", "SELECT", "position event_id topic aggregate_type aggregate_id aggregate_version event_type shard created_at"),
+		on(writtenBefore, "EXECUTE"), // for the follow-ups of an event that is handled again
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
 		on("outbox_timer", "SELECT", "topic event_type key"), on("outbox_timer", "DELETE"),
 		on("outbox_timer", "INSERT", "topic event_type key", timerContent), on("outbox_timer", "UPDATE", "id failures retry_at last_error", timerContent),
@@ -257,6 +260,7 @@ var rights = map[Purpose][]Right{
 		on("ledger_control", "SELECT"), on("retention_consumer", "SELECT"), on(withdrawRefill, "EXECUTE"),
 		on("inbox_consumer", "SELECT"), on("inbox_process", "SELECT"), on("inbox_route", "SELECT"), on("retention_topic", "SELECT"),
 		on("inbox", "UPDATE", "skip"), on("unskip(text, text[])", "EXECUTE"), // it dismisses skipped events, or refills them
+		on("inbox", "INSERT", "handled_before"), on(reopenHandled, "EXECUTE"), on(writtenBefore, "EXECUTE"), // it refills handled events
 		on("inbox_key", "SELECT DELETE"), on("inbox_key", "INSERT", "consumer topic key_hash"), on("inbox_key", "UPDATE", "since"), // to lock it
 		on("inbox_duplicate", "SELECT"), on("inbox_sequence", "USAGE"), on("external_effect", "SELECT", "consumer event_id step idempotency_key state begun_at done_at"),
 		on("external_unknown", "SELECT"), on(recordOutcome, "EXECUTE"), on("inbox_call", "SELECT"), on("inbox_rate", "SELECT"),
@@ -288,7 +292,7 @@ var rights = map[Purpose][]Right{
 	),
 	Peer: slices.Concat(
 		// Reconciliation and retention follow the consumers.
-		on("inbox", "SELECT", inboxFacts, "error_class last_error fingerprint owner corrected_by replay_id sequence"),
+		on("inbox", "SELECT", inboxFacts, "error_class last_error fingerprint owner corrected_by replay_id sequence handled_before"),
 		on("inbox_topic", "SELECT"), on("inbox_duplicate", "SELECT"), on("inbox_pause", "SELECT"),
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("ledger_control", "SELECT"), on("retention_consumer", "SELECT"),

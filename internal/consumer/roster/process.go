@@ -75,6 +75,7 @@ type declaration struct {
 
 	Starting bool `json:"starting"` // the database has not confirmed it yet
 	Stopped  bool `json:"stopped"`
+	Repeats  bool `json:"repeats"` // it can handle an event again; an older program omits that
 }
 
 // Process declares the subscriptions of one process, and sends heartbeats. It is safe for concurrent use.
@@ -268,7 +269,7 @@ func (p *Process) sign(ctx context.Context) error {
 	declarations := make([]declaration, 0, len(subscriptions))
 	for i, s := range subscriptions {
 		if !s.silent {
-			declarations = append(declarations, declaration{s, i >= confirmed, stopped || s.withdrawn})
+			declarations = append(declarations, declaration{s, i >= confirmed, stopped || s.withdrawn, true})
 		}
 	}
 	began := time.Now()

@@ -101,7 +101,8 @@ func TestOnlyADispensableMigrationMayBePending(t *testing.T) {
 	require.NoError(t, err)
 	for pending := len(all) - 1; ; pending-- {
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
-		if name := all[pending].Name; !strings.HasSuffix(name, "_rights.sql") && !strings.HasSuffix(name, "_read_recent.sql") {
+		if name := all[pending].Name; !strings.HasSuffix(name, "_rights.sql") && !strings.HasSuffix(name, "_read_recent.sql") &&
+			!strings.HasSuffix(name, "_handled_again.sql") {
 			break
 		}
 		require.NoError(t, fault(t, db, setup.Uses{Relay: true, Consumer: true}))
