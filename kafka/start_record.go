@@ -18,7 +18,9 @@ var (
 	errRestored  = errors.New("the effects in between are lost and are made again; " + repeats + ", and a later reset of the group is forgotten")
 	errUncertain = errors.New("their inbox rows were deleted, or the mirror lacks them, or the backup is from another id of the topic: check these records yourself")
 	errRepeats   = errors.New("retention or a purge deleted inbox rows there: unless you intend that, stop the consumer and reset the group to the end of the range")
-	errUnplaced  = errors.New("the rows were deleted under another or an unknown id of the topic: unless the topic was recreated, stop the consumer and reset the group past them")
+	errRewound   = errors.New("the inbox drops each event that it has as a duplicate: to handle events again, run `millrace reconcile refill --handled`; " +
+		"to rebuild from the whole past, give the consumer a new name")
+	errUnplaced = errors.New("the rows were deleted under another or an unknown id of the topic: unless the topic was recreated, stop the consumer and reset the group past them")
 )
 
 // beginAt stores where the partitions start and which offsets they skip, and logs what is unusual about that.
@@ -27,10 +29,14 @@ func (s *subscription) beginAt(ctx context.Context, r recalled, commits map[int3
 		return nil, fmt.Errorf("stored offsets: %w", err)
 	}
 	tracked := map[int32]*storedOffset{}
-	var unsaved []int32
+	var unsaved, rewound []int32
+	var records int64
 	for number, begin := range starts {
 		if s.logStart(number, commits[number], begin) {
 			unsaved = append(unsaved, number)
+		}
+		if n := begin.Rewound.Len(); n > 0 {
+			rewound, records = append(rewound, number), records+n
 		}
 		if s.storesOffsets() {
 			tracked[number] = newStoredOffset(r, commits[number], begin)
@@ -40,6 +46,11 @@ func (s *subscription) beginAt(ctx context.Context, r recalled, commits map[int3
 		slices.Sort(unsaved)
 		s.logger.Info("Reading again from the last stored offset; if the database has lost effects since then, "+repeats,
 			watermill.LogFields{"partitions": unsaved})
+	}
+	if len(rewound) > 0 {
+		slices.Sort(rewound)
+		s.logger.Error("The group was moved back or deleted, but the records that it has handled take no effect again", errRewound,
+			watermill.LogFields{"partitions": rewound, "records": records})
 	}
 	return tracked, nil
 }

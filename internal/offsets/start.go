@@ -27,6 +27,7 @@ type Start struct {
 	Lost      Range // Kafka deleted these records before they were read
 	Spared    Range // the settings ask for these records, but their inbox rows may be deleted, so they are not read
 	Repeats   Range // these records are read although their inbox rows may be deleted
+	Rewound   Range // the group was moved back or deleted, so these records are read again, and the inbox drops them
 	Uncertain Range // the database may lack these records, and they are not read; offsets below 0 never were in this log
 
 	Origin    Origin    // for the signatures of the coming commits
@@ -149,6 +150,14 @@ func (d *decision) warnOfPurges() {
 	}
 }
 
+// noteRewind notes the handled records that an operator may expect to take effect again. Only a start without a signed commit calls it:
+// a member that was killed leaves its signed commit behind the stored offset too.
+func (d *decision) noteRewind() {
+	if d.continues() && d.began != None && !d.Start.Foreign {
+		d.Rewound = between(max(d.At, d.first(), d.mark(), d.began), d.row.Next)
+	}
+}
+
 // withoutCommit starts as the settings say, but after the purge mark, and never after the stored offset. So deleting a group still
 // makes it read the topic again, as far as the inbox recognises the records.
 func (d *decision) withoutCommit() {
@@ -169,6 +178,7 @@ func (d *decision) withoutCommit() {
 		d.Spared = between(asked, d.At)
 	}
 	d.warnOfPurges()
+	d.noteRewind()
 	if d.began == None {
 		d.skip(0, max(d.At, d.first()), Setting)
 	}
@@ -192,6 +202,7 @@ func (d *decision) fromFirst() {
 func (d *decision) fromReset() {
 	d.At = d.Commit.At
 	d.warnOfPurges()
+	d.noteRewind()
 	switch {
 	case d.Start.Foreign: // nothing explains the records that another database took
 	case d.began == None:

@@ -27,6 +27,11 @@ func knows(topicID string, next, purged int64) offsets.State {
 	return state
 }
 
+// beganAt returns a database that has read up to 250, and whose signed commits began at an offset.
+func beganAt(began int64) offsets.State {
+	return offsets.State{Database: "db", Rows: map[int32]offsets.Row{0: {TopicID: "a", Next: 250, Began: began}}}
+}
+
 // commit returns a partition with the offsets 0 to 999 and a commit.
 func commit(topicID string, at int64, signature string) offsets.Partition {
 	return offsets.Partition{
@@ -75,24 +80,28 @@ func TestWhereAPartitionStarts(t *testing.T) {
 		"no commit: a new consumer":        {empty, noCommit("a"), start{}},
 		"no commit: a start setting":       {empty, with(noCommit("a"), func(p *offsets.Partition) { p.Setting = 7 }), start{At: 7, Beginning: skips(0, 7, "start")}},
 		"no commit: the broker decides":    {empty, with(noCommit("a"), func(p *offsets.Partition) { p.Setting, p.Log = none, nil }), start{At: none}},
-		"no commit: nothing was purged":    {knows("a", 250, 0), noCommit("a"), start{}},
-		"no commit: after the mark":        {knows("a", 250, 100), noCommit("a"), start{At: 100, Spared: span{To: 100}}},
-		"no commit: the mark has expired":  {knows("a", 250, 100), expired(noCommit("a"), 120), start{At: 120}},
+		"no commit: nothing was purged":    {knows("a", 250, 0), noCommit("a"), start{Rewound: span{To: 250}}},
+		"no commit: after the mark":        {knows("a", 250, 100), noCommit("a"), start{At: 100, Spared: span{To: 100}, Rewound: span{From: 100, To: 250}}},
+		"no commit: the mark has expired":  {knows("a", 250, 100), expired(noCommit("a"), 120), start{At: 120, Rewound: span{From: 120, To: 250}}},
 		"no commit: not after the row":     {knows("a", 80, 100), noCommit("a"), start{At: 80, Spared: span{To: 80}, Repeats: span{From: 80, To: 100}}},
 		"no commit: newest":                {knows("a", 250, 0), with(noCommit("a"), func(p *offsets.Partition) { p.Newest, p.Setting = true, 1000 }), start{At: 250}},
 		"no commit: a store of the user":   {offsets.State{}, with(noCommit("a"), func(p *offsets.Partition) { p.Copy, p.Setting = 5, 9 }), start{At: 5, Beginning: skips(0, 5, "start")}},
 		"no commit: unread and expired":    {knows("a", 250, 0), expired(noCommit("a"), 300), start{At: 300, Lost: span{From: 250, To: 300}}},
 		"no commit: a recreated topic":     {knows("a", 250, 0), noCommit("b"), start{}},
 		"no commit: a mark of another id":  {knows("a", 250, 100), noCommit("b"), start{Unplaced: true}},
-		"no commit: a mark without id":     {unnamed, noCommit("a"), start{Unplaced: true}},
-		"no commit: a mark under zeros":    {knows(zeros, 250, 100), noCommit(zeros), start{Unplaced: true}},
+		"no commit: a mark without id":     {unnamed, noCommit("a"), start{Unplaced: true, Rewound: span{To: 250}}},
+		"no commit: a mark under zeros":    {knows(zeros, 250, 100), noCommit(zeros), start{Unplaced: true, Rewound: span{To: 250}}},
 		"no commit: newest under zeros":    {knows(zeros, 250, 100), with(noCommit(zeros), func(p *offsets.Partition) { p.Newest = true }), start{At: 250}},
 		"no commit: the row is past ends":  {knows(zeros, 2000, 0), with(noCommit(zeros), func(p *offsets.Partition) { p.Newest = true }), start{PastEnd: true}},
 		"reset: forward":                   {knows("a", 250, 0), commit("a", 300, ""), start{At: 300, Beginning: skips(250, 300, "reset")}},
-		"reset: back":                      {knows("a", 250, 100), commit("a", 100, ""), start{At: 100}},
-		"reset: below the mark":            {knows("a", 250, 100), commit("a", 40, ""), start{At: 40, Repeats: span{From: 40, To: 100}}},
+		"reset: back":                      {knows("a", 250, 100), commit("a", 100, ""), start{At: 100, Rewound: span{From: 100, To: 250}}},
+		"reset: back, with the signature":  {knows("a", 250, 0), commit("a", 100, inA), start{At: 100, Rewound: span{From: 100, To: 250}}},
+		"reset: to the stored offset":      {knows("a", 250, 0), commit("a", 250, ""), start{At: 250}},
+		"reset: to records never read":     {beganAt(250), commit("a", 100, ""), start{At: 100}},
+		"an older program was killed":      {beganAt(none), commit("a", 240, ""), start{At: 240, Beginning: skips(0, 240, "earlier")}},
+		"reset: below the mark":            {knows("a", 250, 100), commit("a", 40, ""), start{At: 40, Repeats: span{From: 40, To: 100}, Rewound: span{From: 100, To: 250}}},
 		"reset: it keeps the signature":    {knows("a", 250, 0), commit("a", 300, inA), start{At: 300, Beginning: skips(250, 300, "reset")}},
-		"reset: the same under zeros":      {knows(zeros, 250, 0), commit(zeros, 40, legacy), start{At: 40}},
+		"reset: the same under zeros":      {knows(zeros, 250, 0), commit(zeros, 40, legacy), start{At: 40, Rewound: span{From: 40, To: 250}}},
 		"reset: after a restore":           {knows("a", 150, 0), commit("a", 300, inA), start{At: 150, Restored: true}},
 		"reset: back, after a restore":     {knows("a", 150, 100), commit("a", 40, inA), start{At: 40, Restored: true, Repeats: span{From: 40, To: 100}}},
 		"reset: in a mirror":               {knows("a", 250, 100), commit("b", 200, ""), start{At: 200, Unplaced: true, Beginning: skips(0, 200, "earlier")}},
