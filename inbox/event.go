@@ -48,6 +48,7 @@ type Event struct {
 	use   slots.Use        // of its transaction, unless it is replayed
 	due   time.Duration    // how long its effect could take before it waited for a batch
 	ascii bool             // headers and error texts are stored in ASCII, because the database's encoding has refused them
+	again bool             // it is stored to be handled again
 }
 
 // Returned describes a dead-letter record that was put back on the topic of its event, for Millrace's own packages.
@@ -115,7 +116,7 @@ func (e Event) storedHeaders() ([]byte, error) {
 	if e.ascii {
 		plain = postgres.IsASCII
 	}
-	headers, err := encodeHeadersWith(e.Headers, plain)
+	headers, err := encodeHeadersWith(e.Headers, plain, e.again)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: encode headers: %w", err)
 	}
@@ -150,20 +151,27 @@ func nullTime(t time.Time) any {
 // Header names that JSON cannot carry are stored as this prefix and their bytes in base64.
 const binaryNamePrefix = "base64:"
 
+// againName marks the stored headers of an event that is handled again. It is no header: a header of that name is stored in base64.
+// A consumer does not read the column handled_before instead, because it must also work on tables that lack that column.
+const againName = "millrace_handled_again"
+
 type binaryValue struct {
 	Base64 *[]byte `json:"base64"`
 }
 
 // encodeHeaders returns JSON that PostgreSQL can store as jsonb. decodeHeaders restores exactly the same bytes.
 func encodeHeaders(headers map[string]string) ([]byte, error) {
-	return encodeHeadersWith(headers, postgres.IsText)
+	return encodeHeadersWith(headers, postgres.IsText, false)
 }
 
 // encodeHeadersWith uses base64 for each name and value that is not plain.
-func encodeHeadersWith(headers map[string]string, plain func(string) bool) ([]byte, error) {
+func encodeHeadersWith(headers map[string]string, plain func(string) bool, again bool) ([]byte, error) {
 	object := make(map[string]any, len(headers))
+	if again {
+		object[againName] = "true"
+	}
 	for name, value := range headers {
-		if !plain(name) || strings.HasPrefix(name, binaryNamePrefix) {
+		if !plain(name) || strings.HasPrefix(name, binaryNamePrefix) || name == againName {
 			name = binaryNamePrefix + base64.StdEncoding.EncodeToString([]byte(name))
 		}
 		if plain(value) {
@@ -177,26 +185,34 @@ func encodeHeadersWith(headers map[string]string, plain func(string) bool) ([]by
 }
 
 func decodeHeaders(stored []byte) (map[string]string, error) {
+	headers, _, err := decodeMarkedHeaders(stored)
+	return headers, err
+}
+
+// decodeMarkedHeaders also reports whether the event is handled again.
+func decodeMarkedHeaders(stored []byte) (headers map[string]string, again bool, err error) {
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(stored, &object); err != nil {
-		return nil, fmt.Errorf("decode headers: %w", err)
+		return nil, false, fmt.Errorf("decode headers: %w", err)
 	}
-	headers := make(map[string]string, len(object))
+	_, again = object[againName]
+	delete(object, againName)
+	headers = make(map[string]string, len(object))
 	for name, raw := range object {
 		if encoded, ok := strings.CutPrefix(name, binaryNamePrefix); ok {
 			b, err := base64.StdEncoding.DecodeString(encoded)
 			if err != nil {
-				return nil, fmt.Errorf("decode header name: %w", err)
+				return nil, false, fmt.Errorf("decode header name: %w", err)
 			}
 			name = string(b)
 		}
 		value, err := decodeHeader(raw)
 		if err != nil {
-			return nil, fmt.Errorf("decode header %q: %w", name, err)
+			return nil, false, fmt.Errorf("decode header %q: %w", name, err)
 		}
 		headers[name] = value
 	}
-	return headers, nil
+	return headers, again, nil
 }
 
 func decodeHeader(raw json.RawMessage) (string, error) {

@@ -57,6 +57,8 @@ type DeadLetter struct {
 
 	CreatedAt time.Time
 	UpdatedAt time.Time
+	// HandledBefore is when the event last took effect before a refill gave it to the consumer again, or nil. Only Trace sets it.
+	HandledBefore *time.Time
 
 	// EventType and Tenant come from the headers, as in Filter. List sets them too.
 	EventType, Tenant string

@@ -71,6 +71,9 @@ func (s *Store) Trace(ctx context.Context, eventID string) (t Trace, err error) 
 			return Trace{}, err
 		}
 		d.Payload = nil
+		if err := postgres.QueryRow(ctx, s.db, s.query(handledBeforeSQL), name, eventID).Scan(&d.HandledBefore); err != nil {
+			return Trace{}, fmt.Errorf("inbox: trace: %w", err)
+		}
 		t.Rows = append(t.Rows, d)
 		replays, err := postgres.Collect(ctx, s.db, func(r *TracedReplay) []any {
 			r.Event.Ref = Ref{name, eventID}

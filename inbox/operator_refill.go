@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/lib/pq"
@@ -23,7 +24,7 @@ var (
 	//go:embed sql/refill_keys.sql
 	refillKeysSQL string
 	//go:embed sql/refill.sql
-	refillSQL string
+	refillTemplate string
 	//go:embed sql/refill_move.sql
 	refillMoveSQL string
 	//go:embed sql/refill_first.sql
@@ -34,6 +35,12 @@ var (
 	refillRenewSQL string
 	//go:embed sql/refill_waiting.sql
 	refillWaitingSQL string
+)
+
+// Only refillHandledSQL names the column handled_before, because a peer's tables may lack it.
+var (
+	refillSQL        = strings.ReplaceAll(refillTemplate, "{{handled_before}}", "")
+	refillHandledSQL = strings.ReplaceAll(refillTemplate, "{{handled_before}}", ", handled_before")
 )
 
 // unskipSQL deletes the rows of skipped events, so that refill.sql stores these events.
@@ -50,12 +57,12 @@ const unskipSQL = `select count(*) from {{schema}}.unskip($1::text, $2::text[])`
 //
 // The outcome is Parked, Blocked, or Duplicate if the event has a row already. See Bury for ctx and errors.
 func (s *Store) Refill(ctx context.Context, e Event, place int64, hold time.Duration) (Outcome, error) {
-	return s.refillOne(ctx, e, place, hold, false)
+	return s.refillOne(ctx, e, place, hold, replaced{})
 }
 
-func (s *Store) refillOne(ctx context.Context, e Event, place int64, hold time.Duration, skipped bool) (Outcome, error) {
+func (s *Store) refillOne(ctx context.Context, e Event, place int64, hold time.Duration, old replaced) (Outcome, error) {
 	return s.settle(ctx, e, "refill", func(tx *sql.Tx, e Event) (Outcome, error) {
-		r := refilling{Store: s, consumer: e.Consumer, topic: e.Delivery.Topic, events: []Event{e}, places: []int64{place}, hold: hold, holdKeyless: true, skipped: skipped}
+		r := refilling{Store: s, consumer: e.Consumer, topic: e.Delivery.Topic, events: []Event{e}, places: []int64{place}, hold: hold, holdKeyless: true, replaced: old}
 		err := shortTx.Apply(ctx, tx)
 		if err == nil {
 			err = r.run(ctx, tx)
@@ -85,7 +92,7 @@ func (s *Store) RefillAll(ctx context.Context, consumer, topic string, events []
 //
 // It does what RefillAll does, and also replaces the rows that say that an event was skipped.
 func (s *Store) RefillSkipped(ctx context.Context, consumer, topic string, events []Event, places []int64, hold time.Duration, complete [][]byte) (added int, err error) {
-	r := refilling{Store: s, consumer: consumer, topic: topic, events: events, places: places, hold: hold, complete: complete, skipped: true}
+	r := refilling{Store: s, consumer: consumer, topic: topic, events: events, places: places, hold: hold, complete: complete, replaced: replaced{skipped: true}}
 	return r.all(ctx)
 }
 
@@ -116,10 +123,16 @@ type refilling struct {
 	places          []int64
 	hold            time.Duration
 	holdKeyless     bool
-	skipped         bool     // the events may have the rows of skipped events
 	complete        [][]byte // record keys
+	replaced
 
 	stored map[string]string // the result: the states of the added events, by id
+}
+
+// replaced says which rows a refill replaces. The zero value replaces none.
+type replaced struct {
+	skipped bool
+	handled *period // of the effects
 }
 
 // refillRow is an event as refill.sql takes it.
@@ -137,6 +150,8 @@ type refillRow struct {
 	Free      bool            `json:"free"`  // no event of its key was waiting
 	First     bool            `json:"first"` // of a free key
 	Held      bool            `json:"held"`
+
+	HandledBefore time.Time `json:"handled_before,omitzero"`
 }
 
 func (r *refilling) run(ctx context.Context, tx *sql.Tx) error {
@@ -148,6 +163,11 @@ func (r *refilling) run(ctx context.Context, tx *sql.Tx) error {
 	free, err := postgres.Collect(ctx, tx, func(hash *string) []any { return []any{hash} }, r.query(refillKeysSQL), r.consumer, r.topic, hashes)
 	if err != nil {
 		return err
+	}
+	if r.handled != nil {
+		if rows, err = r.reopen(ctx, tx, rows); err != nil {
+			return err
+		}
 	}
 	markFree(rows, free)
 	if err := r.insert(ctx, tx, rows); err != nil {
@@ -164,7 +184,7 @@ func (r *refilling) run(ctx context.Context, tx *sql.Tx) error {
 func (r *refilling) rows() ([]refillRow, error) {
 	rows := make([]refillRow, len(r.events))
 	for i, e := range r.events {
-		e.Consumer = r.consumer
+		e.Consumer, e.again = r.consumer, r.handled != nil
 		headers, err := e.storedHeaders()
 		if err := errors.Join(err, e.Validate()); err != nil {
 			return nil, err
@@ -172,8 +192,9 @@ func (r *refilling) rows() ([]refillRow, error) {
 		at, hash := e.coordinates(), sha256.Sum256(e.Payload)
 		rows[i] = refillRow{
 			ID: e.ID, Partition: at[1], Offset: at[2], Time: at[3], Hash: hash[:], Key: e.Delivery.Key, Payload: e.Payload, Headers: headers,
-			KeyHash: e.keyHash(), Place: r.places[i], Held: e.Delivery.Key != nil || r.holdKeyless,
+			KeyHash: r.keyHashOf(e), Place: r.places[i],
 		}
+		rows[i].Held = rows[i].KeyHash != nil || r.holdKeyless
 	}
 	slices.SortStableFunc(rows, func(a, b refillRow) int { return cmp.Compare(a.Place, b.Place) })
 	return rows, nil
@@ -218,22 +239,30 @@ func (r *refilling) insert(ctx context.Context, tx *sql.Tx, rows []refillRow) er
 	if err != nil {
 		return err
 	}
-	if r.skipped {
-		ids := make(pq.StringArray, len(rows))
-		for i, row := range rows {
-			ids[i] = row.ID
-		}
-		if _, err := tx.ExecContext(ctx, r.query(unskipSQL), r.consumer, ids); err != nil {
+	statement := refillSQL
+	switch {
+	case r.handled != nil:
+		statement = refillHandledSQL
+	case r.skipped:
+		if _, err := tx.ExecContext(ctx, r.query(unskipSQL), r.consumer, idsOf(rows)); err != nil {
 			return err
 		}
 	}
 	r.stored = make(map[string]string, len(rows))
-	return postgres.Each(ctx, tx, r.query(refillSQL), []any{r.consumer, r.topic, r.hold.Milliseconds(), string(document)}, func(scan postgres.Scan) error {
+	return postgres.Each(ctx, tx, r.query(statement), []any{r.consumer, r.topic, r.hold.Milliseconds(), string(document)}, func(scan postgres.Scan) error {
 		var id, state string
 		err := scan(&id, &state)
 		r.stored[id] = state
 		return err
 	})
+}
+
+func idsOf(rows []refillRow) pq.StringArray {
+	ids := make(pq.StringArray, len(rows))
+	for i, row := range rows {
+		ids[i] = row.ID
+	}
+	return ids
 }
 
 // move gives their places to the events that had a row. They may be blocked behind later events.
@@ -256,10 +285,10 @@ func (r *refilling) move(ctx context.Context, tx *sql.Tx, rows []refillRow) erro
 func (r *refilling) oneByOne(ctx context.Context) (added int, err error) {
 	for i, e := range r.events {
 		hold := r.hold
-		if e.Consumer, e.Delivery.Topic = r.consumer, r.topic; e.Delivery.Key == nil {
+		if e.Consumer, e.Delivery.Topic = r.consumer, r.topic; r.keyHashOf(e) == nil {
 			hold = 0
 		}
-		outcome, err := r.refillOne(ctx, e, r.places[i], hold, r.skipped)
+		outcome, err := r.refillOne(ctx, e, r.places[i], hold, r.replaced)
 		if err != nil {
 			return added, err
 		}

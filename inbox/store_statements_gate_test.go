@@ -114,7 +114,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 	require.NoError(t, err)
 	routed, err := os.ReadFile("sql/routed_here.sql")
 	require.NoError(t, err)
-	claims := strings.NewReplacer("{{attempted}}", "false",
+	claims := strings.NewReplacer("{{attempted}}", "false", "{{handled_before}}", "",
 		"{{routed_here}}", strings.Replace(string(routed), "{{format_elsewhere}}", roster.FormatElsewhereSQL, 1))
 	n := 0
 	plan := func(files, arguments, state string) string {

@@ -119,6 +119,8 @@ type Replayed struct {
 	Deaths int
 	// Attempts counts all earlier attempts.
 	Attempts int
+	// Again means that the event has taken effect before, and that an operator has refilled it with "reconcile refill --handled".
+	Again bool
 }
 
 type replayedKey struct{}

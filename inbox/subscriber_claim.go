@@ -169,18 +169,18 @@ func (r *claimedRow) columns() []any {
 
 // messageOf returns the event of a row. The context of its message derives from ctx.
 func (s *subscription) messageOf(ctx context.Context, r *claimedRow) (claimed, error) {
-	metadata, err := decodeHeaders(r.headers)
+	metadata, again, err := decodeMarkedHeaders(r.headers)
 	if err != nil {
 		return claimed{}, fmt.Errorf("event %q: %w", r.EventID, err)
 	}
 	mark := &replayMark{Replayed: r.Replayed, length: s.config.ClaimTime}
 	mark.renewed.Store(new(time.Now()))
-	mark.Consumer = s.config.Consumer
+	mark.Consumer, mark.Again = s.config.Consumer, again
 	ctx = context.WithValue(ctx, replayedKey{}, mark)
 	ctx = claim.WithKeeper(ctx, func(ctx context.Context) func() {
 		return s.store.keepClaim(ctx, &Event{Consumer: mark.Consumer, ID: mark.EventID, Claim: mark.Claim}, 0)
 	})
-	if r.attempted {
+	if r.attempted || again { // an event that has taken effect never becomes a skip
 		ctx = roster.WithAttempted(ctx)
 	}
 	if located := r.partition.Valid && r.offset.Valid; located || r.recordTime.Valid {

@@ -88,6 +88,10 @@ type storedRefill struct {
 	AsOf        string        `json:"as_of"`
 	New         bool          `json:"new"`
 
+	Handled bool      `json:"handled,omitempty"`
+	Since   time.Time `json:"since,omitzero"`
+	Until   time.Time `json:"until,omitzero"`
+
 	Skipped bool   `json:"skipped,omitempty"`
 	Type    string `json:"type,omitempty"`
 	Peer    string `json:"peer,omitempty"`
@@ -100,6 +104,7 @@ func (r *refillRun) begin(ctx context.Context) error {
 	request := storedRefill{
 		Ranges: r.request.Ranges, AsOf: r.request.AsOf, New: r.request.New, Peer: r.request.Peer,
 		Skipped: r.request.Skipped, Type: r.request.Type, NotReceived: r.request.NotReceived,
+		Handled: r.request.Handled, Since: r.request.Since.UTC(), Until: r.request.Until.UTC(),
 	}
 	if r.archive != nil {
 		dir, err := filepath.Abs(r.request.Archive)
@@ -206,6 +211,7 @@ func (l *Ledger) finishRefill(ctx context.Context, id string) error {
 	}
 	request.Ranges, request.AsOf, request.New, request.Peer, request.Archive = stored.Ranges, stored.AsOf, stored.New, stored.Peer, stored.Archive
 	request.Skipped, request.Type, request.NotReceived = stored.Skipped, stored.Type, stored.NotReceived
+	request.Handled, request.Since, request.Until = stored.Handled, stored.Since, stored.Until
 	if stored.Peer != "" {
 		request.Consumer = strings.TrimPrefix(request.Consumer, stored.Peer+"/")
 	}

@@ -42,7 +42,18 @@ type RefillRequest struct {
 	// If neither outbox nor archive has an event, and Config.Connection is set, Refill reads the record at the offset of the skip.
 	// That record must have the event's id and payload. For a record without an event_id, its time must match instead of the id.
 	Skipped bool
-	// Type limits Skipped to one type of event. The default is the types that the consumer now has a route for.
+	// Handled selects the events that took effect from Since to before Until, and gives each one more effect. It reads the sources of
+	// Skipped, and excludes Skipped, NotReceived, New and Ranges. Events without a key run one after the other, in the order of their
+	// source. RefillReport.LeftOut counts the other inbox rows of the period.
+	//
+	// A recorded call is not made again. A follow-up is not written again if the outbox has its event_id. Refill fails while a process
+	// of the consumer runs a release before 0.9.0.
+	Handled bool
+	// Since and Until need Handled. Until is required, and must be in the past by the database's clock. Handling an event again moves
+	// it out of the period, so a second call with the same Until adds no effect. The default of Since is the oldest inbox row.
+	Since, Until time.Time
+	// Type limits Skipped or Handled to one type of event. The default of Skipped is the types that the consumer now has a route for.
+	// The default of Handled is all types.
 	Type string
 	// Archive is the directory of retention's archive. Its events are added too, and their keys stay blocked until all of them are
 	// in the inbox, so the database needs room for their payloads. By default no archive is read.
@@ -78,6 +89,9 @@ func (r RefillRequest) name() string {
 	return r.Peer + "/" + r.Consumer
 }
 
+// replacesRows reports whether the selected events have inbox rows.
+func (r RefillRequest) replacesRows() bool { return r.Skipped || r.Handled }
+
 // Validate returns an error that names every invalid field. It does not check By.
 func (r RefillRequest) Validate() error {
 	r.setDefaults()
@@ -93,8 +107,9 @@ func (r RefillRequest) Validate() error {
 	if r.NotReceived && (r.Skipped || r.New || len(r.Ranges) > 0 || r.Peer != "") {
 		errs = append(errs, errors.New("NotReceived selects events by their findings, so it cannot be combined with offsets, skips, a rebuild or a peer"))
 	}
-	if r.Type != "" && !r.Skipped {
-		errs = append(errs, fmt.Errorf("Type %q selects among skipped events, so it needs Skipped", r.Type))
+	errs = append(errs, r.validateHandled())
+	if r.Type != "" && !r.replacesRows() {
+		errs = append(errs, fmt.Errorf("Type %q selects among skipped or handled events, so it needs Skipped or Handled", r.Type))
 	}
 	if !postgres.IsText(r.Type) {
 		errs = append(errs, fmt.Errorf("Type %q has a NUL byte or invalid UTF-8", r.Type))
@@ -127,11 +142,14 @@ type RefillReport struct {
 	First    []string `json:"first"`    // event_ids of the first ones, at most 100
 	Erased   int64    `json:"erased"`   // left out, because their content is erased
 
-	// FromTopic is how many of the Found events only Kafka has. It needs RefillRequest.Skipped.
+	// FromTopic is how many of the Found events only Kafka has. It needs RefillRequest.Skipped or Handled.
 	FromTopic int64 `json:"from_topic,omitempty"`
-	// Unavailable counts the skipped events that this outbox, the archive and the topic lack. It needs RefillRequest.Skipped. Another
-	// service may have written them: then refill from there, with RefillRequest.Peer.
+	// Unavailable counts the skipped or handled events that this outbox, the archive and the topic lack. Another service may have
+	// written them: then refill from there, with RefillRequest.Peer. The type of such a handled event is unknown.
 	Unavailable int64 `json:"unavailable,omitempty"`
+	// LeftOut counts the rows of the period that RefillRequest.Handled leaves out, apart from Erased. Its keys are "dead", "discarded",
+	// "skipped", "waiting", "adopted" for the marks of the command adopt, and "other_type". Only the last depends on RefillRequest.Type.
+	LeftOut map[string]int64 `json:"left_out,omitempty"`
 
 	// DeletedBefore is set if a rebuild may be incomplete, because retention has deleted events that were written before this time,
 	// and the archive lacks them. Deleted is the most that are missing. It counts offsets, or entries of PostgreSQL's log, so it
@@ -167,6 +185,9 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 	if err == nil {
 		err = p.weigh(ctx)
 	}
+	if p.outdated != nil {
+		p.warn("The refill would be refused now, because %v.", p.outdated)
+	}
 	if err != nil {
 		err = fmt.Errorf("ledger: plan refill: %w", err)
 	}
@@ -184,7 +205,7 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 //
 // A consumer that does not declare itself may have no inbox.Subscriber. If it is in this database and Config.Connection is set, Refill
 // watches it. If its group has members, it is not paused, and it claims no event for 20 s, Refill removes the events again and fails.
-// A refill of skipped events only warns.
+// A refill of skipped or handled events only warns.
 //
 // To rebuild a consumer from the whole past, set New and Archive, and choose an unused name. The consumer may also read the topic
 // from its start: each event still takes effect once. RefillReport.DeletedBefore and Unread say whether a part of the past is missing.
@@ -194,7 +215,8 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 // outbox and each scheduled event. Of the archive it holds one file at a time.
 //
 // Refill returns ErrNotFound if the consumer is not known to read the topic. With New set, it does so only if outbox and archive
-// also have no event sent to the topic. It can also return inbox.ErrUnexpectedCount, ErrPurged, ErrStopped and ErrCancelled.
+// also have no event sent to the topic. It can also return inbox.ErrUnexpectedCount, ErrPurged, ErrNotPast, ErrStopped and
+// ErrCancelled.
 func (l *Ledger) Refill(ctx context.Context, request RefillRequest) (RefillReport, error) {
 	p, err := l.newRefillPlan(request)
 	if err = cmp.Or(request.By.Validate(), err); err == nil {
@@ -218,6 +240,9 @@ func (p *refillPlan) carryOut(ctx context.Context) error {
 	}
 	if err := p.weigh(ctx); err != nil {
 		return err
+	}
+	if p.outdated != nil {
+		return p.outdated
 	}
 	if err := p.inbox.Withhold(ctx, p.erased); err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 )
@@ -34,12 +35,13 @@ type refillPlan struct {
 	erased  []refill.Event  // of the outbox
 	archive *refill.Archive // nil if it has nothing for the consumer
 	topic   *refill.Topic   // nil if it has nothing for the consumer
-	found   map[string]bool // the ids of the skipped events that have been counted
+	found   map[string]bool // the ids of the skipped or handled events that have been counted
 	order   refill.Order
 
 	distinct refill.Distinct
 	left     remaining
 	purged   int
+	outdated error // why the consumer cannot handle events again
 
 	archivedUnplaced int64      // events without an offset that only the archive has
 	oldest           time.Time  // when the oldest event was sent
@@ -117,14 +119,11 @@ func (p *refillPlan) find(ctx context.Context) error {
 	if !p.history.Known && !request.New {
 		return fmt.Errorf("consumer %q of topic %q: %w", request.name(), request.Topic, ErrNotFound)
 	}
-	var skipped int64
-	if request.Skipped {
-		p.found = map[string]bool{}
-		if skipped, err = p.inbox.SelectSkipped(ctx, request.Type); err != nil {
-			return err
-		}
+	rows, ids, err := p.selectRows(ctx)
+	if err != nil {
+		return err
 	}
-	if err := p.scanOutbox(ctx); err != nil {
+	if err := p.scanOutbox(ctx, ids); err != nil {
 		return err
 	}
 	var cleaned cleanedPart
@@ -136,12 +135,17 @@ func (p *refillPlan) find(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if skipped > p.report.Found+p.report.Erased && len(p.config.Connection.Brokers) > 0 {
+	if rows > int64(len(p.found)) && len(p.config.Connection.Brokers) > 0 {
 		if err := p.surveyTopic(ctx); err != nil {
 			return err
 		}
 	}
-	p.report.Keys, p.report.Unavailable = p.distinct.Count(), max(skipped-p.report.Found-p.report.Erased, 0)
+	p.report.Keys, p.report.Unavailable = p.distinct.Count(), max(rows-int64(len(p.found)), 0)
+	if request.Handled && p.report.Unavailable > 0 {
+		if err := p.recountUnavailable(ctx); err != nil {
+			return err
+		}
+	}
 	if err := p.countDeleted(ctx, cleaned); err != nil {
 		return err
 	}
@@ -157,12 +161,30 @@ func (p *refillPlan) find(ctx context.Context) error {
 	return p.arrange(ctx)
 }
 
+// selectRows returns the number and the ids of the events whose rows the refill replaces.
+func (p *refillPlan) selectRows(ctx context.Context) (rows int64, ids []string, err error) {
+	p.found = map[string]bool{}
+	switch {
+	case p.request.Handled:
+		ids, err = p.selectHandled(ctx)
+		rows = int64(len(ids))
+	case p.request.Skipped:
+		if rows, err = p.inbox.SelectSkipped(ctx, p.request.Type); err == nil {
+			ids, err = p.inbox.SkippedIDs(ctx)
+		}
+	}
+	return rows, ids, err
+}
+
 // count adds an event that the inbox lacks to the report, and reports whether it goes into the inbox.
 func (p *refillPlan) count(e refill.Event) bool {
-	if p.request.Skipped {
+	if p.request.replacesRows() {
 		p.found[e.ID] = true
 	}
 	switch {
+	case p.ofOtherType(e):
+		p.report.LeftOut[otherType]++
+		return false
 	case e.Erased:
 		p.report.Erased++
 		return false
@@ -177,7 +199,7 @@ func (p *refillPlan) count(e refill.Event) bool {
 		if len(p.report.First) < maxFirst {
 			p.report.First = append(p.report.First, e.ID)
 		}
-		if e.Key != nil {
+		if e.Key != nil && *e.Key != columns.NoKey {
 			p.distinct.Add(*e.Key)
 		}
 	}
@@ -197,7 +219,7 @@ func (p *refillPlan) list(byKey map[string]*lostKey, e refill.Event) {
 			byKey[*e.Key] = k
 		}
 	}
-	if e.Key = k.key; !e.Scheduled { // both save memory: shard and position identify the event
+	if e.Key, e.Type = k.key, ""; !e.Scheduled { // all three save memory: shard and position identify the event
 		e.ID = ""
 	}
 	k.events = append(k.events, e)
@@ -237,16 +259,16 @@ func (p *refillPlan) surveyArchive(ctx context.Context, cleaned cleanedPart) (do
 	return archive.Doubts, err
 }
 
-// surveyTopic counts the skipped events that only Kafka has. If Kafka fails, the report says so, and the other events are refilled.
+// surveyTopic counts the skipped or handled events that only Kafka has. If Kafka fails, the report says so, and the other events are refilled.
 func (p *refillPlan) surveyTopic(ctx context.Context) error {
-	skips, err := p.inbox.Skips(ctx, p.request.AsOf)
-	if skips = slices.DeleteFunc(skips, func(s refill.Skip) bool { return p.found[s.ID] }); err != nil || len(skips) == 0 {
+	rows, err := p.inbox.Records(ctx, p.request.AsOf)
+	if rows = slices.DeleteFunc(rows, func(s refill.Row) bool { return p.found[s.ID] }); err != nil || len(rows) == 0 {
 		return err
 	}
 	topic := &refill.Topic{Name: p.request.Topic, Connection: p.config.Connection, Timeout: p.config.ReadTimeout, Logger: p.logger}
 	partitions, err := p.partitions(ctx, []string{topic.Name})
 	if err == nil {
-		topic.Want(skips, func(s refill.Skip) bool {
+		topic.Want(rows, func(s refill.Row) bool {
 			return slices.ContainsFunc(partitions, func(t TopicReport) bool { return t.Partition == s.Partition && t.Start <= s.Offset && s.Offset < t.End })
 		})
 		err = topic.Walk(ctx, func(events []refill.Event) error {
@@ -262,7 +284,7 @@ func (p *refillPlan) surveyTopic(ctx context.Context) error {
 	if err != nil {
 		p.report.Unread = append(p.report.Unread, "the search in the topic has failed: "+err.Error())
 	}
-	topic.Want(skips, func(s refill.Skip) bool { return p.found[s.ID] })
+	topic.Want(rows, func(s refill.Row) bool { return p.found[s.ID] })
 	return ctx.Err()
 }
 
@@ -289,11 +311,21 @@ func (p *refillPlan) nothingSent() error {
 	return fmt.Errorf("topic %q: the outbox has no event that was sent to it%s: %w", p.request.Topic, why, ErrNotFound)
 }
 
-// arrange gives scheduled events their places, which takes another look at all events.
+// arrange sorts the events of each key by their places. The scan has that order only within a shard, and without scheduled events.
 func (p *refillPlan) arrange(ctx context.Context) error {
-	if !p.order.Sort() {
-		return nil
+	if p.order.Sort() {
+		if err := p.placeScheduled(ctx); err != nil {
+			return err
+		}
 	}
+	for _, k := range p.keys {
+		slices.SortFunc(k.events, func(a, b refill.Event) int { return cmp.Compare(p.order.Place(a), p.order.Place(b)) })
+	}
+	return nil
+}
+
+// placeScheduled takes another look at all events.
+func (p *refillPlan) placeScheduled(ctx context.Context) error {
 	if p.archive != nil {
 		err := p.archive.Walk(ctx, func(events []refill.Event, _, _ int64) error {
 			p.order.Pass(events)
@@ -307,9 +339,6 @@ func (p *refillPlan) arrange(ctx context.Context) error {
 		p.order.Pass(k.events)
 	}
 	p.order.Settle()
-	for _, k := range p.keys {
-		slices.SortFunc(k.events, func(a, b refill.Event) int { return cmp.Compare(p.order.Place(a), p.order.Place(b)) })
-	}
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -92,6 +93,7 @@ func (r *refillRun) load(ctx context.Context, wanted func(key *string) bool) err
 		var erased []refill.Event
 		for _, e := range lacking {
 			switch {
+			case r.ofOtherType(e):
 			case e.MayHaveHad: // its row was deleted after the plan
 				return ErrPurged
 			case e.Erased:
@@ -248,17 +250,24 @@ func (r *refillRun) put(ctx context.Context, c chunk) error {
 			events, places = append(events, r.delivered(record, e)), append(places, r.order.Place(e))
 		}
 	}
-	add := r.store.RefillAll
-	if r.request.Skipped {
-		add = r.store.RefillSkipped
-	}
-	added, err := add(ctx, r.request.Consumer, r.request.Topic, events, places, r.request.Hold, c.complete)
+	added, err := r.add(ctx, events, places, c.complete)
 	if r.report.Refilled += int64(added); err != nil {
 		return err
 	}
 	r.report.Present += int64(max(lacked-added, 0))
 	r.done.Add(int64(lacked))
 	return r.lease.Keep(ctx)
+}
+
+func (r *refillRun) add(ctx context.Context, events []inbox.Event, places []int64, complete [][]byte) (added int, err error) {
+	q := &r.request
+	switch {
+	case q.Handled:
+		return r.store.RefillHandled(ctx, q.Consumer, q.Topic, events, places, q.Hold, complete, q.Since, q.Until)
+	case q.Skipped:
+		return r.store.RefillSkipped(ctx, q.Consumer, q.Topic, events, places, q.Hold, complete)
+	}
+	return r.store.RefillAll(ctx, q.Consumer, q.Topic, events, places, q.Hold, complete)
 }
 
 // records reads the content of events. It skips those that have left the outbox since the plan.
@@ -293,6 +302,7 @@ func (r *refillRun) records(ctx context.Context, events []refill.Event) (map[eve
 
 // delivered returns an event as the topic would have delivered it.
 func (r *refillRun) delivered(record outbox.Record, at refill.Event) inbox.Event {
+	header.DecodeBinary(record.Message)
 	e := inbox.Event{
 		Consumer: r.request.Consumer, ID: record.EventID, Payload: record.Message.Payload, Headers: record.Message.Metadata,
 		Delivery: event.Delivery{Topic: r.request.Topic}, HasDelivery: r.hasOffset(at),

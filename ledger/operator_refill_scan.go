@@ -21,13 +21,14 @@ var (
 )
 
 // scanOutbox lists the events of the outbox that the consumer lacks. It reads all events only if the request selects none.
-func (p *refillPlan) scanOutbox(ctx context.Context) error {
+// ids is the result of selectRows.
+func (p *refillPlan) scanOutbox(ctx context.Context, ids []string) error {
 	var places []eventPlace
 	var err error
 	byKey := map[string]*lostKey{}
 	switch {
-	case p.request.Skipped:
-		places, err = p.placesOfSkips(ctx)
+	case p.request.replacesRows():
+		places, err = p.placesOf(ctx, ids)
 	case p.request.NotReceived:
 		err = p.fromPrimary(ctx, &places, refillNamedSQL, pq.StringArray{}, p.request.Consumer)
 	case len(p.request.Ranges) > 0 && !p.request.New: // a rebuild also asks whether the topic has any event
@@ -51,11 +52,7 @@ func (p *refillPlan) scanOutbox(ctx context.Context) error {
 	return nil
 }
 
-func (p *refillPlan) placesOfSkips(ctx context.Context) (places []eventPlace, err error) {
-	ids, err := p.inbox.SkippedIDs(ctx)
-	if err != nil {
-		return nil, err
-	}
+func (p *refillPlan) placesOf(ctx context.Context, ids []string) (places []eventPlace, err error) {
 	for page := range slices.Chunk(ids, p.config.PageSize) {
 		var found []eventPlace
 		if err := p.fromPrimary(ctx, &found, refillNamedSQL, pq.StringArray(page), nil); err != nil {

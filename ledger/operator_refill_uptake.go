@@ -43,9 +43,9 @@ type uptake struct {
 	nextLook     time.Time
 }
 
-// doubtUptake decides whether the refill watches its consumer. A refill of skips cannot be taken back, because it replaces their rows.
+// doubtUptake decides whether the refill watches its consumer. A refill that replaces rows cannot be taken back.
 func (r *refillRun) doubtUptake(ctx context.Context) error {
-	if r.traits.Declared || r.inbox.Peer || r.request.Skipped || len(r.config.Connection.Brokers) == 0 {
+	if r.traits.Declared || r.inbox.Peer || r.request.replacesRows() || len(r.config.Connection.Brokers) == 0 {
 		return nil
 	}
 	var continues bool

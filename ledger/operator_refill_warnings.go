@@ -13,6 +13,8 @@ import (
 const ifRenamed = "If it has handled the events under another name, or without Dedup, they take effect twice. " +
 	"To release them without a refill, use: millrace retention forget"
 
+const staleState = "A handler that stores the latest state then goes back to an older one, or restores what was deleted."
+
 // weigh adds the warnings to the report.
 func (p *refillPlan) weigh(ctx context.Context) error {
 	err := p.ask(ctx, func(ctx context.Context) (err error) {
@@ -27,6 +29,8 @@ func (p *refillPlan) weigh(ctx context.Context) error {
 		p.warn("%s", roster.MayNotRead(name))
 	}
 	switch {
+	case p.request.Handled:
+		return p.weighHandled(ctx)
 	case p.request.New:
 	case first == nil:
 		p.warn("Consumer %s has no finished inbox row of this topic. %s", name, ifRenamed)
@@ -41,7 +45,6 @@ func (p *refillPlan) weigh(ctx context.Context) error {
 
 // warnOfOvertaken warns of events that would take effect after a later event of their key.
 func (p *refillPlan) warnOfOvertaken(ctx context.Context) error {
-	const harm = "A handler that stores the latest state then goes back to an older one, or restores what was deleted."
 	search := successor.Search{Topic: p.request.Topic, Read: p.fromPrimary, Has: func(ctx context.Context, ids []string) ([]bool, error) {
 		return p.inbox.Handled(ctx, p.traits, ids)
 	}}
@@ -63,9 +66,9 @@ func (p *refillPlan) warnOfOvertaken(ctx context.Context) error {
 	hidden := p.report.FromTopic+p.report.Archived > 0 || p.cleanedUntil != nil && p.oldest.Before(*p.cleanedUntil)
 	switch {
 	case overtaken > 0:
-		p.warn("For at least %s, the consumer has already handled a later event of the same key. %s", prose.Count(overtaken, "event"), harm)
+		p.warn("For at least %s, the consumer has already handled a later event of the same key. %s", prose.Count(overtaken, "event"), staleState)
 	case hidden && p.report.Keys > 0:
-		p.warn("The consumer may have handled later events of the same keys, which the outbox no longer has. %s", harm)
+		p.warn("The consumer may have handled later events of the same keys, which the outbox no longer has. %s", staleState)
 	}
 	return nil
 }

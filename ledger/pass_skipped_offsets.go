@@ -138,10 +138,10 @@ func (t *trail) note(k *kgo.Record) {
 
 // idsOf returns the ids under which an inbox can know the record's event. They depend on the consumer's middleware.
 func idsOf(k *kgo.Record) []string {
-	own := header(k, event.IDKey)
-	ids := []string{cmp.Or(own, header(k, wkafka.UUIDHeaderKey)), header(k, event.OriginalIDKey)}
+	own := headerOf(k, event.IDKey)
+	ids := []string{cmp.Or(own, headerOf(k, wkafka.UUIDHeaderKey)), headerOf(k, event.OriginalIDKey)}
 	if own == "" {
-		ids = append(ids, outboxrouter.ID(k.Topic, header(k, outboxrouter.IDHeader)),
+		ids = append(ids, outboxrouter.ID(k.Topic, headerOf(k, outboxrouter.IDHeader)),
 			event.DeriveID(event.Delivery{Topic: k.Topic, Partition: k.Partition, Offset: k.Offset, Timestamp: k.Timestamp}, k.Value))
 	}
 	return slices.DeleteFunc(ids, func(id string) bool { return event.ValidateID(id) != nil })

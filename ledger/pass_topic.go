@@ -200,18 +200,18 @@ func (r *run) readEarlier(ctx context.Context, missing []missingEvent) (recorded
 
 func newRecord(p *partition, k *kgo.Record) record {
 	rec := record{in: p, offset: k.Offset, timestamp: k.Timestamp.UnixMilli(), key: text(k.Key), hash: sha256.Sum256(k.Value), tombstone: k.Value == nil}
-	if id := header(k, event.IDKey); event.ValidateID(id) == nil {
+	if id := headerOf(k, event.IDKey); event.ValidateID(id) == nil {
 		rec.eventID = id
 	}
-	if version, err := strconv.ParseInt(header(k, event.AggregateVersionKey), 10, 64); err == nil && version > 0 {
-		rec.aggregateType, rec.id, rec.version = header(k, event.AggregateTypeKey), header(k, event.AggregateIDKey), version
+	if version, err := strconv.ParseInt(headerOf(k, event.AggregateVersionKey), 10, 64); err == nil && version > 0 {
+		rec.aggregateType, rec.id, rec.version = headerOf(k, event.AggregateTypeKey), headerOf(k, event.AggregateIDKey), version
 	}
-	rec.eventType, rec.adoptedRow = header(k, event.TypeKey), header(k, "adopted_row")
+	rec.eventType, rec.adoptedRow = headerOf(k, event.TypeKey), headerOf(k, "adopted_row")
 	return rec
 }
 
-// header returns the record's last header of that name, if PostgreSQL can store it as text.
-func header(k *kgo.Record, name string) string {
+// headerOf returns the record's last header of that name, if PostgreSQL can store it as text.
+func headerOf(k *kgo.Record, name string) string {
 	for _, h := range slices.Backward(k.Headers) {
 		if h.Key == name {
 			if s := text(h.Value); s != nil {

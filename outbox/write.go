@@ -94,7 +94,10 @@ func (w *writer) publish(tx txcontext.Tx, topic string, messages []*message.Mess
 	if topic, messages, err = w.config.open(topic, messages); err != nil {
 		return err
 	}
-	messages, steps := w.startSteps(topic, followup.Complete(tx.SQL, topic, messages))
+	if messages, err = followup.Unwritten(tx, w.config.Schema, followup.Complete(tx.SQL, topic, messages)); err != nil {
+		return fmt.Errorf("outbox: publish: %w", err)
+	}
+	messages, steps := w.startSteps(topic, messages)
 	defer func() { endSteps(steps, nil, err) }()
 	messages, inStatement, err := w.number(tx, topic, messages)
 	if err != nil {
@@ -143,6 +146,11 @@ func (w *writer) publishNew(tx txcontext.Tx, topic string, messages []*message.M
 	}
 	messages, steps := w.startSteps(topic, followup.Complete(tx.SQL, topic, messages))
 	defer func() { endSteps(steps, conflicts, err) }()
+	if !slices.ContainsFunc(messages, isLenient) { // a pipeline's Publisher asks for itself
+		if _, err := followup.Unwritten(tx, w.config.Schema, messages); err != nil { // it logs, and the caller still gets the conflicts
+			return nil, fmt.Errorf("outbox: publish: %w", err)
+		}
+	}
 	err = w.each(topic, messages, func(ctx context.Context, part insertion) error {
 		refused, err := w.insertNew(ctx, tx, part)
 		if err != nil || len(refused) == 0 {

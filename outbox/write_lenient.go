@@ -42,6 +42,14 @@ func parseLeniently(msg *message.Message, mark followup.Mark) event.Event {
 	return e
 }
 
+func isLenient(msg *message.Message) bool {
+	if msg == nil {
+		return false
+	}
+	mark, _ := followup.MarkOf(msg.Context(), msg.Metadata[event.IDKey])
+	return mark.Lenient
+}
+
 // pick returns the entries of these keys, and whether there are any and they fit their columns.
 func pick(metadata message.Metadata, keys []string) (group message.Metadata, fits bool) {
 	if _, ok := metadata[keys[0]]; !ok {

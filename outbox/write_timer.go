@@ -46,7 +46,14 @@ func (p *ContextPublisher) Schedule(topic, key string, at time.Time, msg *messag
 		}
 		msg.Metadata[event.AggregateVersionKey] = longestVersion // for the check of the size
 	}
-	messages, steps := p.writer.startSteps(topic, followup.Complete(table.Tx.SQL, topic, []*message.Message{msg}))
+	messages, err := followup.Unwritten(table.Tx, table.Schema, followup.Complete(table.Tx.SQL, topic, []*message.Message{msg}))
+	if err != nil {
+		return fmt.Errorf("outbox: schedule: %w", err)
+	}
+	if len(messages) == 0 { // the timer of the handled event's first effect has fired
+		return nil
+	}
+	messages, steps := p.writer.startSteps(topic, messages)
 	defer func() { endSteps(steps, nil, err) }()
 	checked, err := newInsertion(topic, messages, p.writer.config.MaxRecordBytes)
 	if err != nil {

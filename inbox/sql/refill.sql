@@ -5,7 +5,7 @@
 -- Rows: event_id and state of the stored events. Index: inbox_pkey, inbox_key_idx.
 insert into {{schema}}.inbox
        (consumer, event_id, state, due_at, attempts, rounds,
-        topic, kafka_partition, kafka_offset, record_time, payload_hash, record_key, payload, headers, key_hash, sequence)
+        topic, kafka_partition, kafka_offset, record_time, payload_hash, record_key, payload, headers, key_hash, sequence{{handled_before}})
 select $1::text, e.id, case when e.first then 'parked' else 'blocked' end,
        case when e.first then (select {{schema}}.clock()) + case when e.held then $3::bigint else 0 end * interval '1 millisecond' end,
        0, -1, -- one extra round, because the event has had no attempt yet
@@ -15,8 +15,8 @@ select $1::text, e.id, case when e.first then 'parked' else 'blocked' end,
                  select i.sequence < 0 from {{schema}}.inbox i
                   where i.consumer = $1::text and i.topic = $2::text and i.key_hash = decode(e.key_hash, 'base64') and i.state in ('parked', 'blocked')
                   order by i.sequence limit 1)
-            then e.place - 4611686018427387904 else nextval('{{schema}}.inbox_sequence') end
+            then e.place - 4611686018427387904 else nextval('{{schema}}.inbox_sequence') end{{handled_before}}
   from json_to_recordset($4::text::json) as e(id text, partition integer, "offset" bigint, time timestamptz, hash text, key text, payload text,
-                                              headers jsonb, key_hash text, place bigint, free boolean, first boolean, held boolean)
+                                              headers jsonb, key_hash text, place bigint, free boolean, first boolean, held boolean, handled_before timestamptz)
     on conflict do nothing
 returning event_id, state

@@ -58,6 +58,7 @@ var episodes = []string{
 	"write T N; days 16|70; reconcile; clean|clean-sooner|clean-later",
 	"write T N; days 2|16; upkeep; purge|purge-override D; ~",
 	"write T N; days 16|70; upkeep; upkeep; refill|rebuild C; work",
+	"write T N; days 0|2|16; ~; refill-handled C; ~; work; upkeep",
 	"queue|send|write T N; erase T; ~",
 	"reconcile; repair|explain",
 }

@@ -101,7 +101,10 @@ func (w *world) erase(topic string) {
 }
 
 func (w *world) refill(verb string, c *consumer) (code int) {
-	line := map[string]string{"refill": "refill", "refill-skips": "refill --skipped", "rebuild": "rebuild"}[verb]
+	line := map[string]string{"refill": "refill", "refill-skips": "refill --skipped", "refill-handled": "refill --handled", "rebuild": "rebuild"}[verb]
+	if verb == "refill-handled" {
+		line += " --until " + time.Now().Add(w.now).UTC().Format(time.RFC3339)
+	}
 	if homeOf(c.name) == peer {
 		line += " --peer " + peer
 	}

@@ -88,6 +88,7 @@ type debt struct {
 	waived  bool          // a person has decided that the effect may be missing
 	purged  bool          // a person has decided that it may happen again
 	repeats int           // further effects that Millrace has reported
+	granted int           // further effects that a person has asked for
 }
 
 // skipGone reports whether the event was skipped, and Millrace may have deleted that row.
@@ -184,7 +185,7 @@ func (o *oracle) ran(consumer string, caughtUp, loggedError bool) {
 	}
 	o.owed(consumer, func(e *fact, d *debt) {
 		effects := o.effects[pair{consumer, e.id}]
-		if effects-1 > d.repeats && !loggedError && !d.purged {
+		if effects-1 > max(d.repeats, d.granted) && !loggedError && !d.purged {
 			fail(silentFault, "%s has taken effect %d times in %s", e.id, effects, consumer)
 		}
 		d.repeats = max(0, effects-1)
@@ -315,6 +316,15 @@ func (o *oracle) passedOver(consumer string, ids []string) {
 	for _, id := range ids {
 		o.owe(consumer, o.event(id)).waived = true
 	}
+}
+
+// refilledHandled grants one more effect to each handled event that waits in the inbox again.
+func (o *oracle) refilledHandled(consumer string) {
+	o.owed(consumer, func(e *fact, d *debt) {
+		if p := (pair{consumer, e.id}); o.waiting[p] > 0 {
+			d.granted = o.effects[p]
+		}
+	})
 }
 
 func (o *oracle) forgot(consumer string) {

@@ -35,7 +35,7 @@ func (w *world) leavesOut(verb string, c *consumer) bool {
 	switch verb {
 	case "route", "rollback", "canary", "outage", "new-format": // a handler without routes gets every event
 		return c.hasOwnRouter()
-	case "refill", "refill-skips", "rebuild":
+	case "refill", "refill-skips", "refill-handled", "rebuild":
 		return c.name == loyalty
 	case "lose-group", "rewind": // nothing notices a record that has outlived its inbox row
 		return c.name == loyalty && w.broker.forever

@@ -64,7 +64,8 @@ func (w *world) work(s shift) {
 	complained := map[string]bool{}
 	for _, entry := range logs.Captured()[watermill.ErrorLogLevel] {
 		w.log("    logged: %s: %v %v", entry.Msg, entry.Err, entry.Fields)
-		if !strings.Contains(entry.Msg, "was restored") { // that error promises each lost effect once, so it excuses nothing
+		// These errors promise that no effect is doubled, so they excuse nothing.
+		if !strings.Contains(entry.Msg, "was restored") && !strings.Contains(entry.Msg, "was moved back") {
 			complained[fmt.Sprint(entry.Fields["consumer_group"])] = true
 		}
 	}

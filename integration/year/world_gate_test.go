@@ -152,6 +152,10 @@ func (w *world) changeConsumer(verb string, c *consumer, topic string, n int) {
 		}
 	case "refill", "refill-skips", "rebuild":
 		w.refill(verb, c)
+	case "refill-handled":
+		w.refill(verb, c)
+		w.observe()
+		w.oracle.refilledHandled(c.name)
 	default:
 		fail(stepFailed, "no such step")
 	}

@@ -26,6 +26,10 @@ func TestYearsThatNeedAMend(t *testing.T) {
 		{"a finding outlives its evidence", "send orders 5; recreate orders; write orders 8; upkeep; days 16; upkeep"},
 		{"the command leaves what a service keeps", "keep 60; add books payments; upkeep; write payments 4; days 16; reconcile; clean"},
 		{"a rebuild repeats no effect", "keep forever; add search payments; write payments 4; days 16; upkeep; upkeep; rebuild search; work"},
+		{
+			"handled events take effect once more",
+			"keep 60; add mail orders; add billing orders; add books orders; write orders 4; refill-handled mail; refill-handled billing; refill-handled books; days 16; upkeep; work; upkeep",
+		},
 		{"a new format waits for the process that knows it", "add search orders; new-format search 4; work; upkeep"},
 		{"an outage makes no process look dead", "add billing orders; rollback billing; outage billing 4; route billing; upkeep"},
 		{"a rollback keeps dead letters", "add mail orders; faulty mail 4; rollback mail; replay mail; route mail; upkeep"},

@@ -74,6 +74,9 @@ func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
 		}
 	})
 	defer followup.End(tx)
+	if r.delivery.row.Again {
+		defer followup.BeginAgain(tx, (&secondEffect{event: r.event, logger: r.effect.Logger}).unwritten)()
+	}
 	produced, err := r.withSkip(ctx, tx)
 	if err != nil {
 		return err

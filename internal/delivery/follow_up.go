@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -66,7 +67,11 @@ func (f *Effect) publish(ctx context.Context, e inbox.Event, metadata message.Me
 			next.complete(topic, copies[i])
 		}
 	}
-	if err := f.Outbox.Publish(topic, copies...); err != nil {
+	copies, err := followup.Unwritten(txcontext.From(ctx), cmp.Or(f.Schema, postgres.DefaultSchema), copies) // for the same reason
+	if err == nil && len(copies) > 0 {
+		err = f.Outbox.Publish(topic, copies...)
+	}
+	if err != nil {
 		return fmt.Errorf("middleware: publish returned messages: %w", err)
 	}
 	return nil

@@ -6,7 +6,7 @@
 -- offset, and kept their records in the part of the topic that retention has cleaned.
 -- Indexes: outbox_shard_position_key, and of each event outbox_receipt_batch_pkey, ledger_resend_position_idx.
 with page as materialized (
-  select o.shard, o.position, o.event_id, o.topic, o.partition_key, o.created_at, o.deliver_at, coalesce(octet_length(o.payload), 0) as bytes,
+  select o.shard, o.position, o.event_id, o.topic, o.event_type, o.partition_key, o.created_at, o.deliver_at, coalesce(octet_length(o.payload), 0) as bytes,
          case when o.payload is null then o.metadata -> 'millrace_erased' end as erasure
     from ((select * from {{schema}}.outbox o
             where $11::smallint[] is null and (o.shard, o.position) > ($2::smallint, $3::bigint)
@@ -50,5 +50,5 @@ select json_build_object(
              'shard', shard, 'position', position, 'event_id', event_id, 'key', partition_key, 'partition', partition, 'offset', "offset", 'bytes', bytes,
              'sent_at', floor(extract(epoch from sent_at) * 1000000)::bigint, 'scheduled', deliver_at > created_at,
              'restored', created_at < (select restored_until from {{schema}}.ledger_control),
-             'erased', jsonb_typeof(erasure) = 'object', 'hash', erasure ->> 'sha256')
+             'type', event_type, 'erased', jsonb_typeof(erasure) = 'object', 'hash', erasure ->> 'sha256')
              order by shard, position) from chosen), '[]'))::text

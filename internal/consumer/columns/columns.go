@@ -10,6 +10,10 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
+// NoKey stands for the key of the events that have none, while they wait to be handled again. They so run one after the other. Only its
+// hash is stored, so it blocks no record of the topic.
+const NoKey = "\x00no key"
+
 // Arrays have one element for each event. A missing number is -1, a missing time is -infinity, and a missing key's hash is empty.
 type Arrays struct {
 	IDs, Times               pq.StringArray

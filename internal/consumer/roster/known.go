@@ -11,12 +11,20 @@ const Format = 28
 // offsetsFormat is the first format that stores offsets.
 const offsetsFormat = 15
 
+// handledFormat is the first format in which an event can be handled again.
+const handledFormat = 48
+
 //go:embed sql/inferred.sql
 var inferredSQL string
 
-// InFormat adapts a template to a peer's format. The view inbox_consumer needs an alias there. {{skip}} and {{unrouted_type}} stand for
-// those columns of the inbox.
+// InFormat adapts a template to a peer's format. The view inbox_consumer needs an alias there. {{skip}}, {{unrouted_type}} and
+// {{handled_before}} stand for those columns of the inbox.
 func InFormat(template string, format int) string {
+	handledBefore := "handled_before"
+	if format < handledFormat {
+		handledBefore = "null::timestamptz"
+	}
+	template = strings.ReplaceAll(template, "{{handled_before}}", handledBefore)
 	if format >= Format {
 		return strings.NewReplacer("{{skip}}", "skip", "{{unrouted_type}}", "unrouted_type").Replace(template)
 	}

@@ -125,6 +125,11 @@ func (d *draft) mayConflict() bool {
 
 // writeUnlessCopy removes one conflict after the other. None of them aborts the transaction.
 func (p *Publisher) writeUnlessCopy(topic string, d *draft) error {
+	if d.origin == derived { // if its cause is handled again, another payload must not make it a new event
+		if unwritten, err := followup.Unwritten(txcontext.From(d.Context()), p.schema, sealed(d)); len(unwritten) == 0 {
+			return err
+		}
+	}
 	for {
 		conflicts, err := p.outbox.PublishNew(topic, sealed(d)...)
 		switch {

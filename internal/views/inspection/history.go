@@ -240,9 +240,14 @@ func (r *History) consumed(t inbox.Trace) {
 		if d.CorrectedBy != "" {
 			r.CorrectedBy = d.CorrectedBy
 		}
-		r.add(Step{
+		arrival := Step{
 			At: d.CreatedAt.UTC(), Source: "inbox", What: "received", Consumer: d.Consumer, Topic: d.Topic, Partition: d.Partition, Offset: d.Offset,
-		})
+		}
+		if d.HandledBefore != nil {
+			r.add(Step{At: d.HandledBefore.UTC(), Source: "inbox", What: "done", Consumer: d.Consumer})
+			arrival.What, arrival.why = "refilled", "to be handled again"
+		}
+		r.add(arrival)
 		r.add(resultOf(d))
 	}
 	for _, d := range t.Duplicates {

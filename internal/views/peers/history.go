@@ -88,7 +88,7 @@ func scanWritten(scan postgres.Scan, of map[string]*records) error {
 func scanReceived(scan postgres.Scan, of map[string]*records) error {
 	var d inbox.DeadLetter
 	err := scan(&d.EventID, &d.Consumer, &d.State, &d.Topic, &d.Partition, &d.Offset, &d.Attempts, &d.Deaths, &d.Replays,
-		&d.ErrorClass, &d.LastError, &d.Owner, &d.CorrectedBy, &d.ReplayID, &d.CreatedAt, &d.UpdatedAt, &d.Skip, &d.UnroutedType)
+		&d.ErrorClass, &d.LastError, &d.Owner, &d.CorrectedBy, &d.ReplayID, &d.CreatedAt, &d.UpdatedAt, &d.Skip, &d.UnroutedType, &d.HandledBefore)
 	if err == nil {
 		of[d.EventID].Rows = append(of[d.EventID].Rows, d)
 	}

@@ -132,6 +132,7 @@ func decode(line []byte) (e Event, topic string, err error) {
 		Shard     int16     `json:"shard"`
 		Position  int64     `json:"position"`
 		Key       *string   `json:"partition_key"`
+		Type      string    `json:"event_type"`
 		CreatedAt time.Time `json:"created_at"`
 		DeliverAt time.Time `json:"deliver_at"`
 	}
@@ -140,7 +141,7 @@ func decode(line []byte) (e Event, topic string, err error) {
 	}
 	receipt := row.Receipts[0]
 	e = Event{
-		Shard: row.Shard, Position: row.Position, ID: row.EventID, Key: row.Key, Partition: receipt.Partition, Offset: receipt.Offset,
+		Shard: row.Shard, Position: row.Position, ID: row.EventID, Key: row.Key, Type: row.Type, Partition: receipt.Partition, Offset: receipt.Offset,
 		SentAt: receipt.SentAt.UnixMicro(), Bytes: len(line) / 2, Scheduled: row.DeliverAt.After(row.CreatedAt), Erased: row.Erased(), Line: line,
 	}
 	return e, cmp.Or(receipt.Topic, row.Topic), nil

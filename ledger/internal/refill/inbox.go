@@ -32,6 +32,7 @@ type Event struct {
 	Position  int64   `json:"position"`
 	ID        string  `json:"event_id"`
 	Key       *string `json:"key"`
+	Type      string  `json:"type"`
 	Partition *int32  `json:"partition"`
 	Offset    *int64  `json:"offset"`
 	SentAt    int64   `json:"sent_at"` // microseconds
@@ -58,6 +59,7 @@ type Inbox struct {
 	New                     bool // the operator says that the consumer has not handled the topic's past
 
 	skippedTypes pq.StringArray // nil unless SelectSkipped was called
+	period       *period        // nil unless SelectHandled was called
 }
 
 // CheckWritable returns an error that names the grant if the role may not fill the inbox.
@@ -75,6 +77,9 @@ func (i Inbox) CheckWritable(ctx context.Context) error {
 func (i Inbox) Lacking(ctx context.Context, events []Event) (lacking []Event, err error) {
 	if len(events) == 0 {
 		return nil, nil
+	}
+	if i.period != nil {
+		return i.handled(ctx, events)
 	}
 	if i.skippedTypes != nil { // the row of a skip proves that no handler has had the event
 		return i.skipped(ctx, events)
@@ -99,7 +104,7 @@ func (i Inbox) Lacking(ctx context.Context, events []Event) (lacking []Event, er
 
 // Withhold closes erased events. Otherwise reconciliation and retention would wait for them for ever.
 func (i Inbox) Withhold(ctx context.Context, erased []Event) error {
-	if len(erased) == 0 {
+	if len(erased) == 0 || i.period != nil { // a handled event is closed already
 		return nil
 	}
 	if i.skippedTypes != nil {

@@ -81,7 +81,11 @@ func (o *Order) Settle() {
 // Place returns an event's place. A scheduled event needs its ID.
 func (o *Order) Place(e Event) int64 {
 	if e.Record != nil {
-		return firstRecord + e.Record.Delivery.Offset
+		at := e.Record.Delivery
+		if at.Key == nil { // such events lie in several partitions, and can wait under one key
+			return firstRecord + at.Offset<<placeBits + int64(at.Partition)
+		}
+		return firstRecord + at.Offset
 	}
 	if place, ok := o.places[e.ID]; ok {
 		return place

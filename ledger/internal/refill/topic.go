@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -28,61 +29,67 @@ import (
 // leap is the distance to the next wanted offset from which a new fetch is cheaper than reading on.
 const leap = 2000
 
+// cqrsNameKey is where Watermill's cqrs marshalers put the type of an event.
+const cqrsNameKey = "name"
+
 //go:embed sql/skipped_offsets.sql
 var skippedOffsetsSQL string
 
-// Skip is the inbox row of a skipped event.
-type Skip struct {
+// Row is the inbox row of a skipped or handled event.
+type Row struct {
 	ID        string
 	Partition int32
 	Offset    int64
 
-	eventType string
+	eventType string // only of a skip
 	time      sql.NullTime
 	hash      []byte
 }
 
-// Skips lists the rows that SelectSkipped has selected and that name a record. asOf is a snapshot of the outbox's database, so it
-// does not limit the rows of a peer.
-func (i Inbox) Skips(ctx context.Context, asOf string) ([]Skip, error) {
+// Records lists the selected rows that name a record, in the order of the records. asOf limits only skips. It is a snapshot of the
+// outbox's database, so it does not limit the rows of a peer.
+func (i Inbox) Records(ctx context.Context, asOf string) ([]Row, error) {
+	if i.period != nil {
+		return i.handledRecords(ctx)
+	}
 	if i.Peer {
 		asOf = ""
 	}
-	return postgres.Collect(ctx, i.DB, func(s *Skip) []any { return []any{&s.ID, &s.eventType, &s.Partition, &s.Offset, &s.time, &s.hash} },
+	return postgres.Collect(ctx, i.DB, func(s *Row) []any { return []any{&s.ID, &s.eventType, &s.Partition, &s.Offset, &s.time, &s.hash} },
 		i.query(skippedOffsetsSQL), i.Consumer, i.Topic, i.skippedTypes, asOf)
 }
 
-// Topic reads skipped events from their Kafka records.
+// Topic reads the events of inbox rows from their Kafka records.
 type Topic struct {
 	Name       string
 	Connection kafka.Connection
 	Timeout    time.Duration // for which a partition may deliver nothing
 	Logger     watermill.LoggerAdapter
 
-	skips map[int32][]Skip // by partition
+	rows map[int32][]Row // by partition
 }
 
-// Want chooses the events for Walk from a result of Inbox.Skips. Walk would wait in vain for an offset that its partition lacks.
-func (t *Topic) Want(skips []Skip, wanted func(Skip) bool) {
-	t.skips = map[int32][]Skip{}
-	for _, s := range skips {
+// Want chooses the events for Walk from a result of Inbox.Records. Walk would wait in vain for an offset that its partition lacks.
+func (t *Topic) Want(rows []Row, wanted func(Row) bool) {
+	t.rows = map[int32][]Row{}
+	for _, s := range rows {
 		if wanted(s) {
-			t.skips[s.Partition] = append(t.skips[s.Partition], s)
+			t.rows[s.Partition] = append(t.rows[s.Partition], s)
 		}
 	}
 }
 
 // Wanted returns how many events Want has chosen.
 func (t *Topic) Wanted() (events int64) {
-	for _, skips := range t.skips {
-		events += int64(len(skips))
+	for _, rows := range t.rows {
+		events += int64(len(rows))
 	}
 	return events
 }
 
 // Walk gives the events to visit, one fetch at a time. It leaves out an event whose record is gone, or whose offset has another record.
 func (t *Topic) Walk(ctx context.Context, visit func([]Event) error) error {
-	for _, partition := range slices.Sorted(maps.Keys(t.skips)) {
+	for _, partition := range slices.Sorted(maps.Keys(t.rows)) {
 		if err := t.walk(ctx, partition, visit); err != nil {
 			return fmt.Errorf("topic %s, partition %d: %w", t.Name, partition, err)
 		}
@@ -91,26 +98,26 @@ func (t *Topic) Walk(ctx context.Context, visit func([]Event) error) error {
 }
 
 func (t *Topic) walk(ctx context.Context, partition int32, visit func([]Event) error) error {
-	skips := t.skips[partition]
+	rows := t.rows[partition]
 	// After compaction, a transaction's marker may be the only record that shows that an offset has been passed.
 	client, err := t.Connection.NewClient(t.Logger, kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.Name: {partition: kgo.NewOffset().At(skips[0].Offset)}}))
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.Name: {partition: kgo.NewOffset().At(rows[0].Offset)}}))
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	for len(skips) > 0 {
+	for len(rows) > 0 {
 		waiting, cancel := context.WithTimeout(ctx, t.Timeout)
 		fetches := client.PollFetches(waiting)
 		cancel()
 		if err := fetches.Err(); err != nil {
-			return fmt.Errorf("offset %d: %w", skips[0].Offset, err)
+			return fmt.Errorf("offset %d: %w", rows[0].Offset, err)
 		}
 		var events []Event
 		var last int64
 		for record := range fetches.RecordsAll() {
-			for last = record.Offset; len(skips) > 0 && skips[0].Offset <= last; skips = skips[1:] {
-				if e, same := skips[0].in(record); same {
+			for last = record.Offset; len(rows) > 0 && rows[0].Offset <= last; rows = rows[1:] {
+				if e, same := rows[0].in(record); same {
 					events = append(events, e)
 				}
 			}
@@ -118,15 +125,15 @@ func (t *Topic) walk(ctx context.Context, partition int32, visit func([]Event) e
 		if err := visit(events); err != nil {
 			return err
 		}
-		if len(skips) > 0 && skips[0].Offset-last > leap {
-			client.SetOffsets(map[string]map[int32]kgo.EpochOffset{t.Name: {partition: {Epoch: -1, Offset: skips[0].Offset}}})
+		if len(rows) > 0 && rows[0].Offset-last > leap {
+			client.SetOffsets(map[string]map[int32]kgo.EpochOffset{t.Name: {partition: {Epoch: -1, Offset: rows[0].Offset}}})
 		}
 	}
 	return nil
 }
 
-// in returns the event in a record, and whether it is the skipped one. A recreated topic or a mirror has other records at the same offsets.
-func (s Skip) in(record *kgo.Record) (e Event, same bool) {
+// in returns the event in a record, and whether it is that of the row. A recreated topic or a mirror has other records at the same offsets.
+func (s Row) in(record *kgo.Record) (e Event, same bool) {
 	if record.Offset != s.Offset || record.Attrs.IsControl() {
 		return Event{}, false
 	}
@@ -134,13 +141,22 @@ func (s Skip) in(record *kgo.Record) (e Event, same bool) {
 	if outboxrouter.ID(d.Topic, msg.Metadata[outboxrouter.IDHeader]) == s.ID {
 		outboxrouter.Describe(msg, d)
 	}
-	// Without an event_id, the consumer's middleware may have given the event any id. The record's time then stands in for the id.
+	// Without an event_id, the consumer's middleware may have given the event any id. Under NoTransaction, an event whose id was taken
+	// has a derived one. In both cases, the record's time stands in for the id.
 	id, hash := msg.Metadata[event.IDKey], sha256.Sum256(msg.Payload)
-	if named := id == s.ID || id == "" && d.Timestamp.Equal(s.time.Time); !named || !slices.Equal(hash[:], s.hash) {
+	renamed := id == "" || strings.HasPrefix(s.ID, header.DerivedPrefix)
+	if named := id == s.ID || renamed && d.Timestamp.Equal(s.time.Time); !named || !slices.Equal(hash[:], s.hash) {
 		return Event{}, false
 	}
-	msg.Metadata[event.IDKey], msg.Metadata[event.TypeKey] = s.ID, cmp.Or(msg.Metadata[event.TypeKey], s.eventType)
-	e = Event{ID: s.ID, Bytes: len(msg.Payload), Record: &inbox.Event{ID: s.ID, Payload: msg.Payload, Headers: msg.Metadata, Delivery: d, HasDelivery: true}}
+	msg.Metadata[event.IDKey] = cmp.Or(id, s.ID)
+	if msg.UUID != "" && msg.UUID != s.ID { // the inbox gives a message the id of its row otherwise
+		msg.Metadata[event.UUIDKey] = msg.UUID
+	}
+	if msg.Metadata[event.TypeKey] == "" && s.eventType != "" {
+		msg.Metadata[event.TypeKey] = s.eventType
+	}
+	e = Event{ID: s.ID, Type: cmp.Or(msg.Metadata[event.TypeKey], msg.Metadata[cqrsNameKey]), Bytes: len(msg.Payload)}
+	e.Record = &inbox.Event{ID: s.ID, Payload: msg.Payload, Headers: msg.Metadata, Delivery: d, HasDelivery: true}
 	if d.Key != nil {
 		e.Key = new(string(d.Key))
 	}

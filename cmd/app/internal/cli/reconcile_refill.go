@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/control"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -39,30 +40,44 @@ Exit codes: 4 some events are missing, or an archive file is missing or damaged,
 type refillReport struct {
 	ledger.RefillReport
 	DryRun bool `json:"dry_run"`
+
+	handled bool
 }
 
 func newReconcileRefill(a *app) *cobra.Command {
 	request := &ledger.RefillRequest{}
 	var ranges []string
+	var since, until string
 	cmd := a.refillCommand(request, &cobra.Command{
 		Use:   "refill --consumer CONSUMER --topic TOPIC --reason REASON",
-		Short: "Give a consumer events that it has missed or skipped",
+		Short: "Give a consumer events that it has missed or skipped, or has to handle again",
 		Long: `Gives a consumer the events that the broker lost, or deleted before the consumer read them. The events come from the
 outbox. With --not-received, it takes only those that a reconciliation has reported as not_received.
 
 With --skipped, it instead delivers the events that the consumer skipped, if their type has a route now. It also reads
 retention's archive and, if brokers are configured, the topic. It counts the events that it cannot find, and then exits
-with 4. If another service wrote those events, run the command there, with --peer.` + refillLong + `5 the consumer has never read the topic (use "reconcile rebuild"),
+with 4. If another service wrote those events, run the command there, with --peer.
+
+With --handled, it delivers the events that took effect from --since to before --until once more, from the same sources.
+Use it after a bug in a handler. --until must be a time in the past, so a second run with that time repeats nothing.
+Events without a key run one after the other. Erased, discarded, dead and skipped events stay out, and so do the marks
+of adopt.` + refillLong + `5 the consumer has never read the topic (use "reconcile rebuild"),
 6 the count differs, or inbox rows were deleted and events could take effect twice.`,
 	}, func() (err error) {
-		request.Ranges, err = readRanges(ranges)
+		if request.Ranges, err = readRanges(ranges); err != nil {
+			return err
+		}
+		request.Since, request.Until, err = readPast(since, until)
 		return err
 	})
 	cmd.Flags().StringSliceVar(&ranges, "from-offsets", nil, "only these offsets, PARTITION:FIRST-LAST (may be repeated)")
 	cmd.Flags().BoolVar(&request.NotReceived, "not-received", false, "only the events of this consumer's not_received findings")
 	cmd.Flags().BoolVar(&request.Skipped, "skipped", false, "deliver the events that the consumer skipped because it had no route")
-	cmd.Flags().StringVar(&request.Type, "type", "", "with --skipped: only this type of event, even without a route")
-	cmd.Flags().String("kafka-brokers", "", "to see whether the consumer runs, and to read skipped events: host:port,host:port (MILLRACE_KAFKA_BROKERS)")
+	cmd.Flags().BoolVar(&request.Handled, "handled", false, "deliver events that the consumer has handled once more; needs --until")
+	cmd.Flags().StringVar(&since, "since", "", "with --handled: only events handled at or after this time, or within this duration, such as 2h")
+	cmd.Flags().StringVar(&until, "until", "", "with --handled: only events handled before this past time, such as 2025-01-31T12:00:00Z")
+	cmd.Flags().StringVar(&request.Type, "type", "", "with --skipped or --handled: only this type of event, even without a route")
+	cmd.Flags().String("kafka-brokers", "", "to see whether the consumer runs, and to read skipped or handled events: host:port,host:port (MILLRACE_KAFKA_BROKERS)")
 	return cmd
 }
 
@@ -89,7 +104,11 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 		if request.Archive != "" {
 			err = errors.Join(err, command.Usage(checkArchives([]string{request.Archive})))
 		}
-		if err := errors.Join(err, read(), usageOfFlags(request.Validate())); err != nil || f.DryRun {
+		unread := read()
+		if unread == nil { // or a flag that is wrong would also count as missing
+			unread = usageOfFlags(request.Validate())
+		}
+		if err := errors.Join(err, unread); err != nil || f.DryRun {
 			return err
 		}
 		return checkBy(request.By)
@@ -97,7 +116,7 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 	cmd.RunE = a.Run(func(cmd *cobra.Command, _ []string) error {
 		a.Resume = "Run the command again to add the rest, or use \"millrace jobs cancel\". Otherwise their keys stay blocked for an hour."
 		return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-			if (request.New || request.Skipped) && request.Archive == "" {
+			if (request.New || request.Skipped || request.Handled) && request.Archive == "" {
 				request.Archive = c.Retention.Archive
 			}
 			brokers, err := a.brokersOfRefill(*request, c)
@@ -141,12 +160,12 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 			case report.Gone > 0:
 				err = fmt.Errorf("%w: %d events are no longer in the outbox", command.ErrPartly, report.Gone)
 			case !f.DryRun:
-				err = incomplete(report, request.Archive)
+				err = incomplete(*request, report)
 			}
 			if report.Found == 0 {
 				a.Say("Nothing to add: %s.", whyNothing(*request, report))
 			}
-			result := refillReport{report, f.DryRun}
+			result := refillReport{report, f.DryRun, request.Handled}
 			return errors.Join(err, a.Document(result, result.show))
 		})
 	})
@@ -167,13 +186,13 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 	return cmd
 }
 
-// brokersOfRefill returns the brokers, if there are any. Only a refill of skips depends on them.
+// brokersOfRefill returns the brokers, if there are any. Only a refill of skipped or handled events depends on them.
 func (a *app) brokersOfRefill(request ledger.RefillRequest, c config.Config) (kafka.Connection, error) {
 	if len(c.Kafka.Brokers) == 0 {
 		return kafka.Connection{}, nil
 	}
 	brokers, err := command.Connection(c.Kafka)
-	if err == nil || request.Skipped {
+	if err == nil || request.Skipped || request.Handled {
 		return brokers, err
 	}
 	a.Say("Warning: Kafka cannot be asked whether the consumer runs: %v", err)
@@ -198,9 +217,25 @@ func readRanges(texts []string) (ranges []ledger.OffsetRange, err error) {
 	return ranges, nil
 }
 
+// readPast reads --since and --until. A duration as --until would move on, and a second run would take the repeated events too.
+func readPast(since, until string) (from, to time.Time, err error) {
+	if from, err = command.Moment("--since", since); err != nil || until == "" {
+		return from, to, err
+	}
+	if to, err = usertext.Time(until); err != nil {
+		err = command.Usage(fmt.Errorf("--until %q must be a fixed time, so that a second run cannot repeat the events once more: %w", until, err))
+	}
+	return from, to, err
+}
+
 // whyNothing explains a report that found no event.
 func whyNothing(request ledger.RefillRequest, r ledger.RefillReport) string {
 	switch {
+	case request.Handled && r.Unavailable > 0:
+		return "no handled event of that period can still be had"
+	case request.Handled:
+		return fmt.Sprintf("consumer %s has no selected event that last took effect in that period. An event that was refilled before has a later time. "+
+			`If its inbox rows are gone, use "millrace reconcile rebuild" with a new consumer name`, r.Consumer)
 	case request.Skipped && r.Unavailable+r.Erased > 0:
 		return "no skipped event can still be had"
 	case request.Skipped && request.Type != "":
@@ -222,7 +257,8 @@ func whyNothing(request ledger.RefillRequest, r ledger.RefillReport) string {
 }
 
 // incomplete returns an error if the consumer has not got the whole past.
-func incomplete(r ledger.RefillReport, archive string) error {
+func incomplete(request ledger.RefillRequest, r ledger.RefillReport) error {
+	archive := request.Archive
 	var unread string
 	for _, why := range r.Unread[:min(len(r.Unread), shownFindings)] {
 		unread += "\n  " + why
@@ -238,6 +274,9 @@ func incomplete(r ledger.RefillReport, archive string) error {
 	case r.DeletedBefore != nil:
 		return fmt.Errorf("%w: retention has deleted %s. The consumer gets them only if the topic still has them. "+
 			"Otherwise give a complete archive with --archive, and rebuild under another name%s", command.ErrPartly, deletedEvents(r), unread)
+	case r.Unavailable > 0 && request.Handled:
+		return fmt.Errorf("%w: %d handled events of the period were not found. The topic is searched only if brokers are configured. "+
+			"If another service wrote them, run the command there with --peer%s", command.ErrPartly, r.Unavailable, unread)
 	case r.Unavailable > 0:
 		return fmt.Errorf("%w: %d skipped events were not found. The topic is searched only if brokers are configured. "+
 			"If another service wrote them, run the command there with --peer. Otherwise give them up with: millrace inbox dismiss%s",
@@ -257,8 +296,18 @@ func deletedEvents(r ledger.RefillReport) string {
 	return fmt.Sprintf("%s events from before %s", count, r.DeletedBefore.Format(time.RFC3339))
 }
 
+// leftOutRows has the label for each key of ledger.RefillReport.LeftOut.
+var leftOutRows = [][2]string{
+	{"other_type", "events of other types"}, {"dead", "dead letters"}, {"discarded", "discarded events"}, {"skipped", "skipped events"},
+	{"waiting", "parked or blocked events"}, {"adopted", "marks of adopt"},
+}
+
 func (r refillReport) show(t table.Writer) {
-	t.AppendRows([]table.Row{{"consumer", r.Consumer}, {"topic", r.Topic}, {"as of", r.AsOf}, {"events it does not have", r.Found}, {"keys", r.Keys}})
+	found, unavailable := "events it does not have", "skipped events that were not found"
+	if r.handled {
+		found, unavailable = "events to handle again", "handled events that were not found"
+	}
+	t.AppendRows([]table.Row{{"consumer", r.Consumer}, {"topic", r.Topic}, {"as of", r.AsOf}, {found, r.Found}, {"keys", r.Keys}})
 	if r.Peer != "" {
 		t.AppendRow(table.Row{"in peer", r.Peer})
 	}
@@ -274,8 +323,13 @@ func (r refillReport) show(t table.Writer) {
 	if r.Erased > 0 {
 		t.AppendRow(table.Row{"erased events, left out", r.Erased})
 	}
+	for _, row := range leftOutRows {
+		if n := r.LeftOut[row[0]]; n > 0 {
+			t.AppendRow(table.Row{row[1] + ", left out", n})
+		}
+	}
 	if r.Unavailable > 0 {
-		t.AppendRow(table.Row{"skipped events that were not found", r.Unavailable})
+		t.AppendRow(table.Row{unavailable, r.Unavailable})
 	}
 	if r.DeletedBefore != nil {
 		t.AppendRow(table.Row{"missing, deleted by retention", deletedEvents(r.RefillReport)})

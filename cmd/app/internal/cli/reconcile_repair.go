@@ -99,7 +99,7 @@ func usageOfFlags(err error) error {
 	for field, flag := range map[string]string{
 		"Kind": "--kind", "EventIDs": "--event", "Limit": "--limit", "PerSecond": "--rate",
 		"Ranges": "--from-offsets", "AsOf": "--as-of", "MaxWaiting": "--max-waiting", "Skipped": "--skipped", "Type": "--type",
-		"NotReceived": "--not-received",
+		"NotReceived": "--not-received", "Handled": "--handled", "Since": "--since", "Until": "--until",
 	} {
 		message = strings.ReplaceAll(message, "\n"+field, "\n"+flag+": "+field)
 	}

@@ -214,7 +214,7 @@ func exitCode(err error) int {
 		return codeOK
 	case errors.As(err, new(Interrupted)):
 		return codeInterrupted
-	case errors.As(err, new(UsageError)), errors.As(err, new(config.Problems)), is(eventlog.ErrOtherBroker):
+	case errors.As(err, new(UsageError)), errors.As(err, new(config.Problems)), is(eventlog.ErrOtherBroker, ledger.ErrNotPast):
 		return codeUsage
 	case is(ErrTrouble):
 		return codeTrouble

@@ -1,0 +1,116 @@
+package delivery
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	_ "embed"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+const writtenBeforeSQL = `select id, differs from {{schema}}.written_before($1::text[], $2::text[])`
+
+//go:embed sql/give_back_version.sql
+var giveBackVersionSQL string
+
+var errFollowUpDiffers = errors.New("its consumers keep the first payload: if they need this one, publish it as a correction, under another event_id")
+
+// secondEffect keeps the handler of an event that is handled again from writing the follow-ups of its first effect. It is safe for
+// concurrent use.
+type secondEffect struct {
+	event  inbox.Event
+	logger watermill.LoggerAdapter
+
+	mu     sync.Mutex
+	unused []aggregateVersion // of follow-ups that were not written
+}
+
+type aggregateVersion struct {
+	aggregateType, aggregateID string
+	version                    int64
+}
+
+// unwritten is a followup.Filter. It keeps a message that the outbox will refuse.
+func (r *secondEffect) unwritten(tx txcontext.Tx, schema string, messages []*message.Message) ([]*message.Message, error) {
+	var ids, hashes pq.StringArray
+	for _, msg := range messages {
+		if msg == nil || event.ValidateID(idOf(msg)) != nil {
+			return messages, nil
+		}
+		hash := sha256.Sum256(msg.Payload)
+		ids, hashes = append(ids, idOf(msg)), append(hashes, hex.EncodeToString(hash[:]))
+	}
+	if len(ids) == 0 {
+		return messages, nil
+	}
+	ctx, differs := messages[0].Context(), map[string]bool{}
+	err := each(ctx, tx, postgres.Statement(writtenBeforeSQL, schema), []any{ids, hashes}, func(scan postgres.Scan) error {
+		var id string
+		var different bool
+		err := scan(&id, &different)
+		differs[id] = different
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("look for the follow-ups of the event's first effect: %w", err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var unwritten []*message.Message
+	for _, msg := range messages {
+		different, written := differs[idOf(msg)]
+		if !written {
+			unwritten = append(unwritten, msg)
+			continue
+		}
+		if different {
+			r.logger.Error("A follow-up differs from the one that was sent, and is not sent again", errFollowUpDiffers,
+				logFields(r.event, watermill.LogFields{"follow_up": idOf(msg), "follow_up_type": TypeOf(msg)}))
+		}
+		if version, err := strconv.ParseInt(msg.Metadata[event.AggregateVersionKey], 10, 64); err == nil {
+			r.unused = append(r.unused, aggregateVersion{msg.Metadata[event.AggregateTypeKey], msg.Metadata[event.AggregateIDKey], version})
+		}
+	}
+	return unwritten, r.giveBack(ctx, tx, schema)
+}
+
+// giveBack undoes the handler's calls of outbox.NextVersion for the follow-ups that were not written. Reconciliation would report each
+// such version as a gap. Only an aggregate's newest version can be undone, so the others stay listed.
+func (r *secondEffect) giveBack(ctx context.Context, tx txcontext.Tx, schema string) error {
+	slices.SortFunc(r.unused, func(a, b aggregateVersion) int { return cmp.Compare(a.version, b.version) })
+	for i, v := range slices.Backward(r.unused) {
+		err := each(ctx, tx, postgres.Statement(giveBackVersionSQL, schema), []any{v.aggregateType, v.aggregateID, v.version}, func(postgres.Scan) error {
+			r.unused = slices.Delete(r.unused, i, i+1)
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("give back the version of a follow-up that was sent before: %w", err)
+		}
+	}
+	return nil
+}
+
+// idOf returns the event_id under which the outbox stores a message.
+func idOf(msg *message.Message) string { return cmp.Or(msg.Metadata[event.IDKey], msg.UUID) }
+
+// each runs a query through the same API as the outbox's own statements.
+func each(ctx context.Context, tx txcontext.Tx, query string, args []any, row func(postgres.Scan) error) error {
+	if tx.Native != nil {
+		return tx.Native.Each(ctx, query, args, row)
+	}
+	return postgres.Each(ctx, tx.SQL, query, args, row)
+}

@@ -1,0 +1,90 @@
+package refill
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/consumer/columns"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+var (
+	//go:embed sql/period.sql
+	periodSQL string
+	//go:embed sql/took_effect.sql
+	tookEffectSQL string
+	//go:embed sql/outdated.sql
+	outdatedSQL string
+)
+
+const readySQL = `select {{schema}}.clock(), to_regproc('{{schema}}.reopen_handled') is not null`
+
+// Erased is the reason that Period gives for an erased event.
+const Erased = "erased"
+
+// period excludes its end.
+type period struct{ since, until time.Time }
+
+// SelectHandled makes Lacking return only events that took effect from since to before until. It gives those without a key
+// columns.NoKey. It returns the database's time.
+func (i *Inbox) SelectHandled(ctx context.Context, since, until time.Time) (now time.Time, err error) {
+	var migrated bool
+	err = postgres.QueryRow(ctx, i.DB, i.query(readySQL)).Scan(&now, &migrated)
+	if err == nil && !migrated {
+		err = errors.New(`the consumer's tables are too old to handle events again: run "millrace migrate up" there`)
+	}
+	i.period = &period{since, until}
+	return now, err
+}
+
+// Period returns the ids of the events that SelectHandled has selected. It counts the other rows of the period by the reason why they
+// stay out.
+func (i Inbox) Period(ctx context.Context) (ids []string, out map[string]int64, err error) {
+	out = map[string]int64{}
+	err = postgres.Each(ctx, i.DB, i.query("select event_id, verdict from (\n"+periodSQL+") p"), i.periodArgs(), func(scan postgres.Scan) error {
+		var id, verdict string
+		if err := scan(&id, &verdict); err != nil {
+			return err
+		}
+		if verdict == "" {
+			ids = append(ids, id)
+		} else {
+			out[verdict]++
+		}
+		return nil
+	})
+	return ids, out, err
+}
+
+func (i Inbox) periodArgs() []any { return []any{i.Consumer, i.Topic, i.period.since, i.period.until} }
+
+// handledRecords is Records for the events that SelectHandled has selected.
+func (i Inbox) handledRecords(ctx context.Context) ([]Row, error) {
+	return postgres.Collect(ctx, i.DB, func(r *Row) []any { return []any{&r.ID, &r.Partition, &r.Offset, &r.time, &r.hash} },
+		i.query("select event_id, kafka_partition, kafka_offset, record_time, payload_hash from (\n"+periodSQL+
+			") p where verdict = '' and kafka_offset is not null order by kafka_partition, kafka_offset"), i.periodArgs()...)
+}
+
+func (i Inbox) handled(ctx context.Context, events []Event) (handled []Event, err error) {
+	noKey := columns.NoKey
+	err = postgres.Each(ctx, i.DB, i.query(tookEffectSQL), []any{i.Consumer, IDs(events), i.Topic, i.period.since, i.period.until}, func(scan postgres.Scan) error {
+		var n int
+		if err := scan(&n); err != nil {
+			return err
+		}
+		e := events[n-1]
+		if e.Key == nil {
+			e.Key = &noKey
+		}
+		handled = append(handled, e)
+		return nil
+	})
+	return handled, err
+}
+
+// Outdated names the consumer's running processes that would fail on the follow-ups of an event that is handled again.
+func (i Inbox) Outdated(ctx context.Context) ([]string, error) {
+	return postgres.Collect(ctx, i.DB, func(name *string) []any { return []any{name} }, i.query(outdatedSQL), i.Consumer, i.Topic)
+}

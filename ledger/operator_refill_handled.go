@@ -1,0 +1,81 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/ledger/internal/refill"
+)
+
+// ErrNotPast means that RefillRequest.Until is in the future, by the clock of the consumer's database.
+var ErrNotPast = errors.New("the period must end in the past, or a second run would repeat its events once more")
+
+// otherType is a key of RefillReport.LeftOut.
+const otherType = "other_type"
+
+func (r RefillRequest) validateHandled() error {
+	var errs []error
+	if r.Handled && (r.Skipped || r.NotReceived || r.New || len(r.Ranges) > 0) {
+		errs = append(errs, errors.New("Handled selects events by the time of their effect, so it cannot be combined with offsets, skips, findings or a rebuild"))
+	}
+	switch {
+	case !r.Handled && !r.Since.IsZero():
+		errs = append(errs, errors.New("Since selects among handled events, so it needs Handled"))
+	case !r.Handled && !r.Until.IsZero():
+		errs = append(errs, errors.New("Until selects among handled events, so it needs Handled"))
+	case r.Handled && r.Until.IsZero():
+		errs = append(errs, errors.New("Until is required with Handled: give a time in the past, such as that of the fix"))
+	case r.Handled && !r.Since.Before(r.Until):
+		errs = append(errs, fmt.Errorf("Since %s is not before Until %s", r.Since.Format(time.RFC3339), r.Until.Format(time.RFC3339)))
+	}
+	return errors.Join(errs...)
+}
+
+// selectHandled returns the ids of the events that took effect in the period, and counts its other rows.
+func (p *refillPlan) selectHandled(ctx context.Context) (ids []string, err error) {
+	now, err := p.inbox.SelectHandled(ctx, p.request.Since, p.request.Until)
+	if err != nil {
+		return nil, err
+	}
+	if p.request.Until.After(now) {
+		return nil, fmt.Errorf("%w: it ends at %s, and the database's time is %s", ErrNotPast,
+			p.request.Until.UTC().Format(time.RFC3339Nano), now.UTC().Format(time.RFC3339Nano))
+	}
+	ids, p.report.LeftOut, err = p.inbox.Period(ctx)
+	p.report.Erased = p.report.LeftOut[refill.Erased]
+	delete(p.report.LeftOut, refill.Erased)
+	return ids, err
+}
+
+// ofOtherType reports whether the request's type leaves out a handled event. The inbox knows only the types of skips.
+func (p *refillPlan) ofOtherType(e refill.Event) bool {
+	return p.request.Handled && p.request.Type != "" && e.Type != p.request.Type
+}
+
+// recountUnavailable asks the inbox again, because another refill may have taken the events that seem to be missing.
+func (p *refillPlan) recountUnavailable(ctx context.Context) error {
+	ids, _, err := p.inbox.Period(ctx)
+	p.report.Unavailable = int64(len(slices.DeleteFunc(ids, func(id string) bool { return p.found[id] })))
+	return err
+}
+
+// weighHandled says what a second effect means, and looks for processes that cannot give one.
+func (p *refillPlan) weighHandled(ctx context.Context) error {
+	p.warn("Consumer %s handles %s once more. Its writes repeat, and so does all else that its handler does, such as a mail. "+
+		"A recorded call is not made again, but its then runs again.", p.request.name(), prose.Count(p.report.Found, "event"))
+	p.warn("Later events of the same keys have already run, and only the selected ones run again. %s A version guard can drop these older events instead.", staleState)
+	p.warn("A follow-up is not sent again if the outbox has its id. Derived ids match by position: among the messages that the handler returns, " +
+		"or among the events of one topic and type that it publishes. A follow-up without a derived id, as under NoTransaction or from a slice, " +
+		"is sent again, and takes effect again downstream.")
+	names, err := p.inbox.Outdated(ctx)
+	if len(names) > 0 {
+		p.outdated = fmt.Errorf("consumer %s runs a release before 0.9.0 in %s, which would fail on each follow-up that was sent before: "+
+			"upgrade it first (a killed process counts for a minute)", p.request.name(), strings.Join(names, ", "))
+	}
+	return err
+}

@@ -1,0 +1,173 @@
+package ledger_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/retention"
+)
+
+// handled selects all that the projector has handled until now.
+func (s *shop) handled() ledger.RefillRequest {
+	return ledger.RefillRequest{Consumer: "projector", Topic: s.topic, Handled: true, Until: value[time.Time](s, "select millrace.clock()"), By: by}
+}
+
+func (s *shop) waiting() []string {
+	return testkit.Column[string](s.t, s.db, "select event_id from millrace.inbox where handled_before is not null order by key_hash, sequence")
+}
+
+func TestOnlyEventsThatTookEffectInThePeriodAreHandledAgain(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 1, 11)
+	s.settled()
+	request := s.handled()
+	request.Since, request.Type = request.Until.Add(-time.Hour), "order.changed"
+	s.exec("update millrace.inbox set updated_at = $1 where event_id = 'o0-v1'", request.Since)
+	s.exec("update millrace.inbox set updated_at = $1::timestamptz - interval '1 microsecond' where event_id = 'o0-v2'", request.Since)
+	s.exec("update millrace.inbox set updated_at = $1 where event_id = 'o0-v3'", request.Until)
+	s.exec(`update millrace.inbox set state = 'dead', headers = '{}' where event_id = 'o0-v4';
+		update millrace.inbox set state = 'discarded', headers = '{}' where event_id = 'o0-v5';
+		update millrace.inbox set skip = 'open', unrouted_type = 'order.changed' where event_id = 'o0-v6';
+		update millrace.inbox set attempts = 0 where event_id = 'o0-v7';
+		insert into millrace.erased_event (event_id) values ('o0-v8');
+		update millrace.outbox set event_type = 'other' where event_id = 'o0-v9';
+		delete from millrace.outbox where event_id = 'o0-v10'`)
+	operator := testkit.Open(t, "postgres", testkit.As(t, s.dsn, migrations.Operator))
+	l, err := ledger.New(operator, ledger.Config{}, nil)
+	require.NoError(t, err)
+
+	plan, err := l.PlanRefill(t.Context(), request)
+	require.NoError(t, err)
+	require.Equal(t, []string{"o0-v1", "o0-v11"}, plan.First)
+	require.Equal(t, map[string]int64{"dead": 1, "discarded": 1, "skipped": 1, "adopted": 1, "other_type": 1}, plan.LeftOut)
+	require.Equal(t, []int64{1, 1}, []int64{plan.Erased, plan.Unavailable})
+	require.Empty(t, s.waiting())
+	for _, want := range []int64{2, 0} {
+		report, err := l.Refill(t.Context(), request)
+		require.NoError(t, err)
+		require.Equal(t, want, report.Refilled)
+	}
+	require.Equal(t, plan.First, s.waiting())
+
+	const reopen = `select id from millrace.reopen_handled('projector', $1, array(select event_id from millrace.inbox), $2, $3) order by id`
+	require.Equal(t, []string{"o0-v10", "o0-v9"}, testkit.Column[string](t, operator, reopen, s.topic, request.Since, request.Until), "the statement has the same rules")
+	_, err = operator.Exec(reopen, s.topic, request.Since, request.Until.Add(time.Hour))
+	require.ErrorContains(t, err, "must end in the past")
+	request.Until = request.Until.Add(time.Hour)
+	_, err = l.Refill(t.Context(), request)
+	require.ErrorIs(t, err, ledger.ErrNotPast)
+}
+
+func TestARefillThatAnotherHasOvertakenAddsNoThirdEffect(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 2, 3)
+	s.settled()
+	request := s.handled()
+	slow, err := s.pausing(func() {
+		_, err := s.ledger(s.bare()).Refill(t.Context(), request)
+		require.NoError(t, err)
+		s.exec("update millrace.inbox set state = 'done', due_at = null, attempts = 1, updated_at = millrace.clock(); delete from millrace.inbox_key")
+	}).Refill(t.Context(), request)
+	require.NoError(t, err)
+	require.Equal(t, []int64{6, 2, 4}, []int64{slow.Found, slow.Refilled, slow.Present})
+	require.Equal(t, 6, value[int](s, "select count(*) from millrace.inbox where state = 'done'"))
+	require.Zero(t, value[int](s, "select count(*) from millrace.inbox_key"))
+}
+
+func TestHandledRecordsWithoutAKeyKeepTheOrderOfTheirPartitions(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 2)
+	at := time.Now().Truncate(time.Millisecond)
+	for _, r := range []*kgo.Record{
+		{Partition: 0, Headers: []kgo.RecordHeader{{Key: "_watermill_message_uuid", Value: []byte("u")}}}, {Partition: 0}, {Partition: 1},
+		{Partition: 1, Headers: []kgo.RecordHeader{{Key: "event_id", Value: []byte("taken")}}},
+	} {
+		r.Topic, r.Value, r.Timestamp = s.topic, []byte("body"), at
+		require.NoError(t, testkit.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(t.Context(), r).FirstErr())
+	}
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, record_time, payload_hash)
+		select 'projector', concat('derived:', p, o), 'done', $1, p, o, $2, sha256('body') from generate_series(0, 1) p, generate_series(0, 1) o`, s.topic, at)
+	report, err := s.ledger(s.with()).Refill(t.Context(), s.handled())
+	require.NoError(t, err)
+	require.Equal(t, []int64{4, 0}, []int64{report.FromTopic, report.Keys})
+	require.Equal(t, []string{"derived:00 u parked", "derived:10 blocked", "derived:01 blocked", "taken blocked"}, testkit.Column[string](t, s.db, `
+		select concat_ws(' ', headers ->> 'event_id', headers ->> $1::text, state) from millrace.inbox where record_key is null order by sequence`, event.UUIDKey))
+}
+
+func TestAPeersHandledEventsComeFromTheArchiveToo(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	billing, archive := s.service(), t.TempDir()
+	s.change("o", 1)
+	s.relay()
+	billing.takes("projector", s)
+	s.aged(20)
+	s.run(s.with(billing.as("billing")))
+	require.EqualValues(t, 1, s.clean(retention.Config{Archive: archive}).Deleted["outbox"])
+	s.change("o", 2)
+	s.relay()
+	billing.takes("projector", s)
+
+	request := billing.handled()
+	request.Peer, request.Archive, request.Type = "billing", archive, "order.changed"
+	plan, err := s.ledger(s.with(billing.as("billing"))).PlanRefill(t.Context(), request)
+	require.NoError(t, err, "a peer's rights serve")
+	require.Equal(t, []int64{2, 1}, []int64{plan.Found, plan.Archived})
+	writable := ledger.Peer{Name: "billing", DB: testkit.Open(t, "pgx", testkit.As(t, billing.dsn, migrations.Peer, migrations.Operator))}
+	_, err = s.ledger(s.with(writable)).Refill(t.Context(), request)
+	require.NoError(t, err)
+	require.Equal(t, []string{"o-v1", "o-v2"}, billing.waiting())
+
+	old := s.serviceAt(47)
+	old.takes("projector", s)
+	_, err = s.ledger(s.with(ledger.Peer{Name: "billing", DB: old.db})).Refill(t.Context(), request)
+	require.ErrorContains(t, err, "migrate up")
+}
+
+func TestOnlyARunningOlderReleaseRefusesARefillOfHandledEvents(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.change("o", 1)
+	s.settled()
+	s.getsRoute("projector")
+	l, request := s.ledger(s.bare()), s.handled()
+	plan, err := l.PlanRefill(t.Context(), request)
+	require.NoError(t, err)
+	require.Contains(t, plan.Warnings[len(plan.Warnings)-1], "a release before 0.9.0 in test")
+	_, err = l.Refill(t.Context(), request)
+	require.ErrorContains(t, err, "a release before 0.9.0 in test")
+	require.Empty(t, s.waiting())
+
+	s.exec("update millrace.inbox_process set stopped = true")
+	_, err = l.Refill(t.Context(), request)
+	require.NoError(t, err)
+	require.Len(t, s.waiting(), 1)
+}
+
+func TestACancelledRefillOfHandledEventsFinishesThoseWithoutAKey(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.exec("insert into millrace.outbox (event_id, topic, payload) select 'e' || n, $1, '' from generate_series(1, 5) n order by n", s.topic)
+	s.relay()
+	s.takes("projector", s)
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	_, err := s.pausing(interrupt).Refill(ctx, s.handled())
+	require.ErrorIs(t, err, context.Canceled)
+	require.Equal(t, []string{"e1"}, s.waiting())
+	control, j := s.jobs(1)
+	_, err = control.Cancel(t.Context(), j.ID, operator, false)
+	require.NoError(t, err)
+	require.Equal(t, []string{"e1", "e2", "e3", "e4", "e5"}, s.waiting())
+	require.Equal(t, "e1", value[string](s, "select string_agg(event_id, ' ') from millrace.inbox where due_at <= now()"))
+}
