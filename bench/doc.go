@@ -17,4 +17,9 @@
 // Further contenders run only if you name them. They compare a router of your own with Consume, and with plain Watermill on Kafka:
 //
 //	go run . queues --backlog-only --contenders watermill-kafka,own-router-batch,consume-batch
+//
+// With the argument "ordered", it compares both stages of a move with a Watermill service whose handler writes through its own
+// pool. The backlog has one key, and the handler acts on every event, or on one in ten.
+//
+//	go run . ordered --events 300 --rtt 1ms --commit 3ms
 package main

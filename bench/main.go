@@ -30,8 +30,9 @@ func main() {
 
 func run(args []string) int {
 	say := func(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
-	if len(args) > 0 && args[0] == "queues" {
-		o, err := parseQueues(args[1:])
+	parsers := map[string]func([]string) (queueOptions, error){"queues": parseQueues, "ordered": parseOrdered}
+	if len(args) > 0 && parsers[args[0]] != nil {
+		o, err := parsers[args[0]](args[1:])
 		if err != nil {
 			return refuse(err)
 		}
@@ -105,7 +106,7 @@ func parse(args []string) (options, error) {
 	return o, err
 }
 
-// parse adds the flags that both comparisons have, with the values of o as their defaults.
+// parse adds the flags that all comparisons have, with the values of o as their defaults.
 func (o *options) parse(flags *flag.FlagSet, args, known []string) error {
 	names := strings.Join(o.contenders, ",")
 	flags.IntVar(&o.events, "events", o.events, "events of each contender")

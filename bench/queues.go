@@ -24,6 +24,8 @@ type queueContender struct {
 	kafka          bool
 	peers          []string // its figures are divided by theirs
 	open           openQueue
+	actsOn         int // its handler inserts a row for one event in so many; 0 means 1
+	scale          int // its backlog has so many times --events; 0 means 1
 }
 
 // queueContenders are those that run by default.
@@ -59,6 +61,7 @@ type queueOptions struct {
 	rate        int           // of the steady flow
 	lone        int
 	backlogOnly bool
+	warmUp      bool // the rate leaves out the backlog's first fifth
 	rtt, commit time.Duration
 }
 
@@ -71,8 +74,7 @@ func parseQueues(args []string) (queueOptions, error) {
 	flags.BoolVar(&o.backlogOnly, "backlog-only", false, "measure neither the steady flow nor lone events")
 	flags.IntVar(&o.lone, "lone-events", 15, "events that are written one by one, for their latency")
 	flags.IntVar(&o.keys, "keys", aggregates, "keys of the backlog")
-	flags.DurationVar(&o.rtt, "rtt", 0, "added to each round trip to PostgreSQL, such as 1ms")
-	flags.DurationVar(&o.commit, "commit", 0, "added to each commit, such as 3ms")
+	o.defineDistance(flags)
 	err := o.parse(flags, args, namesOf(allQueueContenders()))
 	switch {
 	case err != nil:
@@ -80,12 +82,25 @@ func parseQueues(args []string) (queueOptions, error) {
 		err = fmt.Errorf("rate: %d is not between 1 and %d", o.rate, maxRate)
 	case o.duration < o.flowInterval() || o.lone < 1:
 		err = fmt.Errorf("duration, lone-events: at least %s and 1", o.flowInterval())
-	case o.rtt < 0:
-		err = fmt.Errorf("rtt: %s is negative", o.rtt)
-	case o.commit < 0 || o.commit > maxCommit:
-		err = fmt.Errorf("commit: %s is not between 0 and %s", o.commit, maxCommit)
+	default:
+		err = o.validateDistance()
 	}
 	return o, err
+}
+
+func (o *queueOptions) defineDistance(flags *flag.FlagSet) {
+	flags.DurationVar(&o.rtt, "rtt", 0, "added to each round trip to PostgreSQL, such as 1ms")
+	flags.DurationVar(&o.commit, "commit", 0, "added to each commit, such as 3ms")
+}
+
+func (o queueOptions) validateDistance() error {
+	switch {
+	case o.rtt < 0:
+		return fmt.Errorf("rtt: %s is negative", o.rtt)
+	case o.commit < 0 || o.commit > maxCommit:
+		return fmt.Errorf("commit: %s is not between 0 and %s", o.commit, maxCommit)
+	}
+	return nil
 }
 
 func (o queueOptions) flowInterval() time.Duration { return time.Second / time.Duration(o.rate) }
@@ -116,8 +131,13 @@ func compareQueues(ctx context.Context, o queueOptions, say func(format string, 
 	r := queueResults{
 		Events: o.events, Keys: o.keys, RTTMS: o.rtt.Seconds() * 1000, CommitMS: o.commit.Seconds() * 1000, Rate: o.rate, BacklogOnly: o.backlogOnly,
 	}
-	contenders := slices.DeleteFunc(allQueueContenders(), func(c queueContender) bool { return !slices.Contains(o.contenders, c.name) })
+	contenders := slices.DeleteFunc(append(allQueueContenders(), orderedContenders()...), func(c queueContender) bool {
+		return !slices.Contains(o.contenders, c.name)
+	})
 	for _, c := range contenders {
+		if c.scale > 1 {
+			c.settings += fmt.Sprintf("; a backlog of %d events", c.scale*o.events)
+		}
 		r.Results = append(r.Results, queueResult{Contender: c.name, Settings: c.settings, Ordered: c.ordered})
 	}
 	o.embedded = o.embedded || !slices.ContainsFunc(contenders, func(c queueContender) bool { return c.kafka }) // nobody needs Java then

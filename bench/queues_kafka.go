@@ -77,15 +77,6 @@ func (t *queueTurn) openDB(driver string) (*sql.DB, error) {
 	return db, err
 }
 
-// apply is the work of a Watermill handler.
-func (t *queueTurn) apply(ctx context.Context, tx *sql.Tx, payload []byte) error {
-	var c change
-	if err := json.Unmarshal(payload, &c); err != nil {
-		return err
-	}
-	return t.insertEffect(ctx, tx, c)
-}
-
 type millraceKafka struct {
 	driver    string
 	config    handlers.ConsumerConfig
@@ -106,10 +97,10 @@ func (m millraceKafka) open(ctx context.Context, t *queueTurn) (queue, error) {
 		if err := t.writeBacklog(ctx); err != nil {
 			return err
 		}
-		return t.relayBacklog(ctx, logger)
+		return t.relayBacklog(ctx, pipeline.Config{Brokers: t.brokers}, logger)
 	}
 	if m.ownRouter {
-		q.run, err = m.onOwnRouter(t, p, logger)
+		q.run, err = t.onOwnRouter(p, m.config, logger)
 	} else {
 		err = p.Consume(t.id, m.config, t.changed().On(t.insertEffect))
 	}
@@ -135,12 +126,12 @@ func (m millraceKafka) connect(ctx context.Context, t *queueTurn, logger watermi
 	return p, func() error { return errors.Join(p.Close(), db.Close()) }, nil
 }
 
-func (m millraceKafka) onOwnRouter(t *queueTurn, p *pipeline.Pipeline, logger watermill.LoggerAdapter) (run func(context.Context) error, err error) {
+func (t *queueTurn) onOwnRouter(p *pipeline.Pipeline, config handlers.ConsumerConfig, logger watermill.LoggerAdapter) (run func(context.Context) error, err error) {
 	router, err := message.NewRouter(message.RouterConfig{}, logger)
 	if err != nil {
 		return nil, err
 	}
-	subscriber, err := p.SubscriberWith(t.id, m.config)
+	subscriber, err := p.SubscriberWith(t.id, config)
 	if err != nil {
 		return nil, err
 	}
@@ -150,19 +141,23 @@ func (m millraceKafka) onOwnRouter(t *queueTurn, p *pipeline.Pipeline, logger wa
 		if !ok {
 			return errNoTransaction
 		}
-		return t.apply(msg.Context(), tx, msg.Payload)
+		return t.book(msg, tx)
 	})
+	return together(p.Run, router.Run), nil
+}
+
+func together(one, other func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		both, ctx := errgroup.WithContext(ctx)
-		both.Go(func() error { return p.Run(ctx) })
-		both.Go(func() error { return router.Run(ctx) })
+		both.Go(func() error { return one(ctx) })
+		both.Go(func() error { return other(ctx) })
 		return both.Wait()
-	}, nil
+	}
 }
 
 // relayBacklog runs a pipeline without consumers until the backlog is in the topic.
-func (t *queueTurn) relayBacklog(ctx context.Context, logger watermill.LoggerAdapter) error {
-	p, err := pipeline.New(t.db, pipeline.Config{Brokers: t.brokers}, logger)
+func (t *queueTurn) relayBacklog(ctx context.Context, config pipeline.Config, logger watermill.LoggerAdapter) error {
+	p, err := pipeline.New(t.db, config, logger)
 	if err != nil {
 		return err
 	}
@@ -173,7 +168,7 @@ func (t *queueTurn) relayBacklog(ctx context.Context, logger watermill.LoggerAda
 	group.Go(func() error {
 		defer stop()
 		for {
-			records, err := measure.Appended(running, t.admin, t.topic)
+			records, err := t.relayed(running, config)
 			if err != nil || records >= int64(t.options.events) {
 				return err
 			}
@@ -183,6 +178,14 @@ func (t *queueTurn) relayBacklog(ctx context.Context, logger watermill.LoggerAda
 		}
 	})
 	return errors.Join(group.Wait(), p.Close())
+}
+
+func (t *queueTurn) relayed(ctx context.Context, config pipeline.Config) (events int64, err error) {
+	if config.Broker != pipeline.Postgres {
+		return measure.Appended(ctx, t.admin, t.topic)
+	}
+	err = t.db.QueryRowContext(ctx, "select count(*) from millrace.outbox_receipt").Scan(&events)
+	return events, err
 }
 
 // watermillKafka has Watermill's own middleware for retries and panics.
@@ -227,12 +230,16 @@ func (w watermillKafka) open(ctx context.Context, t *queueTurn) (q queue, err er
 	return queue{write: write, fill: t.produceBacklog, run: run, close: db.Close}, nil
 }
 
-func (watermillKafka) addConsumer(t *queueTurn, router *message.Router, db *sql.DB, logger watermill.LoggerAdapter) error {
+func (t *queueTurn) stockSubscriber(logger watermill.LoggerAdapter) (message.Subscriber, error) {
 	config := wkafka.DefaultSaramaSubscriberConfig()
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
-	subscriber, err := wkafka.NewSubscriber(wkafka.SubscriberConfig{
+	return wkafka.NewSubscriber(wkafka.SubscriberConfig{
 		Brokers: t.brokers, ConsumerGroup: t.id, Unmarshaler: wkafka.DefaultMarshaler{}, OverwriteSaramaConfig: config,
 	}, logger)
+}
+
+func (watermillKafka) addConsumer(t *queueTurn, router *message.Router, db *sql.DB, logger watermill.LoggerAdapter) error {
+	subscriber, err := t.stockSubscriber(logger)
 	if err != nil {
 		return err
 	}
@@ -256,7 +263,7 @@ func (t *queueTurn) applyOnce(ctx context.Context, db *sql.DB, msg *message.Mess
 	if inserted, err := result.RowsAffected(); err != nil || inserted == 0 {
 		return err
 	}
-	if err := t.apply(ctx, tx, msg.Payload); err != nil {
+	if err := t.book(msg, tx); err != nil {
 		return err
 	}
 	return tx.Commit()

@@ -74,11 +74,15 @@ type queueTurn struct {
 	written    int
 	handled    atomic.Int64
 	moved      chan struct{}
+
+	eventsPerEffect int
 }
 
 // takeQueue measures a backlog, a steady flow and lone events, and then checks the effects of all three.
 func (s *stage) takeQueue(ctx context.Context, o queueOptions, c queueContender, run int) (f queueFigures, err error) {
+	o.events *= max(c.scale, 1)
 	err = s.inQueueTurn(ctx, o, c.name, run, c.open, func(t *queueTurn) error {
+		t.eventsPerEffect = max(c.actsOn, 1)
 		t.distance.off.Store(true)
 		if t.fill == nil {
 			t.fill = t.writeBacklog
@@ -265,15 +269,20 @@ func (t *queueTurn) count(ctx context.Context, f *queueFigures) error {
 		drain   measure.Meter
 		n       int
 		at      time.Time
+		first   int // of the events that the rate counts
 	)
+	if t.options.warmUp {
+		first = t.options.events / 5
+	}
 	_, err = pgx.ForEachRow(rows, []any{&n, &at}, func() error {
-		if effects.Add(n, n%t.keysAt(n), 0); n < t.options.events {
+		if effects.Add(n, n%t.keysAt(n), 0); n >= first && n < t.options.events {
 			drain.Add(at)
 		}
 		return nil
 	})
-	_, f.EventsPerSecond = drain.Rate()
-	f.Lost, f.Duplicated, f.Reordered = t.written-effects.Distinct, effects.Duplicated, effects.Reordered
+	_, effectsPerSecond := drain.Rate()
+	f.EventsPerSecond = effectsPerSecond * float64(t.eventsPerEffect)
+	f.Lost, f.Duplicated, f.Reordered = t.written/t.eventsPerEffect-effects.Distinct, effects.Duplicated, effects.Reordered
 	return err
 }
 
