@@ -53,7 +53,7 @@ func (p *Publisher) countShards(ctx context.Context) (shards int64, err error) {
 		shards, err = queryNumber(ctx, postgres.Statement("select count(shard) from {{schema}}.outbox_shard", p.schema))
 		p.shards.Store(shards)
 	}
-	return shards, err
+	return max(shards, 1), err // a table that somebody has emptied stops the relay, and must not stop writers too
 }
 
 // each runs a query in the context's transaction.
