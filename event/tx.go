@@ -67,7 +67,7 @@ func QueueInsert(ctx context.Context, query string, args ...any) error {
 	t := txcontext.From(ctx)
 	switch {
 	case !t.Exists():
-		return fmt.Errorf("event: queue insert: %w in this context: pass on the handler's", ErrNoTx)
+		return txcontext.Missing(ctx, fmt.Errorf("event: queue insert: %w in this context: pass on the handler's", ErrNoTx))
 	case t.Queue != nil:
 		return t.Queue(query, args)
 	case t.Native != nil:

@@ -145,7 +145,7 @@ func txOf(messages []*message.Message) (tx txcontext.Tx, err error) {
 		own := txcontext.From(msg.Context())
 		switch {
 		case !own.Exists():
-			return tx, fmt.Errorf("outbox: publish: message %d: %w in its context", i, ErrNoTx)
+			return tx, txcontext.Missing(msg.Context(), fmt.Errorf("outbox: publish: message %d: %w in its context", i, ErrNoTx))
 		case tx.Exists() && !tx.Same(own):
 			return tx, fmt.Errorf("outbox: publish: message %d: %w", i, errManyTx)
 		}

@@ -100,7 +100,7 @@ func (p *ContextPublisher) Cancel(ctx context.Context, topic, eventType, key str
 func (p *ContextPublisher) timers(ctx context.Context, problems ...error) (timers.Table, error) {
 	tx := txcontext.From(ctx)
 	if !tx.Exists() {
-		return timers.Table{}, fmt.Errorf("%w in the context", ErrNoTx)
+		return timers.Table{}, txcontext.Missing(ctx, fmt.Errorf("%w in the context", ErrNoTx))
 	}
 	return timers.Table{Tx: tx, Schema: p.writer.config.Schema}, event.Permanent(errors.Join(problems...))
 }

@@ -53,6 +53,9 @@ func Handler[T any](handle func(ctx context.Context, tx pgx.Tx, e T) error) func
 // If a statement runs out of time, the pool replaces the connection.
 func FromContext(ctx context.Context) (pgx.Tx, error) {
 	tx, err := asPGX(txcontext.From(ctx))
+	if errors.Is(err, event.ErrNoTx) {
+		err = txcontext.Missing(ctx, err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("pgxtx: %w", err)
 	}

@@ -45,7 +45,8 @@ import (
 //   - Its handler has a second Dedup or DeadLetter.
 //   - Middleware in front has passed on msg.Copy(), or has replaced the context by one that is not derived from it. Middleware then cannot
 //     tell whose message it is. So it holds each such message that has an event_id, and returns an error when the pipeline closes.
-//     Health names these messages. Middleware holds none for a handler that it has seen with NoTransaction or another subscriber.
+//     Health names these messages. Middleware holds none for a handler with NoTransaction, or one that it has seen with another
+//     subscriber.
 //
 // These mistakes are only logged as errors, once for each consumer:
 //   - Middleware after this one, or the handler, has replaced the message's context, so later writes commit by themselves. Middleware

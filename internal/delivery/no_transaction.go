@@ -17,6 +17,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/delivery/gather"
 	"github.com/millrace-go/millrace/internal/process/outage"
@@ -41,8 +42,9 @@ var (
 type NoTransactionConfig struct {
 	Config
 
-	Topic  string
-	Broker message.Subscriber
+	Topic    string
+	Broker   message.Subscriber
+	Composer *Composer
 	// Parks makes a nack a failed attempt. Without it, a nacked event is delivered again in its place.
 	Parks bool
 	// Limited gives the handler the time limit Effect.HandlerTimeout.
@@ -171,7 +173,7 @@ func (t *NoTransaction) apply(d *Delivery) (_ Result, err error) {
 	} else if !due {
 		return t.finished(d, inbox.Duplicate), nil
 	}
-	defer t.keepClaim(d)()
+	defer claim.Keep(d.ctx)() // the handler may have no time limit
 	if !n.memo.handled {
 		if err := t.runHandler(d); err != nil {
 			return t.failed(d, err)

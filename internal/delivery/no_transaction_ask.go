@@ -9,7 +9,6 @@ import (
 	_ "embed"
 	"errors"
 	"strings"
-	"sync"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
@@ -21,7 +20,6 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
-	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
 //go:embed sql/row_of_id.sql
@@ -160,28 +158,6 @@ func (t *NoTransaction) renewClaim(ctx context.Context, e inbox.Event) (bool, er
 		return false, failure.Infrastructure("renew a claim", err)
 	}
 	return renewed == 1, nil
-}
-
-// keepClaim renews the claim on an event from the inbox until stop is called, because its handler may have no time limit.
-func (t *NoTransaction) keepClaim(d *Delivery) (stop func()) {
-	e := d.event
-	if !e.Replayed {
-		return func() {}
-	}
-	ctx, cancel := context.WithCancel(d.ctx)
-	var renewing sync.WaitGroup
-	renewing.Go(func() {
-		for backoff.Sleep(ctx, t.config.Calls.ClaimTime/4) == nil {
-			if _, err := t.renewClaim(ctx, e); err != nil {
-				t.core.effect.Logger.Info("Cannot renew the claim of a parked event",
-					watermill.LogFields{"consumer": e.Consumer, "event_id": e.ID, "error": Describe(err)})
-			}
-		}
-	})
-	return func() {
-		cancel()
-		renewing.Wait()
-	}
 }
 
 func (t *NoTransaction) statement(template string) string {

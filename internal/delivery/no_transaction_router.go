@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
@@ -61,7 +62,10 @@ func (d *Delivery) forRouter() *message.Message {
 // callRouter sends a message, and waits for its answer.
 func (t *NoTransaction) callRouter(sent *message.Message) ([]*message.Message, error) {
 	n, noted := noTxOf(sent.Context()), &ErrorNote{topic: t.config.Topic}
-	sent.SetContext(context.WithValue(sent.Context(), errorNoteKey{}, noted))
+	sent.SetContext(context.WithValue(txcontext.WithNoTransaction(sent.Context()), errorNoteKey{}, noted))
+	counted := sentEvent{id: sent.Metadata[event.IDKey]}
+	t.config.Composer.count(counted, 1)
+	defer t.config.Composer.count(counted, -1)
 	select {
 	case n.out <- sent:
 	case <-n.stop:

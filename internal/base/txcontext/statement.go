@@ -19,13 +19,13 @@ func ChangeRows(ctx context.Context, tx *sql.Tx, noTx error, query string, args 
 	if native := From(ctx).Native; native != nil {
 		return native.Exec(ctx, query, slices.Clone(args)...) // or args would be on the heap for every caller
 	}
-	return 0, noTx
+	return 0, Missing(ctx, noTx)
 }
 
 // QueryNumber runs a statement that returns one number. It finds its transaction like ChangeRows.
 func QueryNumber(ctx context.Context, tx *sql.Tx, noTx error, query string, args ...any) (int64, error) {
 	var number sql.NullInt64 // not valid until a row is read
-	err := noTx
+	var err error
 	if tx != nil {
 		err = tx.QueryRowContext(ctx, query, args...).Scan(&number.Int64)
 	} else if native := From(ctx).Native; native != nil {
@@ -36,6 +36,8 @@ func QueryNumber(ctx context.Context, tx *sql.Tx, noTx error, query string, args
 		if err == nil && !number.Valid {
 			err = sql.ErrNoRows
 		}
+	} else {
+		err = Missing(ctx, noTx)
 	}
 	return number.Int64, err
 }

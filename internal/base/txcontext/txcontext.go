@@ -5,6 +5,7 @@ package txcontext
 import (
 	"context"
 	"database/sql"
+	"fmt"
 )
 
 // Tx is a transaction of database/sql, of a driver's own API, or of both. The zero value is no transaction.
@@ -43,6 +44,22 @@ func With(ctx context.Context, tx Tx) context.Context { return context.WithValue
 // Without returns a context that carries neither a transaction nor a Scope.
 func Without(ctx context.Context) context.Context {
 	return context.WithValue(With(ctx, Tx{}), scopeKey{}, nil)
+}
+
+type noTransactionKey struct{}
+
+// WithNoTransaction returns the context for a handler whose consumer has NoTransaction.
+func WithNoTransaction(ctx context.Context) context.Context {
+	return context.WithValue(ctx, noTransactionKey{}, true)
+}
+
+// Missing returns err, which says that ctx carries no transaction. If NoTransaction is the reason, it adds that.
+func Missing(ctx context.Context, err error) error {
+	if ctx.Value(noTransactionKey{}) == nil {
+		return err
+	}
+	return fmt.Errorf("%w (the handler's consumer has NoTransaction: remove that setting, begin a transaction with outbox.JoinTx, "+
+		"or publish through the pipeline's Publisher)", err)
 }
 
 // From returns the transaction that ctx carries.
