@@ -71,7 +71,7 @@ func (t *NoTransaction) recall(d *Delivery) bool {
 	}
 	if d.event.Replayed {
 		t.memory.forgetAnswers() // a replay or a refill has blocked keys
-		n.memo.handled = n.memo.handled && time.Since(n.memo.left) < refillTime
+		n.memo.handled = n.memo.handled && !d.row.Again && time.Since(n.memo.left) < refillTime
 	} else if n.memo.spareID != "" {
 		d.useRowID(n.memo.spareID)
 	}
