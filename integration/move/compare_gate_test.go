@@ -4,11 +4,14 @@ package move_test
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/pipeline"
 )
 
 var (
@@ -19,19 +22,44 @@ var (
 
 func only(o observer) []observer { return []observer{o} }
 
-// differences lists all that the probes may see differently after the move. subject names a row of the guide's "What changes".
-var differences = []struct {
+// difference is what some observers see differently after the move. subject names a row of the reference.
+type difference struct {
 	subject, what string
 	by            []observer
 	before, after string
-}{
+}
+
+const added = "event_id label millrace_uuid order_id partition_key"
+
+// onKafka lists all that the probes may see differently in the first stage.
+var onKafka = []difference{
+	{"UUID", "an empty UUID", everybody, `""`, "the event_id"},
+	{"Metadata", "the keys of the metadata", everybody, "label order_id", added},
+	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", added},
+	{"Metadata", "the metadata of a returned message", only(downstream), "decorated label order_id", "decorated " + added},
+	{"watermill-kafka's subscriber", "watermill-kafka's MessageKeyFromCtx", inService, "7", "none"},
+	{"Copies", "a record that was sent twice", inService, "twice, twice", "twice"},
+	{"Shutdown", "its context at a shutdown", only(handler), "is cancelled", "continues"},
+	{"Shutdown", "an event that runs at a shutdown", inService, "error, nil", "nil"},
+}
+
+// onPostgres adds what the downstream consumer sees, because it has left watermill-kafka too. It asks MessageKeyFromCtx for each key.
+var onPostgres = slices.Concat(onKafka, []difference{
+	{"watermill-kafka's subscriber", "watermill-kafka's MessageKeyFromCtx", only(downstream), "7", "none"},
+	{"watermill-kafka's subscriber", "the key of a published message of order 8", only(downstream), "8", "none"},
+	{"watermill-kafka's subscriber", "the key of a returned message of order 8", only(downstream), "8", "none"},
+	{"Copies", "a record that was sent twice", only(downstream), "twice, twice", "twice"},
+})
+
+// withTheTransaction lists all that the probes may see differently in the second stage.
+var withTheTransaction = []difference{
 	{"Order", "the successes after a1 has kept failing", inside, "a1, a2, b1", "b1, a1, a2"},
 	{"Order", "the deliveries of a2, which waits for a1", only(front), "nil", "nil, nil"},
 
 	{"UUID", "an empty UUID", everybody, `""`, "the event_id"},
 
-	{"Metadata", "the keys of the metadata", everybody, "label order_id", "event_id label millrace_uuid order_id partition_key"},
-	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", "event_id label millrace_uuid order_id partition_key"},
+	{"Metadata", "the keys of the metadata", everybody, "label order_id", added},
+	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", added},
 	{"Reserved metadata", "an aggregate_id alone", only(writer), "accepted", "refused"},
 	{"Reserved metadata", "an aggregate_id alone", only(handler), "accepted", "an error that names aggregate_type"},
 	{"Reserved metadata", "the events of a handler that has ignored the result of Publish", only(downstream), "1", "0"},
@@ -44,7 +72,7 @@ var differences = []struct {
 	{"Redelivery", "metadata that a failed attempt has set", inside, `"", "1", "2"`, `"", "", ""`},
 	{"Redelivery", "the rows that three attempts have written", only(database), "3", "1"},
 	{"Redelivery", "the events that three attempts have published", only(downstream), "announced, announced, announced", "announced"},
-	{"Redelivery", "a record that was sent twice", inside, "twice, twice", "twice"},
+	{"Copies", "a record that was sent twice", inside, "twice, twice", "twice"},
 
 	{"Deadline", "the deadline", inside, "none", "30s"},
 
@@ -69,11 +97,29 @@ type observation struct {
 	by   observer
 }
 
-// One service runs on watermill-sql, Watermill's forwarder and watermill-kafka, and then on the outbox, Subscriber and Middleware.
+// One service runs on watermill-sql, Watermill's forwarder and watermill-kafka, and then in each stage of the move.
 // With -v, the test prints all that stays the same.
 func TestTheMoveChangesOnlyWhatIsListed(t *testing.T) {
 	t.Parallel()
-	before, after := observe(t, watermillStack(t)), observe(t, millraceStack(t))
+	before := observe(t, watermillStack(t))
+	for _, driver := range []string{"postgres", "pgx"} {
+		t.Run("first stage/Kafka/"+driver, func(t *testing.T) {
+			t.Parallel()
+			compare(t, before, observe(t, firstStage(t, "", driver)), onKafka)
+		})
+		t.Run("first stage/PostgreSQL/"+driver, func(t *testing.T) {
+			t.Parallel()
+			compare(t, before, observe(t, firstStage(t, pipeline.Postgres, driver)), onPostgres)
+		})
+	}
+	t.Run("second stage", func(t *testing.T) {
+		t.Parallel()
+		compare(t, before, observe(t, secondStage(t)), withTheTransaction)
+	})
+}
+
+func compare(t *testing.T, before, after map[observation]string, differences []difference) {
+	t.Helper()
 	require.Len(t, after, len(before))
 	listed := map[observation]bool{}
 	for _, d := range differences {
@@ -102,14 +148,20 @@ func observe(t *testing.T, on stack) map[observation]string {
 	return b.observed
 }
 
-func TestTheGuideHasARowForEachDifference(t *testing.T) {
+func TestTheReferenceHasARowForEachDifference(t *testing.T) {
 	t.Parallel()
-	guide, err := os.ReadFile("../../docs/guides/move-from-watermill.md")
+	page, err := os.ReadFile("../../docs/reference/watermill.md")
 	require.NoError(t, err)
-	_, section, found := strings.Cut(string(guide), "\n## What changes\n")
-	require.True(t, found, `the guide has no section "What changes"`)
-	section, _, _ = strings.Cut(section, "\n## ")
-	for _, d := range differences {
-		assert.Contains(t, section, "\n| "+d.subject+" |", "no row has the subject %q, for %s", d.subject, d.what)
+	section := func(heading string) string {
+		_, text, found := strings.Cut(string(page), "\n## "+heading+"\n")
+		require.True(t, found, "the page has no section %q", heading)
+		text, _, _ = strings.Cut(text, "\n## ")
+		return text
+	}
+	always := section("What changes in both stages")
+	for rows, differences := range map[string][]difference{always: onPostgres, always + section("What the transaction changes"): withTheTransaction} {
+		for _, d := range differences {
+			assert.Contains(t, rows, "\n| "+d.subject+" |", "no row has the subject %q, for %s", d.subject, d.what)
+		}
 	}
 }

@@ -204,12 +204,14 @@ func (b *billing) countInvoices(what, label string) {
 	b.note(what, database, testkit.Scan[string](b.t, b.db, "select count(*) from invoice where label = $1", label))
 }
 
-// probeDuplicate repeats a record, as a forwarder or a relay does after a crash.
+// probeDuplicate repeats a record, as a forwarder or a relay does after a crash. On PostgreSQL alone, a relay cannot repeat one.
 func (b *billing) probeDuplicate() {
 	b.deliver(labelled("twice"))
-	records := testkit.ReadTopic(b.t, b.orders)
-	first := records[slices.IndexFunc(records, func(r *kgo.Record) bool { return string(r.Value) == "twice" })]
-	testkit.Produce(b.t, &kgo.Record{Topic: b.orders, Key: first.Key, Value: first.Value, Headers: first.Headers})
+	if b.alone == nil {
+		records := testkit.ReadTopic(b.t, b.orders)
+		first := records[slices.IndexFunc(records, func(r *kgo.Record) bool { return string(r.Value) == "twice" })]
+		testkit.Produce(b.t, &kgo.Record{Topic: b.orders, Key: first.Key, Value: first.Value, Headers: first.Headers})
+	}
 	b.deliver()
 	b.look("a record that was sent twice", everybody, labelOf, "twice")
 }

@@ -2,7 +2,7 @@
 
 package move_test
 
-// This file has the service that compare_gate_test.go moves. Its router, handler and middleware are the same on both stacks.
+// This file has the service that compare_gate_test.go moves. Its router, handler and middleware are the same on all stacks.
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +23,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/millrace-go/millrace/examples/move"
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
@@ -36,11 +39,32 @@ const (
 
 // stack is all that the move changes.
 type stack struct {
-	db      *sql.DB
-	schema  wsql.SchemaAdapter
-	wrap    func(message.Publisher) message.Publisher // around the forwarder's publisher
-	inTx    func(ctx context.Context, level sql.IsolationLevel, fn func(context.Context, *sql.Tx) error) error
-	process func() process
+	db          *sql.DB
+	publisherOn func(wsql.ContextExecutor) (message.Publisher, error) // a transaction, or the pool
+	inTx        transactor
+	process     func() process
+	// alone returns a subscriber for the downstream consumer if PostgreSQL is the broker. It is nil on Kafka.
+	alone func() message.Subscriber
+}
+
+type transactor func(ctx context.Context, level sql.IsolationLevel, fn func(context.Context, *sql.Tx) error) error
+
+func ownTransactions(db *sql.DB) transactor {
+	return func(ctx context.Context, level sql.IsolationLevel, fn func(context.Context, *sql.Tx) error) error {
+		tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
+		if err != nil {
+			return err
+		}
+		if err := fn(ctx, tx); err != nil {
+			return errors.Join(err, tx.Rollback())
+		}
+		return tx.Commit()
+	}
+}
+
+func forwardedRows(on wsql.ContextExecutor, schema wsql.SchemaAdapter) (message.Publisher, error) {
+	rows, err := wsql.NewPublisher(on, wsql.PublisherConfig{SchemaAdapter: schema}, nil)
+	return wforwarder.NewPublisher(rows, wforwarder.PublisherConfig{}), err
 }
 
 // process is what a stack makes at each start.
@@ -61,16 +85,9 @@ func watermillStack(t *testing.T) stack {
 		return p
 	}
 	return stack{
-		db: db, schema: wsql.DefaultPostgreSQLSchema{}, wrap: func(p message.Publisher) message.Publisher { return p },
-		inTx: func(ctx context.Context, level sql.IsolationLevel, fn func(context.Context, *sql.Tx) error) error {
-			tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
-			if err != nil {
-				return err
-			}
-			if err := fn(ctx, tx); err != nil {
-				return errors.Join(err, tx.Rollback())
-			}
-			return tx.Commit()
+		db: db, inTx: ownTransactions(db),
+		publisherOn: func(on wsql.ContextExecutor) (message.Publisher, error) {
+			return forwardedRows(on, wsql.DefaultPostgreSQLSchema{})
 		},
 		process: func() process {
 			table, err := wsql.NewSubscriber(db, wsql.SubscriberConfig{
@@ -87,13 +104,62 @@ func watermillStack(t *testing.T) stack {
 	}
 }
 
-// millraceStack follows the guide, and leaves each setting that a handler could notice at its default.
-func millraceStack(t *testing.T) stack {
+// firstStage replaces only the publishers and the subscriber, as the guide says. Each setting that a handler could notice has its default.
+func firstStage(t *testing.T, broker pipeline.Broker, driver string) stack {
+	t.Helper()
+	_, dsn := testkit.MigratedDatabase(t)
+	db, group := testkit.Open(t, driver, dsn), testkit.Group(t)
+	config := pipeline.Config{Broker: broker, ReplayInterval: tick}
+	if config.Forwarder.Outbox.PollInterval = quickly; broker != pipeline.Postgres {
+		config.Brokers, config.Publisher.Partitioner = testkit.Kafka(t), kafka.PartitionerSarama
+	}
+	open := func(config pipeline.Config, name string) (*pipeline.Pipeline, message.Subscriber) {
+		p, err := pipeline.New(db, config, nil)
+		require.NoError(t, err)
+		subscriber, err := p.SubscriberWith(name, handlers.ConsumerConfig{NoTransaction: true})
+		require.NoError(t, err)
+		return p, subscriber
+	}
+	var running atomic.Pointer[pipeline.Pipeline]
+	publisher := func() message.Publisher { return outbox.WithKeys(running.Load().Publisher(), orderKey) }
+	s := stack{
+		db: db, inTx: ownTransactions(db),
+		publisherOn: func(on wsql.ContextExecutor) (message.Publisher, error) {
+			rows := publisher()
+			if tx, ok := on.(*sql.Tx); ok {
+				rows = move.TxPublisher{Publisher: rows, Tx: tx}
+			}
+			return wforwarder.NewPublisher(rows, wforwarder.PublisherConfig{}), nil
+		},
+		process: func() process {
+			p, subscriber := open(config, group)
+			running.Store(p)
+			return process{forward: p.Run, subscriber: subscriber, publisher: publisher()}
+		},
+	}
+	if broker == pipeline.Postgres {
+		s.alone = func() message.Subscriber {
+			reading := config
+			reading.ConsumeOnly = true
+			p, subscriber := open(reading, testkit.Group(t))
+			testkit.Run(t, p)
+			return subscriber
+		}
+	}
+	return s
+}
+
+// secondStage gives the handler the transaction, and writes with the strict publishers, which refuse more than Publisher does.
+func secondStage(t *testing.T) stack {
 	t.Helper()
 	db, group := testkit.Migrated(t), testkit.Group(t)
 	wrap := func(p message.Publisher) message.Publisher { return outbox.WithKeys(outbox.WithEventIDs(p), orderKey) }
 	return stack{
-		db: db, schema: outbox.SchemaAdapter{}, wrap: wrap,
+		db: db,
+		publisherOn: func(on wsql.ContextExecutor) (message.Publisher, error) {
+			rows, err := forwardedRows(on, outbox.SchemaAdapter{})
+			return wrap(rows), err
+		},
 		inTx: func(ctx context.Context, level sql.IsolationLevel, fn func(context.Context, *sql.Tx) error) error {
 			return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db, fn)
 		},
@@ -129,7 +195,7 @@ const (
 	behind     observer = "middleware behind"
 	handler    observer = "the handler"
 	database   observer = "the database"
-	downstream observer = "a downstream consumer" // on plain watermill-kafka; it reads both topics
+	downstream observer = "a downstream consumer" // it reads both topics, and on Kafka has plain watermill-kafka
 )
 
 // sighting is one call of an observer.
@@ -160,13 +226,18 @@ type script func(msg *message.Message, call int) ([]*message.Message, error)
 func newBilling(t *testing.T, on stack) *billing {
 	t.Helper()
 	b := &billing{
-		stack: on, t: t, orders: testkit.Topic(t, 1), invoices: testkit.Topic(t, 1),
+		stack: on, t: t, orders: "orders", invoices: "invoices",
 		observed: map[observation]string{}, scripts: map[string]script{},
+	}
+	subscriber := on.alone
+	if subscriber == nil {
+		b.orders, b.invoices = testkit.Topic(t, 1), testkit.Topic(t, 1)
+		subscriber = func() message.Subscriber { return plainSubscriber(t, testkit.Group(t)) }
 	}
 	testkit.Exec(t, b.db, "create table invoice (label text)")
 	other := message.NewDefaultRouter(nil)
 	for _, topic := range []string{b.orders, b.invoices} {
-		other.AddConsumerHandler(topic, topic, plainSubscriber(t, testkit.Group(t)), func(*message.Message) error { return nil })
+		other.AddConsumerHandler(topic, topic, subscriber(), func(*message.Message) error { return nil })
 	}
 	other.AddMiddleware(b.watch(downstream))
 	testkit.Run(t, other)
@@ -216,14 +287,14 @@ func (b *billing) publish(ctx context.Context, topic string, messages ...*messag
 }
 
 func (b *billing) publishOn(ctx context.Context, on wsql.ContextExecutor, topic string, messages ...*message.Message) error {
-	rows, err := wsql.NewPublisher(on, wsql.PublisherConfig{SchemaAdapter: b.schema}, nil)
+	publisher, err := b.publisherOn(on)
 	if err != nil {
 		return err
 	}
 	for _, msg := range messages {
 		msg.SetContext(ctx)
 	}
-	return b.wrap(wforwarder.NewPublisher(rows, wforwarder.PublisherConfig{})).Publish(topic, messages...)
+	return publisher.Publish(topic, messages...)
 }
 
 func (b *billing) watch(by observer) message.HandlerMiddleware {

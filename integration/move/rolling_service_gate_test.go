@@ -2,7 +2,7 @@
 
 package move_test
 
-// This file has the service that rolling_gate_test.go deploys.
+// This file has the service that rolling_gate_test.go and rolling_stages_gate_test.go deploy.
 
 import (
 	"context"
@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
@@ -31,6 +32,8 @@ type release struct {
 	auditsChain     bool // audit has a chain of its own, which does not park
 	maxRounds       int  // of the router's chain, or else of the chain that book has until it is moved
 	deadLetterTopic bool // Config.DeadLetterTopic is the poison topic
+	noTransaction   bool // book is in the first stage of the move
+	parks           bool // book has its own Park
 }
 
 // The steps of "Change from a chain to Middleware" in docs/guides/middleware.md lead through these releases, and back.
@@ -59,23 +62,28 @@ func onBothBrokers(t *testing.T, test func(*testing.T, *bank)) {
 	for name, broker := range map[string]pipeline.Broker{"Kafka": "", "PostgreSQL": pipeline.Postgres} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := &bank{t: t, db: testkit.Migrated(t), topic: "payments", poison: "poison", consumer: "books", written: map[string]int{}}
-			b.config = pipeline.Config{
-				Broker: broker, ReplayInterval: tick,
-				Retry: middleware.Retry{MaxRetries: middleware.NoRetries}, Park: middleware.Park{MinDelay: tick, MaxDelay: 2 * tick},
-			}
-			b.config.Forwarder.Outbox.PollInterval = tick
-			if broker != pipeline.Postgres {
-				b.config.Brokers, b.config.Subscriber.SessionTimeout = testkit.Kafka(t), 6*time.Second
-				b.topic, b.poison, b.consumer = testkit.Topic(t, 4), testkit.Topic(t, 1), testkit.Group(t)
-			}
-			var err error
-			b.events, err = outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
-			require.NoError(t, err)
-			testkit.Exec(t, b.db, "create table effect (n serial, handler text, event_id text)")
-			test(t, b)
+			test(t, newBank(t, broker))
 		})
 	}
+}
+
+func newBank(t *testing.T, broker pipeline.Broker) *bank {
+	t.Helper()
+	b := &bank{t: t, db: testkit.Migrated(t), topic: "payments", poison: "poison", consumer: "books", written: map[string]int{}}
+	b.config = pipeline.Config{
+		Broker: broker, ReplayInterval: tick,
+		Retry: middleware.Retry{MaxRetries: middleware.NoRetries}, Park: middleware.Park{MinDelay: tick, MaxDelay: 2 * tick},
+	}
+	b.config.Forwarder.Outbox.PollInterval = tick
+	if broker != pipeline.Postgres {
+		b.config.Brokers, b.config.Subscriber.SessionTimeout = testkit.Kafka(t), 6*time.Second
+		b.topic, b.poison, b.consumer = testkit.Topic(t, 4), testkit.Topic(t, 1), testkit.Group(t)
+	}
+	var err error
+	b.events, err = outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
+	require.NoError(t, err)
+	testkit.Exec(t, b.db, "create table effect (n serial, handler text, event_id text)")
+	return b
 }
 
 // replica is a process of the service.
@@ -92,7 +100,11 @@ func (b *bank) start(version release) *replica {
 	}
 	p, err := pipeline.New(b.db, config, nil)
 	require.NoError(b.t, err)
-	payments, err := p.Subscriber(b.consumer)
+	own := handlers.ConsumerConfig{NoTransaction: version.noTransaction}
+	if version.parks {
+		own.Park = &config.Park
+	}
+	payments, err := p.SubscriberWith(b.consumer, own)
 	require.NoError(b.t, err)
 	chain := func(maxRounds int) []message.HandlerMiddleware {
 		park := config.Park
@@ -108,6 +120,7 @@ func (b *bank) start(version release) *replica {
 	book := router.AddConsumerHandler("book", b.topic, payments, b.handler(r))
 	audit := router.AddConsumerHandler("audit", "audits", r.audits, b.handler(r))
 	switch {
+	case version.noTransaction:
 	case version.moved:
 		router.AddMiddleware(p.Middleware)
 	case version.routersChain:
@@ -151,14 +164,20 @@ var (
 func (b *bank) write(account string, failure error) (id string, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	id = b.next(account, failure)
+	return id, outbox.InTx(context.Background(), b.db, func(ctx context.Context, tx *sql.Tx) error {
+		return b.events.Publish(b.topic, event.InTx(ctx, event.New("paid", nil, event.WithID(id), event.PartitionKey(account)), tx))
+	})
+}
+
+// next returns the id of an account's next event. It needs the mutex.
+func (b *bank) next(account string, failure error) (id string) {
 	b.written[account]++
 	id = fmt.Sprint(account, " ", b.written[account])
 	if failure != nil {
 		b.failures.Store(id, failure)
 	}
-	return id, outbox.InTx(context.Background(), b.db, func(ctx context.Context, tx *sql.Tx) error {
-		return b.events.Publish(b.topic, event.InTx(ctx, event.New("paid", nil, event.WithID(id), event.PartitionKey(account)), tx))
-	})
+	return id
 }
 
 // reach writes an event, and waits until its inbox row has the state.

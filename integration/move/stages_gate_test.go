@@ -1,0 +1,115 @@
+//go:build gate
+
+package move_test
+
+// This file tests the code of the guide's two stages.
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	wmiddleware "github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/examples/move"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+func TestTheFirstStageSendsWhatAHandlerReturnsDuringTheShutdown(t *testing.T) {
+	t.Parallel()
+	_, dsn := testkit.MigratedDatabase(t)
+	brokers, orders, invoices := testkit.Kafka(t), testkit.Topic(t, 1), testkit.Topic(t, 1)
+	publishPlain(t, orders, labelled("order"))
+	entered := make(chan struct{})
+	newRouter := func(publisher message.Publisher, subscriber message.Subscriber) *message.Router {
+		router := message.NewDefaultRouter(nil)
+		router.AddHandler("bill", orders, subscriber, invoices, publisher, func(msg *message.Message) ([]*message.Message, error) {
+			close(entered)
+			<-event.Stopping(msg.Context())
+			return []*message.Message{labelled("invoice")}, nil
+		})
+		return router
+	}
+	stop := start(t, func(ctx context.Context) error {
+		return move.RunFirstStage(ctx, dsn, brokers, newRouter, watermill.NopLogger{})
+	})
+	testkit.Await(t, entered, patience, "the handler runs")
+	stop()
+	records := testkit.ReadTopic(t, invoices)
+	require.Len(t, records, 1)
+	require.Equal(t, "invoice", string(records[0].Value))
+}
+
+// openBesideOwnPool returns a pipeline on PostgreSQL alone, and the application's pool, which has one connection.
+func openBesideOwnPool(t *testing.T) (*pipeline.Pipeline, *sql.DB) {
+	t.Helper()
+	own, dsn := testkit.MigratedDatabase(t)
+	own.SetMaxOpenConns(1)
+	p, err := pipeline.Open(t.Context(), dsn, pipeline.Config{Broker: pipeline.Postgres}, watermill.NopLogger{})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, p.Close()) })
+	return p, own
+}
+
+func TestTxPublisherWritesInTheTransactionOfTheApplicationsPool(t *testing.T) {
+	t.Parallel()
+	p, own := openBesideOwnPool(t)
+	publisher, msg := outbox.WithKeys(p.Publisher(), orderKey), labelled("order")
+	for _, result := range []error{nil, errNotYet, nil} {
+		require.ErrorIs(t, ownTransactions(own)(t.Context(), sql.LevelDefault, func(_ context.Context, tx *sql.Tx) error {
+			require.NoError(t, move.TxPublisher{Publisher: publisher, Tx: tx}.Publish("orders", msg))
+			return result
+		}), result)
+	}
+	require.NoError(t, publisher.Publish("later", msg), "the message has kept an ended transaction")
+	require.Equal(t, []string{"orders 7", "orders 7", "later 7"},
+		testkit.Column[string](t, own, "select topic || ' ' || partition_key from millrace.outbox order by position"))
+}
+
+// Both handlers write, publish and fail: bill once, and mail always.
+func TestOneRouterRunsHandlersOfBothStages(t *testing.T) {
+	t.Parallel()
+	p, own := openBesideOwnPool(t)
+	testkit.Exec(t, own, "create table effect (handler text)")
+	publisher := p.Publisher()
+	act := func(ctx context.Context, exec func(context.Context, string, ...any) (sql.Result, error), topic string) error {
+		_, err := exec(ctx, "insert into effect values ($1)", message.HandlerNameFromCtx(ctx))
+		return errors.Join(err, publisher.Publish(topic, message.NewMessageWithContext(ctx, "a repeated UUID", nil)))
+	}
+	var bills atomic.Int32
+	bill := func(msg *message.Message) error {
+		tx, ok := event.TxFromContext(msg.Context())
+		if !ok {
+			return errors.New("bill has no transaction")
+		}
+		// The application's pool still answers while the transaction is open.
+		err := errors.Join(act(msg.Context(), tx.ExecContext, "billed"), own.PingContext(msg.Context()))
+		if err == nil && bills.Add(1) == 1 {
+			return errNotYet
+		}
+		return err
+	}
+	mail := func(msg *message.Message) error {
+		return errors.Join(act(msg.Context(), own.ExecContext, "mailed"), errNotYet)
+	}
+	poisonQueue, err := wmiddleware.PoisonQueue(publisher, "poison")
+	require.NoError(t, err)
+	router := message.NewDefaultRouter(nil)
+	require.NoError(t, move.AddMixedHandlers(p, router, poisonQueue, wmiddleware.Retry{MaxRetries: 1}.Middleware, bill, mail))
+	testkit.Run(t, p)
+	testkit.Run(t, router)
+
+	require.NoError(t, publisher.Publish("orders", labelled("order")))
+	awaitValue(t, own, "select string_agg(consumer || ' ' || state, ', ' order by consumer) from millrace.inbox", "^billing done, mailing done$")
+	require.Equal(testkit.Promise(t), []string{"bill", "mail", "mail"}, testkit.Column[string](t, own, "select handler from effect order by 1"))
+	require.Equal(testkit.Promise(t), []string{"billed", "mailed", "mailed", "orders", "poison"},
+		testkit.Column[string](t, own, "select topic from millrace.outbox order by 1"))
+}
