@@ -51,6 +51,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	}
 	if err = event.Permanent(err); err == nil {
 		topic = destination
+		dropLentUUIDs(opened, messages)
 		err = p.publish(topic, opened)
 	}
 	if err != nil {
@@ -59,6 +60,15 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		return fmt.Errorf("publisher: %w", err)
 	}
 	return nil
+}
+
+// dropLentUUIDs undoes that the content of an envelope gets the envelope's random UUID if it has none. Only a strict publisher needs that.
+func dropLentUUIDs(opened, messages []*message.Message) {
+	for i, content := range opened {
+		if content != messages[i] && content.UUID == messages[i].UUID {
+			content.UUID = ""
+		}
+	}
 }
 
 // Close does nothing. A Watermill router closes the publisher of each handler that ends, and the other users must continue.
