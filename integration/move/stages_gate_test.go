@@ -113,3 +113,14 @@ func TestOneRouterRunsHandlersOfBothStages(t *testing.T) {
 	require.Equal(testkit.Promise(t), []string{"billed", "mailed", "mailed", "orders", "poison"},
 		testkit.Column[string](t, own, "select topic from millrace.outbox order by 1"))
 }
+
+func TestASubscriberWithoutAGroupIsToldOfListen(t *testing.T) {
+	t.Parallel()
+	p, _ := openBesideOwnPool(t)
+	_, err := p.Subscriber("")
+	require.ErrorIs(t, err, event.ErrInvalid)
+	require.ErrorContains(t, err, "use Listen")
+	_, err = p.Subscriber("a\nb")
+	require.ErrorIs(t, err, event.ErrInvalid)
+	require.NotContains(t, err.Error(), "Listen")
+}
