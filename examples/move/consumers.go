@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -21,6 +22,7 @@ type Service struct {
 	PoisonTopic string
 	Processor   cqrs.EventProcessorConfig
 	Handlers    []cqrs.EventHandler
+	FirstStage  bool // the handlers take no transaction
 }
 
 // Run sends the service's events, and runs its handlers on its router, until ctx ends.
@@ -39,7 +41,7 @@ func (s Service) Run(ctx context.Context, router *message.Router, logger watermi
 
 	router.AddMiddleware(p.Middleware)
 	processorConfig.SubscriberConstructor = func(h cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
-		return p.Subscriber(h.HandlerName)
+		return p.SubscriberWith(h.HandlerName, handlers.ConsumerConfig{NoTransaction: s.FirstStage})
 	}
 	processor, err := cqrs.NewEventProcessorWithConfig(router, processorConfig)
 	if err != nil {

@@ -1,12 +1,13 @@
 // Package move shows the move from plain Watermill to Millrace: see docs/guides/move-from-watermill.md.
 //
-// Each folder has one program twice, as "before" and "after". Compare them:
+// RunFirstStage, TxPublisher and AddMixedHandlers are the code of its two stages, and Service shows the move of cqrs handlers.
+//
+// Each folder moves only the outbox. It has one program twice, as "before" and "after". Compare them:
 //
 //	diff forwarder-pgx/before/shop.go forwarder-pgx/after/shop.go
 //
 // The programs with lib/pq start from the offset tables of watermill-sql v3, and those with pgx from the queue table of v4. All
 // need a table orders (id text primary key), and "after" needs the migrations.
 //
-// Service shows the move of cqrs handlers.
 // The programs' tests are in integration/move, and also make the usual mistakes on purpose.
 package move

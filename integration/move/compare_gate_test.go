@@ -159,7 +159,8 @@ func TestTheReferenceHasARowForEachDifference(t *testing.T) {
 		return text
 	}
 	always := section("What changes in both stages")
-	for rows, differences := range map[string][]difference{always: onPostgres, always + section("What the transaction changes"): withTheTransaction} {
+	all := always + section("What the transaction changes") + section("The strict publishers")
+	for rows, differences := range map[string][]difference{always: onPostgres, all: withTheTransaction} {
 		for _, d := range differences {
 			assert.Contains(t, rows, "\n| "+d.subject+" |", "no row has the subject %q, for %s", d.subject, d.what)
 		}

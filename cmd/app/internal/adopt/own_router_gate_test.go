@@ -60,6 +60,41 @@ func TestTwoCQRSHandlersMoveToTheSubscriberAndBack(t *testing.T) {
 		s.onWatermill()
 	})
 	s.stopWithoutLag()
+	s.requireEachEffectOnce()
+}
+
+func TestTwoCQRSHandlersMoveToTheFirstStageAndBack(t *testing.T) {
+	t.Parallel()
+	s := newCQRSService(t)
+	s.firstStage = true
+	s.relay()
+	s.onWatermill()
+	s.flow()
+
+	s.whilePaused(func() {
+		for handler, group := range s.groups {
+			s.run(0, "adopt", "import", "--consumer", handler, "--group", group, "--topic", s.topic, "--yes")
+			s.run(0, "adopt", "verify", "--consumer", handler, "--group", group, "--topic", s.topic)
+		}
+		s.onSubscriber()
+	})
+	late := s.message(1)
+	late.Metadata[event.IDKey] = late.UUID
+	require.NoError(t, s.kafka.Publish(s.topic, late), "a late copy of an event from before the move")
+	s.await("count(distinct consumer) = 2 from millrace.inbox_duplicate where event_id = 'placed-1'")
+
+	s.whilePaused(func() {
+		for handler, group := range s.groups {
+			s.run(0, "adopt", "rollback", "--consumer", handler, "--group", group, "--topic", s.topic, "--yes")
+		}
+		s.onWatermill()
+	})
+	s.stopWithoutLag()
+	s.requireEachEffectOnce()
+}
+
+func (s *cqrsService) requireEachEffectOnce() {
+	t := s.t
 	want := testkit.Column[int](t, s.db, "select n from generate_series(1, $1::int) n order by n % $2, n", s.written, accounts)
 	for handler := range s.groups {
 		require.Equal(testkit.Promise(t), want, testkit.Column[int](t, s.db, "select n from effect where handler = $1 order by n % $2, at", handler, accounts))
@@ -76,6 +111,8 @@ type cqrsService struct {
 	stop      func()
 	written   int64
 	postponed atomic.Int64
+
+	firstStage bool
 }
 
 func newCQRSService(t *testing.T) *cqrsService {
@@ -129,6 +166,7 @@ func (s *cqrsService) onWatermill() {
 func (s *cqrsService) onSubscriber() {
 	service := move.Service{
 		DB: testkit.Open(s.t, "postgres", s.dsn), DatabaseURL: s.dsn, Brokers: s.brokers, Processor: s.processor(), Handlers: s.handlers(),
+		FirstStage: s.firstStage,
 	}
 	s.reading, s.stop = slices.Collect(maps.Keys(s.groups)), s.start(func(ctx context.Context) error {
 		return service.Run(ctx, message.NewDefaultRouter(watermill.NopLogger{}), watermill.NopLogger{})
