@@ -20,7 +20,7 @@ func TestARollingDeployToMiddlewareAndBackKeepsEachEffectOnceAndInOrder(t *testi
 		fleet := []*replica{b.start(chained), b.start(chained)}
 		stopWriters := b.keepWriting("ann", "bob", "cat", "dan", "eve", "fay", "gus", "hal")
 		var audits []string
-		// roll replaces one replica after the other, so two releases run at the same time. Each new replica gives the parked events a round.
+		// roll replaces one replica after the other, so two releases run at the same time. The new release gives the parked events a round.
 		roll := func(to release, parked ...string) {
 			for i, old := range fleet {
 				audits = append(audits, fmt.Sprint("audit ", len(audits)))
@@ -29,12 +29,13 @@ func TestARollingDeployToMiddlewareAndBackKeepsEachEffectOnceAndInOrder(t *testi
 				old.stop()
 				fleet[i] = next
 				b.audit(next, audits[len(audits)-1]) // a redelivery
-				for _, id := range parked {
-					b.until("the new replica has tried "+id, func() bool { _, tried := next.failed.Load(id); return tried })
+				if b.config.Brokers != nil { // on PostgreSQL, an old replica may still be the topic's reader
+					b.untilTried(parked, next)
 				}
 				before := len(b.effects("book"))
 				b.until("events are booked", func() bool { return len(b.effects("book")) > before+8 })
 			}
+			b.untilTried(parked, fleet...)
 		}
 
 		dead := []string{b.reach("dead", "ivy", errClosed)}

@@ -9,6 +9,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -212,6 +213,16 @@ func (b *bank) recordTopics() []string {
 func (b *bank) until(what string, done func() bool) {
 	b.t.Helper()
 	require.Eventually(b.t, done, patience, tick/2, "waiting until %s", what)
+}
+
+// untilTried waits until each event has failed in one of these replicas.
+func (b *bank) untilTried(ids []string, replicas ...*replica) {
+	b.t.Helper()
+	for _, id := range ids {
+		b.until("a new replica has tried "+id, func() bool {
+			return slices.ContainsFunc(replicas, func(r *replica) bool { _, tried := r.failed.Load(id); return tried })
+		})
+	}
 }
 
 // audit returns when the replica's other subscriber has got the ack of an event.

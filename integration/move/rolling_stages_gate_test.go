@@ -56,11 +56,7 @@ func TestARollingDeployToTheTransactionAndBackLosesNoEvent(t *testing.T) {
 				writePlain()
 				old.stop()
 			}
-			for _, id := range parked {
-				b.until("the new release has tried "+id, func() bool {
-					return slices.ContainsFunc(fleet, func(r *replica) bool { _, tried := r.failed.Load(id); return tried })
-				})
-			}
+			b.untilTried(parked, fleet...)
 		}
 		// finishOldest lets a release handle what the other has parked: an event of the outbox, and a plain record.
 		finishOldest := func() {
