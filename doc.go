@@ -63,3 +63,41 @@
 // For a broker such as NATS, use package router instead of pipeline. Packages middleware, inbox, forwarder and kafka are the parts of
 // a pipeline. The remaining packages serve operators, as the command does.
 package millrace
+
+// These files use private parts of Go, PostgreSQL or other libraries, so an upgrade can break them:
+//   - `internal/delivery/order/` reads the call stack, and the names and addresses of Watermill's middleware, to report misordered
+//     middleware (ErrOrder), and roll back if Retry or PoisonQueue hides an error. A declared route without inner middleware is not
+//     watched.
+//   - `internal/format/envelope/open.go` reads the call stack for the publisher of Watermill's forwarder, to decide whether a payload is
+//     an envelope, which names its own topic.
+//   - `internal/database/postgres/pool_wait.go` reads the call stack for the pools of database/sql and pgx, to count no attempt for a
+//     handler that waited for a connection.
+//   - `internal/database/postgres/socket.go` reads fields of lib/pq's connection and of driver wrappers by reflection, to close the
+//     socket of a call that hangs, and reach a wrapped pgx connection.
+//   - `internal/delivery/stock_kafka.go` reads the context keys of Watermill's Kafka subscriber by reflection, to read a record's key,
+//     partition, offset and time.
+//   - `pgxtx/handler.go` reads a field of pgx.LargeObjects by reflection, to set that field to the handler's transaction.
+//   - `internal/database/postgres/transaction_ended.go` and `internal/database/postgres/pgx.go` read an error text of lib/pq and one of
+//     pgx, and the order of two checks in sql.Tx.Stmt, to notice that a handler has ended its transaction, or left rows open.
+//   - `internal/database/postgres/address.go`, `internal/database/postgres/peer_error.go` and `cmd/app/internal/command/connection.go`
+//     read error texts of lib/pq and pgx, to explain a bad address or a failed login.
+//   - `internal/delivery/error_text.go` reads the names of PostgreSQL's routines, to keep row data in a procedure's error out of logs.
+//   - `internal/consumer/failure/kind.go` and `internal/database/postgres/sqlstate.go` read two such names, and the English context of an
+//     error, to recognise a stale plan, a standby and a wait for a row.
+//   - `middleware/foreign_middleware.go`, `internal/delivery/trace.go` and `internal/delivery/identify.go` read Watermill's names for a
+//     subscriber's type and for the handlers of Requeuer and forwarder, to recognise a relay's batch, a Kafka record and those two
+//     handlers.
+//   - `internal/delivery/follow_up.go` reads Watermill's names for a publisher's type, to log a publisher that gets no returned messages.
+//   - `router/router.go` reads an error text of go-redis, to accept that a shared client is closed already.
+//   - `internal/base/followup/generated.go` reads the addresses of a message's UUID and event_id with package unsafe, to tell an id of
+//     event.New from an id that you chose, for DeriveEventIDs.
+//   - `internal/base/txcontext/delay.go` reads the context key that Watermill's delay publisher asks for, to obey delay.WithContext.
+//   - `internal/database/nesting/handler.go` reads the call stack for your call of InTx, to log a second transaction in a handler once
+//     for each calling line.
+//
+// These files have global state, and each variable's comment says who needs it:
+//   - For the process: `internal/delivery/crash_guard.go`, `internal/consumer/repetition/repetition.go`,
+//     `internal/delivery/stock_kafka.go`, `internal/database/nesting/handler.go`.
+//   - For each *sql.DB: `inbox/effect_pool.go`, `internal/consumer/pause/pause.go`, `internal/database/postgres/pool_state.go`,
+//     `internal/base/txcontext/scope.go`.
+//   - For each handler's *sql.Tx: `internal/base/followup/followup.go`.
