@@ -147,7 +147,8 @@ func TestAnOperatorsChangeReachesTheEventsThatWereAskedFor(t *testing.T) {
 		s.backlog(series("a", 0, 300)...)
 		hold, entered, release := holdAt(t, "a-200")
 		var mended atomic.Bool
-		s.startNoting(handlers.ConsumerConfig{}, func(msg *message.Message) error {
+		beside := handlers.ConsumerConfig{Parallelism: 2} // or the replay would wait for the handler that is held
+		s.startNoting(beside, func(msg *message.Message) error {
 			switch {
 			case msg.UUID != "a-0":
 				return hold(msg)
