@@ -29,7 +29,7 @@ func TestARollingDeployToMiddlewareAndBackKeepsEachEffectOnceAndInOrder(t *testi
 				old.stop()
 				fleet[i] = next
 				b.audit(next, audits[len(audits)-1]) // a redelivery
-				if b.config.Brokers != nil { // on PostgreSQL, an old replica may still be the topic's reader
+				if b.config.Brokers != nil {         // on PostgreSQL, an old replica may still be the topic's reader
 					b.untilTried(parked, next)
 				}
 				before := len(b.effects("book"))
