@@ -169,6 +169,17 @@ func TestEachSettingOfSubscriberWithWorksOrIsRefused(t *testing.T) {
 			m.write("a")
 			require.Equal(m.t, "a", testkit.Receive(m.t, seen))
 		},
+		"NoTransaction": func(m *team) {
+			hasTx := make(chan bool, 1)
+			m.runWith(handlers.ConsumerConfig{NoTransaction: true}, func(msg *message.Message) error {
+				_, ok := event.TxFromContext(msg.Context())
+				hasTx <- ok
+				return nil
+			})
+			m.write("a")
+			require.False(m.t, testkit.Receive(m.t, hasTx))
+			m.await(m.rows, "a done")
+		},
 		"RateLimit":              refused(handlers.ConsumerConfig{RateLimit: handlers.RateLimit{Events: 1}}, "add Watermill's Throttle"),
 		"NoCircuitBreaker":       refused(handlers.ConsumerConfig{NoCircuitBreaker: true}, "needs Consume"),
 		"IdempotencyKeyLifetime": refused(handlers.ConsumerConfig{IdempotencyKeyLifetime: time.Hour}, "needs Consume"),
