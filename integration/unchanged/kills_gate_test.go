@@ -16,7 +16,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
@@ -35,6 +38,8 @@ type replicaOrder struct {
 	// The process sends itself Signal in the handler of the event At, after its effect.
 	At     string
 	Signal syscall.Signal
+	Work   time.Duration // of each handler, besides its insert
+	Stock  bool          // the subscriber is Watermill's own
 }
 
 func TestMain(m *testing.M) {
@@ -59,6 +64,29 @@ func runReplica(encoded string) error {
 		return err
 	}
 	db.SetMaxIdleConns(8)
+	ended, router := make(chan error, 3), message.NewDefaultRouter(watermill.NopLogger{})
+	var subscriber message.Subscriber
+	if o.Stock {
+		subscriber, err = o.stockSubscriber(db)
+	} else {
+		subscriber, err = o.movedSubscriber(db, ended)
+	}
+	if err != nil {
+		return err
+	}
+	router.AddConsumerHandler("bill", o.Topic, subscriber, func(msg *message.Message) error {
+		_, err := db.ExecContext(msg.Context(), "insert into effect (payload) select $1::text from pg_sleep($2)", string(msg.Payload), o.Work.Seconds())
+		if string(msg.Payload) == o.At {
+			err = errors.Join(err, syscall.Kill(os.Getpid(), o.Signal))
+		}
+		return err
+	})
+	go func() { ended <- router.Run(context.Background()) }()
+	go func() { _, err := io.Copy(io.Discard, os.Stdin); ended <- err }()
+	return <-ended
+}
+
+func (o replicaOrder) movedSubscriber(db *sql.DB, ended chan<- error) (message.Subscriber, error) {
 	config := configFor(o.Brokers)
 	config.ConsumeOnly, config.MaxCrashes, config.Subscriber.SessionTimeout = true, 4, 3*time.Second
 	if o.Brokers != nil {
@@ -66,32 +94,36 @@ func runReplica(encoded string) error {
 	}
 	p, err := pipeline.New(db, config, nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	subscriber, err := p.SubscriberWith(o.Name, handlers.ConsumerConfig{NoTransaction: true})
-	if err != nil {
-		return err
-	}
-	router := message.NewDefaultRouter(watermill.NopLogger{})
-	router.AddConsumerHandler("bill", o.Topic, subscriber, func(msg *message.Message) error {
-		_, err := db.ExecContext(msg.Context(), "insert into effect (payload) values ($1)", string(msg.Payload))
-		if string(msg.Payload) == o.At {
-			err = errors.Join(err, syscall.Kill(os.Getpid(), o.Signal))
-		}
-		return err
-	})
-	ended := make(chan error, 3)
 	go func() { ended <- p.Run(context.Background()) }()
-	go func() { ended <- router.Run(context.Background()) }()
-	go func() { _, err := io.Copy(io.Discard, os.Stdin); ended <- err }()
-	return errors.Join(<-ended, router.Close(), p.Close())
+	return p.SubscriberWith(o.Name, handlers.ConsumerConfig{NoTransaction: true})
+}
+
+func (o replicaOrder) stockSubscriber(db *sql.DB) (message.Subscriber, error) {
+	if o.Brokers == nil {
+		return wsql.NewSubscriber(db, wsql.SubscriberConfig{
+			SchemaAdapter: wsql.DefaultPostgreSQLSchema{}, OffsetsAdapter: wsql.DefaultPostgreSQLOffsetsAdapter{}, InitializeSchema: true,
+		}, nil)
+	}
+	config := wkafka.DefaultSaramaSubscriberConfig()
+	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	return wkafka.NewSubscriber(wkafka.SubscriberConfig{
+		Brokers: o.Brokers, Unmarshaler: wkafka.DefaultMarshaler{}, ConsumerGroup: o.Name, OverwriteSaramaConfig: config,
+	}, nil)
 }
 
 // process starts a replica. ended is closed when it has exited.
 func (s *service) process(instance, at string, signal syscall.Signal) (process *os.Process, ended <-chan struct{}) {
 	s.t.Helper()
+	return s.processWith(replicaOrder{Instance: instance, At: at, Signal: signal})
+}
+
+func (s *service) processWith(o replicaOrder) (process *os.Process, ended <-chan struct{}) {
+	s.t.Helper()
+	o.DSN, o.Name, o.Topic, o.Brokers = s.dsn, s.name, s.topic, s.config.Brokers
 	testkit.Exec(s.t, s.db, "create table if not exists effect (n serial, payload text)")
-	order, err := json.Marshal(replicaOrder{s.dsn, s.name, s.topic, instance, s.config.Brokers, at, signal})
+	order, err := json.Marshal(o)
 	require.NoError(s.t, err)
 	command := exec.CommandContext(s.t.Context(), os.Args[0])
 	command.Env, command.Stderr = append(os.Environ(), replicaVariable+"="+string(order)), os.Stderr
