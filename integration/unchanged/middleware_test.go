@@ -71,7 +71,9 @@ func TestErrNoTxNamesTheSettingOnlyInSuchAHandler(t *testing.T) {
 	s.write("a-0")
 	inHandler := testkit.Receive(t, contexts)
 	for name, call := range map[string]func(ctx context.Context) error{
-		"Outbox":      func(ctx context.Context) error { return r.Outbox().Publish(s.topic, message.NewMessageWithContext(ctx, "1", nil)) },
+		"Outbox": func(ctx context.Context) error {
+			return r.Outbox().Publish(s.topic, message.NewMessageWithContext(ctx, "1", nil))
+		},
 		"QueueInsert": func(ctx context.Context) error { return event.QueueInsert(ctx, "insert into t values ($1)", 1) },
 		"pgxtx": func(ctx context.Context) error {
 			_, err := pgxtx.FromContext(ctx)
