@@ -160,7 +160,8 @@ var rights = map[Purpose][]Right{
 		on("outbox", "INSERT", "event_id topic kind aggregate_type aggregate_id aggregate_version event_type event_version tenant partition_key payload metadata deliver_at"),
 		// A writer reads these columns to name a conflict, and to check a commit whose answer was lost.
 		on("outbox", "SELECT", "position event_id topic aggregate_type aggregate_id aggregate_version event_type shard created_at"),
-		on(writtenBefore, "EXECUTE"), // for the follow-ups of an event that is handled again
+		on(writtenBefore, "EXECUTE"),          // for a copy, and for the follow-ups of an event that is handled again
+		on("outbox_shard", "SELECT", "shard"), // for the order of events without a key
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
 		on("outbox_timer", "SELECT", "topic event_type key"), on("outbox_timer", "DELETE"),
 		on("outbox_timer", "INSERT", "topic event_type key", timerContent), on("outbox_timer", "UPDATE", "id failures retry_at last_error", timerContent),

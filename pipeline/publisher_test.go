@@ -153,6 +153,16 @@ func TestPublisherFailsForAHandlerThatHasReturnedWhileItsBatchIsOpen(t *testing.
 	assert.NotContains(t, s.column("topic"), "late")
 }
 
+func TestPublisherNeedsOnlyAWritersRights(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	s := newSenderOn(t, testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Writer)), pipeline.Config{ConsumeOnly: true})
+	chosen := plain(t.Context(), "b", event.IDKey, "7")
+	s.publish("orders", plain(t.Context(), "a"), chosen, chosen, plain(t.Context(), "c", event.IDKey, "7"))
+	s.db = db
+	assert.Equal(t, []string{"a", "b", "c"}, s.payloads())
+}
+
 func TestPublisherLogsEachRefusalAndWritesNothingOfThatCall(t *testing.T) {
 	t.Parallel()
 	s := newSender(t, pipeline.Config{})

@@ -147,6 +147,9 @@ func (p *Publisher) writeUnlessCopy(topic string, d *draft) error {
 
 // resolve is for a draft whose id the outbox has. Unless the draft is a copy of that event, it gets a new id.
 func (p *Publisher) resolve(topic string, d *draft) (isCopy bool, err error) {
+	if followup.IsAgain(txcontext.From(d.Context()).SQL) { // the first effect's follow-up stands, and the outbox has logged a difference
+		return true, nil
+	}
 	// PoisonQueue has taken its message from a subscriber, so nobody chose that id. One event can fail in several handlers, and again.
 	if d.Metadata[delivery.TopicKey] != "" {
 		d.renew()
