@@ -27,7 +27,7 @@ func (p *Publisher) place(topic string, drafts ...*draft) error {
 			keyless, ids = append(keyless, d), append(ids, d.id())
 		}
 	}
-	if len(keyless) == 0 || event.ValidateTopic(topic) != nil { // the outbox refuses that topic without aborting the transaction
+	if len(keyless) == 0 || !postgres.IsText(topic) { // the outbox refuses such a topic without aborting the transaction
 		return nil
 	}
 	ctx := keyless[0].Context()
