@@ -86,11 +86,11 @@ type ContextPublisher struct {
 	writer *writer
 
 	seriesSlot //nolint:unused // package series reaches it through a promoted method
-	homeSlot
+	homeSlot   //nolint:unused // package nesting does the same
 }
 
 // homeSlot holds the database of the router that made the publisher. Only package nesting can read it.
-type homeSlot = nesting.Home
+type homeSlot = nesting.Home //nolint:unused // as its field
 
 // seriesSlot holds the recurring events of the router that made the publisher. Only package series can read it.
 type seriesSlot = series.Slot //nolint:unused // as its field

@@ -183,6 +183,9 @@ func (t *NoTransaction) apply(d *Delivery) (_ Result, err error) {
 	if n.owesRow = !d.mayHaveRow(); n.owesRow {
 		return Result{Ending: Applied}, nil
 	}
+	if !n.before.Await(d.ctx) {
+		return Result{}, errOutOfOrder
+	}
 	outcome, err := t.finishRow(d)
 	if err != nil {
 		return Result{}, err

@@ -1,7 +1,7 @@
 package delivery
 
 // In a backlog, the SELECT for one event also asks for the events behind it. Those answers can grow stale in three ways:
-//   - This process handles a copy. An answer is used once, and no answer is kept for an event that is being delivered.
+//   - This process handles a copy. The end of each delivery removes the answers for its id, also those that are still on their way.
 //   - This process parks an event, or gets one from the inbox. All answers are forgotten then.
 //   - An operator or another process changes the inbox. An answer lasts only answerTime.
 
@@ -25,10 +25,10 @@ var newEventsSQL string
 // answerTime is how long the answer lasts that an event is new.
 const answerTime = 20 * time.Millisecond
 
-// answers has the events of a partition that had no row and no blocked key at the latest SELECT.
+// answers has the events of a partition that had no row and no blocked key at the latest SELECT. The memory's mutex guards it.
 type answers struct {
 	keys  map[string][]byte // by id
-	until time.Time
+	until time.Time         // zero until that SELECT has returned
 	used  int
 }
 
@@ -43,7 +43,7 @@ func (t *NoTransaction) isNew(d *Delivery) (bool, error) {
 	if position := d.noTx.position; position != nil {
 		behind = slices.DeleteFunc(position.Queue.Behind(worth), func(w transport.Waiting) bool { return !postgres.IsASCII(w.ID) })
 	}
-	behind, changes := t.memory.withoutKnown(behind)
+	expected := t.memory.expectAnswers(d, behind)
 	asked := append([]transport.Waiting{own}, behind...)
 	ids, hashes := make(pq.StringArray, len(asked)), make(pq.ByteaArray, len(asked))
 	for i, w := range asked {
@@ -59,13 +59,7 @@ func (t *NoTransaction) isNew(d *Delivery) (bool, error) {
 	if err != nil {
 		return false, failure.Infrastructure("ask for an event", err)
 	}
-	fresh := answers{keys: make(map[string][]byte, len(places)), until: time.Now().Add(answerTime)}
-	for _, place := range places {
-		if place > 0 {
-			fresh.keys[asked[place].ID] = asked[place].Key
-		}
-	}
-	t.memory.keepAnswers(d, fresh, changes)
+	t.memory.confirmAnswers(expected, asked, places)
 	return slices.Contains(places, 0), nil
 }
 
@@ -74,7 +68,7 @@ func (t *NoTransaction) isNew(d *Delivery) (bool, error) {
 func (m *memory) useAnswer(d *Delivery, own transport.Waiting) (known bool, worth int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	p := m.partition(d)
+	p := m.partition(d).answers
 	key, found := p.keys[own.ID]
 	delete(p.keys, own.ID)
 	if found && bytes.Equal(key, own.Key) && (key == nil) == (own.Key == nil) && time.Now().Before(p.until) {
@@ -84,34 +78,34 @@ func (m *memory) useAnswer(d *Delivery, own transport.Waiting) (known bool, wort
 	return false, min(2*p.used+1, maxAside)
 }
 
-// withoutKnown leaves out the events that have a memo, because their rows may appear after the SELECT.
-func (m *memory) withoutKnown(behind []transport.Waiting) (_ []transport.Waiting, changes int) {
+// expectAnswers replaces the partition's answers before their SELECT begins, so that changes during that SELECT reach them.
+func (m *memory) expectAnswers(d *Delivery, behind []transport.Waiting) *answers {
+	expected := &answers{keys: make(map[string][]byte, len(behind))}
+	for _, w := range behind {
+		expected.keys[w.ID] = w.Key
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(behind) == 0 {
-		return nil, m.changes
-	}
-	known := make(map[string]bool, len(m.memos))
-	for key := range m.memos {
-		known[key.id] = true
-	}
-	return slices.DeleteFunc(behind, func(w transport.Waiting) bool { return known[w.ID] }), m.changes
+	m.partition(d).answers = expected
+	return expected
 }
 
-// keepAnswers drops the answers if forgetAnswers was called during their SELECT.
-func (m *memory) keepAnswers(d *Delivery, fresh answers, changes int) {
+// confirmAnswers keeps the answers for the events at the given places of asked.
+func (m *memory) confirmAnswers(expected *answers, asked []transport.Waiting, places []int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if changes == m.changes {
-		m.partition(d).answers = fresh
+	for i, w := range asked {
+		if !slices.Contains(places, int64(i)) {
+			delete(expected.keys, w.ID)
+		}
 	}
+	expected.until = time.Now().Add(answerTime)
 }
 
 func (m *memory) forgetAnswers() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.changes++
 	for _, p := range m.partitions {
-		p.answers = answers{}
+		clear(p.answers.keys)
 	}
 }

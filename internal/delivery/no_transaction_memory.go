@@ -24,7 +24,6 @@ type memory struct {
 	mu         sync.Mutex
 	memos      map[sameEvent]*memo
 	partitions map[int32]*partitionMemory
-	changes    int // counts the calls of forgetAnswers
 }
 
 // sameEvent is equal for an event and its certain copies.
@@ -46,7 +45,7 @@ type memo struct {
 
 // partitionMemory is the state of one partition.
 type partitionMemory struct {
-	answers
+	answers        *answers
 	handled, aside int // events since the start, and those that have stepped aside for their rows
 }
 
@@ -101,6 +100,9 @@ func (m *memory) leave(d *Delivery) {
 	own := d.noTx.memo
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	for _, p := range m.partitions {
+		delete(p.answers.keys, d.event.ID)
+	}
 	close(own.taken)
 	if delete(m.memos, own.key); d.noTx.recorded || !own.handled && own.nacked == nil {
 		return
@@ -117,7 +119,7 @@ func (m *memory) partition(d *Delivery) *partitionMemory {
 		if m.partitions == nil {
 			m.partitions = map[int32]*partitionMemory{}
 		}
-		m.partitions[number] = &partitionMemory{}
+		m.partitions[number] = &partitionMemory{answers: &answers{}}
 	}
 	return m.partitions[number]
 }

@@ -101,19 +101,23 @@ func (c *Check) Ask(ctx context.Context, on postgres.Querier) error {
 	fault := uses.fault(needed)
 	c.found.Store(&finding{uses, fault, uses.Relay && g.installed && slices.ContainsFunc(needed.Rights, stopsRelay)})
 	c.log.Note(c.logger, lines, fault)
-	if fault != nil {
-		return nil
+	if fault == nil {
+		c.logSpare(uses.fault(spare), g.hidden)
+		c.pass()
 	}
-	if lacking := uses.fault(spare); lacking != nil {
+	return nil
+}
+
+// logSpare logs once what the database lacks or hides although events flow.
+func (c *Check) logSpare(lacking error, hidden bool) {
+	if lacking != nil {
 		c.spare.Do(func() {
 			c.logger.Error("The database lacks a migration or a grant; events flow without it", lacking, nil)
 		})
 	}
-	if g.hidden {
+	if hidden {
 		c.logRefusal(errHidden)
 	}
-	c.pass()
-	return nil
 }
 
 // UnlessRefused returns the error of a check, unless the role has no right to make that check. The first such refusal is logged.

@@ -1,0 +1,67 @@
+package delivery
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+// The answers last 20 ms, so only a test without a database can be sure to meet them.
+func TestAnAnswerCountsOnlyWhileNothingHasChanged(t *testing.T) {
+	t.Parallel()
+	asked := []transport.Waiting{{ID: "first"}, {ID: "x", Key: []byte("k")}}
+	in := func(partition int32, id string) *Delivery {
+		d := &Delivery{noTx: &noTxDelivery{recorded: true}}
+		d.event.ID, d.event.Delivery.Partition = id, partition
+		return d
+	}
+	deliver := func(id string) func(*memory) {
+		return func(m *memory) {
+			d := in(1, id)
+			d.noTx.memo, _ = m.take(sameEvent{id: id})
+			m.leave(d)
+		}
+	}
+	for name, c := range map[string]struct {
+		during, after func(*memory) // the SELECT
+		places        []int64
+		key           string
+		known         bool
+	}{
+		"another event":       {during: deliver("y"), after: deliver("z"), known: true},
+		"a row or a block":    {places: []int64{0}},
+		"another key":         {key: "other"},
+		"a copy meanwhile":    {during: deliver("x")},
+		"a copy afterwards":   {after: deliver("x")},
+		"a parking meanwhile": {during: (*memory).forgetAnswers},
+		"its time is over":    {after: func(m *memory) { m.partitions[0].answers.until = time.Now() }},
+		"it is used": {after: func(m *memory) {
+			known, _ := m.useAnswer(in(0, "x"), asked[1])
+			require.True(t, known)
+		}},
+	} {
+		var m memory
+		expected := m.expectAnswers(in(0, "first"), asked[1:])
+		if c.during != nil {
+			c.during(&m)
+		}
+		if c.places == nil {
+			c.places = []int64{0, 1}
+		}
+		m.confirmAnswers(expected, asked, c.places)
+		require.WithinDuration(t, time.Now(), expected.until, time.Minute)
+		expected.until = time.Now().Add(time.Hour)
+		if c.after != nil {
+			c.after(&m)
+		}
+		own := asked[1]
+		if c.key != "" {
+			own.Key = []byte(c.key)
+		}
+		known, _ := m.useAnswer(in(0, "x"), own)
+		require.Equal(t, c.known, known, name)
+	}
+}
