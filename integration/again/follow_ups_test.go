@@ -82,6 +82,13 @@ func TestAFollowUpIsSentOnceAndLoggedIfItDiffers(t *testing.T) {
 			}))
 			testkit.Run(f.t, p)
 		},
+		"of event.New through Publisher": func(f *fixture, p *pipeline.Pipeline, body payload) {
+			f.onRouter(p, handlers.ConsumerConfig{}, func(msg *message.Message) error {
+				next := event.New("invoiced", body())
+				next.SetContext(msg.Context())
+				return p.Publisher().Publish(f.FollowUps, next)
+			})
+		},
 		"through Publisher": func(f *fixture, p *pipeline.Pipeline, body payload) {
 			f.onRouter(p, handlers.ConsumerConfig{}, func(msg *message.Message) error {
 				return p.Publisher().Publish(f.FollowUps, message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), body()))

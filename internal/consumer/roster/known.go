@@ -11,8 +11,8 @@ const Format = 28
 // offsetsFormat is the first format that stores offsets.
 const offsetsFormat = 15
 
-// handledFormat is the first format in which an event can be handled again.
-const handledFormat = 48
+// HandledFormat is the first format in which an event can be handled again.
+const HandledFormat = 48
 
 //go:embed sql/inferred.sql
 var inferredSQL string
@@ -21,7 +21,7 @@ var inferredSQL string
 // {{handled_before}} stand for those columns of the inbox.
 func InFormat(template string, format int) string {
 	handledBefore := "handled_before"
-	if format < handledFormat {
+	if format < HandledFormat {
 		handledBefore = "null::timestamptz"
 	}
 	template = strings.ReplaceAll(template, "{{handled_before}}", handledBefore)
