@@ -77,7 +77,7 @@ package millrace
 //   - `internal/delivery/stock_kafka.go` reads the context keys of Watermill's Kafka subscriber by reflection, to read a record's key,
 //     partition, offset and time.
 //   - `pgxtx/handler.go` reads a field of pgx.LargeObjects by reflection, to set that field to the handler's transaction.
-//   - `internal/database/postgres/transaction_ended.go` and `internal/database/postgres/pgx.go` read an error text of lib/pq and one of
+//   - `internal/database/postgres/transaction_ended.go` and `internal/database/postgres/pgx.go` read error texts of lib/pq and of
 //     pgx, and the order of two checks in sql.Tx.Stmt, to notice that a handler has ended its transaction, or left rows open.
 //   - `internal/database/postgres/address.go`, `internal/database/postgres/peer_error.go` and `cmd/app/internal/command/connection.go`
 //     read error texts of lib/pq and pgx, to explain a bad address or a failed login.

@@ -82,7 +82,8 @@ type ConsumerConfig struct {
 
 	// NoTransaction makes the result of SubscriberWith an ordinary Watermill subscriber that drops copies. Its handler gets no
 	// transaction and needs no middleware. The inbox row is written after the ack, so the handler runs at least once.
-	// SubscriberWith of package pipeline has the rules. Consume refuses it, and so do Batch, Isolation and Middleware. Default: false.
+	// SubscriberWith of package pipeline has the rules. You cannot combine NoTransaction with Consume, Batch, Isolation or Middleware.
+	// Default: false.
 	NoTransaction bool
 
 	// DebeziumRouter takes id, type and payload from the records that Debezium's outbox router makes of another service's table.

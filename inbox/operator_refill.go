@@ -132,7 +132,7 @@ type refilling struct {
 // replaced says which rows a refill replaces. The zero value replaces none.
 type replaced struct {
 	skipped bool
-	handled *period // of the effects
+	handled *period // in which their events took effect
 }
 
 // refillRow is an event as refill.sql takes it.

@@ -146,7 +146,7 @@ func (w *writer) publishNew(tx txcontext.Tx, topic string, messages []*message.M
 	}
 	messages, steps := w.startSteps(topic, followup.Complete(tx.SQL, topic, messages))
 	defer func() { endSteps(steps, conflicts, err) }()
-	if !slices.ContainsFunc(messages, isLenient) { // a pipeline's Publisher asks for itself
+	if !slices.ContainsFunc(messages, isLenient) { // a pipeline's Publisher calls Unwritten itself
 		if _, err := followup.Unwritten(tx, w.config.Schema, messages); err != nil { // it logs, and the caller still gets the conflicts
 			return nil, fmt.Errorf("outbox: publish: %w", err)
 		}

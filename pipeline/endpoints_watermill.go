@@ -14,7 +14,8 @@ import (
 // registered only when its router starts.
 func addRouterMetrics(registry *prometheus.Registry, router *message.Router) {
 	builder := wmetrics.NewPrometheusMetricsBuilder(&yieldingRegistry{Registerer: registry}, "", "")
-	// Watermill registers the handlers' metric at once, and the others when a router starts. So that one shows the user's labels.
+	// Watermill registers the handlers' metric at once, and the others when a router starts. So the handlers' metric goes first,
+	// and reveals whether the user's labels differ.
 	handlers := sync.OnceValue(builder.NewRouterMiddleware)
 	router.AddPublisherDecorators(func(publisher message.Publisher) (message.Publisher, error) {
 		handlers()

@@ -38,7 +38,7 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // Searches and erasure by aggregate do not find those two kinds of event. A valid deliver_at, or a delay of Watermill's, delays the
 // event.
 //
-// Bytes that are no text are stored in Base64, and the relay restores them. If Debezium, a relay with PackMetadata, a repair or a
+// Bytes that are not text are stored in Base64, and the relay restores them. If Debezium, a relay with PackMetadata, a repair or a
 // relay of release 0.8.0 sends the event, only Millrace's consumers restore them.
 //
 // # Keys and order

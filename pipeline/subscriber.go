@@ -45,8 +45,8 @@ import (
 //   - Its handler has a second Dedup or DeadLetter.
 //   - Middleware in front has passed on msg.Copy(), or has replaced the context by one that is not derived from it. Middleware then cannot
 //     tell whose message it is. So it holds each such message that has an event_id, and returns an error when the pipeline closes.
-//     Health names these messages. Middleware holds none for a handler with NoTransaction, or one that it has seen with another
-//     subscriber.
+//     Health names these messages. Middleware holds no message of a handler with NoTransaction, or of a handler that it has seen
+//     with another subscriber.
 //
 // These mistakes are only logged as errors, once for each consumer:
 //   - Middleware after this one, or the handler, has replaced the message's context, so later writes commit by themselves. Middleware
@@ -80,11 +80,11 @@ func (p *Pipeline) Middleware(h message.HandlerFunc) message.HandlerFunc {
 // parked, replayed and refilled events:
 //   - Only the process that reads the topic handles them. A running attempt delays the topic's move, as that of a new event does.
 //   - They take turns with new events, one attempt at a time. In a chain of your own, DeadLetter takes one turn for a whole round.
-//   - Waiting new events go first, so parked events wait until a backlog is gone. A backlog that stands for a second lets them run.
+//   - Waiting new events go first, so parked events wait until a backlog is gone. They also run if the backlog stalls for a second.
 //   - If no reader takes a due event for 15 times ReplayInterval, as in an outage of Kafka, another process takes them until none is due.
 //
-// Handlers can still overlap beside such a process or a replica of 0.8.0, and after a process has lost its topic to a timeout. On other
-// topics and brokers, parked events run in every replica, at the same time as new events.
+// Two handlers can still run at the same time while such a process or a replica of 0.8.0 takes parked events, and after a process has
+// lost its topic to a timeout. On other topics and brokers, parked events run in every replica, at the same time as new events.
 //
 // # A chain of your own
 //

@@ -40,5 +40,6 @@ package retention
 //     logs an error if no mark has the topic's id. A reset of the group overrides that.
 //   - State.Start obeys a reset of the group, and logs an error.
 //
-// The other paths need no guard. A retry or replay changes a row that exists, and a correction is another event. A relay or Debezium
-// repeats only an event without a receipt, whose rows retention keeps. An archive is restored with its receipts.
+// The other paths need no guard. A retry, a replay and a refill of skipped or handled events start from a row that exists. A correction
+// is another event. A relay or Debezium repeats only an event without a receipt, whose rows retention keeps. An archive is restored with
+// its receipts.

@@ -9,7 +9,7 @@ import (
 // Publisher returns the replacement for a long-lived Watermill publisher. It writes to the outbox in the transaction of the message's
 // context, and otherwise commits by itself. Publisher of package pipeline has the details.
 //
-// The relay restores metadata that is no text, unless you set PackMetadata. If your broker takes only text, set that.
+// The relay restores metadata that is not text, unless you set PackMetadata. If your broker takes only text, set that.
 func (r *Router) Publisher() message.Publisher {
 	r.publishes.Store(true)
 	return r.publisher

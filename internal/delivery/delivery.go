@@ -29,7 +29,7 @@ type Delivery struct {
 	inherited progress // as the previous link of a user's chain left it
 
 	ticket      *ticket          // nil unless a Feed has sent the message
-	noTx        *noTxDelivery    // nil unless a NoTransaction has
+	noTx        *noTxDelivery    // nil unless a NoTransaction has sent the message
 	delivered   *message.Message // the router's message, if Message is the result of asArrived
 	pass        pass
 	span        activity.Span

@@ -67,7 +67,7 @@ func (f *Effect) publish(ctx context.Context, e inbox.Event, metadata message.Me
 			next.complete(topic, copies[i])
 		}
 	}
-	copies, err := followup.Unwritten(txcontext.From(ctx), cmp.Or(f.Schema, postgres.DefaultSchema), copies) // for the same reason
+	copies, err := followup.Unwritten(txcontext.From(ctx), cmp.Or(f.Schema, postgres.DefaultSchema), copies) // Outbox may not ask for this either
 	if err == nil && len(copies) > 0 {
 		err = f.Outbox.Publish(topic, copies...)
 	}

@@ -116,8 +116,8 @@ type noTxDelivery struct {
 
 	handler, subscriber string // as the router names them, once it has nacked the message
 
-	hadNoRow bool // when an attempt asked
-	nacked   bool // in its place
+	hadNoRow bool // an attempt has asked the inbox, and found no row
+	nacked   bool // the event is delivered again in its place, and not parked
 	owesRow  bool // the router has acknowledged it
 	recorded bool // the inbox has the event's result
 }
@@ -150,7 +150,7 @@ func (t *NoTransaction) deliver(d *Delivery) error {
 		return err
 	case n.owesRow:
 		return t.storeRow(d)
-	case n.hadNoRow: // the Settler has found a row, and takes any for the event's own
+	case n.hadNoRow: // the Settler has found a row with the event's id, which may be another event's
 		return errRowAppeared
 	}
 	return nil

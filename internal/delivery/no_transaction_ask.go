@@ -1,7 +1,7 @@
 package delivery
 
 // Under NoTransaction, only a certain copy is dropped: it has the topic, the event_id and the payload of an inbox row. Any other record
-// is handled. If another event has its id, its row gets a spare id.
+// is handled. If another event has its id, its row gets a spare id, which begins with "derived:".
 
 import (
 	"context"
@@ -66,8 +66,8 @@ func (d *Delivery) useSpareID() {
 	d.useRowID(d.noTx.memo.spareID)
 }
 
-// chooseIDForNote lets the crash guard see the id of the event's row. It would take an event whose id is taken for a duplicate, and
-// count none of its crashes.
+// chooseIDForNote lets the crash guard see the id of the event's row. If another event has the id, the guard would otherwise
+// see a duplicate, and count none of this event's crashes.
 func (t *NoTransaction) chooseIDForNote(d *Delivery) {
 	notes := t.core.settler.crashes.notes
 	if notes != nil && !d.mayHaveRow() && notes.wanted(d.event) && t.config.Outage.Wait(d.ctx) == nil {

@@ -15,7 +15,8 @@ import (
 const (
 	// memoTime is how long the memory keeps an event that may have gone to another process.
 	memoTime = time.Hour
-	// refillTime is how long the memory spares a handled event the run for a row that a refill has added meanwhile.
+	// refillTime is how long an event still counts as handled if a refill has added its row meanwhile. Within that time, the
+	// delivery of that row does not call the handler.
 	refillTime = 5 * time.Minute
 )
 
@@ -112,7 +113,7 @@ func (m *memory) leave(d *Delivery) {
 	own.taken, own.left, m.memos[own.key] = nil, time.Now(), own
 }
 
-// partition needs the mutex.
+// partition returns the state of the delivery's partition. The caller holds the mutex.
 func (m *memory) partition(d *Delivery) *partitionMemory {
 	number := d.event.Delivery.Partition
 	if m.partitions[number] == nil {

@@ -61,7 +61,8 @@ type rowAside struct{ member *gather.Member[owedRow] }
 // Hurry does nothing. In a backlog the partition is always full, so each row would get a statement of its own.
 func (rowAside) Hurry() {}
 
-// storeRow stores the row of a handled event after those of its key's earlier events. If it fails, the next delivery repeats only this.
+// storeRow stores the row of a handled event after those of its key's earlier events. If that fails, the next delivery repeats only
+// the write.
 func (t *NoTransaction) storeRow(d *Delivery) (err error) {
 	n, written := d.noTx, false
 	if m := t.join(d); m != nil {
@@ -83,7 +84,7 @@ func (t *NoTransaction) storeRow(d *Delivery) (err error) {
 			return err
 		}
 	}
-	if !own.waits { // otherwise a refill has added the row, and the memo spares that delivery its handler
+	if !own.waits { // otherwise a refill has added the row, whose delivery finds the memo and skips the handler
 		t.finished(d, inbox.Applied)
 	}
 	return nil

@@ -72,7 +72,7 @@ func (t *Turn) Take(ctx context.Context, parked bool) (give func()) {
 	return func() {}
 }
 
-// line notes an attempt that waits. The place of a new event is nil, because its partition has no second one.
+// line notes an attempt that waits. The place of a new event is nil, because the partition delivers only one at a time.
 func (t *Turn) line(parked bool) (place *int) {
 	if !parked {
 		t.arriving++
@@ -141,7 +141,7 @@ func (t *Turn) open() {
 	}
 }
 
-// Leave reverses Enter. The topic should then stay until Vacated is closed.
+// Leave reverses Enter. The process should keep the topic until the channel of Vacated is closed.
 func (t *Turn) Leave() { t.change(func() { t.reads, t.leftOver = false, t.running }) }
 
 // Vacated returns a channel that is closed once the attempt has ended that was running at the last Leave.
@@ -167,7 +167,7 @@ func (t *Turn) StandIn(standsIn bool) { t.change(func() { t.standsIn = standsIn 
 type TurnState struct {
 	Applies  bool // they run one at a time
 	Away     bool // this process does not read the topic
-	StandsIn bool // it takes them all the same
+	StandsIn bool // it takes them anyway, because no reader does
 	Yields   bool // one of them waits behind new events
 }
 
@@ -191,7 +191,7 @@ func (t *Turn) read(f func()) {
 	}
 }
 
-// change is read, and then lets the waiting attempts look again.
+// change calls f as read does, and then wakes the waiting attempts.
 func (t *Turn) change(f func()) {
 	t.read(func() {
 		f()

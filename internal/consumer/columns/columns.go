@@ -10,8 +10,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// NoKey stands for the key of the events that have none, while they wait to be handled again. They so run one after the other. Only its
-// hash is stored, so it blocks no record of the topic.
+// NoKey stands for the key of the events that have none, while they wait to be handled again. So they run one after the other. Only its
+// hash is stored, and it blocks no record of the topic.
 const NoKey = "\x00no key"
 
 // Arrays have one element for each event. A missing number is -1, a missing time is -infinity, and a missing key's hash is empty.

@@ -15,7 +15,7 @@ var errBusy = errors.New("conn busy")
 // Busy reports whether pgx sent nothing because rows or batch results were still open.
 func Busy(err error) bool { return err != nil && err.Error() == errBusy.Error() }
 
-// RefusedForOpenRows is Busy for an error that a user's code may have wrapped, and for lib/pq too, which exports none either.
+// RefusedForOpenRows is like Busy, but also matches a wrapped error, and the same refusal from lib/pq. Neither driver exports its error.
 func RefusedForOpenRows(err error) bool {
 	text := err.Error()
 	return strings.Contains(text, errBusy.Error()) || strings.Contains(text, "there is already a query being processed on this connection")

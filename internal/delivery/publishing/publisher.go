@@ -62,7 +62,8 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-// dropLentUUIDs undoes that the content of an envelope gets the envelope's random UUID if it has none. Only a strict publisher needs that.
+// dropLentUUIDs restores an empty UUID. Opening an envelope gives content without a UUID the envelope's random one, which only the
+// strict publishers need.
 func dropLentUUIDs(opened, messages []*message.Message) {
 	for i, content := range opened {
 		if content != messages[i] && content.UUID == messages[i].UUID {
@@ -77,7 +78,7 @@ func (*Publisher) Close() error { return nil }
 // ReplacesKeys makes the function of outbox.WithKeys decide also for a message that has a key.
 func (*Publisher) ReplacesKeys() {}
 
-// publish writes neighbours together if they have the same transaction, or none.
+// publish writes consecutive messages together if they have the same transaction, or none.
 func (p *Publisher) publish(topic string, messages []*message.Message) error {
 	for len(messages) > 0 {
 		tx, n := txOf(messages[0]), 1

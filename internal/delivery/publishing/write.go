@@ -123,7 +123,8 @@ func (d *draft) mayConflict() bool {
 	return d.origin != random || d.Metadata[event.AggregateVersionKey] != ""
 }
 
-// writeUnlessCopy removes one conflict after the other. None of them aborts the transaction.
+// writeUnlessCopy writes the draft, unless the outbox has that event. It resolves one conflict after the other, and none of them aborts
+// the transaction.
 func (p *Publisher) writeUnlessCopy(topic string, d *draft) error {
 	if d.origin == derived { // if its cause is handled again, another payload must not make it a new event
 		if unwritten, err := followup.Unwritten(txcontext.From(d.Context()), p.schema, sealed(d)); len(unwritten) == 0 {

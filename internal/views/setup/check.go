@@ -34,7 +34,7 @@ var lines = outage.Lines{
 
 var errHidden = errors.New("the role may not read pg_description, which has the version of the tables")
 
-// Check remembers and logs whether one process lacks a migration or a right. Only those without which its events stop are a Fault.
+// Check remembers and logs whether one process lacks a migration or a right. Fault reports only the gaps that stop its events.
 // A Check is safe for concurrent use.
 type Check struct {
 	db     *sql.DB

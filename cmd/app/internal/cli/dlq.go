@@ -216,7 +216,7 @@ func (d deadLetters) sayOtherStates(ctx context.Context, filter inbox.Filter, ne
 // sayParked ends a list of dead letters with the largest groups of parked events. A failing event is parked long before it is dead,
 // so that list can be empty during an incident.
 func (d deadLetters) sayParked(ctx context.Context, filter inbox.Filter) {
-	if filter.State != inbox.StateDead || filter.Tenant+filter.Key+filter.EventType != "" { // sayOtherStates has named a customer's
+	if filter.State != inbox.StateDead || filter.Tenant+filter.Key+filter.EventType != "" { // with those filters, sayOtherStates names them
 		return
 	}
 	filter.State, filter.Limit = inbox.StateParked, shownErrors

@@ -105,7 +105,7 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 			err = errors.Join(err, command.Usage(checkArchives([]string{request.Archive})))
 		}
 		unread := read()
-		if unread == nil { // or a flag that is wrong would also count as missing
+		if unread == nil { // otherwise Validate would report a malformed flag as missing too
 			unread = usageOfFlags(request.Validate())
 		}
 		if err := errors.Join(err, unread); err != nil || f.DryRun {
@@ -217,7 +217,7 @@ func readRanges(texts []string) (ranges []ledger.OffsetRange, err error) {
 	return ranges, nil
 }
 
-// readPast reads --since and --until. A duration as --until would move on, and a second run would take the repeated events too.
+// readPast reads --since and --until. --until must be a fixed time, or a second run would also select the events of the first.
 func readPast(since, until string) (from, to time.Time, err error) {
 	if from, err = command.Moment("--since", since); err != nil || until == "" {
 		return from, to, err
