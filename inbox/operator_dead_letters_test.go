@@ -102,7 +102,7 @@ func TestListPagesThroughEveryDeadLetterOnce(t *testing.T) {
 	_, err := store.List(t.Context(), inbox.Filter{Limit: inbox.MaxPage + 1})
 	require.ErrorContains(t, err, "Limit")
 	_, err = store.List(t.Context(), inbox.Filter{Consumer: "\x00"})
-	require.ErrorContains(t, err, "Consumer is not valid")
+	require.ErrorContains(t, err, "Consumer has a NUL byte or invalid UTF-8")
 }
 
 func TestErrorsThatDifferInTheirDataHaveOneFingerprint(t *testing.T) {

@@ -142,13 +142,9 @@ func encode(encoder sarama.Encoder) ([]byte, error) {
 }
 
 // decode returns the message for a record. A decoding error goes into Delivery.Undecodable.
-func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Message, event.Delivery) {
-	return decodeWith(unmarshaler, record, false, func(error) {})
-}
-
-// decodeWith is decode. With anyID, an event_id that no inbox row can have is no error. unsteady is told if the Unmarshaler does
+// With anyID, an event_id that no inbox row can have is no error. unsteady is told if the Unmarshaler does
 // not repeat its result.
-func decodeWith(unmarshaler wkafka.Unmarshaler, record *kgo.Record, anyID bool, unsteady func(error)) (*message.Message, event.Delivery) {
+func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record, anyID bool, unsteady func(error)) (*message.Message, event.Delivery) {
 	d := event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Key: record.Key, Timestamp: record.Timestamp}
 	if record, d.Undecodable = debezium.Restore(record); d.Undecodable != nil {
 		return undecoded(consumerMessage(record)), d

@@ -49,8 +49,8 @@ func FuzzDecodeAgreesWithUnmarshal(f *testing.F) {
 			record := &kgo.Record{
 				Topic: "orders", Partition: 3, Offset: 7, Timestamp: time.UnixMilli(1), Key: payload, Value: payload, Headers: headers[:n],
 			}
-			want, wantDelivery := decode(struct{ Marshaler }{}, record)
-			got, gotDelivery := decode(Marshaler{}, record)
+			want, wantDelivery := decodeStrictly(struct{ Marshaler }{}, record)
+			got, gotDelivery := decodeStrictly(Marshaler{}, record)
 			require.Equal(t, want.UUID, got.UUID)
 			require.Equal(t, want.Metadata, got.Metadata)
 			require.Equal(t, want.Payload, got.Payload)
@@ -71,13 +71,13 @@ func TestEveryUnmarshalerGetsDebeziumsRecordAsARelaySendsIt(t *testing.T) {
 	good, damaged := record(`{"empty": ""}`), record(`{"number": 1}`)
 	want := message.Metadata{event.IDKey: "a", event.KindKey: "fact", event.PartitionKeyKey: "k", "empty": ""}
 	for _, unmarshaler := range []wkafka.Unmarshaler{Marshaler{}, wkafka.DefaultMarshaler{}} {
-		msg, d := decode(unmarshaler, good)
+		msg, d := decodeStrictly(unmarshaler, good)
 		require.NoError(t, d.Undecodable)
 		require.Equal(t, want, msg.Metadata)
 		require.Equal(t, "a", msg.UUID)
 		require.Nil(t, msg.Payload)
 
-		msg, d = decode(unmarshaler, damaged)
+		msg, d = decodeStrictly(unmarshaler, damaged)
 		require.ErrorContains(t, d.Undecodable, debezium.MetadataHeader)
 		require.JSONEq(t, `{"number": 1}`, msg.Metadata[debezium.MetadataHeader])
 	}
@@ -101,9 +101,9 @@ func (renaming) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, err
 }
 
 func TestARandomUUIDIsNotedBehindTheDefaultMarshalerToo(t *testing.T) {
-	msg, _ := decode(renaming{}, &kgo.Record{Topic: "orders"})
+	msg, _ := decodeStrictly(renaming{}, &kgo.Record{Topic: "orders"})
 	require.Equal(t, msg.UUID, msg.Metadata[event.UUIDKey])
-	msg, _ = decode(renaming{}, &kgo.Record{Topic: "orders", Headers: []kgo.RecordHeader{{Key: event.IDKey, Value: []byte("own")}}})
+	msg, _ = decodeStrictly(renaming{}, &kgo.Record{Topic: "orders", Headers: []kgo.RecordHeader{{Key: event.IDKey, Value: []byte("own")}}})
 	require.NotContains(t, msg.Metadata, event.UUIDKey)
 }
 
@@ -125,9 +125,13 @@ func (decrypting) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, e
 }
 
 func TestAnUnmarshalerThatDecryptsInPlaceGetsTheSameRecordTwice(t *testing.T) {
-	msg, _ := decode(decrypting{}, &kgo.Record{Topic: "orders", Value: []byte("OLD")})
+	msg, _ := decodeStrictly(decrypting{}, &kgo.Record{Topic: "orders", Value: []byte("OLD")})
 	require.NotContains(t, msg.Metadata, event.UUIDKey, "a stable UUID is the id")
-	msg, _ = decode(decrypting{}, &kgo.Record{Topic: "orders", Value: []byte("NEW")})
+	msg, _ = decodeStrictly(decrypting{}, &kgo.Record{Topic: "orders", Value: []byte("NEW")})
 	require.Equal(t, msg.UUID, msg.Metadata[event.UUIDKey])
 	require.Equal(t, "new", string(msg.Payload))
+}
+
+func decodeStrictly(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Message, event.Delivery) {
+	return decode(unmarshaler, record, false, func(error) {})
 }

@@ -27,7 +27,7 @@ func (s *subscription) newPartition(ctx context.Context, number int32) *chains.P
 
 func (a assignment) Decode(ctx context.Context, content any) (*message.Message, event.Delivery) {
 	record := content.(*kgo.Record)
-	msg, d := decodeWith(a.subscription.config.Unmarshaler, record, a.subscription.anyID, func(err error) {
+	msg, d := decode(a.subscription.config.Unmarshaler, record, a.subscription.anyID, func(err error) {
 		if _, logged := a.subscription.unsteady.LoadOrStore(err, true); !logged {
 			a.subscription.logger.Error("The Unmarshaler does not repeat its result", err,
 				watermill.LogFields{"topic": record.Topic, "partition": record.Partition, "offset": record.Offset})

@@ -49,7 +49,7 @@ func (s *subscription) beginAt(ctx context.Context, r recalled, commits map[int3
 	}
 	if len(rewound) > 0 {
 		slices.Sort(rewound)
-		s.logger.Error("The group was moved back or deleted, but the records that it has handled take no effect again", errRewound,
+		s.logger.Error("The group was moved back or deleted, but the events that the inbox recognises take no effect again", errRewound,
 			watermill.LogFields{"partitions": rewound, "records": records})
 	}
 	return tracked, nil

@@ -66,8 +66,11 @@ func (p *refillPlan) recountUnavailable(ctx context.Context) error {
 
 // weighHandled says what a second effect means, and looks for processes that cannot give one.
 func (p *refillPlan) weighHandled(ctx context.Context) error {
-	p.warn("Consumer %s handles %s once more. Its writes repeat, and so does all else that its handler does, such as a mail. "+
+	p.warn("Consumer %s handles %s once more. Nothing is undone. Its writes repeat, and so does all else that its handler does, such as a mail. "+
 		"A recorded call is not made again, but its then runs again.", p.request.name(), prose.Count(p.report.Found, "event"))
+	if p.request.Since.IsZero() {
+		p.warn("The period has no beginning, so it reaches back to the consumer's oldest inbox row.")
+	}
 	p.warn("Later events of the same keys have already run, and only the selected ones run again. %s A version guard can drop these older events instead.", staleState)
 	p.warn("A follow-up is not sent again if the outbox has its id. Derived ids match by position: among the messages that the handler returns, " +
 		"or among the events of one topic and type that it publishes. A follow-up without a derived id, as under NoTransaction or from a slice, " +

@@ -14,6 +14,8 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // Otherwise Publish commits all its messages by itself within 10 s, even if their context was cancelled. That needs a connection of
 // the pipeline's pool. Such a Publish is still a dual write: your rows can commit without the event, or the event without your rows.
 //
+// If that connection is lost before COMMIT, Publish tries another.
+//
 // Publish logs each error that it returns. Like watermill-kafka, it refuses an invalid topic, a record that is too large, and the
 // metadata key _watermill_message_uuid.
 //

@@ -58,7 +58,7 @@ func (r *secondEffect) unwritten(tx txcontext.Tx, schema string, messages []*mes
 		return messages, nil
 	}
 	ctx, differs := messages[0].Context(), map[string]bool{}
-	err := each(ctx, tx, postgres.Statement(writtenBeforeSQL, schema), []any{ids, hashes}, func(scan postgres.Scan) error {
+	err := postgres.EachIn(ctx, tx, postgres.Statement(writtenBeforeSQL, schema), []any{ids, hashes}, func(scan postgres.Scan) error {
 		var id string
 		var different bool
 		err := scan(&id, &different)
@@ -93,7 +93,7 @@ func (r *secondEffect) unwritten(tx txcontext.Tx, schema string, messages []*mes
 func (r *secondEffect) giveBack(ctx context.Context, tx txcontext.Tx, schema string) error {
 	slices.SortFunc(r.unused, func(a, b aggregateVersion) int { return cmp.Compare(a.version, b.version) })
 	for i, v := range slices.Backward(r.unused) {
-		err := each(ctx, tx, postgres.Statement(giveBackVersionSQL, schema), []any{v.aggregateType, v.aggregateID, v.version}, func(postgres.Scan) error {
+		err := postgres.EachIn(ctx, tx, postgres.Statement(giveBackVersionSQL, schema), []any{v.aggregateType, v.aggregateID, v.version}, func(postgres.Scan) error {
 			r.unused = slices.Delete(r.unused, i, i+1)
 			return nil
 		})
@@ -106,11 +106,3 @@ func (r *secondEffect) giveBack(ctx context.Context, tx txcontext.Tx, schema str
 
 // idOf returns the event_id under which the outbox stores a message.
 func idOf(msg *message.Message) string { return cmp.Or(msg.Metadata[event.IDKey], msg.UUID) }
-
-// each runs a query through the same API as the outbox's own statements.
-func each(ctx context.Context, tx txcontext.Tx, query string, args []any, row func(postgres.Scan) error) error {
-	if tx.Native != nil {
-		return tx.Native.Each(ctx, query, args, row)
-	}
-	return postgres.Each(ctx, tx.SQL, query, args, row)
-}

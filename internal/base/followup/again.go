@@ -20,12 +20,6 @@ func BeginAgain(tx *sql.Tx, unwritten Filter) (end func()) {
 	return func() { completers.Delete(again{tx}) }
 }
 
-// IsAgain reports whether tx handles an event again.
-func IsAgain(tx *sql.Tx) bool {
-	_, found := completers.Load(again{tx})
-	return found
-}
-
 // Unwritten returns the completed messages that tx must write. These are all, unless tx handles an event again.
 func Unwritten(tx txcontext.Tx, schema string, messages []*message.Message) ([]*message.Message, error) {
 	found, _ := completers.Load(again{tx.SQL})

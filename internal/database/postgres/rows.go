@@ -3,6 +3,8 @@ package postgres
 import (
 	"context"
 	"database/sql"
+
+	"github.com/millrace-go/millrace/internal/base/txcontext"
 )
 
 // Querier is a database, one of its connections, or a transaction.
@@ -66,6 +68,14 @@ func Each(ctx context.Context, db Querier, query string, args []any, row func(Sc
 		return err
 	}
 	return rows.each(row)
+}
+
+// EachIn is Each in a transaction of either driver.
+func EachIn(ctx context.Context, tx txcontext.Tx, query string, args []any, row func(Scan) error) error {
+	if tx.Native != nil {
+		return tx.Native.Each(ctx, query, args, row)
+	}
+	return Each(ctx, tx.SQL, query, args, row)
 }
 
 func (r *Rows) each(row func(Scan) error) error {

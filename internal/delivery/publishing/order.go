@@ -32,10 +32,13 @@ func (p *Publisher) place(topic string, drafts ...*draft) error {
 	}
 	ctx := keyless[0].Context()
 	shards, err := p.countShards(ctx)
+	if postgres.State(err) == postgres.InsufficientPrivilege {
+		err = fmt.Errorf(`apply "millrace migrate grants --writer" of this release: %w`, err)
+	}
 	if err != nil {
 		return fmt.Errorf("count the outbox's shards: %w", err)
 	}
-	err = each(ctx, postgres.Statement(placeSQL, p.schema), []any{ids, topic, shards}, func(scan postgres.Scan) error {
+	err = postgres.EachIn(ctx, txcontext.From(ctx), postgres.Statement(placeSQL, p.schema), []any{ids, topic, shards}, func(scan postgres.Scan) error {
 		var id string
 		err := scan(&id)
 		keyless[0].Metadata[event.IDKey], keyless = id, keyless[1:]
@@ -54,13 +57,4 @@ func (p *Publisher) countShards(ctx context.Context) (shards int64, err error) {
 		p.shards.Store(shards)
 	}
 	return max(shards, 1), err // a table that somebody has emptied stops the relay, and must not stop writers too
-}
-
-// each runs a query in the context's transaction.
-func each(ctx context.Context, query string, args []any, row func(postgres.Scan) error) error {
-	tx := txcontext.From(ctx)
-	if tx.Native != nil {
-		return tx.Native.Each(ctx, query, args, row)
-	}
-	return postgres.Each(ctx, tx.SQL, query, args, row)
 }

@@ -19,10 +19,14 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 	"github.com/millrace-go/millrace/outbox"
 )
+
+// maxTries limits the transactions of one Publish.
+const maxTries = 3
 
 var errEnded = fmt.Errorf("the message's context is that of a function that has returned: %w", sql.ErrTxDone)
 
@@ -111,10 +115,20 @@ func (p *Publisher) join(topic string, messages []*message.Message) error {
 	return p.write(topic, copies)
 }
 
-// commit writes in a transaction of its own. Like a broker's publisher, it ignores that a request was cancelled.
+// commit writes in a transaction of its own. Like a broker's publisher, it ignores that a request was cancelled, and outlasts
+// a lost connection. It gives up at once if the database is away, or if the events may have committed.
 func (p *Publisher) commit(topic string, messages []*message.Message) error {
 	limited, cancel := context.WithTimeout(detached(messages[0]), postgres.SettleTimeout)
 	defer cancel()
+	for tries := 1; ; tries++ {
+		err := p.commitOnce(limited, topic, messages)
+		if tries == maxTries || !failure.IsInfrastructure(err) || errors.Is(err, outbox.ErrOutcomeUnknown) || outbox.Reconnect(limited, p.db) != nil {
+			return err
+		}
+	}
+}
+
+func (p *Publisher) commitOnce(limited context.Context, topic string, messages []*message.Message) error {
 	began := false
 	err := outbox.InTx(limited, p.db, func(ctx context.Context, _ *sql.Tx) error {
 		began = true

@@ -126,7 +126,7 @@ func (d *draft) mayConflict() bool {
 // writeUnlessCopy writes the draft, unless the outbox has that event. It resolves one conflict after the other, and none of them aborts
 // the transaction.
 func (p *Publisher) writeUnlessCopy(topic string, d *draft) error {
-	if d.origin == derived { // if its cause is handled again, another payload must not make it a new event
+	if d.origin != random { // if its cause is handled again, another payload must not make it a new event
 		if unwritten, err := followup.Unwritten(txcontext.From(d.Context()), p.schema, sealed(d)); len(unwritten) == 0 {
 			return err
 		}
@@ -148,9 +148,6 @@ func (p *Publisher) writeUnlessCopy(topic string, d *draft) error {
 
 // resolve is for a draft whose id the outbox has. Unless the draft is a copy of that event, it gets a new id.
 func (p *Publisher) resolve(topic string, d *draft) (isCopy bool, err error) {
-	if followup.IsAgain(txcontext.From(d.Context()).SQL) { // the first effect's follow-up stands, and the outbox has logged a difference
-		return true, nil
-	}
 	// PoisonQueue has taken its message from a subscriber, so nobody chose that id. One event can fail in several handlers, and again.
 	if d.Metadata[delivery.TopicKey] != "" {
 		d.renew()

@@ -74,7 +74,7 @@ of adopt.` + refillLong + `5 the consumer has never read the topic (use "reconci
 	cmd.Flags().BoolVar(&request.NotReceived, "not-received", false, "only the events of this consumer's not_received findings")
 	cmd.Flags().BoolVar(&request.Skipped, "skipped", false, "deliver the events that the consumer skipped because it had no route")
 	cmd.Flags().BoolVar(&request.Handled, "handled", false, "deliver events that the consumer has handled once more; needs --until")
-	cmd.Flags().StringVar(&since, "since", "", "with --handled: only events handled at or after this time, or within this duration, such as 2h")
+	cmd.Flags().StringVar(&since, "since", "", "with --handled: only events handled at or after this time, or within this duration, such as 2h; default: the whole inbox")
 	cmd.Flags().StringVar(&until, "until", "", "with --handled: only events handled before this past time, such as 2025-01-31T12:00:00Z")
 	cmd.Flags().StringVar(&request.Type, "type", "", "with --skipped or --handled: only this type of event, even without a route")
 	cmd.Flags().String("kafka-brokers", "", "to see whether the consumer runs, and to read skipped or handled events: host:port,host:port (MILLRACE_KAFKA_BROKERS)")
