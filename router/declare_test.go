@@ -103,7 +103,7 @@ func TestARoleThatMayNotDeclareSaysSoAndConsumes(t *testing.T) {
 	}, time.Minute, 5*time.Millisecond)
 	logged := log.Captured()[watermill.ErrorLogLevel]
 	require.Len(t, logged, 2)
-	require.ErrorContains(t, logged[0].Err, "declare_consumers")
+	require.ErrorContains(t, logged[0].Err, "inbox_route", "events stop without it, unlike declare_consumers")
 	require.Contains(t, logged[1].Msg, "migrate grants")
 	require.ErrorContains(t, r.Health(t.Context()), "migrate grants --consumer "+name)
 }

@@ -11,5 +11,6 @@ select $3::text, id, 'done', attempts, $4::text, nullif(kafka_partition, -1), nu
   from given, unnest(event_ids, $6::text::integer[], $7::text::bigint[], $8::text::timestamptz[], $9::text::bytea[], $10::text::integer[])
          as e(id, kafka_partition, kafka_offset, record_time, payload_hash, attempts)
  where not exists (select from given, unnest(event_ids) as taken(id)
-                    where exists (select from {{schema}}.inbox i where i.consumer = (select $3::text) and i.event_id = taken.id offset 0))
+                    where (select true from {{schema}}.inbox i -- as in new_events.sql
+                            where i.consumer = (select $3::text) and i.event_id between taken.id and taken.id order by i.event_id limit 1))
  order by id collate "C"

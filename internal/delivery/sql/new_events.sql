@@ -4,6 +4,8 @@
 select array(
   select e.n - 1
     from unnest($3::text::text[], $4::text::bytea[]) with ordinality as e(id, key_hash, n)
-   where not exists (select from {{schema}}.inbox i where i.consumer = (select $1::text) and i.event_id = e.id offset 0)
+   -- Only inbox_pkey gives this order without a sort. With "=", a plan for an empty table can read all of a consumer's rows for each id.
+   where (select true from {{schema}}.inbox i
+           where i.consumer = (select $1::text) and i.event_id between e.id and e.id order by i.event_id limit 1) is null
      and not exists (select from {{schema}}.inbox_key k where k.consumer = $1::text and k.topic = $2::text and k.key_hash = e.key_hash offset 0)
 )::text
