@@ -65,7 +65,8 @@ type Router struct {
 	series    *series.Set
 	lifecycle lifecycle
 
-	hasHandlerTimeout bool // it is the user's, not the default
+	hasHandlerTimeout bool          // it is the user's, not the default
+	grown             chan struct{} // see awaitGrowth
 
 	mu               sync.Mutex
 	started, stopped bool
@@ -108,7 +109,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 	r := &Router{
 		db: db, config: config, logger: logger, process: roster.NewProcess(db, config.Schema, logger), feeds: map[string]map[string]*feed{},
 		monitor: activity.NewMonitor(db, logger), stop: make(chan struct{}), cutOff: make(chan struct{}), ended: make(chan struct{}),
-		hasHandlerTimeout: limited,
+		hasHandlerTimeout: limited, grown: make(chan struct{}, 1),
 	}
 	r.outage, r.composer = delivery.NewOutage(db, r.stop, logger), delivery.NewComposer(r.stop, logger)
 	r.setCheck(setup.NewCheck(db, config.Schema, r.uses, logger))

@@ -7,7 +7,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
 const (
@@ -19,7 +18,7 @@ const (
 // renewStatistics ends the plans that sessions made while the consumers' tables were tiny. Those plans can read a whole backlog for
 // each event. A failure needs no person, because autovacuum does the same later.
 func (r *Router) renewStatistics(ctx context.Context) {
-	for pause := time.Duration(0); backoff.Sleep(ctx, pause) == nil && r.outage.Wait(ctx) == nil; pause = statisticsInterval {
+	for pause := time.Duration(0); r.awaitGrowth(ctx, pause) && r.outage.Wait(ctx) == nil; pause = statisticsInterval {
 		r.mu.Lock()
 		consumes := len(r.declared) > 0
 		r.mu.Unlock()
@@ -33,4 +32,14 @@ func (r *Router) renewStatistics(ctx context.Context) {
 			r.logger.Debug("The statistics of the inbox were not renewed", watermill.LogFields{"error": err.Error()})
 		}
 	}
+}
+
+// awaitGrowth waits for the pause, or until a consumer says that the inbox has grown. It returns false if ctx ends.
+func (r *Router) awaitGrowth(ctx context.Context, pause time.Duration) bool {
+	select {
+	case <-time.After(pause):
+	case <-r.grown:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
 }

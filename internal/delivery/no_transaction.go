@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -51,6 +52,8 @@ type NoTransactionConfig struct {
 	Limited bool
 	// Outer wraps the consumer, to give a message its identity. It may be nil.
 	Outer message.HandlerMiddleware
+	// Grown gets a signal when the inbox may have outgrown its statistics.
+	Grown chan<- struct{}
 }
 
 // NoTransaction stands in for the Feed of a consumer whose handlers take no transaction. It is safe for concurrent use.
@@ -62,6 +65,7 @@ type NoTransaction struct {
 
 	memory memory
 	rows   *gather.Gatherer[owedRow]
+	stored atomic.Int64 // rows since the start
 
 	undelivered, unstored outage.Log
 }

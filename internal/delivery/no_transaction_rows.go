@@ -9,6 +9,7 @@ import (
 	"context"
 	_ "embed"
 	"errors"
+	"math/bits"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -32,6 +33,8 @@ const (
 	rowTime = 50 * time.Millisecond
 	// maxAside is how many events of a partition may wait for their rows while another one is handled.
 	maxAside = 99
+	// An inbox of fewRows has outgrown a plan that reads it whole. One of manyRows has no such plan any more.
+	fewRows, manyRows = 1 << 8, 1 << 13
 )
 
 var errNoRow = errors.New("the inbox has neither taken the row nor has it: look for a trigger or a policy on that table")
@@ -166,11 +169,24 @@ func (t *NoTransaction) insert(ctx context.Context, rows []owedRow) (ids []strin
 		arrays.IDs, arrays.Partitions, arrays.Offsets, arrays.Times, arrays.PayloadHashes, pq.Int64Array(attempts)))
 	switch {
 	case err == nil && inserted > 0:
+		t.noteGrowth(inserted)
 		return arrays.IDs, nil
 	case err == nil, postgres.State(err) == postgres.UniqueViolation:
 		return nil, nil
 	}
 	return nil, failure.Infrastructure("store the row of a handled event", err)
+}
+
+// noteGrowth asks for fresh statistics each time the first rows have doubled. A session keeps the plan that it has made for an empty inbox,
+// and that plan reads the whole table for each id of a shared statement.
+func (t *NoTransaction) noteGrowth(rows int64) {
+	stored := t.stored.Add(rows)
+	if before := stored - rows; stored >= fewRows && before < manyRows && bits.Len64(uint64(before)) < bits.Len64(uint64(stored)) {
+		select {
+		case t.config.Grown <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // finishRow lets the inbox finish an event that may have a row, and release the next event of its key.

@@ -65,3 +65,17 @@ func TestAnAnswerCountsOnlyWhileNothingHasChanged(t *testing.T) {
 		require.Equal(t, c.known, known, name)
 	}
 }
+
+func TestStatisticsAreRenewedOnlyWhileTheFirstRowsDouble(t *testing.T) {
+	t.Parallel()
+	grown := make(chan struct{}, 1)
+	n := &NoTransaction{config: NoTransactionConfig{Grown: grown}}
+	var signals []int64
+	for range 1000 {
+		if n.noteGrowth(100); len(grown) > 0 {
+			<-grown
+			signals = append(signals, n.stored.Load())
+		}
+	}
+	require.Equal(t, []int64{300, 600, 1100, 2100, 4100, 8200}, signals)
+}
