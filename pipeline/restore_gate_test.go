@@ -278,6 +278,9 @@ func TestRunningConsumerNoticesThatItsDatabaseWentBack(t *testing.T) {
 	})
 }
 
+// onlyTheReset matches a log whose one error says that handled records are read again.
+const onlyTheReset = `^The group was moved back or deleted.*\n$`
+
 func TestResetSkipsOrRepeatsAndIsRecorded(t *testing.T) {
 	b, db, dsn := newBooks(t, 1)
 	b.work(dsn, 10)
@@ -291,7 +294,7 @@ func TestResetSkipsOrRepeatsAndIsRecorded(t *testing.T) {
 	b.commit(15, "")
 	b.work(dsn, 1)
 	b.awaitEffects(db, "{[0,10),[15,26)} 21")
-	require.Empty(t, b.errors())
+	require.Regexp(t, onlyTheReset, b.errors())
 
 	b.start(restoredDSN)
 	b.awaitEffects(restored, "{[0,26)} 26")
@@ -331,7 +334,7 @@ func TestALostGroupSparesPurgedRecordsAndAResetDoesNot(t *testing.T) {
 	b.work(dsn, 1)
 	b.awaitEffects(db, "{[0,11)} 11")
 	require.EqualValues(t, 4, b.duplicates.Load())
-	require.Empty(t, b.errors())
+	require.Regexp(t, onlyTheReset, b.errors())
 
 	b.commit(4, "")
 	b.work(dsn, 1)

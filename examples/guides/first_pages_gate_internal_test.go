@@ -24,7 +24,7 @@ func TestServeBillsAndStopsWithItsContext(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	require.NoError(t, Checkout(ctx, db, publisher, "4711", []byte(`{"Order": "4711", "Cents": 500}`)))
-	brokers, ended := testkit.Kafka(t), make(chan error, 1)
+	brokers, ended := testkit.StartKafka(t).Brokers(), make(chan error, 1) // on the shared broker, other packages use the topic "orders"
 	go func() { ended <- Serve(ctx, dsn, brokers, http.NewServeMux()) }()
 
 	assert.EventuallyWithT(t, func(t *assert.CollectT) {
