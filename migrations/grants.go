@@ -106,8 +106,7 @@ func grants(config Config, roles Roles, absent []string) string {
 		for _, role := range roles[purpose] {
 			fmt.Fprintf(&b, "\n-- %s\n", purpose)
 			for _, r := range Rights(purpose) {
-				// The columns for skipped events came with the table inbox_process.
-				if slices.Contains(absent, r.Object) || slices.Contains(r.Columns, "skip") && slices.Contains(absent, "inbox_process") {
+				if r.isOnAny(absent) {
 					continue
 				}
 				columns := ""
@@ -124,6 +123,12 @@ func grants(config Config, roles Roles, absent []string) string {
 // qualified lists objects with their schema. The names are constants of this package and need no quoting.
 func (c Config) qualified(objects ...string) string {
 	return c.quotedSchema() + "." + strings.Join(objects, ", "+c.quotedSchema()+".")
+}
+
+// isOnAny reports whether the right is on one of the objects, or on a column that the same migration has added.
+func (r Right) isOnAny(objects []string) bool {
+	cameWith := map[string]string{"skip": "inbox_process", "handled_before": reopenHandled}
+	return slices.Contains(objects, r.Object) || slices.ContainsFunc(r.Columns, func(column string) bool { return slices.Contains(objects, cameWith[column]) })
 }
 
 // ApplyGrants runs the statements of Grants in tx. Roll tx back after an error. It returns ErrNoRole or ErrUnboundRole with the

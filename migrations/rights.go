@@ -293,7 +293,8 @@ var rights = map[Purpose][]Right{
 	),
 	Peer: slices.Concat(
 		// Reconciliation and retention follow the consumers.
-		on("inbox", "SELECT", inboxFacts, "error_class last_error fingerprint owner corrected_by replay_id sequence handled_before"),
+		on("inbox", "SELECT", inboxFacts, "error_class last_error fingerprint owner corrected_by replay_id sequence"),
+		on("inbox", "SELECT", "handled_before"),
 		on("inbox_topic", "SELECT"), on("inbox_duplicate", "SELECT"), on("inbox_pause", "SELECT"),
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
 		on("ledger_control", "SELECT"), on("retention_consumer", "SELECT"),
