@@ -25,7 +25,7 @@ func watchAttempts(r *run) message.HandlerMiddleware {
 }
 
 // usersCode shows what handlers, hooks, tracers and middleware get. The outer middleware looks before and after the chain.
-// With inner middleware, OnSlice gets every event as a message. The chains have Timeout, whose deadline also reaches their hooks.
+// With inner middleware, OnSlice gets every event as a message. Hooks have the deadline of HandlerTimeout, and in a chain that of its Timeout.
 var usersCode = []scenario{
 	{
 		name: "contexts", play: deliverA, showContext: true,
@@ -41,8 +41,8 @@ var usersCode = []scenario{
 			see("outer a", "topic nil", but(onSlice, "")),
 			see("context-of-handler a", "attempt-span deadline delivery handler-name message outer-value stopping tx",
 				but(onSlice, "deadline stopping tx")),
-			see("context-of-hook a", "attempt-span delivery handler-name outer-value stopping",
-				but(onSlice, "deliver-span delivery stopping"), but(chains, "attempt-span deadline delivery handler-name outer-value stopping")),
+			see("context-of-hook a", "attempt-span deadline delivery handler-name outer-value stopping",
+				but(onSlice, "deadline deliver-span delivery stopping")),
 			see("context-of-outer a", "delivery handler-name outer-value stopping; delivery handler-name outer-value stopping",
 				but(onSlice, "")),
 			see("metadata-of-hook a", "event_id event_type label traceparent"),
@@ -76,9 +76,9 @@ var usersCode = []scenario{
 				"attempt-span deadline delivery handler-name message outer-value replayed stopping tx",
 				but(onSlice, "deadline stopping tx; attempt-span deadline delivery handler-name outer-value stopping tx; "+
 					"deadline stopping tx")),
-			see("context-of-hook a", "deliver-span delivery handler-name outer-value stopping; "+
-				"attempt-span delivery handler-name outer-value replayed stopping",
-				but(onSlice, "deliver-span delivery handler-name outer-value stopping; deliver-span delivery replayed stopping"),
+			see("context-of-hook a", "deadline deliver-span delivery handler-name outer-value stopping; "+
+				"attempt-span deadline delivery handler-name outer-value replayed stopping",
+				but(onSlice, "deadline deliver-span delivery handler-name outer-value stopping; deadline deliver-span delivery replayed stopping"),
 				but(chains, "deliver-span delivery handler-name outer-value stopping; "+
 					"attempt-span deadline delivery handler-name outer-value replayed stopping")),
 			see("context-of-outer a", "delivery handler-name outer-value stopping; delivery handler-name outer-value stopping; "+
@@ -108,8 +108,8 @@ var usersCode = []scenario{
 				"attempt-span deadline delivery handler-name message outer-value stopping tx",
 				but(onSlice, "attempt-span deadline delivery handler-name outer-value stopping tx; "+
 					"attempt-span deadline delivery handler-name outer-value stopping tx")),
-			see("context-of-hook a", "deliver-span delivery handler-name outer-value stopping; "+
-				"attempt-span delivery handler-name outer-value stopping",
+			see("context-of-hook a", "deadline deliver-span delivery handler-name outer-value stopping; "+
+				"attempt-span deadline delivery handler-name outer-value stopping",
 				but(chains, "deliver-span delivery handler-name outer-value stopping; attempt-span deadline delivery handler-name outer-value stopping")),
 			see("context-of-inner a", "attempt-span deadline delivery handler-name outer-value stopping tx; "+
 				"attempt-span deadline delivery handler-name outer-value stopping tx",
