@@ -121,10 +121,8 @@ func TestAConsumersNameStaysWholeBesideALongError(t *testing.T) {
 		last_error = repeat('panic: assignment to entry in nil map ', 5)`)
 	s.page.MustSetViewport(1280, 800, 1, false)
 	s.open("/operator/failures")
-	s.photograph(*incidents, "parked-hint", "light")
 	s.press(".notice a")
 	s.see("td[data-label=Consumer]", "orders.invoices")
-	s.photograph(*incidents, "parked", "light")
 	require.Equal(t, "1 1", s.page.MustEval(`() => [...document.querySelectorAll("td[data-label=Consumer]")].map(cell => {
 		const name = document.createRange();
 		name.setStart(cell.firstChild, 0);
