@@ -79,13 +79,13 @@ func (p *carrierPublisher) forward(b *outbox.Batch) {
 		}
 		b.Leave()
 	}()
-	p.forwardInTurn(b)
+	p.forwardInOrder(b)
 	done = true
 }
 
-func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
+func (p *carrierPublisher) forwardInOrder(b *outbox.Batch) {
 	if p.producer == nil {
-		if p.awaitTurn(b) {
+		if p.awaitEarlier(b) {
 			p.forwardEach(b)
 		}
 		return
@@ -107,7 +107,7 @@ func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
 			break
 		}
 	}
-	if !p.awaitTurn(b) {
+	if !p.awaitEarlier(b) {
 		return
 	}
 	var results atomic.Int64
@@ -134,8 +134,8 @@ func (p *carrierPublisher) forwardInTurn(b *outbox.Batch) {
 	}
 }
 
-// awaitTurn waits for the earlier batches of the topic, and reports whether the batch may be sent.
-func (p *carrierPublisher) awaitTurn(b *outbox.Batch) bool {
+// awaitEarlier waits for the earlier batches of the topic, and reports whether the batch may be sent.
+func (p *carrierPublisher) awaitEarlier(b *outbox.Batch) bool {
 	if b.Wait(b.Context()) != nil || p.isRefused(b) {
 		return false
 	}

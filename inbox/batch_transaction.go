@@ -244,7 +244,7 @@ func (t *sharedTx) effect(m *member) error {
 	run := t.newRun(m.ctx, &m.event, m.due)
 	defer func() { run.done() }()
 	m.begun = true
-	queued, err := t.returned(run, m.takeTurn(t.ctx, turn{ctx: &run.watch, tx: t.tx}))
+	queued, err := t.returned(run, m.requestRun(t.ctx, runRequest{ctx: &run.watch, tx: t.tx}))
 	if t.idle || (t.held == nil || t.ctx.Err() != nil) && postgres.Done(t.tx) {
 		t.culprit = m
 	}

@@ -74,7 +74,7 @@ func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
 		}()
 	}
 	if s.inHand == 0 { // a stand-in has caught up, so a reader gets its chance again
-		s.topicTurn.StandIn(false)
+		s.permit.StandIn(false)
 	}
 }
 

@@ -1,6 +1,6 @@
 package inbox
 
-// Under a transport.Turn, the process that reads a topic claims its parked events. But a topic may have no reader, as in an outage of the
+// Under a transport.TopicPermit, the process that reads a topic claims its parked events. But a topic may have no reader, as in an outage of the
 // broker, or a reader that knows no inbox, as during a move from Watermill. So any other process stands in when the events stand still.
 
 import (
@@ -28,7 +28,7 @@ const (
 
 // standIn is what a subscription knows of the parked events of a topic that its process does not read.
 type standIn struct {
-	topicTurn *transport.Turn // may be nil
+	permit *transport.TopicPermit // may be nil
 
 	looked time.Time
 	first  time.Time // the earliest due_at at the last look
@@ -37,7 +37,7 @@ type standIn struct {
 
 // mayClaim reports whether the due events are this process's.
 func (s *subscription) mayClaim(ctx context.Context) bool {
-	state := s.topicTurn.State()
+	state := s.permit.State()
 	switch {
 	case !state.Away:
 		return true
@@ -57,7 +57,7 @@ func (s *subscription) mayClaim(ctx context.Context) bool {
 	if standsIn && !state.StandsIn {
 		s.logger.Info("This process takes parked events, because no reader of their topic does", watermill.LogFields{"topic": s.topic})
 	}
-	s.topicTurn.StandIn(standsIn)
+	s.permit.StandIn(standsIn)
 	return standsIn
 }
 

@@ -115,7 +115,7 @@ func (s *subscription) run(ctx context.Context) {
 		case <-sweep.C:
 			s.sweep(ctx)
 			look = true
-		case <-s.topicTurn.Opened():
+		case <-s.permit.Opened():
 			s.floor, look = noFloor, true
 		case a := <-s.answers:
 			look = s.settleReady(ctx, a)

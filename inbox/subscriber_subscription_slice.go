@@ -57,7 +57,7 @@ func (s *subscription) offerSlices(ctx, handling context.Context, cutOff func())
 		s.open++
 		var parked []string
 		for i, r := range records {
-			if i == 0 || r.Chain != records[i-1].Chain {
+			if i == 0 || r.Queue != records[i-1].Queue {
 				parked = append(parked, r.Row.EventID)
 				s.working.add(r.Row.EventID)
 			}
@@ -71,7 +71,7 @@ func (s *subscription) offerSlices(ctx, handling context.Context, cutOff func())
 func (s *subscription) claimSlice(handling context.Context) (records []transport.Record, at time.Time, err error) {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
-	chain := 0
+	queue := 0
 	statement, arguments, err := s.completeClaim(ctx, sliceClaimSQL,
 		s.config.Consumer, s.topic, transport.MaxSliceEvents, transport.MaxSliceBytes, s.config.ClaimTime.Milliseconds(), s.depth-1, s.floor)
 	if err != nil {
@@ -88,11 +88,11 @@ func (s *subscription) claimSlice(handling context.Context) (records []transport
 			return err
 		}
 		if first {
-			chain++
+			queue++
 		}
 		d, _ := event.DeliveryFromContext(e.msg.Context())
 		d.Topic = s.topic
-		records = append(records, transport.Record{Message: e.msg, Delivery: d, Chain: chain, Row: &transport.Row{EventID: e.id, Claim: e.claim}})
+		records = append(records, transport.Record{Message: e.msg, Delivery: d, Queue: queue, Row: &transport.Row{EventID: e.id, Claim: e.claim}})
 		return nil
 	}
 	err = s.store.inClaimTx(ctx, func(tx *sql.Tx, now time.Time) error {
@@ -156,18 +156,18 @@ func (s *subscription) endSlice(end sliceEnd) {
 	if _, err := postgres.Exec(ctx, s.store.db, s.store.query(sliceUnclaimSQL), s.config.Consumer, ids, claims, again); err != nil {
 		s.logger.Info("Cannot release the events of a slice; trying again",
 			watermill.LogFields{"topic": s.topic, "events": len(ids), "error": err.Error()})
-		s.retryFirstOfChains(records)
+		s.retryFirstOfKeys(records)
 	}
 }
 
-// retryFirstOfChains leaves the claim of each key's first unhandled event to retryClaims. The events behind it are blocked, so they
+// retryFirstOfKeys leaves the claim of each key's first unhandled event to retryClaims. The events behind it are blocked, so they
 // have no due time, and follow one by one. If the release has committed although it seemed to fail, the retry can end the claim of the
 // next slice. That is as safe as a claim that expires.
-func (s *subscription) retryFirstOfChains(records []transport.Record) {
-	chain := 0
+func (s *subscription) retryFirstOfKeys(records []transport.Record) {
+	queue := 0
 	for _, r := range records {
-		if r.Outcome != transport.Handled && r.Chain != chain {
-			chain = r.Chain
+		if r.Outcome != transport.Handled && r.Queue != queue {
+			queue = r.Queue
 			logged := logkeys.Consumed(s.config.Consumer, s.topic, r.Row.EventID, nil)
 			s.unended = append(s.unended, unusedClaim{id: r.Row.EventID, number: r.Row.Claim, logged: logged})
 		}

@@ -17,7 +17,7 @@ const unlimitedBorrow = 12
 func (s *subscription) borrowWorkers() {
 	most, connections := math.MaxInt, postgres.PoolLimit(s.store.db)
 	switch {
-	case s.topicTurn.State().Applies:
+	case s.permit.State().Applies:
 		return
 	case s.workers == nil || s.workers.Waits:
 	case connections > 0:

@@ -81,19 +81,19 @@ func (s *subscription) examine(ctx context.Context, byTopicID map[string]progres
 		s.stored.mu.Lock()
 		for number, to := range tracked {
 			s.stored.seeks[number] = seek{partitions[number].storedOffset, to}
-			s.stored.endTurn()
+			s.stored.wakePoll()
 		}
 		s.stored.mu.Unlock()
 	}
 }
 
-// nextTurn returns a context that ends when poll has to call seek.
-func (o *storedOffsets) nextTurn(ctx context.Context) context.Context {
+// untilSeek returns a context that ends when poll has to call seek.
+func (o *storedOffsets) untilSeek(ctx context.Context) context.Context {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	ctx, o.endTurn = context.WithCancel(ctx)
+	ctx, o.wakePoll = context.WithCancel(ctx)
 	if len(o.seeks) > 0 || o.refusing {
-		o.endTurn()
+		o.wakePoll()
 	}
 	return ctx
 }
@@ -143,7 +143,7 @@ func (o *storedOffsets) refuse() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.refusing = true
-	o.endTurn()
+	o.wakePoll()
 }
 
 func (o *storedOffsets) hold(commits map[int32]offsets.Commit, foreign bool) {

@@ -11,17 +11,17 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 )
 
-// assignment is Kafka's side of a chains.Partition, from its first record to its revocation or loss.
+// assignment is Kafka's side of a keyqueue.Partition, from its first record to its revocation or loss.
 type assignment struct {
 	subscription *subscription
 	number       int32
 	stored       *storedOffset // nil without an OffsetStore
 }
 
-func (s *subscription) newPartition(ctx context.Context, number int32) *chains.Partition {
+func (s *subscription) newPartition(ctx context.Context, number int32) *keyqueue.Partition {
 	return s.workers.NewPartition(ctx, number, assignment{s, number, s.stored.of(number)})
 }
 
@@ -49,7 +49,7 @@ func (assignment) Peek(content any) transport.Waiting {
 }
 
 // Passed marks the records for the next commit.
-func (a assignment) Passed(last chains.Position) {
+func (a assignment) Passed(last keyqueue.Position) {
 	next := kgo.EpochOffset{Epoch: last.Epoch, Offset: last.Offset + 1}
 	if a.stored != nil {
 		a.stored.next.Store(next.Offset)
@@ -57,10 +57,10 @@ func (a assignment) Passed(last chains.Position) {
 	a.subscription.client.MarkCommitOffsets(map[string]map[int32]kgo.EpochOffset{a.subscription.topic: {a.number: next}})
 }
 
-func chained(records []*kgo.Record) iter.Seq[chains.Record] {
-	return func(yield func(chains.Record) bool) {
+func forQueues(records []*kgo.Record) iter.Seq[keyqueue.Record] {
+	return func(yield func(keyqueue.Record) bool) {
 		for _, record := range records {
-			r := chains.Record{Position: chains.Position{Offset: record.Offset, Epoch: record.LeaderEpoch}}
+			r := keyqueue.Record{Position: keyqueue.Position{Offset: record.Offset, Epoch: record.LeaderEpoch}}
 			if !record.Attrs.IsControl() {
 				r.Content, r.Key, r.Size, r.Time = record, record.Key, size(record), record.Timestamp
 			}
@@ -81,13 +81,13 @@ func size(record *kgo.Record) int64 {
 }
 
 // pause stops fetching until the partition has room. The client discards the records that it has prefetched.
-func (s *subscription) pause(p *chains.Partition) {
+func (s *subscription) pause(p *keyqueue.Partition) {
 	which := map[string][]int32{s.topic: {p.Number()}}
 	p.Pause(func() { s.client.PauseFetchPartitions(which) }, func() { s.client.ResumeFetchPartitions(which) })
 }
 
 // add adds the records in memory. If there are none, Handled stays at the read offset.
-func (s *PartitionStats) add(b chains.Backlog) {
+func (s *PartitionStats) add(b keyqueue.Backlog) {
 	s.InFlight, s.InFlightBytes, s.OldestUnfinished = b.Records, b.Bytes, b.Age
 	if b.Records > 0 {
 		s.Handled = b.First

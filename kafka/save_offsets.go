@@ -32,7 +32,7 @@ type storedOffsets struct {
 	held       map[int32]PartitionStats // not read: they wait for the database, or are refused; replaced, never changed
 	seeks      map[int32]seek           // for poll
 	refusing   bool                     // for poll
-	endTurn    context.CancelFunc       // wakes poll
+	wakePoll   context.CancelFunc       // wakes poll
 }
 
 // storedOffset follows a partition from one start offset on. A partition that starts again gets another storedOffset.
@@ -52,7 +52,7 @@ type storedOffset struct {
 func newStoredOffsets(config SubscriberConfig) *storedOffsets {
 	return &storedOffsets{
 		table: offsetTable(config), saves: make(chan chan struct{}),
-		partitions: map[int32]*storedOffset{}, seeks: map[int32]seek{}, endTurn: func() {},
+		partitions: map[int32]*storedOffset{}, seeks: map[int32]seek{}, wakePoll: func() {},
 	}
 }
 

@@ -43,7 +43,7 @@ const initializeTimeout = 30 * time.Second
 // A record that the Unmarshaler refuses is still delivered. The message has the raw value as payload, the readable headers as
 // metadata, and a derived event_id. The error is in event.Delivery.Undecodable. Ack the message to continue.
 type Subscriber struct {
-	hasChains
+	hasKeyQueues
 	config SubscriberConfig
 	logger watermill.LoggerAdapter
 	// defaultInFlight says that the user has not set MaxInFlight.
@@ -58,7 +58,7 @@ type Subscriber struct {
 	subscriptions sync.WaitGroup
 }
 
-type hasChains = transport.Chained
+type hasKeyQueues = transport.KeyQueues
 
 var (
 	_ message.Subscriber           = (*Subscriber)(nil)
@@ -85,7 +85,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 		return nil, errors.New("kafka: invalid SubscriberConfig: RefuseForeignOffsets: needs a ConsumerGroup, and an inbox.Store as OffsetStore")
 	}
 	s := &Subscriber{config: config, logger: logger, defaultInFlight: unset, parallelKeys: parallelKeys, closing: make(chan struct{}), live: map[*subscription]struct{}{}}
-	s.hasChains = transport.ChainedIn(s)
+	s.hasKeyQueues = transport.KeyQueuesIn(s)
 	return s, nil
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 	"github.com/millrace-go/millrace/kafka/internal/contact"
 )
 
@@ -43,10 +43,10 @@ type subscription struct {
 	// abandon cancels all requests of the client.
 	abandon  context.CancelFunc
 	output   chan *message.Message
-	workers  *chains.Workers
-	turn     *transport.Turn    // see turn.go
-	activity *activity.Consumer // nil in a hand-built chain
-	anyID    bool               // see transport.Consumer
+	workers  *keyqueue.Workers
+	permit   *transport.TopicPermit // see topic_permit.go
+	activity *activity.Consumer     // nil in a hand-built chain
+	anyID    bool                   // see transport.Consumer
 
 	reads    failures // for Health
 	logged   failures
@@ -61,10 +61,10 @@ type subscription struct {
 	mu          sync.Mutex
 	id          [16]byte // of the topic that was fetched from last
 	subscribed  time.Time
-	newest      map[int32]int64             // end offsets when the subscription began
-	initial     map[int32]int64             // for OffsetStore.LoadOffsets; replaced, never changed
-	partitions  map[int32]*chains.Partition // assigned partitions that have returned records
-	readOffsets map[int32]*readOffset       // all assigned partitions
+	newest      map[int32]int64               // end offsets when the subscription began
+	initial     map[int32]int64               // for OffsetStore.LoadOffsets; replaced, never changed
+	partitions  map[int32]*keyqueue.Partition // assigned partitions that have returned records
+	readOffsets map[int32]*readOffset         // all assigned partitions
 }
 
 func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) (*subscription, error) {
@@ -72,26 +72,26 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 	if of.defaultInFlight {
 		resumeDelay = fetchWait
 		if consumer.Taker != nil {
-			config.MaxInFlight = max(config.MaxInFlight, chains.SlicedInFlight)
+			config.MaxInFlight = max(config.MaxInFlight, keyqueue.SlicedInFlight)
 		}
 	}
 	s := &subscription{
 		config:      config,
 		topic:       topic,
-		turn:        consumer.Turn,
+		permit:      consumer.TopicPermit,
 		activity:    consumer.Activity,
 		anyID:       consumer.AnyID,
 		logger:      of.logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
 		output:      make(chan *message.Message),
-		partitions:  map[int32]*chains.Partition{},
+		partitions:  map[int32]*keyqueue.Partition{},
 		stored:      newStoredOffsets(config),
 		readOffsets: map[int32]*readOffset{},
 	}
 	s.symptoms = &contact.Logger{LoggerAdapter: s.logger}
-	s.workers = chains.NewWorkers(chains.Config{
+	s.workers = keyqueue.NewWorkers(keyqueue.Config{
 		Output: s.output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: s.logger, Parallelism: config.Parallelism, ResumeDelay: resumeDelay,
 		MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
-		WholePartitions: consumer.UsersChain && !of.parallelKeys, Turn: consumer.Turn,
+		WholePartitions: consumer.UsersRouter && !of.parallelKeys, TopicPermit: consumer.TopicPermit,
 	})
 	s.began.Store(-1)
 	base, abandon := context.WithCancel(context.Background())
@@ -163,7 +163,7 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 	stop()
 	stopper.Wait()
 
-	s.turn.Leave()
+	s.permit.Leave()
 	// The partitions stay in s.partitions, because a rebalance during Close must also wait for their handlers.
 	s.workers.Release(s.config.CloseTimeout, s.allPartitions()...)
 	stopWorkers()
@@ -178,16 +178,16 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 // poll takes records as fast as partitions have room for them. Messages carry the values of ctx.
 func (s *subscription) poll(ctx, polling context.Context) {
 	failures := 0
-	turn := s.stored.nextTurn(polling)
+	untilSeek := s.stored.untilSeek(polling)
 	for polling.Err() == nil {
-		s.makeRoom(turn)
-		fetches := s.client.PollRecords(turn, s.config.MaxInFlight)
+		s.makeRoom(untilSeek)
+		fetches := s.client.PollRecords(untilSeek, s.config.MaxInFlight)
 		refuse := false
 		if polling.Err() == nil {
 			s.dispatch(ctx, fetches)
-			if turn.Err() != nil && errors.Is(fetches.Err0(), context.Canceled) { // such a poll blocks rebalances too
+			if untilSeek.Err() != nil && errors.Is(fetches.Err0(), context.Canceled) { // such a poll blocks rebalances too
 				refuse = s.seek()
-				turn = s.stored.nextTurn(polling)
+				untilSeek = s.stored.untilSeek(polling)
 			}
 		}
 		s.client.AllowRebalance()
@@ -227,10 +227,10 @@ func (s *subscription) makeRoom(ctx context.Context) {
 	}
 }
 
-func (s *subscription) full() []*chains.Partition {
+func (s *subscription) full() []*keyqueue.Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var full []*chains.Partition
+	var full []*keyqueue.Partition
 	for _, p := range s.partitions {
 		if p.IsFull() {
 			full = append(full, p)
@@ -240,7 +240,7 @@ func (s *subscription) full() []*chains.Partition {
 }
 
 // hasOthers reports whether the member may have partitions that are not full.
-func (s *subscription) hasOthers(full []*chains.Partition) bool {
+func (s *subscription) hasOthers(full []*keyqueue.Partition) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(full) != len(s.readOffsets)
@@ -268,7 +268,7 @@ func (s *subscription) dispatch(ctx context.Context, fetches kgo.Fetches) {
 			s.partitions[fetched.Partition] = p
 		}
 		s.mu.Unlock()
-		p.Add(chained(fetched.Records))
+		p.Add(forQueues(fetched.Records))
 	})
 }
 
@@ -288,24 +288,24 @@ func (s *subscription) lost(_ context.Context, _ *kgo.Client, lost map[string][]
 }
 
 // take removes the partitions from the subscription and returns them.
-func (s *subscription) take(numbers []int32) []*chains.Partition {
+func (s *subscription) take(numbers []int32) []*keyqueue.Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var taken []*chains.Partition
+	var taken []*keyqueue.Partition
 	for _, number := range numbers {
 		if p, ok := s.partitions[number]; ok {
 			taken = append(taken, p)
 			delete(s.partitions, number)
 		}
 		delete(s.readOffsets, number)
-		s.turn.Leave()
+		s.permit.Leave()
 	}
 	s.workers.Divide(len(s.readOffsets))
 	s.stored.leave(numbers)
 	return taken
 }
 
-func (s *subscription) allPartitions() []*chains.Partition {
+func (s *subscription) allPartitions() []*keyqueue.Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.partitions))

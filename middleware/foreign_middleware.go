@@ -28,7 +28,7 @@ func forEvents(h message.HandlerFunc, consumer, schema string, step delivery.Ste
 		if d.Identify(consumer); d.IsForwarded() {
 			return h(msg)
 		}
-		err := d.RunLink(consumer, schema, step)
+		err := d.RunInChain(consumer, schema, step)
 		return d.Produced, err
 	}
 }

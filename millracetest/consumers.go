@@ -113,11 +113,11 @@ func (k *Kit) unstarted() *router.Router {
 
 // start runs the newest router once it has a consumer.
 func (k *Kit) start() error {
-	if err := k.chainsHealth(); err != nil {
+	if err := k.subscribersHealth(); err != nil {
 		return err
 	}
 	p := k.processes[len(k.processes)-1]
-	if p.ended != nil || len(p.router.Router().Handlers())+len(k.chains) == 0 {
+	if p.ended != nil || len(p.router.Router().Handlers())+len(k.subscribers) == 0 {
 		return nil
 	}
 	ended := make(chan error, 1)

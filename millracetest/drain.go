@@ -74,7 +74,7 @@ func deliver[T any](k *Kit, declared handlers.Event[T], values []T, attributes [
 
 func (k *Kit) put(topic string, messages []*message.Message) {
 	k.t.Helper()
-	k.check("Deliver", k.chainsHealth())
+	k.check("Deliver", k.subscribersHealth())
 	if !slices.ContainsFunc(k.broker.subscriptions, func(s *subscription) bool { return s.topic == topic }) {
 		k.check("Deliver", fmt.Errorf("topic %q has no consumer: call Consume or Handle first", topic))
 	}

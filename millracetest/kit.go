@@ -96,13 +96,13 @@ type Kit struct {
 	db     *sql.DB
 	pool   *pgxpool.Pool
 
-	broker    broker
-	relay     *forwarder.Forwarder
-	series    *series.Set // it replaces that of the first router, so that only Drain ticks
-	log       *testLog
-	first     *router.Router
-	processes []*process           // a consumer that is added late gets another
-	chains    []message.Subscriber // the results of Subscriber
+	broker      broker
+	relay       *forwarder.Forwarder
+	series      *series.Set // it replaces that of the first router, so that only Drain ticks
+	log         *testLog
+	first       *router.Router
+	processes   []*process           // a consumer that is added late gets another
+	subscribers []message.Subscriber // the results of Subscriber
 
 	ahead      atomic.Int64          // how far Advance has moved the clock, in nanoseconds
 	begun      atomic.Int64          // deliveries that have begun

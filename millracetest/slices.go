@@ -40,18 +40,18 @@ func (s *subscription) offer(ctx context.Context, records []record) error {
 
 // sliceOf returns the first records that fit into a slice.
 func sliceOf(ctx context.Context, records []record) (slice []transport.Record) {
-	chains, size := map[string]int{}, 0
+	queues, size := map[string]int{}, 0
 	for i, r := range records {
 		if size += len(r.msg.Payload); i == transport.MaxSliceEvents || i > 0 && size > transport.MaxSliceBytes {
 			break
 		}
-		chain, known := chains[string(r.delivery.Key)]
+		queue, known := queues[string(r.delivery.Key)]
 		if !known || r.delivery.Key == nil {
-			chain, chains[string(r.delivery.Key)] = i, i
+			queue, queues[string(r.delivery.Key)] = i, i
 		}
 		msg := clone(r.msg)
 		msg.SetContext(event.ContextWithDelivery(ctx, r.delivery))
-		slice = append(slice, transport.Record{Message: msg, Delivery: r.delivery, Chain: chain})
+		slice = append(slice, transport.Record{Message: msg, Delivery: r.delivery, Queue: queue})
 	}
 	return slice
 }

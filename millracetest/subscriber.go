@@ -37,14 +37,14 @@ func (k *Kit) Subscriber(name string) (message.Subscriber, error) {
 func (k *Kit) SubscriberWith(name string, config handlers.ConsumerConfig) (message.Subscriber, error) {
 	subscriber, err := k.first.SubscriberWith(name, withoutWaits(config))
 	if err == nil {
-		k.chains = append(k.chains, subscriber)
+		k.subscribers = append(k.subscribers, subscriber)
 	}
 	return subscriber, err
 }
 
-// chainsHealth fails while the test's own router does not run, because Drain would then return without having handled its events.
-func (k *Kit) chainsHealth() (err error) {
-	for _, subscriber := range k.chains {
+// subscribersHealth fails while the test's own router does not run, because Drain would then return without having handled its events.
+func (k *Kit) subscribersHealth() (err error) {
+	for _, subscriber := range k.subscribers {
 		err = errors.Join(err, transport.HealthOf(subscriber))
 	}
 	return err

@@ -25,7 +25,7 @@ func (s *Subscriber) emitter(ctx context.Context, out chan<- *message.Message) f
 
 // emitBatch emits one carrier message that refers to the batch. Only calls of Batch.Report count, not the carrier's Ack or Nack.
 func (s *Subscriber) emitBatch(x *session, b *Batch, out chan<- *message.Message) {
-	name := x.register.RelayID + "-" + b.Topic() + "-" + strconv.FormatUint(b.events.Ticket, 10)
+	name := x.register.RelayID + "-" + b.Topic() + "-" + strconv.FormatUint(b.events.Number, 10)
 	b.ended = make(chan struct{})
 	defer close(b.ended)
 	s.batches.Store(name, b)

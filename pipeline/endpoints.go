@@ -98,7 +98,7 @@ func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, errors.Join(errors.New("starting or stopping"), p.setup.Fault()).Error(), http.StatusServiceUnavailable)
 		return
 	}
-	if err := p.chainsHealth(); err != nil {
+	if err := p.subscribersHealth(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}

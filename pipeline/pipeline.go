@@ -48,13 +48,13 @@ type Pipeline struct {
 	upkeep            upkeep
 	receipts          loop.Group // empty with ConsumeOnly or Postgres
 
-	mu           sync.Mutex
-	consumersMu  sync.Mutex // a writer of consumers holds both mutexes, and a reader either
-	consumers    map[string]source
-	chains       map[string]chain        // a result of Subscriber for each name
-	adding       kafka.SubscriberConfig  // of the consumer that is being added
-	transactions int                     // the most that one consumer could have open at once
-	kafkaMetrics *metrics.KafkaCollector // nil before Endpoints
+	mu              sync.Mutex
+	consumersMu     sync.Mutex // a writer of consumers holds both mutexes, and a reader either
+	consumers       map[string]source
+	userSubscribers map[string]userSubscriber // a result of Subscriber for each name
+	adding          kafka.SubscriberConfig    // of the consumer that is being added
+	transactions    int                       // the most that one consumer could have open at once
+	kafkaMetrics    *metrics.KafkaCollector   // nil before Endpoints
 }
 
 // New returns a pipeline on your pool. Prefer [Open], which has the defaults that a service should have. New starts no work and
@@ -77,7 +77,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, 
 		logger.Error("A setting is ignored", err, nil)
 	}
 	config.setDefaults()
-	p := &Pipeline{db: db, config: config, logger: logger, consumers: map[string]source{}, chains: map[string]chain{}}
+	p := &Pipeline{db: db, config: config, logger: logger, consumers: map[string]source{}, userSubscribers: map[string]userSubscriber{}}
 	p.standstills.wholeTopics = config.Broker == Postgres
 	p.setup = setup.NewCheck(db, config.Schema, func() setup.Uses {
 		return setup.Uses{

@@ -147,7 +147,7 @@ func (p *Pipeline) SubscriberWith(name string, config handlers.ConsumerConfig) (
 	}
 	err = p.add(source, config.Batch, func() error {
 		wanted := reading{p.adding.Parallelism, p.adding.Start, p.adding.StartAt.Round(0).UTC()}
-		if earlier, ok := p.chains[name]; ok && earlier.reading != wanted {
+		if earlier, ok := p.userSubscribers[name]; ok && earlier.reading != wanted {
 			return fmt.Errorf("router: %w", fmt.Errorf("consumer %q has a subscriber with another Parallelism, Batch or start, "+
 				"which count for all its topics: pass the same values, or choose another name", name))
 		}
@@ -158,14 +158,14 @@ func (p *Pipeline) SubscriberWith(name string, config handlers.ConsumerConfig) (
 		if _, err := p.newSubscriber(name, ""); err != nil { // now, because Subscribe has neither mu nor these settings
 			return fmt.Errorf("router: %w", errors.Join(err, made.Close()))
 		}
-		subscriber, p.chains[name] = made, chain{made, wanted}
+		subscriber, p.userSubscribers[name] = made, userSubscriber{made, wanted}
 		return nil
 	})
 	return subscriber, err
 }
 
-// chain is a consumer on a user's router.
-type chain struct {
+// userSubscriber is a consumer on a user's router.
+type userSubscriber struct {
 	subscriber message.Subscriber
 	reading    reading
 }
@@ -177,13 +177,13 @@ type reading struct {
 	startAt     time.Time
 }
 
-// chainsHealth names each consumer of Subscriber whose handlers are not subscribed.
-func (p *Pipeline) chainsHealth() error {
+// subscribersHealth names each consumer of Subscriber whose handlers are not subscribed.
+func (p *Pipeline) subscribersHealth() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var errs []error
-	for _, name := range slices.Sorted(maps.Keys(p.chains)) {
-		errs = append(errs, transport.HealthOf(p.chains[name].subscriber))
+	for _, name := range slices.Sorted(maps.Keys(p.userSubscribers)) {
+		errs = append(errs, transport.HealthOf(p.userSubscribers[name].subscriber))
 	}
 	return errors.Join(errs...)
 }

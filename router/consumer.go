@@ -44,7 +44,7 @@ type consumer struct {
 	permits      delivery.Permits
 	calls        delivery.CallConfig
 	debezium     bool
-	usersChain   bool // it comes from Subscriber, and has no handlers here
+	usersRouter  bool // it comes from Subscriber, and has no handlers here
 	ownSettings  bool // SubscriberWith has got a setting that only Middleware obeys
 
 	noTransaction *delivery.NoTransactionConfig // nil if the handlers have transactions; it lacks the parts of a topic
@@ -93,7 +93,7 @@ func (r *Router) callsOf(c *consumer, own handlers.ConsumerConfig) delivery.Call
 	}
 	calls := delivery.CallConfig{
 		Running: &external.Running{}, CutOff: r.cutOff,
-		ClaimTime: c.claimTime(), Patient: c.config.Park.MaxRounds == 0 && !parkingOff, RetryCalls: c.config.Retry.MaxRetries > 0 || parkingOff,
+		ClaimTime: c.claimTime(), LimitByTime: c.config.Park.MaxRounds == 0 && !parkingOff, RetryCalls: c.config.Retry.MaxRetries > 0 || parkingOff,
 	}
 	if calls.KeyLifetime = own.IdempotencyKeyLifetime; calls.KeyLifetime == 0 && c.config.Park.MaxRounds == 0 {
 		calls.KeyLifetime = defaultKeyLifetime
@@ -203,7 +203,7 @@ func (r *Router) add(c *consumer) error {
 	for i, topic := range c.topics() {
 		handle := func(name string, source message.Subscriber) *message.Handler {
 			h := r.router.AddHandler(name, topic, source, c.publishTopic, r.outbox, c.handlers[topic])
-			h.AddMiddleware(r.chain(c, topic, transport.HasChains(subscribers[i])))
+			h.AddMiddleware(r.chain(c, topic, transport.HasKeyQueues(subscribers[i])))
 			return h
 		}
 		name := c.handlerName(topic)
@@ -282,7 +282,7 @@ func (r *Router) admit(c *consumer) error {
 	for _, s := range r.subscriptions {
 		taken[s.consumer] = true
 	}
-	for name := range r.feeds {
+	for name := range r.userSubscriptions {
 		taken[name] = true
 	}
 	names := []string{c.name}

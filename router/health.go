@@ -50,7 +50,7 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 func (r *Router) Health(ctx context.Context) error {
 	r.mu.Lock()
 	stopped, subscriptions, declared := r.stopped, r.subscriptions, r.watchedSubscriptions()
-	fed := slices.Sorted(maps.Keys(r.feeds))
+	subscribed := slices.Sorted(maps.Keys(r.userSubscriptions))
 	r.mu.Unlock()
 	check := r.setup.Load()
 	switch {
@@ -78,7 +78,7 @@ func (r *Router) Health(ctx context.Context) error {
 	} else if !full {
 		errs = append(errs, r.parkedHealth(ctx, declared))
 	}
-	errs = append(errs, r.relayHealth(), r.composer.Health())
+	errs = append(errs, r.relayHealth(), r.middleware.Health())
 	consumers := r.monitor.Consumers()
 	for _, name := range slices.Sorted(maps.Keys(consumers)) {
 		if hung := consumers[name].Stats().Hung; hung > 0 {
@@ -90,8 +90,8 @@ func (r *Router) Health(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("consumer %s: %w", s.consumer, err))
 		}
 	}
-	for _, name := range fed {
-		errs = append(errs, r.feedsHealth(name, true))
+	for _, name := range subscribed {
+		errs = append(errs, r.subscriptionsHealth(name, true))
 	}
 	return prefixed(errors.Join(errs...))
 }
@@ -101,7 +101,7 @@ func (r *Router) parkedHealth(ctx context.Context, declared []roster.Subscriptio
 	patience := activity.MaxStandstill + r.config.ReplayInterval
 	idle := slices.DeleteFunc(declared, func(s roster.Subscription) bool {
 		consumer := r.monitor.Consumer(s.Consumer)
-		if pause.Of(r.db, r.config.Schema).Has(s.Consumer) || r.parkedWaitForTurn(s) {
+		if pause.Of(r.db, r.config.Schema).Has(s.Consumer) || r.parkedWaitForPermit(s) {
 			consumer.ExcuseParked(s.Topic)
 		}
 		return time.Since(consumer.ParkedBusyUntil(s.Topic)) < patience

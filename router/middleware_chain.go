@@ -18,14 +18,14 @@ var errCopied = fmt.Errorf("router: %w: the delivery was interrupted, and its me
 	"pass on the original message instead of msg.Copy()", event.ErrNotAttempted)
 
 // chain returns the middleware that installs the consumer's core around the handler of a topic. Watermill calls it when the handler
-// starts, so it has every Observer. chained says whether the topic's subscriber has key chains.
-func (r *Router) chain(c *consumer, topic string, chained bool) message.HandlerMiddleware {
+// starts, so it has every Observer. keyQueues says whether the topic's subscriber has key queues.
+func (r *Router) chain(c *consumer, topic string, keyQueues bool) message.HandlerMiddleware {
 	return func(h message.HandlerFunc) message.HandlerFunc {
 		h = wrap(h, c.inner)
 		// Middleware that was added to Watermill's router after the consumer is part of h too.
 		wrapped := c.routes == nil || c.routes[topic].Wrapped() || order.Wraps(h, c.handlers[topic])
 		steps := r.steps(c, topic)
-		steps.Chained = chained
+		steps.KeyQueues = keyQueues
 		core, invalid := delivery.NewConsumer(steps, h, wrapped)
 		var reported sync.Once
 		h = func(msg *message.Message) ([]*message.Message, error) {

@@ -28,7 +28,7 @@ func (r *Router) Observe(observer Observer) error {
 		return prefixed(errors.New("the observer is nil"))
 	case r.stopped:
 		return prefixed(ErrClosed)
-	case r.started, r.feeding():
+	case r.started, r.hasUserSubscriptions():
 		return prefixed(errors.New("it is running already: add metrics and other observers before Run"))
 	}
 	r.observers = append(r.observers, observer)

@@ -47,43 +47,43 @@ type Router struct {
 	config Config
 	logger watermill.LoggerAdapter
 
-	router    *message.Router
-	forwarder *forwarder.Forwarder // nil with ConsumeOnly
-	outbox    *outbox.ContextPublisher
-	publisher *publishing.Publisher
-	publishes atomic.Bool // Publisher was called; other programs need no notes on received ids
-	outage    *delivery.Outage
-	composer  *delivery.Composer
-	mounted   bool               // on a router that the user runs
-	cleaner   *retention.Cleaner // nil without upkeep
-	upkeep    loop.Group
-	process   *roster.Process
-	monitor   *activity.Monitor
-	probe     postgres.Probe
-	setup     atomic.Pointer[setup.Check] // Run replaces it with a pipeline's
-	composes  atomic.Bool                 // a handler has Middleware
-	series    *series.Set
-	lifecycle lifecycle
+	router        *message.Router
+	forwarder     *forwarder.Forwarder // nil with ConsumeOnly
+	outbox        *outbox.ContextPublisher
+	publisher     *publishing.Publisher
+	publishes     atomic.Bool // Publisher was called; other programs need no notes on received ids
+	outage        *delivery.Outage
+	middleware    *delivery.Middleware
+	mounted       bool               // on a router that the user runs
+	cleaner       *retention.Cleaner // nil without upkeep
+	upkeep        loop.Group
+	process       *roster.Process
+	monitor       *activity.Monitor
+	probe         postgres.Probe
+	setup         atomic.Pointer[setup.Check] // Run replaces it with a pipeline's
+	hasMiddleware atomic.Bool                 // a handler has Middleware
+	series        *series.Set
+	lifecycle     lifecycle
 
 	hasHandlerTimeout bool          // it is the user's, not the default
 	grown             chan struct{} // see awaitGrowth
 
-	mu               sync.Mutex
-	started, stopped bool
-	sources          []io.Closer // the handlers' subscribers
-	subscriptions    []subscription
-	declared         []roster.Subscription
-	feeds            map[string]map[string]*feed // by the name given to Subscriber, and by topic
-	subscribers      []*subscriber               // the results of Subscriber that are not closed
-	observers        []Observer
-	consumed         setup.Features // of the consumers of Consume
-	asksLevel        bool           // a consumer has no Isolation
-	stop             chan struct{}  // closed when closing begins
-	cutOff           chan struct{}  // closed when closing no longer waits for calls
-	ended            chan struct{}  // closed when the router has ended or could not start
-	flushOnce        sync.Once
-	closeOnce        sync.Once
-	closeErr         error
+	mu                sync.Mutex
+	started, stopped  bool
+	sources           []io.Closer // the handlers' subscribers
+	subscriptions     []subscription
+	declared          []roster.Subscription
+	userSubscriptions map[string]map[string]*userSubscription // by the name given to Subscriber, and by topic
+	subscribers       []*subscriber                           // the results of Subscriber that are not closed
+	observers         []Observer
+	consumed          setup.Features // of the consumers of Consume
+	asksLevel         bool           // a consumer has no Isolation
+	stop              chan struct{}  // closed when closing begins
+	cutOff            chan struct{}  // closed when closing no longer waits for calls
+	ended             chan struct{}  // closed when the router has ended or could not start
+	flushOnce         sync.Once
+	closeOnce         sync.Once
+	closeErr          error
 }
 
 // New returns a router. On Kafka or PostgreSQL alone, prefer pipeline.Open. It starts no work before Run. The logger may be nil.
@@ -107,11 +107,12 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, er
 	limited := config.HandlerTimeout != 0
 	config.setDefaults()
 	r := &Router{
-		db: db, config: config, logger: logger, process: roster.NewProcess(db, config.Schema, logger), feeds: map[string]map[string]*feed{},
-		monitor: activity.NewMonitor(db, logger), stop: make(chan struct{}), cutOff: make(chan struct{}), ended: make(chan struct{}),
+		db: db, config: config, logger: logger, process: roster.NewProcess(db, config.Schema, logger),
+		userSubscriptions: map[string]map[string]*userSubscription{},
+		monitor:           activity.NewMonitor(db, logger), stop: make(chan struct{}), cutOff: make(chan struct{}), ended: make(chan struct{}),
 		hasHandlerTimeout: limited, grown: make(chan struct{}, 1),
 	}
-	r.outage, r.composer = delivery.NewOutage(db, r.stop, logger), delivery.NewComposer(r.stop, logger)
+	r.outage, r.middleware = delivery.NewOutage(db, r.stop, logger), delivery.NewMiddleware(r.stop, logger)
 	r.setCheck(setup.NewCheck(db, config.Schema, r.uses, logger))
 	if err := r.compose(); err != nil {
 		return nil, prefixed(err)

@@ -11,7 +11,7 @@ import (
 func (r *Router) uses() setup.Uses {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return setup.Uses{Relay: r.forwarder != nil, Consumer: len(r.declared) > 0 || len(r.feeds) > 0}
+	return setup.Uses{Relay: r.forwarder != nil, Consumer: len(r.declared) > 0 || len(r.userSubscriptions) > 0}
 }
 
 func (r *Router) features() setup.Features {
@@ -19,7 +19,7 @@ func (r *Router) features() setup.Features {
 	defer r.mu.Unlock()
 	features := r.consumed
 	features.Days = slices.ContainsFunc(r.subscribers, func(s *subscriber) bool {
-		return s.consumer.calls.Patient && (r.composes.Load() || s.consumer.noTransaction != nil)
+		return s.consumer.calls.LimitByTime && (r.hasMiddleware.Load() || s.consumer.noTransaction != nil)
 	})
 	return features
 }

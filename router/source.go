@@ -24,29 +24,29 @@ type source struct {
 	topic    string
 	sliced   bool
 	workers  *transport.Workers
-	turn     *transport.Turn
+	permit   *transport.TopicPermit
 }
 
 // sourcesOf returns the subscribers for the two Watermill handlers of a consumer's topic: that of the broker, and that of the events
 // which wait in the inbox. The inbox offers slices if the broker's subscriber does.
-func (r *Router) sourcesOf(c *consumer, topic string, subscriber message.Subscriber, replays *inbox.Subscriber, turn *transport.Turn) (arriving, waiting message.Subscriber) {
+func (r *Router) sourcesOf(c *consumer, topic string, subscriber message.Subscriber, replays *inbox.Subscriber, permit *transport.TopicPermit) (arriving, waiting message.Subscriber) {
 	_, scripted := subscriber.(transport.Scripted)
 	switch {
 	case scripted: // the test kit knows which middleware is its own
 		return source{subscriber, r, c, topic, c.takesSlices(topic), nil, nil}, source{replays, r, c, topic, false, nil, nil}
-	case transport.HasChains(subscriber):
+	case transport.HasKeyQueues(subscriber):
 		sliced, workers := c.takesSlices(topic) && r.fillsSlices(c, topic), c.sharedWorkers(topic)
-		return source{subscriber, r, c, topic, sliced, workers, turn}, source{replays, r, c, topic, sliced, workers, turn}
+		return source{subscriber, r, c, topic, sliced, workers, permit}, source{replays, r, c, topic, sliced, workers, permit}
 	}
 	return subscriber, source{replays, r, c, topic, false, nil, nil}
 }
 
-// newTurn returns nil if the settings let a user's handlers run at the same time, or if the subscriber cannot tell who reads a topic.
-func (c *consumer) newTurn(subscriber message.Subscriber) *transport.Turn {
-	if c.permits != nil || c.config.Batch > 1 || !transport.HasChains(subscriber) {
+// newTopicPermit returns nil if the settings let a user's handlers run at the same time, or if the subscriber cannot tell who reads a topic.
+func (c *consumer) newTopicPermit(subscriber message.Subscriber) *transport.TopicPermit {
+	if c.permits != nil || c.config.Batch > 1 || !transport.HasKeyQueues(subscriber) {
 		return nil
 	}
-	return transport.NewTurn()
+	return transport.NewTopicPermit()
 }
 
 // sharedWorkers lets a topic's parked events borrow idle workers.
@@ -75,8 +75,8 @@ func (s source) String() string { return strings.TrimLeft(fmt.Sprintf("%T", s.Su
 func (s source) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	steps := s.router.steps(s.consumer, s.topic)
 	consumer := transport.Consumer{
-		Activity: steps.Activity, Timeout: steps.Timeout, Process: steps.Process, Workers: s.workers, UsersChain: s.consumer.usersChain,
-		AnyID: s.consumer.noTransaction != nil, Turn: s.turn,
+		Activity: steps.Activity, Timeout: steps.Timeout, Process: steps.Process, Workers: s.workers, UsersRouter: s.consumer.usersRouter,
+		AnyID: s.consumer.noTransaction != nil, TopicPermit: s.permit,
 	}
 	if s.sliced {
 		taker, err := delivery.NewSliceTaker(steps, s.consumer.debezium)

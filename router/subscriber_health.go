@@ -11,23 +11,23 @@ import (
 )
 
 // Health returns an error unless the consumer's handlers are subscribed. It does not block. It decides readiness, so it ignores the broker.
-func (s *subscriber) Health() error { return s.router.feedsHealth(s.consumer.name, false) }
+func (s *subscriber) Health() error { return s.router.subscriptionsHealth(s.consumer.name, false) }
 
-func (r *Router) feedsHealth(consumer string, withBroker bool) error {
+func (r *Router) subscriptionsHealth(consumer string, withBroker bool) error {
 	r.mu.Lock()
-	feeds := maps.Clone(r.feeds[consumer])
-	maps.DeleteFunc(feeds, func(_ string, f *feed) bool { return r.isRetired(f) })
-	awaited := r.openSubscriber(consumer) != nil || !r.anyFeedRuns()
+	subscriptions := maps.Clone(r.userSubscriptions[consumer])
+	maps.DeleteFunc(subscriptions, func(_ string, sub *userSubscription) bool { return r.isRetired(sub) })
+	awaited := r.openSubscriber(consumer) != nil || !r.anySubscriptionRuns()
 	r.mu.Unlock()
-	if len(feeds) == 0 && awaited {
+	if len(subscriptions) == 0 && awaited {
 		return fmt.Errorf("consumer %s: no handler has subscribed: run your router, and wait until it is running", consumer)
 	}
 	var errs []error
-	for _, topic := range slices.Sorted(maps.Keys(feeds)) {
-		if f := feeds[topic]; f.hasEnded() {
+	for _, topic := range slices.Sorted(maps.Keys(subscriptions)) {
+		if sub := subscriptions[topic]; sub.hasEnded() {
 			errs = append(errs, fmt.Errorf("consumer %s: its subscription to %s has ended: check that your router and its handler still run, "+
 				"or close the subscriber of a handler that you have stopped", consumer, topic))
-		} else if err := transport.HealthOf(f.broker); withBroker && err != nil {
+		} else if err := transport.HealthOf(sub.broker); withBroker && err != nil {
 			errs = append(errs, fmt.Errorf("consumer %s: %w", consumer, err))
 		}
 	}
@@ -37,30 +37,32 @@ func (r *Router) feedsHealth(consumer string, withBroker bool) error {
 // watchedSubscriptions returns the declared subscriptions that count for Health. The caller holds mu.
 func (r *Router) watchedSubscriptions() []roster.Subscription {
 	return slices.DeleteFunc(slices.Clone(r.declared), func(s roster.Subscription) bool {
-		f := r.feeds[s.Consumer][s.Topic]
-		return f != nil && r.isRetired(f)
+		sub := r.userSubscriptions[s.Consumer][s.Topic]
+		return sub != nil && r.isRetired(sub)
 	})
 }
 
-// parkedWaitForTurn reports whether a subscription's parked events are another process's, or wait behind new events.
-func (r *Router) parkedWaitForTurn(s roster.Subscription) bool {
+// parkedWaitForPermit reports whether a subscription's parked events are another process's, or wait behind new events.
+func (r *Router) parkedWaitForPermit(s roster.Subscription) bool {
 	r.mu.Lock()
-	f := r.feeds[s.Consumer][s.Topic]
+	sub := r.userSubscriptions[s.Consumer][s.Topic]
 	r.mu.Unlock()
-	if f == nil {
+	if sub == nil {
 		return false
 	}
-	state := f.turn.State()
+	state := sub.permit.State()
 	return state.Away && !state.StandsIn || state.Yields
 }
 
-// isRetired reports whether the user has ended the feed on purpose. A router that closes also closes each of its subscribers, so that is
-// only certain while another feed runs. The caller holds mu.
-func (r *Router) isRetired(f *feed) bool { return f.of.closed && r.anyFeedRuns() }
+// isRetired reports whether the user has ended the subscription on purpose. A router that closes also closes each of its subscribers, so that is
+// only certain while another subscription runs. The caller holds mu.
+func (r *Router) isRetired(sub *userSubscription) bool {
+	return sub.of.closed && r.anySubscriptionRuns()
+}
 
-// anyFeedRuns needs mu.
-func (r *Router) anyFeedRuns() bool {
+// anySubscriptionRuns needs mu.
+func (r *Router) anySubscriptionRuns() bool {
 	return slices.ContainsFunc(r.subscribers, func(s *subscriber) bool {
-		return slices.ContainsFunc(s.feeds, func(f *feed) bool { return !f.hasEnded() })
+		return slices.ContainsFunc(s.subscriptions, func(sub *userSubscription) bool { return !sub.hasEnded() })
 	})
 }

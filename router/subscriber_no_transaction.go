@@ -34,7 +34,7 @@ func validateNoTransaction(own handlers.ConsumerConfig) error {
 // completeNoTransaction adds the settings of a consumer whose handlers take no transaction.
 func (r *Router) completeNoTransaction(c *consumer, own handlers.ConsumerConfig) {
 	c.config.Isolation = inbox.ReadCommitted // only Millrace's own statements run in its transactions
-	c.calls.Patient = c.calls.Patient && own.Park != nil
+	c.calls.LimitByTime = c.calls.LimitByTime && own.Park != nil
 	c.noTransaction = &delivery.NoTransactionConfig{Parks: own.Park != nil, Limited: own.HandlerTimeout != 0 || r.hasHandlerTimeout, Grown: r.grown}
 	if own.DebeziumRouter {
 		c.noTransaction.Outer = middleware.IDFromDebezium

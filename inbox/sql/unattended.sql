@@ -1,5 +1,5 @@
 -- Tells a process that does not read a topic whether its parked events are left alone. A reader renews its claims while their events
--- wait for the turn, and orphans.sql ends the claims of a silent process. It may read all parked events of the topic that are not due.
+-- wait for the permit, and orphans.sql ends the claims of a silent process. It may read all parked events of the topic that are not due.
 -- $1 consumer, $2 topic, $3 the caller's process.
 -- One row: the earliest due_at of the events that claim.sql has, or null; whether another process has a claim. A time before 1970
 -- becomes 'epoch'. Indexes: inbox_due_idx, inbox_pause_pkey.

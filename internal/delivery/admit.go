@@ -65,13 +65,13 @@ func (c *Config) awaitPermit(ctx context.Context) error {
 	return err
 }
 
-// awaitTurn waits for the topic's turn, if it has one. Call give afterwards, unless it fails. Only an admitted delivery may wait here:
-// the crash guard can keep one until all others have ended, so it must not hold the turn meanwhile.
-func (c *Config) awaitTurn(d *Delivery) (give func(), err error) {
-	if c.Turn != nil && d.event.Replayed {
+// awaitTopicPermit waits for the topic's permit, if it has one. Call give afterwards, unless it fails. Only an admitted delivery may wait here:
+// the crash guard can keep one until all others have ended, so it must not hold the permit meanwhile.
+func (c *Config) awaitTopicPermit(d *Delivery) (give func(), err error) {
+	if c.TopicPermit != nil && d.event.Replayed {
 		defer claim.Keep(d.ctx)()
 	}
-	if give = c.Turn.Take(d.ctx, d.event.Replayed); give == nil {
+	if give = c.TopicPermit.Take(d.ctx, d.event.Replayed); give == nil {
 		return nil, errStopping
 	}
 	return give, nil

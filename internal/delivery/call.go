@@ -30,7 +30,7 @@ func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
 		return noObstacle, errStopping
 	}
 	ctx, cancel := postgres.Settling(d.ctx)
-	answer, outcome, err := e.lease.Take(ctx, e.request.Step, e.throttle.Admits(&e.ticket))
+	answer, outcome, err := e.lease.Take(ctx, e.request.Step, e.throttle.Admits(&e.reservation))
 	cancel()
 	if err != nil {
 		c.config.Outage.Notice(err)
@@ -49,11 +49,11 @@ func (c *Consumer) obtainOutcome(d *Delivery) (obstacle, error) {
 	case external.NotAdmitted:
 		return throttled, nil
 	case external.Begun:
-		if c.stopping(d) || !e.throttle.Admits(&e.ticket) { // Take may have waited for a connection or a lock
+		if c.stopping(d) || !e.throttle.Admits(&e.reservation) { // Take may have waited for a connection or a lock
 			c.try(d, "Cannot withdraw a call that was not made", func(ctx context.Context) error { return e.record().Withdraw(ctx, c.settler.DB) })
 			return throttled, nil
 		}
-		e.ticket.Spend()
+		e.reservation.Spend()
 		if outcome, err = c.callAndRecord(d); err != nil {
 			return noObstacle, err
 		}
@@ -212,7 +212,7 @@ func (d *Delivery) callTimes(failed error, wait time.Duration) (external.Times, 
 	if e == nil {
 		return d.tried()
 	}
-	if !e.patient && !e.isCall() || !d.event.Replayed && requested <= 0 {
+	if !e.limitByTime && !e.isCall() || !d.event.Replayed && requested <= 0 {
 		return external.Times{}, nil
 	}
 	var step string

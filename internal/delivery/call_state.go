@@ -49,21 +49,21 @@ type CallConfig struct {
 	CutOff <-chan struct{}
 	// ClaimTime is that of the consumer's inbox.Subscriber.
 	ClaimTime time.Duration
-	// Patient gives an event of a call rounds for a day. RetryCalls repeats a failed call within its round.
-	Patient, RetryCalls bool
+	// LimitByTime gives an event of a call rounds for a day. RetryCalls repeats a failed call within its round.
+	LimitByTime, RetryCalls bool
 	// KeyLifetime is how long the provider remembers an idempotency key. 0 sets no limit.
 	KeyLifetime time.Duration
 }
 
 // callState is what a delivery keeps between its transactions and attempts.
 type callState struct {
-	throttle throttle.Throttle
-	ticket   throttle.Ticket
-	lease    *external.Lease
-	run      *handlerrun.Run // of the latest transaction; nil if that has not reached the middleware
+	throttle    throttle.Throttle
+	reservation throttle.Reservation
+	lease       *external.Lease
+	run         *handlerrun.Run // of the latest transaction; nil if that has not reached the middleware
 
 	route        *Route // as the message arrived; nil without one
-	patient      bool
+	limitByTime  bool
 	despitePause bool
 
 	request *handlerrun.Request
@@ -100,12 +100,12 @@ func (c *Consumer) attemptInSteps(d *Delivery) (Result, error) {
 	e.request, d.lastAttempt = nil, false
 	for {
 		result, blocking, err := c.advance(d)
-		e.throttle.Return(&e.ticket)
+		e.throttle.Return(&e.reservation)
 		if err == nil && blocking != noObstacle {
 			err = c.await(d, blocking)
 		}
 		if err != nil || blocking == noObstacle {
-			e.patient = c.config.Calls.Patient && (e.patient || e.isCall())
+			e.limitByTime = c.config.Calls.LimitByTime && (e.limitByTime || e.isCall())
 			return result, err
 		}
 	}
@@ -125,7 +125,7 @@ func (c *Consumer) advance(d *Delivery) (Result, obstacle, error) {
 		result, err := c.transact(d)
 		report := e.run.Report()
 		if report.Ran {
-			e.ticket.Spend()
+			e.reservation.Spend()
 		}
 		if result.Ending != Unfinished {
 			return result, noObstacle, err
@@ -148,7 +148,7 @@ func (e *callState) beginRun(ctx context.Context) (context.Context, error) {
 	if e == nil {
 		return ctx, nil
 	}
-	admitted := e.run.Report().Ran || e.throttle.Admits(&e.ticket) // the inbox repeats a transaction that fails to serialize
+	admitted := e.run.Report().Ran || e.throttle.Admits(&e.reservation) // the inbox repeats a transaction that fails to serialize
 	ctx, e.run = handlerrun.Begin(e.lease.Own(ctx), admitted, e.outcome)
 	if e.route != nil && !e.isCall() && !admitted {
 		e.run.EnterHandler()
@@ -178,7 +178,7 @@ func (c *Consumer) await(d *Delivery, blocking obstacle) (err error) {
 	c.holding(ctx, d, nil, func() {
 		defer c.config.Activity.Wait(d.watched()).End()
 		if blocking == throttled {
-			err = e.throttle.Wait(ctx, d.untried(), &e.ticket)
+			err = e.throttle.Wait(ctx, d.untried(), &e.reservation)
 		} else {
 			err = e.lease.Wait(ctx)
 		}

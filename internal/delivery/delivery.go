@@ -20,15 +20,15 @@ import (
 // Delivery is one arrival of an event at a consumer. Its steps run one after the other, so it needs no lock.
 type Delivery struct {
 	Message *message.Message
-	// Produced has the messages that the next link of a user's chain has returned. An Effect publishes its handler's messages itself.
+	// Produced has the messages that the next middleware of a user's chain has returned. An Effect publishes its handler's messages itself.
 	Produced []*message.Message
 
 	ctx context.Context //nolint:containedctx // the message's context between two attempts
 	identity
 	progress
-	inherited progress // as the previous link of a user's chain left it
+	inherited progress // as the previous middleware of a user's chain left it
 
-	ticket      *ticket          // nil unless a Feed has sent the message
+	msgState    *messageState    // nil unless a Subscription has sent the message
 	noTx        *noTxDelivery    // nil unless a NoTransaction has sent the message
 	delivered   *message.Message // the router's message, if Message is the result of asArrived
 	pass        pass
@@ -51,7 +51,7 @@ type progress struct {
 // Step is a part of a delivery's way. Its error says how that part ended.
 type Step func(d *Delivery) error
 
-// New begins a delivery. In a user's chain, it continues the delivery of the links before.
+// New begins a delivery. In a user's chain, it continues the delivery of the outer middleware.
 func New(msg *message.Message) Delivery {
 	d := Delivery{Message: msg, ctx: msg.Context()}
 	if outer, ok := d.ctx.Value(handoverKey{}).(*handover); ok {
@@ -60,7 +60,7 @@ func New(msg *message.Message) Delivery {
 	return d
 }
 
-// Next returns the step that calls the next link of a user's chain. Only the message passes through foreign middleware, so the
+// Next returns the step that calls the next middleware of a user's chain. Only the message passes through foreign middleware, so the
 // progress travels in its context there.
 func Next(h message.HandlerFunc) Step {
 	return func(d *Delivery) (err error) {
@@ -144,7 +144,7 @@ func LogKeys(msg *message.Message, consumer string) logkeys.Event {
 		consumer = row.Consumer
 	}
 	if consumer == "" {
-		consumer = cmp.Or(ticketOf(ctx).consumer(), message.HandlerNameFromCtx(ctx))
+		consumer = cmp.Or(messageStateOf(ctx).consumer(), message.HandlerNameFromCtx(ctx))
 	}
 	record, _ := Locate(ctx)
 	return logkeys.Consumed(consumer, record.Topic, msg.Metadata[event.IDKey], msg.Metadata)

@@ -10,8 +10,10 @@
 //	          no_transaction.go    With NoTransaction, a user's router is the handler, and the row follows its ack.
 //	settle    settle.go    Every way in which a delivery can end. Package fate chooses among them.
 //
-// Begin with [Consumer.Handle], which calls the steps in order. A [Delivery] carries the state from step to step. Package router
-// installs a Consumer for each Watermill handler, also on a user's router. Package middleware wraps single steps for a user's own chain.
+// Begin with [Subscription.Emit], which sends a message to a user's router. There, the pipeline's Middleware calls [Subscription.Serve],
+// and a [Consumer] runs the steps in order. A [Delivery] carries the state from step to step.
+//
+// Under Consume, Millrace's own router calls [Consumer.Handle]. Package middleware wraps single steps for a user's own chain.
 // A [SliceTaker] identifies and admits many events like a Consumer, and commits them at once. It leaves each failure to the Consumer.
 //
 // A delivery is one arrival of an event at a consumer. A permit allows one attempt within the consumer's Parallelism. An effect is a

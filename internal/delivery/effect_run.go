@@ -89,7 +89,7 @@ func (r *effectRun) withSkip(ctx context.Context, tx *sql.Tx) ([]*message.Messag
 	d, msg := r.delivery, r.delivery.Message
 	msg.SetContext(ctx)
 	msg.Payload, msg.Metadata = r.event.Payload, maps.Clone(r.metadata)
-	d.ticket.applyChanges(msg)
+	d.msgState.applyChanges(msg)
 	if notes := r.effect.notesIDs; notes != nil && notes.Load() {
 		header.NoteReceived(msg.Metadata)
 	}

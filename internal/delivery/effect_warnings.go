@@ -36,18 +36,18 @@ func (f *Effect) warnOnce(d *Delivery, w *warning) {
 }
 
 // notePublished remembers for the rest of the round that a run has written to the outbox. Each attempt in a user's chain has its own
-// Delivery, so the ticket remembers too.
+// Delivery, so the messageState remembers too.
 func (r *effectRun) notePublished() {
 	if d := r.delivery; r.published.Load() {
-		if d.published = true; d.ticket != nil {
-			d.ticket.published.Store(true)
+		if d.published = true; d.msgState != nil {
+			d.msgState.published.Store(true)
 		}
 	}
 }
 
 // checkFollowUps takes a run that has committed. If it has published nothing, then only a run that was rolled back can have.
 func (r *effectRun) checkFollowUps() {
-	if d := r.delivery; !r.published.Load() && (d.published || d.ticket != nil && d.ticket.published.Load()) {
+	if d := r.delivery; !r.published.Load() && (d.published || d.msgState != nil && d.msgState.published.Load()) {
 		r.effect.warnOnce(d, followUpsLost)
 	}
 }

@@ -32,7 +32,7 @@ func TestAFailedCallKeepsItsLeaseUntilItsEventIsParked(t *testing.T) {
 	t.Parallel()
 	const leasedSQL = "select exists (select from millrace.inbox_call where holder is not null)"
 	s := newScene(t)
-	s.calls, s.err = &delivery.CallConfig{Running: new(external.Running), Patient: true}, errDeclined
+	s.calls, s.err = &delivery.CallConfig{Running: new(external.Running), LimitByTime: true}, errDeclined
 	testkit.Exec(t, s.db, `
 		create table parking (leased boolean);
 		create function note() returns trigger language plpgsql as $$ begin insert into public.parking `+leasedSQL+`; return null; end $$;

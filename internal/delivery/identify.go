@@ -42,15 +42,15 @@ type identity struct {
 
 // Identify finds out which event the message is, and unpacks its metadata.
 //
-// The consumer is that of the inbox row that the event comes from, that of its Feed, the given one, or the name of the router's handler, in that
-// order. The id is that of the row, the event_id, or one that is derived from the record, in that order. A dead-letter record that
+// The consumer is that of the inbox row that the event comes from, that of its Subscription, the given one, or the name of the router's
+// handler, in that order. The id is that of the row, the event_id, or one that is derived from the record, in that order. A dead-letter record that
 // was put back on its event's topic is that event. For Watermill's Requeuer, each poison message is an event of its own.
 func (d *Delivery) Identify(consumer string) {
 	msg, e := d.Message, &d.event
 	header.Unpack(msg)
 	d.row, e.Replayed = inbox.ReplayedFromContext(d.ctx)
-	d.ticket = ticketOf(d.ctx)
-	e.Consumer, e.Claim = cmp.Or(d.row.Consumer, d.ticket.consumer(), consumer), d.row.Claim
+	d.msgState = messageStateOf(d.ctx)
+	e.Consumer, e.Claim = cmp.Or(d.row.Consumer, d.msgState.consumer(), consumer), d.row.Claim
 	if e.Consumer == "" {
 		e.Consumer = message.HandlerNameFromCtx(d.ctx)
 	}
@@ -95,7 +95,7 @@ func (d *Delivery) Identify(consumer string) {
 // IsForwarded reports whether Watermill's forwarder is passing the message on, and no inbox row could identify it. As a dead letter, such a
 // message would never be sent.
 func (d *Delivery) IsForwarded() bool {
-	if d.ticket != nil || !errors.Is(d.badID, ErrMissingEventID) {
+	if d.msgState != nil || !errors.Is(d.badID, ErrMissingEventID) {
 		return false
 	}
 	_, _, enveloped := envelope.Unwrap(d.Message.Payload)

@@ -43,9 +43,9 @@ var (
 type NoTransactionConfig struct {
 	Config
 
-	Topic    string
-	Broker   message.Subscriber
-	Composer *Composer
+	Topic      string
+	Broker     message.Subscriber
+	Middleware *Middleware
 	// Parks makes a nack a failed attempt. Without it, a nacked event is delivered again in its place.
 	Parks bool
 	// Limited gives the handler the time limit Effect.HandlerTimeout.
@@ -56,7 +56,7 @@ type NoTransactionConfig struct {
 	Grown chan<- struct{}
 }
 
-// NoTransaction stands in for the Feed of a consumer whose handlers take no transaction. It is safe for concurrent use.
+// NoTransaction replaces the Subscription of a consumer whose handlers take no transaction. It is safe for concurrent use.
 type NoTransaction struct {
 	config NoTransactionConfig
 	core   *Consumer
@@ -72,7 +72,7 @@ type NoTransaction struct {
 
 // NewNoTransaction returns the NoTransaction for the messages of a topic, which config.Broker and the inbox deliver.
 func NewNoTransaction(config NoTransactionConfig) (t *NoTransaction, err error) {
-	config.Chained = transport.HasChains(config.Broker)
+	config.KeyQueues = transport.HasKeyQueues(config.Broker)
 	if !config.Limited {
 		config.Timeout = noLimit
 	}
@@ -90,8 +90,8 @@ func NewNoTransaction(config NoTransactionConfig) (t *NoTransaction, err error) 
 	return t, nil
 }
 
-// Pass is like Feed.Pass. It acknowledges msg only when the inbox has the event's row.
-func (t *NoTransaction) Pass(msg *message.Message, out chan<- *message.Message, stop, gone <-chan struct{}) {
+// Emit is like Subscription.Emit. It acknowledges msg only when the inbox has the event's row.
+func (t *NoTransaction) Emit(msg *message.Message, out chan<- *message.Message, stop, gone <-chan struct{}) {
 	if t.script != nil {
 		defer t.script.Busy()()
 	}
@@ -105,16 +105,16 @@ func (t *NoTransaction) Pass(msg *message.Message, out chan<- *message.Message, 
 
 type noTxKey struct{}
 
-// noTxDelivery is what a Delivery has in addition under NoTransaction. It travels from Pass to the Consumer in the message's context.
+// noTxDelivery is what a Delivery has in addition under NoTransaction. It travels from Emit to the Consumer in the message's context.
 type noTxDelivery struct {
 	of         *NoTransaction
 	out        chan<- *message.Message
 	stop, gone <-chan struct{}
 
-	position *transport.KeyPosition  // nil unless the subscriber has key chains
-	before   *gather.Member[owedRow] // the latest earlier event of the key that has stepped aside, or nil
-	memo     *memo
-	day      *external.Lease // nil unless this is a later round of a patient event
+	position   *transport.KeyPosition  // nil unless the subscriber has key queues
+	before     *gather.Member[owedRow] // the latest earlier event of the key that has stepped aside, or nil
+	memo       *memo
+	retryClock *external.Lease // see startRetryClock
 
 	onlyItself bool // another record with the same id and payload can be another event
 
@@ -135,7 +135,7 @@ func noTxOf(ctx context.Context) *noTxDelivery {
 func (t *NoTransaction) deliver(d *Delivery) error {
 	n := noTxOf(d.ctx)
 	d.noTx = n
-	if position := transport.KeyPositionOf(d.ctx); position != nil && t.config.Chained && !d.event.Replayed {
+	if position := transport.KeyPositionOf(d.ctx); position != nil && t.config.KeyQueues && !d.event.Replayed {
 		aside, _ := position.Before.(rowAside)
 		n.position, n.before = position, aside.member
 	}
@@ -143,9 +143,9 @@ func (t *NoTransaction) deliver(d *Delivery) error {
 		return errStopping
 	}
 	defer t.memory.leave(d)
-	if t.config.Calls.Patient {
+	if t.config.Calls.LimitByTime {
 		var end func()
-		n.day, end = t.core.settler.beginDay(d.ctx, t.config.Calls.Running)
+		n.retryClock, end = t.core.settler.startRetryClock(d.ctx, t.config.Calls.Running)
 		defer end()
 	}
 	t.chooseIDForNote(d)

@@ -64,8 +64,8 @@ func (t *NoTransaction) callRouter(sent *message.Message) ([]*message.Message, e
 	n, noted := noTxOf(sent.Context()), &ErrorNote{topic: t.config.Topic}
 	sent.SetContext(context.WithValue(txcontext.WithNoTransaction(sent.Context()), errorNoteKey{}, noted))
 	counted := sentEvent{id: sent.Metadata[event.IDKey]}
-	t.config.Composer.count(counted, 1)
-	defer t.config.Composer.count(counted, -1)
+	t.config.Middleware.count(counted, 1)
+	defer t.config.Middleware.count(counted, -1)
 	select {
 	case n.out <- sent:
 	case <-n.stop:

@@ -81,7 +81,7 @@ func (k *Settler) park(d *Delivery, cause error, delay time.Duration) error {
 // under the pipeline's Middleware still watches its log for errors, because Watermill logs each failure as one.
 func needsAPerson(d *Delivery, cause error) bool {
 	_, asked := sentinel.WaitOf(cause)
-	return classify(cause) == inbox.ClassPanic || !asked && (d.ticket.isComposed() || d.noTx != nil)
+	return classify(cause) == inbox.ClassPanic || !asked && (d.msgState.isUnderMiddleware() || d.noTx != nil)
 }
 
 // parkStuck parks an event that kept failing without using up attempts. Its key has waited so far, and continues to wait. The event is

@@ -119,5 +119,5 @@ func (f *Effect) handOver(d *Delivery) error {
 
 // seesEveryNack reports whether the subscriber is one of Millrace's, whose own message nack finds in the context.
 func seesEveryNack(ctx context.Context) bool {
-	return transport.KeyPositionOf(ctx) != nil || ticketOf(ctx) != nil
+	return transport.KeyPositionOf(ctx) != nil || messageStateOf(ctx) != nil
 }

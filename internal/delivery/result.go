@@ -16,7 +16,7 @@ const (
 	Duplicate                   // the inbox has the event already
 	Poisoned                    // the effect is rolled back, and a misplaced PoisonQueue has published the event
 	Nacked                      // the effect is rolled back, because the handler has nacked the message
-	Accepted                    // the next link of a user's chain has returned nil
+	Accepted                    // the next middleware of a user's chain has returned nil
 
 	Unfinished // the transaction is rolled back, because the route needs a token or a call
 	Elsewhere  // the transaction is rolled back, because only another process knows the event's type or format
@@ -37,7 +37,7 @@ func (a Attempt) Recovered(d *Delivery) (result Result, err error) {
 	return result, err
 }
 
-// Attempt runs a link of a user's chain as an attempt.
+// Attempt runs the rest of a user's chain as an attempt.
 func (s Step) Attempt(d *Delivery) (Result, error) {
 	if err := s(d); err != nil {
 		return Result{}, err

@@ -190,7 +190,7 @@ func TestEveryWayInWhichADeliveryEnds(t *testing.T) {
 		{
 			"a call's next round could outlast its key",
 			func(s *scene) answer {
-				s.calls = &delivery.CallConfig{Running: new(external.Running), Patient: true, KeyLifetime: time.Hour}
+				s.calls = &delivery.CallConfig{Running: new(external.Running), LimitByTime: true, KeyLifetime: time.Hour}
 				return failing(delivery.Park{}, event.RetryAfter(errDeclined, 2*time.Hour))(s)
 			},
 			ending{answer: ack, rows: "e1 dead", hooks: []string{"OnDisposed dead"}, attempts: 1},

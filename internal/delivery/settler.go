@@ -60,14 +60,14 @@ func NewSettler(config SettlerConfig) (_ *Settler, err error) {
 }
 
 // Deliver admits an identified delivery, runs its attempts and settles their result. After nil, the message may be acknowledged.
-// Pass an error to GiveBack.
+// Emit an error to GiveBack.
 func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 	ctx, arrived := d.ctx, d.arrival()
 	defer func() {
 		d.ctx = ctx
 		d.Message.SetContext(ctx)
 	}()
-	d.ticket.noteSettler(ctx)
+	d.msgState.noteSettler(ctx)
 	d.parkable = k.canPark(d)
 	d.pass = pass{}
 	d.pass, err = k.admit(d)
@@ -87,7 +87,7 @@ func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 		unblocked, err := k.settle(d.asArrived(arrived), result, failed)
 		switch {
 		case !unblocked:
-			d.ticket.record(err == nil && k.store != nil)
+			d.msgState.record(err == nil && k.store != nil)
 			return err
 		case tries == maxUnblocked: // in a user's chain, the Effect may have another consumer's name
 			return failed
@@ -95,11 +95,11 @@ func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 	}
 }
 
-// round makes the attempts. In a user's chain they take the topic's turn together, because a wait further inside would use up the time
+// round makes the attempts. In a user's chain they take the topic's permit together, because a wait further inside would use up the time
 // of that chain's Timeout.
 func (k *Settler) round(d *Delivery, attempts Attempt) (Result, error) {
-	if t := d.ticket; t != nil && !t.isComposed() && k.store != nil && d.inherited.admitted == "" {
-		give, err := t.feed.config.awaitTurn(d)
+	if state := d.msgState; state != nil && !state.isUnderMiddleware() && k.store != nil && d.inherited.admitted == "" {
+		give, err := state.subscription.config.awaitTopicPermit(d)
 		if err != nil {
 			return Result{}, err
 		}

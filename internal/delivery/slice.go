@@ -30,13 +30,13 @@ func (f *SliceFailure) Error() string { return f.Err.Error() }
 func (f *SliceFailure) Unwrap() error { return f.Err }
 
 // slice is one offer of a subscriber. It does not travel as one Watermill message, because middleware would then see a message that
-// is not an event. A chain is the members that must keep their order: those of one key.
+// is not an event. A queue is the members that must keep their order: those of one key.
 type slice struct {
 	*SliceTaker
 	members   []*member // as offered
 	partition int32
 	starting  bool        // the slice only skips duplicates, and leaves its new events for their crash notes
-	left      map[int]int // for each chain, the first member that is left to the Consumer
+	left      map[int]int // for each queue, the first member that is left to the Consumer
 }
 
 type member struct {
@@ -121,7 +121,7 @@ func (s *slice) decode(m *member) bool {
 	return err == nil
 }
 
-// leave leaves members to the Consumer. The later members of their chains wait for another slice.
+// leave leaves members to the Consumer. The later members of their queues wait for another slice.
 func (s *slice) leave(members ...*member) {
 	for _, m := range members {
 		m.record.Outcome = transport.Alone
@@ -129,10 +129,10 @@ func (s *slice) leave(members ...*member) {
 	}
 }
 
-// hold keeps a member and the later ones of its chain out of this slice's transactions.
+// hold keeps a member and the later ones of its queue out of this slice's transactions.
 func (s *slice) hold(m *member) {
 	if s.isFree(m) {
-		s.left[m.record.Chain] = m.n
+		s.left[m.record.Queue] = m.n
 	}
 }
 
@@ -142,11 +142,11 @@ func (s *slice) free(members []*member) []*member {
 }
 
 func (s *slice) isFree(m *member) bool {
-	first, ok := s.left[m.record.Chain]
+	first, ok := s.left[m.record.Queue]
 	return !ok || m.n < first
 }
 
-// ofOneRoute picks the members of the first route that overtake no other member of their chain.
+// ofOneRoute picks the members of the first route that overtake no other member of their queue.
 func ofOneRoute(members []*member) (picked, rest []*member) {
 	var route *SliceRoute
 	passed := map[int]bool{}
@@ -154,8 +154,8 @@ func ofOneRoute(members []*member) (picked, rest []*member) {
 		if route == nil {
 			route = m.route
 		}
-		if passed[m.record.Chain] || m.route != nil && m.route != route {
-			passed[m.record.Chain], rest = true, append(rest, m)
+		if passed[m.record.Queue] || m.route != nil && m.route != route {
+			passed[m.record.Queue], rest = true, append(rest, m)
 		} else {
 			picked = append(picked, m)
 		}
@@ -209,7 +209,7 @@ func (s *slice) commit(ctx context.Context, members []*member) {
 }
 
 // postpone parks the members for which the handler has asked to wait, because the Consumer would call the handler again at once.
-// It commits the other members before and between them, so each chain keeps its order.
+// It commits the other members before and between them, so each queue keeps its order.
 func (s *slice) postpone(ctx context.Context, members []*member, cause error) {
 	for len(members) > 0 {
 		n := slices.IndexFunc(members, func(m *member) bool { return m.passed })
@@ -226,11 +226,11 @@ func (s *slice) postpone(ctx context.Context, members []*member, cause error) {
 
 // postponeOne commits the members that do not follow the named one, and then parks that. Its followers wait for another slice.
 func (s *slice) postponeOne(ctx context.Context, members []*member, named *member, cause error) {
-	chain := named.record.Chain
+	queue := named.record.Queue
 	s.hold(named)
 	s.commit(ctx, members)
 	overtakes := func(m *member) bool {
-		return m.record.Chain == chain && m.n < named.n && m.record.Outcome != transport.Handled
+		return m.record.Queue == queue && m.n < named.n && m.record.Outcome != transport.Handled
 	}
 	if !slices.ContainsFunc(members, overtakes) && !stopping(ctx) {
 		s.park(named, cause)

@@ -45,9 +45,9 @@ func (t Trace) Run(d *Delivery, deliver Step) error {
 	return r.run(d, r.delivery, deliver)
 }
 
-// fromKafka reports whether a Kafka subscriber has delivered the message: Millrace's, Watermill's, or one behind a Feed.
+// fromKafka reports whether a Kafka subscriber has delivered the message: Millrace's, Watermill's, or one behind a Subscription.
 func fromKafka(ctx context.Context) bool {
-	if ticketOf(ctx) == nil {
+	if messageStateOf(ctx) == nil {
 		return message.SubscriberNameFromCtx(ctx) == "kafka.Subscriber"
 	}
 	_, hasOffset := Locate(ctx)

@@ -50,7 +50,7 @@ func (t *Routes) insertSkips(ctx context.Context, events []roster.Arrival) []str
 // gatherOr records a skip together with others. Any other delivery takes the step alone, after the earlier skips of its key.
 func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 	position := transport.KeyPositionOf(d.ctx)
-	if position == nil || !c.config.Chained {
+	if position == nil || !c.config.KeyQueues {
 		return alone(d)
 	}
 	before, _ := position.Before.(*gathered)
@@ -153,13 +153,13 @@ func (s *slice) gather(ctx context.Context) bool {
 		if !s.isFree(m) {
 			continue
 		}
-		before, _ := cmp.Or(last[m.record.Chain], m.record.Before).(*gathered)
+		before, _ := cmp.Or(last[m.record.Queue], m.record.Before).(*gathered)
 		joined := s.routes.join(&m.Delivery, m.skippedType, before, m.record.Fetched)
 		if joined == nil {
 			s.leave(m)
 			continue
 		}
-		m.record.Aside, last[m.record.Chain] = joined, joined
+		m.record.Aside, last[m.record.Queue] = joined, joined
 		go s.finishGathered(ctx, m, joined, before) // the subscriber waits for its answer
 	}
 	return true

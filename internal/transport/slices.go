@@ -24,7 +24,7 @@ const (
 type Taker interface {
 	// Limit returns how many records the next slice of a partition may have. It never falls, and must not block.
 	Limit(partition int32) int
-	// Take sets the Outcome of records, which are of one partition or of the inbox. Each chain is in order, and Take handles no record
+	// Take sets the Outcome of records, which are of one partition or of the inbox. Each queue is in order, and Take handles no record
 	// of it after one that it leaves.
 	Take(ctx context.Context, records []Record)
 }
@@ -46,8 +46,8 @@ type Handle func(ctx context.Context, tx *sql.Tx) error
 type Record struct {
 	Message  *message.Message
 	Delivery event.Delivery
-	// Chain is equal for the records that must keep their order.
-	Chain   int
+	// Queue is equal for the records that must keep their order.
+	Queue   int
 	Outcome Outcome
 	// Row is set if the event has waited in the inbox.
 	Row *Row

@@ -26,11 +26,11 @@ type Consumer struct {
 	Process *roster.Process
 	// Workers is the same for both subscribers of a topic. It is nil if parked events borrow no worker.
 	Workers *Workers
-	// Turn is the same for both subscribers of a topic. It is nil unless the handler may rely on running alone.
-	Turn *Turn
-	// UsersChain says that the messages go to a user's router. Its middleware and handlers may rely on the order of a partition, and
+	// TopicPermit is the same for both subscribers of a topic. It is nil unless the handler may rely on running alone.
+	TopicPermit *TopicPermit
+	// UsersRouter says that the messages go to a user's router. Its middleware and handlers may rely on the order of a partition, and
 	// on no other process having their message.
-	UsersChain bool
+	UsersRouter bool
 	// AnyID says that the consumer also handles a record whose event_id no inbox row can have.
 	AnyID bool
 }
@@ -59,19 +59,19 @@ func ConsumerOf(ctx context.Context, subscriber message.Subscriber) Consumer {
 	return Consumer{}
 }
 
-// Chained is embedded in each subscriber that is built on package chains. Such a subscriber offers slices, and lets messages step aside.
-type Chained struct{ subscriber message.Subscriber }
+// KeyQueues is embedded in each subscriber that is built on package keyqueue. Such a subscriber offers slices, and lets messages step aside.
+type KeyQueues struct{ subscriber message.Subscriber }
 
-// ChainedIn returns the value for the subscriber that embeds it.
-func ChainedIn(subscriber message.Subscriber) Chained { return Chained{subscriber} }
+// KeyQueuesIn returns the value for the subscriber that embeds it.
+func KeyQueuesIn(subscriber message.Subscriber) KeyQueues { return KeyQueues{subscriber} }
 
-func (c Chained) embeddedIn() message.Subscriber { return c.subscriber }
+func (c KeyQueues) embeddedIn() message.Subscriber { return c.subscriber }
 
-// HasChains reports whether the subscriber is built on package chains. It is false for a user's wrapper, also for one that embeds
+// HasKeyQueues reports whether the subscriber is built on package keyqueue. It is false for a user's wrapper, also for one that embeds
 // such a subscriber: a wrapper must see each message, and may await each ack.
-func HasChains(subscriber message.Subscriber) bool {
-	chained, ok := subscriber.(interface{ embeddedIn() message.Subscriber })
-	return ok && chained.embeddedIn() == subscriber
+func HasKeyQueues(subscriber message.Subscriber) bool {
+	keyQueues, ok := subscriber.(interface{ embeddedIn() message.Subscriber })
+	return ok && keyQueues.embeddedIn() == subscriber
 }
 
 // HealthOf returns the error of a publisher's or subscriber's method Health, if it has one.

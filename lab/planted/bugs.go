@@ -178,7 +178,7 @@ var bugs = []bug{
 	},
 	{
 		name: "offset committed before the transaction", what: "a consumer that dies skips what it had in hand",
-		edits: []edit{{"internal/transport/chains/partition.go",
+		edits: []edit{{"internal/transport/keyqueue/partition.go",
 			"	for n < len(p.prefix) && p.prefix[n].record == nil {\n",
 			"	for n < len(p.prefix) {\n"}},
 		scenarios: []scenario{in("./kafka", "TestCommitNeverPassesAnUnhandledMessage"), in("./integration", "TestKilledConsumersSkipAndRepeatNothing")},

@@ -13,7 +13,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
@@ -38,14 +38,14 @@ type entry struct {
 }
 
 // read returns the events from a number on. The record of a deleted or erased event has no content.
-func (s *subscription) read(ctx context.Context, anchor string, from int64) (records []chains.Record, err error) {
+func (s *subscription) read(ctx context.Context, anchor string, from int64) (records []keyqueue.Record, err error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	b := s.subscriber.broker
 	args := []any{s.topic, from, min(s.config.MaxInFlight, readEvents), min(s.config.MaxInFlightBytes, readBytes), anchor}
 	var row sql.RawBytes
 	err = postgres.Each(ctx, b.db, b.statement(readSQL), args, func(scan postgres.Scan) error {
-		var r chains.Record
+		var r keyqueue.Record
 		var edits []byte
 		err := scan(&r.Offset, &r.Time, &edits, &row)
 		if err == nil && row != nil {
@@ -58,7 +58,7 @@ func (s *subscription) read(ctx context.Context, anchor string, from int64) (rec
 }
 
 // fill gives a record its event. The key comes from the message, as on every other broker.
-func (s *subscription) fill(r *chains.Record, row, edits []byte) error {
+func (s *subscription) fill(r *keyqueue.Record, row, edits []byte) error {
 	wire, err := stored.ReadWire(row)
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func (s *subscription) fill(r *chains.Record, row, edits []byte) error {
 	return nil
 }
 
-// Peek implements chains.Source.
+// Peek implements keyqueue.Source.
 func (*tenure) Peek(content any) transport.Waiting {
 	e := content.(*entry)
 	return transport.Waiting{ID: e.item.EventID, Key: e.delivery.Key}
@@ -98,7 +98,7 @@ func (e *entry) message() *message.Message {
 	return msg
 }
 
-// Decode implements chains.Source. Only one worker at a time has an entry.
+// Decode implements keyqueue.Source. Only one worker at a time has an entry.
 func (*tenure) Decode(ctx context.Context, content any) (*message.Message, event.Delivery) {
 	e := content.(*entry)
 	msg := e.first

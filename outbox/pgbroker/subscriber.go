@@ -14,7 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 )
 
 // ErrClosed is returned by Subscribe after Close.
@@ -60,7 +60,7 @@ type SubscriberConfig struct {
 
 func (c *SubscriberConfig) setDefaults() {
 	c.Parallelism = cmp.Or(c.Parallelism, 16)
-	c.MaxInFlight = cmp.Or(c.MaxInFlight, max(4*c.Parallelism, chains.SlicedInFlight))
+	c.MaxInFlight = cmp.Or(c.MaxInFlight, max(4*c.Parallelism, keyqueue.SlicedInFlight))
 	c.MaxInFlightBytes = cmp.Or(c.MaxInFlightBytes, 64<<20)
 	c.NackResendDelay = cmp.Or(c.NackResendDelay, 100*time.Millisecond)
 	c.Lease = cmp.Or(c.Lease, 10*time.Second)
@@ -100,7 +100,7 @@ func (c SubscriberConfig) Validate() error {
 // then hands its cursor over after a second, even if handlers still run. That needs a Parallelism above 1, and live replicas that all
 // have its routes. Otherwise it keeps its topic until the last handler has ended, as does a wrapped Subscriber or that of another caller.
 type Subscriber struct {
-	hasChains
+	hasKeyQueues
 	broker *Broker
 	config SubscriberConfig
 	made   time.Time
@@ -111,7 +111,7 @@ type Subscriber struct {
 	mu      sync.Mutex // guards closed against running
 }
 
-type hasChains = transport.Chained
+type hasKeyQueues = transport.KeyQueues
 
 // NewSubscriber returns a subscriber. It does not connect.
 func (b *Broker) NewSubscriber(config SubscriberConfig) (*Subscriber, error) {
@@ -120,7 +120,7 @@ func (b *Broker) NewSubscriber(config SubscriberConfig) (*Subscriber, error) {
 	}
 	config.setDefaults()
 	s := &Subscriber{broker: b, config: config, made: time.Now()}
-	s.hasChains = transport.ChainedIn(s)
+	s.hasKeyQueues = transport.KeyQueuesIn(s)
 	s.closed, s.close = context.WithCancel(context.Background())
 	return s, nil
 }

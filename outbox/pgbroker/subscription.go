@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -34,18 +34,18 @@ var (
 
 // subscription waits for a topic's cursor, and reads the topic whenever it has the cursor.
 type subscription struct {
-	subscriber *Subscriber
-	config     SubscriberConfig
-	topic      string
-	subscribed time.Time
-	logger     watermill.LoggerAdapter
-	activity   *activity.Consumer // nil in a hand-built chain
-	process    *roster.Process    // nil unless it reads for Millrace's own consumer
-	usersChain bool               // see transport.Consumer
-	turn       *transport.Turn
-	cursor     cursor
-	workers    *chains.Workers
-	share      *share // nil without process; set by Broker.join
+	subscriber  *Subscriber
+	config      SubscriberConfig
+	topic       string
+	subscribed  time.Time
+	logger      watermill.LoggerAdapter
+	activity    *activity.Consumer // nil in a hand-built chain
+	process     *roster.Process    // nil unless it reads for Millrace's own consumer
+	usersRouter bool               // see transport.Consumer
+	permit      *transport.TopicPermit
+	cursor      cursor
+	workers     *keyqueue.Workers
+	share       *share // nil without process; set by Broker.join
 
 	handlerTimeout time.Duration // 0 without process
 
@@ -62,10 +62,10 @@ func (s *Subscriber) newSubscription(ctx context.Context, topic string, output c
 	}
 	return &subscription{
 		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity,
-		usersChain: consumer.UsersChain, turn: consumer.Turn, handlerTimeout: consumer.Timeout,
+		usersRouter: consumer.UsersRouter, permit: consumer.TopicPermit, handlerTimeout: consumer.Timeout,
 		process: process, cursor: s.newCursor(topic, process), reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
-		workers: chains.NewWorkers(chains.Config{
-			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, Turn: consumer.Turn, Logger: logger, Parallelism: config.Parallelism,
+		workers: keyqueue.NewWorkers(keyqueue.Config{
+			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, TopicPermit: consumer.TopicPermit, Logger: logger, Parallelism: config.Parallelism,
 			MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
 		}),
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 	"github.com/millrace-go/millrace/outbox/internal/wakeup"
 )
 
@@ -27,7 +27,7 @@ var replaceableSQL string
 // tenure lasts while a subscription has its cursor and the database keeps its anchor. One goroutine reads, and another saves.
 type tenure struct {
 	sub       *subscription
-	partition *chains.Partition
+	partition *keyqueue.Partition
 	began     time.Time
 	end       context.CancelCauseFunc // stops the reading
 	ending    atomic.Bool
@@ -45,7 +45,7 @@ func (s *subscription) serve(ctx context.Context, start place) {
 	t.saved.Store(start.next)
 	t.partition = s.workers.NewPartition(ctx, transport.Nowhere, t)
 	s.tenure.Store(t)
-	s.turn.Enter()
+	s.permit.Enter()
 	defer s.reads.err.Store(nil)
 	s.logger.Debug("Reading the topic", watermill.LogFields{"from": start.next})
 
@@ -58,7 +58,7 @@ func (s *subscription) serve(ctx context.Context, start place) {
 	}
 	end(t.follow(reading))
 	t.ending.Store(true)
-	s.turn.Leave()
+	s.permit.Leave()
 
 	cause := context.Cause(reading)
 	handlers := t.stopDelivering(cause)
@@ -97,7 +97,7 @@ func (s *subscription) awaitHandlers(ctx context.Context, ended <-chan struct{})
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() { <-ended; cancel() }()
-	for s.process != nil && !s.usersChain && s.config.Parallelism > 1 && backoff.Sleep(ctx, letGoAfter) == nil {
+	for s.process != nil && !s.usersRouter && s.config.Parallelism > 1 && backoff.Sleep(ctx, letGoAfter) == nil {
 		var replaceable bool
 		err := s.subscriber.broker.ask(ctx, replaceableSQL, []any{s.config.Consumer, s.topic, s.process.ID()}, &replaceable)
 		if replaceable {
@@ -179,8 +179,10 @@ func (t *tenure) hear(end int64) {
 	wakeup.Nudge(t.grown)
 }
 
-// Passed implements chains.Source.
-func (t *tenure) Passed(last chains.Position) { t.change(func(p *place) { p.next = last.Offset + 1 }) }
+// Passed implements keyqueue.Source.
+func (t *tenure) Passed(last keyqueue.Position) {
+	t.change(func(p *place) { p.next = last.Offset + 1 })
+}
 
 func (t *tenure) change(f func(*place)) {
 	t.mu.Lock()

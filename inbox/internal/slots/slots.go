@@ -23,7 +23,7 @@ type Pool struct {
 	limit, held  int
 	used         [uses]int // held slots
 	alone        bool      // the held slot was the only one, and stays so even if a reduction ends
-	tickets      uint64    // orders the waiters
+	arrived      uint64    // orders the waiters
 	reduced      int       // the number of slots until reducedUntil
 	reducedUntil time.Time
 }
@@ -36,7 +36,7 @@ type consumer struct {
 }
 
 type waiter struct {
-	ticket  uint64
+	number  uint64
 	use     Use
 	of      int // set before granted is closed
 	granted chan struct{}
@@ -77,8 +77,8 @@ func (p *Pool) Acquire(ctx context.Context, name string, use Use, limit int) (Sl
 		p.mu.Unlock()
 		return Slot{size, p, c, use}, nil
 	}
-	p.tickets++
-	w := &waiter{ticket: p.tickets, use: use, granted: make(chan struct{})}
+	p.arrived++
+	w := &waiter{number: p.arrived, use: use, granted: make(chan struct{})}
 	c.waiting = append(c.waiting, w)
 	p.mu.Unlock()
 
@@ -247,7 +247,7 @@ func (p *Pool) next(size int) (next *consumer, place int) {
 		if i < 0 {
 			continue
 		}
-		if next == nil || c.held < next.held || c.held == next.held && c.waiting[i].ticket < next.waiting[place].ticket {
+		if next == nil || c.held < next.held || c.held == next.held && c.waiting[i].number < next.waiting[place].number {
 			next, place = c, i
 		}
 	}

@@ -86,7 +86,7 @@ type Process struct {
 	id, name string
 	skip     string // the statement
 
-	turn    chan struct{} // held during a statement
+	lock    chan struct{} // held during a statement
 	refused atomic.Bool   // a migration or a grant is missing
 	inserts inserts
 
@@ -103,7 +103,7 @@ type Process struct {
 // NewProcess returns a process without subscriptions. It does not contact the database.
 func NewProcess(db *sql.DB, schema string, logger watermill.LoggerAdapter) *Process {
 	return &Process{
-		db: db, schema: schema, logger: logger, id: uuid.NewString(), name: ProcessName(), turn: make(chan struct{}, 1),
+		db: db, schema: schema, logger: logger, id: uuid.NewString(), name: ProcessName(), lock: make(chan struct{}, 1),
 		skip: postgres.Statement(skipSQL, schema), unencodable: map[string]bool{},
 	}
 }
@@ -165,7 +165,7 @@ func (p *Process) Live(ctx context.Context, ended func() bool, await func(contex
 		case await(ctx) != nil: // the process is closing
 			cancel()
 		default:
-			if err := p.inTurn(ctx, p.sign); err != nil {
+			if err := p.locked(ctx, p.sign); err != nil {
 				return retryInterval, err
 			}
 		}
@@ -189,12 +189,12 @@ func (p *Process) Refresh(ctx context.Context, age time.Duration) error {
 	})
 }
 
-// signUnless asks again when it has the turn, so that concurrent callers share one statement.
+// signUnless asks again when it has the lock, so that concurrent callers share one statement.
 func (p *Process) signUnless(ctx context.Context, needless func() bool) error {
 	if needless() {
 		return nil
 	}
-	return p.inTurn(ctx, func(ctx context.Context) error {
+	return p.locked(ctx, func(ctx context.Context) error {
 		if needless() {
 			return nil
 		}
@@ -213,7 +213,7 @@ func (p *Process) signOff(ctx context.Context) {
 	if !declared {
 		return
 	}
-	if err := p.inTurn(ctx, p.sign); err != nil {
+	if err := p.locked(ctx, p.sign); err != nil {
 		p.logger.Debug("The consumers could not say that they stop", watermill.LogFields{"error": err.Error()})
 	}
 }
@@ -226,7 +226,7 @@ func (p *Process) Withdraw(ctx context.Context, consumer, topic string) {
 	i := p.indexOf(consumer, topic)
 	p.subscriptions[i].withdrawn = true
 	p.mu.Unlock()
-	if err := p.inTurn(ctx, p.sign); err != nil { // the next heartbeat says it
+	if err := p.locked(ctx, p.sign); err != nil { // the next heartbeat says it
 		p.logger.Debug("A consumer could not say that it stops", watermill.LogFields{"consumer": consumer, "error": err.Error()})
 	}
 }
@@ -246,19 +246,19 @@ func (p *Process) settled() bool {
 	return p.answered == len(p.subscriptions)
 }
 
-func (p *Process) inTurn(ctx context.Context, f func(context.Context) error) error {
+func (p *Process) locked(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	select {
-	case p.turn <- struct{}{}:
-		defer func() { <-p.turn }()
+	case p.lock <- struct{}{}:
+		defer func() { <-p.lock }()
 		return f(ctx)
 	case <-ctx.Done():
 		return fmt.Errorf("declare consumers: %w", ctx.Err())
 	}
 }
 
-// sign declares all subscriptions. The caller has the turn.
+// sign declares all subscriptions. The caller has the lock.
 func (p *Process) sign(ctx context.Context) error {
 	p.mu.Lock()
 	subscriptions, confirmed, stopped := slices.Clone(p.subscriptions), p.confirmed, p.stopped

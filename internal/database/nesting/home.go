@@ -49,7 +49,7 @@ func ReportAway(ctx context.Context, publisher Homed, tx txcontext.Tx, topic str
 		return
 	}
 	pool, ok := scope.Pool.(*sql.DB)
-	if !ok || txcontext.SamePool(pool, h.db) || tx.SQL == nil || !txcontext.From(scope).Same(tx) || !h.takeTurn(pool) {
+	if !ok || txcontext.SamePool(pool, h.db) || tx.SQL == nil || !txcontext.From(scope).Same(tx) || !h.shouldAsk(pool) {
 		return
 	}
 	type database struct{ started, name string }
@@ -73,8 +73,8 @@ func ReportAway(ctx context.Context, publisher Homed, tx txcontext.Tx, topic str
 	}
 }
 
-// takeTurn reports whether the caller is to ask about a pool now.
-func (h *Home) takeTurn(pool *sql.DB) bool {
+// shouldAsk reports whether the caller is to ask about a pool now.
+func (h *Home) shouldAsk(pool *sql.DB) bool {
 	next := time.Now().Add(homePause)
 	earlier, asked := h.asked.LoadOrStore(pool, next)
 	due, _ := earlier.(time.Time)

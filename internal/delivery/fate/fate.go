@@ -33,9 +33,9 @@ type Facts struct {
 	WasDead bool
 	// Rounds counts the rounds since the event was parked, with this one. MaxRounds is that of middleware.Park.
 	Rounds, MaxRounds int
-	// Patient means that a time limits the rounds instead, as for a call. Tried is the time since the first try, or since a replay.
-	Patient bool
-	Tried   time.Duration
+	// LimitByTime means that a time limits the rounds instead, as for a call. Tried is the time since the first try, or since a replay.
+	LimitByTime bool
+	Tried       time.Duration
 	// Waited is the sum of the waits that refused calls have asked for in that time.
 	Waited time.Duration
 	// KeyExpires means that a try has an unknown outcome, and the next try could outlast their idempotency key.
@@ -59,9 +59,9 @@ const (
 const (
 	// postponedRounds limits the rounds of event.RetryAfter if MaxRounds is 0.
 	postponedRounds = 100
-	// patience limits the rounds of a patient event. Requested waits extend it up to maxPatience.
-	patience    = 24 * time.Hour
-	maxPatience = 7 * patience
+	// retryTime limits the rounds under LimitByTime. Requested waits extend it up to maxRetryTime.
+	retryTime    = 24 * time.Hour
+	maxRetryTime = 7 * retryTime
 )
 
 // Choose returns the fate of an event. The first rule that applies wins.
@@ -78,9 +78,9 @@ func Choose(f Facts) Fate {
 		return Bury
 	case f.Result == Stuck && (hasRound || f.MaxRounds == 0):
 		return ParkStuck
-	case f.Patient && f.Tried >= min(patience+f.Waited, maxPatience):
+	case f.LimitByTime && f.Tried >= min(retryTime+f.Waited, maxRetryTime):
 		return Bury
-	case f.Patient, hasRound, f.Result == Postponed && f.Rounds < cmp.Or(f.MaxRounds, postponedRounds):
+	case f.LimitByTime, hasRound, f.Result == Postponed && f.Rounds < cmp.Or(f.MaxRounds, postponedRounds):
 		if f.KeyExpires {
 			return Expire
 		}

@@ -37,8 +37,8 @@ func ReportHiding[F Func](logger watermill.LoggerAdapter, consumer string, inner
 	}
 }
 
-// WatchCalls returns inner with a link at each end. They compare what the handler did with what inner says about it, so they find any
-// middleware. They log once for each kind of finding, and change no result.
+// WatchCalls returns inner with a middleware at each end. They compare what the handler did with what inner says about it, so they
+// find any middleware. They log once for each kind of finding, and change no result.
 func WatchCalls(inner []message.HandlerMiddleware, logger watermill.LoggerAdapter, fields func(*message.Message) watermill.LogFields) []message.HandlerMiddleware {
 	if len(inner) == 0 {
 		return nil

@@ -39,7 +39,7 @@ func TestFiveKeysInARowOpen(t *testing.T) {
 	assert.False(t, b.Failing())
 	fail(b, 4, true)
 	assert.True(t, b.Failing())
-	assert.False(t, throttle.Throttle{Breaker: b}.Admits(&throttle.Ticket{}))
+	assert.False(t, throttle.Throttle{Breaker: b}.Admits(&throttle.Reservation{}))
 }
 
 func TestManyFirstTriesOfSeveralKeysOpen(t *testing.T) {
@@ -57,7 +57,7 @@ func TestManyFirstTriesOfSeveralKeysOpen(t *testing.T) {
 
 func TestFailingRetriesSlowDownWithoutAnAlarm(t *testing.T) {
 	b := throttle.NewBreaker(true, watermill.NopLogger{})
-	admits := func() bool { return throttle.Throttle{Breaker: b}.Admits(&throttle.Ticket{}) }
+	admits := func() bool { return throttle.Throttle{Breaker: b}.Admits(&throttle.Reservation{}) }
 	for key := range 100 {
 		b.Failed(throttle.Failure{Key: fmt.Sprint(key), Pending: true, Err: errDown})
 	}
@@ -116,7 +116,7 @@ func TestLastingFailuresAreLoggedOnce(t *testing.T) {
 				<-time.After(c.gap)
 			}
 			assert.False(t, b.Failing(), name)
-			assert.True(t, throttle.Throttle{Breaker: b}.Admits(&throttle.Ticket{}), name)
+			assert.True(t, throttle.Throttle{Breaker: b}.Admits(&throttle.Reservation{}), name)
 			b.Succeeded(true)
 			assert.Len(t, log.Captured()[watermill.ErrorLogLevel], c.lines, name)
 			assert.Len(t, log.Captured()[watermill.InfoLogLevel], c.lines, name)
@@ -129,9 +129,9 @@ func TestUntriedAndDueEventsShareTheTrials(t *testing.T) {
 		g, began, passed := opened(), time.Now(), make(chan bool)
 		for _, untried := range []bool{false, false, true, true, true, true, true, true} {
 			go func() {
-				var ticket throttle.Ticket
-				assert.NoError(t, g.Wait(t.Context(), untried, &ticket))
-				assert.True(t, g.Admits(&ticket))
+				var reservation throttle.Reservation
+				assert.NoError(t, g.Wait(t.Context(), untried, &reservation))
+				assert.True(t, g.Admits(&reservation))
 				passed <- untried
 			}()
 		}
@@ -145,14 +145,14 @@ func TestUntriedAndDueEventsShareTheTrials(t *testing.T) {
 	})
 }
 
-func TestOldTicketLapses(t *testing.T) {
+func TestOldReservationLapses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := opened()
-		var ticket throttle.Ticket
-		for _, valid := range []bool{false, true} { // the second ticket lasts twice as long
-			require.NoError(t, g.Wait(t.Context(), true, &ticket))
+		var reservation throttle.Reservation
+		for _, valid := range []bool{false, true} { // the second reservation lasts twice as long
+			require.NoError(t, g.Wait(t.Context(), true, &reservation))
 			<-time.After(1500 * time.Millisecond)
-			assert.Equal(t, valid, g.Admits(&ticket))
+			assert.Equal(t, valid, g.Admits(&reservation))
 		}
 	})
 }

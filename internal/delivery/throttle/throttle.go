@@ -15,52 +15,52 @@ type Throttle struct {
 	Rate    *Rate
 }
 
-// Wait blocks until the delivery may run, or until ctx ends. untried means that the event has not failed yet. Give the ticket to Spend
+// Wait blocks until the delivery may run, or until ctx ends. untried means that the event has not failed yet. Give the reservation to Spend
 // or to Return.
-func (h Throttle) Wait(ctx context.Context, untried bool, t *Ticket) (err error) {
-	h.Return(t)
-	if t.trial, err = h.Breaker.wait(ctx, untried); err != nil {
+func (h Throttle) Wait(ctx context.Context, untried bool, r *Reservation) (err error) {
+	h.Return(r)
+	if r.trial, err = h.Breaker.wait(ctx, untried); err != nil {
 		return err
 	}
 	if err := h.Rate.wait(ctx); err != nil {
 		return err
 	}
-	t.issued = time.Now()
+	r.issued = time.Now()
 	return nil
 }
 
-// Ticket is a delivery's permission for one run. The zero value permits none.
-type Ticket struct {
+// Reservation is a delivery's permission for one run. The zero value permits none.
+type Reservation struct {
 	issued time.Time
 	trial  bool // an open breaker has chosen it
-	lapsed int  // how often the delivery was too late for its ticket
+	lapsed int  // how often the delivery was too late for its reservation
 }
 
-// shelfLife is how long a ticket is valid. Without that limit, the tickets from a pause or an outage would all be used at its end.
+// shelfLife is how long a reservation is valid. Without that limit, the reservations from a pause or an outage would all be used at its end.
 // The time doubles with each lapse, so that a slow database cannot starve a delivery.
 const shelfLife = time.Second
 
 // Admits reports whether the delivery may run now.
-func (h Throttle) Admits(t *Ticket) bool {
+func (h Throttle) Admits(r *Reservation) bool {
 	if open := h.Breaker.isOpen(); h.Rate == nil && !open {
 		return true
-	} else if t.issued.IsZero() || open && !t.trial {
+	} else if r.issued.IsZero() || open && !r.trial {
 		return false
 	}
-	if time.Since(t.issued) > shelfLife<<t.lapsed {
-		t.issued = time.Time{}
-		t.lapsed++
+	if time.Since(r.issued) > shelfLife<<r.lapsed {
+		r.issued = time.Time{}
+		r.lapsed++
 	}
-	return !t.issued.IsZero()
+	return !r.issued.IsZero()
 }
 
-// Spend uses up the ticket.
-func (t *Ticket) Spend() { t.issued = time.Time{} }
+// Spend uses up the reservation.
+func (r *Reservation) Spend() { r.issued = time.Time{} }
 
-// Return gives the token of an unspent ticket to the next delivery.
-func (h Throttle) Return(t *Ticket) {
-	if !t.issued.IsZero() {
+// Return gives the token of an unspent reservation to the next delivery.
+func (h Throttle) Return(r *Reservation) {
+	if !r.issued.IsZero() {
 		h.Rate.refund()
-		t.Spend()
+		r.Spend()
 	}
 }

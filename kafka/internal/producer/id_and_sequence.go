@@ -47,7 +47,7 @@ func (i *identity) abandon() {
 // The embedded broker keeps one epoch for all partitions. After one queue has raised that epoch, the others are refused once and
 // take another id.
 type producerIDs struct {
-	turn     chan struct{} // a token that guards the other fields
+	lock     chan struct{} // a token that guards the other fields
 	current  identity
 	given    map[topicPartition]bool
 	failure  error
@@ -64,8 +64,8 @@ type topicPartition struct {
 func (ids *producerIDs) take(ctx context.Context, leader *kgo.Broker, user topicPartition) (identity, error) {
 	since := time.Now()
 	select {
-	case ids.turn <- struct{}{}:
-		defer func() { <-ids.turn }()
+	case ids.lock <- struct{}{}:
+		defer func() { <-ids.lock }()
 	case <-ctx.Done():
 		return identity{}, ctx.Err()
 	}

@@ -243,7 +243,7 @@ func (p *Producer) brokerSender(broker int32, tier int) (*brokerSender, error) {
 	if c, ok := p.senders[r]; ok {
 		return c, nil
 	}
-	c := &brokerSender{producer: p, route: r, broker: p.client.Broker(int(broker)), ids: producerIDs{turn: make(chan struct{}, 1)}}
+	c := &brokerSender{producer: p, route: r, broker: p.client.Broker(int(broker)), ids: producerIDs{lock: make(chan struct{}, 1)}}
 	if r.address != "" { // a client has only one connection to a broker for produce requests
 		client, err := p.config.Connect(r.address)
 		if err != nil {

@@ -17,7 +17,7 @@ import (
 type Batch struct {
 	Topic      string
 	Generation uint64
-	Ticket     uint64
+	Number     uint64
 	turns      *turnstile
 	heard      *atomic.Bool // the topic's
 	Items      []*Item
@@ -49,7 +49,7 @@ func (b *Batch) Len() int { return len(b.Items) }
 // Wait blocks until every earlier batch of the topic has called Leave or has ended. It returns event.ErrNotAttempted if a batch of
 // this generation has never reached the publisher, as during a shutdown. This batch could overtake that one.
 func (b *Batch) Wait(ctx context.Context) error {
-	if err := b.turns.wait(ctx, b.Ticket); err != nil {
+	if err := b.turns.wait(ctx, b.Number); err != nil {
 		return err
 	}
 	if b.turns.dropped.Load() == b.Generation {
@@ -61,7 +61,7 @@ func (b *Batch) Wait(ctx context.Context) error {
 // Leave lets the next batch of the topic continue.
 func (b *Batch) Leave() {
 	b.left.Store(true)
-	b.turns.leave(b.Ticket)
+	b.turns.leave(b.Number)
 }
 
 // Report records the verdict on the i-th event. Only the first report counts. It is safe for concurrent use.
@@ -98,7 +98,7 @@ func (b *Batch) end() []verdict {
 	return b.Verdicts
 }
 
-// turnstile lets batches pass in the order of their tickets.
+// turnstile lets batches pass in the order of their numbers.
 type turnstile struct {
 	dropped atomic.Uint64 // the last generation with a batch that the publisher never saw
 
@@ -112,12 +112,12 @@ func newTurnstile() *turnstile {
 	return &turnstile{left: map[uint64]bool{}, change: make(chan struct{})}
 }
 
-func (t *turnstile) wait(ctx context.Context, ticket uint64) error {
+func (t *turnstile) wait(ctx context.Context, number uint64) error {
 	for {
 		t.mu.Lock()
 		next, change := t.next, t.change
 		t.mu.Unlock()
-		if ticket <= next {
+		if number <= next {
 			return nil
 		}
 		select {
@@ -128,13 +128,13 @@ func (t *turnstile) wait(ctx context.Context, ticket uint64) error {
 	}
 }
 
-func (t *turnstile) leave(ticket uint64) {
+func (t *turnstile) leave(number uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if ticket < t.next {
+	if number < t.next {
 		return
 	}
-	t.left[ticket] = true
+	t.left[number] = true
 	for t.left[t.next] {
 		delete(t.left, t.next)
 		t.next++
@@ -166,7 +166,7 @@ type topicQueue struct {
 	discards    int  // requests of operators; no batch starts until they are carried out
 
 	generation uint64
-	ticket     uint64
+	nextBatch  uint64
 	turns      *turnstile
 	dirty      bool // an event was not sent, so no batch starts until all batches in flight have ended
 	failures   int  // in a row

@@ -283,12 +283,12 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 		}
 		e.order = append(slices.Delete(e.order, n, n+1), q)
 		b := &Batch{
-			Topic: q.topic, Generation: q.generation, Ticket: q.ticket, turns: q.turns, heard: &q.heard, Partitions: e.partitions[q.topic],
+			Topic: q.topic, Generation: q.generation, Number: q.nextBatch, turns: q.turns, heard: &q.heard, Partitions: e.partitions[q.topic],
 			Items: items, Verdicts: make([]verdict, len(items)),
 			Alone:   guarded,
 			Suspect: guarded && items[0].Shard.guard != nil && items[0].Attempts == 0, // this relay has survived an earlier attempt
 		}
-		q.ticket++
+		q.nextBatch++
 		if q.stuckSince.IsZero() {
 			q.stuckSince = now
 		}

@@ -10,8 +10,8 @@ import (
 
 func TestNoBatchOvertakesOneThatNeverReachedThePublisher(t *testing.T) {
 	turns := newTurnstile()
-	batch := func(generation, ticket uint64) *Batch {
-		return &Batch{Generation: generation, Ticket: ticket, turns: turns, Verdicts: make([]verdict, 1)}
+	batch := func(generation, number uint64) *Batch {
+		return &Batch{Generation: generation, Number: number, turns: turns, Verdicts: make([]verdict, 1)}
 	}
 	passed, dropped, waiting, repeated := batch(1, 0), batch(1, 1), batch(1, 2), batch(2, 3)
 	passed.Leave()

@@ -1,4 +1,4 @@
-package chains
+package keyqueue
 
 import (
 	"cmp"
@@ -10,13 +10,13 @@ import (
 // SlicedInFlight is the default of MaxInFlight for slices. Fetching resumes at half of it, which still fills the next slices.
 const SlicedInFlight = 4 * transport.SlicesAtOnce * transport.MaxSliceEvents
 
-// enqueue gives a chain to the workers that its first record needs. The caller holds the partition's mutex.
-func (w *Workers) enqueue(c *chain) {
-	if w.config.Taker != nil && !c.records[0].alone {
-		w.sliceable.push(c)
+// schedule gives a queue to the workers that its first record needs. The caller holds the partition's mutex.
+func (w *Workers) schedule(q *queue) {
+	if w.config.Taker != nil && !q.records[0].alone {
+		w.sliceable.push(q)
 		return
 	}
-	c.partition.makeReady(c)
+	q.partition.makeReady(q)
 }
 
 // offerSlices offers the records that are ready, one slice at a time. It never waits for a slice to fill.
@@ -30,8 +30,8 @@ func (w *Workers) offerSlices() {
 		if p.holdBack(first) || !p.begin() {
 			continue
 		}
-		chains, parts := p.gather(first, w.config.Taker.Limit(p.number))
-		p.endSlice(chains, parts, w.offer(p, parts))
+		queues, parts := p.gather(first, w.config.Taker.Limit(p.number))
+		p.endSlice(queues, parts, w.offer(p, parts))
 	}
 }
 
@@ -39,22 +39,22 @@ func (w *Workers) offerSlices() {
 type part struct {
 	pending *pending
 	record  any
-	chain   int
+	queue   int
 	before  transport.Aside
 }
 
-// gather fills a slice from first and other ready chains of the partition. No other worker gets these chains until endSlice.
-func (p *Partition) gather(first *chain, limit int) (chains []*chain, parts []part) {
+// gather fills a slice from first and other ready queues of the partition. No other worker gets these queues until endSlice.
+func (p *Partition) gather(first *queue, limit int) (queues []*queue, parts []part) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	bytes, full := int64(0), false
 	end := max(p.windowEnd(), first.records[0].Offset+1) // offsets begin again in a truncated partition
-	add := func(c *chain) bool {
-		if full || c.partition != p {
+	add := func(q *queue) bool {
+		if full || q.partition != p {
 			return false
 		}
 		before := len(parts)
-		for _, r := range c.records {
+		for _, r := range q.records {
 			if r.alone || r.Offset >= end {
 				break
 			}
@@ -62,18 +62,18 @@ func (p *Partition) gather(first *chain, limit int) (chains []*chain, parts []pa
 			if full = len(parts) == limit || len(parts) > 0 && bytes > transport.MaxSliceBytes; full {
 				break
 			}
-			parts = append(parts, part{r, r.record, len(chains), c.last})
+			parts = append(parts, part{r, r.record, len(queues), q.last})
 		}
-		if len(parts) == before { // the chain keeps its place in the queue
+		if len(parts) == before { // the queue keeps its place in the list
 			return false
 		}
-		chains = append(chains, c)
+		queues = append(queues, q)
 		return true
 	}
 	add(first)
 	p.workers.sliceable.remove(add)
 	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.pending.Offset, b.pending.Offset) })
-	return chains, parts
+	return queues, parts
 }
 
 // offer returns the records with their fates, or nil if the partition was dropped first.
@@ -83,7 +83,7 @@ func (w *Workers) offer(p *Partition, parts []part) []transport.Record {
 		records := make([]transport.Record, len(parts))
 		for i, part := range parts {
 			msg, d := p.source.Decode(p.ctx, part.record)
-			records[i] = transport.Record{Message: msg, Delivery: d, Chain: part.chain, Fetched: part.pending.fetched, Before: part.before}
+			records[i] = transport.Record{Message: msg, Delivery: d, Queue: part.queue, Fetched: part.pending.fetched, Before: part.before}
 		}
 		w.config.Taker.Take(p.ctx, records)
 		taken <- records
@@ -96,8 +96,8 @@ func (w *Workers) offer(p *Partition, parts []part) []transport.Record {
 	}
 }
 
-// endSlice records the fates of a slice, and makes the rest of its chains ready.
-func (p *Partition) endSlice(chains []*chain, parts []part, records []transport.Record) {
+// endSlice records the fates of a slice, and makes the rest of its queues ready.
+func (p *Partition) endSlice(queues []*queue, parts []part, records []transport.Record) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer p.deactivate()
@@ -106,24 +106,24 @@ func (p *Partition) endSlice(chains []*chain, parts []part, records []transport.
 	}
 	for i, part := range parts {
 		part.pending.alone = records[i].Outcome == transport.Alone
-		switch c := chains[part.chain]; {
-		case c.records[0] != part.pending:
+		switch q := queues[part.queue]; {
+		case q.records[0] != part.pending:
 		case records[i].Outcome == transport.Handled:
-			p.shift(c)
+			p.shift(q)
 		case records[i].Aside != nil:
 			p.active++
-			p.stepAside(c, records[i].Aside, records[i].Message, func() {})
+			p.stepAside(q, records[i].Aside, records[i].Message, func() {})
 		}
 	}
-	for _, c := range chains {
-		p.proceed(c)
+	for _, q := range queues {
+		p.proceed(q)
 	}
 	p.progress(0)
 }
 
-// remove removes the chains that chosen returns true for. It asks in the queue's order.
-func (q *chainQueue) remove(chosen func(*chain) bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.chains = slices.DeleteFunc(q.chains, chosen)
+// remove removes the queues that chosen returns true for. It asks in the list's order.
+func (l *readyList) remove(chosen func(*queue) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.queues = slices.DeleteFunc(l.queues, chosen)
 }

@@ -1,4 +1,4 @@
-package chains_test
+package keyqueue_test
 
 import (
 	"fmt"
@@ -10,7 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 )
 
 func TestAKeyThatFillsTheMemoryIsLogged(t *testing.T) {
@@ -27,12 +27,12 @@ func TestAKeyThatFillsTheMemoryIsLogged(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				output, logger := make(chan *message.Message), watermill.NewCaptureLogger()
-				workers := chains.NewWorkers(chains.Config{Output: output, Logger: logger, Parallelism: c.parallelism, MaxInFlight: 100, MaxInFlightBytes: 5000})
+				workers := keyqueue.NewWorkers(keyqueue.Config{Output: output, Logger: logger, Parallelism: c.parallelism, MaxInFlight: 100, MaxInFlightBytes: 5000})
 				defer workers.Start()()
 				p := workers.NewPartition(t.Context(), 3, emptyMessages{})
 				defer p.Drop()
-				p.Add(func(yield func(chains.Record) bool) {
-					for n := 0; n < c.records && yield(chains.Record{Position: chains.Position{Offset: int64(n)}, Content: n, Key: fmt.Append(nil, "acme\n", n%c.keys)}); {
+				p.Add(func(yield func(keyqueue.Record) bool) {
+					for n := 0; n < c.records && yield(keyqueue.Record{Position: keyqueue.Position{Offset: int64(n)}, Content: n, Key: fmt.Append(nil, "acme\n", n%c.keys)}); {
 						n++
 					}
 				})

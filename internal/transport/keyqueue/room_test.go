@@ -1,4 +1,4 @@
-package chains_test
+package keyqueue_test
 
 import (
 	"context"
@@ -13,12 +13,12 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 )
 
 type emptyMessages struct{}
 
-func (emptyMessages) Passed(chains.Position) {}
+func (emptyMessages) Passed(keyqueue.Position) {}
 
 func (emptyMessages) Peek(any) transport.Waiting { return transport.Waiting{} }
 
@@ -43,7 +43,7 @@ func TestRoomFollowsThePace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				output := make(chan *message.Message)
-				workers := chains.NewWorkers(chains.Config{
+				workers := keyqueue.NewWorkers(keyqueue.Config{
 					Output: output, Logger: watermill.NopLogger{}, Parallelism: 2, MaxInFlight: 100, MaxInFlightBytes: c.bytes, ResumeDelay: c.delay,
 				})
 				defer workers.Start()()
@@ -52,8 +52,8 @@ func TestRoomFollowsThePace(t *testing.T) {
 				added, paused := 0, false
 				fill := func() {
 					for ; !paused && !p.IsFull(); added++ {
-						p.Add(func(yield func(chains.Record) bool) {
-							yield(chains.Record{Position: chains.Position{Offset: int64(added)}, Content: added, Key: fmt.Append(nil, added%c.keys), Size: 1})
+						p.Add(func(yield func(keyqueue.Record) bool) {
+							yield(keyqueue.Record{Position: keyqueue.Position{Offset: int64(added)}, Content: added, Key: fmt.Append(nil, added%c.keys), Size: 1})
 						})
 					}
 				}
@@ -73,13 +73,13 @@ func TestRoomFollowsThePace(t *testing.T) {
 func TestAPartitionWaitsBehindAtMostMaxInFlightKeysOfAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		output := make(chan *message.Message)
-		workers := chains.NewWorkers(chains.Config{Output: output, Logger: watermill.NopLogger{}, Parallelism: 2, MaxInFlight: 10, MaxInFlightBytes: 5000})
+		workers := keyqueue.NewWorkers(keyqueue.Config{Output: output, Logger: watermill.NopLogger{}, Parallelism: 2, MaxInFlight: 10, MaxInFlightBytes: 5000})
 		type name struct{}
 		for number, keys := range []int{1000, 1} {
 			p := workers.NewPartition(context.WithValue(t.Context(), name{}, number), int32(number), emptyMessages{})
 			defer p.Drop()
-			p.Add(func(yield func(chains.Record) bool) {
-				for n := 0; n < keys && yield(chains.Record{Position: chains.Position{Offset: int64(n)}, Content: n}); {
+			p.Add(func(yield func(keyqueue.Record) bool) {
+				for n := 0; n < keys && yield(keyqueue.Record{Position: keyqueue.Position{Offset: int64(n)}, Content: n}); {
 					n++
 				}
 			})

@@ -1,6 +1,6 @@
 package kafka
 
-// A transport.Turn applies while its topic has one partition. The member that has this partition reads the topic.
+// A transport.TopicPermit applies while its topic has one partition. The member that has this partition reads the topic.
 
 import (
 	"context"
@@ -10,18 +10,18 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
-// beginReading comes before a partition's first record. So the turn never makes two partitions wait for each other.
+// beginReading comes before a partition's first record. So the permit never makes two partitions wait for each other.
 func (s *subscription) beginReading(partition int32) {
 	if partition > 0 {
-		s.turn.Lift()
+		s.permit.Lift()
 	}
-	s.turn.Enter()
+	s.permit.Enter()
 }
 
-// countPartitions lifts the turn of a member that has no other partition than the first, once the topic has several. Health and the
+// countPartitions lifts the permit of a member that has no other partition than the first, once the topic has several. Health and the
 // log report elsewhere that the brokers do not answer.
 func (s *subscription) countPartitions(ctx context.Context) {
-	for s.turn.State().Applies {
+	for s.permit.State().Applies {
 		asking, cancel := context.WithTimeout(ctx, listTimeout)
 		found, err := kadm.NewClient(s.client).ListTopics(asking, s.topic)
 		cancel()
@@ -30,7 +30,7 @@ func (s *subscription) countPartitions(ctx context.Context) {
 		case err != nil || partitions == 0:
 			pause = min(pause, joinLook)
 		case partitions > 1:
-			s.turn.Lift()
+			s.permit.Lift()
 			return
 		}
 		if backoff.Sleep(ctx, pause) != nil {

@@ -1,6 +1,6 @@
 package delivery
 
-// Middleware in front of a composed chain may change the payload, for example to decompress it. An event from the inbox passes that
+// A team's middleware in front of the pipeline's may change the payload, for example to decompress it. An event from the inbox passes that
 // middleware again, so the inbox must keep the event as its subscriber has delivered it. Only the handler gets the changes.
 
 import (
@@ -15,12 +15,12 @@ import (
 // that has also got another event_id, as from IDFromDebezium, because the subscriber's message would be another event.
 func asDelivered(consume message.NoPublishHandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
-		t := ticketOf(msg.Context())
-		if bytes.Equal(msg.Payload, t.delivered.Payload) || msg.Metadata[event.IDKey] != t.delivered.Metadata[event.IDKey] {
+		state := messageStateOf(msg.Context())
+		if bytes.Equal(msg.Payload, state.delivered.Payload) || msg.Metadata[event.IDKey] != state.delivered.Metadata[event.IDKey] {
 			return nil, consume(msg)
 		}
-		t.changed.Store(msg)
-		delivered := t.delivered.Copy()
+		state.changed.Store(msg)
+		delivered := state.delivered.Copy()
 		delivered.SetContext(msg.Context())
 		err := consume(delivered)
 		if reason, dead := delivered.Metadata[ReasonKey]; dead {
@@ -30,12 +30,12 @@ func asDelivered(consume message.NoPublishHandlerFunc) message.HandlerFunc {
 	}
 }
 
-// applyChanges repeats on the handler's message what asDelivered has undone. t may be nil.
-func (t *ticket) applyChanges(msg *message.Message) {
-	if t == nil || t.changed.Load() == nil {
+// applyChanges repeats on the handler's message what asDelivered has undone. state may be nil.
+func (state *messageState) applyChanges(msg *message.Message) {
+	if state == nil || state.changed.Load() == nil {
 		return
 	}
-	changed, before := t.changed.Load(), t.delivered.Metadata
+	changed, before := state.changed.Load(), state.delivered.Metadata
 	msg.UUID, msg.Payload = changed.UUID, changed.Payload
 	for key := range before {
 		if _, kept := changed.Metadata[key]; !kept {

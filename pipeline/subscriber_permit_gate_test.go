@@ -47,7 +47,7 @@ func TestATopicMovesOnlyAfterTheHandlerOfItsParkedEvent(t *testing.T) {
 	require.True(t, free())
 }
 
-func TestAParkedEventKeepsItsClaimWhileItWaitsForTheTurn(t *testing.T) {
+func TestAParkedEventKeepsItsClaimWhileItWaitsForThePermit(t *testing.T) {
 	t.Parallel()
 	config := pipeline.Config{Broker: pipeline.Postgres, ReplayInterval: 20 * time.Millisecond, HandlerTimeout: time.Second}
 	m, l := newTeamOn(t, testkit.Migrated(t), config), newLaterRounds()

@@ -11,12 +11,12 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// attempt waits for a turn beside its test.
+// attempt waits for a permit beside its test.
 type attempt struct{ answer chan func() }
 
-func begin(ctx context.Context, turn *transport.Turn, parked bool) attempt {
+func begin(ctx context.Context, permit *transport.TopicPermit, parked bool) attempt {
 	a := attempt{make(chan func(), 1)}
-	go func() { a.answer <- turn.Take(ctx, parked) }()
+	go func() { a.answer <- permit.Take(ctx, parked) }()
 	synctest.Wait()
 	return a
 }
@@ -26,24 +26,24 @@ func (a attempt) waits() bool {
 	return len(a.answer) == 0
 }
 
-// end fails the test unless the attempt has the turn.
+// end fails the test unless the attempt has the permit.
 func (a attempt) end(t *testing.T) {
 	t.Helper()
 	require.False(t, a.waits())
 	(<-a.answer)()
 }
 
-func reading() *transport.Turn {
-	turn := transport.NewTurn()
-	turn.Enter()
-	return turn
+func reading() *transport.TopicPermit {
+	permit := transport.NewTopicPermit()
+	permit.Enter()
+	return permit
 }
 
 func TestNewEventsGoFirstAndParkedOnesInTheirOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turn := reading()
-		running, second, third := begin(t.Context(), turn, true), begin(t.Context(), turn, true), begin(t.Context(), turn, true)
-		arriving := begin(t.Context(), turn, false)
+		permit := reading()
+		running, second, third := begin(t.Context(), permit, true), begin(t.Context(), permit, true), begin(t.Context(), permit, true)
+		arriving := begin(t.Context(), permit, false)
 		require.True(t, arriving.waits())
 		running.end(t)
 		require.True(t, second.waits())
@@ -54,31 +54,31 @@ func TestNewEventsGoFirstAndParkedOnesInTheirOrder(t *testing.T) {
 	})
 }
 
-func TestABacklogKeepsTheTurnBetweenItsEventsHoweverSlowTheyAre(t *testing.T) {
+func TestABacklogKeepsThePermitBetweenItsEventsHoweverSlowTheyAre(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turn := reading()
-		turn.Moved(true)
-		parked := begin(t.Context(), turn, true)
+		permit := reading()
+		permit.Moved(true)
+		parked := begin(t.Context(), permit, true)
 		for left := 2; left >= 0; left-- {
-			arriving := begin(t.Context(), turn, false)
+			arriving := begin(t.Context(), permit, false)
 			<-time.After(time.Minute)
 			arriving.end(t)
 			require.True(t, parked.waits())
-			require.True(t, turn.State().Yields)
-			turn.Moved(left > 0)
+			require.True(t, permit.State().Yields)
+			permit.Moved(left > 0)
 		}
 		parked.end(t)
 	})
 }
 
-func TestAnEventThatFailsInItsPlaceDoesNotKeepTheTurn(t *testing.T) {
+func TestAnEventThatFailsInItsPlaceDoesNotKeepThePermit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turn := reading()
-		turn.Moved(true)
-		parked := begin(t.Context(), turn, true)
+		permit := reading()
+		permit.Moved(true)
+		parked := begin(t.Context(), permit, true)
 		for range 4 {
 			require.True(t, parked.waits())
-			begin(t.Context(), turn, false).end(t)
+			begin(t.Context(), permit, false).end(t)
 			<-time.After(300 * time.Millisecond)
 		}
 		parked.end(t)
@@ -87,11 +87,11 @@ func TestAnEventThatFailsInItsPlaceDoesNotKeepTheTurn(t *testing.T) {
 
 func TestAProcessThatLosesItsTopicBeginsNoParkedEventUnlessItStandsIn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turn := reading()
-		running, waiting := begin(t.Context(), turn, true), begin(t.Context(), turn, true)
-		turn.Leave()
+		permit := reading()
+		running, waiting := begin(t.Context(), permit, true), begin(t.Context(), permit, true)
+		permit.Leave()
 		require.Nil(t, <-waiting.answer)
-		vacated := turn.Vacated()
+		vacated := permit.Vacated()
 		select {
 		case <-vacated:
 			t.Fatal("the topic can move while a handler runs")
@@ -99,17 +99,17 @@ func TestAProcessThatLosesItsTopicBeginsNoParkedEventUnlessItStandsIn(t *testing
 		}
 		running.end(t)
 		<-vacated
-		turn.StandIn(true)
-		begin(t.Context(), turn, true).end(t)
+		permit.StandIn(true)
+		begin(t.Context(), permit, true).end(t)
 	})
 }
 
 func TestAStoppedDeliveryLeavesItsPlaceToTheNext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turn := reading()
+		permit := reading()
 		ctx, stop := context.WithCancel(t.Context())
-		running, arriving, first := begin(t.Context(), turn, true), begin(ctx, turn, false), begin(ctx, turn, true)
-		second := begin(t.Context(), turn, true)
+		running, arriving, first := begin(t.Context(), permit, true), begin(ctx, permit, false), begin(ctx, permit, true)
+		second := begin(t.Context(), permit, true)
 		stop()
 		require.Nil(t, <-arriving.answer)
 		require.Nil(t, <-first.answer)
@@ -120,12 +120,12 @@ func TestAStoppedDeliveryLeavesItsPlaceToTheNext(t *testing.T) {
 
 func TestALiftedTurnLimitsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turn := transport.NewTurn()
-		running, waiting := begin(t.Context(), turn, false), begin(t.Context(), turn, false)
-		turn.Lift()
+		permit := transport.NewTopicPermit()
+		running, waiting := begin(t.Context(), permit, false), begin(t.Context(), permit, false)
+		permit.Lift()
 		waiting.end(t)
-		begin(t.Context(), turn, true).end(t)
+		begin(t.Context(), permit, true).end(t)
 		running.end(t)
-		require.Zero(t, turn.State())
+		require.Zero(t, permit.State())
 	})
 }

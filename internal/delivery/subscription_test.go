@@ -15,11 +15,11 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-// pass gives msg to a Feed whose router answers with chain, and returns the answer that the subscriber gets. A nil chain is a router
+// pass gives msg to a Subscription whose router answers with chain, and returns the answer that the subscriber gets. A nil chain is a router
 // that has stopped.
 func (s *scene) pass(msg *message.Message, chain func(*message.Message)) answer {
 	s.t.Helper()
-	feed, err := delivery.NewFeed(s.config, topic, nil, delivery.NewComposer(nil, watermill.NopLogger{}))
+	subscription, err := delivery.NewSubscription(s.config, topic, nil, delivery.NewMiddleware(nil, watermill.NopLogger{}))
 	require.NoError(s.t, err)
 	out, stop := make(chan *message.Message), make(chan struct{})
 	if chain == nil {
@@ -27,7 +27,7 @@ func (s *scene) pass(msg *message.Message, chain func(*message.Message)) answer 
 	} else {
 		go func() { chain(<-out) }()
 	}
-	feed.Pass(msg, out, stop, s.t.Context().Done())
+	subscription.Emit(msg, out, stop, s.t.Context().Done())
 	select {
 	case <-msg.Nacked():
 		return nack
@@ -38,14 +38,14 @@ func (s *scene) pass(msg *message.Message, chain func(*message.Message)) answer 
 	}
 }
 
-func TestAFeedNacksAMessageAfterItsRouterHasStopped(t *testing.T) {
+func TestASubscriptionNacksAMessageAfterItsRouterHasStopped(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
 	s.start(placed)
 	require.Equal(testkit.Promise(t), nack, s.pass(record(t.Context(), "e1", "{}"), nil))
 }
 
-func TestAFeedNacksAMessageWhoseDeliveryEndsInAPause(t *testing.T) {
+func TestASubscriptionNacksAMessageWhoseDeliveryEndsInAPause(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
 	s.start(placed)
@@ -58,7 +58,7 @@ func TestAFeedNacksAMessageWhoseDeliveryEndsInAPause(t *testing.T) {
 }
 
 // A PoisonQueue acknowledges the error of a handler whose context a shutdown has ended.
-func TestAFeedTakesAnUnrecordedAckOnlyFromADeliveryThatWasNotInterrupted(t *testing.T) {
+func TestASubscriptionTakesAnUnrecordedAckOnlyFromADeliveryThatWasNotInterrupted(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
 	s.start(placed)
@@ -71,7 +71,7 @@ func TestAFeedTakesAnUnrecordedAckOnlyFromADeliveryThatWasNotInterrupted(t *test
 	}))
 }
 
-func TestAFeedNacksADroppedParkedEventThatItCannotGiveUp(t *testing.T) {
+func TestASubscriptionNacksADroppedParkedEventThatItCannotGiveUp(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
 	s.park, s.err = delivery.Park{MaxRounds: 5, MinDelay: time.Millisecond}, errDeclined
@@ -83,7 +83,7 @@ func TestAFeedNacksADroppedParkedEventThatItCannotGiveUp(t *testing.T) {
 }
 
 // A random UUID differs in each delivery of a record, so as an id it would double the effect.
-func TestAFeedKeepsTheDerivedIDOfAMessageWithARandomUUID(t *testing.T) {
+func TestASubscriptionKeepsTheDerivedIDOfAMessageWithARandomUUID(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
 	s.start(placed)

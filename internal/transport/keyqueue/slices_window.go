@@ -1,4 +1,4 @@
-package chains
+package keyqueue
 
 import (
 	"math"
@@ -17,8 +17,8 @@ const windowPatience = 3 * time.Second
 type window struct {
 	over   bool
 	acked  int         // messages widen the window too, since a topic's slices may be rare
-	beyond []*chain    // ready chains that begin after the window
-	stall  *time.Timer // runs while there are such chains
+	beyond []*queue    // ready queues that begin after the window
+	stall  *time.Timer // runs while there are such queues
 }
 
 // windowEnd returns the first offset that no slice may have yet. The caller holds the mutex.
@@ -38,31 +38,31 @@ func (p *Partition) windowEnd() int64 {
 	return math.MaxInt64
 }
 
-// holdBack keeps a ready chain that begins after the window, and reports whether it did.
-func (p *Partition) holdBack(c *chain) bool {
+// holdBack keeps a ready queue that begins after the window, and reports whether it did.
+func (p *Partition) holdBack(q *queue) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c.records[0].Offset < p.windowEnd() {
+	if q.records[0].Offset < p.windowEnd() {
 		return false
 	}
 	if len(p.window.beyond) == 0 {
 		p.window.stall = time.AfterFunc(windowPatience, p.giveUpWindow)
 	}
-	p.window.beyond = append(p.window.beyond, c)
+	p.window.beyond = append(p.window.beyond, q)
 	return true
 }
 
-// moveWindow counts acknowledged messages, and makes the chains ready that the window has reached. The caller holds the mutex.
+// moveWindow counts acknowledged messages, and makes the queues ready that the window has reached. The caller holds the mutex.
 func (p *Partition) moveWindow(acked int) {
 	p.window.acked = min(p.window.acked+acked, transport.MaxSliceEvents)
 	if len(p.window.beyond) == 0 {
 		return
 	}
 	end := p.windowEnd()
-	p.window.beyond = slices.DeleteFunc(p.window.beyond, func(c *chain) bool {
-		reached := c.records[0].Offset < end
+	p.window.beyond = slices.DeleteFunc(p.window.beyond, func(q *queue) bool {
+		reached := q.records[0].Offset < end
 		if reached {
-			p.workers.enqueue(c)
+			p.workers.schedule(q)
 		}
 		return reached
 	})

@@ -1,4 +1,4 @@
-package chains
+package keyqueue
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// Partition is one turn of this process at an ordered list of records, from its first record until it is handed over or lost.
+// Partition is the work of this process on an ordered list of records, from its first record until it is handed over or lost.
 type Partition struct {
 	workers  *Workers
 	number   int32
@@ -26,7 +26,7 @@ type Partition struct {
 	dropped bool
 	active  int           // messages that a worker has, or that have stepped aside
 	idle    chan struct{} // closed after stop, once no message is active
-	chains  map[chainKey]*chain
+	queues  map[queueKey]*queue
 	prefix  []*pending // in offset order, from the first that is not handled
 	open    int        // number of unhandled records in prefix
 	bytes   int64      // size of the unhandled records
@@ -34,8 +34,8 @@ type Partition struct {
 	unpause func() // nil unless it is paused
 	stock   stock
 	window  window
-	queued  int      // chains in the workers' queue of messages
-	standby []*chain // ready chains that wait for a place there
+	listed  int      // queues in the workers' ready list of messages
+	standby []*queue // ready queues that wait for a place there
 
 	lastAside transport.Aside // nil once it was hurried
 	crowding  crowding
@@ -60,7 +60,7 @@ func (w *Workers) NewPartition(ctx context.Context, number int32, source Source)
 		stopping: make(chan struct{}),
 		gone:     make(chan struct{}),
 		idle:     make(chan struct{}),
-		chains:   map[chainKey]*chain{},
+		queues:   map[queueKey]*queue{},
 	}
 	// When ctx ends, no more messages are delivered. Running handlers keep their contexts until CloseTimeout ends.
 	p.ending = ctx.Done()
@@ -71,7 +71,7 @@ func (w *Workers) NewPartition(ctx context.Context, number int32, source Source)
 // Number returns the number that NewPartition was given.
 func (p *Partition) Number() int32 { return p.number }
 
-// Add appends fetched records to the chains of their keys.
+// Add appends fetched records to the queues of their keys.
 func (p *Partition) Add(records iter.Seq[Record]) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,19 +86,19 @@ func (p *Partition) Add(records iter.Seq[Record]) {
 			r.since = now
 		}
 		if p.open++; p.open == 1 {
-			p.workers.config.Turn.Moved(true)
+			p.workers.config.TopicPermit.Moved(true)
 		}
 		p.bytes += r.size
-		key := p.chainKey(record)
-		if c, busy := p.chains[key]; busy {
-			if c.records = append(c.records, r); c.resting {
-				p.proceed(c)
+		key := p.queueKey(record)
+		if q, busy := p.queues[key]; busy {
+			if q.records = append(q.records, r); q.resting {
+				p.proceed(q)
 			}
 			continue
 		}
-		c := &chain{partition: p, key: key, records: []*pending{r}}
-		p.chains[key] = c
-		p.workers.enqueue(c)
+		q := &queue{partition: p, key: key, records: []*pending{r}}
+		p.queues[key] = q
+		p.workers.schedule(q)
 	}
 	p.advance()
 	p.stock.added, p.stock.open = now, p.open
@@ -107,14 +107,14 @@ func (p *Partition) Add(records iter.Seq[Record]) {
 	p.hurry()
 }
 
-func (p *Partition) chainKey(record Record) chainKey {
+func (p *Partition) queueKey(record Record) queueKey {
 	switch {
 	case p.workers.config.Parallelism == 1, p.workers.config.WholePartitions:
-		return chainKey{}
+		return queueKey{}
 	case record.Key == nil:
-		return chainKey{keyless: record.Offset + 1}
+		return queueKey{keyless: record.Offset + 1}
 	default:
-		return chainKey{key: string(record.Key)}
+		return queueKey{key: string(record.Key)}
 	}
 }
 
@@ -165,8 +165,8 @@ func (p *Partition) begin() bool {
 	return true
 }
 
-// end records the outcome for the first record of a chain.
-func (p *Partition) end(c *chain, verdict outcome) {
+// end records the outcome for the first record of a queue.
+func (p *Partition) end(q *queue, verdict outcome) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer p.deactivate()
@@ -175,12 +175,12 @@ func (p *Partition) end(c *chain, verdict outcome) {
 	}
 	switch verdict {
 	case handled:
-		p.shift(c)
-		p.proceed(c)
+		p.shift(q)
+		p.proceed(q)
 		p.progress(1)
 	case refused:
-		c.refused = true
-		p.proceed(c)
+		q.refused = true
+		p.proceed(q)
 	case undelivered:
 	}
 }
@@ -192,10 +192,10 @@ func (p *Partition) deactivate() {
 	}
 }
 
-// shift removes the first record of a chain, which is handled.
-func (p *Partition) shift(c *chain) {
-	p.finish(c.records[0])
-	c.records = c.records[1:]
+// shift removes the first record of a queue, which is handled.
+func (p *Partition) shift(q *queue) {
+	p.finish(q.records[0])
+	q.records = q.records[1:]
 }
 
 func (p *Partition) finish(r *pending) {
@@ -204,32 +204,32 @@ func (p *Partition) finish(r *pending) {
 	r.record = nil
 }
 
-// proceed makes a chain ready again, lets it rest, or forgets an empty one. No worker or queue may have the chain.
-func (p *Partition) proceed(c *chain) {
-	if c.unanswered == 0 {
-		c.rejoin()
+// proceed makes a queue ready again, lets it rest, or forgets an empty one. No worker or ready list may have the queue.
+func (p *Partition) proceed(q *queue) {
+	if q.unanswered == 0 {
+		q.rejoin()
 	}
-	c.resting = c.unanswered > 0 && (c.refused || len(c.records) == 0)
+	q.resting = q.unanswered > 0 && (q.refused || len(q.records) == 0)
 	switch {
-	case c.resting:
-	case c.refused:
-		c.refused = false
+	case q.resting:
+	case q.refused:
+		q.refused = false
 		time.AfterFunc(p.workers.config.NackResendDelay, func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.makeReady(c)
+			p.makeReady(q)
 		})
-	case len(c.records) == 0:
-		delete(p.chains, c.key)
+	case len(q.records) == 0:
+		delete(p.queues, q.key)
 	default:
-		p.workers.enqueue(c)
+		p.workers.schedule(q)
 	}
 }
 
 // progress moves the commit, the fetching and the window on, after records were handled. acked is how many of them were messages.
 func (p *Partition) progress(acked int) {
 	p.advance()
-	p.workers.config.Turn.Moved(p.open > 0)
+	p.workers.config.TopicPermit.Moved(p.open > 0)
 	if p.full && p.hasRoom() {
 		p.resume()
 	}
@@ -275,7 +275,7 @@ func (p *Partition) Drop() int {
 		return 0
 	}
 	p.dropped = true
-	p.workers.config.Turn.Moved(false)
+	p.workers.config.TopicPermit.Moved(false)
 	p.cancel()
 	close(p.gone)
 	p.resume()

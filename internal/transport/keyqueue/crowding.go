@@ -1,4 +1,4 @@
-package chains
+package keyqueue
 
 import (
 	"errors"
@@ -33,17 +33,17 @@ var (
 type crowding struct {
 	timer *time.Timer // nil unless the partition is full
 	log   outage.Log  // never ended, so a key that fills the partition again and again is logged ever more rarely
-	key   chainKey    // of that log
+	key   queueKey    // of that log
 }
 
 // watchCrowding starts the watch if the partition is full, and otherwise ends it. The caller holds the mutex.
 func (p *Partition) watchCrowding() {
-	switch c := &p.crowding; {
-	case p.full && c.timer == nil:
-		c.timer = time.AfterFunc(crowdedAfter, p.reportCrowding)
-	case !p.full && c.timer != nil:
-		c.timer.Stop()
-		c.timer = nil
+	switch q := &p.crowding; {
+	case p.full && q.timer == nil:
+		q.timer = time.AfterFunc(crowdedAfter, p.reportCrowding)
+	case !p.full && q.timer != nil:
+		q.timer.Stop()
+		q.timer = nil
 	}
 }
 
@@ -51,29 +51,29 @@ func (p *Partition) watchCrowding() {
 func (p *Partition) reportCrowding() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c, config := &p.crowding, p.workers.config
-	if c.timer == nil || p.stopped {
+	q, config := &p.crowding, p.workers.config
+	if q.timer == nil || p.stopped {
 		return
 	}
-	c.timer.Reset(crowdedAfter)
-	if len(p.chains) >= config.Parallelism || config.WholePartitions {
+	q.timer.Reset(crowdedAfter)
+	if len(p.queues) >= config.Parallelism || config.WholePartitions {
 		return
 	}
-	for key, chain := range p.chains {
-		if key.keyless > 0 || 2*len(chain.records) <= p.open {
+	for key, queue := range p.queues {
+		if key.keyless > 0 || 2*len(queue.records) <= p.open {
 			continue
 		}
-		if key != c.key {
-			c.key, c.log = key, outage.Log{}
+		if key != q.key {
+			q.key, q.log = key, outage.Log{}
 		}
-		fields := watermill.LogFields{"key": logkeys.Printable(key.key), "events_in_memory": len(chain.records)}
+		fields := watermill.LogFields{"key": logkeys.Printable(key.key), "events_in_memory": len(queue.records)}
 		if p.number != transport.Nowhere {
 			fields["partition"] = p.number
 		}
 		if len(p.prefix) >= maxUncommitted && p.open < p.limit()/2 {
-			c.log.Failed(config.Logger, keyIsSlow, errSlow, fields)
+			q.log.Failed(config.Logger, keyIsSlow, errSlow, fields)
 		} else {
-			c.log.Failed(config.Logger, keyFills, errCrowded, fields)
+			q.log.Failed(config.Logger, keyFills, errCrowded, fields)
 		}
 	}
 }

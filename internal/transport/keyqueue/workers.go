@@ -1,6 +1,6 @@
-// Package chains delivers the records of a subscription: those of one key in order, and different keys at the same time. A broker's
-// subscriber adds the records that it has read, and learns how far they are handled. A chain is the unfinished records of one key.
-package chains
+// Package keyqueue delivers the records of a subscription: those of one key in order, and different keys at the same time. A broker's
+// subscriber adds the records that it has read, and learns how far they are handled. A queue has the unfinished records of one key.
+package keyqueue
 
 import (
 	"context"
@@ -42,18 +42,18 @@ type Source interface {
 
 // Config configures Workers. kafka.SubscriberConfig explains the limits.
 type Config struct {
-	Output chan<- *message.Message
-	Taker  transport.Taker    // nil unless the consumer takes slices
-	Shared *transport.Workers // nil unless parked events may borrow workers
-	Turn   *transport.Turn    // nil unless parked events take turns with these
-	Logger watermill.LoggerAdapter
+	Output      chan<- *message.Message
+	Taker       transport.Taker        // nil unless the consumer takes slices
+	Shared      *transport.Workers     // nil unless parked events may borrow workers
+	TopicPermit *transport.TopicPermit // nil unless parked events must not run at the same time as these
+	Logger      watermill.LoggerAdapter
 
 	Parallelism      int
 	MaxInFlight      int
 	MaxInFlightBytes int64
 	NackResendDelay  time.Duration
 
-	// WholePartitions makes one chain of each partition, as Parallelism 1 does. Different partitions still run at the same time.
+	// WholePartitions makes one queue of each partition, as Parallelism 1 does. Different partitions still run at the same time.
 	WholePartitions bool
 
 	// ResumeDelay is how long records may take to arrive after a pause. With 0, no partition keeps a stock for that time.
@@ -63,8 +63,8 @@ type Config struct {
 // Workers deliver the records of all partitions of one subscription.
 type Workers struct {
 	config Config
-	// With a Taker, chains wait in sliceable, and in ready only for a record that a slice has left.
-	ready, sliceable *chainQueue
+	// With a Taker, queues wait in sliceable, and in ready only for a record that a slice has left.
+	ready, sliceable *readyList
 	// aside waits for the answers to messages that have stepped aside, and spare is their transport.KeyPosition.Spare.
 	aside sync.WaitGroup
 	spare chan struct{}
@@ -77,12 +77,12 @@ type Workers struct {
 // NewWorkers returns workers that deliver nothing before Start.
 func NewWorkers(config Config) *Workers {
 	w := &Workers{
-		config: config, ready: newChainQueue(), sliceable: newChainQueue(),
+		config: config, ready: newReadyList(), sliceable: newReadyList(),
 		spare: make(chan struct{}, config.Parallelism), drained: make(chan struct{}, 1), late: make(chan struct{}),
 	}
 	w.Divide(1)
 	if config.Parallelism > 1 && !config.WholePartitions {
-		config.Turn.Lift()
+		config.TopicPermit.Lift()
 	}
 	return w
 }
@@ -126,7 +126,7 @@ func (w *Workers) Wake() {
 }
 
 // Release stops the partitions, waits up to timeout for their running handlers, and then drops the partitions. After the
-// Turn's Leave, it also waits for the handler of a parked event.
+// TopicPermit's Leave, it also waits for the handler of a parked event.
 func (w *Workers) Release(timeout time.Duration, partitions ...*Partition) {
 	for _, p := range partitions {
 		p.stop()
@@ -143,7 +143,7 @@ func (w *Workers) Release(timeout time.Duration, partitions ...*Partition) {
 		unfinished += p.Drop()
 	}
 	select {
-	case <-w.config.Turn.Vacated():
+	case <-w.config.TopicPermit.Vacated():
 	case <-late:
 	case <-w.late:
 	}

@@ -1,4 +1,4 @@
-package chains
+package keyqueue
 
 import "time"
 
@@ -32,22 +32,22 @@ func (p *Partition) hasRoom() bool {
 
 func (p *Partition) limit() int { return max(p.workers.config.MaxInFlight, p.stock.wanted) }
 
-// makeReady gives a chain to the workers. At most MaxInFlight chains of a partition are in their queue, because other partitions wait
-// behind them. Further chains stand by in order. The caller holds the mutex.
-func (p *Partition) makeReady(c *chain) {
-	if p.queued >= p.workers.config.MaxInFlight {
-		p.standby = append(p.standby, c)
+// makeReady gives a queue to the workers. At most MaxInFlight queues of a partition are in their ready list, because other partitions wait
+// behind them. Further queues stand by in order. The caller holds the mutex.
+func (p *Partition) makeReady(q *queue) {
+	if p.listed >= p.workers.config.MaxInFlight {
+		p.standby = append(p.standby, q)
 		return
 	}
-	p.queued++
-	p.workers.ready.push(c)
+	p.listed++
+	p.workers.ready.push(q)
 }
 
-// dequeued notes that a worker has taken a chain from the queue.
-func (p *Partition) dequeued() {
+// taken notes that a worker has taken a queue from the ready list.
+func (p *Partition) taken() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.queued--; len(p.standby) > 0 {
+	if p.listed--; len(p.standby) > 0 {
 		next := p.standby[0]
 		p.standby = p.standby[1:]
 		p.makeReady(next)

@@ -1,0 +1,103 @@
+package delivery
+
+// A user can build a chain from Dedup and DeadLetter instead of using the pipeline's Middleware. No Consumer runs then. This file connects
+// such a chain to its Subscription.
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/process/guard"
+)
+
+var errSettingsUnused = errors.New("the ConsumerConfig of SubscriberWith does not reach a chain of your own: use the pipeline's Middleware instead")
+
+// RunInChain runs the step of a Dedup or DeadLetter with these settings, for an identified delivery. schema is empty if that has no
+// database.
+func (d *Delivery) RunInChain(consumer, schema string, step Step) error {
+	state := d.msgState
+	if state == nil {
+		return step(d)
+	}
+	s := state.subscription
+	if state.inTransaction() {
+		return state.refuse(d, errSecondChain)
+	}
+	if err := s.misfit(consumer, schema); err != nil {
+		return state.refuse(d, err)
+	}
+	s.compared.Do(func() {
+		s.compareNames(d.ctx, state.handler)
+		if s.OwnSettings {
+			s.settler.Logger.Error("A setting is ignored", errSettingsUnused, logFields(d.event, nil))
+		}
+	})
+	returned := false
+	defer state.enterMiddleware()()
+	defer func() { state.panicked.Store(!returned && d.admitted != "") }()
+	err := step(d)
+	returned = true
+	state.interrupted.Store(err != nil && inbox.IsInfrastructure(err) && answered(state.sent.Acked()))
+	return err
+}
+
+// misfit returns why a Dedup or DeadLetter with these settings would store events where the subscriber does not look. Empty settings fit.
+func (s *Subscription) misfit(consumer, schema string) error {
+	switch {
+	case consumer != "" && consumer != s.config.Name:
+		return fmt.Errorf("Consumer of Dedup or DeadLetter is %q, but the subscriber's name is %q: "+
+			"give the subscriber the name that has inbox rows, and leave Consumer empty", consumer, s.config.Name)
+	case schema != "" && schema != s.settler.Schema:
+		return fmt.Errorf("Schema of Dedup or DeadLetter is %q, but the subscriber's is %q: set the same in the pipeline and in both", schema, s.settler.Schema)
+	}
+	return nil
+}
+
+// observe does for a chain that the user has built what a Consumer does itself: it shows the attempt to Health, to the watch for outages
+// and to the consumer's hooks. So those also see the retries of Watermill's Retry.
+func (state *messageState) observe(ctx context.Context, d *Delivery, batch *inbox.Batch, e inbox.Event, effect func(context.Context, *sql.Tx) error) (inbox.Outcome, error) {
+	config := &state.subscription.config
+	previous, _ := state.failure.Swap(inbox.ClassPanic).(string) // this class stays if the attempt does not return
+	if hook := config.Retry.OnRetried; hook != nil && previous != "" {
+		guard.Hook(config.Effect.Logger, "OnRetried", logKeysOf(e), func() { hook(d.Message, previous) })
+	}
+	outcome, err := state.once(ctx, batch, e, func(ctx context.Context, tx *sql.Tx) (err error) {
+		deadline, _ := ctx.Deadline() // the inbox limits each effect
+		span := config.Activity.Run(d.watched(), time.Until(deadline).Round(time.Millisecond))
+		span.Enter()
+		defer func() { span.EndAttempt(isFutile(state.settlerContext(), err)) }()
+		return effect(ctx, tx)
+	})
+	switch {
+	case err == nil, errors.Is(err, inbox.ErrBlocked):
+		state.failure.Store("")
+	case inbox.IsInfrastructure(err):
+		state.failure.Store(inbox.ClassInfrastructure)
+	default:
+		state.failure.Store(classify(err))
+	}
+	config.Outage.Notice(err)
+	d.Message.SetContext(ctx)
+	config.Effect.report(d, outcome, err)
+	return outcome, err
+}
+
+// noteSettler notes the context with which a Settler has got the message. state may be nil.
+func (state *messageState) noteSettler(ctx context.Context) {
+	if state != nil {
+		state.settled.Store(new(ctx))
+	}
+}
+
+// settlerContext returns the context from noteSettler. If it has ended, a failed attempt does not count. A deadline further inside
+// has no such effect.
+func (state *messageState) settlerContext() context.Context {
+	if ctx := state.settled.Load(); ctx != nil {
+		return *ctx
+	}
+	return context.Background()
+}

@@ -1,0 +1,155 @@
+package delivery
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/outage"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+//go:embed sql/renamed.sql
+var renamedSQL string
+
+var (
+	acksUnrecorded = outage.Lines{
+		Begins: "An event was acknowledged, but the inbox has not recorded it",
+		Lasts:  "Events are still acknowledged that the inbox has not recorded",
+	}
+	errUnrecorded = errors.New("neither Dedup nor DeadLetter has stored the event before its ack: " +
+		"add the pipeline's Middleware or Dedup, put filters after it, and replace PoisonQueue by a DeadLetter with DB")
+
+	panicsEscape = outage.Lines{
+		Begins: "A panic counts as no attempt, so its event is delivered again without end",
+		Lasts:  "Panics still count as no attempts",
+	}
+	errNoRecoverer = errors.New("add Recoverer to the chain, after DeadLetter and Retry")
+
+	chainDiffers = outage.Lines{
+		Begins: "The middleware does not fit its subscriber; events wait",
+		Lasts:  "The middleware still does not fit its subscriber",
+	}
+)
+
+// Subscription gives the messages of a consumer's topic to a user's router. The router's middleware makes the attempts, stores their
+// result, and reports that in each messageState. A Subscription is safe for concurrent use.
+type Subscription struct {
+	// Chain is what the pipeline's Middleware puts around the handler. OwnSettings says that only this chain obeys all settings of
+	// the consumer. Set both before the first Emit.
+	Chain       []message.HandlerMiddleware
+	OwnSettings bool
+
+	config     Config
+	topic      string
+	script     transport.Scripted // nil outside the test kit
+	settler    *Settler
+	middleware *Middleware
+
+	compared                    sync.Once
+	unrecorded, panics, misfits outage.Log
+}
+
+// NewSubscription returns the Subscription for the messages of a topic, which broker and the inbox deliver.
+func NewSubscription(config Config, topic string, broker message.Subscriber, middleware *Middleware) (*Subscription, error) {
+	own := config.Settler
+	own.Publisher, own.MaxCrashes = nil, NoCrashLimit // both are up to the chain
+	settler, err := NewSettler(own)
+	if err != nil {
+		return nil, err
+	}
+	script, _ := broker.(transport.Scripted)
+	return &Subscription{config: config, topic: topic, script: script, settler: settler, middleware: middleware}, nil
+}
+
+// Emit waits for the end of a pause or an outage, sends a copy of msg to out, and answers msg as the chain answers the copy.
+// It sends nothing once stop is closed. It gives up the answer when gone is closed, because the subscriber then no longer waits for it.
+func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, stop, gone <-chan struct{}) {
+	if s.script != nil {
+		defer s.script.Busy()()
+	}
+	ctx := msg.Context()
+	_, claimed := inbox.ReplayedFromContext(ctx) // the claim has looked at the pause
+	if !claimed && !s.settler.awaitResume(ctx, s.config.Name) || s.config.Outage.Wait(ctx) != nil {
+		msg.Nack()
+		return
+	}
+	if KnownByUUID(msg) {
+		TakeUUID(msg)
+		ctx = msg.Context()
+	}
+	sent := msg.Copy()
+	state := &messageState{subscription: s, delivered: msg, sent: sent, returned: make(chan struct{}, 1)}
+	sent.SetContext(context.WithValue(ctx, messageStateKey{}, state))
+	state.counted = sentEvent{msg.Metadata[event.IDKey], true}
+	s.middleware.count(state.counted, 1)
+	defer state.arrive()
+	select {
+	case out <- sent:
+	case <-stop:
+		msg.Nack()
+		return
+	}
+	select {
+	case <-sent.Acked():
+		if !state.awaitMiddleware(gone) {
+			return
+		}
+		interrupted := ctx.Err() != nil || state.interrupted.Load() || s.middleware.released.Load()
+		if state.recorded.Load() || !interrupted && s.settleUnrecorded(msg) {
+			msg.Ack()
+			return
+		}
+	case <-sent.Nacked():
+		if state.running.Load() == 0 && state.panicked.Load() && !stopping(ctx) { // middleware that still runs has not seen the end of its attempts
+			s.panics.Failed(s.settler.Logger, panicsEscape, errNoRecoverer, LogKeys(msg, s.config.Name).Fields())
+		}
+	case <-gone:
+		return
+	}
+	msg.Nack()
+}
+
+// settleUnrecorded reports an ack that has bypassed the inbox, and returns whether that ack may stand. An event from the inbox
+// becomes a dead letter, because its row would block its key for ever.
+func (s *Subscription) settleUnrecorded(msg *message.Message) bool {
+	d := New(msg)
+	d.Identify(s.config.Name)
+	s.config.Activity.CountUnrecorded()
+	s.unrecorded.Failed(s.settler.Logger, acksUnrecorded, errUnrecorded, logFields(d.event, nil))
+	if !d.event.Replayed {
+		return true
+	}
+	err := s.settler.bury(&d, event.Permanent(errUnrecorded))
+	if err != nil {
+		s.settler.Logger.Error("Cannot give up an event; it is delivered again", loggable(err), logFields(d.event, nil))
+	}
+	return err == nil
+}
+
+// compareNames logs a chain that has left its inbox rows behind: on another subscriber, the handler's name was the consumer.
+// It must run before the first event gets a row.
+func (s *Subscription) compareNames(ctx context.Context, handler string) {
+	if handler == s.config.Name || inbox.ValidateConsumer(handler) != nil {
+		return
+	}
+	ctx, cancel := postgres.Settling(ctx)
+	defer cancel()
+	k, fields := s.settler, watermill.LogFields{"consumer": s.config.Name, "topic": s.topic}
+	var renamed bool
+	if err := postgres.QueryRow(ctx, k.DB, postgres.Statement(renamedSQL, k.Schema), handler, s.config.Name, s.topic).Scan(&renamed); err != nil {
+		k.Logger.Info("It is unknown whether the handler's name has inbox rows", fields.Add(watermill.LogFields{"error": err.Error()}))
+	} else if renamed {
+		k.Logger.Error("The consumer seems renamed, so handled events can take effect again", fmt.Errorf(
+			"the handler's name %q has inbox rows, and the subscriber's name %q has none: call Subscriber(%[1]q), "+
+				`after "millrace adopt import" if the group had another name`, handler, s.config.Name), fields)
+	}
+}

@@ -1,0 +1,131 @@
+package keyqueue
+
+// Workers deliver the first record of each ready queue, and wait for its answer.
+//
+// A message can also step aside (transport.KeyPosition). Its record then moves from its queue's records to the queue's aside, and
+// the queue continues. The record stays unhandled, so no commit passes it. The consumer keeps the order from then on.
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+type outcome int
+
+const (
+	handled outcome = iota
+	refused
+	undelivered
+)
+
+// work delivers the next message of whichever queue is ready, one at a time.
+func (w *Workers) work(stopped <-chan struct{}) {
+	for {
+		q, ok := w.ready.pop()
+		if !ok || !w.config.Shared.Take(stopped) {
+			return
+		}
+		q.partition.taken()
+		if q.partition.begin() {
+			w.deliver(q.partition, q)
+		}
+		w.config.Shared.Give()
+	}
+}
+
+// deliver gives a queue's first record to a handler. It returns when the message has its outcome, or has stepped aside.
+func (w *Workers) deliver(p *Partition, q *queue) {
+	head, before := q.head()
+	msg, _ := p.source.Decode(p.ctx, head.record)
+	ctx, cancel := context.WithCancel(msg.Context())
+	steps := make(chan transport.Aside, 1)
+	msg.SetContext(&transport.KeyPosition{Context: ctx, Message: msg, Fetched: head.fetched, Before: before, StepAside: steps, Spare: w.spare, Queue: q})
+	verdict, aside := undelivered, transport.Aside(nil)
+	select {
+	case w.config.Output <- msg:
+		verdict, aside = p.await(msg, steps)
+	case <-p.stopping:
+	case <-p.ending:
+	}
+	if aside == nil {
+		cancel()
+		p.end(q, verdict)
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stepAside(q, aside, msg, cancel)
+	p.proceed(q)
+}
+
+// await waits for the ack or nack, for a step aside, or until the partition is dropped.
+func (p *Partition) await(msg *message.Message, steps <-chan transport.Aside) (outcome, transport.Aside) {
+	select {
+	case <-msg.Acked():
+		return handled, nil
+	case <-msg.Nacked():
+		return refused, nil
+	case aside := <-steps:
+		return undelivered, aside
+	case <-p.gone:
+		return undelivered, nil
+	}
+}
+
+// stepAside moves a queue's first record aside. Its message stays active until it is answered. The caller holds the mutex.
+func (p *Partition) stepAside(q *queue, aside transport.Aside, msg *message.Message, answered func()) {
+	r := q.records[0]
+	q.records, q.aside = q.records[1:], append(q.aside, r)
+	q.unanswered++
+	q.last, p.lastAside = aside, aside
+	p.hurry()
+	p.workers.aside.Go(func() {
+		verdict, _ := p.await(msg, nil)
+		answered()
+		p.endAside(q, r, verdict)
+	})
+}
+
+// hurry ends the wait of the messages that have stepped aside, if no further record can join them. The caller holds the mutex.
+func (p *Partition) hurry() {
+	if p.lastAside != nil && (p.full || p.stopped) {
+		p.lastAside.Hurry()
+		p.lastAside = nil
+	}
+}
+
+// endAside records the outcome for a record that has stepped aside.
+func (p *Partition) endAside(q *queue, r *pending, verdict outcome) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer p.deactivate()
+	if p.dropped {
+		return
+	}
+	if verdict == handled {
+		p.finish(r)
+		p.progress(1)
+	} else {
+		q.refused, r.alone = true, true
+	}
+	for len(q.aside) > 0 && q.aside[0].handled() {
+		q.aside = q.aside[1:]
+	}
+	if q.unanswered--; q.resting {
+		p.proceed(q)
+	}
+}
+
+// rejoin puts the refused records back in front of the queue. All messages that have stepped aside must have their answers.
+func (q *queue) rejoin() {
+	if refused := slices.DeleteFunc(q.aside, (*pending).handled); len(refused) > 0 {
+		q.records = append(refused, q.records...)
+	}
+	q.aside, q.last = nil, nil
+}
+
+func (r *pending) handled() bool { return r.record == nil }

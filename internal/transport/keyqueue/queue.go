@@ -1,0 +1,98 @@
+package keyqueue
+
+import (
+	"sync"
+
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+// queueKey groups the records that must be handled in order. Each record without a key has a queue of its own.
+type queueKey struct {
+	key     string
+	keyless int64 // offset+1 of a record without a key, else 0
+}
+
+// queue holds the records of one key in order. At most one worker has its first record. The partition's mutex guards the rest.
+type queue struct {
+	partition *Partition
+	key       queueKey
+	records   []*pending
+	refused   bool // a message was nacked, and is not yet on its way back
+
+	// See delivery.go.
+	aside      []*pending // in order, from the first that is not handled
+	unanswered int        // of aside
+	last       transport.Aside
+	resting    bool // the queue waits for answers or records, outside the ready lists
+}
+
+// head returns the first record, and the message before it if that has stepped aside.
+func (q *queue) head() (pending, transport.Aside) {
+	q.partition.mu.Lock()
+	defer q.partition.mu.Unlock()
+	return *q.records[0], q.last
+}
+
+// AnyBehind implements transport.Queue.
+func (q *queue) AnyBehind() bool {
+	q.partition.mu.Lock()
+	defer q.partition.mu.Unlock()
+	return len(q.records) > 1
+}
+
+// Behind implements transport.Queue.
+func (q *queue) Behind(most int) (waiting []transport.Waiting) {
+	var contents []any
+	q.partition.mu.Lock()
+	for i := 1; i < len(q.records) && i <= most; i++ {
+		contents = append(contents, q.records[i].record)
+	}
+	q.partition.mu.Unlock()
+	for _, content := range contents { // outside the lock, because an id may need a hash of the payload
+		waiting = append(waiting, q.partition.source.Peek(content))
+	}
+	return waiting
+}
+
+// readyList gives workers the queues whose first record is ready for delivery, in order of arrival.
+type readyList struct {
+	mu     sync.Mutex
+	filled *sync.Cond
+	queues []*queue
+	closed bool
+}
+
+func newReadyList() *readyList {
+	l := &readyList{}
+	l.filled = sync.NewCond(&l.mu)
+	return l
+}
+
+func (l *readyList) push(q *queue) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.queues = append(l.queues, q)
+	l.filled.Signal()
+}
+
+// pop waits for a queue; false means closed.
+func (l *readyList) pop() (*queue, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(l.queues) == 0 && !l.closed {
+		l.filled.Wait()
+	}
+	if l.closed {
+		return nil, false
+	}
+	q := l.queues[0]
+	l.queues = l.queues[1:]
+	return q, true
+}
+
+func (l *readyList) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+	l.filled.Broadcast()
+}
