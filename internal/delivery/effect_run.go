@@ -31,11 +31,16 @@ type effectRun struct {
 func (f *Effect) newRun(d *Delivery) *effectRun {
 	msg, e := d.Message, d.current()
 	r := &effectRun{effect: f, delivery: d, event: e, arrived: arrival{msg.UUID, msg.Metadata, msg.Payload}, metadata: withID(e.Headers, e.ID)}
-	if e.Returned.RecordID != "" { // the handler gets the event, not its dead-letter record
-		msg.UUID = header.UUID(e.Headers, e.ID)
-	}
-	msg.Metadata = r.metadata
+	msg.UUID, msg.Metadata = uuidForHandler(msg, e), r.metadata
 	return r
+}
+
+// uuidForHandler returns the message's UUID. For a dead letter that has returned on its topic, it returns that of the original event.
+func uuidForHandler(msg *message.Message, e inbox.Event) string {
+	if e.Returned.RecordID != "" {
+		return header.UUID(e.Headers, e.ID)
+	}
+	return msg.UUID
 }
 
 // restore lets the next attempt start from the message as it arrived.

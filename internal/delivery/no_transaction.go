@@ -77,7 +77,7 @@ func NewNoTransaction(config NoTransactionConfig) (t *NoTransaction, err error) 
 		config.Timeout = noLimit
 	}
 	t = &NoTransaction{config: config}
-	if t.core, err = NewConsumer(config.Config, t.callRouter, false); err != nil {
+	if t.core, err = NewConsumer(config.Config, nil, false); err != nil { // apply calls the router, so the Effect needs no handler
 		return nil, err
 	}
 	t.core.noTx, t.core.apply = t, t.apply

@@ -30,7 +30,7 @@ func (t *NoTransaction) runHandler(d *Delivery) error {
 	sent := d.forRouter()
 	sent.SetContext(limit.attempt)
 	d.span.Enter()
-	_, err := t.callRouter(sent)
+	err := t.callRouter(sent)
 	d.span.Leave()
 	if errors.Is(err, errStopping) {
 		return err
@@ -49,18 +49,15 @@ func (d *Delivery) forRouter() *message.Message {
 	if nacked := d.noTx.memo.nacked; nacked != nil {
 		return nacked.Copy()
 	}
-	e, uuid := d.current(), d.Message.UUID
-	if e.Returned.RecordID != "" { // the handler gets the event, not its dead-letter record
-		uuid = header.UUID(e.Headers, e.ID)
-	}
-	sent := message.NewMessage(uuid, e.Payload)
+	e := d.current()
+	sent := message.NewMessage(uuidForHandler(d.Message, e), e.Payload)
 	maps.Copy(sent.Metadata, e.Headers)
 	header.NoteReceived(sent.Metadata)
 	return sent
 }
 
 // callRouter sends a message, and waits for its answer.
-func (t *NoTransaction) callRouter(sent *message.Message) ([]*message.Message, error) {
+func (t *NoTransaction) callRouter(sent *message.Message) error {
 	n, noted := noTxOf(sent.Context()), &ErrorNote{topic: t.config.Topic}
 	sent.SetContext(context.WithValue(txcontext.WithNoTransaction(sent.Context()), errorNoteKey{}, noted))
 	counted := sentEvent{id: sent.Metadata[event.IDKey]}
@@ -69,7 +66,7 @@ func (t *NoTransaction) callRouter(sent *message.Message) ([]*message.Message, e
 	select {
 	case n.out <- sent:
 	case <-n.stop:
-		return nil, errStopping
+		return errStopping
 	}
 	select {
 	case <-sent.Acked():
@@ -78,12 +75,12 @@ func (t *NoTransaction) callRouter(sent *message.Message) ([]*message.Message, e
 	}
 	switch {
 	case answered(sent.Acked()):
-		return nil, nil
+		return nil
 	case answered(sent.Nacked()):
 		n.handler, n.subscriber = message.HandlerNameFromCtx(sent.Context()), message.SubscriberNameFromCtx(sent.Context())
-		return nil, noted.cause()
+		return noted.cause()
 	}
-	return nil, errStopping
+	return errStopping
 }
 
 type errorNoteKey struct{}
