@@ -29,7 +29,8 @@ func TestAForeignModuleOnPgxNeedsNoServerAndBuildsNoKafkaClient(t *testing.T) {
 	dir := t.TempDir()
 	run := func(program string, args ...string) string {
 		cmd := exec.CommandContext(t.Context(), program, args...)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "MILLRACE_TEST_DATABASE_URL=")
+		ownModule := "GOFLAGS=" + os.Getenv("GOFLAGS") + " -modfile=go.mod" // this run may have replaced Millrace's go.mod
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "MILLRACE_TEST_DATABASE_URL=", ownModule)
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		return string(out)
