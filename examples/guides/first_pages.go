@@ -59,7 +59,9 @@ func AddBilling(router *message.Router, p Millrace) error {
 		if _, err := tx.ExecContext(ctx, "insert into invoice values ($1, $2)", payment.Order, payment.Cents); err != nil {
 			return err
 		}
-		return p.Publisher().Publish("invoices", message.NewMessageWithContext(ctx, watermill.NewUUID(), msg.Payload))
+		invoiced := message.NewMessageWithContext(ctx, watermill.NewUUID(), msg.Payload)
+		invoiced.Metadata.Set("partition_key", payment.Order)
+		return p.Publisher().Publish("invoices", invoiced)
 	})
 	return nil
 }

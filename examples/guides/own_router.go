@@ -2,14 +2,11 @@ package guides
 
 import (
 	"net/http"
-	"time"
 
 	wmetrics "github.com/ThreeDotsLabs/watermill/components/metrics"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -22,14 +19,6 @@ func MoveOneHandler(p *pipeline.Pipeline, router *message.Router, poisonQueue, r
 	}
 	router.AddConsumerHandler("bill", "orders", billing, bill)
 	return nil
-}
-
-// SlowReports returns the subscriber of a handler that has its own time limit and retries.
-func SlowReports(p *pipeline.Pipeline) (message.Subscriber, error) {
-	return p.SubscriberWith("orders.reports", handlers.ConsumerConfig{
-		HandlerTimeout: 5 * time.Minute,
-		Retry:          &middleware.Retry{MaxRetries: 1, InitialInterval: time.Second},
-	})
 }
 
 // RouterMetrics adds Watermill's metrics of a router to those of the pipeline. Call it after you have added p.Middleware.

@@ -28,7 +28,7 @@ func TestMovedHandlersHaveTheMetricsOfTheDashboard(t *testing.T) {
 	poisonQueue, err := wmiddleware.PoisonQueue(gochannel.NewGoChannel(gochannel.Config{}, nil), "poison")
 	require.NoError(t, err)
 	require.NoError(t, MoveOneHandler(p, router, poisonQueue, wmiddleware.Retry{}.Middleware, nothing))
-	reports, err := SlowReports(p)
+	reports, err := p.Subscriber("orders.reports")
 	require.NoError(t, err)
 	router.AddConsumerHandler("report", "orders", reports, nothing)
 	endpoints, err := RouterMetrics(p, router)
