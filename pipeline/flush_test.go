@@ -1,0 +1,42 @@
+package pipeline_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+func TestFlushWaitsUntilTheBrokerHasTheEventsOfAnyWriter(t *testing.T) {
+	t.Parallel()
+	owner, dsn := testkit.MigratedDatabase(t)
+	topic := testkit.Topic(t, 1)
+	testkit.Exec(t, owner, "insert into millrace.outbox (event_id, topic) select n::text, $1 from generate_series(1, 20) n", topic)
+	p, err := pipeline.New(testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Relay)), pipeline.Config{Brokers: testkit.Kafka(t)}, nil)
+	require.NoError(t, err)
+
+	brief, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	require.ErrorIs(t, p.Flush(brief), context.DeadlineExceeded, "no relay runs yet")
+
+	testkit.Run(t, p)
+	require.NoError(t, within(t, "Flush", func() error { return p.Flush(t.Context()) }))
+	require.Len(t, testkit.ReadTopic(t, topic), 20)
+}
+
+func TestFlushWaitsForNoLaterOrDelayedEvent(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
+	testkit.Exec(t, s.db, "insert into millrace.outbox_pause (topic, reason, actor) values ('paused', 'a test', 'a test')")
+	// Under writers that never stop, each count finds an unsent event that is younger than the call.
+	testkit.Exec(t, s.db, "insert into millrace.outbox (event_id, topic, created_at) values ('later', 'paused', now() + interval '1 hour')")
+	s.publish("orders", event.New("due", nil, event.DeliverAt(time.Now().Add(time.Hour))))
+	testkit.Run(t, s)
+	require.NoError(t, within(t, "Flush", func() error { return s.Flush(t.Context()) }))
+}
