@@ -13,6 +13,13 @@ import (
 // the end of a pause, and parked events must not wait for that.
 const keptFor = time.Second
 
+// A backlog may never end, so parked events yield to it only for backlogLead. After each of their attempts, they yield again for
+// backlogShare times its duration. So they take a fifth of the time, even if they hang.
+const (
+	backlogLead  = 5 * time.Second
+	backlogShare = 4
+)
+
 // TopicPermit lets a handler on a user's router run alone, as it did on Watermill, although its topic has parked events. It is the one
 // permit of a topic with one partition. The broker's subscription tells it who reads the topic, and whether new events wait.
 //
@@ -35,6 +42,9 @@ type TopicPermit struct {
 	backlog bool      // the broker's subscription has unhandled events
 	moved   time.Time // when the first of them became the first, or ended its first attempt
 	untried bool      // that attempt has not ended
+
+	yieldUntil time.Time // until then, parked events do not interrupt the backlog
+	parkedNext bool      // the first waiting parked event goes before new ones
 }
 
 // NewTopicPermit returns the TopicPermit of a process that does not read the topic yet.
@@ -58,12 +68,14 @@ func (p *TopicPermit) Take(ctx context.Context, parked bool) (give func()) {
 		switch kept := keptFor - time.Since(p.moved); {
 		case parked && !p.reads && !p.standsIn:
 			return nil
-		case p.running != nil, parked && (p.arriving > 0 || p.parked[0] != place):
-		case parked && p.backlog && kept > 0:
+		case p.running != nil, parked && p.parked[0] != place, !parked && p.parkedNext:
+		case parked && !p.parkedNext && p.arriving > 0:
+		case parked && !p.parkedNext && p.backlog && kept > 0:
 			expiry = time.After(kept)
 		default:
 			p.running = make(chan struct{})
-			return func() { p.give(parked) }
+			began := time.Now()
+			return func() { p.give(parked, time.Since(began)) }
 		}
 		if !p.await(ctx, expiry) {
 			return nil
@@ -86,6 +98,8 @@ func (p *TopicPermit) line(parked bool) (place *int) {
 func (p *TopicPermit) leaveLine(place *int) {
 	if place == nil {
 		p.arriving--
+	} else {
+		p.parkedNext = false
 	}
 	p.parked = slices.DeleteFunc(p.parked, func(other *int) bool { return other == place })
 	p.wake()
@@ -110,14 +124,26 @@ func (p *TopicPermit) await(ctx context.Context, expiry <-chan time.Time) bool {
 	return true
 }
 
-func (p *TopicPermit) give(parked bool) {
+func (p *TopicPermit) give(parked bool, held time.Duration) {
 	p.change(func() {
 		close(p.running)
 		p.running = nil
-		if !parked && p.untried { // its ack follows, however long the attempt or the wait for it was
+		if parked {
+			p.yieldFor(backlogShare * held)
+			return
+		}
+		p.parkedNext = p.backlog && len(p.parked) > 0 && !time.Now().Before(p.yieldUntil)
+		if p.untried { // its ack follows, however long the attempt or the wait for it was
 			p.moved, p.untried = time.Now(), false
 		}
 	})
+}
+
+// yieldFor never shortens the time for which parked events yield.
+func (p *TopicPermit) yieldFor(d time.Duration) {
+	if until := time.Now().Add(d); until.After(p.yieldUntil) {
+		p.yieldUntil = until
+	}
 }
 
 // Lift ends the rule for good, because the topic has several partitions, or its subscriber delivers different keys at the same time.
@@ -157,7 +183,12 @@ func (p *TopicPermit) Vacated() <-chan struct{} {
 
 // Moved says that the topic has another first unhandled event, or none any more.
 func (p *TopicPermit) Moved(backlog bool) {
-	p.change(func() { p.backlog, p.moved, p.untried = backlog, time.Now(), true })
+	p.change(func() {
+		if backlog && !p.backlog {
+			p.yieldFor(backlogLead)
+		}
+		p.backlog, p.moved, p.untried = backlog, time.Now(), true
+	})
 }
 
 // StandIn says whether this process takes the parked events, because no reader does.

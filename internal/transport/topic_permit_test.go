@@ -2,6 +2,7 @@ package transport_test
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,14 +55,14 @@ func TestNewEventsGoFirstAndParkedOnesInTheirOrder(t *testing.T) {
 	})
 }
 
-func TestABacklogKeepsThePermitBetweenItsEventsHoweverSlowTheyAre(t *testing.T) {
+func TestAShortBacklogKeepsThePermitBetweenItsSlowEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		permit := reading()
 		permit.Moved(true)
 		parked := begin(t.Context(), permit, true)
 		for left := 2; left >= 0; left-- {
 			arriving := begin(t.Context(), permit, false)
-			<-time.After(time.Minute)
+			<-time.After(1500 * time.Millisecond)
 			arriving.end(t)
 			require.True(t, parked.waits())
 			require.True(t, permit.State().Yields)
@@ -69,6 +70,37 @@ func TestABacklogKeepsThePermitBetweenItsEventsHoweverSlowTheyAre(t *testing.T) 
 		}
 		parked.end(t)
 	})
+}
+
+func TestParkedEventsGetAFifthOfTheTimeInABacklogThatNeverEnds(t *testing.T) {
+	for _, takes := range []time.Duration{100 * time.Millisecond, 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			const total = 1000 * time.Second
+			ctx, stop := context.WithTimeout(t.Context(), total)
+			defer stop()
+			permit := reading()
+			permit.Moved(true)
+			var parkedTime time.Duration
+			var retries sync.WaitGroup
+			retries.Go(func() {
+				for give := permit.Take(ctx, true); give != nil; give = permit.Take(ctx, true) {
+					<-time.After(takes)
+					parkedTime += takes
+					if give(); ctx.Err() != nil {
+						return
+					}
+				}
+			})
+			for ctx.Err() == nil {
+				give := permit.Take(t.Context(), false)
+				<-time.After(100 * time.Millisecond)
+				give()
+				permit.Moved(true)
+			}
+			retries.Wait()
+			require.InDelta(t, 0.2, parkedTime.Seconds()/total.Seconds(), 0.01)
+		})
+	}
 }
 
 func TestAnEventThatFailsInItsPlaceDoesNotKeepThePermit(t *testing.T) {
