@@ -43,9 +43,10 @@ type refillPlan struct {
 	purged   int
 	outdated error // why the consumer cannot handle events again
 
-	archivedUnplaced int64      // events without an offset that only the archive has
-	oldest           time.Time  // when the oldest event was sent
-	cleanedUntil     *time.Time // retention may have deleted older events
+	firstOffsets     map[int32]int64 // by partition, the lowest offset among the events of outbox and archive
+	archivedUnplaced int64           // events without an offset that only the archive has
+	oldest           time.Time       // when the oldest event was sent
+	cleanedUntil     *time.Time      // retention may have deleted older events
 }
 
 // lostKey is a record key and its events that the consumer does not have, or one event without a key.
@@ -72,7 +73,8 @@ func (l *Ledger) newRefillPlan(request RefillRequest) (*refillPlan, error) {
 	request.setDefaults()
 	p := &refillPlan{
 		Ledger: l, request: request, report: RefillReport{Consumer: request.Consumer, Peer: request.Peer, Topic: request.Topic, First: []string{}},
-		inbox: refill.Inbox{DB: l.db, Schema: l.config.Schema, Consumer: request.Consumer, Topic: request.Topic, New: request.New},
+		inbox:        refill.Inbox{DB: l.db, Schema: l.config.Schema, Consumer: request.Consumer, Topic: request.Topic, New: request.New},
+		firstOffsets: map[int32]int64{},
 	}
 	if err := request.Validate(); err != nil || request.Peer == "" {
 		return p, err
@@ -245,6 +247,7 @@ func (p *refillPlan) surveyArchive(ctx context.Context, cleaned cleanedPart) (do
 				p.left.Kept++
 			}
 		}
+		p.noteOffsets(events)
 		events = p.selected(events)
 		lacking, err := p.inbox.Lacking(ctx, events)
 		p.report.Had += int64(len(events) - len(lacking))

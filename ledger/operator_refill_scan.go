@@ -105,6 +105,7 @@ func (p *refillPlan) scanPage(ctx context.Context, byKey map[string]*lostKey, af
 		return end, false, err
 	}
 	p.left = remaining{p.left.Sent + page.Sent, p.left.Placed + page.Placed, p.left.Kept + page.Kept}
+	p.noteOffsets(page.Events)
 	lacking, err := p.inbox.Lacking(ctx, page.Events)
 	if err != nil {
 		return end, false, err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/ledger/internal/refill"
 	"github.com/millrace-go/millrace/ledger/internal/successor"
 )
 
@@ -32,6 +33,7 @@ func (p *refillPlan) weigh(ctx context.Context) error {
 	case p.request.Handled:
 		return p.weighHandled(ctx)
 	case p.request.New:
+		p.warnOfOlderRecords()
 	case first == nil:
 		p.warn("Consumer %s has no finished inbox row of this topic. %s", name, ifRenamed)
 	case !p.traits.Declared && p.oldest.Before(*first):
@@ -41,6 +43,35 @@ func (p *refillPlan) weigh(ctx context.Context) error {
 		return nil
 	}
 	return p.warnOfOvertaken(ctx)
+}
+
+// warnOfOlderRecords warns a rebuild of a topic that is older than the outbox, as after a move from Watermill.
+func (p *refillPlan) warnOfOlderRecords() {
+	if len(p.request.Ranges) > 0 || p.report.DeletedBefore != nil { // both explain the missing offsets
+		return
+	}
+	var older int64
+	for _, offset := range p.firstOffsets {
+		older += offset
+	}
+	if older > 0 {
+		p.warn("Topic %s has had %s before the events of this rebuild, for example from before a move to Millrace. "+
+			"The consumer gets those after the newer events of their keys, or never. "+
+			"If Kafka still has the whole history, start a consumer with an unused name instead, without a rebuild.",
+			p.request.Topic, prose.Count(older, "record"))
+	}
+}
+
+// noteOffsets keeps the lowest offset of each partition.
+func (p *refillPlan) noteOffsets(events []refill.Event) {
+	for _, e := range events {
+		if e.Partition == nil || e.Offset == nil {
+			continue
+		}
+		if first, known := p.firstOffsets[*e.Partition]; !known || *e.Offset < first {
+			p.firstOffsets[*e.Partition] = *e.Offset
+		}
+	}
 }
 
 // warnOfOvertaken warns of events that would take effect after a later event of their key.

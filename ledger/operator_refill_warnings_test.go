@@ -48,3 +48,23 @@ func TestARefillWarnsOfTheHarmThatItCanDo(t *testing.T) {
 		})
 	}
 }
+
+func TestARebuildWarnsOnlyOfATopicThatIsOlderThanTheOutbox(t *testing.T) {
+	t.Parallel()
+	for _, moved := range []bool{true, false} {
+		s := newShop(t, 1)
+		if moved {
+			s.produce(s.record("first", "{}"), s.record("second", "{}"))
+		}
+		s.changes("o", 2, 2)
+		s.relay()
+		plan, err := s.ledger(ledger.Config{}).PlanRefill(t.Context(), ledger.RefillRequest{Consumer: "projector.2", Topic: s.topic, New: true})
+		require.NoError(t, err)
+		require.EqualValues(t, 4, plan.Found)
+		if warnings := strings.Join(plan.Warnings, "\n"); moved {
+			require.Contains(t, warnings, "2 records before the events of this rebuild")
+		} else {
+			require.NotContains(t, warnings, "before the events of this rebuild")
+		}
+	}
+}
