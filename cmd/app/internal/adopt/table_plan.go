@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/lib/pq"
 
@@ -230,7 +231,7 @@ func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []stri
 		case pending > 0 && len(j.report.Problems) < maxRowProblems:
 			j.report.problemf("Table %s, offset %d (%d such rows): %s. Repair or delete these rows.", s.quoted, first, pending, problem)
 		case pending == 0 && !s.adopted() && len(j.report.Notes) < maxRowProblems:
-			j.report.notef("Table %s has a forwarded row that the trigger would leave in the table: %s.", s.quoted, problem)
+			j.report.notef("Table %s has an acknowledged row that the trigger would leave in the table: %s.", s.quoted, problem)
 		}
 		return nil
 	})
@@ -255,9 +256,14 @@ func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []stri
 
 // examineTopic checks that the relay would give records the keys and partitions that the old publisher gave them.
 func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
+	// A pipeline's Publisher puts events without a key into the shard that their topic's name would have as a key.
+	if len(r.Keys) == 1 && strings.HasPrefix(r.Keys[0], "fixed:") && r.Keys[0] != "fixed:"+topic {
+		j.report.notef("Your new code must set the key of --key %s too, or its events can overtake the imported ones. "+
+			"If it uses the pipeline's Publisher without keys, import with --key fixed:%s instead.", r.Keys[0], topic)
+	}
 	if !j.onKafka() {
 		if len(r.Keys) == 0 && !r.AllowKeyChange {
-			j.report.problemf("The table keeps the order of topic %s, and Millrace orders only by key. Add a --key, such as fixed:all, or --allow-key-change.", topic)
+			j.report.problemf("The table keeps the order of topic %s, and Millrace orders only by key. Add a --key, such as fixed:%[1]s, or --allow-key-change.", topic)
 		}
 		return nil
 	}
@@ -293,7 +299,7 @@ func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
 	}
 	if format.Keyed == 0 {
 		if format.Records > 0 && format.Partitions == 1 && len(r.Keys) == 0 {
-			complainf("Topic %s has one partition and no keys, and Millrace orders only by key. Add --key fixed:all, or --allow-key-change.", topic)
+			complainf("Topic %s has one partition and no keys, and Millrace orders only by key. Add --key fixed:%[1]s, or --allow-key-change.", topic)
 		}
 		return nil
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/pipeline"
 	"github.com/millrace-go/millrace/router"
 )
 
@@ -162,7 +163,7 @@ func TestPlanNamesEachProblemAndItsRemedy(t *testing.T) {
 	s.partitioner("java")
 	r := s.run(3, "adopt", "plan", "--topic", single)
 	require.Equal(t, []int{2, 1}, []int{r.Pending, r.Importable})
-	for _, remedy := range []string{"MILLRACE_KAFKA_PARTITIONER=sarama", "Add --key account", "offset 2", `"mails"`, "--key fixed:all"} {
+	for _, remedy := range []string{"MILLRACE_KAFKA_PARTITIONER=sarama", "Add --key account", "offset 2", `"mails"`, "--key fixed:"} {
 		require.Contains(t, r.text, remedy)
 	}
 	s.run(3, s.importing()...)
@@ -224,6 +225,22 @@ func TestImportOnPostgresAlone(t *testing.T) {
 	require.NotContains(t, imported.text, "Kafka")
 	s.write(entry("c"))
 	require.Equal(testkit.Promise(t), "a b c", s.outbox())
+}
+
+func TestEventsWithoutKeysFollowAnImportWithTheAdvisedKey(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	s.brokers = nil
+	s.write(entry("a"), entry("b"))
+	advised := regexp.MustCompile(`fixed:[^,]+`).FindString(s.run(3, "adopt", "plan", "--broker", "postgres").text)
+	require.Contains(t, s.run(0, "adopt", "plan", "--broker", "postgres", "--key", "fixed:all").text, "can overtake")
+	require.NotContains(t, s.run(0, "adopt", "import", "--broker", "postgres", "--table", table, "--key", advised, "--yes").text, "can overtake")
+
+	p, err := pipeline.New(s.db, pipeline.Config{Broker: pipeline.Postgres}, nil)
+	require.NoError(t, err)
+	require.NoError(t, p.Publisher().Publish(s.topic, message.NewMessage("c", nil), message.NewMessage("d", nil)))
+	require.NoError(t, p.Close())
+	require.Equal(t, "1", s.value("count(distinct shard) from millrace.outbox"), "a relay keeps the order only within a shard")
 }
 
 func TestLevelGroupsAreImportedAndAllReturn(t *testing.T) {
