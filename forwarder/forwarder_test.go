@@ -482,3 +482,13 @@ func TestMiddlewareMayTryAgain(t *testing.T) {
 		once(t, wire)
 	})
 }
+
+func TestBinaryMetadataIsSentAsItWasPublished(t *testing.T) {
+	t.Parallel()
+	db, wire := testkit.Migrated(t), &recorder{}
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, metadata)
+		values ('e', 'orders', 'base64:/w==', '{"millrace_base64": "[\"partition_key\"]"}')`)
+	_, err := newForwarder(t, db, wire, forwarder.Config{}).RunOnce(t.Context(), 10)
+	require.NoError(t, err)
+	require.Equal(t, "\xff", wire.got[0].Metadata[event.PartitionKeyKey])
+}
