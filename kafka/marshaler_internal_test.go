@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"cmp"
+	"io"
 	"slices"
 	"testing"
 	"time"
@@ -134,4 +135,42 @@ func TestAnUnmarshalerThatDecryptsInPlaceGetsTheSameRecordTwice(t *testing.T) {
 
 func decodeStrictly(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (*message.Message, event.Delivery) {
 	return decode(unmarshaler, record, false, func(error) {})
+}
+
+// stumbling is a decrypting whose second call fails after it has changed the value.
+type stumbling struct{ calls int }
+
+func (s *stumbling) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, error) {
+	msg, err := decrypting{}.Unmarshal(record)
+	if s.calls++; s.calls == 2 {
+		return nil, io.EOF
+	}
+	return msg, err
+}
+
+func TestAFailedCallThatDecryptsInPlaceDoesNotChangeTheID(t *testing.T) {
+	msg, _ := decodeStrictly(&stumbling{}, &kgo.Record{Topic: "orders", Value: []byte("OLD")})
+	require.NotContains(t, msg.Metadata, event.UUIDKey, "a stable UUID is the id")
+}
+
+func TestAnIDThatNoInboxRowCanHaveIsDeliveredOnlyOnRequest(t *testing.T) {
+	record := &kgo.Record{Topic: "orders", Headers: []kgo.RecordHeader{{Key: event.IDKey, Value: []byte("\x00")}}}
+	for _, unmarshaler := range []wkafka.Unmarshaler{Marshaler{}, wkafka.DefaultMarshaler{}} {
+		_, d := decodeStrictly(unmarshaler, record)
+		require.Error(t, d.Undecodable)
+		msg, d := decode(unmarshaler, record, true, func(error) {})
+		require.NoError(t, d.Undecodable)
+		require.Equal(t, "\x00", msg.Metadata[event.IDKey])
+	}
+}
+
+func TestAWaitingRecordHasTheIDOfItsDelivery(t *testing.T) {
+	for _, ids := range [][]string{nil, {""}, {"own"}, {"first", "last"}} {
+		record := &kgo.Record{Topic: "orders", Partition: 3, Offset: 7, Timestamp: time.UnixMilli(9), Key: []byte("key"), Value: []byte("body")}
+		for _, id := range ids {
+			record.Headers = append(record.Headers, kgo.RecordHeader{Key: event.IDKey, Value: []byte(id)})
+		}
+		msg, _ := decodeStrictly(Marshaler{}, record)
+		require.Equal(t, msg.Metadata[event.IDKey], assignment{}.Peek(record).ID, ids)
+	}
 }

@@ -35,7 +35,9 @@ func (s *scripted) Unmarshal(*sarama.ConsumerMessage) (*message.Message, error) 
 func TestAnUnmarshalerThatDoesNotRepeatItsResult(t *testing.T) {
 	t.Parallel()
 	topic := testkit.Topic(t, 1)
-	testkit.Produce(t, &kgo.Record{Topic: topic, Value: []byte(`{"id": "order-7"}`)})
+	testkit.Produce(t, &kgo.Record{Topic: topic, Key: []byte("key-7"), Value: []byte(`{"id": "order-7"}`), Headers: []kgo.RecordHeader{
+		{Key: "ce_id", Value: []byte("header-7")}, {Key: "_watermill_message_uuid", Value: []byte("sent-7")},
+	}})
 	always := func(text string) func(int) string { return func(int) string { return text } }
 	random, stable := func(call int) string { return fmt.Sprint("random-", call) }, always("stable")
 	for name, c := range map[string]struct {
@@ -50,6 +52,11 @@ func TestAnUnmarshalerThatDoesNotRepeatItsResult(t *testing.T) {
 		"one failure with a random UUID":      {scripted{uuid: random, payload: stable, fails: []int{2}}, true, ""},
 		"two failures with a random UUID":     {scripted{uuid: random, payload: stable, fails: []int{2, 3}}, true, "may be random"},
 		"two failures with the record's UUID": {scripted{uuid: always("order-7"), payload: stable, fails: []int{2, 3}}, false, ""},
+		"two failures with a UUID in the key": {scripted{uuid: always("key-7"), payload: stable, fails: []int{2, 3}}, false, ""},
+		"two failures with a header's UUID":   {scripted{uuid: always("header-7"), payload: stable, fails: []int{2, 3}}, false, ""},
+		"only the payloads differ":            {scripted{uuid: stable, payload: random}, false, "different payloads"},
+		"no second call for Watermill's UUID": {scripted{uuid: always("sent-7"), payload: random}, false, ""},
+		"no second call without a UUID":       {scripted{uuid: always(""), payload: random}, false, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

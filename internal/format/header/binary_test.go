@@ -7,6 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
@@ -27,4 +28,12 @@ func FuzzBinaryMetadataIsStorableAndReturns(f *testing.F) {
 		header.DecodeBinary(msg)
 		require.Equal(t, want, msg.Metadata)
 	})
+}
+
+func TestABinaryUUIDIsStorableAndReturns(t *testing.T) {
+	msg := &message.Message{UUID: "\xff", Metadata: message.Metadata{event.UUIDKey: "\xff"}}
+	header.EncodeBinary(msg)
+	require.False(t, header.HasCopiedUUID(msg.Metadata, msg.UUID), "the outbox would drop it")
+	header.Unpack(msg)
+	require.Equal(t, "\xff", msg.UUID)
 }
