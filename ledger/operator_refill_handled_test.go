@@ -171,3 +171,69 @@ func TestACancelledRefillOfHandledEventsFinishesThoseWithoutAKey(t *testing.T) {
 	require.Equal(t, []string{"e1", "e2", "e3", "e4", "e5"}, s.waiting())
 	require.Equal(t, "e1", value[string](s, "select string_agg(event_id, ' ') from millrace.inbox where due_at <= now()"))
 }
+
+func TestACancelledRefillOfHandledEventsStaysInItsPeriod(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 1, 3)
+	s.relay()
+	s.takes("projector", s)
+	s.exec("update millrace.inbox set updated_at = updated_at - interval '1 day' where event_id = 'o0-v1'")
+	request := s.handled()
+	request.Since = request.Until.Add(-time.Hour)
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	_, err := s.pausing(interrupt).Refill(ctx, request)
+	require.ErrorIs(t, err, context.Canceled)
+	control, j := s.jobs(1)
+	_, err = control.Cancel(t.Context(), j.ID, operator, false)
+	require.NoError(t, err)
+	require.Equal(testkit.Promise(t), []string{"o0-v2", "o0-v3"}, s.waiting())
+}
+
+func TestARecordOfAnotherTypeOrTimeIsNotHandledAgain(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	at := time.Now().Truncate(time.Millisecond)
+	record := func(eventType string, at time.Time) *kgo.Record {
+		return &kgo.Record{Topic: s.topic, Value: []byte("body"), Timestamp: at, Headers: []kgo.RecordHeader{
+			{Key: event.IDKey, Value: []byte("taken")}, {Key: event.TypeKey, Value: []byte(eventType)},
+		}}
+	}
+	testkit.Produce(t, record("paid", at), record("shipped", at), record("paid", at.Add(time.Second))) // the last as in a recreated topic
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, record_time, payload_hash)
+		select 'projector', 'derived:' || o, 'done', $1, 0, o, $2, sha256('body') from generate_series(0, 2) o`, s.topic, at)
+	request := s.handled()
+	request.Type = "paid"
+	_, err := s.ledger(s.with()).Refill(t.Context(), request)
+	require.NoError(t, err)
+	require.Equal(testkit.Promise(t), []string{"derived:0"}, s.waiting())
+}
+
+// Under another key, the event would not block the later records of its own.
+func TestARefilledEventWaitsUnderItsBinaryKey(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.exec(`insert into millrace.outbox (event_id, topic, partition_key, metadata)
+		values ('e', $1, 'base64:/w==', '{"millrace_base64": "[\"partition_key\"]"}')`, s.topic)
+	s.relay()
+	s.takes("projector", s)
+	_, err := s.ledger(s.bare()).Refill(t.Context(), s.handled())
+	require.NoError(t, err)
+	require.Equal(t, testkit.ReadTopic(t, s.topic)[0].Key, value[[]byte](s, "select record_key from millrace.inbox"))
+	require.True(t, value[bool](s, "select due_at <= millrace.clock() from millrace.inbox"), "the refill has released that key")
+}
+
+func TestARefillRefusesALimitThatItWouldIgnore(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	for want, request := range map[string]ledger.RefillRequest{
+		"cannot be combined":  {Handled: true, Until: now, Skipped: true},
+		"Since selects":       {Since: now},
+		"Until selects":       {Until: now},
+		"Until is required":   {Handled: true},
+		"is not before Until": {Handled: true, Since: now, Until: now},
+	} {
+		require.ErrorContains(t, request.Validate(), want)
+	}
+}

@@ -11,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
@@ -178,4 +180,23 @@ func TestTheRefusalOfTheHandledIDNamesTheDecorator(t *testing.T) {
 		return nil, events.Publish("parts", msg, msg)
 	})
 	require.ErrorContains(t, err, "outbox.WithEventIDs")
+}
+
+func TestAnEventThatIsHandledAgainRepeatsNoFollowUpOrTimer(t *testing.T) {
+	t.Parallel()
+	tx, bound, _ := openTx(t, testkit.Migrated(t), outbox.PublisherConfig{})
+	sent := event.New("reminder", nil, event.WithID("sent"))
+	sent.SetContext(event.ContextWithTx(t.Context(), tx))
+	require.NoError(t, bound.Publish("orders", sent))
+	defer followup.BeginAgain(tx, func(_ txcontext.Tx, _ string, messages []*message.Message) ([]*message.Message, error) {
+		return slices.DeleteFunc(messages, func(msg *message.Message) bool { return msg.UUID == sent.UUID }), nil
+	})()
+	require.NoError(t, bound.Publish("orders", sent, message.NewMessage("new", nil)))
+	ids, _ := idsAndUUIDs(t, tx, "orders")
+	require.Equal(t, []string{"sent", "new"}, ids)
+
+	timers, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
+	require.NoError(t, err)
+	require.NoError(t, timers.Schedule("orders", "7", time.Now().Add(time.Hour), sent))
+	require.Zero(t, testkit.Scan[int](t, tx, "select count(*) from millrace.outbox_timer"))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/outbox/pgbroker"
 )
@@ -217,4 +218,24 @@ func TestValidateNamesEveryBadField(t *testing.T) {
 	t.Parallel()
 	require.Regexp(t, "(?s)Parallelism.*MaxInFlight.*Lease", pgbroker.SubscriberConfig{Parallelism: -1, MaxInFlight: -1, Lease: 10}.Validate())
 	require.Regexp(t, "(?s)Schema.*DirectURL", pgbroker.Config{Schema: "A b", DirectURL: "postgres://h:port"}.Validate())
+}
+
+func TestAProcessHasTheTurnWhileItReadsTheTopic(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1")
+	subscriber, turn := s.subscriber(pgbroker.SubscriberConfig{Consumer: "billing", Parallelism: 1}), transport.NewTurn()
+	messages, err := transport.Consumer{Turn: turn}.Subscribe(t.Context(), subscriber, "orders")
+	require.NoError(t, err)
+	testkit.Receive(t, messages).Ack()
+	require.Equal(t, transport.TurnState{Applies: true}, turn.State())
+	require.NoError(t, subscriber.Close())
+	require.True(t, turn.State().Away)
+}
+
+func TestBinaryMetadataArrivesAsItWasPublished(t *testing.T) {
+	s := newSystem(t)
+	testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic, metadata)
+		values ('a1', 'orders', '{"schema": "base64:/w==", "millrace_base64": "[\"schema\"]"}')`)
+	s.send()
+	require.Equal(t, "\xff", testkit.Receive(t, s.read(billing).messages).Metadata["schema"])
 }
