@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -182,4 +183,24 @@ func TestAProcessWithAClaimSendsHeartbeatsDuringItsShutdown(t *testing.T) {
 	require.Eventually(t, func() bool {
 		return testkit.Scan[bool](t, db, "select seen_at > $1 from millrace.inbox_process", since)
 	}, time.Minute, 100*time.Millisecond)
+}
+
+func TestOnlyAProcessWithAClaimKeepsTryingExtraHeartbeats(t *testing.T) {
+	db, err := sql.Open("postgres", "")
+	require.NoError(t, err)
+	require.NoError(t, db.Close()) // so each try fails, and is logged
+	synctest.Test(t, func(t *testing.T) {
+		log := watermill.NewCaptureLogger()
+		s := &subscription{statements: t.Context(), logger: log, process: roster.NewProcess(db, DefaultSchema, log)}
+		s.process.Add(roster.Subscription{Consumer: "mail", Topic: "orders"})
+		defer s.sendHeartbeats()()
+		tries := func() int {
+			<-time.After(roster.Silence)
+			synctest.Wait()
+			return len(log.Captured()[watermill.DebugLogLevel])
+		}
+		require.Zero(t, tries())
+		s.working.add("slow")
+		require.Greater(t, tries(), 3)
+	})
 }
