@@ -15,7 +15,7 @@ import (
 func newBystander(t *testing.T) (s *subscription, db *sql.DB, look func() bool) {
 	t.Helper()
 	s, db = newSubscription(t)
-	s.topicTurn = transport.NewTurn()
+	s.permit = transport.NewTopicPermit()
 	return s, db, func() bool {
 		s.looked = time.Time{}
 		return s.mayClaim(t.Context())
@@ -60,14 +60,14 @@ func TestNoProcessStandsInWhileAReaderMayBeAtWork(t *testing.T) {
 func TestAStandInStepsBack(t *testing.T) {
 	t.Parallel()
 	s, db, look := newBystander(t)
-	s.topicTurn.StandIn(true)
+	s.permit.StandIn(true)
 	s.fill(t.Context(), t.Context(), func() {})
 	require.False(t, look(), "it has caught up")
 
-	s.topicTurn.StandIn(true)
+	s.permit.StandIn(true)
 	withoutInbox(t, db, func() { require.False(t, look(), "it cannot see the others") })
 
-	s.topicTurn.StandIn(true)
+	s.permit.StandIn(true)
 	parkClaimed(t, db, "slow")
 	require.False(t, look(), "another process has a claim")
 }
@@ -77,10 +77,10 @@ func TestANewReaderClaimsWithoutWaitingForAPoll(t *testing.T) {
 	s, db, _ := newBystander(t)
 	parkDue(t, db, "due")
 	parkClaimed(t, db, "slow")
-	s.topicTurn.StandIn(true) // until its first look
+	s.permit.StandIn(true) // until its first look
 	start(t.Context(), t, s)
-	require.Eventually(t, func() bool { return !s.topicTurn.State().StandsIn }, time.Minute, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return !s.permit.State().StandsIn }, time.Minute, 5*time.Millisecond)
 	require.Equal(t, []string{"due"}, dueIDs(t, db))
-	s.topicTurn.Enter()
+	s.permit.Enter()
 	testkit.Receive(t, s.messages).Ack()
 }

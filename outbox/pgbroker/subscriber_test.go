@@ -220,16 +220,16 @@ func TestValidateNamesEveryBadField(t *testing.T) {
 	require.Regexp(t, "(?s)Schema.*DirectURL", pgbroker.Config{Schema: "A b", DirectURL: "postgres://h:port"}.Validate())
 }
 
-func TestAProcessHasTheTurnWhileItReadsTheTopic(t *testing.T) {
+func TestAProcessHasThePermitWhileItReadsTheTopic(t *testing.T) {
 	s := newSystem(t)
 	s.send("a1")
-	subscriber, turn := s.subscriber(pgbroker.SubscriberConfig{Consumer: "billing", Parallelism: 1}), transport.NewTurn()
-	messages, err := transport.Consumer{Turn: turn}.Subscribe(t.Context(), subscriber, "orders")
+	subscriber, permit := s.subscriber(pgbroker.SubscriberConfig{Consumer: "billing", Parallelism: 1}), transport.NewTopicPermit()
+	messages, err := transport.Consumer{TopicPermit: permit}.Subscribe(t.Context(), subscriber, "orders")
 	require.NoError(t, err)
 	testkit.Receive(t, messages).Ack()
-	require.Equal(t, transport.TurnState{Applies: true}, turn.State())
+	require.Equal(t, transport.PermitState{Applies: true}, permit.State())
 	require.NoError(t, subscriber.Close())
-	require.True(t, turn.State().Away)
+	require.True(t, permit.State().Away)
 }
 
 func TestBinaryMetadataArrivesAsItWasPublished(t *testing.T) {
