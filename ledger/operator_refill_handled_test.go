@@ -237,3 +237,23 @@ func TestARefillRefusesALimitThatItWouldIgnore(t *testing.T) {
 		require.ErrorContains(t, request.Validate(), want)
 	}
 }
+
+// A key that stayed held until the end would not count towards MaxWaiting.
+func TestARefillReleasesABinaryKeyOnceItIsComplete(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.exec(`insert into millrace.outbox (event_id, topic, partition_key, metadata)
+		values ('e', $1, 'base64:/w==', '{"millrace_base64": "[\"partition_key\"]"}')`, s.topic)
+	s.relay()
+	s.takes("projector", s)
+	var due []bool
+	config := s.bare()
+	config.OnProgress = func(p ledger.Progress) {
+		if p.Pass == ledger.PassRefill {
+			due = append(due, value[bool](s, "select due_at <= millrace.clock() from millrace.inbox"))
+		}
+	}
+	_, err := s.ledger(config).Refill(t.Context(), s.handled())
+	require.NoError(t, err)
+	require.Equal(t, []bool{true}, due)
+}

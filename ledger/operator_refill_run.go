@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -43,6 +44,8 @@ type refillRun struct {
 	room   int          // events that may be added before the waiting ones are counted again
 	lease  *lease.Lease // the hold on the keys
 	done   atomic.Int64 // events of this job that are in the inbox
+
+	binaryKeys map[string]string // the inbox's key for each key that the outbox stores in Base64
 }
 
 // partitionEnd is where a partition ended at some time.
@@ -65,7 +68,7 @@ func newRefillRun(ctx context.Context, p *refillPlan) (*refillRun, error) {
 	hold := lease.New(p.request.Hold, func(ctx context.Context) error {
 		return store.HoldRefilled(ctx, p.request.Consumer, p.request.Topic, p.request.Hold)
 	})
-	return &refillRun{refillPlan: p, store: store, ends: ends, lease: hold}, nil
+	return &refillRun{binaryKeys: map[string]string{}, refillPlan: p, store: store, ends: ends, lease: hold}, nil
 }
 
 // chunk is the work of one transaction.
@@ -204,7 +207,7 @@ func (r *refillRun) fill(ctx context.Context, keys []*lostKey) error {
 		}
 		if r.room -= len(k.events); k.key != nil {
 			r.room-- // the first one
-			c.complete = append(c.complete, []byte(*k.key))
+			c.complete = append(c.complete, []byte(cmp.Or(r.binaryKeys[*k.key], *k.key)))
 		}
 	}
 	return r.flush(ctx, &c)
@@ -300,7 +303,7 @@ func (r *refillRun) records(ctx context.Context, events []refill.Event) (map[eve
 	return byPlace, nil
 }
 
-// delivered returns an event as the topic would have delivered it.
+// delivered returns an event as the topic would have delivered it, and notes a binary key.
 func (r *refillRun) delivered(record outbox.Record, at refill.Event) inbox.Event {
 	header.DecodeBinary(record.Message)
 	e := inbox.Event{
@@ -312,6 +315,9 @@ func (r *refillRun) delivered(record outbox.Record, at refill.Event) inbox.Event
 	}
 	if key, ok := event.Key(record.Message); ok {
 		e.Delivery.Key = []byte(key)
+		if at.Key != nil && *at.Key != key {
+			r.binaryKeys[*at.Key] = key
+		}
 	}
 	return e
 }
