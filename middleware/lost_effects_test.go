@@ -190,3 +190,15 @@ func TestABatchDoesNotRepeatTheHandlerOfANackedMessage(t *testing.T) {
 	require.Equal(t, 1, calls.get())
 	require.Equal(testkit.Promise(t), []string{"other"}, testkit.Column[string](t, r.db, "select event_id from effect"))
 }
+
+func TestWithoutOffsetsTheRequeuerGetsThePoisonMessageOfEachHandlerOnce(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.router([]message.HandlerMiddleware{middleware.Dedup{DB: r.db}.Middleware}, map[string]message.NoPublishHandlerFunc{"requeuer": write})
+	for _, handler := range []string{"bill", "ship", "ship"} {
+		msg := event.New("order.paid", nil, event.WithID("e-1"))
+		msg.Metadata[wmiddleware.PoisonedTopicKey], msg.Metadata[wmiddleware.PoisonedHandlerKey] = "payments", handler
+		r.deliver(msg)
+	}
+	require.Equal(testkit.Promise(t), 2, r.effects())
+}

@@ -216,3 +216,13 @@ func TestTheDayOfAnEventIsNotThatOfWhatFollowsFromIt(t *testing.T) {
 	require.Equal(t, scheduled.Metadata[event.DeliverAtKey], out[2].metadata["original_deliver_at"])
 	require.Equal(t, 2, r.count("select count(*) from millrace.outbox where deliver_at is null"))
 }
+
+func TestAReturnedCopyDoesNotInheritTheNotedUUIDOfItsEvent(t *testing.T) {
+	t.Parallel()
+	out, incoming := &recorder{}, event.New("order.paid", nil)
+	incoming.UUID, incoming.Metadata[event.UUIDKey] = "own", "own"
+	_, err := middleware.Dedup{DB: newRig(t).db, Consumer: "projection", Outbox: out, OutboxTopic: "invoices"}.Middleware(message.PassthroughHandler)(incoming)
+	require.NoError(t, err)
+	require.Len(t, out.messages, 1)
+	require.NotContains(t, out.messages[0].Metadata, event.UUIDKey)
+}

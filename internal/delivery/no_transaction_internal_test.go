@@ -79,3 +79,21 @@ func TestStatisticsAreRenewedOnlyWhileTheFirstRowsDouble(t *testing.T) {
 	}
 	require.Equal(t, []int64{300, 600, 1100, 2100, 4100, 8200}, signals)
 }
+
+func TestAnEventThatEntersOrLeavesTheInboxEndsAllAnswers(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*Delivery){
+		"it is parked": func(d *Delivery) { d.noTx.disposed() },
+		"it is replayed": func(d *Delivery) {
+			d.event.Replayed = true
+			d.noTx.of.recall(d)
+		},
+	} {
+		var consumer NoTransaction
+		d, next := &Delivery{noTx: &noTxDelivery{of: &consumer}}, transport.Waiting{ID: "next"}
+		consumer.memory.expectAnswers(d, []transport.Waiting{next}).until = time.Now().Add(time.Hour)
+		change(d)
+		known, _ := consumer.memory.useAnswer(d, next)
+		require.False(t, known, name)
+	}
+}
