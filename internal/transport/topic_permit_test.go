@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
@@ -160,4 +161,24 @@ func TestALiftedTurnLimitsNothing(t *testing.T) {
 		running.end(t)
 		require.Zero(t, permit.State())
 	})
+}
+
+func TestAShutdownEndsTheWaitBehindARunningHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		alone, stopping := reading(), make(chan struct{})
+		begin(t.Context(), alone, true)
+		waiting := begin(event.ContextWithStopping(t.Context(), stopping), alone, false)
+		close(stopping)
+		require.False(t, waiting.waits())
+		require.Nil(t, <-waiting.answer)
+	})
+}
+
+func TestAProcessThatGetsItsTopicWakesItsParkedEventsAndNoLongerStandsIn(t *testing.T) {
+	alone := transport.NewTurn()
+	alone.StandIn(true)
+	alone.Enter()
+	require.Len(t, alone.Opened(), 1)
+	alone.Leave()
+	require.Nil(t, alone.Take(t.Context(), true))
 }

@@ -1,0 +1,65 @@
+package chains_test
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/transport/chains"
+)
+
+// onePartition is a topic whose new and parked events run one at a time.
+type onePartition struct {
+	alone     *transport.Turn
+	workers   *chains.Workers
+	partition *chains.Partition
+	output    chan *message.Message
+}
+
+func withOnePartition(t *testing.T, test func(*testing.T, onePartition)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		o := onePartition{alone: transport.NewTurn(), output: make(chan *message.Message)}
+		o.alone.Enter()
+		o.workers = chains.NewWorkers(chains.Config{
+			Output: o.output, Turn: o.alone, Logger: watermill.NopLogger{}, Parallelism: 2, WholePartitions: true, MaxInFlight: 10, MaxInFlightBytes: 5000,
+		})
+		defer o.workers.Start()()
+		o.partition = o.workers.NewPartition(t.Context(), 0, emptyMessages{})
+		defer o.partition.Drop()
+		test(t, o)
+	})
+}
+
+func TestAParkedEventWaitsExactlyUntilTheBacklogIsHandled(t *testing.T) {
+	withOnePartition(t, func(t *testing.T, o onePartition) {
+		o.partition.Add(slices.Values([]chains.Record{{Content: 0}, {Position: chains.Position{Offset: 1}, Content: 1}}))
+		begun := make(chan func(), 1)
+		go func() { begun <- o.alone.Take(t.Context(), true) }()
+		for range 2 {
+			synctest.Wait()
+			require.Empty(t, begun)
+			(<-o.output).Ack()
+		}
+		synctest.Wait()
+		require.Len(t, begun, 1)
+	})
+}
+
+func TestAPartitionIsReleasedOnlyAfterTheHandlerOfAParkedEventOrTheTimeout(t *testing.T) {
+	for _, handling := range []time.Duration{time.Second, time.Hour} {
+		withOnePartition(t, func(t *testing.T, o onePartition) {
+			began := time.Now()
+			defer time.AfterFunc(handling, o.alone.Take(t.Context(), true)).Stop()
+			o.alone.Leave()
+			o.workers.Release(time.Minute, o.partition)
+			require.Equal(t, min(handling, time.Minute), time.Since(began))
+		})
+	}
+}
