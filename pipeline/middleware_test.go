@@ -480,3 +480,17 @@ func TestTheFirstParkingOfAFailedEventIsLoggedAsAnError(t *testing.T) {
 		})
 	}
 }
+
+func TestAHandlerGetsTheUUIDThatMiddlewareInFrontSetsWithThePayload(t *testing.T) {
+	t.Parallel()
+	m, handled := newTeam(t), make(chan string, 1)
+	m.run(func(msg *message.Message) error {
+		handled <- msg.UUID
+		return nil
+	}, passing(func(msg *message.Message) *message.Message {
+		msg.UUID, msg.Payload = "inner", []byte("inner")
+		return msg
+	}), m.p.Middleware)
+	m.write("a")
+	require.Equal(t, "inner", testkit.Receive(t, handled))
+}

@@ -445,3 +445,28 @@ func TestCloseDoesNotWaitWithoutARunningRelay(t *testing.T) {
 		assert.Empty(t, loggedErrors(s.log))
 	}
 }
+
+func TestAnEventWithoutAKeyWhoseIDIsTakenStaysInItsTopicsShard(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
+	s.publish("other", plain(t.Context(), "a", event.IDKey, "7"))
+	for range 8 {
+		s.publish("orders", plain(t.Context(), "a"), plain(t.Context(), "b", event.IDKey, "7"),
+			plain(t.Context(), "c", event.IDKey, "7", "topic_poisoned", "other"))
+	}
+	assert.Equal(testkit.Promise(t), []int{24}, testkit.Column[int](t, s.db, "select count(*) from millrace.outbox where topic = 'orders' group by shard"))
+}
+
+func TestPublisherWritesInANewTransactionOnTheContextOfAnEndedOne(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
+	var late context.Context
+	require.NoError(t, s.JoinTx(t.Context(), func(ctx context.Context, _ *sql.Tx) error {
+		late = context.WithoutCancel(ctx)
+		return nil
+	}))
+	tx := testkit.Begin(t, s.db)
+	s.publish("orders", plain(event.ContextWithTx(late, tx), "a"))
+	require.NoError(t, tx.Commit())
+	assert.Equal(t, []string{"a"}, s.payloads())
+}

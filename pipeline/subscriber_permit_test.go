@@ -155,3 +155,11 @@ func TestParkedEventsAreNotStrandedByAReaderThatIgnoresThem(t *testing.T) {
 	m.await(m.rows, "p1 done, p2 done")
 	require.Positive(t, m.infoLines("no reader of their topic"))
 }
+
+func TestTwoDeadLettersInOneChainDoNotWaitForEachOther(t *testing.T) {
+	t.Parallel()
+	m := newTeam(t)
+	m.run(nothing, middleware.DeadLetter{DB: m.db}.Middleware, middleware.DeadLetter{DB: m.db}.Middleware, middleware.Dedup{DB: m.db}.Middleware)
+	m.write("a")
+	m.await(m.rows, "a done")
+}

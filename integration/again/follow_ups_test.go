@@ -180,3 +180,29 @@ func TestWithoutATransactionEventsRepeatInOrderAndSendTheirFollowUpsAgain(t *tes
 	require.Empty(t, errorsWith(log, ""))
 	f.requireBalance()
 }
+
+func TestSeveralFollowUpsThatAreKnownByTheirUUIDsAreSentOnceAndLeaveNoGap(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, 0)
+	p := f.pipeline(watermill.NopLogger{})
+	route := handlers.Event[int]{Topic: f.Topic, Type: "placed"}.On(func(ctx context.Context, tx *sql.Tx, _ int) error {
+		var parts []*message.Message
+		for _, uuid := range []string{"first", "second"} {
+			version, err := outbox.NextVersion(ctx, tx, "invoice", "1")
+			if err != nil {
+				return err
+			}
+			msg := event.New("invoiced", nil, event.WithID(uuid), event.Aggregate("invoice", "1", version))
+			delete(msg.Metadata, event.IDKey)
+			parts = append(parts, event.InTx(ctx, msg, tx))
+		}
+		return p.Outbox().Publish(f.FollowUps, parts...)
+	})
+	require.NoError(t, p.Consume(f.Consumer, handlers.ConsumerConfig{}, route))
+	testkit.Run(t, p)
+	f.writeNumbers(1)
+	f.awaitDone(1)
+	f.handleAgain(1)
+	require.Equal(testkit.Promise(t), 2, f.count("millrace.outbox where topic = 'invoices'"))
+	require.Equal(t, 2, testkit.Scan[int](t, f.db, "select version from millrace.aggregate_version"))
+}

@@ -136,3 +136,14 @@ func TestAnErasedEventIsNotHandled(t *testing.T) {
 		require.Equal(testkit.Promise(t), []string{"a-0", "a-2", "a-3"}, s.seen())
 	})
 }
+
+func TestACopyFromDebeziumIsDropped(t *testing.T) {
+	t.Parallel()
+	s := newService(t, "kafka")
+	for _, id := range []string{"17", "17", "18"} {
+		testkit.Produce(t, &kgo.Record{Topic: s.topic, Value: []byte(id), Headers: []kgo.RecordHeader{{Key: "id", Value: []byte(id)}}})
+	}
+	s.start(handlers.ConsumerConfig{DebeziumRouter: true}, nil)
+	s.eventually("the last record runs", func() bool { return s.runsOf("18") > 0 })
+	require.Equal(testkit.Promise(t), []string{"17", "18"}, s.seen())
+}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -191,4 +192,22 @@ func TestHangingTransactionsStopNoConsumerWithoutOne(t *testing.T) {
 	s.run(r)
 	s.write("a-0", "a-1")
 	s.awaitRows("done", 2)
+}
+
+func TestADeadLetterThatIsPutBackIsDoneOnlyAfterTheRowsBeforeIt(t *testing.T) {
+	t.Parallel()
+	s := newService(t, "kafka")
+	s.backlog(series("a", 0, 24)...) // with each eighth event, one more may lack its row
+	testkit.Produce(t, record(s.topic, "b", "b", event.IDKey, "dlq:"+s.name+":b", event.OriginalIDKey, "b",
+		delivery.TopicKey, s.topic, delivery.ConsumerKey, s.name))
+	allow := s.refuseRows("a-23")
+	hold, entered, release := holdAt(t, "a-23")
+	s.start(handlers.ConsumerConfig{}, hold)
+	await(t, entered, "the last event before it runs")
+	s.awaitRows("done", 23)
+	release()
+	s.eventually("the dead letter runs", func() bool { return s.runsOf("b") > 0 })
+	testkit.Never(t, func() bool { return s.rows("done") > 23 }, time.Second, tick, "the later event has its row first")
+	allow()
+	s.awaitRows("done", 25)
 }
