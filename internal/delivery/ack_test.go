@@ -29,7 +29,7 @@ func answerTo(msg *message.Message) answer {
 type inFlight struct {
 	*scene
 	received *message.Message
-	shared   *delivery.Composer
+	shared   *delivery.Middleware
 	gone     chan struct{} // closing it ends the subscriber's wait
 	answered chan answer
 }
@@ -40,12 +40,12 @@ func newInFlight(ctx context.Context, t *testing.T) *inFlight {
 	f.start(placed)
 	closing, out := make(chan struct{}), make(chan *message.Message)
 	close(closing)
-	f.shared = delivery.NewComposer(closing, watermill.NopLogger{})
-	source, err := delivery.NewFeed(f.config, topic, nil, f.shared)
+	f.shared = delivery.NewMiddleware(closing, watermill.NopLogger{})
+	source, err := delivery.NewSubscription(f.config, topic, nil, f.shared)
 	require.NoError(t, err)
 	go func() {
 		msg := record(ctx, "e1", "{}")
-		source.Pass(msg, out, nil, f.gone)
+		source.Emit(msg, out, nil, f.gone)
 		f.answered <- answerTo(msg)
 	}()
 	f.received = testkit.Receive(t, out)

@@ -16,10 +16,10 @@ func TestAParkedEventBehindARunningHandlerKeepsItsClaimUntilItsTopicMoves(t *tes
 	s := newScene(t)
 	s.park, s.err = delivery.Park{MaxRounds: 5, MinDelay: time.Millisecond}, errDeclined
 	s.earlier(s.start(placed), record(t.Context(), "e1", "{}"))
-	alone := transport.NewTurn()
+	alone := transport.NewTopicPermit()
 	alone.Enter()
 	defer alone.Take(t.Context(), false)()
-	s.config.Turn = alone
+	s.config.TopicPermit = alone
 	consumer, err := delivery.NewConsumer(s.config, s.config.Routes.Handle, false)
 	require.NoError(t, err)
 

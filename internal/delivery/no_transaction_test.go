@@ -28,17 +28,17 @@ type withoutTx struct {
 
 func newWithoutTx(t *testing.T) *withoutTx {
 	t.Helper()
-	return newScene(t).withoutTx(delivery.NewComposer(nil, watermill.NopLogger{}))
+	return newScene(t).withoutTx(delivery.NewMiddleware(nil, watermill.NopLogger{}))
 }
 
-func (s *scene) withoutTx(shared *delivery.Composer) *withoutTx {
+func (s *scene) withoutTx(shared *delivery.Middleware) *withoutTx {
 	s.t.Helper()
 	w := &withoutTx{scene: s, stop: make(chan struct{}), gone: make(chan struct{})}
 	w.park = delivery.Park{MaxRounds: 5, MinDelay: time.Millisecond}
 	w.start(placed)
 	w.config.Routes, w.config.Calls.ClaimTime, w.config.Settler.MaxCrashes = nil, time.Hour, delivery.NoCrashLimit
 	var err error
-	w.consumer, err = delivery.NewNoTransaction(delivery.NoTransactionConfig{Config: w.config, Topic: topic, Parks: true, Composer: shared})
+	w.consumer, err = delivery.NewNoTransaction(delivery.NoTransactionConfig{Config: w.config, Topic: topic, Parks: true, Middleware: shared})
 	require.NoError(s.t, err)
 	return w
 }
@@ -48,7 +48,7 @@ func (w *withoutTx) deliver(msg *message.Message, router func(*message.Message))
 	out := make(chan *message.Message)
 	go func() {
 		defer close(out)
-		w.consumer.Pass(msg, out, w.stop, w.gone)
+		w.consumer.Emit(msg, out, w.stop, w.gone)
 	}()
 	for sent := range out {
 		w.runs = append(w.runs, sent.UUID)
@@ -98,7 +98,7 @@ func TestWithoutATransactionAnEventThatTheRouterHasNotAnsweredIsNacked(t *testin
 
 	close(w.stop)
 	unsent := record(t.Context(), "unsent", "{}")
-	w.consumer.Pass(unsent, nil, w.stop, nil)
+	w.consumer.Emit(unsent, nil, w.stop, nil)
 	require.Equal(testkit.Promise(t), nack, answerTo(unsent))
 	require.Empty(testkit.Promise(t), w.rows())
 }

@@ -175,7 +175,7 @@ func TestAShutdownEndsTheWaitBehindARunningHandler(t *testing.T) {
 }
 
 func TestAProcessThatGetsItsTopicWakesItsParkedEventsAndNoLongerStandsIn(t *testing.T) {
-	alone := transport.NewTurn()
+	alone := transport.NewTopicPermit()
 	alone.StandIn(true)
 	alone.Enter()
 	require.Len(t, alone.Opened(), 1)

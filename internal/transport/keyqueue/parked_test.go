@@ -1,4 +1,4 @@
-package chains_test
+package keyqueue_test
 
 import (
 	"slices"
@@ -11,24 +11,24 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/internal/transport/chains"
+	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 )
 
 // onePartition is a topic whose new and parked events run one at a time.
 type onePartition struct {
-	alone     *transport.Turn
-	workers   *chains.Workers
-	partition *chains.Partition
+	alone     *transport.TopicPermit
+	workers   *keyqueue.Workers
+	partition *keyqueue.Partition
 	output    chan *message.Message
 }
 
 func withOnePartition(t *testing.T, test func(*testing.T, onePartition)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		o := onePartition{alone: transport.NewTurn(), output: make(chan *message.Message)}
+		o := onePartition{alone: transport.NewTopicPermit(), output: make(chan *message.Message)}
 		o.alone.Enter()
-		o.workers = chains.NewWorkers(chains.Config{
-			Output: o.output, Turn: o.alone, Logger: watermill.NopLogger{}, Parallelism: 2, WholePartitions: true, MaxInFlight: 10, MaxInFlightBytes: 5000,
+		o.workers = keyqueue.NewWorkers(keyqueue.Config{
+			Output: o.output, TopicPermit: o.alone, Logger: watermill.NopLogger{}, Parallelism: 2, WholePartitions: true, MaxInFlight: 10, MaxInFlightBytes: 5000,
 		})
 		defer o.workers.Start()()
 		o.partition = o.workers.NewPartition(t.Context(), 0, emptyMessages{})
@@ -39,7 +39,7 @@ func withOnePartition(t *testing.T, test func(*testing.T, onePartition)) {
 
 func TestAParkedEventWaitsExactlyUntilTheBacklogIsHandled(t *testing.T) {
 	withOnePartition(t, func(t *testing.T, o onePartition) {
-		o.partition.Add(slices.Values([]chains.Record{{Content: 0}, {Position: chains.Position{Offset: 1}, Content: 1}}))
+		o.partition.Add(slices.Values([]keyqueue.Record{{Content: 0}, {Position: keyqueue.Position{Offset: 1}, Content: 1}}))
 		begun := make(chan func(), 1)
 		go func() { begun <- o.alone.Take(t.Context(), true) }()
 		for range 2 {
