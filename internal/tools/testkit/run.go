@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/stretchr/testify/require"
+	"github.com/stretchr/testify/assert"
 )
 
 // Component is a router, a forwarder or a pipeline.
@@ -21,8 +21,9 @@ func Run(t testing.TB, c Component) (stop func()) {
 	ended := make(chan error, 1)
 	go func() { ended <- c.Run(context.Background()) }()
 	stop = sync.OnceFunc(func() {
-		require.NoError(t, c.Close())
-		require.NoError(t, <-ended)
+		if assert.NoError(t, c.Close()) { // OnceFunc would turn the Goexit of require into a panic
+			assert.NoError(t, <-ended)
+		}
 	})
 	t.Cleanup(stop)
 	<-c.Running()
