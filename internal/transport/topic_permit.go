@@ -65,7 +65,7 @@ func (p *TopicPermit) Take(ctx context.Context, parked bool) (give func()) {
 	defer p.leaveLine(place)
 	for !p.lifted {
 		var expiry <-chan time.Time
-		switch kept := keptFor - time.Since(p.moved); {
+		switch kept := min(keptFor-time.Since(p.moved), time.Until(p.yieldUntil)); {
 		case parked && !p.reads && !p.standsIn:
 			return nil
 		case p.running != nil, parked && p.parked[0] != place, !parked && p.parkedNext:

@@ -104,6 +104,17 @@ func TestParkedEventsGetAFifthOfTheTimeInABacklogThatNeverEnds(t *testing.T) {
 	}
 }
 
+// A team's own lock in front of Middleware keeps new events away while a parked one waits.
+func TestALongBacklogKeepsNoFreePermitFromAParkedEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		permit := reading()
+		permit.Moved(true)
+		<-time.After(time.Minute)
+		permit.Moved(true)
+		begin(t.Context(), permit, true).end(t)
+	})
+}
+
 func TestAnEventThatFailsInItsPlaceDoesNotKeepThePermit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		permit := reading()
