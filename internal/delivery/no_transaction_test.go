@@ -285,3 +285,32 @@ func TestWithoutATransactionADeadLetterRecordThatIsPutBackTwiceRunsOnceAsItsEven
 	require.Equal(testkit.Promise(t), []string{"e1"}, w.runs)
 	require.Equal(t, "e1 done", w.rows())
 }
+
+func TestWithoutATransactionAnEventWithATakenIDGetsItsRowAfterARedelivery(t *testing.T) {
+	t.Parallel()
+	w := newWithoutTx(t)
+	w.deliver(record(t.Context(), "e1", "first"), acking)
+	allow := w.refuseRows("raise 'refused'")
+	require.Equal(t, nack, w.ackAtTheEnd(record(t.Context(), "e1", "second")))
+	allow()
+	require.Equal(t, ack, w.deliver(record(t.Context(), "e1", "second"), acking))
+	require.Equal(testkit.Promise(t), "derived done, e1 done", w.rows())
+	require.Len(testkit.Promise(t), w.runs, 2)
+}
+
+func TestWithoutATransactionAnEventWithATakenIDHasACrashNote(t *testing.T) {
+	t.Parallel()
+	w := newWithoutTx(t)
+	w.deliver(record(t.Context(), "e1", "first"), acking)
+	config := delivery.NoTransactionConfig{Config: w.config, Topic: topic, Middleware: delivery.NewMiddleware(nil, watermill.NopLogger{})}
+	config.Settler.MaxCrashes = 3
+	var err error
+	w.consumer, err = delivery.NewNoTransaction(config)
+	require.NoError(t, err)
+	var notes int
+	w.deliver(record(t.Context(), "e1", "second"), func(msg *message.Message) {
+		defer msg.Ack()
+		notes = testkit.Scan[int](t, w.db, "select count(*) from millrace.inbox_suspect where event_id like 'derived:%'")
+	})
+	require.Equal(t, 1, notes)
+}

@@ -103,3 +103,21 @@ func TestASubscriptionKeepsTheDerivedIDOfAMessageWithARandomUUID(t *testing.T) {
 	require.Equal(t, "a-uuid", idAtTheRouter(false))
 	require.Contains(testkit.Promise(t), idAtTheRouter(true), "derived:")
 }
+
+func TestASubscriptionEmitsNothingDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.start(placed)
+	away := testkit.Migrated(t)
+	require.NoError(t, away.Close())
+	s.config.Outage = delivery.NewOutage(away, t.Context().Done(), watermill.NopLogger{})
+	s.config.Outage.Notice(inbox.ErrInfrastructure)
+	subscription, err := delivery.NewSubscription(s.config, topic, nil, delivery.NewMiddleware(nil, watermill.NopLogger{}))
+	require.NoError(t, err)
+	ending, end := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer end()
+	msg, out := record(ending, "e1", "{}"), make(chan *message.Message, 1)
+	subscription.Emit(msg, out, nil, ending.Done())
+	require.Empty(t, out)
+	require.Equal(t, nack, answerTo(msg))
+}
