@@ -189,11 +189,26 @@ func (j *job) examine(ctx context.Context, s source) ([]string, error) {
 	if s.adopted() {
 		return topics, nil
 	}
+	j.noteFixedKey(s.rules.Keys, topics)
 	used, err := texts(ctx, j.db, j.sql("select topic from {{schema}}.outbox where topic = any($1::text[]) limit 1"), pq.Array(topics))
 	if len(used) > 0 {
 		j.report.notef("The outbox already has events of topic %s. The pending rows of %s follow them, even if they are older.", used[0], s.quoted)
 	}
 	return topics, err
+}
+
+// noteFixedKey warns of a key that new code can easily lack. Only the topic's own name is safe, because a pipeline's Publisher puts
+// events without a key into the shard of that key.
+func (j *job) noteFixedKey(keys, topics []string) {
+	if len(keys) == 0 || !strings.HasPrefix(keys[0], "fixed:") {
+		return
+	}
+	const warning = "Your new code must set the key of --key %s too, or its events can overtake the imported ones."
+	if len(topics) != 1 {
+		j.report.notef(warning, keys[0])
+	} else if keys[0] != "fixed:"+topics[0] {
+		j.report.notef(warning+" If it uses the pipeline's Publisher without keys, import with --key fixed:%s instead.", keys[0], topics[0])
+	}
 }
 
 // survey counts the pending rows and returns the topics that the rows name.
@@ -256,11 +271,6 @@ func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []stri
 
 // examineTopic checks that the relay would give records the keys and partitions that the old publisher gave them.
 func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
-	// A pipeline's Publisher puts events without a key into the shard that their topic's name would have as a key.
-	if len(r.Keys) == 1 && strings.HasPrefix(r.Keys[0], "fixed:") && r.Keys[0] != "fixed:"+topic {
-		j.report.notef("Your new code must set the key of --key %s too, or its events can overtake the imported ones. "+
-			"If it uses the pipeline's Publisher without keys, import with --key fixed:%s instead.", r.Keys[0], topic)
-	}
 	if !j.onKafka() {
 		if len(r.Keys) == 0 && !r.AllowKeyChange {
 			j.report.problemf("The table keeps the order of topic %s, and Millrace orders only by key. Add a --key, such as fixed:%[1]s, or --allow-key-change.", topic)
