@@ -14,7 +14,7 @@ import (
 const keptFor = time.Second
 
 // A backlog may never end, so parked events yield to it only for backlogLead. After each of their attempts, they yield again for
-// backlogShare times its duration. So they take a fifth of the time, even if they hang.
+// backlogShare times its duration. So they take up to a fifth of the time, even if they hang.
 const (
 	backlogLead  = 5 * time.Second
 	backlogShare = 4
@@ -129,7 +129,9 @@ func (p *TopicPermit) give(parked bool, held time.Duration) {
 		close(p.running)
 		p.running = nil
 		if parked {
-			p.yieldFor(backlogShare * held)
+			if p.backlog { // otherwise the attempt has delayed nothing
+				p.yieldFor(backlogShare * held)
+			}
 			return
 		}
 		p.parkedNext = p.backlog && len(p.parked) > 0 && !time.Now().Before(p.yieldUntil)

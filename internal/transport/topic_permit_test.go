@@ -108,6 +108,9 @@ func TestParkedEventsGetAFifthOfTheTimeInABacklogThatNeverEnds(t *testing.T) {
 func TestALongBacklogKeepsNoFreePermitFromAParkedEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		permit := reading()
+		beforeTheBacklog := begin(t.Context(), permit, true)
+		<-time.After(time.Hour)
+		beforeTheBacklog.end(t)
 		permit.Moved(true)
 		<-time.After(time.Minute)
 		permit.Moved(true)
@@ -162,7 +165,7 @@ func TestAStoppedDeliveryLeavesItsPlaceToTheNext(t *testing.T) {
 	})
 }
 
-func TestALiftedTurnLimitsNothing(t *testing.T) {
+func TestALiftedPermitLimitsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		permit := transport.NewTopicPermit()
 		running, waiting := begin(t.Context(), permit, false), begin(t.Context(), permit, false)
