@@ -55,7 +55,7 @@ func (p *refillPlan) warnOfOlderRecords() {
 		older += offset
 	}
 	if older > 0 {
-		p.warn("Topic %s has had %s before the events of this rebuild, for example from before a move to Millrace. "+
+		p.warn("Topic %s may have had %s before the events of this rebuild, for example from before a move to Millrace. "+
 			"The consumer gets those after the newer events of their keys, or never. "+
 			"If Kafka still has the whole history, start a consumer with an unused name instead, without a rebuild.",
 			p.request.Topic, prose.Count(older, "record"))

@@ -28,7 +28,7 @@ func TestABrokenErrorIsAFailedAttemptInEveryChain(t *testing.T) {
 	cycle.cause = cycle
 	for name, broken := range map[string]error{"nil pointer": (*wrappingError)(nil), "cycle": cycle, "unprintable": unprintableError{}} {
 		returns := func(*message.Message) ([]*message.Message, error) { return nil, broken }
-		for link, h := range map[string]message.HandlerFunc{
+		for place, h := range map[string]message.HandlerFunc{
 			"DeadLetter": returns,
 			"Drain":      middleware.Drain(returns),
 			"Trace":      middleware.Trace{Tracer: panickingTracer{}}.Middleware(returns),
@@ -38,7 +38,7 @@ func TestABrokenErrorIsAFailedAttemptInEveryChain(t *testing.T) {
 		} {
 			records := &recorder{}
 			_, err := middleware.DeadLetter{Publisher: records, Consumer: "billing"}.Middleware(h)(event.New("x", nil))
-			require.NoError(t, err, "%s in %s", name, link)
+			require.NoError(t, err, "%s in %s", name, place)
 			require.Len(t, records.messages, 1)
 			require.Contains(t, records.messages[0].Metadata[middleware.ReasonPoisonedKey], "middleware_test.", "the type is named")
 		}

@@ -16,8 +16,9 @@ const flushPause = 20 * time.Millisecond
 // Flush waits until the broker has the events that were committed before the call, by any writer of this outbox. Call it before you read
 // a group's lag, because the lag does not count events in the outbox. It needs a running relay in some process, and a relay's rights.
 //
-// Flush does not wait for handlers, for later events, or for events that are delayed or parked in the outbox. It does wait for a paused
-// or held topic, so give ctx a deadline. If ctx ends first, the error wraps that of ctx, and the events stay in the outbox.
+// Flush does not wait for handlers, for later events, or for events that are delayed or parked in the outbox. So it also returns nil if
+// the broker has refused an event. It does wait for a paused or held topic, so give ctx a deadline. If ctx ends first, the error wraps
+// that of ctx, and the events stay in the outbox.
 func (p *Pipeline) Flush(ctx context.Context) error {
 	operator, err := outbox.NewOperator(p.db, outbox.OperatorConfig{Schema: p.config.Schema})
 	if err != nil {
@@ -35,7 +36,7 @@ func (p *Pipeline) Flush(ctx context.Context) error {
 			return nil
 		}
 		if backoff.Sleep(ctx, max(flushPause, time.Since(asked))) != nil { // a long backlog takes long to count
-			return fmt.Errorf(`pipeline: flush: unsent events: %d; "millrace relay status" shows why they wait: %w`, unsent, ctx.Err())
+			return fmt.Errorf(`pipeline: flush: unsent events: %d; "millrace outbox stats --unsent" shows why they wait: %w`, unsent, ctx.Err())
 		}
 	}
 }

@@ -23,20 +23,20 @@ func waitsForItsContext(msg *message.Message) error {
 func TestHealthTellsOfATimeoutThatEndsEveryDelivery(t *testing.T) {
 	t.Parallel()
 	timeout := wmiddleware.Timeout(2 * time.Second)
-	composed, own := newTeam(t), newTeam(t)
-	composed.run(waitsForItsContext, timeout, composed.p.Middleware)
+	withMiddleware, own := newTeam(t), newTeam(t)
+	withMiddleware.run(waitsForItsContext, timeout, withMiddleware.p.Middleware)
 	own.run(waitsForItsContext, timeout, middleware.DeadLetter{DB: own.db}.Middleware, middleware.Dedup{DB: own.db}.Middleware)
-	composed.write("a")
+	withMiddleware.write("a")
 	own.write("a")
 	require.Eventually(t, func() bool {
 		stands := func(m *team) bool {
 			err := m.p.Health(t.Context())
 			return err != nil && strings.Contains(err.Error(), "has stood")
 		}
-		first, second := stands(composed), stands(own)
+		first, second := stands(withMiddleware), stands(own)
 		return first && second
 	}, 2*time.Minute, time.Second)
-	require.Contains(t, composed.errors(), "move Timeout after Middleware")
+	require.Contains(t, withMiddleware.errors(), "move Timeout after Middleware")
 }
 
 func TestHealthPassesWhileAttemptsThatTimeOutCount(t *testing.T) {

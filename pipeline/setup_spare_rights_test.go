@@ -85,7 +85,7 @@ func TestAServiceWhoseEventsFlowIsReady(t *testing.T) {
 
 func TestMiddlewareNeedsTheRightToCountAParkedEventsDay(t *testing.T) {
 	t.Parallel()
-	for _, composed := range []bool{true, false} {
+	for _, withMiddleware := range []bool{true, false} {
 		owner, dsn := testkit.MigratedDatabase(t)
 		db := testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Relay, migrations.Consumer))
 		testkit.Exec(t, owner, "revoke all on millrace.inbox_call from "+testkit.Scan[string](t, db, "select current_user"))
@@ -94,7 +94,7 @@ func TestMiddlewareNeedsTheRightToCountAParkedEventsDay(t *testing.T) {
 		subscriber, err := p.Subscriber("books")
 		require.NoError(t, err)
 		own := message.NewDefaultRouter(nil)
-		if composed {
+		if withMiddleware {
 			own.AddMiddleware(p.Middleware)
 		}
 		own.AddConsumerHandler("books", "orders", subscriber, func(*message.Message) error { return nil })
@@ -102,7 +102,7 @@ func TestMiddlewareNeedsTheRightToCountAParkedEventsDay(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- own.Run(t.Context()) }()
 		require.EventuallyWithT(t, func(c *assert.CollectT) {
-			if err := p.Health(t.Context()); composed {
+			if err := p.Health(t.Context()); withMiddleware {
 				assert.ErrorContains(c, err, "inbox_call")
 			} else {
 				assert.NoError(c, err)

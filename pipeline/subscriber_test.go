@@ -186,7 +186,7 @@ func TestTheNackOfACopyMakesNoDeadLetter(t *testing.T) {
 
 func TestAMistakeInAChainIsNamedAndItsEventWaits(t *testing.T) {
 	t.Parallel()
-	for remedy, link := range map[string]func(*sql.DB) message.HandlerMiddleware{
+	for remedy, inner := range map[string]func(*sql.DB) message.HandlerMiddleware{
 		"add Recoverer": func(db *sql.DB) message.HandlerMiddleware { return middleware.Dedup{DB: db}.Middleware },
 		"leave Consumer empty": func(db *sql.DB) message.HandlerMiddleware {
 			return middleware.Dedup{DB: db, Consumer: "other"}.Middleware
@@ -198,7 +198,7 @@ func TestAMistakeInAChainIsNamedAndItsEventWaits(t *testing.T) {
 		t.Run(remedy, func(t *testing.T) {
 			t.Parallel()
 			m := newTeam(t)
-			stop := m.run(func(*message.Message) error { panic("no credit") }, middleware.DeadLetter{DB: m.db}.Middleware, link(m.db))
+			stop := m.run(func(*message.Message) error { panic("no credit") }, middleware.DeadLetter{DB: m.db}.Middleware, inner(m.db))
 			m.write("a")
 			m.await(m.errors, remedy)
 			stop()

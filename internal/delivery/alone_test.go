@@ -16,10 +16,10 @@ func TestAParkedEventBehindARunningHandlerKeepsItsClaimUntilItsTopicMoves(t *tes
 	s := newScene(t)
 	s.park, s.err = delivery.Park{MaxRounds: 5, MinDelay: time.Millisecond}, errDeclined
 	s.earlier(s.start(placed), record(t.Context(), "e1", "{}"))
-	alone := transport.NewTopicPermit()
-	alone.Enter()
-	defer alone.Take(t.Context(), false)()
-	s.config.TopicPermit = alone
+	permit := transport.NewTopicPermit()
+	permit.Enter()
+	defer permit.Take(t.Context(), false)()
+	s.config.TopicPermit = permit
 	consumer, err := delivery.NewConsumer(s.config, s.config.Routes.Handle, false)
 	require.NoError(t, err)
 
@@ -27,7 +27,7 @@ func TestAParkedEventBehindARunningHandlerKeepsItsClaimUntilItsTopicMoves(t *tes
 	answered := make(chan answer, 1)
 	go func() { answered <- answerOf(consumer, msg) }()
 	require.Eventually(t, renewing.Load, time.Minute, time.Millisecond)
-	alone.Leave()
+	permit.Leave()
 	require.Equal(t, nack, testkit.Receive(t, answered))
 	require.Zero(testkit.Promise(t), s.attempts)
 	require.False(t, renewing.Load())

@@ -60,7 +60,7 @@ func NewSettler(config SettlerConfig) (_ *Settler, err error) {
 }
 
 // Deliver admits an identified delivery, runs its attempts and settles their result. After nil, the message may be acknowledged.
-// Emit an error to GiveBack.
+// Pass an error to GiveBack.
 func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 	ctx, arrived := d.ctx, d.arrival()
 	defer func() {

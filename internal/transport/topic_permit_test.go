@@ -179,9 +179,9 @@ func TestALiftedPermitLimitsNothing(t *testing.T) {
 
 func TestAShutdownEndsTheWaitBehindARunningHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		alone, stopping := reading(), make(chan struct{})
-		begin(t.Context(), alone, true)
-		waiting := begin(event.ContextWithStopping(t.Context(), stopping), alone, false)
+		permit, stopping := reading(), make(chan struct{})
+		begin(t.Context(), permit, true)
+		waiting := begin(event.ContextWithStopping(t.Context(), stopping), permit, false)
 		close(stopping)
 		require.False(t, waiting.waits())
 		require.Nil(t, <-waiting.answer)
@@ -189,10 +189,10 @@ func TestAShutdownEndsTheWaitBehindARunningHandler(t *testing.T) {
 }
 
 func TestAProcessThatGetsItsTopicWakesItsParkedEventsAndNoLongerStandsIn(t *testing.T) {
-	alone := transport.NewTopicPermit()
-	alone.StandIn(true)
-	alone.Enter()
-	require.Len(t, alone.Opened(), 1)
-	alone.Leave()
-	require.Nil(t, alone.Take(t.Context(), true))
+	permit := transport.NewTopicPermit()
+	permit.StandIn(true)
+	permit.Enter()
+	require.Len(t, permit.Opened(), 1)
+	permit.Leave()
+	require.Nil(t, permit.Take(t.Context(), true))
 }

@@ -120,7 +120,7 @@ func (p *Partition) endAside(q *queue, r *pending, verdict outcome) {
 	}
 }
 
-// rejoin puts the refused records back in front of the queue. All messages that have stepped aside must have their answers.
+// rejoin puts the refused records back at the front of the queue. All messages that have stepped aside must have their answers.
 func (q *queue) rejoin() {
 	if refused := slices.DeleteFunc(q.aside, (*pending).handled); len(refused) > 0 {
 		q.records = append(refused, q.records...)

@@ -16,7 +16,7 @@ import (
 
 // onePartition is a topic whose new and parked events run one at a time.
 type onePartition struct {
-	alone     *transport.TopicPermit
+	permit    *transport.TopicPermit
 	workers   *keyqueue.Workers
 	partition *keyqueue.Partition
 	output    chan *message.Message
@@ -25,10 +25,10 @@ type onePartition struct {
 func withOnePartition(t *testing.T, test func(*testing.T, onePartition)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		o := onePartition{alone: transport.NewTopicPermit(), output: make(chan *message.Message)}
-		o.alone.Enter()
+		o := onePartition{permit: transport.NewTopicPermit(), output: make(chan *message.Message)}
+		o.permit.Enter()
 		o.workers = keyqueue.NewWorkers(keyqueue.Config{
-			Output: o.output, TopicPermit: o.alone, Logger: watermill.NopLogger{}, Parallelism: 2, WholePartitions: true, MaxInFlight: 10, MaxInFlightBytes: 5000,
+			Output: o.output, TopicPermit: o.permit, Logger: watermill.NopLogger{}, Parallelism: 2, WholePartitions: true, MaxInFlight: 10, MaxInFlightBytes: 5000,
 		})
 		defer o.workers.Start()()
 		o.partition = o.workers.NewPartition(t.Context(), 0, emptyMessages{})
@@ -41,7 +41,7 @@ func TestAParkedEventWaitsExactlyUntilTheBacklogIsHandled(t *testing.T) {
 	withOnePartition(t, func(t *testing.T, o onePartition) {
 		o.partition.Add(slices.Values([]keyqueue.Record{{Content: 0}, {Position: keyqueue.Position{Offset: 1}, Content: 1}}))
 		begun := make(chan func(), 1)
-		go func() { begun <- o.alone.Take(t.Context(), true) }()
+		go func() { begun <- o.permit.Take(t.Context(), true) }()
 		for range 2 {
 			synctest.Wait()
 			require.Empty(t, begun)
@@ -56,8 +56,8 @@ func TestAPartitionIsReleasedOnlyAfterTheHandlerOfAParkedEventOrTheTimeout(t *te
 	for _, handling := range []time.Duration{time.Second, time.Hour} {
 		withOnePartition(t, func(t *testing.T, o onePartition) {
 			began := time.Now()
-			defer time.AfterFunc(handling, o.alone.Take(t.Context(), true)).Stop()
-			o.alone.Leave()
+			defer time.AfterFunc(handling, o.permit.Take(t.Context(), true)).Stop()
+			o.permit.Leave()
 			o.workers.Release(time.Minute, o.partition)
 			require.Equal(t, min(handling, time.Minute), time.Since(began))
 		})
