@@ -41,6 +41,7 @@ type storedOffset struct {
 	database, incarnation string // "" = its commits are not signed
 	start, began, reread  int64
 	origin                offsets.Origin
+	truncation            offsets.Truncation
 	foreign               bool
 
 	next atomic.Int64 // all records before it are handled; -1 = not known
@@ -98,7 +99,9 @@ func (p *storedOffset) commit(at int64) offsets.Commit {
 	if p == nil {
 		return offsets.Commit{At: at}
 	}
-	return offsets.Commit{At: at, Database: p.database, Made: at, Stored: p.saved, Began: p.began, TopicID: p.topicID, Origin: p.origin}
+	return offsets.Commit{
+		At: at, Database: p.database, Made: at, Stored: p.saved, Began: p.began, TopicID: p.topicID, Origin: p.origin, Truncation: p.truncation,
+	}
 }
 
 // awaitSave has the offsets of signed partitions saved, and waits for that up to patience.

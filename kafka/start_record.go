@@ -20,6 +20,7 @@ var (
 	errRepeats   = errors.New("retention or a purge deleted inbox rows there: unless you intend that, stop the consumer and reset the group to the end of the range")
 	errRewound   = errors.New("the inbox drops each event that it has as a duplicate: to handle events again, run `millrace reconcile refill --handled`; " +
 		"to rebuild from the whole past, give the consumer a new name")
+	errStale    = errors.New("the database has restarted or was restored since; if it has lost effects, " + repeats)
 	errUnplaced = errors.New("the rows were deleted under another or an unknown id of the topic: unless the topic was recreated, stop the consumer and reset the group past them")
 )
 
@@ -65,7 +66,7 @@ func newStoredOffset(r recalled, commit offsets.Commit, begin offsets.Start) *st
 		return p
 	}
 	p.database, p.incarnation, p.saved = r.state.Database, r.state.Incarnation, begin.At
-	p.began, p.origin, p.foreign = begin.Beginning.Began, begin.Origin, begin.Foreign
+	p.began, p.origin, p.truncation, p.foreign = begin.Beginning.Began, begin.Origin, begin.Truncation, begin.Foreign
 	if begin.Restored {
 		p.reread = max(0, commit.At-begin.At)
 	}
@@ -136,6 +137,8 @@ func (s *subscription) logStart(number int32, commit offsets.Commit, begin offse
 			errForeign, watermill.LogFields{"partition": number, "offset": commit.At, "other_database": commit.Database})
 	}
 	switch {
+	case begin.Stale:
+		s.logger.Error("The stored offset may be from before the partition lost records; all of it is read", errStale, at)
 	case begin.PastEnd:
 		s.logger.Error("The committed offset is past the end of the partition: the topic was made anew or has lost records; all of it is read",
 			kerr.OffsetOutOfRange, watermill.LogFields{"partition": number, "offset": commit.At, "from": begin.At})

@@ -38,6 +38,10 @@ func TestYearsThatNeedAMend(t *testing.T) {
 			"a late repair repeats no effect in a peer",
 			"add books orders; truncate-read orders 4; reconcile; write orders 8; days 13; pause books; repair; days 2; upkeep; resume books; work",
 		},
+		{
+			"an offset from before a truncation vouches for nothing",
+			"ids on; add billing payments; write payments 8; truncate-read payments 4; truncate payments 6; backup shop; write payments 4; restore shop; work; upkeep",
+		},
 		{"the log's last row forgets its events", "postgres; add mail orders; write orders 4; days 16; upkeep; upkeep; add search orders; write orders 2"},
 		{"the switch waits for a paused consumer", "postgres; add mail orders; pause mail; write orders 4; switch; resume mail; work; upkeep"},
 		{"an owed skip outlives the switch", "postgres; add mail orders; rollback mail; write orders 4; route mail; switch; days 16; upkeep; upkeep"},

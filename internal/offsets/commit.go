@@ -16,12 +16,14 @@ import (
 // None stands for an offset that does not exist.
 const None = -1
 
-// A signature has up to three parts. Older programs write and read only the first.
+// A signature has up to four parts. Older programs write and read only the first ones.
 const (
-	signaturePrefix = "millrace database "
-	signatureFormat = signaturePrefix + "%s at %d stored %d began %d"
-	topicFormat     = " topic %s"
-	originFormat    = " from %s by %d"
+	signaturePrefix  = "millrace database "
+	signatureFormat  = signaturePrefix + "%s at %d stored %d began %d"
+	topicFormat      = " topic %s"
+	originFormat     = " from %s by %d"
+	truncationPrefix = " truncated "
+	truncationFormat = truncationPrefix + "%d in %d"
 )
 
 // Commit is a group's committed offset on a partition. The fields after At are its signature, whose offsets belong to TopicID.
@@ -33,6 +35,8 @@ type Commit struct {
 	Began    int64  // where signed commits began on the partition
 	TopicID  string // "" = an older program signed it
 	Origin   Origin
+
+	Truncation Truncation
 }
 
 // Origin is the id that a topic's records had before, if any. Adding Shift to an offset of that id gives about the present offset.
@@ -56,6 +60,11 @@ func ParseCommit(at int64, metadata string) Commit {
 	if err != nil {
 		c.Origin = Origin{}
 	}
+	if i := strings.LastIndex(signature, truncationPrefix); i >= 0 {
+		if _, err := fmt.Sscanf(signature[i:], truncationFormat, &c.Truncation.End, &c.Truncation.Incarnation); err != nil {
+			c.Truncation = Truncation{}
+		}
+	}
 	return c
 }
 
@@ -70,6 +79,9 @@ func (c Commit) Signature() string {
 	}
 	if c.Origin.TopicID != "" {
 		text += fmt.Sprintf(originFormat, c.Origin.TopicID, c.Origin.Shift)
+	}
+	if c.Truncation != (Truncation{}) {
+		text += fmt.Sprintf(truncationFormat, c.Truncation.End, c.Truncation.Incarnation)
 	}
 	return text
 }

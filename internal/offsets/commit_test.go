@@ -14,6 +14,7 @@ func FuzzParseCommit(f *testing.F) {
 	f.Add(int64(9), "millrace database ab at 9 stored 7 began -3")
 	f.Add(int64(9), "millrace database ab at 8 stored 7 began 3 topic cd from ef by -2")
 	f.Add(int64(9), "millrace database ab at 8 stored 7 began 3 topic cd from ef")
+	f.Add(int64(9), "millrace database ab at 9 stored 7 began 3 topic truncated 12 in 5")
 	f.Add(int64(-1), "")
 	f.Fuzz(func(t *testing.T, at int64, metadata string) {
 		c := offsets.ParseCommit(at, metadata)

@@ -22,6 +22,7 @@ type Start struct {
 	Restored bool // the database has certainly lost progress that it once held
 	Foreign  bool // a consumer of another database made the commit
 	PastEnd  bool // the commit or the copy lies past the end of the log, and does not count
+	Stale    bool // the row may be from before the log lost its end, so the partition starts as with PastEnd
 	Unplaced bool // inbox rows were deleted, and no mark of this id says whether they lie before At
 
 	Lost      Range // Kafka deleted these records before they were read
@@ -30,10 +31,11 @@ type Start struct {
 	Rewound   Range // the group was moved back or deleted, so these records are read again, and the inbox drops them
 	Uncertain Range // the database may lack these records, and they are not read; offsets below 0 never were in this log
 
-	Origin    Origin    // for the signatures of the coming commits
-	Beginning Beginning // its Began is for those signatures too
-	Changed   bool      // the database does not hold Beginning yet
-	Recovery  *Recovery // nil = nothing to store
+	Origin     Origin     // for the signatures of the coming commits
+	Truncation Truncation // for those signatures too
+	Beginning  Beginning  // its Began is for those signatures too
+	Changed    bool       // the database does not hold Beginning yet
+	Recovery   *Recovery  // nil = nothing to store
 }
 
 // Start decides where a partition starts. It weighs two harms: a record that is skipped loses its effect, and a record that is read
@@ -44,10 +46,14 @@ func (s State) Start(p Partition) Start {
 	if d.row.TopicID == p.TopicID && d.stored {
 		d.began = d.row.Began
 	}
+	d.Truncation = d.truncation()
 	switch c := p.Commit; {
 	case c.At == None:
 		d.withoutCommit()
 	case d.pastEnd(c.At):
+		d.fromFirst()
+	case d.rowMayBeStale():
+		d.Stale = true
 		d.fromFirst()
 	case s.Restored(p.Number, c) || s.own(c) && (c.Signed() || d.signedID() != p.TopicID):
 		d.fromSignature()
@@ -187,6 +193,7 @@ func (d *decision) withoutCommit() {
 // fromFirst reads a log again that was recreated or has lost its end. A stale offset would later skip its new records.
 func (d *decision) fromFirst() {
 	d.At, d.PastEnd = d.first(), true
+	d.noteTruncation()
 	if d.continues() && !d.pastEnd(d.mark()) { // a mark past the end describes records that are gone
 		d.At = max(d.At, min(d.mark(), d.row.Next))
 		d.Spared = between(d.first(), d.At)

@@ -138,6 +138,7 @@ func TestWhereAPartitionStarts(t *testing.T) {
 				c.want.Uncertain = c.want.Recovery.Uncertain
 			}
 			got.Beginning.Next, got.Beginning.Began, got.Changed, got.Origin = 0, 0, false, offsets.Origin{}
+			got.Truncation = offsets.Truncation{}
 			require.Equal(t, c.want, got)
 		})
 	}
