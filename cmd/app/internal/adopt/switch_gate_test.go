@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
@@ -175,11 +176,18 @@ func (l *live) stopWithoutLag() {
 	l.awaitEmpty(l.group)
 }
 
+// awaitNoLag waits as long as the lag falls, because a slow machine has written more records, and also reads them more slowly.
 func (s *shop) awaitNoLag(group string) {
-	require.Eventually(s.t, func() bool {
-		lags, err := s.admin.Lag(s.t.Context(), group)
-		return err == nil && lags.Ok() && len(lags[group].Lag) > 0 && lags[group].Lag.Total() == 0
-	}, patience, 5*tick)
+	for lowest := int64(math.MaxInt64); lowest > 0; {
+		require.Eventually(s.t, func() bool {
+			lags, err := s.admin.Lag(s.t.Context(), group)
+			if err != nil || !lags.Ok() || len(lags[group].Lag) == 0 || lags[group].Lag.Total() >= lowest {
+				return false
+			}
+			lowest = lags[group].Lag.Total()
+			return true
+		}, patience, 5*tick, "the lag stays at %d or more", lowest)
+	}
 }
 
 func (s *shop) awaitEmpty(group string) {
