@@ -161,9 +161,9 @@ func (s *subscription) adjust(ctx context.Context, assigned map[string]map[int32
 			partitions[number] = s.clientOffset(number, begin.At)
 		}
 		// A commit is signed at once for this database and this id. Otherwise it would count as a reset or a move again.
-		if begin.At >= 0 && (begin.At != commit.At || stored.signs(begin) && (!commit.Signed() || begin.Recovery != nil)) {
+		if begin.At >= 0 && (begin.At != commit.At || stored.signs(begin) && (!commit.Signed() || begin.Recovery != nil || begin.Stale)) {
 			begun[number] = kgo.EpochOffset{Epoch: partitions[number].EpochOffset().Epoch, Offset: begin.At}
-			moved = moved || commit.At < 0 && s.config.Start == StartNewest || commit.At >= 0 && (begin.PastEnd || begin.Lost.Len() > 0)
+			moved = moved || commit.At < 0 && s.config.Start == StartNewest || commit.At >= 0 && (begin.PastEnd || begin.Stale || begin.Lost.Len() > 0)
 		}
 	}
 	tracked, err := s.beginAt(ctx, stored, commits, starts)

@@ -16,7 +16,7 @@ import (
 // None stands for an offset that does not exist.
 const None = -1
 
-// A signature has up to four parts. Older programs write and read only the first ones.
+// A signature has up to four parts. Older programs ignore the parts that they do not know.
 const (
 	signaturePrefix  = "millrace database "
 	signatureFormat  = signaturePrefix + "%s at %d stored %d began %d"

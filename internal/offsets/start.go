@@ -22,7 +22,7 @@ type Start struct {
 	Restored bool // the database has certainly lost progress that it once held
 	Foreign  bool // a consumer of another database made the commit
 	PastEnd  bool // the commit or the copy lies past the end of the log, and does not count
-	Stale    bool // the row may be from before the log lost its end, so the partition starts as with PastEnd
+	Stale    bool // the row may be from before the log lost its end, and does not count
 	Unplaced bool // inbox rows were deleted, and no mark of this id says whether they lie before At
 
 	Lost      Range // Kafka deleted these records before they were read
@@ -46,17 +46,17 @@ func (s State) Start(p Partition) Start {
 	if d.row.TopicID == p.TopicID && d.stored {
 		d.began = d.row.Began
 	}
-	d.Truncation = d.truncation()
+	if d.signedHere() {
+		d.Truncation = p.Commit.Truncation
+	}
 	switch c := p.Commit; {
 	case c.At == None:
 		d.withoutCommit()
 	case d.pastEnd(c.At):
 		d.fromFirst()
-	case d.rowMayBeStale():
-		d.Stale = true
-		d.fromFirst()
 	case s.Restored(p.Number, c) || s.own(c) && (c.Signed() || d.signedID() != p.TopicID):
 		d.fromSignature()
+		d.distrustStaleRow()
 	default:
 		d.fromReset()
 	}
@@ -66,7 +66,7 @@ func (s State) Start(p Partition) Start {
 		d.Beginning.Began = min(d.began, d.At)
 	}
 	// A member that was killed between storing and committing leaves the stored offset ahead. That offset stays true.
-	ahead := s.own(p.Commit) && p.Commit.Signed() && d.At == p.Commit.At && d.row.Next > d.At
+	ahead := s.own(p.Commit) && p.Commit.Signed() && d.At == p.Commit.At && d.row.Next > d.At && !d.Stale
 	d.Changed = !d.continues() || d.row.Began != d.Beginning.Began || d.row.Next != d.At && !ahead
 	return d.Start
 }
@@ -117,6 +117,11 @@ func (d *decision) continues() bool { return d.stored && d.row.TopicID == d.Topi
 
 // signedID returns the id that the signature's offsets belong to.
 func (d *decision) signedID() string { return cmp.Or(d.Commit.TopicID, d.row.TopicID, d.TopicID) }
+
+// signedHere reports whether this database has made the commit, under this id.
+func (d *decision) signedHere() bool {
+	return d.own(d.Commit) && d.Commit.Signed() && d.Commit.TopicID == d.TopicID
+}
 
 func (d *decision) pastEnd(at int64) bool { return d.Log != nil && at > d.Log.To }
 
@@ -192,17 +197,24 @@ func (d *decision) withoutCommit() {
 
 // fromFirst reads a log again that was recreated or has lost its end. A stale offset would later skip its new records.
 func (d *decision) fromFirst() {
-	d.At, d.PastEnd = d.first(), true
+	d.At, d.PastEnd = d.Log.To, true
 	d.noteTruncation()
-	if d.continues() && !d.pastEnd(d.mark()) { // a mark past the end describes records that are gone
-		d.At = max(d.At, min(d.mark(), d.row.Next))
-		d.Spared = between(d.first(), d.At)
-	}
-	d.warnOfPurges()
-	d.Repeats = between(d.Repeats.From, min(d.Repeats.To, d.Log.To))
+	d.backToMark()
 	if d.began == None && !d.Start.Foreign {
 		d.skip(0, d.At, Earlier)
 	}
+}
+
+// backToMark moves the start back to the oldest record whose duplicate the inbox would detect. It never moves it forward.
+func (d *decision) backToMark() {
+	oldest := d.first()
+	if d.continues() && !d.pastEnd(d.mark()) { // a mark past the end describes records that are gone
+		oldest = max(oldest, min(d.mark(), d.row.Next))
+	}
+	d.At = min(d.At, oldest)
+	d.Spared = between(d.first(), d.At)
+	d.warnOfPurges()
+	d.Repeats = between(d.Repeats.From, min(d.Repeats.To, d.Log.To))
 }
 
 // fromReset obeys a commit that this database has not made.

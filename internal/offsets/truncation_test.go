@@ -1,6 +1,7 @@
 package offsets_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -29,6 +30,48 @@ func TestARowFromBeforeALogLostItsEndVouchesForNothing(t *testing.T) {
 		require.True(t, restored.Stale)
 		require.EqualValues(t, 100, restored.At, "the purge mark")
 		require.EqualValues(t, 1010, startAt(restored, 1010, 1010, "restored").At, "the log is read again only once")
+	}
+}
+
+func TestAStaleRowOnlyMovesAStartBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		committed, mark, first int64
+		want                   start
+	}{
+		"a commit below the mark":      {600, 800, 0, start{At: 600}},
+		"a commit below the log":       {600, 0, 700, start{At: 700, Lost: offsets.Range{From: 600, To: 700}}},
+		"a row behind the commit":      {1500, 100, 0, start{At: 100, Restored: true}},
+		"a row that equals the commit": {1010, 100, 0, start{At: 100}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := commit("a", c.committed, fmt.Sprintf("db at %d stored %[1]d began 0 topic a truncated 1010 in 7", c.committed))
+			p.Log = &offsets.Range{From: c.first, To: 2000}
+
+			got := knows("a", 1010, c.mark).Start(p)
+
+			require.Equal(t, c.want, start{At: got.At, Lost: got.Lost, Restored: got.Restored})
+			require.True(t, got.Stale)
+			require.True(t, got.Changed, "the stale row is replaced")
+		})
+	}
+}
+
+func TestOnlyAnOffsetThatWasReadProvesATruncation(t *testing.T) {
+	for name, c := range map[string]struct {
+		state     offsets.State
+		partition offsets.Partition
+		end       int64
+	}{
+		"a row past the end":           {knows("a", 1010, 0), commit("a", 5000, ""), 1010},
+		"an interrupted start":         {knows("a", 0, 0), commit("a", 1010, "db at 1010 stored 1010 began 0 topic a"), 1010},
+		"a tool's commit past the end": {knows("a", 250, 0), commit("a", 5000, ""), 0},
+		"a topic without an id":        {knows(zeros, 1010, 0), commit(zeros, 1010, ""), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got := c.state.Start(c.partition)
+			require.True(t, got.PastEnd)
+			require.Equal(t, c.end, got.Truncation.End)
+		})
 	}
 }
 
