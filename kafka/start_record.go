@@ -20,7 +20,7 @@ var (
 	errRepeats   = errors.New("retention or a purge deleted inbox rows there: unless you intend that, stop the consumer and reset the group to the end of the range")
 	errRewound   = errors.New("the inbox drops each event that it has as a duplicate: to handle events again, run `millrace reconcile refill --handled`; " +
 		"to rebuild from the whole past, give the consumer a new name")
-	errStale    = errors.New("the database has restarted or was restored: after a restore, run `millrace reconcile run`; for lost effects, " + repeats)
+	errStale    = errors.New("the database has restarted or was restored: after a restore, run `millrace reconcile run`; if effects were lost, " + repeats)
 	errUnplaced = errors.New("the rows were deleted under another or an unknown id of the topic: unless the topic was recreated, stop the consumer and reset the group past them")
 )
 
@@ -136,10 +136,10 @@ func (s *subscription) logStart(number int32, commit offsets.Commit, begin offse
 		s.logger.Error("The committed offset is another database's; reading continues there, and this database may miss earlier records",
 			errForeign, watermill.LogFields{"partition": number, "offset": commit.At, "other_database": commit.Database})
 	}
+	if begin.Stale {
+		s.logger.Error("The stored offset may be from before the partition lost its end, and is set back", errStale, at)
+	}
 	switch {
-	case begin.Stale:
-		s.logger.Error("The stored offset may be from before the partition lost its end; reading again", errStale,
-			of(offsets.Range{From: begin.At, To: commit.At}))
 	case begin.PastEnd:
 		s.logger.Error("The committed offset is past the end of the partition: the topic was made anew or has lost records; all of it is read",
 			kerr.OffsetOutOfRange, watermill.LogFields{"partition": number, "offset": commit.At, "from": begin.At})
@@ -147,7 +147,7 @@ func (s *subscription) logStart(number int32, commit offsets.Commit, begin offse
 		s.logger.Error("The database was restored or has failed over; reading again from its stored offset", errRestored,
 			of(offsets.Range{From: begin.At, To: commit.At}))
 	default:
-		return begin.At < commit.At
+		return begin.At < commit.At && !begin.Stale
 	}
 	return false
 }

@@ -197,24 +197,17 @@ func (d *decision) withoutCommit() {
 
 // fromFirst reads a log again that was recreated or has lost its end. A stale offset would later skip its new records.
 func (d *decision) fromFirst() {
-	d.At, d.PastEnd = d.Log.To, true
+	d.At, d.PastEnd = d.first(), true
 	d.noteTruncation()
-	d.backToMark()
+	if d.continues() && !d.pastEnd(d.mark()) { // a mark past the end describes records that are gone
+		d.At = max(d.At, min(d.mark(), d.row.Next))
+		d.Spared = between(d.first(), d.At)
+	}
+	d.warnOfPurges()
+	d.Repeats = between(d.Repeats.From, min(d.Repeats.To, d.Log.To))
 	if d.began == None && !d.Start.Foreign {
 		d.skip(0, d.At, Earlier)
 	}
-}
-
-// backToMark moves the start back to the oldest record whose duplicate the inbox would detect. It never moves it forward.
-func (d *decision) backToMark() {
-	oldest := d.first()
-	if d.continues() && !d.pastEnd(d.mark()) { // a mark past the end describes records that are gone
-		oldest = max(oldest, min(d.mark(), d.row.Next))
-	}
-	d.At = min(d.At, oldest)
-	d.Spared = between(d.first(), d.At)
-	d.warnOfPurges()
-	d.Repeats = between(d.Repeats.From, min(d.Repeats.To, d.Log.To))
 }
 
 // fromReset obeys a commit that this database has not made.

@@ -2,7 +2,7 @@ package offsets
 
 import "hash/crc32"
 
-// Truncation is the part of a signature that remembers that the log has lost its end. The zero value means that it has not.
+// Truncation is the part of a signature that remembers that the log has lost its end. The zero value notes no loss.
 //
 // Other records then take those offsets, but the row in an older backup still counts them as handled. A restore would also undo a
 // note in the database, so the commits carry it.
@@ -23,12 +23,17 @@ func (d *decision) noteTruncation() {
 	}
 }
 
-// distrustStaleRow reads the log again if a restore may have brought back a row from before the loss.
+// distrustStaleRow goes back to the purge mark if a restore may have brought back a row from before the loss. A mark past the end
+// counts here, unlike in fromFirst: the backup has the effects of the records that survived.
 func (d *decision) distrustStaleRow() {
-	readable := d.Log != nil && d.continues() && d.row.Next > max(d.first(), d.mark())
-	if readable && d.row.Next <= d.Truncation.End && d.Truncation.Incarnation != d.incarnationSum() {
-		d.Stale, d.Truncation.Incarnation = true, d.incarnationSum()
-		d.backToMark()
+	noted := d.Truncation
+	if noted.End == 0 || noted.Incarnation == d.incarnationSum() || d.Log == nil || !d.continues() || d.row.Next > noted.End {
+		return
+	}
+	d.Truncation.Incarnation = d.incarnationSum()
+	if floor := max(d.first(), d.rowMark()); d.row.Next > floor {
+		d.At, d.Stale = min(d.At, floor), true
+		d.Spared = between(d.first(), d.At)
 	}
 }
 

@@ -25,6 +25,9 @@ func TestARowFromBeforeALogLostItsEndVouchesForNothing(t *testing.T) {
 	require.EqualValues(t, 1011, startAt(rebalanced, 1011, 1011, "restarted").At, "only the present log has had this offset")
 	require.EqualValues(t, 1010, startAt(start{}, 1010, 1010, "restarted").At, "this log has lost nothing")
 
+	interrupted := startAt(rebalanced, 900, 100, "restarted")
+	require.EqualValues(t, 900, startAt(interrupted, 900, 900, "restarted").At, "a killed start had lowered the row already")
+
 	for _, committed := range []int64{1005, 1010, 1500} {
 		restored := startAt(rebalanced, committed, 1010, "restored")
 		require.True(t, restored.Stale)
@@ -49,9 +52,26 @@ func TestAStaleRowOnlyMovesAStartBack(t *testing.T) {
 
 			got := knows("a", 1010, c.mark).Start(p)
 
-			require.Equal(t, c.want, start{At: got.At, Lost: got.Lost, Restored: got.Restored})
+			require.Equal(t, c.want, start{At: got.At, Lost: got.Lost, Restored: got.Restored, Repeats: got.Repeats})
 			require.True(t, got.Stale)
 			require.True(t, got.Changed, "the stale row is replaced")
+		})
+	}
+}
+
+func TestAStaleRowRepeatsNoRecordBelowAPurgeMark(t *testing.T) {
+	for name, c := range map[string]struct {
+		purges offsets.Purges
+		want   int64
+	}{
+		"a mark past the end":     {offsets.Purges{{TopicID: "a", Below: 800}}, 600},
+		"a mark without an id":    {offsets.Purges{{Below: 400}}, 400},
+		"a mark of another topic": {offsets.Purges{{TopicID: "b", Below: 400}}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			state, p := knows("a", 1010, 0), commit("a", 600, "db at 600 stored 600 began 0 topic a truncated 1010 in 7")
+			state.Purges, p.Log = c.purges, &offsets.Range{To: 600}
+			require.Equal(t, c.want, state.Start(p).At)
 		})
 	}
 }
