@@ -36,10 +36,8 @@ func TestAStaleOffsetIsReadAgainOnce(t *testing.T) {
 			old.At, old.Made, old.Stored = c.committed, c.committed, c.committed
 			old.Truncation = offsets.Truncation{End: 10, Incarnation: 7}
 			b.commit(old.At, old.Signature())
-			hold, err := db.BeginTx(t.Context(), nil)
-			require.NoError(t, err)
-			_, err = hold.ExecContext(t.Context(), "lock millrace.inbox in share mode") // so that only the start can commit
-			require.NoError(t, err)
+			hold := testkit.Begin(t, db)
+			testkit.Exec(t, hold, "lock millrace.inbox in share mode") // so that only the start can commit
 
 			_, stop := b.start(dsn)
 
