@@ -26,7 +26,7 @@ type Start struct {
 	Unplaced bool // inbox rows were deleted, and no mark of this id says whether they lie before At
 
 	Lost      Range // Kafka deleted these records before they were read
-	Spared    Range // the settings ask for these records, but their inbox rows may be deleted, so they are not read
+	Spared    Range // these records would be read, but their inbox rows may be deleted
 	Repeats   Range // these records are read although their inbox rows may be deleted
 	Rewound   Range // the group was moved back or deleted, so these records are read again, and the inbox drops them
 	Uncertain Range // the database may lack these records, and they are not read; offsets below 0 never were in this log
