@@ -88,6 +88,8 @@ func (j *Journal) Drop(ctx context.Context, db *sql.DB) error {
 
 // Watch adds triggers to the outbox in schema. They record each claim of a shard and each write of receipts, and each takeover as
 // a fault. Until you call Drop, each write of receipts costs an extra row.
+//
+// A relay that loses its lease can also repeat events without a takeover. Record that with [Journal.Fault].
 func (j *Journal) Watch(ctx context.Context, db *sql.DB, schema string) error {
 	err := validateSchema("schema", schema)
 	if err == nil {

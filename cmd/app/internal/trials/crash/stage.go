@@ -165,6 +165,9 @@ func (s *stage) hear(said word) {
 	if said.Reached {
 		s.faults = append(s.faults, lab.Fault{From: said.At, What: "the case's own"})
 	}
+	if said.LeaseLost { // The trouble began with the last renewal.
+		s.faults = append(s.faults, lab.Fault{From: said.At.Add(-lease), Until: said.At, What: "a relay's lease ran out"})
+	}
 	for _, operation := range said.Operations {
 		s.attempt(operation, said.Outcome)
 	}

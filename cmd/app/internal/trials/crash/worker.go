@@ -119,6 +119,8 @@ type word struct {
 	Outcome    lab.Outcome `json:"outcome,omitempty"`
 	// Fenced says that the relay's receipts were refused, because others own its shards.
 	Fenced bool `json:"fenced,omitempty"`
+	// LeaseLost says that the relay could not renew its lease in time.
+	LeaseLost bool `json:"lease_lost,omitempty"`
 	// Failure is the error with which the worker ends.
 	Failure string `json:"failure,omitempty"`
 	// Foreign says that the consumer has logged an error about the offsets of another database.
