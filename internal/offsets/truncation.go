@@ -25,15 +25,20 @@ func (d *decision) noteTruncation() {
 
 // distrustStaleRow goes back to the purge mark if a restore may have brought back a row from before the loss. A mark past the end
 // counts here, unlike in fromFirst: the backup has the effects of the records that survived.
+//
+// It also stays above the consumer's first start. Another program may have handled the earlier records, and left no inbox rows.
 func (d *decision) distrustStaleRow() {
 	noted := d.Truncation
-	if noted.End == 0 || noted.Incarnation == d.incarnationSum() || d.Log == nil || !d.continues() || d.row.Next > noted.End {
+	if noted.End == 0 || noted.Incarnation == d.incarnationSum() || d.Log == nil || d.continues() && d.row.Next > noted.End {
 		return
 	}
 	d.Truncation.Incarnation = d.incarnationSum()
+	if !d.continues() { // fromSignature has gone back to where signed commits began
+		return
+	}
 	if floor := max(d.first(), d.rowMark()); d.row.Next > floor {
-		d.At, d.Stale = min(d.At, floor), true
-		d.Spared = between(d.first(), d.At)
+		d.At, d.Stale = min(d.At, max(floor, d.row.Began)), true
+		d.Spared = between(d.first(), min(d.At, floor))
 	}
 }
 

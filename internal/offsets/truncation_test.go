@@ -101,3 +101,39 @@ func TestASignatureKeepsItsOriginBesideATruncation(t *testing.T) {
 	}
 	require.Equal(t, c, offsets.ParseCommit(c.At, c.Signature()))
 }
+
+func TestAStaleRowRepeatsNoRecordFromBeforeTheFirstStart(t *testing.T) {
+	for name, c := range map[string]struct {
+		began, mark int64
+		want        start
+	}{
+		"no mark":                       {500, 0, start{At: 500}},
+		"an earlier mark":               {500, 400, start{At: 500, Spared: span{To: 400}}},
+		"a later mark":                  {500, 600, start{At: 600, Spared: span{To: 600}}},
+		"a first start past the commit": {1010, 0, start{At: 1000}},
+		"a row of an older program":     {none, 0, start{At: 0}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			state := knows("a", 1010, c.mark)
+			state.Rows[0] = offsets.Row{TopicID: "a", Next: 1010, Began: c.began}
+
+			got := state.Start(commit("a", 1000, "db at 1000 stored 1000 began 0 topic a truncated 1010 in 7"))
+
+			require.Equal(t, c.want, start{At: got.At, Spared: got.Spared})
+			require.True(t, got.Stale, "the operator is told")
+		})
+	}
+}
+
+func TestABackupFromBeforeAMoveIsReadAgainOnce(t *testing.T) {
+	p := commit("b", 1000, "db at 1000 stored 1000 began 400 topic b truncated 1010 in 7")
+	state := knows("a", 700, 400)
+	restored := state.Start(p)
+	require.EqualValues(t, 400, restored.At)
+
+	state.Rows[0] = offsets.Row{TopicID: "b", Next: 1000, Began: restored.Beginning.Began, Recreated: true}
+	p.Commit.Truncation = restored.Truncation
+	require.EqualValues(t, 1000, state.Start(p).At, "a rebalance")
+	state.Incarnation = "restarted"
+	require.EqualValues(t, 400, state.Start(p).At, "the purged records stay unread, although the mark has the former id")
+}
