@@ -59,7 +59,7 @@ func Boundaries(ctx context.Context, c Config, stride int) ([]Result, error) {
 		sum.Observed["places"], sum.Observed["tried"], sum.Observed["covered"] = totals[victim], tried, covered
 		sum.Reached = covered > 0
 		if !sum.Reached {
-			sum.add("not reached")
+			sum.add(notReached)
 		}
 		sum.Passed = len(sum.Violations) == 0
 		results = append(results, sum)

@@ -3,6 +3,7 @@ package crash
 import (
 	"context"
 	"io"
+	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 
@@ -44,6 +45,9 @@ func TestALeaseThatRunsOutExplainsADuplicate(t *testing.T) {
 	require.NoError(t, err)
 	require.Positive(t, lab.Count(h).WireDuplicates)
 	require.Empty(t, lab.Judge(h))
+	result := Result{Observed: map[string]any{}}
+	s.reportLeases(&result)
+	require.Contains(t, result.Observed, "lost_leases")
 }
 
 func TestOnlyALostLeaseIsAFault(t *testing.T) {
@@ -59,6 +63,36 @@ func TestOnlyALostLeaseIsAFault(t *testing.T) {
 
 			synctest.Wait()
 			require.Len(t, s.faults, faults, "%v", cause)
+		})
+	}
+}
+
+func TestOnlyACaseThatTestedNothingRunsAgain(t *testing.T) {
+	db, dsn := testkit.Database(t)
+	for name, c := range map[string]struct {
+		relays, reachedIn, runs int
+		violations              []string
+		passed                  bool
+	}{
+		"reached in the second run": {relays: 3, reachedIn: 2, runs: 2, passed: true},
+		"never reached":             {relays: 3, runs: 2},
+		"no other relay":            {relays: 1, reachedIn: 2, runs: 1},
+		"a lost event":              {relays: 3, reachedIn: 2, runs: 1, violations: []string{"lost"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runs := 0
+			play := func(_ context.Context, _ *stage, _ *rand.Rand, result *Result) error {
+				runs++
+				result.Reached, result.Violations = runs == c.reachedIn, c.violations
+				return nil
+			}
+
+			results, err := Run(t.Context(), Config{DB: db, DatabaseURL: dsn, OnPostgres: true, Done: func(Result, int, int) {}},
+				[]Case{{Name: migrateCase, Action: Kill, Relays: c.relays, play: play}})
+
+			require.NoError(t, err)
+			require.Equal(t, c.runs, runs)
+			require.Equal(t, c.passed, results[0].Passed)
 		})
 	}
 }

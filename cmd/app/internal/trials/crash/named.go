@@ -134,7 +134,7 @@ func (t *turn) twice(ctx context.Context) error {
 		t.result.add(fmt.Sprintf("%d deliveries and %d effects", len(h.Records), len(h.Effects)))
 	}
 	if !t.result.Reached {
-		t.result.add("not reached")
+		t.result.add(notReached)
 	}
 	return t.judge(ctx, t.result)
 }
@@ -212,7 +212,7 @@ func mixedBatch(ctx context.Context, t *turn) error {
 		return err
 	}
 	if err := await(ctx, reachPatience, relay.reached, relay.exited); err != nil {
-		t.result.add("not reached")
+		t.result.add(notReached)
 	}
 	if err := t.settled(ctx, t.is(1, "select count(*) from {{schema}}.outbox_status where state = 'retrying'")); err != nil {
 		return err

@@ -20,6 +20,9 @@ import (
 	"github.com/millrace-go/millrace/lab"
 )
 
+// notReached is the violation of a case whose fault never happened.
+const notReached = "not reached"
+
 // Run runs the cases in parallel and returns their results in the order of the cases. A case that could not run counts as failed.
 // If ctx ends, Run returns an error and the results of the finished cases.
 func Run(ctx context.Context, c Config, cases []Case) ([]Result, error) {
@@ -34,6 +37,9 @@ func Run(ctx context.Context, c Config, cases []Case) ([]Result, error) {
 	for n, one := range cases {
 		group.Go(func() error {
 			result, err := c.run(running, one)
+			if err == nil && result.bypassed() {
+				result, err = c.run(running, one)
+			}
 			if err != nil && running.Err() != nil {
 				return fmt.Errorf("%s: %w", one.Name, err)
 			}
@@ -100,8 +106,9 @@ func (c Config) run(ctx context.Context, one Case) (result Result, err error) {
 		s.reportWorkers(&result) // one of them may be the cause
 		return result, err
 	}
+	s.reportLeases(&result)
 	if one.Action != "" && !result.Reached {
-		result.add("not reached")
+		result.add(notReached)
 	}
 	result.Passed = len(result.Violations) == 0
 	result.Seconds = time.Since(began).Seconds()

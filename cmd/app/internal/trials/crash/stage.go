@@ -70,6 +70,8 @@ type stage struct {
 	attempts []lab.Operation
 	faults   []lab.Fault
 	kills    int
+
+	lostLeases int
 }
 
 func newStage(c Config, name string) (*stage, error) {
@@ -165,7 +167,8 @@ func (s *stage) hear(said word) {
 	if said.Reached {
 		s.faults = append(s.faults, lab.Fault{From: said.At, What: "the case's own"})
 	}
-	if said.LeaseLost { // The trouble began with the last renewal.
+	if said.LeaseLost { // The stall began up to one lease earlier.
+		s.lostLeases++
 		s.faults = append(s.faults, lab.Fault{From: said.At.Add(-lease), Until: said.At, What: "a relay's lease ran out"})
 	}
 	for _, operation := range said.Operations {
