@@ -137,7 +137,7 @@ func (s *subscription) logStart(number int32, commit offsets.Commit, begin offse
 			errForeign, watermill.LogFields{"partition": number, "offset": commit.At, "other_database": commit.Database})
 	}
 	if begin.Stale {
-		s.logger.Error("The stored offset may be from before the partition lost its end, and is set back; earlier records are not read again",
+		s.logger.Error("The stored offset may be from before the partition lost its end; reading this range again, and nothing before it",
 			errStale, of(offsets.Range{From: begin.At, To: commit.At}))
 	}
 	switch {

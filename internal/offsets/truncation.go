@@ -26,7 +26,8 @@ func (d *decision) noteTruncation() {
 // distrustStaleRow goes back to the purge mark if a restore may have brought back a row from before the loss. A mark past the end
 // counts here, unlike in fromFirst: the backup has the effects of the records that survived.
 //
-// It also stays above the consumer's first start. Another program may have handled the earlier records, and left no inbox rows.
+// It goes back no further than the consumer's first start: another program may have handled the earlier records, and left no inbox
+// rows. If the log was cut below that start, the new records there are skipped. Nothing says where the cut was.
 func (d *decision) distrustStaleRow() {
 	noted := d.Truncation
 	if noted.End == 0 || noted.Incarnation == d.incarnationSum() || d.Log == nil || d.continues() && d.row.Next > noted.End {
