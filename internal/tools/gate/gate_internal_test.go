@@ -19,6 +19,8 @@ func run(t *testing.T, tests string) (status int, said, flaky string) {
 	t.Setenv("GOFLAGS", "") // those of the run that this test is part of
 	require.NoError(t, os.WriteFile("go.mod", []byte("module example\n\ngo 1.26\n"), 0o600))
 	require.NoError(t, os.WriteFile("example_test.go", []byte("package example\n\n"+tests), 0o600))
+	require.NoError(t, os.MkdirAll(filepath.Dir(guaranteesPage), 0o700))
+	require.NoError(t, os.WriteFile(guaranteesPage, []byte("| Nothing lost | `TestNothingIsLost`, `TestSometimesLonger` |"), 0o600))
 	file := filepath.Join(t.TempDir(), "flaky.txt")
 	var out bytes.Buffer
 	status = gate(t.Context(), []string{"./..."}, file, &out)
@@ -48,7 +50,7 @@ func onlyTheSecondTime(t *testing.T, fail func()) {
 func TestAFailureThatDoesNotComeBackIsReportedAsFlakyAndPasses(t *testing.T) {
 	status, said, flaky := run(t, secondTime+`
 func TestSometimes(t *testing.T) { onlyTheSecondTime(t, func() { t.Fatal("the broker was slow") }) }
-func TestAlways(t *testing.T)    {}`)
+func TestAlways(t *testing.T)    { println("panic: in a child process, on purpose") }`)
 	require.Zero(t, status, said)
 	require.Contains(t, flaky, "FLAKY example TestSometimes")
 	require.Contains(t, flaky, "the broker was slow")
@@ -57,13 +59,45 @@ func TestAlways(t *testing.T)    {}`)
 	require.Contains(t, said, flaky)
 }
 
-func TestAPackageThatWasCutShortRunsAgainAsAWhole(t *testing.T) {
-	status, said, flaky := run(t, secondTime+`
-func TestSometimes(t *testing.T) { onlyTheSecondTime(t, func() { panic("cut short") }) }
-func TestBehindIt(t *testing.T)  { t.Log("not left out") }`)
-	require.Zero(t, status, said)
-	require.Contains(t, flaky, "cut short")
-	require.Contains(t, flaky, "not left out")
+func TestACrashOrALeakHasNoSecondChance(t *testing.T) {
+	for name, c := range map[string]struct{ code, reason string }{
+		"panic":              {`panic("cut short")`, "it crashed"},
+		"goroutine":          {`go func() { var p *int; *p = 1 }(); select {}`, "it crashed"},
+		"child process":      {`t.Fatal("its log:\nfatal error: concurrent map writes")`, "it crashed"},
+		"exit":               {`os.Exit(1)`, "failed outside its tests"},
+		"leak within a test": {`t.Fatal("found unexpected goroutines")`, "it leaked goroutines"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			status, said, flaky := run(t, secondTime+`
+func TestFlakyBefore(t *testing.T) { if os.Mkdir("flaked", 0o700) == nil { t.Fail() } }
+func TestSometimes(t *testing.T)   { onlyTheSecondTime(t, func() { `+c.code+` }) }`)
+			require.Equal(t, 1, status, said)
+			require.Contains(t, said, c.reason)
+			require.NotContains(t, flaky, "TestSometimes")
+		})
+	}
+}
+
+func TestAFailureAfterTheLastTestHasNoSecondChance(t *testing.T) {
+	status, said, _ := run(t, secondTime+`
+func TestMain(m *testing.M) { m.Run(); if os.Mkdir("leaked", 0o700) == nil { os.Exit(1) } }
+func TestSound(t *testing.T) {}`)
+	require.Equal(t, 1, status)
+	require.NotContains(t, said, "runs again")
+}
+
+func TestATestOfAGuaranteeHasNoSecondChance(t *testing.T) {
+	status, said, _ := run(t, secondTime+`
+func TestNothingIsLost(t *testing.T) { t.Run("part", func(t *testing.T) { onlyTheSecondTime(t, func() { t.Fatal("timed out") }) }) }`)
+	require.Equal(t, 1, status)
+	require.Contains(t, said, "example TestNothingIsLost: it checks a guarantee")
+	require.NotContains(t, said, "runs again")
+}
+
+func TestTheGateFindsTheGuaranteesOfThisRepository(t *testing.T) {
+	tests, err := guaranteeTests()
+	require.NoError(t, err)
+	require.Contains(t, tests, "TestAKillLosesNothingAndAKeyEndsWithItsNewestEvent")
 }
 
 func TestWhatFailsTwiceFails(t *testing.T) {
@@ -121,7 +155,7 @@ func TestAPromiseMarksItsFailures(t *testing.T) {
 	recorded := &recorder{TB: t}
 	require.Equal(testkit.Promise(recorded), []int{1, 2}, []int{2, 1})
 	require.Contains(t, recorded.said, testkit.Broken)
-	require.NotEmpty(t, final(recorded.said))
+	require.NotEmpty(t, defect(recorded.said))
 }
 
 // recorder is a testing.TB that stores failure messages without stopping the test.

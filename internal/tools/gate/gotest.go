@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"regexp"
 	"strings"
 	"time"
 )
@@ -122,22 +121,19 @@ func isSummary(line string) bool {
 	return strings.HasPrefix(line, "ok  \t") || strings.HasPrefix(line, "FAIL\t")
 }
 
-// cutShort matches the output of a test binary that ended before all its tests had run.
-var cutShort = regexp.MustCompile(`(?m)^(panic: |fatal error: |signal: |exit status [^1])`)
-
 // packageRun is a package whose tests are running.
 type packageRun struct {
 	name    string
 	passed  []event
 	failed  []string                    // top-level tests
 	outputs map[string]*strings.Builder // by top-level test; "" is the package's own
-	cut     bool
+	ended   bool                        // the test program has printed its verdict, so all its tests have run
 }
 
 func (p *packageRun) take(e event) {
 	test, _, isSubtest := strings.Cut(e.Test, "/")
 	p.write(test, e.Output)
-	p.cut = p.cut || cutShort.MatchString(e.Output)
+	p.ended = p.ended || test == "" && e.Output == "FAIL\n"
 	if test == "" || isSubtest {
 		return
 	}
@@ -157,13 +153,13 @@ func (p *packageRun) write(test, output string) {
 	p.outputs[test].WriteString(output)
 }
 
-// end returns a failure for each failed test. If some tests may not have run, it returns one failure for the whole
-// package.
+// end returns a failure for each failed test. If the program crashed, or failed outside its tests, it returns one failure for
+// the whole package.
 func (p *packageRun) end(failed bool) []failure {
 	if !failed {
 		return nil
 	}
-	if p.cut || len(p.failed) == 0 {
+	if !p.ended || len(p.failed) == 0 || defect(p.outputs[""].String()) != "" {
 		var output strings.Builder
 		for _, of := range p.outputs { // of the tests that did not pass
 			output.WriteString(of.String())

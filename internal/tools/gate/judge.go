@@ -9,9 +9,6 @@ import (
 	"path"
 	"regexp"
 	"slices"
-	"strings"
-
-	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 const (
@@ -27,6 +24,10 @@ type flake struct {
 
 // judge runs the tests of the packages and returns an error unless every test has passed in the end.
 func judge(ctx context.Context, packages []string, out io.Writer) ([]flake, error) {
+	guarded, err := guaranteeTests()
+	if err != nil {
+		return nil, err
+	}
 	first, err := goTest(ctx, out, packages...)
 	if err != nil {
 		return nil, err
@@ -44,12 +45,12 @@ func judge(ctx context.Context, packages []string, out io.Writer) ([]flake, erro
 	var flaky []flake
 	var errs []error
 	for _, f := range first.failures {
-		if reason := final(f.output); reason != "" {
+		if reason := f.final(guarded); reason != "" {
 			errs = append(errs, fmt.Errorf("%s: %s", f.name(), reason))
 			continue
 		}
 		fmt.Fprintf(out, "\n%s runs again alone\n", f.name())
-		again, err := f.again(ctx, out)
+		again, err := goTest(ctx, out, "-count=1", "-run=^"+regexp.QuoteMeta(f.test)+"$", f.pkg)
 		switch {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%s: %w", f.name(), err))
@@ -63,25 +64,4 @@ func judge(ctx context.Context, packages []string, out io.Writer) ([]flake, erro
 	}
 	fmt.Fprintf(out, "%d passed, %d failed\n", len(first.passed)+len(flaky), len(errs))
 	return flaky, errors.Join(errs...)
-}
-
-// final says why a failure counts at once, or nothing.
-func final(output string) string {
-	switch {
-	case strings.Contains(output, "WARNING: DATA RACE"), strings.Contains(output, "race detected during execution of test"):
-		return "the race detector has found something"
-	case strings.Contains(output, testkit.Broken):
-		return testkit.Broken
-	case strings.Contains(output, "[build failed]"), strings.Contains(output, "[setup failed]"):
-		return "it does not compile"
-	}
-	return ""
-}
-
-// again runs a failed test by itself, or the whole package if it ended before all of its tests had run.
-func (f failure) again(ctx context.Context, out io.Writer) (*outcome, error) {
-	if f.test == "" {
-		return goTest(ctx, out, "-count=1", f.pkg)
-	}
-	return goTest(ctx, out, "-count=1", "-run=^"+regexp.QuoteMeta(f.test)+"$", f.pkg)
 }

@@ -4,8 +4,12 @@
 //
 // It prints a line for each package, like go test, and the output of each test that failed. Every failed test then runs again alone.
 // If it passes, it is flaky: both outputs go to the file, and the exit status stays 0. Some failures count at once, because a second run
-// says nothing about them: a report of the race detector, an event that was lost, doubled or reordered (testkit.Promise), code that does
-// not compile. A run in which no test ran fails, too.
+// says nothing about them:
+//
+//   - any failure of a test that docs/reference/guarantees.md names;
+//   - an event that was lost, doubled or reordered (testkit.Promise);
+//   - a crash, a data race or a leaked goroutine;
+//   - code that does not compile, or a run without tests.
 //
 // Flags of go test belong in GOFLAGS, so that the second run has them as well.
 package main
