@@ -129,7 +129,7 @@ func (m *move) awaitMore(n int) {
 func (m *move) judge(events int) {
 	m.awaitAllSent()
 	promise := testkit.Promise(m.t)
-	require.Eventually(promise, func() bool {
+	testkit.Eventually(promise, func() bool {
 		return testkit.Scan[int](m.t, m.db, "select count(distinct (consumer, account, n)) from effect") == events*len(m.consumers)
 	}, patience, 5*tick, "an effect is lost")
 	records := len(testkit.ReadTopic(m.t, m.topic))

@@ -122,7 +122,7 @@ func (p *platform) call(method, path, body string) string {
 
 func (p *platform) await(what string, done func() bool) {
 	p.t.Helper()
-	require.Eventually(p.t, done, jvmPatience, jvmTick, what)
+	testkit.Eventually(p.t, done, jvmPatience, jvmTick, what)
 }
 
 func (p *platform) stopConnector() {

@@ -249,7 +249,7 @@ func (s *shop) startConnector() (stop func()) {
 
 func (s *shop) awaitCount(want int, query string) {
 	s.t.Helper()
-	require.Eventually(s.t, func() bool { return testkit.Scan[int](s.t, s.db, query) == want }, patience, tick, query)
+	testkit.AwaitQuery(s.t, s.db, want, patience, tick, query)
 }
 
 func (s *shop) awaitAllSent() {

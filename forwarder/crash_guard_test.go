@@ -2,8 +2,6 @@ package forwarder_test
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -11,10 +9,6 @@ import (
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
-
-func linesWith(log *logged, part string) int {
-	return len(slices.DeleteFunc(log.all(), func(line string) bool { return !strings.Contains(line, part) }))
-}
 
 func TestKillsOfAnIdleRelayDoNotRaiseTheGuard(t *testing.T) {
 	t.Parallel()
@@ -31,21 +25,21 @@ func TestKillsOfAnIdleRelayDoNotRaiseTheGuard(t *testing.T) {
 		stop(t, m.Forwarder)
 	}
 	publish(t, db, "orders", firstVersions(1, 100)...)
-	log := &logged{}
+	log := &testkit.Log{}
 	runLogged(t, db, wire, newConfig(quick()), log)
 	eventually(t, func() bool { return receipts(t, db) == 100 }, "the backlog is not sent")
-	require.Zero(t, linesWith(log, "one event at a time"))
+	require.Empty(t, log.Texts("one event at a time"))
 }
 
 func TestTheGuardLogsWhenItBeginsAndEnds(t *testing.T) {
 	t.Parallel()
-	db, log := testkit.Migrated(t), &logged{}
+	db, log := testkit.Migrated(t), &testkit.Log{}
 	publish(t, db, "orders", versions(1, 1, 3)...)
 	testkit.Exec(t, db, `update millrace.outbox_shard set takeovers = 3`)
 	runLogged(t, db, &sendQueues{}, newConfig(quick()), log)
 	eventually(t, func() bool { return testkit.Scan[int](t, db, `select max(takeovers) from millrace.outbox_shard`) == 0 }, "the count stays")
 	publish(t, db, "orders", orderEvent(1, 4))
 	settled(t, db)
-	require.Equal(t, 1, linesWith(log, "one event at a time"))
-	require.Equal(t, 1, linesWith(log, "in batches again"))
+	require.Len(t, log.Texts("one event at a time"), 1)
+	require.Len(t, log.Texts("in batches again"), 1)
 }

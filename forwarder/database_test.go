@@ -22,7 +22,7 @@ func TestARunningRelayNamesEmptiedTablesAndContinuesAfterMigrateUp(t *testing.T)
 	for _, table := range []string{"outbox_shard", "outbox_control"} {
 		t.Run(table, func(t *testing.T) {
 			t.Parallel()
-			db, wire, log, config := testkit.Migrated(t), &recorder{}, &logged{}, quick()
+			db, wire, log, config := testkit.Migrated(t), &recorder{}, &testkit.Log{}, quick()
 			config.Lease = 3 * time.Second
 			runLogged(t, db, wire, newConfig(config), log)
 			publish(t, db, "orders", orderEvent(1, 1))
@@ -31,8 +31,8 @@ func TestARunningRelayNamesEmptiedTablesAndContinuesAfterMigrateUp(t *testing.T)
 			testkit.Exec(t, db, "truncate millrace."+table)
 			publish(t, db, "orders", versions(1, 2, 3)...)
 			remedy := table + `: run "millrace migrate up"`
-			eventually(t, func() bool { return strings.Contains(strings.Join(log.all(), " "), remedy) }, "the log names the table")
-			require.NotContains(t, strings.Join(log.all(), " "), "does not answer")
+			eventually(t, func() bool { return strings.Contains(log.String(), remedy) }, "the log names the table")
+			require.NotContains(t, log.String(), "does not answer")
 			_, err := operator(t, db).Stats(t.Context())
 			require.ErrorContains(t, err, remedy)
 			_, err = newForwarder(t, db, wire, newConfig(config)).RunOnce(t.Context(), 10)

@@ -138,7 +138,7 @@ func settled(t *testing.T, db *sql.DB) {
 // eventually waits for a condition that changes by itself.
 func eventually(t *testing.T, condition func() bool, what string) {
 	t.Helper()
-	require.Eventually(t, condition, soon, tick, what)
+	testkit.Eventually(t, condition, soon, tick, what)
 }
 
 // back waits until a database that was stopped or killed answers again.
@@ -175,31 +175,6 @@ func once(t *testing.T, r *recorder) {
 		require.False(testkit.Promise(t), seen[id], "event %s was sent twice", id)
 		seen[id] = true
 	}
-}
-
-// logged keeps the messages that are logged as information or error.
-type logged struct {
-	watermill.NopLogger
-	mu    sync.Mutex
-	lines []string
-}
-
-func (l *logged) add(line string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.lines = append(l.lines, line)
-}
-
-func (l *logged) Info(msg string, _ watermill.LogFields) { l.add(msg) }
-func (l *logged) Error(msg string, err error, _ watermill.LogFields) {
-	l.add(msg + ": " + err.Error())
-}
-func (l *logged) With(watermill.LogFields) watermill.LoggerAdapter { return l }
-
-func (l *logged) all() []string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return append([]string(nil), l.lines...)
 }
 
 func newConfig(config outbox.SubscriberConfig) forwarder.Config {

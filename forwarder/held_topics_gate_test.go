@@ -100,14 +100,14 @@ func TestAnUnavailableTopicWaitsAloneAndLosesNothing(t *testing.T) {
 		}, "the shards' frontiers stay behind")
 		stop(t, f)
 
-		log := &logged{}
+		log := &testkit.Log{}
 		runLogged(t, db, publisher, newConfig(config), log)
 		publish(t, db, "missing", versions(1, 51, 60)...)
 		publish(t, db, "orders", versions(2, 1, 10)...)
 		eventually(t, func() bool { return receipts(t, db) == 6010 }, "others wait after a restart")
 		require.Equal(t, 64, lanesHeld(t, db, "missing", "unavailable"))
 		held := func(line string) bool { return strings.HasPrefix(line, "A topic is held") }
-		eventually(t, func() bool { return slices.ContainsFunc(log.all(), held) }, "the relay does not say that it is held")
+		eventually(t, func() bool { return slices.ContainsFunc(log.Texts(""), held) }, "the relay does not say that it is held")
 		wire.set(nil)
 		for version := 61; version <= 100; version++ {
 			publish(t, db, "missing", orderEvent(1, version))

@@ -55,7 +55,7 @@ func TestShardsOfACrashedRelayAreTakenOverWhenItsLeaseHasEnded(t *testing.T) {
 func TestAHandOverThatFailsIsMadeUpFor(t *testing.T) {
 	db := testkit.Migrated(t)
 	wire := &sendQueues{}
-	log := &logged{}
+	log := &testkit.Log{}
 	runLogged(t, db, wire, newConfig(short()), log)
 	sharing(t, db, 64)
 	testkit.Exec(t, db, `create table refusing as select true as now`)
@@ -65,7 +65,7 @@ func TestAHandOverThatFailsIsMadeUpFor(t *testing.T) {
 	second := newForwarder(t, db, wire, newConfig(short()))
 	ended := make(chan error, 1)
 	go func() { ended <- second.Run(context.Background()) }()
-	eventually(t, func() bool { return strings.Contains(strings.Join(log.all(), "\n"), "not now") }, "no hand-over was tried")
+	eventually(t, func() bool { return strings.Contains(log.String(), "not now") }, "no hand-over was tried")
 	testkit.Exec(t, db, `update refusing set now = false`)
 	sharing(t, db, 32, 32)
 	publish(t, db, "orders", firstVersions(1, 300)...)

@@ -3,8 +3,7 @@ package forwarder_test
 import (
 	"errors"
 	"fmt"
-	"strings"
-	"sync"
+	"slices"
 	"testing"
 	"time"
 
@@ -17,50 +16,9 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-// everything is a logger that stores the lines of all levels.
-type everything struct {
-	fields watermill.LogFields
-	lines  *logLines
-}
-
-type logLines struct {
-	mu    sync.Mutex
-	lines []logLine
-}
-
-type logLine struct {
-	level, text string
-	fields      watermill.LogFields
-}
-
-func newEverything() everything { return everything{lines: &logLines{}} }
-
-func (l everything) add(level, text string, fields watermill.LogFields) {
-	l.lines.mu.Lock()
-	defer l.lines.mu.Unlock()
-	l.lines.lines = append(l.lines.lines, logLine{level, text, l.fields.Add(fields)})
-}
-
-func (l everything) Error(msg string, err error, fields watermill.LogFields) {
-	l.add("error", msg+": "+err.Error(), fields)
-}
-func (l everything) Info(msg string, fields watermill.LogFields)  { l.add("info", msg, fields) }
-func (l everything) Debug(msg string, fields watermill.LogFields) { l.add("debug", msg, fields) }
-func (l everything) Trace(msg string, fields watermill.LogFields) { l.add("trace", msg, fields) }
-func (l everything) With(fields watermill.LogFields) watermill.LoggerAdapter {
-	return everything{l.fields.Add(fields), l.lines}
-}
-
 // about returns the lines about an event that begin with text.
-func (l everything) about(text, id string) (lines []logLine) {
-	l.lines.mu.Lock()
-	defer l.lines.mu.Unlock()
-	for _, line := range l.lines.lines {
-		if strings.HasPrefix(line.text, text) && line.fields["event_id"] == id {
-			lines = append(lines, line)
-		}
-	}
-	return lines
+func about(log *testkit.Log, text, id string) []testkit.Line {
+	return slices.DeleteFunc(log.Lines("^"+text), func(line testkit.Line) bool { return line.Fields["event_id"] != id })
 }
 
 // No log line contains an event's content, at any level and after any failure.
@@ -78,7 +36,7 @@ func TestLogsNameTheEventAndItsErrorsAndNothingOfItsContent(t *testing.T) {
 	}}
 	config := quick()
 	config.MaxAttempts = 3
-	logger := newEverything()
+	logger := &testkit.Log{Verbose: true}
 	runLogged(t, db, publisher, newConfig(config), logger)
 
 	refused := event.New("x", []byte(canary), event.WithID("refused"), event.Aggregate("order", "1", 1))
@@ -97,26 +55,22 @@ func TestLogsNameTheEventAndItsErrorsAndNothingOfItsContent(t *testing.T) {
 	isParked(t, db, "undecodable", "quarantined")
 	isParked(t, db, "behind", "blocked")
 	eventually(t, func() bool {
-		return len(logger.about("An event is quarantined", "refused"))+len(logger.about("An event is quarantined", "undecodable")) == 2
+		return len(about(logger, "An event is quarantined", "refused"))+len(about(logger, "An event is quarantined", "undecodable")) == 2
 	}, "nothing is logged")
 
-	parked := logger.about("An event was refused and is parked", "refused")
+	parked := about(logger, "An event was refused and is parked", "refused")
 	require.Len(t, parked, 2)
-	for _, line := range append(parked, logger.about("An event is quarantined", "refused")...) {
-		require.Equal(t, "error", line.level)
-		require.Equal(t, []any{"order/1", "4bf92f3577b34da6a3ce929d0e0e4736"}, []any{line.fields["aggregate"], line.fields["trace_id"]})
+	for _, line := range append(parked, about(logger, "An event is quarantined", "refused")...) {
+		require.Equal(t, watermill.ErrorLogLevel, line.Level)
+		require.Equal(t, []any{"order/1", "4bf92f3577b34da6a3ce929d0e0e4736"}, []any{line.Fields["aggregate"], line.Fields["trace_id"]})
 		require.Equal(t, []any{"orders", "publish", "refused the 1th time"},
-			[]any{line.fields["topic"], line.fields["stage"], line.fields["first_error"]})
+			[]any{line.Fields["topic"], line.Fields["stage"], line.Fields["first_error"]})
 	}
-	require.Contains(t, parked[1].text, "refused the 2th time")
-	quarantined := logger.about("An event is quarantined", "undecodable")[0]
+	require.Contains(t, parked[1].Text, "refused the 2th time")
+	quarantined := about(logger, "An event is quarantined", "undecodable")[0]
 	require.Equal(t, []any{"orders", "decode", "undecodable"},
-		[]any{quarantined.fields["topic"], quarantined.fields["stage"], quarantined.fields["error_class"]})
-	logger.lines.mu.Lock()
-	defer logger.lines.mu.Unlock()
-	for _, line := range logger.lines.lines {
-		require.NotContains(t, fmt.Sprint(line), canary)
-	}
+		[]any{quarantined.Fields["topic"], quarantined.Fields["stage"], quarantined.Fields["error_class"]})
+	require.NotContains(t, logger.String(), canary)
 	require.NotContains(t, testkit.Scan[string](t, db, `select coalesce(string_agg(p::text, ''), '') from millrace.outbox_parked p`), canary)
 }
 
@@ -126,20 +80,12 @@ func TestAnOutageIsNotLoggedEventByEvent(t *testing.T) {
 	const canary = "canary-4711"
 	db := testkit.Migrated(t)
 	publisher := &recorder{refuse: func(string, *message.Message) error { return errors.New("away") }}
-	logger := newEverything()
+	logger := &testkit.Log{Verbose: true}
 	f := runLogged(t, db, publisher, newConfig(quick()), logger)
 	publish(t, db, "orders", event.New("x", []byte(canary), event.Aggregate("order", "1", 1)), event.New("x", []byte(canary), event.Aggregate("order", "2", 1)))
 	eventually(t, func() bool { return f.Stats().Failed > 5 }, "no failures")
-	logger.lines.mu.Lock()
-	defer logger.lines.mu.Unlock()
-	loud := 0
-	for _, line := range logger.lines.lines {
-		require.NotContains(t, fmt.Sprint(line), canary)
-		if line.level == "error" {
-			loud++
-		}
-	}
-	require.Equal(t, 1, loud)
+	require.NotContains(t, logger.String(), canary)
+	require.Len(t, logger.Errors(""), 1)
 }
 
 // While the broker is away the relay neither gives up nor floods the log.
@@ -147,12 +93,12 @@ func TestOutageIsLoggedWhenItBeginsAndWhenItEnds(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	broker := &recorder{refuse: func(string, *message.Message) error { return errors.New("broker is away") }}
-	log := &logged{}
+	log := &testkit.Log{}
 	config := quick()
 	runLogged(t, db, broker, newConfig(config), log)
 	publish(t, db, "orders", orderEvent(1, 1))
 	outage := func(line string) (n int) {
-		for _, l := range log.all() {
+		for _, l := range log.Texts("") {
 			if l == line {
 				n++
 			}
@@ -165,7 +111,7 @@ func TestOutageIsLoggedWhenItBeginsAndWhenItEnds(t *testing.T) {
 	broker.set(nil)
 	settled(t, db)
 	eventually(t, func() bool { return outage("Events are being sent again") == 1 }, "not logged")
-	for _, line := range log.all() {
+	for _, line := range log.Texts("") {
 		require.NotContains(t, line, "version", "a payload")
 	}
 }

@@ -3,7 +3,6 @@ package forwarder_test
 import (
 	"database/sql"
 	"errors"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -86,13 +85,13 @@ func TestEventsWithoutAKeyAreSentInParallel(t *testing.T) {
 
 func TestEventsThatFailOnlyTogetherAreNotBlamed(t *testing.T) {
 	t.Parallel()
-	db, wire, log, config := twentyOrders(t), &recorder{}, &logged{}, parallel()
+	db, wire, log, config := twentyOrders(t), &recorder{}, &testkit.Log{}, parallel()
 	config.Middlewares = []message.HandlerMiddleware{meeting(t, tooLarge)}
 	f := runLogged(t, db, wire, config, log)
 	settled(t, db)
 	require.Equal(testkit.Promise(t), 60, inOrder(t, wire))
 	require.Zero(t, f.Stats().Failed)
-	require.Contains(t, strings.Join(log.all(), " "), "Parallel sends failed")
+	require.Contains(t, log.String(), "Parallel sends failed")
 }
 
 func TestAFailureAmongParallelKeysBlocksOnlyItsKey(t *testing.T) {
@@ -162,7 +161,7 @@ func TestNoParallelSendPassesAnEventThatCannotBeDecoded(t *testing.T) {
 func TestParallelismThatCannotWorkIsNamed(t *testing.T) {
 	t.Parallel()
 	require.ErrorContains(t, forwarder.Config{Parallelism: -1}.Validate(), "Parallelism -1")
-	log := &logged{}
+	log := &testkit.Log{}
 	runLogged(t, testkit.Migrated(t), &sendQueues{}, parallel(), log)
-	require.Contains(t, strings.Join(log.all(), " "), "Parallelism is ignored")
+	require.Contains(t, log.String(), "Parallelism is ignored")
 }

@@ -201,7 +201,7 @@ func TestAnEarlyEventIsParkedUntilItsPredecessorHasCome(t *testing.T) {
 		require.NoError(t, source.Publish("orders", paid("second", 2)))
 		require.Equal(t, 2, testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state = 'parked'"))
 		require.NoError(t, source.Publish("orders", paid("first", 1)))
-		require.Eventually(t, func() bool { return testkit.Scan[string](t, db, noteOfAll) == "123" }, patience, 10*time.Millisecond)
+		testkit.Eventually(t, func() bool { return testkit.Scan[string](t, db, noteOfAll) == "123" }, patience, 10*time.Millisecond)
 		require.NoError(t, router.Close())
 		require.NoError(t, <-ended)
 	})

@@ -74,7 +74,7 @@ func TestKilledReplicasPublishEachTickOnce(t *testing.T) {
 			testkit.Exec(t, held, "select pg_advisory_xact_lock($1)", gate)
 			pass(1)
 			var writers []int
-			require.Eventually(t, func() bool {
+			testkit.Eventually(t, func() bool {
 				writers = testkit.Column[int](t, w.db,
 					"select application_name::int from pg_stat_activity where datname = current_database() and wait_event = 'advisory'")
 				return len(writers) > 0
@@ -90,7 +90,7 @@ func TestKilledReplicasPublishEachTickOnce(t *testing.T) {
 		default:
 			pass(1)
 		}
-		require.Eventually(t, func() bool { return len(w.ticks()) >= tick }, patience, 5*time.Millisecond)
+		testkit.Eventually(t, func() bool { return len(w.ticks()) >= tick }, patience, 5*time.Millisecond)
 	}
 	require.Equal(testkit.Promise(t), want, w.ticks())
 }

@@ -112,7 +112,7 @@ func TestADriverThatDiesIsFollowedByAnotherAndEveryEventIsReleasedOnce(t *testin
 				_, err := doomed.Drive(context.Background(), job.ID)
 				died <- err
 			}()
-			require.Eventually(t, func() bool {
+			testkit.Eventually(t, func() bool {
 				report, err := store.ReplayJob(t.Context(), job.ID)
 				require.NoError(t, err)
 				return report.Done >= 10
@@ -131,7 +131,7 @@ func TestADriverThatDiesIsFollowedByAnotherAndEveryEventIsReleasedOnce(t *testin
 			defer cancel()
 			var running sync.WaitGroup
 			running.Go(func() { other.Run(ctx) })
-			require.Eventually(t, func() bool {
+			testkit.Eventually(t, func() bool {
 				report, err = store.ReplayJob(t.Context(), job.ID)
 				require.NoError(t, err)
 				return report.State == "done"

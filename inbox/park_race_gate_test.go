@@ -70,7 +70,7 @@ func TestUnderConcurrencyNoEventIsStrandedOvertakesOrRepeats(t *testing.T) {
 	for range 2 * keys {
 		require.NoError(t, <-delivered)
 	}
-	require.Eventually(t, func() bool {
+	testkit.Eventually(t, func() bool {
 		return testkit.Scan[int](t, db, "select count(*) from millrace.inbox where state in ('parked', 'blocked')") == 0
 	}, patience, 10*time.Millisecond, "an event is stranded")
 	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))

@@ -80,7 +80,7 @@ func TestReplicasTogetherMakeOneAttemptEachTimeAnEventIsDue(t *testing.T) {
 				}
 			})
 		}
-		require.Eventually(t, func() bool {
+		testkit.Eventually(t, func() bool {
 			return testkit.Scan[int](t, db, "select count(*) from millrace.inbox where rounds = $1", rounds) == events
 		}, patience, tick)
 		require.EqualValues(t, events*rounds, attempts.Load())

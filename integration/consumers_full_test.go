@@ -263,7 +263,7 @@ func TestMembersComingAndGoingUnderSlowHandlersRepeatNothing(t *testing.T) {
 	requireAscending(t, s.effects(consumer))
 	s.awaitCommitted(consumer, s.topic)
 	require.Zero(t, s.count("select count(*) from millrace.inbox where state <> 'done' or attempts > 1"))
-	commits := s.logs.matching(func(line string) bool { return strings.Contains(strings.ToLower(line), "commit") })
+	commits := s.logs.Matching(func(line string) bool { return strings.Contains(strings.ToLower(line), "commit") })
 	require.LessOrEqual(t, len(commits), 2*changes, "%s", commits)
 }
 

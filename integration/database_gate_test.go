@@ -74,7 +74,7 @@ func TestBehindAPoolerInTransactionModeNothingIsLost(t *testing.T) {
 
 			require.Subset(testkit.Promise(t), s.wire(), append(ids, poison.UUID))
 			require.NotContains(testkit.Promise(t), strings.Join(s.wire(), " "), "undone")
-			require.Empty(t, s.logs.matching(func(line string) bool { return strings.Contains(line, "prepared statement") }))
+			require.Empty(t, s.logs.Matching(func(line string) bool { return strings.Contains(line, "prepared statement") }))
 		})
 	}
 }
@@ -92,7 +92,7 @@ func TestARelayBehindAPoolerIsWokenOverTheServersOwnAddress(t *testing.T) {
 	require.NoError(t, s.publishUntil("1", nil))
 	s.awaitSent()
 	require.Less(t, time.Since(began), 3*time.Second)
-	require.Empty(t, s.logs.matching(func(line string) bool { return strings.Contains(line, "wake-ups is lost") }))
+	require.Empty(t, s.logs.Matching(func(line string) bool { return strings.Contains(line, "wake-ups is lost") }))
 }
 
 // publishAtOnce runs concurrent writers. They commit events in separate transactions and roll other transactions back.

@@ -5,11 +5,7 @@ package integration_test
 import (
 	"context"
 	"fmt"
-	"io"
-	"net"
-	"net/url"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -42,14 +38,14 @@ func (s *system) through() (*system, *testkit.Gate) {
 	s.t.Helper()
 	gate, dsn := testkit.NewGate(s.t, s.dsn)
 	other := *s
-	other.dsn, other.logs = dsn, &journal{}
+	other.dsn, other.logs = dsn, &testkit.Log{}
 	other.db = testkit.Open(s.t, "postgres", dsn)
 	other.db.SetMaxOpenConns(20)
 	other.db.SetMaxIdleConns(10)
 	return &other, gate
 }
 
-func (s *system) all() []string { return s.logs.matching(func(string) bool { return true }) }
+func (s *system) all() []string { return s.logs.Matching(func(string) bool { return true }) }
 
 // The database is down while a relay and two consumers have work. Each connects at most once a second and logs the start and the
 // end of the outage once. No attempt counts against an event.
@@ -135,34 +131,8 @@ func TestReceiptsAreNotWrittenTwiceWhereTheAnswerIsLostWhileTheServerIsWriting(t
 	t.Parallel()
 	s := newSystem(t, 2)
 	messages, _ := orderEvents(20)
-	address, err := url.Parse(s.dsn)
-	require.NoError(t, err)
-	server := address.Host
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer listener.Close()
-	address.Host = listener.Addr().String()
-	var mu sync.Mutex
-	var open []net.Conn
-	go func() {
-		for {
-			c, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			up, err := net.Dial("tcp", server)
-			if err != nil {
-				c.Close()
-				continue
-			}
-			mu.Lock()
-			open = append(open, c)
-			mu.Unlock()
-			go func() { _, _ = io.Copy(up, c); up.Close() }()
-			go func() { _, _ = io.Copy(c, up); c.Close() }()
-		}
-	}()
-	db := testkit.Open(t, "postgres", address.String())
+	gate, through := testkit.NewGate(t, s.dsn)
+	db := testkit.Open(t, "postgres", through)
 	f, err := forwarder.NewForwarder(db, s.producer(kafka.PublisherConfig{}), forwarder.Config{Outbox: quick()}, s.logs)
 	require.NoError(t, err)
 	ended := make(chan error, 1)
@@ -180,11 +150,7 @@ func TestReceiptsAreNotWrittenTwiceWhereTheAnswerIsLostWhileTheServerIsWriting(t
 		}
 	}
 	s.await(waiting(1))
-	mu.Lock()
-	for _, c := range open {
-		c.Close()
-	}
-	mu.Unlock()
+	gate.Cut()
 	s.await(waiting(2))
 	require.NoError(t, lock.Commit())
 	s.awaitSent()

@@ -8,13 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
@@ -68,7 +65,7 @@ type system struct {
 	suffix  string // makes the names of consumers this test's own
 	outbox  *outbox.ContextPublisher
 	inbox   *inbox.Store
-	logs    *journal // of every relay and pipeline
+	logs    *testkit.Log // of every relay and pipeline
 }
 
 func newSystem(t *testing.T, partitions int) *system {
@@ -82,7 +79,7 @@ func newSystem(t *testing.T, partitions int) *system {
 	require.NoError(t, err)
 	return &system{
 		t: t, db: db, dsn: dsn, brokers: testkit.Kafka(t), topic: testkit.Topic(t, partitions),
-		suffix: uuid.NewString()[:8], outbox: publisher, inbox: store, logs: &journal{},
+		suffix: uuid.NewString()[:8], outbox: publisher, inbox: store, logs: &testkit.Log{},
 	}
 }
 
@@ -243,15 +240,7 @@ func (s *system) await(condition func() bool) {
 
 func (s *system) awaitFor(patience time.Duration, condition func() bool) {
 	s.t.Helper()
-	polls, late := time.NewTicker(tick), time.After(patience)
-	defer polls.Stop()
-	for !condition() { // in the test's own goroutine, so that it may fail the test
-		select {
-		case <-polls.C:
-		case <-late:
-			require.FailNow(s.t, "it does not happen", "logged:\n%s", strings.Join(s.logs.matching(func(string) bool { return true }), "\n"))
-		}
-	}
+	testkit.Eventually(s.t, condition, patience, tick, "logged:\n%s", s.logs)
 }
 
 // awaitSent waits until every event has a receipt.
@@ -319,44 +308,6 @@ func (c *counter) of(id string) int {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	return c.calls[id]
-}
-
-// journal is a logger that stores its lines.
-type journal struct {
-	mutex sync.Mutex
-	lines []string
-	field watermill.LogFields
-	root  *journal
-}
-
-func (j *journal) write(msg string, err error, fields watermill.LogFields) {
-	to := j
-	if j.root != nil {
-		to = j.root
-	}
-	to.mutex.Lock()
-	defer to.mutex.Unlock()
-	to.lines = append(to.lines, fmt.Sprint(msg, " ", err, " ", j.field.Add(fields)))
-}
-
-func (j *journal) Error(msg string, err error, fields watermill.LogFields) { j.write(msg, err, fields) }
-func (j *journal) Info(msg string, fields watermill.LogFields)             { j.write(msg, nil, fields) }
-func (j *journal) Debug(string, watermill.LogFields)                       {}
-func (j *journal) Trace(string, watermill.LogFields)                       {}
-
-func (j *journal) With(fields watermill.LogFields) watermill.LoggerAdapter {
-	root := j
-	if j.root != nil {
-		root = j.root
-	}
-	return &journal{root: root, field: j.field.Add(fields)}
-}
-
-// matching returns the lines for which match is true.
-func (j *journal) matching(match func(line string) bool) []string {
-	j.mutex.Lock()
-	defer j.mutex.Unlock()
-	return slices.DeleteFunc(slices.Clone(j.lines), func(line string) bool { return !match(line) })
 }
 
 // noRetries dead-letters at the first failure.

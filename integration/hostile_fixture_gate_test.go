@@ -407,7 +407,7 @@ func (h *hostileConsumer) logged(id, text string) bool {
 var brackets = strings.NewReplacer("[", " ", "]", " ")
 
 func (h *hostileConsumer) linesOf(id string) []string {
-	return h.logs.matching(func(line string) bool {
+	return h.logs.Matching(func(line string) bool {
 		line = brackets.Replace(line)
 		return strings.Contains(line, " event_id:"+id+" ") && strings.Contains(line, " consumer:"+h.name+" ")
 	})

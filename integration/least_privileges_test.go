@@ -253,5 +253,5 @@ func TestOutboxOperatorsNeedNoMoreThanTheirRights(t *testing.T) {
 // nothingDenied asserts that no statement failed for a missing right, even if it was retried.
 func (s *system) nothingDenied() {
 	s.t.Helper()
-	require.Empty(s.t, s.logs.matching(func(line string) bool { return strings.Contains(line, "permission denied") }))
+	require.Empty(s.t, s.logs.Matching(func(line string) bool { return strings.Contains(line, "permission denied") }))
 }

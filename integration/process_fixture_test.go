@@ -177,7 +177,7 @@ func (p *signalling) Produce(
 type child struct {
 	cmd    *exec.Cmd
 	fenced chan struct{}
-	logs   *journal
+	logs   *testkit.Log
 }
 
 // startRelayProcess starts a relay in a process of its own, which is gone when the test ends.
@@ -189,7 +189,7 @@ func (s *system) startRelayProcess(lease time.Duration, signal syscall.Signal) *
 func (s *system) startRelay(order relayOrder) *child {
 	s.t.Helper()
 	order.DSN, order.Brokers = s.dsn, s.brokers
-	c := &child{fenced: make(chan struct{}), logs: &journal{}}
+	c := &child{fenced: make(chan struct{}), logs: &testkit.Log{}}
 	c.cmd, _ = s.startProcess(relayVariable, order, func(line string) {
 		if line == "fenced" {
 			close(c.fenced)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/url"
 	"slices"
 	"strconv"
 	"sync"
@@ -16,6 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 // proxy sits between clients and a single broker of any kind. It replaces the broker's address in answers with its own,
@@ -313,12 +314,6 @@ func writeFrame(to io.Writer, frame []byte) error {
 // foreign is a proxy that makes PostgreSQL speak another language. It replaces the texts of errors and notices and keeps their
 // codes and names.
 type foreign struct {
-	listener net.Listener
-	upstream string
-	working  sync.WaitGroup
-	mutex    sync.Mutex
-	conns    []net.Conn
-	closed   bool
 	// translated is how many errors went through.
 	translated atomic.Int64
 }
@@ -326,52 +321,23 @@ type foreign struct {
 // newForeign serves until the test ends, and returns the address with which to connect.
 func newForeign(t *testing.T, dsn string) (*foreign, string) {
 	t.Helper()
-	address, err := url.Parse(dsn)
-	require.NoError(t, err)
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	f := &foreign{listener: listener, upstream: address.Host}
-	f.working.Go(f.serve)
-	t.Cleanup(func() {
-		_ = listener.Close()
-		f.mutex.Lock()
-		f.closed = true
-		for _, conn := range f.conns {
-			_ = conn.Close()
-		}
-		f.mutex.Unlock()
-		f.working.Wait()
-	})
-	address.Host = listener.Addr().String()
-	return f, address.String()
+	f := &foreign{}
+	return f, testkit.Proxy(t, dsn, f.serve)
 }
 
-func (f *foreign) serve() {
-	for {
-		client, err := f.listener.Accept()
-		if err != nil {
-			return
-		}
-		server, err := net.Dial("tcp", f.upstream)
-		if err != nil {
-			_ = client.Close()
-			continue
-		}
-		f.mutex.Lock()
-		f.conns = append(f.conns, client, server)
-		if f.closed {
-			_, _ = client.Close(), server.Close()
-		}
-		f.mutex.Unlock()
-		f.working.Go(func() {
-			_, _ = io.Copy(server, client)
-			_ = server.Close()
-		})
-		f.working.Go(func() {
-			f.translate(client, server)
-			_ = client.Close()
-		})
+func (f *foreign) serve(client net.Conn, address string) {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	defer client.Close()
+	server, err := net.Dial("tcp", address)
+	if err != nil {
+		return
 	}
+	requests.Go(func() {
+		_, _ = io.Copy(server, client)
+		_ = server.Close()
+	})
+	f.translate(client, server)
 }
 
 // translate passes messages on, each a type, a length and a body.

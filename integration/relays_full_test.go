@@ -49,8 +49,8 @@ func TestRelaysKilledBehindAPoolerLeaveNothingBehind(t *testing.T) {
 		where d.datname = current_database() and l.locktype = 'advisory'`))
 	require.Zero(t, s.count(`select count(*) from pg_stat_activity where datname = current_database() and state like 'idle in transaction%'`))
 	for _, c := range children {
-		require.Empty(t, c.logs.matching(func(line string) bool { return strings.Contains(line, "prepared statement") }))
-		require.Empty(t, c.logs.matching(func(line string) bool { return strings.Contains(line, "refused: another relay") }), "a second owner")
+		require.Empty(t, c.logs.Matching(func(line string) bool { return strings.Contains(line, "prepared statement") }))
+		require.Empty(t, c.logs.Matching(func(line string) bool { return strings.Contains(line, "refused: another relay") }), "a second owner")
 	}
 }
 
@@ -79,7 +79,7 @@ func TestSixRelaysRaceQuietly(t *testing.T) {
 		require.Positive(t, of(), "relay %d", n)
 	}
 	requireAscending(t, s.wire())
-	require.Empty(t, s.logs.matching(func(line string) bool {
+	require.Empty(t, s.logs.Matching(func(line string) bool {
 		return strings.Contains(line, "40001") || strings.Contains(line, "40P01") || strings.Contains(line, "does not answer")
 	}))
 

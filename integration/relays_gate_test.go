@@ -109,7 +109,7 @@ func TestStaleRelayDisturbsNoSuccessorAtWork(t *testing.T) {
 	stale.await(s, syscall.SIGKILL)
 	require.Equal(t, before, s.column(owner), "the successor has its shards and its lease")
 	require.Equal(t, 1, s.count("select count(*) from millrace.outbox_relay where lease_until > millrace.clock() and relay_id::text = $1", strings.Fields(before[0])[0]))
-	refused := stale.logs.matching(func(line string) bool { return strings.Contains(line, "refused: another relay") })
+	refused := stale.logs.Matching(func(line string) bool { return strings.Contains(line, "refused: another relay") })
 	require.Len(t, refused, 1, "said once")
 
 	broker.thaw()

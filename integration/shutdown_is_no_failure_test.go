@@ -25,7 +25,7 @@ func (s *system) closing(p *pipeline.Pipeline) (ended chan error) {
 }
 
 func (s *system) logged(part string) bool {
-	return len(s.logs.matching(func(line string) bool { return strings.Contains(line, part) })) > 0
+	return len(s.logs.Matching(func(line string) bool { return strings.Contains(line, part) })) > 0
 }
 
 // launch runs the pipeline and gives what Run returns to ended.

@@ -229,7 +229,7 @@ func TestMiddlewareOfAConsumerSeesEachEventOfItsSlices(t *testing.T) {
 	}}, s.slicer(consumer, changedType, nil))
 	s.awaitInbox(consumer, "done", 60)
 	require.EqualValues(t, 60, seen.Load())
-	require.NotEmpty(t, s.logs.matching(func(line string) bool { return strings.Contains(line, "Slices are not filled") }))
+	require.NotEmpty(t, s.logs.Matching(func(line string) bool { return strings.Contains(line, "Slices are not filled") }))
 }
 
 func TestASliceWhoseHandlerEndsTheTransactionDoublesNothing(t *testing.T) {

@@ -69,7 +69,7 @@ func TestDatabaseWithoutTablesSaysWhatToRunAndCommitsNothing(t *testing.T) {
 	db := testkit.DB(t)
 	_, err := db.Exec(businessTables)
 	require.NoError(t, err)
-	s := &system{t: t, db: db, topic: "orders", logs: &journal{}}
+	s := &system{t: t, db: db, topic: "orders", logs: &testkit.Log{}}
 	s.outbox, err = outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	require.NoError(t, err)
 

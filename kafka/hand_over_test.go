@@ -40,7 +40,7 @@ func TestCommitNeverPassesAnUnhandledMessage(t *testing.T) {
 		}
 		msg.Ack()
 	}
-	require.Eventually(t, func() bool { return committedOffset(t, name, topic) == 40 }, 30*time.Second, 10*time.Millisecond)
+	testkit.EventuallyEqual(t, 40, func() int64 { return committedOffset(t, name, topic) }, 30*time.Second, 10*time.Millisecond)
 	require.NoError(t, held.Context().Err())
 	require.NoError(t, first.Close())
 	require.Error(t, held.Context().Err(), "Close gave up on it")
@@ -54,7 +54,7 @@ func TestCommitNeverPassesAnUnhandledMessage(t *testing.T) {
 		seen[offset(msg)] = true
 		msg.Ack()
 	}
-	require.Eventually(t, func() bool { return committedOffset(t, name, topic) == 100 }, 30*time.Second, 10*time.Millisecond)
+	testkit.EventuallyEqual(t, 100, func() int64 { return committedOffset(t, name, topic) }, 30*time.Second, 10*time.Millisecond)
 }
 
 // Members join and leave while messages flow, and every message is handled. A message is repeated only if an earlier
@@ -112,7 +112,7 @@ func TestRebalanceLosesNothing(t *testing.T) {
 	}
 	works := func(handled func() int) {
 		t.Helper()
-		require.Eventually(t, func() bool { return handled() > 50 }, 30*time.Second, time.Millisecond)
+		testkit.Eventually(t, func() bool { return handled() > 50 }, 30*time.Second, time.Millisecond)
 	}
 	a, handledByA := join()
 	works(handledByA)
@@ -129,7 +129,7 @@ func TestRebalanceLosesNothing(t *testing.T) {
 		defer mu.Unlock()
 		return len(seen)
 	}
-	require.Eventually(t, func() bool { return count() == sent }, 30*time.Second, 10*time.Millisecond)
+	testkit.EventuallyEqual(t, sent, count, 30*time.Second, 10*time.Millisecond)
 	require.NoError(t, b.Close())
 	require.NoError(t, c.Close())
 	handlers.Wait()

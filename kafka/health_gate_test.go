@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -94,27 +93,19 @@ func TestHealthNamesABrokerThatAnswersButRefusesTheConnectionForFetches(t *testi
 	require.NoError(t, s.Health())
 }
 
-type errorCounter struct {
-	watermill.NopLogger
-	lines *atomic.Int32
-}
-
-func (l errorCounter) Error(string, error, watermill.LogFields)         { l.lines.Add(1) }
-func (l errorCounter) With(watermill.LogFields) watermill.LoggerAdapter { return l }
-
 func TestForbiddenFetchIsLoggedOnceAndRepeatedSlowly(t *testing.T) {
 	t.Parallel()
 	cluster, connection := faulty(t)
 	require.NoError(t, cluster.CreateTopic("t", 1, nil))
 	require.NoError(t, newPublisher(t, kafka.PublisherConfig{Connection: connection}).Publish("t", keyed("k", 0, 1)...))
 	fault := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Topic: "t", Err: kerr.TopicAuthorizationFailed, Count: -1})
-	var lines atomic.Int32
-	s, err := kafka.NewSubscriber(kafka.SubscriberConfig{Connection: connection, ConsumerGroup: group()}, errorCounter{lines: &lines})
+	log := &testkit.Log{}
+	s, err := kafka.NewSubscriber(kafka.SubscriberConfig{Connection: connection, ConsumerGroup: group()}, log)
 	messages := subscribe(t, closed(t, s, err), "t")
 	require.Eventually(t, func() bool { return errors.Is(s.Health(), kerr.TopicAuthorizationFailed) }, 30*time.Second, 10*time.Millisecond)
 	t.Log(fault.Hits(), "fetches")
 	require.Less(t, fault.Hits(), 40)
-	require.EqualValues(t, 1, lines.Load())
+	require.Len(t, log.Errors(""), 1)
 	fault.Remove()
 	require.Equal(t, numbers(0, 1), bodies(t, messages, 1))
 	require.NoError(t, s.Health())

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -59,7 +60,7 @@ func TestRecordsDeletedWhileTheGroupWasAwayAreReported(t *testing.T) {
 	closed(t, s, err)
 	messages := subscribe(t, s, topic)
 	expected := []kafka.Lost{{Topic: topic, Partition: 0, From: 2, To: 10}}
-	require.Eventually(t, func() bool { return len(lost.get()) > 0 }, 30*time.Second, 10*time.Millisecond)
+	testkit.Eventually(t, func() bool { return len(lost.get()) > 0 }, 30*time.Second, 10*time.Millisecond)
 	require.Equal(t, expected, lost.get())
 	require.EqualValues(t, 8, expected[0].Records())
 	require.Len(t, logger.Captured()[watermill.ErrorLogLevel], 1)
@@ -95,18 +96,10 @@ func TestANewGroupNamesTheRecordsThatWereDeletedBeforeItBegan(t *testing.T) {
 	topic := newTopic(t, shared, 1, nil)
 	publish(t, topic, keyed("k", 0, 5)...)
 	deleteBefore(t, topic, 2)
-	log := errorLog{errors: make(chan error, 100)}
+	log := &testkit.Log{}
 	s, err := kafka.NewSubscriber(kafka.SubscriberConfig{Connection: shared, ConsumerGroup: group()}, log)
 	closed(t, s, err)
 	require.Equal(t, numbers(2, 3), bodies(t, subscribe(t, s, topic), 3))
-	require.NotEmpty(t, log.errors)
-	require.ErrorContains(t, <-log.errors, "partition 0: offsets 0 to 1 were deleted")
+	require.NotEmpty(t, log.Errors(""))
+	require.Contains(t, log.Errors("")[0], "partition 0: offsets 0 to 1 were deleted")
 }
-
-type errorLog struct {
-	watermill.NopLogger
-	errors chan error
-}
-
-func (l errorLog) Error(_ string, err error, _ watermill.LogFields) { l.errors <- err }
-func (l errorLog) With(watermill.LogFields) watermill.LoggerAdapter { return l }

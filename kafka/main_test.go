@@ -83,7 +83,7 @@ func newTopic(t *testing.T, connection kafka.Connection, partitions int32, setti
 // awaitPartitions waits until the brokers know that a topic has the given number of partitions.
 func awaitPartitions(t *testing.T, client *kadm.Client, topic string, partitions int) {
 	t.Helper()
-	require.Eventually(t, func() bool {
+	testkit.Eventually(t, func() bool {
 		topics, err := client.ListTopics(t.Context(), topic)
 		return err == nil && topics[topic].Err == nil && len(topics[topic].Partitions) == partitions
 	}, 30*time.Second, 10*time.Millisecond)

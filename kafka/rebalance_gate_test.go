@@ -6,11 +6,9 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -95,7 +93,7 @@ func keysStayInOrder(t *testing.T, parallelism int, refuse bool) {
 	// settled waits until the members share the partitions and each has handled some of its own.
 	settled := func(from, to int) {
 		t.Helper()
-		require.Eventually(t, func() bool {
+		testkit.Eventually(t, func() bool {
 			owners, all := map[int32]int{}, 0
 			for _, s := range members[from:to] {
 				owned, err := s.Stats(t.Context())
@@ -112,7 +110,7 @@ func keysStayInOrder(t *testing.T, parallelism int, refuse bool) {
 		mu.Lock()
 		clear(handledBy)
 		mu.Unlock()
-		require.Eventually(t, func() bool {
+		testkit.Eventually(t, func() bool {
 			mu.Lock()
 			defer mu.Unlock()
 			for member := from; member < to; member++ {
@@ -137,15 +135,10 @@ func keysStayInOrder(t *testing.T, parallelism int, refuse bool) {
 	close(stop)
 	expected := <-sent
 	require.Len(t, expected, keys)
-	require.Eventually(t, func() bool {
+	testkit.EventuallyEqual(t, fmt.Sprint(expected), func() string {
 		mu.Lock()
 		defer mu.Unlock()
-		for key, n := range expected {
-			if next[key] != n {
-				return false
-			}
-		}
-		return true
+		return fmt.Sprint(next)
 	}, 30*time.Second, 10*time.Millisecond)
 	require.NoError(t, members[4].Close())
 	handlers.Wait()
@@ -253,7 +246,7 @@ func TestCloseWaitsForNoRebalanceOfOthers(t *testing.T) {
 	require.Equal(t, 1, members())
 	s := subscriber(t, shared, kafka.SubscriberConfig{ConsumerGroup: name, SessionTimeout: 30 * time.Second})
 	subscribe(t, s, topic)
-	require.Eventually(t, func() bool { return members() == 2 }, 30*time.Second, 10*time.Millisecond)
+	testkit.Eventually(t, func() bool { return members() == 2 }, 30*time.Second, 10*time.Millisecond)
 	began := time.Now()
 	require.NoError(t, s.Close())
 	require.Less(t, time.Since(began), 20*time.Second, "the other may take a minute")
@@ -319,31 +312,17 @@ func joinForGood(t *testing.T, group string) {
 	require.Zero(t, synced.ErrorCode)
 }
 
-// joinCounter counts how often a client joins its group.
-type joinCounter struct {
-	watermill.NopLogger
-	joins atomic.Int64
-}
-
-func (c *joinCounter) Debug(text string, _ watermill.LogFields) {
-	if text == "Kafka client: joining group" {
-		c.joins.Add(1)
-	}
-}
-
-func (c *joinCounter) With(watermill.LogFields) watermill.LoggerAdapter { return c }
-
 // A member that closes during a slow rebalance still commits its handled messages. The next owner does not get them again.
 func TestCloseCommitsWhileOthersHoldUpARebalance(t *testing.T) {
 	t.Parallel()
 	topic, name := newTopic(t, shared, 1, nil), group()
-	logger := &joinCounter{}
+	logger := &testkit.Log{Verbose: true}
 	s, err := kafka.NewSubscriber(kafka.SubscriberConfig{Connection: shared, ConsumerGroup: name, SessionTimeout: 30 * time.Second}, logger)
 	require.NoError(t, err)
 	messages := subscribe(t, closed(t, s, err), topic)
 	produceRaw(t, shared, &kgo.Record{Topic: topic, Value: []byte("x")})
 	msg := testkit.Receive(t, messages)
-	joins := func() int { return int(logger.joins.Load()) }
+	joins := func() int { return len(logger.Lines("^Kafka client: joining group$")) }
 	before := joins()
 	joinForGood(t, name) // s joins with it
 	require.Greater(t, joins(), before)
@@ -367,7 +346,7 @@ func TestCloseInARebalanceCommitsNothingForATopicThatWasMadeAnew(t *testing.T) {
 	for i := range 10 {
 		produceRaw(t, shared, &kgo.Record{Topic: topic, Key: []byte("k"), Value: fmt.Append(nil, "old", i)})
 	}
-	logger := &joinCounter{}
+	logger := &testkit.Log{Verbose: true}
 	s, err := kafka.NewSubscriber(kafka.SubscriberConfig{
 		Connection: shared, ConsumerGroup: name, SessionTimeout: 30 * time.Second,
 		MetadataMaxAge: 200 * time.Millisecond, MaxInFlight: 1, // it fetches nothing, and so does not notice
@@ -377,7 +356,7 @@ func TestCloseInARebalanceCommitsNothingForATopicThatWasMadeAnew(t *testing.T) {
 		testkit.Receive(t, messages).Ack()
 	}
 	msg := testkit.Receive(t, messages)
-	joins := func() int { return int(logger.joins.Load()) }
+	joins := func() int { return len(logger.Lines("^Kafka client: joining group$")) }
 	before := joins()
 	joinForGood(t, name)
 	require.Greater(t, joins(), before)

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -164,36 +163,20 @@ func TestNewestOfATopicThatIsMadeLaterIsAllOfIt(t *testing.T) {
 	require.Equal(t, numbers(0, 2), bodies(t, messages, 2))
 }
 
-// waitLog has the topics that the log says are waited for.
-type waitLog struct {
-	watermill.NopLogger
-	fields watermill.LogFields
-	topics chan any
-}
-
-func (l waitLog) With(fields watermill.LogFields) watermill.LoggerAdapter {
-	l.fields = l.fields.Add(fields)
-	return l
-}
-
-func (l waitLog) Info(text string, _ watermill.LogFields) {
-	if text == "Waiting for the topic" {
-		l.topics <- l.fields["topic"]
-	}
-}
-
 func TestATopicThatIsWaitedForIsInTheLog(t *testing.T) {
 	t.Parallel()
 	there, missing := newTopic(t, shared, 1, nil), "test-missing-"+group()
-	logger := waitLog{topics: make(chan any, 10)}
+	logger := &testkit.Log{}
+	waits := func() []testkit.Line { return logger.Lines("^Waiting for the topic$") }
 	s, err := kafka.NewSubscriber(kafka.SubscriberConfig{Connection: shared, ConsumerGroup: group()}, logger)
 	closed(t, s, err)
 	messages := subscribe(t, s, there)
 	subscribe(t, s, missing)
-	require.Equal(t, missing, testkit.Await(t, logger.topics, 30*time.Second, "the log does not say so"))
+	require.Eventually(t, func() bool { return len(waits()) > 0 }, 30*time.Second, 10*time.Millisecond)
+	require.Equal(t, missing, waits()[0].Fields["topic"])
 	publish(t, there, keyed("k", 0, 1)...)
 	require.Len(t, bodies(t, messages, 1), 1)
-	require.Empty(t, logger.topics)
+	require.Len(t, waits(), 1)
 }
 
 func TestReadCommittedSkipsWhatWasAborted(t *testing.T) {

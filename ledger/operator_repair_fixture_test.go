@@ -191,7 +191,7 @@ func (s *shop) consume(name string) *consumer {
 // has waits until a consumer has n effects.
 func (s *shop) has(name string, n int) {
 	s.t.Helper()
-	require.Eventually(s.t, func() bool {
+	testkit.Eventually(s.t, func() bool {
 		return value[int](s, `select count(*) from effect where consumer = $1`, name) >= n
 	}, soon, tick)
 }

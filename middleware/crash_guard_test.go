@@ -33,14 +33,14 @@ func TestOnlyTheFirstEventsOfAPartitionCostANote(t *testing.T) {
 
 func TestEventsTakeEffectWithoutTheTableOfSuspects(t *testing.T) {
 	t.Parallel()
-	r, logger := newRig(t), newCaptured()
+	r, logger := newRig(t), &testkit.Log{}
 	testkit.Exec(t, r.db, "drop table millrace.inbox_suspect")
 	handle := r.consumer(middleware.DeadLetter{Consumer: "projection", Logger: logger}, write)
 	handle("orders", event.New("order.paid", nil))
 	handle("orders", event.New("order.paid", nil))
 	require.Equal(t, 2, r.effects())
-	require.Len(t, *logger.lines, 1)
-	require.Contains(t, (*logger.lines)[0], "migrate up")
+	require.Len(t, logger.Errors(""), 1)
+	require.Contains(t, logger.Errors("")[0], "migrate up")
 }
 
 // The test is not parallel, because a suspect stops all handlers of the process.

@@ -286,12 +286,12 @@ func TestWithoutADatabaseDeadLettersGoToAnyPublisher(t *testing.T) {
 }
 
 func TestTheLogNamesADeadLetterAndHoldsNoPayload(t *testing.T) {
-	logger := newCaptured()
+	logger := &testkit.Log{}
 	handle := middleware.DeadLetter{Publisher: &recorder{}, Consumer: "projection", Logger: logger}.Middleware(
 		func(*message.Message) ([]*message.Message, error) { return nil, errFailed })
 	_, err := handle(event.New("order.paid", []byte("canary")))
 	require.NoError(t, err)
-	require.Equal(t, []string{"Event is given up: handler failed"}, *logger.lines)
+	require.Equal(t, []string{"Event is given up: handler failed"}, logger.Errors(""))
 }
 
 type recorder struct {

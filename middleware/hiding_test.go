@@ -33,12 +33,12 @@ func TestIgnoreErrorsAndDuplicatorAfterDedupAreLoggedAndAccepted(t *testing.T) {
 	for name, m := range map[string]message.HandlerMiddleware{
 		"IgnoreErrors": wmiddleware.NewIgnoreErrors([]error{errFailed}).Middleware, "Duplicator": wmiddleware.Duplicator,
 	} {
-		logger := newCaptured()
+		logger := &testkit.Log{}
 		dedup := middleware.Dedup{DB: db, Logger: logger}.Middleware
 		m(dedup(withoutEvents(write)))
-		require.Empty(t, *logger.lines)
+		require.Empty(t, logger.Errors(""))
 		dedup(m(withoutEvents(write)))
-		require.Contains(t, strings.Join(*logger.lines, ""), "move "+name+" before Dedup")
+		require.Contains(t, strings.Join(logger.Errors(""), ""), "move "+name+" before Dedup")
 
 		require.Empty(t, standardError(t, func() { require.NoError(t, middleware.CheckOrder(m, dedup)) }))
 		logged := standardError(t, func() { require.NoError(t, middleware.CheckOrder(dedup, wmiddleware.Recoverer, m)) })

@@ -20,19 +20,19 @@ import (
 	"github.com/millrace-go/millrace/middleware"
 )
 
-func aloneAndInBatches(t *testing.T, test func(t *testing.T, r *rig, dedup middleware.Dedup, log captured)) {
+func aloneAndInBatches(t *testing.T, test func(t *testing.T, r *rig, dedup middleware.Dedup, log *testkit.Log)) {
 	t.Parallel()
 	for _, batch := range []int{0, 4} {
 		t.Run(fmt.Sprint("Batch=", batch), func(t *testing.T) {
 			t.Parallel()
-			r, log := newRig(t), newCaptured()
+			r, log := newRig(t), &testkit.Log{}
 			test(t, r, middleware.Dedup{DB: r.db, Consumer: "billing", Batch: batch, Logger: log}, log)
 		})
 	}
 }
 
 func TestANackedMessageRollsBack(t *testing.T) {
-	aloneAndInBatches(t, func(t *testing.T, r *rig, dedup middleware.Dedup, _ captured) {
+	aloneAndInBatches(t, func(t *testing.T, r *rig, dedup middleware.Dedup, _ *testkit.Log) {
 		var calls atomicCounter
 		chain := []message.HandlerMiddleware{middleware.DeadLetter{DB: r.db}.Middleware, dedup.Middleware}
 		r.router(chain, map[string]message.NoPublishHandlerFunc{"billing": func(msg *message.Message) error {
@@ -49,7 +49,7 @@ func TestANackedMessageRollsBack(t *testing.T) {
 
 func TestTheRequeuerReturnsAnEventUntilItTakesEffect(t *testing.T) {
 	t.Parallel()
-	r, log, broker := newRig(t), newCaptured(), gochannel.NewGoChannel(gochannel.Config{}, nil)
+	r, log, broker := newRig(t), &testkit.Log{}, gochannel.NewGoChannel(gochannel.Config{}, nil)
 	poison, err := wmiddleware.PoisonQueue(broker, "poison")
 	require.NoError(t, err)
 	var calls, alerts, duplicates atomicCounter
@@ -69,11 +69,11 @@ func TestTheRequeuerReturnsAnEventUntilItTakesEffect(t *testing.T) {
 	require.NoError(t, err)
 	stop := testkit.Run(t, router)
 	require.NoError(t, broker.Publish("orders", event.New("order.paid", nil, event.WithID("e-1"))))
-	require.Eventually(t, func() bool { return r.effects() == 1 && duplicates.get() == 2 && len(log.matching("")) > 0 }, patience, tick)
+	require.Eventually(t, func() bool { return r.effects() == 1 && duplicates.get() == 2 && len(log.Errors("")) > 0 }, patience, tick)
 	stop()
 	require.Equal(t, 1, r.count("select count(*) from effect where event_id = 'e-1'"))
 	require.Equal(t, 1, alerts.get())
-	require.Len(t, log.matching("poison message is dropped"), 1)
+	require.Len(t, log.Errors("poison message is dropped"), 1)
 }
 
 func TestTheRequeuerGetsEachRecordOnce(t *testing.T) {
@@ -89,16 +89,16 @@ func TestTheRequeuerGetsEachRecordOnce(t *testing.T) {
 }
 
 func TestTwoHandlersOfOneConsumerAreLoggedOnce(t *testing.T) {
-	aloneAndInBatches(t, func(t *testing.T, r *rig, dedup middleware.Dedup, log captured) {
+	aloneAndInBatches(t, func(t *testing.T, r *rig, dedup middleware.Dedup, log *testkit.Log) {
 		r.router([]message.HandlerMiddleware{dedup.Middleware}, map[string]message.NoPublishHandlerFunc{"ship": write, "bill": write})
 		r.deliver(event.New("order.paid", nil), event.New("order.paid", nil), event.New("order.paid", nil))
 		require.Equal(t, 3, r.effects())
-		require.Len(t, log.matching(`("ship" and "bill"|"bill" and "ship").*its own Consumer`), 1)
+		require.Len(t, log.Errors(`("ship" and "bill"|"bill" and "ship").*its own Consumer`), 1)
 	})
 }
 
 func TestOneIDOnTwoTopicsIsLoggedOnce(t *testing.T) {
-	aloneAndInBatches(t, func(t *testing.T, r *rig, dedup middleware.Dedup, log captured) {
+	aloneAndInBatches(t, func(t *testing.T, r *rig, dedup middleware.Dedup, log *testkit.Log) {
 		deliver := func(id string, topics ...string) {
 			for _, topic := range topics {
 				_, err := dedup.Middleware(withoutEvents(write))(from(t.Context(), topic, event.New("order.paid", nil, event.WithID(id))))
@@ -107,17 +107,17 @@ func TestOneIDOnTwoTopicsIsLoggedOnce(t *testing.T) {
 		}
 		deliver("e-1", "orders", "orders")
 		deliver("e-2", "audit", "audit")
-		require.Empty(t, log.matching(""))
+		require.Empty(t, log.Errors(""))
 		deliver("e-3", "orders", "audit")
 		deliver("e-4", "audit", "orders")
 		require.Equal(t, 4, r.effects())
-		require.Len(t, log.matching(""), 1)
-		require.Len(t, log.matching(`"orders" and "audit".*its own UUID`), 1)
+		require.Len(t, log.Errors(""), 1)
+		require.Len(t, log.Errors(`"orders" and "audit".*its own UUID`), 1)
 	})
 }
 
 func TestABlockedKeyNamesItsRemedy(t *testing.T) {
-	aloneAndInBatches(t, func(t *testing.T, r *rig, dedup middleware.Dedup, log captured) {
+	aloneAndInBatches(t, func(t *testing.T, r *rig, dedup middleware.Dedup, log *testkit.Log) {
 		first, second := event.New("order.paid", nil), event.New("order.paid", nil)
 		first.Metadata[event.PartitionKeyKey], second.Metadata[event.PartitionKeyKey] = "k", "k"
 		r.consumer(middleware.DeadLetter{Consumer: "billing"}, failing(&atomicCounter{}))("orders", first)
@@ -130,7 +130,7 @@ func TestABlockedKeyNamesItsRemedy(t *testing.T) {
 		r.router([]message.HandlerMiddleware{dedup.Middleware}, map[string]message.NoPublishHandlerFunc{"bill": write})
 		r.deliver(second, second)
 		require.Equal(t, 2, r.effects())
-		require.Empty(t, log.matching("share"), "a handler of replays is meant to share the rows")
+		require.Empty(t, log.Errors("share"), "a handler of replays is meant to share the rows")
 	})
 }
 

@@ -145,14 +145,14 @@ func TestAPauseThatWouldLoseEventsIsOnlyLogged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r, log := pausedRig(t), newCaptured()
+			r, log := pausedRig(t), &testkit.Log{}
 			handle := outer(middleware.Recoverer(middleware.Dedup{DB: r.db, Consumer: "billing", Logger: log}.Middleware(withoutEvents(write))))
 			for range 2 {
 				_, err := handle(event.New("order.paid", nil))
 				require.NoError(t, err)
 			}
 			require.Equal(t, 2, r.effects())
-			require.Len(t, log.matching("pause cannot hold.*"+name), 1)
+			require.Len(t, log.Errors("pause cannot hold.*"+name), 1)
 		})
 	}
 }

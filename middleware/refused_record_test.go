@@ -19,24 +19,24 @@ func failingForGood(*message.Message) error { return event.Permanent(errFailed) 
 func TestARoleThatMayNotPublishStoresADeadLetterWithoutItsRecord(t *testing.T) {
 	t.Parallel()
 	for _, driver := range []string{"postgres", "pgx"} {
-		r, logger := newRig(t), newCaptured()
+		r, logger := newRig(t), &testkit.Log{}
 		db := testkit.Open(t, driver, testkit.As(t, r.dsn, migrations.Consumer))
 		dead := middleware.DeadLetter{DB: db, Consumer: "billing", Publisher: r.outbox, Logger: logger}.Middleware
 		require.NoError(t, deliverOnce(t.Context(), failingForGood, dead))
 		require.Len(t, r.dead(), 1)
 		require.Empty(t, r.published())
-		require.Len(t, logger.matching("Cannot copy a dead letter.*--writer.*migrate grants"), 1)
+		require.Len(t, logger.Errors("Cannot copy a dead letter.*--writer.*migrate grants"), 1)
 	}
 }
 
 func TestARecordThatIsRefusedForLongDoesNotRepeatAPermanentError(t *testing.T) {
 	t.Cleanup(repetition.SetPatience(time.Nanosecond))
-	r, logger := newRig(t), newCaptured()
+	r, logger := newRig(t), &testkit.Log{}
 	testkit.Exec(t, r.db, "alter table millrace.outbox add constraint broken check (topic <> 'orders.dlq')")
 	dead := middleware.DeadLetter{DB: r.db, Consumer: "billing", Publisher: r.outbox, Logger: logger}.Middleware
 	require.Error(t, deliverOnce(t.Context(), failingForGood, dead))
 	require.Empty(t, r.dead())
 	require.NoError(t, deliverOnce(t.Context(), failingForGood, dead))
 	require.Len(t, r.dead(), 1)
-	require.Len(t, logger.matching("Cannot copy a dead letter.*broken"), 1)
+	require.Len(t, logger.Errors("Cannot copy a dead letter.*broken"), 1)
 }

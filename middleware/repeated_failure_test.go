@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/repetition"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
 
@@ -123,7 +124,7 @@ func TestWatermillsTimeoutNeverRepeatsAnEventInSilence(t *testing.T) {
 	t.Cleanup(repetition.SetPatience(time.Nanosecond))
 	r := newRig(t)
 	retry, timeout := wmiddleware.Retry{MaxRetries: 2}.Middleware, wmiddleware.Timeout(patience)
-	dedup := middleware.Dedup{DB: r.db, Consumer: "billing", Logger: newCaptured()}.Middleware
+	dedup := middleware.Dedup{DB: r.db, Consumer: "billing", Logger: &testkit.Log{}}.Middleware
 	fail := failing(&atomicCounter{})
 
 	err := deliverOnce(t.Context(), fail, middleware.Drain, retry, timeout, dedup)
@@ -157,12 +158,12 @@ func TestDrainRevivesTheContextAfterWatermillsTimeoutAndKeepsItsValues(t *testin
 
 func TestAnEventWhoseDeadLetterCannotBeWrittenIsParked(t *testing.T) {
 	t.Cleanup(repetition.SetPatience(time.Nanosecond))
-	r, logger := newRig(t), newCaptured()
+	r, logger := newRig(t), &testkit.Log{}
 	dead := middleware.DeadLetter{DB: r.db, Consumer: "billing", Publisher: (*recorder)(nil), Logger: logger}.Middleware
 	require.ErrorContains(t, deliverOnce(t.Context(), failing(&atomicCounter{}), dead), "nil pointer")
 	require.NoError(t, deliverOnce(t.Context(), failing(&atomicCounter{}), dead))
 	require.Equal(t, 1, r.rows("parked"))
-	require.Contains(t, strings.Join(*logger.lines, ""), "Event keeps failing and is parked")
+	require.Contains(t, strings.Join(logger.Errors(""), ""), "Event keeps failing and is parked")
 }
 
 func TestDeadLettersDoNotFeedThemselves(t *testing.T) {

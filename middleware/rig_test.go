@@ -7,13 +7,10 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"regexp"
-	"slices"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/stretchr/testify/require"
@@ -231,29 +228,4 @@ func (c *atomicCounter) get() int {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	return c.n
-}
-
-// captured is a logger that keeps lines of level Error.
-type captured struct {
-	watermill.NopLogger
-	mutex *sync.Mutex
-	lines *[]string
-}
-
-func newCaptured() captured { return captured{mutex: &sync.Mutex{}, lines: &[]string{}} }
-
-func (c captured) Error(msg string, err error, _ watermill.LogFields) {
-	c.mutex.Lock()
-	defer c.mutex.Unlock()
-	*c.lines = append(*c.lines, msg+": "+err.Error())
-}
-
-func (c captured) With(watermill.LogFields) watermill.LoggerAdapter { return c }
-
-// matching returns the lines that match a regular expression.
-func (c captured) matching(pattern string) []string {
-	c.mutex.Lock()
-	defer c.mutex.Unlock()
-	wanted := regexp.MustCompile(pattern)
-	return slices.DeleteFunc(slices.Clone(*c.lines), func(line string) bool { return !wanted.MatchString(line) })
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -74,7 +75,7 @@ func (p panickingTracer) StartStep(step event.Step, _ *message.Message) func(eve
 
 func TestAPanicAfterTheCommitIsLoggedAndChangesNothing(t *testing.T) {
 	t.Parallel()
-	r, logger := newRig(t), newCaptured()
+	r, logger := newRig(t), &testkit.Log{}
 	hook := func(*message.Message) { panic("no metric") }
 	handle := middleware.DeadLetter{
 		DB: r.db, Consumer: "billing", Logger: logger, OnDisposed: func(msg *message.Message, _ inbox.Disposition) { hook(msg) },
@@ -88,7 +89,7 @@ func TestAPanicAfterTheCommitIsLoggedAndChangesNothing(t *testing.T) {
 	require.Equal(t, 1, r.effects())
 	require.Equal(t, inbox.ClassPermanent, r.dead()[0].ErrorClass)
 	for _, name := range []string{"OnApplied", "OnDuplicate", "OnMismatched", "OnDisposed"} {
-		require.Contains(t, *logger.lines, "A hook panicked and is ignored: "+name+" panicked: no metric")
+		require.Contains(t, logger.Errors(""), "A hook panicked and is ignored: "+name+" panicked: no metric")
 	}
 }
 
@@ -98,7 +99,7 @@ func TestAPanicOfATracerOutsideAnAttemptIsLoggedAndChangesNothing(t *testing.T) 
 	for n, tracer := range []panickingTracer{
 		{start: event.StepDeliver}, {end: event.StepDeliver}, {end: event.StepAttempt}, {start: event.StepWrite}, {end: event.StepWrite},
 	} {
-		logger := newCaptured()
+		logger := &testkit.Log{}
 		publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Tracer: tracer}, logger)
 		require.NoError(t, err)
 		_, err = middleware.Trace{Tracer: tracer, Logger: logger}.Middleware(middleware.Retry{}.Middleware(
@@ -108,7 +109,7 @@ func TestAPanicOfATracerOutsideAnAttemptIsLoggedAndChangesNothing(t *testing.T) 
 				})))(event.New("x", nil))
 		require.NoError(t, err)
 		require.Len(t, r.published(), n+1)
-		require.Equal(t, []string{"A hook panicked and is ignored: Tracer panicked: no span"}, *logger.lines)
+		require.Equal(t, []string{"A hook panicked and is ignored: Tracer panicked: no span"}, logger.Errors(""))
 	}
 }
 

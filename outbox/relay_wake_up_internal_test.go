@@ -2,12 +2,8 @@ package outbox
 
 import (
 	"database/sql"
-	"errors"
-	"io"
 	"net"
-	"net/url"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -143,13 +139,14 @@ func TestALostConnectionIsReplacedAndSaidOnce(t *testing.T) {
 // A connection can die silently, for example when the server loses power or a firewall drops it.
 func TestAConnectionThatFallsSilentIsNoticed(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
-	proxy := newSilentProxy(t, dsn)
-	l := listen(t, proxy.url, func(l *listener) { l.config.ProbeInterval, l.config.AnswerBound = 20*time.Millisecond, time.Second })
+	gate, through := testkit.NewGate(t, dsn)
+	l := listen(t, through, func(l *listener) { l.config.ProbeInterval, l.config.AnswerBound = 20*time.Millisecond, time.Second })
 	require.Eventually(t, func() bool {
 		return testkit.Scan[bool](t, db, `select exists (select from pg_stat_activity where datname = current_database()
 			and application_name = 'millrace wake-up' and query = '')`)
 	}, time.Minute, 5*time.Millisecond, "it is probed, and the probe is answered")
-	proxy.silence()
+	back := gate.Silence()
+	back() // only later connections work
 	hear(t, l)
 	insertEvents(t, db, 1)
 	hear(t, l)
@@ -193,90 +190,6 @@ func TestTheConnectionStringIsNeverShown(t *testing.T) {
 func TestEachSchemaHasAChannelThatFits(t *testing.T) {
 	require.Equal(t, "outbox_wake_up_millrace", wakeUpChannel("millrace"))
 	require.Len(t, wakeUpChannel(strings.Repeat("x", 63)), 63)
-}
-
-// silentProxy forwards connections. Once silenced, its existing connections stay open but carry no data.
-type silentProxy struct {
-	url   string
-	mu    sync.Mutex
-	conns []*silenced
-}
-
-type silenced struct {
-	client, server net.Conn
-	mu             sync.Mutex
-	mute           bool
-}
-
-func newSilentProxy(t *testing.T, dsn string) *silentProxy {
-	t.Helper()
-	parsed, err := url.Parse(dsn)
-	require.NoError(t, err)
-	server := parsed.Host
-	front, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	parsed.Host = front.Addr().String()
-	p := &silentProxy{url: parsed.String()}
-	var work sync.WaitGroup
-	work.Go(func() {
-		for {
-			client, err := front.Accept()
-			if err != nil {
-				return
-			}
-			back, err := net.Dial("tcp", server)
-			if err != nil {
-				client.Close()
-				continue
-			}
-			c := &silenced{client: client, server: back}
-			p.mu.Lock()
-			p.conns = append(p.conns, c)
-			p.mu.Unlock()
-			work.Go(func() { c.pass(client, back) })
-			work.Go(func() { c.pass(back, client) })
-		}
-	})
-	t.Cleanup(func() {
-		front.Close()
-		p.mu.Lock()
-		for _, c := range p.conns {
-			c.client.Close()
-			c.server.Close()
-		}
-		p.mu.Unlock()
-		work.Wait()
-	})
-	return p
-}
-
-func (c *silenced) pass(from, to net.Conn) {
-	buffer := make([]byte, 1<<12)
-	for {
-		n, err := from.Read(buffer)
-		c.mu.Lock()
-		mute := c.mute
-		c.mu.Unlock()
-		if !mute {
-			_, _ = to.Write(buffer[:n])
-		}
-		if err != nil {
-			if errors.Is(err, io.EOF) && !mute {
-				to.Close()
-			}
-			return
-		}
-	}
-}
-
-func (p *silentProxy) silence() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, c := range p.conns {
-		c.mu.Lock()
-		c.mute = true
-		c.mu.Unlock()
-	}
 }
 
 func TestAMutedListenerHearsNothingAndWakesTheRelayWhenItListensAgain(t *testing.T) {

@@ -108,7 +108,7 @@ func (b *books) work(dsn string, n int) {
 
 func (b *books) await(condition func() bool) {
 	b.t.Helper()
-	require.Eventually(b.t, condition, patience, 20*time.Millisecond)
+	testkit.Eventually(b.t, condition, patience, 20*time.Millisecond)
 }
 
 func (b *books) stats(p *pipeline.Pipeline) []kafka.PartitionStats {
@@ -171,10 +171,7 @@ func (b *books) effects(db *sql.DB) (text string) {
 
 func (b *books) awaitEffects(db *sql.DB, want string) {
 	b.t.Helper()
-	for late := time.Now().Add(patience); b.effects(db) != want && time.Now().Before(late); {
-		<-time.After(20 * time.Millisecond)
-	}
-	require.Equal(testkit.Promise(b.t), want, b.effects(db))
+	testkit.EventuallyEqual(testkit.Promise(b.t), want, func() string { return b.effects(db) }, patience, 20*time.Millisecond)
 }
 
 func (b *books) skips(db *sql.DB) string {

@@ -49,7 +49,7 @@ func TestWritersInGoAndSQLShareAggregatesWithoutGapsAndInOrder(t *testing.T) {
 		})
 	}
 	require.NoError(t, writing.Wait())
-	require.Eventually(t, func() bool {
+	testkit.Eventually(t, func() bool {
 		return testkit.Scan[int](t, db, "select count(*) from millrace.outbox_receipt") == writers*each
 	}, 2*time.Minute, 50*time.Millisecond)
 

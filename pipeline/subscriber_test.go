@@ -100,7 +100,7 @@ func (m *team) rows() string {
 
 func (m *team) await(text func() string, part string) {
 	m.t.Helper()
-	require.Eventually(m.t, func() bool { return strings.Contains(text(), part) }, patience, 20*time.Millisecond, part)
+	testkit.Eventually(m.t, func() bool { return strings.Contains(text(), part) }, patience, 20*time.Millisecond, part)
 }
 
 func TestAChainDecidesTheAttemptsAndThePipelineCountsThem(t *testing.T) {

@@ -73,7 +73,7 @@ func (r *rig) publish(k *kafka, db *sql.DB, ids ...string) {
 		return nil
 	}))
 	for _, id := range ids {
-		require.Eventually(r, func() bool { return k.count(id) == 1 }, time.Minute, 5*time.Millisecond)
+		testkit.Eventually(r, func() bool { return k.count(id) == 1 }, time.Minute, 5*time.Millisecond)
 	}
 }
 
@@ -91,7 +91,7 @@ func (r *rig) text(query string) string {
 // settled waits until relays have nothing left to do: every event has a receipt.
 func (r *rig) settled() {
 	r.Helper()
-	require.Eventually(r, func() bool {
+	testkit.Eventually(r, func() bool {
 		_, events := r.unpaired()
 		return events == r.count("select count(*) from millrace.outbox_parked")
 	}, time.Minute, 10*time.Millisecond)
@@ -104,7 +104,7 @@ func TestWhatIsRestoredIsWhatWasArchivedAndIsNotSentAgain(t *testing.T) {
 	end := r.relay(k, r.db)
 	r.publish(k, r.db, "a", "b", "c", "d")
 	r.exec("insert into millrace.outbox (event_id, topic, payload) values ('tombstone', 'orders', null)")
-	require.Eventually(t, func() bool { return k.count("tombstone") == 1 }, time.Minute, 5*time.Millisecond)
+	testkit.Eventually(t, func() bool { return k.count("tombstone") == 1 }, time.Minute, 5*time.Millisecond)
 	// Discarded by a person: never sent, and never to be.
 	r.exec("insert into millrace.outbox (event_id, topic, deliver_at) values ('discarded', 'orders', clock_timestamp() + interval '1 hour')")
 	r.settled()
@@ -128,7 +128,7 @@ func TestWhatIsRestoredIsWhatWasArchivedAndIsNotSentAgain(t *testing.T) {
 	require.Equal(t, "[]", r.text(everything))
 	config.DryRun = false
 	var restored retention.Restored
-	require.Eventually(t, func() bool { // the frontier is stored now and then
+	testkit.Eventually(t, func() bool { // the frontier is stored now and then
 		var err error
 		part, err := retention.Restore(t.Context(), r.db, config, operator)
 		restored.Rows += part.Rows

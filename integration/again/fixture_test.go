@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
@@ -103,11 +102,7 @@ func (f *fixture) count(query string, args ...any) int {
 
 func (f *fixture) await(condition string, args ...any) {
 	f.t.Helper()
-	require.EventuallyWithT(f.t, func(c *assert.CollectT) {
-		var holds bool
-		require.NoError(c, f.db.QueryRow("select "+condition, args...).Scan(&holds))
-		require.True(c, holds, condition)
-	}, 3*time.Minute, 50*time.Millisecond)
+	testkit.AwaitQuery(f.t, f.db, true, 3*time.Minute, 50*time.Millisecond, "select "+condition, args...)
 }
 
 func (f *fixture) awaitDone(events int) {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/handlers"
@@ -60,11 +59,7 @@ func write(t *testing.T, p *pipeline.Pipeline, accounts, first, last int) {
 
 func await(t *testing.T, db *sql.DB, condition string, args ...any) {
 	t.Helper()
-	require.EventuallyWithT(t, func(c *assert.CollectT) {
-		var holds bool
-		require.NoError(c, db.QueryRow("select "+condition, args...).Scan(&holds))
-		require.True(c, holds, condition)
-	}, 3*time.Minute, 50*time.Millisecond)
+	testkit.AwaitQuery(t, db, true, 3*time.Minute, 50*time.Millisecond, "select "+condition, args...)
 }
 
 // requireOnceAndInOrder waits for the entries, and for the cursors to reach the log's end.

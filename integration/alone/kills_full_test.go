@@ -86,7 +86,7 @@ func TestThreeReplicasSurviveThirtyKills(t *testing.T) {
 		await(t, db, "max(seq) > $1 from entry", testkit.Scan[int](t, db, "select coalesce(max(seq), 0) + 200 from entry"))
 		await(t, db, "count(reader) = $1 from millrace.inbox_lag", ways)
 		n := -1
-		require.Eventually(t, func() bool {
+		testkit.Eventually(t, func() bool {
 			pid := testkit.Scan[sql.Null[int]](t, db, "select "+reader, consumer).V
 			n = slices.IndexFunc(replicas, func(p *child.Process) bool { return p.PID() == pid })
 			return n >= 0

@@ -12,7 +12,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
@@ -118,11 +117,7 @@ func (s *system) count(from string) int {
 
 func (s *system) await(from string, want int) {
 	s.t.Helper()
-	require.EventuallyWithT(s.t, func(c *assert.CollectT) {
-		var n int
-		require.NoError(c, s.db.QueryRow("select count(*) from "+from).Scan(&n))
-		assert.Equal(c, want, n, from)
-	}, time.Minute, 5*time.Millisecond)
+	testkit.AwaitQuery(s.t, s.db, want, time.Minute, 5*time.Millisecond, "select count(*) from "+from)
 }
 
 // process is a router with a pool of two connections. The test plays its broker.

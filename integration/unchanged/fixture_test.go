@@ -14,7 +14,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -208,11 +207,12 @@ func (s *service) awaitRows(state string, n int) {
 
 func (s *service) eventually(what string, holds func() bool) {
 	s.t.Helper()
-	require.EventuallyWithT(s.t, func(t *assert.CollectT) {
-		if !holds() {
-			t.Errorf("%d runs; errors in the log:\n%s", len(s.seen()), s.errors())
-		}
-	}, patience, tick, what)
+	testkit.Eventually(s.t, holds, patience, tick, "%s; %s", what, s)
+}
+
+// String describes the service when a wait fails.
+func (s *service) String() string {
+	return fmt.Sprintf("%d runs; errors in the log:\n%s", len(s.seen()), s.errors())
 }
 
 func (s *service) errors() string {

@@ -127,5 +127,5 @@ func (r reader) awaitTrouble() (err error) {
 
 func (r reader) awaitHandled(n int64) {
 	r.t.Helper()
-	require.Eventually(r.t, func() bool { stats := r.Stats(); return len(stats) == 1 && stats[0].Saved == n }, time.Minute, often)
+	testkit.Eventually(r.t, func() bool { stats := r.Stats(); return len(stats) == 1 && stats[0].Saved == n }, time.Minute, often)
 }

@@ -13,8 +13,7 @@ import (
 // Gate is a proxy that can switch to another server, as a host name does in a failover. It counts its connections. Its
 // methods are safe for concurrent use.
 type Gate struct {
-	listener net.Listener
-	working  sync.WaitGroup
+	address string
 
 	mutex    sync.Mutex
 	target   string
@@ -28,21 +27,26 @@ type Gate struct {
 // NewGate opens a gate to the server of the DSN until the test ends, and returns the same DSN through it.
 func NewGate(t testing.TB, dsn string) (g *Gate, through string) {
 	t.Helper()
-	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
+	g = &Gate{conns: map[net.Conn]bool{}, lost: map[net.Conn]bool{}}
+	own, err := url.Parse(Proxy(t, dsn, g.serve))
 	require.NoError(t, err)
-	g = &Gate{listener: listener, conns: map[net.Conn]bool{}, lost: map[net.Conn]bool{}}
-	g.working.Go(g.serve)
+	g.address = own.Host
 	t.Cleanup(func() {
-		_ = listener.Close()
 		g.mutex.Lock()
 		g.closed = true
-		for conn := range g.conns {
-			_ = conn.Close()
-		}
 		g.mutex.Unlock()
-		g.working.Wait()
+		g.Cut()
 	})
 	return g, g.Lead(t, dsn)
+}
+
+// Cut closes the open connections.
+func (g *Gate) Cut() {
+	g.mutex.Lock()
+	defer g.mutex.Unlock()
+	for conn := range g.conns {
+		_ = conn.Close()
+	}
 }
 
 // Lead sends later connections to another server and returns that server's DSN through the gate. Open connections are not
@@ -54,7 +58,7 @@ func (g *Gate) Lead(t testing.TB, dsn string) (through string) {
 	g.mutex.Lock()
 	defer g.mutex.Unlock()
 	g.target = address.Host
-	address.Host = g.listener.Addr().String()
+	address.Host = g.address
 	return address.String()
 }
 
@@ -79,46 +83,42 @@ func (g *Gate) Silence() (back func()) {
 		defer g.mutex.Unlock()
 		g.silent = false
 		for conn := range g.lost {
-			if conn.LocalAddr().String() != g.listener.Addr().String() {
+			if conn.LocalAddr().String() != g.address {
 				_ = conn.Close()
 			}
 		}
 	}
 }
 
-func (g *Gate) serve() {
-	for {
-		client, err := g.listener.Accept()
-		if err != nil {
-			return
-		}
-		g.mutex.Lock()
-		g.connects++
-		if g.silent && !g.closed {
-			g.conns[client] = true
-			g.mutex.Unlock()
-			continue
-		}
-		target := g.target
+func (g *Gate) serve(client net.Conn, _ string) {
+	g.mutex.Lock()
+	g.connects++
+	if g.silent && !g.closed {
+		g.conns[client] = true
 		g.mutex.Unlock()
-		server, err := new(net.Dialer).DialContext(context.Background(), "tcp", target)
-		if err != nil {
-			_ = client.(*net.TCPConn).SetLinger(0) // a reset is the nearest there is to being refused
-			_ = client.Close()
-			continue
-		}
-		g.mutex.Lock()
-		g.conns[client], g.conns[server] = true, true
-		if g.silent {
-			g.lost[client], g.lost[server] = true, true
-		}
-		if g.closed {
-			_, _ = client.Close(), server.Close()
-		}
-		g.mutex.Unlock()
-		g.working.Go(func() { g.pass(client, server) })
-		g.working.Go(func() { g.pass(server, client) })
+		return
 	}
+	target := g.target
+	g.mutex.Unlock()
+	server, err := new(net.Dialer).DialContext(context.Background(), "tcp", target)
+	if err != nil {
+		_ = client.(*net.TCPConn).SetLinger(0) // a reset is the nearest there is to being refused
+		_ = client.Close()
+		return
+	}
+	g.mutex.Lock()
+	g.conns[client], g.conns[server] = true, true
+	if g.silent {
+		g.lost[client], g.lost[server] = true, true
+	}
+	if g.closed {
+		_, _ = client.Close(), server.Close()
+	}
+	g.mutex.Unlock()
+	var answers sync.WaitGroup
+	answers.Go(func() { g.pass(client, server) })
+	g.pass(server, client)
+	answers.Wait()
 }
 
 // pass copies one way and ends both.

@@ -39,6 +39,7 @@ func startPostgres(t testing.TB, config service.PostgresConfig) *service.Postgre
 	server, err := service.StartPostgres(ctx, config)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, server.Stop()) })
+	watch(t, server.DSN())
 	return server
 }
 

@@ -67,9 +67,11 @@ func copyOf(t testing.TB, template string, options ...string) string {
 	t.Cleanup(func() {
 		require.NoError(t, onServer(fmt.Sprintf("drop database if exists %s with (force)", quoted)))
 	})
-	dsn, err := url.Parse(server)
+	address, err := url.Parse(server)
 	require.NoError(t, err, "MILLRACE_TEST_DATABASE_URL must be a URL")
-	return databaseDSN(*dsn, name)
+	dsn := databaseDSN(*address, name)
+	watch(t, dsn)
+	return dsn
 }
 
 // copyStrategy returns the option that makes PostgreSQL copy a template's files. From version 15, the default writes each block to

@@ -2,8 +2,6 @@ package testkit
 
 import (
 	"testing"
-
-	"github.com/stretchr/testify/require"
 )
 
 // Broken is in the output of each test that has seen a promise of the product broken. Such a failure is never put down to chance.
@@ -13,7 +11,7 @@ const Broken = "an event was lost, doubled or reordered"
 // order. If one of them fails, .ci/run fails at once; other failed tests run a second time.
 //
 //	require.ElementsMatch(testkit.Promise(t), published, effects)
-func Promise(t testing.TB) require.TestingT { return promise{t} }
+func Promise(t testing.TB) testing.TB { return promise{t} }
 
 type promise struct{ testing.TB }
 

@@ -27,7 +27,7 @@ import (
 // says waits until the first line of /readyz contains the text.
 func (r *relay) says(text string) {
 	r.t.Helper()
-	require.Eventually(r.t, func() bool {
+	testkit.Eventually(r.t, func() bool {
 		_, answer := r.get("/readyz")
 		first, _, _ := strings.Cut(answer, "\n")
 		return first == text || text != "ok" && strings.Contains(first, text)

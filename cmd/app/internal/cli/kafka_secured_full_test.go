@@ -327,7 +327,7 @@ func (s *secured) takesTokens(t *testing.T, dsn string) {
 	commit(t, db, topic, "a")
 	r := startRelayWith(t, environment)
 	r.says("ok") // readiness and metrics share a client of their own
-	require.Eventually(t, func() bool { return len(testkit.ReadTopicOn(t, s.Brokers(), topic)) == 1 }, time.Minute, 100*time.Millisecond)
+	testkit.Eventually(t, func() bool { return len(testkit.ReadTopicOn(t, s.Brokers(), topic)) == 1 }, time.Minute, 100*time.Millisecond)
 	r.stop(syscall.SIGTERM, 0)
 	done := run(t, command(t, millrace, environment, "reconcile", "run"))
 	require.Zero(t, done.code, "%s\n%s", done.stdout, done.stderr)
@@ -349,7 +349,7 @@ func (s *secured) renewsTokens(t *testing.T, connection kafka.Connection) {
 	defer publisher.Close()
 	require.NoError(t, publisher.Publish(s.topic, event.New("x", nil)))
 	expired.Store(true)
-	require.Eventually(t, func() bool {
+	testkit.Eventually(t, func() bool {
 		err = publisher.Publish(s.topic, event.New("x", nil))
 		return err != nil
 	}, time.Minute, 200*time.Millisecond)

@@ -351,12 +351,12 @@ func TestWhatIsParkedIsNowhereCountedAsSent(t *testing.T) {
 	}
 	testkit.Exec(t, db, `update millrace.outbox set metadata = '{"broken": 7}' where event_id in ('event-0', 'event-4', 'event-9')`)
 	r := startRelayWith(t, append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL="+dsn, "MILLRACE_RELAY_MAX_ATTEMPTS=1"))
-	require.Eventually(t, func() bool {
+	testkit.Eventually(t, func() bool {
 		_, text := r.get("/metrics")
 		return strings.Contains(text, `millrace_outbox_parked{state="quarantined"} 3`) && strings.Contains(text, "\nmillrace_relay_sent_total 7\n") &&
 			strings.Contains(text, "\nmillrace_outbox_pending 0\n")
 	}, time.Minute, 20*time.Millisecond)
-	require.Eventually(t, func() bool {
+	testkit.Eventually(t, func() bool {
 		code, text := r.get("/readyz")
 		return code == http.StatusOK && strings.HasPrefix(text, "degraded: ") && strings.Contains(text, "events: some are quarantined")
 	}, time.Minute, 20*time.Millisecond)

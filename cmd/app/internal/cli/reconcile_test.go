@@ -37,7 +37,7 @@ func reconcilable(t *testing.T) (db *sql.DB, dsn string, reconcile func(code int
 	topic := testkit.Topic(t, 2)
 	commit(t, db, topic, "a", "b", "c")
 	r := startRelay(t, dsn)
-	require.Eventually(t, func() bool {
+	testkit.Eventually(t, func() bool {
 		return testkit.Scan[int](t, db, "select count(*) from millrace.outbox_receipt") == 3
 	}, time.Minute, 20*time.Millisecond)
 	r.stop(syscall.SIGTERM, 0)

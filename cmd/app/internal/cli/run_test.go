@@ -67,7 +67,7 @@ func startRelayWith(t *testing.T, environment []string, args ...string) *relay {
 	r.cmd.Stdout, r.cmd.Stderr = log, log
 	require.NoError(t, r.cmd.Start())
 	require.NoError(t, log.Close())
-	require.Eventually(t, func() bool {
+	testkit.Eventually(t, func() bool {
 		found := listening.FindStringSubmatch(r.text())
 		if found != nil {
 			r.base = "http://" + found[1]
@@ -98,7 +98,7 @@ func (r *relay) get(path string) (int, string) {
 
 func (r *relay) becomes(path string, code int) {
 	r.t.Helper()
-	require.Eventually(r.t, func() bool {
+	testkit.Eventually(r.t, func() bool {
 		got, _ := r.get(path)
 		return got == code
 	}, time.Minute, 20*time.Millisecond, "%s is not %d: %s", path, code, r.text())

@@ -73,7 +73,7 @@ func TestCommandsShowNeitherSecretsNorContents(t *testing.T) {
 
 	relay := startRelayWith(t, environment)
 	relay.becomes("/readyz", 200)
-	require.Eventually(t, func() bool {
+	testkit.Eventually(t, func() bool {
 		return testkit.Scan[int](t, db, "select count(*) from millrace.outbox_receipt") == 2
 	}, 60*time.Second, 20*time.Millisecond)
 	for _, path := range []string{"/metrics", "/readyz", "/livez"} {
