@@ -2,6 +2,7 @@ package forwarder
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -54,16 +55,16 @@ func (s *stepped) answers(id string, err error) *stepped {
 	return s
 }
 
-// stepThrough gives steps a function that starts to send a batch of these events. An event's key is the first letter of its id. "-" is no
-// key, and "_" is the empty one. An event whose id ends with "!" cannot be decoded.
+// stepThrough gives steps a function that starts to send a batch of these events. An event's key is its id without the version, 1 to 3.
+// "-" is no key, and "_" is the empty one. An event whose id ends with "!" cannot be decoded.
 func stepThrough(t *testing.T, parallelism int, ids string, steps func(send func() *stepped)) {
 	t.Helper()
 	db := testkit.Migrated(t)
-	testkit.Exec(t, db, "alter table millrace.outbox alter shard drop expression") // in one shard, they are read in their order
+	testkit.Exec(t, db, "alter table millrace.outbox alter shard drop expression") // the first read takes 16 events of each shard, in their order
 	testkit.Exec(t, db, `insert into millrace.outbox (shard, event_id, topic, partition_key, metadata)
-		select 0, id, 'orders', nullif(trim(left(id, 1), '_'), '-'),
+		select (n - 1) / 16, id, 'orders', nullif(trim(rtrim(id, '123!'), '_'), '-'),
 		       case when id like '%!' then '{"a": 1}' when left(id, 1) = '_' then '{"partition_key": ""}' else '{}' end::jsonb
-		  from unnest(string_to_array($1, ' ')) id`, ids)
+		  from unnest(string_to_array($1, ' ')) with ordinality e (id, n)`, ids)
 	source, err := outbox.NewBatchSubscriber(db, outbox.SubscriberConfig{}, nil)
 	require.NoError(t, err)
 	carriers := make(chan *message.Message, 1)
@@ -90,6 +91,25 @@ func stepThrough(t *testing.T, parallelism int, ids string, steps func(send func
 			go p.forwardEach(b)
 			return wire
 		})
+	})
+}
+
+func TestEachKeyOfALargeBatchSendsOneEventAtATime(t *testing.T) {
+	t.Parallel()
+	const keys = 250
+	id := func(key, version int) string { return fmt.Sprint(key, "v", version) }
+	var ids []string
+	for key := range keys {
+		ids = append(ids, id(key, 1), id(key, 2))
+	}
+	stepThrough(t, 2, strings.Join(ids, " "), func(send func() *stepped) {
+		wire := send()
+		for key := range keys - 1 {
+			for version := 1; version <= 2; version++ {
+				wire.has(id(key, version), id(key+1, 1))
+				wire.answers(id(key, version), nil)
+			}
+		}
 	})
 }
 

@@ -27,7 +27,7 @@ import (
 // reach the topic, on one partition, and take effect in their order.
 func TestOrderPerKeyIsKeptOnTheWireAndInEffect(t *testing.T) {
 	t.Parallel()
-	const orders, versions, writers = 20, 20, 8
+	const orders, versions, writers = 100, 8, 8
 	s := newSystem(t, 3)
 	consumer := s.name("projection")
 	for range 2 {
