@@ -56,6 +56,7 @@ var keptBecause = map[string]string{
 	retention.KeptUnreconciled: "No reconciliation has checked them",
 	retention.KeptFlagged:      "They have an open finding",
 	retention.KeptNotConsumed:  "A consumer has not finished them",
+	retention.KeptPoisoned:     "PoisonQueue has stored them, and no consumer has finished them",
 	retention.KeptNotFinal:     "Dead, parked or blocked",
 	retention.KeptSkipped:      "A consumer has skipped them, and now has their route",
 	retention.KeptNotCommitted: "Their consumer has not passed them, or their copies may be unread",

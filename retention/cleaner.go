@@ -324,6 +324,7 @@ const (
 	KeptUnreconciled = "unreconciled"  // no reconciliation has seen it with its receipt
 	KeptFlagged      = "flagged"       // a reconciliation found something that is neither repaired nor explained
 	KeptNotConsumed  = "not_consumed"  // a consumer of its topic has not finished it
+	KeptPoisoned     = "poisoned"      // PoisonQueue has sent it through PostgreSQL, and no consumer has finished it; ForgetTopic gives it up
 	KeptReferenced   = "referenced"    // Config.Referenced returned an error, or an event is too large to archive
 	KeptNotFinal     = "not_final"     // dead, parked or blocked at its consumer, or a call without outcome
 	KeptSkipped      = "skipped"       // a consumer has skipped the event, and now has a route for its type

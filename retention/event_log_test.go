@@ -126,6 +126,45 @@ func TestOtherBrokersNeedNoRightOnTheLog(t *testing.T) {
 	require.EqualValues(t, 2, limited.clean(retention.Config{OtherBroker: true, Yield: true}).Deleted["outbox"])
 }
 
+func TestPoisonMessagesOfTheLogStayUntilTheyAreFinishedOrGivenUp(t *testing.T) {
+	t.Parallel()
+	r := newLogRig(t)
+	for _, prefix := range []string{"read", "skipped", "unread", "requeued", "dlq:mails:a", "ordinary"} {
+		r.logged(prefix, 20*day)
+	}
+	const mark = "update millrace.outbox set metadata = jsonb_build_object('topic_poisoned', $1::text) where event_id ~ $2"
+	r.exec(mark, "payments", "read|skipped|dlq")
+	r.exec(mark, "orders", "requeued")
+	limited := r.withRole()
+	pass := func(deleted, kept int64) {
+		t.Helper()
+		r.reconciled()
+		result := limited.clean(retention.Config{})
+		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retention.KeptPoisoned]})
+	}
+	pass(6, 6)
+
+	r.consumed("tool", "read-%", day)
+	r.consumed("tool", "skipped-%", day)
+	r.exec("update millrace.inbox set skip = 'open', unrouted_type = 'a' where event_id like 'skipped-%'")
+	_, err := r.cleaner(retention.Config{}).Forget(t.Context(), "tool", "", operator, false)
+	require.NoError(t, err)
+	pass(2, 4)
+
+	r.exec("update millrace.outbox_carrier set broker = 'outside', log_closed_at = now() - interval '19 days'")
+	r.written("kafka", 1, 18*day)
+	r.exec(mark, "payments", "kafka")
+	r.sent("kafka-%")
+	pass(1, 4)
+
+	cleaner := limited.cleaner(retention.Config{})
+	_, err = cleaner.ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{}, operator)
+	require.ErrorIs(t, err, retention.ErrTopicInUse)
+	_, err = cleaner.ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{Override: true}, operator)
+	require.NoError(t, err)
+	pass(4, 0)
+}
+
 func newLogRig(t *testing.T) *rig {
 	t.Helper()
 	r := newRig(t)

@@ -46,7 +46,7 @@ type ForgetTopicConfig struct {
 type ForgottenTopic struct {
 	Events     int64
 	Unsent     int64 // neither sent nor discarded
-	Unconsumed int64 // sent, and not finished by every consumer that they wait for
+	Unconsumed int64 // sent, and not finished by every consumer that they wait for, or kept as KeptPoisoned
 }
 
 // ForgetTopic retires a topic, before or after you delete it at the broker, and writes an audit entry. The events that were sent to

@@ -22,7 +22,8 @@ with proof as materialized (
 ), page as materialized (
   -- Consumers know a copy that adopt wrote by the event_id in its metadata.
   select o.tid, o.shard, o.position, o.topic, o.xid, o.created_at, o.created_at >= $1::timestamptz as young,
-         coalesce(octet_length(o.payload), 0) as bytes, coalesce(o.metadata ->> 'event_id', o.event_id) as known_as
+         coalesce(octet_length(o.payload), 0) as bytes, coalesce(o.metadata ->> 'event_id', o.event_id) as known_as,
+         o.metadata ->> 'topic_poisoned' <> o.topic and o.event_id not like 'dlq:%' as poison -- the inbox has a dead letter itself
     from ({{page}}) o
 ), bucket as materialized (
   select shard, position >> 10 as bucket, min(position) as first, max(position) as last from page where not young group by 1, 2
@@ -115,6 +116,22 @@ with proof as materialized (
            select i.state, i.updated_at, {{owed}} as owed
              from {{schema}}.inbox i where i.consumer = e.consumer and i.event_id = e.known_as offset 0) i on true) a
    where copied or unfinished or owed
+), reader as materialized (
+  -- Unlike pair, this has the forgotten consumers.
+  select consumer, topic from {{schema}}.inbox_consumer where has_rows
+), poisoned as materialized (
+  -- PoisonQueue has acked the original, and the log has only ids. So this row is all that is left of the event, even after a switch to
+  -- Kafka. An erased one stays too, because a later reader would start after the gap.
+  select e.tid
+    from sent e
+   where e.poison and not e.young
+     and e.sent_at <= (select case when {{schema}}.broker() = 'postgres' then 'infinity' else {{schema}}.log_closed_at() end)
+     and not exists (select from {{schema}}.retention_topic t where t.topic = e.sent_to and t.retired_at >= e.sent_at offset 0)
+     and (e.xid = e.first and e.created_at < (select restored_until from {{schema}}.ledger_control)) is not true
+     and not exists (select from reader r
+                      cross join lateral (select {{took_effect}} or i.state in ('discarded', 'superseded') as finished
+                                            from {{schema}}.inbox i where i.consumer = r.consumer and i.event_id = e.known_as offset 0) i
+                      where r.topic = e.sent_to and i.finished offset 0)
 ), vouched as materialized (
   -- Only runs know what a reader outside this database has done. The run that checked an event must vouch for the reader. The newest
   -- run must vouch too, and still be the proof, because only the proof keeps its exceptions.
@@ -146,6 +163,7 @@ with proof as materialized (
               when (e.run_id, e.shard, e.position) in (table flagged) or (e.shard, e.position) in (table still_open) then 'flagged'
               when e.tid in (select tid from awaited where unfinished union all table awaited_outside) then 'not_consumed'
               when e.tid in (select tid from awaited where owed) then 'skipped'
+              when e.tid in (table poisoned) then 'poisoned'
               -- A run must see that this event is finished, or the compacted events of its key would wait for ever.
               when e.tid in (select tid from compacted where not settled) then 'unreconciled'
               else '' end as verdict

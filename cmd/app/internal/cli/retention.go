@@ -147,6 +147,8 @@ var keptRemedies = map[string]string{
 		"If it was added or renamed after the events were sent, a refill can double their effects. " +
 		"Then wait until it has no lag and no dead letters, and run: millrace retention forget CONSUMER. " +
 		"Also forget it if it is retired, or if the refill refuses because inbox rows were deleted",
+	retention.KeptPoisoned: "PoisonQueue has stored these messages, and no consumer has finished them. Start a consumer of your poison topic. " +
+		"If it begins after them, run: millrace reconcile refill. Or give them up with: millrace retention forget-topic TOPIC --override",
 	retention.KeptNotFinal: "replay or discard the events of: millrace dlq list",
 	retention.KeptSkipped: "a consumer has skipped these events, and now has a route for them. See: millrace doctor. " +
 		"Deliver them with: millrace reconcile refill --skipped. Or give them up with: millrace inbox dismiss",
