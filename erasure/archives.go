@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/format/archive"
+	"github.com/millrace-go/millrace/internal/format/header"
 )
 
 // archivesName counts archived events in Report.Erased.
@@ -129,7 +130,7 @@ func originalOf(l archive.Line) string {
 	case l.Text(archive.AdoptedRowKey) == l.EventID:
 		return l.Text(event.IDKey)
 	}
-	return l.Text(event.CorrectsIDKey)
+	return cmp.Or(header.OriginalOf(l.EventID, l.Text(header.PoisonedIDKey)), l.Text(event.CorrectsIDKey))
 }
 
 func (a *archives) selects(l archive.Line) bool {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/erasure"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
@@ -183,4 +184,24 @@ func TestADamagedFileIsReportedAndAnEditedOneStaysRefused(t *testing.T) {
 	require.Empty(t, r.holders(secret))
 	_, err = retention.Restore(t.Context(), testkit.Migrated(t), retention.RestoreConfig{Archive: r.dir}, by)
 	require.ErrorIs(t, err, retention.ErrArchive)
+}
+
+func TestPoisonCopiesAreErasedInArchivesAndInboxes(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	const write = `insert into millrace.outbox (event_id, topic, payload, metadata, created_at)
+		values ($1, 'poison', convert_to($2, 'UTF8'), '{"millrace_poisoned_id": "a"}', now() - interval '1 day')`
+	r.exec(write, header.CopyID("a", header.AssignID()), secret)
+	r.exec(write, "archived-follow-up", other)
+	r.send()
+	r.archive(nil)
+	r.exec(write, "dead-end-follow-up", other)
+	theirs := delivery("mails", header.CopyID("a", header.AssignID()))
+	theirs.Headers[header.PoisonedIDKey] = "a"
+	r.bury(theirs)
+
+	report := r.erase(erasure.Request{EventIDs: []string{"a"}, Discard: true})
+	require.Len(t, report.EventIDs, 2)
+	require.Empty(t, r.holders(secret))
+	require.Len(t, r.holders(other), 2)
 }

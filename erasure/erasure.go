@@ -63,8 +63,9 @@ func (r Request) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Erase removes the payloads, metadata and error texts of events. It includes their dead-letter records, their corrections and the
-// outcomes of their external calls. It also removes the reasons that operators gave for actions on these events. Events that a
+// Erase removes the payloads, metadata and error texts of events. It includes their dead-letter records, their corrections, the
+// outcomes of their external calls, and the copies that Watermill's PoisonQueue and Requeuer have written through a pipeline's
+// Publisher. It also removes the reasons that operators gave for actions on these events. Events that a
 // handler wrote in response are not copies: erase their aggregates too.
 //
 // A consumer that has yet to receive an erased event skips it: see Report.Withheld. For a consumer that starts later, that needs

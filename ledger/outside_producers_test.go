@@ -6,6 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	headers "github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -58,6 +60,25 @@ func TestDeadLettersOfAnotherDatabaseOnASharedTopicAreNoFindings(t *testing.T) {
 	s.settled()
 	s.produce(s.record("dlq:shipping:a:1", "{}"), s.record("dlq:projector:a:1", "{}"))
 	require.Equal(t, []string{"extra_in_topic " + s.topic + "/0/2"}, found(s.run(s.bare())))
+}
+
+func TestAPoisonCopyThatIsPutBackOnItsTopicIsNoFinding(t *testing.T) {
+	t.Parallel()
+	s, poison := newShop(t, 1), testkit.Topic(t, 1)
+	s.exec(`insert into millrace.outbox (event_id, topic, payload, metadata) values ('failed', $1::text, 'a', '{}'),
+		('copy', $2, 'a', jsonb_build_object('topic_poisoned', $1::text)), ('misplaced', $2, 'a', '{"topic_poisoned": "another"}')`, s.topic, poison)
+	s.relay()
+	theirs := headers.CopyID("failed", headers.AssignID())
+	s.produce(
+		s.record("copy", "a"),
+		s.record(theirs, "a", headers.PoisonedIDKey, "failed"),
+		s.record("copy", "altered"),
+		s.record(theirs, "altered", headers.PoisonedIDKey, "failed"),
+		s.record("misplaced", "a", headers.PoisonedTopicKey, s.topic),
+		s.record("stray", "a", headers.PoisonedIDKey, "failed", headers.PoisonedTopicKey, s.topic),
+	)
+	extra := "extra_in_topic " + s.topic + "/0/"
+	require.Equal(t, []string{extra + "3", extra + "4", extra + "5", extra + "6"}, found(s.run(s.bare())))
 }
 
 func TestAProducerThatWouldMatchEveryRecordIsRefused(t *testing.T) {

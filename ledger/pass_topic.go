@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 )
 
 var (
@@ -58,6 +59,7 @@ type record struct {
 	version           int64
 	eventType         string
 	adoptedRow        string // the outbox row of a poison message or requeued copy, which has the event_id of its original
+	original          string // the event that the record is a poison copy of
 	named             bool   // it matches one of Config.Producers
 }
 
@@ -207,6 +209,7 @@ func newRecord(p *partition, k *kgo.Record) record {
 		rec.aggregateType, rec.id, rec.version = headerOf(k, event.AggregateTypeKey), headerOf(k, event.AggregateIDKey), version
 	}
 	rec.eventType, rec.adoptedRow = headerOf(k, event.TypeKey), headerOf(k, "adopted_row")
+	rec.original = header.OriginalOf(rec.eventID, headerOf(k, header.PoisonedIDKey))
 	return rec
 }
 
@@ -336,19 +339,19 @@ func (r *run) compare(ctx context.Context, records []record) (found compared, er
 		return found, nil
 	}
 	var (
-		topics, types, ids, eventTypes, rows []string
-		partitions, offsets, versions        []int64
-		eventIDs, hashes                     []sql.NullString
-		keys                                 []*string
+		topics, types, ids, eventTypes, rows, originals []string
+		partitions, offsets, versions                   []int64
+		eventIDs, hashes                                []sql.NullString
+		keys                                            []*string
 	)
 	for _, rec := range records {
 		topics, partitions, offsets = append(topics, rec.in.Topic), append(partitions, int64(rec.in.Partition)), append(offsets, rec.offset)
 		eventIDs, keys = append(eventIDs, sql.NullString{String: rec.eventID, Valid: rec.eventID != ""}), append(keys, rec.key)
 		hashes = append(hashes, sql.NullString{String: hex.EncodeToString(rec.hash[:]), Valid: !rec.tombstone})
 		types, ids, versions = append(types, rec.aggregateType), append(ids, rec.id), append(versions, rec.version)
-		eventTypes, rows = append(eventTypes, rec.eventType), append(rows, rec.adoptedRow)
+		eventTypes, rows, originals = append(eventTypes, rec.eventType), append(rows, rec.adoptedRow), append(originals, rec.original)
 	}
 	err = r.evidence(ctx, &found, topicSQL, r.watermark.Snapshot, pq.Array(topics), pq.Array(partitions), pq.Array(offsets), pq.Array(eventIDs),
-		pq.Array(keys), pq.Array(hashes), pq.Array(types), pq.Array(ids), pq.Array(versions), pq.Array(eventTypes), pq.Array(rows))
+		pq.Array(keys), pq.Array(hashes), pq.Array(types), pq.Array(ids), pq.Array(versions), pq.Array(eventTypes), pq.Array(rows), pq.Array(originals))
 	return found, err
 }

@@ -34,6 +34,12 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // Publisher. From a listener or another subscriber, such an id counts as chosen, but a message that PoisonQueue has taken is always
 // written.
 //
+// # Poison copies
+//
+// A message that PoisonQueue has taken names the failed event in the metadata millrace_poisoned_id, and its new id begins with "dead".
+// The same holds if you publish that message again with its UUID or its payload, as Requeuer does, and choose no id. Traces and erasure
+// follow that link. If the failed event is erased, Publish leaves the message out.
+//
 // # Metadata
 //
 // All other metadata arrives unchanged, also a reserved key that does not parse, and an aggregate version that the outbox has already.

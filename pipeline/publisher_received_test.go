@@ -132,6 +132,8 @@ func TestPoisonQueueRequeuerAndFanInWorkThroughPublisher(t *testing.T) {
 			assert.Equal(t, "1", msg.Metadata[event.AggregateVersionKey])
 			assert.Equal(t, "cannot read \x00\xff", msg.Metadata[stock.ReasonForPoisonedKey])
 			assert.Equal(t, []string{source, orders, poison, orders, poison, orders}, s.column("topic"))
+			ids := s.column("event_id")
+			assert.Equal(t, []string{"poisoned " + ids[2], "requeued " + ids[3], "poisoned " + ids[4], "requeued " + ids[5]}, s.tracedCopies(ids[1]))
 			assert.Empty(t, loggedErrors(s.log))
 		})
 	}

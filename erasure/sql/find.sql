@@ -1,5 +1,5 @@
 -- Finds the events of an aggregate, and the direct copies of some events. No index leads from an event to its dead letters, so this
--- reads the dead-letter records and the inbox rows that have content. It reads no ordinary event of another aggregate.
+-- reads the dead-letter records, the poison copies and the inbox rows that have content. It reads no ordinary event of another aggregate.
 -- $1 aggregate type and $2 id ('' = none), $3 event_ids, $4 whether adopt has written copies, which only a scan of the outbox finds,
 -- $5 the hash of the aggregate or null.
 -- Rows: event_id. Indexes: outbox_aggregate_version_key, outbox_timer_aggregate_idx, outbox_pkey, inbox_dead_idx, inbox_key_idx,
@@ -23,11 +23,18 @@ select event_id from {{schema}}.outbox
  where event_id >= 'dlq:' and event_id < 'dlq;'
    and (metadata ->> 'original_event_id' in (select id from known)
         or metadata ->> 'original_aggregate_id' = nullif($2::text, '') and metadata ->> 'original_aggregate_type' = $1::text)
+union -- poison copies, by header.CopyPrefix. Without a version, the aggregate would find only the copy, and hide that its original stays.
+select event_id from {{schema}}.outbox
+ where event_id >= 'dead' and event_id < 'deae' and event_id like 'dead____-____-8___-a11d-%'
+   and (metadata ->> 'millrace_poisoned_id' in (select id from known)
+        or metadata ->> 'aggregate_id' = nullif($2::text, '') and metadata ->> 'aggregate_type' = $1::text
+           and metadata ->> 'aggregate_version' ~ '^[1-9][0-9]*$')
 union -- what consumers have stored, also of other services' events and under derived ids, and its corrections
 select id from stored cross join lateral (values (event_id), (corrected_by)) v(id)
  where id is not null
    and (event_id in (select id from known) or headers ->> 'event_id' in (select id from known) or headers ->> 'corrects_event_id' in (select id from known)
         or headers ->> 'aggregate_id' = nullif($2::text, '') and headers ->> 'aggregate_type' = $1::text
+        or headers ->> 'event_id' like 'dead____-____-8___-a11d-%' and headers ->> 'millrace_poisoned_id' in (select id from known)
         or headers ->> 'event_id' like 'dlq:%'
            and (headers ->> 'original_event_id' in (select id from known)
                 or headers ->> 'original_aggregate_id' = nullif($2::text, '') and headers ->> 'original_aggregate_type' = $1::text))

@@ -12,7 +12,9 @@ select event_id, consumer, state, topic, kafka_partition, kafka_offset, hash, on
            case when coalesce(o.metadata ->> 'event_id', o.event_id) = o.event_id
                 then coalesce(o.metadata #>> '{millrace_erased,sha256}', encode(sha256(coalesce(o.payload, '')), 'hex')) end as hash,
            r.sent is true as on_broker,
-           case when o.event_id like 'dlq:%' then o.metadata ->> 'original_event_id' else o.metadata ->> 'corrects_event_id' end as original
+           case when o.event_id like 'dlq:%' then o.metadata ->> 'original_event_id'
+                when o.event_id like 'dead____-____-8___-a11d-%' then o.metadata ->> 'millrace_poisoned_id'
+                else o.metadata ->> 'corrects_event_id' end as original
       from {{schema}}.outbox o
       left join lateral (
            select true as sent, b.topic, nullif(b.kafka_partitions[a.i], -1) as kafka_partition, nullif(b.kafka_offsets[a.i], -1) as kafka_offset

@@ -20,7 +20,7 @@ import (
 // These are the metadata keys of a dead-letter record. Package middleware exports and explains them.
 const (
 	ReasonKey     = "reason_poisoned"
-	TopicKey      = "topic_poisoned"
+	TopicKey      = header.PoisonedTopicKey
 	HandlerKey    = "handler_poisoned"
 	SubscriberKey = "subscriber_poisoned"
 	ConsumerKey   = "consumer_poisoned"

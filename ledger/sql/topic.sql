@@ -1,7 +1,7 @@
 -- Looks records up in the outbox. The statement's snapshot is newer than the records, so an absent event cannot be a late commit.
 -- $1 snapshot. Of the records $2 topics, $3 partitions, $4 offsets, $5 event_ids (null = none that is valid), $6 keys (null = none
 -- that is text), $7 SHA-256 of the payloads as hexadecimal text (null = a tombstone), $8 aggregate types ('' = no aggregate), $9
--- aggregate ids, $10 versions, $11 event types, $12 the rows of copies that adopt wrote ('' = none).
+-- aggregate ids, $10 versions, $11 event types, $12 the rows of copies that adopt wrote, $13 the originals of poison copies ('' = none).
 -- One row: JSON {positions, ahead, findings}; ahead has, for each partition, the first record whose event is not in the run.
 -- Indexes: outbox_pkey, outbox_aggregate_version_key, outbox_receipt_batch_pkey,
 -- ledger_resend_position_idx, outbox_parked_pkey, outbox_cleaned_pkey, each one probe a record, most of them only for records that
@@ -10,15 +10,16 @@ with s as materialized (
   select $1::text::pg_snapshot as snapshot, (select count(*) from {{schema}}.outbox_shard) as shards
 ), u as materialized (
   -- Other messages can inherit the header of a copy, so the row must confirm it.
-  select u.topic, u.partition, u."offset", u.key, u.hash, u.aggregate_type, u.aggregate_id, u.aggregate_version, u.event_type,
+  select u.topic, u.partition, u."offset", u.key, u.hash, u.aggregate_type, u.aggregate_id, u.aggregate_version, u.event_type, u.original,
          case when u.adopted_row <> '' and (select o.topic = u.topic and o.metadata ->> 'event_id' = u.event_id
                                               from {{schema}}.outbox o where o.event_id = u.adopted_row)
               then u.adopted_row else u.event_id end as event_id
-    from unnest($2::text[], $3::integer[], $4::bigint[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::bigint[], $11::text[], $12::text[])
-         u(topic, partition, "offset", event_id, key, hash, aggregate_type, aggregate_id, aggregate_version, event_type, adopted_row)
+    from unnest($2::text[], $3::integer[], $4::bigint[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::bigint[], $11::text[], $12::text[], $13::text[])
+         u(topic, partition, "offset", event_id, key, hash, aggregate_type, aggregate_id, aggregate_version, event_type, adopted_row, original)
 ), known as materialized (
   select u.topic, u.partition, u."offset", o.event_id, o.shard, o.position, o.aggregate_type, o.aggregate_id, o.aggregate_version,
          o.hash is not distinct from u.hash as same,
+         (o.failed_on = u.topic) is true as put_back, -- from a poison topic, where the event must still have its own record
          o.topic = u.topic
          or exists (select from {{schema}}.outbox_receipt_batch b
                      where b.shard = o.shard and b.bucket = o.position >> 10 and b.topic = u.topic and o.position = any(b.positions) offset 0)
@@ -28,6 +29,7 @@ with s as materialized (
     from s, u
    cross join lateral (
          select o.event_id, o.shard, o.position, o.topic, o.aggregate_type, o.aggregate_id, o.aggregate_version, o.xid,
+                o.metadata ->> 'topic_poisoned' as failed_on,
                 coalesce(encode(sha256(o.payload), 'hex'), o.metadata #>> '{millrace_erased,sha256}') as hash
            from {{schema}}.outbox o where o.event_id = u.event_id offset 0) o
 ), stray as materialized (
@@ -41,6 +43,10 @@ with s as materialized (
             and o.topic = u.topic and o.event_type = u.event_type offset 0) o on true
     left join lateral (select true as there from {{schema}}.outbox o where o.event_id = u.event_id offset 0) k on true
    where k.there is null
+     -- Another service may put back its poison copy of an event of this outbox.
+     and not exists (select from {{schema}}.outbox o
+                      where o.event_id = u.original and o.topic = u.topic
+                        and coalesce(encode(sha256(o.payload), 'hex'), o.metadata #>> '{millrace_erased,sha256}') is not distinct from u.hash offset 0)
      and (not exists (select from {{schema}}.outbox_cleaned c where c.topic = u.topic and c.kafka_partition = u.partition and u."offset" < c.judged_below)
           -- Until it is explained, a finding stays, even if retention has since deleted the events around it.
           or exists (select from {{schema}}.ledger_current f
@@ -50,7 +56,7 @@ with s as materialized (
   select case when k.here then 'payload_mismatch' else 'extra_in_topic' end as kind, k.topic, k.partition, k."offset", k.event_id, k.aggregate_type, k.aggregate_id,
          k.aggregate_version, k.shard, k.position,
          case when k.here then 'the record has another payload than the event' else 'the event was not sent to this topic' end as detail
-    from known k where k.within and not (k.here and k.same)
+    from known k where k.within and not ((k.here or k.put_back) and k.same)
    union all
   select case when t.other is null then 'extra_in_topic' else 'second_id' end, t.topic, t.partition, t."offset", t.event_id,
          nullif(t.aggregate_type, ''), nullif(t.aggregate_id, ''), nullif(t.aggregate_version, 0), t.shard, t.position,

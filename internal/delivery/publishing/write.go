@@ -34,6 +34,7 @@ type draft struct {
 	origin origin
 	// unindexed keeps the aggregate out of the row's columns, because another event has that version.
 	unindexed bool
+	original  string // the event that this is a poison copy of
 }
 
 // origin says where a draft's event_id is from.
@@ -49,9 +50,18 @@ func (d *draft) id() string { return d.Metadata[event.IDKey] }
 
 // write writes copies that have the same transaction.
 func (p *Publisher) write(topic string, copies []*message.Message) error {
-	drafts := make([]*draft, len(copies))
-	for i, msg := range copies {
-		drafts[i] = p.identify(topic, msg)
+	drafts := make([]*draft, 0, len(copies))
+	for _, msg := range copies {
+		header.DecodeBinary(msg) // a subscriber of Watermill may have passed the encoded form on
+		d := &draft{Message: msg, origin: chosen}
+		erased, err := p.findOriginal(d)
+		if err != nil {
+			return fmt.Errorf("look up the original of a poison message: %w", err)
+		}
+		if !erased { // a handler without a transaction can outlast the erasure of its event
+			p.identify(topic, d)
+			drafts = append(drafts, d)
+		}
 	}
 	if err := p.place(topic, drafts...); err != nil {
 		return err
@@ -76,10 +86,9 @@ func (p *Publisher) write(topic string, copies []*message.Message) error {
 	return nil
 }
 
-// identify gives msg its event_id, and what it inherits in a handler's transaction.
-func (p *Publisher) identify(topic string, msg *message.Message) *draft {
-	ctx, d := msg.Context(), &draft{Message: msg, origin: chosen}
-	header.DecodeBinary(msg) // a subscriber of Watermill may have passed the encoded form on
+// identify gives the draft its event_id, and what it inherits in a handler's transaction.
+func (p *Publisher) identify(topic string, d *draft) {
+	ctx, msg := d.Context(), d.Message
 	mark, _ := followup.MarkOf(ctx, d.id())
 	handler := nesting.HandlerOf(ctx)
 	switch {
@@ -99,13 +108,14 @@ func (p *Publisher) identify(topic string, msg *message.Message) *draft {
 	d.SetContext(ctx)
 	if d.origin == random && d.id() != before {
 		d.origin = derived
+		d.link()
 	}
-	return d
 }
 
 // renew gives the draft a random id. Consumers know a dead-letter record by the beginning of its id, so that part stays.
 func (d *draft) renew() {
 	d.Metadata[event.IDKey], d.origin = delivery.DeadLetterPrefix(d.Metadata)+header.AssignID(), random
+	d.link()
 }
 
 // replaceID renews an id that the outbox cannot take.

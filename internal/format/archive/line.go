@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 )
 
 // These keys name the aggregate of a dead-letter record's event, and the outbox row of a copy that adopt wrote.
@@ -20,6 +21,7 @@ const (
 // KeptKeys lists the metadata that an erased event keeps. These ids connect it to its copies.
 var KeptKeys = []string{
 	event.IDKey, event.AggregateTypeKey, event.AggregateIDKey, event.OriginalIDKey, event.CorrectsIDKey, OriginalTypeKey, OriginalIDKey, AdoptedRowKey,
+	header.PoisonedIDKey, header.PoisonedTopicKey,
 }
 
 // Line is the part of an archived event that erasure and refill read.

@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -126,6 +127,9 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 	if err := history.readDeaths(ctx, operator); err != nil {
 		return History{}, err
 	}
+	if err := history.ReadPoisonCopies(ctx, db, schema); err != nil {
+		return History{}, err
+	}
 	if err := history.nameLog(ctx, db, schema); err != nil {
 		return History{}, err
 	}
@@ -217,6 +221,9 @@ func (r *History) written(e outbox.EventDetail) {
 		detail["held"] = e.Held
 	}
 	step := Step{At: e.CreatedAt, Source: "outbox", What: "written", Topic: e.Topic, Detail: detail}
+	if original := header.OriginalOf(e.EventID, e.Metadata[header.PoisonedIDKey]); original != "" {
+		detail["copy_of"], step.why = original, "a copy of "+original
+	}
 	if e.Erased {
 		detail["erased"], step.why = true, "its content is erased"
 	}

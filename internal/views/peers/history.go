@@ -11,6 +11,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/outbox"
@@ -54,6 +55,9 @@ func (r *reader) histories(ctx context.Context, ids []string) (known []inspectio
 	}
 	for _, id := range ids {
 		h := inspection.NewHistory(id, of[id].written, of[id].Trace, of[id].calls)
+		if err := h.ReadPoisonCopies(ctx, r.tx, r.Schema); err != nil {
+			return nil, err
+		}
 		for n := range h.Steps {
 			h.Steps[n].Peer = r.Name
 		}
@@ -87,15 +91,16 @@ func scanWritten(scan postgres.Scan, of map[string]*records) error {
 		parked                       outbox.ParkedEvent
 		sentAt, parkedAt             sql.Null[time.Time]
 		cause, correlation, corrects string
+		poisoned                     string
 	)
 	err := scan(&e.EventID, &e.Topic, &e.Type, &e.AggregateType, &e.AggregateID, &e.AggregateVersion, &e.Shard, &e.Position, &e.CreatedAt,
-		&cause, &correlation, &corrects, &e.Erased, &sentAt, &receipt.Topic, &receipt.Partition, &receipt.Offset, &receipt.Attempts,
+		&cause, &correlation, &corrects, &poisoned, &e.Erased, &sentAt, &receipt.Topic, &receipt.Partition, &receipt.Offset, &receipt.Attempts,
 		&parkedAt, &parked.State, &parked.Attempts, &parked.ErrorClass, &parked.LastError, &parked.Owner)
 	if err != nil {
 		return err
 	}
 	e.State, e.CreatedAt = "pending", e.CreatedAt.UTC()
-	e.Metadata = map[string]string{event.CausationIDKey: cause, event.CorrelationIDKey: correlation, event.CorrectsIDKey: corrects}
+	e.Metadata = map[string]string{event.CausationIDKey: cause, event.CorrelationIDKey: correlation, event.CorrectsIDKey: corrects, header.PoisonedIDKey: poisoned}
 	switch {
 	case sentAt.Valid:
 		receipt.SentAt, e.Receipt, e.State = sentAt.V.UTC(), &receipt, "sent"
