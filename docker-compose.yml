@@ -1,7 +1,7 @@
 # PostgreSQL, Apache Kafka, Millrace, an example service, Prometheus and Grafana on one machine:
 #
 #   docker compose up --build                # then open the console at http://127.0.0.1:8480, and Grafana at port 3000
-#   docker compose up --scale relay=3        # relays share the work
+#   docker compose up --scale relay=3        # one relay works, and the others stand by
 #   docker compose down --volumes            # throw everything away
 #
 # From the host: postgres://millrace:example-password@127.0.0.1:5432/millrace?sslmode=disable and Kafka at 127.0.0.1:29092.
@@ -65,12 +65,20 @@ services:
       timeout: 20s
       retries: 20
 
-  migrate:
+  # One shard keeps the order of each partition. This step refuses a volume with another number, which migrate then upgrades.
+  create: &migrating
     <<: *millrace
-    command: [migrate, up]
+    command: [migrate, up, --shards, "1"]
     healthcheck: {disable: true}
     depends_on:
       postgres: {condition: service_healthy}
+
+  migrate:
+    <<: *migrating
+    command: [migrate, up]
+    depends_on:
+      postgres: {condition: service_healthy}
+      create: {condition: service_completed_successfully, required: false}
 
   relay: &running
     <<: *millrace

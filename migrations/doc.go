@@ -2,7 +2,9 @@
 //
 // A service needs only [Up]. Call it before pipeline.Open, on a pool of your own, such as sql.Open("pgx", url):
 //
-//	err := migrations.Up(ctx, db, migrations.Config{})
+//	err := migrations.Up(ctx, db, migrations.Config{Shards: 1})
+//
+// One shard keeps the order of each partition. If your tables exist already, leave Shards out, because the number cannot change.
 //
 // The table schema_version, in the same schema, records the applied versions. Any number of processes may migrate at once: one
 // works and the others wait.

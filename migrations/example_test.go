@@ -28,11 +28,12 @@ func ExampleUp() {
 	}
 	defer db.Close()
 	ctx := context.Background()
-	err = migrations.Up(ctx, db, migrations.Config{})
+	config := migrations.Config{Schema: "shop_events", Shards: 1}
+	err = migrations.Up(ctx, db, config)
 	if err != nil {
 		panic(err)
 	}
-	list, err := migrations.Status(ctx, db, migrations.Config{})
+	list, err := migrations.Status(ctx, db, config)
 	if err != nil {
 		panic(err)
 	}

@@ -33,6 +33,9 @@ type Config struct {
 	// Shards is the number of outbox shards, 1 to MaxShards. The default is DefaultShards. Relays divide the shards among
 	// themselves, so the number limits how many relays can work at once. Each shard adds a little work to every poll. The first
 	// migration fixes the number. After that, pass the same number or 0.
+	//
+	// Begin with 1. Each partition then gets its events in the order of their Publish calls, where several shards keep only the
+	// order of each key. See docs/guides/versions-and-order.md for the exceptions.
 	Shards int
 
 	// Logger gets a message when a migration waits for a table, when Up puts rows back, when an index is invalid, and when the

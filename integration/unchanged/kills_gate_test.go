@@ -40,6 +40,7 @@ type replicaOrder struct {
 	Signal syscall.Signal
 	Work   time.Duration // of each handler, besides its insert
 	Stock  bool          // the subscriber is Watermill's own
+	Relay  bool          // the process runs only a relay
 }
 
 func TestMain(m *testing.M) {
@@ -64,6 +65,9 @@ func runReplica(encoded string) error {
 		return err
 	}
 	db.SetMaxIdleConns(8)
+	if o.Relay {
+		return runRelay(db, o.Brokers)
+	}
 	ended, router := make(chan error, 3), message.NewDefaultRouter(watermill.NopLogger{})
 	var subscriber message.Subscriber
 	if o.Stock {

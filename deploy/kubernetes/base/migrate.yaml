@@ -19,6 +19,7 @@ spec:
       containers:
         - name: migrate
           image: millrace:local
+          # This upgrades any database. Create the tables with "migrate up --shards 1", or add --shards=1 here for an empty database.
           args: [migrate, up]
           envFrom:
             - configMapRef: {name: millrace}

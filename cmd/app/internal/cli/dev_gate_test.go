@@ -40,7 +40,7 @@ func devServices(t *testing.T) []string {
 
 func TestDevAloneServesAMigratedDatabaseAndCreatesTopicsUntilItIsStopped(t *testing.T) {
 	t.Parallel()
-	cmd, stdout := startDev(t, nil, "--json")
+	cmd, stdout := startDev(t, nil, "--shards", "1", "--json")
 	var addresses struct {
 		DatabaseURL  string   `json:"database_url"`
 		KafkaBrokers []string `json:"kafka_brokers"`
@@ -53,6 +53,7 @@ func TestDevAloneServesAMigratedDatabaseAndCreatesTopicsUntilItIsStopped(t *test
 	require.Equal(t, http.StatusOK, page.StatusCode)
 
 	db := testkit.Open(t, "pgx", addresses.DatabaseURL)
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_shard"))
 	longest := strings.Repeat("a", event.MaxTopicLength)
 	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e', 'deposits'), ('f', $1)", longest)
 	client := testkit.ClientOn(t, addresses.KafkaBrokers, kgo.MetadataMinAge(10*time.Millisecond))
@@ -83,6 +84,7 @@ func TestDevSaysThatItsCommandWasKilled(t *testing.T) {
 	done := run(t, command(t, millrace, devServices(t), "dev", "--state-dir", testkit.StateDir(t), "--", "sh", "-c", "kill -s KILL $$"))
 	require.Equal(t, 137, done.code, done.stderr)
 	require.Contains(t, done.stderr, "SIGKILL")
+	require.Contains(t, done.stderr, "The outbox gets 64 shards")
 }
 
 func TestDevKilledAtTheStartLeavesNoCommand(t *testing.T) {

@@ -39,7 +39,7 @@ type migrationReport struct {
 }
 
 func newMigrateUp(a *app) *cobra.Command {
-	var shards int
+	var shards command.Shards
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "up",
@@ -48,19 +48,24 @@ func newMigrateUp(a *app) *cobra.Command {
 it at once, also through a pooler. While a table is in use, it lets writers pass and tries again. It waits up to
 5 seconds for running handlers. If yours take longer, run "consumer pause" first and "consumer resume" afterwards.
 
-To upgrade, run this command with the new binary. From 0.5.0 or older, repeat "migrate grants". Then restart your relays and
-programs one at a time.`,
+On an empty database, add --shards 1. Each partition then gets its events in the order of their Publish calls.
+
+To upgrade, run this command with the new binary, and without --shards. From 0.5.0 or older, repeat "migrate grants". Then
+restart your relays and programs one at a time.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
-			if err := (migrations.Config{Shards: shards}).Validate(); err != nil {
-				return command.Usage(fmt.Errorf("--shards: %w", err))
+			if err := shards.Check(); err != nil {
+				return err
 			}
 			return a.migrate(cmd, dryRun, func(ctx context.Context, db *sql.DB, c config.Config) error {
-				return migrations.Up(ctx, db, migrations.Config{Schema: c.Schema, Shards: shards, Logger: a.Logger(c.Log)})
+				if dryRun {
+					return shards.SayDefaultIfFirst(ctx, a.App, db, c.Schema)
+				}
+				return shards.Up(ctx, a.App, db, migrations.Config{Schema: c.Schema, Logger: a.Logger(c.Log)})
 			})
 		}),
 	}
-	cmd.Flags().IntVar(&shards, "shards", 0, "shards of a new outbox, fixed from then on (default 64)")
+	shards.Define(cmd)
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only show what is pending")
 	storeFlags(cmd)
 	return cmd
@@ -77,6 +82,9 @@ func newMigrateDown(a *app) *cobra.Command {
 				return command.Usage(errors.New("migrate down drops tables with all events in them, sent or not: add --yes to proceed, or --dry-run to see the state"))
 			}
 			return a.migrate(cmd, dryRun, func(ctx context.Context, db *sql.DB, c config.Config) error {
+				if dryRun {
+					return nil
+				}
 				return migrations.Down(ctx, db, migrations.Config{Schema: c.Schema, Logger: a.Logger(c.Log)})
 			})
 		}),
@@ -101,7 +109,8 @@ func newMigrateStatus(a *app) *cobra.Command {
 }
 
 func newMigrateSQL(a *app) *cobra.Command {
-	var shards, from int
+	var shards command.Shards
+	var from int
 	cmd := &cobra.Command{
 		Use:   "sql",
 		Short: "Print the migrations as one script",
@@ -119,7 +128,7 @@ to 5 seconds for a table of the consumers, and at most 200 ms for any other.`,
 			if err != nil {
 				return err
 			}
-			tables := migrations.Config{Schema: c.Schema, Shards: shards}
+			tables := migrations.Config{Schema: c.Schema, Shards: int(shards)}
 			script, err := migrations.SQL(tables)
 			if cmd.Flags().Changed("from") {
 				script, err = migrations.SQLFrom(tables, from)
@@ -127,25 +136,26 @@ to 5 seconds for a table of the consumers, and at most 200 ms for any other.`,
 			if err != nil {
 				return command.Usage(err)
 			}
+			if from == 0 {
+				shards.SayDefault(a.App)
+			}
 			_, err = io.WriteString(a.Stdout, script)
 			return err
 		}),
 	}
-	cmd.Flags().IntVar(&shards, "shards", 0, "shards of the outbox, fixed from then on (default 64)")
+	shards.Define(cmd)
 	cmd.Flags().IntVar(&from, "from", 0, "the version that the database has; 0 is an empty database")
 	command.SettingsFlags(cmd)
 	cmd.Flags().String("schema", "", "schema of the tables (MILLRACE_SCHEMA), default millrace")
 	return cmd
 }
 
-// migrate changes the schema, unless it is a dry run, and then shows its state.
+// migrate calls change, and then shows the schema's state. dryRun only marks the report.
 func (a *app) migrate(cmd *cobra.Command, dryRun bool, change func(context.Context, *sql.DB, config.Config) error) error {
 	a.Resume = "Run the command again to continue."
 	return a.WithDatabase(cmd, command.Need{Postgres: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-		if !dryRun {
-			if err := change(ctx, db, c); err != nil {
-				return err
-			}
+		if err := change(ctx, db, c); err != nil {
+			return err
 		}
 		status, err := migrations.Status(ctx, db, migrations.Config{Schema: c.Schema})
 		if err != nil {

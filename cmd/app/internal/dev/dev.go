@@ -39,10 +39,12 @@ type Console func(ctx context.Context, db *sql.DB, c config.Config, work func(co
 type dev struct {
 	*command.App
 	console Console
+	shards  *command.Shards
 }
 
 // New returns the command dev.
 func New(a *command.App, console Console) *cobra.Command {
+	var shards command.Shards
 	cmd := &cobra.Command{
 		Use:   "dev [-- COMMAND...]",
 		Short: "Run your program with a local PostgreSQL and Kafka",
@@ -57,15 +59,16 @@ the switch, start dev again without that setting, and run "millrace broker switc
 
 Each working directory has a --state-dir of its own. The data stays there for the next run: delete it to start afresh.
 The built-in broker only imitates Kafka. --kafka real needs a JDK and Maven.`,
-		Example: `  millrace dev -- go run ./examples/first
-  millrace dev --broker postgres -- go run .
-  millrace dev --json`,
+		Example: `  millrace dev --shards 1 -- go run ./examples/first
+  millrace dev --shards 1 --broker postgres -- go run .
+  millrace dev --shards 1 --json`,
 		Args: cobra.ArbitraryArgs,
-		RunE: a.Run(dev{a, console}.run),
+		RunE: a.Run(dev{a, console, &shards}.run),
 	}
 	cmd.Flags().SetInterspersed(false) // the flags after a command are that command's
 	cmd.Flags().String("state-dir", "", "directory for the data of PostgreSQL and Kafka")
 	cmd.Flags().String("console-listen", "", "address of the console (MILLRACE_CONSOLE_LISTEN), default 127.0.0.1:8480 or a free port")
+	shards.Define(cmd)
 	command.DatabaseFlags(cmd)
 	command.KafkaFlags(cmd, "embedded")
 	command.OutputFlags(cmd)
@@ -75,6 +78,9 @@ The built-in broker only imitates Kafka. --kafka real needs a JDK and Maven.`,
 
 func (d dev) run(cmd *cobra.Command, args []string) error {
 	d.Resume = "The data stays in the state directory."
+	if err := d.shards.Check(); err != nil {
+		return err
+	}
 	if len(args) > 0 {
 		if _, err := exec.LookPath(args[0]); err != nil {
 			return command.Usage(err)
@@ -126,7 +132,7 @@ func (d dev) serve(ctx context.Context, c config.Config, s *command.Services, ar
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	if err := migrations.Up(ctx, db, migrations.Config{Schema: c.Schema}); err != nil {
+	if err := d.shards.Up(ctx, d.App, db, migrations.Config{Schema: c.Schema}); err != nil {
 		return 0, err
 	}
 	// The user's command needs all of this while it shuts down, so a signal does not end it.
