@@ -44,6 +44,7 @@ With --consumer, checks that the inbox has every handled record and poison messa
 It changes nothing. The exit code is 3 if it finds a problem.`, (*job).verifyTables, (*job).verifyConsumer),
 		newStep(a, "rollback", "Hand a table or a consumer back", `With --table, removes the trigger and moves unsent events to the old table.
 First stop the relays and all code that writes to the outbox directly.
+On PostgreSQL alone, it refuses until the consumers have finished all sent events.
 
 With --consumer, checks that the old consumer can continue without repeating or
 skipping an event, and deletes the inbox rows of the import. Stop the consumer first.`, (*job).rollBackTable, (*job).rollBackConsumer),
@@ -163,7 +164,15 @@ func run(a *command.App, cmd *cobra.Command, f flags, do step) error {
 			defer client.Close()
 			j.admin = ask.Kafka(client)
 		}
-		r, err := postgres.Attend(ctx, func(ctx context.Context) (*report, error) { return j.report, do(j, ctx) }, db)
+		r, err := postgres.Attend(ctx, func(ctx context.Context) (*report, error) {
+			if err := j.countShards(ctx); err != nil {
+				return nil, err
+			}
+			if cmd.Name() == "plan" {
+				j.noteShards()
+			}
+			return j.report, do(j, ctx)
+		}, db)
 		if postgres.State(err) == postgres.InsufficientPrivilege {
 			return fmt.Errorf("adopt needs a role that owns the old tables and Millrace's schema: %s", postgres.Message(err))
 		}

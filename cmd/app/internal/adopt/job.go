@@ -36,6 +36,7 @@ type job struct {
 	config     config.Config
 	connection kafka.Connection
 	admin      *ask.Admin
+	shards     int
 	report     *report
 }
 

@@ -205,6 +205,12 @@ func (j *job) rollBackTable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := j.examineReaders(ctx, j.db, topics, last.Topics); err != nil {
+		return err
+	}
+	if err := j.noteLeftInInbox(ctx, topics); err != nil {
+		return err
+	}
 	j.noteUnchecked("that the broker has kept the events that the relay has sent. Only unsent events return to the table")
 	if err := j.noteReturningGroups(ctx, s); err != nil {
 		return err
@@ -212,7 +218,7 @@ func (j *job) rollBackTable(ctx context.Context) error {
 	if ok, err := j.proceed(); !ok {
 		return err
 	}
-	return j.handBack(ctx, s, topics, from)
+	return j.handBack(ctx, s, topics, last.Topics, from)
 }
 
 // sharesOutbox reports whether another table's trigger writes to the outbox.
@@ -247,7 +253,7 @@ func (j *job) examineUnsent(ctx context.Context, on postgres.Querier, topics []s
 }
 
 // handBack is one transaction, like handOver.
-func (j *job) handBack(ctx context.Context, s source, topics []string, from string) error {
+func (j *job) handBack(ctx context.Context, s source, topics, imported []string, from string) error {
 	var locked time.Time
 	err := j.inChange(ctx, s, func(tx *sql.Tx) (err error) {
 		// No relay can register or renew its lease under this lock.
@@ -259,6 +265,9 @@ func (j *job) handBack(ctx context.Context, s source, topics []string, from stri
 		}
 		locked = time.Now()
 		if _, err := j.examineUnsent(ctx, tx, topics, from); err != nil || len(j.report.Problems) > 0 {
+			return err
+		}
+		if err := j.examineReaders(ctx, tx, topics, imported); err != nil || len(j.report.Problems) > 0 { // a relay may have run meanwhile
 			return err
 		}
 		if _, err := tx.ExecContext(ctx, j.on(s, "drop trigger if exists millrace_adopt on {{table}}")); err != nil {

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/lib/pq"
 
@@ -197,20 +196,6 @@ func (j *job) examine(ctx context.Context, s source) ([]string, error) {
 	return topics, err
 }
 
-// noteFixedKey warns of a key that new code can easily lack. Only the topic's own name is safe, because a pipeline's Publisher puts
-// events without a key into the shard of that key.
-func (j *job) noteFixedKey(keys, topics []string) {
-	if len(keys) == 0 || !strings.HasPrefix(keys[0], "fixed:") {
-		return
-	}
-	const warning = "Your new code must set the key of --key %s too, or its events can overtake the imported ones."
-	if len(topics) != 1 {
-		j.report.notef(warning, keys[0])
-	} else if keys[0] != "fixed:"+topics[0] {
-		j.report.notef(warning+" If it uses the pipeline's Publisher without keys, import with --key fixed:%s instead.", keys[0], topics[0])
-	}
-}
-
 // survey counts the pending rows and returns the topics that the rows name.
 func (j *job) survey(ctx context.Context, s source) (topics []string, err error) {
 	trial := j.transaction()
@@ -272,7 +257,7 @@ func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []stri
 // examineTopic checks that the relay would give records the keys and partitions that the old publisher gave them.
 func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
 	if !j.onKafka() {
-		if len(r.Keys) == 0 && !r.AllowKeyChange {
+		if len(r.Keys) == 0 && !r.AllowKeyChange && !j.keepsPartitions() {
 			j.report.problemf("The table keeps the order of topic %s, and Millrace orders only by key. Add a --key, such as fixed:%[1]s, or --allow-key-change.", topic)
 		}
 		return nil
@@ -308,7 +293,7 @@ func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
 			topic, t.Partitioners[0])
 	}
 	if format.Keyed == 0 {
-		if format.Records > 0 && format.Partitions == 1 && len(r.Keys) == 0 {
+		if format.Records > 0 && format.Partitions == 1 && len(r.Keys) == 0 && !j.keepsPartitions() {
 			complainf("Topic %s has one partition and no keys, and Millrace orders only by key. Add --key fixed:%[1]s, or --allow-key-change.", topic)
 		}
 		return nil

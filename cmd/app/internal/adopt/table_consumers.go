@@ -1,0 +1,78 @@
+package adopt
+
+import (
+	"context"
+	_ "embed"
+	"strings"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/usertext"
+)
+
+var (
+	//go:embed sql/readers.sql
+	readersSQL string
+	//go:embed sql/stranded.sql
+	strandedSQL string
+	//go:embed sql/left_in_inbox.sql
+	leftInInboxSQL string
+)
+
+// reader is a row of readers.sql.
+type reader struct{ consumer, topic, cursor, first string }
+
+// examineReaders reports the sent events that a rollback would strand on PostgreSQL alone, where the old code reads only its table.
+func (j *job) examineReaders(ctx context.Context, on postgres.Querier, topics, imported []string) error {
+	if alone, err := eventlog.InUse(ctx, on, j.config.Schema); err != nil || !alone {
+		return err
+	}
+	readers, err := postgres.Collect(ctx, on, func(r *reader) []any { return []any{&r.consumer, &r.topic, &r.cursor, &r.first} },
+		j.sql(readersSQL), pq.Array(topics), pq.Array(union(topics, imported)))
+	if err != nil {
+		return err
+	}
+	for _, r := range readers {
+		var events int64
+		query := j.stranded(r)
+		if err := postgres.QueryRow(ctx, on, "select count(*) from ("+query+") e").Scan(&events); err != nil {
+			return err
+		}
+		if events == 0 {
+			continue
+		}
+		who, forget := "No consumer has read", "forget-topic "+r.topic+" --override"
+		if r.consumer != "" {
+			who, forget = `Consumer "`+r.consumer+`" has not finished`, "forget "+usertext.ShellWord(r.consumer)+" --topic "+r.topic
+		}
+		j.report.problemf("%s %d sent events of topic %s, and the old code would never get them. Run Millrace's consumer until it has finished them. "+
+			"If its handler keeps failing, stop it, and save the events with the statement below. Handle them by hand, or copy them to the old table as in "+
+			`docs/guides/adopt.md#a-consumer-is-behind. Then run "millrace retention %s --reason rollback", and repeat the rollback.`+
+			"\ncreate table unfinished as %s;", who, events, r.topic, forget, query)
+	}
+	return nil
+}
+
+// stranded returns the query for a reader's events, in one line.
+func (j *job) stranded(r reader) string {
+	_, query, _ := strings.Cut(strandedSQL, "\nselect")
+	return strings.NewReplacer("{{consumer}}", pq.QuoteLiteral(r.consumer), "{{topic}}", pq.QuoteLiteral(r.topic), "{{cursor}}", r.cursor, "{{first}}", r.first).
+		Replace(j.sql("select " + strings.Join(strings.Fields(query), " ")))
+}
+
+// noteLeftInInbox names the events that no broker delivers again. On another broker, waiting events are no problem, because
+// their consumer may stay with Millrace.
+func (j *job) noteLeftInInbox(ctx context.Context, topics []string) error {
+	return postgres.Each(ctx, j.db, j.sql(leftInInboxSQL), []any{pq.Array(topics), j.config.Broker == config.OtherBroker}, func(scan postgres.Scan) error {
+		var consumer, state string
+		var events int64
+		if err := scan(&consumer, &state, &events); err != nil {
+			return err
+		}
+		j.report.notef(`%d %s events of consumer %q stay in the inbox, and the old code never gets them: see "millrace dlq list --state %[2]s".`, events, state, consumer)
+		return nil
+	})
+}
