@@ -59,7 +59,9 @@ func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limi
 	n := len(events)
 	c, topics, attempts := columns.For(n), make(pq.StringArray, n), make(pq.Int64Array, n)
 	for i, e := range events {
-		c.Set(i, e.ID, e.Delivery, e.HasDelivery, e.Payload)
+		waiting := e.Delivery
+		waiting.Key = columns.WaitKey(waiting.Key)
+		c.Set(i, e.ID, waiting, e.HasDelivery, e.Payload)
 		topics[i], attempts[i] = e.Delivery.Topic, int64(e.attempts())
 	}
 	args := []any{

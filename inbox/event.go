@@ -123,14 +123,16 @@ func (e Event) storedHeaders() ([]byte, error) {
 	return headers, nil
 }
 
-// keyHash is nil without a record key.
+// keyHash names the key that the event blocks while it is parked. It is nil without a record key.
 func (e Event) keyHash() []byte {
 	if e.Delivery.Key == nil {
 		return nil
 	}
-	hash := sha256.Sum256(e.Delivery.Key)
-	return hash[:]
+	return e.waitHash()
 }
+
+// waitHash names the key that the event waits for.
+func (e Event) waitHash() []byte { return columns.WaitHash(e.Delivery.Key) }
 
 // present distinguishes an empty value from NULL. lib/pq reads both as nil if bytea_output is escape.
 func present(value []byte, null bool) []byte {

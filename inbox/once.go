@@ -22,6 +22,7 @@ var ErrPayloadMismatch = errors.New("another payload was handled under this even
 
 // ErrBlocked means that an event was not handled because an event with its record key is parked. Call Store.ParkBehind to let it
 // wait. The error also wraps ErrInfrastructure, so code that does not check for ErrBlocked delivers the event again.
+// An event without a key is blocked only by a refill of such events.
 var ErrBlocked = errors.New("events of this key are parked")
 
 var (
@@ -158,7 +159,7 @@ func (t *soleTx) prepareOpening(due time.Duration) {
 // markArgs returns the parameters of mark.sql.
 func (t *soleTx) markArgs(due time.Duration) []any {
 	e, hash := t.event, sha256.Sum256(t.event.Payload)
-	return slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], postgres.Nullable(e.keyHash()),
+	return slices.Concat([]any{e.Consumer, e.ID, e.attempts()}, e.coordinates(), []any{hash[:], e.waitHash(),
 		postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(t.limits.LockTimeout), t.limits.effectLock(due)})
 }
 

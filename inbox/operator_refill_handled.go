@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -31,8 +30,8 @@ func (s *Store) RefillHandled(ctx context.Context, consumer, topic string, event
 
 // keyHashOf returns the hash of the key under which an event waits, or nil if it needs no order.
 func (r *refilling) keyHashOf(e Event) []byte {
-	if r.handled != nil && e.Delivery.Key == nil {
-		e.Delivery.Key = []byte(columns.NoKey)
+	if r.handled != nil {
+		return e.waitHash()
 	}
 	return e.keyHash()
 }

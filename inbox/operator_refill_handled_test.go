@@ -1,6 +1,7 @@
 package inbox_test
 
 import (
+	"context"
 	"database/sql"
 	"testing"
 	"time"
@@ -57,4 +58,33 @@ func TestOnlyARefillMarksAnEventAsHandledAgain(t *testing.T) {
 		}
 		msg.Ack()
 	}
+}
+
+func TestAnEventWithoutAKeyWaitsForARefillAndForNoOtherFailure(t *testing.T) {
+	t.Parallel()
+	store, db := newStore(t)
+	failAgain := func(id string) {
+		outcome, err := store.ParkAgain(t.Context(), emitted(paid(id)), failure, time.Hour)
+		require.NoError(t, err)
+		require.Equal(t, inbox.Parked, outcome)
+	}
+	park(t, store, paid("ordinary"))
+	handle(t, store, paid("old"))
+	refillHandled(t, store, db, 0, paid("old"))
+	failAgain("old")
+
+	_, err := store.Once(t.Context(), paid("new"), inbox.Limits{}, nothing)
+	require.ErrorIs(t, err, inbox.ErrBlocked)
+	outcomes, err := store.OnceAll(t.Context(), []inbox.Event{paid("new")}, inbox.Limits{}, func(context.Context, *sql.Tx, []int) error { return nil })
+	require.ErrorIs(t, err, inbox.ErrBlocked)
+	require.Equal(t, []inbox.Outcome{inbox.Blocked}, outcomes)
+	parkBehind(t, store, paid("new"), paid("newer"))
+	handle(t, store, keyed("with a key", "a"))
+
+	old := emitted(paid("old"))
+	old.Claim++
+	handle(t, store, old)
+	failAgain("new")
+	handle(t, store, emitted(paid("newer")))
+	handle(t, store, paid("newest"))
 }

@@ -77,7 +77,7 @@ func (s *Store) ParkBehind(ctx context.Context, e Event) (Outcome, error) {
 		if err != nil {
 			return 0, err
 		}
-		args := append(append(settleArgs(e), columns...), postgres.Nullable(e.keyHash()))
+		args := append(append(settleArgs(e), columns...), e.waitHash())
 		var moved, blocked bool
 		err = tx.QueryRowContext(ctx, s.query(parkBehindSQL), args...).Scan(&moved, &blocked)
 		switch {
@@ -99,16 +99,17 @@ func (s *Store) ParkAgain(ctx context.Context, e Event, d Death, delay time.Dura
 }
 
 // ParkAgainWithPolicy works like ParkAgain. With Skip, it also frees the event's key, which a replay or a refill blocks under any
-// policy. Block leaves the key as it is.
+// policy. Block leaves the key as it is. An event without a key that has only waited behind a refill always gets Skip.
 func (s *Store) ParkAgainWithPolicy(ctx context.Context, e Event, d Death, delay time.Duration, policy Policy) (Outcome, error) {
 	return s.settle(ctx, e, "park again", func(tx *sql.Tx, e Event) (Outcome, error) {
 		args := append(append(settleArgs(e), d.counted(e)), d.columns(e.ascii)...)
 		key := recordKey{consumer: e.Consumer}
-		err := tx.QueryRowContext(ctx, s.query(parkAgainSQL), append(args, e.Claim, delay.Milliseconds())...).Scan(&key.topic, &key.hash)
+		var keyless bool
+		err := tx.QueryRowContext(ctx, s.query(parkAgainSQL), append(args, e.Claim, delay.Milliseconds())...).Scan(&key.topic, &key.hash, &keyless)
 		if errors.Is(err, sql.ErrNoRows) {
 			return Duplicate, nil
 		}
-		if err == nil && policy == Skip && key.hash != nil {
+		if err == nil && (policy == Skip || keyless) && key.hash != nil {
 			if _, err = tx.ExecContext(ctx, s.query(leaveKeySQL), e.Consumer, e.ID); err == nil {
 				err = s.release(ctx, tx, key)
 			}

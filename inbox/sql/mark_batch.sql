@@ -2,7 +2,7 @@
 -- order, so two batches cannot deadlock. The same round trip sets two lock limits: one for this insert, one for the effects.
 -- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer. Arrays, one element per event: $4 event_ids,
 -- $5 attempts, $6 topics, $7 partitions, $8 offsets, $9 record times (-1 and -infinity for none), $10 SHA-256 of the payloads,
--- $11 SHA-256 of the record keys, empty without one. $12: the later lock limit in milliseconds. $13: whether events
+-- $11 SHA-256 of each columns.WaitKey. $12: the later lock limit in milliseconds. $13: whether events
 -- share the transaction. They then wait at most a twentieth of deadlock_timeout, so the batch gives way before another is the victim.
 -- Row: how many were taken, the transaction's id, and deadlock_timeout in milliseconds.
 -- Arrays are parameters of type text: pgx would take the literal of an array apart and put it together again.

@@ -1,7 +1,7 @@
 -- Stores an event whose key is blocked, as the first statement of its transaction. No attempt counts. The lock prevents the
 -- deletion of the key's row until the event is committed.
 -- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer, $4 event_id, $5 topic, $6 partition, $7 offset, $8
--- record time, $9 SHA-256 of the payload, $10 record key, $11 payload, $12 headers, $13 SHA-256 of the record key.
+-- record time, $9 SHA-256 of the payload, $10 record key, $11 payload, $12 headers, $13 SHA-256 of columns.WaitKey.
 -- One row: whether the event was stored, and whether its key is blocked. (false, true) means that the event has a row already.
 -- Index: inbox_pkey, inbox_key_pkey.
 with limits as materialized (

@@ -7,13 +7,13 @@ package delivery
 
 import (
 	"bytes"
-	"crypto/sha256"
 	_ "embed"
 	"slices"
 	"time"
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -47,10 +47,7 @@ func (t *NoTransaction) isNew(d *Delivery) (bool, error) {
 	asked := append([]transport.Waiting{own}, behind...)
 	ids, hashes := make(pq.StringArray, len(asked)), make(pq.ByteaArray, len(asked))
 	for i, w := range asked {
-		if ids[i], hashes[i] = w.ID, []byte{}; w.Key != nil {
-			hash := sha256.Sum256(w.Key)
-			hashes[i] = hash[:]
-		}
+		ids[i], hashes[i] = w.ID, columns.WaitHash(w.Key)
 	}
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()

@@ -131,6 +131,9 @@ func (k *Settler) parkBehind(d *Delivery) (unblocked bool, err error) {
 	if d.badID != nil {
 		return false, fmt.Errorf("middleware: %w", d.badID)
 	}
+	if err := k.awaitRefillFollowers(d); err != nil {
+		return false, err
+	}
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
 	outcome, err := k.store.ParkBehind(ctx, d.event)

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 )
 
@@ -34,6 +35,7 @@ type Settler struct {
 	store   *inbox.Store // nil without DB; a dead letter is then only published
 	pauses  *pause.Watch
 	crashes *crashGuard
+	waits   *activity.Consumer // nil in a user's chain
 
 	neverParks bool // no inbox.Subscriber would emit a parked event
 }

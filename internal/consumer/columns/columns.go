@@ -10,9 +10,23 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// NoKey stands for the key of the events that have none, while they wait to be handled again. So they run one after the other. Only its
-// hash is stored, and it blocks no record of the topic.
+// NoKey stands for the key of the events that have none, while a refill keeps them in order. Only its hash is stored, and only a refill
+// blocks it.
 const NoKey = "\x00no key"
+
+// WaitKey returns the key that must be free before an event with this record key can run.
+func WaitKey(key []byte) []byte {
+	if key == nil {
+		return []byte(NoKey)
+	}
+	return key
+}
+
+// WaitHash returns the SHA-256 of WaitKey.
+func WaitHash(key []byte) []byte {
+	hash := sha256.Sum256(WaitKey(key))
+	return hash[:]
+}
 
 // Arrays have one element for each event. A missing number is -1, a missing time is -infinity, and a missing key's hash is empty.
 type Arrays struct {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
@@ -100,7 +101,7 @@ func (l *Lease) Take(ctx context.Context, step string, admitted bool) (answer An
 	e, record := l.event, l.Record(step)
 	outcome, err = readCommitted(ctx, l.db, l.query(takeSQL), &answer,
 		e.Consumer, e.ID, step, record.Key(), postgres.Nullable(e.Aggregate), l.holder, LeaseTime.Milliseconds(), l.abandoned,
-		e.Claim, e.Deaths, e.Returned, e.Topic, postgres.Nullable(e.Key), e.DespitePause, e.Lifetime.maxUnknown(), admitted)
+		e.Claim, e.Deaths, e.Returned, e.Topic, columns.WaitKey(e.Key), e.DespitePause, e.Lifetime.maxUnknown(), admitted)
 	l.stored = l.stored || err != nil || answer == Begun || answer == Recorded // an error can hide a commit
 	return answer, outcome, record.failed("take the lease", err)
 }

@@ -1,5 +1,5 @@
 -- Finds the events that have no inbox row, and whose keys are not blocked.
--- $1 consumer, $2 topic. Arrays as text: $3 event_ids, $4 SHA-256 of the record keys, empty for none.
+-- $1 consumer, $2 topic. Arrays as text: $3 event_ids, $4 SHA-256 of each columns.WaitKey.
 -- One row: their places in the arrays, from 0. Indexes: inbox_pkey, inbox_key_pkey.
 select array(
   select e.n - 1

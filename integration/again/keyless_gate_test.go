@@ -1,0 +1,67 @@
+//go:build gate
+
+package again_test
+
+import (
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/ledger"
+)
+
+func TestNewEventsWithoutKeysFollowARefillAndThenLeaveTheInbox(t *testing.T) {
+	t.Parallel()
+	for name, config := range map[string]handlers.ConsumerConfig{"first stage": {NoTransaction: true}, "second stage": {}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f, log := newFixture(t, 0), watermill.NewCaptureLogger()
+			p := f.pipeline(log)
+			publish := func(n int) {
+				require.NoError(t, p.Publisher().Publish(f.Topic, message.NewMessage(watermill.NewUUID(), []byte(strconv.Itoa(n)))))
+			}
+			// An event from the inbox is noted as negative.
+			f.onRouter(p, config, func(msg *message.Message) error {
+				n, err := strconv.Atoi(string(msg.Payload))
+				if err != nil {
+					return err
+				}
+				if _, stored := inbox.ReplayedFromContext(msg.Context()); !stored {
+					return note(msg.Context(), f.db, n)
+				}
+				return note(msg.Context(), f.db, -n)
+			})
+			publish(1)
+			publish(2)
+			f.awaitDone(2)
+			_, err := f.refill(t.Context(), time.Time{}, f.now(), func(progress ledger.Progress) {
+				if progress.Pass == ledger.PassHold {
+					publish(3)
+					f.await("count(*) = 3 from millrace.inbox")
+					// The trigger delays event 3, as a long line of followers would. The type keeps event 2 from claiming it.
+					testkit.Exec(t, f.db, `update millrace.inbox set unrouted_type = '' where state = 'blocked';
+						create function later() returns trigger language plpgsql as $$ begin new.due_at = now() + '1 h'; new.updated_at = new.due_at; return new; end $$;
+						create trigger later before update on millrace.inbox for each row
+						  when (old.state = 'blocked' and new.state = 'parked' and new.sequence >= 0) execute function later()`)
+				}
+			})
+			require.NoError(t, err)
+			f.await("count(*) = 2 from millrace.inbox where state = 'done' and handled_before is not null")
+			publish(4)
+			f.await(`(select count(*) = 4 from millrace.inbox)
+				or exists (select from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid() and query like '%select sequence >= 0%'
+				              and query_start > (select max(created_at) from millrace.outbox) and usename <> current_user)`)
+			testkit.Exec(t, f.db, "update millrace.inbox set due_at = millrace.clock(), unrouted_type = null where state = 'parked'")
+			f.awaitDone(4)
+			require.Equal(testkit.Promise(t), []int{1, 2, -1, -2, -3, 4}, testkit.Column[int](t, f.db, "select n from effect order by seq"))
+			require.Empty(t, errorsWith(log, ""))
+		})
+	}
+}
