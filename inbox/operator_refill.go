@@ -16,6 +16,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -193,6 +194,9 @@ func (r *refilling) rows() ([]refillRow, error) {
 		rows[i] = refillRow{
 			ID: e.ID, Partition: at[1], Offset: at[2], Time: at[3], Hash: hash[:], Key: e.Delivery.Key, Payload: e.Payload, Headers: headers,
 			KeyHash: r.keyHashOf(e), Place: r.places[i],
+		}
+		if string(e.Delivery.Key) == columns.NoKey { // it only orders the event
+			rows[i].Key = nil
 		}
 		rows[i].Held = rows[i].KeyHash != nil || r.holdKeyless
 	}

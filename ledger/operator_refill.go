@@ -44,7 +44,7 @@ type RefillRequest struct {
 	Skipped bool
 	// Handled selects the events that took effect from Since to before Until, and gives each one more effect. It reads the sources of
 	// Skipped, and excludes Skipped, NotReceived, New and Ranges. Events without a key run one after the other, in the order of their
-	// source. RefillReport.LeftOut counts the other inbox rows of the period.
+	// source, and newer ones wait. RefillReport.LeftOut counts the other inbox rows of the period.
 	//
 	// A recorded call is not made again. A follow-up is not written again if the outbox has its event_id. Refill fails while a process
 	// of the consumer runs a release before 0.9.0.
@@ -197,7 +197,8 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 // Refill gives a consumer the events that its topic has deleted. It finds the outbox events that were sent to the topic and have no
 // inbox row. It adds them to the inbox with the key, headers and payload that kafka.Marshaler makes, and their partition and
 // offset. The consumer's inbox.Subscriber delivers each once, and in slices to a handler that takes slices. The events of a key
-// arrive in the order they were written, except that scheduled events arrive in the order they were sent.
+// arrive in the order they were written, except that scheduled events arrive in the order they were sent. Events without a key
+// count as one key if they all have the same shard, as those of a pipeline's Publisher do. Otherwise, and with Skipped, they have no order.
 //
 // Refill first blocks every affected key, so later records from the topic wait behind the refilled events. Records handled before
 // that moment have already overtaken them. For strict order, start the refill while the consumer is stopped, then start the

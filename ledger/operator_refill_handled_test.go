@@ -2,6 +2,7 @@ package ledger_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -256,4 +257,24 @@ func TestARefillReleasesABinaryKeyOnceItIsComplete(t *testing.T) {
 	_, err := s.ledger(config).Refill(t.Context(), s.handled())
 	require.NoError(t, err)
 	require.Equal(t, []bool{true}, due)
+}
+
+func TestARebuildOrdersEventsWithoutKeysOnlyIfTheyWereSentInOrder(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	rebuild := func(consumer, shard string) (states []string, warnings string) {
+		s.exec(`insert into millrace.outbox (event_id, topic) select $2::text || n, $1 from generate_series(1, 10000) n
+			where mod(hashtextextended($2::text || n, 0) & 9223372036854775807, (select count(*) from millrace.outbox_shard)) = `+shard+` limit 2`, s.topic, consumer)
+		s.relay()
+		report, err := s.ledger(s.bare()).Refill(t.Context(), ledger.RefillRequest{Consumer: consumer, Topic: s.topic, New: true, By: by})
+		require.NoError(t, err)
+		return testkit.Column[string](t, s.db, `select state from millrace.inbox i join millrace.outbox o using (event_id)
+			where consumer = $1 and record_key is null and coalesce(due_at <= millrace.clock(), true) order by position`, consumer), strings.Join(report.Warnings, " ")
+	}
+	states, warnings := rebuild("ordered", "0")
+	require.Equal(t, []string{"parked", "blocked"}, states)
+	require.NotContains(t, warnings, "any order")
+	states, warnings = rebuild("spread", "1")
+	require.Equal(t, []string{"parked", "parked", "parked", "parked"}, states)
+	require.Contains(t, warnings, "4 events without a key")
 }

@@ -37,6 +37,7 @@ type refillPlan struct {
 	topic   *refill.Topic   // nil if it has nothing for the consumer
 	found   map[string]bool // the ids of the skipped or handled events that have been counted
 	order   refill.Order
+	keyless keyless
 
 	distinct refill.Distinct
 	left     remaining
@@ -160,6 +161,7 @@ func (p *refillPlan) find(ctx context.Context) error {
 	case p.purged > 0:
 		return fmt.Errorf("%w: %d events", ErrPurged, p.purged)
 	}
+	p.lineUpKeyless()
 	return p.arrange(ctx)
 }
 
@@ -201,7 +203,9 @@ func (p *refillPlan) count(e refill.Event) bool {
 		if len(p.report.First) < maxFirst {
 			p.report.First = append(p.report.First, e.ID)
 		}
-		if e.Key != nil && *e.Key != columns.NoKey {
+		if e.Key == nil {
+			p.keyless.lacking++
+		} else if *e.Key != columns.NoKey {
 			p.distinct.Add(*e.Key)
 		}
 	}
@@ -248,6 +252,7 @@ func (p *refillPlan) surveyArchive(ctx context.Context, cleaned cleanedPart) (do
 			}
 		}
 		p.noteOffsets(events)
+		p.keyless.note(events)
 		events = p.selected(events)
 		lacking, err := p.inbox.Lacking(ctx, events)
 		p.report.Had += int64(len(events) - len(lacking))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
@@ -318,6 +319,8 @@ func (r *refillRun) delivered(record outbox.Record, at refill.Event) inbox.Event
 		if at.Key != nil && *at.Key != key {
 			r.binaryKeys[*at.Key] = key
 		}
+	} else if r.inbox.Ordered {
+		e.Delivery.Key = []byte(columns.NoKey)
 	}
 	return e
 }

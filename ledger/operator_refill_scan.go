@@ -106,6 +106,7 @@ func (p *refillPlan) scanPage(ctx context.Context, byKey map[string]*lostKey, af
 	}
 	p.left = remaining{p.left.Sent + page.Sent, p.left.Placed + page.Placed, p.left.Kept + page.Kept}
 	p.noteOffsets(page.Events)
+	p.keyless.note(page.Events)
 	lacking, err := p.inbox.Lacking(ctx, page.Events)
 	if err != nil {
 		return end, false, err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
@@ -29,6 +30,7 @@ func (p *refillPlan) weigh(ctx context.Context) error {
 	if !p.traits.Declared {
 		p.warn("%s", roster.MayNotRead(name))
 	}
+	p.warnOfUnordered()
 	switch {
 	case p.request.Handled:
 		return p.weighHandled(ctx)
@@ -82,7 +84,7 @@ func (p *refillPlan) warnOfOvertaken(ctx context.Context) error {
 	overtaken := 0
 	for _, k := range p.keys {
 		for _, e := range k.events {
-			if k.key == nil || e.Waiting {
+			if k.key == nil || *k.key == columns.NoKey || e.Waiting {
 				continue
 			}
 			is, err := search.Overtaken(ctx, successor.Event{Key: *k.key, Shard: e.Shard, Position: e.Position, SentAt: e.SentAt})
@@ -95,6 +97,9 @@ func (p *refillPlan) warnOfOvertaken(ctx context.Context) error {
 		}
 	}
 	hidden := p.report.FromTopic+p.report.Archived > 0 || p.cleanedUntil != nil && p.oldest.Before(*p.cleanedUntil)
+	if p.inbox.Ordered && p.keyless.lacking > 0 {
+		p.warn("The consumer may already have handled later events without a key. %s", staleState)
+	}
 	switch {
 	case overtaken > 0:
 		p.warn("For at least %s, the consumer has already handled a later event of the same key. %s", prose.Count(overtaken, "event"), staleState)

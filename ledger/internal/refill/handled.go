@@ -6,7 +6,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -27,15 +26,15 @@ const Erased = "erased"
 // period excludes its end.
 type period struct{ since, until time.Time }
 
-// SelectHandled makes Lacking return only events that took effect from since to before until. It gives those without a key
-// columns.NoKey. It returns the database's time.
+// SelectHandled makes Lacking return only events that took effect from since to before until. It sets Ordered, and
+// returns the database's time.
 func (i *Inbox) SelectHandled(ctx context.Context, since, until time.Time) (now time.Time, err error) {
 	var migrated bool
 	err = postgres.QueryRow(ctx, i.DB, i.query(readySQL)).Scan(&now, &migrated)
 	if err == nil && !migrated {
 		err = errors.New(`the consumer's tables are too old to handle events again: run "millrace migrate up" there`)
 	}
-	i.period = &period{since, until}
+	i.period, i.Ordered = &period{since, until}, true
 	return now, err
 }
 
@@ -68,17 +67,12 @@ func (i Inbox) handledRecords(ctx context.Context) ([]Row, error) {
 }
 
 func (i Inbox) handled(ctx context.Context, events []Event) (handled []Event, err error) {
-	noKey := columns.NoKey
 	err = postgres.Each(ctx, i.DB, i.query(tookEffectSQL), []any{i.Consumer, IDs(events), i.Topic, i.period.since, i.period.until}, func(scan postgres.Scan) error {
 		var n int
 		if err := scan(&n); err != nil {
 			return err
 		}
-		e := events[n-1]
-		if e.Key == nil {
-			e.Key = &noKey
-		}
-		handled = append(handled, e)
+		handled = append(handled, events[n-1])
 		return nil
 	})
 	return handled, err

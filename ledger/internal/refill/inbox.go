@@ -12,6 +12,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -57,6 +58,7 @@ type Inbox struct {
 	Schema, Consumer, Topic string
 	Peer                    bool // the events come from another database
 	New                     bool // the operator says that the consumer has not handled the topic's past
+	Ordered                 bool // the events without a key have an order, so Lacking gives them columns.NoKey
 
 	skippedTypes pq.StringArray // nil unless SelectSkipped was called
 	period       *period        // nil unless SelectHandled was called
@@ -74,7 +76,18 @@ func (i Inbox) CheckWritable(ctx context.Context) error {
 }
 
 // Lacking returns the events that have no row, those that are Waiting, and erased ones that the consumer never had. It sets MayHaveHad.
-func (i Inbox) Lacking(ctx context.Context, events []Event) (lacking []Event, err error) {
+func (i Inbox) Lacking(ctx context.Context, events []Event) ([]Event, error) {
+	lacking, err := i.lacking(ctx, events)
+	noKey := columns.NoKey
+	for n := range lacking {
+		if i.Ordered && lacking[n].Key == nil {
+			lacking[n].Key = &noKey
+		}
+	}
+	return lacking, err
+}
+
+func (i Inbox) lacking(ctx context.Context, events []Event) (lacking []Event, err error) {
 	if len(events) == 0 {
 		return nil, nil
 	}

@@ -1,0 +1,48 @@
+package ledger
+
+import (
+	"github.com/millrace-go/millrace/internal/consumer/columns"
+	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/ledger/internal/refill"
+)
+
+// keyless finds out whether a topic's events without a key were sent in order. That is so if they share a shard, as those of a pipeline's
+// Publisher do. It sees also the events that the consumer has, so that an interrupted refill continues in the same way.
+type keyless struct {
+	seen, lacking int64
+	shard         int16
+	spread        bool
+}
+
+func (k *keyless) note(events []refill.Event) {
+	for _, e := range events {
+		if e.Key == nil {
+			k.spread = k.spread || k.seen > 0 && e.Shard != k.shard
+			k.shard, k.seen = e.Shard, k.seen+1
+		}
+	}
+}
+
+// lineUpKeyless lists the events without a key under one key, if they have an order. Others need not wait for each other.
+func (p *refillPlan) lineUpKeyless() {
+	if p.keyless.seen < 2 || p.keyless.spread || p.request.replacesRows() {
+		return
+	}
+	p.inbox.Ordered = true
+	listed, noKey, byKey := p.keys, columns.NoKey, map[string]*lostKey{}
+	p.keys = nil
+	for _, k := range listed {
+		if k.key != nil {
+			p.keys = append(p.keys, k)
+			continue
+		}
+		k.events[0].Key = &noKey
+		p.list(byKey, k.events[0])
+	}
+}
+
+func (p *refillPlan) warnOfUnordered() {
+	if p.keyless.lacking > 0 && !p.inbox.Ordered {
+		p.warn("The refill has %s without a key. Such events run in any order, and newer ones do not wait for them.", prose.Count(p.keyless.lacking, "event"))
+	}
+}
