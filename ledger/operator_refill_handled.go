@@ -72,8 +72,8 @@ func (p *refillPlan) weighHandled(ctx context.Context) error {
 		p.warn("The period has no beginning, so it reaches back to the consumer's oldest inbox row.")
 	}
 	p.warn("Later events of the same keys have already run, and only the selected ones run again. %s A version guard can drop these older events instead.", staleState)
-	p.warn("A follow-up is not sent again if the outbox has its id. Derived ids match by position: among the messages that the handler returns, " +
-		"or among the events of one topic and type that it publishes. A follow-up without a derived id, as under NoTransaction or from a slice, " +
+	p.warn("A follow-up is not sent again if the outbox has its id. Derived ids match by position among the events of one type that the handler returns, " +
+		"or that it publishes to one topic. The name of cqrs counts as a type. A follow-up without a derived id, as under NoTransaction or from a slice, " +
 		"is sent again, and takes effect again downstream.")
 	names, err := p.inbox.Outdated(ctx)
 	if len(names) > 0 {

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -135,6 +136,40 @@ func TestAFollowUpThatTheFaultyReleaseLeftOutIsSent(t *testing.T) {
 	f.handleAgain(1)
 	require.Equal(t, []string{"first", "second"},
 		testkit.Column[string](t, f.db, "select encode(payload, 'escape') from millrace.outbox where topic = 'invoices' order by position"))
+}
+
+func TestFollowUpsMatchByTheirStoredTypesWhereverAFixAddsOne(t *testing.T) {
+	t.Parallel()
+	for _, way := range []string{"published", "returned"} {
+		t.Run(way, func(t *testing.T) {
+			t.Parallel()
+			f, log := newFixture(t, 0), watermill.NewCaptureLogger()
+			p := f.pipeline(log)
+			var release atomic.Value
+			require.NoError(t, p.HandleWithEvents(f.Consumer, f.Topic, f.FollowUps, func(msg *message.Message) (produced []*message.Message, _ error) {
+				for body := range strings.FieldsSeq(fmt.Sprint(release.Load())) {
+					next := message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), []byte(body))
+					next.Metadata["name"], _, _ = strings.Cut(body, "-")
+					produced = append(produced, next)
+				}
+				if way == "returned" {
+					return produced, nil
+				}
+				return nil, p.Publisher().Publish(f.FollowUps, produced...)
+			}))
+			release.Store("payment-1 mail payment-2")
+			testkit.Run(t, p)
+			f.writeNumbers(1)
+			f.awaitDone(1)
+			for _, next := range []string{"invoice payment-1 payment-2 mail", "mail payment-1 payment-2 payment-3 invoice"} {
+				release.Store(next)
+				f.handleAgain(1)
+			}
+			require.Equal(testkit.Promise(t), []string{"payment-1", "mail", "payment-2", "invoice", "payment-3"},
+				testkit.Column[string](t, f.db, "select encode(payload, 'escape') from millrace.outbox where topic = 'invoices' order by position"))
+			require.Empty(t, errorsWith(log, ""))
+		})
+	}
 }
 
 func TestATakenIDStillFailsAnEventThatIsNotHandledAgain(t *testing.T) {

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"maps"
@@ -70,7 +71,12 @@ func (r *effectRun) run(ctx context.Context, tx *sql.Tx) error {
 func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
 	inherited := handled(r.event, r.metadata)
 	r.effect.describeHandler(ctx, inherited)
-	follow := r.effect.followUps(r.event.Consumer, inherited)
+	var again *secondEffect
+	if r.delivery.row.Again {
+		again = &secondEffect{event: r.event, logger: r.effect.Logger, tx: tx, schema: cmp.Or(r.effect.Schema, inbox.DefaultSchema), first: map[string][]firstFollowUp{}}
+		defer followup.BeginAgain(tx, again.unwritten)()
+	}
+	follow := r.effect.followUps(r.event.Consumer, inherited, again)
 	r.published.Store(false)
 	defer r.notePublished()
 	followup.Begin(tx, func(topic string, msg *message.Message) {
@@ -79,14 +85,11 @@ func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
 		}
 	})
 	defer followup.End(tx)
-	if r.delivery.row.Again {
-		defer followup.BeginAgain(tx, (&secondEffect{event: r.event, logger: r.effect.Logger}).unwritten)()
-	}
 	produced, err := r.withSkip(ctx, tx)
 	if err != nil {
 		return err
 	}
-	return r.effect.publish(ctx, r.event, r.metadata, produced, follow)
+	return r.effect.publish(ctx, r.event, r.metadata, produced, follow, again)
 }
 
 // withSkip records a skip if the event has no route, even after the middleware.

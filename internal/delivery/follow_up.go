@@ -36,7 +36,7 @@ var (
 var producedIDs = uuid.MustParse("5a0fb38c-9d0c-5f1e-8ac5-3d1f0b6ad5f3")
 
 // publish writes copies of the returned messages to the outbox, in the transaction that ctx carries.
-func (f *Effect) publish(ctx context.Context, e inbox.Event, metadata message.Metadata, produced []*message.Message, next *followUps) error {
+func (f *Effect) publish(ctx context.Context, e inbox.Event, metadata message.Metadata, produced []*message.Message, next *followUps, again *secondEffect) error {
 	if len(produced) == 0 {
 		return nil
 	}
@@ -58,7 +58,7 @@ func (f *Effect) publish(ctx context.Context, e inbox.Event, metadata message.Me
 		if msg == nil {
 			return event.Permanent(fmt.Errorf("middleware: message %d of those that the handler returned is nil", i+1))
 		}
-		copies[i] = follow(e, metadata, msg, i)
+		copies[i] = follow(ctx, e, metadata, msg, i, again)
 		copies[i].SetContext(ctx)
 		if copies[i].UUID != msg.UUID { // Outbox may be an outbox.WithEventIDs
 			copies[i].SetContext(followup.WithOwnUUID(ctx, msg.UUID))
@@ -94,12 +94,12 @@ func (f *Effect) reportPublisher(ctx context.Context, e inbox.Event) {
 }
 
 // follow returns a copy of msg that is linked to the incoming event.
-func follow(e inbox.Event, incoming message.Metadata, msg *message.Message, index int) *message.Message {
+func follow(ctx context.Context, e inbox.Event, incoming message.Metadata, msg *message.Message, index int, again *secondEffect) *message.Message {
 	wait, delayed := txcontext.Delay(msg.Context()) // the copy gets the transaction's context
 	msg = msg.Copy()
 	id := msg.Metadata[event.IDKey]
 	if id == "" || id == incoming[event.IDKey] {
-		id = producedID(e.Consumer, e.ID, strconv.Itoa(index))
+		id = again.derive(ctx, TypeOf(msg), true, index, e.Consumer, e.ID)
 		msg.UUID = id
 		msg.Metadata[event.IDKey] = id
 		msg.Metadata[event.CausationIDKey] = e.ID
@@ -129,6 +129,7 @@ type followUps struct {
 	consumer             string
 	cause                txcontext.Handled
 	derive, tenant, link bool
+	again                *secondEffect // nil unless the cause is handled again
 
 	mu      sync.Mutex
 	counts  map[[2]string]int // by topic and event type, so that an event of another kind does not shift the ids
@@ -136,12 +137,12 @@ type followUps struct {
 }
 
 // followUps returns nil if there is nothing to apply.
-func (c *EffectConfig) followUps(consumer string, cause txcontext.Handled) *followUps {
+func (c *EffectConfig) followUps(consumer string, cause txcontext.Handled, again *secondEffect) *followUps {
 	tenant := c.InheritTenant && cause.Metadata[event.TenantKey] != ""
 	if !tenant && !c.DeriveEventIDs && !c.InheritCause {
 		return nil
 	}
-	return &followUps{consumer: consumer, cause: cause, derive: c.DeriveEventIDs, tenant: tenant, link: c.InheritCause}
+	return &followUps{consumer: consumer, cause: cause, derive: c.DeriveEventIDs, tenant: tenant, link: c.InheritCause, again: again}
 }
 
 // complete changes msg.
@@ -174,10 +175,10 @@ func (f *followUps) complete(topic string, msg *message.Message) {
 	if f.derived == nil {
 		f.counts, f.derived = map[[2]string]int{}, map[string]string{}
 	}
-	id, again := f.derived[generated] // a message that is published twice stays one event
-	if !again {
+	id, twice := f.derived[generated] // a message that is published twice stays one event
+	if !twice {
 		kind := [2]string{topic, msg.Metadata[event.TypeKey]}
-		id = producedID(f.consumer, f.cause.EventID, kind[0], kind[1], strconv.Itoa(f.counts[kind]))
+		id = f.again.derive(msg.Context(), TypeOf(msg), false, f.counts[kind], f.consumer, f.cause.EventID, kind[0], kind[1])
 		f.counts[kind]++
 		f.derived[generated] = id
 	}
@@ -188,6 +189,6 @@ func (f *followUps) complete(topic string, msg *message.Message) {
 }
 
 // producedID derives an event_id. Never change the result, because it must be the same after an upgrade.
-func producedID(parts ...string) string {
-	return uuid.NewSHA1(producedIDs, []byte(header.Digest(parts...))).String()
+func producedID(parts []string, number int) string {
+	return uuid.NewSHA1(producedIDs, []byte(header.Digest(append(parts, strconv.Itoa(number))...))).String()
 }

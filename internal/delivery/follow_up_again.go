@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"database/sql"
 	_ "embed"
 	"encoding/hex"
 	"errors"
@@ -24,8 +25,12 @@ import (
 
 const writtenBeforeSQL = `select id, differs from {{schema}}.written_before($1::text[], $2::text[])`
 
-//go:embed sql/give_back_version.sql
-var giveBackVersionSQL string
+var (
+	//go:embed sql/give_back_version.sql
+	giveBackVersionSQL string
+	//go:embed sql/stored_type.sql
+	storedTypeSQL string
+)
 
 var errFollowUpDiffers = errors.New("its consumers keep the first payload: if they need this one, publish it as a correction, under another event_id")
 
@@ -34,14 +39,54 @@ var errFollowUpDiffers = errors.New("its consumers keep the first payload: if th
 type secondEffect struct {
 	event  inbox.Event
 	logger watermill.LoggerAdapter
+	tx     *sql.Tx
+	schema string
 
 	mu     sync.Mutex
-	unused []aggregateVersion // of follow-ups that were not written
+	unused []aggregateVersion         // of follow-ups that were not written
+	first  map[string][]firstFollowUp // by the first id of their numbering
+	failed error                      // of derive, whose callers cannot fail; unwritten returns it
+}
+
+// firstFollowUp is what the outbox has under a derived id.
+type firstFollowUp struct {
+	storedType sql.NullString // not valid if it has no such event
+	taken      bool           // by a follow-up of the second effect
 }
 
 type aggregateVersion struct {
 	aggregateType, aggregateID string
 	version                    int64
+}
+
+// derive returns the id of the follow-up with that number. r is nil in a first effect.
+//
+// Follow-ups of different types share one numbering if they are returned, or have only the name of cqrs. A fix that adds one would so
+// give it the id of another. A second effect therefore takes the first id that is stored with the same type, or else a free one.
+func (r *secondEffect) derive(ctx context.Context, eventType string, returned bool, number int, parts ...string) string {
+	if r == nil {
+		return producedID(parts, number)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	// Dedup.Outbox may give a returned message its type, and Publisher changes a type that does not fit the column.
+	unknown := returned && eventType == "" || len(eventType) > event.MaxIDLength || !postgres.IsText(eventType)
+	numbering := producedID(parts, 0)
+	for n := 0; ; n++ {
+		if n == len(r.first[numbering]) {
+			var next firstFollowUp
+			if r.failed == nil {
+				r.failed = r.tx.QueryRowContext(ctx, postgres.Statement(storedTypeSQL, r.schema), producedID(parts, n)).Scan(&next.storedType)
+			}
+			r.first[numbering] = append(r.first[numbering], next)
+		}
+		first := &r.first[numbering][n]
+		free := !first.storedType.Valid
+		if !first.taken && (!free && first.storedType.String == eventType || n >= number && (free || unknown)) {
+			first.taken = true
+			return producedID(parts, n)
+		}
+	}
 }
 
 // unwritten is a followup.Filter. It keeps a message that the outbox will refuse.
@@ -65,11 +110,11 @@ func (r *secondEffect) unwritten(tx txcontext.Tx, schema string, messages []*mes
 		differs[id] = different
 		return err
 	})
-	if err != nil {
-		return nil, fmt.Errorf("look for the follow-ups of the event's first effect: %w", err)
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if err = cmp.Or(r.failed, err); err != nil {
+		return nil, fmt.Errorf("look for the follow-ups of the event's first effect: %w", err)
+	}
 	var unwritten []*message.Message
 	for _, msg := range messages {
 		different, written := differs[idOf(msg)]
