@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"database/sql"
@@ -91,6 +92,9 @@ type storedRefill struct {
 	Handled bool      `json:"handled,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
 	Until   time.Time `json:"until,omitzero"`
+	// With EventIDs, NamedUntil replaces Until. A release that knows no ids then refuses the job, and does not finish it for all events.
+	EventIDs   []string  `json:"event_ids,omitempty"`
+	NamedUntil time.Time `json:"named_until,omitzero"`
 
 	Skipped bool   `json:"skipped,omitempty"`
 	Type    string `json:"type,omitempty"`
@@ -105,6 +109,9 @@ func (r *refillRun) begin(ctx context.Context) error {
 		Ranges: r.request.Ranges, AsOf: r.request.AsOf, New: r.request.New, Peer: r.request.Peer,
 		Skipped: r.request.Skipped, Type: r.request.Type, NotReceived: r.request.NotReceived,
 		Handled: r.request.Handled, Since: r.request.Since.UTC(), Until: r.request.Until.UTC(),
+	}
+	if len(r.request.EventIDs) > 0 {
+		request.EventIDs, request.NamedUntil, request.Until = r.request.EventIDs, request.Until, time.Time{}
 	}
 	if r.archive != nil {
 		dir, err := filepath.Abs(r.request.Archive)
@@ -211,7 +218,7 @@ func (l *Ledger) finishRefill(ctx context.Context, id string) error {
 	}
 	request.Ranges, request.AsOf, request.New, request.Peer, request.Archive = stored.Ranges, stored.AsOf, stored.New, stored.Peer, stored.Archive
 	request.Skipped, request.Type, request.NotReceived = stored.Skipped, stored.Type, stored.NotReceived
-	request.Handled, request.Since, request.Until = stored.Handled, stored.Since, stored.Until
+	request.Handled, request.Since, request.Until, request.EventIDs = stored.Handled, stored.Since, cmp.Or(stored.Until, stored.NamedUntil), stored.EventIDs
 	if stored.Peer != "" {
 		request.Consumer = strings.TrimPrefix(request.Consumer, stored.Peer+"/")
 	}

@@ -52,6 +52,8 @@ type RefillRequest struct {
 	// Since and Until need Handled. Until is required, and must be in the past by the database's clock. Handling an event again moves
 	// it out of the period, so a second call with the same Until adds no effect. The default of Since is the oldest inbox row.
 	Since, Until time.Time
+	// EventIDs limits Handled to these events, as far as they lie in the period. An id without an inbox row of the topic gives ErrNotFound.
+	EventIDs []string
 	// Type limits Skipped or Handled to one type of event. The default of Skipped is the types that the consumer now has a route for.
 	// The default of Handled is all types.
 	Type string

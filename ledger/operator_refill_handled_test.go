@@ -124,6 +124,14 @@ func TestAPeersHandledEventsComeFromTheArchiveToo(t *testing.T) {
 	plan, err := s.ledger(s.with(billing.as("billing"))).PlanRefill(t.Context(), request)
 	require.NoError(t, err, "a peer's rights serve")
 	require.Equal(t, []int64{2, 1}, []int64{plan.Found, plan.Archived})
+	require.Contains(t, strings.Join(plan.Warnings, " "), "retention deletes follow-ups")
+	named := request
+	named.EventIDs = []string{"o-v2", "o-v2"}
+	plan, err = s.ledger(s.with(billing.as("billing"))).PlanRefill(t.Context(), named)
+	require.NoError(t, err)
+	require.Equal(t, []string{"o-v2"}, plan.First)
+	require.Zero(t, plan.Unavailable)
+	require.NotContains(t, strings.Join(plan.Warnings, " "), "retention")
 	writable := ledger.Peer{Name: "billing", DB: testkit.Open(t, "pgx", testkit.As(t, billing.dsn, migrations.Peer, migrations.Operator))}
 	_, err = s.ledger(s.with(writable)).Refill(t.Context(), request)
 	require.NoError(t, err)
@@ -190,6 +198,26 @@ func TestACancelledRefillOfHandledEventsStaysInItsPeriod(t *testing.T) {
 	_, err = control.Cancel(t.Context(), j.ID, operator, false)
 	require.NoError(t, err)
 	require.Equal(testkit.Promise(t), []string{"o0-v2", "o0-v3"}, s.waiting())
+}
+
+func TestACancelledRefillOfNamedEventsTakesNoOthers(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 1, 3)
+	s.relay()
+	s.takes("projector", s)
+	request := s.handled()
+	request.EventIDs = []string{"o0-v3", "o0-v1"}
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	_, err := s.pausing(interrupt).Refill(ctx, request)
+	require.ErrorIs(t, err, context.Canceled)
+	require.False(t, value[bool](s, "select request ? 'until' from millrace.ledger_refill"), "release 0.9.0 would finish the whole period")
+	require.True(t, value[bool](s, "select detail ?& '{until,event_ids}' from millrace.audit where action = 'ledger.refill'"))
+	control, j := s.jobs(1)
+	_, err = control.Cancel(t.Context(), j.ID, operator, false)
+	require.NoError(t, err)
+	require.Equal(testkit.Promise(t), []string{"o0-v1", "o0-v3"}, s.waiting())
 }
 
 func TestARecordOfAnotherTypeOrTimeIsNotHandledAgain(t *testing.T) {

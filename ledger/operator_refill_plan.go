@@ -199,6 +199,9 @@ func (p *refillPlan) count(e refill.Event) bool {
 		return false
 	default:
 		p.report.Found++
+		if e.Record != nil && p.request.Handled { // it has no receipt
+			e.SentAt = e.Record.Delivery.Timestamp.UnixMicro()
+		}
 		p.noteSent(e.SentAt)
 		if len(p.report.First) < maxFirst {
 			p.report.First = append(p.report.First, e.ID)

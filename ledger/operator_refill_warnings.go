@@ -23,6 +23,9 @@ func (p *refillPlan) weigh(ctx context.Context) error {
 		p.traits, err = p.inbox.Traits(ctx)
 		return err
 	})
+	if err == nil {
+		err = p.checkNamed(ctx)
+	}
 	if err != nil || p.report.Found == 0 {
 		return err
 	}

@@ -14,5 +14,6 @@ insert into {{schema}}.audit (actor, action, subject, reason, detail)
 select actor, 'ledger.refill', consumer || '/' || topic, reason,
        jsonb_build_object('consumer', consumer, 'topic', topic, 'events', total, 'ranges', request -> 'ranges', 'refill_id', id)
        || case when request -> 'handled' is null then '{}'
-               else jsonb_strip_nulls(jsonb_build_object('handled', true, 'since', request -> 'since', 'until', request -> 'until', 'type', request -> 'type')) end
+               else jsonb_strip_nulls(jsonb_build_object('handled', true, 'since', request -> 'since', 'type', request -> 'type',
+                      'until', coalesce(request -> 'until', request -> 'named_until'), 'event_ids', request -> 'event_ids')) end
   from begun

@@ -4,7 +4,10 @@ import (
 	"context"
 	_ "embed"
 	"errors"
+	"slices"
 	"time"
+
+	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -16,25 +19,33 @@ var (
 	tookEffectSQL string
 	//go:embed sql/outdated.sql
 	outdatedSQL string
+	//go:embed sql/named.sql
+	namedSQL string
 )
 
 const readySQL = `select {{schema}}.clock(), to_regproc('{{schema}}.reopen_handled') is not null`
+
+// outboxAgeSQL reads the time, and for how many milliseconds the strictest cleaner keeps events. Without one, that is retention's default.
+const outboxAgeSQL = `select {{schema}}.clock(), coalesce(min((policy ->> 'outbox_ms')::bigint), 14 * 86400000) from {{schema}}.retention_cleaner`
 
 // Erased is the reason that Period gives for an erased event.
 const Erased = "erased"
 
 // period excludes its end.
-type period struct{ since, until time.Time }
+type period struct {
+	since, until time.Time
+	ids          pq.StringArray // nil for all events
+}
 
-// SelectHandled makes Lacking return only events that took effect from since to before until. It sets Ordered, and
-// returns the database's time.
-func (i *Inbox) SelectHandled(ctx context.Context, since, until time.Time) (now time.Time, err error) {
+// SelectHandled makes Lacking return only events that took effect from since to before until, and that are among ids
+// if there are any. It sets Ordered, and returns the database's time.
+func (i *Inbox) SelectHandled(ctx context.Context, since, until time.Time, ids []string) (now time.Time, err error) {
 	var migrated bool
 	err = postgres.QueryRow(ctx, i.DB, i.query(readySQL)).Scan(&now, &migrated)
 	if err == nil && !migrated {
 		err = errors.New(`the consumer's tables are too old to handle events again: run "millrace migrate up" there`)
 	}
-	i.period, i.Ordered = &period{since, until}, true
+	i.period, i.Ordered = &period{since, until, slices.Compact(slices.Sorted(slices.Values(ids)))}, true
 	return now, err
 }
 
@@ -57,7 +68,9 @@ func (i Inbox) Period(ctx context.Context) (ids []string, out map[string]int64, 
 	return ids, out, err
 }
 
-func (i Inbox) periodArgs() []any { return []any{i.Consumer, i.Topic, i.period.since, i.period.until} }
+func (i Inbox) periodArgs() []any {
+	return []any{i.Consumer, i.Topic, i.period.since, i.period.until, i.period.ids}
+}
 
 // handledRecords is Records for the events that SelectHandled has selected.
 func (i Inbox) handledRecords(ctx context.Context) ([]Row, error) {
@@ -67,7 +80,7 @@ func (i Inbox) handledRecords(ctx context.Context) ([]Row, error) {
 }
 
 func (i Inbox) handled(ctx context.Context, events []Event) (handled []Event, err error) {
-	err = postgres.Each(ctx, i.DB, i.query(tookEffectSQL), []any{i.Consumer, IDs(events), i.Topic, i.period.since, i.period.until}, func(scan postgres.Scan) error {
+	err = postgres.Each(ctx, i.DB, i.query(tookEffectSQL), []any{i.Consumer, IDs(events), i.Topic, i.period.since, i.period.until, i.period.ids}, func(scan postgres.Scan) error {
 		var n int
 		if err := scan(&n); err != nil {
 			return err
@@ -76,6 +89,22 @@ func (i Inbox) handled(ctx context.Context, events []Event) (handled []Event, er
 		return nil
 	})
 	return handled, err
+}
+
+// Named returns the ids of SelectHandled that have no row, and those whose rows lie outside its period.
+func (i Inbox) Named(ctx context.Context) (unknown, outside pq.StringArray, err error) {
+	err = postgres.QueryRow(ctx, i.DB, i.query(namedSQL), i.periodArgs()...).Scan(&unknown, &outside)
+	return unknown, outside, err
+}
+
+// NearRetention returns how long the consumer's outbox keeps events. near says that an event of that time has less than a fifth of it
+// left, or less than an hour.
+func (i Inbox) NearRetention(ctx context.Context, written time.Time) (kept time.Duration, near bool, err error) {
+	var now time.Time
+	var milliseconds int64
+	err = postgres.QueryRow(ctx, i.DB, i.query(outboxAgeSQL)).Scan(&now, &milliseconds)
+	kept = time.Duration(milliseconds) * time.Millisecond
+	return kept, now.Sub(written) > kept-max(kept/5, time.Hour), err
 }
 
 // Outdated names the consumer's running processes that would fail on the follow-ups of an event that is handled again.

@@ -28,6 +28,7 @@ func TestAnOperatorCountsRefillsAndTracesHandledEvents(t *testing.T) {
 		"must end in the past":       {"--handled", "--until", "2999-01-01"},
 		"is not before":              {"--handled", "--since", "2020-01-05", "--until", "2020-01-04"},
 		"needs Handled":              {"--until", "2020-01-04"},
+		"--event: EventIDs selects":  {"--event", "kept"},
 		"cannot be combined":         {"--handled", "--skipped", "--until", "2020-01-04"},
 	} {
 		require.Contains(t, do(2, append(refill(flags...), "--yes")...).stderr, why)
@@ -37,6 +38,9 @@ func TestAnOperatorCountsRefillsAndTracesHandledEvents(t *testing.T) {
 	plan := do(0, append(period, "--dry-run")...)
 	require.Regexp(t, `(?s)events to handle again +1\b.*marks of adopt, left out +1\b`, plan.stdout)
 	require.Regexp(t, `(?s)recorded call.*Later events.*version guard.*by position.*is sent again`, plan.stderr)
+	require.Contains(t, plan.stdout, "from 2020-01-02T00:00:00Z to before 2020-01-04T00:00:00Z")
+	require.Contains(t, do(5, append(period, "--event", "kept", "--event", "mistyped", "--yes")...).stderr, `["mistyped"]`)
+	require.Regexp(t, `(?s)outside the period: \["deleted"\].*Nothing to add`, do(0, append(period, "--event", "deleted", "--yes")...).stderr)
 	do(6, append(period, "--confirm", "2")...)
 	do(0, append(period, "--confirm", "1")...)
 	require.Contains(t, do(0, append(period, "--yes")...).stderr, "Nothing to add")

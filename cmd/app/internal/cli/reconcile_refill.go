@@ -41,7 +41,9 @@ type refillReport struct {
 	ledger.RefillReport
 	DryRun bool `json:"dry_run"`
 
-	handled bool
+	// Only a refill of handled events has a period.
+	Since time.Time `json:"since,omitzero"`
+	Until time.Time `json:"until,omitzero"`
 }
 
 func newReconcileRefill(a *app) *cobra.Command {
@@ -60,8 +62,8 @@ with 4. If another service wrote those events, run the command there, with --pee
 
 With --handled, it delivers the events that took effect from --since to before --until once more, from the same sources.
 Use it after a bug in a handler. --until must be a time in the past, so a second run with that time repeats nothing.
-Events without a key run one after the other. Erased, discarded, dead and skipped events stay out, and so do the marks
-of adopt.` + refillLong + `5 the consumer has never read the topic (use "reconcile rebuild"),
+--event selects single events of that period. Events without a key run one after the other, and newer ones wait. Erased,
+discarded, dead and skipped events stay out, and so do the marks of adopt.` + refillLong + `5 the consumer has never read the topic (use "reconcile rebuild"), or has no such --event,
 6 the count differs, or inbox rows were deleted and events could take effect twice.`,
 	}, func() (err error) {
 		if request.Ranges, err = readRanges(ranges); err != nil {
@@ -76,6 +78,7 @@ of adopt.` + refillLong + `5 the consumer has never read the topic (use "reconci
 	cmd.Flags().BoolVar(&request.Handled, "handled", false, "deliver events that the consumer has handled once more; needs --until")
 	cmd.Flags().StringVar(&since, "since", "", "with --handled: only events handled at or after this time, or within this duration, such as 2h; default: the whole inbox")
 	cmd.Flags().StringVar(&until, "until", "", "with --handled: only events handled before this past time, such as 2025-01-31T12:00:00Z")
+	cmd.Flags().StringArrayVar(&request.EventIDs, "event", nil, "with --handled: only the event with this event_id (may be repeated)")
 	cmd.Flags().StringVar(&request.Type, "type", "", "with --skipped or --handled: only this type of event, even without a route")
 	cmd.Flags().String("kafka-brokers", "", "to see whether the consumer runs, and to read skipped or handled events: host:port,host:port (MILLRACE_KAFKA_BROKERS)")
 	return cmd
@@ -165,7 +168,7 @@ func (a *app) refillCommand(request *ledger.RefillRequest, cmd *cobra.Command, r
 			if report.Found == 0 {
 				a.Say("Nothing to add: %s.", whyNothing(*request, report))
 			}
-			result := refillReport{report, f.DryRun, request.Handled}
+			result := refillReport{report, f.DryRun, request.Since.UTC(), request.Until.UTC()}
 			return errors.Join(err, a.Document(result, result.show))
 		})
 	})
@@ -304,10 +307,16 @@ var leftOutRows = [][2]string{
 
 func (r refillReport) show(t table.Writer) {
 	found, unavailable := "events it does not have", "skipped events that were not found"
-	if r.handled {
+	t.AppendRows([]table.Row{{"consumer", r.Consumer}, {"topic", r.Topic}, {"as of", r.AsOf}})
+	if !r.Until.IsZero() {
+		since := "the oldest inbox row"
+		if !r.Since.IsZero() {
+			since = r.Since.Format(time.RFC3339Nano)
+		}
+		t.AppendRow(table.Row{"period", "from " + since + " to before " + r.Until.Format(time.RFC3339Nano)})
 		found, unavailable = "events to handle again", "handled events that were not found"
 	}
-	t.AppendRows([]table.Row{{"consumer", r.Consumer}, {"topic", r.Topic}, {"as of", r.AsOf}, {found, r.Found}, {"keys", r.Keys}})
+	t.AppendRows([]table.Row{{found, r.Found}, {"keys", r.Keys}})
 	if r.Peer != "" {
 		t.AppendRow(table.Row{"in peer", r.Peer})
 	}
