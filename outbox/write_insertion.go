@@ -135,7 +135,9 @@ func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event
 		}
 	}
 	if size > maxRecordBytes {
-		invalid("the record would be %d bytes, the limit is %d", size, maxRecordBytes)
+		invalid("the record would be %d bytes, the limit is %d: to allow more, raise the broker's limit, and then MaxMessageBytes "+
+			"(in a pipeline's Config.Publisher or a router's Config), kafka.max_message_bytes for the command millrace, "+
+			"and MaxRecordBytes of any publisher or adapter from package outbox", size, maxRecordBytes)
 	}
 	row, err := stored.New(topic, msg, e)
 	errs = append(errs, err)

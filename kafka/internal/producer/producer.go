@@ -200,7 +200,8 @@ func (p *Producer) items(
 		it.body = bodySize(it.record)
 		it.size = recordSize(it.body)
 		if it.err == nil && batchOverhead+it.size > limit {
-			it.err = event.Permanent(event.Classify(fmt.Errorf("%w: %d bytes, the limit is %d", ErrTooLarge, batchOverhead+it.size, limit), "too_large"))
+			it.err = event.Permanent(event.Classify(fmt.Errorf("%w: %d bytes, the limit is %d: to allow more, raise the topic's max.message.bytes, "+
+				"and then MaxMessageBytes (kafka.max_message_bytes), and MaxRequestBytes if you have set it", ErrTooLarge, batchOverhead+it.size, limit), "too_large"))
 		}
 		items[i] = it
 	}

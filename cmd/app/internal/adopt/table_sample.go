@@ -20,7 +20,7 @@ import (
 //go:embed sql/metadata.sql
 var metadataSQL string
 
-// sample counts what Millrace's publishers would refuse in a table's newest rows.
+// sample counts what the strict publishers would refuse in a table's newest rows.
 type sample struct {
 	rows, badMetadata, badIDs int
 	firstMetadata             error
@@ -28,19 +28,21 @@ type sample struct {
 	ids                       map[string]bool
 }
 
-// examineSample warns of messages that the import takes, but that the application could not publish once it writes to the outbox.
+// examineSample warns of messages that the import takes, but that the application could not publish with a strict publisher.
 // They are no problem, because old rows stay as they are after the writers are corrected.
 func (j *job) examineSample(ctx context.Context, tx *sql.Tx, s source) error {
 	seen := sample{ids: map[string]bool{}}
 	err := postgres.Each(ctx, tx, j.on(s, metadataSQL), []any{s.rules.String()}, seen.add)
 	if seen.badMetadata > 0 {
-		j.report.notef("Warning: %d of the newest %d rows of %s have metadata that Millrace's publishers refuse (%s). "+
-			"Complete or rename those keys before your code writes to the outbox.",
+		j.report.notef("Warning: %d of the newest %d rows of %s have metadata that p.Outbox() and package outbox refuse (%s). "+
+			"Complete or rename those keys before you use either. p.Publisher() sends them unchanged, "+
+			"but searches and erasure by aggregate do not find an event with an incomplete aggregate.",
 			seen.badMetadata, seen.rows, s.quoted, strings.ReplaceAll(seen.firstMetadata.Error(), "\n", "; "))
 	}
 	if seen.badIDs > 0 {
-		j.report.notef("Warning: %d of the newest %d rows of %s have an empty or repeated UUID or event_id, which Millrace's publishers refuse (offset %d). "+
-			"Wrap your publisher in outbox.WithEventIDs. Do that before the import, which sends rows with the same id, topic and payload only once.",
+		j.report.notef("Warning: %d of the newest %d rows of %s have an empty or repeated UUID or event_id, which p.Outbox() and package outbox refuse (offset %d). "+
+			"p.Publisher() accepts them. The import sends rows with the same id, topic and payload only once, "+
+			"so wrap the table's publisher in outbox.WithEventIDs before the import.",
 			seen.badIDs, seen.rows, s.quoted, seen.firstID)
 	}
 	return err

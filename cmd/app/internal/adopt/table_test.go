@@ -280,7 +280,7 @@ func TestPlanWarnsOfMetadataThatPublishRefuses(t *testing.T) {
 	require.NotContains(t, s.run(0, "adopt", "plan").text, "Warning")
 	s.write(entry("b", "aggregate_type", "account", "aggregate_id", "ann"))
 	s.exec("update " + table + " set acked = true")
-	require.Regexp(t, "1 of the newest 2 rows.*offset 2.*aggregate_version", s.run(0, "adopt", "plan").text)
+	require.Regexp(t, "1 of the newest 2 rows.*offset 2.*aggregate_version.*p.Publisher.. sends them unchanged", s.run(0, "adopt", "plan").text)
 }
 
 func TestPlanWarnsOfUUIDsThatPublishRefuses(t *testing.T) {

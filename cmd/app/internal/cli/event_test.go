@@ -51,6 +51,13 @@ func TestEventsAreFoundByTheStartOfAnIDByCorrelationAndByCause(t *testing.T) {
 	require.Regexp(t, "caused by .*"+order, do(0, "event", "trace", "mail-order-10").stdout)
 	require.Contains(t, do(5, "event", "trace", "mail-order-1").stderr, `"mail-order-10"`)
 	require.Contains(t, do(5, "event", "trace", "oth").stderr, `several event ids, such as ["other" "other-2"]`)
+
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, metadata)
+		values ('copy', 'poison', '{"millrace_uuid": "logged"}'), ('namesake', 'orders', '{"millrace_uuid": "other"}')`)
+	byUUID := do(0, "event", "trace", "logged")
+	require.Regexp(t, "caused .*mail-order-10", byUUID.stdout)
+	require.Regexp(t, "(?s)"+order+".*event search --uuid logged", byUUID.stderr)
+	require.Empty(t, do(0, "event", "trace", "other").stderr, "an event_id goes before a UUID")
 }
 
 func TestACustomersEventsAreFoundInTheOutbox(t *testing.T) {

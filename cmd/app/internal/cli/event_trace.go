@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/peers"
 )
@@ -24,6 +25,8 @@ func newEventTrace(a *app) *cobra.Command {
 		Long: fmt.Sprintf(`Shows the history of one event: when it was written, parked and sent, and what each consumer and operator did with it.
 It names the event's cause, and the events that it caused when it was written or handled. It also finds events that only
 an inbox knows. A unique start of a UUID is enough, with at least eight characters.
+
+If no event has that id, the command reads the whole outbox for a message with that UUID. Of several, it shows the oldest.
 
 With the setting peers, it follows the event into each peer, and on to at most %d events that it caused over %d hops. A
 peer that does not answer is shown as unknown.
@@ -87,12 +90,17 @@ func (t tracer) trace(ctx context.Context, id string) (traceReport, error) {
 		starting = t.survey.Starting
 	}
 	longer, err := starting(ctx, id, 5)
-	switch unknown := slices.IndexFunc(r.Peers, func(p peers.Status) bool { return p.State == peers.Unknown }); {
-	case err != nil:
+	if err != nil {
 		return r, err
+	}
 	// Only the start of a UUID is taken as short for it. A script that asks for "order-1" must not get "order-10".
-	case len(longer) == 1 && len(id) >= 8 && longer[0] != id && uuid.Validate(longer[0]) == nil:
+	if len(longer) == 1 && len(id) >= 8 && longer[0] != id && uuid.Validate(longer[0]) == nil {
 		return t.trace(ctx, longer[0])
+	}
+	if found, err := t.traceUUID(ctx, id); err != nil || len(found.Steps) > 0 {
+		return found, err
+	}
+	switch unknown := slices.IndexFunc(r.Peers, func(p peers.Status) bool { return p.State == peers.Unknown }); {
 	case unknown >= 0:
 		return r, fmt.Errorf("event %q is in no database that answered, and %w", id, command.UnknownPeer(r.Peers[unknown]))
 	case len(longer) > 1 && id != "":
@@ -100,8 +108,25 @@ func (t tracer) trace(ctx context.Context, id string) (traceReport, error) {
 	case len(longer) > 0 && id != "":
 		return r, fmt.Errorf("event %q: %w. Ids that start so: %q", id, command.ErrNotFound, longer)
 	}
-	return r, fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %[1]s\n"+
-		"For a message's UUID, try:\n  millrace event search --uuid %[1]s", id, command.ErrNotFound)
+	return r, fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %s",
+		id, command.ErrNotFound, usertext.ShellWord(id))
+}
+
+// traceUUID is read for the oldest event whose message has that UUID. Later ones are usually its copies.
+func (t tracer) traceUUID(ctx context.Context, messageUUID string) (traceReport, error) {
+	if messageUUID == "" {
+		return traceReport{}, nil
+	}
+	ids, err := (&eventSearch{uuid: messageUUID}).candidates(ctx, inspection.Search{DB: t.db, Schema: t.config.Schema})
+	if ids = slices.DeleteFunc(ids, func(id string) bool { return id == messageUUID }); err != nil || len(ids) == 0 {
+		return traceReport{}, err
+	}
+	oldest := ids[len(ids)-1]
+	t.app.Say("The message with this UUID has the event_id %q.", oldest)
+	if len(ids) > 1 {
+		t.app.Say("Later events have this UUID too. List them with: millrace event search --uuid %s", usertext.ShellWord(messageUUID))
+	}
+	return t.read(ctx, oldest)
 }
 
 // ambiguousError means that several ids have the same start. Its exit code is that of an unknown event.
