@@ -52,6 +52,9 @@ func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
 	s.borrowWorkers()
 	defer s.returnWorkers()
 	free := s.config.Parallelism + s.borrowed - s.inHand
+	if s.permit.State().Applies { // the retries of one event would wait for the others, and use up the Timeout of a user's router
+		free = 1 - s.inHand
+	}
 	if free == 0 {
 		if s.crowded.Store(true); s.taker != nil {
 			s.noteOutage(sliceErr)

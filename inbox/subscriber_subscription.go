@@ -118,7 +118,7 @@ func (s *subscription) run(ctx context.Context) {
 		case <-s.permit.Opened():
 			s.floor, look = noFloor, true
 		case a := <-s.answers:
-			look = s.settleReady(ctx, a)
+			look = s.settleReady(ctx, a) || s.permit.State().Applies // the only worker must not rest after a nack
 		case end := <-s.ended:
 			s.endSlice(end)
 			look = true

@@ -80,6 +80,7 @@ func (p *Pipeline) Middleware(h message.HandlerFunc) message.HandlerFunc {
 // parked, replayed and refilled events:
 //   - Only the process that reads the topic handles them. A running attempt delays the topic's move, as that of a new event does.
 //   - They take turns with new events, one attempt at a time. In a chain of your own, DeadLetter runs a whole round without a break.
+//   - A message reaches your router when it is its turn. So a Timeout in front of Middleware counts only the waits of retries.
 //   - Waiting new events go first. Once a backlog has lasted 5 s, parked events get up to a fifth of the time. They also run if the backlog
 //     stalls for a second.
 //   - If no reader takes a due event for 15 times ReplayInterval, as in an outage of Kafka, another process takes them until none is due.

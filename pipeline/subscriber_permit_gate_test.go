@@ -3,11 +3,16 @@
 package pipeline_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -52,11 +57,64 @@ func TestAParkedEventKeepsItsClaimWhileItWaitsForThePermit(t *testing.T) {
 	config := pipeline.Config{Broker: pipeline.Postgres, ReplayInterval: 20 * time.Millisecond, HandlerTimeout: time.Second}
 	m, l := newTeamOn(t, testkit.Migrated(t), config), newLaterRounds()
 	defer l.release()
-	m.runParking(l.handle, 0)
-	m.park("p1", "p2")
+	m.runParking(func(msg *message.Message) error {
+		if msg.UUID == "n" {
+			l.entered <- msg.UUID
+			<-l.released
+		}
+		return l.handle(msg)
+	}, 0)
+	m.park("p")
+	m.writeKeys(m.topic, "n")
+	testkit.Receive(t, l.entered)
 	m.makeDue()
-	const end = "select due_at from millrace.inbox where event_id <> $1"
-	running := testkit.Receive(t, l.entered)
-	first := testkit.Scan[time.Time](t, m.db, end, running)
-	require.Eventually(t, func() bool { return testkit.Scan[time.Time](t, m.db, end, running).After(first) }, 2*patience, 100*time.Millisecond)
+	m.awaitTrue("select claim > 0 from millrace.inbox where event_id = 'p'")
+	const end = "select due_at from millrace.inbox where event_id = 'p'"
+	first := testkit.Scan[time.Time](t, m.db, end)
+	require.Eventually(t, func() bool { return testkit.Scan[time.Time](t, m.db, end).After(first) }, 2*patience, 100*time.Millisecond)
+}
+
+// calling returns middleware that calls f with each message.
+func calling(f func(*message.Message)) message.HandlerMiddleware {
+	return func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			f(msg)
+			return h(msg)
+		}
+	}
+}
+
+// A Timeout in front of Middleware would count that wait.
+func TestNoEventWaitsForItsTurnInsideTheRouter(t *testing.T) {
+	t.Parallel()
+	m, l := newTeam(t), newLaterRounds()
+	defer l.release()
+	var routed atomic.Int32
+	m.runOwn(l.handle, handlers.ConsumerConfig{Retry: &oneAttempt, Park: &parkForLong}, calling(func(*message.Message) { routed.Add(1) }), m.p.Middleware)
+	m.park("p1", "p2")
+	routed.Store(0)
+	m.makeDue()
+	testkit.Receive(t, l.entered)
+	assert.Equal(t, 1, testkit.Scan[int](t, m.db, "select count(*) from millrace.inbox where claim > 0"))
+	m.writeKeys(m.topic, "n")
+	testkit.Never(t, func() bool { return routed.Load() > 1 }, 500*time.Millisecond, 20*time.Millisecond)
+	l.release()
+	m.await(m.rows, "n done, p1 done, p2 done")
+}
+
+func TestMiddlewareThatKeepsAMessageStopsNoOtherEvent(t *testing.T) {
+	t.Parallel()
+	m, l := newTeam(t), newLaterRounds()
+	defer l.release()
+	keep := calling(func(msg *message.Message) {
+		if _, parked := inbox.ReplayedFromContext(msg.Context()); parked {
+			assert.NoError(t, l.handle(msg))
+		}
+	})
+	m.runOwn(l.handle, handlers.ConsumerConfig{Retry: &oneAttempt, Park: &parkForLong}, keep, m.p.Middleware)
+	m.park("p")
+	m.makeDue()
+	testkit.Receive(t, l.entered)
+	m.writeKeys(m.topic, "n")
+	m.await(m.rows, "n done, p parked")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
@@ -68,13 +69,50 @@ func (c *Config) awaitPermit(ctx context.Context) error {
 // awaitTopicPermit waits for the topic's permit, if it has one. Call give afterwards, unless it fails. Only an admitted delivery may wait here:
 // the crash guard can keep one until all others have ended, so it must not hold the permit meanwhile.
 func (c *Config) awaitTopicPermit(d *Delivery) (give func(), err error) {
-	if c.TopicPermit != nil && d.event.Replayed {
-		defer claim.Keep(d.ctx)()
+	if d.msgState != nil {
+		if reserved := d.msgState.permit.Swap(nil); reserved != nil {
+			return *reserved, nil
+		}
 	}
-	if give = c.TopicPermit.Take(d.ctx, d.event.Replayed); give == nil {
+	return c.takeTopicPermit(d.ctx, d.event.Replayed)
+}
+
+func (c *Config) takeTopicPermit(ctx context.Context, parked bool) (give func(), err error) {
+	if c.TopicPermit != nil && parked {
+		defer claim.Keep(ctx)()
+	}
+	if give = c.TopicPermit.Take(ctx, parked); give == nil {
 		return nil, errStopping
 	}
 	return give, nil
+}
+
+// reservedFor is how long the topic's permit waits for a message's first attempt. A pause, the crash guard or a user's middleware can keep
+// the message for any time.
+const reservedFor = time.Second
+
+// reserveTopicPermit takes the permit for the first attempt before a user's router gets the message, because a later wait would use up that
+// router's Timeout. Call end afterwards, unless it fails.
+func (state *messageState) reserveTopicPermit(ctx context.Context, parked bool) (end func(), err error) {
+	config := &state.subscription.config
+	if !config.TopicPermit.State().Applies {
+		return func() {}, nil
+	}
+	give, err := config.takeTopicPermit(ctx, parked)
+	if err != nil {
+		return nil, err
+	}
+	state.permit.Store(&give)
+	giveUnused := func() {
+		if state.permit.Swap(nil) != nil {
+			give()
+		}
+	}
+	expiry := time.AfterFunc(reservedFor, giveUnused)
+	return func() {
+		expiry.Stop()
+		giveUnused()
+	}, nil
 }
 
 // Permits has one element for each attempt or slice that a consumer is running. Its capacity is the consumer's Parallelism. A nil

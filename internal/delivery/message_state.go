@@ -25,6 +25,7 @@ type messageState struct {
 	delivered    *message.Message                // the subscriber's
 	sent         *message.Message                // its copy for the router
 	changed      atomic.Pointer[message.Message] // see asDelivered
+	permit       atomic.Pointer[func()]          // gives back the permit of reserveTopicPermit, until an attempt takes that over
 
 	counted sentEvent // see middleware_lost_context.go
 	arrived atomic.Bool

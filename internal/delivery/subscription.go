@@ -88,6 +88,12 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 	}
 	sent := msg.Copy()
 	state := &messageState{subscription: s, delivered: msg, sent: sent, returned: make(chan struct{}, 1)}
+	endReservation, err := state.reserveTopicPermit(ctx, claimed)
+	if err != nil {
+		msg.Nack()
+		return
+	}
+	defer endReservation()
 	sent.SetContext(context.WithValue(ctx, messageStateKey{}, state))
 	state.counted = sentEvent{msg.Metadata[event.IDKey], true}
 	s.middleware.count(state.counted, 1)
