@@ -194,7 +194,7 @@ func (s *subscription) messageOf(ctx context.Context, r *claimedRow) (claimed, e
 		if r.undecodable {
 			d.Undecodable = errRaw
 		}
-		ctx = event.ContextWithDelivery(ctx, d)
+		ctx = transport.WithDelivery(ctx, d)
 	}
 	msg := message.NewMessageWithContext(ctx, header.UUID(metadata, r.EventID), present(r.payload, r.tombstone))
 	msg.Metadata = metadata

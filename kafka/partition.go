@@ -33,7 +33,7 @@ func (a assignment) Decode(ctx context.Context, content any) (*message.Message, 
 				watermill.LogFields{"topic": record.Topic, "partition": record.Partition, "offset": record.Offset})
 		}
 	})
-	msg.SetContext(event.ContextWithDelivery(withOtherHeaders(ctx, record, msg, d), d))
+	msg.SetContext(transport.WithDelivery(withOtherHeaders(ctx, record, msg, d), d))
 	return msg, d
 }
 

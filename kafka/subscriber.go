@@ -38,7 +38,8 @@ const initializeTimeout = 30 * time.Second
 // and calls SubscriberConfig.OnLost.
 //
 // A message's context carries the event.Delivery and the values of the context given to Subscribe. It ends when the message is
-// acked or nacked, when its partition is lost, or when Close stops waiting for it.
+// acked or nacked, when its partition is lost, or when Close stops waiting for it. watermill-kafka's MessageKeyFromCtx and its
+// siblings work with it too.
 //
 // A record that the Unmarshaler refuses is still delivered. The message has the raw value as payload, the readable headers as
 // metadata, and a derived event_id. The error is in event.Delivery.Undecodable. Ack the message to continue.

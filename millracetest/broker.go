@@ -133,7 +133,7 @@ func (s *subscription) deliver(ctx context.Context, r record) error {
 	defer cancel()
 	for {
 		msg := clone(r.msg)
-		msg.SetContext(event.ContextWithDelivery(handling, r.delivery))
+		msg.SetContext(transport.WithDelivery(handling, r.delivery))
 		if err := s.send(msg); err != nil {
 			return err
 		}

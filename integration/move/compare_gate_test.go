@@ -37,17 +37,13 @@ var onKafka = []difference{
 	{"Metadata", "the keys of the metadata", everybody, "label order_id", added},
 	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", added},
 	{"Metadata", "the metadata of a returned message", only(downstream), "decorated label order_id", "decorated " + added},
-	{"watermill-kafka's subscriber", "watermill-kafka's MessageKeyFromCtx", inService, "7", "none"},
 	{"Copies", "a record that was sent twice", inService, "twice, twice", "twice"},
 	{"Shutdown", "its context at a shutdown", only(handler), "is cancelled", "continues"},
 	{"Shutdown", "an event that runs at a shutdown", inService, "error, nil", "nil"},
 }
 
-// onPostgres adds what the downstream consumer sees, because it has left watermill-kafka too. It asks MessageKeyFromCtx for each key.
+// onPostgres adds what the downstream consumer sees, because it has left watermill-kafka too.
 var onPostgres = slices.Concat(onKafka, []difference{
-	{"watermill-kafka's subscriber", "watermill-kafka's MessageKeyFromCtx", only(downstream), "7", "none"},
-	{"watermill-kafka's subscriber", "the key of a published message of order 8", only(downstream), "8", "none"},
-	{"watermill-kafka's subscriber", "the key of a returned message of order 8", only(downstream), "8", "none"},
 	{"Copies", "a record that was sent twice", only(downstream), "twice, twice", "twice"},
 })
 
@@ -66,7 +62,6 @@ var withTheTransaction = []difference{
 	{"Reserved metadata", "an event_version of text", only(writer), "accepted", "refused"},
 	{"Reserved metadata", "a repeated event_id", only(writer), "accepted", "refused"},
 	{"Reserved metadata", "U+0000 in the metadata", only(writer), "accepted", "refused"},
-	{"watermill-kafka's subscriber", "watermill-kafka's MessageKeyFromCtx", inService, "7", "none"},
 
 	{"Redelivery", "two failures and a success", only(front), "error, error, nil", "nil"},
 	{"Redelivery", "metadata that a failed attempt has set", inside, `"", "1", "2"`, `"", "", ""`},

@@ -105,6 +105,6 @@ func (*tenure) Decode(ctx context.Context, content any) (*message.Message, event
 	if e.first = nil; msg == nil {
 		msg = e.message()
 	}
-	msg.SetContext(event.ContextWithDelivery(ctx, e.delivery))
+	msg.SetContext(transport.WithDelivery(ctx, e.delivery))
 	return msg, e.delivery
 }

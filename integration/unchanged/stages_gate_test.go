@@ -1,0 +1,78 @@
+//go:build gate
+
+package unchanged_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+)
+
+// stage starts a replica in one stage of the move.
+type stage func(*service, handlers.ConsumerConfig, message.NoPublishHandlerFunc) *replica
+
+var firstStage, secondStage stage = (*service).startNoting, (*service).startWithTransaction
+
+func (s *service) startWithTransaction(own handlers.ConsumerConfig, handler message.NoPublishHandlerFunc) *replica {
+	s.t.Helper()
+	r := s.replica()
+	subscriber, err := r.SubscriberWith(s.name, own)
+	require.NoError(s.t, err)
+	r.router.AddConsumerHandler("bill", s.topic, subscriber, func(msg *message.Message) error {
+		s.mu.Lock()
+		s.runs = append(s.runs, string(msg.Payload))
+		s.mu.Unlock()
+		if handler == nil {
+			return nil
+		}
+		return handler(msg)
+	}).AddMiddleware(r.Middleware)
+	return s.run(r)
+}
+
+func TestWatermillKafkasContextFunctionsAnswerForNewAndParkedEvents(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		start        stage
+		broker, want string
+	}{
+		"first stage":      {firstStage, "kafka", "b 0 true 1 true"},
+		"second stage":     {secondStage, "kafka", "b 0 true 1 true"},
+		"PostgreSQL alone": {firstStage, "postgres", "b 0 false 0 false"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, places, times := newService(t, c.broker), make(chan string, 2), make(chan time.Time, 2)
+			c.start(s, quickPark(), func(msg *message.Message) error {
+				if msg.UUID == "b-0" {
+					return nil
+				}
+				ctx := msg.Context()
+				key, _ := wkafka.MessageKeyFromCtx(ctx)
+				partition, hasPartition := wkafka.MessagePartitionFromCtx(ctx)
+				offset, hasOffset := wkafka.MessagePartitionOffsetFromCtx(ctx)
+				at, _ := wkafka.MessageTimestampFromCtx(ctx)
+				places <- fmt.Sprintf("%s %d %t %d %t", key, partition, hasPartition, offset, hasOffset)
+				times <- at
+				if _, parked := inbox.ReplayedFromContext(ctx); parked {
+					return nil
+				}
+				return event.RetryAfter(errNotYet, tick)
+			})
+			s.write("b-0", "b-1")
+			for range 2 {
+				require.Equal(t, c.want, testkit.Receive(t, places))
+				require.WithinDuration(t, time.Now(), testkit.Receive(t, times), time.Hour)
+			}
+		})
+	}
+}
