@@ -46,7 +46,7 @@ type subscription struct {
 	workers  *keyqueue.Workers
 	permit   *transport.TopicPermit // see topic_permit.go
 	activity *activity.Consumer     // nil in a hand-built chain
-	anyID    bool                   // see transport.Consumer
+	anyID    bool                   // see transport.Consumer.NoTransaction
 
 	reads    failures // for Health
 	logged   failures
@@ -80,7 +80,7 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 		topic:       topic,
 		permit:      consumer.TopicPermit,
 		activity:    consumer.Activity,
-		anyID:       consumer.AnyID,
+		anyID:       consumer.NoTransaction,
 		logger:      of.logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
 		output:      make(chan *message.Message),
 		partitions:  map[int32]*keyqueue.Partition{},
@@ -92,6 +92,7 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 		Output: s.output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: s.logger, Parallelism: config.Parallelism, ResumeDelay: resumeDelay,
 		MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
 		WholePartitions: consumer.UsersRouter && !of.parallelKeys, TopicPermit: consumer.TopicPermit,
+		AllPartitions: consumer.NoTransaction && !of.parallelKeys && config.Parallelism > 1, // the user has set no Parallelism
 	})
 	s.began.Store(-1)
 	base, abandon := context.WithCancel(context.Background())

@@ -140,6 +140,8 @@ func (p *Pipeline) Subscriber(name string) (subscriber message.Subscriber, err e
 // Middleware is not needed. It passes these messages on and only notes their errors, so that the log has their text and event.Permanent
 // makes a dead letter.
 //
+// All partitions run at the same time, each in order. A Parallelism sets a limit instead, and above 1 it keeps only the order of each key.
+//
 // The handler has no time limit, unless the consumer or the pipeline sets HandlerTimeout. The pipeline's Batch, Isolation, Middleware,
 // Retry and Park do not apply to it. In a backlog, a replay, a refill or an erasure can take 20 ms to reach the next event.
 func (p *Pipeline) SubscriberWith(name string, config handlers.ConsumerConfig) (subscriber message.Subscriber, err error) {

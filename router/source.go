@@ -76,7 +76,7 @@ func (s source) Subscribe(ctx context.Context, topic string) (<-chan *message.Me
 	steps := s.router.steps(s.consumer, s.topic)
 	consumer := transport.Consumer{
 		Activity: steps.Activity, Timeout: steps.Timeout, Process: steps.Process, Workers: s.workers, UsersRouter: s.consumer.usersRouter,
-		AnyID: s.consumer.noTransaction != nil, TopicPermit: s.permit,
+		NoTransaction: s.consumer.noTransaction != nil, TopicPermit: s.permit,
 	}
 	if s.sliced {
 		taker, err := delivery.NewSliceTaker(steps, s.consumer.debezium)

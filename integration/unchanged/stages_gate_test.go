@@ -3,6 +3,7 @@
 package unchanged_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
@@ -73,6 +75,37 @@ func TestWatermillKafkasContextFunctionsAnswerForNewAndParkedEvents(t *testing.T
 				require.Equal(t, c.want, testkit.Receive(t, places))
 				require.WithinDuration(t, time.Now(), testkit.Receive(t, times), time.Hour)
 			}
+		})
+	}
+}
+
+func TestAllPartitionsRunAtOnceOnlyWithoutATransactionAndALimit(t *testing.T) {
+	t.Parallel()
+	const partitions = 20
+	for name, c := range map[string]struct {
+		start             stage
+		parallelism, want int
+	}{"first stage": {firstStage, 0, partitions}, "a limit": {firstStage, 1, 1}, "second stage": {secondStage, 0, 16}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newService(t, "kafka")
+			s.topic, s.config.Subscriber.Parallelism = testkit.Topic(t, partitions), c.parallelism
+			var records []*kgo.Record
+			for n := range int32(partitions + 1) { // the last one waits behind the first
+				records = append(records, &kgo.Record{Topic: s.topic, Partition: n % partitions})
+			}
+			producer := testkit.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+			require.NoError(t, producer.ProduceSync(t.Context(), records...).FirstErr())
+			held, release := context.WithCancel(t.Context())
+			defer release()
+			c.start(s, handlers.ConsumerConfig{}, func(*message.Message) error {
+				<-held.Done()
+				return nil
+			})
+			s.eventually("the handlers run", func() bool { return len(s.seen()) >= c.want })
+			testkit.Never(t, func() bool { return len(s.seen()) > c.want }, 10*tick, tick)
+			release()
+			s.awaitRows("done", len(records))
 		})
 	}
 }

@@ -71,6 +71,7 @@ func (d *Delivery) useSpareID() {
 func (t *NoTransaction) chooseIDForNote(d *Delivery) {
 	notes := t.core.settler.crashes.notes
 	if notes != nil && !d.mayHaveRow() && notes.wanted(d.event) && t.config.Outage.Wait(d.ctx) == nil {
+		defer d.takeSpare().give()
 		if _, err := t.findOwnRow(d); err != nil { // the attempt asks again, and reports the error
 			t.core.effect.Logger.Debug("Cannot look up an event's id", logFields(d.event, watermill.LogFields{"error": Describe(err)}))
 		}
@@ -79,6 +80,7 @@ func (t *NoTransaction) chooseIDForNote(d *Delivery) {
 
 // isDue reports whether the event still needs its handler or its row. Otherwise it is a duplicate. The error may be inbox.ErrBlocked.
 func (t *NoTransaction) isDue(d *Delivery) (bool, error) {
+	defer d.takeSpare().give()
 	switch {
 	case d.event.Replayed:
 		return t.renewClaim(d.ctx, d.event)

@@ -135,13 +135,7 @@ func (t *NoTransaction) insertTogether(ctx context.Context, rows []owedRow) (wri
 
 // insertAlone inserts the event's row. If that is there already, insertAlone sets own instead.
 func (t *NoTransaction) insertAlone(d *Delivery, own *ownRow) error {
-	if position := d.noTx.position; position != nil { // many messages may have stepped aside
-		select {
-		case position.Spare <- struct{}{}:
-			defer Permits(position.Spare).give()
-		case <-d.ctx.Done():
-		}
-	}
+	defer d.takeSpare().give()
 	for id := ""; id != d.event.ID; { // once more with a spare id
 		id = d.event.ID
 		written, err := t.insert(d.ctx, []owedRow{d.owedRow()})
@@ -153,6 +147,20 @@ func (t *NoTransaction) insertAlone(d *Delivery, own *ownRow) error {
 		}
 	}
 	return errNoRow
+}
+
+// takeSpare waits until a NoTransaction's delivery may run statements. All partitions run at the same time, and many messages may have
+// stepped aside, so a pool without a limit would use up the server's connections. Call give of the result afterwards.
+func (d *Delivery) takeSpare() Permits {
+	if d.noTx == nil || d.noTx.position == nil {
+		return nil
+	}
+	select {
+	case d.noTx.position.Spare <- struct{}{}:
+		return d.noTx.position.Spare
+	case <-d.ctx.Done():
+		return nil
+	}
 }
 
 // insert returns the ids of all rows, or none if an id is taken.

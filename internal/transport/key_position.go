@@ -19,7 +19,8 @@ type KeyPosition struct {
 	Before Aside
 	// StepAside has room for one value. Sending it, after Claim, frees the message's worker. The offset still waits for the ack.
 	StepAside chan Aside
-	// Spare is a semaphore that stands in for the workers, when messages continue after they have stepped aside.
+	// Spare is a semaphore that stands in for the workers, when messages continue after they have stepped aside, or if
+	// each partition has a worker.
 	Spare chan struct{}
 	// Queue has the key's later records. Ask it only before the message steps aside or is answered.
 	Queue Queue

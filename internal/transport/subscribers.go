@@ -31,8 +31,8 @@ type Consumer struct {
 	// UsersRouter says that the messages go to a user's router. Its middleware and handlers may rely on the order of a partition, and
 	// on no other process having their message.
 	UsersRouter bool
-	// AnyID says that the consumer also handles a record whose event_id no inbox row can have.
-	AnyID bool
+	// NoTransaction says that the handlers hold no connection, and also get a record whose event_id no inbox row can have.
+	NoTransaction bool
 }
 
 // IsOwn reports whether the messages go to a consumer that Millrace's router has declared.

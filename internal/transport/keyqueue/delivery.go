@@ -22,18 +22,18 @@ const (
 	undelivered
 )
 
-// work delivers the next message of whichever queue is ready, one at a time.
-func (w *Workers) work(stopped <-chan struct{}) {
+// work delivers the next message of whichever queue is ready, one at a time. shared may be nil.
+func (w *Workers) work(shared *transport.Workers, stopped <-chan struct{}) {
 	for {
 		q, ok := w.ready.pop()
-		if !ok || !w.config.Shared.Take(stopped) {
+		if !ok || !shared.Take(stopped) {
 			return
 		}
 		q.partition.taken()
 		if q.partition.begin() {
 			w.deliver(q.partition, q)
 		}
-		w.config.Shared.Give()
+		shared.Give()
 	}
 }
 

@@ -53,6 +53,9 @@ type pending struct {
 
 // NewPartition returns a partition whose messages carry the values of ctx. End it with Release, or with Drop.
 func (w *Workers) NewPartition(ctx context.Context, number int32, source Source) *Partition {
+	if w.config.AllPartitions {
+		w.serve(number)
+	}
 	p := &Partition{
 		workers:  w,
 		number:   number,

@@ -55,6 +55,8 @@ type Config struct {
 
 	// WholePartitions makes one queue of each partition, as Parallelism 1 does. Different partitions still run at the same time.
 	WholePartitions bool
+	// AllPartitions starts a worker for each whole partition. Parallelism then limits only KeyPosition.Spare and the Shared workers.
+	AllPartitions bool
 
 	// ResumeDelay is how long records may take to arrive after a pause. With 0, no partition keeps a stock for that time.
 	ResumeDelay time.Duration
@@ -62,7 +64,9 @@ type Config struct {
 
 // Workers deliver the records of all partitions of one subscription.
 type Workers struct {
-	config Config
+	config  Config
+	running sync.WaitGroup
+	served  sync.Map // with AllPartitions, the numbers of the partitions for which a worker was started
 	// With a Taker, queues wait in sliceable, and in ready only for a record that a slice has left.
 	ready, sliceable *readyList
 	// aside waits for the answers to messages that have stepped aside, and spare is their transport.KeyPosition.Spare.
@@ -89,23 +93,31 @@ func NewWorkers(config Config) *Workers {
 
 // Start starts the workers. Call stop after all partitions have ended.
 func (w *Workers) Start() (stop func()) {
-	var running sync.WaitGroup
 	stopped := make(chan struct{})
 	w.config.Shared.Open(w.config.Parallelism)
-	for range w.config.Parallelism {
-		running.Go(func() { w.work(stopped) })
+	if !w.config.AllPartitions {
+		for range w.config.Parallelism {
+			w.running.Go(func() { w.work(w.config.Shared, stopped) })
+		}
 	}
 	if w.config.Taker != nil {
 		for range min(transport.SlicesAtOnce, w.config.Parallelism) {
-			running.Go(w.offerSlices)
+			w.running.Go(w.offerSlices)
 		}
 	}
 	return func() {
 		close(stopped)
 		w.ready.close()
 		w.sliceable.close()
-		running.Wait()
+		w.running.Wait()
 		w.aside.Wait()
+	}
+}
+
+// serve starts a worker for a partition that has had none. A worker takes the queue of any partition.
+func (w *Workers) serve(partition int32) {
+	if _, served := w.served.LoadOrStore(partition, true); !served {
+		w.running.Go(func() { w.work(nil, nil) })
 	}
 }
 
