@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ThreeDotsLabs/watermill"
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -39,13 +40,17 @@ func (a assignment) Decode(ctx context.Context, content any) (*message.Message, 
 
 func (assignment) Peek(content any) transport.Waiting {
 	record := content.(*kgo.Record)
+	var uuid []byte
 	for _, h := range slices.Backward(record.Headers) {
 		if h.Key == event.IDKey && len(h.Value) > 0 {
 			return transport.Waiting{ID: string(h.Value), Key: record.Key}
 		}
+		if h.Key == wkafka.UUIDHeaderKey && uuid == nil {
+			uuid = h.Value
+		}
 	}
 	d := event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Timestamp: record.Timestamp}
-	return transport.Waiting{ID: event.DeriveID(d, record.Value), Key: record.Key}
+	return transport.Waiting{ID: event.DeriveID(d, record.Value), Key: record.Key, UUID: string(uuid), Offset: record.Offset}
 }
 
 // Passed marks the records for the next commit.

@@ -102,16 +102,13 @@ func TestARollingDeployToTheTransactionAndBackLosesNoEvent(t *testing.T) {
 }
 
 // The first stage knows a record without an event_id by its offset, and the second by its UUID.
-func TestAfterAKillTheOtherStageRepeatsOnlyRecordsWithoutAnEventID(t *testing.T) {
+func TestAfterAKillNeitherStageRepeatsAHandledRecord(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		killed, next release
-		repeated     []string
-	}{
-		"to the transaction": {unchanged, withTransaction, []string{"ann 2"}},
-		"back":               {withTransaction, unchanged, []string{"ann 2"}},
-		"first stage":        {unchanged, unchanged, nil},
-		"second stage":       {withTransaction, withTransaction, nil},
+	for name, c := range map[string]struct{ killed, next release }{
+		"to the transaction": {unchanged, withTransaction},
+		"back":               {withTransaction, unchanged},
+		"first stage":        {unchanged, unchanged},
+		"second stage":       {withTransaction, withTransaction},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -126,7 +123,7 @@ func TestAfterAKillTheOtherStageRepeatsOnlyRecordsWithoutAnEventID(t *testing.T)
 
 			b.start(c.next)
 			b.reach("done", "ann", nil)
-			require.Equal(testkit.Promise(t), slices.Concat([]string{"ann 1", "ann 2"}, c.repeated, []string{"ann 3"}), b.effects("book"))
+			require.Equal(testkit.Promise(t), []string{"ann 1", "ann 2", "ann 3"}, b.effects("book"))
 		})
 	}
 }

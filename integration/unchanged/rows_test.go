@@ -28,7 +28,7 @@ type asking struct {
 }
 
 func (a asking) Write(p []byte) (int, error) {
-	a.count.Add(int32(bytes.Count(p, []byte("e(id, key_hash, n)"))))
+	a.count.Add(int32(bytes.Count(p, []byte("e(id, key_hash,"))))
 	return a.Writer.Write(p)
 }
 

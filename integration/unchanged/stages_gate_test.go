@@ -109,3 +109,27 @@ func TestAllPartitionsRunAtOnceOnlyWithoutATransactionAndALimit(t *testing.T) {
 		})
 	}
 }
+
+func TestEachStageKnowsExactlyTheRecordsThatTheOtherHasHandled(t *testing.T) {
+	t.Parallel()
+	s := newService(t, "kafka")
+	var want []string
+	readAll := func(start stage, added ...string) {
+		var records []*kgo.Record
+		for _, uuid := range added {
+			records = append(records, record(s.topic, uuid, uuid))
+		}
+		testkit.Produce(t, records...)
+		r := start(s, handlers.ConsumerConfig{}, nil)
+		s.eventually("the last record is handled", func() bool { return s.runsOf(added[len(added)-1]) > 0 })
+		r.stop()
+		want = append(want, added...)
+		require.Equal(testkit.Promise(t), want, s.seen())
+		testkit.Commit(t, s.name, s.topic, 0)
+	}
+	readAll(secondStage, "a", "b", "c")
+	readAll(firstStage, "a", "d", "d", "e") // here a repeated UUID is another event
+	require.Equal(t, 4, testkit.Scan[int](t, s.db, "select count(*) from millrace.inbox where event_id like 'derived:%'"), "0.9.0 looks for these")
+	readAll(secondStage, "f")
+	require.Zero(t, s.rows("dead"))
+}

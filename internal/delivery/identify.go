@@ -36,6 +36,7 @@ type identity struct {
 	// derived means that the producer has set no event_id. The id is then that of the record, or there is none.
 	derived bool
 	rowID   string // replaces the event's own id; only a NoTransaction sets it
+	rowUUID string // the id of its row if the second stage has had the record, or ""; only a NoTransaction sets it
 	badID   error  // why event.ID cannot be stored
 	badName error  // why event.Consumer cannot be stored; only a user's chain can have such a name
 }

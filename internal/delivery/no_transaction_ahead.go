@@ -27,32 +27,34 @@ const answerTime = 20 * time.Millisecond
 
 // answers has the events of a partition that had no row and no blocked key at the latest SELECT. The memory's mutex guards it.
 type answers struct {
-	keys  map[string][]byte // by id
-	until time.Time         // zero until that SELECT has returned
+	keys  map[string]transport.Waiting // by id
+	until time.Time                    // zero until that SELECT has returned
 	used  int
 }
 
-// isNew reports whether the inbox has no row with the event's id, and its key is free.
+// isNew reports whether the inbox has no row with the event's id or its rowUUID, and its key is free.
 func (t *NoTransaction) isNew(d *Delivery) (bool, error) {
-	own := transport.Waiting{ID: d.event.ID, Key: d.event.Delivery.Key}
+	own := transport.Waiting{ID: d.event.ID, Key: d.event.Delivery.Key, UUID: d.rowUUID, Offset: d.event.Delivery.Offset}
 	known, worth := t.memory.useAnswer(d, own)
 	if known {
 		return true, nil
 	}
 	var behind []transport.Waiting
 	if position := d.noTx.position; position != nil {
-		behind = slices.DeleteFunc(position.Queue.Behind(worth), func(w transport.Waiting) bool { return !postgres.IsASCII(w.ID) })
+		behind = slices.DeleteFunc(position.Queue.Behind(worth), func(w transport.Waiting) bool { return !postgres.IsASCII(w.ID) || !postgres.IsASCII(w.UUID) })
 	}
 	expected := t.memory.expectAnswers(d, behind)
 	asked := append([]transport.Waiting{own}, behind...)
 	ids, hashes := make(pq.StringArray, len(asked)), make(pq.ByteaArray, len(asked))
+	uuids, offsets := make(pq.StringArray, len(asked)), make(pq.Int64Array, len(asked))
 	for i, w := range asked {
-		ids[i], hashes[i] = w.ID, columns.WaitHash(w.Key)
+		ids[i], hashes[i], uuids[i], offsets[i] = w.ID, columns.WaitHash(w.Key), w.UUID, w.Offset
 	}
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
 	var places pq.Int64Array
-	err := postgres.QueryRow(ctx, t.config.Effect.DB, t.statement(newEventsSQL), t.config.Name, d.event.Delivery.Topic, ids, hashes).Scan(&places)
+	err := postgres.QueryRow(ctx, t.config.Effect.DB, t.statement(newEventsSQL),
+		t.config.Name, d.event.Delivery.Topic, ids, hashes, uuids, offsets).Scan(&places)
 	if err != nil {
 		return false, failure.Infrastructure("ask for an event", err)
 	}
@@ -66,9 +68,10 @@ func (m *memory) useAnswer(d *Delivery, own transport.Waiting) (known bool, wort
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := m.partition(d).answers
-	key, found := p.keys[own.ID]
+	asked, found := p.keys[own.ID]
 	delete(p.keys, own.ID)
-	if found && bytes.Equal(key, own.Key) && (key == nil) == (own.Key == nil) && time.Now().Before(p.until) {
+	sameKey := bytes.Equal(asked.Key, own.Key) && (asked.Key == nil) == (own.Key == nil)
+	if found && sameKey && (own.UUID == "" || own.UUID == asked.UUID) && time.Now().Before(p.until) {
 		p.used++
 		return true, 0
 	}
@@ -77,9 +80,9 @@ func (m *memory) useAnswer(d *Delivery, own transport.Waiting) (known bool, wort
 
 // expectAnswers replaces the partition's answers before their SELECT begins, so that changes during that SELECT reach them.
 func (m *memory) expectAnswers(d *Delivery, behind []transport.Waiting) *answers {
-	expected := &answers{keys: make(map[string][]byte, len(behind))}
+	expected := &answers{keys: make(map[string]transport.Waiting, len(behind))}
 	for _, w := range behind {
-		expected.keys[w.ID] = w.Key
+		expected.keys[w.ID] = w
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -43,6 +43,8 @@ func (d *Delivery) chooseIdentity() string {
 	n.onlyItself = !inLog && (d.badID != nil || strings.HasPrefix(e.ID, header.DerivedPrefix) || poisoned)
 	if d.badID != nil {
 		d.useRowID(d.stored(nil).ID)
+	} else if d.derived && KnownByUUID(d.Message) {
+		d.rowUUID = d.Message.UUID
 	}
 	if n.onlyItself && e.HasDelivery && !d.derived {
 		return event.DeriveID(e.Delivery, e.Payload)
@@ -100,6 +102,10 @@ func (t *NoTransaction) isDue(d *Delivery) (bool, error) {
 		case own.found:
 			d.noTx.hadNoRow = false
 			return t.askInbox(d)
+		case d.rowUUID != "":
+			if err := t.useSecondStageRow(d); err != nil {
+				return false, err
+			}
 		case d.event.ID == id:
 			return false, failure.Infrastructure("ask for an event", inbox.ErrBlocked)
 		}

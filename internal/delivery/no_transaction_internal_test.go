@@ -28,12 +28,13 @@ func TestAnAnswerCountsOnlyWhileNothingHasChanged(t *testing.T) {
 	for name, c := range map[string]struct {
 		during, after func(*memory) // the SELECT
 		places        []int64
-		key           string
+		key, uuid     string
 		known         bool
 	}{
 		"another event":       {during: deliver("y"), after: deliver("z"), known: true},
 		"a row or a block":    {places: []int64{0}},
 		"another key":         {key: "other"},
+		"another UUID":        {uuid: "the Unmarshaler's"},
 		"a copy meanwhile":    {during: deliver("x")},
 		"a copy afterwards":   {after: deliver("x")},
 		"a parking meanwhile": {during: (*memory).forgetAnswers},
@@ -58,6 +59,7 @@ func TestAnAnswerCountsOnlyWhileNothingHasChanged(t *testing.T) {
 			c.after(&m)
 		}
 		own := asked[1]
+		own.UUID = c.uuid
 		if c.key != "" {
 			own.Key = []byte(c.key)
 		}

@@ -53,9 +53,10 @@ type Subscription struct {
 	script     transport.Scripted // nil outside the test kit
 	settler    *Settler
 	middleware *Middleware
+	firstStage firstStageRows
 
-	compared                    sync.Once
-	unrecorded, panics, misfits outage.Log
+	compared                                 sync.Once
+	undelivered, unrecorded, panics, misfits outage.Log
 }
 
 // NewSubscription returns the Subscription for the messages of a topic, which broker and the inbox deliver.
@@ -67,7 +68,10 @@ func NewSubscription(config Config, topic string, broker message.Subscriber, mid
 		return nil, err
 	}
 	script, _ := broker.(transport.Scripted)
-	return &Subscription{config: config, topic: topic, script: script, settler: settler, middleware: middleware}, nil
+	return &Subscription{
+		config: config, topic: topic, script: script, settler: settler, middleware: middleware,
+		firstStage: firstStageRows{asking: make(Permits, lookupsAtOnce)},
+	}, nil
 }
 
 // Emit waits for the end of a pause or an outage, sends a copy of msg to out, and answers msg as the chain answers the copy.
@@ -83,7 +87,14 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 		return
 	}
 	if KnownByUUID(msg) {
-		TakeUUID(msg)
+		if err := s.chooseID(msg); err != nil {
+			if !isStop(ctx, err) {
+				s.config.Outage.Notice(err)
+				s.undelivered.Failed(s.settler.Logger, deliveriesFail, loggable(err), LogKeys(msg, s.config.Name).Fields())
+			}
+			msg.Nack()
+			return
+		}
 		ctx = msg.Context()
 	}
 	sent := msg.Copy()

@@ -46,6 +46,9 @@ type Queue interface {
 type Waiting struct {
 	ID  string
 	Key []byte // nil = no key
+	// UUID and Offset are set only for a record without an event_id.
+	UUID   string
+	Offset int64
 }
 
 // Aside is a message that waits for others, to share a statement with them.
