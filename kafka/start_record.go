@@ -142,7 +142,7 @@ func (s *subscription) logStart(number int32, commit offsets.Commit, begin offse
 	}
 	switch {
 	case begin.PastEnd:
-		s.logger.Error("The committed offset is past the end of the partition: the topic was made anew or has lost records; all of it is read",
+		s.logger.Error("The committed offset is past the end of the partition: the topic was made anew or has lost records; it is read again",
 			kerr.OffsetOutOfRange, watermill.LogFields{"partition": number, "offset": commit.At, "from": begin.At})
 	case begin.Restored && begin.At != commit.At:
 		s.logger.Error("The database was restored or has failed over; reading again from its stored offset", errRestored,

@@ -203,6 +203,10 @@ func (d *decision) fromFirst() {
 		d.At = max(d.At, min(d.mark(), d.row.Next))
 		d.Spared = between(d.first(), d.At)
 	}
+	// Another program may have handled the records before the first start. Without an id, that start may be a deleted topic's.
+	if !Anonymous(d.TopicID) && !d.pastEnd(d.began) {
+		d.At = max(d.At, d.began)
+	}
 	d.warnOfPurges()
 	d.Repeats = between(d.Repeats.From, min(d.Repeats.To, d.Log.To))
 	if d.began == None && !d.Start.Foreign {

@@ -137,3 +137,26 @@ func TestABackupFromBeforeAMoveIsReadAgainOnce(t *testing.T) {
 	state.Incarnation = "restarted"
 	require.EqualValues(t, 400, state.Start(p).At, "the purged records stay unread, although the mark has the former id")
 }
+
+func TestALogThatHasLostItsEndIsReadAgainFromTheFirstStart(t *testing.T) {
+	for name, c := range map[string]struct {
+		stored, topicID   string
+		began, mark, want int64
+	}{
+		"no mark":                    {"a", "a", 500, 0, 500},
+		"an earlier mark":            {"a", "a", 500, 400, 500},
+		"a later mark":               {"a", "a", 500, 600, 600},
+		"a mark past the end":        {"a", "a", 500, 1005, 500},
+		"a first start at the end":   {"a", "a", 1000, 0, 1000},
+		"a first start past the end": {"a", "a", 1001, 0, 0},
+		"a row of an older program":  {"a", "a", none, 0, 0},
+		"a recreated topic":          {"a", "b", 500, 0, 0},
+		"a topic without an id":      {zeros, zeros, 500, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			state := knows(c.stored, 1010, c.mark)
+			state.Rows[0] = offsets.Row{TopicID: c.stored, Next: 1010, Began: c.began}
+			require.Equal(t, c.want, state.Start(commit(c.topicID, 1010, "")).At)
+		})
+	}
+}
