@@ -42,6 +42,8 @@ func IsPermanent(err error) bool {
 // letter. A permanent error wins. Where nothing can park the event, as in a chain without middleware.DeadLetter, the error is an
 // ordinary failure. In a handlers.Call route, the default limit is a day of retries instead of a number of rounds.
 //
+// A Kafka Unmarshaler can return it too: see kafka.SubscriberConfig.Unmarshaler.
+//
 // With a wait of 0 or less, the event gets the delays of middleware.Park. RetryAfter returns nil if err is nil.
 func RetryAfter(err error, wait time.Duration) error {
 	if err == nil {

@@ -74,8 +74,9 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	sub := &subscription{
 		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), delays: delays{}, floor: noFloor,
 		answers: make(chan answer), interval: s.config.PollInterval, process: consumer.Process, workers: consumer.Workers,
-		standIn: standIn{permit: consumer.TopicPermit},
-		slicer:  slicer{taker: consumer.Taker, ended: make(chan sliceEnd), depth: transport.MaxSliceEvents},
+		standIn:  standIn{permit: consumer.TopicPermit},
+		decoding: decoding{decoder: consumer.Decoder, noTransaction: consumer.NoTransaction},
+		slicer:   slicer{taker: consumer.Taker, ended: make(chan sliceEnd), depth: transport.MaxSliceEvents},
 	}
 	s.running.Go(func() {
 		defer close(sub.messages)

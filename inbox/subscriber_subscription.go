@@ -38,6 +38,7 @@ type subscription struct {
 
 	slicer
 	standIn
+	decoding
 
 	store    *Store
 	process  *roster.Process
@@ -64,8 +65,9 @@ type subscription struct {
 type answer struct {
 	claimed
 	acked, nacked bool
-	follower      *claimedRow // was claimed, but not emitted; may be nil
-	since         time.Time   // by the database's clock; the events that the turn has made due are not due earlier
+	wait          time.Duration // the least delay after a nack
+	follower      *claimedRow   // was claimed, but not emitted; may be nil
+	since         time.Time     // by the database's clock; the events that the turn has made due are not due earlier
 }
 
 // run emits due events until ctx ends. The messages' contexts outlive ctx, because a router cancels ctx as soon as it starts to
@@ -184,6 +186,9 @@ func (s *subscription) emit(ctx context.Context, cutOff func(), event claimed) a
 	if ctx.Err() != nil {
 		return answer{claimed: event, nacked: true}
 	}
+	if a, answered := s.decodeAgain(event); answered {
+		return a
+	}
 	select {
 	case s.messages <- event.msg:
 	case <-ctx.Done():
@@ -232,7 +237,7 @@ func (s *subscription) settle(ctx context.Context, a answer) {
 	}
 	var length time.Duration
 	if ctx.Err() == nil {
-		length = s.delays.extend(a.id, s.config.PollInterval, time.Now())
+		length = max(s.delays.extend(a.id, s.config.PollInterval, time.Now()), a.wait)
 	}
 	s.endClaim(unusedClaim{id: a.id, number: a.claim, delay: length, logged: a.logged})
 }

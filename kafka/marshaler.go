@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/internal/format/debezium"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // Marshaler is the default record format. Like watermill-kafka's DefaultMarshaler, it writes each metadata key as a header of the
@@ -154,8 +155,7 @@ func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record, anyID bool, unst
 			return msg, d
 		}
 	}
-	consumed, value := consumerMessage(record), bytes.Clone(record.Value) // an Unmarshaler may decrypt in place
-	msg, err := unmarshal(unmarshaler, consumed)
+	msg, err := unmarshal(unmarshaler, record)
 	if err == nil {
 		if err = identify(msg, d); anyID {
 			err = nil
@@ -163,9 +163,13 @@ func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record, anyID bool, unst
 	}
 	if err != nil {
 		d.Undecodable = err
-		return undecoded(consumed), d
+		return undecoded(consumerMessage(record)), d
 	}
-	invented, err := inventsUUID(unmarshaler, record, value, msg, d)
+	invented, err := inventsUUID(unmarshaler, record, msg, d)
+	if _, later := transport.DecodeLater(err); later {
+		d.Undecodable = err
+		return undecoded(consumerMessage(record)), d
+	}
 	if invented {
 		header.NoteUUID(msg)
 	}
@@ -201,8 +205,10 @@ func (Marshaler) message(record *kgo.Record) *message.Message {
 }
 
 // unmarshal turns a panic into an error: a damaged record must not stop its partition.
-func unmarshal(unmarshaler wkafka.Unmarshaler, record *sarama.ConsumerMessage) (msg *message.Message, err error) {
-	if panicked := guard.Catch("unmarshaler", func() { msg, err = unmarshaler.Unmarshal(record) }); panicked != nil {
+func unmarshal(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (msg *message.Message, err error) {
+	consumed := consumerMessage(record)
+	consumed.Value = bytes.Clone(record.Value) // an Unmarshaler may decrypt in place, and the record may be decoded again
+	if panicked := guard.Catch("unmarshaler", func() { msg, err = unmarshaler.Unmarshal(consumed) }); panicked != nil {
 		return nil, panicked
 	}
 	if err == nil && msg == nil {

@@ -11,7 +11,10 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/transport"
 )
+
+const unsteadyLine = "The Unmarshaler does not repeat its result"
 
 var (
 	errPayloadsDiffer = errors.New("two calls for one record have returned different payloads, so its next delivery can take effect again " +
@@ -21,19 +24,20 @@ var (
 )
 
 // inventsUUID reports whether msg has a derived id, and a UUID that a second call of the Unmarshaler does not repeat. As the id, such a
-// UUID would make another event of each delivery. value is the record's value before the first call. The error is only for the log.
+// UUID would make another event of each delivery. The error is only for the log, unless it asks to wait.
 //
 // A failed call proves nothing, so it is made once more. If that fails too, only a UUID that is part of the record counts as stable.
-func inventsUUID(unmarshaler wkafka.Unmarshaler, record *kgo.Record, value []byte, msg *message.Message, d event.Delivery) (bool, error) {
+func inventsUUID(unmarshaler wkafka.Unmarshaler, record *kgo.Record, msg *message.Message, d event.Delivery) (bool, error) {
 	id := msg.Metadata[event.IDKey]
 	sent := func(h kgo.RecordHeader) bool { return h.Key == wkafka.UUIDHeaderKey && string(h.Value) == msg.UUID }
 	if msg.UUID == id || slices.ContainsFunc(record.Headers, sent) || header.IsOwnID(id, d, msg.Payload) {
 		return false, nil
 	}
 	for range 2 {
-		again := consumerMessage(record)
-		again.Value = bytes.Clone(value)
-		switch second, err := unmarshal(unmarshaler, again); {
+		second, err := unmarshal(unmarshaler, record)
+		switch _, later := transport.DecodeLater(err); {
+		case later:
+			return false, err
 		case err != nil:
 		case bytes.Equal(second.Payload, msg.Payload):
 			return second.UUID != msg.UUID, nil
@@ -42,7 +46,7 @@ func inventsUUID(unmarshaler wkafka.Unmarshaler, record *kgo.Record, value []byt
 		}
 	}
 	has := func(part []byte) bool { return bytes.Contains(part, []byte(msg.UUID)) }
-	if has(value) || has(record.Key) || slices.ContainsFunc(record.Headers, func(h kgo.RecordHeader) bool { return has(h.Value) }) {
+	if has(record.Value) || has(record.Key) || slices.ContainsFunc(record.Headers, func(h kgo.RecordHeader) bool { return has(h.Value) }) {
 		return false, nil
 	}
 	return true, errNotRepeated

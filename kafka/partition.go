@@ -30,7 +30,7 @@ func (a assignment) Decode(ctx context.Context, content any) (*message.Message, 
 	record := content.(*kgo.Record)
 	msg, d := decode(a.subscription.config.Unmarshaler, record, a.subscription.anyID, func(err error) {
 		if _, logged := a.subscription.unsteady.LoadOrStore(err, true); !logged {
-			a.subscription.logger.Error("The Unmarshaler does not repeat its result", err,
+			a.subscription.logger.Error(unsteadyLine, err,
 				watermill.LogFields{"topic": record.Topic, "partition": record.Partition, "offset": record.Offset})
 		}
 	})

@@ -42,9 +42,11 @@ const initializeTimeout = 30 * time.Second
 // siblings work with it too.
 //
 // A record that the Unmarshaler refuses is still delivered. The message has the raw value as payload, the readable headers as
-// metadata, and a derived event_id. The error is in event.Delivery.Undecodable. Ack the message to continue.
+// metadata, and a derived event_id. The error is in event.Delivery.Undecodable. Ack the message to continue. If the error is from
+// event.RetryAfter, the record waits in its place instead, and is decoded again.
 type Subscriber struct {
 	hasKeyQueues
+	hasDecoder
 	config SubscriberConfig
 	logger watermill.LoggerAdapter
 	// defaultInFlight says that the user has not set MaxInFlight.
@@ -59,7 +61,10 @@ type Subscriber struct {
 	subscriptions sync.WaitGroup
 }
 
-type hasKeyQueues = transport.KeyQueues
+type (
+	hasKeyQueues = transport.KeyQueues
+	hasDecoder   = transport.Decoding
+)
 
 var (
 	_ message.Subscriber           = (*Subscriber)(nil)
@@ -86,7 +91,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 		return nil, errors.New("kafka: invalid SubscriberConfig: RefuseForeignOffsets: needs a ConsumerGroup, and an inbox.Store as OffsetStore")
 	}
 	s := &Subscriber{config: config, logger: logger, defaultInFlight: unset, parallelKeys: parallelKeys, closing: make(chan struct{}), live: map[*subscription]struct{}{}}
-	s.hasKeyQueues = transport.KeyQueuesIn(s)
+	s.hasKeyQueues, s.hasDecoder = transport.KeyQueuesIn(s), transport.DecodingBy(s.decodeAgain)
 	return s, nil
 }
 

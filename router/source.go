@@ -25,20 +25,22 @@ type source struct {
 	sliced   bool
 	workers  *transport.Workers
 	permit   *transport.TopicPermit
+	decoder  transport.Decoder
 }
 
 // sourcesOf returns the subscribers for the two Watermill handlers of a consumer's topic: that of the broker, and that of the events
 // which wait in the inbox. The inbox offers slices if the broker's subscriber does.
 func (r *Router) sourcesOf(c *consumer, topic string, subscriber message.Subscriber, replays *inbox.Subscriber, permit *transport.TopicPermit) (arriving, waiting message.Subscriber) {
 	_, scripted := subscriber.(transport.Scripted)
+	decoder := transport.DecoderOf(subscriber)
 	switch {
 	case scripted: // the test kit knows which middleware is its own
-		return source{subscriber, r, c, topic, c.takesSlices(topic), nil, nil}, source{replays, r, c, topic, false, nil, nil}
+		return source{subscriber, r, c, topic, c.takesSlices(topic), nil, nil, nil}, source{replays, r, c, topic, false, nil, nil, nil}
 	case transport.HasKeyQueues(subscriber):
 		sliced, workers := c.takesSlices(topic) && r.fillsSlices(c, topic), c.sharedWorkers(topic)
-		return source{subscriber, r, c, topic, sliced, workers, permit}, source{replays, r, c, topic, sliced, workers, permit}
+		return source{subscriber, r, c, topic, sliced, workers, permit, nil}, source{replays, r, c, topic, sliced, workers, permit, decoder}
 	}
-	return subscriber, source{replays, r, c, topic, false, nil, nil}
+	return subscriber, source{replays, r, c, topic, false, nil, nil, decoder}
 }
 
 // newTopicPermit returns nil if the settings let a user's handlers run at the same time, or if the subscriber cannot tell who reads a topic.
@@ -76,7 +78,7 @@ func (s source) Subscribe(ctx context.Context, topic string) (<-chan *message.Me
 	steps := s.router.steps(s.consumer, s.topic)
 	consumer := transport.Consumer{
 		Activity: steps.Activity, Timeout: steps.Timeout, Process: steps.Process, Workers: s.workers, UsersRouter: s.consumer.usersRouter,
-		NoTransaction: s.consumer.noTransaction != nil, TopicPermit: s.permit,
+		NoTransaction: s.consumer.noTransaction != nil, TopicPermit: s.permit, Decoder: s.decoder,
 	}
 	if s.sliced {
 		taker, err := delivery.NewSliceTaker(steps, s.consumer.debezium)

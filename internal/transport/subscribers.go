@@ -33,6 +33,8 @@ type Consumer struct {
 	UsersRouter bool
 	// NoTransaction says that the handlers hold no connection, and also get a record whose event_id no inbox row can have.
 	NoTransaction bool
+	// Decoder is that of the broker's subscriber, for the inbox's. It may be nil.
+	Decoder Decoder
 }
 
 // IsOwn reports whether the messages go to a consumer that Millrace's router has declared.

@@ -9,6 +9,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/transport"
@@ -40,7 +41,13 @@ func (w *Workers) work(shared *transport.Workers, stopped <-chan struct{}) {
 // deliver gives a queue's first record to a handler. It returns when the message has its outcome, or has stepped aside.
 func (w *Workers) deliver(p *Partition, q *queue) {
 	head, before := q.head()
-	msg, _ := p.source.Decode(p.ctx, head.record)
+	msg, d := p.source.Decode(p.ctx, head.record)
+	if wait, asked := transport.DecodeLater(d.Undecodable); asked {
+		w.undecoded.Failed(w.config.Logger, transport.DecodingWaits, d.Undecodable, watermill.LogFields{"partition": d.Partition, "offset": d.Offset})
+		q.wait = wait // only proceed reads it, and not while a worker has the queue
+		p.end(q, refused)
+		return
+	}
 	ctx, cancel := context.WithCancel(msg.Context())
 	steps := make(chan transport.Aside, 1)
 	msg.SetContext(&transport.KeyPosition{Context: ctx, Message: msg, Fetched: head.fetched, Before: before, StepAside: steps, Spare: w.spare, Queue: q})

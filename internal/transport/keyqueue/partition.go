@@ -216,8 +216,9 @@ func (p *Partition) proceed(q *queue) {
 	switch {
 	case q.resting:
 	case q.refused:
-		q.refused = false
-		time.AfterFunc(p.workers.config.NackResendDelay, func() {
+		delay := max(p.workers.config.NackResendDelay, q.wait)
+		q.refused, q.wait = false, 0
+		time.AfterFunc(delay, func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.makeReady(q)

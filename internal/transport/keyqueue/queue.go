@@ -2,6 +2,7 @@ package keyqueue
 
 import (
 	"sync"
+	"time"
 
 	"github.com/millrace-go/millrace/internal/transport"
 )
@@ -17,7 +18,8 @@ type queue struct {
 	partition *Partition
 	key       queueKey
 	records   []*pending
-	refused   bool // a message was nacked, and is not yet on its way back
+	refused   bool          // a message was nacked, and is not yet on its way back
+	wait      time.Duration // for which the Unmarshaler has asked, if that was the reason
 
 	// See delivery.go.
 	aside      []*pending // in order, from the first that is not handled

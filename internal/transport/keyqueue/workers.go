@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/process/outage"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
@@ -76,6 +77,8 @@ type Workers struct {
 	share   atomic.Int64 // bytes that a partition may have in flight
 	drained chan struct{}
 	late    chan struct{} // closed by GiveUp
+
+	undecoded outage.Log
 }
 
 // NewWorkers returns workers that deliver nothing before Start.

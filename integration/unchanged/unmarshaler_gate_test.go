@@ -1,0 +1,107 @@
+//go:build gate
+
+package unchanged_test
+
+import (
+	"bytes"
+	"errors"
+	"sync/atomic"
+	"testing"
+
+	"github.com/IBM/sarama"
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+)
+
+var errAway = errors.New("the registry is away")
+
+// registry is an Unmarshaler that removes the frame "#". It writes into its record, and refuses "garbage".
+type registry struct{ failure atomic.Pointer[error] }
+
+func (s *service) withRegistry(failure error) *registry {
+	r := new(registry)
+	r.failure.Store(&failure)
+	s.config.Subscriber.Unmarshaler = r
+	return r
+}
+
+func (r *registry) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, error) {
+	payload := bytes.Clone(bytes.TrimPrefix(record.Value, []byte("#")))
+	clear(record.Value)
+	if failure := r.failure.Load(); failure != nil {
+		return nil, *failure
+	}
+	if string(payload) == "garbage" {
+		return nil, event.Permanent(event.RetryAfter(errors.New("no such schema"), tick))
+	}
+	record.Value = payload
+	return wkafka.DefaultMarshaler{}.Unmarshal(record)
+}
+
+func TestARecordWaitsInItsPlaceIfItsUnmarshalerAsksForThat(t *testing.T) {
+	t.Parallel()
+	s := newService(t, "kafka")
+	schemas := s.withRegistry(event.RetryAfter(errAway, tick))
+	testkit.Produce(t, record(s.topic, "1", "#a"), record(s.topic, "2", "garbage"), record(s.topic, "3", "#b"))
+	s.start(handlers.ConsumerConfig{}, nil)
+	s.awaitError(errAway.Error())
+	require.Zero(t, s.rows("dead"))
+	schemas.failure.Store(nil)
+	s.awaitRows("done", 2)
+	require.Equal(testkit.Promise(t), []string{"a", "b"}, s.seen())
+	require.Equal(t, 1, s.rows("dead"))
+}
+
+func TestAReplayDecodesARecordAgainAndItsEventTakesEffectOnce(t *testing.T) {
+	t.Parallel()
+	for name, start := range map[string]stage{"first stage": firstStage, "second stage": secondStage} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newService(t, "kafka")
+			schemas := s.withRegistry(errAway)
+			keyed := func(payload string, metadata ...string) *kgo.Record {
+				r := record(s.topic, "u-"+string(bytes.TrimPrefix([]byte(payload), []byte("#"))), payload, append(metadata, "sum", "\xff")...)
+				r.Key = []byte("k")
+				return r
+			}
+			testkit.Produce(t, keyed("#a", event.IDKey, "1"), keyed("#a", event.IDKey, "1"), keyed("garbage"), keyed("#plain"),
+				keyed("unframed"), keyed("#same id", event.IDKey, "1"))
+			r := start(s, quickPark(), func(msg *message.Message) error {
+				assert.Equal(t, "u-"+string(msg.Payload), msg.UUID)
+				assert.Equal(t, "\xff", msg.Metadata["sum"])
+				if len(s.seen()) == 1 {
+					return event.RetryAfter(errNotYet, tick)
+				}
+				return nil
+			})
+			s.awaitRows("dead", 6)
+
+			schemas.failure.Store(new(event.RetryAfter(errAway, tick)))
+			for _, id := range testkit.Column[string](t, s.db, "select event_id from millrace.inbox order by kafka_offset") {
+				require.NoError(t, s.store.Replay(t.Context(), s.name, id, operator))
+			}
+			s.awaitError("has asked to wait")
+			schemas.failure.Store(nil)
+			s.awaitRows("done", 7) // two events have got rows of their own
+			require.Equal(testkit.Promise(t), []string{"a", "a", "plain", "unframed", "same id"}, s.seen())
+			require.Contains(t, testkit.Scan[string](t, s.db, "select last_error from millrace.inbox where error_class = 'undecodable'"), "no such schema")
+			r.stop()
+			report, err := s.ledger().Run(t.Context())
+			require.NoError(t, err)
+			require.True(t, report.Balanced, "%+v", report.Anomalies)
+
+			testkit.Commit(t, s.name, s.topic, 0)
+			testkit.Produce(t, keyed("last"))
+			start(s, quickPark(), nil)
+			s.eventually("all records are read again", func() bool { return s.runsOf("last") > 0 })
+			require.Equal(testkit.Promise(t), []int{2, 1, 1}, []int{s.runsOf("a"), s.runsOf("plain"), s.runsOf("unframed")})
+		})
+	}
+}

@@ -1,0 +1,42 @@
+package transport
+
+import (
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/process/outage"
+)
+
+// DecodingWaits has the log lines for the errors of DecodeLater.
+var DecodingWaits = outage.Lines{
+	Begins: "The Unmarshaler has asked to wait; its record is decoded again",
+	Lasts:  "The Unmarshaler still asks to wait",
+}
+
+// DecodeLater reports whether an Unmarshaler's error asks for another try, and after which time. err may be nil.
+func DecodeLater(err error) (wait time.Duration, asked bool) {
+	wait, asked = sentinel.WaitOf(err)
+	return wait, asked && !event.IsPermanent(err)
+}
+
+// Decoder decodes a record again that the inbox has stored as undecodable. With anyID, an invalid event_id is no error.
+type Decoder func(raw *message.Message, d event.Delivery, anyID bool) (*message.Message, error)
+
+// Decoding is embedded in a subscriber that has a Decoder.
+type Decoding struct{ decode Decoder }
+
+// DecodingBy returns the value for a subscriber with that Decoder.
+func DecodingBy(decode Decoder) Decoding { return Decoding{decode} }
+
+func (d Decoding) decoder() Decoder { return d.decode }
+
+// DecoderOf returns the subscriber's Decoder, or nil.
+func DecoderOf(subscriber message.Subscriber) Decoder {
+	if decoding, ok := subscriber.(interface{ decoder() Decoder }); ok {
+		return decoding.decoder()
+	}
+	return nil
+}
