@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/brokers/shop"
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
@@ -29,7 +31,7 @@ func failures(t *testing.T, open shop.Open[*router.Router], url string, except .
 	t.Helper()
 	for topic, test := range map[string]func(*testing.T, rig){
 		"parking": aParkedEventBlocksOnlyItsKey, "replay": aDeadLetterIsPublishedAndReplayed, "shutdown": anInterruptedEventReturns,
-		"refusal": eventsThatTheBrokerCannotKeepStayInTheOutbox, "retention": retentionEmptiesTheTables,
+		"refusal": eventsThatTheBrokerCannotKeepStayInTheOutbox, "retention": retentionEmptiesTheTables, "unchanged": aNackedEventOfTheFirstStageKeepsItsPlace,
 	} {
 		if !slices.Contains(except, topic) {
 			t.Run(topic, func(t *testing.T) { test(t, rig{database{t, testkit.Migrated(t)}, open, url, topic}) })
@@ -112,6 +114,17 @@ func retentionEmptiesTheTables(t *testing.T, r rig) {
 	}
 }
 
+func aNackedEventOfTheFirstStageKeepsItsPlace(t *testing.T, r rig) {
+	var failed atomic.Bool
+	calls := r.firstStage(func(*message.Message) error {
+		if !failed.Swap(true) {
+			return errors.New("not yet")
+		}
+		return nil
+	}, "a1", "a2", "a3")
+	require.Equal(testkit.Promise(t), []string{"a1", "a1", "a2", "a3"}, calls)
+}
+
 func succeed(*message.Message) error { return nil }
 
 // rig is a database and a topic for one case.
@@ -154,4 +167,28 @@ func (r rig) run(handler message.NoPublishHandlerFunc) *router.Router {
 	}
 	r.t.Cleanup(func() { require.NoError(r.t, <-ended) })
 	return running
+}
+
+// firstStage lets two replicas handle the events with NoTransaction on their own routers. It returns the event of each call.
+func (r rig) firstStage(handler message.NoPublishHandlerFunc, ids ...string) []string {
+	r.t.Helper()
+	testkit.Exec(r.t, r.db, "create table call (n serial, id text)")
+	for range 2 {
+		var config router.Config
+		config.Forwarder.Outbox.PollInterval = tick
+		replica, err := r.open(r.db, r.url, map[string][]string{r.topic: {"mails"}}, config, watermill.NopLogger{})
+		require.NoError(r.t, err)
+		subscriber, err := replica.SubscriberWith("mails", handlers.ConsumerConfig{NoTransaction: true})
+		require.NoError(r.t, err)
+		own := message.NewDefaultRouter(watermill.NopLogger{})
+		own.AddConsumerHandler("mail", r.topic, subscriber, func(msg *message.Message) error {
+			_, err := r.db.Exec("insert into call (id) values ($1)", string(msg.Payload))
+			return errors.Join(err, handler(msg))
+		})
+		testkit.Run(r.t, replica)
+		testkit.Run(r.t, own)
+	}
+	r.write(r.topic, ids...)
+	r.await("count(*) = " + strconv.Itoa(len(ids)) + " from millrace.inbox where state = 'done'")
+	return testkit.Column[string](r.t, r.db, "select id from call order by n")
 }

@@ -6,5 +6,5 @@ import "testing"
 
 func TestShopOnNATS(t *testing.T) {
 	t.Parallel()
-	shopSurvivesKills(t, "shop-nats", startNATS(t), 1000)
+	shopSurvivesKills(t, "shop-nats", hastyNATS(t, "orders", "notifications"), 1000)
 }

@@ -25,12 +25,12 @@ import (
 
 func TestSmallShopOnNATS(t *testing.T) {
 	t.Parallel()
-	shopSurvivesKills(t, "shop-nats", startNATS(t), 100)
+	shopSurvivesKills(t, "shop-nats", hastyNATS(t, "orders", "notifications"), 100)
 }
 
 func TestFailuresOnNATS(t *testing.T) {
 	t.Parallel()
-	failures(t, jetstream.NewRouter, startNATS(t))
+	failures(t, jetstream.NewRouter, hastyNATS(t, "shutdown"))
 }
 
 func TestAMessageRemovedFromNATSIsFoundAndRefilled(t *testing.T) {
@@ -157,6 +157,29 @@ func TestProgramsOnOtherBrokersBuildNoKafkaClient(t *testing.T) {
 	}
 	require.NotRegexp(t, client, dependencies("./cmd/shop-nats", "./cmd/shop-rabbitmq", "./cmd/shop-redis", "github.com/millrace-go/millrace/retention"))
 	require.Regexp(t, client, dependencies("github.com/millrace-go/millrace/pipeline"))
+}
+
+// hastyNATS keeps shortening the AckWait of these streams, so that a test need not wait for the message of an ended process.
+func hastyNATS(t *testing.T, streams ...string) (url string) {
+	t.Helper()
+	const ackWait = 2 * time.Second
+	url = startNATS(t)
+	conn, err := nats.Connect(url)
+	require.NoError(t, err)
+	t.Cleanup(conn.Close)
+	js, err := conn.JetStream()
+	require.NoError(t, err)
+	repeat(t, func() {
+		for _, stream := range streams {
+			for consumer := range js.Consumers(stream) {
+				if consumer.Config.AckWait > ackWait {
+					consumer.Config.AckWait = ackWait
+					_, _ = js.UpdateConsumer(stream, &consumer.Config) // the next call tries again
+				}
+			}
+		}
+	})
+	return url
 }
 
 func startNATS(t *testing.T) (url string) {

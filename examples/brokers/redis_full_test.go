@@ -27,12 +27,32 @@ import (
 func TestShopOnRedis(t *testing.T) {
 	t.Parallel()
 	server := startRedis(t)
+	repeat(t, func() { // so that the test need not wait for the turn of a killed process
+		for _, turn := range server.client.Keys(t.Context(), "*:turn:*").Val() {
+			server.client.ExpireLT(t.Context(), turn, 2*time.Second)
+		}
+	})
 	shopSurvivesKills(t, "shop-redis", server.url, 1000, server.crash)
 }
 
 func TestFailuresOnRedis(t *testing.T) {
 	t.Parallel()
 	failures(t, redis.NewRouter, startRedis(t).url, "refusal") // Redis takes every topic, and 512 MB
+}
+
+func TestAStoppedProcessEndsOnlyItsOwnTurnOnRedis(t *testing.T) {
+	t.Parallel()
+	const turn = "{orders}:turn:mails"
+	server := startRedis(t)
+	r := rig{database{t, testkit.Migrated(t)}, redis.NewRouter, server.url, "orders"}
+	r.write(r.topic, "a1")
+	first := r.run(succeed)
+	r.await("count(*) = 1 from millrace.inbox")
+	require.True(t, server.client.Persist(t.Context(), turn).Val())
+	require.NoError(t, r.run(succeed).Close())
+	require.NoError(t, server.client.Get(t.Context(), turn).Err())
+	require.NoError(t, first.Close())
+	require.ErrorIs(t, server.client.Get(t.Context(), turn).Err(), goredis.Nil)
 }
 
 func TestForeignEntriesAndADeletedStreamDoNotStopAConsumerOnRedis(t *testing.T) {

@@ -93,6 +93,22 @@ func start(t *testing.T, environment []string, program string, args ...string) (
 	return kill
 }
 
+// repeat calls step twice a second until the test ends.
+func repeat(t *testing.T, step func()) {
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		for {
+			select {
+			case <-time.After(10 * tick):
+				step()
+			case <-t.Context().Done():
+				return
+			}
+		}
+	})
+}
+
 type database struct {
 	t  *testing.T
 	db *sql.DB

@@ -23,8 +23,9 @@ const (
 	// MaxAge is how long a stream keeps a message, even an unread one. Use it as retention.Config.TopicRetention.
 	MaxAge = 7 * 24 * time.Hour
 
-	// ackWait is how long a dead process delays its consumer. A slower handler gets duplicates, which the inbox drops.
-	ackWait = 3 * time.Second
+	// ackWait must outlast your slowest handler with its retries. After it, another process gets the same message, and with
+	// NoTransaction runs the handler again. It is also how long a process that ends during a delivery delays its consumer.
+	ackWait = 30 * time.Second
 
 	// headerRoom covers the separators of NATS headers, which the outbox does not count.
 	headerRoom = 4 << 10

@@ -16,11 +16,14 @@ import (
 const (
 	pollInterval = 100 * time.Millisecond // of an empty stream, because a script cannot wait for a message
 	retryDelay   = time.Second            // after a nack or an error
-	turn         = 3 * time.Second        // for how long a delivery keeps the group's other processes away
+
+	// turn is how long a delivery keeps the group's other processes away, and so how long a dead process delays its consumer. It must
+	// outlast your slowest handler with its retries. Otherwise a handler with NoTransaction runs again in another process.
+	turn = 30 * time.Second
 )
 
 // oldest returns the group's oldest message that is not acknowledged. All processes read under one name, so a group has at most one
-// pending message, and nothing can overtake it. The turn is an optimisation: without it, each process would get that message.
+// pending message, and nothing can overtake it. Without the turn, each process would get that message.
 var oldest = redis.NewScript(`
 	local stream, turn, group, process = KEYS[1], KEYS[2], ARGV[1], ARGV[2]
 	if (redis.call('GET', turn) or process) ~= process then return false end
@@ -33,6 +36,9 @@ var oldest = redis.NewScript(`
 		end
 	end
 	return false`)
+
+// endTurn lets another process continue at once.
+var endTurn = redis.NewScript(`return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('DEL', KEYS[1]) or 0`)
 
 // subscriber delivers the messages of a stream one at a time, in order, also through restarts and to several processes.
 type subscriber struct {
@@ -64,6 +70,7 @@ func (s *subscriber) Subscribe(ctx context.Context, stream string) (<-chan *mess
 	messages := make(chan *message.Message)
 	s.running.Go(func() {
 		defer close(messages)
+		defer s.leave(ctx, stream)
 		for ctx.Err() == nil {
 			pause, err := s.deliver(ctx, stream, messages)
 			if err != nil && redis.HasErrorPrefix(err, "NOGROUP") { // the stream was deleted, or Redis came back empty
@@ -81,6 +88,16 @@ func (s *subscriber) Subscribe(ctx context.Context, stream string) (<-chan *mess
 	return messages, nil
 }
 
+func (s *subscriber) turnKey(stream string) string { return "{" + stream + "}:turn:" + s.group }
+
+func (s *subscriber) leave(ctx context.Context, stream string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	if err := endTurn.Run(ctx, s.client, []string{s.turnKey(stream)}, s.process).Err(); err != nil {
+		s.logger.Error("Cannot end the turn, so other processes wait until it expires", err, watermill.LogFields{"topic": stream, "consumer": s.group})
+	}
+}
+
 func (s *subscriber) createGroup(ctx context.Context, stream string) error {
 	if err := s.client.XGroupCreateMkStream(ctx, stream, s.group, "0").Err(); !redis.HasErrorPrefix(err, "BUSYGROUP") {
 		return err
@@ -90,7 +107,7 @@ func (s *subscriber) createGroup(ctx context.Context, stream string) error {
 
 // deliver passes one message on and waits for its verdict. It returns the pause before the next.
 func (s *subscriber) deliver(ctx context.Context, stream string, messages chan<- *message.Message) (time.Duration, error) {
-	entry, err := oldest.Run(ctx, s.client, []string{stream, "{" + stream + "}:turn:" + s.group}, s.group, s.process, turn.Milliseconds()).StringSlice()
+	entry, err := oldest.Run(ctx, s.client, []string{stream, s.turnKey(stream)}, s.group, s.process, turn.Milliseconds()).StringSlice()
 	if errors.Is(err, redis.Nil) {
 		return pollInterval, nil
 	}
