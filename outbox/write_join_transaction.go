@@ -35,7 +35,8 @@ var ErrCannotJoin = nesting.ErrCannotJoin
 // long loop. For a consumer, keep Batch * (1 + the joined calls of one event) below 64.
 //
 // JoinTx returns ErrCannotJoin without calling fn if the transaction:
-//   - belongs to another pool. A transaction that you began yourself must have the database, role and search_path of db.
+//   - belongs to another pool. In a pipeline's handler, pass the pipeline's DB. A transaction that you began yourself must have the
+//     database, role and search_path of db.
 //   - was begun with pgx, and so has no *sql.Tx.
 //   - is in use by another joined call, for example on another goroutine. JoinTx cannot see that for a transaction that you
 //     began yourself.

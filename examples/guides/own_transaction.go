@@ -10,24 +10,31 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-// txKey is the context key under which an application's repositories look for their transaction.
-type txKey struct{}
+// TxKey is the context key under which an application's repositories look for their transaction.
+type TxKey struct{}
 
-// InTransaction replaces the function with which those repositories begin or reuse a transaction. In a handler it joins the
-// handler's transaction, and fails if that is weaker than level.
-func InTransaction(ctx context.Context, db *sql.DB, level sql.IsolationLevel, fn func(context.Context) error) error {
+// poolKey is the context key of the pool on which InTransaction has begun or joined the transaction.
+type poolKey struct{}
+
+// InTransaction replaces the function with which those repositories begin or reuse a transaction. It begins one on db, their own pool.
+// In a handler it joins the handler's transaction instead, and fails if that is weaker than level.
+func InTransaction(ctx context.Context, p Millrace, db *sql.DB, level sql.IsolationLevel, fn func(context.Context) error) error {
+	if _, open := event.TxFromContext(ctx); open && ctx.Value(poolKey{}) != db {
+		db = p.DB() // a handler's transaction belongs to the pipeline's pool
+	}
+	ctx = context.WithValue(ctx, poolKey{}, db) // for nested calls
 	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
-		return fn(context.WithValue(ctx, txKey{}, tx))
+		return fn(context.WithValue(ctx, TxKey{}, tx))
 	})
 }
 
 // ShareTransaction puts the statements that a handler runs outside InTransaction into its transaction too. Never use it without
-// InTransaction: code that reuses the transaction under txKey would lose its isolation level, and with it concurrent updates.
+// InTransaction: code that reuses the transaction under TxKey would lose its isolation level, and with it concurrent updates.
 func ShareTransaction(next message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		ctx := msg.Context()
 		if tx, ok := event.TxFromContext(ctx); ok {
-			msg.SetContext(context.WithValue(ctx, txKey{}, tx))
+			msg.SetContext(context.WithValue(ctx, TxKey{}, tx))
 			defer msg.SetContext(ctx) // the next attempt has another transaction
 		}
 		return next(msg)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
@@ -20,25 +21,30 @@ func TestRepositoriesFindTheTransactionOfTheAttempt(t *testing.T) {
 	msg.SetContext(event.ContextWithTx(t.Context(), tx))
 	var shared any
 	_, err := ShareTransaction(func(msg *message.Message) ([]*message.Message, error) {
-		shared = msg.Context().Value(txKey{})
+		shared = msg.Context().Value(TxKey{})
 		return nil, nil
 	})(msg)
 	require.NoError(t, err)
 	require.Same(t, tx, shared)
-	require.Nil(t, msg.Context().Value(txKey{}))
+	require.Nil(t, msg.Context().Value(TxKey{}))
 }
 
-func TestRepositoriesKeepTheirIsolation(t *testing.T) {
-	jointest.KeepsOverlappingChanges(t, func(_ *testing.T, kit *millracetest.Kit) jointest.Change {
+func TestRepositoriesKeepTheirIsolationAndTheirOwnPool(t *testing.T) {
+	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
+		t.Helper()
+		own := jointest.OwnPool(t, kit)
 		return func(ctx context.Context, edit func(string) string) error {
-			return InTransaction(ctx, kit.DB(), sql.LevelRepeatableRead, func(ctx context.Context) error {
-				tx := ctx.Value(txKey{}).(*sql.Tx)
+			_, inHandler := event.TxFromContext(ctx)
+			return InTransaction(ctx, kit, own, sql.LevelRepeatableRead, func(ctx context.Context) error {
+				assert.Equal(t, inHandler, own.Stats().InUse == 0)
 				var marks string
-				if err := tx.QueryRowContext(ctx, jointest.Read).Scan(&marks); err != nil {
+				if err := ctx.Value(TxKey{}).(*sql.Tx).QueryRowContext(ctx, jointest.Read).Scan(&marks); err != nil {
 					return err
 				}
-				_, err := tx.ExecContext(ctx, jointest.Write+"$1", edit(marks))
-				return err
+				return InTransaction(ctx, kit, own, sql.LevelDefault, func(ctx context.Context) error {
+					_, err := ctx.Value(TxKey{}).(*sql.Tx).ExecContext(ctx, jointest.Write+"$1", edit(marks))
+					return err
+				})
 			})
 		}
 	})

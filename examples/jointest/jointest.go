@@ -79,6 +79,15 @@ func KeepsOverlappingChanges(t *testing.T, recipe func(*testing.T, *millracetest
 	}
 }
 
+// OwnPool opens a second pool on the kit's database, as an application has one for its repositories.
+func OwnPool(t *testing.T, kit *millracetest.Kit) *sql.DB {
+	t.Helper()
+	db, err := sql.Open("pgx", kit.URL())
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, db.Close()) })
+	return db
+}
+
 // A consumer handles the topic of its name with change.
 type consumer func(t *testing.T, kit *millracetest.Kit, name string, level inbox.Isolation, change func(context.Context) error)
 

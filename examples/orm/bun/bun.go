@@ -14,17 +14,17 @@ import (
 
 // Template ties transactions to a pool's dialect and hooks. bun lets no other package do that, and bun.Tx{Tx: tx} panics.
 type Template struct {
-	db    *sql.DB
-	ended bun.Tx
+	db, pipelineDB *sql.DB
+	ended          bun.Tx
 }
 
-// NewTemplate begins and ends one transaction. Call it once.
-func NewTemplate(ctx context.Context, db *bun.DB) (Template, error) {
+// NewTemplate begins and ends one transaction. Call it once. pipelineDB is the pipeline's DB, and db may have another pool.
+func NewTemplate(ctx context.Context, pipelineDB *sql.DB, db *bun.DB) (Template, error) {
 	tx, err := db.BeginTx(context.WithoutCancel(ctx), nil) // a bun.Tx keeps its context for Begin
 	if err != nil {
 		return Template{}, err
 	}
-	return Template{db.DB, tx}, tx.Rollback()
+	return Template{db.DB, pipelineDB, tx}, tx.Rollback()
 }
 
 // Handler adapts a handler that uses bun.
@@ -34,10 +34,18 @@ func Handler[T any](template Template, handle func(context.Context, bun.Tx, T) e
 	}
 }
 
+// poolKey is the context key of the pool on which Join has begun or joined the transaction.
+type poolKey struct{}
+
 // Join replaces RunInTx in code that a handler may call, also on your own router. It is outbox.JoinTx, so it fails if the handler's
 // transaction is weaker than level. bun's own RunInTx and BeginTx ignore their options inside another transaction.
 func Join(ctx context.Context, template Template, level sql.IsolationLevel, fn func(context.Context, bun.Tx) error) error {
-	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, template.db, func(ctx context.Context, tx *sql.Tx) error {
+	db := template.db
+	if _, open := event.TxFromContext(ctx); open && ctx.Value(poolKey{}) != db {
+		db = template.pipelineDB // a handler's transaction belongs to that pool
+	}
+	ctx = context.WithValue(ctx, poolKey{}, db) // for nested calls
+	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 		return fn(ctx, template.wrap(tx))
 	})
 }

@@ -30,8 +30,8 @@ type Entry struct{ Cents int }
 
 func TestEventsAndEffectsShareTheirTransactionsWithBun(t *testing.T) {
 	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
-	db := bun.NewDB(kit.DB(), pgdialect.New())
-	template, err := buntx.NewTemplate(t.Context(), db)
+	db := bun.NewDB(jointest.OwnPool(t, kit), pgdialect.New())
+	template, err := buntx.NewTemplate(t.Context(), kit.DB(), db)
 	require.NoError(t, err)
 	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(buntx.Handler(template, book))))
 
@@ -78,7 +78,7 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 func TestBunKeepsItsIsolation(t *testing.T) {
 	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
 		t.Helper()
-		template, err := buntx.NewTemplate(t.Context(), bun.NewDB(kit.DB(), pgdialect.New()))
+		template, err := buntx.NewTemplate(t.Context(), kit.DB(), bun.NewDB(jointest.OwnPool(t, kit), pgdialect.New()))
 		require.NoError(t, err)
 		return func(ctx context.Context, edit func(string) string) error {
 			return buntx.Join(ctx, template, sql.LevelRepeatableRead, func(ctx context.Context, tx bun.Tx) error {

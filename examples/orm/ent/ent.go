@@ -1,8 +1,8 @@
 // Package enttx lets an ent client work in Millrace's transactions. Copy it, and create your one client with:
 //
-//	client := ent.NewClient(ent.Driver(enttx.NewDriver(p.DB())))
+//	client := ent.NewClient(ent.Driver(enttx.NewDriver(p.DB(), db)))
 //
-// ent does not reveal its own transactions, so begin yours with outbox.JoinTx.
+// ent does not reveal its own transactions, so begin yours with p.JoinTx.
 package enttx
 
 import (
@@ -17,10 +17,15 @@ import (
 )
 
 // Driver runs each statement in the *sql.Tx that its context carries, or else on the pool.
-type Driver struct{ pool *entsql.Driver }
+type Driver struct {
+	pool       *entsql.Driver
+	pipelineDB *sql.DB
+}
 
-// NewDriver returns a driver on db, which must be the pool of those transactions.
-func NewDriver(db *sql.DB) Driver { return Driver{entsql.OpenDB(dialect.Postgres, db)} }
+// NewDriver returns a driver on db. pipelineDB is the pipeline's DB, to which those transactions belong, and may be another pool.
+func NewDriver(pipelineDB, db *sql.DB) Driver {
+	return Driver{entsql.OpenDB(dialect.Postgres, db), pipelineDB}
+}
 
 func (d Driver) conn(ctx context.Context) entsql.Conn {
 	if tx, ok := event.TxFromContext(ctx); ok {
@@ -50,7 +55,7 @@ func (d Driver) BeginTx(ctx context.Context, options *sql.TxOptions) (dialect.Tx
 	}
 	if options != nil && options.Isolation != sql.LevelDefault {
 		onlyCheck := func(context.Context, *sql.Tx) error { return nil }
-		if err := (outbox.TxConfig{Isolation: options.Isolation}).JoinTx(ctx, d.pool.DB(), onlyCheck); err != nil {
+		if err := (outbox.TxConfig{Isolation: options.Isolation}).JoinTx(ctx, d.pipelineDB, onlyCheck); err != nil {
 			return nil, err
 		}
 	}

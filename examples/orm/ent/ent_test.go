@@ -30,7 +30,7 @@ var (
 // The test calls package sqlgraph as a generated client does, which spares this repository thousands of generated lines.
 func TestEventsAndEffectsShareTheirTransactionsWithEnt(t *testing.T) {
 	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
-	driver := enttx.NewDriver(kit.DB())
+	driver := enttx.NewDriver(kit.DB(), jointest.OwnPool(t, kit))
 	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(func(ctx context.Context, _ *sql.Tx, cents int) error {
 		return book(ctx, driver, cents)
 	})))
@@ -79,7 +79,7 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 func TestEntKeepsItsIsolation(t *testing.T) {
 	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
 		t.Helper()
-		driver := enttx.NewDriver(kit.DB())
+		driver := enttx.NewDriver(kit.DB(), jointest.OwnPool(t, kit))
 		return func(ctx context.Context, edit func(string) string) error {
 			tx, err := driver.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
 			if err != nil {

@@ -19,19 +19,26 @@ func Handler[T any](orm *gorm.DB, handle func(context.Context, *gorm.DB, T) erro
 	}
 }
 
+// poolKey is the context key of the pool on which Join has begun or joined the transaction.
+type poolKey struct{}
+
 // Join replaces orm.Transaction in code that a handler may call, also on your own router. It is outbox.JoinTx, so it fails if the
 // handler's transaction is weaker than level. GORM's own Transaction ignores its options inside another transaction.
 //
 // Like Transaction, Join keeps the conditions and scopes of orm, and sets a savepoint if orm is a transaction itself.
-func Join(ctx context.Context, orm *gorm.DB, level sql.IsolationLevel, fn func(context.Context, *gorm.DB) error) error {
+// pipelineDB is the pipeline's DB, and orm may have another pool.
+func Join(ctx context.Context, pipelineDB *sql.DB, orm *gorm.DB, level sql.IsolationLevel, fn func(context.Context, *gorm.DB) error) error {
 	db, err := orm.DB()
 	if err != nil {
 		return err
 	}
-	carried, _ := event.TxFromContext(ctx)
+	carried, open := event.TxFromContext(ctx)
 	if own, ok := sqlTx(orm); ok && own != carried {
 		ctx = event.ContextWithTx(ctx, own)
+	} else if open && ctx.Value(poolKey{}) != db {
+		db = pipelineDB // a handler's transaction belongs to that pool
 	}
+	ctx = context.WithValue(ctx, poolKey{}, db) // for nested calls
 	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 		return fn(ctx, session(ctx, orm, tx))
 	})

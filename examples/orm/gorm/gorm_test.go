@@ -32,7 +32,7 @@ func TestEventsAndEffectsShareTheirTransactionsWithGORM(t *testing.T) {
 	for name, prepare := range map[string]bool{"plain": false, "prepared": true} {
 		t.Run(name, func(t *testing.T) {
 			kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
-			orm, err := gorm.Open(postgres.New(postgres.Config{Conn: kit.DB()}), &gorm.Config{PrepareStmt: prepare})
+			orm, err := gorm.Open(postgres.New(postgres.Config{Conn: jointest.OwnPool(t, kit)}), &gorm.Config{PrepareStmt: prepare})
 			require.NoError(t, err)
 			route := deposited.On(gormtx.Handler(orm, book))
 			require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, route))
@@ -80,15 +80,17 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 func TestGORMKeepsItsIsolation(t *testing.T) {
 	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
 		t.Helper()
-		orm, err := gorm.Open(postgres.New(postgres.Config{Conn: kit.DB()}), &gorm.Config{PrepareStmt: true})
+		orm, err := gorm.Open(postgres.New(postgres.Config{Conn: jointest.OwnPool(t, kit)}), &gorm.Config{PrepareStmt: true})
 		require.NoError(t, err)
 		return func(ctx context.Context, edit func(string) string) error {
-			return gormtx.Join(ctx, orm, sql.LevelRepeatableRead, func(_ context.Context, tx *gorm.DB) error {
+			return gormtx.Join(ctx, kit.DB(), orm, sql.LevelRepeatableRead, func(ctx context.Context, tx *gorm.DB) error {
 				var marks string
 				if err := tx.Raw(jointest.Read).Scan(&marks).Error; err != nil {
 					return err
 				}
-				return tx.Exec(jointest.Write+"?", edit(marks)).Error
+				return gormtx.Join(ctx, kit.DB(), tx, sql.LevelDefault, func(_ context.Context, tx *gorm.DB) error {
+					return tx.Exec(jointest.Write+"?", edit(marks)).Error
+				})
 			})
 		}
 	})
@@ -105,7 +107,7 @@ func TestJoinChangesTheRowsThatTransactionChanges(t *testing.T) {
 	}
 	first := func(orm *gorm.DB) *gorm.DB { return orm.Where("id = 1") }
 	for _, prepare := range []bool{false, true} {
-		orm, err := gorm.Open(postgres.New(postgres.Config{Conn: kit.DB()}), &gorm.Config{PrepareStmt: prepare})
+		orm, err := gorm.Open(postgres.New(postgres.Config{Conn: jointest.OwnPool(t, kit)}), &gorm.Config{PrepareStmt: prepare})
 		require.NoError(t, err)
 		for name, c := range map[string]struct {
 			use  func(repository) error
@@ -118,11 +120,11 @@ func TestJoinChangesTheRowsThatTransactionChanges(t *testing.T) {
 			"NewDB":       {func(r repository) error { return r(first(orm).Session(&gorm.Session{NewDB: true})) }, 3},
 			"a commit":    {func(r repository) error { return first(orm).Transaction(r) }, 1},
 			"a rollback":  {func(r repository) error { tx := orm.Begin(); return errors.Join(r(tx), tx.Rollback().Error) }, 0},
-			"inside Join": {func(r repository) error { return join(t, first(orm), r) }, 1},
+			"inside Join": {func(r repository) error { return join(t, kit, first(orm), r) }, 1},
 		} {
 			for way, r := range map[string]repository{
 				"Transaction": func(orm *gorm.DB) error { return orm.Transaction(pay) },
-				"Join":        func(orm *gorm.DB) error { return join(t, orm, pay) },
+				"Join":        func(orm *gorm.DB) error { return join(t, kit, orm, pay) },
 			} {
 				require.NoError(t, c.use(r), "%s, %s", name, way)
 				require.Equal(t, c.rows, orm.Exec("update entries set cents = 0 where cents = 1").RowsAffected, "%s, %s", name, way)
@@ -131,7 +133,7 @@ func TestJoinChangesTheRowsThatTransactionChanges(t *testing.T) {
 	}
 }
 
-func join(t *testing.T, orm *gorm.DB, fn func(*gorm.DB) error) error {
+func join(t *testing.T, kit *millracetest.Kit, orm *gorm.DB, fn func(*gorm.DB) error) error {
 	t.Helper()
-	return gormtx.Join(t.Context(), orm, sql.LevelDefault, func(_ context.Context, tx *gorm.DB) error { return fn(tx) })
+	return gormtx.Join(t.Context(), kit.DB(), orm, sql.LevelDefault, func(_ context.Context, tx *gorm.DB) error { return fn(tx) })
 }

@@ -14,17 +14,17 @@ import (
 
 // Template has the settings of a pool's transactions. sqlx lets no other package set them, and &sqlx.Tx{Tx: tx} cannot run NamedExec.
 type Template struct {
-	db    *sql.DB
-	ended sqlx.Tx
+	db, pipelineDB *sql.DB
+	ended          sqlx.Tx
 }
 
-// NewTemplate begins and ends one transaction. Call it once.
-func NewTemplate(ctx context.Context, db *sqlx.DB) (Template, error) {
+// NewTemplate begins and ends one transaction. Call it once. pipelineDB is the pipeline's DB, and db may have another pool.
+func NewTemplate(ctx context.Context, pipelineDB *sql.DB, db *sqlx.DB) (Template, error) {
 	tx, err := db.BeginTxx(ctx, nil)
 	if err != nil {
 		return Template{}, err
 	}
-	return Template{db.DB, *tx}, tx.Rollback()
+	return Template{db.DB, pipelineDB, *tx}, tx.Rollback()
 }
 
 // Handler adapts a handler that uses sqlx.
@@ -34,10 +34,18 @@ func Handler[T any](template Template, handle func(context.Context, *sqlx.Tx, T)
 	}
 }
 
+// poolKey is the context key of the pool on which Join has begun or joined the transaction.
+type poolKey struct{}
+
 // Join replaces BeginTxx in code that a handler may call, also on your own router. It is outbox.JoinTx, so it fails if the handler's
 // transaction is weaker than level.
 func Join(ctx context.Context, template Template, level sql.IsolationLevel, fn func(context.Context, *sqlx.Tx) error) error {
-	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, template.db, func(ctx context.Context, tx *sql.Tx) error {
+	db := template.db
+	if _, open := event.TxFromContext(ctx); open && ctx.Value(poolKey{}) != db {
+		db = template.pipelineDB // a handler's transaction belongs to that pool
+	}
+	ctx = context.WithValue(ctx, poolKey{}, db) // for nested calls
+	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 		return fn(ctx, template.wrap(tx))
 	})
 }

@@ -29,8 +29,8 @@ type entry struct {
 
 func TestEventsAndEffectsShareTheirTransactionsWithSQLX(t *testing.T) {
 	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
-	db := sqlx.NewDb(kit.DB(), "pgx")
-	template, err := sqlxtx.NewTemplate(t.Context(), db)
+	db := sqlx.NewDb(jointest.OwnPool(t, kit), "pgx")
+	template, err := sqlxtx.NewTemplate(t.Context(), kit.DB(), db)
 	require.NoError(t, err)
 	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(sqlxtx.Handler(template, book))))
 
@@ -74,7 +74,7 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 func TestSQLXKeepsItsIsolation(t *testing.T) {
 	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
 		t.Helper()
-		template, err := sqlxtx.NewTemplate(t.Context(), sqlx.NewDb(kit.DB(), "pgx"))
+		template, err := sqlxtx.NewTemplate(t.Context(), kit.DB(), sqlx.NewDb(jointest.OwnPool(t, kit), "pgx"))
 		require.NoError(t, err)
 		return func(ctx context.Context, edit func(string) string) error {
 			return sqlxtx.Join(ctx, template, sql.LevelRepeatableRead, func(ctx context.Context, tx *sqlx.Tx) error {

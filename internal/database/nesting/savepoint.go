@@ -45,8 +45,9 @@ func Find(ctx context.Context, pool any) (Target, error) {
 		case s.Ended():
 			return Target{}, errLate
 		case !txcontext.SamePool(s.Pool, pool):
-			return Target{}, fmt.Errorf("%w: it belongs to another pool: pass the same pool, and give consumers the *sql.DB of pgxtx.OpenDB "+
-				"if it is a pgx pool; for another database, call outbox.IndependentTx or pgxtx.Independent", ErrCannotJoin)
+			return Target{}, fmt.Errorf("%w: it belongs to another pool: pass the pool that began it, which in a pipeline's handler is p.DB(), "+
+				"or p.Pool() for pgx; if you open the pgx pool yourself, give consumers the *sql.DB of pgxtx.OpenDB; "+
+				"for another database, call outbox.IndependentTx or pgxtx.Independent", ErrCannotJoin)
 		default:
 			return Target{Tx: own, Outer: s, pool: pool}, nil
 		}
