@@ -20,13 +20,14 @@
 //
 // Open a pipeline, add its middleware to your router, and run both. Without Kafka, set Broker to pipeline.Postgres instead of Brokers:
 //
-//	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{Brokers: brokers}, logger)
-//	defer p.Close()
+//	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{Brokers: brokers, CloseTimeout: 5 * time.Second}, logger)
 //	billing, err := p.Subscriber("orders.billing")
 //	router.AddMiddleware(p.Middleware)
 //	router.AddConsumerHandler("bill", "orders", billing, bill)
-//	go func() { failed <- p.Run(ctx) }()
-//	err = router.Run(ctx)
+//	ctx, stop := context.WithCancel(ctx)
+//	ended := make(chan error, 1)
+//	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
+//	err = errors.Join(router.Run(ctx), p.Close(), <-ended)             // close it after your routers and servers
 //
 // If watermill-kafka has written to your topics, also set Publisher.Partitioner to kafka.PartitionerSarama, so that keys stay on their
 // partitions.

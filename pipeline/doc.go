@@ -3,21 +3,22 @@
 // A service with its own Watermill router adds [Pipeline.Middleware] to it, takes each handler's subscriber from [Pipeline.Subscriber],
 // and calls [Pipeline.Run] at the same time as the router's Run. [Open] opens a pool, and [New] takes yours:
 //
-//	p, err := pipeline.Open(ctx, databaseURL, pipeline.Config{Brokers: brokers}, logger) // or Broker: pipeline.Postgres
-//	defer p.Close()
+//	p, err := pipeline.Open(ctx, databaseURL, pipeline.Config{Brokers: brokers, CloseTimeout: 5 * time.Second}, logger)
 //	billing, err := p.Subscriber("orders.billing")
 //	router.AddMiddleware(p.Middleware)
 //	router.AddConsumerHandler("bill", "orders", billing, bill) // bill writes through event.TxFromContext
-//	go func() { failed <- p.Run(ctx) }()
-//	err = router.Run(ctx)
+//	ctx, stop := context.WithCancel(ctx)
+//	ended := make(chan error, 1)
+//	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
+//	err = errors.Join(router.Run(ctx), p.Close(), <-ended)             // close it after your routers and servers
 //
 // A handler that keeps its own pool needs no middleware: set NoTransaction with [Pipeline.SubscriberWith]. Each event is then handled at
 // least once, and later copies are dropped. See docs/guides/move-from-watermill.md.
 //
-// A service without a router needs [Pipeline.Consume], [Pipeline.JoinTx], [Pipeline.Outbox] and [Pipeline.Run]:
+// A service without a router needs [Pipeline.Consume], [Pipeline.JoinTx] and [Pipeline.Outbox]. It runs the pipeline in the same way, and
+// waits for its servers or for ctx before Close:
 //
 //	err = p.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
-//	err = p.Run(ctx)
 //
 // [Pipeline.Endpoints] serves metrics and probes.
 // A [Pipeline] puts the middleware in the right order and stops its parts in the right order. It is optional: every part also

@@ -3,6 +3,7 @@ package pipeline_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -25,11 +26,11 @@ func ExamplePipeline_Middleware() {
 	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
 	defer stop()
 	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{
-		Brokers:   []string{os.Getenv("KAFKA_BROKER")},
-		OnApplied: func(string, *message.Message) { stop() }, // this example ends after one event
+		Brokers:      []string{os.Getenv("KAFKA_BROKER")},
+		CloseTimeout: 5 * time.Second,
+		OnApplied:    func(string, *message.Message) { stop() }, // this example ends after one event
 	}, nil)
 	check(err)
-	defer p.Close()
 	_, err = p.DB().ExecContext(ctx, "create table if not exists shipment (order_id text)")
 	check(err)
 
@@ -48,9 +49,8 @@ func ExamplePipeline_Middleware() {
 		return p.Publisher().Publish("example.orders", message.NewMessageWithContext(ctx, watermill.NewUUID(), []byte("4711")))
 	}))
 
-	ended := make(chan error)
-	go func() { ended <- p.Run(ctx) }()
-	check(router.Run(ctx))
-	check(<-ended)
+	ended := make(chan error, 1)
+	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
+	check(errors.Join(router.Run(ctx), p.Close(), <-ended))            // the pipeline closes last
 	// Output: shipping order 4711
 }

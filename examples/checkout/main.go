@@ -28,31 +28,38 @@ func main() {
 	}
 }
 
-func run() (err error) {
+func run() error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}}, nil)
+	config := pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}, CloseTimeout: 5 * time.Second}
+	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), config, nil)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, p.Close()) }()
 	if _, err := p.DB().ExecContext(ctx, tables); err != nil {
-		return err
+		return errors.Join(err, p.Close())
 	}
 	s := shop{db: p.DB(), outbox: p.Outbox(), patience: time.Minute}
 	if err := s.consume(p); err != nil {
-		return err
+		return errors.Join(err, p.Close())
 	}
 
 	server := &http.Server{Addr: "127.0.0.1:8080", Handler: s.routes(), ReadTimeout: 10 * time.Second}
-	served := make(chan error, 1)
-	go func() {
-		served <- server.ListenAndServe()
-		stop()
-	}()
-	err = errors.Join(p.Run(ctx), server.Close()) // a client repeats a request that is cut off
-	if why := <-served; !errors.Is(why, http.ErrServerClosed) {
-		return errors.Join(err, why)
+	ended := make(chan error, 1)
+	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
+	return errors.Join(serve(ctx, server), p.Close(), <-ended)         // in this order
+}
+
+// serve answers requests until ctx ends, and then waits for the running ones.
+func serve(ctx context.Context, server *http.Server) error {
+	failed := make(chan error, 1)
+	go func() { failed <- server.ListenAndServe() }()
+	var err error
+	select {
+	case err = <-failed:
+	case <-ctx.Done():
 	}
-	return err
+	limited, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	return errors.Join(err, server.Shutdown(limited))
 }

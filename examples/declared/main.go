@@ -5,9 +5,12 @@ package main
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"log"
 	"os"
 	"os/signal"
+	"syscall"
+	"time"
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/pipeline"
@@ -19,11 +22,11 @@ type deposit struct {
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}}, nil)
+	config := pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}, CloseTimeout: 5 * time.Second}
+	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), config, nil)
 	check(err)
-	defer func() { check(p.Close()) }()
 	_, err = p.DB().ExecContext(ctx, "create table if not exists entry (account text, cents int)")
 	check(err)
 	serve(ctx, p)
@@ -37,7 +40,12 @@ func serve(ctx context.Context, p *pipeline.Pipeline) {
 	check(p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error { // your rows and the event commit together
 		return deposited.Publish(ctx, p.Outbox(), deposit{Account: "ann", Cents: 500})
 	}))
-	check(p.Run(ctx)) // relays and handles until Ctrl-C
+
+	ctx, stop := context.WithCancel(ctx)
+	ended := make(chan error, 1)
+	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
+	<-ctx.Done()                                                       // or run your servers until then
+	check(errors.Join(p.Close(), <-ended))
 }
 
 func book(ctx context.Context, tx *sql.Tx, d deposit) error { // commits once for each event

@@ -5,10 +5,12 @@ package main
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"log"
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	wsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
@@ -26,10 +28,9 @@ var logger = watermill.NewSlogLogger(nil)
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	config := pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}}
+	config := pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}, CloseTimeout: 5 * time.Second}
 	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay on the partitions that watermill-kafka gave them
 	p := must(pipeline.Open(ctx, os.Getenv("DATABASE_URL"), config, logger))
-	defer func() { check(p.Close()) }()
 	must(p.DB().ExecContext(ctx, "create table if not exists orders (id text); create table if not exists invoice (order_id text)"))
 
 	tx := must(p.DB().BeginTx(ctx, nil))
@@ -50,8 +51,11 @@ func place(ctx context.Context, tx *sql.Tx, order string) error { // your rows a
 func serve(ctx context.Context, p *pipeline.Pipeline, router *message.Router) {
 	router.AddMiddleware(p.Middleware, logFailures) // Millrace's one middleware, then your own
 	router.AddConsumerHandler("bill", "orders", must(p.Subscriber("orders.billing")), bill)
-	go func() { check(p.Run(ctx)) }() // sends events, checks for lost ones, and deletes old rows
-	check(router.Run(ctx))
+
+	ctx, stop := context.WithCancel(ctx)
+	ended := make(chan error, 1)
+	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
+	check(errors.Join(router.Run(ctx), p.Close(), <-ended))            // the pipeline closes last
 }
 
 func bill(msg *message.Message) error {

@@ -4,21 +4,16 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
-	"errors"
-	"net/http"
-	"os"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	wmiddleware "github.com/ThreeDotsLabs/watermill/message/router/middleware"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
-	"github.com/millrace-go/millrace/pipeline"
 )
 
 // Checkout changes an order and publishes a plain Watermill message in one transaction.
@@ -101,29 +96,4 @@ func FirstStage(p Millrace) (message.Publisher, message.Subscriber, error) {
 	publisher := p.Publisher()
 	subscriber, err := p.SubscriberWith("billing", handlers.ConsumerConfig{NoTransaction: true})
 	return publisher, subscriber, err
-}
-
-// Serve runs the shop until ctx ends.
-func Serve(ctx context.Context, databaseURL string, brokers []string, private *http.ServeMux) (err error) {
-	config := pipeline.Config{Brokers: brokers}
-	config.Subscriber.InstanceID = os.Getenv("INSTANCE_ID") // differs between replicas, and survives a restart
-	p, err := pipeline.Open(ctx, databaseURL, config, nil)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, p.Close()) }()
-	router := message.NewDefaultRouter(watermill.NewSlogLogger(nil))
-	if err := AddBilling(router, p); err != nil {
-		return err
-	}
-	endpoints, err := p.Endpoints(nil)
-	if err != nil {
-		return err
-	}
-	private.Handle("/", endpoints) // /metrics, /livez and /readyz
-
-	both, ctx := errgroup.WithContext(ctx) // if one fails, the other stops too
-	both.Go(func() error { return p.Run(ctx) })
-	both.Go(func() error { return router.Run(ctx) })
-	return both.Wait()
 }

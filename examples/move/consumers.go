@@ -3,11 +3,11 @@ package move
 import (
 	"context"
 	"database/sql"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/kafka"
@@ -29,7 +29,7 @@ type Service struct {
 func (s Service) Run(ctx context.Context, router *message.Router, logger watermill.LoggerAdapter) error {
 	db, databaseURL, brokers, poisonTopic, processorConfig := s.DB, s.DatabaseURL, s.Brokers, s.PoisonTopic, s.Processor
 
-	config := pipeline.Config{Brokers: brokers}
+	config := pipeline.Config{Brokers: brokers, CloseTimeout: 5 * time.Second}
 	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay on their partitions
 	config.Forwarder.Outbox.DirectURL = databaseURL        // a commit wakes the relay, which otherwise polls
 	config.Upkeep.Mode = pipeline.UpkeepOn                 // finds lost events, and deletes rows after 14 days
@@ -50,9 +50,5 @@ func (s Service) Run(ctx context.Context, router *message.Router, logger watermi
 	if err := processor.AddHandlers(s.Handlers...); err != nil {
 		return err
 	}
-
-	both, ctx := errgroup.WithContext(ctx)
-	both.Go(func() error { return p.Run(ctx) })
-	both.Go(func() error { return router.Run(ctx) })
-	return both.Wait()
+	return Run(ctx, p, router.Run)
 }

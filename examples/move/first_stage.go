@@ -4,39 +4,30 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// RunFirstStage runs a service until ctx ends. newRouter is the code that took the publisher and the subscriber of watermill-kafka.
-func RunFirstStage(
-	ctx context.Context, databaseURL string, brokers []string,
-	newRouter func(message.Publisher, message.Subscriber) *message.Router, logger watermill.LoggerAdapter,
-) error {
-	config := pipeline.Config{Brokers: brokers}
+// Open opens the pipeline of a service that comes from Watermill. config names the broker.
+func Open(ctx context.Context, databaseURL string, config pipeline.Config, logger watermill.LoggerAdapter) (*pipeline.Pipeline, error) {
+	config.CloseTimeout = 5 * time.Second                  // a stop then fits into Kubernetes' 30 s
 	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay on their partitions
-	p, err := pipeline.Open(ctx, databaseURL, config, logger)
-	if err != nil {
-		return err
-	}
-	publisher := p.Publisher()
-	subscriber, err := p.SubscriberWith("billing", handlers.ConsumerConfig{NoTransaction: true})
-	if err != nil {
-		return errors.Join(err, p.Close())
-	}
-	router := newRouter(publisher, subscriber) // your code, unchanged
+	return pipeline.Open(ctx, databaseURL, config, logger)
+}
 
-	both, ctx := errgroup.WithContext(ctx)
-	both.Go(func() error { return p.Run(context.WithoutCancel(ctx)) })
-	both.Go(func() error { return errors.Join(router.Run(ctx), p.Close()) }) // Close sends the last events
-	return both.Wait()
+// Run runs the pipeline until serve has returned, and then closes it. serve is the code that runs your routers and servers until its
+// context ends, and waits for them. A failure of the pipeline also ends that context.
+func Run(ctx context.Context, p *pipeline.Pipeline, serve func(context.Context) error) error {
+	ctx, stop := context.WithCancel(ctx)
+	ended := make(chan error, 1)
+	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
+	return errors.Join(serve(ctx), p.Close(), <-ended)                 // in this order
 }
 
 // TxPublisher replaces a publisher of watermill-sql on a transaction. Its Publisher is the pipeline's, or outbox.WithKeys around that.

@@ -36,8 +36,8 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, orders bool) (err error) {
-	config := pipeline.Config{ConsumeOnly: true, Park: middleware.Park{MaxRounds: 10}}
+func run(ctx context.Context, orders bool) error {
+	config := pipeline.Config{ConsumeOnly: true, Park: middleware.Park{MaxRounds: 10}, CloseTimeout: 5 * time.Second}
 	config.Upkeep.Mode = pipeline.UpkeepOff // "millrace run" does it
 	switch brokers := os.Getenv("KAFKA_BROKERS"); {
 	case brokers != "":
@@ -57,17 +57,16 @@ func run(ctx context.Context, orders bool) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, p.Close()) }()
 	endpoints, err := p.Endpoints(nil)
 	if err != nil {
-		return err
+		return errors.Join(err, p.Close())
 	}
 	if err := p.Consume("billing", handlers.ConsumerConfig{}, placed.On(billing{p.Outbox()}.bill)); err != nil {
-		return err
+		return errors.Join(err, p.Close())
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:8481"))
 	if err != nil {
-		return err
+		return errors.Join(err, p.Close())
 	}
 	logger.Info("Service starts", watermill.LogFields{"listen": listener.Addr().String()})
 
@@ -79,12 +78,15 @@ func run(ctx context.Context, orders bool) (err error) {
 		}
 		return nil
 	})
-	// The probes answer until the last handler has finished.
-	group.Go(func() error { return errors.Join(p.Run(ctx), server.Close()) })
+	ctx, stop := context.WithCancel(ctx)
+	ended := make(chan error, 1)
+	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
 	if orders {
 		writeOrders(ctx, p, logger)
 	}
-	return group.Wait()
+	<-ctx.Done()
+	// This server publishes nothing, so its probes can answer until the last handler has finished.
+	return errors.Join(p.Close(), <-ended, server.Close(), group.Wait())
 }
 
 func databaseURL() (string, error) {

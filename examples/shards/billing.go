@@ -11,24 +11,27 @@ import (
 )
 
 // runBilling runs one consumer, with one database, for the topics of all the shop's databases.
-func runBilling(ctx context.Context, config pipeline.Config) (err error) {
+func runBilling(ctx context.Context, config pipeline.Config) error {
 	config.ConsumeOnly = true
 	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), config, nil)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, p.Close()) }()
 	if _, err := p.DB().ExecContext(ctx, "create table if not exists invoice (id bigserial primary key, tenant text, number int)"); err != nil {
-		return err
+		return errors.Join(err, p.Close())
 	}
 	var routes []handlers.Route
 	for _, shard := range shards {
 		routes = append(routes, placed(shard).On(bill))
 	}
 	if err := p.Consume("invoices", handlers.ConsumerConfig{}, routes...); err != nil {
-		return err
+		return errors.Join(err, p.Close())
 	}
-	return p.Run(ctx)
+	ctx, stop := context.WithCancel(ctx)
+	ended := make(chan error, 1)
+	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
+	<-ctx.Done()
+	return errors.Join(p.Close(), <-ended)
 }
 
 func bill(ctx context.Context, tx *sql.Tx, o order) error {

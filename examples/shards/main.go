@@ -57,7 +57,7 @@ func run(ctx context.Context, name string, orders int) error {
 	if brokers == "" {
 		return errors.New("set KAFKA_BROKERS to host:port,host:port")
 	}
-	config := pipeline.Config{Brokers: strings.Split(brokers, ",")}
+	config := pipeline.Config{Brokers: strings.Split(brokers, ","), CloseTimeout: 5 * time.Second}
 	// These times are short, so that you need not wait after you have killed a process.
 	config.Forwarder.Outbox.Lease = 2 * time.Second
 	config.Subscriber.SessionTimeout = 6 * time.Second

@@ -31,12 +31,13 @@ func runShop(ctx context.Context, config pipeline.Config, shard string, orders i
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, p.Close()) }()
 	if _, err := p.DB().ExecContext(ctx, "create table if not exists orders (tenant text, number int, primary key (tenant, number))"); err != nil {
-		return err
+		return errors.Join(err, p.Close())
 	}
+	ctx, stop := context.WithCancel(ctx)
+	ended := make(chan error, 1)
+	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
 	group, running := errgroup.WithContext(ctx)
-	group.Go(func() error { return p.Run(running) })
 	for tenant, home := range homes {
 		if home != shard {
 			continue
@@ -50,7 +51,8 @@ func runShop(ctx context.Context, config pipeline.Config, shard string, orders i
 			return nil
 		})
 	}
-	return group.Wait()
+	<-running.Done()
+	return errors.Join(group.Wait(), p.Close(), <-ended)
 }
 
 // place writes an order with its event, unless an earlier process has.

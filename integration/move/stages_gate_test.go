@@ -8,15 +8,18 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"net/http"
 	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	wmiddleware "github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/examples/guides"
 	"github.com/millrace-go/millrace/examples/move"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
@@ -29,23 +32,33 @@ func TestTheFirstStageSendsWhatAHandlerReturnsDuringTheShutdown(t *testing.T) {
 	brokers, orders, invoices := testkit.Kafka(t), testkit.Topic(t, 1), testkit.Topic(t, 1)
 	publishPlain(t, orders, labelled("order"))
 	entered := make(chan struct{})
-	newRouter := func(publisher message.Publisher, subscriber message.Subscriber) *message.Router {
-		router := message.NewDefaultRouter(nil)
-		router.AddHandler("bill", orders, subscriber, invoices, publisher, func(msg *message.Message) ([]*message.Message, error) {
-			close(entered)
-			<-event.Stopping(msg.Context())
-			return []*message.Message{labelled("invoice")}, nil
-		})
-		return router
-	}
-	stop := start(t, func(ctx context.Context) error {
-		return move.RunFirstStage(ctx, dsn, brokers, newRouter, watermill.NopLogger{})
+	p, err := move.Open(t.Context(), dsn, pipeline.Config{Brokers: brokers}, watermill.NopLogger{})
+	require.NoError(t, err)
+	publisher, subscriber, err := guides.FirstStage(p)
+	require.NoError(t, err)
+	router := message.NewDefaultRouter(nil)
+	router.AddHandler("bill", orders, subscriber, invoices, publisher, func(msg *message.Message) ([]*message.Message, error) {
+		close(entered)
+		<-event.Stopping(msg.Context())
+		return []*message.Message{labelled("invoice")}, nil
 	})
+	stop := start(t, func(ctx context.Context) error { return move.Run(ctx, p, router.Run) })
 	testkit.Await(t, entered, patience, "the handler runs")
 	stop()
 	records := testkit.ReadTopic(t, invoices)
 	require.Len(t, records, 1)
 	require.Equal(t, "invoice", string(records[0].Value))
+}
+
+func TestAFailureOfThePipelineEndsTheService(t *testing.T) {
+	t.Parallel()
+	p, err := pipeline.New(testkit.DB(t), pipeline.Config{Brokers: testkit.Kafka(t)}, nil)
+	require.NoError(t, err)
+	router, ended := message.NewDefaultRouter(nil), make(chan error, 1)
+	router.AddConsumerHandler("unmoved", "orders", gochannel.NewGoChannel(gochannel.Config{}, nil), func(*message.Message) error { return nil })
+	serve := func(ctx context.Context) error { return guides.RunBoth(ctx, router, &http.Server{Addr: "127.0.0.1:0"}) }
+	go func() { ended <- move.Run(t.Context(), p, serve) }()
+	require.ErrorIs(t, testkit.Receive(t, ended), outbox.ErrNotMigrated)
 }
 
 // openBesideOwnPool returns a pipeline on PostgreSQL alone, and the application's pool, which has one connection.
