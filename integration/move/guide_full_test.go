@@ -144,7 +144,7 @@ func (s *site) millrace(arguments string) {
 
 // until waits for a condition, unless the test fails meanwhile.
 func (s *site) until(what string, done func() bool) {
-	require.Eventually(s.t, func() bool { return s.t.Failed() || done() }, patience, tick, what)
+	testkit.Eventually(s.t, func() bool { return s.t.Failed() || done() }, patience, tick, what)
 	require.False(s.t, s.t.Failed(), "failed before %s", what)
 }
 
