@@ -200,7 +200,7 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 // inbox row. It adds them to the inbox with the key, headers and payload that kafka.Marshaler makes, and their partition and
 // offset. The consumer's inbox.Subscriber delivers each once, and in slices to a handler that takes slices. The events of a key
 // arrive in the order they were written, except that scheduled events arrive in the order they were sent. Events without a key
-// count as one key if they all have the same shard, as those of a pipeline's Publisher do. Otherwise, and with Skipped, they have no order.
+// count as one key if most of them share a shard, as those of a pipeline's Publisher do. Otherwise, and with Skipped, they have no order.
 //
 // Refill first blocks every affected key, so later records from the topic wait behind the refilled events. Records handled before
 // that moment have already overtaken them. For strict order, start the refill while the consumer is stopped, then start the

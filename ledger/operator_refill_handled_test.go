@@ -305,4 +305,6 @@ func TestARebuildOrdersEventsWithoutKeysOnlyIfTheyWereSentInOrder(t *testing.T) 
 	states, warnings = rebuild("spread", "1")
 	require.Equal(t, []string{"parked", "parked", "parked", "parked"}, states)
 	require.Contains(t, warnings, "4 events without a key")
+	states, _ = rebuild("mostly", "0")
+	require.Equal(t, "parked"+strings.Repeat(" blocked", 5), strings.Join(states, " "))
 }

@@ -6,26 +6,27 @@ import (
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 )
 
-// keyless finds out whether a topic's events without a key were sent in order. That is so if they share a shard, as those of a pipeline's
-// Publisher do. It sees also the events that the consumer has, so that an interrupted refill continues in the same way.
+// keyless finds out whether a topic's events without a key were sent in order. That is so if most of them share a shard, as those of a
+// pipeline's Publisher do: a correction can lie in any other. It also sees the events that the consumer has, so that an interrupted refill
+// continues in the same way.
 type keyless struct {
 	seen, lacking int64
-	shard         int16
-	spread        bool
+	byShard       map[int16]int64
+	most          int64 // in one shard
 }
 
 func (k *keyless) note(events []refill.Event) {
 	for _, e := range events {
 		if e.Key == nil {
-			k.spread = k.spread || k.seen > 0 && e.Shard != k.shard
-			k.shard, k.seen = e.Shard, k.seen+1
+			k.byShard[e.Shard]++
+			k.most, k.seen = max(k.most, k.byShard[e.Shard]), k.seen+1
 		}
 	}
 }
 
 // lineUpKeyless lists the events without a key under one key, if they have an order. Others need not wait for each other.
 func (p *refillPlan) lineUpKeyless() {
-	if p.keyless.seen < 2 || p.keyless.spread || p.request.replacesRows() {
+	if p.keyless.most < 2 || 2*p.keyless.most <= p.keyless.seen || p.request.replacesRows() {
 		return
 	}
 	p.inbox.Ordered = true

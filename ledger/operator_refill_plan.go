@@ -75,7 +75,7 @@ func (l *Ledger) newRefillPlan(request RefillRequest) (*refillPlan, error) {
 	p := &refillPlan{
 		Ledger: l, request: request, report: RefillReport{Consumer: request.Consumer, Peer: request.Peer, Topic: request.Topic, First: []string{}},
 		inbox:        refill.Inbox{DB: l.db, Schema: l.config.Schema, Consumer: request.Consumer, Topic: request.Topic, New: request.New},
-		firstOffsets: map[int32]int64{},
+		firstOffsets: map[int32]int64{}, keyless: keyless{byShard: map[int16]int64{}},
 	}
 	if err := request.Validate(); err != nil || request.Peer == "" {
 		return p, err
