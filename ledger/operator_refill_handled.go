@@ -91,7 +91,8 @@ func (p *refillPlan) recountUnavailable(ctx context.Context) error {
 // weighHandled says what a second effect means, and looks for processes that cannot give one.
 func (p *refillPlan) weighHandled(ctx context.Context) error {
 	p.warn("Consumer %s handles %s once more. Nothing is undone. Its writes repeat, and so does all else that its handler does, such as a mail. "+
-		"A recorded call is not made again, but its then runs again.", p.request.name(), prose.Count(p.report.Found, "event"))
+		"A recorded call is not made again, but its then runs again. "+
+		"A copy that a PoisonQueue has stored stays, and takes effect too if it is sent back.", p.request.name(), prose.Count(p.report.Found, "event"))
 	if p.request.Since.IsZero() && len(p.request.EventIDs) == 0 {
 		p.warn("The period has no beginning, so it reaches back to the consumer's oldest inbox row.")
 	}

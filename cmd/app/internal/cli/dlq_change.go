@@ -215,8 +215,8 @@ taken.`,
 			if err != nil {
 				return err
 			}
-			d.warn(warnings)
-			publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Schema: d.config.Schema}, nil)
+			limit := max(d.config.Kafka.MaxMessageBytes, outbox.DefaultMaxRecordBytes)
+			publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Schema: d.config.Schema, MaxRecordBytes: limit}, nil)
 			if err != nil {
 				return err
 			}
@@ -227,6 +227,7 @@ taken.`,
 			if err := errors.Join(err, publisher.Close()); err != nil {
 				return err
 			}
+			d.warn(warnings)
 			report := dlqCorrectReport{c.Ref, corrected.EventID, corrected.Topic, corrected.AggregateVersion, corrected.Diff, c.DryRun}
 			return a.Document(report, report.show)
 		}),

@@ -184,6 +184,7 @@ func (r dlqKeysReport) show(t table.Writer) {
 		t.AppendRow(table.Row{k.Count, keyCell(k.key), k.Tenant, k.Consumer, k.Topic, k.Oldest.Format(time.RFC3339), command.Brief(k.LastError)})
 	}
 	t.AppendFooter(table.Row{fmt.Sprintf("keys: %d", len(r.Keys))})
+	t.SetCaption("Events without a key are not counted. List them with: millrace dlq list --state waiting")
 }
 
 // keyCell shows a record key. One that is not text appears as a shell needs it for --key.

@@ -91,7 +91,11 @@ func (r dlqReplayReport) problem() error {
 		}
 		return inbox.ErrNotFound
 	case r.EventID != "" && r.refusals[inbox.RefusedNotDead] == 1:
-		return fmt.Errorf("event %s of %s is %s: %w", r.EventID, r.Consumer, r.Parts[0].State, inbox.ErrNotDead)
+		remedy := ""
+		if r.Parts[0].State == "done" {
+			remedy = ". An event that a PoisonQueue has taken is done too. To handle it again, see --handled and --event in: millrace reconcile refill --help"
+		}
+		return fmt.Errorf("event %s of %s is %s: %w%s", r.EventID, r.Consumer, r.Parts[0].State, inbox.ErrNotDead, remedy)
 	case r.EventID != "" && len(r.Events) == 1:
 		return fmt.Errorf("%w: event %s of %s is %s: to replay it anyway, add --override REASON", command.ErrConflict, r.EventID, r.Consumer, r.Events[0].Detail)
 	default:

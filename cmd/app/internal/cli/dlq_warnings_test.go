@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -61,6 +62,30 @@ func TestACorrectionWarnsOfEffectsThatItRepeats(t *testing.T) {
 	said := do(0, "dlq", "correct", "e-1", "--tombstone", "--dry-run").stderr
 	require.Contains(t, said, "was corrected for billing")
 	require.Contains(t, said, "audit has handled the original")
+}
+
+func TestCommandsSayWhatHelpsAHandledEventWithoutAKey(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers)
+		values ('billing', 'poisoned', 'done', 'orders', '', null), ('billing', 'given-up', 'discarded', 'orders', '', '{}')`)
+	require.Contains(t, do(6, "dlq", "replay", "poisoned", "--reason", "r").stderr, "--handled and --event")
+	require.NotContains(t, do(6, "dlq", "replay", "given-up", "--reason", "r").stderr, "--handled")
+	require.NotContains(t, do(6, "dlq", "correct", "poisoned", "--tombstone", "--reason", "r").stderr, "will handle the correction")
+	require.Contains(t, do(0, "dlq", "keys").stdout, "without a key are not counted")
+}
+
+func TestACorrectionHasTheSizeLimitThatItsRefusalNames(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do, dir := operate(t, dsn), t.TempDir()
+	bury(t, db, "billing", "e-1")
+	require.NoError(t, os.WriteFile(dir+"/payload", make([]byte, 1_100_000), 0o600))
+	require.NoError(t, os.WriteFile(dir+"/larger.yaml", []byte("kafka: {max_message_bytes: 2000000}"), 0o600))
+	correct := []string{"dlq", "correct", "e-1", "--raw", "--payload", dir + "/payload", "--reason", "r"}
+	require.Regexp(t, "MaxMessageBytes.*kafka.max_message_bytes", do(1, correct...).stderr)
+	do(0, append(correct, "--config", dir+"/larger.yaml")...)
 }
 
 func TestAHintIsGivenOnceAndOnlyWhereItFits(t *testing.T) {
