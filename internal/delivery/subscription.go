@@ -126,6 +126,12 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 			return
 		}
 	case <-sent.Nacked():
+		if !state.isUnderMiddleware() && !stopping(ctx) { // no attempt has told of this nack
+			d := New(msg.CopyWithContext())
+			d.Identify(s.config.Name)
+			d.event.Delivery.Topic = s.topic
+			s.config.Activity.Nacked(d.watched())
+		}
 		if state.running.Load() == 0 && state.panicked.Load() && !stopping(ctx) { // middleware that still runs has not seen the end of its attempts
 			s.panics.Failed(s.settler.Logger, panicsEscape, errNoRecoverer, LogKeys(msg, s.config.Name).Fields())
 		}

@@ -201,3 +201,45 @@ func TestOnlyTheUsersCodeRunsLong(t *testing.T) {
 		require.Equal(t, time.Second, time.Since(r.LongUntil("orders")))
 	})
 }
+
+func TestASlowHandlerExcusesNoEventThatKeepsFailing(t *testing.T) {
+	for name, fail := range map[string]func(rig){
+		"in its handler":  func(r rig) { r.nack(record("bad", 0)) },
+		"in the database": func(r rig) { r.Run(record("bad", 0), limit).EndAttempt(true) },
+		"in a middleware": func(r rig) { r.Nacked(record("bad", 0)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			monitored(t, func(t *testing.T, r rig) {
+				r.Run(record("another partition", 1), time.Hour)
+				r.Run(record("another key", 0), time.Hour)
+				for range 60 {
+					fail(r)
+					pass(time.Second)
+				}
+				require.Equal(t, time.Minute, r.stalled(0))
+				require.Zero(t, r.stalled(1)+r.stalled(2)+r.standing())
+
+				pass(activity.MaxStandstill)
+				require.Zero(t, r.stalled(0), "an event that gets no turn really waits")
+				fail(r)
+				r.Run(record("bad", 0), limit).End()
+				require.Zero(t, r.stalled(0))
+			})
+		})
+	}
+}
+
+func TestANackMakesNoStallOfAnotherPartitionsSlowHandler(t *testing.T) {
+	monitored(t, func(t *testing.T, r rig) {
+		r.nack(record("bad", 0))
+		r.Run(record("slow", 1), limit)
+		pass(limit)
+		require.Zero(t, r.stalled(1))
+	})
+}
+
+func (r rig) nack(e activity.Event) {
+	attempt := r.Run(e, limit)
+	attempt.Nack()
+	attempt.EndAttempt(true)
+}

@@ -42,7 +42,8 @@ type Consumer struct {
 	busy     time.Time            // the end of the last span that explained a wait
 	long     map[string]time.Time // by topic: the end of the last span that ran long
 	parked   map[string]time.Time // by topic: the end of the last span of a parked event
-	hindered map[string]time.Time // by id: when the database last failed the event's attempt
+	hindered map[string]time.Time // by id: when the event's attempt last failed without counting
+	repeats  map[string]repeat    // by id
 	troubled bool                 // the database has failed the latest attempt
 	breakers []func() bool
 
@@ -67,6 +68,7 @@ type span struct {
 	left     bool      // that code has returned, and the attempt waits for its batch or its commit
 	limit    time.Duration
 	futile   bool // the database has failed the previous attempt of the event or the consumer, so this one shows no progress
+	nacked   bool
 	reported bool
 }
 
@@ -162,12 +164,14 @@ func (s Span) EndAttempt(hindered bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ended := &c.spans[s.place]
-	if ended.futile = hindered; hindered {
-		c.troubled = true
+	if ended.futile = hindered || ended.nacked; ended.futile {
+		c.troubled = !ended.nacked
+		c.noteRepeat(ended.Event, now)
 		c.hindered[strings.Clone(ended.ID)] = now // the id may share its memory with the whole record
 	} else if ended.kind == handling {
 		c.troubled = false
 		delete(c.hindered, ended.ID)
+		delete(c.repeats, ended.ID)
 	}
 	if ended.explains(now) {
 		c.busy = now
@@ -227,9 +231,9 @@ func (c *Consumer) ParkedBusyUntil(topic string) time.Time {
 	return until
 }
 
-// busyUntil accepts no other reason while the handler of an own event is overdue. The caller holds mu.
+// busyUntil accepts no other reason while an own event repeats, or its handler is overdue. The caller holds mu.
 func (c *Consumer) busyUntil(now time.Time, own func(*Event) bool) time.Time {
-	busy, hung := c.busy, now
+	busy, hung := c.busy, c.repeatingSince(now, own)
 	for i := range c.spans {
 		s := &c.spans[i]
 		if s.explains(now) {
@@ -316,6 +320,7 @@ func (c *Consumer) sweep(now time.Time) (overdue []span) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.hindered, func(_ string, at time.Time) bool { return now.Sub(at) > memory })
+	maps.DeleteFunc(c.repeats, func(_ string, r repeat) bool { return now.Sub(r.last) > memory })
 	for i := range c.spans {
 		if s := &c.spans[i]; s.overdue(now) && !s.reported {
 			s.reported, overdue = true, append(overdue, *s)

@@ -41,7 +41,9 @@ func (m *Monitor) Consumer(name string) *Consumer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.consumers[name] == nil {
-		m.consumers[name] = &Consumer{busy: time.Now(), long: map[string]time.Time{}, parked: map[string]time.Time{}, hindered: map[string]time.Time{}}
+		m.consumers[name] = &Consumer{
+			busy: time.Now(), long: map[string]time.Time{}, parked: map[string]time.Time{}, hindered: map[string]time.Time{}, repeats: map[string]repeat{},
+		}
 	}
 	return m.consumers[name]
 }
