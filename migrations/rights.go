@@ -94,7 +94,7 @@ var (
 		"retention_archive", "retention_cleaner", "retention_pace", "outbox_carrier",
 		"ledger_exception", "ledger_failure", "ledger_operation", "ledger_proof", "ledger_tally",
 		"ledger_current", "ledger_history", "ledger_listing",
-		"outbox_log", "inbox_cursor", "inbox_lag",
+		"outbox_log", "inbox_cursor", "inbox_lag", "inbox_stuck",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "ledger_tally_id_seq", "outbox_parked_entry_seq",
@@ -229,6 +229,8 @@ var rights = map[Purpose][]Right{
 		on("inbox", "INSERT UPDATE", "unrouted_type skip"),
 		on("inbox_suspect", "SELECT DELETE"), on("inbox_suspect", "INSERT", "consumer event_id crashes process"),
 		on("inbox_suspect", "UPDATE", "crashes process noted_at"),
+		on("inbox_stuck", "SELECT INSERT DELETE"), on("inbox_stuck", "UPDATE", "state last_error lease_until"),
+		on("outbox_shard", "SELECT", "shard"), // several shards can be why an event is stuck
 		on("external_effect", "SELECT"), on("external_effect", "INSERT", "consumer event_id step idempotency_key state aggregate_hash"),
 		on("external_effect", "UPDATE", "state outcome done_at repeated_at aggregate_hash"), on("external_effect", "DELETE"), // a refused call
 		on("inbox_call", "SELECT INSERT UPDATE DELETE"), on("inbox_rate", "SELECT INSERT UPDATE"),
@@ -254,7 +256,7 @@ var rights = map[Purpose][]Right{
 		on("inbox_topic", "SELECT"), on("retention_control", "SELECT"),
 		on("retention_cleaner", "SELECT"), on("retention_pace", "SELECT"), on("ledger_proof", "SELECT", "run_id"), on("ledger_exception", "SELECT"),
 		on("inbox_identity", "SELECT"), on("inbox_offset", "SELECT"), on("inbox_purged", "SELECT"), on("inbox_skip", "SELECT"),
-		on("inbox", "SELECT"),
+		on("inbox", "SELECT"), on("inbox_stuck", "SELECT"), on("inbox_stuck", "UPDATE", "set_aside_at"),
 		on("inbox", "UPDATE", "state due_at replays rounds key_hash sequence owner replay_id corrected_by updated_at"),
 		// A refill inserts inbox rows, after it has checked that retention did not delete rows of that time.
 		on("inbox", "INSERT", "consumer event_id state topic kafka_partition kafka_offset record_time payload_hash attempts rounds due_at record_key payload headers key_hash sequence"),
@@ -289,7 +291,7 @@ var rights = map[Purpose][]Right{
 		on("inbox", "UPDATE", "payload headers first_error last_error stack"), on("external_effect", "SELECT UPDATE", "outcome"),
 		on("audit", "UPDATE", "reason detail"), on("replay", "UPDATE", "filter reason override"),
 		on("ledger_repair", "UPDATE", "reason"), on("ledger_resend", "UPDATE", "detail"),
-		on("retention_archive", "SELECT"),
+		on("retention_archive", "SELECT"), on("inbox_stuck", "UPDATE", "last_error"),
 	),
 	Peer: slices.Concat(
 		// Reconciliation and retention follow the consumers.

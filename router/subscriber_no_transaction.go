@@ -11,7 +11,8 @@ import (
 	"github.com/millrace-go/millrace/middleware"
 )
 
-var errRetryUnused = errors.New("with NoTransaction, Retry repeats a nacked event only if the ConsumerConfig has Park too: add Park, or remove Retry")
+var errRetryUnused = errors.New("with NoTransaction, Retry repeats a nacked event only if the ConsumerConfig has Park too: " +
+	"add " + delivery.ParkForADay + ", or remove Retry")
 
 // validateNoTransaction refuses the settings that describe a handler's transaction.
 func validateNoTransaction(own handlers.ConsumerConfig) error {

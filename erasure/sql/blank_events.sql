@@ -2,7 +2,7 @@
 -- A shard without an owner has no relay that would carry out a discard, so this statement does. The request stays for a relay that is
 -- claiming the shard right now.
 -- $1 only count, $2 event_ids, $3 all consumers, $4 the metadata keys that stay. Rows: table, and how many rows had content.
--- Indexes: outbox_pkey, outbox_parked_event_id_key, inbox_pkey, external_effect_pkey. The waiting timers are read whole.
+-- Indexes: outbox_pkey, outbox_parked_event_id_key, inbox_pkey, external_effect_pkey. Timers and inbox_stuck are read whole.
 with event as materialized (
   select event_id from {{schema}}.outbox
    where event_id = any($2::text[]) and jsonb_typeof(metadata -> 'millrace_erased') is distinct from 'object'
@@ -42,6 +42,8 @@ with event as materialized (
 ), outcome_blanked as (
   update {{schema}}.external_effect set outcome = null
    where not $1::boolean and consumer = any($3::text[]) and event_id = any($2::text[]) and outcome is not null
+), note_blanked as (
+  update {{schema}}.inbox_stuck set last_error = null where not $1::boolean and event_id = any($2::text[]) and last_error is not null
 ), cancelled as (
   delete from {{schema}}.outbox_timer where not $1::boolean and event_id = any($2::text[]) returning 1
 )
@@ -50,5 +52,6 @@ union all select 'outbox_timer', case when $1::boolean then (select count(*) fro
                                       else (select count(*) from cancelled) end
 union all select 'outbox_parked', count(*) from parked
 union all select 'inbox', count(*) from stored
+union all select 'inbox_stuck', count(*) from {{schema}}.inbox_stuck where event_id = any($2::text[]) and last_error is not null
 union all select 'external_effect', count(*) from {{schema}}.external_effect
            where consumer = any($3::text[]) and event_id = any($2::text[]) and outcome is not null

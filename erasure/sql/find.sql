@@ -18,6 +18,8 @@ union
 select event_id from {{schema}}.outbox_timer where aggregate_type = $1::text and aggregate_id = nullif($2::text, '')
 union -- the outcome of a call stays longer than its event
 select event_id from {{schema}}.external_effect where aggregate_hash = $5::bytea
+union -- a stuck event of another producer has only its note
+select event_id from {{schema}}.inbox_stuck where aggregate_hash = $5::bytea or sent_id in (select id from known)
 union -- dead-letter records
 select event_id from {{schema}}.outbox
  where event_id >= 'dlq:' and event_id < 'dlq;'

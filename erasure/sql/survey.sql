@@ -3,7 +3,7 @@
 -- Rows: event_id, consumer, state, topic, partition, offset, payload hash as an inbox has it (null if other consumers do not know the
 -- event by this id), whether the broker got it, and the event that it is a copy of.
 -- Indexes: outbox_pkey, outbox_receipt_batch_pkey, outbox_parked_pkey, outbox_discard_pkey, inbox_pkey, external_effect_pkey,
--- erased_event_pkey, audit_event_id_idx. The waiting timers are read whole.
+-- erased_event_pkey, audit_event_id_idx. Timers and inbox_stuck are read whole.
 select event_id, consumer, state, topic, kafka_partition, kafka_offset, hash, on_broker, coalesce(original, '')
   from (
     select 1 as rank, o.event_id, '' as consumer,
@@ -29,6 +29,9 @@ select event_id, consumer, state, topic, kafka_partition, kafka_offset, hash, on
     select 2, event_id, consumer, state, topic, kafka_partition, kafka_offset,
            case when event_id not like 'mismatch:%' then encode(payload_hash, 'hex') end, true, null
       from {{schema}}.inbox where consumer = any($2::text[]) and event_id = any($1::text[])
+    union all
+    select 3, event_id, consumer, 'stuck', topic, kafka_partition, kafka_offset, encode(payload_hash, 'hex'), true, null
+      from {{schema}}.inbox_stuck where event_id = any($1::text[])
     union all
     select 3, event_id, '', 'timer', '', null, null, null, false, null from {{schema}}.outbox_timer where event_id = any($1::text[])
     union all

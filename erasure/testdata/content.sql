@@ -11,6 +11,8 @@ insert into millrace.outbox_pause (aggregate_type, aggregate_id, reason, actor) 
 
 insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers, first_error, last_error, stack)
 values ('billing', 'sent-{id}', 'discarded', 'customers', 'h', '{name}', '{"to": "{name}"}', '{name}', '{name}', '{name}');
+insert into millrace.inbox_stuck (consumer, event_id, subscription, message_uuid, topic, payload_hash, state, since, last_error, lease_until)
+values ('mailer', 'sent-{id}', gen_random_uuid(), 'u', 'customers', 'h', 'nacked', now(), '{name}', now());
 insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state, outcome) values ('mailer', 'sent-{id}', 'mail', 'k', 'done', '{name}');
 
 insert into millrace.replay (id, state, filter, actor, reason, override, stop_reason, per_second, max_error_ratio)

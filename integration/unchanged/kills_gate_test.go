@@ -40,6 +40,7 @@ type replicaOrder struct {
 	Signal syscall.Signal
 	Work   time.Duration // of each handler, besides its insert
 	Stock  bool          // the subscriber is Watermill's own
+	Fails  string        // the event that the handler refuses
 	Relay  bool          // the process runs only a relay
 }
 
@@ -79,6 +80,9 @@ func runReplica(encoded string) error {
 		return err
 	}
 	router.AddConsumerHandler("bill", o.Topic, subscriber, func(msg *message.Message) error {
+		if string(msg.Payload) == o.Fails {
+			return errNotYet
+		}
 		_, err := db.ExecContext(msg.Context(), "insert into effect (payload) select $1::text from pg_sleep($2)", string(msg.Payload), o.Work.Seconds())
 		if string(msg.Payload) == o.At {
 			err = errors.Join(err, syscall.Kill(os.Getpid(), o.Signal))

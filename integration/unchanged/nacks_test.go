@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/consumer/repetition"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -52,8 +53,19 @@ func TestTheLogNamesAStalledEventItsErrorAndPark(t *testing.T) {
 	s.startNoting(handlers.ConsumerConfig{}, func(*message.Message) error { return errNotYet })
 	s.write("a-0")
 	s.eventually("the stall is logged", func() bool { return strings.Contains(s.errors(), "Event keeps failing") })
-	require.Regexp(t, "no such customer yet.*set Park.*event_id:a-0", s.errors())
+	require.Regexp(t, "no such customer yet.*dlq set-aside a-0 --consumer .*set Park.*event_id:a-0", s.errors())
 	require.Zero(t, testkit.Scan[int](t, s.db, "select count(*) from millrace.inbox"))
+}
+
+func TestTheAdvisedParkKeepsAFailingEventWithItsHandlersError(t *testing.T) {
+	t.Parallel()
+	require.Equal(t, "Park: &middleware.Park{MinDelay: time.Second}", delivery.ParkForADay)
+	s, own := newService(t, "postgres"), quickPark()
+	own.Park = &middleware.Park{MinDelay: time.Second}
+	s.startNoting(own, func(*message.Message) error { return errNotYet })
+	s.write("a-0")
+	s.awaitRows("parked", 1)
+	require.Equal(t, errNotYet.Error(), testkit.Scan[string](t, s.db, "select last_error from millrace.inbox"))
 }
 
 func TestANotedPermanentErrorBuriesAndAReplayComesBack(t *testing.T) {
@@ -64,7 +76,7 @@ func TestANotedPermanentErrorBuriesAndAReplayComesBack(t *testing.T) {
 			case msg.UUID != "a-0":
 			case s.runsOf("a-0") == 1:
 				return event.Permanent(errNotYet)
-			case replays.Add(1) < 3: // it stays in the inbox
+			case replays.Add(1) == 1:
 				return errNotYet
 			}
 			return nil
@@ -76,8 +88,10 @@ func TestANotedPermanentErrorBuriesAndAReplayComesBack(t *testing.T) {
 		require.Equal(t, "dead", dead.State)
 		require.Contains(t, dead.LastError, errNotYet.Error())
 		require.NoError(t, s.store.Replay(t.Context(), s.name, "a-0", operator))
+		s.awaitRows("dead", 1)
+		require.NoError(t, s.store.Replay(t.Context(), s.name, "a-0", operator))
 		s.awaitRows("done", 2)
-		require.Equal(testkit.Promise(t), []string{"a-0", "a-1", "a-0", "a-0", "a-0"}, s.seen())
+		require.Equal(testkit.Promise(t), []string{"a-0", "a-1", "a-0", "a-0"}, s.seen())
 	})
 }
 
@@ -172,7 +186,7 @@ func TestSettingsOfATransactionAreRefused(t *testing.T) {
 
 	_, err := r.SubscriberWith(s.name, handlers.ConsumerConfig{NoTransaction: true, Retry: &middleware.Retry{}})
 	require.NoError(t, err)
-	require.Contains(t, s.errors(), "add Park, or remove Retry")
+	require.Contains(t, s.errors(), "add Park: &middleware.Park{MinDelay: time.Second}, or remove Retry")
 }
 
 func TestTheSharedSettingsOfTransactionsDoNotApply(t *testing.T) {

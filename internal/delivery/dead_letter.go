@@ -39,7 +39,7 @@ func (k *Settler) bury(d *Delivery, cause error) (err error) {
 	e, death := d.death(cause)
 	outcome := inbox.Applied
 	publish := func(ctx context.Context, tx *sql.Tx, deaths int) error {
-		if k.Publisher == nil {
+		if k.Publisher == nil || d.noTx != nil && d.noTx.noRecord {
 			return nil
 		}
 		topic := cmp.Or(k.Topic, header.DeadLetterTopic(e.Delivery.Topic))

@@ -7,16 +7,15 @@ package delivery
 //	store   no_transaction_rows.go    The inbox row follows the ack. In a backlog, rows share one INSERT.
 //
 // no_transaction_memory.go keeps what the inbox does not know yet: that an event is being handled, was nacked, or lacks its row.
+// no_transaction_failure.go decides what follows a nack, and no_transaction_stuck.go shows such events to operators.
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/consumer/external"
@@ -24,10 +23,6 @@ import (
 	"github.com/millrace-go/millrace/internal/process/outage"
 	"github.com/millrace-go/millrace/internal/transport"
 )
-
-// inPlaceAdvice ends the error of an event that the router keeps nacking.
-const inPlaceAdvice = "the event is delivered again without end, and later events wait: mend its handler, " +
-	"or set Park in the subscriber's ConsumerConfig, so that it waits in the inbox"
 
 var (
 	// errRowAppeared nacks a message quietly. Its next delivery finds out whether that row is its own.
@@ -124,6 +119,7 @@ type noTxDelivery struct {
 	nacked   bool // the event is delivered again in its place, and not parked
 	owesRow  bool // the router has acknowledged it
 	recorded bool // the inbox has the event's result
+	noRecord bool // its dead letter gets no record, because a team whose events only nack has no dead-letter topic
 }
 
 func noTxOf(ctx context.Context) *noTxDelivery {
@@ -179,8 +175,10 @@ func (t *NoTransaction) apply(d *Delivery) (_ Result, err error) {
 	}
 	defer claim.Keep(d.ctx)() // the handler may have no time limit
 	if !n.memo.handled {
-		if err := t.runHandler(d); err != nil {
-			return t.failed(d, err)
+		t.memory.beginRun(d)
+		err := t.runHandler(d)
+		if setAside := t.memory.endRun(d, err); err != nil {
+			return t.failed(d, err, setAside)
 		}
 		n.memo.handled = true
 	}
@@ -208,18 +206,6 @@ func (t *NoTransaction) finished(d *Delivery, outcome inbox.Outcome) Result {
 		return Result{Ending: Duplicate}
 	}
 	return Result{Ending: Applied}
-}
-
-// failed gives the failure of a handler to Retry and the Settler, or has the event delivered again in its place.
-func (t *NoTransaction) failed(d *Delivery, err error) (Result, error) {
-	if t.config.Parks || event.IsPermanent(err) || isStop(d.ctx, err) {
-		return Result{}, err
-	}
-	logRepeats(t.core.effect.Logger, t.config.Effect.DB, d, errors.New(Describe(err)+"; "+inPlaceAdvice))
-	d.trace.setOutcome(notAttempted, "")
-	d.noTx.nacked = true
-	d.Message.Nack()
-	return Result{Ending: Nacked}, nil
 }
 
 // disposed notes that the Settler has stored the event, which may have blocked its key. n may be nil.

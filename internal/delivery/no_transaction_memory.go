@@ -38,6 +38,7 @@ type memo struct {
 	key   sameEvent
 	taken chan struct{} // nil between two deliveries; the memory's mutex guards it and left
 	left  time.Time
+	runs  runs
 
 	spareID string           // of its row, if another event has its own id
 	nacked  *message.Message // as the router has left it

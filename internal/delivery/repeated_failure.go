@@ -28,11 +28,15 @@ func (d *Delivery) history(db *sql.DB) repetition.Event {
 // error repeats.
 func logRepeats(logger watermill.LoggerAdapter, db *sql.DB, d *Delivery, err error) {
 	if failing := repetition.Failed(d.history(db)); failing > 0 {
-		e := d.stored(nil)
-		logger.Error("Event keeps failing", errors.New(Describe(err)), logFields(e, watermill.LogFields{
-			"for": failing.Round(time.Second).String(), "message_uuid": escape(cmp.Or(d.Message.UUID, e.ID), event.MaxIDLength),
-		}))
+		logFailing(logger, d, Describe(err), failing)
 	}
+}
+
+func logFailing(logger watermill.LoggerAdapter, d *Delivery, text string, failing time.Duration) {
+	e := d.stored(nil)
+	logger.Error("Event keeps failing", errors.New(text), logFields(e, watermill.LogFields{
+		"for": failing.Round(time.Second).String(), "message_uuid": escape(cmp.Or(d.Message.UUID, e.ID), event.MaxIDLength),
+	}))
 }
 
 // noteFailure notes a failure that has used up no attempt. The event is stuck if its failures have been doubtful for 30 s. An outage

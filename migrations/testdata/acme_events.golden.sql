@@ -3183,4 +3183,52 @@ end
 $$;
 
 insert into "acme_events".schema_version (version_id, is_applied) values (49, true);
-comment on table "acme_events".schema_version is 'version 49';
+
+-- Notes of the events that a consumer with NoTransaction keeps nacking, or has been handling for long. Such an event usually has no
+-- inbox row. This migration locks no existing table.
+
+create table "acme_events".inbox_stuck (
+  consumer        text collate "C" not null,
+  event_id        text collate "C" not null, -- the id that its inbox row gets
+  subscription    uuid not null, -- has written the note; after a rebalance, two can have one
+  sent_id         text collate "C", -- the event_id in its metadata
+  message_uuid    text not null,
+  topic           text not null,
+  kafka_partition integer,
+  kafka_offset    bigint,
+  payload_hash    bytea not null,
+  aggregate_hash  bytea,
+  state           text not null check (state in ('nacked', 'running')),
+  since           timestamptz not null,
+  last_error      text, -- null = unknown or erased
+  lease_until     timestamptz not null, -- the note counts until then
+  set_aside_at    timestamptz, -- an operator has asked for a dead letter
+  primary key (consumer, event_id, subscription)
+);
+
+-- A role that holds the right on the left gets the one on the right. PUBLIC gets nothing, and nobody may pass a right on.
+do $$
+declare
+  statement text;
+begin
+  for statement in
+    select distinct pg_catalog.concat('grant ', n.gets, ' on "acme_events".', n.object, ' to ', g.grantee::regrole)
+      from (values
+        ('SELECT', 'inbox', 'payload', 'select', 'inbox_stuck'),
+        ('UPDATE', 'inbox', 'claim', 'insert, delete, update (state, last_error, lease_until)', 'inbox_stuck'), -- a consumer
+        ('UPDATE', 'inbox', 'claim', 'select (shard)', 'outbox_shard'),
+        ('UPDATE', 'inbox', 'owner', 'update (set_aside_at)', 'inbox_stuck'), -- an operator
+        ('UPDATE', 'inbox', 'last_error', 'update (last_error)', 'inbox_stuck') -- erasure
+      ) n (privilege, neighbour, part, gets, object)
+      join pg_catalog.pg_class c on c.relnamespace = '"acme_events"'::regnamespace and c.relname = n.neighbour
+      join pg_catalog.pg_attribute a on a.attrelid = c.oid and a.attname = n.part,
+           lateral (values (c.relacl), (a.attacl)) acls (acl), pg_catalog.aclexplode(acl) g
+     where g.privilege_type = n.privilege and g.grantee not in (0, c.relowner)
+  loop
+    execute statement;
+  end loop;
+end
+$$;
+
+insert into "acme_events".schema_version (version_id, is_applied) values (50, true);
+comment on table "acme_events".schema_version is 'version 50';

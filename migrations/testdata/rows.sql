@@ -38,6 +38,12 @@ do $$ begin
     insert into millrace.ledger_history (id, kind, subject, detail, found_at, state, first_run) values (1, 'extra_in_topic', 'orders/0/7', '', now(), 'open', 1);
   end if;
 end $$;
+do $$ begin
+  if to_regclass('millrace.inbox_stuck') is not null then
+    insert into millrace.inbox_stuck (consumer, event_id, subscription, message_uuid, topic, payload_hash, state, since, lease_until)
+    values ('billing', 'e1', gen_random_uuid(), 'u', 'orders', 'h', 'nacked', now(), now());
+  end if;
+end $$;
 
 -- Every other table, of any version, gets a row made from its columns' types. If a constraint refuses that row, insert one above.
 do $$

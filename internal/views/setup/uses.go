@@ -43,8 +43,8 @@ var (
 		external_unknown retention_consumer retention_control ledger_run replay replay_event`)
 	// A relay sends events without these. It is slower, fires no timers, or does not notice Debezium.
 	relaySpares = strings.Fields("audit read_recent fire_timers outbox_timer outbox_carrier ledger_resend")
-	// A consumer handles events without these. It does not declare itself, or does not count crashes.
-	consumerSpares = strings.Fields("audit emptied broker renew_statistics declare_consumers inbox_suspect")
+	// A consumer handles events without these. It does not declare itself, count crashes, or name stuck events.
+	consumerSpares = strings.Fields("audit emptied broker renew_statistics declare_consumers inbox_suspect inbox_stuck outbox_shard")
 	// Without these, a relay's start fails.
 	relayStart = strings.Fields("outbox outbox_shard outbox_position_seq append_log broker")
 )

@@ -1,0 +1,70 @@
+package delivery
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/repetition"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/usertext"
+)
+
+// ParkForADay is the setting to advise. An empty Park would turn parking off, so that a short outage would make dead letters.
+const ParkForADay = "Park: &middleware.Park{MinDelay: time.Second}"
+
+const shardsSQL = `select count(shard) from {{schema}}.outbox_shard`
+
+// failed gives the failure of a handler to Retry and the Settler, or has the event delivered again in its place.
+func (t *NoTransaction) failed(d *Delivery, err error, setAside bool) (Result, error) {
+	switch {
+	case event.IsPermanent(err), isStop(d.ctx, err), t.config.Parks && !setAside:
+		return Result{}, err
+	case setAside, d.row.Deaths > 0, d.event.Returned.Own: // a replay that fails must end
+		d.noTx.noRecord = true
+		return Result{}, event.Permanent(errors.New(Describe(err)))
+	}
+	if failing := repetition.Failed(d.history(t.config.Effect.DB)); failing > 0 {
+		logFailing(t.core.effect.Logger, d, t.advice(d, err), failing)
+	}
+	d.trace.setOutcome(notAttempted, "")
+	d.noTx.nacked = true
+	d.span.Nack()
+	d.Message.Nack()
+	return Result{Ending: Nacked}, nil
+}
+
+// advice returns the log's error for an event that the router keeps nacking.
+func (t *NoTransaction) advice(d *Delivery, cause error) string {
+	text := fmt.Sprintf("%s; the event is delivered again without end, and later events wait. In an outage, wait. Otherwise mend its handler, "+
+		"or make it a dead letter with `millrace %s`. To retry such events for a day while other keys continue, set %s in the ConsumerConfig",
+		escape(Describe(cause), maxStuckError), setAsideCommand(t.core.settler.Schema, d.event.Consumer, d.ID()), ParkForADay)
+	if errors.Is(cause, errRouterNacked) {
+		text += ". Add the pipeline's Middleware to your router, so that stored errors have the handler's text"
+	}
+	ctx, cancel := postgres.Settling(d.ctx)
+	defer cancel()
+	var shards int
+	if err := postgres.QueryRow(ctx, t.config.Effect.DB, t.statement(shardsSQL)).Scan(&shards); err != nil {
+		t.core.effect.Logger.Debug("Cannot count the shards", watermill.LogFields{"error": Describe(err)})
+	} else if shards > 1 {
+		text += fmt.Sprintf(". A possible cause: this database has %d shards, which keep only the order of a key, so the event may have overtaken "+
+			"one that it needs. A database that was set up with `migrate up --shards 1` keeps the order of a partition", shards)
+	}
+	return text
+}
+
+// setAsideCommand returns the arguments of millrace that set an event aside.
+func setAsideCommand(schema, consumer, eventID string) string {
+	flags := "--consumer " + usertext.ShellWord(consumer) + " --reason REASON"
+	if schema != postgres.DefaultSchema {
+		flags += " --schema " + usertext.ShellWord(schema)
+	}
+	if strings.HasPrefix(eventID, "-") {
+		return "dlq set-aside " + flags + " -- " + usertext.ShellWord(eventID)
+	}
+	return "dlq set-aside " + usertext.ShellWord(eventID) + " " + flags
+}

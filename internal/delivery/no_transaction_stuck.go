@@ -1,0 +1,241 @@
+package delivery
+
+// An event that is nacked in its place, or whose handler does not return, has no inbox row that an operator could find. So its subscription
+// keeps a note in inbox_stuck. One statement renews all its notes, and returns those that an operator has set aside.
+//
+// A note and its order decide only whether a failure is the last one. The dead letter is stored before the ack, like any other.
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/google/uuid"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/external"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/process/logkeys"
+	"github.com/millrace-go/millrace/internal/process/outage"
+)
+
+//go:embed sql/stuck.sql
+var stuckSQL string
+
+const (
+	// stuckPause is the time from an event's first nack to its note, and between two statements.
+	stuckPause = 5 * time.Second
+	// stuckLease is how long the notes of a killed process still count.
+	stuckLease = 3 * stuckPause
+	// longRun is the time from which a running handler gets a note and a log line.
+	longRun = time.Minute
+	// maxRedelivery is the time without a delivery after which a nacked event is presumed to be another process's.
+	maxRedelivery = 5 * time.Minute
+	// clearTimeout is short, because a shutdown waits for the deletion of the notes.
+	clearTimeout = 500 * time.Millisecond
+	// maxStuckError is the length of an error in a note, and in front of a log line's advice.
+	maxStuckError = 1 << 10
+)
+
+var stuckNotesFail = outage.Lines{
+	Begins: "Stuck events cannot be noted, so operators can neither list them nor set them aside; trying again",
+	Lasts:  "Stuck events still cannot be noted",
+	Ends:   "Stuck events can be noted again",
+}
+
+// runs is what a memo knows about its event's handler. The memory's mutex guards it.
+type runs struct {
+	keys      logkeys.Event
+	sentID    string
+	partition int32
+	offset    int64
+	located   bool
+
+	began     time.Time // of the current run; zero between two
+	firstNack time.Time
+	lastError string
+	logged    bool // as a long run
+	setAside  bool
+}
+
+// beginRun notes that the router gets the event.
+func (m *memory) beginRun(d *Delivery) {
+	e, r, keys := &d.event, &d.noTx.memo.runs, logKeysOf(d.event)
+	keys.UUID = uuidForHandler(d.Message, d.event)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r.keys, r.sentID, r.began = keys, e.Headers[event.IDKey], time.Now()
+	r.partition, r.offset, r.located = e.Delivery.Partition, e.Delivery.Offset, e.HasDelivery
+}
+
+// endRun notes the router's answer, and reports whether an operator has set the failed event aside.
+func (m *memory) endRun(d *Delivery, err error) (setAside bool) {
+	r := &d.noTx.memo.runs
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r.began = time.Time{}
+	switch {
+	case err == nil:
+		*r = runs{}
+	case !d.noTx.of.config.Parks && !isStop(d.ctx, err):
+		if r.firstNack.IsZero() {
+			r.firstNack = time.Now()
+		}
+		if r.lastError = ""; !errors.Is(err, errRouterNacked) {
+			r.lastError = escape(Describe(err), maxStuckError)
+		}
+	}
+	return r.setAside
+}
+
+// stuckNote is an element of the argument of stuckSQL.
+type stuckNote struct {
+	EventID       string `json:"event_id"`
+	SentID        string `json:"sent_id,omitempty"`
+	UUID          string `json:"message_uuid"`
+	Partition     *int32 `json:"kafka_partition"`
+	Offset        *int64 `json:"kafka_offset"`
+	PayloadHash   []byte `json:"payload_hash"`
+	AggregateHash []byte `json:"aggregate_hash"`
+	State         string `json:"state"`
+	AgeMS         int64  `json:"age_ms"`
+	LastError     string `json:"last_error,omitempty"`
+
+	of *memo
+}
+
+// stuck returns the notes that are due, by id. Of two events with one id, the older gets the note. long names each long run once.
+func (m *memory) stuck(now time.Time) (notes map[string]*stuckNote, long []logkeys.Event) {
+	notes = map[string]*stuckNote{}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, memo := range m.memos {
+		r := &memo.runs
+		runsLong := !r.began.IsZero() && now.Sub(r.began) >= longRun
+		if runsLong && !r.logged {
+			r.logged, long = true, append(long, r.keys)
+		}
+		var note *stuckNote
+		switch {
+		case memo.taken == nil && now.Sub(memo.left) > maxRedelivery:
+			*r = runs{} // an order must not outlive its note
+		case !r.firstNack.IsZero() && now.Sub(r.firstNack) >= stuckPause:
+			note = memo.note("nacked", now.Sub(r.firstNack))
+		case runsLong:
+			note = memo.note("running", now.Sub(r.began))
+		}
+		if other := notes[r.keys.ID]; note != nil && (other == nil || other.AgeMS < note.AgeMS) {
+			notes[r.keys.ID] = note
+		}
+	}
+	return notes, long
+}
+
+func (m *memo) note(state string, age time.Duration) *stuckNote {
+	r := &m.runs
+	note := &stuckNote{
+		EventID: r.keys.ID, UUID: escape(r.keys.UUID, event.MaxIDLength), State: state, AgeMS: age.Milliseconds(), LastError: r.lastError,
+		PayloadHash: m.key.payload[:], AggregateHash: external.AggregateHash(r.keys.AggregateType, r.keys.AggregateID), of: m,
+	}
+	if event.ValidateID(r.sentID) == nil {
+		note.SentID = r.sentID
+	}
+	if r.located {
+		note.Partition, note.Offset = new(r.partition), new(r.offset)
+	}
+	return note
+}
+
+// stuckWatch writes the notes of one subscription.
+type stuckWatch struct {
+	*NoTransaction
+
+	id       string
+	wrote    time.Time
+	sweepAt  time.Time // of the statement that deletes the notes of a killed predecessor; zero afterwards
+	hasNotes bool
+	failing  outage.Log
+}
+
+func (t *NoTransaction) newStuckWatch() *stuckWatch {
+	return &stuckWatch{NoTransaction: t, id: uuid.NewString(), sweepAt: time.Now().Add(4 * stuckLease)}
+}
+
+// Watch notes the stuck events until ctx ends, and then deletes its notes.
+func (t *NoTransaction) Watch(ctx context.Context) {
+	w := t.newStuckWatch()
+	for backoff.Sleep(ctx, time.Second) == nil {
+		w.look(ctx, time.Now())
+	}
+	if w.hasNotes {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), clearTimeout)
+		defer cancel()
+		w.clear(ctx)
+	}
+}
+
+func (w *stuckWatch) look(ctx context.Context, now time.Time) {
+	logger := w.core.effect.Logger
+	notes, long := w.memory.stuck(now)
+	for _, keys := range long {
+		logger.Info("A handler has run for a minute, and later events wait for it; if it hangs, restart the process and set HandlerTimeout", keys.Fields())
+	}
+	switch {
+	case now.Sub(w.wrote) < stuckPause:
+	case len(notes) > 0:
+		w.wrote, w.hasNotes = now, true
+		if err := w.renew(ctx, notes); ctx.Err() == nil {
+			w.failing.Note(logger, stuckNotesFail, loggable(err))
+		}
+	case w.hasNotes, !w.sweepAt.IsZero() && now.After(w.sweepAt):
+		w.wrote, w.hasNotes, w.sweepAt = now, false, time.Time{}
+		w.clear(ctx)
+	}
+}
+
+// renew writes the notes, and passes the operators' orders on to the events' next failures.
+func (w *stuckWatch) renew(ctx context.Context, notes map[string]*stuckNote) error {
+	list := slices.Collect(maps.Values(notes))
+	ordered, err := w.write(ctx, list)
+	if postgres.Unencodable(err) {
+		for _, n := range list {
+			for _, text := range []*string{&n.SentID, &n.UUID, &n.LastError} {
+				if !postgres.IsASCII(*text) {
+					*text = strings.Trim(strconv.QuoteToASCII(*text), `"`)
+				}
+			}
+		}
+		ordered, err = w.write(ctx, list)
+	}
+	w.memory.mu.Lock()
+	defer w.memory.mu.Unlock()
+	for id, note := range notes {
+		note.of.runs.setAside = note.of.runs.setAside || slices.Contains(ordered, id)
+	}
+	return err
+}
+
+func (w *stuckWatch) clear(ctx context.Context) {
+	if _, err := w.write(ctx, []*stuckNote{}); err != nil {
+		w.core.effect.Logger.Debug("Cannot delete the notes of stuck events; they expire", watermill.LogFields{"error": Describe(err)})
+	}
+}
+
+func (w *stuckWatch) write(ctx context.Context, notes []*stuckNote) (ordered []string, err error) {
+	document, err := json.Marshal(notes)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(postgres.Bookkeeping(ctx), postgres.SettleTimeout)
+	defer cancel()
+	return postgres.Collect(ctx, w.config.Effect.DB, func(id *string) []any { return []any{id} }, w.statement(stuckSQL),
+		w.config.Name, w.id, w.config.Topic, string(document), stuckLease.Milliseconds())
+}
