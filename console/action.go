@@ -28,6 +28,8 @@ func (c *console) actions() map[string]action {
 			"The consumer handles each event again, unchanged. Other consumers are not affected.", "failures", c.replay},
 		"dlq-retry": {"Retry parked events now", "Retry now",
 			"The consumer tries each parked event now, with the same idempotency key. Blocked events follow in the order of their key.", "failures", c.retry},
+		"dlq-set-aside": {"Set a stuck event aside", "Set aside",
+			"The event becomes a dead letter when it next fails, which takes some seconds. Later events then continue, also those of its key.", "failures", c.setAside},
 		"dlq-resume": {"Continue a replay", "Continue", "The replay releases its remaining events.", "replay", c.resumeReplay},
 		"job-stop":   {"Stop a job", "Stop", "The job waits until you continue it. Events that it has passed on still take effect.", "jobs", c.halt((*job.Control).Stop, "stop")},
 		"job-cancel": {"Cancel a job", "Cancel the job",

@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/peers"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 )
 
 // maxCorrections is how many corrections in a row an event's line follows.
@@ -25,6 +26,7 @@ type eventPage struct {
 	Line     []step
 	Awaited  []string // what has not happened yet
 	Failures []failure
+	Stuck    stuckList
 	Effects  []foundEvent // what it has caused
 
 	// With peers, Hops takes the place of Effects.
@@ -55,7 +57,7 @@ type step struct {
 // Name returns the step's heading.
 func (s step) Name() string {
 	return cmp.Or(map[string]string{
-		"call.record":  "outcome recorded",
+		"call.record": "outcome recorded", "inbox.set_aside": "set-aside requested",
 		"inbox.assign": "assigned", "inbox.correct": "corrected", "inbox.replay": "replayed", "inbox.retry": "retried", "inbox.discard": "given up",
 		"outbox.assign": "assigned", "outbox.edit": "edited", "outbox.retry": "retried", "outbox.skip": "skipped", "outbox.discard": "given up",
 	}[s.What], s.What)
@@ -95,7 +97,11 @@ func (c *console) readEvent(ctx context.Context, id string) (v eventPage, err er
 		}
 		v.extend(latest.Steps, latest.EventID)
 	}
-	v.Awaited = awaited(latest)
+	notes, err := stuck.Visible(ctx, c.db, c.config.Schema, stuck.Filter{EventID: &id})
+	if err != nil {
+		return v, err
+	}
+	v.Awaited, v.Stuck = awaited(latest), listStuck(notes)
 	for _, row := range v.Rows {
 		if row.State == "done" {
 			continue

@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/inspection"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
@@ -141,6 +142,7 @@ type failuresPage struct {
 	Consumers, Topics []string
 	Replays           []verdict.Replay
 	Calls             []calls.Call
+	Stuck             stuckList
 }
 
 func (c *console) failures(ctx context.Context, p *page) error {
@@ -171,6 +173,9 @@ func (c *console) failures(ctx context.Context, p *page) error {
 	if err != nil {
 		return err
 	}
+	v.Stuck = listStuck(slices.DeleteFunc(slices.Clone(f.Stuck), func(e stuck.Event) bool {
+		return e.Consumer != cmp.Or(filter.Consumer, e.Consumer) || e.Topic != cmp.Or(filter.Topic, e.Topic)
+	}))
 	chosen := filter
 	chosen.State = cmp.Or(chosen.State, inbox.StateDead)
 	if v.OtherStates, err = c.otherStates(ctx, p, chosen); err != nil {

@@ -124,6 +124,9 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 			return History{}, err
 		}
 	}
+	if err := history.readStuck(ctx, db, schema); err != nil {
+		return History{}, err
+	}
 	if err := history.readDeaths(ctx, operator); err != nil {
 		return History{}, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/internal/views/reading"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 	"github.com/millrace-go/millrace/internal/views/timers"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
@@ -47,6 +48,7 @@ type Flow struct {
 	Timers                timers.Totals
 	Series                timers.SeriesTotals
 	Calls                 []calls.Total
+	Stuck                 []stuck.Event
 	Now                   time.Time // by the database's clock
 	Alone                 bool      // PostgreSQL is the broker
 

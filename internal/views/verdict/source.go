@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/internal/views/reading"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 	"github.com/millrace-go/millrace/internal/views/timers"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
@@ -70,7 +71,7 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 		}
 	}
 	f.addWaits(f.facts.waits)
-	var errs [9]error
+	var errs [10]error
 	f.Relays, errs[0] = s.operator.Relays(ctx)
 	f.Held, errs[1] = s.operator.Held(ctx)
 	f.Paused, errs[2] = s.operator.Paused(ctx)
@@ -82,6 +83,7 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 	if f.Alone, errs[8] = eventlog.InUse(ctx, s.db, s.schema); f.Alone {
 		f.cursors, errs[8] = progress.Cursors(ctx, s.db, s.schema)
 	}
+	f.Stuck, errs[9] = stuck.Visible(ctx, s.db, s.schema, stuck.Filter{})
 	for _, relay := range f.Relays {
 		if relay.Live {
 			f.LiveRelays++

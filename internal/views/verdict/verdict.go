@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 )
 
 // Verdict answers three questions: is anything wrong, what is the one cause, and when will it be over?
@@ -19,6 +20,7 @@ type Verdict struct {
 	Others   []Concern // that the headline does not explain
 	Choices  []Concern // what operators have paused
 	Steps    []FirstStep
+	Stuck    []stuck.Event // all; a concern names only the oldest
 
 	ReadingLeft time.Duration // until the consumers have caught up; 0 = they are not behind, or it is unknown
 }
@@ -79,13 +81,13 @@ const maxSymptoms = 3
 func Judge(out *Outflow, in *Inflow, others []Peer) (v Verdict) {
 	f := &out.Flow
 	behind := findBehind(out, in)
-	v.ReadingLeft = behind.left
+	v.ReadingLeft, v.Stuck = behind.left, f.Stuck
 	stopped, dead := out.Stopped(), in.deadLetters()
 	var failing []Concern
 	if in.where(Consumer.failing) != nil {
 		failing, dead = dead, nil
 	}
-	all := slices.Concat(stopped, failing, out.held(), in.lost(), in.absent("bad"), behind.stuck, in.deadMembers())
+	all := slices.Concat(stopped, failing, out.held(), in.lost(), in.absent("bad"), f.nacked(), behind.stuck, f.runningLong(), in.deadMembers())
 	if catchingUp := out.catchingUp(behind); len(stopped) == 0 && catchingUp != nil {
 		all = append(all, catchingUp...)
 	} else {

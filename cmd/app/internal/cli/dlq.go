@@ -24,7 +24,7 @@ const eventConsumerUsage = "the consumer; by default the only one in which the e
 func newDLQ(a *app) *cobra.Command {
 	return command.Group("dlq", "Inspect and repair dead letters and waiting events",
 		newDLQGroups(a), newDLQKeys(a), newDLQList(a), newDLQShow(a), newDLQReplay(a), newDLQRetry(a), newDLQCorrect(a), newDLQDiscard(a),
-		newDLQAssign(a), newDLQExport(a))
+		newDLQSetAside(a), newDLQAssign(a), newDLQExport(a))
 }
 
 func newDLQRetry(a *app) *cobra.Command {
@@ -68,7 +68,8 @@ func (a *app) dlq(f func(ctx context.Context, d deadLetters, args []string) erro
 				return err
 			}
 			a.warnOfUnknownNames(cmd, db, c.Schema)
-			return f(ctx, deadLetters{db: db, store: store, config: c, app: a}, args)
+			d := deadLetters{db: db, store: store, config: c, app: a}
+			return d.explainStuck(ctx, f(ctx, d, args), args)
 		})
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/calls"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 )
 
 // deadLetterReport is a dead letter without its content.
@@ -65,16 +66,20 @@ type dlqListReport struct {
 	More        bool               `json:"more"` // there are more than --limit
 	DeadLetters []deadLetterReport `json:"dead_letters"`
 	Waiting     waitingReplays     `json:"waiting_replays,omitempty"`
+	Stuck       []stuck.Event      `json:"stuck,omitempty"`
 }
 
 func newDLQList(a *app) *cobra.Command {
 	var flags deadLetterFlags
+	var cmd *cobra.Command
 	limit := 0
-	cmd := &cobra.Command{
+	cmd = &cobra.Command{
 		Use:   "list",
 		Short: "List dead letters and their errors, oldest first",
 		Long: `Lists dead letters and their errors, oldest first. With --state, it lists parked or blocked events instead.
-A key can be personal data, so keys appear only with --tenant, --key or --state waiting.`,
+A key can be personal data, so keys appear only with --tenant, --key or --state waiting.
+
+A second table has the stuck events of consumers with NoTransaction. Of the filters, only --consumer and --topic apply to it.`,
 		Args: command.NoArgs,
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, _ []string) error {
 			if limit < 1 {
@@ -92,8 +97,18 @@ A key can be personal data, so keys appear only with --tenant, --key or --state 
 			if report.Waiting, err = d.waitingReplays(ctx, filter); err != nil {
 				return err
 			}
+			if report.Stuck, err = stuck.Visible(ctx, d.db, d.config.Schema, stuck.Filter{Consumer: filter.Consumer, Topic: filter.Topic}); err != nil {
+				return err
+			}
+			if len(report.Stuck) > 0 { // JSON lines have only the dead letters
+				defer a.Say("Stuck events: %d. %s", len(report.Stuck), report.Stuck[0].Sentence())
+			}
+			shown := shownStuck
+			if cmd.Flags().Changed("limit") {
+				shown = limit
+			}
 			defer d.sayParked(ctx, filter)
-			return command.Listing(a.App, report.DeadLetters, report, report.show, report.Waiting.show)
+			return command.Listing(a.App, report.DeadLetters, report, report.show, report.Waiting.show, showStuck(report.Stuck, shown))
 		}),
 	}
 	flags.define(cmd)

@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/views/peers"
 	"github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 )
 
 type lagFlags struct {
@@ -29,6 +30,7 @@ type lagFlags struct {
 type lagReport struct {
 	Groups []groupLag     `json:"groups"`
 	Inbox  []inboxLag     `json:"inbox,omitempty"`
+	Stuck  []stuck.Event  `json:"stuck,omitempty"`
 	Peers  []peers.Status `json:"peers,omitempty"`
 
 	Unconsumed []eventlog.Unconsumed `json:"topics_without_consumer,omitempty"` // only if PostgreSQL is the broker
@@ -76,7 +78,8 @@ record comes from its timestamp and this machine's clock. A topic appears once t
 with "reconcile refill".
 
 Parked and blocked events are no part of the lag. With a database, a second table shows them with their age.
-It also warns of offsets that are ahead of that database, or that a consumer of another one has committed.
+A third names the events that a consumer with NoTransaction keeps nacking, or has been handling for a minute.
+The command also warns of offsets that are ahead of that database, or that a consumer of another one has committed.
 With the setting peers, it names the peer of each group, and counts the group's dead and waiting events there.
 
 If PostgreSQL is the broker, it shows each consumer's lag for each topic, and the process that reads it.
@@ -164,7 +167,7 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 			a.Say("The offsets were not compared with the database, or its waiting events were not counted: %s", err)
 		}
 	}
-	return a.Document(report, report.show, report.showInbox, report.showPeers)
+	return a.Document(report, report.show, report.showInbox, showStuck(report.Stuck, shownStuck), report.showPeers)
 }
 
 // signedSince is the first format whose consumers sign their commits.
@@ -325,7 +328,7 @@ func (a *app) lagOfCursors(ctx context.Context, c config.Config, f lagFlags) err
 	if err := report.addInbox(ctx, db, c.Schema, f); err != nil { // the lag itself needs fewer rights
 		a.Say("The waiting events were not counted: %s", err)
 	}
-	return a.Document(report, report.showCursors, report.showInbox)
+	return a.Document(report, report.showCursors, report.showInbox, showStuck(report.Stuck, shownStuck))
 }
 
 // findAll returns ErrNotFound for the first wanted name that is not known.

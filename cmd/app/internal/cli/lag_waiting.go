@@ -8,6 +8,7 @@ import (
 	"github.com/jedib0t/go-pretty/v6/table"
 
 	"github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 )
 
 // inboxLag describes the events of one consumer and topic that wait in the inbox.
@@ -25,7 +26,7 @@ func (f lagFlags) selects(consumer, topic string) bool {
 	return (f.groups == nil || slices.Contains(f.groups, consumer)) && (f.topics == nil || slices.Contains(f.topics, topic))
 }
 
-// addInbox adds the parked and blocked events, and gives each group its longest wait.
+// addInbox adds the parked, blocked and stuck events, and gives each group its longest wait.
 func (r *lagReport) addInbox(ctx context.Context, db *sql.DB, schema string, f lagFlags) error {
 	waits, err := progress.Waits(ctx, db, schema)
 	if err != nil {
@@ -50,7 +51,9 @@ func (r *lagReport) addInbox(ctx context.Context, db *sql.DB, schema string, f l
 		}
 		r.Groups[n].LongestWaitMS = &wait
 	}
-	return nil
+	notes, err := stuck.Visible(ctx, db, schema, stuck.Filter{})
+	r.Stuck = slices.DeleteFunc(notes, func(e stuck.Event) bool { return !f.selects(e.Consumer, e.Topic) })
+	return err
 }
 
 func (r lagReport) showInbox(t table.Writer) {

@@ -22,6 +22,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 	"github.com/millrace-go/millrace/job"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -218,7 +219,7 @@ func exitCode(err error) int {
 		return codeUsage
 	case is(ErrTrouble):
 		return codeTrouble
-	case is(ErrPartly, ledger.ErrStopped, ledger.ErrCancelled):
+	case is(ErrPartly, ledger.ErrStopped, ledger.ErrCancelled, stuck.ErrNotObeyed):
 		return codePartly
 	case is(ErrNotFound, inbox.ErrNotFound, inbox.ErrNotPaused, outbox.ErrNotFound, outbox.ErrNotPaused, progress.ErrNoGroup, migrations.ErrNoRole, retention.ErrNoConsumer, retention.ErrNoTopic, ledger.ErrNotFound):
 		return codeNotFound
@@ -227,7 +228,7 @@ func exitCode(err error) int {
 		outbox.ErrCarrier, carrier.ErrObstacles, carrier.ErrBrokerStays,
 		outbox.ErrNotParked, outbox.ErrWrongState, outbox.ErrUnexpectedCount, outbox.ErrPaused, outbox.ErrConfirmed, migrations.ErrUnboundRole,
 		ledger.ErrRunning, ledger.ErrLost, ledger.ErrRepairHeld, ledger.ErrRepairLost, ledger.ErrPurged, retention.ErrHeld, retention.ErrTopicInUse, retention.ErrDifferent, retention.ErrUnpassed,
-		retention.ErrArchiveExists):
+		retention.ErrArchiveExists, stuck.ErrEnded):
 		return codeConflict
 	case is(errUnreachable, driver.ErrBadConn) || connectionLost(err):
 		return codeUnreachable

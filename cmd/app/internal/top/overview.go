@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/views/stuck"
 	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
@@ -24,6 +25,7 @@ type overview struct {
 	Held             []heldTopic         `json:"held"`
 	Consumers        []consumer          `json:"consumers"`
 	Problems         []problem           `json:"problems"`
+	Stuck            []stuck.Event       `json:"stuck,omitempty"`
 
 	verdict                           verdict.Verdict
 	databaseErr, kafkaErr, verdictErr error

@@ -97,7 +97,7 @@ func (s *sampler) sample(ctx context.Context) overview {
 	slices.SortFunc(o.Consumers, func(a, b consumer) int {
 		return cmp.Or(cmp.Compare(b.urgency(), a.urgency()), cmp.Compare(a.Name, b.Name))
 	})
-	o.Problems = o.problems()
+	o.Problems, o.Stuck = o.problems(), o.verdict.Stuck
 	return o
 }
 
