@@ -54,14 +54,14 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // The key is the metadata partition_key, or else aggregate_id. If your marshaler has set keys, put outbox.WithKeys directly around
 // Publisher. Its function then decides for every event.
 //
-// Events without a key use all partitions, and reach each partition in the order of their Publish calls. That costs one more
-// statement in each call. These events have no order among each other:
-//   - events with different keys, even on one partition, and an event with a key and one without;
-//   - events without a key that have a chosen id, or that Outbox writes, as it does with the messages that a handler with a
-//     transaction returns;
-//   - events of transactions that are open at the same time;
-//   - an event without a key that is delayed, refused by the broker or resent, and the later events of its topic;
-//   - events without a key, if a relay has Parallelism.
+// Events without a key use all partitions, and cost one more statement in each call.
+//
+// If the outbox has one shard, each partition gets its events in the order of their Publish calls. With several shards, that holds
+// only among the events of one key, and among those without a key whose id Publisher makes. Outbox makes no such ids, and it writes the
+// messages that a handler with a transaction returns.
+//
+// Transactions that are open at the same time have no order. Later events can pass one that is delayed, refused by the broker or
+// resent. A relay with Parallelism keeps only the order of each key. docs/guides/versions-and-order.md lists all exceptions.
 //
 // # Jobs
 //
