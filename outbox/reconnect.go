@@ -31,7 +31,7 @@ func Reconnect(ctx context.Context, db *sql.DB) error {
 	ctx, cancel := context.WithTimeout(ctx, reconnectBound)
 	defer cancel()
 	err := postgres.OnConn(ctx, db, func(ctx context.Context, c *sql.Conn) error {
-		err := writable(ctx, c)
+		err := postgres.LostWhileIdle(ctx, c, writable(ctx, c))
 		if err != nil {
 			postgres.Discard(c)
 		}

@@ -212,7 +212,8 @@ func (t Tables) load(raw string) (string, error) {
 	return postgres.Statement(raw, t.schema()), nil
 }
 
-// explain wraps an error about a missing table or schema in ErrNotMigrated. It makes an error about the encoding permanent.
+// explain wraps an error about a missing table or schema in ErrNotMigrated. It makes an error about the encoding permanent, and
+// marks a lost connection.
 func explain(err error) error {
 	switch postgres.State(err) {
 	case postgres.UndefinedTable, postgres.UndefinedSchema:
@@ -224,7 +225,7 @@ func explain(err error) error {
 	case postgres.Untranslatable:
 		return event.Permanent(fmt.Errorf("the database's encoding cannot store this text: use ASCII, or a database with ENCODING 'UTF8': %w", err))
 	}
-	return err
+	return postgres.MarkLost(err)
 }
 
 // NextVersion gets only a transaction, so it cannot know the schema of the publisher that writes the event. The publisher

@@ -77,7 +77,7 @@ func runAndCommit(ctx context.Context, db *sql.DB, tx txcontext.Tx, fn func(ctx 
 	case postgres.RolledBack(err):
 		return fmt.Errorf("outbox: commit: %w", explain(err))
 	}
-	return fmt.Errorf("outbox: commit: %w: %w", ErrOutcomeUnknown, err)
+	return fmt.Errorf("outbox: commit: %w: %w", ErrOutcomeUnknown, postgres.MarkLost(err))
 }
 
 // ErrVersionConflict means that the row does not have the version that the update expects, usually because another transaction

@@ -92,7 +92,7 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 	case postgres.RolledBack(err):
 		return fmt.Errorf("pgxtx: commit: %w", err)
 	}
-	return fmt.Errorf("pgxtx: commit: %w: %w", outbox.ErrOutcomeUnknown, err)
+	return fmt.Errorf("pgxtx: commit: %w: %w", outbox.ErrOutcomeUnknown, postgres.MarkLost(err))
 }
 
 // ContextWithTx returns a context that carries tx. An outbox.ContextPublisher writes events with this context in tx, and

@@ -142,12 +142,12 @@ func (l *loan) giveBack() {
 	})
 }
 
-// explain replaces the driver's error about a socket that look has closed.
+// explain replaces the driver's error about a socket that look has closed, and marks one that the other side has closed.
 func (l *loan) explain(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil && l.cut != nil {
 		return l.cut
 	}
-	return err
+	return MarkLost(err)
 }

@@ -24,7 +24,7 @@ func beginOnLoan(ctx context.Context, db *sql.DB, options *sql.TxOptions) (tx *s
 		if ReadOnly(err) { // the next connection may reach the primary
 			Discard(conn)
 		}
-		return lostWhileIdle(ctx, conn, err)
+		return LostWhileIdle(ctx, conn, err)
 	})
 	return tx, l, err
 }

@@ -4,9 +4,13 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
+	"io"
+	"net"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // errBusy has the words of pgx, which exports no error for this case.
@@ -19,6 +23,17 @@ func Busy(err error) bool { return err != nil && err.Error() == errBusy.Error() 
 func RefusedForOpenRows(err error) bool {
 	text := err.Error()
 	return strings.Contains(text, errBusy.Error()) || strings.Contains(text, "there is already a query being processed on this connection")
+}
+
+var errLost = &net.OpError{Op: "read", Err: errors.New("the connection to PostgreSQL is closed")}
+
+// MarkLost adds a *net.OpError to pgx's errors for a closed connection, so that they count like any other lost connection. Pass only
+// errors of the driver: a truncated payload or file causes io.ErrUnexpectedEOF too.
+func MarkLost(err error) error {
+	if (errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, pgconn.ErrConnClosed)) && !errors.Is(err, errLost) {
+		return fmt.Errorf("%w: %w", err, errLost)
+	}
+	return err
 }
 
 // pgxConn is a connection of pgx's driver for database/sql.

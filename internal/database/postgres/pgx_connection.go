@@ -97,9 +97,9 @@ func enter(conn *sql.Conn, use func(driverConn any)) (open bool) {
 	return conn.Raw(func(driverConn any) error { use(driverConn); return nil }) == nil
 }
 
-// lostWhileIdle marks an error of BEGIN as driver.ErrBadConn if pgx has lost the connection, so that borrow takes another. pgx
-// checks a connection only after it was idle for a second.
-func lostWhileIdle(ctx context.Context, conn *sql.Conn, err error) error {
+// LostWhileIdle marks the error of a statement that may run twice as driver.ErrBadConn if pgx has lost the connection, so that borrow
+// takes another. pgx checks a connection only after it was idle for a second.
+func LostWhileIdle(ctx context.Context, conn *sql.Conn, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -40,9 +41,12 @@ func (t Tx) Run(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) error
 	}
 	defer end()
 	if err := t.Apply(ctx, tx); err != nil {
-		return err
+		return MarkLost(err)
 	}
 	if err := work(tx); err != nil || t.Rollback {
+		if lost := tx.Rollback(); lost != nil && !errors.Is(lost, sql.ErrTxDone) { // otherwise err may be that of a file
+			return MarkLost(err)
+		}
 		return err
 	}
 	if t.Commit != nil {
@@ -51,7 +55,7 @@ func (t Tx) Run(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) error
 		err = tx.Commit()
 	}
 	if err != nil {
-		return fmt.Errorf("commit: %w", err)
+		return fmt.Errorf("commit: %w", MarkLost(err))
 	}
 	return nil
 }

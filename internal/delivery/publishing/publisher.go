@@ -112,7 +112,7 @@ func (p *Publisher) join(topic string, messages []*message.Message) error {
 		}
 		copies[i] = msg.CopyWithContext()
 	}
-	return p.write(topic, copies)
+	return postgres.MarkLost(p.write(topic, copies))
 }
 
 // commit writes in a transaction of its own. Like a broker's publisher, it ignores that a request was cancelled, and outlasts
@@ -137,7 +137,7 @@ func (p *Publisher) commitOnce(limited context.Context, topic string, messages [
 			copies[i] = msg.Copy()
 			copies[i].SetContext(withValues{ctx, txcontext.With(detached(msg), txcontext.From(ctx))})
 		}
-		return p.write(topic, copies)
+		return postgres.MarkLost(p.write(topic, copies))
 	})
 	if !began && errors.Is(limited.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("no connection within %s (if the caller's own transaction holds one, attach that with event.InTx): %w",
