@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/outage"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
@@ -33,6 +34,10 @@ var (
 		Begins: "The database does not answer; trying again until it does",
 		Lasts:  "The database still does not answer",
 		Ends:   "The database answers again",
+	}
+	databaseFull = outage.Lines{
+		Begins: "The database allows no more connections; the relay waits for one",
+		Lasts:  "The database still allows no more connections",
 	}
 	wrongBroker = outage.Lines{
 		Begins: "The outbox has another broker now, so this relay sends nothing; deploy a release for that broker",
@@ -204,5 +209,9 @@ func (s *Subscriber) noteDatabase(err error, writes bool) {
 	case err == nil && time.Since(o.writeFailed) < o.memory:
 		return
 	}
-	o.database.Note(s.logger, databaseAway, err)
+	lines := databaseAway
+	if postgres.State(err) == postgres.TooManyConnections {
+		lines = databaseFull
+	}
+	o.database.Note(s.logger, lines, err)
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/process/outage"
 )
 
 var (
@@ -26,8 +28,43 @@ var ErrSequenceBehind = errors.New("outbox: the position sequence is behind the 
 // deliver_at in the future, a pause, and the discard of a pending event. See package carrier.
 var ErrCarrier = errors.New("outbox: refused because of the carrier")
 
+var cannotStart = outage.Lines{
+	Begins: "The relay cannot start; trying again until it can",
+	Lasts:  "The relay still cannot start",
+	Ends:   "The relay has started",
+}
+
+// awaitStart takes the result of checkStart, and repeats that check until it passes. It returns false if stop comes first.
+func (s *Subscriber) awaitStart(ctx context.Context, stop <-chan struct{}, err error) bool {
+	var other outage.Log // a line about the full server must not hide a later reason
+	for failures := 0; err != nil; failures++ {
+		s.stats.databaseErrors.Add(1)
+		if postgres.State(err) == postgres.TooManyConnections {
+			s.noteDatabase(err, true)
+		} else if ctx.Err() == nil && s.closed.Err() == nil {
+			other.Failed(s.logger, cannotStart, err, nil)
+		}
+		select {
+		case <-time.After(backoff.Jittered(failures, s.config.MinBackoff, s.config.MaxBackoff)):
+			err = s.checkStart(ctx, s.config.StandBy)
+		case <-stop:
+			return false
+		}
+	}
+	other.Ended(s.logger, cannotStart, nil)
+	return true
+}
+
 // checkStart returns the reason why a relay may not start, if there is one.
 func (s *Subscriber) checkStart(ctx context.Context, standBy bool) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.closed, func() { time.AfterFunc(postgres.LastWords, cancel) })()
+	_, err := postgres.Attend(ctx, func(ctx context.Context) (any, error) { return nil, s.checkOutbox(ctx, standBy) }, s.db)
+	return err
+}
+
+func (s *Subscriber) checkOutbox(ctx context.Context, standBy bool) error {
 	if err := s.checkSequence(ctx); err != nil {
 		return err
 	}

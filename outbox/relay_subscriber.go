@@ -107,16 +107,25 @@ func (s *Subscriber) SendToLog() { s.toLog = true }
 // Subscribe starts a relay. It ignores the topic: the channel carries the events of all topics. After ctx ends or Close is
 // called, the relay settles the events in flight and closes the channel.
 //
-// It returns ErrClosed, ErrCarrier, ErrNotMigrated, ErrSequenceBehind or the database's error if the relay cannot start.
+// It returns ErrClosed, ErrCarrier, ErrNotMigrated, ErrSequenceBehind or the database's error if the relay cannot start. If the server allows no
+// more connections, Subscribe succeeds. The relay then logs such errors instead, and waits until it can start.
 func (s *Subscriber) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
-	stop, over, err := s.start(ctx, s.config.StandBy)
+	stop, over, err := s.start(ctx)
 	if err != nil {
 		return nil, err
+	}
+	refusal := s.checkStart(ctx, s.config.StandBy)
+	if refusal != nil && postgres.State(refusal) != postgres.TooManyConnections {
+		over()
+		return nil, refusal
 	}
 	out := make(chan *message.Message)
 	go func() {
 		defer over()
 		defer close(out)
+		if !s.awaitStart(ctx, stop, refusal) { // a router cannot close while Subscribe blocks
+			return
+		}
 		defer s.fireTimers(ctx)()
 		s.relay(stop, s.emitter(ctx, out))
 	}()
@@ -135,11 +144,14 @@ func (s *Subscriber) RunOnce(ctx context.Context, limit int, handle func(*messag
 	if limit <= 0 {
 		return 0, fmt.Errorf("outbox: RunOnce: limit %d is not positive", limit)
 	}
-	stop, over, err := s.start(ctx, false)
+	stop, over, err := s.start(ctx)
 	if err != nil {
 		return 0, err
 	}
 	defer over()
+	if err := s.checkStart(ctx, false); err != nil {
+		return 0, err
+	}
 	unfired := s.fireDueTimers(ctx)
 	out := make(chan *message.Message)
 	var handling sync.WaitGroup
@@ -222,7 +234,7 @@ func (s *Subscriber) untilClosed(closing <-chan struct{}) (context.Context, cont
 }
 
 // start registers a run that Close waits for. stop is closed when ctx ends or Close is called. Call over when the run has ended.
-func (s *Subscriber) start(ctx context.Context, standBy bool) (stop <-chan struct{}, over func(), err error) {
+func (s *Subscriber) start(ctx context.Context) (stop <-chan struct{}, over func(), err error) {
 	s.mu.Lock()
 	if s.closed.Err() != nil {
 		s.mu.Unlock()
@@ -238,14 +250,6 @@ func (s *Subscriber) start(ctx context.Context, standBy bool) (stop <-chan struc
 		s.running.Done()
 	}
 	postgres.ReportDriver(stopping, s.db, s.logger)
-	checking, checked := context.WithCancel(ctx)
-	defer checked()
-	defer context.AfterFunc(s.closed, func() { time.AfterFunc(postgres.LastWords, checked) })()
-	_, err = postgres.Attend(checking, func(ctx context.Context) (any, error) { return nil, s.checkStart(ctx, standBy) }, s.db)
-	if err != nil {
-		over()
-		return nil, nil, err
-	}
 	return stopping.Done(), over, nil
 }
 

@@ -38,6 +38,7 @@ type SubscriberConfig struct {
 	// DirectURL is an optional connection string, in the form that libpq and pgx accept, for two extra connections. The first
 	// gets notifications, so that the relay reads an event within milliseconds. The second reads and, if its role may, writes
 	// receipts, with prepared statements. While they are down, the relay polls through db, which is only slower.
+	// The second closes after 14 s without events, or after the string's pool_max_conn_idle_time, until events flow again.
 	//
 	// Give the address of the server itself, never that of a pooler in transaction mode. The string never appears in logs or
 	// errors. RunOnce does not use it. Write sslmode in it: pgx opens the first connection, and by default allows plain text.

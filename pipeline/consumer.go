@@ -32,15 +32,22 @@ func (p *Pipeline) Consume(name string, config handlers.ConsumerConfig, routes .
 	subscriber, config := p.subscriberFor(config)
 	batch := cmp.Or(config.Batch, p.config.Batch)
 	if config.RateLimit.Events > 0 || slices.ContainsFunc(routes, func(r handlers.Route) bool { return delivery.DeclarationOf(r).Calls }) {
-		subscriber = sizedFor(subscriber, batch, 0) // their events share no transaction, and a larger pool must not mean more calls
+		// Their events share no transaction, and a larger pool must not mean more calls.
+		subscriber.SubscriberConfig = sizedFor(subscriber.SubscriberConfig, batch, 0)
 	}
 	return p.add(subscriber, batch, func() error { return p.router.Consume(name, config, routes...) })
 }
 
+// subscriberConfig says how a consumer reads, and whether its handlers need the pool.
+type subscriberConfig struct {
+	kafka.SubscriberConfig
+	noTransaction bool
+}
+
 // subscriberFor splits a consumer's settings into those of its subscriber and those for the router. That subscriber refuses the offsets
 // of another database.
-func (p *Pipeline) subscriberFor(config handlers.ConsumerConfig) (kafka.SubscriberConfig, handlers.ConsumerConfig) {
-	subscriber := p.config.Subscriber
+func (p *Pipeline) subscriberFor(config handlers.ConsumerConfig) (subscriberConfig, handlers.ConsumerConfig) {
+	subscriber := subscriberConfig{p.config.Subscriber, config.NoTransaction}
 	if _, inInbox := subscriber.OffsetStore.(*inbox.Store); inInbox {
 		subscriber.RefuseForeignOffsets = true
 	}
@@ -63,27 +70,31 @@ func (p *Pipeline) subscriberFor(config handlers.ConsumerConfig) (kafka.Subscrib
 // Never rename a consumer: its name is the consumer group and part of the inbox key. The inner middleware wraps the handler in
 // each attempt. It runs inside Dedup, and therefore in the transaction.
 func (p *Pipeline) Handle(consumer, topic string, handler message.NoPublishHandlerFunc, inner ...message.HandlerMiddleware) error {
-	return p.add(p.config.Subscriber, p.config.Batch, func() error { return p.router.Handle(consumer, topic, handler, inner...) })
+	return p.add(subscriberConfig{SubscriberConfig: p.config.Subscriber}, p.config.Batch, func() error {
+		return p.router.Handle(consumer, topic, handler, inner...)
+	})
 }
 
 // HandleWithEvents works like Handle, for a handler that returns events. Prefer Consume, and publish in the handler. They are written to
 // the outbox for publishTopic, in the handler's transaction. A returned event without a partition key or an aggregate gets the key of
 // the handled event.
 func (p *Pipeline) HandleWithEvents(consumer, topic, publishTopic string, handler message.HandlerFunc, inner ...message.HandlerMiddleware) error {
-	return p.add(p.config.Subscriber, p.config.Batch, func() error {
+	return p.add(subscriberConfig{SubscriberConfig: p.config.Subscriber}, p.config.Batch, func() error {
 		return p.router.HandleWithEvents(consumer, topic, publishTopic, handler, inner...)
 	})
 }
 
 // add calls the router, which calls newSubscriber for each of the consumer's topics.
-func (p *Pipeline) add(subscriber kafka.SubscriberConfig, batch int, toRouter func() error) error {
+func (p *Pipeline) add(subscriber subscriberConfig, batch int, toRouter func() error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.adding = sizedFor(subscriber, batch, postgres.PoolLimit(p.db))
+	p.adding = sizedFor(subscriber.SubscriberConfig, batch, postgres.PoolLimit(p.db))
 	if err := toRouter(); err != nil {
 		return prefixed(err)
 	}
-	p.transactions = max(p.transactions, cmp.Or(p.adding.Parallelism, defaultParallelism)/max(batch, 1))
+	if !subscriber.noTransaction {
+		p.transactions = max(p.transactions, cmp.Or(p.adding.Parallelism, defaultParallelism)/max(batch, 1))
+	}
 	return nil
 }
 

@@ -33,8 +33,10 @@ const (
 // Open connects to PostgreSQL and returns a pipeline with the settings that a service should have. Add consumers with Consume, then
 // call Run, and Close at the end. ctx limits only this call. With a nil logger, the pipeline logs through slog's default.
 //
-// Open fails if the database does not answer, lacks a migration or has stored another broker. It differs from New in these defaults:
-//   - It opens a pgx pool with 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
+// Open fails if the database does not answer, lacks a migration or has stored another broker. If the server allows no more connections,
+// Open logs that, and waits up to 30 s for one. It differs from New in these defaults:
+//   - It opens a pgx pool with up to 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
+//     It closes idle connections within 15 s, unless the URL has pool_max_conn_idle_time or pool_min_conns.
 //     It logs an error if two such processes exceed the connection limit of the role, the database or the server.
 //   - A commit wakes the relay at once, because the URL is also its DirectURL.
 //   - Upkeep is on: the process reconciles, and deletes events and inbox rows after 14 days. See UpkeepConfig.
@@ -50,7 +52,8 @@ func Open(ctx context.Context, databaseURL string, config Config, logger watermi
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("pipeline: invalid Config: %w", err)
 	}
-	pool, pooled, err := openPool(ctx, databaseURL)
+	room := &roomWait{logger: logger}
+	pool, pooled, err := openPool(ctx, databaseURL, room)
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: open: %w", err)
 	}
@@ -64,7 +67,7 @@ func Open(ctx context.Context, databaseURL string, config Config, logger watermi
 		return nil, errors.Join(err, closePool(db, pool))
 	}
 	p.pool = pool
-	if err := p.checkDatabase(ctx); err != nil {
+	if err := room.try(ctx, p.checkDatabase); err != nil {
 		return nil, errors.Join(fmt.Errorf("pipeline: open: %w", err), p.Close())
 	}
 	if !pooled {
@@ -93,7 +96,7 @@ func (c *Config) setServiceDefaults(databaseURL string, pooled bool) {
 }
 
 // openPool also reports whether a pooler is in between.
-func openPool(ctx context.Context, databaseURL string) (pool *pgxpool.Pool, pooled bool, err error) {
+func openPool(ctx context.Context, databaseURL string, room *roomWait) (pool *pgxpool.Pool, pooled bool, err error) {
 	if databaseURL == "" {
 		return nil, false, errors.New("the database's URL is empty")
 	}
@@ -101,8 +104,12 @@ func openPool(ctx context.Context, databaseURL string) (pool *pgxpool.Pool, pool
 	if err != nil {
 		return nil, false, err
 	}
-	if pooled, err = behindPooler(ctx, config.ConnConfig); err != nil {
-		return nil, false, postgres.ExplainRefusal(err)
+	err = room.try(ctx, func(ctx context.Context) (err error) {
+		pooled, err = behindPooler(ctx, config.ConnConfig)
+		return postgres.ExplainRefusal(err)
+	})
+	if err != nil {
+		return nil, false, err
 	}
 	if pooled && config.ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
 		config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // it encodes arguments in the same way
@@ -138,7 +145,7 @@ func (p *Pipeline) checkConnections(ctx context.Context) {
 	limit, err := postgres.ReadConnectionLimit(ctx, p.db)
 	if err != nil {
 		p.logger.Info("The limit on connections is unknown", watermill.LogFields{"error": err.Error()})
-	} else if err := limit.Check(int(p.pool.Config().MaxConns)); err != nil {
+	} else if err := limit.Check(int(p.pool.Config().MaxConns), !p.config.ConsumeOnly); err != nil {
 		p.logger.Error("The pool is too large for the limit on connections", err, nil)
 	}
 }

@@ -144,6 +144,7 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 //
 // If the tables are too old or the role lacks a right, Run logs the step and continues. If events stop for that reason, Health
 // and /readyz fail until you have taken that step. Only a relay without any tables ends Run, with outbox.ErrNotMigrated.
+// A server that allows no more connections never ends Run: relay and consumers log that, and wait.
 func (p *Pipeline) Run(ctx context.Context) error {
 	defer p.lifecycle.Watch(p.Running(), p.setup.Passed(), slices.Sorted(maps.Keys(p.subscribers())))()
 	defer context.AfterFunc(ctx, func() { p.stopping.Store(true) })()

@@ -5,16 +5,19 @@ import (
 	_ "embed"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/lib/pq"
 )
 
 const (
 	// servicePool serves one consumer at its default parallelism, the relay, upkeep and a few requests.
 	servicePool = 24
 
-	// besidePool is the most connections that a process has outside its pool: two of the relay, and one that wakes the subscribers.
-	besidePool = 3
+	// longestIdle is how long a process keeps a connection that it does not need, unless its address has idleParameter.
+	longestIdle   = 14 * time.Second
+	idleParameter = "pool_max_conn_idle_time"
 
 	// smallestPool leaves a connection for a handler, and one for everything else.
 	smallestPool = 2
@@ -23,9 +26,24 @@ const (
 //go:embed sql/connection_limit.sql
 var connectionLimitSQL string
 
-// ParseServicePool is ParsePool with the default size of a service's pool.
+// ParseServicePool is ParsePool with the defaults of a service's pool.
+//
+// pgx closes idle connections only in its health check, which also reverses their order. If checks were more frequent than the idle
+// time, the connections would take turns, and twice as many would stay.
 func ParseServicePool(address string) (*pgxpool.Config, error) {
+	half := (longestIdle / 2).String()
+	address = WithDefault(WithDefault(address, idleParameter, half), "pool_health_check_period", half)
 	return ParsePool(WithDefault(address, "pool_max_conns", strconv.Itoa(servicePool)))
+}
+
+// IdleTime returns how long to keep an unneeded connection to the address that belongs to no pool.
+func IdleTime(address string) time.Duration {
+	if config, err := pq.NewConfig(splitHosts(address)); err == nil {
+		if idle, err := time.ParseDuration(config.Runtime[idleParameter]); err == nil {
+			return idle
+		}
+	}
+	return longestIdle
 }
 
 // ConnectionLimit is the lowest of the limits of role, database and server. It says nothing behind a pooler.
@@ -45,7 +63,11 @@ func (l ConnectionLimit) String() string {
 }
 
 // Check returns an error unless two processes with such a pool fit, as they must during a deploy.
-func (l ConnectionLimit) Check(pool int) error {
+func (l ConnectionLimit) Check(pool int, relay bool) error {
+	besidePool := 1 // wakes the subscribers
+	if relay {
+		besidePool += 2 // one wakes it, and one reads
+	}
 	fitting := l.Connections/2 - besidePool
 	if pool <= fitting {
 		return nil

@@ -27,14 +27,20 @@ var rareRead = postgres.Tx{Idle: postgres.SettleTimeout, Planning: postgres.Inde
 
 // Direct is the relay's own connection for its frequent statements. It prepares them, because planning takes as long as running,
 // and it gets rows in binary. It is only an optimisation: after any failure the pool is used instead. A nil Direct is valid.
+//
+// A relay without events still polls, so the connection itself is never idle. It rests when reads have found nothing for idleTime.
 type Direct struct {
 	db        *sql.DB
 	connector *cuttable
+	idleTime  time.Duration
+	idle      *time.Timer // calls rest
 
 	mu         sync.Mutex
 	statements map[string]*sql.Stmt
 	again      time.Time // not to be used before
 	writeAgain time.Time
+	found      time.Time // when a read has last found events
+	resting    bool
 }
 
 // NewDirect checks the address but does not connect. Errors omit the address, because it may contain a password.
@@ -52,7 +58,27 @@ func NewDirect(address string, login postgres.ReadLogin) (*Direct, error) {
 	}}}
 	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(1)
-	return &Direct{db: db, connector: connector, statements: map[string]*sql.Stmt{}}, nil
+	d := &Direct{db: db, connector: connector, idleTime: postgres.IdleTime(address), statements: map[string]*sql.Stmt{}}
+	d.idle = time.AfterFunc(d.idleTime, d.rest)
+	return d, nil
+}
+
+// foundEvents postpones the rest. Only a second call within idleTime ends a rest, because a single event is not worth a login.
+func (d *Direct) foundEvents() {
+	if d == nil {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.resting, d.found = d.resting && time.Since(d.found) >= d.idleTime, time.Now()
+	d.idle.Reset(d.idleTime)
+}
+
+func (d *Direct) rest() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.resting = true
+	d.disconnect()
 }
 
 // query runs a statement. It returns false if the caller should use the pool.
@@ -121,6 +147,10 @@ func eachRow(ctx context.Context, stmt *sql.Stmt, args []any, row func(postgres.
 func (d *Direct) statement(ctx context.Context, query string) (*sql.Stmt, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.resting {
+		d.disconnect() // rest may have found it in use
+		return nil, errors.New("left alone until events flow")
+	}
 	if time.Now().Before(d.again) {
 		return nil, fmt.Errorf("left alone until %s", d.again)
 	}
@@ -144,6 +174,11 @@ func (d *Direct) failed() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.again = time.Now().Add(directPause)
+	d.disconnect()
+}
+
+// disconnect closes the connection, unless it is in use. The next statement opens another.
+func (d *Direct) disconnect() {
 	defer time.AfterFunc(closePatience, d.connector.cut).Stop()
 	d.db.SetMaxIdleConns(0) // closes it
 	d.db.SetMaxIdleConns(1)
@@ -154,6 +189,7 @@ func (d *Direct) Close() {
 	if d == nil {
 		return
 	}
+	d.idle.Stop()
 	defer time.AfterFunc(closePatience, d.connector.cut).Stop()
 	_ = d.db.Close() // no read is left that an error could affect
 }

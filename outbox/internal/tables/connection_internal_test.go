@@ -5,6 +5,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -87,4 +88,37 @@ func TestReceiptsAreWrittenOnceIfTheDirectConnectionLosesTheAnswer(t *testing.T)
 	require.NoError(t, err)
 	require.False(t, deaf.Load(), "an answer was lost")
 	require.Equal(t, 20, receiptCount(t, db))
+}
+
+func TestTheDirectConnectionIsOpenOnlyWhileEventsFlow(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	r := enterRelay(t, db)
+	shards := claimAll(t, r)
+	own, err := NewDirect(dsn+"&pool_max_conn_idle_time=1h", nil)
+	require.NoError(t, err)
+	defer own.Close()
+	require.Equal(t, time.Hour, own.idleTime)
+	openAfterRead := func(events int) bool {
+		res, err := NewReader(db, own, postgres.DefaultSchema, r.Anchor).read(t.Context(), plan(shards, 100))
+		require.NoError(t, err)
+		require.Len(t, res.Items, events)
+		return own.db.Stats().OpenConnections > 0
+	}
+	require.True(t, openAfterRead(0))
+
+	require.True(t, own.idle.Reset(0), "the hour passes")
+	require.Eventually(t, func() bool { return own.db.Stats().OpenConnections == 0 }, time.Minute, time.Millisecond)
+	for range 3 {
+		require.False(t, openAfterRead(0), "polls use the pool")
+	}
+
+	insertEvents(t, db, 1)
+	require.False(t, openAfterRead(1))
+	require.False(t, openAfterRead(1), "one read with events is no flow")
+	require.True(t, openAfterRead(1))
+	session := testkit.Scan[int](t, own.db, "select pg_backend_pid()")
+	require.True(t, openAfterRead(1))
+	require.Equal(t, session, testkit.Scan[int](t, own.db, "select pg_backend_pid()"))
+	require.True(t, own.idle.Stop(), "it will rest again")
 }

@@ -96,6 +96,9 @@ func (r Reader) Plan(p engine.ReadPlan) func(ctx context.Context) (engine.ReadRe
 
 // complete drops the events that do not fit into memory, and fetches the large ones among the others.
 func (r Reader) complete(ctx context.Context, res engine.ReadResult, maxBytes int64) (engine.ReadResult, error) {
+	if len(res.Items) > 0 {
+		r.direct.foundEvents()
+	}
 	res.Fit(maxBytes)
 	return res, r.readLarge(ctx, res.Items)
 }

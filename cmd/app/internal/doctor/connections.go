@@ -27,7 +27,7 @@ var connections = subject{
 		if err != nil {
 			return nil, err
 		}
-		if err := limit.Check(int(pool.MaxConns)); err != nil {
+		if err := limit.Check(int(pool.MaxConns), true); err != nil {
 			return []Check{warning(name, "%v; give this command the service's URL to check it", err)}, nil
 		}
 		return []Check{ok(name, "%s, which is enough for two processes with a pool of %d", limit, pool.MaxConns)}, nil
