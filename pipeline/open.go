@@ -34,7 +34,7 @@ const (
 // call Run, and Close at the end. ctx limits only this call. With a nil logger, the pipeline logs through slog's default.
 //
 // Open fails if the database does not answer, lacks a migration or has stored another broker. If the server allows no more connections,
-// Open logs that, and waits up to 30 s for one. It differs from New in these defaults:
+// Open logs that, and waits up to a minute for one. It differs from New in these defaults:
 //   - It opens a pgx pool with up to 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
 //     It closes idle connections within 15 s, unless the URL has pool_max_conn_idle_time or pool_min_conns.
 //     It logs an error if two such processes exceed the connection limit of the role, the database or the server.
@@ -104,29 +104,35 @@ func openPool(ctx context.Context, databaseURL string, room *roomWait) (pool *pg
 	if err != nil {
 		return nil, false, err
 	}
+	if pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config.Copy()); err != nil {
+		return nil, false, err
+	}
 	err = room.try(ctx, func(ctx context.Context) (err error) {
-		pooled, err = behindPooler(ctx, config.ConnConfig)
+		pooled, err = behindPooler(ctx, pool) // the pool keeps that connection, which may be the server's last
 		return postgres.ExplainRefusal(err)
 	})
 	if err != nil {
+		pool.Close()
 		return nil, false, err
 	}
 	if pooled && config.ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
+		pool.Close()
 		config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // it encodes arguments in the same way
+		pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config)
 	}
-	pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config)
 	return pool, pooled, err
 }
 
 // behindPooler compares the server's process id with the one that the login gave, which a pooler makes up.
-func behindPooler(ctx context.Context, config *pgx.ConnConfig) (bool, error) {
-	conn, err := pgx.ConnectConfig(ctx, config)
+func behindPooler(ctx context.Context, pool *pgxpool.Pool) (bool, error) {
+	conn, err := pool.Acquire(ctx)
 	if err != nil {
 		return false, err
 	}
+	defer conn.Release()
 	var process uint32
 	err = conn.QueryRow(ctx, "select pg_backend_pid()", pgx.QueryExecModeExec).Scan(&process)
-	return process != conn.PgConn().PID(), errors.Join(err, conn.Close(ctx))
+	return process != conn.Conn().PgConn().PID(), err
 }
 
 func (p *Pipeline) checkDatabase(ctx context.Context) error {

@@ -11,8 +11,8 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
-// roomTimeout is how long Open waits for a full server. Other processes close their idle connections in half that time.
-const roomTimeout = 30 * time.Second
+// roomTimeout is how long Open waits for a full server. That lets another process close its idle connections, or shut down.
+const roomTimeout = time.Minute
 
 // roomWait is the wait of one call of Open for a server that allows no more connections.
 type roomWait struct {

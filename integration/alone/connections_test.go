@@ -33,7 +33,7 @@ func limitedDatabase(t *testing.T) (db *sql.DB, dsn string, limit func(n string)
 // awaitError waits for an Error line whose error has the text.
 func awaitError(t *testing.T, logger *watermill.CaptureLoggerAdapter, text string) {
 	t.Helper()
-	require.Eventually(t, func() bool {
+	testkit.Eventually(t, func() bool {
 		return slices.ContainsFunc(logger.Captured()[watermill.ErrorLogLevel], func(line watermill.CapturedMessage) bool {
 			return strings.Contains(fmt.Sprint(line.Err), text)
 		})

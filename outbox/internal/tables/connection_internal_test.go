@@ -108,7 +108,7 @@ func TestTheDirectConnectionIsOpenOnlyWhileEventsFlow(t *testing.T) {
 	require.True(t, openAfterRead(0))
 
 	require.True(t, own.idle.Reset(0), "the hour passes")
-	require.Eventually(t, func() bool { return own.db.Stats().OpenConnections == 0 }, time.Minute, time.Millisecond)
+	testkit.Eventually(t, func() bool { return own.db.Stats().OpenConnections == 0 }, time.Minute, time.Millisecond)
 	for range 3 {
 		require.False(t, openAfterRead(0), "polls use the pool")
 	}
