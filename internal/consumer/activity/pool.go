@@ -23,6 +23,9 @@ const (
 
 	// These numbers of readings in a row change the verdict on a pool. The end takes longer, so that a pool at its limit logs few lines.
 	looksToBegin, looksToEnd = 3, 10
+
+	// ownUse is a pool that Millrace's own work fills for some seconds, as at a start. If no handler runs, its verdict takes looksToEnd.
+	ownUse = 2
 )
 
 var (
@@ -59,15 +62,15 @@ func (m *Monitor) PoolUsedUp() bool { return m.pool.usedUp.Load() }
 
 func (m *Monitor) lookAtPool() {
 	p := &m.pool
-	if !p.judge(usageOf(p.db)) {
-		p.log.Ended(m.logger, poolUsedUp, nil)
-		return
-	}
 	var attempts []string
 	for name, c := range m.Consumers() {
 		if stats := c.Stats(); stats.Attempts > 0 {
 			attempts = append(attempts, fmt.Sprintf("%s: %d for up to %s", name, stats.Attempts, stats.Longest.Round(100*time.Millisecond)))
 		}
+	}
+	if !p.judge(usageOf(p.db), len(attempts) > 0) {
+		p.log.Ended(m.logger, poolUsedUp, nil)
+		return
 	}
 	slices.Sort(attempts)
 	p.log.Failed(m.logger, poolUsedUp, errPool, watermill.LogFields{"max_open_connections": p.last.limit, "running_attempts": strings.Join(attempts, ", ")})
@@ -87,7 +90,7 @@ func usageOf(db *sql.DB) usage {
 }
 
 // judge takes the next reading, and reports whether the pool is used up.
-func (p *pool) judge(now usage) bool {
+func (p *pool) judge(now usage, handling bool) bool {
 	waits, waited := now.waits-p.last.waits, now.waited-p.last.waited
 	switch p.last = now; {
 	case now.limit == 0 || now.inUse < now.limit:
@@ -100,7 +103,7 @@ func (p *pool) judge(now usage) bool {
 	switch p.against++; {
 	case p.starved == p.usedUp.Load():
 		p.against = 0
-	case p.starved && p.against == looksToBegin, p.against == looksToEnd:
+	case p.starved && p.against >= looksToBegin && (handling || now.limit > ownUse), p.against == looksToEnd:
 		p.against = 0
 		p.usedUp.Store(p.starved)
 	}
