@@ -31,8 +31,7 @@ var connectionLimitSQL string
 // pgx closes idle connections only in its health check, which also reverses their order. If checks were more frequent than the idle
 // time, the connections would take turns, and twice as many would stay.
 func ParseServicePool(address string) (*pgxpool.Config, error) {
-	half := (longestIdle / 2).String()
-	address = WithDefault(WithDefault(address, idleParameter, half), "pool_health_check_period", half)
+	address = WithDefault(WithDefault(address, idleParameter, "5s"), "pool_health_check_period", "7s") // together within longestIdle
 	return ParsePool(WithDefault(address, "pool_max_conns", strconv.Itoa(servicePool)))
 }
 
