@@ -9,6 +9,13 @@ const fence = "on s.shard = t.shard and s.claim_id = t.claim_id and s.claim_vers
 // The migration with the functions of the log.
 const eventLog = "migrations/sql/00037_event_log.sql"
 
+// neverRenews lets a relay claim its shards, and then wait until its lease has run out.
+var neverRenews = edit{"outbox/relay_lease.go", "interval := k.register.Lease / 3", "interval := k.register.Lease * 3"}
+
+// sendsTwice gives each batch to the publisher twice, with either broker.
+var sendsTwice = edit{"forwarder/carrier_publisher.go", "	var results atomic.Int64\n",
+	"	p.producer.Produce(b.Context(), b.Topic(), b.Generation(), outgoing, func(int, event.Receipt, error) {})\n	var results atomic.Int64\n"}
+
 // bugs are faults that systems like this one have had, or were close to having.
 var bugs = []bug{
 	{
@@ -143,6 +150,21 @@ var bugs = []bug{
 			"where r.relay_id is null or r.relay_id = any($4::text[]::uuid[])"}},
 		scenarios: []scenario{in("./forwarder", "TestShardsOfACrashedRelayAreTakenOverWhenItsLeaseHasEnded")},
 		outside:   labRun{"--case=send-before-mark"},
+	},
+	{
+		name: "a relay that never renews", what: "the relay starts over after each lease",
+		edits:     []edit{neverRenews},
+		scenarios: []scenario{labReports{"lease not kept"}},
+	},
+	{
+		name: "a relay that sends twice", what: "each event is on its topic twice",
+		edits:     []edit{sendsTwice},
+		scenarios: []scenario{labReports{"unexplained duplicate"}},
+	},
+	{
+		name: "a relay that never renews and sends twice", what: "its lost leases look like the cause of its duplicates",
+		edits:     []edit{neverRenews, sendsTwice},
+		scenarios: []scenario{labReports{"lease not kept"}},
 	},
 	{
 		name: "unfenced quarantine", what: "a replaced owner takes an event from its successor",

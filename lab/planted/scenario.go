@@ -141,6 +141,35 @@ func (c command) run(ctx context.Context, overlay string, output io.Writer) (fou
 	return "", fmt.Errorf("%s: %w", c.name(), err)
 }
 
+// labReports is a violation that the lab must report on each broker, in a case that injects no fault into a relay.
+type labReports struct{ violation string }
+
+func (l labReports) name() string { return "millrace lab on each broker: " + l.violation }
+
+func (l labReports) run(ctx context.Context, overlay string, output io.Writer) (found string, err error) {
+	dir, err := workspace()
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(dir)
+	binary, err := build(ctx, overlay, dir, output)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", l.name(), err)
+	}
+	for _, broker := range []string{"--broker=postgres", "--kafka=embedded"} {
+		var report strings.Builder
+		err := execute(ctx, io.MultiWriter(output, &report), binary, "lab", "--case=c0", "--seed=2", "--json", broker, "--state-dir="+filepath.Join(dir, "state"))
+		var exit *exec.ExitError
+		if err != nil && (!errors.As(err, &exit) || exit.ExitCode() != codeTrouble) {
+			return "", fmt.Errorf("%s: %w", l.name(), err)
+		}
+		if exit == nil || !strings.Contains(report.String(), l.violation) {
+			return "", nil
+		}
+	}
+	return l.name(), nil
+}
+
 // workspace creates a directory that PostgreSQL can enter. Under root, PostgreSQL runs as another user.
 func workspace() (dir string, err error) {
 	if dir, err = os.MkdirTemp("", "planted-"); err != nil {

@@ -80,6 +80,8 @@ func TestLabNamesWrongFlags(t *testing.T) {
 		"--kills -1":                           "--kills",
 		"--stride 0":                           "--stride",
 		"--stride 3":                           "--stride",
+		"--shards 0":                           "--shards",
+		"--shards 1025":                        "--shards",
 		"--parallel 0":                         "--parallel",
 		"--case boundaries --matrix":           "--matrix",
 		"--case boundaries --kills 3":          "--kills",

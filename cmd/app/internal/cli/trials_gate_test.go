@@ -118,6 +118,16 @@ func TestLabReportsTheLossOfTheWrongOrder(t *testing.T) {
 	require.InDelta(t, 0, report.Cases[0].Observed["deliveries"], 0)
 }
 
+// The seed asks for three relays, of which only one could have the shard.
+func TestLabWithOneShardSaysWhichCaseNeedsMore(t *testing.T) {
+	t.Parallel()
+	done := run(t, lab(t, "--case", "c2", "--seed", "3", "--shards", "1"))
+	require.Zero(t, done.code, "%s\n%s", done.stdout, done.stderr)
+	var report labReport
+	done.document(t, &report)
+	require.InDelta(t, 8, report.Cases[0].Observed["needs_shards"], 0)
+}
+
 // An interrupt stops the workers, removes their data, and says how to continue.
 func TestInterruptedLabLeavesNothing(t *testing.T) {
 	t.Parallel()

@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/trials/crash"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/migrations"
 )
 
 type labFlags struct {
@@ -28,6 +29,7 @@ type labFlags struct {
 	failFast bool
 	stride   int
 	parallel int
+	shards   int
 	record   string
 	commit   string
 }
@@ -52,10 +54,15 @@ topics and consumer group. Exit code 3 means that a check failed.
 
 With --broker postgres, the lab needs no Kafka. It then runs the cases log-*, and leaves out c4, restored and two-databases.
 
+A relay that keeps losing its lease fails the case. "lost leases" counts all losses, also those to a stall or a crash.
+"second try" means that other relays did the work before the chosen relay could crash, so the case ran again.
+"needs shards" means that the case ran with one relay, because --shards is too low to give work to several.
+
 The cases: ` + strings.Join(append(crash.Names(), crash.KillsCase), ", ") + `.`,
 		Example: `  millrace lab --case all
   millrace lab --case c4 --matrix
   millrace lab --case all --broker postgres
+  millrace lab --case all --shards 1
   millrace lab --case boundaries --stride 10
   millrace lab --case all --matrix --seed 7 --kills 100 --kafka real --record lab.jsonl`,
 		Args: command.NoArgs,
@@ -69,6 +76,7 @@ The cases: ` + strings.Join(append(crash.Names(), crash.KillsCase), ", ") + `.`,
 	cmd.Flags().BoolVar(&f.failFast, "fail-fast", false, "end with the first case that fails")
 	cmd.Flags().IntVar(&f.stride, "stride", 1, "with --case boundaries: kill at every Nth read or write")
 	cmd.Flags().IntVar(&f.parallel, "parallel", 3, "cases at once")
+	cmd.Flags().IntVar(&f.shards, "shards", crash.DefaultShards, "shards of each case's outbox")
 	cmd.Flags().StringVar(&f.record, "record", "", "append a line of JSON for each case to this file")
 	cmd.Flags().StringVar(&f.commit, "commit", command.Revision(), "with --record: the commit to record, if the executable does not know it")
 	command.OutputFlags(cmd)
@@ -100,6 +108,8 @@ func (f labFlags) check() error {
 		return errors.New("--stride needs --case boundaries")
 	case f.parallel < 1 || f.parallel > 16:
 		return fmt.Errorf("--parallel %v must be between 1 and 16", f.parallel)
+	case f.shards < 1 || f.shards > migrations.MaxShards:
+		return fmt.Errorf("--shards %v must be between 1 and %d", f.shards, migrations.MaxShards)
 	case (f.matrix || f.kills > 0) && f.name == crash.BoundariesCase:
 		return errors.New("remove --matrix and --kills: they do not apply to --case boundaries")
 	}
@@ -145,7 +155,8 @@ func (a *app) labOn(ctx context.Context, db *sql.DB, c config.Config, record *la
 	ctx, failed := context.WithCancelCause(ctx)
 	defer failed(nil)
 	lab := crash.Config{
-		DB: db, DatabaseURL: command.WithParameters(c.DatabaseURL), OnPostgres: c.Broker == config.PostgresBroker, Seed: f.seed, Parallel: f.parallel, WorkerLog: log,
+		DB: db, DatabaseURL: command.WithParameters(c.DatabaseURL), OnPostgres: c.Broker == config.PostgresBroker,
+		Seed: f.seed, Shards: f.shards, Parallel: f.parallel, WorkerLog: log,
 		Done: func(r crash.Result, done, total int) {
 			bar.At("cases", done, total)
 			record.add(r)
@@ -193,6 +204,7 @@ func (a *app) labOn(ctx context.Context, db *sql.DB, c config.Config, record *la
 // labRecord is a file that collects the results of many runs, one line each. A nil labRecord writes nothing.
 type labRecord struct {
 	seed   uint64
+	shards int
 	commit string
 	kafka  string
 	server string
@@ -218,6 +230,9 @@ type labLine struct {
 	Kills      int       `json:"kills"`
 	Violations []string  `json:"violations"`
 	Seconds    float64   `json:"seconds"`
+	Shards     int       `json:"shards,omitempty"`
+	LostLeases int       `json:"lost_leases,omitempty"`
+	SecondTry  bool      `json:"second_try,omitempty"`
 
 	// lab/planted sets these fields in its lines about planted bugs.
 	Bug      string `json:"bug,omitempty"`
@@ -234,7 +249,7 @@ func openLabRecord(f labFlags) (*labRecord, error) {
 	if err != nil {
 		return nil, command.Usage(fmt.Errorf("--record: %w", err))
 	}
-	return &labRecord{seed: f.seed, commit: f.commit, file: file}, nil
+	return &labRecord{seed: f.seed, shards: f.shards, commit: f.commit, file: file}, nil
 }
 
 // on records which Kafka and which PostgreSQL the results come from.
@@ -258,6 +273,7 @@ func (l *labRecord) add(r crash.Result) {
 		At: time.Now().UTC().Truncate(time.Millisecond), Commit: l.commit, Kafka: l.kafka, Postgres: l.server, Seed: l.seed, Case: r.Case, Action: string(r.Action),
 		Relays: r.Relays, Batch: r.Batch, Passed: r.Passed, Reached: r.Reached, Kills: r.Kills,
 		Violations: append([]string{}, r.Violations...), Seconds: roundedSeconds(r.Seconds),
+		Shards: l.shards, LostLeases: r.LostLeases, SecondTry: r.SecondTry,
 	}
 	l.err = errors.Join(l.err, json.NewEncoder(l.file).Encode(line))
 }

@@ -38,16 +38,20 @@ type labCase struct {
 	Kills      int            `json:"kills"`
 	Seconds    float64        `json:"seconds"`
 
-	what string
+	what       string
+	remarkable bool // Observed has remarks
 }
 
 func newLabReport(results []crash.Result) labReport {
 	report := labReport{Cases: []labCase{}}
 	for _, r := range results {
+		observed := remarks(r)
+		remarkable := len(observed) > 0
+		maps.Copy(observed, r.Observed)
 		report.Cases = append(report.Cases, labCase{
 			Case: r.Case, Action: string(r.Action), Relays: r.Relays, Batch: r.Batch, Passed: r.Passed, Reached: r.Reached,
-			Expected: r.Expected, Observed: r.Observed, Violations: append([]string{}, r.Violations...), Kills: r.Kills,
-			Seconds: roundedSeconds(r.Seconds), what: r.What,
+			Expected: r.Expected, Observed: observed, Violations: append([]string{}, r.Violations...), Kills: r.Kills,
+			Seconds: roundedSeconds(r.Seconds), what: r.What, remarkable: remarkable,
 		})
 		if r.Passed {
 			report.Passed++
@@ -65,10 +69,25 @@ func newLabReport(results []crash.Result) labReport {
 	return report
 }
 
+// remarks returns the observations that the table shows even for a case that has passed.
+func remarks(r crash.Result) map[string]any {
+	all := map[string]any{}
+	if r.LostLeases > 0 {
+		all["lost_leases"] = r.LostLeases
+	}
+	if r.SecondTry {
+		all["second_try"] = true
+	}
+	if r.NeedsShards > 0 {
+		all["needs_shards"] = r.NeedsShards
+	}
+	return all
+}
+
 func roundedSeconds(s float64) float64 { return math.Round(s*1000) / 1000 }
 
-// show draws a grid of crash points and actions. It then compares expected and observed results for the named cases, the sweep and
-// the failed cases.
+// show draws a grid of crash points and actions. It then compares expected and observed results for the named cases, the sweep,
+// the failed cases and those with remarks.
 func (r labReport) show(t table.Writer) {
 	actions := slices.DeleteFunc(crash.Actions(), func(a crash.Action) bool {
 		return !slices.ContainsFunc(r.Cases, func(c labCase) bool { return c.Action == string(a) })
@@ -100,7 +119,7 @@ func (r labReport) show(t table.Writer) {
 	t.AppendFooter(table.Row{fmt.Sprintf("%d passed", r.Passed),
 		command.Verdict(r.Failed) + command.Painted(fmt.Sprintf(" failed, %d of %d crash points reached, %d kills", r.Reached, r.Points, r.Kills))})
 	for _, c := range r.Cases {
-		if c.Passed && c.Action != "" && !strings.HasPrefix(c.Case, crash.BoundariesCase) {
+		if c.Passed && !c.remarkable && c.Action != "" && !strings.HasPrefix(c.Case, crash.BoundariesCase) {
 			continue
 		}
 		t.AppendSeparator()

@@ -19,9 +19,9 @@ func Boundaries(ctx context.Context, c Config, stride int) ([]Result, error) {
 	counting := sweep{}
 	totals := map[role]int64{}
 	counting.counted = func(of role, crossed int64) { totals[of] = crossed }
-	if _, err := Run(ctx, Config{
-		DB: c.DB, DatabaseURL: c.DatabaseURL, Brokers: c.Brokers, OnPostgres: c.OnPostgres, WorkerLog: c.WorkerLog, Done: func(Result, int, int) {},
-	}, []Case{{Name: BoundariesCase, Relays: 1, Batch: 50, play: counting.play}}); err != nil {
+	silent := c
+	silent.Done = func(Result, int, int) {}
+	if _, err := Run(ctx, silent, []Case{{Name: BoundariesCase, Relays: 1, Batch: 50, play: counting.play}}); err != nil {
 		return nil, err
 	}
 	var cases []Case
@@ -51,6 +51,7 @@ func Boundaries(ctx context.Context, c Config, stride int) ([]Result, error) {
 			tried++
 			covered += r.Kills
 			sum.Kills += r.Kills
+			sum.LostLeases += r.LostLeases
 			sum.Seconds += r.Seconds
 			for _, v := range r.Violations {
 				sum.add(fmt.Sprintf("place %d: %s", 1+(tried-1)*stride, v))
@@ -100,7 +101,10 @@ func (w sweep) play(ctx context.Context, s *stage, _ *rand.Rand, result *Result)
 			return err
 		}
 	}
-	if err := s.settle(ctx); err != nil {
+	if err := s.finish(ctx); err != nil { // The wait of proveLeases would only add places at which the workers are idle.
+		return err
+	}
+	if err := s.shutDown(ctx); err != nil {
 		return err
 	}
 	for _, p := range s.processes {

@@ -96,7 +96,7 @@ func twoDatabases(ctx context.Context, t *turn) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(migrations.Up(ctx, t.db, migrations.Config{Schema: other, Shards: shards}), journal.Create(ctx, t.db)); err != nil {
+	if err := errors.Join(migrations.Up(ctx, t.db, migrations.Config{Schema: other, Shards: t.shards}), journal.Create(ctx, t.db)); err != nil {
 		return err
 	}
 	if err := t.relayWith(ctx, 1); err != nil {

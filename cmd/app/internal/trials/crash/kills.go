@@ -122,7 +122,7 @@ func (k kills) strike(ctx context.Context, s *stage, r *rand.Rand) error {
 			continue
 		}
 		victim := live[r.IntN(len(live))]
-		s.injected("kill of a " + string(victim.order.Role))
+		s.injected(victim.order.Role, time.Now())
 		victim.kill()
 		s.kills++
 		if victim.order.Role == writerRole {

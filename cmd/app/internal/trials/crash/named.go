@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/lab"
@@ -123,14 +124,24 @@ func sendBeforeMark(ctx context.Context, t *turn) error {
 	return t.twice(ctx)
 }
 
-// twice expects two deliveries and one effect, and then judges the history.
+// twice expects two deliveries and one effect, and then judges the history. Each lease that a stall has cost can add a delivery.
 func (t *turn) twice(ctx context.Context) error {
 	h, err := t.history(ctx)
 	if err != nil {
 		return err
 	}
+	lost, err := t.lostLeases(ctx)
+	if err != nil {
+		return err
+	}
+	most := 2
+	for _, l := range lost {
+		if l.stalled {
+			most++
+		}
+	}
 	t.result.Observed["deliveries"] = len(h.Records)
-	if len(h.Records) != 2 || len(h.Effects) != 1 {
+	if len(h.Records) < 2 || len(h.Records) > most || len(h.Effects) != 1 {
 		t.result.add(fmt.Sprintf("%d deliveries and %d effects", len(h.Records), len(h.Effects)))
 	}
 	if !t.result.Reached {
@@ -222,7 +233,7 @@ func mixedBatch(ctx context.Context, t *turn) error {
 	}
 	relay.kill()
 	t.kills++
-	t.injected("the relay was killed")
+	t.injected(relayRole, time.Now())
 	confirmed, err := t.count(ctx, "select count(*) from {{schema}}.outbox_receipt")
 	if err != nil {
 		return err

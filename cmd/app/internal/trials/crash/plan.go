@@ -19,7 +19,8 @@ type Case struct {
 	Relays int
 	Batch  int
 
-	nth  int // tells equal cases apart
+	role role // that crashes at a crash point
+	nth  int  // tells equal cases apart
 	play func(ctx context.Context, s *stage, r *rand.Rand, result *Result) error
 }
 
@@ -97,7 +98,7 @@ func (p Point) product() []Case {
 
 func (p Point) with(action Action, relays, batch int) Case {
 	c := cell{p, action, relays, batch}
-	return Case{Name: p.Name, Action: action, Relays: relays, Batch: batch, play: c.play}
+	return Case{Name: p.Name, Action: action, Relays: relays, Batch: batch, role: p.role, play: c.play}
 }
 
 // source returns the case's own random numbers, so that parallel cases do not affect each other.
@@ -256,6 +257,9 @@ const (
 // Actions returns all actions, in the order of the matrix.
 func Actions() []Action { return []Action{Kill, Stop, Reset, Error, Panic} }
 
+// DefaultShards is the number of shards with which each of three relays gets enough events to reach its crash points.
+const DefaultShards = 8
+
 // Config says what the lab works on.
 type Config struct {
 	DB          *sql.DB
@@ -263,6 +267,7 @@ type Config struct {
 	Brokers     kafka.Connection
 	OnPostgres  bool // PostgreSQL is the broker, and Brokers is empty
 	Seed        uint64
+	Shards      int // of each case's outbox; 0 means DefaultShards
 	Parallel    int // cases at once
 
 	WorkerLog io.Writer                       // what the workers say

@@ -49,7 +49,6 @@ type publisher struct {
 	forwarder.Producer
 	trigger *trigger
 	sockets *sockets
-	leases  leaseWatch
 
 	mu      sync.Mutex
 	handed  int
@@ -57,13 +56,12 @@ type publisher struct {
 }
 
 func newPublisher(out forwarder.Producer, w *worker) *publisher {
-	return &publisher{Producer: out, trigger: w.trigger, sockets: &w.sockets, leases: leaseWatch{report: w.say}, refused: map[string]uint64{}}
+	return &publisher{Producer: out, trigger: w.trigger, sockets: &w.sockets, refused: map[string]uint64{}}
 }
 
 func (p *publisher) Produce(
 	ctx context.Context, topic string, generation uint64, msgs []*message.Message, onResult func(int, event.Receipt, error),
 ) {
-	p.leases.watch(ctx)
 	p.mu.Lock()
 	refused, before := generation <= p.refused[topic], p.handed
 	if !refused {

@@ -1,10 +1,12 @@
 package crash
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"slices"
 	"sync"
 	"time"
 
@@ -37,8 +39,10 @@ func Run(ctx context.Context, c Config, cases []Case) ([]Result, error) {
 	for n, one := range cases {
 		group.Go(func() error {
 			result, err := c.run(running, one)
-			if err == nil && result.bypassed() {
+			if err == nil && one.bypassed(result) {
+				lost := result.LostLeases
 				result, err = c.run(running, one)
+				result.SecondTry, result.LostLeases = true, lost+result.LostLeases
 			}
 			if err != nil && running.Err() != nil {
 				return fmt.Errorf("%s: %w", one.Name, err)
@@ -63,6 +67,12 @@ func Run(ctx context.Context, c Config, cases []Case) ([]Result, error) {
 		}
 	}
 	return ended, err
+}
+
+// bypassed reports whether other relays may have done the faulty relay's work, and nothing else went wrong. That happens if a stall
+// costs it its shards. Such a run has tested no crash.
+func (c Case) bypassed(r Result) bool {
+	return c.role == relayRole && r.Relays > 1 && slices.Equal(r.Violations, []string{notReached})
 }
 
 // ready waits until the broker serves consumer groups. That takes a moment after its start.
@@ -102,11 +112,11 @@ func (c Config) run(ctx context.Context, one Case) (result Result, err error) {
 	if err := s.set(ctx, one.Name != migrateCase); err != nil {
 		return result, err
 	}
-	if err := one.play(ctx, s, one.source(c.Seed), &result); err != nil {
+	err = one.play(ctx, s, one.source(c.Seed), &result)
+	if err = cmp.Or(err, s.reportLeases(ctx, &result)); err != nil {
 		s.reportWorkers(&result) // one of them may be the cause
 		return result, err
 	}
-	s.reportLeases(&result)
 	if one.Action != "" && !result.Reached {
 		result.add(notReached)
 	}
@@ -136,6 +146,10 @@ type Result struct {
 	Violations []string
 	Kills      int
 	Seconds    float64
+
+	LostLeases  int  // that relays had to replace, in both tries
+	SecondTry   bool // the first try did not reach its crash point
+	NeedsShards int  // if not 0, the case ran with one relay, because several need this many shards
 }
 
 func (r *Result) add(violations ...string) { r.Violations = append(r.Violations, violations...) }
@@ -232,7 +246,7 @@ func count(h lab.History, to map[string]any) {
 	to["claims"], to["quarantined"] = claims, len(h.Quarantined)
 }
 
-// aftermath is how long a fault may still cause a duplicate: one lease plus one request.
+// aftermath is how long an injected fault may still cause a duplicate: one lease plus one request.
 const aftermath = lease + 25*time.Second
 
 // kafka is how the checker reaches the brokers.
@@ -257,10 +271,13 @@ func (s *stage) history(ctx context.Context) (lab.History, error) {
 		return lab.History{}, err
 	}
 	h.Outbox, h.Records = append(h.Outbox, cleaned...), s.afterKeptLog(h.Records)
+	lost, err := s.lostLeases(ctx)
+	if err != nil {
+		return lab.History{}, err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h.Aftermath = aftermath
-	h.Faults = append(h.Faults, s.faults...)
+	h.Faults = append(lost.faults(), s.faults...) // without the journal's takeovers, which a broken relay can cause itself
 	h.Operations = append(h.Operations, s.attempts...)
 	return h, nil
 }

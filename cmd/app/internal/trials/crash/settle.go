@@ -23,9 +23,19 @@ const (
 	asideSQL  = `select count(*) from {{schema}}.inbox where state in ('parked', 'blocked')`
 )
 
-// settle waits until all committed events are sent and handled. It then stops the relays before the consumers, so that no record
-// arrives late. judge reports any work that is left.
+// settle lets the workers finish, checks that the relays can keep their leases, and stops all. judge reports any work that is left.
 func (s *stage) settle(ctx context.Context) error {
+	if err := s.finish(ctx); err != nil {
+		return err
+	}
+	if err := s.proveLeases(ctx, patience); err != nil {
+		return err
+	}
+	return s.shutDown(ctx)
+}
+
+// finish waits until all committed events are sent and handled.
+func (s *stage) finish(ctx context.Context) error {
 	sent := s.is(0, unsentSQL)
 	for _, settled := range []func() error{
 		func() error { return s.settled(ctx, sent) },
@@ -37,6 +47,11 @@ func (s *stage) settle(ctx context.Context) error {
 			return err
 		}
 	}
+	return nil
+}
+
+// shutDown stops the relays before the consumers, so that no record arrives late.
+func (s *stage) shutDown(ctx context.Context) error {
 	s.end(relayRole)
 	if err := s.consumed(ctx); err != nil {
 		return err
@@ -92,15 +107,20 @@ func (s *stage) end(of role) {
 	}
 }
 
-// owned reports whether the running relays own all shards, so that no takeover is pending.
-func (s *stage) owned(ctx context.Context) (bool, error) {
-	var names []string
+// relayNames returns the names of the running relays.
+func (s *stage) relayNames() (names []string) {
 	for _, p := range s.live(relayRole) {
 		names = append(names, p.order.Name)
 	}
+	return names
+}
+
+// owned reports whether the running relays own all shards, so that no takeover is pending.
+func (s *stage) owned(ctx context.Context) (bool, error) {
+	names := s.relayNames()
 	n, err := s.count(ctx, `select count(*) from {{schema}}.outbox_shard s join {{schema}}.outbox_relay r on r.relay_id = s.relay_id
 		where r.name = any($1)`, pq.Array(names))
-	return n == shards || len(names) == 0, err
+	return n == s.shards || len(names) == 0, err
 }
 
 // alone says whether the group has only one member and that one has all partitions.
@@ -225,5 +245,5 @@ func (w *worker) purge(ctx context.Context) error {
 }
 
 func (w *worker) migrate(ctx context.Context) error {
-	return migrations.Up(ctx, w.db, migrations.Config{Schema: w.Schema, Shards: shards})
+	return migrations.Up(ctx, w.db, migrations.Config{Schema: w.Schema, Shards: w.Shards})
 }

@@ -56,12 +56,16 @@ type stage struct {
 	schema  string // quoted
 	journal *lab.Journal
 
+	shards    int
 	batch     int
 	maxBytes  int    // the largest record that relays send
 	fail      string // how consumers fail
 	watched   bool   // a trigger records deletions from the outbox
 	processes []*process
 	unwell    []string // processes that did not end as they should
+
+	stopPulse func() error // nil until watchLeases
+	unkept    []string     // the violations that proveLeases has found
 
 	reconciled int64 // operations, by the last run of the ledger
 
@@ -70,15 +74,13 @@ type stage struct {
 	attempts []lab.Operation
 	faults   []lab.Fault
 	kills    int
-
-	lostLeases int
 }
 
 func newStage(c Config, name string) (*stage, error) {
 	journal, err := lab.NewJournal(lab.JournalConfig{Schema: name + journalSuffix})
 	return &stage{
 		db: c.DB, dsn: c.DatabaseURL, brokers: c.Brokers, log: c.WorkerLog, journal: journal, name: name, schema: pq.QuoteIdentifier(name),
-		onPostgres: c.OnPostgres,
+		onPostgres: c.OnPostgres, shards: cmp.Or(c.Shards, DefaultShards),
 	}, err
 }
 
@@ -88,7 +90,7 @@ func (s *stage) set(ctx context.Context, tables bool) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
 	defer cancel()
 	if tables {
-		if err := migrations.Up(ctx, s.db, migrations.Config{Schema: s.name, Shards: shards}); err != nil {
+		if err := migrations.Up(ctx, s.db, migrations.Config{Schema: s.name, Shards: s.shards}); err != nil {
 			return err
 		}
 		if err := s.tables(ctx); err != nil {
@@ -110,7 +112,10 @@ func (s *stage) tables(ctx context.Context) error {
 	if err := s.journal.Create(ctx, s.db); err != nil {
 		return err
 	}
-	return s.journal.Watch(ctx, s.db, s.name)
+	if err := s.journal.Watch(ctx, s.db, s.name); err != nil {
+		return err
+	}
+	return s.watchLeases(ctx)
 }
 
 func (s *stage) topics() []string { return []string{s.name, s.name + ".dlq"} }
@@ -122,9 +127,13 @@ func (s *stage) clear(ctx context.Context) error {
 	for _, p := range s.processes {
 		p.kill()
 	}
+	var pulseErr error
+	if s.stopPulse != nil {
+		pulseErr = s.stopPulse()
+	}
 	schemas := []string{s.schema, pq.QuoteIdentifier(s.name + otherSuffix), pq.QuoteIdentifier(s.name + otherSuffix + journalSuffix)}
 	_, err := s.db.ExecContext(ctx, "drop schema if exists "+strings.Join(schemas, ", ")+" cascade")
-	err = errors.Join(err, s.journal.Drop(ctx, s.db))
+	err = errors.Join(pulseErr, err, s.journal.Drop(ctx, s.db))
 	if s.onPostgres {
 		return err
 	}
@@ -139,7 +148,7 @@ func (s *stage) clear(ctx context.Context) error {
 // start starts a worker on this stage.
 func (s *stage) start(o order) (*process, error) {
 	o.DSN, o.Schema, o.Brokers, o.Topic, o.Group = s.dsn, cmp.Or(o.Schema, s.name), s.brokers.Brokers, s.name, s.name
-	o.Lease, o.Batch, o.OnPostgres = lease, s.batch, s.onPostgres
+	o.Lease, o.Batch, o.OnPostgres, o.Shards = lease, s.batch, s.onPostgres, s.shards
 	if o.Role == consumerRole {
 		o.Fail = s.fail
 		if o.Batch == 1 {
@@ -150,7 +159,7 @@ func (s *stage) start(o order) (*process, error) {
 	if o.Name == successorName { // Each successor needs a name that no dead relay has.
 		o.Name += "-" + uuid.NewString()[:8]
 	}
-	p, err := start(o, s.log, s.hear)
+	p, err := start(o, s.log, func(said word) { s.hear(o.Role, said) })
 	if err != nil {
 		return nil, err
 	}
@@ -161,16 +170,12 @@ func (s *stage) start(o order) (*process, error) {
 }
 
 // hear records a writer's outcomes and the time of a worker's fault.
-func (s *stage) hear(said word) {
+func (s *stage) hear(from role, said word) {
+	if said.Reached {
+		s.injected(from, said.At)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if said.Reached {
-		s.faults = append(s.faults, lab.Fault{From: said.At, What: "the case's own"})
-	}
-	if said.LeaseLost { // The stall began up to one lease earlier.
-		s.lostLeases++
-		s.faults = append(s.faults, lab.Fault{From: said.At.Add(-lease), Until: said.At, What: "a relay's lease ran out"})
-	}
 	for _, operation := range said.Operations {
 		s.attempt(operation, said.Outcome)
 	}
@@ -184,11 +189,14 @@ func (s *stage) attempt(operation int, outcome lab.Outcome) {
 	})
 }
 
-// injected records a fault that the parent causes.
-func (s *stage) injected(what string) {
+// injected records a fault that the lab causes. Only relays send, so the fault of another worker explains no duplicate.
+func (s *stage) injected(into role, at time.Time) {
+	if into != relayRole {
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.faults = append(s.faults, lab.Fault{From: time.Now(), What: what})
+	s.faults = append(s.faults, lab.Fault{From: at, Until: at.Add(aftermath), What: "injected into a relay"})
 }
 
 // ask adds operations for write to apply.

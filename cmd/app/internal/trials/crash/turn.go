@@ -30,6 +30,9 @@ type cell struct {
 // play injects the fault, lets the system recover and judges the result.
 func (c cell) play(ctx context.Context, s *stage, r *rand.Rand, result *Result) error {
 	result.Expected, result.What = c.Expected, c.What
+	if c.role == relayRole && c.relays > 1 && s.shards < DefaultShards { // The faulty relay might get no events.
+		c.relays, result.Relays, result.NeedsShards = 1, 1, DefaultShards
+	}
 	s.batch, s.fail = c.batch, c.fail
 	f := c.where(r, c.action, c.batch)
 	f.Action = c.action
@@ -171,14 +174,14 @@ func (t *turn) crashConsumer(ctx context.Context) error {
 // faulty is the name of the relay that crashes.
 const faulty = "faulty"
 
-// relayWith starts relays and waits until each has its share.
+// relayWith starts relays and waits until each has its share, or each shard has its own relay.
 func (t *turn) relayWith(ctx context.Context, n int) error {
 	for i := range n {
 		if _, err := t.start(order{Role: relayRole, Name: fmt.Sprint("relay-", i)}); err != nil {
 			return err
 		}
 	}
-	return until(ctx, patience, t.is(n, `select count(distinct relay_id) from {{schema}}.outbox_shard`))
+	return until(ctx, patience, t.is(min(n, t.shards), `select count(distinct relay_id) from {{schema}}.outbox_shard`))
 }
 
 // owns says whether the relay of that name has at least the given number of shards.

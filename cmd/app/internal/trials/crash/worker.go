@@ -119,8 +119,6 @@ type word struct {
 	Outcome    lab.Outcome `json:"outcome,omitempty"`
 	// Fenced says that the relay's receipts were refused, because others own its shards.
 	Fenced bool `json:"fenced,omitempty"`
-	// LeaseLost says that the relay could not renew its lease in time.
-	LeaseLost bool `json:"lease_lost,omitempty"`
 	// Failure is the error with which the worker ends.
 	Failure string `json:"failure,omitempty"`
 	// Foreign says that the consumer has logged an error about the offsets of another database.
@@ -150,6 +148,7 @@ type order struct {
 	Role    role
 	DSN     string
 	Schema  string
+	Shards  int
 	Brokers []string
 	Topic   string
 	Group   string // the consumer
@@ -184,11 +183,8 @@ const (
 	failAlways = "always"
 )
 
-const (
-	// The events belong to this many aggregates, which are spread over this many shards.
-	aggregates = 24
-	shards     = 8
-)
+// aggregates is the number of aggregates that the events belong to.
+const aggregates = 24
 
 // poisoned reports whether a failing consumer fails on this operation's event.
 func poisoned(operation int) bool { return operation%aggregates == 5 && operation < 2*aggregates }
