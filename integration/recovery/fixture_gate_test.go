@@ -25,6 +25,9 @@ import (
 
 const patience = 2 * time.Minute
 
+// roundTrips is about how many a parked job takes from the outbox to its effect.
+const roundTrips = 12
+
 // publishSQL writes any number of jobs in one round trip, so that a writer that has fallen behind soon catches up.
 const publishSQL = `select millrace.publish($1, 'queued', jsonb_build_object('Key', n % $2::int, 'N', n), 'customer', (n % $2::int)::text)
 	from generate_series($3::int, $4::int) n`
@@ -43,6 +46,9 @@ type service struct {
 	config   pipeline.Config
 	consumer string
 	queued   handlers.Event[job]
+
+	fixedRate bool         // the writer keeps its rate however slow the machine is
+	delay     atomic.Int64 // nanoseconds by which now is behind
 
 	written  atomic.Int64
 	failure  atomic.Pointer[error] // of all work; nil while that succeeds
@@ -108,6 +114,9 @@ func book(ctx context.Context, tx *sql.Tx, j job, _ struct{}) error {
 }
 
 // write waits until a first job has taken effect. It then writes at the rate until the test ends, to each key in turn.
+//
+// No consumer can follow a fixed rate on a machine without idle CPU. So the writer spends as many round trips on a job as a consumer
+// does. If they outlast the time for a job, the rate falls. So a very slow machine slows the writer, but a slow consumer does not.
 func (s *service) write(perSecond, keys int) {
 	writeUpTo := func(last int) error {
 		_, err := s.db.ExecContext(context.WithoutCancel(s.t.Context()), publishSQL, s.queued.Topic, keys, s.written.Load(), last)
@@ -119,12 +128,24 @@ func (s *service) write(perSecond, keys int) {
 	var writing sync.WaitGroup
 	writing.Go(func() {
 		gap := time.Second / time.Duration(perSecond)
-		for began := time.Now(); backoff.Sleep(s.t.Context(), gap) == nil; { // a slow machine must not lower the rate
-			assert.NoError(s.t, writeUpTo(int(time.Since(began)/gap)))
+		for began, ticks := time.Now(), time.Tick(gap); s.t.Context().Err() == nil; <-ticks {
+			if s.fixedRate {
+				assert.NoError(s.t, writeUpTo(int(time.Since(began)/gap)))
+				continue
+			}
+			for range roundTrips {
+				assert.NoError(s.t, s.db.PingContext(context.WithoutCancel(s.t.Context())))
+			}
+			next := s.written.Load()
+			assert.NoError(s.t, writeUpTo(int(next)))
+			s.delay.Store(int64(time.Since(began) - time.Duration(next)*gap))
 		}
 	})
 	s.t.Cleanup(writing.Wait)
 }
+
+// now is the writer's time, which advances by the same step for each job. A limit in that time allows a number of jobs.
+func (s *service) now() time.Time { return time.Now().Add(-time.Duration(s.delay.Load())) }
 
 func (s *service) count(from string, args ...any) int {
 	return testkit.Scan[int](s.t, s.db, "select count(*) from "+from, args...)
@@ -139,11 +160,11 @@ func (s *service) backlog() int {
 func (s *service) await(what string, limit time.Duration, holds func() bool) {
 	s.t.Helper()
 	var course []int
-	for began := time.Now(); !holds(); {
-		if time.Since(began) > time.Duration(len(course))*10*time.Second {
+	for began := s.now(); !holds(); {
+		if s.now().Sub(began) > time.Duration(len(course))*10*time.Second {
 			course = append(course, s.backlog())
 		}
-		if time.Since(began) > limit {
+		if s.now().Sub(began) > limit {
 			require.FailNow(s.t, "not in time: "+what, "the backlog every 10 s: %v; the inbox has %v; dead letters: %v", course,
 				testkit.Column[string](s.t, s.db, "select count(*) || ' ' || state from millrace.inbox group by state"), s.deadLetters())
 		}

@@ -23,7 +23,7 @@ func TestTwoReplicasWithDefaultsCatchUpAfterAMinuteOfOutage(t *testing.T) {
 			if s.config.Broker == pipeline.Postgres {
 				perSecond = 8 // one process reads a topic
 			}
-			s.workTime = time.Second
+			s.workTime, s.fixedRate = time.Second, true
 			for range 2 {
 				s.start(handlers.ConsumerConfig{}, s.call())
 			}
