@@ -109,7 +109,10 @@ func TestStaleRelayDisturbsNoSuccessorAtWork(t *testing.T) {
 	stale.await(s, syscall.SIGKILL)
 	require.Equal(t, before, s.column(owner), "the successor has its shards and its lease")
 	require.Equal(t, 1, s.count("select count(*) from millrace.outbox_relay where lease_until > millrace.clock() and relay_id::text = $1", strings.Fields(before[0])[0]))
-	refused := stale.logs.Matching(func(line string) bool { return strings.Contains(line, "refused: another relay") })
+	// Either its receipts or a read can meet the takeover first. A later read reports only the shards without events.
+	refused := stale.logs.Matching(func(line string) bool {
+		return strings.Contains(line, "relay has taken the shards over") && !strings.Contains(line, "events=0")
+	})
 	require.Len(t, refused, 1, "said once")
 
 	broker.thaw()
