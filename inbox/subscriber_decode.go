@@ -63,7 +63,8 @@ func (s *subscription) decodeAgain(raw claimed) (a answer, answered bool) {
 	return answer{claimed: raw, acked: err == nil, nacked: err != nil}, true
 }
 
-// storeDecoded gives the event a row of its own, unless it has one. If its id is the raw row's, invalid or another event's, it gets the raw row.
+// storeDecoded gives the event a row of its own, unless it has one. The event reuses the raw row instead if its id is invalid,
+// belongs to another event, or is that row's id.
 func (s *subscription) storeDecoded(raw claimed, msg *message.Message) error {
 	header.Unpack(msg)
 	msg.Metadata[event.UUIDKey] = msg.UUID

@@ -7,8 +7,8 @@ import (
 )
 
 // keyless finds out whether a topic's events without a key were sent in order. That is so if most of them share a shard, as those of a
-// pipeline's Publisher do: a correction can lie in any other. It also sees the events that the consumer has, so that an interrupted refill
-// continues in the same way.
+// pipeline's Publisher do. It cannot demand all, because a correction can lie in any shard. It also counts the events that the consumer
+// has, so that an interrupted refill continues in the same way.
 type keyless struct {
 	seen, lacking int64
 	byShard       map[int16]int64

@@ -39,7 +39,7 @@ var ErrHandlerHangs = router.ErrHandlerHangs
 //   - A send of the relay has had no answer for 15 s.
 //   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s. A paused consumer
 //     is healthy. A handler's time within its limit does not count, and neither does a wait for a rate limit or circuit breaker.
-//     Neither excuses a partition in which an event keeps failing in its place.
+//     That time does count for a partition whose event keeps failing in its place.
 //   - Middleware holds a message that has lost its router's context.
 //   - A handler still runs 15 s after its time limit: ErrHandlerHangs.
 //   - A consumer's parked events have been due for 15 s, and it has not worked on any of them in that time.

@@ -60,7 +60,7 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // only among the events of one key, and among those without a key whose id Publisher makes. Outbox makes no such ids, and it writes the
 // messages that a handler with a transaction returns.
 //
-// Transactions that are open at the same time have no order. Later events can pass one that is delayed, refused by the broker or
+// Transactions that are open at the same time have no order. Later events can overtake one that is delayed, refused by the broker or
 // resent. A relay with Parallelism keeps only the order of each key. docs/guides/versions-and-order.md lists all exceptions.
 //
 // # Jobs

@@ -61,7 +61,7 @@ type aggregateVersion struct {
 
 // derive returns the id of the follow-up with that number. r is nil in a first effect.
 //
-// Follow-ups of different types share one numbering if they are returned, or have only the name of cqrs. A fix that adds one would so
+// Follow-ups of different types share one numbering if they are returned, or have only the name of cqrs. A fix that adds one would
 // give it the id of another. A second effect therefore takes the first id that is stored with the same type, or else a free one.
 func (r *secondEffect) derive(ctx context.Context, eventType string, returned bool, number int, parts ...string) string {
 	if r == nil {

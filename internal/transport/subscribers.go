@@ -33,7 +33,7 @@ type Consumer struct {
 	UsersRouter bool
 	// NoTransaction says that the handlers hold no connection, and also get a record whose event_id no inbox row can have.
 	NoTransaction bool
-	// Decoder is that of the broker's subscriber, for the inbox's. It may be nil.
+	// Decoder lets the inbox's subscriber decode a record as the broker's subscriber does. It may be nil.
 	Decoder Decoder
 }
 

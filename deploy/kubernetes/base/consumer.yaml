@@ -14,7 +14,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: millrace, app.kubernetes.io/component: consumer}
     spec:
-      terminationGracePeriodSeconds: 45 # at least three times pipeline.Config.CloseTimeout, and 15 s
+      terminationGracePeriodSeconds: 45 # at least three times pipeline.Config.CloseTimeout plus 15 s
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname

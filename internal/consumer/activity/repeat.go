@@ -7,7 +7,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 )
 
-// repeat is an event that fails in its place. It gets its turns, so no slow handler of another event explains why its partition stands.
+// repeat is an event that fails in its place. It gets its turns, so no slow handler of another event explains why its partition stalls.
 type repeat struct {
 	Event
 
@@ -36,7 +36,7 @@ func (c *Consumer) Nacked(e Event) {
 	}
 }
 
-// noteRepeat needs mu.
+// noteRepeat notes a failure of the event. The caller holds mu.
 func (c *Consumer) noteRepeat(e Event, now time.Time) {
 	e.Event = logkeys.Event{ID: strings.Clone(e.ID), Topic: e.Topic} // the other keys may share their memory with the whole record
 	r := repeat{Event: e, first: now, last: now}
@@ -46,7 +46,7 @@ func (c *Consumer) noteRepeat(e Event, now time.Time) {
 	c.repeats[e.ID] = r
 }
 
-// repeatingSince returns the first failure of the own events that still repeat, or now. The caller holds mu.
+// repeatingSince returns the first failure of the repeating events that own selects, or now. The caller holds mu.
 func (c *Consumer) repeatingSince(now time.Time, own func(*Event) bool) time.Time {
 	since := now
 	for _, r := range c.repeats {

@@ -19,7 +19,7 @@ type queue struct {
 	key       queueKey
 	records   []*pending
 	refused   bool          // a message was nacked, and is not yet on its way back
-	wait      time.Duration // for which the Unmarshaler has asked, if that was the reason
+	wait      time.Duration // the delay that the Unmarshaler has asked for, or 0
 
 	// See delivery.go.
 	aside      []*pending // in order, from the first that is not handled

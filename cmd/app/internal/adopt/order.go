@@ -15,7 +15,7 @@ func (j *job) countShards(ctx context.Context) error {
 // keepsPartitions reports whether events keep their order without a key. The relay of another broker can reorder keys after a failure.
 func (j *job) keepsPartitions() bool { return j.shards == 1 && j.config.Broker != config.OtherBroker }
 
-// noteShards warns that the outbox keeps less order than Watermill has.
+// noteShards warns that several shards lose the order of a partition, which Watermill keeps.
 func (j *job) noteShards() {
 	if j.shards > 1 {
 		j.report.notef("The outbox has %d shards, so events with different keys or chosen ids have no order, even on one partition. "+

@@ -112,7 +112,7 @@ func (t tracer) trace(ctx context.Context, id string) (traceReport, error) {
 		id, command.ErrNotFound, usertext.ShellWord(id))
 }
 
-// traceUUID is read for the oldest event whose message has that UUID. Later ones are usually its copies.
+// traceUUID traces the oldest event whose message has that UUID. Later ones are usually its copies.
 func (t tracer) traceUUID(ctx context.Context, messageUUID string) (traceReport, error) {
 	if messageUUID == "" {
 		return traceReport{}, nil
