@@ -93,12 +93,13 @@ package millrace
 //   - `internal/base/followup/generated.go` reads the addresses of a message's UUID and event_id with package unsafe, to tell an id of
 //     event.New from an id that you chose, for DeriveEventIDs.
 //   - `internal/base/txcontext/delay.go` reads the context key that Watermill's delay publisher asks for, to obey delay.WithContext.
+//   - `kafka/context_keys.go` reads the context keys that watermill-kafka's MessageKeyFromCtx and its siblings ask for, to answer them.
 //   - `internal/database/nesting/handler.go` reads the call stack for your call of InTx, to log a second transaction in a handler once
 //     for each calling line.
 //
 // These files have global state, and each variable's comment says who needs it:
 //   - For the process: `internal/delivery/crash_guard.go`, `internal/consumer/repetition/repetition.go`,
-//     `internal/delivery/stock_kafka.go`, `internal/database/nesting/handler.go`.
+//     `internal/delivery/stock_kafka.go`, `internal/database/nesting/handler.go`, `internal/transport/delivery_context.go`.
 //   - For each *sql.DB: `inbox/effect_pool.go`, `internal/consumer/pause/pause.go`, `internal/database/postgres/pool_state.go`,
 //     `internal/base/txcontext/scope.go`.
 //   - For each handler's *sql.Tx: `internal/base/followup/followup.go`.

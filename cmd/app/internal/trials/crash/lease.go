@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/lab"
 )
 
-// On a busy machine, the lab's short lease can run out without an injected fault, and events then repeat. This file tells that from
+// On a busy machine, the lab's short lease can run out without an injected fault, and events then repeat. This file distinguishes that from
 // a broken relay, without asking the relay. Triggers record the leases. The lab also commits a row at a steady rate, its pulse. A gap
 // in the pulse is a stall of the server or the machine.
 
