@@ -75,10 +75,10 @@ func (e Event) Place() string {
 
 // Why returns the error, or says why there is none.
 func (e Event) Why() string {
-	if e.State == Nacked {
-		return cmp.Or(e.LastError, "the service's log has the error")
+	if e.State == Running {
+		return "the handler has not returned"
 	}
-	return "the handler has not returned"
+	return cmp.Or(e.LastError, "the service's log has the error")
 }
 
 // Filter selects events. An empty field selects all.
