@@ -112,8 +112,8 @@ func (w *world) reportsShown() (all string) {
 	return all
 }
 
-// remedy runs a command only if the advice names it, and only in the case that the advice names it for. It overrides nothing, and
-// does not touch the broker. Afterwards the services run as on any day.
+// remedy runs a command only if the advice names it, and only in the case that the advice names it for. It does not touch the
+// broker. Afterwards the services run as on any day.
 func (w *world) remedy(shown advice, giveUp bool) {
 	if giveUp && shown.names(openFinding, "reconcile explain") {
 		w.take("explain")
@@ -131,6 +131,11 @@ func (w *world) remedy(shown advice, giveUp bool) {
 				w.millrace(home, "retention forget-topic %s --reason year", topic)
 			}
 		}
+	}
+	if giveUp && shown.names(retention.KeptPoisoned, "retention forget-topic TOPIC --override") {
+		w.giveUpPoison()
+	} else if shown.names(retention.KeptPoisoned, "reconcile refill") {
+		w.triage()
 	}
 	w.take("work")
 	w.take("reconcile")

@@ -13,7 +13,9 @@ import (
 type release struct {
 	firstTypeOnly   bool
 	firstFormatOnly bool
-	faulty          bool // the handler of the second type fails for good
+	faulty          bool   // the handler of the second type fails for good
+	stuck           string // the event that prices nacks without end
+	triage          bool   // prices also reads its poison topic
 }
 
 // leavesEvents reports whether the release needs a newer process for some events.
@@ -45,7 +47,9 @@ func (w *world) deployFaulty(c *consumer, events int) {
 		return
 	}
 	c.routes = true
-	w.broker.create(c.topic + ".dlq")
+	if c.name != prices {
+		w.broker.create(c.topic + ".dlq")
+	}
 	w.work(shift{topic: c.topic, events: events, releases: map[string]release{c.name: {faulty: true}}})
 	w.oracle.failed(c.name, w.deadLetters(c))
 }

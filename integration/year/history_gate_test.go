@@ -63,6 +63,18 @@ var episodes = []string{
 	"reconcile; repair|explain",
 }
 
+// firstStageEpisodes are half of the episodes of prices.
+var firstStageEpisodes = []string{
+	"add C T; faulty C N; ~; days 16|70; upkeep; upkeep; ~; triage C",
+	"add C T; faulty C 8; days 0|16; upkeep; ~; erase T; triage C",
+	"add C T; backup D; faulty|stuck C N; ~; restore D; faulty C N; upkeep",
+	"add C T; faulty C N; refill-handled C; send T N; ~; work; upkeep",
+	"add C T; stuck C N; ~; days 1|16; upkeep; replay|discard C",
+}
+
+// oneShard is a step that counts from the start of its history.
+const oneShard = "one-shard"
+
 // yearSteps is the least length of a history.
 const yearSteps = 45
 
@@ -90,8 +102,13 @@ func generateOnPostgres(seed uint64) history {
 
 func (d dice) year() history {
 	h := history{"keep " + d.pick("14", "14", "60", "forever"), "topics " + d.pick("7", "7", "forever"), "ids " + d.pick("on", "on", "off")}
+	if d.IntN(2) == 0 {
+		h = append(h, oneShard)
+	}
 	for _, consumer := range consumers {
-		d.topicOf[consumer] = d.pick(topics...)
+		if d.topicOf[consumer] = d.pick(keyedTopics...); consumer == prices {
+			d.topicOf[consumer] = offers
+		}
 		if d.IntN(3) > 0 {
 			h = append(h, "add "+consumer+" "+d.topicOf[consumer])
 		}
@@ -106,7 +123,11 @@ func (d dice) pick(words ...string) string { return words[d.IntN(len(words))] }
 
 // episode fills in an episode. One that it encloses is about the same consumer, because faults need steps that meet.
 func (d dice) episode(consumer string) (h history) {
-	for _, step := range parse(d.pick(episodes...)) {
+	choice := episodes
+	if consumer == prices && d.IntN(2) == 0 {
+		choice = firstStageEpisodes
+	}
+	for _, step := range parse(d.pick(choice...)) {
 		if step == "~" {
 			if d.IntN(2) == 0 {
 				h = append(h, d.episode(consumer)...)

@@ -96,7 +96,11 @@ func (w *world) retireTopic(topic string) {
 
 func (w *world) erase(topic string) {
 	customer := customers[len(w.oracle.events)%len(customers)]
-	w.millrace(shop, "erase --aggregate %s/%s --discard --reason year --yes", topic, customer)
+	if topic == offers {
+		w.eraseByID(customer)
+	} else {
+		w.millrace(shop, "erase --aggregate %s/%s --discard --reason year --yes", topic, customer)
+	}
 	w.oracle.gaveUp(func(e *fact) bool { return e.topic == topic && e.customer == customer })
 }
 
@@ -275,6 +279,7 @@ func (w *world) cleaning(s settings, clean func()) {
 	clean()
 	w.observe()
 	w.oracle.cleaned(before, s)
+	w.checkPayloads()
 }
 
 func (w *world) archived(id string) bool {

@@ -21,6 +21,8 @@ const (
 	falseAlarm   rule = "a finding reports a loss in the log, and there is none"
 	repeatedCall rule = "a call was repeated, and no case of the guide explains it"
 	ignoredPause rule = "a paused consumer has taken an event from its topic"
+	erasedStays  rule = "the payload of an erased event is stored"
+	overtaken    rule = "an event has overtaken one that was to be handled again"
 	stepFailed   rule = "a step failed"
 	day               = 24 * time.Hour
 	skipsAreKept      = 13 * day // a little less than the shortest dedup window

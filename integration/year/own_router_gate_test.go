@@ -25,10 +25,12 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// Two consumers have a Watermill router of their own. shipping has the pipeline's Subscriber and Middleware. loyalty keeps lib/pq,
+// Besides prices, two consumers have a Watermill router of their own. shipping has the pipeline's Subscriber and Middleware. loyalty keeps lib/pq,
 // PoisonQueue and watermill-kafka's subscriber, so it does not declare itself, store offsets or read its inbox.
 
-func (c *consumer) hasOwnRouter() bool { return c.name == shipping || c.name == loyalty }
+func (c *consumer) hasOwnRouter() bool {
+	return c.name == shipping || c.name == loyalty || c.name == prices
+}
 
 // leavesOut reports whether the manual says that the consumer cannot take a step.
 func (w *world) leavesOut(verb string, c *consumer) bool {
@@ -37,6 +39,8 @@ func (w *world) leavesOut(verb string, c *consumer) bool {
 		return c.hasOwnRouter()
 	case "refill", "refill-skips", "refill-handled", "rebuild":
 		return c.name == loyalty
+	case "stuck", "triage":
+		return c.name != prices
 	case "lose-group", "rewind": // nothing notices a record that has outlived its inbox row
 		return c.name == loyalty && w.broker.forever
 	}

@@ -42,6 +42,7 @@ func (w *world) trySwitch() string {
 		w.broker.create(topic)
 		w.broker.create(topic + ".dlq")
 	}
+	w.broker.create(poisonTopic)
 	out, code := w.millrace(shop, "broker switch kafka --kafka-brokers %s --reason year --json", w.broker.ListenAddrs()[0])
 	w.onPostgres = code != 0
 	return out

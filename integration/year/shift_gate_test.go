@@ -81,6 +81,9 @@ func (w *world) work(s shift) {
 		if c.paused {
 			w.oracle.waited(c.name, before)
 		}
+		if c.name == prices {
+			w.checkOrder(before)
+		}
 		w.oracle.ran(c.name, !c.paused && !s.releases[c.name].leavesEvents(), complained[c.name])
 	}
 }
@@ -121,11 +124,19 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 		p.Pipeline = must(pipeline.Open(ctx, w.address(home)+"&pool_max_conns=5", config, logger))
 		defer p.Close()
 		for _, c := range p.consumers {
-			if c.name == shipping {
+			switch c.name {
+			case prices:
+				router := w.inFirstStage(p.Pipeline, s.releases[prices], logger)
+				defer router.Close()
+				start(ctx, prices, router)
+				if s.releases[prices].triage {
+					p.consumers = append(p.consumers, &consumer{name: triage, topic: poisonTopic})
+				}
+			case shipping:
 				router := c.onSubscriber(p.Pipeline, s.releases[shipping], logger)
 				defer router.Close()
 				start(ctx, shipping, router)
-			} else {
+			default:
 				check(c.mount(p.Pipeline, s.releases[c.name], w.oracle.provider.call))
 			}
 		}
@@ -141,6 +152,9 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 		return some("unsent", w.db[shop].column("select event_id from millrace.outbox_status where state not in ('sent', 'discarded')"))
 	}
 	await(ctx, unsent)
+	if id := s.releases[prices].stuck; id != "" {
+		w.setAside(ctx, id)
+	}
 	if stock != nil {
 		await(ctx, func() string { return stock.behind(w.broker) })
 	}
@@ -290,12 +304,16 @@ func (w *world) write(topic string, events, format int) {
 	check(outbox.JoinTx(w.t.Context(), w.db[shop].DB, func(ctx context.Context, _ *sql.Tx) error {
 		for range events {
 			n := len(w.oracle.events)
-			e := &fact{id: fmt.Sprintf("event-%03d", n), topic: topic, second: n%2 == 1, customer: customers[n%len(customers)], written: w.now}
+			e := &fact{id: eventID(n), topic: topic, second: n%2 == 1, customer: customers[n%len(customers)], written: w.now}
 			eventType := firstType
 			if e.second {
 				eventType = secondType
 			}
-			if err := declaration(topic, eventType, e.customer, format).Publish(ctx, publisher, e.id, event.WithID(e.id)); err != nil {
+			declared := declaration(topic, eventType, e.customer, format)
+			if topic == offers {
+				declared.Aggregate, declared.AggregateID = "", nil
+			}
+			if err := declared.Publish(ctx, publisher, e.id, event.WithID(e.id)); err != nil {
 				return err
 			}
 			w.oracle.wrote(e)
@@ -303,5 +321,7 @@ func (w *world) write(topic string, events, format int) {
 		return nil
 	}))
 }
+
+func eventID(n int) string { return fmt.Sprintf("event-%03d", n) }
 
 func sorted[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -25,14 +26,13 @@ type site struct {
 	server  *service.Postgres
 	dir     string
 	command string
+	blanks  map[int]string // by their shards
 }
 
-// blank is the database that each history copies. The outbox alone reads the real time, so it gets the clock that the year moves.
-const (
-	blank       = "blank"
-	blankTables = `create table effect (consumer text not null, event_id text not null);
-		alter table millrace.outbox alter created_at set default millrace.clock()`
-)
+// blankTables completes a blank database. The outbox alone reads the real time, so it gets the clock that the year moves.
+const blankTables = `create table effect (consumer text not null, event_id text not null, n serial);
+	create table unread_poison (event_id text not null);
+	alter table millrace.outbox alter created_at set default millrace.clock()`
 
 // buildCommand returns the path of the millrace command.
 func buildCommand(t *testing.T) string {
@@ -46,13 +46,25 @@ func buildCommand(t *testing.T) string {
 func newSite(t *testing.T, command string) *site {
 	t.Helper()
 	server := testkit.StartPostgres(t, "fsync=off", "jit=off", "autovacuum=off", "shared_buffers=32MB")
-	s := &site{t: t, server: server, dir: testkit.StateDir(t), command: command}
-	s.copyDatabase("template1", blank)
-	db := s.open(blank)
-	defer db.Close()
-	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
-	testkit.Exec(t, db, blankTables)
-	return s
+	return &site{t: t, server: server, dir: testkit.StateDir(t), command: command, blanks: map[int]string{}}
+}
+
+// blank returns the database that a history copies.
+func (s *site) blank(h history) string {
+	shards := migrations.DefaultShards
+	if slices.Contains(h, oneShard) {
+		shards = 1
+	}
+	if s.blanks[shards] == "" {
+		name := fmt.Sprint("blank_", shards)
+		s.copyDatabase("template1", name)
+		db := s.open(name)
+		defer db.Close()
+		check(migrations.Up(s.t.Context(), db, migrations.Config{Shards: shards}))
+		must(db.Exec(blankTables))
+		s.blanks[shards] = name
+	}
+	return s.blanks[shards]
 }
 
 func (s *site) address(database string) string {

@@ -26,10 +26,11 @@ const (
 )
 
 var (
-	homes     = []string{shop, peer}
-	consumers = []string{mail, billing, search, books, shipping, loyalty}
-	topics    = []string{"orders", "payments"}
-	customers = []string{"ann", "bob", "eve", "ida", "max"}
+	homes       = []string{shop, peer}
+	consumers   = []string{mail, billing, search, books, shipping, loyalty, prices}
+	keyedTopics = []string{"orders", "payments"}
+	topics      = append(slices.Clone(keyedTopics), offers)
+	customers   = []string{"ann", "bob", "eve", "ida", "max"}
 )
 
 func homeOf(consumer string) string {
@@ -63,7 +64,7 @@ type world struct {
 
 const defaultKeep = 14 * day
 
-func (s *site) newWorld(log func(string, ...any)) *world {
+func (s *site) newWorld(blank string, log func(string, ...any)) *world {
 	dir := must(os.MkdirTemp(s.dir, "year"))
 	w := &world{
 		site: s, log: log, oracle: newOracle(), broker: &broker{dir: filepath.Join(dir, "broker"), records: map[string][]record{}},
@@ -107,6 +108,7 @@ func (w *world) take(step string) {
 		w.changeInstallation(verb, name)
 	}
 	w.observe()
+	w.checkPayloads()
 	w.log("    %s", time.Since(began).Round(time.Millisecond))
 }
 
@@ -128,6 +130,10 @@ func (w *world) changeConsumer(verb string, c *consumer, topic string, n int) {
 		w.deploy(verb, c, n)
 	case "faulty":
 		w.deployFaulty(c, n)
+	case "stuck":
+		w.getStuck(c, n)
+	case "triage":
+		w.triage()
 	case "replay":
 		w.replay(c)
 	case "discard":
@@ -198,6 +204,7 @@ func (w *world) changeTopic(verb, topic string, n int) {
 func (w *world) changeInstallation(verb, word string) {
 	days, _ := strconv.Atoi(word)
 	switch verb {
+	case oneShard: // it has chosen the blank database
 	case "postgres":
 		w.beginOnPostgres()
 	case "try-switch":

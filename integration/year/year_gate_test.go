@@ -155,7 +155,7 @@ func (s *site) play(h history, log func(string, ...any)) (failed *failure) {
 			panic(r)
 		}
 	}()
-	w := s.newWorld(log)
+	w := s.newWorld(s.blank(h), log)
 	defer w.close()
 	for _, step := range h {
 		played, doing = played+1, strconv.Quote(step)
