@@ -15,6 +15,8 @@ const (
 	// erasedSQL also makes a later erasure wait for this transaction, so that it sees the copy.
 	erasedSQL      = `select count(*) from {{schema}}.erased(array[$1::text, $2::text])`
 	samePayloadSQL = `select count(*) from {{schema}}.written_before(array[$1::text, $2::text], array[$3::text, $3::text]) where not differs`
+	// hasDerivedSQL ignores the digits that place replaces.
+	hasDerivedSQL = `select count(event_id) from {{schema}}.outbox where event_id between left($1::text, -12) and left($1::text, -12) || 'g'`
 )
 
 // findOriginal sets the draft's original if it is a poison copy, and reports whether that event or the received copy is erased.
@@ -61,4 +63,17 @@ func (d *draft) link() {
 	if d.original != "" {
 		d.Metadata[header.PoisonedIDKey], d.Metadata[event.IDKey] = d.original, header.CopyID(d.original, d.id())
 	}
+}
+
+// linkDerived links a poison copy with a derived id, unless release 0.9.0 has written it under that id. Otherwise an event that is handled
+// again would send it twice.
+func (p *Publisher) linkDerived(d *draft) error {
+	if d.origin != derived || d.original == "" {
+		return nil
+	}
+	written, err := queryNumber(d.Context(), postgres.Statement(hasDerivedSQL, p.schema), d.id())
+	if written == 0 {
+		d.link()
+	}
+	return err
 }

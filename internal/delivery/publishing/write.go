@@ -58,10 +58,14 @@ func (p *Publisher) write(topic string, copies []*message.Message) error {
 		if err != nil {
 			return fmt.Errorf("look up the original of a poison message: %w", err)
 		}
-		if !erased { // a handler without a transaction can outlast the erasure of its event
-			p.identify(topic, d)
-			drafts = append(drafts, d)
+		if erased { // a handler without a transaction can outlast the erasure of its event
+			continue
 		}
+		p.identify(topic, d)
+		if err := p.linkDerived(d); err != nil {
+			return fmt.Errorf("look for an earlier copy of a poison message: %w", err)
+		}
+		drafts = append(drafts, d)
 	}
 	if err := p.place(topic, drafts...); err != nil {
 		return err
@@ -108,7 +112,6 @@ func (p *Publisher) identify(topic string, d *draft) {
 	d.SetContext(ctx)
 	if d.origin == random && d.id() != before {
 		d.origin = derived
-		d.link()
 	}
 }
 
