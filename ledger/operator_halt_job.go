@@ -20,6 +20,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
 
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -281,7 +282,8 @@ func (r *refillRun) planAgain(ctx context.Context) error {
 	return nil
 }
 
-// begun returns a function that reports whether the refill has begun a key.
+// begun returns a function that reports whether the refill has begun a key. Events without a key can be the whole topic, so a cancel
+// would stop nothing. They count only if they were handled before, because a part of them would then bring back old values.
 func (r *refillRun) begun(ctx context.Context) (func(key *string) bool, error) {
 	var created time.Time
 	if err := postgres.QueryRow(ctx, r.db, r.query(refillCreatedSQL), r.report.RefillID).Scan(&created); err != nil {
@@ -289,7 +291,7 @@ func (r *refillRun) begun(ctx context.Context) (func(key *string) bool, error) {
 	}
 	hashes, err := r.inbox.Begun(ctx, created)
 	return func(key *string) bool {
-		if key == nil {
+		if key == nil || *key == columns.NoKey && !r.request.Handled {
 			return false
 		}
 		hash := sha256.Sum256([]byte(*key))
