@@ -162,3 +162,195 @@ func TestErasureReadsNoOrdinaryEventOfOtherAggregates(t *testing.T) {
 		require.Empty(t, strings.TrimSpace(r.text("select coalesce(string_agg(name || ' ' || rows, ', '), '') from was_read where rows > 1000")), statistics)
 	}
 }
+
+func TestOpenEventsAreRefusedWithoutDiscardAndStopBlockingWithIt(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.write("dead", "42", secret)
+	r.write("parked", "42", secret)
+	r.write("follower", "43", other)
+	r.send()
+	r.write("quarantined", "42", secret)
+	r.exec(`update millrace.outbox set metadata = '{"undecodable": 1}' where event_id = 'quarantined'`)
+	r.exec(`insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, state, blocks)
+		select shard, position, event_id, topic, partition_key, 'quarantined', true from millrace.outbox where event_id = 'quarantined'`)
+	r.bury(delivery("billing", "dead"))
+	_, err := r.store.Park(t.Context(), delivery("billing", "parked"), death, time.Hour, inbox.Block)
+	require.NoError(t, err)
+	follower := delivery("billing", "follower")
+	follower.Payload, follower.Headers = []byte(other), map[string]string{}
+	_, err = r.store.ParkBehind(t.Context(), follower)
+	require.NoError(t, err)
+	before := r.holders(secret)
+
+	report, err := r.try(customer)
+	require.ErrorIs(t, err, erasure.ErrOpen)
+	require.Equal(t, []erasure.Open{
+		{EventID: "quarantined", State: "quarantined"}, {EventID: "dead", Consumer: "billing", State: "dead"}, {EventID: "parked", Consumer: "billing", State: "parked"},
+	}, report.Open)
+	miscounted := discarding(customer)
+	miscounted.Expect = new(2)
+	_, err = r.try(miscounted)
+	require.ErrorIs(t, err, outbox.ErrUnexpectedCount)
+	require.Equal(t, before, r.holders(secret))
+	require.Equal(t, "0", r.text("select count(*) from millrace.audit"))
+
+	require.Equal(t, report.Open, r.erase(discarding(customer)).Open)
+	require.Empty(t, r.holders(secret))
+	require.Equal(t, "discarded false", r.text("select state || ' ' || blocks from millrace.outbox_parked"))
+	require.Equal(t, "follower parked", r.text("select string_agg(event_id || ' ' || state, ', ') from millrace.inbox where state <> 'discarded'"))
+}
+
+func TestErasingAnEventFollowsItsCopiesButNotItsOriginalOrItsNeighbours(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.write("original", "42", secret)
+	r.write("neighbour", "42", other)
+	r.exec(`insert into millrace.outbox (event_id, topic, payload, metadata) values
+		('dlq:billing:original:1', 'customers.dlq', $1, '{"original_event_id": "original"}'),
+		('correction', 'customers', $1, '{"corrects_event_id": "original"}'),
+		('dlq:billing:some-uuid:1', 'customers.dlq', $1, '{"original_event_id": "correction"}'),
+		('adopted', 'poison', $1, '{"event_id": "original", "adopted_row": "adopted"}'),
+		('follow-up', 'mails', $2, '{"causation_id": "original", "original_event_id": "original"}')`, []byte(secret), []byte(other))
+	r.exec(`insert into millrace.audit (actor, action, subject, reason, detail)
+		values ('ann', 'inbox.correct', 'billing/original', '', '{"event_id": "original", "corrected_by": "correction"}'), ('ann', 'adopt_import', 't', '', '{}')`)
+	r.send()
+	mismatch := delivery("billing", "original")
+	mismatch.ID = "mismatch:1"
+	r.bury(mismatch)
+
+	report := r.erase(erasure.Request{EventIDs: []string{"correction", "absent"}, DryRun: true})
+	require.Equal(t, []string{"correction", "dlq:billing:some-uuid:1"}, report.EventIDs)
+	require.Equal(t, []string{"absent"}, report.Unknown)
+	require.Contains(t, report.Remains, erasure.Remainder{Where: "original", Detail: "correction is a copy of original, which is not included."})
+
+	report = r.erase(erasure.Request{EventIDs: []string{"original"}, Discard: true})
+	require.Equal(t, []string{"adopted", "correction", "dlq:billing:original:1", "dlq:billing:some-uuid:1", "mismatch:1", "original"}, report.EventIDs)
+	require.Empty(t, r.holders(secret))
+	require.Equal(t, "2", r.text("select count(payload) from millrace.outbox"))
+
+	_, err := r.try(erasure.Request{EventIDs: []string{"absent"}})
+	require.ErrorIs(t, err, outbox.ErrNotFound)
+}
+
+func TestAnotherServicesDeadLetterIsFoundByItsHeaders(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.bury(delivery("billing", "foreign"))
+	require.Equal(t, []string{"foreign"}, r.erase(discarding(customer)).EventIDs)
+	require.Empty(t, r.holders(secret))
+	require.Equal(t, inbox.Duplicate, r.handle(delivery("billing", "foreign")))
+}
+
+func TestARecordThatIsStillInItsTopicIsNeitherHandledNorStored(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	begin := func(consumer string) {
+		_, err := r.store.LoadOffsets(t.Context(), consumer, "customers", "id", map[int32]int64{0: 0})
+		require.NoError(t, err)
+	}
+	r.write("e", "42", secret)
+	r.send()
+	r.handle(delivery("prompt", "e"))
+	begin("lagging")
+
+	report := r.erase(customer)
+	require.Equal(t, map[string]int64{"lagging": 1}, report.Withheld)
+	require.Equal(t, erasure.Remainder{Where: "kafka", Topic: "customers", Events: 1, Detail: report.Remains[0].Detail}, report.Remains[0])
+	begin("later")
+	for _, consumer := range []string{"prompt", "lagging", "later"} {
+		require.Equal(testkit.Promise(t), inbox.Duplicate, r.handle(delivery(consumer, "e")), consumer)
+	}
+
+	// These consumers store no offsets, so nothing knows them before they fail.
+	outcome, err := r.store.Bury(t.Context(), delivery("dying", "e"), death, func(context.Context, *sql.Tx, int) error {
+		t.Error("a dead-letter record is published")
+		return nil
+	})
+	require.NoError(t, err)
+	require.Equal(t, inbox.Duplicate, outcome)
+	outcome, err = r.store.Park(t.Context(), delivery("parking", "e"), death, time.Hour, inbox.Block)
+	require.NoError(t, err)
+	require.Equal(t, inbox.Duplicate, outcome)
+	require.Equal(t, "0", r.text("select count(*) from millrace.inbox_key"))
+	require.Empty(t, r.holders(secret))
+}
+
+func TestErasureWaitsForAConsumerThatIsAtWorkOnTheEvent(t *testing.T) {
+	t.Parallel()
+	for name, work := range map[string]func(r *rig, meanwhile func(*sql.Tx) error) error{
+		"a handler records an outcome": func(r *rig, meanwhile func(*sql.Tx) error) error {
+			r.exec("insert into millrace.inbox_offset values ('mailer', 'customers', 0, 'id', 0)")
+			_, err := r.store.Once(r.Context(), delivery("mailer", "e"), inbox.Limits{}, func(_ context.Context, tx *sql.Tx) error {
+				if err := meanwhile(tx); err != nil {
+					return err
+				}
+				_, err := r.db.Exec(`insert into millrace.external_effect values ('mailer', 'e', 'mail', 'k', 'done', $1)`, []byte(secret))
+				return err
+			})
+			return err
+		},
+		"an unknown consumer writes a dead letter": func(r *rig, meanwhile func(*sql.Tx) error) error {
+			_, err := r.store.Bury(r.Context(), delivery("mailer", "e"), death, func(_ context.Context, tx *sql.Tx, _ int) error { return meanwhile(tx) })
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t)
+			r.write("e", "42", secret)
+			r.send()
+			erased := make(chan error, 1)
+			require.NoError(t, work(r, func(*sql.Tx) error {
+				go func() {
+					_, err := r.try(discarding(customer))
+					erased <- err
+				}()
+				testkit.AwaitLocks(t, r.db, 1)
+				return nil
+			}))
+			require.NoError(t, testkit.Receive(t, erased))
+			require.Empty(t, r.holders(secret))
+		})
+	}
+}
+
+func TestAnErasedEventIsShownButIsNoMessage(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.write("e", "42", secret)
+	r.send()
+	r.erase(customer)
+	operator, err := outbox.NewOperator(r.db, outbox.OperatorConfig{})
+	require.NoError(t, err)
+	shown, err := operator.Show(t.Context(), "e", true)
+	require.NoError(t, err)
+	require.True(t, shown.Erased)
+	require.Equal(t, "42", shown.Metadata[event.AggregateIDKey])
+	require.Equal(t, "42", *shown.PartitionKey)
+	records, err := outbox.Tables{}.Records(t.Context(), r.db, shown.Shard, []int64{shown.Position})
+	require.NoError(t, err)
+	require.Empty(t, records)
+}
+
+func TestNoOtherRoleCanErase(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.write("e", "42", secret)
+	r.send()
+	_, err := erasure.Erase(t.Context(), testkit.Open(t, "pgx", testkit.As(t, r.dsn, migrations.Purposes...)), customer, by)
+	require.ErrorContains(t, err, "permission denied")
+	require.NotEmpty(t, r.holders(secret))
+
+	_, err = erasure.Erase(t.Context(), testkit.Open(t, "pgx", r.dsn), customer, by)
+	require.NoError(t, err)
+	require.Empty(t, r.holders(secret))
+}
+
+func TestRequestNamesEveryBadField(t *testing.T) {
+	t.Parallel()
+	err := erasure.Request{Schema: "A", AggregateID: "\x00", EventIDs: []string{""}, Archives: []string{""}}.Validate()
+	for _, part := range []string{"Schema", "set either", "NUL byte", "event_id", "Archives"} {
+		require.ErrorContains(t, err, part)
+	}
+}

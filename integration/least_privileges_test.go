@@ -1,13 +1,9 @@
 package integration_test
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
-	"fmt"
-	"net/url"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,16 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/metrics"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
-	"github.com/millrace-go/millrace/pipeline"
-	"github.com/millrace-go/millrace/retention"
 )
 
 // as returns a copy of the system whose role has only the rights that the purposes need.
@@ -38,14 +30,6 @@ func (s *system) as(purposes ...migrations.Purpose) *system {
 	limited.inbox, err = inbox.NewStore(limited.db, inbox.Config{})
 	require.NoError(s.t, err)
 	return &limited
-}
-
-// own grants the role of the system the tables that an application has.
-func (s *system) own(limited *system) {
-	s.t.Helper()
-	parsed, err := url.Parse(limited.dsn)
-	require.NoError(s.t, err)
-	testkit.Exec(s.t, s.db, "grant select, insert, update on orders, effect, balance to "+parsed.User.Username())
 }
 
 func TestWritersAndRelaysNeedNoMoreThanTheirRights(t *testing.T) {
@@ -111,93 +95,6 @@ func TestWritersAndRelaysNeedNoMoreThanTheirRights(t *testing.T) {
 			require.Positive(t, family.GetMetric()[0].GetGauge().GetValue(), family.GetName())
 		}
 	}
-	s.nothingDenied()
-}
-
-func TestConsumersOperatorsAndRetentionNeedNoMoreThanTheirRights(t *testing.T) {
-	t.Parallel()
-	s := newSystem(t, 1)
-	consumer, operator, cleaning := s.as(migrations.Writer, migrations.Consumer), s.as(migrations.Operator), s.as(migrations.Retention)
-	s.own(consumer)
-	var broken atomic.Bool
-	broken.Store(true)
-	handler := func(name string) message.NoPublishHandlerFunc {
-		return handlers.Raw(func(ctx context.Context, _ *sql.Tx, msg *message.Message) error {
-			id := msg.Metadata[event.IDKey]
-			if broken.Load() && (id == "parked-v1" || id == "dead-1" || id == "dead-2" || id == "dead-3") {
-				if id == "parked-v1" {
-					return errFailed
-				}
-				return event.Permanent(errFailed)
-			}
-			return effect(ctx, name, msg)
-		})
-	}
-	single, batched := s.name("single"), s.name("batched")
-	config := pipeline.Config{ConsumeOnly: true, Retry: noRetries, Park: middleware.Park{MaxRounds: 1000, MinDelay: 10 * time.Millisecond, MaxDelay: 20 * time.Millisecond}}
-	for name, batch := range map[string]int{single: 0, batched: 10} {
-		config.Batch = batch
-		p := consumer.pipeline(config)
-		require.NoError(t, p.Handle(name, s.topic, handler(name)))
-		consumer.start(p)
-	}
-	messages, ids := orderEvents(20)
-	messages = append(messages, orderEvent("parked", 1), orderEvent("parked", 2))
-	for n := range 3 {
-		messages = append(messages, event.New("bad", []byte(`{"n":1}`), event.WithID(fmt.Sprintf("dead-%d", n+1))))
-	}
-	for _, msg := range append(messages, orderEvent("order-1", 1)) { // the last comes twice
-		s.produce(copyOf(msg, s.topic, 0))
-	}
-	for _, name := range []string{single, batched} {
-		s.awaitEffects(name, ids...)
-		s.awaitInbox(name, "dead", 3)
-		s.awaitInbox(name, "blocked", 1)
-	}
-	broken.Store(false)
-	for _, name := range []string{single, batched} {
-		s.awaitEffects(name, append(ids, "parked-v1", "parked-v2")...)
-	}
-	s.await(func() bool { return s.count("select count(*) from millrace.inbox_duplicate") == 2 })
-
-	by := inbox.By{Actor: "ann", Reason: "mended"}
-	operator.replay(single, "dead-1")
-	s.awaitEffects(single, append(ids, "parked-v1", "parked-v2", "dead-1")...)
-	ref := func(id string) inbox.Operation {
-		return inbox.Operation{Selection: inbox.Selection{Events: []inbox.Ref{{Consumer: single, EventID: id}}}}
-	}
-	_, err := operator.inbox.Assign(t.Context(), "ann", ref("dead-2"), by)
-	require.NoError(t, err)
-	_, err = operator.inbox.Discard(t.Context(), ref("dead-2"), by)
-	require.NoError(t, err)
-	_, err = operator.inbox.Correct(t.Context(), inbox.Correction{Ref: inbox.Ref{Consumer: single, EventID: "dead-3"}, Payload: []byte(`{"n":2}`)}, s.outbox, by)
-	require.NoError(t, err)
-	job, err := operator.inbox.BeginReplay(t.Context(), inbox.ReplayRequest{Selection: inbox.Selection{Filter: inbox.Filter{Consumer: batched}}}, by)
-	require.NoError(t, err)
-	replayer, err := inbox.NewReplayer(operator.db, inbox.ReplayerConfig{}, nil)
-	require.NoError(t, err)
-	job, err = replayer.Drive(t.Context(), job.ID)
-	require.NoError(t, err)
-	require.Equal(t, 3, job.Done, "%+v", job)
-
-	_, err = operator.inbox.Stats(t.Context())
-	require.NoError(t, err)
-	_, err = operator.inbox.Groups(t.Context(), inbox.Filter{})
-	require.NoError(t, err)
-	_, err = operator.inbox.Trace(t.Context(), "dead-1")
-	require.NoError(t, err)
-	_, err = operator.inbox.ReplayEvents(t.Context(), job.ID, 0, 10)
-	require.NoError(t, err)
-	var exported bytes.Buffer
-	_, err = operator.inbox.Export(t.Context(), inbox.Filter{}, &exported)
-	require.NoError(t, err)
-
-	cleaner, err := retention.NewCleaner(cleaning.db, retention.Config{}, s.logs)
-	require.NoError(t, err)
-	purged, err := cleaner.PurgeInbox(t.Context(), retention.PurgeConfig{OlderThan: time.Millisecond, Override: true}, by)
-	require.NoError(t, err)
-	require.NotZero(t, purged.Rows)
-	require.NotZero(t, purged.Duplicates)
 	s.nothingDenied()
 }
 

@@ -22,10 +22,12 @@ import (
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/job"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/retention"
 )
 
 const (
@@ -292,4 +294,48 @@ var (
 func migrate(s *shop) {
 	s.t.Helper()
 	require.NoError(s.t, migrations.Up(s.t.Context(), s.db, migrations.Config{}))
+}
+
+// jobs returns a Control with only an operator's rights, and waits until its first job has passed on so many events.
+func (s *shop) jobs(done int64) (*job.Control, job.Job) {
+	control, err := job.NewControl(testkit.Open(s.t, "postgres", testkit.As(s.t, s.dsn, migrations.Operator)), job.Config{})
+	require.NoError(s.t, err)
+	var jobs []job.Job
+	require.Eventually(s.t, func() bool {
+		jobs, err = control.List(s.t.Context(), 1)
+		return err != nil || len(jobs) > 0 && !jobs[0].Ended() && jobs[0].Done >= done
+	}, time.Minute, 5*time.Millisecond)
+	require.NoError(s.t, err)
+	return control, jobs[0]
+}
+
+// aged makes all data older by the given number of days.
+func (s *shop) aged(days int) {
+	s.t.Helper()
+	for _, statement := range []string{
+		`update millrace.outbox set created_at = created_at - $1::int * interval '1 day'`,
+		`update millrace.outbox_receipt_batch set sent_at = sent_at - $1::int * interval '1 day'`,
+		`update millrace.inbox set created_at = created_at - $1::int * interval '1 day', updated_at = updated_at - $1::int * interval '1 day'`,
+		`update operation set committed_at = committed_at - $1::int * interval '1 day'`,
+	} {
+		s.exec(statement, days)
+	}
+}
+
+func (s *shop) clean(config retention.Config) retention.Result {
+	s.t.Helper()
+	config.Pause = time.Millisecond
+	c, err := retention.NewCleaner(s.db, config, nil)
+	require.NoError(s.t, err)
+	result, err := c.Clean(s.t.Context())
+	require.NoError(s.t, err)
+	require.Empty(s.t, result.Stopped)
+	return result
+}
+
+// getsRoute declares a process of the consumer that has a route for the type paid.
+func (s *shop) getsRoute(consumer string) {
+	s.t.Helper()
+	s.exec(`insert into millrace.inbox_process (consumer, topic, process, name, types, others)
+		values ($1, $2, gen_random_uuid(), 'test', '{paid}', false)`, consumer, s.topic)
 }

@@ -4,15 +4,18 @@ package ledger_test
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -180,4 +183,222 @@ func TestARepairWhileWritersRunSendsOnlyWhatWasLost(t *testing.T) {
 	for id, n := range s.copies() {
 		require.Equal(testkit.Promise(t), 1, n, id)
 	}
+}
+
+func TestTheFirstRunFindsWhatADeclaredConsumerHasPassedUnread(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	name := s.reader("projection")
+	s.exec(`insert into millrace.inbox_subscription (consumer, topic, new_at, starts) values ($1, $2, millrace.clock(), '{"0": 0}')`, name, s.topic)
+	s.changes("o", 2, 2)
+	s.relay()
+	s.expire()
+	s.change("later", 1)
+	s.relay()
+	c := s.consume(name)
+	s.has(name, 1)
+	c.stopped()
+	require.Equal(t, []string{fmt.Sprintf("behind_log %s/%s/0/0", name, s.topic)}, found(s.run(ledger.Config{Connection: s.connection()})))
+}
+
+func TestAnExplainedGapIsNotFoundAgainFromTheConsumersStart(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	name := s.reader("projection")
+	s.exec(`insert into millrace.inbox_subscription (consumer, topic, new_at, starts) values ($1, $2, millrace.clock(), '{"0": 0}')`, name, s.topic)
+	all := ledger.Config{Connection: s.connection()}
+	s.leave(name, all)
+	s.expire()
+	lost := fmt.Sprintf("%s/%s/0/4", name, s.topic)
+	require.Equal(t, []string{"behind_log " + lost}, found(s.run(all)))
+	require.NoError(t, s.ledger(all).Explain(t.Context(), ledger.KindBehindLog, lost, by))
+
+	s.run(s.bare()) // it names another consumer
+	require.Empty(t, found(s.run(all)))
+}
+
+// A finding stays until its fault is fixed, regardless of the rows that retention has deleted since.
+
+func kept() retention.Config {
+	return retention.Config{Outbox: retention.Forever, Findings: retention.Forever}
+}
+
+// forge writes an event and a receipt for it, without sending the event.
+func (s *shop) forge(order string) {
+	s.t.Helper()
+	s.change(order, 1)
+	s.exec(`insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+		select shard, position >> 10, array[position], '{0}', '{3}', '{1}', 1 from millrace.outbox where event_id = $1 || '-v1'`, order)
+}
+
+func TestAMissingEventStaysSoWhereTheOutboxIsKeptForEver(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 3, 1)
+	s.settled()
+	s.forge("forged")
+	s.aged(20)
+	want := []string{"missing_in_topic forged-v1"}
+	require.Equal(t, want, found(s.run(s.bare())))
+	s.clean(kept())
+	for range 2 {
+		require.Equal(t, want, found(s.run(s.bare())))
+	}
+}
+
+func TestAProjectionBehindStaysSoWhenOthersAreCleaned(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 1, 2)
+	s.settled()
+	s.exec("update projection set version = 1")
+	s.aged(20)
+	want := found(s.run(s.config()))
+	require.Equal(t, []string{"projection_behind balance/o0"}, want)
+	s.clean(retention.Config{})
+	require.Equal(t, want, found(s.run(s.config())))
+}
+
+func TestNothingIsPassedOverThatCameSinceTheLastRunWhereRowsWerePurged(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 3, 1)
+	s.settled()
+	s.exec("update millrace.inbox set updated_at = updated_at - interval '2 hours'")
+	require.Empty(t, found(s.run(s.config())))
+	s.exec(`insert into operation (aggregate_id, version) values ('forgotten', 1)`)
+	s.forge("forged")
+	cleaner, err := retention.NewCleaner(s.db, retention.Config{}, nil)
+	require.NoError(t, err)
+	_, err = cleaner.PurgeInbox(t.Context(), retention.PurgeConfig{OlderThan: time.Hour, Override: true}, by)
+	require.NoError(t, err)
+	require.Len(t, found(s.run(s.config())), 2)
+}
+
+func TestARunAfterAPurgeAddsUpWhileEventsAreSent(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 3, 1)
+	s.settled()
+	s.exec("update millrace.inbox set updated_at = updated_at - interval '2 hours'")
+	s.run(s.bare())
+	cleaner, err := retention.NewCleaner(s.db, retention.Config{}, nil)
+	require.NoError(t, err)
+	_, err = cleaner.PurgeInbox(t.Context(), retention.PurgeConfig{OlderThan: 30 * time.Minute, Override: true}, by)
+	require.NoError(t, err)
+	s.change("new", 1)
+	config := s.bare()
+	config.OnProgress = func(p ledger.Progress) {
+		if p.Pass == ledger.PassEvent {
+			s.relay()
+		}
+	}
+	_, err = s.ledger(config).Run(t.Context())
+	require.NoError(t, err)
+}
+
+func TestAnEventThatWasWrittenAfterwardsLeavesNoGapWhereOthersWereCleaned(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.exec(`insert into operation (aggregate_id, version) values ('gap', 1)`)
+	s.change("gap", 2)
+	s.settled()
+	s.aged(20)
+	s.change("gap", 3)
+	s.settled()
+	s.run(s.config())
+	s.clean(retention.Config{})
+	s.run(s.config())
+	ids := []string{value[string](s, `select id::text from operation where aggregate_id = 'gap' and version = 1`)}
+	report, err := s.ledger(s.config()).Intend(t.Context(), ledger.IntendRequest{OperationIDs: append(ids, ids...), By: by},
+		func(_ context.Context, tx *sql.Tx, i ledger.Intent) error {
+			p, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
+			if err != nil {
+				return err
+			}
+			return p.Publish(s.topic, event.New("order.changed", []byte(`{"version":1}`), event.Aggregate(i.AggregateType, i.AggregateID, i.AggregateVersion)))
+		})
+	require.NoError(t, err, "named twice is named")
+	require.EqualValues(t, 1, report.Written)
+	s.settled()
+	require.Empty(t, found(s.run(s.config())))
+}
+
+func TestAnExplainedMismatchHidesNoLossOfTheSameEvent(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.change("o", 1)
+	s.produce(s.record("o-v1", "another body"))
+	s.relay()
+	report := s.run(s.config())
+	require.NoError(t, s.ledger(s.config()).Explain(t.Context(), report.Anomalies[0].Kind, report.Anomalies[0].Subject, by))
+	require.True(t, s.run(s.config()).Balanced)
+	s.wipe(func(r *kgo.Record) bool { return string(r.Value) != "another body" }) // the log's end is lost
+	require.False(t, s.run(s.config()).Balanced)
+	require.EqualValues(t, 1, s.repair(s.config(), ledger.RepairRequest{}).Sent)
+}
+
+func TestARefillRepeatsNoEffectOfAnEventThatWasSentLate(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 1, 1)
+	s.settled()
+	s.aged(20)
+	s.exec("update millrace.outbox_receipt_batch set sent_at = sent_at + interval '10 days'")
+	s.clean(kept())
+	report, err := s.ledger(s.bare()).Refill(t.Context(), ledger.RefillRequest{Consumer: "projector", Topic: s.topic, By: operator})
+	require.NoError(t, err)
+	require.Zero(t, report.Refilled)
+}
+
+// A topic was lost, and a script rewrote some events in another format. They occupy the offsets of other events, which are still missing.
+func TestARecordInThePlaceOfAMissingEventDoesNotHideIt(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 2, 1)
+	s.settled()
+	s.wipe(func(*kgo.Record) bool { return true })
+	s.produce(s.record("o1-v1", `{"version": 1}`)) // at 0, where o0-v1 was
+	report := s.run(s.bare())
+	require.Contains(t, found(report), "missing_in_topic o0-v1")
+	require.Contains(t, sent(s.repair(s.bare(), ledger.RepairRequest{})), "o0-v1")
+}
+
+// An explanation applies to one record. It does not cover another record at the same offset of a recreated topic.
+func TestAnExplanationIsNotOfAnotherRecordInATopicMadeAnew(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	known := s.record("known", "x")
+	s.produce(known)
+	s.change("o", 1)
+	s.settled()
+	require.Len(t, found(s.run(s.bare())), 1)
+	require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), "extra_in_topic", place(known), by))
+	require.Empty(t, found(s.run(s.bare())))
+	other := s.record("other", "y")
+	s.wipe(func(*kgo.Record) bool { return true })
+	s.produce(other)
+	require.Equal(t, place(known), place(other))
+	require.Contains(t, found(s.run(s.bare())), "extra_in_topic "+place(other))
+}
+
+// The planner expects thousands of earlier offsets, and compiling for them takes longer than the rest of a small run.
+func TestEarlierOffsetsAreReadWithoutJIT(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	config := s.bare()
+	config.Consumers = []ledger.Consumer{{Name: s.reader("projection"), Topics: []string{s.topic}}}
+	s.changes("o", 1, 1)
+	s.relay()
+	// The planner calls an immutable function for each statement that reads the view.
+	_, err := s.db.ExecContext(t.Context(), `
+		create function uncompiled() returns boolean language plpgsql immutable as $$
+		begin
+		  if current_setting('jit')::boolean then raise 'a plan may be compiled'; end if;
+		  return true;
+		end $$;
+		alter table millrace.ledger_explanation rename to explained;
+		create view millrace.ledger_explanation as select * from millrace.explained where uncompiled()`)
+	require.NoError(t, err)
+	require.Empty(t, found(s.run(config)))
 }

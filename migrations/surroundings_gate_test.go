@@ -6,6 +6,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -60,5 +61,17 @@ func TestCrashRecoveryChangesTheAnchorAndKeepsCommittedEvents(t *testing.T) {
 		require.Equal(t, anchor, testkit.Scan[string](t, db, "select millrace.anchor()"))
 		require.Equal(testkit.Promise(t), crash, testkit.Scan[int](t, db, "select count(*) from millrace.outbox"))
 		seen = append(seen, anchor)
+	}
+}
+
+func TestUpWarnsOfAnEncodingByName(t *testing.T) {
+	t.Parallel()
+	for _, encoding := range []string{"LATIN1", "SQL_ASCII"} {
+		logger := watermill.NewCaptureLogger()
+		db := testkit.Open(t, "postgres", testkit.DSNWithEncoding(t, encoding))
+		require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Logger: logger}))
+		warnings := logger.Captured()[watermill.ErrorLogLevel]
+		require.Len(t, warnings, 1)
+		require.ErrorContains(t, warnings[0].Err, encoding)
 	}
 }

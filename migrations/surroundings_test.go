@@ -85,15 +85,3 @@ func TestWritersPassAMigrationThatWaitsForAReader(t *testing.T) {
 	require.NoError(t, <-done)
 	require.Contains(t, logger.Captured()[watermill.InfoLogLevel][0].Fields["used_by"], "pg_dump")
 }
-
-func TestUpWarnsOfAnEncodingByName(t *testing.T) {
-	t.Parallel()
-	for _, encoding := range []string{"LATIN1", "SQL_ASCII"} {
-		logger := watermill.NewCaptureLogger()
-		db := testkit.Open(t, "postgres", testkit.DSNWithEncoding(t, encoding))
-		require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Logger: logger}))
-		warnings := logger.Captured()[watermill.ErrorLogLevel]
-		require.Len(t, warnings, 1)
-		require.ErrorContains(t, warnings[0].Err, encoding)
-	}
-}

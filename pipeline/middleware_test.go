@@ -20,7 +20,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
@@ -59,39 +58,6 @@ func (m *team) infoLines(part string) (n int) {
 		}
 	}
 	return n
-}
-
-func TestMiddlewareInFrontSeesNoErrorOfAMovedHandler(t *testing.T) {
-	t.Parallel()
-	for name, tt := range map[string]struct {
-		between func(*message.Message) *message.Message
-		ack     bool
-	}{
-		"the original":          {between: func(msg *message.Message) *message.Message { return msg }},
-		"a copy":                {between: (*message.Message).CopyWithContext},
-		"the handler has acked": {between: func(msg *message.Message) *message.Message { return msg }, ack: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			m := newTeamOn(t, testkit.Migrated(t), pipeline.Config{Broker: pipeline.Postgres, Retry: middleware.Retry{MaxRetries: middleware.NoRetries}})
-			front, poisoned := inFront(t)
-			var attempts atomic.Int32
-			m.run(func(msg *message.Message) error {
-				if tt.ack {
-					msg.Ack()
-				}
-				if attempts.Add(1) <= 3 {
-					return inbox.ErrInfrastructure
-				}
-				return nil
-			}, append(front, passing(tt.between), m.p.Middleware)...)
-			m.write("a", "b")
-			m.await(m.rows, "b done")
-			require.Equal(testkit.Promise(t), "a done, b done", m.rows())
-			require.Zero(t, poisoned.Load())
-			require.Contains(t, m.errors(), inbox.ErrInfrastructure.Error())
-		})
-	}
 }
 
 func TestAShutdownPoisonsNoEventOfAMovedHandler(t *testing.T) {
@@ -146,37 +112,6 @@ func TestAMessageThatHasLostItsContextWaitsUntilThePipelineCloses(t *testing.T) 
 			next.write("b")
 			next.await(next.rows, "b done")
 			require.Equal(testkit.Promise(t), "a done, b done", next.rows())
-		})
-	}
-}
-
-func TestAnEventWaitsUnderASecondDedupOrDeadLetter(t *testing.T) {
-	t.Parallel()
-	type chain = []message.HandlerMiddleware
-	copying := passing((*message.Message).CopyWithContext)
-	for name, build := range map[string]func(one, dedup, deadLetter message.HandlerMiddleware) chain{
-		"Dedup in front":         func(one, dedup, _ message.HandlerMiddleware) chain { return chain{dedup, one} },
-		"Dedup behind":           func(one, dedup, _ message.HandlerMiddleware) chain { return chain{one, dedup} },
-		"DeadLetter in front":    func(one, _, deadLetter message.HandlerMiddleware) chain { return chain{deadLetter, one} },
-		"DeadLetter behind":      func(one, _, deadLetter message.HandlerMiddleware) chain { return chain{one, deadLetter} },
-		"Dedup in front, copies": func(one, dedup, _ message.HandlerMiddleware) chain { return chain{copying, dedup, copying, one} },
-		"Dedup behind, copies":   func(one, dedup, _ message.HandlerMiddleware) chain { return chain{copying, one, copying, dedup} },
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			m := newTeam(t)
-			front, poisoned := inFront(t)
-			stop := m.run(func(*message.Message) error {
-				t.Error("the handler has run")
-				return nil
-			}, append(front, build(m.p.Middleware, middleware.Dedup{DB: m.db}.Middleware, middleware.DeadLetter{DB: m.db}.Middleware)...)...)
-			m.write("a")
-			m.await(m.errors, "has another one of them")
-			stop()
-			require.Empty(testkit.Promise(t), m.rows())
-			require.Zero(t, poisoned.Load())
-			m.run(nothing, m.p.Middleware)
-			m.await(m.rows, "a done")
 		})
 	}
 }

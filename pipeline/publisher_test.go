@@ -341,24 +341,6 @@ func TestTheKeyFunctionAroundPublisherAlwaysDecides(t *testing.T) {
 	assert.Equal(t, []string{"key of a", "key of b", "copied", "copied"}, s.column("partition_key"))
 }
 
-func TestEventsWithoutAKeyShareTheirTopicsShard(t *testing.T) {
-	t.Parallel()
-	for _, shards := range []int{3, 128} {
-		t.Run(fmt.Sprint(shards), func(t *testing.T) {
-			t.Parallel()
-			db := testkit.DB(t)
-			require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: shards}))
-			s := newSenderOn(t, db, pipeline.Config{})
-			for n := range 20 {
-				s.publish(fmt.Sprint("topic-", n), plain(t.Context(), "a"), plain(t.Context(), "b"))
-				s.publish(fmt.Sprint("topic-", n), plain(t.Context(), "c"))
-			}
-			assert.Equal(t, 20, testkit.Scan[int](t, db, "select count(distinct (topic, shard)) from millrace.outbox"))
-			assert.Greater(t, testkit.Scan[int](t, db, "select count(distinct shard) from millrace.outbox"), 2)
-		})
-	}
-}
-
 func TestEventsWithoutAKeyUseAllPartitionsInOrder(t *testing.T) {
 	t.Parallel()
 	s, topic := newSender(t, pipeline.Config{}), testkit.Topic(t, 3)

@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -117,4 +118,38 @@ func TestMiddlewareThatKeepsAMessageStopsNoOtherEvent(t *testing.T) {
 	testkit.Receive(t, l.entered)
 	m.writeKeys(m.topic, "n")
 	m.await(m.rows, "n done, p parked")
+}
+
+// requireAlone expects that neither a new nor a parked event runs beside a parked one.
+func (m *team) requireAlone(l *laterRounds) {
+	defer l.release()
+	m.park("p1", "p2")
+	m.makeDue()
+	testkit.Receive(m.t, l.entered)
+	m.writeKeys(m.topic, "n")
+	testkit.Never(m.t, l.ranBeside, 500*time.Millisecond, 20*time.Millisecond)
+	l.release()
+	m.await(m.rows, "n done, p1 done, p2 done")
+}
+
+func TestAHandlerThatRanAloneAlsoDoesWithParkedEvents(t *testing.T) {
+	t.Parallel()
+	t.Run("Middleware", func(t *testing.T) {
+		t.Parallel()
+		m, l := newTeam(t), newLaterRounds()
+		m.runParking(l.handle, 0)
+		m.requireAlone(l)
+	})
+	t.Run("NoTransaction", func(t *testing.T) {
+		t.Parallel()
+		m, l := newTeam(t), newLaterRounds()
+		m.runOwn(l.handle, handlers.ConsumerConfig{NoTransaction: true, Retry: &oneAttempt, Park: &parkForLong})
+		m.requireAlone(l)
+	})
+	t.Run("a chain of one's own", func(t *testing.T) {
+		t.Parallel()
+		m, l := newTeam(t), newLaterRounds()
+		m.run(l.handle, middleware.DeadLetter{DB: m.db, Park: parkForLong}.Middleware, middleware.Dedup{DB: m.db}.Middleware)
+		m.requireAlone(l)
+	})
 }

@@ -76,18 +76,6 @@ func (m *team) makeDue() {
 	testkit.Exec(m.t, m.db, "update millrace.inbox set due_at = clock_timestamp() where state = 'parked'")
 }
 
-// requireAlone expects that neither a new nor a parked event runs beside a parked one.
-func (m *team) requireAlone(l *laterRounds) {
-	defer l.release()
-	m.park("p1", "p2")
-	m.makeDue()
-	testkit.Receive(m.t, l.entered)
-	m.writeKeys(m.topic, "n")
-	testkit.Never(m.t, l.ranBeside, 500*time.Millisecond, 20*time.Millisecond)
-	l.release()
-	m.await(m.rows, "n done, p1 done, p2 done")
-}
-
 func (m *team) requireBeside(l *laterRounds) {
 	defer l.release()
 	m.park("p1", "p2")
@@ -96,28 +84,6 @@ func (m *team) requireBeside(l *laterRounds) {
 	testkit.Receive(m.t, l.entered)
 	m.writeKeys(m.topic, "n")
 	m.await(m.rows, "n done")
-}
-
-func TestAHandlerThatRanAloneAlsoDoesWithParkedEvents(t *testing.T) {
-	t.Parallel()
-	t.Run("Middleware", func(t *testing.T) {
-		t.Parallel()
-		m, l := newTeam(t), newLaterRounds()
-		m.runParking(l.handle, 0)
-		m.requireAlone(l)
-	})
-	t.Run("NoTransaction", func(t *testing.T) {
-		t.Parallel()
-		m, l := newTeam(t), newLaterRounds()
-		m.runOwn(l.handle, handlers.ConsumerConfig{NoTransaction: true, Retry: &oneAttempt, Park: &parkForLong})
-		m.requireAlone(l)
-	})
-	t.Run("a chain of one's own", func(t *testing.T) {
-		t.Parallel()
-		m, l := newTeam(t), newLaterRounds()
-		m.run(l.handle, middleware.DeadLetter{DB: m.db, Park: parkForLong}.Middleware, middleware.Dedup{DB: m.db}.Middleware)
-		m.requireAlone(l)
-	})
 }
 
 func TestParallelismLetsParkedEventsRunBesideOthers(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/router"
 )
@@ -166,4 +167,8 @@ func (p *process) deliver(id, customer string) *message.Message {
 func acked(t *testing.T, msg *message.Message) {
 	t.Helper()
 	testkit.Await(t, msg.Acked(), time.Minute, "no ack")
+}
+
+func every(wait time.Duration) *middleware.Park {
+	return &middleware.Park{MinDelay: wait, MaxDelay: wait}
 }

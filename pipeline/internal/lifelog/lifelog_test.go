@@ -43,11 +43,6 @@ func TestServiceLogsFewLines(t *testing.T) {
 	}
 }
 
-func TestParallelismAboveThePoolIsLogged(t *testing.T) {
-	log, _ := serve(t, pipeline.Config{Broker: pipeline.Postgres}, handlers.ConsumerConfig{Parallelism: 30})
-	require.Regexp(t, "The pool limits.*without a pgx pool, SetMaxOpenConns", texts(log, watermill.InfoLogLevel))
-}
-
 // serve runs two consumers, whose names end in a and b, until both have handled an event and a reconciliation has ended.
 func serve(t *testing.T, config pipeline.Config, settings handlers.ConsumerConfig) (log *watermill.CaptureLoggerAdapter, consumer string) {
 	t.Helper()

@@ -201,31 +201,6 @@ func TestLagSaysWhatAGroupHasLost(t *testing.T) {
 	require.Contains(t, shown.stdout, "behind the log: offsets 2 to 6 are lost")
 }
 
-func TestLagAndDoctorWarnOfOffsetsThatDoNotDescribeTheDatabase(t *testing.T) {
-	t.Parallel()
-	db, dsn := testkit.MigratedDatabase(t)
-	topic, group := testkit.Topic(t, 1), testkit.Group(t)
-	testkit.Exec(t, db, "insert into millrace.inbox_offset values ($1, $2, 0, '00', 3)", group, topic)
-	own := testkit.Scan[string](t, db, "select id from millrace.inbox_identity")
-	for metadata, warning := range map[string]string{
-		"millrace database " + own + " at 9 stored 9 began 0":   "the database has reached only 3",
-		"millrace database " + own + " at 9 stored 3 began 0":   "",
-		"millrace database " + own + " at 59 stored 59 began 0": "a mirror or a tool has made of offset 59",
-		"millrace database other at 9 stored 9 began 0":         "for another database",
-	} {
-		var commit kadm.Offsets
-		commit.Add(kadm.Offset{Topic: topic, At: 9, LeaderEpoch: -1, Metadata: metadata})
-		require.NoError(t, testkit.Admin(t).CommitAllOffsets(t.Context(), group, commit))
-		lag := run(t, command(t, millrace, kafkaEnvironment(t), "lag", "--topic", topic, "--database-url", dsn))
-		require.Zero(t, lag.code, lag.stderr)
-		require.Contains(t, lag.stderr, warning)
-		doctor := run(t, command(t, millrace, kafkaEnvironment(t), "doctor", "--json", "--database-url", dsn))
-		require.Contains(t, doctor.stdout, warning)
-		require.Equal(t, warning != "", strings.Contains(lag.stderr, "has committed offset"), lag.stderr)
-		require.Equal(t, warning != "", strings.Contains(doctor.stdout, "has committed offset"), doctor.stdout)
-	}
-}
-
 func TestLagOfWhatDoesNotExistIsNotFound(t *testing.T) {
 	t.Parallel()
 	topic, group := testkit.Topic(t, 1), testkit.Group(t)

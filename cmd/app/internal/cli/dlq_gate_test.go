@@ -4,17 +4,30 @@ package cli_test
 
 import (
 	"bytes"
+	"context"
+	"database/sql"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/migrations"
 )
 
 func TestReplayOfAGroupReportsWhatBecameOfEachEvent(t *testing.T) {
@@ -210,4 +223,410 @@ func resumeKilledReplay(t *testing.T, paused bool) {
 	require.Equal(t, []int{30, 30}, []int{d.Count, d.Replayed})
 	require.EqualValues(t, 30, consumer.handled.Load())
 	require.Equal(t, 1, testkit.Scan[int](t, db, "select max(replays) from millrace.inbox"), "each was released once")
+}
+
+var deadLetterFields = []string{
+	"attempts", "consumer", "corrected_by", "created_at", "deaths", "due_at", "event_type", "tenant",
+	"error_class", "event_id", "fingerprint", "first_error", "last_error",
+	"offset", "owner", "partition", "payload_bytes", "replay_id", "replays", "state", "topic", "updated_at",
+}
+
+func TestDLQShowPrintsTheStackOfAPanic(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "e-1")
+	testkit.Exec(t, db, `update millrace.inbox set error_class = 'panic', stack = E'main.bill()\n\tbilling.go:17'`)
+	require.Regexp(t, `(?s)stack +main\.bill\(\).*billing\.go:17`, operate(t, dsn)(0, "dlq", "show", "e-1").stdout)
+}
+
+func TestAnEventIDMeansTheOnlyConsumerInWhichItHasFailed(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "e-1")
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('audit', 'e-1', 'done', 'orders', '')`)
+	do := operate(t, dsn)
+	require.Regexp(t, `consumer +billing`, do(0, "dlq", "show", "e-1").stdout)
+	bury(t, db, "mail", "e-1")
+	require.Contains(t, do(2, "dlq", "show", "e-1").stderr, "add --consumer billing, or mail")
+}
+
+// An error text, or a key, must not be able to hide lines or to write to the clipboard.
+func TestATableHoldsNoCharactersThatCannotBeSeen(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "e-1")
+	testkit.Exec(t, db, `update millrace.inbox set last_error = E'a\x1b]52;c;eA==\x07\u202eb\x1b[8m grün'`)
+	do := operate(t, dsn)
+	for _, args := range [][]string{{"dlq", "list"}, {"dlq", "groups"}, {"dlq", "show", "e-1"}} {
+		require.Contains(t, do(0, args...).stdout, `a\x1b]52;c;eA==\a\u202eb\x1b[8m grün`)
+	}
+}
+
+func TestNoOutputPassesColoursOrReorderingAndOneErrorFillsNoList(t *testing.T) {
+	t.Parallel()
+	const text = "\x1b[31mred\u009b\u202e"
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "e-1")
+	testkit.Exec(t, db, `update millrace.inbox set last_error = $1 || repeat(E'x\n', 2000) || 'the cause', headers = jsonb_build_object('h', $1::text)`, text)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, payload, metadata) values ('e-1', 'orders', $1, jsonb_build_object('h', $2::text))`,
+		[]byte("\"\u202e\""), text)
+	do := operate(t, dsn)
+	outputs := []result{do(5, "outbox", "show", text), do(0, "dlq", "export")}
+	for _, args := range [][]string{{"outbox", "show", "e-1", "--payload"}, {"dlq", "show", "e-1"}, {"event", "trace", "e-1"}} {
+		outputs = append(outputs, do(0, args...), do(0, append(args, "--json")...))
+	}
+	for _, output := range outputs {
+		require.Contains(t, output.stdout+output.stderr, `red\u009b\u202e`)
+		require.False(t, strings.ContainsAny(output.stdout+output.stderr, "\x1b\u009b\u202e"), "%q", output)
+	}
+	for _, list := range []string{"list", "groups"} {
+		shown := do(0, "dlq", list).stdout
+		require.Contains(t, shown, "the cause")
+		require.Less(t, strings.Count(shown, "x"), 100)
+	}
+	require.Greater(t, strings.Count(do(0, "dlq", "show", "e-1").stdout, "x"), 2000)
+}
+
+func TestGroupsThatAreNotShownAreSpokenOf(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "e-1")
+	bury(t, db, "shipping", "e-1")
+	do := operate(t, dsn)
+	var report struct {
+		Count  int
+		Groups []inbox.Group
+		More   bool
+	}
+	some := do(0, "dlq", "groups", "--limit", "1", "--json")
+	some.document(t, &report)
+	require.Equal(t, 1, report.Count)
+	require.Len(t, report.Groups, 1)
+	require.True(t, report.More)
+	require.Contains(t, some.stderr, "--limit")
+	all := do(0, "dlq", "groups", "--limit", "2", "--json")
+	all.document(t, &report)
+	require.Equal(t, 2, report.Count)
+	require.False(t, report.More)
+	require.NotContains(t, all.stderr, "--limit")
+}
+
+func TestDeadLetterCommands(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "e-1")
+	bury(t, db, "billing", "e-2")
+	bury(t, db, "shipping", "e-2")
+	bury(t, db, "search", "e-3")
+	dlq := func(code int, args ...string) result {
+		t.Helper()
+		done := run(t, command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn}, append([]string{"dlq"}, args...)...))
+		require.Equal(t, code, done.code, "%s\n%s", done.stdout, done.stderr)
+		return done
+	}
+
+	list := dlq(0, "list", "--json")
+	names := []string{"count", "dead_letters", "more"}
+	for _, name := range deadLetterFields {
+		names = append(names, "dead_letters[]."+name)
+	}
+	require.ElementsMatch(t, names, list.names(t))
+	var page struct {
+		Count       int
+		More        bool
+		DeadLetters []struct {
+			EventID string `json:"event_id"`
+		} `json:"dead_letters"`
+	}
+	list.document(t, &page)
+	require.Equal(t, 4, page.Count)
+	require.False(t, page.More)
+	dlq(0, "list", "--json", "--limit", "2").document(t, &page)
+	require.Equal(t, 2, page.Count)
+	require.True(t, page.More)
+	dlq(0, "list", "--json", "--consumer", "shipping").document(t, &page)
+	require.Equal(t, 1, page.Count)
+
+	show := dlq(0, "show", "e-1", "--json")
+	require.ElementsMatch(t, append([]string{"record_time", "key", "headers", "headers.event_id", "stack", "payload", "payload.n"},
+		deadLetterFields...), show.names(t))
+	require.Contains(t, dlq(2, "show", "e-2").stderr, "--consumer billing, or shipping")
+	dlq(0, "show", "e-2", "--consumer", "shipping")
+	dlq(5, "show", "unknown")
+	dlq(5, "show", "e-1", "--consumer", "shipping")
+
+	require.Contains(t, dlq(2, "replay", "e-1").stderr, "eason")
+	dry := dlq(0, "replay", "e-1", "--reason", "r", "--dry-run", "--json")
+	require.Subset(t, dry.names(t), []string{"consumer", "dry_run", "event_id", "failed", "replayed", "skipped"})
+	state := func(consumer, id string) string {
+		return testkit.Scan[string](t, db, "select state from millrace.inbox where consumer = $1 and event_id = $2", consumer, id)
+	}
+	require.Equal(t, "dead", state("billing", "e-1"))
+	released := dlq(0, "replay", "e-1", "--reason", "mended", "--actor", "ann").stdout
+	require.Contains(t, released, "released to its consumer", "nobody has handled it yet")
+	require.NotContains(t, released, "replayed")
+	require.Equal(t, "parked", state("billing", "e-1"))
+	var actor, reason string
+	require.NoError(t, db.QueryRowContext(context.Background(), "select actor, reason from millrace.audit").Scan(&actor, &reason))
+	require.Equal(t, "ann/mended", actor+"/"+reason)
+
+	dlq(6, "replay", "e-1", "--reason", "again")
+	dlq(6, "replay", "e-1", "--reason", "again", "--dry-run")
+	dlq(5, "replay", "unknown", "--reason", "r")
+	dlq(5, "replay", "e-1", "--consumer", "shipping", "--reason", "r")
+}
+
+func TestDeadLettersAreCorrectedDiscardedAssignedAndExported(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	buryMany(t, db, 6)
+	payload := savedFile(t, `{"n":2}`)
+	do(2, "dlq", "correct", "e-00", "--reason", "r")
+	do(2, "dlq", "correct", "e-00", "--payload", payload+"-absent", "--reason", "r")
+	do(5, "dlq", "correct", "absent", "--payload", payload, "--reason", "r")
+	dry := do(0, "dlq", "correct", "e-00", "--payload", payload, "--reason", "r", "--dry-run", "--json")
+	require.Equal(t, []string{
+		"aggregate_version", "consumer", "corrected_by", "differences", "differences[].new", "differences[].old", "differences[].path", "dry_run", "event_id",
+		"first_byte", "new_bytes", "old_bytes", "topic",
+	}, dry.names(t))
+	schema := savedFile(t, `{"type":"object","properties":{"n":{"type":"integer","maximum":1}}}`)
+	refused := do(2, "dlq", "correct", "e-00", "--payload", payload, "--reason", "r", "--json-schema", schema)
+	require.Contains(t, refused.stderr, `"/n" breaks "/properties/n/maximum"`)
+	require.NoError(t, os.WriteFile(schema, []byte(`{"$ref":"file:///etc/hostname"}`), 0o600))
+	require.Contains(t, do(2, "dlq", "correct", "e-00", "--payload", payload, "--reason", "r", "--json-schema", schema).stderr, "another document")
+	require.NoError(t, os.WriteFile(schema, []byte(`{"required":["n"]}`), 0o600))
+	do(0, "dlq", "correct", "e-00", "--payload", payload, "--reason", "r", "--json-schema", schema, "--dry-run")
+	do(0, "dlq", "correct", "e-00", "--payload", payload, "--reason", "wrong currency", "--event-id", "e-00b", "--json")
+	do(6, "dlq", "correct", "e-00", "--payload", payload, "--reason", "r")
+	var search struct {
+		Count    int
+		Complete bool
+	}
+	do(0, "event", "search", "--metadata", "corrects_event_id=e-00", "--json").document(t, &search)
+	require.Equal(t, 1, search.Count)
+	require.True(t, search.Complete)
+
+	do(0, "dlq", "assign", "e-01", "e-02", "--owner", "ann", "--reason", "on call")
+	var page struct{ Count int }
+	do(0, "dlq", "list", "--owner", "ann", "--json").document(t, &page)
+	require.Equal(t, 2, page.Count)
+	do(2, "dlq", "assign", "e-01", "--reason", "r")
+	do(2, "dlq", "discard", "--topic", "orders", "--reason", "r")
+	do(6, "dlq", "discard", "--topic", "orders", "--reason", "r", "--confirm", "4")
+	do(4, "dlq", "discard", "e-00", "e-01", "--reason", "r")
+	do(5, "dlq", "discard", "absent", "--reason", "r")
+	change := do(0, "dlq", "discard", "--topic", "orders", "--reason", "r", "--dry-run", "--json")
+	change.document(t, &page)
+	require.Equal(t, 4, page.Count)
+	require.Equal(t, []string{
+		"action", "count", "dry_run", "events", "events[].consumer", "events[].error", "events[].event_id", "events[].state", "failed",
+	}, change.names(t))
+	exported := strings.Split(strings.TrimSpace(do(0, "dlq", "export", "--consumer", "billing").stdout), "\n")
+	require.Len(t, exported, 4)
+	require.Contains(t, exported[0], `"payload_base64":"eyJuIjoxfQ=="`)
+	do(0, "dlq", "discard", "--topic", "orders", "--reason", "r", "--confirm", "4")
+	do(0, "dlq", "list", "--json").document(t, &page)
+	require.Zero(t, page.Count)
+}
+
+// billing handles replayed events, or fails while it is broken.
+type billing struct {
+	broken  atomic.Bool
+	handled atomic.Int64
+}
+
+func (b *billing) run(t *testing.T, db *sql.DB) {
+	t.Helper()
+	subscriber, err := inbox.NewSubscriber(db, inbox.SubscriberConfig{Consumer: "billing", PollInterval: 5 * time.Millisecond}, nil)
+	require.NoError(t, err)
+	messages, err := subscriber.Subscribe(t.Context(), "orders")
+	require.NoError(t, err)
+	handler := middleware.DeadLetter{DB: db, Consumer: "billing"}.Middleware(
+		middleware.Dedup{DB: db, Consumer: "billing"}.Middleware(func(*message.Message) ([]*message.Message, error) {
+			if b.broken.Load() {
+				return nil, fmt.Errorf("no such currency")
+			}
+			b.handled.Add(1)
+			return nil, nil
+		}))
+	var running sync.WaitGroup
+	running.Go(func() {
+		for msg := range messages {
+			if _, err := handler(msg); err != nil {
+				msg.Nack()
+			} else {
+				msg.Ack()
+			}
+		}
+	})
+	t.Cleanup(func() {
+		require.NoError(t, subscriber.Close())
+		running.Wait()
+	})
+}
+
+type replayDocument struct {
+	ReplayID    string `json:"replay_id"`
+	State       string
+	Count       int
+	Replayed    int
+	Failed      int
+	Skipped     int
+	Quarantined int
+	Remaining   int
+	StopReason  string `json:"stop_reason"`
+	Parts       []inbox.ReplayPart
+	Events      []inbox.ReplayEvent
+}
+
+func buryMany(t *testing.T, db *sql.DB, n int) {
+	t.Helper()
+	for i := range n {
+		bury(t, db, "billing", fmt.Sprintf("e-%02d", i))
+	}
+}
+
+func TestADetachedReplayIsDrivenByAProcessWithTheRole(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	buryMany(t, db, 5)
+	var consumer billing
+	consumer.run(t, db)
+	var d replayDocument
+	do(0, "dlq", "replay", "e-00", "e-01", "e-02", "--consumer", "billing", "--detach", "--reason", "r", "--json").document(t, &d)
+	require.Equal(t, []any{"running", 3}, []any{d.State, d.Remaining})
+
+	log := filepath.Join(t.TempDir(), "log")
+	file, err := os.Create(log)
+	require.NoError(t, err)
+	role := command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn}, "run", "--roles", "replay", "--listen", "127.0.0.1:0")
+	role.Stdout, role.Stderr = file, file
+	require.NoError(t, role.Start())
+	require.NoError(t, file.Close())
+	require.Eventually(t, func() bool {
+		do(0, "dlq", "replay", "--resume", d.ReplayID, "--dry-run", "--json").document(t, &d)
+		return d.State == "done"
+	}, time.Minute, 50*time.Millisecond)
+	require.Equal(t, 3, d.Replayed)
+	require.NoError(t, role.Process.Signal(syscall.SIGTERM))
+	_ = role.Wait()
+	text, err := os.ReadFile(log)
+	require.NoError(t, err)
+	require.Equal(t, 0, role.ProcessState.ExitCode(), string(text))
+	require.Contains(t, string(text), "Replay is done")
+	do(0, "dlq", "replay", "e-03", "--wait", "--reason", "r", "--json").document(t, &d)
+	require.Equal(t, []any{"done", 1}, []any{d.State, d.Replayed})
+}
+
+func TestInboxIsCountedAndPurgedOutsideTheDedupWindow(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	bury(t, db, "billing", "dead")
+	store, err := inbox.NewStore(db, inbox.Config{})
+	require.NoError(t, err)
+	for _, id := range []string{"a", "b", "c"} {
+		_, err := store.Once(t.Context(), inbox.Event{Consumer: "billing", ID: id, Delivery: event.Delivery{Topic: "orders"}}, inbox.Limits{}, nothing)
+		require.NoError(t, err)
+	}
+	testkit.Exec(t, db, "update millrace.inbox set updated_at = now() - interval '20 days' where event_id <> 'c'")
+	stats := do(0, "inbox", "stats", "--json")
+	require.Subset(t, stats.names(t), []string{"rows", "oldest", "suppressed", "mismatches", "dedup_window_ms", "consumers"})
+	var counted struct {
+		Rows int
+		AsOf string `json:"as_of"`
+	}
+	stats.document(t, &counted)
+	require.Equal(t, 4, counted.Rows)
+	do(2, "inbox", "purge", "--reason", "r", "--yes")
+	do(2, "inbox", "purge", "--older-than", "1h", "--reason", "r", "--yes")
+	do(2, "inbox", "purge", "--older-than", "400h", "--yes")
+	do(2, "inbox", "purge", "--older-than", "400h", "--reason", "r")
+	do(0, "inbox", "purge", "--older-than", "400h", "--dry-run", "--json").document(t, &counted)
+	require.Equal(t, 2, counted.Rows)
+	do(6, "inbox", "purge", "--older-than", "400h", "--reason", "r", "--confirm", "3")
+	testkit.Exec(t, db, `update millrace.inbox set updated_at = $1::timestamptz + interval '1 ms' - interval '400 hours'
+		where event_id = 'c'`, counted.AsOf)
+	purge := []string{"inbox", "purge", "--older-than", "400h", "--reason", "r", "--confirm", "2", "--json"}
+	do(6, purge...)
+	do(0, append(purge, "--as-of", counted.AsOf)...).document(t, &counted)
+	require.Equal(t, 2, counted.Rows)
+	do(0, "inbox", "purge", "--older-than", "1ms", "--override", "--reason", "a test system", "--yes", "--json").document(t, &counted)
+	require.Equal(t, 1, counted.Rows)
+	do(0, "inbox", "stats", "--json").document(t, &counted)
+	require.Equal(t, 1, counted.Rows, "a dead letter is kept")
+}
+
+func nothing(context.Context, *sql.Tx) error { return nil }
+
+func TestAnOperatorRecordsOnlyTheMissingOutcomeOfACall(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	role := testkit.As(t, dsn, migrations.Operator)
+	do := operate(t, role)
+	bury(t, db, "billing", "e-1")
+	call := func(id, step string) ([]byte, error) {
+		return handlers.External{DB: db, Consumer: "billing", EventID: id}.Do(t.Context(), step,
+			func(context.Context, string) ([]byte, error) { return nil, io.EOF })
+	}
+	for _, of := range [][2]string{{"e-1", "charge"}, {"e-1", "mail"}, {"in a handler", "charge"}} {
+		_, err := call(of[0], of[1])
+		require.ErrorIs(t, err, io.EOF)
+	}
+	key := testkit.Scan[string](t, db, "select idempotency_key from millrace.external_effect where step = 'mail'")
+	require.Contains(t, do(0, "calls", "list").stdout, key)
+	require.Regexp(t, "outcome unknown.*billing.*step mail, idempotency key "+key, do(0, "event", "trace", "e-1").stdout)
+
+	do(2, "calls", "record", "e-1", "--step", "charge", "--outcome", "receipt")
+	do(2, "calls", "record", "e-1", "--step", "charge", "--reason", "why")
+	do(2, "calls", "record", "e-1", "--outcome", "receipt", "--reason", "why")
+	do(5, "calls", "record", "in a handler", "--empty", "--reason", "why")
+	do(0, "calls", "record", "e-1", "--step", "charge", "--outcome", "tried", "--reason", "why", "--dry-run")
+	do(0, "calls", "record", "e-1", "--step", "charge", "--outcome", "receipt", "--reason", "why", "--actor", "ann")
+	do(0, "calls", "record", "e-1", "--empty", "--reason", "why")
+	require.Contains(t, do(0, "calls", "list", "--json").stdout, `"calls": []`)
+	require.Regexp(t, `\n\nNo call .*\n$`, do(0, "calls", "list").stdout)
+	require.Regexp(t, "call.record.*step charge, by ann: why", do(0, "event", "trace", "e-1").stdout)
+
+	require.False(t, testkit.Scan[bool](t, testkit.Open(t, "pgx", role), "select millrace.record_outcome('billing', 'e-1', 'charge', 'other', 'a', 'b')"))
+	for step, want := range map[string][]byte{"charge": []byte("receipt"), "mail": nil} {
+		outcome, err := call("e-1", step)
+		require.NoError(t, err)
+		require.Equal(t, want, outcome)
+	}
+}
+
+func TestAReplayWarnsOfUnknownCalls(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, testkit.As(t, dsn, migrations.Operator))
+	bury(t, db, "billing", "known")
+	bury(t, db, "billing", "unknown")
+	testkit.Exec(t, db, `insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state)
+		values ('billing', 'known', 'charge', 'k', 'done'), ('billing', 'unknown', 'charge', 'k', 'begun')`)
+	require.Contains(t, do(0, "dlq", "replay", "--consumer", "billing", "--reason", "r", "--dry-run").stderr, "for 1 of these events, a call's outcome is unknown")
+	require.NotContains(t, do(0, "dlq", "replay", "known", "--reason", "r", "--dry-run").stderr, "outcome is unknown")
+}
+
+func TestOutcomesAreRecordedByFilter(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, testkit.As(t, dsn, migrations.Operator))
+	testkit.Exec(t, db, `insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state, begun_at)
+		select 'billing', n, step, 'k', 'begun', now() - n * interval '10 h' from generate_series(1, 5) n, unnest('{charge,mail}'::text[]) step`)
+	testkit.Exec(t, db, "insert into millrace.inbox_call (consumer, event_id, holder, lease_until, deaths) values ('billing', '4', gen_random_uuid(), now() + interval '1 h', 0)")
+	record := []string{"calls", "record", "--outcome", "sent", "--reason", "why"}
+	require.Contains(t, do(5, append(record, "4", "--step", "mail")...).stderr, "still be running")
+	some := slices.Clip(append(record, "--step", "mail", "--since", "45h", "--until", "15h"))
+	do(2, append(record, "--yes")...)
+	do(2, append(record, "1", "2", "--step", "mail")...)
+	do(2, some...)
+	do(6, append(some, "--confirm", "3")...)
+	require.Contains(t, do(0, append(some, "--dry-run")...).stdout, "\n\nOutcomes that would be recorded: 2")
+	require.Contains(t, do(0, append(some, "--confirm", "2", "--json")...).stdout, `"count": 2`)
+	do(5, append(some, "--yes")...)
+	require.Equal(t, []string{"2mail", "3mail"}, testkit.Column[string](t, db, "select event_id || step from millrace.external_effect where outcome = 'sent' order by 1"))
+	require.Equal(t, 2, testkit.Scan[int](t, db, "select count(*) from millrace.audit"))
 }

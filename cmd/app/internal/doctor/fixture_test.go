@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -114,4 +115,13 @@ func (p *patient) changed(before map[string]doctor.Check) map[string]doctor.Stat
 		}
 	}
 	return changed
+}
+
+// role makes a role that has what its purpose needs and no more, and connects as it.
+func (p *patient) role(purpose string) string {
+	p.t.Helper()
+	login, err := url.Parse(testkit.As(p.t, p.dsn, migrations.Purpose(purpose)))
+	require.NoError(p.t, err)
+	p.reopen(func(u *url.URL) { u.User = login.User })
+	return login.User.Username()
 }

@@ -1,0 +1,67 @@
+//go:build gate
+
+package doctor_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
+)
+
+func TestWithoutTheAnchorsFunctionsARelayFails(t *testing.T) {
+	t.Parallel()
+	p := newPatient(t)
+	role := p.role(doctor.ForRelay)
+	before := p.examine()
+	p.execute("revoke execute on function pg_control_system() from public")
+	require.Equal(t, doctor.OK, p.examine()["rights.anchor"].Status, "the anchor has its owner's rights")
+	require.NotContains(t, before["rights.anchor"].Detail, "all relay rights", "a writer has this right too")
+	p.execute("revoke execute on function millrace.anchor() from public, " + role)
+	p.becomes(before, map[string]doctor.Status{"rights.anchor": doctor.Failed, "rights.relay": doctor.Failed})
+	require.Contains(t, p.examine()["rights.anchor"].Detail, "anchor()")
+	p.config.For = []string{doctor.ForWriter}
+	require.Equal(t, doctor.OK, p.examine()["rights.anchor"].Status, "a writer does not need it")
+}
+
+func TestOtherDefaultsForFunctionsAreSeen(t *testing.T) {
+	t.Parallel()
+	p := newPatient(t)
+	role := p.role(doctor.ForRelay)
+	before := p.examine()
+	p.execute("grant execute on all functions in schema millrace to public")
+	p.becomes(before, map[string]doctor.Status{"rights.public": doctor.Warning})
+	require.Contains(t, p.examine()["rights.public"].Detail, "read_log")
+
+	p.execute("revoke execute on all functions in schema millrace from public")
+	p.becomes(before, map[string]doctor.Status{})
+	p.execute("revoke execute on function millrace.log_end from " + role)
+	require.Equal(t, doctor.Failed, p.examine()["rights.relay"].Status)
+	require.Contains(t, p.examine()["rights.relay"].Detail, "log_end")
+}
+
+func TestTheOwnerIsWarnedOf(t *testing.T) {
+	t.Parallel()
+	p := newPatient(t)
+	role := p.role(doctor.ForRelay)
+	before := p.examine()
+	p.execute("alter table millrace.outbox owner to " + role)
+	p.becomes(before, map[string]doctor.Status{"rights.role": doctor.Warning})
+}
+
+func TestAConsumerThatCannotPublishRecordsIsWarned(t *testing.T) {
+	t.Parallel()
+	p := newPatient(t)
+	role := p.role(doctor.ForConsumer)
+	p.config.For = []string{doctor.ForConsumer}
+	before := p.examine()
+	require.Equal(t, doctor.Warning, before["rights.records"].Status)
+	require.Contains(t, before["rights.records"].Detail, "--writer")
+	p.execute("grant select, insert on millrace.outbox to " + role)
+	require.Equal(t, doctor.OK, p.examine()["rights.records"].Status)
+
+	p.role(doctor.ForRelay)
+	p.config.For = []string{doctor.ForRelay}
+	require.Equal(t, doctor.OK, p.examine()["rights.records"].Status)
+}
