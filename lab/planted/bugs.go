@@ -285,7 +285,7 @@ var bugs = []bug{
 		name: "untried events get all trials", what: "a provider that answers each first request with a wait holds the breaker open",
 		edits: []edit{{"internal/delivery/throttle/breaker.go", "untried != b.triedFirst ||", "untried ||"}},
 		scenarios: []scenario{
-			in("./internal/delivery/throttle", "TestUntriedAndDueEventsShareTheTrials"), in("./integration/recovery", "TestTheBacklogReturnsToItsSize"),
+			in("./internal/delivery", "TestUntriedAndDueEventsShareTheTrials"), in("./integration/recovery", "TestTheBacklogReturnsToItsSize"),
 		},
 	},
 	{

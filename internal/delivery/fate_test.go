@@ -1,0 +1,55 @@
+package delivery_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/millrace-go/millrace/internal/delivery/fate"
+)
+
+func TestChoose(t *testing.T) {
+	for name, c := range map[string]struct {
+		facts fate.Facts
+		want  fate.Fate
+	}{
+		"shutdown":                   {fate.Facts{Result: fate.Stopped, CanPark: true, MaxRounds: 3}, fate.Again},
+		"outage in the last round":   {fate.Facts{Result: fate.Outage, CanPark: true, Rounds: 3, MaxRounds: 3}, fate.Again},
+		"route in another process":   {fate.Facts{Result: fate.Elsewhere, CanPark: true, WasDead: true}, fate.Leave},
+		"blocked key":                {fate.Facts{Result: fate.Blocked, CanPark: true}, fate.ParkBehind},
+		"permanent with rounds left": {fate.Facts{Result: fate.Permanent, CanPark: true, MaxRounds: 3}, fate.Bury},
+
+		"failure without Park":      {fate.Facts{Result: fate.Failed, CanPark: true}, fate.Bury},
+		"failure with a round left": {fate.Facts{Result: fate.Failed, CanPark: true, Rounds: 2, MaxRounds: 3}, fate.Park},
+		"failure in the last round": {fate.Facts{Result: fate.Failed, CanPark: true, Rounds: 3, MaxRounds: 3}, fate.Bury},
+		"failure of a replay":       {fate.Facts{Result: fate.Failed, CanPark: true, WasDead: true, Rounds: 1, MaxRounds: 3}, fate.Bury},
+
+		"wait without Park":      {fate.Facts{Result: fate.Postponed, CanPark: true, Rounds: 99}, fate.Park},
+		"wait in round 100":      {fate.Facts{Result: fate.Postponed, CanPark: true, Rounds: 100}, fate.Bury},
+		"wait in the last round": {fate.Facts{Result: fate.Postponed, CanPark: true, Rounds: 3, MaxRounds: 3}, fate.Bury},
+		"wait of a replay":       {fate.Facts{Result: fate.Postponed, CanPark: true, WasDead: true, Rounds: 1}, fate.Park},
+		"wait that cannot park":  {fate.Facts{Result: fate.Postponed}, fate.Bury},
+
+		"call within its day":      {fate.Facts{Result: fate.Failed, CanPark: true, LimitByTime: true, Rounds: 400, Tried: 23 * time.Hour}, fate.Park},
+		"call after its day":       {fate.Facts{Result: fate.Failed, CanPark: true, LimitByTime: true, Rounds: 2, Tried: 24 * time.Hour}, fate.Bury},
+		"call that waits often":    {fate.Facts{Result: fate.Postponed, CanPark: true, LimitByTime: true, Rounds: 5000, Tried: time.Hour}, fate.Park},
+		"call that waits too long": {fate.Facts{Result: fate.Postponed, CanPark: true, LimitByTime: true, Rounds: 1, Tried: 24 * time.Hour}, fate.Bury},
+		"call of a replay":         {fate.Facts{Result: fate.Failed, CanPark: true, LimitByTime: true, WasDead: true, Rounds: 1}, fate.Park},
+		"call that fails for good": {fate.Facts{Result: fate.Permanent, CanPark: true, LimitByTime: true}, fate.Bury},
+
+		"quota on its second day":  {fate.Facts{Result: fate.Postponed, CanPark: true, LimitByTime: true, Tried: 25 * time.Hour, Waited: 48 * time.Hour}, fate.Park},
+		"failure after a quota":    {fate.Facts{Result: fate.Failed, CanPark: true, LimitByTime: true, Tried: 47 * time.Hour, Waited: 24 * time.Hour}, fate.Park},
+		"a day beside the quota":   {fate.Facts{Result: fate.Failed, CanPark: true, LimitByTime: true, Tried: 48 * time.Hour, Waited: 24 * time.Hour}, fate.Bury},
+		"quota after a week":       {fate.Facts{Result: fate.Postponed, CanPark: true, LimitByTime: true, Tried: 168 * time.Hour, Waited: 192 * time.Hour}, fate.Bury},
+		"quota outlasts the key":   {fate.Facts{Result: fate.Postponed, CanPark: true, LimitByTime: true, Waited: 24 * time.Hour, KeyExpires: true}, fate.Expire},
+		"a round outlasts the key": {fate.Facts{Result: fate.Failed, CanPark: true, Rounds: 1, MaxRounds: 3, KeyExpires: true}, fate.Expire},
+
+		"stuck without Park":      {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 1000}, fate.ParkStuck},
+		"stuck with a round left": {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 2, MaxRounds: 3}, fate.ParkStuck},
+		"stuck in the last round": {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 3, MaxRounds: 3}, fate.Bury},
+		"stuck and cannot park":   {fate.Facts{Result: fate.Stuck, WasDead: true}, fate.Bury},
+	} {
+		assert.Equal(t, c.want, fate.Choose(c.facts), name)
+	}
+}

@@ -1,0 +1,3 @@
+// Package format has the tests of the small packages below it, which share one test program.
+// Those packages read and write headers, envelopes, records, archives and typed values.
+package format
