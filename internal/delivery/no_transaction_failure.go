@@ -39,7 +39,7 @@ func (t *NoTransaction) failed(d *Delivery, err error, setAside bool) (Result, e
 
 // advice returns the log's error for an event that the router keeps nacking.
 func (t *NoTransaction) advice(d *Delivery, cause error) string {
-	text := fmt.Sprintf("%s; the event is delivered again without end, and later events wait. In an outage, wait. Otherwise mend its handler, "+
+	text := fmt.Sprintf("%s; the event is delivered again without end, and later events wait. In an outage, wait. Otherwise fix its handler, "+
 		"or make it a dead letter with `millrace %s`. To retry such events for a day while other keys continue, set %s in the ConsumerConfig",
 		escape(Describe(cause), maxStuckError), setAsideCommand(t.core.settler.Schema, d.event.Consumer, d.ID()), ParkForADay)
 	if errors.Is(cause, errRouterNacked) {

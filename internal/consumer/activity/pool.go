@@ -24,7 +24,8 @@ const (
 	// These numbers of readings in a row change the verdict on a pool. The end takes longer, so that a pool at its limit logs few lines.
 	looksToBegin, looksToEnd = 3, 10
 
-	// ownUse is a pool that Millrace's own work fills for some seconds, as at a start. If no handler runs, its verdict takes looksToEnd.
+	// ownUse is how many connections Millrace's own work can hold for some seconds, as at a start. While no handler runs, a pool of
+	// that size counts as used up only after looksToEnd readings.
 	ownUse = 2
 )
 

@@ -35,7 +35,7 @@ func ParseServicePool(address string) (*pgxpool.Config, error) {
 	return ParsePool(WithDefault(address, "pool_max_conns", strconv.Itoa(servicePool)))
 }
 
-// IdleTime returns how long to keep an unneeded connection to the address that belongs to no pool.
+// IdleTime returns how long a connection outside the pool may stay unused. The address can set that time.
 func IdleTime(address string) time.Duration {
 	if config, err := pq.NewConfig(splitHosts(address)); err == nil {
 		if idle, err := time.ParseDuration(config.Runtime[idleParameter]); err == nil {

@@ -44,7 +44,7 @@ func (t Tx) Run(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) error
 		return MarkLost(err)
 	}
 	if err := work(tx); err != nil || t.Rollback {
-		if lost := tx.Rollback(); lost != nil && !errors.Is(lost, sql.ErrTxDone) { // otherwise err may be that of a file
+		if lost := tx.Rollback(); lost != nil && !errors.Is(lost, sql.ErrTxDone) { // on a live connection, an EOF is not the driver's
 			return MarkLost(err)
 		}
 		return err

@@ -31,7 +31,7 @@ func (s Shards) Check() error {
 // SayDefault explains the choice that a first migration makes, unless the user has made it.
 func (s Shards) SayDefault(a *App) {
 	if s == 0 {
-		a.Say("The outbox gets %d shards for good, which keep only each key's order; --shards 1 keeps each partition's, with one working relay.",
+		a.Say("The outbox gets %d shards permanently, which keep only each key's order; --shards 1 keeps each partition's, with one working relay.",
 			migrations.DefaultShards)
 	}
 }
