@@ -21,7 +21,7 @@ import (
 func TestServiceLogsFewLines(t *testing.T) {
 	changelog, err := os.ReadFile("../CHANGELOG.md")
 	require.NoError(t, err)
-	release := regexp.MustCompile(`(?m)^## (.+)$`).FindStringSubmatch(string(changelog))[1]
+	release := regexp.MustCompile(`(?m)^## (\d.+)$`).FindStringSubmatch(string(changelog))[1]
 
 	for broker, config := range map[string]pipeline.Config{"kafka": {Brokers: testkit.Kafka(t)}, "postgres": {Broker: pipeline.Postgres}} {
 		t.Run(broker, func(t *testing.T) {

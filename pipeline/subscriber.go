@@ -136,7 +136,7 @@ func (p *Pipeline) Subscriber(name string) (subscriber message.Subscriber, err e
 // event has its id, its row gets an id that begins with "derived:".
 //
 // A nacked event is delivered again in its place, without end, as your router has left it. Its partition waits, Health names the stall,
-// and after 30 s the log names the event. "millrace dlq set-aside" makes it a dead letter. If a dead letter's replay is nacked, it is
+// and after 30 s the log names the event. "millrace dlq set-aside" makes it a dead letter. If its replay is nacked, it is
 // dead again. To retry for a day instead, as Middleware does, set the consumer's own Park to &middleware.Park{MinDelay: time.Second}.
 // With an empty Park, a nacked event is a dead letter after about a second.
 // Middleware is not needed. It passes these messages on and only notes their errors, so that the log has their text and event.Permanent

@@ -39,7 +39,7 @@ func (k *Settler) bury(d *Delivery, cause error) (err error) {
 	e, death := d.death(cause)
 	outcome := inbox.Applied
 	publish := func(ctx context.Context, tx *sql.Tx, deaths int) error {
-		if k.Publisher == nil || d.noTx != nil && d.noTx.noRecord {
+		if k.Publisher == nil || d.noTx.isSetAside() {
 			return nil
 		}
 		topic := cmp.Or(k.Topic, header.DeadLetterTopic(e.Delivery.Topic))
@@ -114,6 +114,8 @@ func (d *Delivery) death(cause error) (inbox.Event, inbox.Death) {
 	class := classify(cause)
 	if e.Delivery.Undecodable != nil {
 		class = inbox.ClassUndecodable
+	} else if d.noTx.isSetAside() {
+		class = ClassSetAside
 	}
 	death := inbox.Death{Class: class, FirstError: Describe(first), LastError: Describe(cause), Stack: stack(cause)}
 	if death.Stack == "" && d.metNoHandler() {

@@ -119,7 +119,7 @@ type noTxDelivery struct {
 	nacked   bool // the event is delivered again in its place, and not parked
 	owesRow  bool // the router has acknowledged it
 	recorded bool // the inbox has the event's result
-	noRecord bool // its dead letter gets no record, because a team whose events only nack has no dead-letter topic
+	setAside bool // its dead letter gets no record, because a team whose events only nack has no dead-letter topic
 }
 
 func noTxOf(ctx context.Context) *noTxDelivery {

@@ -16,15 +16,21 @@ import (
 // ParkForADay is the setting to advise. An empty Park would turn parking off, so that a short outage would make dead letters.
 const ParkForADay = "Park: &middleware.Park{MinDelay: time.Second}"
 
-const shardsSQL = `select count(shard) from {{schema}}.outbox_shard`
+// ClassSetAside is the error class of a dead letter that an operator has set aside.
+const ClassSetAside = "set_aside"
+
+const (
+	shardsSQL = `select count(shard) from {{schema}}.outbox_shard`
+	classSQL  = `select coalesce(error_class, '') from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text`
+)
 
 // failed gives the failure of a handler to Retry and the Settler, or has the event delivered again in its place.
 func (t *NoTransaction) failed(d *Delivery, err error, setAside bool) (Result, error) {
 	switch {
 	case event.IsPermanent(err), isStop(d.ctx, err), t.config.Parks && !setAside:
 		return Result{}, err
-	case setAside, d.row.Deaths > 0, d.event.Returned.Own: // a replay that fails must end
-		d.noTx.noRecord = true
+	case setAside, t.wasSetAside(d): // its replay must not block the key again
+		d.noTx.setAside = true
 		return Result{}, event.Permanent(errors.New(Describe(err)))
 	}
 	if failing := repetition.Failed(d.history(t.config.Effect.DB)); failing > 0 {
@@ -36,6 +42,23 @@ func (t *NoTransaction) failed(d *Delivery, err error, setAside bool) (Result, e
 	d.Message.Nack()
 	return Result{Ending: Nacked}, nil
 }
+
+// wasSetAside reports whether the delivery replays an event that was set aside. If the inbox does not answer, the next nack asks again.
+func (t *NoTransaction) wasSetAside(d *Delivery) bool {
+	if d.row.Deaths == 0 {
+		return false
+	}
+	ctx, cancel := postgres.Settling(d.ctx)
+	defer cancel()
+	var class string
+	if err := postgres.QueryRow(ctx, t.config.Effect.DB, t.statement(classSQL), d.event.Consumer, d.ID()).Scan(&class); err != nil {
+		t.core.effect.Logger.Debug("Cannot read the class of a replayed event", watermill.LogFields{"error": Describe(err)})
+	}
+	return class == ClassSetAside
+}
+
+// isSetAside reports whether the event becomes a dead letter by an operator's order. n may be nil.
+func (n *noTxDelivery) isSetAside() bool { return n != nil && n.setAside }
 
 // advice returns the log's error for an event that the router keeps nacking.
 func (t *NoTransaction) advice(d *Delivery, cause error) string {

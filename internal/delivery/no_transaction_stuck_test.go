@@ -103,6 +103,7 @@ func TestAnEventThatIsSetAsideIsADeadLetterWithoutARecord(t *testing.T) {
 	dead, err := store.Show(t.Context(), consumerName, "e1")
 	require.NoError(t, err)
 	require.Equal(testkit.Promise(t), []any{"dead", 2, "{}"}, []any{dead.State, dead.Deaths, string(dead.Payload)})
+	require.Equal(t, "set_aside", dead.ErrorClass)
 	require.Contains(t, dead.FirstError, errDeclined.Error())
 	w.after(5 * time.Second)
 	require.Zero(t, w.count("outbox")+w.count("inbox_stuck"))

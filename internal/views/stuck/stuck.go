@@ -35,7 +35,8 @@ const pollInterval = 250 * time.Millisecond
 
 var (
 	// ErrNoNote explains why Find has found nothing.
-	ErrNoNote = errors.New("no process has noted it as stuck. A note comes after 5 s of nacks, but a process of 0.9.0 neither writes nor obeys one")
+	ErrNoNote = errors.New("no process has noted it as stuck under this event_id, which can differ from its message's UUID. " +
+		"A note comes after 5 s of nacks, but a process of 0.9.0 neither writes nor obeys one")
 	// ErrEnded means that the event has got another result before a process could set it aside.
 	ErrEnded = errors.New("it was not set aside")
 	// ErrNotObeyed means that the wait has ended without a result.

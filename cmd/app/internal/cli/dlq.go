@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 )
@@ -131,7 +132,7 @@ func operator() string { return command.Actor() }
 var (
 	classes = []string{
 		inbox.ClassTransient, inbox.ClassPermanent, inbox.ClassUndecodable, inbox.ClassPanic, inbox.ClassTimeout, inbox.ClassCrash, inbox.ClassRetryAfter,
-		inbox.ClassInfrastructure,
+		delivery.ClassSetAside, inbox.ClassInfrastructure,
 	}
 	states = []string{"dead", "parked", "blocked", "waiting"}
 )
@@ -147,7 +148,7 @@ func (f *deadLetterFlags) define(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.filter.Consumer, "consumer", "", "only events of this consumer")
 	flags.StringVar(&f.filter.Topic, "topic", "", "only events of this topic")
-	flags.StringVar(&f.filter.ErrorClass, "class", "", "only transient, permanent, undecodable, panic, timeout, crash, retry_after or infrastructure")
+	flags.StringVar(&f.filter.ErrorClass, "class", "", "only transient, permanent, undecodable, panic, timeout, crash, retry_after, set_aside or infrastructure")
 	flags.StringVar(&f.filter.Fingerprint, "group", "", `only this group, by its fingerprint from "dlq groups"`)
 	flags.StringVar(&f.since, "since", "", "only events that last failed since this time, such as 2026-12-24 or 2h")
 	flags.StringVar(&f.until, "until", "", "only events that last failed until this time")
