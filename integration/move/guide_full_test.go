@@ -219,7 +219,7 @@ func (s *site) underLoad(step func()) {
 
 func (s *site) post(to *shopReplica, order, query string) {
 	answer, err := http.Post(to.url+order+"?"+query, "", nil)
-	if !assert.NoError(s.t, err) {
+	if !assert.NoError(s.t, err) { //nolint:testifylint // not in the goroutine of the test
 		return
 	}
 	defer answer.Body.Close()

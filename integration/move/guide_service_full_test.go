@@ -81,7 +81,7 @@ func inSecondStage(r *shopReplica) {
 	var failed sync.Map
 	bill := func(msg *message.Message) error {
 		err := r.bill(msg)
-		assert.NotErrorIs(t, err, outbox.ErrCannotJoin)
+		assert.NotErrorIs(t, err, outbox.ErrCannotJoin) //nolint:testifylint // not in the goroutine of the test
 		if _, again := failed.LoadOrStore(msg.UUID, true); !again && strings.HasSuffix(msg.UUID, "7") {
 			return errNotYet // a write that has missed the handler's transaction now repeats
 		}

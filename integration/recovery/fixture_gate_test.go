@@ -126,6 +126,7 @@ func (s *service) write(perSecond, keys int) {
 	require.NoError(s.t, writeUpTo(0))
 	s.await("the first job takes effect", patience, func() bool { return s.backlog() == 0 })
 	var writing sync.WaitGroup
+	//nolint:testifylint // not in the goroutine of the test
 	writing.Go(func() {
 		gap := time.Second / time.Duration(perSecond)
 		for began, ticks := time.Now(), time.Tick(gap); s.t.Context().Err() == nil; <-ticks {

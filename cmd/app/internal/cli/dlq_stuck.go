@@ -100,6 +100,9 @@ func (d deadLetters) findStuck(ctx context.Context, consumer, id string) (stuck.
 	}
 	for _, row := range history.Rows {
 		d.app.Say("The event is %s in consumer %s.", row.State, row.Consumer)
+		if row.State == inbox.StateDead && row.Consumer == consumer {
+			return stuck.Event{}, fmt.Errorf("event %s: %w: it is a dead letter already. Deliver it with: millrace dlq replay", id, command.ErrConflict)
+		}
 	}
 	return stuck.Event{}, fmt.Errorf("event %s: %w: %w", id, command.ErrConflict, stuck.ErrNoNote)
 }
