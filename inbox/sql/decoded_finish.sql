@@ -5,7 +5,7 @@
 update {{schema}}.inbox i
    set state = 'done', due_at = null, attempts = 0, updated_at = {{schema}}.clock(), record_key = null, payload = null, headers = null,
        error_class = null, first_error = null, last_error = null, stack = null, fingerprint = null, claimed_by = null, claimed_until = null
- where i.consumer = (select $1::text) and i.event_id = $2::text and $2::text <> $3::text
+ where i.consumer = (select $1::text) and i.event_id = $2::text and $2::text <> (select $3::text)
    and (select e.topic = i.topic and (e.headers -> 'millrace_erased' is not null
                or e.payload_hash = $4::bytea and ($5::boolean or (e.kafka_partition, e.kafka_offset) = (i.kafka_partition, i.kafka_offset)))
           from {{schema}}.inbox e
