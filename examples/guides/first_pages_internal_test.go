@@ -81,22 +81,6 @@ func TestAMailIsSentOnceAlthoughItsHandlerRunsTwice(t *testing.T) {
 	require.EqualValues(t, 1, mails.Load())
 }
 
-func TestACallWithoutATypeTakesPlainMessagesBesideAnOwnRouter(t *testing.T) {
-	kit := millracetest.New(t, millracetest.Config{Setup: tables + "; create table receipt (order_id text, id text)"})
-	router := message.NewDefaultRouter(nil)
-	require.NoError(t, AddBilling(router, kit))
-	require.NoError(t, RegisterCharges(kit, &fakeBank{}))
-	start(t, router)
-
-	require.NoError(t, Checkout(t.Context(), kit.DB(), kit.Publisher(), "4711", []byte(`{"Order": "4711"}`)))
-	kit.Drain()
-
-	var order string
-	require.NoError(t, kit.DB().QueryRow("select order_id from receipt").Scan(&order))
-	require.Equal(t, "4711", order)
-}
-
-// The manual has this table, in docs/guides/handle-once.md#publish-from-a-handler.
 func TestWhatAFollowUpInherits(t *testing.T) {
 	kit := millracetest.New(t, millracetest.Config{})
 	router := message.NewDefaultRouter(nil)

@@ -29,7 +29,7 @@ func TestSafeReplacesAnErrorThatCannotBeInspected(t *testing.T) {
 		err  error
 		text string
 	}{
-		{(*wrapping)(nil), "*guard_test.wrapping panics"},
+		{(*wrapping)(nil), "*process_test.wrapping panics"},
 		{fmt.Errorf("charge: %w", error((*pq.Error)(nil))), "*pq.Error panics"},
 		{badIs{errors.New("x")}, "badIs panics"},
 		{cycle, "wraps itself"},

@@ -179,7 +179,7 @@ func (s *shop) relay() (stop func()) {
 
 func (s *shop) arguments(args ...string) []string {
 	args = append(args, "--json", "--config", s.config, "--database-url", s.dsn)
-	if args[0] == "outbox" || args[0] == "dlq" || args[0] == "retention" || args[1] == "explain" {
+	if args[0] == "outbox" || args[0] == "dlq" || args[0] == "retention" && args[1] != "run" || args[1] == "explain" {
 		return args
 	}
 	return append(args, "--kafka-brokers", strings.Join(s.brokers, ","))
