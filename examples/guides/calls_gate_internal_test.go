@@ -72,5 +72,3 @@ func TestACallWithoutATypeTakesPlainMessagesBesideAnOwnRouter(t *testing.T) {
 	require.NoError(t, kit.DB().QueryRow("select order_id from receipt").Scan(&order))
 	require.Equal(t, "4711", order)
 }
-
-// The manual has this table, in docs/guides/handle-once.md#publish-from-a-handler.
