@@ -194,7 +194,7 @@ func TestNoPageReadsMoreThanItsPart(t *testing.T) {
 	ids, versions := list(func(n int) string { return strconv.Itoa(n / 10) }), list(func(n int) string { return strconv.Itoa(n%10 + 1) })
 	records := strings.Join([]string{
 		same("orders"), same("0"), list(strconv.Itoa), list(func(n int) string { return "e" + strconv.Itoa(n*5) }), same("1"), same("00"), same("order"), ids, versions, same(`""`),
-		same("e5"),
+		same("e5"), same("e6"),
 	}, ", ")
 	statements := []struct{ files, arguments string }{
 		{"topic", snapshot + `, ` + records},
