@@ -43,7 +43,7 @@ func TestCrashOfTheDatabaseLosesNothing(t *testing.T) {
 // is read-only.
 func TestRelayLeavesAServerThatHasBecomeReadOnly(t *testing.T) {
 	old, promoted := testkit.StartPostgres(t), testkit.StartPostgres(t)
-	address, through := testkit.NewGate(t, old.DSN())
+	address, through := testkit.NewProxy(t, old.DSN())
 	db := testkit.Open(t, "postgres", through)
 	db.SetMaxIdleConns(20)
 	oldDB, newDB := testkit.Open(t, "postgres", old.DSN()), testkit.Open(t, "postgres", promoted.DSN())

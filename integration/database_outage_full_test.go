@@ -34,9 +34,9 @@ func (s *system) onServer(dsn string) {
 }
 
 // through is the same system as another process sees it: over a gate, with a pool and a log of its own.
-func (s *system) through() (*system, *testkit.Gate) {
+func (s *system) through() (*system, *testkit.Proxy) {
 	s.t.Helper()
-	gate, dsn := testkit.NewGate(s.t, s.dsn)
+	gate, dsn := testkit.NewProxy(s.t, s.dsn)
 	other := *s
 	other.dsn, other.logs = dsn, &testkit.Log{}
 	other.db = testkit.Open(s.t, "postgres", dsn)
@@ -57,7 +57,7 @@ func TestADatabaseThatIsAwayIsLeftInPeace(t *testing.T) {
 	s.onServer(server.DSN())
 	consumer := s.name("projection")
 	parts := map[string]*system{}
-	gates := map[string]*testkit.Gate{}
+	gates := map[string]*testkit.Proxy{}
 	var stops []func()
 	for _, name := range []string{"relay", "first consumer", "second consumer"} {
 		part, gate := s.through()
@@ -131,7 +131,7 @@ func TestReceiptsAreNotWrittenTwiceWhereTheAnswerIsLostWhileTheServerIsWriting(t
 	t.Parallel()
 	s := newSystem(t, 2)
 	messages, _ := orderEvents(20)
-	gate, through := testkit.NewGate(t, s.dsn)
+	gate, through := testkit.NewProxy(t, s.dsn)
 	db := testkit.Open(t, "postgres", through)
 	f, err := forwarder.NewForwarder(db, s.producer(kafka.PublisherConfig{}), forwarder.Config{Outbox: quick()}, s.logs)
 	require.NoError(t, err)
@@ -202,7 +202,7 @@ func TestConsumersLeaveAServerThatHasBecomeReadOnly(t *testing.T) {
 	after := *s
 	s.onServer(old.DSN())
 	busy, idle := s.name("busy"), s.name("idle")
-	var gates []*testkit.Gate
+	var gates []*testkit.Proxy
 	for _, consumer := range []string{busy, idle} {
 		part, gate := s.through()
 		p := part.pipeline(pipeline.Config{ConsumeOnly: true})

@@ -32,7 +32,7 @@ func TestEventsFlowAgainAfterTheDatabaseWasSilent(t *testing.T) {
 		t.Run(driver, func(t *testing.T) {
 			t.Parallel()
 			s := newSystem(t, 3)
-			gate, dsn := testkit.NewGate(t, s.dsn)
+			gate, dsn := testkit.NewProxy(t, s.dsn)
 			part := *s
 			part.db = testkit.Open(t, driver, dsn)
 			part.db.SetMaxIdleConns(10)

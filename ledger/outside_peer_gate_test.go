@@ -78,7 +78,7 @@ func TestAnUnreachablePeerGivesUnknownAndKeepsItsEvents(t *testing.T) {
 	billing.takes("invoices", s)
 	s.aged(20)
 	const password = "example-secret"
-	gate, through := testkit.NewGate(t, billing.dsn)
+	gate, through := testkit.NewProxy(t, billing.dsn)
 	back := gate.Silence()
 	for i, c := range []struct{ driver, dsn, reason string }{
 		{"pgx", through, "did not answer"},

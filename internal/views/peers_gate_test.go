@@ -22,7 +22,7 @@ func TestPeersThatHangHideNoOther(t *testing.T) {
 	shop.write(t, "order", "")
 	billing.receive(t, "order", "done")
 	billing.write(t, "invoice", "order")
-	gate, through := testkit.NewGate(t, locked.dsn)
+	gate, through := testkit.NewProxy(t, locked.dsn)
 	silent := service{Database: peers.Database{Name: "silent", DB: testkit.Open(t, "postgres", through), Schema: "millrace"}}
 	gate.Silence()
 	tx, err := locked.owner.Begin()

@@ -73,7 +73,7 @@ func ends(t *testing.T, calls map[string]call, kinds ...string) {
 	defer running.Wait()
 	for _, kind := range kinds {
 		for name, call := range calls {
-			gate, through := testkit.NewGate(t, dsn)
+			gate, through := testkit.NewProxy(t, dsn)
 			db := open(t, kind, through)
 			db.SetMaxOpenConns(1)
 			require.NoError(t, db.Ping())
@@ -167,7 +167,7 @@ func TestTheConnectorEndsTheCallersOwnWaits(t *testing.T) {
 
 func TestStuckLoginsAreLeftBehindInBoundedNumber(t *testing.T) {
 	t.Parallel()
-	gate, dsn := testkit.NewGate(t, testkit.DSN(t))
+	gate, dsn := testkit.NewProxy(t, testkit.DSN(t))
 	db := open(t, "postgres", dsn)
 	back := gate.Silence()
 	for range 100 {
@@ -182,7 +182,7 @@ func TestStuckLoginsAreLeftBehindInBoundedNumber(t *testing.T) {
 
 func TestOneSilentConnectionGetsTheIdleOnesChecked(t *testing.T) {
 	t.Parallel()
-	gate, dsn := testkit.NewGate(t, testkit.DSN(t))
+	gate, dsn := testkit.NewProxy(t, testkit.DSN(t))
 	db := open(t, "postgres", dsn)
 	db.SetMaxIdleConns(5)
 	var held []func()
@@ -211,7 +211,7 @@ func TestAttendTellsAForgottenConnectionFromASlowStatement(t *testing.T) {
 	defer running.Wait()
 	for _, kind := range []string{"postgres", "pgx"} {
 		for _, want := range []error{nil, postgres.ErrSilent} {
-			gate, through := testkit.NewGate(t, dsn)
+			gate, through := testkit.NewProxy(t, dsn)
 			db := open(t, kind, through)
 			running.Go(func() {
 				_, err := postgres.Attend(ctx, func(ctx context.Context) (any, error) {

@@ -172,7 +172,7 @@ func TestReadsGoThroughThePoolWhenTheDirectConnectionFails(t *testing.T) {
 
 func TestTheDirectConnectionClosesWhileTheServerIsSilent(t *testing.T) {
 	t.Parallel()
-	gate, dsn := testkit.NewGate(t, testkit.DSN(t))
+	gate, dsn := testkit.NewProxy(t, testkit.DSN(t))
 	own, err := NewDirect(dsn, nil)
 	require.NoError(t, err)
 	_, err = own.statement(t.Context(), "select 1") //nolint:sqlclosecheck // Close does it

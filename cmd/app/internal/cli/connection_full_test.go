@@ -134,7 +134,7 @@ func TestKafkaSecretsAreReadForEachConnection(t *testing.T) {
 func TestReadinessFollowsASilentDatabaseAndEmptiedTables(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
-	gate, through := testkit.NewGate(t, dsn)
+	gate, through := testkit.NewProxy(t, dsn)
 	r := startRelayWith(t, append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL="+through, "MILLRACE_RELAY_CLOSE_TIMEOUT=1s"))
 	r.says("ok")
 	back := gate.Silence()
