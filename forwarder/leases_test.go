@@ -56,7 +56,7 @@ func TestShardsOfAClaimWhoseAnswerWasLostAreAdopted(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	cut := &cutter{when: []byte("set relay_id = $1")}
-	proxied := testkit.Open(t, "postgres", testkit.Proxy(t, dsn, cut.serve))
+	proxied := testkit.Open(t, "postgres", testkit.Listen(t, dsn, cut.serve))
 	wire := &sendQueues{}
 	publish(t, db, "orders", orderEvent(1, 1), orderEvent(2, 1))
 	f := run(t, proxied, wire, short())

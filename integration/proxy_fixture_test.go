@@ -322,7 +322,7 @@ type foreign struct {
 func newForeign(t *testing.T, dsn string) (*foreign, string) {
 	t.Helper()
 	f := &foreign{}
-	return f, testkit.Proxy(t, dsn, f.serve)
+	return f, testkit.Listen(t, dsn, f.serve)
 }
 
 func (f *foreign) serve(client net.Conn, address string) {

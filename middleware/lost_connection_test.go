@@ -51,7 +51,7 @@ func (p *proxy) here(client net.Conn) bool {
 func newProxy(t *testing.T, dsn string) (*proxy, string) {
 	t.Helper()
 	p := &proxy{}
-	return p, testkit.Proxy(t, dsn, p.serve)
+	return p, testkit.Listen(t, dsn, p.serve)
 }
 
 func (p *proxy) serve(client net.Conn, address string) {

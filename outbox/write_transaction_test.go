@@ -158,7 +158,7 @@ func startProxy(t *testing.T, dsn string) *proxy {
 	t.Helper()
 	p := &proxy{}
 	p.fault.Store(commitFault(""))
-	p.dsn = testkit.Proxy(t, dsn, p.serve)
+	p.dsn = testkit.Listen(t, dsn, p.serve)
 	return p
 }
 

@@ -36,7 +36,7 @@ func (a asking) Write(p []byte) (int, error) {
 
 func (s *service) countSelects() *atomic.Int32 {
 	count := new(atomic.Int32)
-	s.dsn = testkit.Proxy(s.t, s.dsn, func(client net.Conn, address string) {
+	s.dsn = testkit.Listen(s.t, s.dsn, func(client net.Conn, address string) {
 		defer client.Close()
 		server, err := net.Dial("tcp", address)
 		if err != nil {

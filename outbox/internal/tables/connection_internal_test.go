@@ -54,7 +54,7 @@ func TestReceiptsAreWrittenOnceIfTheDirectConnectionLosesTheAnswer(t *testing.T)
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	var deaf atomic.Bool
-	own, err := NewDirect(testkit.Proxy(t, dsn, func(client net.Conn, address string) {
+	own, err := NewDirect(testkit.Listen(t, dsn, func(client net.Conn, address string) {
 		defer client.Close()
 		server, err := net.Dial("tcp", address)
 		if err != nil {
