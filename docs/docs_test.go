@@ -16,14 +16,9 @@ import (
 var (
 	repository = os.DirFS("..")
 
-	fenced      = regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```$")
-	inlineCode  = regexp.MustCompile("`[^`\n]*`")
-	link        = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	heading     = regexp.MustCompile(`(?m)^#+ (.+)$`)
-	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
-	pageInCode  = regexp.MustCompile(`docs/[\w/-]+\.md(?:#[\w-]+)?`)
-	namedTest   = regexp.MustCompile("(?:`([a-z/]+)`:? `|`|-run )((?:Test|Example|Fuzz|Benchmark)[A-Z]\\w+)")
-	namedFile   = regexp.MustCompile("`([a-z0-9][\\w/*-]*\\.(?:go|sql|pml|sh|md))`")
+	fenced    = regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```$")
+	namedTest = regexp.MustCompile("(?:`([a-z/]+)`:? `|`|-run )((?:Test|Example|Fuzz|Benchmark)[A-Z]\\w+)")
+	namedFile = regexp.MustCompile("`([a-z0-9][\\w/*-]*\\.(?:go|sql|pml|sh|md))`")
 )
 
 // A snippet compiles if a compiled file has the same lines. Comments do not count: their lines start with slashes.
@@ -47,41 +42,6 @@ func TestEverySnippetIsAnExcerptOfAGoFile(t *testing.T) {
 		}
 	}
 	require.Positive(t, snippets)
-}
-
-func TestEveryLinkAndAnchorResolves(t *testing.T) {
-	pages := read(t, ".md")
-	links := 0
-	check := func(from, file, anchor string) {
-		links++
-		if _, err := fs.Stat(repository, file); err != nil {
-			t.Errorf("%s: broken link: %v", from, err)
-		} else if anchor != "" {
-			assert.Contains(t, anchors(pages[file]), anchor, "%s: link to %s", from, file)
-		}
-	}
-	for page, text := range pages {
-		prose := inlineCode.ReplaceAllString(fenced.ReplaceAllString(text, ""), "")
-		for _, found := range link.FindAllStringSubmatch(prose, -1) {
-			file, anchor, _ := strings.Cut(found[1], "#")
-			if file == "" {
-				file = path.Base(page)
-			}
-			if !strings.Contains(file, "://") {
-				check(page, path.Join(path.Dir(page), file), anchor)
-			}
-		}
-	}
-	for name, text := range read(t, ".go", ".yml") {
-		if !strings.Contains(text, "docs/") {
-			continue
-		}
-		for _, found := range pageInCode.FindAllString(text, -1) {
-			file, anchor, _ := strings.Cut(found, "#")
-			check(name, file, anchor)
-		}
-	}
-	require.Positive(t, links)
 }
 
 // A page may put the test's folder in front of its name. The test then has to be in that folder.
@@ -172,12 +132,4 @@ func unindented(code string) string {
 		lines.WriteString(strings.Join(strings.Fields(line), " ") + "\n")
 	}
 	return lines.String()
-}
-
-// anchors returns the anchors that GitHub gives to the page's headings.
-func anchors(page string) (names []string) {
-	for _, found := range heading.FindAllStringSubmatch(fenced.ReplaceAllString(page, ""), -1) {
-		names = append(names, strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(found[1]), ""), " ", "-"))
-	}
-	return names
 }

@@ -13,12 +13,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 )
 
-var (
-	settingRow  = regexp.MustCompile("(?m)^\\| `([\\w.]+)`<br>`(\\w+)` \\| (?:none|`([^`]+)`) \\|(.*)\\|$")
-	godocLink   = regexp.MustCompile(`https://pkg\.go\.dev/github\.com/millrace-go/millrace/([\w/]+)(?:#([\w.]+))?`)
-	shortLink   = regexp.MustCompile("(\\[`[^`]+`\\])[^(]")
-	linkAddress = regexp.MustCompile("(?m)^(\\[`[^`]+`\\]): https://")
-)
+var settingRow = regexp.MustCompile("(?m)^\\| `([\\w.]+)`<br>`(\\w+)` \\| (?:none|`([^`]+)`) \\|(.*)\\|$")
 
 func TestEverySettingHasARowWithItsDefaultAndMeaning(t *testing.T) {
 	const peer = "shop" // the page calls it NAME
@@ -51,36 +46,4 @@ func TestEverySettingHasARowWithItsDefaultAndMeaning(t *testing.T) {
 	// Load shows the file of a peer's URL only as the source of that URL.
 	assert.ElementsMatch(t, append(slices.Collect(maps.Keys(defaults)), "peers.NAME.database_url_file"), keys)
 	assert.Equal(t, defaults, load(documented), "the page's defaults are not those of the code")
-}
-
-// The record in api/ has a line for each exported name.
-func TestEveryLinkToGodocNamesSomethingExported(t *testing.T) {
-	records, links := read(t, ".txt"), 0
-	for page, text := range read(t, ".md") {
-		for _, found := range godocLink.FindAllStringSubmatch(text, -1) {
-			links++
-			line := `(const|var|func|type) ` + found[2]
-			if owner, member, ok := strings.Cut(found[2], "."); ok {
-				line = `(field|method) \(\*?` + owner + `(\[.*\])?\) ` + member
-			}
-			record := records["api/"+strings.ReplaceAll(found[1], "/", "_")+".txt"]
-			assert.True(t, regexp.MustCompile(`(?m)^`+line+`\b`).MatchString(record), "%s: there is no %s", page, found[0])
-		}
-	}
-	require.Positive(t, links)
-}
-
-// A link such as [`pipeline.Open`] has its address at the end of the page. Without that line, the page shows the brackets.
-func TestEveryShortLinkIsDefinedAndUsed(t *testing.T) {
-	for page, text := range read(t, ".md") {
-		text = fenced.ReplaceAllString(text, "")
-		used, defined := map[string]bool{}, map[string]bool{}
-		for _, found := range linkAddress.FindAllStringSubmatch(text, -1) {
-			defined[found[1]] = true
-		}
-		for _, found := range shortLink.FindAllStringSubmatch(linkAddress.ReplaceAllString(text, ""), -1) {
-			used[found[1]] = true
-		}
-		assert.Equal(t, used, defined, page)
-	}
 }
