@@ -190,12 +190,12 @@ func (r *Receipts) begin(ctx context.Context) (*reading, error) {
 	return x, nil
 }
 
-func (x *reading) leave(ctx context.Context) error {
-	x.topics.close()
-	x.logger.Info("This process no longer reads the receipts", nil)
+func (r *reading) leave(ctx context.Context) error {
+	r.topics.close()
+	r.logger.Info("This process no longer reads the receipts", nil)
 	ctx, cancel := postgres.Settling(ctx)
 	defer cancel()
-	_, err := postgres.Exec(ctx, x.db, x.query(leaseLeaveSQL), x.lease.ID)
+	_, err := postgres.Exec(ctx, r.db, r.query(leaseLeaveSQL), r.lease.ID)
 	return err
 }
 

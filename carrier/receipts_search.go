@@ -83,32 +83,32 @@ type awaited struct {
 }
 
 // step surveys the outbox if that is due, and settles the next records.
-func (x *reading) step(ctx context.Context) error {
+func (r *reading) step(ctx context.Context) error {
 	_, err := postgres.Attend(ctx, func(ctx context.Context) (any, error) {
-		return nil, x.lease.While(ctx, func(ctx context.Context) error {
-			if began := time.Now(); began.After(x.surveyAt) {
-				if err := x.survey(ctx); err != nil {
+		return nil, r.lease.While(ctx, func(ctx context.Context) error {
+			if began := time.Now(); began.After(r.surveyAt) {
+				if err := r.survey(ctx); err != nil {
 					return err
 				}
-				x.surveyAt = began.Add(max(x.config.Interval, surveyShare*time.Since(began)))
+				r.surveyAt = began.Add(max(r.config.Interval, surveyShare*time.Since(began)))
 			}
-			return x.settle(ctx, x.topics.poll(ctx))
+			return r.settle(ctx, r.topics.poll(ctx))
 		})
-	}, x.db)
+	}, r.db)
 	return err
 }
 
 // survey moves the frontiers, follows the topics that are awaited, and looks for lost events.
-func (x *reading) survey(ctx context.Context) error {
-	if err := x.settleRepaired(ctx); err != nil {
+func (r *reading) survey(ctx context.Context) error {
+	if err := r.settleRepaired(ctx); err != nil {
 		return err
 	}
 	var s survey
-	row := postgres.QueryRow(ctx, x.db, x.query(unsettledSQL+surveySQL), x.lease.ID, x.checkpoint.Snapshot, x.checkpoint.WAL)
+	row := postgres.QueryRow(ctx, r.db, r.query(unsettledSQL+surveySQL), r.lease.ID, r.checkpoint.Snapshot, r.checkpoint.WAL)
 	if err := scanJSON(row, &s); err != nil {
 		return fmt.Errorf("survey the outbox: %w", err)
 	}
-	if !s.Held || s.Anchor != x.anchor {
+	if !s.Held || s.Anchor != r.anchor {
 		return errLeaseLost
 	}
 	var overdue []string
@@ -117,92 +117,92 @@ func (x *reading) survey(ctx context.Context) error {
 		margin := firstMargin
 		if t.Overdue {
 			overdue = append(overdue, t.Topic)
-			if x.searched {
+			if r.searched {
 				margin = secondMargin
 			}
 		}
 		since[t.Topic] = time.Now().Add(-time.Duration(t.AgeMS)*time.Millisecond - margin)
 	}
-	if time.Now().After(x.countAt) {
-		x.countAt = time.Now().Add(countEvery * x.config.Interval)
-		x.checkPartitions(x.topics.recount(ctx))
+	if time.Now().After(r.countAt) {
+		r.countAt = time.Now().Add(countEvery * r.config.Interval)
+		r.checkPartitions(r.topics.recount(ctx))
 	}
-	x.topics.follow(ctx, since)
-	x.checkPartitions(x.topics.partitions())
+	r.topics.follow(ctx, since)
+	r.checkPartitions(r.topics.partitions())
 	if len(overdue) > 0 && !s.Passed {
 		return nil
 	}
-	ended, undecided := x.topics.readToEnd(ctx, overdue)
+	ended, undecided := r.topics.readToEnd(ctx, overdue)
 	switch {
 	case undecided:
 		return nil
-	case len(ended) > 0 && !x.searched:
+	case len(ended) > 0 && !r.searched:
 		// The first read can miss a record: it may come before a synchronous standby lets its event be seen, or in an added partition.
-		x.searched = true
-		x.topics.close()
+		r.searched = true
+		r.topics.close()
 		return nil
 	}
-	if err := x.quarantine(ctx, ended); err != nil {
+	if err := r.quarantine(ctx, ended); err != nil {
 		return err
 	}
-	x.checkpoint, x.searched = s.Now, false
-	x.topics.forgetEnds()
+	r.checkpoint, r.searched = s.Now, false
+	r.topics.forgetEnds()
 	return nil
 }
 
 // checkPartitions records each topic's first number of partitions, as a relay does, and logs each other number once.
-func (x *reading) checkPartitions(counts map[string]int32) {
+func (r *reading) checkPartitions(counts map[string]int32) {
 	for topic, partitions := range counts {
-		if partitions == x.counted[topic] {
+		if partitions == r.counted[topic] {
 			continue
 		}
-		switch err := x.partitions.Check(topic, partitions); {
+		switch err := r.partitions.Check(topic, partitions); {
 		case errors.Is(err, outbox.ErrPartitionsChanged):
-			x.logger.Error("Debezium sends keys to other partitions, so their events may be handled out of order", err, watermill.LogFields{"topic": topic})
+			r.logger.Error("Debezium sends keys to other partitions, so their events may be handled out of order", err, watermill.LogFields{"topic": topic})
 		case err != nil:
-			x.topics.note(topic, err)
+			r.topics.note(topic, err)
 			continue
 		}
-		x.counted[topic] = partitions
+		r.counted[topic] = partitions
 	}
 }
 
-func (x *reading) quarantine(ctx context.Context, topics []string) error {
+func (r *reading) quarantine(ctx context.Context, topics []string) error {
 	if len(topics) == 0 {
 		return nil
 	}
-	lost, err := postgres.Affected(postgres.Exec(ctx, x.db, x.query(unsettledSQL+quarantineSQL),
-		x.lease.ID, x.checkpoint.Snapshot, pq.Array(topics), errNeverArrived.Error()))
+	lost, err := postgres.Affected(postgres.Exec(ctx, r.db, r.query(unsettledSQL+quarantineSQL),
+		r.lease.ID, r.checkpoint.Snapshot, pq.Array(topics), errNeverArrived.Error()))
 	if err != nil {
 		return fmt.Errorf("quarantine lost events: %w", err)
 	}
 	if lost > 0 {
-		x.logger.Error("Events never arrived", errNeverArrived, watermill.LogFields{"events": lost, "topics": topics})
+		r.logger.Error("Events never arrived", errNeverArrived, watermill.LogFields{"events": lost, "topics": topics})
 	}
 	return nil
 }
 
 // settleRepaired takes the receipts of lost events from the repair that sent them, because their topic may not be read any more.
-func (x *reading) settleRepaired(ctx context.Context) error {
-	repaired, err := postgres.Collect(ctx, x.db, func(r *record) []any { return []any{&r.eventID, &r.topic, &r.partition, &r.offset} },
-		x.query(repairedSQL), settleLimit)
+func (r *reading) settleRepaired(ctx context.Context) error {
+	repaired, err := postgres.Collect(ctx, r.db, func(rec *record) []any { return []any{&rec.eventID, &rec.topic, &rec.partition, &rec.offset} },
+		r.query(repairedSQL), settleLimit)
 	if err != nil {
 		return fmt.Errorf("read repairs: %w", err)
 	}
-	return x.settle(ctx, repaired)
+	return r.settle(ctx, repaired)
 }
 
-func (x *reading) settle(ctx context.Context, records []record) error {
+func (r *reading) settle(ctx context.Context, records []record) error {
 	if len(records) == 0 {
 		return nil
 	}
 	ids, topics := make([]string, len(records)), make([]string, len(records))
 	partitions, offsets := make([]int32, len(records)), make([]int64, len(records))
-	for n, r := range records {
-		ids[n], topics[n], partitions[n], offsets[n] = r.eventID, r.topic, r.partition, r.offset
+	for n, rec := range records {
+		ids[n], topics[n], partitions[n], offsets[n] = rec.eventID, rec.topic, rec.partition, rec.offset
 	}
 	var held bool
-	err := postgres.QueryRow(ctx, x.db, x.query(settleSQL), x.lease.ID, pq.Array(ids), pq.Array(topics), pq.Array(partitions), pq.Array(offsets)).
+	err := postgres.QueryRow(ctx, r.db, r.query(settleSQL), r.lease.ID, pq.Array(ids), pq.Array(topics), pq.Array(partitions), pq.Array(offsets)).
 		Scan(&held)
 	switch {
 	case err != nil:

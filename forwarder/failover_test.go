@@ -19,13 +19,13 @@ func TestPromotionEndsWhatWasBegunBefore(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	publish(t, db, "orders", orderEvent(1, 1))
-	g := newGate()
-	wire := &sendQueues{before: func([]*message.Message) { g.pass() }}
+	b := newBarrier()
+	wire := &sendQueues{before: func([]*message.Message) { b.pass() }}
 	f := run(t, db, wire, quick())
-	<-g.reached
+	<-b.reached
 	testkit.Exec(t, db, `create or replace function millrace.anchor() returns text language sql volatile as
 		$$ select system_identifier || '/00000002/0' from pg_control_system() $$`)
-	g.open()
+	b.open()
 
 	settled(t, db)
 	require.Equal(t, []string{"order-1-1", "order-1-1"}, wire.ids(), "sent before the promotion, and again after it")
@@ -44,16 +44,16 @@ func TestReceiptIsNotWrittenForTheEventThatTookThePosition(t *testing.T) {
 	db := testkit.Migrated(t)
 	const insert = `insert into millrace.outbox (position, event_id, topic, partition_key) overriding system value values (7, $1, 'orders', 'key')`
 	testkit.Exec(t, db, insert, "lost")
-	g := newGate()
-	wire := &sendQueues{before: func([]*message.Message) { g.pass() }}
+	b := newBarrier()
+	wire := &sendQueues{before: func([]*message.Message) { b.pass() }}
 	config := quick()
 	config.MaxUnsettled = 1 // nothing else is read before the first is settled
 	testkit.Exec(t, db, `select setval('millrace.outbox_position_seq', 7)`)
 	run(t, db, wire, config)
-	<-g.reached
+	<-b.reached
 	testkit.Exec(t, db, `delete from millrace.outbox where event_id = 'lost'`)
 	testkit.Exec(t, db, insert, "new")
-	g.open()
+	b.open()
 	settled(t, db)
 	require.Equal(testkit.Promise(t), []string{"lost", "new"}, wire.ids())
 	require.Equal(t, 1, testkit.Scan[int](t, db, `select kafka_offset from millrace.outbox_receipt`), "the receipt is the new event's")

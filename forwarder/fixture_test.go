@@ -275,23 +275,23 @@ func wireOf(r *recorder, order string) (ids []string) {
 	return ids
 }
 
-// gate blocks its callers until it is opened. A test must open it before it ends.
-type gate struct {
+// barrier blocks its callers until it is opened. A test must open it before it ends.
+type barrier struct {
 	reached chan struct{} // closed by the first that comes
 	once    sync.Once
 	opened  chan struct{}
 	open    func()
 }
 
-func newGate() *gate {
-	g := &gate{reached: make(chan struct{}), opened: make(chan struct{})}
-	g.open = sync.OnceFunc(func() { close(g.opened) })
-	return g
+func newBarrier() *barrier {
+	b := &barrier{reached: make(chan struct{}), opened: make(chan struct{})}
+	b.open = sync.OnceFunc(func() { close(b.opened) })
+	return b
 }
 
-func (g *gate) pass() {
-	g.once.Do(func() { close(g.reached) })
-	<-g.opened
+func (b *barrier) pass() {
+	b.once.Do(func() { close(b.reached) })
+	<-b.opened
 }
 
 // stop ends a forwarder before the test does.

@@ -108,7 +108,7 @@ func (c Config) validateForLog(schema string) error {
 type Forwarder struct {
 	router     *message.Router
 	subscriber *outbox.Subscriber
-	publisher  *carrierPublisher
+	publisher  *batchPublisher
 	ownRouter  bool
 	closed     atomic.Bool
 }
@@ -145,25 +145,25 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 		}
 		subscriber.SendToLog()
 	}
-	carriers := newCarrierPublisher(subscriber, publisher, config.Middlewares)
-	carriers.tracer, carriers.logger, carriers.pack = config.Tracer, logger, config.PackMetadata
+	sender := newBatchPublisher(subscriber, publisher, config.Middlewares)
+	sender.tracer, sender.logger, sender.pack = config.Tracer, logger, config.PackMetadata
 	if _, batches := publisher.(Producer); !batches {
-		carriers.parallelism = config.Parallelism
+		sender.parallelism = config.Parallelism
 	} else if config.Parallelism > 1 {
 		logger.Error("A setting is ignored", errors.New("the relay's Parallelism is ignored, because it works only with a Watermill publisher: remove it"), nil)
 	}
 	checker, isKafka := publisher.(keyChecker)
 	if isKafka {
-		carriers.system = "kafka"
+		sender.system = "kafka"
 	}
-	carriers.move = &moveCheck{
+	sender.move = &moveCheck{
 		broker: checker, db: db, schema: cmp.Or(config.Outbox.Schema, outbox.DefaultSchema), logger: logger, verdicts: map[string]keyVerdict{},
 	}
-	router, err := route(subscriber, carriers, config, logger)
+	router, err := route(subscriber, sender, config, logger)
 	if err != nil {
 		return nil, fmt.Errorf("forwarder: %w", err)
 	}
-	return &Forwarder{router: router, subscriber: subscriber, publisher: carriers, ownRouter: config.Router == nil}, nil
+	return &Forwarder{router: router, subscriber: subscriber, publisher: sender, ownRouter: config.Router == nil}, nil
 }
 
 // route adds Watermill's forwarder component to a router under a free name, and returns that router.
@@ -182,7 +182,7 @@ func route(in *outbox.Subscriber, out message.Publisher, config Config, logger w
 	}
 	_, err = forwarder.NewForwarder(in, out, logger, forwarder.Config{
 		Router: router, HandlerName: name, ForwarderTopic: config.Topic,
-		Marshaler: forwarder.DefaultMarshaler{}, // carriers are always JSON, whichever marshaler the user's own envelopes have
+		Marshaler: forwarder.DefaultMarshaler{}, // batch messages are always JSON, whichever marshaler the user's own envelopes have
 	})
 	return router, err
 }
@@ -206,8 +206,8 @@ func (f *Forwarder) Running() chan struct{} { return f.router.Running() }
 // With one of Watermill's publishers, a single try cannot tell a refusal from an outage. RunOnce then sends no later events of the
 // refused event's topic, until you run "millrace outbox discard ID".
 func (f *Forwarder) RunOnce(ctx context.Context, limit int) (sent int, err error) {
-	return f.subscriber.RunOnce(ctx, limit, func(carrier *message.Message) error {
-		return f.publisher.Publish("", carrier)
+	return f.subscriber.RunOnce(ctx, limit, func(msg *message.Message) error {
+		return f.publisher.Publish("", msg)
 	})
 }
 

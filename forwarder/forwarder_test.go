@@ -239,15 +239,15 @@ func TestARelayThatStopsSettlesWhatIsInFlight(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	publish(t, db, "orders", orderEvent(1, 1))
-	g := newGate()
-	wire := &sendQueues{before: func([]*message.Message) { g.pass() }}
+	b := newBarrier()
+	wire := &sendQueues{before: func([]*message.Message) { b.pass() }}
 	f := run(t, db, wire, quick())
-	t.Cleanup(g.open)
-	<-g.reached
+	t.Cleanup(b.open)
+	<-b.reached
 	closed := make(chan error, 1)
 	go func() { closed <- f.Close() }()
 	testkit.Never(t, func() bool { return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_relay`) == 0 }, 20*instant, instant, "it has left")
-	g.open()
+	b.open()
 	require.NoError(t, <-closed)
 	require.Equal(testkit.Promise(t), []string{"order-1-1"}, wire.ids())
 	require.Equal(t, 1, receipts(t, db))
@@ -281,7 +281,7 @@ func TestEmptyPayloadStaysEmptyWhateverTheOutputFormat(t *testing.T) {
 	}
 }
 
-// The router runs each carrier in its own goroutine. Batches must still reach the publisher in read order.
+// The router runs each batch message in its own goroutine. Batches must still reach the publisher in read order.
 func TestBatchesOvertakingEachOtherOnTheRouterDoNotReorderEvents(t *testing.T) {
 	t.Parallel()
 	both(t, func(t *testing.T, publisher message.Publisher, wire *recorder) {
@@ -291,11 +291,11 @@ func TestBatchesOvertakingEachOtherOnTheRouterDoNotReorderEvents(t *testing.T) {
 			publish(t, db, "orders", orderEvent(1, version))
 		}
 		router := newRouter(t)
-		var carriers atomic.Int64
+		var batchMsgs atomic.Int64
 		router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
 			return func(msg *message.Message) ([]*message.Message, error) {
-				// Of eight carriers in flight, the first is delayed longest.
-				late := time.NewTimer(time.Duration(8-carriers.Add(1)%8) * 2 * time.Millisecond)
+				// Of eight batch messages in flight, the first is delayed longest.
+				late := time.NewTimer(time.Duration(8-batchMsgs.Add(1)%8) * 2 * time.Millisecond)
 				<-late.C
 				return h(msg)
 			}
@@ -308,7 +308,7 @@ func TestBatchesOvertakingEachOtherOnTheRouterDoNotReorderEvents(t *testing.T) {
 		settled(t, db)
 		require.Equal(testkit.Promise(t), versions, inOrder(t, wire))
 		once(t, wire)
-		require.GreaterOrEqual(t, carriers.Load(), int64(versions/3))
+		require.GreaterOrEqual(t, batchMsgs.Load(), int64(versions/3))
 	})
 }
 

@@ -168,15 +168,15 @@ func TestATopicThatStallsDoesNotStarveOthers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel() // it waits for time to pass
 			db := testkit.Migrated(t)
-			g := newGate()
+			b := newBarrier()
 			wire := &hooked{hook: func(topic string, _ *message.Message) {
 				if hangs && topic == "bad" {
-					g.pass()
+					b.pass()
 				}
 			}}
 			wire.refuse = func(topic string, _ *message.Message) error {
 				select {
-				case <-g.opened:
+				case <-b.opened:
 				default:
 					if topic == "bad" {
 						return errors.New("not enough replicas")
@@ -187,7 +187,7 @@ func TestATopicThatStallsDoesNotStarveOthers(t *testing.T) {
 			config := quick()
 			config.MaxUnsettled = 400
 			run(t, db, wire, config)
-			t.Cleanup(g.open)
+			t.Cleanup(b.open)
 			publish(t, db, "good", firstVersions(1, 20)...)
 			publish(t, db, "bad", firstVersions(1001, 3000)...)
 			eventually(t, func() bool {
@@ -197,7 +197,7 @@ func TestATopicThatStallsDoesNotStarveOthers(t *testing.T) {
 			}, "it is not set aside")
 			eventually(t, func() bool { return pending(t, db) == 2000 }, "others wait")
 			require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked`))
-			g.open()
+			b.open()
 			settled(t, db)
 			inOrder(t, &wire.recorder)
 			once(t, &wire.recorder)
@@ -210,7 +210,7 @@ func TestATopicThatStallsDoesNotStarveOthers(t *testing.T) {
 // not take them for skipped events.
 func TestWhatALaneHasInFlightIsNotTakenForOverlooked(t *testing.T) {
 	db := testkit.Migrated(t)
-	answers := newGate()
+	answers := newBarrier()
 	defer answers.open()
 	wire := &sendQueues{}
 	wire.delay = func(msgs []*message.Message) {
@@ -308,10 +308,10 @@ func TestATopicThatTurnsOutUnavailableWhilePausedStaysPaused(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	publish(t, db, "orders", versions(1, 1, 3)...)
-	g := newGate()
+	b := newBarrier()
 	wire := &hooked{hook: func(topic string, _ *message.Message) {
 		if topic == "orders" {
-			g.pass()
+			b.pass()
 		}
 	}}
 	failures := 0
@@ -323,12 +323,12 @@ func TestATopicThatTurnsOutUnavailableWhilePausedStaysPaused(t *testing.T) {
 		return nil
 	}
 	f := run(t, db, wire, quick())
-	t.Cleanup(g.open)
-	<-g.reached
+	t.Cleanup(b.open)
+	<-b.reached
 	o := operator(t, db)
 	require.NoError(t, o.Pause(t.Context(), topicPaused("orders"), false))
 	obeyed(t, db)
-	g.open()
+	b.open()
 	eventually(t, func() bool { return f.Stats().Failed > 0 }, "it does not fail")
 	for range 3 {
 		obeyed(t, db)

@@ -45,21 +45,21 @@ func TestAPauseOfAnAggregateHoldsBackWhatHasBeenRead(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	publish(t, db, "orders", versions(1, 1, 100)...)
-	g := newGate()
+	b := newBarrier()
 	wire := &hooked{hook: func(topic string, _ *message.Message) {
 		if topic == "orders" {
-			g.pass()
+			b.pass()
 		}
 	}}
 	config := quick()
 	config.BatchSize, config.MaxInFlight = 2, 2
 	run(t, db, wire, config)
-	t.Cleanup(g.open)
-	<-g.reached
+	t.Cleanup(b.open)
+	<-b.reached
 	o := operator(t, db)
 	require.NoError(t, o.Pause(t.Context(), orderPaused("1"), false))
 	obeyed(t, db)
-	g.open()
+	b.open()
 	publish(t, db, "orders", orderEvent(2, 1))
 	eventually(t, func() bool { return pending(t, db) <= 96 }, "nothing is sent")
 	eventually(t, func() bool { return len(wireOf(&wire.recorder, "2")) == 1 }, "others wait")
@@ -74,21 +74,21 @@ func TestAShortPauseRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	publish(t, db, "orders", versions(1, 1, 10)...)
-	g := newGate()
+	b := newBarrier()
 	wire := &hooked{hook: func(topic string, _ *message.Message) {
 		if topic == "orders" {
-			g.pass()
+			b.pass()
 		}
 	}}
 	run(t, db, wire, quick())
-	t.Cleanup(g.open)
-	<-g.reached
+	t.Cleanup(b.open)
+	<-b.reached
 	o := operator(t, db)
 	require.NoError(t, o.Pause(t.Context(), topicPaused("orders"), false))
 	obeyed(t, db)
 	require.NoError(t, o.Resume(t.Context(), topicPaused("orders"), false))
 	obeyed(t, db)
-	g.open()
+	b.open()
 	settled(t, db)
 	publish(t, db, "orders", orderEvent(1, 11))
 	settled(t, db)
@@ -100,23 +100,23 @@ func TestAnEventRefusedWhileItsAggregateIsPausedIsNotOvertaken(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	publish(t, db, "orders", versions(1, 1, 6)...)
-	g := newGate()
+	b := newBarrier()
 	wire := &hooked{hook: func(topic string, _ *message.Message) {
 		if topic == "orders" {
-			g.pass()
+			b.pass()
 		}
 	}}
 	wire.refuse = refusing("order-1-1")
 	config := quick()
 	config.BatchSize, config.MaxInFlight, config.MaxAttempts = 2, 1, 1
 	run(t, db, wire, config)
-	t.Cleanup(g.open)
-	<-g.reached
+	t.Cleanup(b.open)
+	<-b.reached
 	o := operator(t, db)
 	require.NoError(t, o.Pause(t.Context(), orderPaused("1"), false))
 	publish(t, db, "orders", versions(1, 7, 8)...)
 	obeyed(t, db)
-	g.open()
+	b.open()
 	isParked(t, db, "order-1-1", "quarantined")
 	eventually(t, func() bool { return parkedRows(t, db, "blocked") == 7 }, "followers are not parked")
 	wire.set(nil)

@@ -52,10 +52,10 @@ type keyVerdict struct {
 }
 
 // check returns the reason why the batch must not be sent. A topic that has passed once is not checked again.
-func (k *moveCheck) check(b *outbox.Batch) error {
-	k.mu.Lock()
-	verdict, known := k.verdicts[b.Topic()]
-	k.mu.Unlock()
+func (c *moveCheck) check(b *outbox.Batch) error {
+	c.mu.Lock()
+	verdict, known := c.verdicts[b.Topic()]
+	c.mu.Unlock()
 	if known && (verdict.refusal == nil || time.Since(verdict.at) < refusalTime) {
 		return verdict.refusal
 	}
@@ -65,17 +65,17 @@ func (k *moveCheck) check(b *outbox.Batch) error {
 	}
 	// event.New sets a version. An event without one comes from code that was written for plain Watermill.
 	if _, versioned := msg.Metadata[event.VersionKey]; !versioned {
-		if err = k.compare(b, msg); err != nil && !keysMove(err) {
+		if err = c.compare(b, msg); err != nil && !keysMove(err) {
 			return err
 		}
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.verdicts[b.Topic()] = keyVerdict{err, time.Now()}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.verdicts[b.Topic()] = keyVerdict{err, time.Now()}
 	return err
 }
 
-func (k *moveCheck) compare(b *outbox.Batch, msg *message.Message) error {
+func (c *moveCheck) compare(b *outbox.Batch, msg *message.Message) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	ctx, cancel := context.WithCancel(b.Context())
@@ -87,11 +87,11 @@ func (k *moveCheck) compare(b *outbox.Batch, msg *message.Message) error {
 		case <-ctx.Done():
 		}
 	})
-	k.listed.Do(func() { k.logOldTables(ctx) })
-	if k.broker == nil {
+	c.listed.Do(func() { c.logOldTables(ctx) })
+	if c.broker == nil {
 		return nil
 	}
-	refusal := k.broker.CheckKeys(ctx, b.Topic(), msg)
+	refusal := c.broker.CheckKeys(ctx, b.Topic(), msg)
 	if !keysMove(refusal) {
 		return refusal
 	}
@@ -99,7 +99,7 @@ func (k *moveCheck) compare(b *outbox.Batch, msg *message.Message) error {
 	limited, stop := context.WithTimeout(ctx, sentBeforeTimeout)
 	defer stop()
 	var sent bool
-	if err := postgres.QueryRow(limited, k.db, postgres.Statement(sentBeforeSQL, k.schema), b.Topic()).Scan(&sent); err != nil {
+	if err := postgres.QueryRow(limited, c.db, postgres.Statement(sentBeforeSQL, c.schema), b.Topic()).Scan(&sent); err != nil {
 		return fmt.Errorf("look for sent events of the topic: %w", err)
 	}
 	if sent {
@@ -109,14 +109,14 @@ func (k *moveCheck) compare(b *outbox.Batch, msg *message.Message) error {
 }
 
 // logOldTables logs no error, because another subscriber may read these tables.
-func (k *moveCheck) logOldTables(ctx context.Context) {
+func (c *moveCheck) logOldTables(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
 	var tables string
-	if err := postgres.QueryRow(ctx, k.db, oldTablesSQL).Scan(&tables); err != nil {
-		k.logger.Info("Cannot look for tables of watermill-sql", watermill.LogFields{"reason": err.Error()})
+	if err := postgres.QueryRow(ctx, c.db, oldTablesSQL).Scan(&tables); err != nil {
+		c.logger.Info("Cannot look for tables of watermill-sql", watermill.LogFields{"reason": err.Error()})
 	} else if tables != "" {
-		k.logger.Info("The relay does not send rows in the tables of watermill-sql: count pending rows with millrace adopt plan",
+		c.logger.Info("The relay does not send rows in the tables of watermill-sql: count pending rows with millrace adopt plan",
 			watermill.LogFields{"tables": tables})
 	}
 }

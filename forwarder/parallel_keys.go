@@ -28,7 +28,7 @@ type member struct {
 //
 // It returns the first failure, but reports none. A publisher may put concurrent events into one request, and then fails them all
 // for the fault of one. So the caller must send the remaining events one by one.
-func (p *carrierPublisher) forwardKeys(b *outbox.Batch, first int, sent []bool) error {
+func (p *batchPublisher) forwardKeys(b *outbox.Batch, first int, sent []bool) error {
 	keys := byKey(b, first)
 	workers := min(p.parallelism, len(keys))
 	if workers < 2 {
@@ -61,7 +61,7 @@ func (p *carrierPublisher) forwardKeys(b *outbox.Batch, first int, sent []bool) 
 }
 
 // logFallback names an error of forwardKeys that the outbox never sees, at most once a minute.
-func (p *carrierPublisher) logFallback(topic string, err error) {
+func (p *batchPublisher) logFallback(topic string, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Since(p.logged) >= time.Minute {

@@ -67,11 +67,11 @@ func stepThrough(t *testing.T, parallelism int, ids string, steps func(send func
 		  from unnest(string_to_array($1, ' ')) with ordinality e (id, n)`, ids)
 	source, err := outbox.NewBatchSubscriber(db, outbox.SubscriberConfig{}, nil)
 	require.NoError(t, err)
-	carriers := make(chan *message.Message, 1)
+	batchMsgs := make(chan *message.Message, 1)
 	var running sync.WaitGroup
 	running.Go(func() {
-		_, _ = source.RunOnce(t.Context(), 10_000, func(carrier *message.Message) error { // it ends with the test
-			carriers <- carrier
+		_, _ = source.RunOnce(t.Context(), 10_000, func(batchMsg *message.Message) error { // it ends with the test
+			batchMsgs <- batchMsg
 			<-t.Context().Done()
 			return nil
 		})
@@ -80,12 +80,12 @@ func stepThrough(t *testing.T, parallelism int, ids string, steps func(send func
 		running.Wait()
 		require.NoError(t, source.Close())
 	})
-	b, err := source.Resolve(testkit.Receive(t, carriers))
+	b, err := source.Resolve(testkit.Receive(t, batchMsgs))
 	require.NoError(t, err)
 	require.Len(t, strings.Fields(ids), b.Len())
 	synctest.Test(t, func(t *testing.T) {
 		wire := &stepped{t: t}
-		p := newCarrierPublisher(source, wire, nil)
+		p := newBatchPublisher(source, wire, nil)
 		p.parallelism, p.logger = parallelism, watermill.NopLogger{}
 		steps(func() *stepped {
 			go p.forwardEach(b)
@@ -180,7 +180,7 @@ func TestParallelSendsEndBeforeAnEventWhoseKeyIsUnknown(t *testing.T) {
 func TestTheFallbackToSingleEventsIsLoggedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := watermill.NewCaptureLogger()
-		p := &carrierPublisher{logger: log}
+		p := &batchPublisher{logger: log}
 		for range 3 {
 			p.logFallback("orders", errRefusal)
 			<-time.After(30 * time.Second)

@@ -157,11 +157,11 @@ func TestARefusalThatComesLateDoesNotUndoWhatAnOperatorDid(t *testing.T) {
 		"discarded":   func(o *outbox.Operator) ([]outbox.Change, error) { return o.Discard(t.Context(), of("order-1-1")) },
 	} {
 		t.Run(state, func(t *testing.T) {
-			db, wire, g := retriedAt(t, quick(), 2)
+			db, wire, b := retriedAt(t, quick(), 2)
 			changes, err := repair(operator(t, db))
 			done(t, changes, err)
 			obeyed(t, db)
-			g.open()
+			b.open()
 			eventually(t, func() bool { return pending(t, db) == 1 }, "followers are not let go")
 			publish(t, db, "orders", orderEvent(1, 4))
 			eventually(t, func() bool { return pending(t, db) == 1 }, "what comes later is blocked by nothing")

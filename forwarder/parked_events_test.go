@@ -139,16 +139,16 @@ func TestAnEditedEventGoesWhereAndAsItWasEdited(t *testing.T) {
 }
 
 // retriedAt writes three events of one key and blocks the given attempt of the first in the publisher. That attempt is refused
-// when the gate opens.
-func retriedAt(t *testing.T, config outbox.SubscriberConfig, try int) (*sql.DB, *hooked, *gate) {
+// when the barrier opens.
+func retriedAt(t *testing.T, config outbox.SubscriberConfig, try int) (*sql.DB, *hooked, *barrier) {
 	t.Helper()
 	db := testkit.Migrated(t)
 	publish(t, db, "orders", versions(1, 1, 3)...)
-	g, tries := newGate(), 0
+	b, tries := newBarrier(), 0
 	wire := &hooked{hook: func(topic string, msg *message.Message) {
 		if topic == "orders" && msg.Metadata[event.IDKey] == "order-1-1" {
 			if tries++; tries == try {
-				g.pass()
+				b.pass()
 			}
 		}
 	}}
@@ -159,21 +159,21 @@ func retriedAt(t *testing.T, config outbox.SubscriberConfig, try int) (*sql.DB, 
 		return nil
 	}
 	run(t, db, wire, config)
-	t.Cleanup(g.open)
-	<-g.reached
+	t.Cleanup(b.open)
+	<-b.reached
 	eventually(t, func() bool { return parkedRows(t, db, "blocked") == 2 }, "followers are not parked")
-	return db, wire, g
+	return db, wire, b
 }
 
 func TestARetryOrderedDuringTheLastAttemptIsNotLost(t *testing.T) {
 	t.Parallel()
 	config := quick()
 	config.MaxAttempts = 2
-	db, wire, g := retriedAt(t, config, 2)
+	db, wire, b := retriedAt(t, config, 2)
 	changes, err := operator(t, db).Retry(t.Context(), of("order-1-1"))
 	done(t, changes, err)
 	obeyed(t, db)
-	g.open()
+	b.open()
 	isParked(t, db, "order-1-1", "quarantined") // after two more attempts
 	changes, err = operator(t, db).Edit(t.Context(), outbox.Edit{Topic: "oversized"}, of("order-1-1"))
 	done(t, changes, err)

@@ -29,14 +29,14 @@ func TestAnEventThatItsRelaySurvivesIsNoSuspect(t *testing.T) {
 	for name, hangs := range map[string]bool{"the broker is silent": true, "the broker fails": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			db, g := suspected(t), newGate()
-			wire := &hooked{hook: func(string, *message.Message) { g.pass() }}
+			db, b := suspected(t), newBarrier()
+			wire := &hooked{hook: func(string, *message.Message) { b.pass() }}
 			wire.set(func(string, *message.Message) error { return errors.New("not now") })
 			run(t, db, wire, quick())
-			t.Cleanup(g.open)
-			<-g.reached
+			t.Cleanup(b.open)
+			<-b.reached
 			if !hangs {
-				g.open()
+				b.open()
 			}
 			eventually(t, func() bool {
 				return testkit.Scan[int](t, db, `select sum(suspect_tries) from millrace.outbox_shard`) == 0
@@ -47,16 +47,16 @@ func TestAnEventThatItsRelaySurvivesIsNoSuspect(t *testing.T) {
 
 func TestAnOrderlyStopWithUnansweredEventsIsNoTakeover(t *testing.T) {
 	t.Parallel()
-	db, g := suspected(t), newGate()
+	db, b := suspected(t), newBarrier()
 	config := quick()
 	config.CloseTimeout = instant
-	first := run(t, db, &hooked{hook: func(string, *message.Message) { g.pass() }}, config)
-	t.Cleanup(g.open)
-	<-g.reached
+	first := run(t, db, &hooked{hook: func(string, *message.Message) { b.pass() }}, config)
+	t.Cleanup(b.open)
+	<-b.reached
 	closed := make(chan error, 1)
 	go func() { closed <- first.Close() }()
 	eventually(t, func() bool { return testkit.Scan[int](t, db, `select count(*) from millrace.outbox_relay`) == 0 }, "it does not leave")
-	g.open()
+	b.open()
 	require.NoError(t, <-closed)
 
 	second := run(t, db, &recorder{}, quick())

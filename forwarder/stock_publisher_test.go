@@ -70,11 +70,11 @@ func TestAPendingEventIsDiscardedByItsRelay(t *testing.T) {
 
 func TestADiscardOfAnEventInFlightSaysThatItCameTooLate(t *testing.T) {
 	t.Parallel()
-	db, g := testkit.Migrated(t), newGate()
+	db, b := testkit.Migrated(t), newBarrier()
 	publish(t, db, "orders", orderEvent(1, 1))
-	run(t, db, &hooked{hook: func(string, *message.Message) { g.pass() }}, quick())
-	t.Cleanup(g.open)
-	<-g.reached
+	run(t, db, &hooked{hook: func(string, *message.Message) { b.pass() }}, quick())
+	t.Cleanup(b.open)
+	<-b.reached
 	o, answer := operator(t, db), make(chan error, 1)
 	go func() {
 		changes, err := o.Discard(t.Context(), of("order-1-1"))
@@ -87,7 +87,7 @@ func TestADiscardOfAnEventInFlightSaysThatItCameTooLate(t *testing.T) {
 	eventually(t, func() bool { return requests() == 1 }, "nothing is requested")
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, deliver_at) values ('later', 'mails', now() + interval '1 h')`)
 	eventually(t, func() bool { return parkedRows(t, db, "scheduled") == 1 }, "the relay has not read since the request")
-	g.open()
+	b.open()
 	err := <-answer
 	require.ErrorIs(t, err, outbox.ErrNotParked)
 	require.ErrorContains(t, err, "too late")

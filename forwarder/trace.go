@@ -13,7 +13,7 @@ import (
 // sends holds each recorded send, by the index of its message. It is nil if no send is recorded.
 type sends map[int]guard.Step
 
-func (p *carrierPublisher) startSends(topic string, msgs ...*message.Message) (s sends) {
+func (p *batchPublisher) startSends(topic string, msgs ...*message.Message) (s sends) {
 	if p.tracer == nil {
 		return nil
 	}

@@ -10,5 +10,5 @@ import (
 
 func TestNoTracerAllocatesNothing(t *testing.T) {
 	msg := event.New("x", nil)
-	require.Zero(t, testing.AllocsPerRun(1000, func() { new(carrierPublisher).startSends("orders", msg).end(0, event.Receipt{}, nil) }))
+	require.Zero(t, testing.AllocsPerRun(1000, func() { new(batchPublisher).startSends("orders", msg).end(0, event.Receipt{}, nil) }))
 }

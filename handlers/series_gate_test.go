@@ -27,7 +27,7 @@ func TestKilledReplicasPublishEachTickOnce(t *testing.T) {
 		return
 	}
 	t.Parallel()
-	const ticks, gate = 200, 7
+	const ticks, barrier = 200, 7
 	w := newTower(t, "01 00:00")
 	w.start("* * * * *")
 	// While the test holds this lock, a tick waits at its COMMIT or before it, with its event written.
@@ -36,7 +36,7 @@ func TestKilledReplicasPublishEachTickOnce(t *testing.T) {
 		create constraint trigger at_commit after insert on millrace.outbox initially deferred for each row
 		  when (extract(minute from new.created_at)::int %% 2 = 0) execute function wait();
 		create trigger at_insert after insert on millrace.outbox for each row
-		  when (extract(minute from new.created_at)::int %% 2 = 1) execute function wait()`, gate))
+		  when (extract(minute from new.created_at)::int %% 2 = 1) execute function wait()`, barrier))
 
 	var replicas [3]*child.Process
 	start := func(i int) {
@@ -71,7 +71,7 @@ func TestKilledReplicasPublishEachTickOnce(t *testing.T) {
 			}
 		case tick%7 == 0: // the replica that has written the event dies
 			held := testkit.Begin(t, w.db)
-			testkit.Exec(t, held, "select pg_advisory_xact_lock($1)", gate)
+			testkit.Exec(t, held, "select pg_advisory_xact_lock($1)", barrier)
 			pass(1)
 			var writers []int
 			testkit.Eventually(t, func() bool {

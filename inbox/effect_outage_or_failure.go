@@ -46,7 +46,7 @@ func (t *effectTx) connect(ctx context.Context) (err error) {
 		case IsInfrastructure(err) || !postgres.OthersCanBegin(ctx, db, options, err):
 			return infrastructure("begin", err)
 		case again:
-			return failure.Stuck(fmt.Errorf("inbox: the pool refuses this event a connection: %w", err))
+			return failure.Lasting(fmt.Errorf("inbox: the pool refuses this event a connection: %w", err))
 		}
 	}
 }

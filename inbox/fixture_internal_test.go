@@ -16,12 +16,12 @@ import (
 )
 
 // newSubscription returns a subscription of a declared process, whose steps the test takes. None of its timers fires during a test.
-func newSubscription(t *testing.T) (*subscription, *sql.DB) {
+func newSubscription(t *testing.T) (*parkedSubscription, *sql.DB) {
 	t.Helper()
 	db := testkit.Migrated(t)
 	store, err := NewStore(db, Config{})
 	require.NoError(t, err)
-	s := &subscription{
+	s := &parkedSubscription{
 		statements: t.Context(), store: store, topic: "orders", logger: watermill.NopLogger{}, interval: time.Hour, floor: noFloor,
 		messages: make(chan *message.Message), answers: make(chan answer), delays: delays{},
 		config: SubscriberConfig{
@@ -29,13 +29,13 @@ func newSubscription(t *testing.T) (*subscription, *sql.DB) {
 		},
 	}
 	s.process = roster.NewProcess(db, DefaultSchema, s.logger)
-	s.process.Add(roster.Subscription{Consumer: "mail", Topic: "orders", Others: true})
+	s.process.Add(roster.Entry{Consumer: "mail", Topic: "orders", Others: true})
 	require.NoError(t, s.process.Declare(t.Context()))
 	return s, db
 }
 
 // start runs the subscription until ctx ends.
-func start(ctx context.Context, t *testing.T, s *subscription) (ended <-chan struct{}) {
+func start(ctx context.Context, t *testing.T, s *parkedSubscription) (ended <-chan struct{}) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

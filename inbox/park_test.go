@@ -237,37 +237,37 @@ func TestFailuresThatDifferInDataHaveOneFingerprint(t *testing.T) {
 	require.NotEqual(t, first, fingerprint("4", inbox.ClassTransient, `order 17 is away`))
 }
 
-// gate makes transactions wait, at a moment of the test's choice.
-type gate struct {
+// barrier makes transactions wait, at a moment of the test's choice.
+type barrier struct {
 	t  *testing.T
 	db *sql.DB
 	tx *sql.Tx
 }
 
-// newGate closes a gate in front of a change of a table, in the midst of its transaction.
-func newGate(t *testing.T, db *sql.DB, when, table, condition string) *gate {
+// newBarrier closes a barrier in front of a change of a table, in the midst of its transaction.
+func newBarrier(t *testing.T, db *sql.DB, when, table, condition string) *barrier {
 	t.Helper()
 	_, err := db.Exec(fmt.Sprintf(`
-		create function gate() returns trigger language plpgsql as $$ begin perform pg_advisory_xact_lock(1); return coalesce(new, old); end $$;
-		create trigger gate %s on millrace.%s for each row when (%s) execute function gate()`, when, table, condition))
+		create function barrier() returns trigger language plpgsql as $$ begin perform pg_advisory_xact_lock(1); return coalesce(new, old); end $$;
+		create trigger barrier %s on millrace.%s for each row when (%s) execute function barrier()`, when, table, condition))
 	require.NoError(t, err)
-	g := &gate{t: t, db: db}
-	g.tx, err = db.Begin()
+	b := &barrier{t: t, db: db}
+	b.tx, err = db.Begin()
 	require.NoError(t, err)
-	testkit.Exec(t, g.tx, "select pg_advisory_xact_lock(1)")
-	return g
+	testkit.Exec(t, b.tx, "select pg_advisory_xact_lock(1)")
+	return b
 }
 
-// waiting returns when n transactions wait, at the gate or for one another.
-func (g *gate) waiting(n int) {
-	g.t.Helper()
-	require.Eventually(g.t, func() bool {
-		return testkit.Scan[int](g.t, g.db, `select count(distinct pid) from pg_locks where not granted and pid in
+// waiting returns when n transactions wait, at the barrier or for one another.
+func (b *barrier) waiting(n int) {
+	b.t.Helper()
+	require.Eventually(b.t, func() bool {
+		return testkit.Scan[int](b.t, b.db, `select count(distinct pid) from pg_locks where not granted and pid in
 			(select pid from pg_stat_activity where datname = current_database())`) == n
 	}, patience, time.Millisecond)
 }
 
-func (g *gate) open() { require.NoError(g.t, g.tx.Commit()) }
+func (b *barrier) open() { require.NoError(b.t, b.tx.Commit()) }
 
 func run(f func() (inbox.Outcome, error)) <-chan result {
 	done := make(chan result, 1)
@@ -281,17 +281,17 @@ func run(f func() (inbox.Outcome, error)) <-chan result {
 func TestAFollowerThatComesWhileTheLastOneIsReleasedIsNotStranded(t *testing.T) {
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
-	g := newGate(t, db, "before delete", "inbox_key", "true")
+	b := newBarrier(t, db, "before delete", "inbox_key", "true")
 	head := run(func() (inbox.Outcome, error) {
 		return store.Once(t.Context(), emitted(keyed("e-1", "a")), inbox.Limits{}, nothing)
 	})
-	g.waiting(1) // nobody follows, it has seen that
+	b.waiting(1) // nobody follows, it has seen that
 	follower := run(func() (inbox.Outcome, error) { return store.ParkBehind(t.Context(), keyed("e-2", "a")) })
 	other := run(func() (inbox.Outcome, error) {
 		return store.Park(t.Context(), keyed("e-3", "a"), failure, time.Hour, inbox.Block)
 	})
-	g.waiting(3)
-	g.open()
+	b.waiting(3)
+	b.open()
 	require.Equal(t, result{outcome: inbox.Applied, err: nil}, <-head)
 	third := <-other
 	require.NoError(t, third.err)
@@ -304,14 +304,14 @@ func TestAFollowerThatComesWhileTheLastOneIsReleasedIsNotStranded(t *testing.T) 
 func TestTheReleaseWaitsForAFollowerThatIsOnItsWay(t *testing.T) {
 	store, db := newStore(t)
 	park(t, store, keyed("e-1", "a"))
-	g := newGate(t, db, "after insert", "inbox", "new.state = 'blocked'")
+	b := newBarrier(t, db, "after insert", "inbox", "new.state = 'blocked'")
 	follower := run(func() (inbox.Outcome, error) { return store.ParkBehind(t.Context(), keyed("e-2", "a")) })
-	g.waiting(1)
+	b.waiting(1)
 	head := run(func() (inbox.Outcome, error) {
 		return store.Once(t.Context(), emitted(keyed("e-1", "a")), inbox.Limits{}, nothing)
 	})
-	g.waiting(2)
-	g.open()
+	b.waiting(2)
+	b.open()
 	require.Equal(t, result{outcome: inbox.Blocked, err: nil}, <-follower)
 	require.Equal(t, result{outcome: inbox.Applied, err: nil}, <-head)
 	states(t, store, map[string]string{"e-1": "done", "e-2": "parked"})
@@ -322,16 +322,16 @@ func TestAReplayThatComesWhileItsKeyIsReleasedStartsAfresh(t *testing.T) {
 	store, db := newStore(t)
 	bury(t, store, keyed("e-0", "a"))
 	park(t, store, keyed("e-1", "a"))
-	g := newGate(t, db, "before delete", "inbox_key", "true")
+	b := newBarrier(t, db, "before delete", "inbox_key", "true")
 	head := run(func() (inbox.Outcome, error) {
 		return store.Once(t.Context(), emitted(keyed("e-1", "a")), inbox.Limits{}, nothing)
 	})
-	g.waiting(1)
+	b.waiting(1)
 	replay := run(func() (inbox.Outcome, error) {
 		return 0, store.Replay(t.Context(), "projection", "e-0", operator)
 	})
-	g.waiting(2)
-	g.open()
+	b.waiting(2)
+	b.open()
 	require.NoError(t, (<-head).err)
 	require.NoError(t, (<-replay).err)
 	states(t, store, map[string]string{"e-0": "parked", "e-1": "done"})

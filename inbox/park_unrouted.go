@@ -70,7 +70,7 @@ func (s *Store) Leave(ctx context.Context, e Event, eventType string) (Outcome, 
 }
 
 // routedHere returns the condition for the events that a process with these routes claims, and its arguments from $10 on.
-func routedHere(own roster.Subscription) (condition string, arguments []any, err error) {
+func routedHere(own roster.Entry) (condition string, arguments []any, err error) {
 	if own.Others {
 		if len(own.Formats) == 0 {
 			return "true", nil, nil

@@ -71,7 +71,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		return nil, fmt.Errorf("inbox: %w", ErrClosed)
 	}
 	consumer := transport.ConsumerOf(ctx, s)
-	sub := &subscription{
+	sub := &parkedSubscription{
 		store: s.store, config: s.config, logger: s.logger, topic: topic, messages: make(chan *message.Message), delays: delays{}, floor: noFloor,
 		answers: make(chan answer), interval: s.config.PollInterval, process: consumer.Process, workers: consumer.Workers,
 		standIn:  standIn{permit: consumer.TopicPermit},

@@ -44,7 +44,7 @@ type claimed struct {
 }
 
 // fill claims and emits a due event for each free worker.
-func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
+func (s *parkedSubscription) fill(ctx, handling context.Context, cutOff func()) {
 	if !s.mayClaim(ctx) {
 		return
 	}
@@ -81,7 +81,7 @@ func (s *subscription) fill(ctx, handling context.Context, cutOff func()) {
 	}
 }
 
-func (s *subscription) lowerFloor(to time.Time) {
+func (s *parkedSubscription) lowerFloor(to time.Time) {
 	if to.Before(s.floor) {
 		s.floor = to
 	}
@@ -97,7 +97,7 @@ type claims struct {
 
 // claim claims up to n events, whose messages get the context handling. It returns those that it could read, even with an error. A
 // shutdown lets the query finish, because a cancelled query could leave claims that no process knows of.
-func (s *subscription) claim(handling context.Context, n int) (claims, error) {
+func (s *parkedSubscription) claim(handling context.Context, n int) (claims, error) {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
 	statement, arguments, err := s.completeClaim(ctx, claimSQL,
@@ -131,8 +131,8 @@ func (s *subscription) claim(handling context.Context, n int) (claims, error) {
 
 // completeClaim completes a claim statement, whose arguments are $1 to $7. A process that could not declare itself claims every
 // event, and its claims last their whole time.
-func (s *subscription) completeClaim(ctx context.Context, statement string, arguments ...any) (_ string, _ []any, err error) {
-	var own roster.Subscription
+func (s *parkedSubscription) completeClaim(ctx context.Context, statement string, arguments ...any) (_ string, _ []any, err error) {
+	var own roster.Entry
 	var process sql.NullString
 	if s.process != nil {
 		if own, process.Valid, err = s.process.Declared(ctx, s.config.Consumer, s.topic); err != nil {
@@ -171,7 +171,7 @@ func (r *claimedRow) columns() []any {
 }
 
 // messageOf returns the event of a row. The context of its message derives from ctx.
-func (s *subscription) messageOf(ctx context.Context, r *claimedRow) (claimed, error) {
+func (s *parkedSubscription) messageOf(ctx context.Context, r *claimedRow) (claimed, error) {
 	metadata, again, err := decodeMarkedHeaders(r.headers)
 	if err != nil {
 		return claimed{}, fmt.Errorf("event %q: %w", r.EventID, err)

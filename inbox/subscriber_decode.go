@@ -43,7 +43,7 @@ type decoding struct {
 }
 
 // decodeAgain answers the message of a raw row itself, unless the record is still undecodable and must become a dead letter again.
-func (s *subscription) decodeAgain(raw claimed) (a answer, answered bool) {
+func (s *parkedSubscription) decodeAgain(raw claimed) (a answer, answered bool) {
 	d, _ := event.DeliveryFromContext(raw.msg.Context())
 	if d.Undecodable == nil || d.Offset == transport.Nowhere || s.decoder == nil {
 		return answer{}, false
@@ -65,7 +65,7 @@ func (s *subscription) decodeAgain(raw claimed) (a answer, answered bool) {
 
 // storeDecoded gives the event a row of its own, unless it has one. The event reuses the raw row instead if its id is invalid,
 // belongs to another event, or is that row's id.
-func (s *subscription) storeDecoded(raw claimed, msg *message.Message) error {
+func (s *parkedSubscription) storeDecoded(raw claimed, msg *message.Message) error {
 	header.Unpack(msg)
 	msg.Metadata[event.UUIDKey] = msg.UUID
 	e, uuid := Event{Consumer: s.config.Consumer, ID: msg.Metadata[event.IDKey], Headers: msg.Metadata}, msg.UUID

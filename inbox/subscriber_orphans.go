@@ -35,7 +35,7 @@ const (
 )
 
 // sendHeartbeats runs until stop is called. It outlasts the start of a shutdown, as the claims do.
-func (s *subscription) sendHeartbeats() (stop func()) {
+func (s *parkedSubscription) sendHeartbeats() (stop func()) {
 	ctx, cancel := context.WithCancel(s.statements)
 	var sending sync.WaitGroup
 	sending.Go(func() {
@@ -72,14 +72,14 @@ func (o *orphanSearch) due(silence time.Time, interval time.Duration) bool {
 }
 
 // findFirstOrphans looks for orphans without ending them. No poll would tell of a process whose declaration is deleted already.
-func (s *subscription) findFirstOrphans(ctx context.Context) {
+func (s *parkedSubscription) findFirstOrphans(ctx context.Context) {
 	found, err := s.searchOrphans(ctx, false)
 	now := time.Now()
 	s.orphans = orphanSearch{polled: now, notBefore: now.Add(reportTime), wanted: len(found) > 0 || err != nil}
 }
 
 // endOrphans reports whether it has made an event due.
-func (s *subscription) endOrphans(ctx context.Context) bool {
+func (s *parkedSubscription) endOrphans(ctx context.Context) bool {
 	found, err := s.searchOrphans(ctx, true)
 	o, ended := &s.orphans, 0
 	if err == nil {
@@ -110,7 +110,7 @@ type orphan struct {
 	locked, ended bool
 }
 
-func (s *subscription) searchOrphans(ctx context.Context, end bool) (found []orphan, err error) {
+func (s *parkedSubscription) searchOrphans(ctx context.Context, end bool) (found []orphan, err error) {
 	if s.process == nil {
 		return nil, nil
 	}

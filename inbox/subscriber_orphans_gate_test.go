@@ -32,7 +32,7 @@ func startReplica(t *testing.T, dsn string, workers int) replica {
 	ctx, cancel := context.WithCancel(t.Context())
 	r := replica{db: testkit.Open(t, "pgx", dsn), shutDown: cancel}
 	process := roster.NewProcess(r.db, inbox.DefaultSchema, watermill.NopLogger{})
-	process.Add(roster.Subscription{Consumer: "projection", Topic: "orders", Others: true})
+	process.Add(roster.Entry{Consumer: "projection", Topic: "orders", Others: true})
 	subscriber, err := inbox.NewSubscriber(r.db, inbox.SubscriberConfig{Consumer: "projection", ClaimTime: time.Hour, CloseTimeout: time.Hour, Parallelism: workers}, nil)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, subscriber.Close()) })

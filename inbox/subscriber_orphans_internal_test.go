@@ -191,8 +191,8 @@ func TestOnlyAProcessWithAClaimKeepsTryingExtraHeartbeats(t *testing.T) {
 	require.NoError(t, db.Close()) // so each try fails, and is logged
 	synctest.Test(t, func(t *testing.T) {
 		log := watermill.NewCaptureLogger()
-		s := &subscription{statements: t.Context(), logger: log, process: roster.NewProcess(db, DefaultSchema, log)}
-		s.process.Add(roster.Subscription{Consumer: "mail", Topic: "orders"})
+		s := &parkedSubscription{statements: t.Context(), logger: log, process: roster.NewProcess(db, DefaultSchema, log)}
+		s.process.Add(roster.Entry{Consumer: "mail", Topic: "orders"})
 		defer s.sendHeartbeats()()
 		tries := func() int {
 			<-time.After(roster.Silence)

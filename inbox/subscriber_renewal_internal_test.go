@@ -13,7 +13,7 @@ import (
 )
 
 // agedClaim parks an event, and returns a claim of one hour that was made some minutes ago.
-func agedClaim(t *testing.T, s *subscription, id string, minutes int) claimed {
+func agedClaim(t *testing.T, s *parkedSubscription, id string, minutes int) claimed {
 	t.Helper()
 	parkDue(t, s.store.db, id)
 	due, err := s.claim(t.Context(), 1)

@@ -70,25 +70,25 @@ func (p *pool) watch(schema string, s source) *poller {
 	return l
 }
 
-func (l *poller) forget(s source) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	i := slices.Index(l.sources, s)
-	l.sources = slices.Delete(l.sources, i, i+1)
+func (p *poller) forget(s source) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	i := slices.Index(p.sources, s)
+	p.sources = slices.Delete(p.sources, i, i+1)
 }
 
 // lastPoll returns the latest moment at which subscriptions with this interval poll.
-func (l *poller) lastPoll(interval time.Duration) time.Time {
-	return l.epoch.Add(time.Since(l.epoch).Truncate(interval))
+func (p *poller) lastPoll(interval time.Duration) time.Time {
+	return p.epoch.Add(time.Since(p.epoch).Truncate(interval))
 }
 
 // ask returns the source's hint, if a query since the last poll has one.
-func (l *poller) ask(ctx context.Context, store *Store, s source, interval time.Duration) (h hint, known bool) {
-	current, sources := l.join(interval)
+func (p *poller) ask(ctx context.Context, store *Store, s source, interval time.Duration) (h hint, known bool) {
+	current, sources := p.join(interval)
 	if sources != nil {
 		// After an error no source is idle, so each subscription meets and reports the error in its own claim.
 		if current.hints, _ = store.hints(ctx, sources, current.full); current.full && current.hints != nil {
-			l.noteFull(time.Since(current.began))
+			p.noteFull(time.Since(current.began))
 		}
 		close(current.done)
 	}
@@ -101,22 +101,22 @@ func (l *poller) ask(ctx context.Context, store *Store, s source, interval time.
 }
 
 // noteFull plans the next query of all due events. One slow query changes nothing, because it may only have waited.
-func (l *poller) noteFull(took time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.nextFull = time.Now().Add(min(fullShare*min(took, l.fullTook), recently))
-	l.fullTook = took
+func (p *poller) noteFull(took time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.nextFull = time.Now().Add(min(fullShare*min(took, p.fullTook), recently))
+	p.fullTook = took
 }
 
 // join returns the shared query for this poll. If the caller has to run the query, join also returns the sources.
-func (l *poller) join(interval time.Duration) (*look, []source) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.latest != nil && !l.latest.began.Before(l.lastPoll(interval)) {
-		return l.latest, nil
+func (p *poller) join(interval time.Duration) (*look, []source) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.latest != nil && !p.latest.began.Before(p.lastPoll(interval)) {
+		return p.latest, nil
 	}
-	l.latest = &look{began: time.Now(), full: !time.Now().Before(l.nextFull), done: make(chan struct{})}
-	return l.latest, slices.Clone(l.sources)
+	p.latest = &look{began: time.Now(), full: !time.Now().Before(p.nextFull), done: make(chan struct{})}
+	return p.latest, slices.Clone(p.sources)
 }
 
 // hints runs the query of a look. The same query tells this process's deliveries which consumers are paused.

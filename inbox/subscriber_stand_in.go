@@ -36,7 +36,7 @@ type standIn struct {
 }
 
 // mayClaim reports whether the due events are this process's.
-func (s *subscription) mayClaim(ctx context.Context) bool {
+func (s *parkedSubscription) mayClaim(ctx context.Context) bool {
 	state := s.permit.State()
 	switch {
 	case !state.Away:
@@ -62,7 +62,7 @@ func (s *subscription) mayClaim(ctx context.Context) bool {
 }
 
 // lookAtParked returns the earliest due_at of the events that can be claimed, and whether another process has a claim.
-func (s *subscription) lookAtParked(ctx context.Context) (first sql.NullTime, attended bool, err error) {
+func (s *parkedSubscription) lookAtParked(ctx context.Context) (first sql.NullTime, attended bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
 	err = s.store.inClaimTx(ctx, func(tx *sql.Tx, _ time.Time) error {

@@ -12,7 +12,7 @@ import (
 )
 
 // newBystander returns a subscription whose process does not read the topic. look returns what its next look at the parked events decides.
-func newBystander(t *testing.T) (s *subscription, db *sql.DB, look func() bool) {
+func newBystander(t *testing.T) (s *parkedSubscription, db *sql.DB, look func() bool) {
 	t.Helper()
 	s, db = newSubscription(t)
 	s.permit = transport.NewTopicPermit()

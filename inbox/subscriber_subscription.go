@@ -32,8 +32,8 @@ var parkedUnreadable = outage.Lines{
 	Ends:   "Parked events can be read again",
 }
 
-// subscription emits the parked events of one consumer that came from one topic.
-type subscription struct {
+// parkedSubscription emits the parked events of one consumer that came from one topic.
+type parkedSubscription struct {
 	statements context.Context //nolint:containedctx // ends when closing has used up its time
 
 	slicer
@@ -72,7 +72,7 @@ type answer struct {
 
 // run emits due events until ctx ends. The messages' contexts outlive ctx, because a router cancels ctx as soon as it starts to
 // close. Running handlers must still be able to finish.
-func (s *subscription) run(ctx context.Context) {
+func (s *parkedSubscription) run(ctx context.Context) {
 	handling, cancel := context.WithCancel(event.ContextWithStopping(context.WithoutCancel(ctx), ctx.Done()))
 	defer cancel()
 	own := source{s.config.Consumer, s.topic}
@@ -129,7 +129,7 @@ func (s *subscription) run(ctx context.Context) {
 }
 
 // poll reports whether a claim may find an event.
-func (s *subscription) poll(ctx context.Context, shared *poller, own source) bool {
+func (s *parkedSubscription) poll(ctx context.Context, shared *poller, own source) bool {
 	h, known := hint{}, false
 	if !s.failing {
 		h, known = shared.ask(ctx, s.store, own, s.interval)
@@ -147,7 +147,7 @@ func (s *subscription) poll(ctx context.Context, shared *poller, own source) boo
 
 // settleReady settles an answer and those that wait behind it, so that one claim serves all their workers. It reports whether one was
 // an ack. The key's next event may then be due, or an event that has found no worker.
-func (s *subscription) settleReady(ctx context.Context, a answer) (acked bool) {
+func (s *parkedSubscription) settleReady(ctx context.Context, a answer) (acked bool) {
 	for {
 		s.settle(ctx, a)
 		acked = acked || a.acked
@@ -160,7 +160,7 @@ func (s *subscription) settleReady(ctx context.Context, a answer) (acked bool) {
 }
 
 // logPause logs when an operator has paused or resumed the consumer.
-func (s *subscription) logPause() {
+func (s *parkedSubscription) logPause() {
 	was := s.paused
 	s.paused = pause.Of(s.store.db, s.store.schema).Has(s.config.Consumer)
 	switch {
@@ -172,7 +172,7 @@ func (s *subscription) logPause() {
 }
 
 // untilPoll returns the time until the next shared poll. During an outage it returns the whole pause.
-func (s *subscription) untilPoll(shared *poller) time.Duration {
+func (s *parkedSubscription) untilPoll(shared *poller) time.Duration {
 	if s.failing {
 		return s.interval
 	}
@@ -181,7 +181,7 @@ func (s *subscription) untilPoll(shared *poller) time.Duration {
 
 // emit sends a message and waits for the answer. After ctx ends, the handler has CloseTimeout before cutOff cancels its context.
 // If the handler does not answer within cutOffTimeout after that, the event stays claimed.
-func (s *subscription) emit(ctx context.Context, cutOff func(), event claimed) answer {
+func (s *parkedSubscription) emit(ctx context.Context, cutOff func(), event claimed) answer {
 	event.logged = logkeys.Consumed(s.config.Consumer, s.topic, event.id, event.msg.Metadata)
 	if ctx.Err() != nil {
 		return answer{claimed: event, nacked: true}
@@ -223,7 +223,7 @@ func (c claimed) answered(until <-chan struct{}) (answer, bool) {
 
 // settle frees an event's worker, and ends the claim of a nacked message. During a shutdown it sets no pause, so another replica can
 // take the event at once.
-func (s *subscription) settle(ctx context.Context, a answer) {
+func (s *parkedSubscription) settle(ctx context.Context, a answer) {
 	s.inHand--
 	s.working.remove(a.id)
 	s.returnWorkers()
@@ -260,7 +260,7 @@ func (s *Store) endClaim(ctx context.Context, consumer string, c unusedClaim) er
 }
 
 // endClaim ends a claim now, or else at a later poll. Otherwise a short outage would stop the event's key for the whole ClaimTime.
-func (s *subscription) endClaim(c unusedClaim) {
+func (s *parkedSubscription) endClaim(c unusedClaim) {
 	if err := s.store.endClaim(s.statements, s.config.Consumer, c); err != nil {
 		s.logger.With(c.logged.Fields()).Info("Cannot release a parked event; trying again", watermill.LogFields{"error": err.Error()})
 		s.unended = append(s.unended, c)
@@ -269,7 +269,7 @@ func (s *subscription) endClaim(c unusedClaim) {
 
 // retryClaims ends the claims that are left over, until one fails. A lost connection may still lock that claim's row. So the wait is
 // brief, and the other claims go first next time.
-func (s *subscription) retryClaims(ctx context.Context) error {
+func (s *parkedSubscription) retryClaims(ctx context.Context) error {
 	if len(s.unended) == 0 {
 		return nil
 	}
@@ -287,7 +287,7 @@ func (s *subscription) retryClaims(ctx context.Context) error {
 }
 
 // endLastClaims waits for a database that restarts, so that other replicas can continue at once.
-func (s *subscription) endLastClaims() {
+func (s *parkedSubscription) endLastClaims() {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
 	if err := backoff.Retry(ctx, func() (again bool, err error) { return true, s.retryClaims(ctx) }); err != nil {
@@ -297,7 +297,7 @@ func (s *subscription) endLastClaims() {
 	}
 }
 
-func (s *subscription) sweep(ctx context.Context) {
+func (s *parkedSubscription) sweep(ctx context.Context) {
 	stranded, err := s.store.sweep(ctx, s.config.Consumer, s.topic)
 	if stranded > 0 { // no error, because the sweep may only have come between a commit and its release
 		s.logger.Info("Blocked events are released, because their key has no parked event", watermill.LogFields{"topic": s.topic, "keys": stranded})
@@ -308,7 +308,7 @@ func (s *subscription) sweep(ctx context.Context) {
 }
 
 // setFailing counts the subscription among those whose claims fail. They share one outage, which ends when none fails.
-func (s *subscription) setFailing(failing bool) {
+func (s *parkedSubscription) setFailing(failing bool) {
 	switch {
 	case failing && !s.failing:
 		s.store.failing.Add(1)
@@ -319,7 +319,7 @@ func (s *subscription) setFailing(failing bool) {
 }
 
 // noteOutage takes the result of the claims, and sets the time until the next.
-func (s *subscription) noteOutage(err error) {
+func (s *parkedSubscription) noteOutage(err error) {
 	s.setFailing(err != nil)
 	if err != nil || s.store.failing.Load() == 0 {
 		s.store.outage.Note(s.logger, parkedUnreadable, err)

@@ -45,7 +45,7 @@ type sliceEnd struct {
 }
 
 // offerSlices claims and offers slices until enough are open, or no event is due. It returns the floor for the next slice.
-func (s *subscription) offerSlices(ctx, handling context.Context, cutOff func()) (floor time.Time, err error) {
+func (s *parkedSubscription) offerSlices(ctx, handling context.Context, cutOff func()) (floor time.Time, err error) {
 	for s.taker != nil && s.open < transport.SlicesAtOnce && ctx.Err() == nil {
 		records, at, err := s.claimSlice(handling)
 		if err != nil {
@@ -68,7 +68,7 @@ func (s *subscription) offerSlices(ctx, handling context.Context, cutOff func())
 }
 
 // claimSlice returns no record after an error, because a key must have no gap. It also returns the database's time.
-func (s *subscription) claimSlice(handling context.Context) (records []transport.Record, at time.Time, err error) {
+func (s *parkedSubscription) claimSlice(handling context.Context) (records []transport.Record, at time.Time, err error) {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
 	queue := 0
@@ -106,7 +106,7 @@ func (s *subscription) claimSlice(handling context.Context) (records []transport
 }
 
 // offer returns the records with their outcomes. At a shutdown it waits as emit does, and then returns nil.
-func (s *subscription) offer(ctx, handling context.Context, cutOff func(), records []transport.Record) []transport.Record {
+func (s *parkedSubscription) offer(ctx, handling context.Context, cutOff func(), records []transport.Record) []transport.Record {
 	taken := make(chan struct{})
 	go func() { // like the goroutine of a message, it may outlive the subscription
 		defer close(taken)
@@ -127,7 +127,7 @@ func (s *subscription) offer(ctx, handling context.Context, cutOff func(), recor
 }
 
 // endSlice ends the claims of the events that were not handled.
-func (s *subscription) endSlice(end sliceEnd) {
+func (s *parkedSubscription) endSlice(end sliceEnd) {
 	s.open--
 	for _, id := range end.parked {
 		s.working.remove(id)
@@ -163,7 +163,7 @@ func (s *subscription) endSlice(end sliceEnd) {
 // retryFirstOfKeys leaves the claim of each key's first unhandled event to retryClaims. The events behind it are blocked, so they
 // have no due time, and follow one by one. If the release has committed although it seemed to fail, the retry can end the claim of the
 // next slice. That is as safe as a claim that expires.
-func (s *subscription) retryFirstOfKeys(records []transport.Record) {
+func (s *parkedSubscription) retryFirstOfKeys(records []transport.Record) {
 	queue := 0
 	for _, r := range records {
 		if r.Outcome != transport.Handled && r.Queue != queue {

@@ -63,7 +63,7 @@ func (m *replayMark) end() (follower *claimedRow, committed bool) {
 }
 
 // takeTurn emits an event and then its followers. It returns the answer to the last message.
-func (s *subscription) takeTurn(ctx, handling context.Context, cutOff func(), e claimed, claimedAt time.Time) answer {
+func (s *parkedSubscription) takeTurn(ctx, handling context.Context, cutOff func(), e claimed, claimedAt time.Time) answer {
 	began := time.Now()
 	for n := 1; ; n++ {
 		// Slices take only events that were never claimed.

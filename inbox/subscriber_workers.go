@@ -14,7 +14,7 @@ import (
 const unlimitedBorrow = 12
 
 // borrowWorkers borrows the topic's idle workers, as far as the pool has connections for them. Call returnWorkers afterwards.
-func (s *subscription) borrowWorkers() {
+func (s *parkedSubscription) borrowWorkers() {
 	most, connections := math.MaxInt, postgres.PoolLimit(s.store.db)
 	switch {
 	case s.permit.State().Applies:
@@ -29,7 +29,7 @@ func (s *subscription) borrowWorkers() {
 }
 
 // returnWorkers returns the borrowed workers that have no event.
-func (s *subscription) returnWorkers() {
+func (s *parkedSubscription) returnWorkers() {
 	needed := max(s.inHand-s.config.Parallelism, 0)
 	s.workers.Return(s.borrowed - needed)
 	s.borrowed = needed

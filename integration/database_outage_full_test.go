@@ -33,16 +33,16 @@ func (s *system) onServer(dsn string) {
 	require.NoError(s.t, err)
 }
 
-// through is the same system as another process sees it: over a gate, with a pool and a log of its own.
+// through is the same system as another process sees it: through a proxy, with a pool and a log of its own.
 func (s *system) through() (*system, *testkit.Proxy) {
 	s.t.Helper()
-	gate, dsn := testkit.NewProxy(s.t, s.dsn)
+	proxy, dsn := testkit.NewProxy(s.t, s.dsn)
 	other := *s
 	other.dsn, other.logs = dsn, &testkit.Log{}
 	other.db = testkit.Open(s.t, "postgres", dsn)
 	other.db.SetMaxOpenConns(20)
 	other.db.SetMaxIdleConns(10)
-	return &other, gate
+	return &other, proxy
 }
 
 func (s *system) all() []string { return s.logs.Matching(func(string) bool { return true }) }
@@ -57,11 +57,11 @@ func TestADatabaseThatIsAwayIsLeftInPeace(t *testing.T) {
 	s.onServer(server.DSN())
 	consumer := s.name("projection")
 	parts := map[string]*system{}
-	gates := map[string]*testkit.Proxy{}
+	proxies := map[string]*testkit.Proxy{}
 	var stops []func()
 	for _, name := range []string{"relay", "first consumer", "second consumer"} {
-		part, gate := s.through()
-		parts[name], gates[name] = part, gate
+		part, proxy := s.through()
+		parts[name], proxies[name] = part, proxy
 		if name == "relay" {
 			config := quick()
 			config.PollInterval, config.DirectURL = time.Second, part.dsn
@@ -91,14 +91,14 @@ func TestADatabaseThatIsAwayIsLeftInPeace(t *testing.T) {
 	settle := time.NewTimer(3 * time.Second) // every connection that was open has been tried
 	<-settle.C
 	before := map[string]int{}
-	for name, gate := range gates {
-		before[name] = gate.Connects()
+	for name, proxy := range proxies {
+		before[name] = proxy.Connects()
 	}
 	ends := time.NewTimer(away)
 	<-ends.C
 	after := map[string]int{}
-	for name, gate := range gates {
-		after[name] = gate.Connects() - before[name]
+	for name, proxy := range proxies {
+		after[name] = proxy.Connects() - before[name]
 		t.Logf("%s: %d connections in %s", name, after[name], away)
 	}
 	for name, n := range after {
@@ -131,7 +131,7 @@ func TestReceiptsAreNotWrittenTwiceWhereTheAnswerIsLostWhileTheServerIsWriting(t
 	t.Parallel()
 	s := newSystem(t, 2)
 	messages, _ := orderEvents(20)
-	gate, through := testkit.NewProxy(t, s.dsn)
+	proxy, through := testkit.NewProxy(t, s.dsn)
 	db := testkit.Open(t, "postgres", through)
 	f, err := forwarder.NewForwarder(db, s.producer(kafka.PublisherConfig{}), forwarder.Config{Outbox: quick()}, s.logs)
 	require.NoError(t, err)
@@ -150,7 +150,7 @@ func TestReceiptsAreNotWrittenTwiceWhereTheAnswerIsLostWhileTheServerIsWriting(t
 		}
 	}
 	s.await(waiting(1))
-	gate.Cut()
+	proxy.Cut()
 	s.await(waiting(2))
 	require.NoError(t, lock.Commit())
 	s.awaitSent()
@@ -170,14 +170,14 @@ func TestAListenerKilledTwentyTimesLosesNoWakeUp(t *testing.T) {
 	t.Parallel()
 	const times = 20
 	s := newSystem(t, 1)
-	part, gate := s.through()
+	part, proxy := s.through()
 	config := quick()
 	config.Lease, config.PollInterval, config.DirectURL = 30*time.Second, 5*time.Second, part.dsn
 	config.MinBackoff, config.MaxBackoff = 10*time.Millisecond, 100*time.Millisecond
 	s.relay(s.producer(kafka.PublisherConfig{}), config)
 	const listening = `from pg_stat_activity where datname = current_database() and application_name = 'millrace wake-up' and query like 'listen %'`
 	s.await(func() bool { return s.count("select count(*) "+listening) == 1 })
-	before := gate.Connects()
+	before := proxy.Connects()
 	for n := range times {
 		tx := s.begin()
 		s.publishIn(tx, fmt.Sprint("order-", n), 1)
@@ -188,7 +188,7 @@ func TestAListenerKilledTwentyTimesLosesNoWakeUp(t *testing.T) {
 		require.Less(t, time.Since(began), config.PollInterval)
 		s.await(func() bool { return s.count("select count(*) "+listening) == 1 })
 	}
-	require.LessOrEqual(t, gate.Connects()-before, 3*times)
+	require.LessOrEqual(t, proxy.Connects()-before, 3*times)
 	require.Len(t, s.wire(), times)
 }
 
@@ -202,13 +202,13 @@ func TestConsumersLeaveAServerThatHasBecomeReadOnly(t *testing.T) {
 	after := *s
 	s.onServer(old.DSN())
 	busy, idle := s.name("busy"), s.name("idle")
-	var gates []*testkit.Proxy
+	var proxies []*testkit.Proxy
 	for _, consumer := range []string{busy, idle} {
-		part, gate := s.through()
+		part, proxy := s.through()
 		p := part.pipeline(pipeline.Config{ConsumeOnly: true})
 		require.NoError(t, p.Handle(consumer, s.topic, apply(consumer)))
 		part.start(p)
-		gates = append(gates, gate)
+		proxies = append(proxies, proxy)
 	}
 	produce := func(messages ...string) {
 		for i, order := range messages {
@@ -229,8 +229,8 @@ func TestConsumersLeaveAServerThatHasBecomeReadOnly(t *testing.T) {
 	})
 	testkit.Exec(t, after.db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers, due_at, sequence, attempts)
 		values ($1, 'parked', 'parked', $2, sha256('x'), 'x', '{"event_id": "parked"}', millrace.clock(), 1, 0)`, idle, s.topic)
-	for _, gate := range gates {
-		gate.Lead(t, promoted.DSN())
+	for _, proxy := range proxies {
+		proxy.Lead(t, promoted.DSN())
 	}
 	after.awaitEffects(idle, "parked")
 	produce("e", "f", "g", "h")

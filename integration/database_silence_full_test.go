@@ -32,7 +32,7 @@ func TestEventsFlowAgainAfterTheDatabaseWasSilent(t *testing.T) {
 		t.Run(driver, func(t *testing.T) {
 			t.Parallel()
 			s := newSystem(t, 3)
-			gate, dsn := testkit.NewProxy(t, s.dsn)
+			proxy, dsn := testkit.NewProxy(t, s.dsn)
 			part := *s
 			part.db = testkit.Open(t, driver, dsn)
 			part.db.SetMaxIdleConns(10)
@@ -43,11 +43,11 @@ func TestEventsFlowAgainAfterTheDatabaseWasSilent(t *testing.T) {
 			var calls counter
 			require.NoError(t, p.Handle(consumer, s.topic, func(msg *message.Message) error {
 				if msg.UUID == "statement-v1" && calls.add(msg.UUID) == 1 {
-					silenced <- gate.Silence()
+					silenced <- proxy.Silence()
 				}
 				err := effect(msg.Context(), consumer, msg)
 				if msg.UUID == "commit-v1" && calls.add(msg.UUID) == 1 {
-					silenced <- gate.Silence()
+					silenced <- proxy.Silence()
 				}
 				return err
 			}))

@@ -19,13 +19,13 @@ import (
 const savePatience = 500 * time.Millisecond
 
 // commit commits every handled prefix now.
-func (s *subscription) commit(timeout time.Duration) error {
+func (s *groupSubscription) commit(timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(s.withMetadata(context.Background(), min(timeout/2, lastSaveTimeout)), timeout)
 	defer cancel()
 	return s.client.CommitMarkedOffsets(ctx)
 }
 
-func (s *subscription) committed(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, err error) {
+func (s *groupSubscription) committed(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, err error) {
 	if err == nil {
 		err = commitError(response)
 	}
@@ -47,7 +47,7 @@ func commitError(response *kmsg.OffsetCommitResponse) error {
 }
 
 // notCommitted only logs, because a failed commit loses nothing. The next commit covers it, or the messages are delivered again.
-func (s *subscription) notCommitted(err error) {
+func (s *groupSubscription) notCommitted(err error) {
 	fields := watermill.LogFields{"error": err.Error()}
 	if !errors.Is(err, context.Canceled) && s.logged.worthLogging("commit: "+err.Error(), fields) {
 		s.symptoms.Info("Offsets not committed", fields)
@@ -56,7 +56,7 @@ func (s *subscription) notCommitted(err error) {
 
 // commitStarts commits the start offsets. Another member may take a partition over before any record is handled. That member must
 // start at the same offset, not at a later end.
-func (s *subscription) commitStarts(ctx context.Context, starts map[int32]kgo.EpochOffset) (failed error) {
+func (s *groupSubscription) commitStarts(ctx context.Context, starts map[int32]kgo.EpochOffset) (failed error) {
 	if len(starts) == 0 {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (s *subscription) commitStarts(ctx context.Context, starts map[int32]kgo.Ep
 }
 
 // withMetadata returns a context whose commits pass through addMetadata.
-func (s *subscription) withMetadata(ctx context.Context, patience time.Duration) context.Context {
+func (s *groupSubscription) withMetadata(ctx context.Context, patience time.Duration) context.Context {
 	return kgo.PreCommitFnContext(ctx, func(request *kmsg.OffsetCommitRequest) error {
 		s.addMetadata(request, patience)
 		return nil
@@ -90,7 +90,7 @@ func (s *subscription) withMetadata(ctx context.Context, patience time.Duration)
 //
 // The offsets are stored first, so that a kill leaves no gap between the two. If the store takes longer than patience, the
 // signature names the older stored offset, and the partition's next reader starts there.
-func (s *subscription) addMetadata(request *kmsg.OffsetCommitRequest, patience time.Duration) {
+func (s *groupSubscription) addMetadata(request *kmsg.OffsetCommitRequest, patience time.Duration) {
 	s.stored.awaitSave(patience)
 	for _, topic := range request.Topics {
 		for i, partition := range topic.Partitions {
@@ -109,7 +109,7 @@ func (s *subscription) addMetadata(request *kmsg.OffsetCommitRequest, patience t
 }
 
 // fetchedCommits keeps the signatures for adjust, which the client calls next and gives only the offsets.
-func (s *subscription) fetchedCommits(_ context.Context, _ *kgo.Client, response *kmsg.OffsetFetchResponse) error {
+func (s *groupSubscription) fetchedCommits(_ context.Context, _ *kgo.Client, response *kmsg.OffsetFetchResponse) error {
 	commits := map[int32]offsets.Commit{}
 	for _, group := range response.Groups {
 		for _, topic := range group.Topics {
@@ -127,7 +127,7 @@ func (s *subscription) fetchedCommits(_ context.Context, _ *kgo.Client, response
 }
 
 // commitsOf returns the group's commits on the partitions that it has just assigned.
-func (s *subscription) commitsOf(partitions map[int32]kgo.Offset) map[int32]offsets.Commit {
+func (s *groupSubscription) commitsOf(partitions map[int32]kgo.Offset) map[int32]offsets.Commit {
 	s.stored.mu.Lock()
 	defer s.stored.mu.Unlock()
 	commits := map[int32]offsets.Commit{}

@@ -20,7 +20,7 @@ var errForeign = errors.New("a consumer of another database committed it: give e
 
 // awaitState asks the database what it holds, until it answers. Reading earlier could put new events before lost ones. The state
 // is zero if commits cannot be signed yet. A signed commit is never taken unchecked, because the next commit would replace it.
-func (s *subscription) awaitState(ctx context.Context, topicID string, commits map[int32]offsets.Commit) (state offsets.State, err error) {
+func (s *groupSubscription) awaitState(ctx context.Context, topicID string, commits map[int32]offsets.Commit) (state offsets.State, err error) {
 	if s.stored.table == nil {
 		return state, nil
 	}
@@ -49,7 +49,7 @@ func (s *subscription) awaitState(ctx context.Context, topicID string, commits m
 	return state, err
 }
 
-func (s *subscription) loadState(ctx context.Context, topicID string) (offsets.State, error) {
+func (s *groupSubscription) loadState(ctx context.Context, topicID string) (offsets.State, error) {
 	return askStore(ctx, func(ctx context.Context) (offsets.State, error) {
 		return s.stored.table.Load(ctx, s.storedTopic(topicID))
 	})
@@ -60,7 +60,7 @@ type seek struct{ from, to *storedOffset }
 
 // examine decides where running partitions continue, as if they had just been committed and assigned. They start again even at the
 // same offset, because records after it may have been handled, and their effects lost. After an error the next check returns here.
-func (s *subscription) examine(ctx context.Context, byTopicID map[string]progress) {
+func (s *groupSubscription) examine(ctx context.Context, byTopicID map[string]progress) {
 	for topicID, partitions := range byTopicID {
 		state, err := s.loadState(ctx, topicID)
 		if err != nil {
@@ -99,7 +99,7 @@ func (o *storedOffsets) untilSeek(ctx context.Context) context.Context {
 }
 
 // seek moves the partitions that examine has chosen, and reports whether the subscription must stand back. No rebalance may run.
-func (s *subscription) seek() (refuse bool) {
+func (s *groupSubscription) seek() (refuse bool) {
 	s.stored.mu.Lock()
 	seeks, moved := maps.Clone(s.stored.seeks), map[int32]*storedOffset{}
 	for number, seek := range seeks {
@@ -126,7 +126,7 @@ func (s *subscription) seek() (refuse bool) {
 }
 
 // refuses reports whether RefuseForeignOffsets forbids reading, and logs it.
-func (s *subscription) refuses(state offsets.State, commits map[int32]offsets.Commit) bool {
+func (s *groupSubscription) refuses(state offsets.State, commits map[int32]offsets.Commit) bool {
 	if !s.config.RefuseForeignOffsets {
 		return false
 	}
@@ -165,7 +165,7 @@ func (o *storedOffsets) heldBack() map[int32]PartitionStats {
 }
 
 // standBack gives up all partitions until the other database's commits are gone.
-func (s *subscription) standBack(ctx context.Context) {
+func (s *groupSubscription) standBack(ctx context.Context) {
 	s.mu.Lock()
 	assigned := map[string][]int32{s.topic: slices.Collect(maps.Keys(s.readOffsets))}
 	s.mu.Unlock()
@@ -178,7 +178,7 @@ func (s *subscription) standBack(ctx context.Context) {
 
 // awaitOwnCommits waits while RefuseForeignOffsets forbids reading. It needs no membership, so the group is not disturbed and an
 // operator can reset it. It returns false if ctx has ended.
-func (s *subscription) awaitOwnCommits(ctx context.Context, refused bool) bool {
+func (s *groupSubscription) awaitOwnCommits(ctx context.Context, refused bool) bool {
 	for s.config.RefuseForeignOffsets {
 		state, commits, err := s.lookAtCommits(ctx)
 		if err == nil {
@@ -201,7 +201,7 @@ func (s *subscription) awaitOwnCommits(ctx context.Context, refused bool) bool {
 	return true
 }
 
-func (s *subscription) lookAtCommits(ctx context.Context) (offsets.State, map[int32]offsets.Commit, error) {
+func (s *groupSubscription) lookAtCommits(ctx context.Context) (offsets.State, map[int32]offsets.Commit, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	fetched, err := kadm.NewClient(s.client).FetchOffsets(ctx, s.config.ConsumerGroup)

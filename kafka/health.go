@@ -116,7 +116,7 @@ type (
 // anySeed stands for all addresses in Connection.Brokers. They matter only while no broker answers.
 const anySeed reaching = -1
 
-func (s *subscription) fetchFailed(topic string, number int32, err error) {
+func (s *groupSubscription) fetchFailed(topic string, number int32, err error) {
 	if errors.Is(err, context.Canceled) || errors.Is(err, errForeign) { // a refusal is logged already, and reading has not failed
 		return
 	}

@@ -26,7 +26,7 @@ const (
 
 // commitLast commits before the member leaves. The client does not commit between joining a rebalance and getting its assignment,
 // and a slow member can make that time long. The group still accepts commits meanwhile, so commitNow sends the request directly.
-func (s *subscription) commitLast() {
+func (s *groupSubscription) commitLast() {
 	late := time.After(closeCommitTimeout)
 	for {
 		err := s.commit(closeCommitPatience)
@@ -54,7 +54,7 @@ func inRebalance(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration)
 }
 
-func (s *subscription) commitNow() error {
+func (s *groupSubscription) commitNow() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeCommitPatience)
 	defer cancel()
 	request := kmsg.NewPtrOffsetCommitRequest()
@@ -82,7 +82,7 @@ func (s *subscription) commitNow() error {
 // leave leaves the group and closes the client. During a rebalance the client first waits until all other members have joined,
 // for up to rebalanceTimeout. A direct leave request ends that wait at once. If that also fails, leave abandons the client, and
 // the group removes the member after the session timeout.
-func (s *subscription) leave() {
+func (s *groupSubscription) leave() {
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
@@ -104,7 +104,7 @@ func (s *subscription) leave() {
 	<-closed
 }
 
-func (s *subscription) leaveNow() {
+func (s *groupSubscription) leaveNow() {
 	id, _ := s.client.GroupMetadata()
 	if id == "" {
 		return
@@ -124,7 +124,7 @@ func (s *subscription) leaveNow() {
 // renew subscribes again in the two cases where the client would never continue reading. In the first, the topic was deleted and
 // recreated, so the client sees a different topic. In the second, the group refused to return the offset of a partition that it
 // had just assigned.
-func (s *subscription) renew(ctx context.Context, fetches kgo.Fetches) {
+func (s *groupSubscription) renew(ctx context.Context, fetches kgo.Fetches) {
 	var cause error
 	remade := false
 	fetches.EachError(func(topic string, number int32, err error) {

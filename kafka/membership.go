@@ -30,7 +30,7 @@ type membership struct {
 }
 
 // groupOptions returns the options by which the client joins and leaves.
-func (s *subscription) groupOptions() []kgo.Opt {
+func (s *groupSubscription) groupOptions() []kgo.Opt {
 	s.member.begin()
 	// The client ends each of its sessions with one of these two, and begins each with OnPartitionsAssigned.
 	leaving := func(f func(context.Context, *kgo.Client, map[string][]int32)) func(context.Context, *kgo.Client, map[string][]int32) {
@@ -52,7 +52,7 @@ func (s *subscription) groupOptions() []kgo.Opt {
 }
 
 // instanceID returns the group.instance.id, or nil. It includes the topic, because each subscription is a member of its own.
-func (s *subscription) instanceID() *string {
+func (s *groupSubscription) instanceID() *string {
 	if s.config.InstanceID == "" {
 		return nil
 	}
@@ -60,7 +60,7 @@ func (s *subscription) instanceID() *string {
 }
 
 // groupWatcher records why the group refuses a subscription.
-type groupWatcher struct{ *subscription }
+type groupWatcher struct{ *groupSubscription }
 
 // OnGroupManageError implements kgo.HookGroupManageError. A fenced client keeps its old member id, so it never fences its successor.
 func (w groupWatcher) OnGroupManageError(err error) {
@@ -76,7 +76,7 @@ func (w groupWatcher) OnGroupManageError(err error) {
 }
 
 // watchJoining logs a long wait for the group, and its end.
-func (s *subscription) watchJoining(ctx context.Context) {
+func (s *groupSubscription) watchJoining(ctx context.Context) {
 	look := time.NewTicker(joinLook)
 	defer look.Stop()
 	for logged := false; ; {
@@ -104,7 +104,7 @@ func (s *subscription) watchJoining(ctx context.Context) {
 }
 
 // lookForTopic keeps the time without a topic out of the wait. The client answers most looks from its cache.
-func (s *subscription) lookForTopic(ctx context.Context) {
+func (s *groupSubscription) lookForTopic(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, joinLook)
 	defer cancel()
 	found, err := kadm.NewClient(s.client).ListTopics(ctx, s.topic)

@@ -17,12 +17,12 @@ import (
 
 // assignment is Kafka's side of a keyqueue.Partition, from its first record to its revocation or loss.
 type assignment struct {
-	subscription *subscription
+	subscription *groupSubscription
 	number       int32
 	stored       *storedOffset // nil without an OffsetStore
 }
 
-func (s *subscription) newPartition(ctx context.Context, number int32) *keyqueue.Partition {
+func (s *groupSubscription) newPartition(ctx context.Context, number int32) *keyqueue.Partition {
 	return s.workers.NewPartition(ctx, number, assignment{s, number, s.stored.of(number)})
 }
 
@@ -86,7 +86,7 @@ func size(record *kgo.Record) int64 {
 }
 
 // pause stops fetching until the partition has room. The client discards the records that it has prefetched.
-func (s *subscription) pause(p *keyqueue.Partition) {
+func (s *groupSubscription) pause(p *keyqueue.Partition) {
 	which := map[string][]int32{s.topic: {p.Number()}}
 	p.Pause(func() { s.client.PauseFetchPartitions(which) }, func() { s.client.ResumeFetchPartitions(which) })
 }

@@ -83,7 +83,7 @@ type readOffset struct {
 
 // follow moves a partition's read offset past the fetched records. A gap in the offsets is normal, because compaction leaves gaps.
 // Only the part of a gap before the start of the log is a loss.
-func (s *subscription) follow(fetched kgo.FetchPartition) {
+func (s *groupSubscription) follow(fetched kgo.FetchPartition) {
 	first, last := fetched.Records[0].Offset, fetched.Records[len(fetched.Records)-1].Offset
 	s.mu.Lock()
 	next := int64(-1)
@@ -97,7 +97,7 @@ func (s *subscription) follow(fetched kgo.FetchPartition) {
 	}
 }
 
-func (s *subscription) report(lost Lost) {
+func (s *groupSubscription) report(lost Lost) {
 	s.logger.Error("Records were deleted before they were read", errors.New(lost.String()),
 		watermill.LogFields{"partition": lost.Partition, "from": lost.From, "to": lost.To})
 	if s.config.OnLost != nil {
@@ -105,7 +105,7 @@ func (s *subscription) report(lost Lost) {
 	}
 }
 
-func (s *subscription) setReadOffset(number int32, next int64) {
+func (s *groupSubscription) setReadOffset(number int32, next int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if at, ok := s.readOffsets[number]; ok {
@@ -118,7 +118,7 @@ func (s *subscription) setReadOffset(number int32, next int64) {
 	s.workers.Wake() // makeRoom must stop waiting without a limit, because there is another partition to read
 }
 
-func (s *subscription) setCommitted(number int32, committed int64) {
+func (s *groupSubscription) setCommitted(number int32, committed int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if at, ok := s.readOffsets[number]; ok {
@@ -127,7 +127,7 @@ func (s *subscription) setCommitted(number int32, committed int64) {
 }
 
 // stats combines the brokers' end offsets with the state in memory.
-func (s *subscription) stats(ctx context.Context) ([]PartitionStats, error) {
+func (s *groupSubscription) stats(ctx context.Context) ([]PartitionStats, error) {
 	admin := kadm.NewClient(s.client)
 	list := admin.ListEndOffsets
 	if s.config.ReadCommitted {

@@ -134,7 +134,7 @@ func (o *storedOffsets) any(is func(*storedOffset) bool) bool {
 
 // keepOffsets saves signed offsets before each commit, and others every CommitInterval. The returned function saves them once
 // more and stops.
-func (s *subscription) keepOffsets(ctx context.Context) (stop func()) {
+func (s *groupSubscription) keepOffsets(ctx context.Context) (stop func()) {
 	if !s.storesOffsets() {
 		return func() {}
 	}
@@ -155,7 +155,7 @@ func (s *subscription) keepOffsets(ctx context.Context) (stop func()) {
 	}
 }
 
-func (s *subscription) keep(ctx context.Context, last <-chan struct{}) {
+func (s *groupSubscription) keep(ctx context.Context, last <-chan struct{}) {
 	tick := time.NewTicker(s.config.CommitInterval)
 	defer tick.Stop()
 	var failed time.Time
@@ -228,7 +228,7 @@ func (o *storedOffsets) noteSaved(saved progress) {
 }
 
 // saveUnsigned reports whether the store took the offsets.
-func (s *subscription) saveUnsigned(ctx context.Context) bool {
+func (s *groupSubscription) saveUnsigned(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	for topicID, changed := range s.stored.byTopicID(func(p *storedOffset, next int64) bool { return p.database == "" && next != p.saved }) {
@@ -249,7 +249,7 @@ func (s *subscription) saveUnsigned(ctx context.Context) bool {
 }
 
 // saveSigned returns the assigned partitions whose effects the database may have lost. It asks about unchanged ones too.
-func (s *subscription) saveSigned(ctx context.Context) (inDoubt map[string]progress, answered bool) {
+func (s *groupSubscription) saveSigned(ctx context.Context) (inDoubt map[string]progress, answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	inDoubt, answered = map[string]progress{}, true
@@ -289,7 +289,7 @@ func (o *storedOffsets) doubt(number int32, p *storedOffset) (assigned bool) {
 	return !p.left && o.partitions[number] == p
 }
 
-func (s *subscription) storedTopic(topicID string) offsets.Topic {
+func (s *groupSubscription) storedTopic(topicID string) offsets.Topic {
 	return offsets.Topic{Consumer: s.config.ConsumerGroup, Name: s.topic, ID: topicID}
 }
 

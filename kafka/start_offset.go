@@ -24,7 +24,7 @@ const listTimeout = 10 * time.Second
 type ends struct{ first, end, chosen map[int32]int64 }
 
 // open starts consuming. With StartNewest it first notes the end offsets, so that only the records before them are skipped.
-func (s *subscription) open(ctx context.Context) {
+func (s *groupSubscription) open(ctx context.Context) {
 	if s.config.Start == StartNewest || s.config.ConsumerGroup == "" {
 		var now ends
 		err := backoff.Retry(ctx, func() (bool, error) {
@@ -59,7 +59,7 @@ func (s *subscription) open(ctx context.Context) {
 
 // lowerToSubscribe moves end offsets back to the first record that was written after Subscribe, because the brokers may have answered
 // late. A timestamp in the future says nothing about when its record was written.
-func (s *subscription) lowerToSubscribe(ctx context.Context, end map[int32]int64) error {
+func (s *groupSubscription) lowerToSubscribe(ctx context.Context, end map[int32]int64) error {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	later, err := kadm.NewClient(s.client).ListOffsetsAfterMilli(ctx, s.subscribed.UnixMilli()+1, s.topic)
@@ -73,7 +73,7 @@ func (s *subscription) lowerToSubscribe(ctx context.Context, end map[int32]int64
 }
 
 // logIfMissing logs that the topic is missing or forbidden. Otherwise a waiting subscription would look like an idle one.
-func (s *subscription) logIfMissing(ctx context.Context) {
+func (s *groupSubscription) logIfMissing(ctx context.Context) {
 	admin := kadm.NewClient(s.client)
 	var found kadm.TopicDetails
 	err := backoff.Retry(ctx, func() (again bool, err error) {
@@ -86,7 +86,7 @@ func (s *subscription) logIfMissing(ctx context.Context) {
 }
 
 // assign starts reading every partition that is not read yet. Only a subscription without a group uses it.
-func (s *subscription) assign(now ends) {
+func (s *groupSubscription) assign(now ends) {
 	starts := map[int32]kgo.Offset{}
 	for number := range now.end {
 		s.mu.Lock()
@@ -104,7 +104,7 @@ func (s *subscription) assign(now ends) {
 }
 
 // watch looks for added partitions and assigns them.
-func (s *subscription) watch(ctx context.Context) {
+func (s *groupSubscription) watch(ctx context.Context) {
 	again := time.NewTicker(s.config.MetadataMaxAge)
 	defer again.Stop()
 	for {
@@ -123,7 +123,7 @@ func (s *subscription) watch(ctx context.Context) {
 }
 
 // adjust chooses the start offsets of the partitions that the group has just assigned.
-func (s *subscription) adjust(ctx context.Context, assigned map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+func (s *groupSubscription) adjust(ctx context.Context, assigned map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	partitions := assigned[s.topic]
 	if len(partitions) == 0 {
 		return assigned, nil
@@ -186,7 +186,7 @@ func (s *subscription) adjust(ctx context.Context, assigned map[string]map[int32
 
 // logMissingPast tells a group that begins with the oldest records that older ones are gone. OnLost is not called, because the
 // group has not fallen behind.
-func (s *subscription) logMissingPast(number int32, at int64) {
+func (s *groupSubscription) logMissingPast(number int32, at int64) {
 	_, explicit := s.config.StartOffsets[number]
 	if at <= 0 || explicit || s.config.Start != StartOldest || !s.config.StartAt.IsZero() {
 		return
@@ -197,7 +197,7 @@ func (s *subscription) logMissingPast(number int32, at int64) {
 
 // endsOf asks for up to listTimeout, until the ends of all given partitions are known. They are needed to detect a committed
 // offset that is past the end.
-func (s *subscription) endsOf(ctx context.Context, partitions map[int32]kgo.Offset) (now ends, err error) {
+func (s *groupSubscription) endsOf(ctx context.Context, partitions map[int32]kgo.Offset) (now ends, err error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	return now, backoff.Retry(ctx, func() (again bool, err error) {
@@ -212,7 +212,7 @@ func (s *subscription) endsOf(ctx context.Context, partitions map[int32]kgo.Offs
 }
 
 // describe gathers what offsets.State.Start needs to know about a partition.
-func (s *subscription) describe(number int32, commit offsets.Commit, r recalled, now ends) offsets.Partition {
+func (s *groupSubscription) describe(number int32, commit offsets.Commit, r recalled, now ends) offsets.Partition {
 	p := offsets.Partition{Number: number, TopicID: r.topicID, Commit: commit, Copy: offsets.None, Setting: offsets.None}
 	if first, known := now.first[number]; known {
 		p.Log, p.Setting = &offsets.Range{From: first, To: now.end[number]}, first
@@ -245,7 +245,7 @@ func (s *subscription) describe(number int32, commit offsets.Commit, r recalled,
 }
 
 // clientOffset returns a start for the client. If that is not known, the broker applies the settings.
-func (s *subscription) clientOffset(number int32, at int64) kgo.Offset {
+func (s *groupSubscription) clientOffset(number int32, at int64) kgo.Offset {
 	switch explicit, isExplicit := s.config.StartOffsets[number]; {
 	case at >= 0:
 		return kgo.NewOffset().At(at)
@@ -258,7 +258,7 @@ func (s *subscription) clientOffset(number int32, at int64) kgo.Offset {
 }
 
 // listEnds asks the brokers for the ends of the topic's partitions. If all is true, an error for one partition fails the call.
-func (s *subscription) listEnds(ctx context.Context, all bool) (ends, error) {
+func (s *groupSubscription) listEnds(ctx context.Context, all bool) (ends, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	admin := kadm.NewClient(s.client)
@@ -284,7 +284,7 @@ func (s *subscription) listEnds(ctx context.Context, all bool) (ends, error) {
 }
 
 // listed returns a function that extracts the offsets from a broker's answer. A missing topic has no offsets.
-func (s *subscription) listed(all bool) func(kadm.ListedOffsets, error) (map[int32]int64, error) {
+func (s *groupSubscription) listed(all bool) func(kadm.ListedOffsets, error) (map[int32]int64, error) {
 	return func(answer kadm.ListedOffsets, err error) (map[int32]int64, error) {
 		if err != nil {
 			return nil, err
@@ -307,7 +307,7 @@ const beganWith = "began with partitions: %d"
 
 // learnBeginning reads how many partitions the topic had when the group began. Partitions added since then must be read from
 // their first record. A member that joins later has no other way to recognise them.
-func (s *subscription) learnBeginning(ctx context.Context) error {
+func (s *groupSubscription) learnBeginning(ctx context.Context) error {
 	if s.config.Start != StartNewest || s.began.Load() >= 0 {
 		return nil
 	}

@@ -25,7 +25,7 @@ var (
 )
 
 // beginAt stores where the partitions start and which offsets they skip, and logs what is unusual about that.
-func (s *subscription) beginAt(ctx context.Context, r recalled, commits map[int32]offsets.Commit, starts map[int32]offsets.Start) (map[int32]*storedOffset, error) {
+func (s *groupSubscription) beginAt(ctx context.Context, r recalled, commits map[int32]offsets.Commit, starts map[int32]offsets.Start) (map[int32]*storedOffset, error) {
 	if err := s.storeStarts(ctx, r, starts); err != nil {
 		return nil, fmt.Errorf("stored offsets: %w", err)
 	}
@@ -73,7 +73,7 @@ func newStoredOffset(r recalled, commit offsets.Commit, begin offsets.Start) *st
 	return p
 }
 
-func (s *subscription) storeStarts(ctx context.Context, r recalled, starts map[int32]offsets.Start) error {
+func (s *groupSubscription) storeStarts(ctx context.Context, r recalled, starts map[int32]offsets.Start) error {
 	var recoveries []offsets.Recovery
 	var beginnings []offsets.Beginning
 	for _, begin := range starts {
@@ -106,7 +106,7 @@ func (s *subscription) storeStarts(ctx context.Context, r recalled, starts map[i
 
 // logStart logs and reports the start of one partition. It returns true if the partition only goes back because its offset was not
 // saved, which the caller logs for all partitions together.
-func (s *subscription) logStart(number int32, commit offsets.Commit, begin offsets.Start) (unsaved bool) {
+func (s *groupSubscription) logStart(number int32, commit offsets.Commit, begin offsets.Start) (unsaved bool) {
 	of := func(r offsets.Range) watermill.LogFields {
 		return watermill.LogFields{"partition": number, "from": r.From, "to": r.To}
 	}

@@ -48,12 +48,12 @@ type recalled struct {
 	state   offsets.State // zero if commits cannot be signed
 }
 
-func (s *subscription) storesOffsets() bool {
+func (s *groupSubscription) storesOffsets() bool {
 	return s.config.OffsetStore != nil && s.config.ConsumerGroup != ""
 }
 
 // recall loads what the database knows about the commits, and the stored offsets if one of the partitions has no commit.
-func (s *subscription) recall(ctx context.Context, commits map[int32]offsets.Commit) (r recalled, err error) {
+func (s *groupSubscription) recall(ctx context.Context, commits map[int32]offsets.Commit) (r recalled, err error) {
 	if !s.storesOffsets() {
 		return r, nil
 	}
@@ -87,7 +87,7 @@ func (s *subscription) recall(ctx context.Context, commits map[int32]offsets.Com
 }
 
 // topicID asks the cluster, because the client's cache may describe a deleted topic. Brokers before Kafka 2.8 give only zeros.
-func (s *subscription) topicID(ctx context.Context) (string, error) {
+func (s *groupSubscription) topicID(ctx context.Context) (string, error) {
 	request := kmsg.NewPtrMetadataRequest()
 	request.Topics = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr(s.topic)}}
 	response, err := request.RequestWith(ctx, s.client)
@@ -100,7 +100,7 @@ func (s *subscription) topicID(ctx context.Context) (string, error) {
 	return hex.EncodeToString(response.Topics[0].TopicID[:]), kerr.ErrorForCode(response.Topics[0].ErrorCode)
 }
 
-func (s *subscription) loadOffsets(ctx context.Context, topicID string) (map[int32]int64, error) {
+func (s *groupSubscription) loadOffsets(ctx context.Context, topicID string) (map[int32]int64, error) {
 	s.mu.Lock()
 	initial := s.initial
 	s.mu.Unlock()
@@ -130,7 +130,7 @@ func askStore[T any](ctx context.Context, ask func(context.Context) (T, error)) 
 	}
 }
 
-func (s *subscription) logStoreError(err error) {
+func (s *groupSubscription) logStoreError(err error) {
 	switch {
 	case err == nil, errors.Is(err, context.Canceled):
 	case errors.Is(err, errors.ErrUnsupported):

@@ -57,7 +57,7 @@ type Subscriber struct {
 	mu            sync.Mutex
 	closed        bool
 	closing       chan struct{}
-	live          map[*subscription]struct{}
+	live          map[*groupSubscription]struct{}
 	subscriptions sync.WaitGroup
 }
 
@@ -90,7 +90,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 	if config.RefuseForeignOffsets && offsetTable(config) == nil {
 		return nil, errors.New("kafka: invalid SubscriberConfig: RefuseForeignOffsets: needs a ConsumerGroup, and an inbox.Store as OffsetStore")
 	}
-	s := &Subscriber{config: config, logger: logger, defaultInFlight: unset, parallelKeys: parallelKeys, closing: make(chan struct{}), live: map[*subscription]struct{}{}}
+	s := &Subscriber{config: config, logger: logger, defaultInFlight: unset, parallelKeys: parallelKeys, closing: make(chan struct{}), live: map[*groupSubscription]struct{}{}}
 	s.hasKeyQueues, s.hasDecoder = transport.KeyQueuesIn(s), transport.DecodingBy(s.decodeAgain)
 	return s, nil
 }

@@ -34,8 +34,8 @@ const (
 	maxFetchPause = time.Second
 )
 
-// subscription is one member of the group on one topic: run polls, the workers deliver.
-type subscription struct {
+// groupSubscription is one member of the group on one topic: run polls, the workers deliver.
+type groupSubscription struct {
 	config SubscriberConfig
 	topic  string
 	logger watermill.LoggerAdapter
@@ -67,7 +67,7 @@ type subscription struct {
 	readOffsets map[int32]*readOffset         // all assigned partitions
 }
 
-func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) (*subscription, error) {
+func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) (*groupSubscription, error) {
 	config, resumeDelay := of.config, time.Duration(0)
 	if of.defaultInFlight {
 		resumeDelay = fetchWait
@@ -75,7 +75,7 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 			config.MaxInFlight = max(config.MaxInFlight, keyqueue.SlicedInFlight)
 		}
 	}
-	s := &subscription{
+	s := &groupSubscription{
 		config:      config,
 		topic:       topic,
 		permit:      consumer.TopicPermit,
@@ -138,7 +138,7 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 }
 
 // run serves the subscription until ctx is done or closing is closed.
-func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
+func (s *groupSubscription) run(ctx context.Context, closing <-chan struct{}) {
 	logkeys.Routine(s.logger, "Subscribed", nil)
 	stopWorkers := s.workers.Start()
 	polling, stop := context.WithCancel(ctx)
@@ -177,7 +177,7 @@ func (s *subscription) run(ctx context.Context, closing <-chan struct{}) {
 }
 
 // poll takes records as fast as partitions have room for them. Messages carry the values of ctx.
-func (s *subscription) poll(ctx, polling context.Context) {
+func (s *groupSubscription) poll(ctx, polling context.Context) {
 	failures := 0
 	untilSeek := s.stored.untilSeek(polling)
 	for polling.Err() == nil {
@@ -210,7 +210,7 @@ func (s *subscription) poll(ctx, polling context.Context) {
 
 // makeRoom waits briefly for full partitions and then pauses them, so they do not block the others. If all partitions are full it
 // only waits, because a pause discards the prefetched records.
-func (s *subscription) makeRoom(ctx context.Context) {
+func (s *groupSubscription) makeRoom(ctx context.Context) {
 	var late <-chan time.Time
 	for full := s.full(); len(full) > 0; full = s.full() {
 		if late == nil && s.hasOthers(full) {
@@ -228,7 +228,7 @@ func (s *subscription) makeRoom(ctx context.Context) {
 	}
 }
 
-func (s *subscription) full() []*keyqueue.Partition {
+func (s *groupSubscription) full() []*keyqueue.Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var full []*keyqueue.Partition
@@ -241,13 +241,13 @@ func (s *subscription) full() []*keyqueue.Partition {
 }
 
 // hasOthers reports whether the member may have partitions that are not full.
-func (s *subscription) hasOthers(full []*keyqueue.Partition) bool {
+func (s *groupSubscription) hasOthers(full []*keyqueue.Partition) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(full) != len(s.readOffsets)
 }
 
-func (s *subscription) dispatch(ctx context.Context, fetches kgo.Fetches) {
+func (s *groupSubscription) dispatch(ctx context.Context, fetches kgo.Fetches) {
 	fetches.EachError(s.fetchFailed)
 	fetches.EachTopic(func(fetched kgo.FetchTopic) {
 		s.mu.Lock()
@@ -274,7 +274,7 @@ func (s *subscription) dispatch(ctx context.Context, fetches kgo.Fetches) {
 }
 
 // revoked hands partitions over to other members. It waits for running handlers and commits their offsets.
-func (s *subscription) revoked(_ context.Context, _ *kgo.Client, revoked map[string][]int32) {
+func (s *groupSubscription) revoked(_ context.Context, _ *kgo.Client, revoked map[string][]int32) {
 	s.workers.Release(s.config.HandOverTimeout, s.take(revoked[s.topic])...)
 	if err := s.commit(commitTimeout); err != nil {
 		s.notCommitted(err)
@@ -282,14 +282,14 @@ func (s *subscription) revoked(_ context.Context, _ *kgo.Client, revoked map[str
 }
 
 // lost drops partitions without a commit, because they may already belong to other members.
-func (s *subscription) lost(_ context.Context, _ *kgo.Client, lost map[string][]int32) {
+func (s *groupSubscription) lost(_ context.Context, _ *kgo.Client, lost map[string][]int32) {
 	for _, p := range s.take(lost[s.topic]) {
 		p.Drop()
 	}
 }
 
 // take removes the partitions from the subscription and returns them.
-func (s *subscription) take(numbers []int32) []*keyqueue.Partition {
+func (s *groupSubscription) take(numbers []int32) []*keyqueue.Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var taken []*keyqueue.Partition
@@ -306,7 +306,7 @@ func (s *subscription) take(numbers []int32) []*keyqueue.Partition {
 	return taken
 }
 
-func (s *subscription) allPartitions() []*keyqueue.Partition {
+func (s *groupSubscription) allPartitions() []*keyqueue.Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.partitions))

@@ -11,7 +11,7 @@ import (
 )
 
 // beginReading comes before a partition's first record. So the permit never makes two partitions wait for each other.
-func (s *subscription) beginReading(partition int32) {
+func (s *groupSubscription) beginReading(partition int32) {
 	if partition > 0 {
 		s.permit.Lift()
 	}
@@ -20,7 +20,7 @@ func (s *subscription) beginReading(partition int32) {
 
 // countPartitions lifts the permit of a member that has no other partition than the first, once the topic has several. Health and the
 // log report elsewhere that the brokers do not answer.
-func (s *subscription) countPartitions(ctx context.Context) {
+func (s *groupSubscription) countPartitions(ctx context.Context) {
 	for s.permit.State().Applies {
 		asking, cancel := context.WithTimeout(ctx, listTimeout)
 		found, err := kadm.NewClient(s.client).ListTopics(asking, s.topic)

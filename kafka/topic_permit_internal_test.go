@@ -28,7 +28,7 @@ func TestAProcessHasThePermitUntilItsSubscriberCloses(t *testing.T) {
 }
 
 func TestAProcessLosesThePermitWithItsPartition(t *testing.T) {
-	s := &subscription{permit: transport.NewTopicPermit(), workers: keyqueue.NewWorkers(keyqueue.Config{}), stored: &storedOffsets{}}
+	s := &groupSubscription{permit: transport.NewTopicPermit(), workers: keyqueue.NewWorkers(keyqueue.Config{}), stored: &storedOffsets{}}
 	s.beginReading(0)
 	s.take([]int32{0})
 	require.True(t, s.permit.State().Away)
@@ -36,11 +36,11 @@ func TestAProcessLosesThePermitWithItsPartition(t *testing.T) {
 
 func TestNoPermitAppliesToATopicWithTwoPartitions(t *testing.T) {
 	t.Parallel()
-	second := &subscription{permit: transport.NewTopicPermit()}
+	second := &groupSubscription{permit: transport.NewTopicPermit()}
 	second.beginReading(1)
 	require.False(t, second.permit.State().Applies)
 
-	first := &subscription{permit: transport.NewTopicPermit(), topic: testkit.Topic(t, 2), client: testkit.Client(t), config: SubscriberConfig{MetadataMaxAge: time.Second}}
+	first := &groupSubscription{permit: transport.NewTopicPermit(), topic: testkit.Topic(t, 2), client: testkit.Client(t), config: SubscriberConfig{MetadataMaxAge: time.Second}}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	first.countPartitions(ctx)

@@ -103,9 +103,9 @@ func (l *Ledger) committedInPeer(ctx context.Context, group, topic string) (map[
 
 func (p plan) peerReports() []PeerReport {
 	var list []PeerReport
-	for _, h := range p.Hearings {
-		if name := peerOf(h.Witness); name != "" {
-			list = append(list, PeerReport{Name: name, Format: h.Format, Error: h.Error, SameAs: h.SameAs})
+	for _, status := range p.Statuses {
+		if name := peerOf(status.Witness); name != "" {
+			list = append(list, PeerReport{Name: name, Format: status.Format, Error: status.Error, SameAs: status.SameAs})
 		}
 	}
 	return list

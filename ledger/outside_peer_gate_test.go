@@ -78,8 +78,8 @@ func TestAnUnreachablePeerGivesUnknownAndKeepsItsEvents(t *testing.T) {
 	billing.takes("invoices", s)
 	s.aged(20)
 	const password = "example-secret"
-	gate, through := testkit.NewProxy(t, billing.dsn)
-	back := gate.Silence()
+	proxy, through := testkit.NewProxy(t, billing.dsn)
+	back := proxy.Silence()
 	for i, c := range []struct{ driver, dsn, reason string }{
 		{"pgx", through, "did not answer"},
 		{"postgres", through, "did not answer"},

@@ -41,8 +41,8 @@ func (l *Ledger) witnesses() map[string]witness.Witness {
 	return all
 }
 
-// hearing is how a run has fared with one witness. After an Error, the run asks that witness nothing more.
-type hearing struct {
+// witnessStatus is how a run has fared with one witness. After an Error, the run asks that witness nothing more.
+type witnessStatus struct {
 	Witness string `json:"witness"`
 	Format  int    `json:"format,omitempty"`
 	SameAs  string `json:"same_as,omitempty"`
@@ -63,13 +63,13 @@ func (t topicReader) isStandIn() bool { return t.Consumer == peerOf(t.Witness)+s
 // awaited reports whether an outside reader is a real one that nobody has retired.
 func (t topicReader) awaited() bool { return !t.Forgotten && !t.isStandIn() }
 
-// hearing returns the hearing of a witness, which it adds if necessary. The pointer is good until the next one is added.
-func (p *plan) hearing(name string) *hearing {
-	at, known := slices.BinarySearchFunc(p.Hearings, name, func(h hearing, name string) int { return cmp.Compare(h.Witness, name) })
+// statusOf returns the status of a witness, which it adds if necessary. The pointer is good until the next one is added.
+func (p *plan) statusOf(name string) *witnessStatus {
+	at, known := slices.BinarySearchFunc(p.Statuses, name, func(status witnessStatus, name string) int { return cmp.Compare(status.Witness, name) })
 	if !known {
-		p.Hearings = slices.Insert(p.Hearings, at, hearing{Witness: name})
+		p.Statuses = slices.Insert(p.Statuses, at, witnessStatus{Witness: name})
 	}
-	return &p.Hearings[at]
+	return &p.Statuses[at]
 }
 
 // ask calls question for all witnesses that have not failed, at the same time, so that silent ones cost one timeout together.
@@ -78,7 +78,7 @@ func (r *run) ask(ctx context.Context, question func(ctx context.Context, name s
 		mu     sync.Mutex
 		failed = map[string]error{}
 	)
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(r.outside)), func(name string) bool { return r.plan.hearing(name).Error != "" })
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(r.outside)), func(name string) bool { return r.plan.statusOf(name).Error != "" })
 	err := r.lease.While(ctx, func(ctx context.Context) error {
 		var asking sync.WaitGroup
 		for _, name := range names {
@@ -101,7 +101,7 @@ func (r *run) ask(ctx context.Context, question func(ctx context.Context, name s
 		if !ok {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		r.plan.hearing(name).Error = string(reason)
+		r.plan.statusOf(name).Error = string(reason)
 	}
 	return r.storePlan(ctx) // before the page that lacks its answers
 }
@@ -153,7 +153,7 @@ func (r *run) listOutside(ctx context.Context) error {
 		if accounts[name].Mark.OwesMore(p.Proof.Witnesses[name]) {
 			return doubt(name + " now has a route for events that it has skipped")
 		}
-		p.Proof.Witnesses[name], p.hearing(name).Format = accounts[name].Mark, accounts[name].Format
+		p.Proof.Witnesses[name], p.statusOf(name).Format = accounts[name].Mark, accounts[name].Format
 	}
 	if err := r.remember(ctx, accounts); err != nil {
 		return err
@@ -167,18 +167,18 @@ func (r *run) listOutside(ctx context.Context) error {
 			if reader.Forgotten {
 				continue
 			}
-			p.hearing(reader.Witness).Error = notGiven
+			p.statusOf(reader.Witness).Error = notGiven
 		}
 		if slices.ContainsFunc(p.Consumers, func(c Consumer) bool { return c.Name == reader.Consumer }) {
-			p.hearing(reader.Witness).Error = nameTaken(reader.Consumer)
+			p.statusOf(reader.Witness).Error = nameTaken(reader.Consumer)
 		}
 		p.Proof.Readers = append(p.Proof.Readers, reader)
 	}
 	for name, account := range accounts { // a consumer of this database may have the row of a reader
 		for _, named := range account.Readers {
 			stored := func(t topicReader) bool { return t.Consumer == named.Name && t.Topic == named.Topic }
-			if h := p.hearing(name); h.SameAs == "" && h.Error == "" && !slices.ContainsFunc(readers, stored) {
-				h.Error = nameTaken(named.Name)
+			if status := p.statusOf(name); status.SameAs == "" && status.Error == "" && !slices.ContainsFunc(readers, stored) {
+				status.Error = nameTaken(named.Name)
 			}
 		}
 	}
@@ -214,14 +214,14 @@ func (r *run) remember(ctx context.Context, accounts map[string]witness.Account)
 				account.Readers = r.standIns(name, remembered)
 			case same != "" && slices.ContainsFunc(remembered, topicReader.awaited): // its address has changed, probably by mistake
 				account.Readers, account.Retired = nil, nil
-				r.plan.hearing(name).Error = "it had consumers of its own, and is now the same as " + same + ": correct its address, " + orRetire
+				r.plan.statusOf(name).Error = "it had consumers of its own, and is now the same as " + same + ": correct its address, " + orRetire
 			case same != "":
-				r.plan.hearing(name).SameAs, account.Readers = same, nil
+				r.plan.statusOf(name).SameAs, account.Readers = same, nil
 			case account.Mark.Identity != "":
 				counted[account.Mark.Identity] = peerOf(name)
 			}
 			for _, k := range remembered {
-				if h := r.plan.hearing(name); h.SameAs != "" || h.Error == "" && k.isStandIn() {
+				if status := r.plan.statusOf(name); status.SameAs != "" || status.Error == "" && k.isStandIn() {
 					account.Retired = append(account.Retired, witness.Reader{Name: k.Consumer, Topic: k.Topic})
 				}
 			}
@@ -319,16 +319,16 @@ func (r *run) hearWitnesses(ctx context.Context, read reader, page string, args 
 
 // endOutside stores the findings about witnesses and their readers, and notes for retention which readers the run vouches for.
 func (r *run) endOutside(ctx context.Context, tx *sql.Tx) error {
-	if len(r.plan.Hearings) == 0 {
+	if len(r.plan.Statuses) == 0 {
 		return nil
 	}
 	unreachable := []Finding{}
-	for _, h := range r.plan.Hearings {
-		if h.Error == "" {
+	for _, status := range r.plan.Statuses {
+		if status.Error == "" {
 			continue
 		}
-		f := Finding{Kind: KindPeerUnreachable, Subject: cmp.Or(peerOf(h.Witness), h.Witness), Peer: peerOf(h.Witness), Detail: h.Error}
-		if h.Error == notGiven {
+		f := Finding{Kind: KindPeerUnreachable, Subject: cmp.Or(peerOf(status.Witness), status.Witness), Peer: peerOf(status.Witness), Detail: status.Error}
+		if status.Error == notGiven {
 			f.Detail += ": add the setting, " + orRetire
 		}
 		unreachable = append(unreachable, f)
@@ -341,7 +341,7 @@ func (r *run) endOutside(ctx context.Context, tx *sql.Tx) error {
 	readers := []reader{}
 	for _, t := range r.plan.Proof.Readers {
 		if t.Witness != "" {
-			readers = append(readers, reader{t, peerOf(t.Witness), !t.Forgotten && r.plan.hearing(t.Witness).Error == ""})
+			readers = append(readers, reader{t, peerOf(t.Witness), !t.Forgotten && r.plan.statusOf(t.Witness).Error == ""})
 		}
 	}
 	document, err := json.Marshal(readers)

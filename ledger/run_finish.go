@@ -167,9 +167,9 @@ func (r *run) report(parts map[string]*part, tallies map[string]counts, next pro
 // owedSkips lists the owed skips of this database, and then those of the peers that have answered.
 func (r *run) owedSkips(ctx context.Context, tx *sql.Tx) (list []SkipReport, err error) {
 	owed, err := roster.Owed(ctx, tx, r.config.Schema)
-	for _, h := range r.plan.Hearings {
-		if h.Error == "" && h.SameAs == "" {
-			owed = append(owed, r.plan.Proof.Witnesses[h.Witness].Owed...)
+	for _, status := range r.plan.Statuses {
+		if status.Error == "" && status.SameAs == "" {
+			owed = append(owed, r.plan.Proof.Witnesses[status.Witness].Owed...)
 		}
 	}
 	for _, s := range owed {

@@ -53,7 +53,7 @@ type plan struct {
 	Incarnations []incarnations.Incarnation `json:"lives"` // of these topics, before this run
 	Consumers    []Consumer                 `json:"consumers"`
 	Bounds       json.RawMessage            `json:"bounds,omitempty"`   // which events do not wait for a consumer: see plan_facts.sql
-	Hearings     []hearing                  `json:"hearings,omitempty"` // in the order of the witnesses' names
+	Statuses     []witnessStatus            `json:"hearings,omitempty"` // in the order of the witnesses' names
 	Behind       []behindLog                `json:"behind"`
 	Committed    []behindLog                `json:"committed"`         // how far each consumer is: the next run begins to look there
 	Read         bool                       `json:"read"`              // the topic pass is done and the start offsets are updated

@@ -135,8 +135,8 @@ func TestTakeoversLostLeasesAndFencedWritesAreCounted(t *testing.T) {
 	r := newRig(t)
 	reached, open := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	openGate := sync.OnceFunc(func() { close(open) })
-	t.Cleanup(openGate)
+	openBarrier := sync.OnceFunc(func() { close(open) })
+	t.Cleanup(openBarrier)
 	r.set(func(_, id string) error {
 		if id == "slow" {
 			once.Do(func() { close(reached) })
@@ -150,7 +150,7 @@ func TestTakeoversLostLeasesAndFencedWritesAreCounted(t *testing.T) {
 	r.execute(`update millrace.outbox_relay set lease_until = millrace.clock() - interval '1 s' where name = 'first'`)
 	second := r.relay(outbox.SubscriberConfig{Name: "second"}, nil)
 	second.rise("relay_takeovers_total")
-	openGate()
+	openBarrier()
 	first.rise("relay_fenced_total", "relay_lease_losses_total")
 	first.become(map[string]float64{"relay_sent_total": 0})
 }

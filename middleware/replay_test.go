@@ -136,12 +136,12 @@ func TestTwoReplicasReplayingOneEventMakeOneEffect(t *testing.T) {
 			stop()
 
 			// Several hold the message before any handles it, because claims run out.
-			gate := make(chan struct{})
+			barrier := make(chan struct{})
 			var arrived atomicCounter
 			wait := func(h message.HandlerFunc) message.HandlerFunc {
 				return func(msg *message.Message) ([]*message.Message, error) {
 					arrived.add()
-					<-gate
+					<-barrier
 					return h(msg)
 				}
 			}
@@ -156,7 +156,7 @@ func TestTwoReplicasReplayingOneEventMakeOneEffect(t *testing.T) {
 			}
 			r.replay("projection", "e-1")
 			require.Eventually(t, func() bool { return arrived.get() >= 2 }, patience, tick)
-			close(gate)
+			close(barrier)
 			r.eventually("select count(*) from millrace.inbox where state = 'done'")
 			require.Equal(t, 1, handled.get())
 			require.Equal(testkit.Promise(t), 1, r.effects())

@@ -10,15 +10,15 @@ import (
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
-// BatchTokenKey is the metadata key that tells which batch a carrier message stands for.
+// BatchTokenKey is the metadata key that tells which batch a message stands for.
 const BatchTokenKey = "millrace_batch"
 
-// ErrUnknownBatch means that a carrier message names no batch of this subscriber, or a batch that has ended. The message then
+// ErrUnknownBatch means that a message names no batch of this subscriber, or a batch that has ended. The message then
 // proves nothing about any event.
 var ErrUnknownBatch = errors.New("outbox: carrier message without a live batch")
 
 // Batch is a list of events for one topic, for Millrace's own packages. It passes through Watermill's forwarder by reference, as
-// one small carrier message. Only Report decides what happened to an event. The carrier's Ack or Nack does not count.
+// one small message. Only Report decides what happened to an event. That message's Ack or Nack does not count.
 type Batch struct {
 	events *engine.Batch
 	ctx    context.Context //nolint:containedctx // it ends with the lease, not with a call

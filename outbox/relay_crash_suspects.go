@@ -23,39 +23,39 @@ func (s *Subscriber) SetBrokerCheck(check func(ctx context.Context, topic string
 }
 
 // logGuard tells the operator why the relay is slow while the crash guard acts, and when that ends.
-func (x *session) logGuard(b *engine.Batch) {
+func (s *session) logGuard(b *engine.Batch) {
 	switch {
-	case b.Alone && !x.alone:
-		x.sub.logger.Info("Several relays in a row died with unsent events: sending one event at a time, to find one that crashes relays", nil)
-	case !b.Alone && x.alone:
-		x.sub.logger.Info("The search for an event that crashes relays has ended: sending in batches again", nil)
+	case b.Alone && !s.alone:
+		s.sub.logger.Info("Several relays in a row died with unsent events: sending one event at a time, to find one that crashes relays", nil)
+	case !b.Alone && s.alone:
+		s.sub.logger.Info("The search for an event that crashes relays has ended: sending in batches again", nil)
 	}
-	x.alone = b.Alone
+	s.alone = b.Alone
 }
 
 // suspect records that the batch's only event is about to be sent. If it cannot, it reports a failure for the event. Call survived
 // when the batch has ended. The record is cleared then, after harmlessAfter, or when the relay is told to stop, whichever is first.
-func (x *session) suspect(b *engine.Batch) (survived func()) {
-	if err := x.awaitBroker(b.Topic); err != nil {
+func (s *session) suspect(b *engine.Batch) (survived func()) {
+	if err := s.awaitBroker(b.Topic); err != nil {
 		b.Report(0, event.Receipt{}, err)
 		return func() {}
 	}
 	token, position := b.Items[0].Shard.Token, b.Items[0].Position
-	ctx, cancel := context.WithTimeout(x.keeper.lease, finalBound)
+	ctx, cancel := context.WithTimeout(s.keeper.lease, finalBound)
 	defer cancel()
-	if err := x.parker.PutOnRecord(ctx, token, position); err != nil { // only the answer may be lost, so the record is still cleared
+	if err := s.parker.PutOnRecord(ctx, token, position); err != nil { // only the answer may be lost, so the record is still cleared
 		b.Report(0, event.Receipt{}, fmt.Errorf("%w: %w", event.ErrNotAttempted, err))
 	}
 	ended, cleared := make(chan struct{}), make(chan struct{})
-	x.async(func(ctx context.Context) func() {
+	s.async(func(ctx context.Context) func() {
 		defer close(cleared)
 		select {
 		case <-ended:
-		case <-x.closing:
+		case <-s.closing:
 		case <-time.After(harmlessAfter):
 		}
-		err := x.parker.ClearRecord(ctx, token, position)
-		return func() { x.failed(err) }
+		err := s.parker.ClearRecord(ctx, token, position)
+		return func() { s.failed(err) }
 	})
 	return func() {
 		close(ended)
@@ -64,21 +64,21 @@ func (x *session) suspect(b *engine.Batch) (survived func()) {
 }
 
 // awaitBroker waits until the broker has answered, so that restarts during an outage count against no event.
-func (x *session) awaitBroker(topic string) error {
-	if x.sub.brokerCheck == nil {
+func (s *session) awaitBroker(topic string) error {
+	if s.sub.brokerCheck == nil {
 		return nil
 	}
-	ctx, cancel := context.WithCancel(x.keeper.lease)
+	ctx, cancel := context.WithCancel(s.keeper.lease)
 	defer cancel()
-	x.work.Go(func() {
+	s.work.Go(func() {
 		defer cancel()
 		select {
-		case <-x.closing:
-		case <-x.abandon:
+		case <-s.closing:
+		case <-s.abandon:
 		case <-ctx.Done():
 		}
 	})
-	err := guard.Call(x.sub.logger, "the publisher's Partitions", func() error { return x.sub.brokerCheck(ctx, topic) })
+	err := guard.Call(s.sub.logger, "the publisher's Partitions", func() error { return s.sub.brokerCheck(ctx, topic) })
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("%w: %w", event.ErrNotAttempted, err)
 	}
@@ -86,14 +86,14 @@ func (x *session) awaitBroker(topic string) error {
 }
 
 // revive gives events that were quarantined for crashes another attempt.
-func (x *session) revive(shards []*engine.Shard) {
-	x.parkWork(x.engine.NotRevived, func(ctx context.Context) (func(), error) {
-		revived, next, err := x.parker.Revive(ctx, shards)
+func (s *session) revive(shards []*engine.Shard) {
+	s.parkWork(s.engine.NotRevived, func(ctx context.Context) (func(), error) {
+		revived, next, err := s.parker.Revive(ctx, shards)
 		return func() {
 			for _, r := range revived {
-				x.sub.logger.Info("An event that was quarantined for crashes is tried again", watermill.LogFields{"event_id": r.EventID, "shard": r.Shard})
+				s.sub.logger.Info("An event that was quarantined for crashes is tried again", watermill.LogFields{"event_id": r.EventID, "shard": r.Shard})
 			}
-			x.engine.Revived(revived, next, time.Now())
+			s.engine.Revived(revived, next, time.Now())
 		}, err
 	})
 }

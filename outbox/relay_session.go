@@ -34,7 +34,7 @@ type session struct {
 	keeper   *keeper
 	register *tables.Register
 	reader   tables.Reader
-	settler  tables.Settler
+	progress tables.ProgressStore
 	parker   tables.Parker
 	lanes    tables.LaneStore
 	sweeper  *tables.Sweeper
@@ -55,11 +55,11 @@ type session struct {
 	now, next time.Time // when the last step began, and when the next one is due
 
 	reads    reads
-	settling chore
-	settled  time.Time // when the last statement for receipts began
-	parking  chore     // any statement on parked rows
-	storing  chore     // frontiers, or the release of shards
-	sweeping chore
+	settling statementState
+	settled  time.Time      // when the last statement for receipts began
+	parking  statementState // any statement on parked rows
+	storing  statementState // frontiers, or the release of shards
+	sweeping statementState
 
 	fullSweep bool // the sweep must check everything again, because shards were claimed
 	claims    int  // counts the claims that returned shards
@@ -94,226 +94,226 @@ func (s *Subscriber) runSession(closing <-chan struct{}, l *listener, own *table
 	s.stats.registered.Add(1)
 	defer s.stats.registered.Add(-1)
 	k.extend(entered)
-	x := &session{
+	sess := &session{
 		sub: s, emit: emit, engine: engine.New(s.config.forEngine(), limit), keeper: k, register: r,
-		reader: tables.NewReader(s.db, own, s.config.Schema, r.Anchor), settler: tables.NewSettler(s.db, own, s.config.Schema, r.Anchor),
+		reader: tables.NewReader(s.db, own, s.config.Schema, r.Anchor), progress: tables.NewProgressStore(s.db, own, s.config.Schema, r.Anchor),
 		parker: tables.NewParker(s.db, s.config.Schema, s.config.Name, r.Anchor), lanes: tables.NewLaneStore(s.db, s.config.Schema, r.Anchor),
 		sweeper: tables.NewSweeper(s.db, s.config.Schema, s.config.SweepInterval),
 		done:    make(chan func(), stepBatches), abandon: make(chan struct{}), closing: closing, listener: l,
 		once: limit >= 0, began: entered, statements: statements,
-		reads: reads{pace: pace{pause: tightPoll}, version: -1}, sweeping: chore{at: entered.Add(s.config.SweepInterval)},
+		reads: reads{pace: pace{pause: tightPoll}, version: -1}, sweeping: statementState{at: entered.Add(s.config.SweepInterval)},
 	}
 	defer context.AfterFunc(statements, func() { k.expire(nil) })()
-	x.loop()
-	x.finish()
-	if errors.Is(x.err, ErrLeaseLost) {
+	sess.loop()
+	sess.finish()
+	if errors.Is(sess.err, ErrLeaseLost) {
 		s.stats.leaseLosses.Add(1)
 	}
-	return x.sent, x.err
+	return sess.sent, sess.err
 }
 
 // loop starts work and applies its results until the session is over.
-func (x *session) loop() {
+func (s *session) loop() {
 	keeping, stopKeeping := context.WithCancel(context.Background())
 	defer stopKeeping()
-	x.work.Go(func() { x.keeper.run(keeping) })
+	s.work.Go(func() { s.keeper.run(keeping) })
 
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var bound <-chan time.Time
-	closing, lease := x.closing, x.keeper.lease.Done()
+	closing, lease := s.closing, s.keeper.lease.Done()
 	for {
-		over := x.step()
-		x.show()
+		over := s.step()
+		s.show()
 		if over {
 			return
 		}
-		timer.Reset(x.pause())
+		timer.Reset(s.pause())
 		select {
-		case f := <-x.done:
+		case f := <-s.done:
 			f()
-			for range len(x.done) { // one step serves all results that are there
-				(<-x.done)()
+			for range len(s.done) { // one step serves all results that are there
+				(<-s.done)()
 			}
-		case u := <-x.keeper.updates:
-			x.take(u)
+		case u := <-s.keeper.updates:
+			s.take(u)
 		case <-timer.C:
-		case <-x.listener.woken():
-			x.woken()
+		case <-s.listener.woken():
+			s.woken()
 		case <-closing:
 			closing = nil
-			x.stop(nil)
+			s.stop(nil)
 		case <-lease:
 			lease = nil
-			x.stop(context.Cause(x.keeper.lease))
+			s.stop(context.Cause(s.keeper.lease))
 		case <-bound:
-			close(x.abandon)
+			close(s.abandon)
 			return
 		}
-		if x.phase == stopping && bound == nil {
-			bound = time.After(x.sub.config.CloseTimeout)
+		if s.phase == stopping && bound == nil {
+			bound = time.After(s.sub.config.CloseTimeout)
 		}
 	}
 }
 
 // woken makes the session read soon.
-func (x *session) woken() {
-	if x.reads.failures > 0 || x.reads.pace.gathering {
+func (s *session) woken() {
+	if s.reads.failures > 0 || s.reads.pace.gathering {
 		return
 	}
-	x.reads.pace.wake(time.Now())
-	if soon := x.reads.began.Add(tightPoll); soon.Before(x.reads.at) {
-		x.reads.at = soon
+	s.reads.pace.wake(time.Now())
+	if soon := s.reads.began.Add(tightPoll); soon.Before(s.reads.at) {
+		s.reads.at = soon
 	}
 }
 
 // stop ends reading and sending. Events in flight are still settled. Only the first call counts.
-func (x *session) stop(reason error) {
-	if x.phase == stopping {
+func (s *session) stop(reason error) {
+	if s.phase == stopping {
 		return
 	}
-	x.phase, x.err = stopping, errors.Join(x.err, reason)
-	for _, s := range x.engine.Shards {
-		x.engine.Leave(s)
+	s.phase, s.err = stopping, errors.Join(s.err, reason)
+	for _, shard := range s.engine.Shards {
+		s.engine.Leave(shard)
 	}
 }
 
 // step starts all work that can start and reports whether the session is over. Work that waits for a time sets the next step with
 // wakeBy. Other work waits for a result, and each result causes a step.
-func (x *session) step() (over bool) {
-	x.now = time.Now()
-	x.next = x.now.Add(storePause)
-	if x.phase != stopping {
-		x.startAll()
+func (s *session) step() (over bool) {
+	s.now = time.Now()
+	s.next = s.now.Add(storePause)
+	if s.phase != stopping {
+		s.startAll()
 	}
-	if x.reads.intake == intakeFull && x.engine.Rows > 0 {
-		x.wakeBy(x.now.Add(stallLook))
+	if s.reads.intake == intakeFull && s.engine.Rows > 0 {
+		s.wakeBy(s.now.Add(stallLook))
 	}
-	if x.phase != stopping {
+	if s.phase != stopping {
 		return false
 	}
-	x.startSettle()
-	return !x.inFlight() && !x.storing.running && !x.sweeping.running
+	s.startSettle()
+	return !s.inFlight() && !s.storing.running && !s.sweeping.running
 }
 
-func (x *session) startAll() {
-	x.engine.TryHeld(x.now)
-	x.engine.HoldStalled(x.now)
-	x.startSettle() // before bringing in more
+func (s *session) startAll() {
+	s.engine.TryHeld(s.now)
+	s.engine.HoldStalled(s.now)
+	s.startSettle() // before bringing in more
 	// Parking and sweeping start before reading, because a read reserves all free memory.
-	x.startParking()
-	x.startSweep()
-	x.startRead()
-	x.startBatches()
-	x.startSettle()
-	x.startParking()
-	if x.once && x.phase == working && !x.inFlight() { // so the steps above started nothing
-		x.stop(nil)
+	s.startParking()
+	s.startSweep()
+	s.startRead()
+	s.startBatches()
+	s.startSettle()
+	s.startParking()
+	if s.once && s.phase == working && !s.inFlight() { // so the steps above started nothing
+		s.stop(nil)
 		return
 	}
-	x.startStore()
-	if at := x.engine.WakeAt(); !at.IsZero() {
-		x.wakeBy(at)
+	s.startStore()
+	if at := s.engine.WakeAt(); !at.IsZero() {
+		s.wakeBy(at)
 	}
 }
 
 // async runs f in another goroutine. The loop then calls the function that f returned.
-func (x *session) async(f func(ctx context.Context) func()) {
-	x.work.Go(func() {
-		ctx, cancel := context.WithTimeout(x.statements, max(x.sub.config.Lease, finalBound))
+func (s *session) async(f func(ctx context.Context) func()) {
+	s.work.Go(func() {
+		ctx, cancel := context.WithTimeout(s.statements, max(s.sub.config.Lease, finalBound))
 		defer cancel()
-		x.post(f(ctx))
+		s.post(f(ctx))
 	})
 }
 
 // post passes f to the loop, or drops it if the loop has ended.
-func (x *session) post(f func()) {
+func (s *session) post(f func()) {
 	select {
-	case x.done <- f:
-	case <-x.abandon:
+	case s.done <- f:
+	case <-s.abandon:
 	}
 }
 
 // take applies the keeper's update to the engine.
-func (x *session) take(u update) {
-	if x.phase == stopping {
+func (s *session) take(u update) {
+	if s.phase == stopping {
 		return
 	}
-	x.phase = working
+	s.phase = working
 	for _, t := range u.lost {
-		if s := x.engine.Shards[t.Shard]; s != nil && s.Token == t {
-			x.engine.Lose(s)
-			x.sub.logger.Info("Shard taken over by another relay", watermill.LogFields{"shard": t.Shard})
+		if shard := s.engine.Shards[t.Shard]; shard != nil && shard.Token == t {
+			s.engine.Lose(shard)
+			s.sub.logger.Info("Shard taken over by another relay", watermill.LogFields{"shard": t.Shard})
 		}
 	}
 	for _, c := range u.claims {
-		x.engine.Adopt(c)
+		s.engine.Adopt(c)
 		if c.TakenOver {
-			x.sub.stats.takeovers.Add(1)
+			s.sub.stats.takeovers.Add(1)
 		}
 	}
 	if len(u.claims) > 0 {
-		x.fullSweep = true
-		x.reads.at = time.Time{}
-		x.claims++
-		x.engine.Version = 0 // an operator may have changed their parked rows since the claim read them
-		x.sub.logger.Info("Claimed shards: this relay sends the events in these parts of the outbox",
-			watermill.LogFields{"claimed": len(u.claims), "owned": len(x.engine.Owned())})
+		s.fullSweep = true
+		s.reads.at = time.Time{}
+		s.claims++
+		s.engine.Version = 0 // an operator may have changed their parked rows since the claim read them
+		s.sub.logger.Info("Claimed shards: this relay sends the events in these parts of the outbox",
+			watermill.LogFields{"claimed": len(u.claims), "owned": len(s.engine.Owned())})
 	}
-	if owned := x.engine.Owned(); !x.once && len(owned) > u.share {
-		for _, s := range owned[u.share:] {
-			x.engine.Leave(s)
+	if owned := s.engine.Owned(); !s.once && len(owned) > u.share {
+		for _, shard := range owned[u.share:] {
+			s.engine.Leave(shard)
 		}
 	}
-	if x.once && len(x.engine.Shards) == 0 {
-		x.stop(ErrLeaseHeld)
+	if s.once && len(s.engine.Shards) == 0 {
+		s.stop(ErrLeaseHeld)
 	}
 }
 
-func (x *session) send(b *engine.Batch) {
-	x.work.Go(func() {
+func (s *session) send(b *engine.Batch) {
+	s.work.Go(func() {
 		survived := func() {}
 		if b.Suspect {
-			survived = x.suspect(b)
+			survived = s.suspect(b)
 		}
 		began := time.Now()
 		if !b.Reported() {
-			x.emit(x, &Batch{events: b, ctx: x.contextOf(b)})
+			s.emit(s, &Batch{events: b, ctx: s.contextOf(b)})
 		}
 		survived()
-		x.post(func() {
-			acknowledged := len(x.engine.Acked)
-			failure := x.engine.BatchEnded(b, time.Now())
-			x.sub.stats.tally(b)
-			x.report(b, began, len(x.engine.Acked) > acknowledged, failure)
+		s.post(func() {
+			acknowledged := len(s.engine.Acked)
+			failure := s.engine.BatchEnded(b, time.Now())
+			s.sub.stats.tally(b)
+			s.report(b, began, len(s.engine.Acked) > acknowledged, failure)
 		})
 	})
 }
 
 // finish abandons unfinished work, releases the shards and leaves the register.
-func (x *session) finish() {
+func (s *session) finish() {
 	select {
-	case <-x.abandon:
+	case <-s.abandon:
 	default:
-		close(x.abandon)
+		close(s.abandon)
 	}
-	x.work.Wait()
-	defer x.sub.stats.show(x.shown, gauges{})
-	if !x.once {
-		x.sub.stats.moved()
+	s.work.Wait()
+	defer s.sub.stats.show(s.shown, gauges{})
+	if !s.once {
+		s.sub.stats.moved()
 	}
-	ctx, cancel := context.WithTimeout(x.statements, finalBound)
+	ctx, cancel := context.WithTimeout(s.statements, finalBound)
 	defer cancel()
-	left := x.engine.GiveBack()
-	if err := errors.Join(x.settler.Release(ctx, left), x.register.Leave(ctx), x.announce(ctx)); err != nil {
-		x.failed(err)
+	left := s.engine.GiveBack()
+	if err := errors.Join(s.progress.Release(ctx, left), s.register.Leave(ctx), s.announce(ctx)); err != nil {
+		s.failed(err)
 	}
 }
 
 // contextOf returns the context in which the publisher gets a batch.
-func (x *session) contextOf(b *engine.Batch) context.Context {
-	if x.sub.toLog {
-		return tables.Sending{Anchor: x.register.Anchor, Items: b.Items}.Into(x.keeper.lease)
+func (s *session) contextOf(b *engine.Batch) context.Context {
+	if s.sub.toLog {
+		return tables.Sending{Anchor: s.register.Anchor, Items: b.Items}.Into(s.keeper.lease)
 	}
-	return transport.WithPartitions(x.keeper.lease, b.Partitions)
+	return transport.WithPartitions(s.keeper.lease, b.Partitions)
 }

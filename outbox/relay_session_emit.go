@@ -18,30 +18,30 @@ import (
 // emitter returns a function that emits a batch on out and waits until its messages have ended.
 func (s *Subscriber) emitter(ctx context.Context, out chan<- *message.Message) func(*session, *Batch) {
 	if s.byRef {
-		return func(x *session, b *Batch) { s.emitBatch(x, b, out) }
+		return func(sess *session, b *Batch) { s.emitBatch(sess, b, out) }
 	}
-	return func(x *session, b *Batch) { s.emitEnvelopes(ctx, x, b, out) }
+	return func(sess *session, b *Batch) { s.emitEnvelopes(ctx, sess, b, out) }
 }
 
-// emitBatch emits one carrier message that refers to the batch. Only calls of Batch.Report count, not the carrier's Ack or Nack.
-func (s *Subscriber) emitBatch(x *session, b *Batch, out chan<- *message.Message) {
-	name := x.register.RelayID + "-" + b.Topic() + "-" + strconv.FormatUint(b.events.Number, 10)
+// emitBatch emits one message that names the batch. Only calls of Batch.Report count, not the message's Ack or Nack.
+func (s *Subscriber) emitBatch(sess *session, b *Batch, out chan<- *message.Message) {
+	name := sess.register.RelayID + "-" + b.Topic() + "-" + strconv.FormatUint(b.events.Number, 10)
 	b.ended = make(chan struct{})
 	defer close(b.ended)
 	s.batches.Store(name, b)
 	defer s.batches.Delete(name)
-	carrier, err := wrap(b.Topic(), name, nil, map[string]string{BatchTokenKey: name})
+	msg, err := wrap(b.Topic(), name, nil, map[string]string{BatchTokenKey: name})
 	if err != nil {
 		return
 	}
-	carrier.Metadata[BatchTokenKey] = name
-	carrier.SetContext(b.ctx)
-	x.carry(out, carrier)
+	msg.Metadata[BatchTokenKey] = name
+	msg.SetContext(b.ctx)
+	sess.carry(out, msg)
 }
 
 // emitEnvelopes emits one envelope for each event. Shards run concurrently, and the events of a shard go one after the other. An
 // event that is not acknowledged stops its shard, so that no event overtakes it.
-func (s *Subscriber) emitEnvelopes(ctx context.Context, x *session, b *Batch, out chan<- *message.Message) {
+func (s *Subscriber) emitEnvelopes(ctx context.Context, sess *session, b *Batch, out chan<- *message.Message) {
 	perShard := map[int16][]int{}
 	for n, i := range b.events.Items {
 		perShard[i.Event.Shard] = append(perShard[i.Event.Shard], n)
@@ -61,7 +61,7 @@ func (s *Subscriber) emitEnvelopes(ctx context.Context, x *session, b *Batch, ou
 				// A closing router ends ctx at once, but an emitted message should still be finished.
 				msgCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 				msg.SetContext(msgCtx)
-				sent, acked := x.carry(out, msg)
+				sent, acked := sess.carry(out, msg)
 				cancel()
 				if !acked {
 					if sent {
@@ -93,12 +93,12 @@ func wrap(topic, id string, payload []byte, metadata map[string]string) (*messag
 }
 
 // carry emits a message and waits for its Ack or Nack. sent is false if no receiver took the message.
-func (x *session) carry(out chan<- *message.Message, msg *message.Message) (sent, acked bool) {
+func (s *session) carry(out chan<- *message.Message, msg *message.Message) (sent, acked bool) {
 	select {
 	case out <- msg:
-	case <-x.closing:
+	case <-s.closing:
 		return false, false
-	case <-x.keeper.lease.Done():
+	case <-s.keeper.lease.Done():
 		return false, false
 	}
 	select {
@@ -106,7 +106,7 @@ func (x *session) carry(out chan<- *message.Message, msg *message.Message) (sent
 		return true, true
 	case <-msg.Nacked():
 		return true, false
-	case <-x.abandon:
+	case <-s.abandon:
 		return true, false
 	}
 }

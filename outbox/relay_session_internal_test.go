@@ -73,15 +73,15 @@ func TestTheTimeARenewalTakesIsNotAddedToTheLease(t *testing.T) {
 	k := newKeeper(r, false)
 	defer k.expire(nil)
 	k.extend(time.Now())
-	gate := testkit.Begin(t, db)
-	testkit.Exec(t, gate, `select pg_advisory_xact_lock(7)`)
+	barrier := testkit.Begin(t, db)
+	testkit.Exec(t, barrier, `select pg_advisory_xact_lock(7)`)
 	testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language plpgsql volatile as $$ begin
 		perform pg_advisory_xact_lock_shared(7); return clock_timestamp(); end $$`)
 	ended := make(chan error, 1)
 	go func() { ended <- k.tick(context.Background()) }()
 	testkit.AwaitLocks(t, db, 1)
 	asked := time.Now() // at the latest
-	require.NoError(t, gate.Rollback())
+	require.NoError(t, barrier.Rollback())
 	<-k.updates
 	require.NoError(t, <-ended)
 	require.False(t, k.deadline.After(asked.Add(r.Lease*9/10)), k.deadline.Sub(asked))
@@ -153,18 +153,18 @@ func TestARelayWithoutShardsOrWithoutRoomDoesNotSpin(t *testing.T) {
 	config := SubscriberConfig{MaxUnsettled: 1}
 	config.setDefaults()
 	now := time.Now()
-	later := chore{at: now.Add(time.Hour)}
-	x := &session{sub: &Subscriber{config: config}, engine: engine.New(config.forEngine(), -1), parking: later, storing: later, sweeping: later}
-	x.step()
-	require.Greater(t, x.pause(), 100*time.Millisecond, "without shards")
-	x.engine.Adopt(engine.Claimed{Frontier: engine.Frontier{Snapshot: "1:1:", Position: 0}})
-	p, ok := x.engine.PlanRead()
+	later := statementState{at: now.Add(time.Hour)}
+	sess := &session{sub: &Subscriber{config: config}, engine: engine.New(config.forEngine(), -1), parking: later, storing: later, sweeping: later}
+	sess.step()
+	require.Greater(t, sess.pause(), 100*time.Millisecond, "without shards")
+	sess.engine.Adopt(engine.Claimed{Frontier: engine.Frontier{Snapshot: "1:1:", Position: 0}})
+	p, ok := sess.engine.PlanRead()
 	require.True(t, ok)
-	x.engine.Take(p, engine.ReadResult{Snapshot: "T1", Items: []*engine.Item{{Event: stored.Event{EventID: "1", Topic: "orders"}, Position: 1, Size: 200}}})
-	require.NotNil(t, x.engine.NextBatch(now))
-	x.step()
-	require.Greater(t, x.pause(), 100*time.Millisecond, "without room")
-	x.phase, x.storing.at = stopping, now.Add(-time.Hour)
-	x.step()
-	require.Greater(t, x.pause(), 100*time.Millisecond, "waiting for results")
+	sess.engine.Take(p, engine.ReadResult{Snapshot: "T1", Items: []*engine.Item{{Event: stored.Event{EventID: "1", Topic: "orders"}, Position: 1, Size: 200}}})
+	require.NotNil(t, sess.engine.NextBatch(now))
+	sess.step()
+	require.Greater(t, sess.pause(), 100*time.Millisecond, "without room")
+	sess.phase, sess.storing.at = stopping, now.Add(-time.Hour)
+	sess.step()
+	require.Greater(t, sess.pause(), 100*time.Millisecond, "waiting for results")
 }

@@ -68,46 +68,46 @@ func newOutages(config SubscriberConfig) *outages {
 }
 
 // show updates the gauges in Stats.
-func (x *session) show() {
-	if !x.once {
-		x.sub.stats.moved()
+func (s *session) show() {
+	if !s.once {
+		s.sub.stats.moved()
 	}
-	now := gauges{events: int64(x.engine.Rows), bytes: x.engine.Bytes, shards: int64(len(x.engine.Shards)), held: int64(x.engine.Held())}
-	if x.engine.SendsFail() {
+	now := gauges{events: int64(s.engine.Rows), bytes: s.engine.Bytes, shards: int64(len(s.engine.Shards)), held: int64(s.engine.Held())}
+	if s.engine.SendsFail() {
 		now.failing = 1
 	}
-	now.unanswered = int64(x.watchSends())
-	x.sub.stats.show(x.shown, now)
-	x.shown = now
+	now.unanswered = int64(s.watchSends())
+	s.sub.stats.show(s.shown, now)
+	s.shown = now
 }
 
 // watchSends returns the longest silence of the publisher, which counts as an outage after maxSilence. The relay keeps waiting,
 // because a second call could overtake the first.
-func (x *session) watchSends() time.Duration {
-	topic, silence := x.engine.Unanswered(x.now)
+func (s *session) watchSends() time.Duration {
+	topic, silence := s.engine.Unanswered(s.now)
 	if silence >= maxSilence {
-		x.sub.sendFailed(topic, x.now.Add(-silence), sendsHang,
+		s.sub.sendFailed(topic, s.now.Add(-silence), sendsHang,
 			fmt.Errorf("a send has been open for %s: check whether the broker is reachable, or blocks publishers", silence.Round(time.Second)))
 	}
 	return silence
 }
 
 // report logs and counts the result of a batch that was handed to the publisher at began.
-func (x *session) report(b *engine.Batch, began time.Time, acknowledged bool, failure error) {
+func (s *session) report(b *engine.Batch, began time.Time, acknowledged bool, failure error) {
 	switch {
 	case failure == nil, engine.IsRefusal(failure): // a refusal is logged when the event is parked
 		if acknowledged {
-			x.sub.sendSucceeded(b.Topic, began)
+			s.sub.sendSucceeded(b.Topic, began)
 		}
 	case errors.Is(failure, event.ErrTopicUnavailable):
-		x.sub.topicUnavailable(b.Topic, failure)
-	case x.keeper.lease.Err() == nil: // a lost lease cancels sends, and the broker is not to blame
-		x.sub.sendFailed(b.Topic, began, sendsFail, failure)
+		s.sub.topicUnavailable(b.Topic, failure)
+	case s.keeper.lease.Err() == nil: // a lost lease cancels sends, and the broker is not to blame
+		s.sub.sendFailed(b.Topic, began, sendsFail, failure)
 	}
 	if failure != nil {
-		x.sub.stats.failed.Add(1)
-		if x.once {
-			x.err = errors.Join(x.err, fmt.Errorf("topic %s: %w", b.Topic, failure))
+		s.sub.stats.failed.Add(1)
+		if s.once {
+			s.err = errors.Join(s.err, fmt.Errorf("topic %s: %w", b.Topic, failure))
 		}
 	}
 }
@@ -159,35 +159,35 @@ func (s *Subscriber) sendSucceeded(topic string, began time.Time) {
 }
 
 // failed reports whether a statement that writes has failed. It counts and logs the error.
-func (x *session) failed(err error) bool { return x.statementEnded(err, true) }
+func (s *session) failed(err error) bool { return s.statementEnded(err, true) }
 
 // receiptsFailed is failed for the statement that stores receipts. No other write ends its outage, because no event counts as sent
 // without it.
-func (x *session) receiptsFailed(err error) bool {
+func (s *session) receiptsFailed(err error) bool {
 	var at time.Time
 	if err != nil {
 		at = time.Now()
 	}
-	o := x.sub.outages
+	o := s.sub.outages
 	o.mu.Lock()
 	o.receiptsFailed = at
 	o.mu.Unlock()
-	return x.failed(err)
+	return s.failed(err)
 }
 
 // readFailed is failed for a statement that only reads.
-func (x *session) readFailed(err error) bool { return x.statementEnded(err, false) }
+func (s *session) readFailed(err error) bool { return s.statementEnded(err, false) }
 
-func (x *session) statementEnded(err error, writes bool) (failed bool) {
+func (s *session) statementEnded(err error, writes bool) (failed bool) {
 	if err != nil {
-		x.sub.stats.databaseErrors.Add(1)
+		s.sub.stats.databaseErrors.Add(1)
 	}
 	switch {
 	case errors.Is(err, tables.ErrAnchor):
-		x.stop(err)
-	case err != nil && x.sub.noteEmptied(err):
+		s.stop(err)
+	case err != nil && s.sub.noteEmptied(err):
 	default:
-		x.sub.noteDatabase(err, writes)
+		s.sub.noteDatabase(err, writes)
 	}
 	return err != nil
 }

@@ -15,24 +15,24 @@ const (
 	stopping              // only the events in flight are settled
 )
 
-// chore is a kind of statement, of which a session runs one at a time.
-type chore struct {
+// statementState tracks one kind of statement, of which a session runs one at a time.
+type statementState struct {
 	running  bool
 	at       time.Time // the next one starts no earlier
 	failures int       // in a row
 }
 
-func (c *chore) ready(now time.Time) bool { return !c.running && !now.Before(c.at) }
+func (s *statementState) ready(now time.Time) bool { return !s.running && !now.Before(s.at) }
 
 // backOff delays the next statement after a failure.
-func (c *chore) backOff(config *SubscriberConfig) {
-	c.at = time.Now().Add(backoff.Jittered(c.failures, config.MinBackoff, config.MaxBackoff))
-	c.failures++
+func (s *statementState) backOff(config *SubscriberConfig) {
+	s.at = time.Now().Add(backoff.Jittered(s.failures, config.MinBackoff, config.MaxBackoff))
+	s.failures++
 }
 
-// reads is the chore of reading the outbox.
+// reads is the state of the statements that read the outbox.
 type reads struct {
-	chore
+	statementState
 	intake     intake
 	pace       pace
 	began      time.Time // of the last read
@@ -54,25 +54,25 @@ const (
 	intakeDrained        // a session that runs once has read all its events
 )
 
-// due reports whether a statement of the chore may start. If only its time has not come, the loop wakes up then.
-func (x *session) due(c *chore) bool {
-	if !c.running && x.now.Before(c.at) {
-		x.wakeBy(c.at)
+// due reports whether a statement of that kind may start. If only its time has not come, the loop wakes up then.
+func (s *session) due(kind *statementState) bool {
+	if !kind.running && s.now.Before(kind.at) {
+		s.wakeBy(kind.at)
 	}
-	return c.ready(x.now)
+	return kind.ready(s.now)
 }
 
 // wakeBy makes the next step begin at the given time, or earlier.
-func (x *session) wakeBy(at time.Time) {
-	if at.Before(x.next) {
-		x.next = at
+func (s *session) wakeBy(at time.Time) {
+	if at.Before(s.next) {
+		s.next = at
 	}
 }
 
 // pause returns how long the loop may sleep after a step.
-func (x *session) pause() time.Duration { return max(time.Until(x.next), time.Millisecond) }
+func (s *session) pause() time.Duration { return max(time.Until(s.next), time.Millisecond) }
 
 // inFlight reports whether an event is being read, sent, settled or parked.
-func (x *session) inFlight() bool {
-	return x.reads.running || x.settling.running || x.parking.running || !x.engine.Idle()
+func (s *session) inFlight() bool {
+	return s.reads.running || s.settling.running || s.parking.running || !s.engine.Idle()
 }

@@ -22,144 +22,144 @@ const (
 	rereadLogPause = 10 * time.Second
 )
 
-func (x *session) startRead() {
-	r := &x.reads
-	if !x.due(&r.chore) {
+func (s *session) startRead() {
+	r := &s.reads
+	if !s.due(&r.statementState) {
 		return
 	}
-	if r.intake == intakeDrained || r.version != x.engine.Version { // the changes of operators must be applied before the next read
+	if r.intake == intakeDrained || r.version != s.engine.Version { // the changes of operators must be applied before the next read
 		if r.intake != intakeFull {
-			x.wakeBy(x.now) // the read stays due
+			s.wakeBy(s.now) // the read stays due
 		}
 		return
 	}
-	p, ok := x.engine.PlanRead()
+	p, ok := s.engine.PlanRead()
 	if !ok {
 		r.intake = intakeFull
-		x.listener.mute(false) // no read counts the free shards now
+		s.listener.mute(false) // no read counts the free shards now
 		// Without reads the session would miss the changes of operators, which may free memory.
-		if !x.once && x.parking.ready(x.now) && !x.now.Before(r.controlAt) {
-			r.controlAt = x.now.Add(max(x.sub.config.PollInterval, storePause))
-			x.readControl()
+		if !s.once && s.parking.ready(s.now) && !s.now.Before(r.controlAt) {
+			r.controlAt = s.now.Add(max(s.sub.config.PollInterval, storePause))
+			s.readControl()
 		}
 		return
 	}
-	r.intake, r.running, r.began = intakeOpen, true, x.now
+	r.intake, r.running, r.began = intakeOpen, true, s.now
 	r.pace.begin()
-	plan := x.reader.PlanRecent
-	if !x.now.Before(r.thoroughAt) {
-		plan, r.thoroughAt = x.reader.Plan, x.now.Add(thoroughPause)
+	plan := s.reader.PlanRecent
+	if !s.now.Before(r.thoroughAt) {
+		plan, r.thoroughAt = s.reader.Plan, s.now.Add(thoroughPause)
 	}
 	read := plan(p)
-	x.async(func(ctx context.Context) func() {
+	s.async(func(ctx context.Context) func() {
 		res, err := read(ctx)
 		return func() {
 			r.running = false
-			if x.readFailed(err) {
-				r.backOff(&x.sub.config)
-				if x.once {
-					x.stop(err)
+			if s.readFailed(err) {
+				r.backOff(&s.sub.config)
+				if s.once {
+					s.stop(err)
 				}
 				return
 			}
 			r.failures = 0
-			if x.phase != stopping {
-				x.takeRead(p, res)
+			if s.phase != stopping {
+				s.takeRead(p, res)
 			}
 		}
 	})
 }
 
 // takeRead gives the events of a read to the engine, and sets the time of the next read.
-func (x *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
-	r, now := &x.reads, time.Now()
-	x.sub.timers.Notice(res.LastTimer)
+func (s *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
+	r, now := &s.reads, time.Now()
+	s.sub.timers.Notice(res.LastTimer)
 	if res.FreeShards > r.freeShards {
-		wakeup.Nudge(x.sub.freed) // a muted listener misses their announcement
+		wakeup.Nudge(s.sub.freed) // a muted listener misses their announcement
 	}
 	r.freeShards = res.FreeShards
-	r.controlAt = now.Add(max(x.sub.config.PollInterval, storePause))
-	if r.version = res.Version; r.version != x.engine.Version {
+	r.controlAt = now.Add(max(s.sub.config.PollInterval, storePause))
+	if r.version = res.Version; r.version != s.engine.Version {
 		return // read again after the changes of operators are applied
 	}
-	if lost, late := x.engine.TakenOver(p, res); len(lost) > 0 {
-		x.fenced(lost, "Another relay has taken the shards over", late)
+	if lost, late := s.engine.TakenOver(p, res); len(lost) > 0 {
+		s.fenced(lost, "Another relay has taken the shards over", late)
 	}
 	for _, i := range res.Items {
 		if i.Late {
-			x.sub.stats.late.Add(1)
+			s.sub.stats.late.Add(1)
 		}
 	}
 	found := len(res.Items)
 	if found >= manyEvents {
 		r.thoroughAt = now
 	}
-	more := x.engine.Take(p, res)
-	x.logRereading(now)
+	more := s.engine.Take(p, res)
+	s.logRereading(now)
 	if more {
 		r.at, r.pace.behind = time.Time{}, r.pace.behind+found
 		return
 	}
-	r.at = now.Add(r.pace.after(found, now, x.sub.config.PollInterval))
-	x.listener.mute(r.pace.gathering)
-	if x.once {
+	r.at = now.Add(r.pace.after(found, now, s.sub.config.PollInterval))
+	s.listener.mute(r.pace.gathering)
+	if s.once {
 		r.intake = intakeDrained
 	}
 }
 
 // logRereading tells the operator why new events wait, while the relay passes a long history.
-func (x *session) logRereading(now time.Time) {
-	r := &x.reads
-	at, to := x.engine.Rereading()
+func (s *session) logRereading(now time.Time) {
+	r := &s.reads
+	at, to := s.engine.Rereading()
 	switch {
 	case to-at > engine.ResumeWindow && now.Sub(r.rereadLogged) >= rereadLogPause:
 		r.rereadLogged = now
-		x.sub.logger.Info("Searching earlier events for unsent ones: new events wait", watermill.LogFields{"position": at, "until_position": to})
+		s.sub.logger.Info("Searching earlier events for unsent ones: new events wait", watermill.LogFields{"position": at, "until_position": to})
 	case to == 0 && !r.rereadLogged.IsZero():
 		r.rereadLogged = time.Time{}
-		x.sub.logger.Info("The search of earlier events has ended", nil)
+		s.sub.logger.Info("The search of earlier events has ended", nil)
 	}
 }
 
 // startBatches sends the batches that are ready.
-func (x *session) startBatches() {
+func (s *session) startBatches() {
 	for range stepBatches {
-		b := x.engine.NextBatch(x.now)
+		b := s.engine.NextBatch(s.now)
 		if b == nil {
 			return
 		}
-		x.logGuard(b)
-		x.send(b)
+		s.logGuard(b)
+		s.send(b)
 	}
-	x.wakeBy(x.now) // more may be ready
+	s.wakeBy(s.now) // more may be ready
 }
 
-func (x *session) startSettle() {
-	if len(x.engine.Acked) == 0 || !x.due(&x.settling) {
-		x.release()
+func (s *session) startSettle() {
+	if len(s.engine.Acked) == 0 || !s.due(&s.settling) {
+		s.release()
 		return
 	}
-	if x.engine.Acked[0].Parked != nil && x.parking.running {
+	if s.engine.Acked[0].Parked != nil && s.parking.running {
 		return // only one statement on parked rows may run at a time
 	}
-	if at := x.settled.Add(receiptPause); x.now.Before(at) && x.reads.pace.gathersReceipts(x.now) && x.engine.ReceiptsCanWait() {
-		x.wakeBy(at)
-		x.release()
+	if at := s.settled.Add(receiptPause); s.now.Before(at) && s.reads.pace.gathersReceipts(s.now) && s.engine.ReceiptsCanWait() {
+		s.wakeBy(at)
+		s.release()
 		return
 	}
-	items := x.engine.PlanSettle(settleLimit)
-	x.settling.running, x.settled = true, x.now
-	x.parking.running = x.parking.running || items[0].Parked != nil
-	x.async(func(ctx context.Context) func() {
-		mine, err := x.settler.Receipts(ctx, items)
+	items := s.engine.PlanSettle(settleLimit)
+	s.settling.running, s.settled = true, s.now
+	s.parking.running = s.parking.running || items[0].Parked != nil
+	s.async(func(ctx context.Context) func() {
+		mine, err := s.progress.Receipts(ctx, items)
 		return func() {
-			x.settling.running = false
+			s.settling.running = false
 			if items[0].Parked != nil {
-				x.parking.running = false
+				s.parking.running = false
 			}
-			if x.receiptsFailed(err) {
-				x.engine.Unsettle(items)
-				x.settling.at = time.Now().Add(x.sub.config.MinBackoff)
+			if s.receiptsFailed(err) {
+				s.engine.Unsettle(items)
+				s.settling.at = time.Now().Add(s.sub.config.MinBackoff)
 				return
 			}
 			held := 0
@@ -168,109 +168,109 @@ func (x *session) startSettle() {
 					held++
 				}
 			}
-			x.sent += held
-			x.sub.stats.sent.Add(int64(held))
-			if lost := x.engine.Settled(items, mine); len(lost) > 0 {
-				x.fenced(lost, "Receipts refused: another relay has taken the shards over", len(items)-held)
+			s.sent += held
+			s.sub.stats.sent.Add(int64(held))
+			if lost := s.engine.Settled(items, mine); len(lost) > 0 {
+				s.fenced(lost, "Receipts refused: another relay has taken the shards over", len(items)-held)
 			}
-			x.release()
+			s.release()
 		}
 	})
 }
 
 // fenced counts and logs events that this relay may not settle because it has lost their shards.
-func (x *session) fenced(lost []*engine.Shard, what string, events int) {
-	x.sub.logger.Info(what, watermill.LogFields{"shards": shardNumbers(lost), "events": events})
-	x.sub.stats.fenced.Add(int64(events))
+func (s *session) fenced(lost []*engine.Shard, what string, events int) {
+	s.sub.logger.Info(what, watermill.LogFields{"shards": shardNumbers(lost), "events": events})
+	s.sub.stats.fenced.Add(int64(events))
 }
 
 // release gives back the leaving shards that have nothing in flight.
-func (x *session) release() {
-	if x.storing.running || x.settling.running {
+func (s *session) release() {
+	if s.storing.running || s.settling.running {
 		return
 	}
-	of := x.engine.GiveBack()
+	of := s.engine.GiveBack()
 	if len(of) == 0 {
 		return
 	}
-	x.storing.running = true
-	announces := x.phase != stopping // finish announces the shards when this relay has stopped claiming
-	x.async(func(ctx context.Context) func() {
-		err := x.settler.Release(ctx, of)
+	s.storing.running = true
+	announces := s.phase != stopping // finish announces the shards when this relay has stopped claiming
+	s.async(func(ctx context.Context) func() {
+		err := s.progress.Release(ctx, of)
 		if err == nil && announces {
-			if err := x.announce(ctx); err != nil {
-				x.post(func() { x.failed(err) })
+			if err := s.announce(ctx); err != nil {
+				s.post(func() { s.failed(err) })
 			}
 		}
 		return func() {
-			x.storing.running = false
-			if x.failed(err) {
-				x.stop(err) // otherwise the relay would keep shards that it does not read
+			s.storing.running = false
+			if s.failed(err) {
+				s.stop(err) // otherwise the relay would keep shards that it does not read
 			}
 		}
 	})
 }
 
 // announce tells the listening relays that shards are free. The others find out with their next renewal.
-func (x *session) announce(ctx context.Context) error {
-	return x.register.Announce(ctx, wakeUpChannel(x.sub.config.Schema), shardsFreed)
+func (s *session) announce(ctx context.Context) error {
+	return s.register.Announce(ctx, wakeUpChannel(s.sub.config.Schema), shardsFreed)
 }
 
-func (x *session) startStore() {
-	if x.engine.StoreNow() {
-		x.storing.at = x.now
+func (s *session) startStore() {
+	if s.engine.StoreNow() {
+		s.storing.at = s.now
 	}
-	if !x.storing.ready(x.now) { // a frontier can wait for the next step
+	if !s.storing.ready(s.now) { // a frontier can wait for the next step
 		return
 	}
-	x.storing.at = x.now.Add(storePause)
-	p, ok := x.engine.BeginStore(x.now)
+	s.storing.at = s.now.Add(storePause)
+	p, ok := s.engine.BeginStore(s.now)
 	if !ok {
 		return
 	}
-	x.storing.running = true
-	x.async(func(ctx context.Context) func() {
-		err := x.lanes.Write(ctx, p.Save, p.Drop)
+	s.storing.running = true
+	s.async(func(ctx context.Context) func() {
+		err := s.lanes.Write(ctx, p.Save, p.Drop)
 		lanesWritten := err == nil
 		if lanesWritten {
-			err = x.settler.Store(ctx, p.Frontiers)
+			err = s.progress.Store(ctx, p.Frontiers)
 		}
 		return func() {
-			x.storing.running = false
-			x.engine.EndStore(p, lanesWritten, err == nil)
-			x.failed(err)
+			s.storing.running = false
+			s.engine.EndStore(p, lanesWritten, err == nil)
+			s.failed(err)
 		}
 	})
 }
 
-func (x *session) startSweep() {
-	if x.once || !x.due(&x.sweeping) {
+func (s *session) startSweep() {
+	if s.once || !s.due(&s.sweeping) {
 		return
 	}
-	of, limit := x.engine.PlanSweep()
+	of, limit := s.engine.PlanSweep()
 	if len(of) == 0 {
 		return
 	}
-	x.sweeping.at = x.now.Add(x.sub.config.SweepInterval)
-	full := x.fullSweep
-	x.sweeping.running, x.fullSweep = true, false
-	x.async(func(ctx context.Context) func() {
-		items, err := x.sweeper.Sweep(ctx, of, full, limit)
+	s.sweeping.at = s.now.Add(s.sub.config.SweepInterval)
+	full := s.fullSweep
+	s.sweeping.running, s.fullSweep = true, false
+	s.async(func(ctx context.Context) func() {
+		items, err := s.sweeper.Sweep(ctx, of, full, limit)
 		return func() {
-			x.sweeping.running = false
-			found := x.engine.TakeSwept(items)
-			if x.readFailed(err) || x.phase == stopping {
-				x.fullSweep = x.fullSweep || full
+			s.sweeping.running = false
+			found := s.engine.TakeSwept(items)
+			if s.readFailed(err) || s.phase == stopping {
+				s.fullSweep = s.fullSweep || full
 				return
 			}
-			x.sub.stats.sweeps.Add(1)
+			s.sub.stats.sweeps.Add(1)
 			if len(items) > 0 {
-				x.sweeper.Again(items)
+				s.sweeper.Again(items)
 			}
 			if len(found) > 0 {
-				x.sweeping.at = time.Now().Add(storePause)
-				x.sub.stats.swept.Add(int64(len(found)))
-				x.sub.logger.Error("The relay had read past unsent events; sending them now, possibly out of order",
+				s.sweeping.at = time.Now().Add(storePause)
+				s.sub.stats.swept.Add(int64(len(found)))
+				s.sub.logger.Error("The relay had read past unsent events; sending them now, possibly out of order",
 					errors.New("the reader overlooked events: their transaction ids or positions are not this cluster's"),
 					found[0].LogFields().Add(watermill.LogFields{"events": len(found), "first_event_id": found[0].EventID}))
 			}

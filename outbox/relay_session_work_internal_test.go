@@ -25,23 +25,23 @@ func TestNoFrontierIsStoredWhileLanesCannotBeSaved(t *testing.T) {
 			sub, err := NewSubscriber(db, SubscriberConfig{}, nil)
 			require.NoError(t, err)
 			r := enterRelay(t, db)
-			x := &session{
+			sess := &session{
 				sub: sub, engine: engine.New(sub.config.forEngine(), -1), statements: t.Context(), done: make(chan func()), now: time.Now(),
-				lanes: tables.NewLaneStore(db, DefaultSchema, r.Anchor), settler: tables.NewSettler(db, nil, DefaultSchema, r.Anchor),
+				lanes: tables.NewLaneStore(db, DefaultSchema, r.Anchor), progress: tables.NewProgressStore(db, nil, DefaultSchema, r.Anchor),
 			}
 			claims, err := r.Claim(t.Context(), uuid.NewString(), 1, []string{})
 			require.NoError(t, err)
 			require.NoError(t, r.Inspect(t.Context(), claims))
-			x.engine.Adopt(claims[0])
-			x.engine.Obey(engine.Control{Version: 1, Pauses: engine.Pauses{Topics: map[string]bool{"orders": true}}}, x.now)
-			plan, ok := x.engine.PlanRead()
+			sess.engine.Adopt(claims[0])
+			sess.engine.Obey(engine.Control{Version: 1, Pauses: engine.Pauses{Topics: map[string]bool{"orders": true}}}, sess.now)
+			plan, ok := sess.engine.PlanRead()
 			require.True(t, ok)
-			x.engine.Take(plan, engine.ReadResult{Snapshot: "9:9:", Highest: []int64{7}}) // seven events of the paused topic
+			sess.engine.Take(plan, engine.ReadResult{Snapshot: "9:9:", Highest: []int64{7}}) // seven events of the paused topic
 
 			storedFrontier := func() int {
-				x.now = x.now.Add(storePause)
-				if x.startStore(); x.storing.running {
-					(<-x.done)()
+				sess.now = sess.now.Add(storePause)
+				if sess.startStore(); sess.storing.running {
+					(<-sess.done)()
 				}
 				return testkit.Scan[int](t, db, `select max(frontier_position) from millrace.outbox_shard`)
 			}

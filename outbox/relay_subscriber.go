@@ -67,7 +67,7 @@ func NewSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerA
 	return newSubscriber(db, config, logger, false)
 }
 
-// NewBatchSubscriber returns a relay that emits batches, for Millrace's own packages. It emits one small carrier message for each
+// NewBatchSubscriber returns a relay that emits batches, for Millrace's own packages. It emits one small message for each
 // batch, and package forwarder gets the events with Resolve.
 func NewBatchSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerAdapter) (*Subscriber, error) {
 	return newSubscriber(db, config, logger, true)
@@ -196,8 +196,8 @@ func (s *Subscriber) RunOnce(ctx context.Context, limit int, handle func(*messag
 	return sent, err
 }
 
-// Resolve returns the batch that a carrier message stands for, for Millrace's own packages. It also accepts the message that the
-// forwarder unwrapped from the carrier. It returns ErrUnknownBatch if the message names no live batch, and then no event may be
+// Resolve returns the batch that a message stands for, for Millrace's own packages. It also accepts the message that the
+// forwarder unwrapped from it. It returns ErrUnknownBatch if the message names no live batch, and then no event may be
 // reported as sent.
 func (s *Subscriber) Resolve(msg *message.Message) (*Batch, error) {
 	b, ok := s.batches.Load(msg.Metadata.Get(BatchTokenKey))

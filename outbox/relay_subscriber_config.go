@@ -48,7 +48,7 @@ type SubscriberConfig struct {
 	// is the login of DirectURL.
 	ReadDirectLogin func(ctx context.Context) (user, password string, err error)
 
-	// BatchSize is the largest number of events in a batch. A batch is emitted as one carrier message, or as one envelope for
+	// BatchSize is the largest number of events in a batch. A batch is emitted as one message, or as one envelope for
 	// each event. The default is 2000.
 	BatchSize int
 

@@ -74,64 +74,64 @@ func (r *recording) ids() (ids []string) {
 	return ids
 }
 
-func TestAnAcknowledgedCarrierWithoutReportsSettlesNothing(t *testing.T) {
+func TestAnAcknowledgedBatchMessageWithoutReportsSettlesNothing(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	insertOrders(t, db, "a", 1, 3)
 	s, err := outbox.NewBatchSubscriber(db, quickConfig(), nil)
-	carriers := subscribe(t, s, err)
+	batchMsgs := subscribe(t, s, err)
 	for range 3 {
-		carrier := testkit.Receive(t, carriers)
-		b, err := s.Resolve(carrier)
+		batchMsg := testkit.Receive(t, batchMsgs)
+		b, err := s.Resolve(batchMsg)
 		require.NoError(t, err)
 		require.Equal(t, 3, b.Len())
-		carrier.Ack()
+		batchMsg.Ack()
 	}
 	require.Equal(t, 3, unsettled(t, db))
-	carrier := testkit.Receive(t, carriers)
-	b, err := s.Resolve(carrier)
+	batchMsg := testkit.Receive(t, batchMsgs)
+	b, err := s.Resolve(batchMsg)
 	require.NoError(t, err)
-	b.Report(0, event.Receipt{}, nil) // the first of three, and then the carrier is lost
-	carrier.Nack()
+	b.Report(0, event.Receipt{}, nil) // the first of three, and then the batch message is lost
+	batchMsg.Nack()
 
-	carrier = testkit.Receive(t, carriers)
-	b, err = s.Resolve(carrier)
+	batchMsg = testkit.Receive(t, batchMsgs)
+	b, err = s.Resolve(batchMsg)
 	require.NoError(t, err)
 	require.Equal(t, 2, b.Len())
 	b.Report(0, event.Receipt{}, nil)
 	b.Report(1, event.Receipt{}, nil)
 	b.Report(1, event.Receipt{}, errors.New("only the first report counts"))
-	carrier.Ack()
+	batchMsg.Ack()
 	require.Eventually(t, func() bool { return unsettled(t, db) == 0 }, time.Minute, 10*time.Millisecond)
 	require.Eventually(t, func() bool { return s.Stats().Sent == 3 }, time.Minute, time.Millisecond, "counted once the receipts are known to be written")
 }
 
-func TestACarrierThatNamesNoLiveBatchIsRefused(t *testing.T) {
+func TestABatchMessageThatNamesNoLiveBatchIsRefused(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	insertOrders(t, db, "a", 1, 1)
 	s, err := outbox.NewBatchSubscriber(db, quickConfig(), nil)
-	carriers := subscribe(t, s, err)
-	carrier := testkit.Receive(t, carriers)
+	batchMsgs := subscribe(t, s, err)
+	batchMsg := testkit.Receive(t, batchMsgs)
 	_, err = s.Resolve(message.NewMessage("stranger", nil))
 	require.ErrorIs(t, err, outbox.ErrUnknownBatch)
-	b, err := s.Resolve(carrier.Copy())
+	b, err := s.Resolve(batchMsg.Copy())
 	require.NoError(t, err, "a copy has lost its context, not its reference")
 	msg, err := b.Message(0)
 	require.NoError(t, err)
 	require.Equal(t, "a-1", msg.UUID)
-	carrier.Nack()
+	batchMsg.Nack()
 
-	again := testkit.Receive(t, carriers)
-	_, err = s.Resolve(carrier)
+	again := testkit.Receive(t, batchMsgs)
+	_, err = s.Resolve(batchMsg)
 	require.ErrorIs(t, err, outbox.ErrUnknownBatch, "it has ended")
 	b.Report(0, event.Receipt{}, nil)
 	again.Ack()
-	testkit.Receive(t, carriers).Nack()
+	testkit.Receive(t, batchMsgs).Nack()
 	require.Equal(t, 1, unsettled(t, db), "a report on a batch that has ended counts for nothing")
 }
 
-// Watermill's forwarder with a plain publisher does not understand carriers. It must not settle their events.
+// Watermill's forwarder with a plain publisher does not understand batch messages. It must not settle their events.
 func TestStockForwarderOverTheBatchSubscriberSettlesNothing(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)

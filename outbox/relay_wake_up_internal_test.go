@@ -139,13 +139,13 @@ func TestALostConnectionIsReplacedAndSaidOnce(t *testing.T) {
 // A connection can die silently, for example when the server loses power or a firewall drops it.
 func TestAConnectionThatFallsSilentIsNoticed(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
-	gate, through := testkit.NewProxy(t, dsn)
+	proxy, through := testkit.NewProxy(t, dsn)
 	l := listen(t, through, func(l *listener) { l.config.ProbeInterval, l.config.AnswerBound = 20*time.Millisecond, time.Second })
 	require.Eventually(t, func() bool {
 		return testkit.Scan[bool](t, db, `select exists (select from pg_stat_activity where datname = current_database()
 			and application_name = 'millrace wake-up' and query = '')`)
 	}, time.Minute, 5*time.Millisecond, "it is probed, and the probe is answered")
-	back := gate.Silence()
+	back := proxy.Silence()
 	back() // only later connections work
 	hear(t, l)
 	insertEvents(t, db, 1)

@@ -35,7 +35,7 @@ const defaultKeyLifetime = 24*time.Hour - 10*time.Minute
 type consumer struct {
 	name         string
 	handlers     map[string]message.HandlerFunc // by topic
-	declared     []roster.Subscription
+	declared     []roster.Entry
 	routes       map[string]*delivery.Routes // by topic; nil for a consumer of Handle
 	publishTopic string
 	inner        []message.HandlerMiddleware
@@ -209,7 +209,7 @@ func (r *Router) add(c *consumer) error {
 		name := c.handlerName(topic)
 		arriving, waiting := r.sourcesOf(c, topic, subscribers[i], replays, nil)
 		r.sources = append(r.sources, subscribers[i])
-		r.subscriptions = append(r.subscriptions, subscription{c.name, subscribers[i], handle(name, arriving)})
+		r.topicHandlers = append(r.topicHandlers, topicHandler{c.name, subscribers[i], handle(name, arriving)})
 		handle(name+replaySuffix, waiting)
 	}
 	r.sources = append(r.sources, replays)
@@ -279,8 +279,8 @@ func (r *Router) admit(c *consumer) error {
 	for name := range r.router.Handlers() {
 		taken[name] = true
 	}
-	for _, s := range r.subscriptions {
-		taken[s.consumer] = true
+	for _, h := range r.topicHandlers {
+		taken[h.consumer] = true
 	}
 	for name := range r.userSubscriptions {
 		taken[name] = true

@@ -13,12 +13,12 @@ import (
 )
 
 // subscriptionsOf returns what a process declares for a consumer with these routes.
-func subscriptionsOf(name string, routes []handlers.Route) (list []roster.Subscription) {
+func subscriptionsOf(name string, routes []handlers.Route) (list []roster.Entry) {
 	places := map[string]int{}
 	for _, route := range routes {
 		if _, known := places[route.Topic]; !known {
 			places[route.Topic] = len(list)
-			list = append(list, roster.Subscription{Consumer: name, Topic: route.Topic, Formats: map[string]int{}})
+			list = append(list, roster.Entry{Consumer: name, Topic: route.Topic, Formats: map[string]int{}})
 		}
 		s := &list[places[route.Topic]]
 		if format := delivery.DeclarationOf(route).Format; format > 0 {

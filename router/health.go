@@ -49,7 +49,7 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 // Health returns within 3 s and is safe for concurrent use. Use it as a readiness probe. Restart only on ErrHandlerHangs.
 func (r *Router) Health(ctx context.Context) error {
 	r.mu.Lock()
-	stopped, subscriptions, declared := r.stopped, r.subscriptions, r.watchedSubscriptions()
+	stopped, topicHandlers, declared := r.stopped, r.topicHandlers, r.watchedSubscriptions()
 	subscribed := slices.Sorted(maps.Keys(r.userSubscriptions))
 	r.mu.Unlock()
 	check := r.setup.Load()
@@ -85,9 +85,9 @@ func (r *Router) Health(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("consumer %s: %w, so restart the process; events that it blocks: at least %d", name, ErrHandlerHangs, hung))
 		}
 	}
-	for _, s := range subscriptions {
-		if err := s.health(); err != nil {
-			errs = append(errs, fmt.Errorf("consumer %s: %w", s.consumer, err))
+	for _, h := range topicHandlers {
+		if err := h.health(); err != nil {
+			errs = append(errs, fmt.Errorf("consumer %s: %w", h.consumer, err))
 		}
 	}
 	for _, name := range subscribed {
@@ -97,9 +97,9 @@ func (r *Router) Health(ctx context.Context) error {
 }
 
 // parkedHealth names the parked events that stand still. It asks the database only about subscriptions that show no activity.
-func (r *Router) parkedHealth(ctx context.Context, declared []roster.Subscription) error {
+func (r *Router) parkedHealth(ctx context.Context, declared []roster.Entry) error {
 	patience := activity.MaxStandstill + r.config.ReplayInterval
-	idle := slices.DeleteFunc(declared, func(s roster.Subscription) bool {
+	idle := slices.DeleteFunc(declared, func(s roster.Entry) bool {
 		consumer := r.monitor.Consumer(s.Consumer)
 		if pause.Of(r.db, r.config.Schema).Has(s.Consumer) || r.parkedWaitForPermit(s) {
 			consumer.ExcuseParked(s.Topic)
@@ -171,18 +171,18 @@ func (p *watchedPublisher) lastFailure() error {
 	return nil
 }
 
-// subscription is a consumer's connection to the broker.
-type subscription struct {
+// topicHandler is the router's handler for one topic of a consumer, with the broker's subscriber.
+type topicHandler struct {
 	consumer   string
 	subscriber message.Subscriber
 	handler    *message.Handler
 }
 
-func (s subscription) health() error {
+func (h topicHandler) health() error {
 	select {
-	case <-s.handler.Stopped():
+	case <-h.handler.Stopped():
 		return errors.New("its subscription has ended: look for the cause in the log, and restart the process")
 	default:
-		return transport.HealthOf(s.subscriber)
+		return transport.HealthOf(h.subscriber)
 	}
 }

@@ -71,8 +71,8 @@ type Router struct {
 	mu                sync.Mutex
 	started, stopped  bool
 	sources           []io.Closer // the handlers' subscribers
-	subscriptions     []subscription
-	declared          []roster.Subscription
+	topicHandlers     []topicHandler
+	declared          []roster.Entry
 	userSubscriptions map[string]map[string]*userSubscription // by the name given to Subscriber, and by topic
 	subscribers       []*subscriber                           // the results of Subscriber that are not closed
 	observers         []Observer

@@ -28,7 +28,7 @@ func (r *Router) features() setup.Features {
 func (r *Router) noteFeatures(c *consumer) {
 	f := &r.consumed
 	f.Rate = f.Rate || c.calls.Rate != nil
-	f.Routes = f.Routes || slices.ContainsFunc(c.declared, func(s roster.Subscription) bool { return !s.Others || len(s.Formats) > 0 })
+	f.Routes = f.Routes || slices.ContainsFunc(c.declared, func(s roster.Entry) bool { return !s.Others || len(s.Formats) > 0 })
 	for _, routes := range c.routes {
 		f.Calls = f.Calls || routes.HasCalls()
 	}

@@ -35,15 +35,15 @@ func (r *Router) subscriptionsHealth(consumer string, withBroker bool) error {
 }
 
 // watchedSubscriptions returns the declared subscriptions that count for Health. The caller holds mu.
-func (r *Router) watchedSubscriptions() []roster.Subscription {
-	return slices.DeleteFunc(slices.Clone(r.declared), func(s roster.Subscription) bool {
+func (r *Router) watchedSubscriptions() []roster.Entry {
+	return slices.DeleteFunc(slices.Clone(r.declared), func(s roster.Entry) bool {
 		sub := r.userSubscriptions[s.Consumer][s.Topic]
 		return sub != nil && r.isRetired(sub)
 	})
 }
 
 // parkedWaitForPermit reports whether a subscription's parked events are another process's, or wait behind new events.
-func (r *Router) parkedWaitForPermit(s roster.Subscription) bool {
+func (r *Router) parkedWaitForPermit(s roster.Entry) bool {
 	r.mu.Lock()
 	sub := r.userSubscriptions[s.Consumer][s.Topic]
 	r.mu.Unlock()

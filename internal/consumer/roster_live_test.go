@@ -56,7 +56,7 @@ func TestAStoppedProcessLivesForAMinute(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	p := roster.NewProcess(db, "millrace", watermill.NopLogger{})
-	p.Add(roster.Subscription{Consumer: "mail", Topic: "orders", Types: []string{"stopped"}})
+	p.Add(roster.Entry{Consumer: "mail", Topic: "orders", Types: []string{"stopped"}})
 	require.NoError(t, p.Declare(t.Context()))
 	p.Live(t.Context(), func() bool { return true }, func(context.Context) error { return nil })
 	require.Equal(t, []string{"stopped"}, live(t, db))

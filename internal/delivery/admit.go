@@ -21,20 +21,20 @@ var errStopping = fmt.Errorf("middleware: the subscriber is stopping: %w: %w", e
 // First the delivery waits while an operator has paused its consumer. The message stays unanswered, so the subscriber keeps its
 // place and its group, and the wait uses up no attempt, connection or crash note. Then it passes the crash guard.
 // The error is errStopping, or wraps errCrashes if the event must not run again.
-func (k *Settler) admit(d *Delivery) (pass, error) {
+func (s *Settler) admit(d *Delivery) (pass, error) {
 	claimed := d.event.Replayed // the claim has looked at the pause
-	if !claimed && !k.awaitResume(d.ctx, d.event.Consumer) {
+	if !claimed && !s.awaitResume(d.ctx, d.event.Consumer) {
 		return pass{}, errStopping
 	}
-	if k.store != nil {
+	if s.store != nil {
 		d.admitted = d.event.Consumer
 	}
-	return k.crashes.admit(d)
+	return s.crashes.admit(d)
 }
 
 // awaitResume waits while the consumer is paused. It returns false if the subscriber stops first.
-func (k *Settler) awaitResume(ctx context.Context, consumer string) bool {
-	return k.pauses == nil || k.pauses.Free() || k.pauses.Wait(ctx, event.Stopping(ctx), k.DB, consumer)
+func (s *Settler) awaitResume(ctx context.Context, consumer string) bool {
+	return s.pauses == nil || s.pauses.Free() || s.pauses.Wait(ctx, event.Stopping(ctx), s.DB, consumer)
 }
 
 // terms returns the terms of an attempt. With Batch, a pause, a rebalance or a shutdown revokes the admission: hundreds of admitted
@@ -119,12 +119,12 @@ func (state *messageState) reserveTopicPermit(ctx context.Context, parked bool) 
 // value sets no limit.
 type Permits chan struct{}
 
-func (t Permits) take(ctx context.Context) error {
-	if t == nil {
+func (p Permits) take(ctx context.Context) error {
+	if p == nil {
 		return nil
 	}
 	select {
-	case t <- struct{}{}:
+	case p <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -133,9 +133,9 @@ func (t Permits) take(ctx context.Context) error {
 	}
 }
 
-func (t Permits) give() {
-	if t != nil {
-		<-t
+func (p Permits) give() {
+	if p != nil {
+		<-p
 	}
 }
 

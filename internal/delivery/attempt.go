@@ -70,8 +70,8 @@ func timedOut(err error, after time.Duration) error {
 	if wait, asked := sentinel.WaitOf(err); asked {
 		return event.RetryAfter(replaced, wait)
 	}
-	if failure.IsStuck(err) {
-		return failure.Stuck(replaced)
+	if failure.IsLasting(err) {
+		return failure.Lasting(replaced)
 	}
 	return replaced
 }

@@ -170,7 +170,7 @@ func (e *callState) endRun(err error) error {
 
 // await waits for an obstacle, and admits the delivery again. Meanwhile the delivery holds only its claim.
 func (c *Consumer) await(d *Delivery, blocking obstacle) (err error) {
-	e, k := d.call, c.settler
+	e, settler := d.call, c.settler
 	c.release(d)
 	d.pass.suspend()
 	ctx, cancel := untilStopping(d.ctx, c.config.Outage.closing)
@@ -189,10 +189,10 @@ func (c *Consumer) await(d *Delivery, blocking obstacle) (err error) {
 	case err != nil:
 		c.config.Outage.Notice(err)
 		return err
-	case d.event.Replayed && !e.despitePause && k.pauses.Has(d.event.Consumer):
+	case d.event.Replayed && !e.despitePause && settler.pauses.Has(d.event.Consumer):
 		return errStopping // this ends the claim, and the next claim waits for the pause
 	}
-	if d.pass, err = k.admit(d); err != nil {
+	if d.pass, err = settler.admit(d); err != nil {
 		return errStopping // if the event has crashed other processes meanwhile, its next delivery settles that
 	}
 	return nil

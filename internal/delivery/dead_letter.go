@@ -30,7 +30,7 @@ var errFeedsItself = errors.New("the consumer would read its own dead letters: c
 
 // bury stores the event as a dead letter, and publishes its record in the same transaction. It must finish even if a shutdown
 // starts meanwhile. A dead letter blocks no key, so the later events of its key continue.
-func (k *Settler) bury(d *Delivery, cause error) (err error) {
+func (s *Settler) bury(d *Delivery, cause error) (err error) {
 	if d.badName != nil {
 		return d.badName
 	}
@@ -39,47 +39,47 @@ func (k *Settler) bury(d *Delivery, cause error) (err error) {
 	e, death := d.death(cause)
 	outcome := inbox.Applied
 	publish := func(ctx context.Context, tx *sql.Tx, deaths int) error {
-		if k.Publisher == nil || d.noTx.isSetAside() {
+		if s.Publisher == nil || d.noTx.isSetAside() {
 			return nil
 		}
-		topic := cmp.Or(k.Topic, header.DeadLetterTopic(e.Delivery.Topic))
-		if k.store != nil && k.feedsItself(e) {
-			k.Logger.Error(notCopied, errFeedsItself, logFields(e, watermill.LogFields{"topic": topic}))
+		topic := cmp.Or(s.Topic, header.DeadLetterTopic(e.Delivery.Topic))
+		if s.store != nil && s.feedsItself(e) {
+			s.Logger.Error(notCopied, errFeedsItself, logFields(e, watermill.LogFields{"topic": topic}))
 			return nil
 		}
-		record := k.record(d, e, death, deaths)
+		record := s.record(d, e, death, deaths)
 		record.SetContext(ctx)
 		if tx == nil {
-			return k.send(topic, record)
+			return s.send(topic, record)
 		}
 		if _, err := tx.ExecContext(ctx, savepointSQL); err != nil {
 			return err
 		}
-		err := k.publish(ctx, tx, topic, record, DeadLetterID(e.Consumer, uuid.NewString(), deaths))
-		why := k.withoutRecord(d, cause, err)
+		err := s.publish(ctx, tx, topic, record, DeadLetterID(e.Consumer, uuid.NewString(), deaths))
+		why := s.withoutRecord(d, cause, err)
 		if why == nil {
 			return err
 		}
 		if _, back := tx.ExecContext(ctx, rollbackSQL); back != nil {
 			return errors.Join(err, back)
 		}
-		k.Logger.Error(notCopied, why, logFields(e, watermill.LogFields{"topic": topic}))
+		s.Logger.Error(notCopied, why, logFields(e, watermill.LogFields{"topic": topic}))
 		return nil
 	}
-	if k.store == nil {
+	if s.store == nil {
 		err = publish(ctx, nil, 1)
 	} else {
-		outcome, err = k.store.Bury(ctx, e, death, publish)
+		outcome, err = s.store.Bury(ctx, e, death, publish)
 	}
 	if err != nil {
 		return fmt.Errorf("middleware: dead letter: %w", err)
 	}
-	k.forget(d)
+	s.forget(d)
 	if outcome == inbox.Applied { // otherwise another delivery has dealt with the event
-		k.Logger.Error("Event is given up", errors.New(death.LastError), logFields(e, withStack(watermill.LogFields{
+		s.Logger.Error("Event is given up", errors.New(death.LastError), logFields(e, withStack(watermill.LogFields{
 			"attempts": d.row.Attempts + e.Attempts, "error_class": death.Class,
 		}, cause)))
-		k.disposed(d, inbox.StateDead, death.Class)
+		s.disposed(d, inbox.StateDead, death.Class)
 		markPoisoned(d.delivered, death.LastError)
 	}
 	return nil
@@ -134,14 +134,14 @@ func (d *Delivery) attempts(cause error) int {
 
 // feedsItself reports whether the record of a dead letter would come back to the consumer, which would then write another.
 // Default topics only grow longer, so each circle has a consumer with a Topic of its own.
-func (k *Settler) feedsItself(e inbox.Event) bool {
-	return k.Topic != "" && (k.Topic == e.Delivery.Topic || strings.Contains(e.ID, "dlq:"+e.Consumer+":"))
+func (s *Settler) feedsItself(e inbox.Event) bool {
+	return s.Topic != "" && (s.Topic == e.Delivery.Topic || strings.Contains(e.ID, "dlq:"+e.Consumer+":"))
 }
 
 // publish publishes the record after savepointSQL, under spareID if its own id is taken. A taken id always belongs to another death: a
 // record of this death would have committed with the inbox row, and Bury would have returned Duplicate.
-func (k *Settler) publish(ctx context.Context, tx *sql.Tx, topic string, record *message.Message, spareID string) error {
-	err := k.send(topic, record)
+func (s *Settler) publish(ctx context.Context, tx *sql.Tx, topic string, record *message.Message, spareID string) error {
+	err := s.send(topic, record)
 	if postgres.State(err) != postgres.UniqueViolation {
 		return err
 	}
@@ -149,12 +149,12 @@ func (k *Settler) publish(ctx context.Context, tx *sql.Tx, topic string, record 
 		return errors.Join(err, back)
 	}
 	record.UUID, record.Metadata[event.IDKey] = spareID, spareID
-	return k.send(topic, record)
+	return s.send(topic, record)
 }
 
 // withoutRecord takes the result of publish, and returns the reason to store the dead letter without its record. It returns nil if the
 // record is written or worth another try. An event that must not run again cannot be parked, so its tries end after 30 s.
-func (k *Settler) withoutRecord(d *Delivery, cause, err error) error {
+func (s *Settler) withoutRecord(d *Delivery, cause, err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -166,7 +166,7 @@ func (k *Settler) withoutRecord(d *Delivery, cause, err error) error {
 		return fmt.Errorf(`the role may not publish: add --writer to its "millrace migrate grants", or set NoDeadLetterRecords: %s`, Describe(err))
 	case event.IsPermanent(cause) || errors.Is(cause, errCrashes):
 		outage := inbox.IsInfrastructure(err) || postgres.Class(err) == postgres.InterventionClass
-		if stuck := k.noteFailure(d, err, !outage); stuck {
+		if lasting := s.noteFailure(d, err, !outage); lasting {
 			return fmt.Errorf("the publisher keeps refusing the record: %s", Describe(err))
 		}
 	}
@@ -174,6 +174,6 @@ func (k *Settler) withoutRecord(d *Delivery, cause, err error) error {
 }
 
 // send turns a panic of Publisher into an error.
-func (k *Settler) send(topic string, record *message.Message) error {
-	return Recover(record, func(record *message.Message) error { return k.Publisher.Publish(topic, record) })
+func (s *Settler) send(topic string, record *message.Message) error {
+	return Recover(record, func(record *message.Message) error { return s.Publisher.Publish(topic, record) })
 }

@@ -49,7 +49,7 @@ const (
 )
 
 // record builds the message for the dead-letter topic.
-func (k *Settler) record(d *Delivery, e inbox.Event, death inbox.Death, deaths int) *message.Message {
+func (s *Settler) record(d *Delivery, e inbox.Event, death inbox.Death, deaths int) *message.Message {
 	id := DeadLetterID(e.Consumer, e.ID, deaths)
 	record := message.NewMessage(id, e.Payload)
 	m := record.Metadata
@@ -82,7 +82,7 @@ func (k *Settler) record(d *Delivery, e inbox.Event, death inbox.Death, deaths i
 			m[RecordKeyKey] = base64.StdEncoding.EncodeToString([]byte(key))
 		}
 	}
-	k.addTexts(record, death)
+	s.addTexts(record, death)
 	return record
 }
 
@@ -174,13 +174,13 @@ func restoreOriginal(record message.Metadata) message.Metadata {
 }
 
 // addTexts adds as much of the error texts as there is room for.
-func (k *Settler) addTexts(record *message.Message, death inbox.Death) {
+func (s *Settler) addTexts(record *message.Message, death inbox.Death) {
 	m := record.Metadata
 	size := len(record.Payload) + len(m[event.PartitionKeyKey]) + recordOverhead
 	for name, value := range m {
 		size += len(name) + len(value) + headerOverhead
 	}
-	room := min(maxAddedText, k.MaxBytes-size)
+	room := min(maxAddedText, s.MaxBytes-size)
 	m[ReasonKey] = escape(death.LastError, max(room/2, minReason))
 	if room/4 < minReason {
 		return

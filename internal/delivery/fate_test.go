@@ -45,10 +45,10 @@ func TestChoose(t *testing.T) {
 		"quota outlasts the key":   {fate.Facts{Result: fate.Postponed, CanPark: true, LimitByTime: true, Waited: 24 * time.Hour, KeyExpires: true}, fate.Expire},
 		"a round outlasts the key": {fate.Facts{Result: fate.Failed, CanPark: true, Rounds: 1, MaxRounds: 3, KeyExpires: true}, fate.Expire},
 
-		"stuck without Park":      {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 1000}, fate.ParkStuck},
-		"stuck with a round left": {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 2, MaxRounds: 3}, fate.ParkStuck},
-		"stuck in the last round": {fate.Facts{Result: fate.Stuck, CanPark: true, Rounds: 3, MaxRounds: 3}, fate.Bury},
-		"stuck and cannot park":   {fate.Facts{Result: fate.Stuck, WasDead: true}, fate.Bury},
+		"lasting without Park":      {fate.Facts{Result: fate.Lasting, CanPark: true, Rounds: 1000}, fate.ParkLasting},
+		"lasting with a round left": {fate.Facts{Result: fate.Lasting, CanPark: true, Rounds: 2, MaxRounds: 3}, fate.ParkLasting},
+		"lasting in the last round": {fate.Facts{Result: fate.Lasting, CanPark: true, Rounds: 3, MaxRounds: 3}, fate.Bury},
+		"lasting and cannot park":   {fate.Facts{Result: fate.Lasting, WasDead: true}, fate.Bury},
 	} {
 		assert.Equal(t, c.want, fate.Choose(c.facts), name)
 	}

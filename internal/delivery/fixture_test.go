@@ -74,7 +74,7 @@ func (s *scene) start(eventType string) *delivery.Consumer {
 	require.NoError(s.t, err)
 	routes, process := byTopic[topic], roster.NewProcess(s.db, inbox.DefaultSchema, logger)
 	routes.Declare(consumerName, process)
-	process.Add(roster.Subscription{Consumer: consumerName, Topic: topic, Types: []string{eventType}})
+	process.Add(roster.Entry{Consumer: consumerName, Topic: topic, Types: []string{eventType}})
 	require.NoError(s.t, process.Declare(s.t.Context()))
 
 	hook := func(name string) func(*message.Message) {

@@ -18,7 +18,7 @@ import (
 // Park has the fields of middleware.Park, which explains them. A parked event waits in the inbox while its partition continues.
 // An inbox.Subscriber delivers it again for a further round, which has all the attempts of Retry.
 type Park struct {
-	MaxRounds int // 0 parks only stuck events, and those of event.RetryAfter
+	MaxRounds int // 0 parks only after a lasting failure or event.RetryAfter
 	MinDelay  time.Duration
 	MaxDelay  time.Duration
 	Policy    inbox.Policy // whether later events of the key wait; by default they do
@@ -32,8 +32,8 @@ func (p Park) WithDefaults() Park {
 }
 
 // canPark reports whether the event would come back if it were parked. The row of a returned dead-letter record is still dead.
-func (k *Settler) canPark(d *Delivery) bool {
-	return k.store != nil && !k.neverParks && !d.event.Returned.Own
+func (s *Settler) canPark(d *Delivery) bool {
+	return s.store != nil && !s.neverParks && !d.event.Returned.Own
 }
 
 // rounds counts the rounds since the event was parked, with this delivery.
@@ -65,14 +65,14 @@ func (p Park) wait(d *Delivery, cause error) time.Duration {
 }
 
 // park stores a failed event for another round.
-func (k *Settler) park(d *Delivery, cause error, delay time.Duration) error {
-	outcome, err := k.schedule(d, cause, delay, k.Park.Policy)
+func (s *Settler) park(d *Delivery, cause error, delay time.Duration) error {
+	outcome, err := s.schedule(d, cause, delay, s.Park.Policy)
 	if err != nil {
 		return err
 	}
-	k.forget(d)
+	s.forget(d)
 	if outcome == inbox.Parked && d.row.Attempts == 0 && needsAPerson(d, cause) {
-		k.Logger.Error("A handler has failed, and its event is parked", errors.New(Describe(cause)), logFields(d.stored(nil), withStack(nil, cause)))
+		s.Logger.Error("A handler has failed, and its event is parked", errors.New(Describe(cause)), logFields(d.stored(nil), withStack(nil, cause)))
 	}
 	return nil
 }
@@ -84,18 +84,18 @@ func needsAPerson(d *Delivery, cause error) bool {
 	return classify(cause) == inbox.ClassPanic || !asked && (d.msgState.isUnderMiddleware() || d.noTx != nil)
 }
 
-// parkStuck parks an event that kept failing without using up attempts. Its key has waited so far, and continues to wait. The event is
+// parkLasting parks an event that kept failing without using up attempts. Its key has waited so far, and continues to wait. The event is
 // not forgotten, so that the same failure ends its next round at once.
-func (k *Settler) parkStuck(d *Delivery, cause error) error {
-	outcome, err := k.schedule(d, cause, k.Park.wait(d, cause), inbox.Block)
+func (s *Settler) parkLasting(d *Delivery, cause error) error {
+	outcome, err := s.schedule(d, cause, s.Park.wait(d, cause), inbox.Block)
 	if outcome == inbox.Parked && !d.event.Replayed {
-		k.Logger.Error("Event keeps failing and is parked with its key; an inbox.Subscriber retries it, and dlq discard gives it up",
+		s.Logger.Error("Event keeps failing and is parked with its key; an inbox.Subscriber retries it, and dlq discard gives it up",
 			errors.New(Describe(cause)), logFields(d.stored(nil), nil))
 	}
 	return err
 }
 
-func (k *Settler) schedule(d *Delivery, cause error, delay time.Duration, policy inbox.Policy) (outcome inbox.Outcome, err error) {
+func (s *Settler) schedule(d *Delivery, cause error, delay time.Duration, policy inbox.Policy) (outcome inbox.Outcome, err error) {
 	if d.badName != nil {
 		return 0, d.badName
 	}
@@ -103,47 +103,47 @@ func (k *Settler) schedule(d *Delivery, cause error, delay time.Duration, policy
 	defer cancel()
 	e, death := d.death(cause)
 	if e.Replayed {
-		outcome, err = k.store.ParkAgainWithPolicy(ctx, e, death, delay, policy)
+		outcome, err = s.store.ParkAgainWithPolicy(ctx, e, death, delay, policy)
 	} else {
-		outcome, err = k.store.Park(ctx, e, death, delay, policy)
+		outcome, err = s.store.Park(ctx, e, death, delay, policy)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("middleware: park: %w", err)
 	}
 	switch outcome {
 	case inbox.Parked:
-		k.Logger.Info("Event is parked", logFields(e, watermill.LogFields{
+		s.Logger.Info("Event is parked", logFields(e, watermill.LogFields{
 			"error_class": death.Class, "error": death.LastError,
 			"rounds": d.rounds(), "delay": delay.String(), "policy": policy.String(),
 		}))
-		k.disposed(d, inbox.StateParked, death.Class)
+		s.disposed(d, inbox.StateParked, death.Class)
 	case inbox.Blocked: // an event of its key was parked meanwhile, by a replay
-		k.disposed(d, inbox.StateBlocked, death.Class)
+		s.disposed(d, inbox.StateBlocked, death.Class)
 	}
 	return outcome, nil
 }
 
 // parkBehind stores an event whose key is blocked, unless the key has become free.
-func (k *Settler) parkBehind(d *Delivery) (unblocked bool, err error) {
+func (s *Settler) parkBehind(d *Delivery) (unblocked bool, err error) {
 	if d.badName != nil {
 		return false, d.badName
 	}
 	if d.badID != nil {
 		return false, fmt.Errorf("middleware: %w", d.badID)
 	}
-	if err := k.awaitRefillFollowers(d); err != nil {
+	if err := s.awaitRefillFollowers(d); err != nil {
 		return false, err
 	}
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
-	outcome, err := k.store.ParkBehind(ctx, d.event)
+	outcome, err := s.store.ParkBehind(ctx, d.event)
 	if err != nil {
 		return false, fmt.Errorf("middleware: park behind: %w", err)
 	}
 	if outcome == inbox.Blocked {
-		k.forget(d)
-		k.Logger.Debug("Event waits behind others of its key", logFields(d.event, nil))
-		k.disposed(d, inbox.StateBlocked, "")
+		s.forget(d)
+		s.Logger.Debug("Event waits behind others of its key", logFields(d.event, nil))
+		s.disposed(d, inbox.StateBlocked, "")
 	}
 	return outcome == inbox.NotBlocked, nil
 }

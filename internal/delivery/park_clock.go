@@ -19,12 +19,12 @@ func (d *Delivery) hasRetryClock() bool {
 
 // startRetryClock returns the record of how long an event has been retried, counted from the first of its later rounds that fails. end
 // deletes that record once the event no longer waits. An event's first attempts need no statement for that, so their clock is nil.
-func (k *Settler) startRetryClock(ctx context.Context, running *external.Running) (retryClock *external.Lease, end func()) {
+func (s *Settler) startRetryClock(ctx context.Context, running *external.Running) (retryClock *external.Lease, end func()) {
 	row, replayed := inbox.ReplayedFromContext(ctx)
 	if !replayed || row.Rounds < 0 {
 		return nil, func() {}
 	}
-	retryClock = external.NewLease(k.DB, k.Schema, running, external.Event{Consumer: row.Consumer, ID: row.EventID, Deaths: row.Deaths})
+	retryClock = external.NewLease(s.DB, s.Schema, running, external.Event{Consumer: row.Consumer, ID: row.EventID, Deaths: row.Deaths})
 	if row.Rounds > 0 {
 		retryClock.Inherit()
 	}
@@ -32,7 +32,7 @@ func (k *Settler) startRetryClock(ctx context.Context, running *external.Running
 		ctx, cancel := postgres.Settling(ctx)
 		defer cancel()
 		if err := retryClock.Release(ctx); err != nil {
-			k.Logger.Info("Cannot delete the time of an event's first round; a later round deletes it",
+			s.Logger.Info("Cannot delete the time of an event's first round; a later round deletes it",
 				watermill.LogFields{"consumer": row.Consumer, "event_id": row.EventID, "error": Describe(err)})
 		}
 	}

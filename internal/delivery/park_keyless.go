@@ -15,18 +15,18 @@ var followersRunSQL string
 
 // awaitRefillFollowers keeps an event without a key in its partition, while the inbox delivers those that have waited behind a refill.
 // They come from all partitions, but run one after the other. If new events kept joining them, a busy topic would never catch up.
-func (k *Settler) awaitRefillFollowers(d *Delivery) error {
+func (s *Settler) awaitRefillFollowers(d *Delivery) error {
 	e := d.event
 	if e.Delivery.Key != nil {
 		return nil
 	}
-	defer k.waits.Wait(d.watched()).End()
+	defer s.waits.Wait(d.watched()).End()
 	waiting, stop := untilStopping(d.ctx, nil)
 	defer stop()
 	for polls := 1; ; polls++ {
 		var run bool
 		ctx, cancel := postgres.Settling(d.ctx)
-		err := postgres.QueryRow(ctx, k.DB, postgres.Statement(followersRunSQL, k.Schema), e.Consumer, e.Delivery.Topic, columns.WaitHash(nil)).Scan(&run)
+		err := postgres.QueryRow(ctx, s.DB, postgres.Statement(followersRunSQL, s.Schema), e.Consumer, e.Delivery.Topic, columns.WaitHash(nil)).Scan(&run)
 		cancel()
 		switch {
 		case err != nil:

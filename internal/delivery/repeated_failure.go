@@ -39,30 +39,30 @@ func logFailing(logger watermill.LoggerAdapter, d *Delivery, text string, failin
 	}))
 }
 
-// noteFailure notes a failure that has used up no attempt. The event is stuck if its failures have been doubtful for 30 s. An outage
+// noteFailure notes a failure that has used up no attempt. It is lasting if the event's failures have been doubtful for 30 s. An outage
 // is not doubtful, and starts that time again.
-func (k *Settler) noteFailure(d *Delivery, err error, doubtful bool) (stuck bool) {
-	if k.DB == nil || k.neverParks {
+func (s *Settler) noteFailure(d *Delivery, err error, doubtful bool) (lasting bool) {
+	if s.DB == nil || s.neverParks {
 		return false
 	}
 	if doubtful {
-		return repetition.Stuck(d.history(k.DB))
+		return repetition.Lasting(d.history(s.DB))
 	}
 	if postgres.State(err) != postgres.LockNotAvailable { // the database has answered, so the earlier failures still count
-		repetition.Excuse(d.history(k.DB))
+		repetition.Excuse(d.history(s.DB))
 	}
 	return false
 }
 
 // forget ends the history of an event that is stored.
-func (k *Settler) forget(d *Delivery) { repetition.Forget(d.history(k.DB)) }
+func (s *Settler) forget(d *Delivery) { repetition.Forget(d.history(s.DB)) }
 
 // repeatInPlace repeats a failed delivery after growing pauses, until it is settled or stops. err is the failure so far.
-func (k *Settler) repeatInPlace(d *Delivery, attempts Attempt, err error) error {
+func (s *Settler) repeatInPlace(d *Delivery, attempts Attempt, err error) error {
 	for failures := 0; err != nil; failures++ {
 		select {
 		case <-time.After(backoff.Doubled(failures, 10*time.Millisecond, 5*time.Second)):
-			err = k.Deliver(d, attempts)
+			err = s.Deliver(d, attempts)
 			continue
 		case <-d.ctx.Done():
 		case <-event.Stopping(d.ctx):
@@ -75,10 +75,10 @@ func (k *Settler) repeatInPlace(d *Delivery, attempts Attempt, err error) error 
 // InPlace repeats a failed delivery until its event takes effect or is a dead letter. It stands in for the Settler in a user's chain
 // that has none, and whose Deduplicator would drop the next delivery. err is the failure so far.
 func (f *Effect) InPlace(d *Delivery, attempts Attempt, err error) error {
-	k, invalid := NewSettler(SettlerConfig{DB: f.DB, Schema: f.Schema})
+	settler, invalid := NewSettler(SettlerConfig{DB: f.DB, Schema: f.Schema})
 	if invalid != nil {
 		return errors.Join(err, invalid)
 	}
-	k.pauses, k.crashes, k.neverParks = nil, nil, true // the delivery is running already
-	return k.repeatInPlace(d, attempts, err)
+	settler.pauses, settler.crashes, settler.neverParks = nil, nil, true // the delivery is running already
+	return settler.repeatInPlace(d, attempts, err)
 }

@@ -50,7 +50,7 @@ func (e *RetryError) Unwrap() error { return e.Last }
 
 // Run repeats an attempt after growing pauses, until it succeeds.
 //
-// It returns a *RetryError after a permanent error, after event.RetryAfter or failure.Stuck if the event can be parked, and
+// It returns a *RetryError after a permanent error, after event.RetryAfter or failure.Lasting if the event can be parked, and
 // after 1+MaxRetries transient errors. Infrastructure errors have a budget of the same size, and the last one is returned as it is.
 // A blocked key, a shutdown and a rebalance end the attempts at once.
 func (r Retry) Run(d *Delivery, attempt Attempt) (Result, error) {
@@ -94,7 +94,7 @@ func (r Retry) Run(d *Delivery, attempt Attempt) (Result, error) {
 			if first == nil {
 				first = err
 			}
-			parks := d.parkable && (class == inbox.ClassRetryAfter || failure.IsStuck(err))
+			parks := d.parkable && (class == inbox.ClassRetryAfter || failure.IsLasting(err))
 			if d.failures > limit || d.lastAttempt || event.IsPermanent(err) || parks {
 				return Result{}, &RetryError{Attempts: d.failures, First: first, Last: err}
 			}

@@ -127,37 +127,37 @@ type Routes struct {
 	skipped map[string]bool
 }
 
-func (t *Routes) add(route *Route) error {
+func (r *Routes) add(route *Route) error {
 	if err := route.validate(); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(t.all, func(earlier *Route) bool { return earlier.Type == route.Type }) {
+	if slices.ContainsFunc(r.all, func(earlier *Route) bool { return earlier.Type == route.Type }) {
 		return fmt.Errorf("type %q of topic %q has a route already: give the second handler a consumer of its own", route.Type, route.Topic)
 	}
 	if route.Doubtful != nil {
-		t.logger.Error("A route can lose data", route.Doubtful, watermill.LogFields{"event_type": route.Type})
+		r.logger.Error("A route can lose data", route.Doubtful, watermill.LogFields{"event_type": route.Type})
 	}
-	t.all = append(t.all, route)
+	r.all = append(r.all, route)
 	return nil
 }
 
 // TakeSlices reports whether one of the routes takes slices.
-func (t *Routes) TakeSlices() bool {
-	return slices.ContainsFunc(t.all, func(r *Route) bool { return r.Slice != nil })
+func (r *Routes) TakeSlices() bool {
+	return slices.ContainsFunc(r.all, func(route *Route) bool { return route.Slice != nil })
 }
 
 // HasCalls reports whether one of the routes makes calls. t may be nil.
-func (t *Routes) HasCalls() bool {
-	return t != nil && slices.ContainsFunc(t.all, func(r *Route) bool { return r.Calls })
+func (r *Routes) HasCalls() bool {
+	return r != nil && slices.ContainsFunc(r.all, func(route *Route) bool { return route.Calls })
 }
 
 // AddBreakers gives each route that makes calls a circuit breaker, and returns them by type. Without mayOpen, they only log. Call it
 // before the first delivery.
-func (t *Routes) AddBreakers(mayOpen bool) map[string]*throttle.Breaker {
+func (r *Routes) AddBreakers(mayOpen bool) map[string]*throttle.Breaker {
 	breakers := map[string]*throttle.Breaker{}
-	for _, route := range t.all {
+	for _, route := range r.all {
 		if route.Calls {
-			route.breaker = throttle.NewBreaker(mayOpen, t.logger.With(watermill.LogFields{"event_type": route.Type}))
+			route.breaker = throttle.NewBreaker(mayOpen, r.logger.With(watermill.LogFields{"event_type": route.Type}))
 			breakers[route.Type] = route.breaker
 		}
 	}
@@ -165,17 +165,17 @@ func (t *Routes) AddBreakers(mayOpen bool) map[string]*throttle.Breaker {
 }
 
 // Wrapped reports whether foreign middleware may be part of a route's handler.
-func (t *Routes) Wrapped() bool {
-	return slices.ContainsFunc(t.all, func(r *Route) bool { return order.Wraps(r.Handler, r.Own) })
+func (r *Routes) Wrapped() bool {
+	return slices.ContainsFunc(r.all, func(route *Route) bool { return order.Wraps(route.Handler, route.Own) })
 }
 
 // Lookup returns the route of a message. Without one, it returns nil and the message's type: the event is then skipped. If the
 // message has no type either, the error is permanent.
-func (t *Routes) Lookup(msg *message.Message) (route *Route, eventType string, err error) {
+func (r *Routes) Lookup(msg *message.Message) (route *Route, eventType string, err error) {
 	common := TypeOf(msg)
 	eventType = common
 	var others *Route
-	for _, route := range t.all {
+	for _, route := range r.all {
 		if route.Type == "" {
 			others = route
 			continue
@@ -197,8 +197,8 @@ func (t *Routes) Lookup(msg *message.Message) (route *Route, eventType string, e
 
 // Handle calls the handler of the message's route. A skipped event counts as handled, so it gets its inbox row. unrouted.go
 // records the skip there.
-func (t *Routes) Handle(msg *message.Message) ([]*message.Message, error) {
-	route, eventType, err := t.Lookup(msg)
+func (r *Routes) Handle(msg *message.Message) ([]*message.Message, error) {
+	route, eventType, err := r.Lookup(msg)
 	followed, _ := msg.Context().Value(unroutedKey{}).(*unrouted)
 	switch {
 	case err != nil:
@@ -209,7 +209,7 @@ func (t *Routes) Handle(msg *message.Message) ([]*message.Message, error) {
 	case route == nil && roster.Attempted(msg.Context()):
 		return nil, routeRemoved(eventType)
 	case route == nil:
-		t.logSkipped(eventType)
+		r.logSkipped(eventType)
 		return nil, nil
 	case followed != nil:
 		followed.handled.Store(true)
@@ -231,15 +231,15 @@ func TypeOf(msg *message.Message) string {
 }
 
 // logSkipped names each type once, because a misspelt Type would otherwise lose events without a trace.
-func (t *Routes) logSkipped(name string) {
+func (r *Routes) logSkipped(name string) {
 	name = name[:min(len(name), event.MaxIDLength)]
-	t.mu.Lock()
-	first := !t.skipped[name] && len(t.skipped) < maxLoggedTypes
+	r.mu.Lock()
+	first := !r.skipped[name] && len(r.skipped) < maxLoggedTypes
 	if first {
-		t.skipped[name] = true
+		r.skipped[name] = true
 	}
-	t.mu.Unlock()
+	r.mu.Unlock()
 	if first {
-		t.logger.Info("Events of this type are skipped, because the consumer has no route for it", watermill.LogFields{"event_type": name})
+		r.logger.Info("Events of this type are skipped, because the consumer has no route for it", watermill.LogFields{"event_type": name})
 	}
 }

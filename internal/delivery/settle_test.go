@@ -38,7 +38,7 @@ type ending struct {
 // Each case is a row of the table in settle.go, in the same order.
 func TestEveryWayInWhichADeliveryEnds(t *testing.T) {
 	const suspect = "the event has crashed MaxCrashes processes"
-	t.Cleanup(repetition.SetPatience(0)) // a doubtful error makes an event stuck at once
+	t.Cleanup(repetition.SetPatience(0)) // a doubtful error is a lasting failure at once
 	rounds := delivery.Park{MaxRounds: 1, MinDelay: time.Millisecond, MaxDelay: time.Millisecond}
 	first := func(s *scene) *message.Message { return record(s.t.Context(), "e1", "{}") }
 	failing := func(park delivery.Park, err error) func(*scene) answer {

@@ -49,47 +49,47 @@ func NewSettler(config SettlerConfig) (_ *Settler, err error) {
 	if config.Logger == nil {
 		config.Logger = watermill.NopLogger{}
 	}
-	k := &Settler{SettlerConfig: config, crashes: &crashGuard{limit: config.MaxCrashes}}
-	if k.DB == nil {
-		return k, nil
+	s := &Settler{SettlerConfig: config, crashes: &crashGuard{limit: config.MaxCrashes}}
+	if s.DB == nil {
+		return s, nil
 	}
-	if k.MaxCrashes != NoCrashLimit {
-		k.crashes.notes = newCrashNotes(config)
+	if s.MaxCrashes != NoCrashLimit {
+		s.crashes.notes = newCrashNotes(config)
 	}
-	k.pauses = pause.Of(k.DB, k.Schema)
-	k.store, err = inbox.NewStore(k.DB, inbox.Config{Schema: k.Schema})
-	return k, err
+	s.pauses = pause.Of(s.DB, s.Schema)
+	s.store, err = inbox.NewStore(s.DB, inbox.Config{Schema: s.Schema})
+	return s, err
 }
 
 // Deliver admits an identified delivery, runs its attempts and settles their result. After nil, the message may be acknowledged.
 // Pass an error to GiveBack.
-func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
+func (s *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 	ctx, arrived := d.ctx, d.arrival()
 	defer func() {
 		d.ctx = ctx
 		d.Message.SetContext(ctx)
 	}()
 	d.msgState.noteSettler(ctx)
-	d.parkable = k.canPark(d)
+	d.parkable = s.canPark(d)
 	d.pass = pass{}
-	d.pass, err = k.admit(d)
+	d.pass, err = s.admit(d)
 	if errors.Is(err, errCrashes) {
-		return k.settleCrashes(d.asArrived(arrived), err)
+		return s.settleCrashes(d.asArrived(arrived), err)
 	} else if err != nil {
 		return err
 	}
 	defer func() { d.pass.leave(err) }()
 	for tries := 1; ; tries++ {
 		d.Message.SetContext(d.ctx)
-		result, failed := k.round(d, attempts)
+		result, failed := s.round(d, attempts)
 		if result.Finished() {
 			return nil
 		}
 		d.Produced = nil
-		unblocked, err := k.settle(d.asArrived(arrived), result, failed)
+		unblocked, err := s.settle(d.asArrived(arrived), result, failed)
 		switch {
 		case !unblocked:
-			d.msgState.record(err == nil && k.store != nil)
+			d.msgState.record(err == nil && s.store != nil)
 			return err
 		case tries == maxUnblocked: // in a user's chain, the Effect may have another consumer's name
 			return failed
@@ -99,8 +99,8 @@ func (k *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 
 // round makes the attempts. In a user's chain they take the topic's permit together, because a wait further inside would use up the time
 // of that chain's Timeout.
-func (k *Settler) round(d *Delivery, attempts Attempt) (Result, error) {
-	if state := d.msgState; state != nil && !state.isUnderMiddleware() && k.store != nil && d.inherited.admitted == "" {
+func (s *Settler) round(d *Delivery, attempts Attempt) (Result, error) {
+	if state := d.msgState; state != nil && !state.isUnderMiddleware() && s.store != nil && d.inherited.admitted == "" {
 		give, err := state.subscription.config.awaitTopicPermit(d)
 		if err != nil {
 			return Result{}, err

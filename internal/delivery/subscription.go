@@ -166,12 +166,12 @@ func (s *Subscription) compareNames(ctx context.Context, handler string) {
 	}
 	ctx, cancel := postgres.Settling(ctx)
 	defer cancel()
-	k, fields := s.settler, watermill.LogFields{"consumer": s.config.Name, "topic": s.topic}
+	settler, fields := s.settler, watermill.LogFields{"consumer": s.config.Name, "topic": s.topic}
 	var renamed bool
-	if err := postgres.QueryRow(ctx, k.DB, postgres.Statement(renamedSQL, k.Schema), handler, s.config.Name, s.topic).Scan(&renamed); err != nil {
-		k.Logger.Info("It is unknown whether the handler's name has inbox rows", fields.Add(watermill.LogFields{"error": err.Error()}))
+	if err := postgres.QueryRow(ctx, settler.DB, postgres.Statement(renamedSQL, settler.Schema), handler, s.config.Name, s.topic).Scan(&renamed); err != nil {
+		settler.Logger.Info("It is unknown whether the handler's name has inbox rows", fields.Add(watermill.LogFields{"error": err.Error()}))
 	} else if renamed {
-		k.Logger.Error("The consumer seems renamed, so handled events can take effect again", fmt.Errorf(
+		settler.Logger.Error("The consumer seems renamed, so handled events can take effect again", fmt.Errorf(
 			"the handler's name %q has inbox rows, and the subscriber's name %q has none: call Subscriber(%[1]q), "+
 				`after "millrace adopt import" if the group had another name`, handler, s.config.Name), fields)
 	}

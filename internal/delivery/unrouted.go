@@ -40,20 +40,20 @@ func (routedElsewhere) Error() string {
 }
 
 // Declare makes the routes record their skips, and leave events to other processes of the consumer. Call it before the first delivery.
-func (t *Routes) Declare(consumer string, process *roster.Process) {
-	t.consumer, t.process, t.gatherer = consumer, process, gather.New(t.insertSkips)
+func (r *Routes) Declare(consumer string, process *roster.Process) {
+	r.consumer, r.process, r.gatherer = consumer, process, gather.New(r.insertSkips)
 }
 
 // skip records that events are skipped, or returns routedElsewhere or routeRemoved. A process that could not declare itself
 // records nothing. ownSteps are the calls that middleware has made in this attempt.
-func (t *Routes) skip(ctx context.Context, tx *sql.Tx, ownSteps []string, events ...roster.Unrouted) error {
-	if events = t.unrecorded(ctx, events); len(events) == 0 {
+func (r *Routes) skip(ctx context.Context, tx *sql.Tx, ownSteps []string, events ...roster.Unrouted) error {
+	if events = r.unrecorded(ctx, events); len(events) == 0 {
 		return nil
 	}
-	own, declared, err := t.process.Declared(ctx, t.consumer, t.topic)
+	own, declared, err := r.process.Declared(ctx, r.consumer, r.topic)
 	var kept []roster.Unrouted
 	if declared {
-		kept, err = t.process.Skip(ctx, tx, own, events, ownSteps)
+		kept, err = r.process.Skip(ctx, tx, own, events, ownSteps)
 	}
 	switch {
 	case err != nil:
@@ -67,7 +67,7 @@ func (t *Routes) skip(ctx context.Context, tx *sql.Tx, ownSteps []string, events
 		if e.Attempted {
 			return routeRemoved(e.Type)
 		}
-		t.logSkipped(e.Type)
+		r.logSkipped(e.Type)
 	}
 	return nil
 }
@@ -112,15 +112,15 @@ func NoteStep(ctx context.Context, step string) {
 }
 
 // follow returns nil for a message that has a route.
-func (t *Routes) follow(ctx context.Context, tx *sql.Tx, msg *message.Message, eventID string, wrapped bool) (*unrouted, error) {
-	if t == nil {
+func (r *Routes) follow(ctx context.Context, tx *sql.Tx, msg *message.Message, eventID string, wrapped bool) (*unrouted, error) {
+	if r == nil {
 		return nil, nil
 	}
-	presumed := roster.PresumedIn(ctx, t.consumer, eventID)
-	if route, _, err := t.Lookup(msg); presumed == nil && (route != nil || err != nil) {
+	presumed := roster.PresumedIn(ctx, r.consumer, eventID)
+	if route, _, err := r.Lookup(msg); presumed == nil && (route != nil || err != nil) {
 		return nil, nil //nolint:nilerr // Handle returns that error
 	}
-	u := &unrouted{routes: t, tx: tx, presumed: presumed}
+	u := &unrouted{routes: r, tx: tx, presumed: presumed}
 	if wrapped {
 		if err := tx.QueryRowContext(ctx, readRoleSQL).Scan(&u.role); err != nil {
 			return nil, failure.Infrastructure("record a skip", err)
@@ -189,21 +189,21 @@ func leftEvent(err error, eventID string) *roster.Unrouted {
 }
 
 // leave parks an event for the process that knows its type and format.
-func (k *Settler) leave(d *Delivery, eventType string) error {
+func (s *Settler) leave(d *Delivery, eventType string) error {
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
 	e := d.stored(nil)
-	outcome, err := k.store.Leave(ctx, e, eventType)
+	outcome, err := s.store.Leave(ctx, e, eventType)
 	if err != nil {
 		return fmt.Errorf("middleware: park: %w", err)
 	}
-	k.forget(d)
+	s.forget(d)
 	switch outcome {
 	case inbox.Parked:
-		k.Logger.Debug("Event is parked for a process that knows its type and format", logFields(e, watermill.LogFields{"event_type": eventType}))
-		k.disposed(d, inbox.StateParked, "")
+		s.Logger.Debug("Event is parked for a process that knows its type and format", logFields(e, watermill.LogFields{"event_type": eventType}))
+		s.disposed(d, inbox.StateParked, "")
 	case inbox.Blocked:
-		k.disposed(d, inbox.StateBlocked, "")
+		s.disposed(d, inbox.StateBlocked, "")
 	}
 	return nil
 }

@@ -34,15 +34,15 @@ type (
 )
 
 // join adds a skip to the next statement. It returns nil if the event must take its way alone.
-func (t *Routes) join(d *Delivery, eventType string, before *gathered, fetched time.Time) *gathered {
+func (r *Routes) join(d *Delivery, eventType string, before *gathered, fetched time.Time) *gathered {
 	row := roster.Arrival{EventID: d.event.ID, Type: eventType, Delivery: d.event.Delivery, Payload: d.event.Payload}
-	return t.gatherer.Join(d.ctx, row.EventID, row, before, fetched.Add(gatherTime))
+	return r.gatherer.Join(d.ctx, row.EventID, row, before, fetched.Add(gatherTime))
 }
 
-func (t *Routes) insertSkips(ctx context.Context, events []roster.Arrival) []string {
-	written, err := t.process.InsertSkips(ctx, t.consumer, t.topic, events)
+func (r *Routes) insertSkips(ctx context.Context, events []roster.Arrival) []string {
+	written, err := r.process.InsertSkips(ctx, r.consumer, r.topic, events)
 	if err != nil { // if the cause lasts, each event's own transaction meets and reports it
-		t.logger.Debug("Skips could not share a statement", watermill.LogFields{"events": len(events), "error": err.Error()})
+		r.logger.Debug("Skips could not share a statement", watermill.LogFields{"events": len(events), "error": err.Error()})
 	}
 	return written
 }
@@ -78,15 +78,15 @@ func (c *Consumer) plainSkip(d *Delivery) (eventType string, ok bool) {
 }
 
 // skippedType returns the type of an event whose inbox row can be inserted as a skip.
-func (t *Routes) skippedType(d *Delivery) (eventType string, ok bool) {
+func (r *Routes) skippedType(d *Delivery) (eventType string, ok bool) {
 	if d.event.Replayed || d.event.Returned.RecordID != "" { // a handler may have attempted it
 		return "", false
 	}
 	_ = guard.Catch("TypeOf", func() { // a marshaler that panics does so again in the attempt
-		route, name, err := t.Lookup(d.Message)
+		route, name, err := r.Lookup(d.Message)
 		eventType, ok = name, route == nil && err == nil
 	})
-	return eventType, ok && t.process.InsertsSkip(t.consumer, t.topic, roster.Unrouted{EventID: d.event.ID, Type: eventType})
+	return eventType, ok && r.process.InsertsSkip(r.consumer, r.topic, roster.Unrouted{EventID: d.event.ID, Type: eventType})
 }
 
 // finishGathered waits for the shared statement. In the order of the key, it then calls the hooks, or takes the step alone.

@@ -11,30 +11,30 @@ import (
 )
 
 // presume returns the context for the transaction of the deliveries. The routes may be nil.
-func (t *Routes) presume(ctx context.Context, deliveries ...*Delivery) context.Context {
-	if t == nil {
+func (r *Routes) presume(ctx context.Context, deliveries ...*Delivery) context.Context {
+	if r == nil {
 		return ctx
 	}
 	var events []roster.Unrouted
 	for _, d := range deliveries {
-		if eventType, ok := t.skippedType(d); ok && t.hasSkipped(eventType) {
+		if eventType, ok := r.skippedType(d); ok && r.hasSkipped(eventType) {
 			events = append(events, roster.Unrouted{EventID: d.event.ID, Type: eventType})
 		}
 	}
-	return t.process.Presume(ctx, t.consumer, events...)
+	return r.process.Presume(ctx, r.consumer, events...)
 }
 
 // hasSkipped is false for a type that middleware always renames, whose presumption would only cost statements.
-func (t *Routes) hasSkipped(eventType string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.skipped[eventType]
+func (r *Routes) hasSkipped(eventType string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.skipped[eventType]
 }
 
 // unrecorded removes the events whose rows were inserted as the skips that they are.
-func (t *Routes) unrecorded(ctx context.Context, events []roster.Unrouted) []roster.Unrouted {
+func (r *Routes) unrecorded(ctx context.Context, events []roster.Unrouted) []roster.Unrouted {
 	return slices.DeleteFunc(events, func(e roster.Unrouted) bool {
-		p := roster.PresumedIn(ctx, t.consumer, e.EventID)
+		p := roster.PresumedIn(ctx, r.consumer, e.EventID)
 		return p.Inserted() && p.Type == e.Type
 	})
 }

@@ -22,9 +22,9 @@ func TestPeersThatHangHideNoOther(t *testing.T) {
 	shop.write(t, "order", "")
 	billing.receive(t, "order", "done")
 	billing.write(t, "invoice", "order")
-	gate, through := testkit.NewProxy(t, locked.dsn)
+	proxy, through := testkit.NewProxy(t, locked.dsn)
 	silent := service{Database: peers.Database{Name: "silent", DB: testkit.Open(t, "postgres", through), Schema: "millrace"}}
-	gate.Silence()
+	proxy.Silence()
 	tx, err := locked.owner.Begin()
 	require.NoError(t, err)
 	defer func() { require.NoError(t, tx.Rollback()) }()

@@ -1,7 +1,7 @@
 package main
 
 // The statement that runs before a batch is handed to its publisher.
-const beforeSending = "		if !b.Reported() {\n			x.emit(x, &Batch{events: b, ctx: x.contextOf(b)})\n		}\n"
+const beforeSending = "		if !b.Reported() {\n			s.emit(s, &Batch{events: b, ctx: s.contextOf(b)})\n		}\n"
 
 // The fence of receipts and of parked rows: the same lines in two statements.
 const fence = "on s.shard = t.shard and s.claim_id = t.claim_id and s.claim_version = t.claim_version"
@@ -13,7 +13,7 @@ const eventLog = "migrations/sql/00037_event_log.sql"
 var neverRenews = edit{"outbox/relay_lease.go", "interval := k.register.Lease / 3", "interval := k.register.Lease * 3"}
 
 // sendsTwice gives each batch to the publisher twice, with either broker.
-var sendsTwice = edit{"forwarder/carrier_publisher.go", "	var results atomic.Int64\n",
+var sendsTwice = edit{"forwarder/batch_publisher.go", "	var results atomic.Int64\n",
 	"	p.producer.Produce(b.Context(), b.Topic(), b.Generation(), outgoing, func(int, event.Receipt, error) {})\n	var results atomic.Int64\n"}
 
 // bugs are faults that systems like this one have had, or were close to having.
@@ -21,7 +21,7 @@ var bugs = []bug{
 	{
 		name: "mark before send", what: "an event counts as sent although the broker never got it",
 		edits: []edit{{"outbox/relay_session.go", beforeSending,
-			"		_, _ = x.settler.Receipts(x.keeper.lease, b.Items)\n" + beforeSending}},
+			"		_, _ = s.progress.Receipts(s.keeper.lease, b.Items)\n" + beforeSending}},
 		scenarios: []scenario{in("./forwarder", "TestRefusedRoundLeavesEventsPending"), in("./integration", "TestRefusedProduceStaysPending")},
 		outside:   killed,
 	},
@@ -57,7 +57,7 @@ var bugs = []bug{
 		name: "deleted before sent", what: "an event is gone when its relay dies or its broker refuses",
 		edits: []edit{{"outbox/relay_session.go", beforeSending,
 			"		for _, i := range b.Items {\n" +
-				"			_, _ = x.sub.db.ExecContext(x.keeper.lease, `delete from `+x.sub.config.Schema+`.outbox where event_id = $1`, i.EventID)\n" +
+				"			_, _ = s.sub.db.ExecContext(s.keeper.lease, `delete from `+s.sub.config.Schema+`.outbox where event_id = $1`, i.EventID)\n" +
 				"		}\n" + beforeSending}},
 		scenarios: []scenario{in("./forwarder", "TestRefusedRoundLeavesEventsPending")},
 	},

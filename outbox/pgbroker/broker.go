@@ -59,7 +59,7 @@ type Broker struct {
 	logger watermill.LoggerAdapter
 
 	mu            sync.Mutex
-	subscriptions map[*subscription]struct{}
+	subscriptions map[*logSubscription]struct{}
 	listener      *wakeup.Listener // nil without subscriptions or DirectURL
 }
 
@@ -75,7 +75,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Broker, er
 		logger = watermill.NopLogger{}
 	}
 	config.Schema = cmp.Or(config.Schema, outbox.DefaultSchema)
-	return &Broker{db: db, config: config, logger: logger, subscriptions: map[*subscription]struct{}{}}, nil
+	return &Broker{db: db, config: config, logger: logger, subscriptions: map[*logSubscription]struct{}{}}, nil
 }
 
 func (b *Broker) statement(template string) string {
@@ -92,7 +92,7 @@ func (b *Broker) ask(ctx context.Context, template string, args []any, places ..
 func (b *Broker) channel() string { return wakeup.Channel("outbox_log_", b.config.Schema) }
 
 // join makes a subscription hear of appends, until leave.
-func (b *Broker) join(s *subscription) {
+func (b *Broker) join(s *logSubscription) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s.share = b.shareOf(s.process)
@@ -105,7 +105,7 @@ func (b *Broker) join(s *subscription) {
 	}
 }
 
-func (b *Broker) leave(s *subscription) {
+func (b *Broker) leave(s *logSubscription) {
 	var unused *wakeup.Listener
 	b.mu.Lock()
 	if delete(b.subscriptions, s); len(b.subscriptions) == 0 {
@@ -130,18 +130,18 @@ func (b *Broker) announce(topic string, end int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for s := range b.subscriptions {
-		if t := s.tenure.Load(); t != nil && s.topic == topic {
-			t.hear(end)
+		if r := s.reader.Load(); r != nil && s.topic == topic {
+			r.hear(end)
 		}
 	}
 }
 
 // subscriptionsOf returns a subscriber's running subscriptions.
-func (b *Broker) subscriptionsOf(subscriber *Subscriber) []*subscription {
-	return b.subscriptionsWhere(func(s *subscription) bool { return s.subscriber == subscriber })
+func (b *Broker) subscriptionsOf(subscriber *Subscriber) []*logSubscription {
+	return b.subscriptionsWhere(func(s *logSubscription) bool { return s.subscriber == subscriber })
 }
 
-func (b *Broker) subscriptionsWhere(wanted func(*subscription) bool) (list []*subscription) {
+func (b *Broker) subscriptionsWhere(wanted func(*logSubscription) bool) (list []*logSubscription) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for s := range b.subscriptions {

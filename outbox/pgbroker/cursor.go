@@ -39,7 +39,7 @@ type place struct {
 	readUntil time.Time // when the last event that was read had been sent
 }
 
-// cursor keeps a place from one tenure to the next. Its methods return errTaken if another process has the cursor.
+// cursor keeps a place from one reader to the next. Its methods return errTaken if another process has the cursor.
 type cursor interface {
 	take(ctx context.Context) (place, error)
 	save(ctx context.Context, at place) (end int64, err error)
@@ -97,7 +97,7 @@ type memoryCursor struct {
 	broker *Broker
 	topic  string
 	made   time.Time
-	left   place // at the end of the last tenure
+	left   place // where the last reader ended
 }
 
 func (c *memoryCursor) take(ctx context.Context) (at place, err error) {

@@ -38,7 +38,7 @@ type entry struct {
 }
 
 // read returns the events from a number on. The record of a deleted or erased event has no content.
-func (s *subscription) read(ctx context.Context, anchor string, from int64) (records []keyqueue.Record, err error) {
+func (s *logSubscription) read(ctx context.Context, anchor string, from int64) (records []keyqueue.Record, err error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	b := s.subscriber.broker
@@ -58,7 +58,7 @@ func (s *subscription) read(ctx context.Context, anchor string, from int64) (rec
 }
 
 // fill gives a record its event. The key comes from the message, as on every other broker.
-func (s *subscription) fill(r *keyqueue.Record, row, edits []byte) error {
+func (s *logSubscription) fill(r *keyqueue.Record, row, edits []byte) error {
 	wire, err := stored.ReadWire(row)
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func (s *subscription) fill(r *keyqueue.Record, row, edits []byte) error {
 }
 
 // Peek implements keyqueue.Source.
-func (*tenure) Peek(content any) transport.Waiting {
+func (*reader) Peek(content any) transport.Waiting {
 	e := content.(*entry)
 	return transport.Waiting{ID: e.item.EventID, Key: e.delivery.Key}
 }
@@ -99,7 +99,7 @@ func (e *entry) message() *message.Message {
 }
 
 // Decode implements keyqueue.Source. Only one worker at a time has an entry.
-func (*tenure) Decode(ctx context.Context, content any) (*message.Message, event.Delivery) {
+func (*reader) Decode(ctx context.Context, content any) (*message.Message, event.Delivery) {
 	e := content.(*entry)
 	msg := e.first
 	if e.first = nil; msg == nil {

@@ -34,7 +34,7 @@ const lateHeartbeat = 15 * time.Second
 //go:embed sql/replicas.sql
 var replicasSQL string
 
-// offer is the cause that ends a tenure in favour of another replica.
+// offer is the cause that ends a reader in favour of another replica.
 type offer struct{ process, name string }
 
 func (o *offer) Error() string { return "the topic is offered to " + o.name }
@@ -87,7 +87,7 @@ func (b *Broker) shareOf(process *roster.Process) *share {
 	return &share{broker: b, process: process, replicas: map[string]*replica{}}
 }
 
-// run looks at the replicas until ctx ends. Every tenure calls it, and together they look once in lookIntervals.
+// run looks at the replicas until ctx ends. Every reader calls it, and together they look once in lookIntervals.
 func (s *share) run(ctx context.Context, interval time.Duration) {
 	for backoff.Sleep(ctx, interval) == nil {
 		if !s.mu.TryLock() {
@@ -104,16 +104,16 @@ func (s *share) run(ctx context.Context, interval time.Duration) {
 }
 
 func (s *share) look(ctx context.Context) error {
-	tenures := map[pair]*tenure{}
-	for _, sub := range s.broker.subscriptionsWhere(func(sub *subscription) bool { return sub.share == s }) {
-		if t := sub.tenure.Load(); t != nil {
-			if t.ending.Load() {
+	readers := map[pair]*reader{}
+	for _, sub := range s.broker.subscriptionsWhere(func(sub *logSubscription) bool { return sub.share == s }) {
+		if r := sub.reader.Load(); r != nil {
+			if r.ending.Load() {
 				return nil // the counts are about to change
 			}
-			tenures[pair{sub.config.Consumer, sub.topic}] = t
+			readers[pair{sub.config.Consumer, sub.topic}] = r
 		}
 	}
-	if len(tenures) < 2 {
+	if len(readers) < 2 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
@@ -123,7 +123,7 @@ func (s *share) look(ctx context.Context) error {
 	}, s.broker.statement(replicasSQL), lateHeartbeat.Milliseconds())
 	if err == nil {
 		s.remember(rows)
-		s.even(tenures, rows)
+		s.even(readers, rows)
 	}
 	return err
 }
@@ -154,30 +154,30 @@ func (s *share) remember(rows []declared) {
 }
 
 // even offers pairs to the replicas with the fewest, until this process is no longer above its share.
-func (s *share) even(tenures map[pair]*tenure, rows []declared) {
+func (s *share) even(readers map[pair]*reader, rows []declared) {
 	own, counts, takers := s.process.ID(), map[string]int{}, map[pair][]declared{}
 	var pairs []pair // that this process reads
 	var latest time.Time
-	for _, t := range tenures {
-		if t.began.After(latest) {
-			latest = t.began
+	for _, r := range readers {
+		if r.began.After(latest) {
+			latest = r.began
 		}
 	}
 	for _, d := range rows {
 		if d.reads {
 			counts[d.process]++
 		}
-		switch t := tenures[d.pair]; {
-		case t == nil:
+		switch r := readers[d.pair]; {
+		case r == nil:
 		case d.process == own:
 			pairs = append(pairs, d.pair)
-		case s.replicas[d.process].mayTake(d, latest, trialIntervals*t.sub.config.SaveInterval):
+		case s.replicas[d.process].mayTake(d, latest, trialIntervals*r.sub.config.SaveInterval):
 			takers[d.pair] = append(takers[d.pair], d)
 		}
 	}
 	for _, p := range pairs {
-		t := tenures[p]
-		if len(takers[p]) == 0 || t.sub.isSlow() {
+		r := readers[p]
+		if len(takers[p]) == 0 || r.sub.isSlow() {
 			continue
 		}
 		to := slices.MinFunc(takers[p], func(a, b declared) int { return counts[a.process] - counts[b.process] })
@@ -186,21 +186,21 @@ func (s *share) even(tenures map[pair]*tenure, rows []declared) {
 		}
 		counts[own]--
 		counts[to.process]++
-		r := s.replicas[to.process]
-		r.offered, r.notBefore = p, time.Now().Add(letGoAfter+2*offerIntervals*t.sub.config.SaveInterval)
-		t.sub.logger.Info("Another replica takes over the topic, so that the replicas share the work", watermill.LogFields{"replica": to.name})
-		t.ending.Store(true)
-		t.end(&to.offer)
+		taker := s.replicas[to.process]
+		taker.offered, taker.notBefore = p, time.Now().Add(letGoAfter+2*offerIntervals*r.sub.config.SaveInterval)
+		r.sub.logger.Info("Another replica takes over the topic, so that the replicas share the work", watermill.LogFields{"replica": to.name})
+		r.ending.Store(true)
+		r.end(&to.offer)
 	}
 }
 
 // mayTake requires heartbeats for the time trial, so a replica that keeps crashing gets nothing. The last must be younger than this
-// process's latest tenure, because the process may have that topic from that replica's death.
-func (r *replica) mayTake(d declared, latestTenure time.Time, trial time.Duration) bool {
-	return d.heartbeat.Sub(r.firstHeartbeat) >= trial && d.age < time.Since(latestTenure) && time.Now().After(r.notBefore)
+// process's latest reader, because the process may have that topic from that replica's death.
+func (r *replica) mayTake(d declared, latestReader time.Time, trial time.Duration) bool {
+	return d.heartbeat.Sub(r.firstHeartbeat) >= trial && d.age < time.Since(latestReader) && time.Now().After(r.notBefore)
 }
 
 // isSlow reports whether a hand-over would have to wait long for a handler or a call.
-func (s *subscription) isSlow() bool {
+func (s *logSubscription) isSlow() bool {
 	return time.Since(s.activity.LongUntil(s.topic)) < calmIntervals*s.config.SaveInterval || s.activity.Stats().Overdue > 0
 }

@@ -39,7 +39,7 @@ func (s system) declare(consumers ...string) replica {
 	b, db := s.broker(s.consumerDSN)
 	r := replica{s, b, roster.NewProcess(db, "millrace", watermill.NopLogger{}), activity.NewMonitor(db, watermill.NopLogger{})}
 	for _, name := range consumers {
-		r.process.Add(roster.Subscription{Consumer: name, Topic: "orders", Types: []string{"paid"}, Formats: map[string]int{"paid": 2}})
+		r.process.Add(roster.Entry{Consumer: name, Topic: "orders", Types: []string{"paid"}, Formats: map[string]int{"paid": 2}})
 	}
 	require.NoError(s, r.process.Declare(s.Context()))
 	return r

@@ -18,7 +18,7 @@ const (
 )
 
 // start makes the cursor of a new consumer. It tries until that has worked, and returns false if ctx ends first.
-func (s *subscription) start(ctx context.Context) bool {
+func (s *logSubscription) start(ctx context.Context) bool {
 	if s.config.Consumer == "" {
 		return true
 	}
@@ -33,7 +33,7 @@ func (s *subscription) start(ctx context.Context) bool {
 	}
 }
 
-func (s *subscription) makeCursor(ctx context.Context) error {
+func (s *logSubscription) makeCursor(ctx context.Context) error {
 	b := s.subscriber.broker
 	var exists bool
 	var now time.Time

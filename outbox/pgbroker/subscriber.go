@@ -191,8 +191,8 @@ type TopicStats struct {
 // Stats returns the progress on the topics that this subscriber reads now, sorted by topic. It does not ask the database.
 func (s *Subscriber) Stats() (all []TopicStats) {
 	for _, sub := range s.broker.subscriptionsOf(s) {
-		if t := sub.tenure.Load(); t != nil {
-			all = append(all, t.stats())
+		if r := sub.reader.Load(); r != nil {
+			all = append(all, r.stats())
 		}
 	}
 	slices.SortFunc(all, func(a, b TopicStats) int { return cmp.Compare(a.Topic, b.Topic) })

@@ -32,8 +32,8 @@ var (
 	}
 )
 
-// subscription waits for a topic's cursor, and reads the topic whenever it has the cursor.
-type subscription struct {
+// logSubscription waits for a topic's cursor, and reads the topic whenever it has the cursor.
+type logSubscription struct {
 	subscriber  *Subscriber
 	config      SubscriberConfig
 	topic       string
@@ -49,18 +49,18 @@ type subscription struct {
 
 	handlerTimeout time.Duration // 0 without process
 
-	tenure       atomic.Pointer[tenure] // nil while it waits
+	reader       atomic.Pointer[reader] // nil while it waits
 	reads, saves trouble
 }
 
-func (s *Subscriber) newSubscription(ctx context.Context, topic string, output chan<- *message.Message) *subscription {
+func (s *Subscriber) newSubscription(ctx context.Context, topic string, output chan<- *message.Message) *logSubscription {
 	config, consumer := s.config, transport.ConsumerOf(ctx, s)
 	logger := s.broker.logger.With(watermill.LogFields{"consumer": config.Consumer, "topic": topic})
 	var process *roster.Process
 	if consumer.IsOwn() && config.Consumer != "" {
 		process = consumer.Process
 	}
-	return &subscription{
+	return &logSubscription{
 		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity,
 		usersRouter: consumer.UsersRouter, permit: consumer.TopicPermit, handlerTimeout: consumer.Timeout,
 		process: process, cursor: s.newCursor(topic, process), reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
@@ -71,7 +71,7 @@ func (s *Subscriber) newSubscription(ctx context.Context, topic string, output c
 	}
 }
 
-func (s *subscription) run(ctx context.Context) {
+func (s *logSubscription) run(ctx context.Context) {
 	if !s.start(ctx) {
 		return
 	}
@@ -93,8 +93,8 @@ func (s *subscription) run(ctx context.Context) {
 	}
 }
 
-// endsTenure reports whether err means that the numbers in memory are void, or that another process reads.
-func endsTenure(err error) bool {
+// endsReader reports whether err means that the numbers in memory are void, or that another process reads.
+func endsReader(err error) bool {
 	return errors.Is(err, errTaken) || postgres.State(err) == postgres.WrongAnchor
 }
 
@@ -113,11 +113,11 @@ func (t *trouble) last() error {
 }
 
 // note records a statement's result for the log and for Health.
-func (s *subscription) note(ctx context.Context, t *trouble, err error) {
+func (s *logSubscription) note(ctx context.Context, t *trouble, err error) {
 	switch {
 	case ctx.Err() != nil:
 		return
-	case endsTenure(err):
+	case endsReader(err):
 		err = nil
 	case postgres.Demoted(err):
 		err = errors.Join(err, outbox.Reconnect(ctx, s.subscriber.broker.db))

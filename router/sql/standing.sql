@@ -1,6 +1,6 @@
 -- Finds the subscriptions whose parked events have been due for long. It leaves out the events that another process may have to take,
 -- and reads at most 1,000 rows for each subscription.
--- $1 a JSON array of roster.Subscription, $2 milliseconds. Rows: consumer, topic, seconds since the first was due. Index: inbox_due_idx.
+-- $1 a JSON array of roster.Entry, $2 milliseconds. Rows: consumer, topic, seconds since the first was due. Index: inbox_due_idx.
 select s.consumer, s.topic, extract(epoch from {{schema}}.clock() - first.due_at)::bigint
   from jsonb_to_recordset($1::text::jsonb) s(consumer text, topic text, types text[], others boolean)
  cross join lateral (

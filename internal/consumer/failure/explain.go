@@ -33,7 +33,7 @@ func (v Verdict) Explain(err error) error {
 		return fmt.Errorf("inbox: the handler ignored an error of a statement, which aborts its transaction; "+
 			"return that error, avoid it with ON CONFLICT, or run the statement in outbox.JoinTx: %w", err)
 	case Dropped:
-		return Stuck(fmt.Errorf("inbox: the handler returned nil after a cancelled statement, whose context had ended; "+
+		return Lasting(fmt.Errorf("inbox: the handler returned nil after a cancelled statement, whose context had ended; "+
 			"return that statement's error, or run it outside the transaction: %w", err))
 	case RolledBack:
 		return fmt.Errorf("inbox: the transaction ended before the inbox could commit it: %w", err)
@@ -77,16 +77,16 @@ func Infrastructure(doing string, err error) error {
 	return fmt.Errorf("inbox: %s: %w: %w", doing, ErrInfrastructure, err)
 }
 
-// Stuck marks an error for which the handler is not to blame, and which an immediate retry would not mend. The event is parked with
+// Lasting marks an error for which the handler is not to blame, and which an immediate retry would not mend. The event is parked with
 // its key at once, so that it neither dies nor stops its partition. event.Permanent and event.RetryAfter in err take precedence.
-func Stuck(err error) error { return stuck{err} }
+func Lasting(err error) error { return lasting{err} }
 
-// IsStuck reports whether err has the mark of Stuck, and nothing that takes precedence.
-func IsStuck(err error) bool { return errors.As(err, new(stuck)) && KindOf(err) == Plain }
+// IsLasting reports whether err has the mark of Lasting, and nothing that takes precedence.
+func IsLasting(err error) bool { return errors.As(err, new(lasting)) && KindOf(err) == Plain }
 
-type stuck struct{ error }
+type lasting struct{ error }
 
-func (e stuck) Unwrap() error { return e.error }
+func (e lasting) Unwrap() error { return e.error }
 
 // own marks an error that looks like an outage and is none, because the inbox's database is available.
 type own struct{ error }

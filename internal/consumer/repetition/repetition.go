@@ -28,7 +28,7 @@ type Event struct {
 
 type history struct {
 	first, last time.Time
-	doubted     time.Time     // the first failure since the last outage that Stuck has seen
+	doubted     time.Time     // the first failure since the last outage that Lasting has seen
 	reported    time.Duration // how long the event had been failing at its last report
 }
 
@@ -68,9 +68,9 @@ func Failed(e Event) time.Duration {
 	return failing
 }
 
-// Stuck notes a failure that the event may have caused itself, and reports whether such failures have lasted for 30 s.
+// Lasting notes a failure that the event may have caused itself, and reports whether such failures have lasted for 30 s.
 // The caller then parks the event, and that write also proves that the database answers.
-func Stuck(e Event) bool {
+func Lasting(e Event) bool {
 	mu.Lock()
 	defer mu.Unlock()
 	h := touch(e)
@@ -80,7 +80,7 @@ func Stuck(e Event) bool {
 	return h.last.Sub(h.doubted) >= patience
 }
 
-// Excuse notes an outage, after which the time of Stuck starts again.
+// Excuse notes an outage, after which the time of Lasting starts again.
 func Excuse(e Event) {
 	mu.Lock()
 	defer mu.Unlock()

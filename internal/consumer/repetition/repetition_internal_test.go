@@ -30,11 +30,11 @@ func TestAnEventIsReportedAfter30SecondsAndThenEverMoreRarely(t *testing.T) {
 	})
 }
 
-func TestManyFailuresFillNeitherLogNorMemoryAndHideNoStuckEvent(t *testing.T) {
+func TestManyFailuresFillNeitherLogNorMemoryAndHideNoLastingOne(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		reports := 0
 		for second := range 31 {
-			require.Equal(t, second == 30, Stuck(Event{ID: "stuck"}))
+			require.Equal(t, second == 30, Lasting(Event{ID: "lasting"}))
 			for n := range 2000 {
 				Failed(Event{Consumer: strconv.Itoa(second), ID: strconv.Itoa(n)})
 				if Failed(Event{ID: strconv.Itoa(n)}) > 0 {
@@ -45,7 +45,7 @@ func TestManyFailuresFillNeitherLogNorMemoryAndHideNoStuckEvent(t *testing.T) {
 		}
 		require.Equal(t, maxLines, reports)
 		require.LessOrEqual(t, len(recent)+len(older), 2*maxEvents)
-		Excuse(Event{ID: "stuck"})
-		require.False(t, Stuck(Event{ID: "stuck"}))
+		Excuse(Event{ID: "lasting"})
+		require.False(t, Lasting(Event{ID: "lasting"}))
 	})
 }

@@ -55,8 +55,8 @@ const (
 // declareSQL declares the subscriptions of a process, and sends a heartbeat.
 const declareSQL = `select {{schema}}.declare_consumers($1::uuid, $2::text, $3::text::jsonb)`
 
-// Subscription is one topic of a consumer, with the routes that a process has for it.
-type Subscription struct {
+// Entry describes a subscription: one topic of a consumer, with the routes that a process has for it.
+type Entry struct {
 	Consumer string   `json:"consumer"`
 	Topic    string   `json:"topic"`
 	Types    []string `json:"types"`
@@ -71,7 +71,7 @@ type Subscription struct {
 
 // declaration is an element of the argument of declare_consumers.
 type declaration struct {
-	Subscription
+	Entry
 
 	Starting bool `json:"starting"` // the database has not confirmed it yet
 	Stopped  bool `json:"stopped"`
@@ -91,7 +91,7 @@ type Process struct {
 	inserts inserts
 
 	mu            sync.Mutex
-	subscriptions []Subscription
+	subscriptions []Entry
 	answered      int // how many subscriptions the database has confirmed or refused
 	confirmed     int
 	counted       int             // how many have had their skipped events counted
@@ -109,7 +109,7 @@ func NewProcess(db *sql.DB, schema string, logger watermill.LoggerAdapter) *Proc
 }
 
 // Add adds subscriptions to the next declaration. It also brings back a withdrawn one.
-func (p *Process) Add(subscriptions ...Subscription) {
+func (p *Process) Add(subscriptions ...Entry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range subscriptions {
@@ -131,22 +131,22 @@ func (p *Process) Add(subscriptions ...Subscription) {
 func (p *Process) Declare(ctx context.Context) error { return p.signUnless(ctx, p.settled) }
 
 // Declared returns a subscription, and whether the database has its declaration. It calls Declare first.
-func (p *Process) Declared(ctx context.Context, consumer, topic string) (Subscription, bool, error) {
+func (p *Process) Declared(ctx context.Context, consumer, topic string) (Entry, bool, error) {
 	if err := p.Declare(ctx); err != nil || p.refused.Load() {
-		return Subscription{}, false, err
+		return Entry{}, false, err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	i := p.indexOf(consumer, topic)
 	if i < 0 {
-		return Subscription{}, false, nil
+		return Entry{}, false, nil
 	}
 	return p.subscriptions[i], true, nil
 }
 
 // indexOf returns the place of a subscription, or -1. The caller holds mu.
 func (p *Process) indexOf(consumer, topic string) int {
-	return slices.IndexFunc(p.subscriptions, func(s Subscription) bool { return s.Consumer == consumer && s.Topic == topic })
+	return slices.IndexFunc(p.subscriptions, func(s Entry) bool { return s.Consumer == consumer && s.Topic == topic })
 }
 
 // Live sends heartbeats until ctx ends or ended reports true. It also repeats a declaration that failed. Each heartbeat first calls
@@ -232,7 +232,7 @@ func (p *Process) Withdraw(ctx context.Context, consumer, topic string) {
 }
 
 // uncounted returns each confirmed subscription once.
-func (p *Process) uncounted() []Subscription {
+func (p *Process) uncounted() []Entry {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	added := slices.Clone(p.subscriptions[p.counted:p.confirmed])

@@ -74,7 +74,7 @@ func Owed(ctx context.Context, db postgres.Querier, schema string) ([]Skipped, e
 }
 
 // logSkips tells of the skipped events that this process has routes for.
-func (p *Process) logSkips(ctx context.Context, subscriptions []Subscription) {
+func (p *Process) logSkips(ctx context.Context, subscriptions []Entry) {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatInterval)
 	defer cancel()
 	for _, s := range subscriptions {
@@ -123,7 +123,7 @@ type Unrouted struct {
 // Skip marks the rows of events as skipped, in the transaction that has made them done. It returns the events that a live process
 // has a route for, with their types as the tables name them. It also returns the other events that have the record of a call, as
 // Attempted. The records of ownSteps do not count. If Skip returns any event, roll tx back.
-func (p *Process) Skip(ctx context.Context, tx *sql.Tx, s Subscription, events []Unrouted, ownSteps []string) (kept []Unrouted, err error) {
+func (p *Process) Skip(ctx context.Context, tx *sql.Tx, s Entry, events []Unrouted, ownSteps []string) (kept []Unrouted, err error) {
 	var ids, types pq.StringArray
 	p.mu.Lock()
 	for _, e := range events {

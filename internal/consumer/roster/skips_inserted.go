@@ -49,7 +49,7 @@ func (p *Process) InsertsSkip(consumer, topic string, e Unrouted) bool {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.subscriptions[:p.confirmed], func(s Subscription) bool {
+	return slices.ContainsFunc(p.subscriptions[:p.confirmed], func(s Entry) bool {
 		return s.Consumer == consumer && s.Topic == topic && !slices.Contains(s.Types, e.Type)
 	})
 }

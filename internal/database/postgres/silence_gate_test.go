@@ -73,7 +73,7 @@ func ends(t *testing.T, calls map[string]call, kinds ...string) {
 	defer running.Wait()
 	for _, kind := range kinds {
 		for name, call := range calls {
-			gate, through := testkit.NewProxy(t, dsn)
+			proxy, through := testkit.NewProxy(t, dsn)
 			db := open(t, kind, through)
 			db.SetMaxOpenConns(1)
 			require.NoError(t, db.Ping())
@@ -84,7 +84,7 @@ func ends(t *testing.T, calls map[string]call, kinds ...string) {
 				var back func()
 				go func() {
 					ended <- call(ctx, db, func() {
-						back = gate.Silence()
+						back = proxy.Silence()
 						time.AfterFunc(500*time.Millisecond, cancel)
 					})
 				}()
@@ -167,9 +167,9 @@ func TestTheConnectorEndsTheCallersOwnWaits(t *testing.T) {
 
 func TestStuckLoginsAreLeftBehindInBoundedNumber(t *testing.T) {
 	t.Parallel()
-	gate, dsn := testkit.NewProxy(t, testkit.DSN(t))
+	proxy, dsn := testkit.NewProxy(t, testkit.DSN(t))
 	db := open(t, "postgres", dsn)
-	back := gate.Silence()
+	back := proxy.Silence()
 	for range 100 {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		require.Error(t, postgres.Ping(ctx, db))
@@ -182,7 +182,7 @@ func TestStuckLoginsAreLeftBehindInBoundedNumber(t *testing.T) {
 
 func TestOneSilentConnectionGetsTheIdleOnesChecked(t *testing.T) {
 	t.Parallel()
-	gate, dsn := testkit.NewProxy(t, testkit.DSN(t))
+	proxy, dsn := testkit.NewProxy(t, testkit.DSN(t))
 	db := open(t, "postgres", dsn)
 	db.SetMaxIdleConns(5)
 	var held []func()
@@ -195,7 +195,7 @@ func TestOneSilentConnectionGetsTheIdleOnesChecked(t *testing.T) {
 		end()
 	}
 	require.Equal(t, 5, db.Stats().Idle)
-	gate.Silence()()
+	proxy.Silence()()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	require.ErrorIs(t, postgres.Ping(ctx, db), postgres.ErrSilent)
@@ -211,13 +211,13 @@ func TestAttendTellsAForgottenConnectionFromASlowStatement(t *testing.T) {
 	defer running.Wait()
 	for _, kind := range []string{"postgres", "pgx"} {
 		for _, want := range []error{nil, postgres.ErrSilent} {
-			gate, through := testkit.NewProxy(t, dsn)
+			proxy, through := testkit.NewProxy(t, dsn)
 			db := open(t, kind, through)
 			running.Go(func() {
 				_, err := postgres.Attend(ctx, func(ctx context.Context) (any, error) {
 					return nil, outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 						if want != nil {
-							gate.Silence()()
+							proxy.Silence()()
 						}
 						_, err := tx.ExecContext(ctx, "select pg_sleep(6.5)")
 						return err

@@ -18,7 +18,7 @@ const (
 	Permanent               // with event.Permanent
 	Postponed               // with event.RetryAfter
 	Outage                  // with an error that is not the event's fault
-	Stuck                   // with such errors for 30 s, although the database answers; or with failure.Stuck
+	Lasting                 // with such errors for 30 s, although the database answers; or with failure.Lasting
 	Blocked                 // an event of the same key is parked
 	Elsewhere               // only another process has a route for the event
 	Stopped                 // a shutdown or a rebalance has ended them
@@ -47,13 +47,13 @@ type Fate int
 
 // The message is acknowledged after each fate but Again.
 const (
-	Again      Fate = iota // nothing is stored, and the subscriber delivers the event again
-	Park                   // for another round; Park.Policy decides whether its key waits
-	ParkStuck              // for another round; its key waits
-	ParkBehind             // behind the parked event of its key
-	Leave                  // parked for the process that has a route
-	Bury                   // as a dead letter
-	Expire                 // as a dead letter, although it has a round left
+	Again       Fate = iota // nothing is stored, and the subscriber delivers the event again
+	Park                    // for another round; Park.Policy decides whether its key waits
+	ParkLasting             // for another round; its key waits
+	ParkBehind              // behind the parked event of its key
+	Leave                   // parked for the process that has a route
+	Bury                    // as a dead letter
+	Expire                  // as a dead letter, although it has a round left
 )
 
 const (
@@ -76,8 +76,8 @@ func Choose(f Facts) Fate {
 		return ParkBehind
 	case f.Result == Permanent, !f.CanPark:
 		return Bury
-	case f.Result == Stuck && (hasRound || f.MaxRounds == 0):
-		return ParkStuck
+	case f.Result == Lasting && (hasRound || f.MaxRounds == 0):
+		return ParkLasting
 	case f.LimitByTime && f.Tried >= min(retryTime+f.Waited, maxRetryTime):
 		return Bury
 	case f.LimitByTime, hasRound, f.Result == Postponed && f.Rounds < cmp.Or(f.MaxRounds, postponedRounds):

@@ -17,12 +17,12 @@ type Throttle struct {
 
 // Wait blocks until the delivery may run, or until ctx ends. untried means that the event has not failed yet. Give the reservation to Spend
 // or to Return.
-func (h Throttle) Wait(ctx context.Context, untried bool, r *Reservation) (err error) {
-	h.Return(r)
-	if r.trial, err = h.Breaker.wait(ctx, untried); err != nil {
+func (t Throttle) Wait(ctx context.Context, untried bool, r *Reservation) (err error) {
+	t.Return(r)
+	if r.trial, err = t.Breaker.wait(ctx, untried); err != nil {
 		return err
 	}
-	if err := h.Rate.wait(ctx); err != nil {
+	if err := t.Rate.wait(ctx); err != nil {
 		return err
 	}
 	r.issued = time.Now()
@@ -41,8 +41,8 @@ type Reservation struct {
 const shelfLife = time.Second
 
 // Admits reports whether the delivery may run now.
-func (h Throttle) Admits(r *Reservation) bool {
-	if open := h.Breaker.isOpen(); h.Rate == nil && !open {
+func (t Throttle) Admits(r *Reservation) bool {
+	if open := t.Breaker.isOpen(); t.Rate == nil && !open {
 		return true
 	} else if r.issued.IsZero() || open && !r.trial {
 		return false
@@ -58,9 +58,9 @@ func (h Throttle) Admits(r *Reservation) bool {
 func (r *Reservation) Spend() { r.issued = time.Time{} }
 
 // Return gives the token of an unspent reservation to the next delivery.
-func (h Throttle) Return(r *Reservation) {
+func (t Throttle) Return(r *Reservation) {
 	if !r.issued.IsZero() {
-		h.Rate.refund()
+		t.Rate.refund()
 		r.Spend()
 	}
 }

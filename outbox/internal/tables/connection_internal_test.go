@@ -37,7 +37,7 @@ func TestReceiptsAreWrittenOnceWhereverTheDirectConnectionLeads(t *testing.T) {
 			r := enterRelay(t, db)
 			acked := items(t, db, claimAll(t, r))
 
-			mine, err := NewSettler(db, own, postgres.DefaultSchema, r.Anchor).Receipts(t.Context(), acked)
+			mine, err := NewProgressStore(db, own, postgres.DefaultSchema, r.Anchor).Receipts(t.Context(), acked)
 			require.NoError(t, err)
 			for _, i := range acked {
 				require.True(t, mine[i.Event.Shard])
@@ -79,12 +79,12 @@ func TestReceiptsAreWrittenOnceIfTheDirectConnectionLosesTheAnswer(t *testing.T)
 	insertEvents(t, db, 20)
 	r := enterRelay(t, db)
 	acked := items(t, db, claimAll(t, r))
-	settler := NewSettler(db, own, postgres.DefaultSchema, r.Anchor)
-	_, err = own.statement(t.Context(), settler.settle) //nolint:sqlclosecheck // kept until the connection closes
+	progress := NewProgressStore(db, own, postgres.DefaultSchema, r.Anchor)
+	_, err = own.statement(t.Context(), progress.settle) //nolint:sqlclosecheck // kept until the connection closes
 	require.NoError(t, err)
 
 	deaf.Store(true)
-	_, err = settler.Receipts(t.Context(), acked)
+	_, err = progress.Receipts(t.Context(), acked)
 	require.NoError(t, err)
 	require.False(t, deaf.Load(), "an answer was lost")
 	require.Equal(t, 20, receiptCount(t, db))

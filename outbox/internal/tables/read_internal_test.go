@@ -172,12 +172,12 @@ func TestReadsGoThroughThePoolWhenTheDirectConnectionFails(t *testing.T) {
 
 func TestTheDirectConnectionClosesWhileTheServerIsSilent(t *testing.T) {
 	t.Parallel()
-	gate, dsn := testkit.NewProxy(t, testkit.DSN(t))
+	proxy, dsn := testkit.NewProxy(t, testkit.DSN(t))
 	own, err := NewDirect(dsn, nil)
 	require.NoError(t, err)
 	_, err = own.statement(t.Context(), "select 1") //nolint:sqlclosecheck // Close does it
 	require.NoError(t, err)
-	gate.Silence()
+	proxy.Silence()
 	require.Eventually(t, func() bool {
 		own.Close()
 		return true

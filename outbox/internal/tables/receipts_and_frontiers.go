@@ -29,8 +29,8 @@ var (
 // Every writer of receipts holds the key share lock that this statement conflicts with.
 const settleWaitSQL = `select 1 from {{schema}}.outbox_shard where shard = any($1::smallint[]) order by shard for update`
 
-// Settler writes receipts and frontiers. The owner's tokens fence every write.
-type Settler struct {
+// ProgressStore writes receipts and frontiers. The owner's tokens fence every write.
+type ProgressStore struct {
 	db                 *sql.DB
 	direct             *Direct // nil = none
 	settle, settleEach string
@@ -40,9 +40,9 @@ type Settler struct {
 	anchor             string
 }
 
-// NewSettler returns a Settler that writes only while the database has this anchor. own may be nil.
-func NewSettler(db *sql.DB, own *Direct, schema, anchor string) Settler {
-	return Settler{
+// NewProgressStore returns a ProgressStore that writes only while the database has this anchor. own may be nil.
+func NewProgressStore(db *sql.DB, own *Direct, schema, anchor string) ProgressStore {
+	return ProgressStore{
 		db: db, direct: own, settle: loadSQL(settleSQL, schema), settleEach: loadSQL(settleEachSQL, schema),
 		settleWait: loadSQL(settleWaitSQL, schema), storeFrontiers: loadSQL(storeSQL, schema),
 		releaseShards: loadSQL(releaseSQL, schema), anchor: anchor,
@@ -54,7 +54,7 @@ const directReceipts = 500
 
 // Receipts writes the receipts of acknowledged events. Either all events have a parked row, or none has. It returns the shards
 // that the relay still owns, and writes nothing in the others.
-func (s Settler) Receipts(ctx context.Context, items []*engine.Item) (mine map[int16]bool, err error) {
+func (s ProgressStore) Receipts(ctx context.Context, items []*engine.Item) (mine map[int16]bool, err error) {
 	if slices.ContainsFunc(items, func(i *engine.Item) bool { return i.Parked != nil || i.Doubtful }) {
 		return s.again(ctx, items, func(i *engine.Item) bool { return i.Doubtful })
 	}
@@ -120,7 +120,7 @@ func (a *array) add(n int64) {
 func (a array) text() string { return string(a) + "}" }
 
 // settleArgs returns the parameters of settle.sql.
-func (s Settler) settleArgs(items []*engine.Item) []any {
+func (s ProgressStore) settleArgs(items []*engine.Item) []any {
 	owners := make([]*engine.Shard, len(items))
 	rows := map[engine.Place]*receiptRow{}
 	var r *receiptRow
@@ -156,7 +156,7 @@ func (s Settler) settleArgs(items []*engine.Item) []any {
 // again writes the receipts that do not exist yet. First it waits until an earlier write of the doubtful events, whose answer was
 // lost, has ended. Otherwise its receipts would be invisible and written twice. A pooler can still deliver the earlier write after
 // its retry, so a query that counts receipts must count distinct positions.
-func (s Settler) again(ctx context.Context, items []*engine.Item, doubtful func(*engine.Item) bool) (mine map[int16]bool, err error) {
+func (s ProgressStore) again(ctx context.Context, items []*engine.Item, doubtful func(*engine.Item) bool) (mine map[int16]bool, err error) {
 	var shards []int64
 	for _, i := range items {
 		if doubtful(i) {
@@ -172,7 +172,7 @@ func (s Settler) again(ctx context.Context, items []*engine.Item, doubtful func(
 }
 
 // each writes receipts with a separate check for every event.
-func (s Settler) each(ctx context.Context, items []*engine.Item) (mine map[int16]bool, err error) {
+func (s ProgressStore) each(ctx context.Context, items []*engine.Item) (mine map[int16]bool, err error) {
 	n := len(items)
 	owners := make([]*engine.Shard, n)
 	of, positions, partitions, offsets, attempts := make([]int64, n), make([]int64, n), make([]int64, n), make([]int64, n), make([]int64, n)
@@ -230,16 +230,16 @@ func shardSet(ctx context.Context, db *sql.DB, query string, args ...any) (map[i
 }
 
 // Store writes the settled frontiers, where the next owner resumes.
-func (s Settler) Store(ctx context.Context, shards []engine.TokenFrontier) error {
+func (s ProgressStore) Store(ctx context.Context, shards []engine.TokenFrontier) error {
 	return s.exec(ctx, s.direct, "store how far the shards are read", s.storeFrontiers, shards)
 }
 
 // Release gives shards back.
-func (s Settler) Release(ctx context.Context, shards []engine.TokenFrontier) error {
+func (s ProgressStore) Release(ctx context.Context, shards []engine.TokenFrontier) error {
 	return s.exec(ctx, nil, "release shards", s.releaseShards, shards)
 }
 
-func (s Settler) exec(ctx context.Context, direct *Direct, what, query string, of []engine.TokenFrontier) error {
+func (s ProgressStore) exec(ctx context.Context, direct *Direct, what, query string, of []engine.TokenFrontier) error {
 	if len(of) == 0 {
 		return nil
 	}

@@ -24,13 +24,13 @@ func TestReceiptsUnderAnOldTokenAreNotWritten(t *testing.T) {
 	now := claimAll(t, second, first.RelayID)
 	require.Len(t, now, 64)
 
-	settler := NewSettler(db, nil, postgres.DefaultSchema, first.Anchor)
-	mine, err := settler.Receipts(t.Context(), items(t, db, old))
+	progress := NewProgressStore(db, nil, postgres.DefaultSchema, first.Anchor)
+	mine, err := progress.Receipts(t.Context(), items(t, db, old))
 	require.NoError(t, err)
 	require.Empty(t, mine)
 	require.Zero(t, receiptCount(t, db))
 
-	mine, err = settler.Receipts(t.Context(), items(t, db, now))
+	mine, err = progress.Receipts(t.Context(), items(t, db, now))
 	require.NoError(t, err)
 	require.NotEmpty(t, mine)
 	require.Equal(t, 20, receiptCount(t, db))
@@ -45,13 +45,13 @@ func TestFrontiersOfAStaleOwnerAreNotStored(t *testing.T) {
 	old := claimAll(t, first)
 	second := enterRelay(t, db)
 	claimAll(t, second, first.RelayID)
-	settler := NewSettler(db, nil, postgres.DefaultSchema, first.Anchor)
+	progress := NewProgressStore(db, nil, postgres.DefaultSchema, first.Anchor)
 	var ahead []engine.TokenFrontier
 	for _, s := range old {
 		ahead = append(ahead, engine.TokenFrontier{Token: s.Token, Frontier: engine.Frontier{Snapshot: "9:9:", Position: 99}, Well: true})
 	}
-	require.NoError(t, settler.Store(t.Context(), ahead))
-	require.NoError(t, settler.Release(t.Context(), ahead))
+	require.NoError(t, progress.Store(t.Context(), ahead))
+	require.NoError(t, progress.Release(t.Context(), ahead))
 	require.Zero(t, testkit.Scan[int](t, db, `select max(frontier_position) from millrace.outbox_shard`))
 	require.Equal(t, 64, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_shard where relay_id = $1`, second.RelayID))
 }
@@ -64,7 +64,7 @@ func TestReceiptsThatMeetATakeoverInProgressAreNotWritten(t *testing.T) {
 	first := enterRelay(t, db)
 	acked := items(t, db, claimAll(t, first))
 	require.Empty(t, duringTakeover(t, db, first, func() (map[int16]bool, error) {
-		return NewSettler(db, nil, postgres.DefaultSchema, first.Anchor).Receipts(context.Background(), acked)
+		return NewProgressStore(db, nil, postgres.DefaultSchema, first.Anchor).Receipts(context.Background(), acked)
 	}))
 	require.Zero(t, receiptCount(t, db))
 }
@@ -106,7 +106,7 @@ func TestAClaimIsHeldUnderItsOwnTokenWhoeverTookOverSince(t *testing.T) {
 	for _, c := range got {
 		stale.Adopt(c)
 	}
-	mine, err := NewSettler(db, nil, postgres.DefaultSchema, first.Anchor).Receipts(t.Context(), items(t, db, stale.Shards))
+	mine, err := NewProgressStore(db, nil, postgres.DefaultSchema, first.Anchor).Receipts(t.Context(), items(t, db, stale.Shards))
 	require.NoError(t, err)
 	require.Empty(t, mine)
 	require.Zero(t, receiptCount(t, db))
@@ -161,10 +161,10 @@ func TestClaimDoesNotTakeWhatWasClaimedWhileItWasOnItsWay(t *testing.T) {
 			prepare(t, db)
 			slow, quick := enterRelay(t, db), enterRelay(t, db)
 			// The slow one takes its snapshot and stops at the clock, before it locks any shard.
-			gate, err := db.Conn(t.Context())
+			barrier, err := db.Conn(t.Context())
 			require.NoError(t, err)
-			defer gate.Close()
-			testkit.Exec(t, gate, `select pg_advisory_lock(7)`)
+			defer barrier.Close()
+			testkit.Exec(t, barrier, `select pg_advisory_lock(7)`)
 			testkit.Exec(t, db, `create or replace function millrace.clock() returns timestamptz language plpgsql volatile as $$ begin
 				if current_setting('application_name') = 'slow' then perform pg_advisory_xact_lock_shared(7); end if;
 				return clock_timestamp(); end $$`)
@@ -184,7 +184,7 @@ func TestClaimDoesNotTakeWhatWasClaimedWhileItWasOnItsWay(t *testing.T) {
 			}()
 			testkit.AwaitLocks(t, db, 1)
 			require.Len(t, claimAll(t, quick), 64)
-			testkit.Exec(t, gate, `select pg_advisory_unlock(7)`)
+			testkit.Exec(t, barrier, `select pg_advisory_unlock(7)`)
 			require.Zero(t, <-taken)
 			require.Equal(t, 64, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_shard where relay_id = $1`, quick.RelayID))
 		})
@@ -198,9 +198,9 @@ func TestReceiptsWrittenTwiceAreHarmless(t *testing.T) {
 	insertEvents(t, db, 20)
 	r := enterRelay(t, db)
 	acked := items(t, db, claimAll(t, r))
-	settler := NewSettler(db, nil, postgres.DefaultSchema, r.Anchor)
+	progress := NewProgressStore(db, nil, postgres.DefaultSchema, r.Anchor)
 	for range 2 {
-		mine, err := settler.Receipts(t.Context(), acked)
+		mine, err := progress.Receipts(t.Context(), acked)
 		require.NoError(t, err)
 		require.NotEmpty(t, mine)
 		testEngine().Unsettle(acked) // the answer was lost
@@ -215,7 +215,7 @@ func TestReceiptIsNotWrittenForAnotherEventAtThePosition(t *testing.T) {
 	r := enterRelay(t, db)
 	acked := items(t, db, claimAll(t, r))
 	testkit.Exec(t, db, `update millrace.outbox set event_id = 'another' where event_id = 'id-2'`)
-	mine, err := NewSettler(db, nil, postgres.DefaultSchema, r.Anchor).Receipts(t.Context(), acked)
+	mine, err := NewProgressStore(db, nil, postgres.DefaultSchema, r.Anchor).Receipts(t.Context(), acked)
 	require.NoError(t, err)
 	require.NotEmpty(t, mine)
 	require.Equal(t, 1, receiptCount(t, db))
@@ -229,12 +229,12 @@ func TestNothingWorksUnderAnotherIncarnation(t *testing.T) {
 	r := enterRelay(t, db)
 	shards := claimAll(t, r)
 	acked := items(t, db, shards)
-	settler := NewSettler(db, nil, postgres.DefaultSchema, r.Anchor)
+	progress := NewProgressStore(db, nil, postgres.DefaultSchema, r.Anchor)
 	promote(t, db)
 
 	_, err := NewReader(db, nil, postgres.DefaultSchema, r.Anchor).read(t.Context(), plan(shards, 10))
 	require.ErrorIs(t, err, ErrAnchor)
-	mine, err := settler.Receipts(t.Context(), acked)
+	mine, err := progress.Receipts(t.Context(), acked)
 	require.NoError(t, err)
 	require.Empty(t, mine)
 	require.Zero(t, receiptCount(t, db))
@@ -246,8 +246,8 @@ func TestNothingWorksUnderAnotherIncarnation(t *testing.T) {
 	require.NoError(t, NewLaneStore(db, postgres.DefaultSchema, r.Anchor).Write(t.Context(), held, nil))
 	require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_lane`))
 	ahead := []engine.TokenFrontier{{Token: shards[0].Token, Frontier: engine.Frontier{Snapshot: "9:9:", Position: 99}, Well: true}}
-	require.NoError(t, settler.Store(t.Context(), ahead))
-	require.NoError(t, settler.Release(t.Context(), ahead))
+	require.NoError(t, progress.Store(t.Context(), ahead))
+	require.NoError(t, progress.Release(t.Context(), ahead))
 	require.Zero(t, testkit.Scan[int](t, db, `select max(frontier_position) from millrace.outbox_shard`))
 	require.Equal(t, 64, testkit.Scan[int](t, db, `select count(relay_id) from millrace.outbox_shard`))
 	c, err := r.Renew(t.Context(), []string{})

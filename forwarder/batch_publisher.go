@@ -20,9 +20,9 @@ import (
 // errNotPublished is the result for an event whose middlewares returned without publishing it.
 var errNotPublished = errors.New("a middleware returned without publishing the event")
 
-// carrierPublisher is the publisher that Watermill's forwarder component calls. A carrier is a message that refers to a batch.
-// carrierPublisher looks the batch up, sends its events and reports the result of each to the outbox.
-type carrierPublisher struct {
+// batchPublisher is the publisher that Watermill's forwarder component calls. Each message that it gets names a batch.
+// batchPublisher looks the batch up, sends its events and reports the result of each to the outbox.
+type batchPublisher struct {
 	source   *outbox.Subscriber
 	out      message.Publisher
 	producer Producer // nil if out is not a Producer, or if middlewares need single events
@@ -41,8 +41,8 @@ type carrierPublisher struct {
 	logged  time.Time         // by logFallback
 }
 
-func newCarrierPublisher(source *outbox.Subscriber, out message.Publisher, middlewares []message.HandlerMiddleware) *carrierPublisher {
-	p := &carrierPublisher{source: source, out: out, refused: map[string]uint64{}, failed: map[string]bool{}}
+func newBatchPublisher(source *outbox.Subscriber, out message.Publisher, middlewares []message.HandlerMiddleware) *batchPublisher {
+	p := &batchPublisher{source: source, out: out, refused: map[string]uint64{}, failed: map[string]bool{}}
 	if producer, ok := out.(Producer); ok && len(middlewares) == 0 {
 		p.producer = producer
 	}
@@ -55,11 +55,11 @@ func newCarrierPublisher(source *outbox.Subscriber, out message.Publisher, middl
 	return p
 }
 
-// Publish forwards the batches that the carriers refer to. It fails only if a carrier refers to no batch. The results of the
+// Publish forwards the batches that the messages name. It fails only if a message names no batch. The results of the
 // events go to the outbox, which decides whether to send them again.
-func (p *carrierPublisher) Publish(_ string, carriers ...*message.Message) error {
-	for _, carrier := range carriers {
-		b, err := p.source.Resolve(carrier)
+func (p *batchPublisher) Publish(_ string, msgs ...*message.Message) error {
+	for _, msg := range msgs {
+		b, err := p.source.Resolve(msg)
 		if err != nil {
 			return err
 		}
@@ -69,9 +69,9 @@ func (p *carrierPublisher) Publish(_ string, carriers ...*message.Message) error
 }
 
 // Close does nothing, because the caller of NewForwarder owns the real publisher.
-func (p *carrierPublisher) Close() error { return nil }
+func (p *batchPublisher) Close() error { return nil }
 
-func (p *carrierPublisher) forward(b *outbox.Batch) {
+func (p *batchPublisher) forward(b *outbox.Batch) {
 	done := false
 	defer func() {
 		if !done { // A publisher or a middleware panicked. Later batches must not overtake this one.
@@ -83,7 +83,7 @@ func (p *carrierPublisher) forward(b *outbox.Batch) {
 	done = true
 }
 
-func (p *carrierPublisher) forwardInOrder(b *outbox.Batch) {
+func (p *batchPublisher) forwardInOrder(b *outbox.Batch) {
 	if p.producer == nil {
 		if p.awaitEarlier(b) {
 			p.forwardEach(b)
@@ -135,7 +135,7 @@ func (p *carrierPublisher) forwardInOrder(b *outbox.Batch) {
 }
 
 // awaitEarlier waits for the earlier batches of the topic, and reports whether the batch may be sent.
-func (p *carrierPublisher) awaitEarlier(b *outbox.Batch) bool {
+func (p *batchPublisher) awaitEarlier(b *outbox.Batch) bool {
 	if b.Wait(b.Context()) != nil || p.isRefused(b) {
 		return false
 	}
@@ -148,7 +148,7 @@ func (p *carrierPublisher) awaitEarlier(b *outbox.Batch) bool {
 }
 
 // forwardEach gives the publisher one event in each call.
-func (p *carrierPublisher) forwardEach(b *outbox.Batch) {
+func (p *batchPublisher) forwardEach(b *outbox.Batch) {
 	sent, alone := make([]bool, b.Len()), 0
 	if p.parallelism < 2 {
 		alone = b.Len()
@@ -165,7 +165,7 @@ func (p *carrierPublisher) forwardEach(b *outbox.Batch) {
 }
 
 // forwardOneByOne sends and marks each event that is false in sent. It stops at the first that fails, and then returns false.
-func (p *carrierPublisher) forwardOneByOne(b *outbox.Batch, sent []bool) bool {
+func (p *batchPublisher) forwardOneByOne(b *outbox.Batch, sent []bool) bool {
 	for i := range sent {
 		if sent[i] {
 			continue
@@ -185,7 +185,7 @@ func (p *carrierPublisher) forwardOneByOne(b *outbox.Batch, sent []bool) bool {
 	return true
 }
 
-func (p *carrierPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {
+func (p *batchPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {
 	if err := b.Context().Err(); err != nil {
 		return event.Receipt{}, event.ErrNotAttempted
 	}
@@ -207,7 +207,7 @@ func (p *carrierPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (ev
 	return receipt, guard.Safe(err)
 }
 
-func (p *carrierPublisher) publish(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {
+func (p *batchPublisher) publish(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {
 	msg, err := p.outgoing(msg)
 	if err != nil {
 		return event.Receipt{}, err
@@ -232,7 +232,7 @@ func (p *carrierPublisher) publish(b *outbox.Batch, msg *message.Message) (event
 }
 
 // outgoing returns the message as the publisher gets it.
-func (p *carrierPublisher) outgoing(msg *message.Message) (*message.Message, error) {
+func (p *batchPublisher) outgoing(msg *message.Message) (*message.Message, error) {
 	if p.pack {
 		return header.Pack(msg)
 	}
@@ -240,13 +240,13 @@ func (p *carrierPublisher) outgoing(msg *message.Message) (*message.Message, err
 	return msg, nil
 }
 
-func (p *carrierPublisher) isRefused(b *outbox.Batch) bool {
+func (p *batchPublisher) isRefused(b *outbox.Batch) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return b.Generation() <= p.refused[b.Topic()]
 }
 
-func (p *carrierPublisher) refuse(b *outbox.Batch) {
+func (p *batchPublisher) refuse(b *outbox.Batch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.refused[b.Topic()] = max(p.refused[b.Topic()], b.Generation())
@@ -254,7 +254,7 @@ func (p *carrierPublisher) refuse(b *outbox.Batch) {
 }
 
 // takeFailure reports whether the topic's last batch failed, and forgets that.
-func (p *carrierPublisher) takeFailure(topic string) bool {
+func (p *batchPublisher) takeFailure(topic string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	failed := p.failed[topic]
