@@ -178,9 +178,15 @@ func (s *eventSearch) candidates(ctx context.Context, search inspection.Search) 
 	case s.uuid != "":
 		ids = []string{s.uuid} // a UUID is usually the event_id
 	}
-	for below := int64(math.MaxInt64); below > 0 && len(ids) < maxCandidates && err == nil; {
+	found, err := having(ctx, search, inspection.Headers{Correlation: s.correlation, Cause: s.cause, UUID: s.uuid}, math.MaxInt)
+	return append(ids, found...), err
+}
+
+// having reads the outbox from its end, in at most so many steps of inspection.Search.Having.
+func having(ctx context.Context, search inspection.Search, h inspection.Headers, steps int) (ids []string, err error) {
+	for below := int64(math.MaxInt64); steps > 0 && below > 0 && len(ids) < maxCandidates && err == nil; steps-- {
 		var found []string
-		found, below, err = search.Having(ctx, inspection.Headers{Correlation: s.correlation, Cause: s.cause, UUID: s.uuid}, below, maxCandidates-len(ids))
+		found, below, err = search.Having(ctx, h, below, maxCandidates-len(ids))
 		ids = append(ids, found...)
 	}
 	return ids, err

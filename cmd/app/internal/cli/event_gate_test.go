@@ -60,6 +60,10 @@ func TestEventsAreFoundByTheStartOfAnIDByCorrelationAndByCause(t *testing.T) {
 	require.Regexp(t, "caused .*mail-order-10", byUUID.stdout)
 	require.Regexp(t, "(?s)"+order+".*event search --uuid logged", byUUID.stderr)
 	require.Empty(t, do(0, "event", "trace", "other").stderr, "an event_id goes before a UUID")
+
+	testkit.Exec(t, db, `insert into millrace.outbox (position, event_id, topic) overriding system value
+		select n * 1e9, 'later-' || n, 'orders' from generate_series(1, 10) n`)
+	require.Contains(t, do(5, "event", "trace", "logged").stderr, "event search --uuid logged", "a trace does not read the whole outbox")
 }
 
 func TestACustomersEventsAreFoundInTheOutbox(t *testing.T) {

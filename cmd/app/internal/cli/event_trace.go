@@ -26,7 +26,8 @@ func newEventTrace(a *app) *cobra.Command {
 It names the event's cause, and the events that it caused when it was written or handled. It also finds events that only
 an inbox knows. A unique start of a UUID is enough, with at least eight characters.
 
-If no event has that id, the command reads the whole outbox for a message with that UUID. Of several, it shows the oldest.
+If no event has that id, the command looks for a message with that UUID among the newest 500,000 events. Of several, it
+shows the oldest. "event search --uuid" reads the whole outbox.
 
 With the setting peers, it follows the event into each peer, and on to at most %d events that it caused over %d hops. A
 peer that does not answer is shown as unknown.
@@ -108,17 +109,20 @@ func (t tracer) trace(ctx context.Context, id string) (traceReport, error) {
 	case len(longer) > 0 && id != "":
 		return r, fmt.Errorf("event %q: %w. Ids that start so: %q", id, command.ErrNotFound, longer)
 	}
-	return r, fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %s",
-		id, command.ErrNotFound, usertext.ShellWord(id))
+	return r, fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %s\n"+
+		"For the UUID of an older message, try:\n  millrace event search --uuid %[3]s", id, command.ErrNotFound, usertext.ShellWord(id))
 }
+
+// uuidSteps limits the search for a UUID, because a script that waits for an event asks for an unknown id again and again.
+const uuidSteps = 10
 
 // traceUUID traces the oldest event whose message has that UUID. Later ones are usually its copies.
 func (t tracer) traceUUID(ctx context.Context, messageUUID string) (traceReport, error) {
 	if messageUUID == "" {
 		return traceReport{}, nil
 	}
-	ids, err := (&eventSearch{uuid: messageUUID}).candidates(ctx, inspection.Search{DB: t.db, Schema: t.config.Schema})
-	if ids = slices.DeleteFunc(ids, func(id string) bool { return id == messageUUID }); err != nil || len(ids) == 0 {
+	ids, err := having(ctx, inspection.Search{DB: t.db, Schema: t.config.Schema}, inspection.Headers{UUID: messageUUID}, uuidSteps)
+	if err != nil || len(ids) == 0 {
 		return traceReport{}, err
 	}
 	oldest := ids[len(ids)-1]
