@@ -168,6 +168,9 @@ func (r *refillRun) asJob(ctx context.Context, haltable bool, work func(context.
 
 // handOver leaves all keys to the consumer.
 func (r *refillRun) handOver(ctx context.Context) error {
+	if err := r.awaitAhead(ctx); err != nil {
+		return err
+	}
 	if err := r.releaseAll(ctx); err != nil {
 		return err
 	}

@@ -1,6 +1,8 @@
 package ledger
 
 import (
+	"context"
+
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
@@ -45,5 +47,44 @@ func (p *refillPlan) lineUpKeyless() {
 func (p *refillPlan) warnOfUnordered() {
 	if p.keyless.lacking > 0 && !p.inbox.Ordered {
 		p.warn("The refill has %s without a key. Such events run in any order, and newer ones do not wait for them.", prose.Count(p.keyless.lacking, "event"))
+	}
+}
+
+// paceKeyless applies MaxWaiting among the events of lineUpKeyless, which can be the whole topic. It gives them to the consumer in
+// parts, and leaves the last part in k.
+func (r *refillRun) paceKeyless(ctx context.Context, c *chunk, k *lostKey) error {
+	if k.key == nil || *k.key != columns.NoKey || r.request.Handled {
+		return nil
+	}
+	for {
+		if err := r.awaitAhead(ctx); err != nil { // an interrupted refill may have left a part too
+			return err
+		}
+		if err := r.wait(ctx); err != nil || len(k.events) <= r.room {
+			return err
+		}
+		part := k.events[:r.room]
+		k.events, r.room = k.events[r.room:], 0
+		if err := r.extend(ctx, c, part); err != nil {
+			return err
+		}
+		if err := r.flush(ctx, c); err != nil {
+			return err
+		}
+		if err := r.inbox.SendAhead(ctx, r.order.Place(part[len(part)-1])); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitAhead waits until the consumer has finished a part of paceKeyless.
+func (r *refillRun) awaitAhead(ctx context.Context) error {
+	for {
+		if has, err := r.inbox.HasAhead(ctx); err != nil || !has {
+			return err
+		}
+		if err := r.pause(ctx); err != nil {
+			return err
+		}
 	}
 }

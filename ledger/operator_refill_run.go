@@ -198,13 +198,11 @@ func (r *refillRun) fill(ctx context.Context, keys []*lostKey) error {
 				return err
 			}
 		}
-		for _, e := range k.events {
-			if r.full(&c) {
-				if err := r.flush(ctx, &c); err != nil {
-					return err
-				}
-			}
-			c.add(e)
+		if err := r.paceKeyless(ctx, &c, k); err != nil {
+			return err
+		}
+		if err := r.extend(ctx, &c, k.events); err != nil {
+			return err
 		}
 		if r.room -= len(k.events); k.key != nil {
 			r.room-- // the first one
@@ -212,6 +210,19 @@ func (r *refillRun) fill(ctx context.Context, keys []*lostKey) error {
 		}
 	}
 	return r.flush(ctx, &c)
+}
+
+// extend adds events to a chunk, and flushes it whenever it is full.
+func (r *refillRun) extend(ctx context.Context, c *chunk, events []refill.Event) error {
+	for _, e := range events {
+		if r.full(c) {
+			if err := r.flush(ctx, c); err != nil {
+				return err
+			}
+		}
+		c.add(e)
+	}
+	return nil
 }
 
 // flush puts a chunk, reports the progress and empties the chunk.
@@ -343,12 +354,17 @@ func (r *refillRun) wait(ctx context.Context) error {
 		if r.room = r.request.MaxWaiting - waiting; r.room > 0 {
 			break
 		}
-		if err := r.checkUptake(ctx); err != nil {
-			return err
-		}
-		if err := r.lease.Wait(ctx, refillPoll); err != nil {
+		if err := r.pause(ctx); err != nil {
 			return err
 		}
 	}
 	return ctx.Err()
+}
+
+// pause gives the consumer a moment.
+func (r *refillRun) pause(ctx context.Context) error {
+	if err := r.checkUptake(ctx); err != nil {
+		return err
+	}
+	return r.lease.Wait(ctx, refillPoll)
 }

@@ -3,6 +3,7 @@
 package again_test
 
 import (
+	"context"
 	"strconv"
 	"testing"
 	"time"
@@ -62,6 +63,55 @@ func TestNewEventsWithoutKeysFollowARefillAndThenLeaveTheInbox(t *testing.T) {
 			f.awaitDone(4)
 			require.Equal(testkit.Promise(t), []int{1, 2, -1, -2, -3, 4}, testkit.Column[int](t, f.db, "select n from effect order by seq"))
 			require.Empty(t, errorsWith(log, ""))
+		})
+	}
+}
+
+func TestARebuildWithoutKeysPausesAtMaxWaitingAndKeepsTheOrder(t *testing.T) {
+	t.Parallel()
+	for name, config := range map[string]handlers.ConsumerConfig{"first stage": {NoTransaction: true}, "second stage": {}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t, 0)
+			writer := f.pipeline(watermill.NopLogger{})
+			testkit.Run(t, writer)
+			var want []int
+			publish := func(events int) {
+				for range events {
+					want = append(want, len(want))
+					require.NoError(t, writer.Publisher().Publish(f.Topic, message.NewMessage(watermill.NewUUID(), []byte(strconv.Itoa(len(want)-1)))))
+				}
+				require.NoError(t, writer.Flush(t.Context()))
+			}
+			publish(14)
+			l, err := ledger.New(testkit.Open(t, "pgx", f.Operator), ledger.Config{}, nil)
+			require.NoError(t, err)
+			ended := make(chan error, 1)
+			rebuild := func(ctx context.Context) {
+				_, err := l.Refill(ctx, ledger.RefillRequest{Consumer: f.Consumer, Topic: f.Topic, New: true, MaxWaiting: 3, By: inbox.By{Actor: "ann", Reason: "r"}})
+				ended <- err
+			}
+			ctx, interrupt := context.WithCancel(t.Context())
+			defer interrupt()
+			go rebuild(ctx)
+			f.await("exists (select from millrace.inbox where due_at <= millrace.clock())")
+			require.Equal(t, 4, f.count("millrace.inbox"), "three wait, and one holds newer events back")
+			interrupt()
+			require.Error(t, testkit.Receive(t, ended))
+
+			go rebuild(t.Context())
+			f.await("count(*) > 4 from millrace.inbox")
+			publish(2)
+			f.onRouter(f.pipeline(watermill.NopLogger{}), config, func(msg *message.Message) error {
+				n, err := strconv.Atoi(string(msg.Payload))
+				if err != nil {
+					return err
+				}
+				return note(msg.Context(), f.db, n)
+			})
+			f.awaitDone(len(want))
+			require.NoError(t, testkit.Receive(t, ended))
+			require.Equal(testkit.Promise(t), want, testkit.Column[int](t, f.db, "select n from effect order by seq"))
 		})
 	}
 }
