@@ -130,7 +130,7 @@ func originalOf(l archive.Line) string {
 	case l.Text(archive.AdoptedRowKey) == l.EventID:
 		return l.Text(event.IDKey)
 	}
-	return cmp.Or(header.OriginalOf(l.EventID, l.Text(header.PoisonedIDKey)), l.Text(event.CorrectsIDKey))
+	return cmp.Or(header.OriginalOf(l.EventID, l.Text), l.Text(event.CorrectsIDKey))
 }
 
 func (a *archives) selects(l archive.Line) bool {

@@ -186,3 +186,20 @@ func TestADamagedFileIsReportedAndAnEditedOneStaysRefused(t *testing.T) {
 	_, err = retention.Restore(t.Context(), testkit.Migrated(t), retention.RestoreConfig{Archive: r.dir}, by)
 	require.ErrorIs(t, err, retention.ErrArchive)
 }
+
+func TestAPoisonCopyWithADerivedIDIsListedWhileTheOutboxHasIt(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.exec(`with listed as (insert into millrace.outbox_copy values ('00000000-0000-5000-8000-', 'a') returning *)
+		insert into millrace.outbox (event_id, topic, payload, metadata, created_at)
+		select id_prefix || '000000000001', 'poison', convert_to($1, 'UTF8'),
+		       jsonb_build_object('millrace_poisoned_id', original, 'millrace_copy_prefix', id_prefix), now() - interval '1 day' from listed`, secret)
+	r.send()
+	r.archive(nil)
+	require.Equal(t, "0", r.text("select count(*) from millrace.outbox_copy"))
+	_, err := retention.Restore(t.Context(), r.db, retention.RestoreConfig{Archive: r.dir}, by)
+	require.NoError(t, err)
+	require.Equal(t, "a", r.text("select original from millrace.outbox_copy"))
+	r.erase(erasure.Request{EventIDs: []string{"a"}})
+	require.Empty(t, r.holders(secret))
+}

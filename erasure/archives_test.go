@@ -13,14 +13,15 @@ func TestPoisonCopiesAreErasedInArchivesAndInboxes(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	const write = `insert into millrace.outbox (event_id, topic, payload, metadata, created_at)
-		values ($1, 'poison', convert_to($2, 'UTF8'), '{"millrace_poisoned_id": "a"}', now() - interval '1 day')`
-	r.exec(write, header.CopyID("a", header.AssignID()), secret)
-	r.exec(write, "archived-follow-up", other)
+		values ($1, 'poison', convert_to($2, 'UTF8'), jsonb_build_object('millrace_poisoned_id', 'a', 'millrace_copy_prefix', $3::text), now() - interval '1 day')`
+	prefix := header.CopyPrefix("a")
+	r.exec(write, header.CopyID("a", header.AssignID()), secret, prefix)
+	r.exec(write, "archived-follow-up", other, prefix)
 	r.send()
 	r.archive(nil)
-	r.exec(write, "dead-end-follow-up", other)
+	r.exec(write, "dead-end-follow-up", other, prefix)
 	theirs := delivery("mails", header.CopyID("a", header.AssignID()))
-	theirs.Headers[header.PoisonedIDKey] = "a"
+	theirs.Headers[header.PoisonedIDKey], theirs.Headers[header.CopyPrefixKey] = "a", prefix
 	r.bury(theirs)
 
 	report := r.erase(erasure.Request{EventIDs: []string{"a"}, Discard: true})

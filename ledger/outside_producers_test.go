@@ -16,13 +16,14 @@ func TestAPoisonCopyThatIsPutBackOnItsTopicIsNoFinding(t *testing.T) {
 		('copy', $2, 'a', jsonb_build_object('topic_poisoned', $1::text)), ('misplaced', $2, 'a', '{"topic_poisoned": "another"}')`, s.topic, poison)
 	s.relay()
 	theirs := headers.CopyID("failed", headers.AssignID())
+	link := []string{headers.PoisonedIDKey, "failed", headers.CopyPrefixKey, headers.IDPrefix(theirs), headers.PoisonedTopicKey, s.topic}
 	s.produce(
 		s.record("copy", "a"),
-		s.record(theirs, "a", headers.PoisonedIDKey, "failed"),
+		s.record(theirs, "a", link...),
 		s.record("copy", "altered"),
-		s.record(theirs, "altered", headers.PoisonedIDKey, "failed"),
+		s.record(theirs, "altered", link...),
 		s.record("misplaced", "a", headers.PoisonedTopicKey, s.topic),
-		s.record("stray", "a", headers.PoisonedIDKey, "failed", headers.PoisonedTopicKey, s.topic),
+		s.record("stray", "a", link...),
 	)
 	extra := "extra_in_topic " + s.topic + "/0/"
 	require.Equal(t, []string{extra + "3", extra + "4", extra + "5", extra + "6"}, found(s.run(s.bare())))

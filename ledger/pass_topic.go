@@ -209,7 +209,7 @@ func newRecord(p *partition, k *kgo.Record) record {
 		rec.aggregateType, rec.id, rec.version = headerOf(k, event.AggregateTypeKey), headerOf(k, event.AggregateIDKey), version
 	}
 	rec.eventType, rec.adoptedRow = headerOf(k, event.TypeKey), headerOf(k, "adopted_row")
-	rec.original = header.OriginalOf(rec.eventID, headerOf(k, header.PoisonedIDKey))
+	rec.original = header.OriginalOf(rec.eventID, func(key string) string { return headerOf(k, key) })
 	return rec
 }
 

@@ -94,7 +94,7 @@ var (
 		"retention_archive", "retention_cleaner", "retention_pace", "outbox_carrier",
 		"ledger_exception", "ledger_failure", "ledger_operation", "ledger_proof", "ledger_tally",
 		"ledger_current", "ledger_history", "ledger_listing",
-		"outbox_log", "inbox_cursor", "inbox_lag", "inbox_stuck",
+		"outbox_log", "inbox_cursor", "inbox_lag", "inbox_stuck", "outbox_copy",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "ledger_tally_id_seq", "outbox_parked_entry_seq",
@@ -162,6 +162,7 @@ var rights = map[Purpose][]Right{
 		on("outbox", "SELECT", "position event_id topic aggregate_type aggregate_id aggregate_version event_type shard created_at"),
 		on(writtenBefore, "EXECUTE"),          // for a copy, and for the follow-ups of an event that is handled again
 		on("outbox_shard", "SELECT", "shard"), // for the order of events without a key
+		on("outbox_copy", "INSERT"),
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),
 		on("outbox_timer", "SELECT", "topic event_type key"), on("outbox_timer", "DELETE"),
 		on("outbox_timer", "INSERT", "topic event_type key", timerContent), on("outbox_timer", "UPDATE", "id failures retry_at last_error", timerContent),
@@ -242,7 +243,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_parked", "SELECT"),
 		on("outbox_parked", "UPDATE", "state blocks attempts due_at topic_override metadata_override owner revision updated_at"),
 		on("outbox_discard", "INSERT"), on("outbox_carrier", "SELECT"), on("outbox_series", "SELECT DELETE"),
-		on("outbox_timer", "SELECT DELETE"),
+		on("outbox_timer", "SELECT DELETE"), on("outbox_copy", "SELECT INSERT"),
 		on("outbox_pause", "SELECT DELETE"), on("outbox_pause", "INSERT", "topic aggregate_type aggregate_id reason actor"),
 		on("outbox_control", "SELECT"), on("outbox_control", "UPDATE", "version"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "UPDATE", "partitions confirmed_at"),
@@ -316,6 +317,7 @@ var rights = map[Purpose][]Right{
 		// Restoring an archive is left to the owner, because it writes rows under its own transaction ids.
 		on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT DELETE"),
 		on("outbox_receipt_batch", "UPDATE", "positions kafka_partitions kafka_offsets attempts"), // to remove some receipts of a row
+		on("outbox_copy", "SELECT DELETE"),
 		on("outbox_parked", "SELECT DELETE"), on("outbox_log", "SELECT DELETE"), on("outbox_log", "UPDATE", "event_ids"),
 		on("inbox", "SELECT", inboxFacts, "ctid"), on("inbox", "DELETE"), on("inbox", "UPDATE", "consumer"), on("inbox_topic", "SELECT"),
 		on("inbox_offset", "SELECT", "consumer topic kafka_partition recreated_at"), on("inbox_pause", "SELECT", "consumer"),

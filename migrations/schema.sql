@@ -643,6 +643,14 @@ create table outbox_control (
   constraint outbox_control_one_check check (one)
 ) with (fillfactor=50);
 
+-- The poison copies that handlers have written in their transactions, so that erasure and traces find them. It has only ids.
+create table outbox_copy (
+  id_prefix text collate "C" not null, -- the first 24 characters of the copy's event_id
+  original  text collate "C" not null, -- the event that failed first
+  constraint outbox_copy_pkey primary key (id_prefix)
+);
+create index outbox_copy_original_idx on outbox_copy (original);
+
 -- Operators' requests to discard a pending event.
 create table outbox_discard (
   shard    smallint not null,

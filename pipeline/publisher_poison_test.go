@@ -64,7 +64,7 @@ func TestErasureFindsThePoisonCopiesOfAnAggregateWithVersions(t *testing.T) {
 	require.Equal(t, []string{"", "", "address", "address"}, s.unerased())
 }
 
-func TestAPoisonCopyWithADerivedIDNamesItsOriginal(t *testing.T) {
+func TestAPoisonCopyKeepsItsDerivedIDAndNamesItsOriginal(t *testing.T) {
 	t.Parallel()
 	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres, DeriveEventIDs: true})
 	poisonQueue, err := stock.PoisonQueue(s.Publisher(), "poison")
@@ -81,6 +81,10 @@ func TestAPoisonCopyWithADerivedIDNamesItsOriginal(t *testing.T) {
 	s.route("orders", handlers.ConsumerConfig{}, func(*message.Message) error { return errors.New("refused") }, report, s.Middleware, poisonQueue)
 	require.NoError(t, testkit.Receive(t, committed))
 	require.Equal(t, []string{"poisoned " + s.column("event_id")[1]}, s.tracedCopies("7"))
+	require.Regexp(t, "^.{14}5", s.column("event_id")[1], "a derived id is a UUID of version 5")
+	testkit.Exec(t, s.db, "delete from millrace.outbox where event_id = '7'")
+	require.NoError(t, s.erase(erasure.Request{EventIDs: []string{"7"}}))
+	require.Equal(t, []string{""}, s.unerased())
 }
 
 // pass publishes a message, and returns it as a handler would get it.

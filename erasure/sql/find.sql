@@ -25,9 +25,11 @@ select event_id from {{schema}}.outbox
  where event_id >= 'dlq:' and event_id < 'dlq;'
    and (metadata ->> 'original_event_id' in (select id from known)
         or metadata ->> 'original_aggregate_id' = nullif($2::text, '') and metadata ->> 'original_aggregate_type' = $1::text)
-union -- poison copies, by header.CopyPrefix. Without a version, the aggregate would find only the copy, and hide that its original stays.
-select event_id from {{schema}}.outbox
- where event_id >= 'dead' and event_id < 'deae' and event_id like 'dead____-____-8___-a11d-%'
+union -- poison copies, as in package header. Without a version, the aggregate would find only the copy, and hide that its original stays.
+select event_id
+  from (select 'dead' union all select id_prefix from {{schema}}.outbox_copy) p(prefix)
+ cross join lateral (select event_id, metadata from {{schema}}.outbox where event_id > prefix and event_id < prefix || 'g' offset 0) o
+ where metadata ->> 'millrace_copy_prefix' = left(event_id, 24)
    and (metadata ->> 'millrace_poisoned_id' in (select id from known)
         or metadata ->> 'aggregate_id' = nullif($2::text, '') and metadata ->> 'aggregate_type' = $1::text
            and metadata ->> 'aggregate_version' ~ '^[1-9][0-9]*$')
@@ -36,7 +38,7 @@ select id from stored cross join lateral (values (event_id), (corrected_by)) v(i
  where id is not null
    and (event_id in (select id from known) or headers ->> 'event_id' in (select id from known) or headers ->> 'corrects_event_id' in (select id from known)
         or headers ->> 'aggregate_id' = nullif($2::text, '') and headers ->> 'aggregate_type' = $1::text
-        or headers ->> 'event_id' like 'dead____-____-8___-a11d-%' and headers ->> 'millrace_poisoned_id' in (select id from known)
+        or headers ->> 'millrace_copy_prefix' = left(headers ->> 'event_id', 24) and headers ->> 'millrace_poisoned_id' in (select id from known)
         or headers ->> 'event_id' like 'dlq:%'
            and (headers ->> 'original_event_id' in (select id from known)
                 or headers ->> 'original_aggregate_id' = nullif($2::text, '') and headers ->> 'original_aggregate_type' = $1::text))

@@ -13,7 +13,7 @@ select event_id, consumer, state, topic, kafka_partition, kafka_offset, hash, on
                 then coalesce(o.metadata #>> '{millrace_erased,sha256}', encode(sha256(coalesce(o.payload, '')), 'hex')) end as hash,
            r.sent is true as on_broker,
            case when o.event_id like 'dlq:%' then o.metadata ->> 'original_event_id'
-                when o.event_id like 'dead____-____-8___-a11d-%' then o.metadata ->> 'millrace_poisoned_id'
+                when o.metadata ->> 'millrace_copy_prefix' = left(o.event_id, 24) then o.metadata ->> 'millrace_poisoned_id'
                 else o.metadata ->> 'corrects_event_id' end as original
       from {{schema}}.outbox o
       left join lateral (

@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-func TestAPoisonCopyIsSentOnceAlsoIfItsFirstIDHasNoLink(t *testing.T) {
+func TestAPoisonCopyIsSentOnceAcrossAnUpgradeOrARollback(t *testing.T) {
 	t.Parallel()
 	for _, linked := range []bool{false, true} {
 		t.Run(fmt.Sprint("linked ", linked), func(t *testing.T) {
@@ -24,7 +24,7 @@ func TestAPoisonCopyIsSentOnceAlsoIfItsFirstIDHasNoLink(t *testing.T) {
 			p := f.pipeline(watermill.NopLogger{})
 			f.onRouter(p, handlers.ConsumerConfig{}, func(msg *message.Message) error {
 				next := msg.CopyWithContext()
-				if _, again := inbox.ReplayedFromContext(msg.Context()); again || linked { // without the mark, it gets the id of release 0.9.0
+				if _, again := inbox.ReplayedFromContext(msg.Context()); again != linked { // without the mark, it gets the id of release 0.9.0
 					next.Metadata["topic_poisoned"] = f.Topic
 				}
 				return p.Publisher().Publish(f.FollowUps, next)

@@ -1,5 +1,5 @@
 -- Notes of the events that a consumer with NoTransaction keeps nacking, or has been handling for long. Such an event usually has no
--- inbox row. This migration locks no existing table.
+-- inbox row. Also a list of poison copies. This migration locks no existing table.
 
 -- +goose Up
 create table {{schema}}.inbox_stuck (
@@ -21,6 +21,13 @@ create table {{schema}}.inbox_stuck (
   primary key (consumer, event_id, subscription)
 );
 
+-- The poison copies with derived ids. An index on the outbox's metadata would find them too, but building it would block writers.
+create table {{schema}}.outbox_copy (
+  id_prefix text collate "C" primary key, -- the first 24 characters of the copy's event_id
+  original  text collate "C" not null -- the event that failed first
+);
+create index outbox_copy_original_idx on {{schema}}.outbox_copy (original);
+
 -- A role that holds the right on the left gets the one on the right. PUBLIC gets nothing, and nobody may pass a right on.
 -- +goose StatementBegin
 do $$
@@ -30,6 +37,10 @@ begin
   for statement in
     select distinct pg_catalog.concat('grant ', n.gets, ' on {{schema}}.', n.object, ' to ', g.grantee::regrole)
       from (values
+        ('INSERT', 'outbox', 'payload', 'insert', 'outbox_copy'),
+        ('DELETE', 'outbox', 'payload', 'select, delete', 'outbox_copy'), -- retention
+        ('UPDATE', 'inbox', 'owner', 'select', 'outbox_copy'), -- an operator
+        ('UPDATE', 'outbox', 'payload', 'select', 'outbox_copy'), -- erasure
         ('SELECT', 'inbox', 'payload', 'select', 'inbox_stuck'),
         ('UPDATE', 'inbox', 'claim', 'insert, delete, update (state, last_error, lease_until)', 'inbox_stuck'), -- a consumer
         ('UPDATE', 'inbox', 'claim', 'select (shard)', 'outbox_shard'),
@@ -48,4 +59,4 @@ $$;
 -- +goose StatementEnd
 
 -- +goose Down
-drop table {{schema}}.inbox_stuck;
+drop table {{schema}}.inbox_stuck, {{schema}}.outbox_copy;

@@ -3185,7 +3185,7 @@ $$;
 insert into "acme_events".schema_version (version_id, is_applied) values (49, true);
 
 -- Notes of the events that a consumer with NoTransaction keeps nacking, or has been handling for long. Such an event usually has no
--- inbox row. This migration locks no existing table.
+-- inbox row. Also a list of poison copies. This migration locks no existing table.
 
 create table "acme_events".inbox_stuck (
   consumer        text collate "C" not null,
@@ -3206,6 +3206,13 @@ create table "acme_events".inbox_stuck (
   primary key (consumer, event_id, subscription)
 );
 
+-- The poison copies with derived ids. An index on the outbox's metadata would find them too, but building it would block writers.
+create table "acme_events".outbox_copy (
+  id_prefix text collate "C" primary key, -- the first 24 characters of the copy's event_id
+  original  text collate "C" not null -- the event that failed first
+);
+create index outbox_copy_original_idx on "acme_events".outbox_copy (original);
+
 -- A role that holds the right on the left gets the one on the right. PUBLIC gets nothing, and nobody may pass a right on.
 do $$
 declare
@@ -3214,6 +3221,10 @@ begin
   for statement in
     select distinct pg_catalog.concat('grant ', n.gets, ' on "acme_events".', n.object, ' to ', g.grantee::regrole)
       from (values
+        ('INSERT', 'outbox', 'payload', 'insert', 'outbox_copy'),
+        ('DELETE', 'outbox', 'payload', 'select, delete', 'outbox_copy'), -- retention
+        ('UPDATE', 'inbox', 'owner', 'select', 'outbox_copy'), -- an operator
+        ('UPDATE', 'outbox', 'payload', 'select', 'outbox_copy'), -- erasure
         ('SELECT', 'inbox', 'payload', 'select', 'inbox_stuck'),
         ('UPDATE', 'inbox', 'claim', 'insert, delete, update (state, last_error, lease_until)', 'inbox_stuck'), -- a consumer
         ('UPDATE', 'inbox', 'claim', 'select (shard)', 'outbox_shard'),

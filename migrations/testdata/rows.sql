@@ -42,6 +42,7 @@ do $$ begin
   if to_regclass('millrace.inbox_stuck') is not null then
     insert into millrace.inbox_stuck (consumer, event_id, subscription, message_uuid, topic, payload_hash, state, since, lease_until)
     values ('billing', 'e1', gen_random_uuid(), 'u', 'orders', 'h', 'nacked', now(), now());
+    insert into millrace.outbox_copy values ('00000000-0000-5000-8000-', 'e1');
   end if;
 end $$;
 

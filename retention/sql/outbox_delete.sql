@@ -3,15 +3,19 @@
 -- $1 events written before and $2 discarded before; $3 events with a copy sent since this time stay; $4 and $5 name the page. A
 -- page with more than $6 events or, unless it has only one, $7 bytes of payload is left alone.
 -- One row: whether it fits, events in the page, deleted events, receipts and parked rows, as JSON why others stay, and the run that
--- proves them. Indexes: outbox_parked_pkey, outbox_cleaned_pkey.
+-- proves them. Indexes: outbox_copy_pkey, outbox_parked_pkey, outbox_cleaned_pkey.
 , size as materialized (
   select count(*) as events, count(*) <= 1 or count(*) <= $6::integer and sum(bytes) <= $7::bigint as fits from page
-), gone as (
+), deleted as (
   delete from {{schema}}.outbox
    where ctid = any(array(select ctid from {{schema}}.outbox
                            where ctid = any(array(select tid from judged where verdict = '' and (select fits from size)))
                              for update skip locked))
-  returning shard, position
+  returning shard, position, event_id
+), gone as materialized (
+  select shard, position from deleted
+), unlisted as (
+  delete from {{schema}}.outbox_copy where id_prefix = any(array(select left(event_id, 24) from deleted))
 ), unparked as (
   delete from {{schema}}.outbox_parked p
    using (select shard, position from parked where ((shard, position) in (table gone)) is true offset 0) g

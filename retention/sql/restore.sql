@@ -13,7 +13,11 @@ with record as materialized (
   select o.position, o.event_id, o.topic, o.kind, o.aggregate_type, o.aggregate_id, o.aggregate_version, o.event_type, o.event_version,
          o.tenant, o.partition_key, o.payload, coalesce(o.metadata, 'null'), o.deliver_at, o.created_at
     from record r cross join lateral jsonb_populate_record(null::{{schema}}.outbox, r.v) o
-  returning shard, position, topic, event_id
+  returning shard, position, topic, event_id, metadata ->> 'millrace_copy_prefix' as id_prefix, metadata ->> 'millrace_poisoned_id' as original
+), listed as ( -- a derived id is a UUID of version 5
+  insert into {{schema}}.outbox_copy (id_prefix, original)
+  select id_prefix, original from added where id_prefix = left(event_id, 24) and substr(event_id, 15, 1) = '5' and original is not null
+      on conflict do nothing
 ), receipted as (
   insert into {{schema}}.outbox_receipt_batch
          (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, topic, claim_version, sent_at)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/format/header"
@@ -15,8 +16,7 @@ const (
 	// erasedSQL also makes a later erasure wait for this transaction, so that it sees the copy.
 	erasedSQL      = `select count(*) from {{schema}}.erased(array[$1::text, $2::text])`
 	samePayloadSQL = `select count(*) from {{schema}}.written_before(array[$1::text, $2::text], array[$3::text, $3::text]) where not differs`
-	// hasDerivedSQL ignores the digits that place replaces.
-	hasDerivedSQL = `select count(event_id) from {{schema}}.outbox where event_id between left($1::text, -12) and left($1::text, -12) || 'g'`
+	listCopySQL    = `insert into {{schema}}.outbox_copy (id_prefix, original) values ($1::text, $2::text) on conflict do nothing`
 )
 
 // findOriginal sets the draft's original if it is a poison copy, and reports whether that event or the received copy is erased.
@@ -25,6 +25,7 @@ const (
 func (p *Publisher) findOriginal(d *draft) (erased bool, err error) {
 	original := markedOriginal(d)
 	delete(d.Metadata, header.PoisonedIDKey)
+	delete(d.Metadata, header.CopyPrefixKey)
 	if original == "" {
 		return false, nil
 	}
@@ -47,7 +48,7 @@ func (p *Publisher) findOriginal(d *draft) (erased bool, err error) {
 func markedOriginal(d *draft) string {
 	original := d.Metadata[header.PoisonedIDKey]
 	if d.id() != "" { // a requeuer may delete it
-		original = header.OriginalOf(d.id(), original)
+		original = header.OriginalOf(d.id(), d.Metadata.Get)
 	}
 	if _, poisoned := d.Metadata[header.PoisonedTopicKey]; poisoned {
 		original = cmp.Or(original, d.id())
@@ -62,18 +63,17 @@ func markedOriginal(d *draft) string {
 func (d *draft) link() {
 	if d.original != "" {
 		d.Metadata[header.PoisonedIDKey], d.Metadata[event.IDKey] = d.original, header.CopyID(d.original, d.id())
+		d.Metadata[header.CopyPrefixKey] = header.IDPrefix(d.id())
 	}
 }
 
-// linkDerived links a poison copy with a derived id, unless release 0.9.0 has written it under that id. Otherwise an event that is handled
-// again would send it twice.
+// linkDerived lists a poison copy with a derived id in outbox_copy, because that id does not name the original.
 func (p *Publisher) linkDerived(d *draft) error {
 	if d.origin != derived || d.original == "" {
 		return nil
 	}
-	written, err := queryNumber(d.Context(), postgres.Statement(hasDerivedSQL, p.schema), d.id())
-	if written == 0 {
-		d.link()
-	}
+	ctx, prefix := d.Context(), header.IDPrefix(d.id())
+	d.Metadata[header.CopyPrefixKey] = prefix
+	_, err := txcontext.From(ctx).SQL.ExecContext(ctx, postgres.Statement(listCopySQL, p.schema), prefix, d.original)
 	return err
 }

@@ -130,7 +130,7 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 	if err := history.readDeaths(ctx, operator); err != nil {
 		return History{}, err
 	}
-	if err := history.ReadPoisonCopies(ctx, db, schema); err != nil {
+	if err := history.readAllPoisonCopies(ctx, db, schema); err != nil {
 		return History{}, err
 	}
 	if err := history.nameLog(ctx, db, schema); err != nil {
@@ -224,7 +224,7 @@ func (r *History) written(e outbox.EventDetail) {
 		detail["held"] = e.Held
 	}
 	step := Step{At: e.CreatedAt, Source: "outbox", What: "written", Topic: e.Topic, Detail: detail}
-	if original := header.OriginalOf(e.EventID, e.Metadata[header.PoisonedIDKey]); original != "" {
+	if original := header.OriginalOf(e.EventID, func(key string) string { return e.Metadata[key] }); original != "" {
 		detail["copy_of"], step.why = original, "a copy of "+original
 	}
 	if e.Erased {

@@ -6,6 +6,8 @@ import (
 	_ "embed"
 	"fmt"
 
+	"github.com/lib/pq"
+
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
@@ -13,17 +15,33 @@ import (
 //go:embed sql/poison_copies.sql
 var poisonCopiesSQL string
 
+const derivedCopiesSQL = `select id_prefix from {{schema}}.outbox_copy where original = $1::text`
+
 // maxPoisonCopies is how many of an event's last poison copies a history shows.
 const maxPoisonCopies = 20
 
+// readAllPoisonCopies includes the copies with derived ids, unless the tables or the role's rights are older than outbox_copy.
+func (r *History) readAllPoisonCopies(ctx context.Context, db postgres.Querier, schema string) error {
+	if !postgres.IsText(r.EventID) {
+		return nil
+	}
+	derived, err := collect[string](ctx, Search{DB: db, Schema: cmp.Or(schema, postgres.DefaultSchema)}, derivedCopiesSQL, r.EventID)
+	if state := postgres.State(err); err != nil && state != postgres.UndefinedTable && state != postgres.InsufficientPrivilege {
+		return err
+	}
+	return r.ReadPoisonCopies(ctx, db, schema, derived...)
+}
+
 // ReadPoisonCopies adds a step for each poison copy of the event. Its inbox row says only done, because PoisonQueue acks.
-func (r *History) ReadPoisonCopies(ctx context.Context, db postgres.Querier, schema string) error {
+// It finds a copy with a derived id only by its prefix. In a peer, such a copy appears among the events that this one has caused.
+func (r *History) ReadPoisonCopies(ctx context.Context, db postgres.Querier, schema string, derived ...string) error {
 	if !postgres.IsText(r.EventID) {
 		return nil
 	}
 	defer r.sort()
 	statement := postgres.Statement(poisonCopiesSQL, cmp.Or(schema, postgres.DefaultSchema))
-	return postgres.Each(ctx, db, statement, []any{r.EventID, header.CopyPrefix(r.EventID), maxPoisonCopies}, func(scan postgres.Scan) error {
+	prefixes := append(pq.StringArray{header.CopyPrefix(r.EventID)}, derived...)
+	return postgres.Each(ctx, db, statement, []any{r.EventID, prefixes, maxPoisonCopies}, func(scan postgres.Scan) error {
 		var (
 			step                = Step{Source: "outbox", What: "requeued"}
 			id, handler, reason string

@@ -91,16 +91,19 @@ func scanWritten(scan postgres.Scan, of map[string]*records) error {
 		parked                       outbox.ParkedEvent
 		sentAt, parkedAt             sql.Null[time.Time]
 		cause, correlation, corrects string
-		poisoned                     string
+		poisoned, prefix             string
 	)
 	err := scan(&e.EventID, &e.Topic, &e.Type, &e.AggregateType, &e.AggregateID, &e.AggregateVersion, &e.Shard, &e.Position, &e.CreatedAt,
-		&cause, &correlation, &corrects, &poisoned, &e.Erased, &sentAt, &receipt.Topic, &receipt.Partition, &receipt.Offset, &receipt.Attempts,
+		&cause, &correlation, &corrects, &poisoned, &prefix, &e.Erased, &sentAt, &receipt.Topic, &receipt.Partition, &receipt.Offset, &receipt.Attempts,
 		&parkedAt, &parked.State, &parked.Attempts, &parked.ErrorClass, &parked.LastError, &parked.Owner)
 	if err != nil {
 		return err
 	}
 	e.State, e.CreatedAt = "pending", e.CreatedAt.UTC()
-	e.Metadata = map[string]string{event.CausationIDKey: cause, event.CorrelationIDKey: correlation, event.CorrectsIDKey: corrects, header.PoisonedIDKey: poisoned}
+	e.Metadata = map[string]string{
+		event.CausationIDKey: cause, event.CorrelationIDKey: correlation, event.CorrectsIDKey: corrects,
+		header.PoisonedIDKey: poisoned, header.CopyPrefixKey: prefix,
+	}
 	switch {
 	case sentAt.Valid:
 		receipt.SentAt, e.Receipt, e.State = sentAt.V.UTC(), &receipt, "sent"

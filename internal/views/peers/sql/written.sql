@@ -4,7 +4,8 @@
 select o.event_id, o.topic, o.event_type, coalesce(o.aggregate_type, ''), coalesce(o.aggregate_id, ''), coalesce(o.aggregate_version, 0),
        o.shard, o.position, o.created_at,
        coalesce(o.metadata ->> 'causation_id', ''), coalesce(o.metadata ->> 'correlation_id', ''),
-       coalesce(o.metadata ->> 'corrects_event_id', ''), coalesce(o.metadata ->> 'millrace_poisoned_id', ''), o.metadata -> 'millrace_erased' is not null,
+       coalesce(o.metadata ->> 'corrects_event_id', ''), coalesce(o.metadata ->> 'millrace_poisoned_id', ''),
+       coalesce(o.metadata ->> 'millrace_copy_prefix', ''), o.metadata -> 'millrace_erased' is not null,
        r.sent_at, coalesce(r.topic, o.topic), r.kafka_partition, r.kafka_offset, coalesce(r.attempts, 0),
        p.created_at, coalesce(p.state, ''), coalesce(p.attempts, 0), coalesce(p.error_class, ''), coalesce(p.last_error, ''),
        coalesce(p.owner, '')
