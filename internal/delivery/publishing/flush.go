@@ -95,6 +95,6 @@ func (p *Publisher) unsent(ctx context.Context, topics map[string]period) ([]bac
 		first = append(first, (time.Since(used.first) + time.Second).Microseconds()) // the question takes time to arrive
 		last = append(last, time.Since(used.last).Microseconds())
 	}
-	return postgres.Collect(ctx, p.db, func(b *backlog) []any { return []any{&b.topic, &b.waiting, &b.parked} },
+	return postgres.CollectPlanned(ctx, p.db, postgres.Uncompiled, func(b *backlog) []any { return []any{&b.topic, &b.waiting, &b.parked} },
 		postgres.Statement(unsentSQL, p.schema), names, first, last)
 }
