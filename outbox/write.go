@@ -103,7 +103,7 @@ func (w *writer) publish(tx txcontext.Tx, topic string, messages []*message.Mess
 	if err != nil {
 		return fmt.Errorf("outbox: publish: %w", err)
 	}
-	return w.each(topic, messages, func(ctx context.Context, part insertion) error {
+	return w.each(tx, topic, messages, func(ctx context.Context, part insertion) error {
 		if inStatement {
 			part.rows[0].AggregateVersion = nextVersion
 		}
@@ -146,12 +146,13 @@ func (w *writer) publishNew(tx txcontext.Tx, topic string, messages []*message.M
 	}
 	messages, steps := w.startSteps(topic, followup.Complete(tx.SQL, topic, messages))
 	defer func() { endSteps(steps, conflicts, err) }()
-	if !slices.ContainsFunc(messages, isLenient) { // a pipeline's Publisher calls Unwritten itself
-		if _, err := followup.Unwritten(tx, w.config.Schema, messages); err != nil { // it logs, and the caller still gets the conflicts
-			return nil, fmt.Errorf("outbox: publish: %w", err)
-		}
+	if slices.ContainsFunc(messages, isLenient) { // a pipeline's Publisher calls Unwritten itself
+		return w.publishUntilConflict(tx, topic, messages)
 	}
-	err = w.each(topic, messages, func(ctx context.Context, part insertion) error {
+	if _, err := followup.Unwritten(tx, w.config.Schema, messages); err != nil { // it logs, and the caller still gets the conflicts
+		return nil, fmt.Errorf("outbox: publish: %w", err)
+	}
+	err = w.each(tx, topic, messages, func(ctx context.Context, part insertion) error {
 		refused, err := w.insertNew(ctx, tx, part)
 		if err != nil || len(refused) == 0 {
 			return err
@@ -164,7 +165,7 @@ func (w *writer) publishNew(tx txcontext.Tx, topic string, messages []*message.M
 }
 
 // each checks all messages, then calls insert for each part that fits into one statement.
-func (w *writer) each(topic string, messages []*message.Message, insert func(context.Context, insertion) error) error {
+func (w *writer) each(tx txcontext.Tx, topic string, messages []*message.Message, insert func(context.Context, insertion) error) error {
 	if w.closed.Load() {
 		return fmt.Errorf("outbox: publish: %w", wsql.ErrPublisherClosed)
 	}
@@ -179,7 +180,11 @@ func (w *writer) each(topic string, messages []*message.Message, insert func(con
 	ctx := messages[0].Context()
 	for len(rest.rows) > 0 {
 		var part insertion
-		part, rest = rest.cut(w.config.MaxRows)
+		if postgres.IsAutocommit(tx) { // two statements would not be atomic
+			part, rest = rest, insertion{}
+		} else {
+			part, rest = rest.cut(w.config.MaxRows)
+		}
 		if err := insert(ctx, part); err != nil {
 			return fmt.Errorf("outbox: publish: %w", err)
 		}

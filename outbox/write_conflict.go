@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/base/txcontext"
@@ -21,10 +23,46 @@ var (
 	insertConflictsSQL string
 	//go:embed sql/insert_probe.sql
 	insertProbeSQL string
+	//go:embed sql/insert_until_conflict.sql
+	insertUntilConflictSQL string
 )
 
 // errPosition reports a duplicate (shard, position). Only a sequence that was set back can cause it.
 var errPosition = errors.New("another event already has its position: has the sequence of outbox.position been reset?")
+
+// publishUntilConflict returns the first event that conflicts and all later ones, and writes the others. Only the first has a StoredID.
+func (w *writer) publishUntilConflict(tx txcontext.Tx, topic string, messages []*message.Message) (left []Conflict, err error) {
+	err = w.each(tx, topic, messages, func(ctx context.Context, part insertion) (err error) {
+		rest := part.rows
+		if len(left) == 0 {
+			if rest, err = w.insertUntilConflict(ctx, tx, part); err != nil || len(rest) == 0 {
+				return err
+			}
+			left, err = w.conflicts(ctx, tx, topic, rest[:1])
+			rest = rest[1:]
+		}
+		for i := range rest {
+			left = append(left, Conflict{EventID: rest[i].EventID})
+		}
+		return err
+	})
+	return left, err
+}
+
+// insertUntilConflict returns the rows that it has not written.
+func (w *writer) insertUntilConflict(ctx context.Context, tx txcontext.Tx, part insertion) ([]stored.Event, error) {
+	if len(part.rows) == 1 {
+		return w.insertNew(ctx, tx, part)
+	}
+	before, after, _ := strings.Cut(postgres.Statement(insertUntilConflictSQL, w.config.Schema), "{{values}}")
+	query := part.between(before, after)
+	written, err := queryStrings(ctx, tx, query.Query, query.Args...)
+	if err != nil {
+		return nil, explain(err)
+	}
+	w.trace(part.rows[:len(written)])
+	return part.rows[len(written):], nil
+}
 
 // conflicts finds the stored events that the refused rows conflict with. It needs a separate statement, because the INSERT cannot
 // see rows that were committed while it waited.
@@ -43,7 +81,7 @@ func (w *writer) conflicts(ctx context.Context, tx txcontext.Tx, topic string, r
 		return queryStrings(ctx, tx, postgres.Statement(insertConflictsSQL, w.config.Schema), pq.Array(eventIDs), topic, pq.Array(types),
 			pq.Array(ids), pq.Array(versions), pq.Array(eventTypes), always)
 	}
-	there, err := read(false)
+	there, err := read(postgres.IsAutocommit(tx)) // a probe needs a transaction
 	if err == nil && len(there) == 0 {
 		there, err = w.probe(ctx, tx, eventIDs)
 	}

@@ -212,7 +212,12 @@ func (in insertion) query(schema string) wsql.Query {
 	if in.rows[0].AggregateVersion == nextVersion {
 		return insertNext(schema, &in.rows[0])
 	}
-	text := []byte(postgres.Statement(insertSQL, schema))
+	return in.between(postgres.Statement(insertSQL, schema), "")
+}
+
+// between returns a statement that has the rows of a VALUES list between two texts.
+func (in insertion) between(before, after string) wsql.Query {
+	text := []byte(before)
 	args := make([]any, 0, columnCount*len(in.rows))
 	for i := range in.rows {
 		s := &in.rows[i]
@@ -227,7 +232,7 @@ func (in insertion) query(schema string) wsql.Query {
 		args = append(args, s.EventID, s.Topic, s.Kind, orNull(s.AggregateType), orNull(s.AggregateID), orNull(s.AggregateVersion),
 			s.EventType, s.EventVersion, orNull(s.Tenant), s.PartitionKey, postgres.Nullable(s.Payload), s.MetadataText(), orNull(s.DeliverAt))
 	}
-	return wsql.Query{Query: strings.TrimSuffix(string(text), ","), Args: args}
+	return wsql.Query{Query: strings.TrimSuffix(string(text), ",") + after, Args: args}
 }
 
 // orNull turns the zero value into SQL's null.

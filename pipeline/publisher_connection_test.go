@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -42,11 +43,11 @@ func TestPublisherOutlastsAConnectionThatIsLostBeforeCommit(t *testing.T) {
 	require.Empty(t, s.log.Captured()[watermill.ErrorLogLevel])
 }
 
-func TestPublisherRepeatsNoEventThatMayHaveCommitted(t *testing.T) {
+func TestPublisherRepeatsNoTransactionThatMayHaveCommitted(t *testing.T) {
 	t.Parallel()
 	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
 	s.cutFirst(1, "initially deferred")
-	require.ErrorIs(t, s.Publisher().Publish("orders", message.NewMessage("1", []byte("a"))), outbox.ErrOutcomeUnknown)
+	require.ErrorIs(t, s.Publisher().Publish("orders", numbered(t.Context(), "a", 2, event.IDKey)...), outbox.ErrOutcomeUnknown)
 	require.Empty(t, s.payloads())
 }
 
@@ -54,8 +55,21 @@ func TestPublisherGivesUpAfterThreeLostConnections(t *testing.T) {
 	t.Parallel()
 	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
 	s.cutFirst(3, "initially immediate")
-	require.Error(t, s.Publisher().Publish("orders", message.NewMessage("1", []byte("a"))))
+	err := s.Publisher().Publish("orders", numbered(t.Context(), "a", 2, event.IDKey)...)
+	require.Error(t, err)
+	require.NotErrorIs(t, err, outbox.ErrOutcomeUnknown)
 	require.Empty(t, s.payloads())
+}
+
+func TestARefusalProvesNothingAboutAnEarlierTry(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
+	s.cutFirst(1, "initially deferred")
+	testkit.Exec(t, s.db, "create sequence tries; alter table millrace.outbox add check (nextval('public.tries') = 1)")
+	require.ErrorIs(t, s.Publisher().Publish("orders", plain(t.Context(), "a", event.IDKey, "7")), outbox.ErrOutcomeUnknown)
+	err := s.Publisher().Publish("orders", plain(t.Context(), "b"))
+	require.Error(t, err)
+	require.NotErrorIs(t, err, outbox.ErrOutcomeUnknown)
 }
 
 // doomed is a client's socket. Once any socket has carried the fatal word, all that were open then read the end of their stream.

@@ -4,6 +4,7 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
+	"slices"
 
 	"github.com/lib/pq"
 
@@ -18,13 +19,10 @@ var placeSQL string
 // place keeps the order of events without a key. The outbox gives such an event the shard of its id, and a relay sends each shard in
 // order. So place changes the end of each new id until it falls into the topic's shard.
 func (p *Publisher) place(topic string, drafts ...*draft) error {
-	var (
-		keyless []*draft
-		ids     pq.StringArray
-	)
+	var keyless []*draft
 	for _, d := range drafts {
-		if _, keyed := event.Key(d.Message); !keyed && d.origin != chosen {
-			keyless, ids = append(keyless, d), append(ids, d.id())
+		if _, keyed := event.Key(d.Message); !keyed && d.origin != chosen && !d.placed {
+			keyless = append(keyless, d)
 		}
 	}
 	if len(keyless) == 0 || !postgres.IsText(topic) { // the outbox refuses such a topic without aborting the transaction
@@ -38,11 +36,24 @@ func (p *Publisher) place(topic string, drafts ...*draft) error {
 	if err != nil {
 		return fmt.Errorf("count the outbox's shards: %w", err)
 	}
+	var ids pq.StringArray
+	for _, d := range keyless {
+		// One shard has every id. A derived id is changed all the same, because it must be the same in every release.
+		if d.placed = shards == 1 && d.origin == random; !d.placed {
+			ids = append(ids, d.id())
+		}
+	}
+	if keyless = slices.DeleteFunc(keyless, func(d *draft) bool { return d.placed }); len(keyless) == 0 {
+		return nil
+	}
 	err = postgres.EachIn(ctx, txcontext.From(ctx), postgres.Statement(placeSQL, p.schema), []any{ids, topic, shards}, func(scan postgres.Scan) error {
 		var id string
-		err := scan(&id)
-		keyless[0].Metadata[event.IDKey], keyless = id, keyless[1:]
-		return err
+		if err := scan(&id); err != nil {
+			return err
+		}
+		keyless[0].Metadata[event.IDKey], keyless[0].placed = id, true
+		keyless = keyless[1:]
+		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("choose event_ids: %w", err)

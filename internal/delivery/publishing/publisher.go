@@ -7,7 +7,6 @@ package publishing
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -19,14 +18,10 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 	"github.com/millrace-go/millrace/outbox"
 )
-
-// maxTries limits the transactions of one Publish.
-const maxTries = 3
 
 var errEnded = fmt.Errorf("the message's context is that of a function that has returned: %w", sql.ErrTxDone)
 
@@ -37,9 +32,10 @@ type Publisher struct {
 	schema string
 	logger watermill.LoggerAdapter
 
-	shards   atomic.Int64 // 0 until it is read
-	replaced sync.Once    // logs a chosen id that could not stay
-	recent   recent
+	shards     atomic.Int64         // 0 until it is read
+	needsBegin atomic.Pointer[bool] // nil until the pool is asked
+	replaced   sync.Once            // logs a chosen id that could not stay
+	recent     recent
 }
 
 // New returns a publisher that writes to the outbox in that schema of db.
@@ -115,37 +111,6 @@ func (p *Publisher) join(topic string, messages []*message.Message) error {
 	return postgres.MarkLost(p.write(topic, copies))
 }
 
-// commit writes in a transaction of its own. Like a broker's publisher, it ignores that a request was cancelled, and outlasts
-// a lost connection. It gives up at once if the database is away, or if the events may have committed.
-func (p *Publisher) commit(topic string, messages []*message.Message) error {
-	limited, cancel := context.WithTimeout(detached(messages[0]), postgres.SettleTimeout)
-	defer cancel()
-	for tries := 1; ; tries++ {
-		err := p.commitOnce(limited, topic, messages)
-		if tries == maxTries || !failure.IsInfrastructure(err) || errors.Is(err, outbox.ErrOutcomeUnknown) || outbox.Reconnect(limited, p.db) != nil {
-			return err
-		}
-	}
-}
-
-func (p *Publisher) commitOnce(limited context.Context, topic string, messages []*message.Message) error {
-	began := false
-	err := outbox.InTx(limited, p.db, func(ctx context.Context, _ *sql.Tx) error {
-		began = true
-		copies := make([]*message.Message, len(messages))
-		for i, msg := range messages {
-			copies[i] = msg.Copy()
-			copies[i].SetContext(withValues{ctx, txcontext.With(detached(msg), txcontext.From(ctx))})
-		}
-		return postgres.MarkLost(p.write(topic, copies))
-	})
-	if !began && errors.Is(limited.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("no connection within %s (if the caller's own transaction holds one, attach that with event.InTx): %w",
-			postgres.SettleTimeout, err)
-	}
-	return err
-}
-
 // hasEnded reports whether Millrace has begun the context's transaction for a function that has returned. The driver cannot always
 // tell: in a batch, the transaction stays open for other events.
 func hasEnded(ctx context.Context) bool {
@@ -159,15 +124,3 @@ func hasEnded(ctx context.Context) bool {
 func txOf(msg *message.Message) txcontext.Tx { return txcontext.From(msg.Context()) }
 
 func same(a, b txcontext.Tx) bool { return a.Exists() == b.Exists() && (!a.Exists() || a.Same(b)) }
-
-func detached(msg *message.Message) context.Context {
-	return txcontext.Without(context.WithoutCancel(msg.Context()))
-}
-
-// withValues ends with one context, and has the values of another, such as a message's trace and delay.
-type withValues struct {
-	context.Context                 //nolint:containedctx // it is a context
-	values          context.Context //nolint:containedctx // the same
-}
-
-func (c withValues) Value(key any) any { return c.values.Value(key) }

@@ -34,6 +34,7 @@ type draft struct {
 	origin origin
 	// unindexed keeps the aggregate out of the row's columns, because another event has that version.
 	unindexed bool
+	placed    bool   // its id is in the topic's shard
 	original  string // the event that this is a poison copy of
 }
 
@@ -46,14 +47,18 @@ const (
 	chosen
 )
 
+func newDraft(msg *message.Message) *draft {
+	header.DecodeBinary(msg) // a subscriber of Watermill may have passed the encoded form on
+	return &draft{Message: msg, origin: chosen}
+}
+
 func (d *draft) id() string { return d.Metadata[event.IDKey] }
 
 // write writes copies that have the same transaction.
 func (p *Publisher) write(topic string, copies []*message.Message) error {
 	drafts := make([]*draft, 0, len(copies))
 	for _, msg := range copies {
-		header.DecodeBinary(msg) // a subscriber of Watermill may have passed the encoded form on
-		d := &draft{Message: msg, origin: chosen}
+		d := newDraft(msg)
 		erased, err := p.findOriginal(d)
 		if err != nil {
 			return fmt.Errorf("look up the original of a poison message: %w", err)
@@ -70,24 +75,11 @@ func (p *Publisher) write(topic string, copies []*message.Message) error {
 	if err := p.place(topic, drafts...); err != nil {
 		return err
 	}
-	for len(drafts) > 0 {
-		var err error
-		n := slices.IndexFunc(drafts, (*draft).mayConflict)
-		switch {
-		case n == 0: // alone, so that a second try does not change the order
-			n, err = 1, p.writeUnlessCopy(topic, drafts[0])
-		case n < 0:
-			n = len(drafts)
-			fallthrough
-		default:
-			err = p.outbox.Publish(topic, sealed(drafts[:n]...)...)
-		}
-		if err != nil {
-			return err
-		}
-		drafts = drafts[n:]
+	drafts, err := p.unwritten(drafts)
+	if err != nil {
+		return err
 	}
-	return nil
+	return p.insert(topic, drafts)
 }
 
 // identify gives the draft its event_id, and what it inherits in a handler's transaction.
@@ -117,7 +109,7 @@ func (p *Publisher) identify(topic string, d *draft) {
 
 // renew gives the draft a random id. Consumers know a dead-letter record by the beginning of its id, so that part stays.
 func (d *draft) renew() {
-	d.Metadata[event.IDKey], d.origin = delivery.DeadLetterPrefix(d.Metadata)+header.AssignID(), random
+	d.Metadata[event.IDKey], d.origin, d.placed = delivery.DeadLetterPrefix(d.Metadata)+header.AssignID(), random, false
 	d.link()
 }
 
@@ -136,31 +128,68 @@ func (d *draft) mayConflict() bool {
 	return d.origin != random || d.Metadata[event.AggregateVersionKey] != ""
 }
 
-// writeUnlessCopy writes the draft, unless the outbox has that event. It resolves one conflict after the other, and none of them aborts
-// the transaction.
-func (p *Publisher) writeUnlessCopy(topic string, d *draft) error {
-	if d.origin != random { // if its cause is handled again, another payload must not make it a new event
-		if unwritten, err := followup.Unwritten(txcontext.From(d.Context()), p.schema, sealed(d)); len(unwritten) == 0 {
-			return err
+// unwritten drops the follow-ups that an earlier handling of their cause has written. Another payload must not make them new events.
+func (p *Publisher) unwritten(drafts []*draft) ([]*draft, error) {
+	var asked []*message.Message
+	for _, d := range drafts {
+		if d.origin != random {
+			asked = append(asked, d.Message)
 		}
 	}
-	for {
-		conflicts, err := p.outbox.PublishNew(topic, sealed(d)...)
-		switch {
-		case err != nil || len(conflicts) == 0:
-			return err
-		case conflicts[0].StoredID != d.id():
-			d.unindexed = true
-		default:
-			if isCopy, err := p.resolve(topic, d); isCopy || err != nil {
-				return err
-			}
-		}
+	if len(asked) == 0 {
+		return drafts, nil
 	}
+	kept, err := followup.Unwritten(txOf(asked[0]), p.schema, asked)
+	if err != nil || len(kept) == len(asked) {
+		return drafts, err
+	}
+	return slices.DeleteFunc(drafts, func(d *draft) bool { return d.origin != random && !slices.Contains(kept, d.Message) }), nil
 }
 
-// resolve is for a draft whose id the outbox has. Unless the draft is a copy of that event, it gets a new id.
-func (p *Publisher) resolve(topic string, d *draft) (isCopy bool, err error) {
+// insert writes the drafts in order, except for copies of stored events. No conflict aborts the transaction. Conflicts tend to come
+// together, so the statement after one has a single draft, and each further statement twice as many.
+func (p *Publisher) insert(topic string, drafts []*draft) error {
+	if !slices.ContainsFunc(drafts, (*draft).mayConflict) {
+		return p.outbox.Publish(topic, sealed(drafts...)...)
+	}
+	for limit := outbox.DefaultMaxRows; len(drafts) > 0; {
+		part := untilRepeatedID(drafts[:min(limit, len(drafts))])
+		left, err := p.outbox.PublishNew(topic, sealed(part...)...) // it stops at the first conflict
+		if err != nil {
+			return err
+		}
+		drafts, limit = drafts[len(part)-len(left):], min(2*limit, outbox.DefaultMaxRows)
+		if len(left) == 0 {
+			continue
+		}
+		limit = 1
+		if isCopy, err := p.resolve(topic, drafts[0], left[0]); err != nil {
+			return err
+		} else if isCopy {
+			drafts = drafts[1:]
+		}
+	}
+	return nil
+}
+
+// untilRepeatedID returns the first drafts whose ids differ, because the outbox refuses a list that has an id twice.
+func untilRepeatedID(drafts []*draft) []*draft {
+	seen := make(map[string]bool, len(drafts))
+	for i, d := range drafts {
+		if seen[d.id()] {
+			return drafts[:i]
+		}
+		seen[d.id()] = true
+	}
+	return drafts
+}
+
+// resolve changes the draft so that the conflict ends, unless the draft is a copy of the stored event.
+func (p *Publisher) resolve(topic string, d *draft, conflict outbox.Conflict) (isCopy bool, err error) {
+	if conflict.StoredID != d.id() {
+		d.unindexed = true
+		return false, nil
+	}
 	// PoisonQueue has taken its message from a subscriber, so nobody chose that id. One event can fail in several handlers, and again.
 	if d.Metadata[delivery.TopicKey] != "" {
 		d.renew()

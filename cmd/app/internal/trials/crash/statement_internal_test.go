@@ -15,11 +15,11 @@ import (
 func TestStatementsAreToldByTheirMarks(t *testing.T) {
 	want := map[statement][]string{
 		claimStatement: {"claim.sql"}, readStatement: {"read.sql"}, receiptStatement: {"settle.sql", "settle_each.sql"},
-		parkStatement: {"park.sql"}, insertStatement: {"insert.sql"}, asideStatement: {"park.sql"}, buryStatement: {"bury.sql"},
+		parkStatement: {"park.sql"}, asideStatement: {"park.sql"}, buryStatement: {"bury.sql"},
 		replayStatement: {"replay.sql"}, purgeStatement: {"inbox.sql"}, takeStatement: {"take.sql", "slice_take.sql"},
 		cleanStatement: {"outbox_delete.sql"}, placeStatement: {"part_store.sql"}, leaseStatement: {"take.sql"}, outcomeStatement: {"end.sql"},
 		appendStatement: {"append.sql"}, fetchStatement: {"read.sql"}, cursorStatement: {"take.sql"}, saveStatement: {"save.sql"},
-		markStatement: {"mark.sql", "mark_batch.sql", "mark_skips.sql"},
+		markStatement: {"mark.sql", "mark_batch.sql", "mark_skips.sql"}, insertStatement: {"insert.sql", "insert_until_conflict.sql"},
 	}
 	got := map[statement][]string{}
 	for _, folder := range []string{"inbox", "outbox", "outbox/internal/tables", "outbox/pgbroker", "retention", "ledger", "internal/consumer/external"} {
