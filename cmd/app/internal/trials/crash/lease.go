@@ -16,12 +16,15 @@ import (
 )
 
 // On a busy machine, the lab's short lease can run out without an injected fault, and events then repeat. This file distinguishes that from
-// a broken relay, without asking the relay. Triggers record the leases. The lab also commits a row at a steady rate, its pulse. A gap
-// in the pulse is a stall of the server or the machine.
+// a broken relay, without asking the relay. Triggers record the leases. The lab also commits a row at a steady rate, its pulse. A late
+// pulse is a stall of the server or the machine.
 
 const (
 	pulsePause = lease / 10
-	stallGap   = lease / 4 // a few statements that each wait this long use up a lease
+
+	// stallDelay is the sum of the pulse's delays that explains a lost lease. Short delays count too, because a relay needs over
+	// ten round trips between its first two renewals.
+	stallDelay = lease / 3
 
 	// toleratedLosses is how many leases a relay may lose in one case without a stall. An injected fault can cost one, and the pulse
 	// misses a delay of only the relay's process or connection.
@@ -74,7 +77,7 @@ type lostLeases []lostLease
 
 func (s *stage) lostLeases(ctx context.Context) (lostLeases, error) {
 	return postgres.Collect(ctx, s.db, func(l *lostLease) []any { return []any{&l.relay, &l.handedOver, &l.replaced, &l.stalled} },
-		inSchema(s.name, leaseLossesSQL), lease.Milliseconds(), stallGap.Milliseconds())
+		inSchema(s.name, leaseLossesSQL), lease.Milliseconds(), pulsePause.Milliseconds(), stallDelay.Milliseconds())
 }
 
 // faults returns the times in which shards passed from a lost lease to another. So a loss explains a copy under each lease, but not

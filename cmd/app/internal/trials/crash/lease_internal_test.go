@@ -74,6 +74,21 @@ func TestLeasesAreJudgedByTheLabsOwnRecords(t *testing.T) {
 	require.Equal(t, []string{"lease not kept: fresh: it had 0s to keep one for 1s"}, violations())
 }
 
+func TestManyShortDelaysAreAStall(t *testing.T) {
+	t.Parallel()
+	s := postgresStage(t)
+	testkit.Exec(t, s.db, lossesSQL)
+	for gapMS, violations := range map[int]int{105: 1, 150: 0} {
+		testkit.Exec(t, s.db, "delete from lab_journal.pulse")
+		testkit.Exec(t, s.db, "insert into lab_journal.pulse select to_timestamp(ms / 1000.0) from generate_series(0, 40000, $1::integer) ms", gapMS)
+
+		lost, err := s.lostLeases(t.Context())
+
+		require.NoError(t, err)
+		require.Len(t, lost.violations(), violations, "a row every %d ms", gapMS)
+	}
+}
+
 func TestOnlyACaseThatTestedNothingRunsAgain(t *testing.T) {
 	db, dsn := testkit.Database(t)
 	for name, c := range map[string]struct {
