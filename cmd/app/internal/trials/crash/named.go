@@ -222,7 +222,7 @@ func mixedBatch(ctx context.Context, t *turn) error {
 	if err != nil {
 		return err
 	}
-	if err := await(ctx, reachPatience, relay.reached, relay.exited); err != nil {
+	if err := await(ctx, patience, relay.reached, relay.exited); err != nil {
 		t.result.add(notReached)
 	}
 	if err := t.settled(ctx, t.is(1, "select count(*) from {{schema}}.outbox_status where state = 'retrying'")); err != nil {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"syscall"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -15,9 +14,6 @@ import (
 
 // operations is the number of operations in a case: three for each aggregate.
 const operations = 3 * aggregates
-
-// reachPatience is how long a worker may take to come to its crash point.
-const reachPatience = 20 * time.Second
 
 // cell is one entry of the matrix: a crash point, an action, a number of relays and a batch size.
 type cell struct {
@@ -147,7 +143,7 @@ func (t *turn) crashRelay(ctx context.Context) error {
 	}
 	var writing errgroup.Group // nothing is in it if the relay cannot be started
 	err := t.crashWhile(ctx, order{Role: relayRole, Name: faulty}, func(p *process) error {
-		err := until(ctx, reachPatience, func(ctx context.Context) (bool, error) {
+		err := until(ctx, patience, func(ctx context.Context) (bool, error) {
 			if p.isReached() {
 				return true, nil
 			}
@@ -215,7 +211,7 @@ func (t *turn) crashWhile(ctx context.Context, o order, meanwhile func(*process)
 	if err := meanwhile(p); err != nil {
 		return err
 	}
-	err = await(ctx, reachPatience, p.reached, p.exited)
+	err = await(ctx, patience, p.reached, p.exited)
 	if err != nil && !errors.Is(err, errPatience) {
 		return err
 	}
