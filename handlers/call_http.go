@@ -14,17 +14,12 @@ import (
 // body. First handle each status that is an answer for your business, such as 402 for a declined card, and return that as a result.
 // If you send the request yourself, prefer [SendHTTP], which also classifies network errors.
 //
-//	status                             tried again  Refused
-//	401, 403, 407, 408, 423, 425, 429  yes          yes
-//	409, 5xx                           yes          no
-//	any other 4xx                      no           yes
-//	1xx, 3xx                           no           no
+// docs/guides/external-calls.md#when-a-call-fails says which statuses are tried again, and which are Refused. The header Retry-After sets
+// the wait, in seconds or as a date. Wrong credentials are tried again because they fail all events alike. A 409 often means that an
+// earlier try with the same key is still running.
 //
-// The header Retry-After sets the wait, in seconds or as a date. With it, every 4xx is tried again. Wrong credentials are tried again
-// because they fail all events alike. A 409 often means that an earlier try with the same key is still running.
-//
-// net/http follows a 301, 302 or 303 with a GET, whose status says little about your request. So the error is permanent and not Refused
-// after a 301 or 302 that has changed the method, and after a 303 that ends outside 2xx. That needs response.Request.
+// net/http follows a 301, 302 or 303 with a GET, whose status can hide the outcome of your request. The error is then permanent and not
+// Refused. HTTPError needs response.Request to see that.
 //
 // event.Permanent is the outermost mark of the error. To try again all the same, return errors.Unwrap of a permanent error.
 func HTTPError(response *http.Response) error {

@@ -62,10 +62,9 @@ type ConsumerConfig struct {
 	// RateLimit limits how often the consumer's handlers and calls run, in all its processes together. Default: no limit.
 	RateLimit RateLimit
 
-	// NoCircuitBreaker turns off the circuit breaker that each Call route has in each process. A breaker opens when the first tries of
-	// five keys fail in a row, or 20 first tries of several keys. It also opens after 20 tries of five keys, including retries, but then
-	// raises no alert. The route then makes one call a second until one succeeds. Permanent errors do not count. Set this if the route
-	// calls many systems, such as the webhooks of your customers. Default: false.
+	// NoCircuitBreaker turns off the circuit breaker that each Call route has in each process: see
+	// docs/guides/external-calls.md#when-a-call-fails. Set it if the route calls many systems, such as the webhooks of your customers.
+	// Default: false.
 	NoCircuitBreaker bool
 
 	// IdempotencyKeyLifetime is how long the provider of a Call remembers an idempotency key. It counts from the first try whose outcome

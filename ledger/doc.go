@@ -21,8 +21,7 @@
 //
 // The consumers of other services count too, if you name their databases as a [Peer].
 //
-// A run cannot see how often a handler called an external system, or a change that no Source lists. If a topic deleted a record by
-// age or compaction, the run trusts the receipt, unless an earlier run has found the event missing.
+// docs/production/reconciliation.md says what a run cannot check.
 //
 // # For operators
 //

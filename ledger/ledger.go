@@ -74,15 +74,7 @@ func (l *Ledger) Run(ctx context.Context) (Report, error) { return l.attend(ctx,
 // unsent, unconsumed or flagged then, and a rolling slice of the past. Its report covers the same events as that of Run, and lists all
 // findings. Damage to an event that was already proven is found when the slice reaches it: see Report.SliceSeconds.
 //
-// It reads everything if there is no proof to continue:
-//   - at first, and possibly after an upgrade
-//   - after a failover, a restore, or a peer's restart
-//   - after any restart of PostgreSQL, if the server refuses WAL functions such as pg_current_wal_insert_lsn
-//   - when a topic was recreated or truncated, or an event of the slice is not at its offset
-//   - when the consumers of a topic, the broker or Config.Producers have changed
-//   - when a Reader's committed offset has gone back or expired
-//   - when a peer's consumer has got a route for events that it has skipped
-//   - when a cleaner has stopped keeping events forever
+// It reads everything if there is no proof to continue, as after a restore. docs/production/reconciliation.md#full-runs lists the cases.
 func (l *Ledger) RunIncremental(ctx context.Context) (Report, error) { return l.attend(ctx, true) }
 
 func (l *Ledger) attend(ctx context.Context, incremental bool) (Report, error) {

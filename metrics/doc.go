@@ -11,7 +11,5 @@
 //
 // If PostgreSQL is the broker, use NewCursorCollector instead of NewKafkaCollector. The package example connects collectors to a pipeline.
 //
-// docs/reference/metrics.md lists the names and labels. No label takes its value from an event, an aggregate or a
-// user, except the id of each consumer's last crashing event.
-// Only subscribed topics and a limited number of held topics appear as labels.
+// docs/reference/metrics.md lists the names and labels.
 package metrics

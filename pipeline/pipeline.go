@@ -177,7 +177,9 @@ func (p *Pipeline) Running() chan struct{} { return p.router.Running() }
 // and closes the publisher. No event counts as failed because of Close. You can call it repeatedly; each call waits until all is
 // closed. After Open, it also closes the pool.
 //
-// While Run lasts, Close first waits for the events of [Pipeline.Publisher] to be sent.
+// While Run lasts, Close first waits up to CloseTimeout until the events of [Pipeline.Publisher] are sent, and logs those that remain. So
+// call Close before you cancel Run's context. Close does not wait for delayed or parked events, with ConsumeOnly, or while Debezium is
+// the carrier.
 func (p *Pipeline) Close() error {
 	p.stopping.Store(true)
 	err := errors.Join(prefixed(p.router.Close()), p.upkeep.Close(), p.receipts.Close(), p.closeMetrics())

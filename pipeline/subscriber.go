@@ -74,19 +74,8 @@ func (p *Pipeline) Middleware(h message.HandlerFunc) message.HandlerFunc {
 // An ack is logged and counted if the inbox has not stored its event, as after a filter in front of Middleware. If that event came from
 // the inbox, it becomes a dead letter.
 //
-// # One message at a time
-//
-// With Postgres, or on a Kafka topic with one partition, your handler runs alone unless you set Parallelism or Batch. That also holds for
-// parked, replayed and refilled events:
-//   - Only the process that reads the topic handles them. A running attempt delays the topic's move, as that of a new event does.
-//   - They take turns with new events, one attempt at a time. In a chain of your own, DeadLetter runs a whole round without a break.
-//   - A message reaches your router when it is its turn. So a Timeout in front of Middleware counts only the waits of retries.
-//   - Waiting new events go first. Once a backlog has lasted 5 s, parked events get up to a fifth of the time. They also run if the backlog
-//     stalls for a second.
-//   - If no reader takes a due event for 15 times ReplayInterval, as in an outage of Kafka, another process takes them until none is due.
-//
-// Two handlers can still run at the same time while such a process or a replica of 0.8.0 takes parked events, and after a process has
-// lost its topic to a timeout. On other topics and brokers, parked events run in every replica, at the same time as new events.
+// With Postgres, or on a Kafka topic with one partition, your handler runs alone unless you set Parallelism or Batch: see
+// docs/guides/versions-and-order.md#one-event-at-a-time.
 //
 // # A chain of your own
 //

@@ -92,8 +92,9 @@ const (
 	Recorded    Answer = "recorded"     // the step has an outcome
 )
 
-// Take takes the lease, checks the event and begins the step, in one statement. admitted says whether a call may begin. Call Release
-// after any result.
+// Take asks whether this delivery may make the step's call. If so, the same statement takes the lease and notes that the call has begun.
+// If the step has a recorded outcome, Take takes the lease and returns that outcome. With admitted false, no call begins, and a step that
+// needs one gets NotAdmitted. Call Release after any result, also after an error.
 func (l *Lease) Take(ctx context.Context, step string, admitted bool) (answer Answer, outcome []byte, err error) {
 	if !l.running.enter(l) {
 		return Busy, nil, nil

@@ -33,8 +33,8 @@ var (
 		"delete the rows of outbox_receipt_batch from before that, and restart the relays")
 )
 
-// Stall returns and logs the mistakes under which events stop while every statement succeeds. It only reads, and is no part of Fault.
-// Its error can also be that of the database.
+// Stall looks for a mistake that stops events although no statement fails, such as a consumer on the wrong broker. It logs and returns
+// that mistake, or returns the database's error if the search fails. Stall writes nothing, and Fault does not report what it finds.
 func (c *Check) Stall(ctx context.Context, on postgres.Querier) error {
 	stall, err := c.findStall(ctx, on)
 	if err != nil {

@@ -76,7 +76,7 @@ func (f *Facts) judgeWaits() Result {
 	return Result{Text: text}
 }
 
-// retrying returns one concern for the waits, of which the first is the longest.
+// retrying sums up the consumers' parked and blocked events in one warning. The longest wait must come first, because the title shows it.
 func retrying(waits []progress.Wait) Concern {
 	var parking []Consumer
 	var parked, blocked int64

@@ -16,7 +16,7 @@ const manyTransactions = 1_000_000
 const (
 	// slotsSQL reads by how many transactions each replication slot holds dead rows back.
 	slotsSQL = `select slot_name, active, greatest(age(xmin), age(catalog_xmin)) from pg_replication_slots order by 3 desc nulls last limit 100`
-	// standbysSQL lists the standbys that report their horizon without a slot.
+	// standbysSQL reads the same for each connected standby. The age is null unless the standby has hot_standby_feedback and no slot.
 	standbysSQL = `select coalesce(nullif(application_name, ''), 'pid ' || pid), true, age(backend_xmin) from pg_stat_replication order by 3 desc nulls last limit 100`
 )
 
