@@ -63,7 +63,7 @@ func (s stock) fill(ctx context.Context, t *turn) error {
 			msg.Metadata.Set(event.AggregateIDKey, aggregate(n, t.keys))
 			messages = append(messages, msg)
 		}
-		return outbox.InTx(ctx, t.db, func(_ context.Context, tx *sql.Tx) error { return s.Write(tx, t.topic, messages) })
+		return outbox.IndependentTx(ctx, t.db, func(_ context.Context, tx *sql.Tx) error { return s.Write(tx, t.topic, messages) })
 	})
 }
 

@@ -20,7 +20,7 @@ func ExampleErase() {
 	}
 	defer db.Close()
 	ctx := context.Background()
-	err = outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
+	err = outbox.JoinTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 		if err != nil {
 			return err

@@ -16,7 +16,7 @@ func ContextWithTx(ctx context.Context, tx *sql.Tx) context.Context {
 	return txcontext.With(ctx, txcontext.Tx{SQL: tx})
 }
 
-// TxFromContext returns the transaction put there by ContextWithTx, InTx, outbox.InTx or middleware.Dedup.
+// TxFromContext returns the transaction put there by ContextWithTx, InTx, outbox.JoinTx or middleware.Dedup.
 func TxFromContext(ctx context.Context) (*sql.Tx, bool) {
 	tx := txcontext.From(ctx).SQL
 	return tx, tx != nil

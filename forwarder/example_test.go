@@ -33,7 +33,7 @@ func ExampleNewForwarder() {
 	}
 	defer db.Close()
 
-	err = outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
+	err = outbox.JoinTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 		if err != nil {
 			return err

@@ -51,5 +51,5 @@
 // # For existing Watermill code
 //
 // A new service can skip the rest. [CQRSEvent], [CQRSCommand] and [Marshaler] connect Watermill's cqrs. [JSON], [Proto], [Raw],
-// [ByType], [Upcasters] and [CloudEventData] serve messages without a declaration. [External] makes a call from inside a handler.
+// [ByRoute], [Upcasters] and [CloudEventData] serve messages without a declaration. [External] makes a call from inside a handler.
 package handlers

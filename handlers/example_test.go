@@ -104,20 +104,24 @@ func ExampleRaw() {
 	// <nil>
 }
 
-// ByType chooses a handler for each type. The handler under "" ignores all other types, which would otherwise become dead letters.
-func ExampleByType() {
+// ByRoute chooses a handler for each type. The route without a Type gets all other types.
+func ExampleByRoute() {
 	type Order struct{ ID string }
-	handle := handlers.ByType(map[string]message.NoPublishHandlerFunc{
-		"order.paid": handlers.JSON(func(ctx context.Context, tx *sql.Tx, e Order) error {
+	byTopic, err := handlers.ByRoute([]handlers.Route{
+		{Topic: "orders", Type: "order.paid", Handler: handlers.JSON(func(ctx context.Context, tx *sql.Tx, e Order) error {
 			fmt.Println("paid:", e.ID)
 			return nil
-		}),
-		"order.sent": handlers.JSON(func(ctx context.Context, tx *sql.Tx, e Order) error {
+		})},
+		{Topic: "orders", Type: "order.sent", Handler: handlers.JSON(func(ctx context.Context, tx *sql.Tx, e Order) error {
 			fmt.Println("sent:", e.ID)
 			return nil
-		}),
-		"": func(*message.Message) error { return nil },
-	})
+		})},
+		{Topic: "orders", Handler: func(*message.Message) error { return nil }},
+	}, nil)
+	if err != nil {
+		panic(err)
+	}
+	handle := byTopic["orders"]
 	for _, eventType := range []string{"order.paid", "order.sent", "order.seen"} {
 		_ = handle(event.InTx(context.Background(), event.New(eventType, []byte(`{"id":"4711"}`)), &sql.Tx{}))
 	}

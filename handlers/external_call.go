@@ -16,9 +16,9 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery"
 )
 
-// External makes a call outside the database, such as a payment or an email, and records the outcome. Prefer [Call], unless one handler
-// makes several calls or you compose the middleware yourself. A handler that runs again gets the recorded outcome and does not repeat
-// the call. The handler's transaction stays open meanwhile.
+// External makes a call outside the database, such as a payment or an email, from inside a handler, and records the outcome. A handler
+// that runs again gets the recorded outcome and does not repeat the call. The handler's transaction stays open meanwhile. Under Consume,
+// the route [Call] makes one call for each event without holding a transaction.
 //
 // If the process crashes between the call and the record, the next attempt calls again with the same idempotency key. The other
 // system must honour that key, or the call can take effect twice. Millrace cannot prevent this. If the event ends without a

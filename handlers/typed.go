@@ -32,8 +32,8 @@ var ErrUnknownType = errors.New("no handler for this event_type: add one to hand
 var ErrNoTx = sentinel.New(sentinel.NoTx, "no transaction in the message's context: add the pipeline's Middleware to the router, "+
 	"remove NoTransaction from the consumer, and derive each context from msg.Context(); a chain of your own needs middleware.Dedup")
 
-// JSON returns a handler that decodes the JSON payload into a T and calls handle with the message's transaction. Prefer [Event.On],
-// which ties the type to its topic.
+// JSON returns a Watermill handler that decodes the JSON payload into a T and calls handle with the message's transaction. For a declared
+// event, use [Event.On].
 //
 // The handler returns the error of handle, or ErrNoTx if there is no transaction. ErrTombstone, ErrUndecodable and
 // event.Delivery.Undecodable are permanent errors.
@@ -41,21 +41,18 @@ func JSON[T any](handle func(ctx context.Context, tx *sql.Tx, e T) error) messag
 	return typed(decodeJSON[T], handle)
 }
 
-// JSONWithEvents works like JSON, for a function that also returns events. Prefer [Event.On], and call [Event.Publish] in the handler.
-// middleware.Dedup writes them to its Outbox in the same transaction.
+// JSONWithEvents works like JSON, for a function that also returns events. They are written to the outbox in the same transaction.
 func JSONWithEvents[T any](handle func(ctx context.Context, tx *sql.Tx, e T) ([]*message.Message, error)) message.HandlerFunc {
 	return withEvents(JSON[T], handle)
 }
 
-// Proto works like JSON, for payloads in protobuf's binary format, and has the same errors. Prefer [Event.On], which also decodes
-// protobuf. T is a generated message type, and handle takes a *T. An empty payload is a message with no field set, but a tombstone
-// fails. Unknown fields are kept in the message.
+// Proto works like JSON, for payloads in protobuf's binary format, and has the same errors. T is a generated message type, and handle
+// takes a *T. An empty payload is a message with no field set, but a tombstone fails. Unknown fields are kept in the message.
 func Proto[T any, P generated[T]](handle func(ctx context.Context, tx *sql.Tx, e P) error) message.NoPublishHandlerFunc {
 	return typed(decodeProto[T, P], handle)
 }
 
-// ProtoWithEvents works like Proto, for a function that also returns events. middleware.Dedup writes them to its Outbox in the
-// same transaction. Prefer [Event.On], and call [Event.Publish] in the handler.
+// ProtoWithEvents works like Proto, for a function that also returns events. They are written to the outbox in the same transaction.
 func ProtoWithEvents[T any, P generated[T]](handle func(ctx context.Context, tx *sql.Tx, e P) ([]*message.Message, error)) message.HandlerFunc {
 	return withEvents(Proto[T, P], handle)
 }
@@ -85,11 +82,13 @@ func Raw(handle func(ctx context.Context, tx *sql.Tx, msg *message.Message) erro
 	}
 }
 
-// ByType returns a handler that chooses one of the given handlers by event_type. Prefer one route of [Event.On] for each type, in
-// [Registrar.Consume]. The handler under "" gets all other events, including those without a type. To ignore these events, let it return
-// nil.
+// ByType returns a handler that chooses one of the given handlers by event_type. The handler under "" gets all other events, including
+// those without a type. To ignore these events, let it return nil.
 //
 // Errors of your handlers are returned unchanged. ErrUnknownType and event.Delivery.Undecodable are permanent errors.
+//
+// Deprecated: Give one [Route] for each type to [Registrar.Consume], or to [ByRoute] on your own router. Those skip an unknown type. To
+// make it a dead letter instead, add a Route without a Type that returns an error of event.Permanent.
 func ByType(of map[string]message.NoPublishHandlerFunc) message.NoPublishHandlerFunc {
 	of = maps.Clone(of)
 	return func(msg *message.Message) error {

@@ -67,7 +67,7 @@ func ExampleLedger_Run() {
 	defer drop()
 	ctx := context.Background()
 	topic := "example.orders"
-	err := outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
+	err := outbox.JoinTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 		if err != nil {
 			return err
@@ -88,7 +88,7 @@ func ExampleWatch() {
 	db, drop := scratchDatabase()
 	defer drop()
 	ctx := context.Background()
-	err := outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
+	err := outbox.JoinTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 		if err != nil {
 			return err

@@ -24,7 +24,7 @@ var (
 	ErrNoOutboxTopic = delivery.ErrNoOutboxTopic
 )
 
-// Dedup makes each event take effect once for its consumer. Prefer a pipeline's Middleware or Consume, which contain it.
+// Dedup makes each event take effect once for its consumer. You need it only in a chain that you build yourself.
 //
 // One transaction inserts the event's inbox row and runs your handler,
 // so both commit or neither does. An event that has a row already is acknowledged without being handled. Only DB is required:

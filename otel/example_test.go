@@ -78,8 +78,10 @@ func ExampleNewTracer() {
 	<-router.Running()
 	defer router.Close()
 
-	check(tracer.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
-		return publisher.Publish("orders", event.InTx(ctx, event.New("order.placed", []byte(`{}`)), tx))
+	check(tracer.Transaction(ctx, func(ctx context.Context) error {
+		return outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+			return publisher.Publish("orders", event.InTx(ctx, event.New("order.placed", []byte(`{}`)), tx))
+		})
 	}))
 	_, err = relay.RunOnce(ctx, 1)
 	check(err)
@@ -92,7 +94,7 @@ func ExampleNewTracer() {
 	// attempt billing
 }
 
-func ExampleTracer_InTx() {
+func ExampleTracer_Transaction() {
 	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
 	check(err)
 	defer db.Close()
@@ -105,8 +107,10 @@ func ExampleTracer_InTx() {
 	defer p.Close()
 
 	msg := event.New("order.placed", []byte(`{}`))
-	err = tracer.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
-		return p.Outbox().Publish("orders", event.InTx(ctx, msg, tx))
+	err = tracer.Transaction(ctx, func(ctx context.Context) error {
+		return outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+			return p.Outbox().Publish("orders", event.InTx(ctx, msg, tx))
+		})
 	})
 	check(err)
 	printSpans()
@@ -115,7 +119,7 @@ func ExampleTracer_InTx() {
 	// create orders
 }
 
-func ExampleTracer_Transaction() {
+func ExampleTracer_Transaction_pgx() {
 	ctx := context.Background()
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	check(err)
@@ -127,7 +131,7 @@ func ExampleTracer_Transaction() {
 
 	msg := event.New("order.placed", []byte(`{}`))
 	err = tracer.Transaction(ctx, func(ctx context.Context) error {
-		return pgxtx.Run(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
+		return pgxtx.Join(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
 			return publisher.Publish("orders", pgxtx.InTx(ctx, msg, tx))
 		})
 	})

@@ -17,7 +17,7 @@
 //		return p.Publisher().Publish("orders", message.NewMessageWithContext(ctx, watermill.NewUUID(), payload))
 //	})
 //
-// Without a pipeline, [NewContextPublisher] returns the outbox's publisher. docs/guides/other-ways.md compares JoinTx with [InTx].
+// Without a pipeline, [NewContextPublisher] returns the outbox's publisher.
 // For a pgx transaction, use package pgxtx.
 //
 // Create the tables with package migrations first. Only an erasure updates an event's row. With the default settings, everything

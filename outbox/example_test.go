@@ -69,7 +69,7 @@ func Example() {
 }
 
 // One transaction pays the order and writes the event: both happen or neither does.
-func ExampleInTx() {
+func ExampleUpdateVersioned() {
 	ctx := context.Background()
 	db, drop := exampleDatabase("create table orders as select '4711' as id, 'open' as state, 1 as version")
 	defer drop()
@@ -79,7 +79,7 @@ func ExampleInTx() {
 		panic(err)
 	}
 	pay := func(id string, version int64) error {
-		return outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+		return outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 			err := outbox.UpdateVersioned(ctx, tx,
 				"update orders set state = 'paid', version = version + 1 where id = $1 and version = $2", id, version)
 			if err != nil {
@@ -142,7 +142,7 @@ func ExampleContextPublisher_eventBus() {
 	if err != nil {
 		panic(err)
 	}
-	err = outbox.InTx(ctx, db, func(ctx context.Context, _ *sql.Tx) error {
+	err = outbox.JoinTx(ctx, db, func(ctx context.Context, _ *sql.Tx) error {
 		return bus.Publish(ctx, OrderPaid{ID: "4711"})
 	})
 	fmt.Println(err)
@@ -161,7 +161,7 @@ func ExamplePublisher_PublishNew() {
 	defer drop()
 
 	for range 2 {
-		err := outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
+		err := outbox.JoinTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 			publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 			if err != nil {
 				return err
@@ -189,7 +189,7 @@ func ExampleWithKeys() {
 	publisher := outbox.WithKeys(events, func(_ string, msg *message.Message) (string, error) { return msg.Metadata.Get("order"), nil })
 
 	var key string
-	err := outbox.InTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
+	err := outbox.JoinTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
 		msg := message.NewMessageWithContext(ctx, "4711-paid", nil)
 		msg.Metadata.Set("order", "4711")
 		if err := publisher.Publish("orders", msg); err != nil {
@@ -209,7 +209,7 @@ func ExampleWithEventIDs() {
 	publisher := outbox.WithEventIDs(events)
 
 	var written int
-	err := outbox.InTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
+	err := outbox.JoinTx(context.Background(), db, func(ctx context.Context, tx *sql.Tx) error {
 		msg := message.NewMessageWithContext(ctx, "4711-paid", nil)
 		for _, topic := range []string{"orders", "audit"} {
 			if err := publisher.Publish(topic, msg); err != nil {
@@ -230,7 +230,7 @@ func ExampleLookup() {
 
 	msg := event.New("order.paid", []byte(`{}`))
 	write := func() error {
-		return outbox.InTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
+		return outbox.JoinTx(ctx, db, func(_ context.Context, tx *sql.Tx) error {
 			publisher, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
 			if err != nil {
 				return err
@@ -264,7 +264,7 @@ func ExampleNextVersion() {
 	defer drop()
 
 	for range 2 {
-		err := outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+		err := outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 			version, err := outbox.NextVersion(ctx, tx, "invoice", "I-1")
 			if err != nil {
 				return err
@@ -354,7 +354,7 @@ func ExamplePrepareInsert() {
 	if err != nil {
 		panic(err)
 	}
-	err = outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+	err = outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 		return publisher.Publish("orders", event.InTx(ctx, event.New("order.paid", []byte(`{}`)), tx))
 	})
 	if err != nil {
@@ -374,7 +374,7 @@ func ExampleSubscriber_RunOnce() {
 	if err != nil {
 		panic(err)
 	}
-	err = outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+	err = outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 		return publisher.Publish("orders", event.InTx(ctx, event.New("order.paid", []byte(`{}`)), tx))
 	})
 	if err != nil {

@@ -49,7 +49,13 @@ func JoinTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sq
 // again in each attempt. It needs a second connection there, and must not wait for rows that the handler has locked.
 //
 // The transaction has the database's default isolation. After a serialization failure, IndependentTx rolls back and runs fn again,
-// so fn should have no effect outside the transaction. Errors and panics are as in InTx.
+// so fn should have no effect outside the transaction.
+//
+// The context passed to fn carries the transaction, which commits if fn returns nil. fn must not commit or roll back. If fn returns an
+// error or panics, IndependentTx rolls back and passes the error or panic on unchanged. It also rolls back when ctx ends.
+//
+// IndependentTx returns ErrOutcomeUnknown if the answer to COMMIT was lost, and ErrTxEnded if fn ended the transaction. After any other
+// error, it has committed nothing.
 func IndependentTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
 	return TxConfig{}.IndependentTx(ctx, db, fn)
 }

@@ -32,8 +32,8 @@ type Publisher struct {
 
 var _ message.Publisher = (*Publisher)(nil)
 
-// NewPublisher returns a publisher that writes in tx, or ErrNoTx if tx is nil. Prefer [JoinTx] and your pipeline's Outbox, which serves
-// every transaction. The logger may be nil.
+// NewPublisher returns a publisher that writes in tx, or ErrNoTx if tx is nil. Use it where the messages' contexts do not carry the
+// transaction. Otherwise your pipeline's Outbox serves every transaction. The logger may be nil.
 func NewPublisher(tx *sql.Tx, config PublisherConfig, logger watermill.LoggerAdapter) (*Publisher, error) {
 	if tx == nil {
 		return nil, fmt.Errorf("outbox: publisher: %w", ErrNoTx)
@@ -77,7 +77,7 @@ var (
 )
 
 // ContextPublisher writes events to the outbox, in the transaction that each message's context carries. Attach the transaction
-// with event.InTx, or give the message a context from InTx or middleware.Dedup. Without a transaction, publishing returns
+// with event.InTx, or give the message a context from JoinTx or middleware.Dedup. Without a transaction, publishing returns
 // ErrNoTx. Package pgxtx attaches a pgx transaction.
 //
 // Create one ContextPublisher for the whole process. It can be the publisher of a cqrs.EventBus or of a router's handler. It is

@@ -17,21 +17,17 @@ import (
 // call Lookup with an event of that transaction.
 var ErrOutcomeUnknown = sentinel.New(sentinel.OutcomeUnknown, "the answer to COMMIT was lost, the transaction may have committed")
 
-// ErrTxEnded means that the function given to InTx committed or rolled back the transaction itself. InTx cannot tell which.
+// ErrTxEnded means that the function given to JoinTx committed or rolled back the transaction itself. JoinTx cannot tell which.
 var ErrTxEnded = nesting.ErrTxEnded
 
-// InTx runs fn in a Read Committed transaction and commits if fn returns nil. Prefer [JoinTx], which is also safe in a handler. The
-// context passed to fn carries the transaction, so a ContextPublisher writes messages with that context in it. fn must not commit or
-// roll back.
+// InTx runs fn once in a Read Committed transaction. Its context, errors and panics are as in [IndependentTx].
 //
-// If fn returns an error or panics, InTx rolls back and passes the error or panic on unchanged. It also rolls back when ctx ends.
+// In a handler, InTx begins a second transaction, which commits again in each attempt, and logs an error for each calling line. With the
+// consumer's JoinTransactions, InTx joins like JoinTx. It still begins its own transaction on another pool, or after the handler has
+// returned. It returns ErrCannotJoin while another goroutine has joined.
 //
-// InTx returns ErrOutcomeUnknown if the answer to COMMIT was lost, and ErrTxEnded if fn ended the transaction. After any other
-// error, InTx has committed nothing. InTx never retries, because only you know whether fn may run twice.
-//
-// Use JoinTx in code that a handler may call. InTx begins a second transaction there, which commits again in each attempt, and logs
-// an error for each calling line. With the consumer's JoinTransactions, InTx joins like JoinTx. It still begins its own
-// transaction on another pool, or after the handler has returned. It returns ErrCannotJoin while another goroutine has joined.
+// Deprecated: Use [JoinTx], which is also safe in a handler, or [IndependentTx] for a separate transaction. To keep the level and the
+// single run, call them on TxConfig{Isolation: sql.LevelReadCommitted, MaxAttempts: 1}.
 func InTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
 	if handler := nesting.HandlerOf(ctx); handler != nil {
 		reason := nesting.ErrNotJoined
@@ -92,7 +88,7 @@ var ErrVersionConflict = errors.New("version conflict")
 // If no row changes, it returns ErrVersionConflict and the transaction stays usable. If several rows change, it returns an error
 // and you must roll back.
 //
-// At Read Committed, as in InTx, the update waits for a concurrent change of the row and then sees it. At stricter levels
+// At Read Committed, the update waits for a concurrent change of the row and then sees it. At stricter levels
 // PostgreSQL fails with SQLSTATE 40001 instead. The row stays locked until the transaction ends, so the positions of an
 // aggregate's events follow their versions.
 func UpdateVersioned(ctx context.Context, tx *sql.Tx, query string, args ...any) error {

@@ -19,7 +19,7 @@ import (
 
 type OrderPaid struct{ Order string }
 
-func ExampleRun() {
+func ExampleNextVersion() {
 	ctx := context.Background()
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
@@ -29,7 +29,7 @@ func ExampleRun() {
 	publisher, _ := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	payload := []byte("{}")
 
-	err = pgxtx.Run(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
+	err = pgxtx.Join(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
 		version, err := pgxtx.NextVersion(ctx, tx, "order", "4711")
 		if err != nil {
 			return err
@@ -95,7 +95,7 @@ func ExampleUpdateVersioned() {
 	}
 
 	for range 2 {
-		fmt.Println(pgxtx.Run(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
+		fmt.Println(pgxtx.Join(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
 			return pgxtx.UpdateVersioned(ctx, tx, "update orders set version = version + 1 where id = $1 and version = $2", "4711", 1)
 		}))
 	}

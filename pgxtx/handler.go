@@ -40,7 +40,7 @@ func Handler[T any](handle func(ctx context.Context, tx pgx.Tx, e T) error) func
 	}
 }
 
-// FromContext returns the transaction that ctx carries: that of Run or ContextWithTx, or a handler's under middleware.Dedup. It
+// FromContext returns the transaction that ctx carries: that of Join or ContextWithTx, or a handler's under middleware.Dedup. It
 // returns event.ErrNoTx if there is none. It returns ErrNotPGX if the consumer's *sql.DB uses another driver.
 //
 // A handler's transaction also writes the event's inbox row. You can use it in turns with the *sql.Tx of event.TxFromContext.
@@ -68,9 +68,9 @@ func asPGX(c txcontext.Tx) (pgx.Tx, error) {
 	}
 	switch {
 	case !c.Exists():
-		return nil, fmt.Errorf("%w in this context: pass on the context of your handler or of pgxtx.Run", event.ErrNoTx)
+		return nil, fmt.Errorf("%w in this context: pass on the context of your handler or of pgxtx.Join", event.ErrNoTx)
 	case c.Conn == nil:
-		return nil, fmt.Errorf("%w: give the consumer a *sql.DB from pgxtx.OpenDB, or begin with pgxtx.Run", ErrNotPGX)
+		return nil, fmt.Errorf("%w: give the consumer a *sql.DB from pgxtx.OpenDB, or begin with pgxtx.Join", ErrNotPGX)
 	}
 	t := &handlerTx{Tx: closedTx, inbox: c}
 	if err := t.use(func(conn *pgx.Conn) error { t.conn = conn; return nil }); err != nil {

@@ -27,7 +27,7 @@ func Join(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.
 }
 
 // Independent is outbox.IndependentTx for pgx. It runs fn in a transaction of its own, whatever ctx carries. It uses the database's
-// default isolation, and runs fn again after a serialization failure. Errors and panics are as in Run.
+// default isolation, and runs fn again after a serialization failure. Errors and panics are as in outbox.IndependentTx.
 func Independent(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.Tx) error) error {
 	return TxConfig{}.Independent(ctx, db, fn)
 }

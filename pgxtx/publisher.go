@@ -23,8 +23,8 @@ type Publisher struct {
 
 var _ message.Publisher = (*Publisher)(nil)
 
-// NewPublisher returns a publisher that writes in tx, or outbox.ErrNoTx if tx is nil. Prefer [Join] and your pipeline's Outbox, which
-// serves every transaction. The publisher does not use config.Insert, because pgx caches statements itself. The logger may be nil.
+// NewPublisher returns a publisher that writes in tx, or outbox.ErrNoTx if tx is nil. Use it where the messages' contexts do not carry
+// the transaction. The publisher does not use config.Insert, because pgx caches statements itself. The logger may be nil.
 func NewPublisher(tx pgx.Tx, config outbox.PublisherConfig, logger watermill.LoggerAdapter) (*Publisher, error) {
 	if tx == nil {
 		return nil, fmt.Errorf("pgxtx: publisher: %w", outbox.ErrNoTx)

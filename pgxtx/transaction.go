@@ -39,17 +39,10 @@ type Beginner interface {
 	BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error)
 }
 
-// Run is outbox.InTx for pgx. Prefer [Join], which is also safe in a handler. Run runs fn in a Read Committed transaction and commits if
-// fn returns nil. The context passed to fn carries the transaction, so you can give it to a cqrs bus whose publisher is an
-// outbox.ContextPublisher.
+// Run is outbox.InTx for pgx, also in a handler. It runs fn once in a Read Committed transaction.
 //
-// If fn returns an error or panics, Run rolls back and passes the error or panic on unchanged. It also rolls back if ctx has ended.
-//
-// Run returns outbox.ErrOutcomeUnknown if the answer to COMMIT was lost, and outbox.ErrTxEnded if fn ended the transaction. After
-// any other error, Run has committed nothing. It never retries.
-//
-// Use Join in code that a handler may call. Run begins a second transaction there, which commits again in each attempt, and logs an
-// error for each calling line. With the consumer's JoinTransactions, Run joins like Join, with the exceptions of outbox.InTx.
+// Deprecated: Use [Join], which is also safe in a handler, or [Independent] for a separate transaction. To keep the level and the single
+// run, call them on TxConfig{Isolation: pgx.ReadCommitted, MaxAttempts: 1}.
 func Run(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.Tx) error) error {
 	if handler := nesting.HandlerOf(ctx); handler != nil {
 		reason := nesting.ErrNotJoined

@@ -64,8 +64,9 @@ func (p *Pipeline) subscriberFor(config handlers.ConsumerConfig) (subscriberConf
 	return subscriber, config
 }
 
-// Handle adds a consumer whose handler gets every event of the topic, and takes effect once for each. Prefer Consume, unless you have a
-// Watermill handler already. The handler must write through the transaction in the message's context. Call Handle before Run.
+// Handle runs a Watermill handler on the pipeline's router. If you have a router of your own, use [Pipeline.Subscriber] and
+// [Pipeline.Middleware] instead. The handler gets every event of the topic, and takes effect once for each. It must write through the
+// transaction in the message's context. Call Handle before Run.
 //
 // Never rename a consumer: its name is the consumer group and part of the inbox key. The inner middleware wraps the handler in
 // each attempt. It runs inside Dedup, and therefore in the transaction.
@@ -75,9 +76,8 @@ func (p *Pipeline) Handle(consumer, topic string, handler message.NoPublishHandl
 	})
 }
 
-// HandleWithEvents works like Handle, for a handler that returns events. Prefer Consume, and publish in the handler. They are written to
-// the outbox for publishTopic, in the handler's transaction. A returned event without a partition key or an aggregate gets the key of
-// the handled event.
+// HandleWithEvents works like Handle, for a handler that returns events. They are written to the outbox for publishTopic, in the
+// handler's transaction. A returned event without a partition key or an aggregate gets the key of the handled event.
 func (p *Pipeline) HandleWithEvents(consumer, topic, publishTopic string, handler message.HandlerFunc, inner ...message.HandlerMiddleware) error {
 	return p.add(subscriberConfig{SubscriberConfig: p.config.Subscriber}, p.config.Batch, func() error {
 		return p.router.HandleWithEvents(consumer, topic, publishTopic, handler, inner...)

@@ -57,8 +57,8 @@ type Pipeline struct {
 	kafkaMetrics    *metrics.KafkaCollector   // nil before Endpoints
 }
 
-// New returns a pipeline on your pool. Prefer [Open], which has the defaults that a service should have. New starts no work and
-// contacts no broker before Run.
+// New returns a pipeline on your pool. It lacks the defaults that [Open] lists, such as upkeep. New starts no work and contacts no broker
+// before Run.
 //
 // Set db.SetMaxIdleConns to the number of events that are handled at the same time. With the default of two, most events open
 // another connection. With db.SetMaxOpenConns, the handlers' transactions leave two connections free: for the relay, for failed

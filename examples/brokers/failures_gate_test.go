@@ -140,7 +140,7 @@ func (r rig) write(topic string, ids ...string) {
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	require.NoError(r.t, err)
 	for _, id := range ids {
-		require.NoError(r.t, outbox.InTx(r.t.Context(), r.db, func(ctx context.Context, tx *sql.Tx) error {
+		require.NoError(r.t, outbox.JoinTx(r.t.Context(), r.db, func(ctx context.Context, tx *sql.Tx) error {
 			msg := event.New("order.changed", []byte(id), event.WithID(id), event.Aggregate("order", id[:1], int64(id[1]-'0')))
 			return publisher.Publish(topic, event.InTx(ctx, msg, tx))
 		}))

@@ -10,7 +10,7 @@ import (
 
 // Transfer moves the oldest pending row to the outbox. It returns sql.ErrNoRows if there is none.
 func Transfer(ctx context.Context, db *sql.DB, publisher *outbox.ContextPublisher) error {
-	return outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+	return outbox.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 		const take = `update old_outbox set sent_at = now()
 			where position = (select position from old_outbox where sent_at is null order by position limit 1 for update)
 			returning id, topic, type, key, payload`

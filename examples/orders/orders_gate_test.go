@@ -76,7 +76,7 @@ func TestAnUnknownCurrencyIsPermanentUntilItIsAccepted(t *testing.T) {
 	_, db := newService(t)
 	changed := orders.Changed{OperationID: "1", OrderID: "a", Version: 1, State: orders.Created, Currency: orders.UnknownCurrency}
 	project := func() error {
-		return outbox.InTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
+		return outbox.JoinTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
 			_, err := orders.Project(ctx, tx, changed)
 			return err
 		})

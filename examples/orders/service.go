@@ -48,7 +48,7 @@ func NewService(db *sql.DB, publisher *outbox.ContextPublisher, tables outbox.Ta
 // lost, Apply looks the event up to learn the outcome.
 func (s *Service) Apply(ctx context.Context, o Operation) (Changed, error) {
 	var changed Changed
-	err := outbox.InTx(ctx, s.db, func(ctx context.Context, tx *sql.Tx) (err error) {
+	err := outbox.TxConfig{Isolation: sql.LevelReadCommitted}.JoinTx(ctx, s.db, func(ctx context.Context, tx *sql.Tx) (err error) {
 		if o.Kind == Create {
 			changed, err = s.create(ctx, tx, o)
 		} else {

@@ -20,7 +20,7 @@ func ExampleSchemaAdapter() {
 	}
 	defer db.Close()
 
-	err = outbox.InTx(context.Background(), db, func(_ context.Context, tx *sql.Tx) error {
+	err = outbox.JoinTx(context.Background(), db, func(_ context.Context, tx *sql.Tx) error {
 		publisher, err := wsql.NewPublisher(wsql.TxFromStdSQL(tx), wsql.PublisherConfig{SchemaAdapter: sqlv4.SchemaAdapter{}}, nil)
 		if err != nil {
 			return err

@@ -255,7 +255,8 @@ func (a *app) grants(cmd *cobra.Command, apply bool, report grantsReport) error 
 		a.Resume = "Nothing was changed; run it again."
 		onlyPeers := len(report.Roles) == 1 && report.Roles[migrations.Peer] != nil
 		err = a.WithDatabase(cmd, command.Need{Postgres: true, Tables: !onlyPeers}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-			err := outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+			once := outbox.TxConfig{Isolation: sql.LevelReadCommitted, MaxAttempts: 1}
+			err := once.IndependentTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 				err := migrations.ApplyGrants(ctx, tx, migrations.Config{Schema: c.Schema}, report.Roles)
 				if err == nil && report.DryRun {
 					return errDryRun

@@ -125,7 +125,8 @@ func (r *run) publishBatch(ctx context.Context) error {
 	b := &batch{refused: map[uint32]Refusal{}}
 	part, err := r.readPart(b)
 	if err == nil && len(part) > 0 && len(b.refused) == 0 {
-		err = outbox.InTx(ctx, r.db, func(ctx context.Context, tx *sql.Tx) error { return r.writeBatch(ctx, tx, b, part) })
+		once := outbox.TxConfig{Isolation: sql.LevelReadCommitted, MaxAttempts: 1}
+		err = once.IndependentTx(ctx, r.db, func(ctx context.Context, tx *sql.Tx) error { return r.writeBatch(ctx, tx, b, part) })
 	}
 	if err != nil && !errors.Is(err, errRollBack) {
 		return err

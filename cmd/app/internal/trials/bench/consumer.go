@@ -17,7 +17,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -222,7 +221,7 @@ func (c *consumer) runBare(ctx context.Context) error {
 // transact handles the events from first to end-1 in one transaction.
 func (c *consumer) transact(ctx context.Context, first, end int) error {
 	began := time.Now()
-	err := outbox.InTx(ctx, c.db, func(ctx context.Context, _ *sql.Tx) error {
+	err := readCommitted.IndependentTx(ctx, c.db, func(ctx context.Context, _ *sql.Tx) error {
 		for n := first; n < end; n++ {
 			msg := message.NewMessageWithContext(ctx, "", nil)
 			msg.Metadata[event.IDKey] = eventID(n)

@@ -9,7 +9,6 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/process/backoff"
-	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -126,11 +125,11 @@ func (t *trial) runApplication(ctx context.Context) error {
 	}
 	defer pool.Close()
 	commit := func(ctx context.Context, numbers []int, _ bool) error {
-		if err := outbox.InTx(ctx, pool, func(ctx context.Context, tx *sql.Tx) error { return t.business(ctx, tx, numbers[0]) }); err != nil {
+		if err := readCommitted.IndependentTx(ctx, pool, func(ctx context.Context, tx *sql.Tx) error { return t.business(ctx, tx, numbers[0]) }); err != nil {
 			return err
 		}
 		defer t.throttle.handled[0].Add(1)
-		return outbox.InTx(ctx, pool, func(ctx context.Context, _ *sql.Tx) error { return t.consumers[0].insert(ctx, numbers[0]) })
+		return readCommitted.IndependentTx(ctx, pool, func(ctx context.Context, _ *sql.Tx) error { return t.consumers[0].insert(ctx, numbers[0]) })
 	}
 	return t.drive(ctx, contestant{run: func(context.Context) error { return nil }, close: func() error { return nil }, commit: commit})
 }

@@ -133,7 +133,7 @@ func (b *stage) latencies(ctx context.Context, first, events int, perSecond floa
 
 // write commits one event and returns the time at which the commit returned.
 func (b *stage) write(ctx context.Context, publisher *outbox.ContextPublisher, topic string, n int) (time.Time, error) {
-	err := outbox.InTx(ctx, b.db, func(ctx context.Context, tx *sql.Tx) error {
+	err := readCommitted.IndependentTx(ctx, b.db, func(ctx context.Context, tx *sql.Tx) error {
 		if err := b.business(ctx, tx, n); err != nil {
 			return err
 		}

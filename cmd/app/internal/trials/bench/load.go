@@ -106,7 +106,7 @@ func (b *stage) fill(ctx context.Context, topic string, first, connections int) 
 		all.Go(func() error {
 			for next := connection; next < b.Events; {
 				messages := make([]*message.Message, 0, size)
-				err := outbox.InTx(filling, b.db, func(ctx context.Context, _ *sql.Tx) error {
+				err := readCommitted.IndependentTx(filling, b.db, func(ctx context.Context, _ *sql.Tx) error {
 					for ; next < b.Events && len(messages) < size; next += connections {
 						msg := b.load.event(first + next)
 						msg.SetContext(ctx)

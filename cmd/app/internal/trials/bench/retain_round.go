@@ -152,7 +152,7 @@ func (r *retainRound) keep(ctx context.Context, why string, attributes ...event.
 	if err != nil {
 		return err
 	}
-	return outbox.InTx(ctx, r.db, func(ctx context.Context, _ *sql.Tx) error {
+	return readCommitted.IndependentTx(ctx, r.db, func(ctx context.Context, _ *sql.Tx) error {
 		messages := make([]*message.Message, keptEach)
 		for i := range messages {
 			id := event.WithID(r.keptID(why) + strconv.Itoa(i))

@@ -18,7 +18,6 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -114,7 +113,7 @@ func (c *consumer) bareSlice(ctx context.Context, records []*kgo.Record) error {
 		hash := sha256.Sum256(record.Value)
 		hashes[i], offsets[i], times[i], events[i] = hash[:], record.Offset, record.Timestamp.UnixMilli(), e.Event
 	}
-	err := outbox.InTx(ctx, c.db, func(ctx context.Context, tx *sql.Tx) error {
+	err := readCommitted.IndependentTx(ctx, c.db, func(ctx context.Context, tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, markSliceSQL, c.group(), c.stage.topic(consumeTopic), c.array(ids), c.array(offsets), c.array(times), c.array(hashes))
 		if err != nil {
 			return err

@@ -156,7 +156,7 @@ func (t *trial) runWatermill(ctx context.Context) (err error) {
 	both.Go(func() error {
 		defer stop()
 		commit := func(ctx context.Context, numbers []int, _ bool) error {
-			return outbox.InTx(ctx, pool, func(ctx context.Context, tx *sql.Tx) error { return t.publishStock(ctx, tx, numbers) })
+			return readCommitted.IndependentTx(ctx, pool, func(ctx context.Context, tx *sql.Tx) error { return t.publishStock(ctx, tx, numbers) })
 		}
 		return t.drive(ctx, contestant{run: router.Run, close: router.Close, commit: commit, agesSQL: stockAgesSQL})
 	})

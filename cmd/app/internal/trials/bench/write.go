@@ -24,6 +24,9 @@ const (
 	writeWarmUp = 200
 )
 
+// readCommitted keeps the database's default isolation out of the measurements.
+var readCommitted = outbox.TxConfig{Isolation: sql.LevelReadCommitted, MaxAttempts: 1}
+
 // Writes is the cost of a business transaction with an event in it, at a number of connections.
 type Writes struct {
 	Connections int
@@ -192,7 +195,7 @@ func (b *stage) contenders(ctx context.Context) ([]*contender, error) {
 
 // transact is the business transaction. The row's new version is that of the event.
 func (c *contender) transact(ctx context.Context, b *stage, account int) error {
-	return outbox.InTx(ctx, b.db, func(ctx context.Context, tx *sql.Tx) error {
+	return readCommitted.IndependentTx(ctx, b.db, func(ctx context.Context, tx *sql.Tx) error {
 		var version int
 		err := tx.QueryRowContext(ctx,
 			"update account set balance = balance + 1, version = version + 1 where id = $1 returning version", account).Scan(&version)

@@ -62,7 +62,8 @@ func (w *worker) write(ctx context.Context) error {
 func (w *worker) transact(
 	ctx context.Context, journal *lab.Journal, publisher *outbox.ContextPublisher, operations []int,
 ) (outcome lab.Outcome, err error) {
-	err = outbox.InTx(ctx, w.db, func(ctx context.Context, tx *sql.Tx) error { return w.change(ctx, tx, journal, publisher, operations) })
+	once := outbox.TxConfig{Isolation: sql.LevelReadCommitted, MaxAttempts: 1}
+	err = once.IndependentTx(ctx, w.db, func(ctx context.Context, tx *sql.Tx) error { return w.change(ctx, tx, journal, publisher, operations) })
 	switch {
 	case err == nil:
 		outcome = lab.OK
