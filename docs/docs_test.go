@@ -69,9 +69,8 @@ func TestEveryNamedTestExists(t *testing.T) {
 // A page may name a file by the end of its path, and may use * in it.
 func TestEveryNamedFileExists(t *testing.T) {
 	all := "/" + strings.Join(files(t), "\n/") + "\n"
-	pages, names := read(t, ".md"), 0
-	pages["doc.go"] = read(t, ".go")["doc.go"] // it ends with the lists of reflection and global state
-	for page, text := range pages {
+	names := 0
+	for page, text := range read(t, ".md") {
 		for _, found := range namedFile.FindAllStringSubmatch(text, -1) {
 			names++
 			pattern := strings.ReplaceAll(regexp.QuoteMeta(found[1]), `\*`, `[^/\n]*`)

@@ -49,8 +49,9 @@ type Event struct {
 // Attribute sets one property of a new event.
 type Attribute func(*message.Message)
 
-// New returns an event of kind fact with schema version 1, for code that declares no handlers.Event. A generated UUIDv7 is both its
-// event_id and its message UUID. A nil payload is a tombstone; it stays distinct from an empty payload all the way to Kafka.
+// New returns an event of kind fact with schema version 1. A handlers.Event does not need it, because its Publish builds the message. A
+// generated UUIDv7 is both the event's event_id and its message UUID. A nil payload is a tombstone; it stays distinct from an empty
+// payload all the way to Kafka.
 func New(eventType string, payload []byte, attributes ...Attribute) *message.Message {
 	uuid, id := followup.NewID()
 	msg := message.NewMessage(uuid, payload)

@@ -149,8 +149,9 @@ func (c Config) of(own handlers.ConsumerConfig) (Config, error) {
 	return c, errors.Join(err, own.RateLimit.Validate(), c.validateConsumer())
 }
 
-// Handle adds a consumer whose handler gets every event of the topic, and takes effect once for each. Prefer Consume, unless you have a
-// Watermill handler already. The handler must write through the transaction in the message's context. Call Handle before Run.
+// Handle runs a Watermill handler on this router. If you have a Watermill router of your own, use [Router.Subscriber] and
+// [Router.Middleware] instead. The handler gets every event of the topic, and takes effect once for each. It must write through the
+// transaction in the message's context. Call Handle before Run.
 //
 // Never rename a consumer: its name identifies its subscription and is part of the inbox key. The inner middleware wraps the handler in
 // each attempt. It runs inside Dedup, and therefore in the transaction.
@@ -158,9 +159,8 @@ func (r *Router) Handle(consumer, topic string, handler message.NoPublishHandler
 	return prefixed(r.handle(consumer, topic, "", withoutEvents(handler), inner))
 }
 
-// HandleWithEvents works like Handle, for a handler that returns events. Prefer Consume, and publish in the handler. They are written to
-// the outbox for publishTopic, in the handler's transaction. A returned event without a partition key or an aggregate gets the key of
-// the handled event.
+// HandleWithEvents works like Handle, for a handler that returns events. They are written to the outbox for publishTopic, in the
+// handler's transaction. A returned event without a partition key or an aggregate gets the key of the handled event.
 func (r *Router) HandleWithEvents(consumer, topic, publishTopic string, handler message.HandlerFunc, inner ...message.HandlerMiddleware) error {
 	if err := event.ValidateTopic(publishTopic); err != nil {
 		return prefixed(fmt.Errorf("consumer %s: publish topic: %w", consumer, err))
