@@ -208,6 +208,9 @@ func (j *job) rollBackTable(ctx context.Context) error {
 	if err := j.examineReaders(ctx, j.db, topics, last.Topics); err != nil {
 		return err
 	}
+	if err := j.examineRolledBack(ctx, c, s, last.Topics); err != nil {
+		return err
+	}
 	if err := j.noteLeftInInbox(ctx, topics); err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package adopt
 import (
 	"context"
 	_ "embed"
+	"slices"
 	"strings"
 
 	"github.com/lib/pq"
@@ -21,6 +22,9 @@ var (
 	//go:embed sql/left_in_inbox.sql
 	leftInInboxSQL string
 )
+
+// unsentDueSQL follows unsent.sql.
+const unsentDueSQL = `select count(*) from unsent where not scheduled`
 
 // reader is a row of readers.sql.
 type reader struct{ consumer, topic, cursor, first string }
@@ -52,6 +56,36 @@ func (j *job) examineReaders(ctx context.Context, on postgres.Querier, topics, i
 			"If its handler keeps failing, stop it, and save the events with the statement below. Handle them by hand, or copy them to the old table as in "+
 			`docs/guides/adopt.md#a-consumer-is-behind. Then run "millrace retention %s --reason rollback", and repeat the rollback.`+
 			"\ncreate table unfinished as %s;", who, events, r.topic, forget, query)
+	}
+	return nil
+}
+
+// examineRolledBack reports the events of tables that were rolled back before s, whose topics are own. A consumer of s can have
+// published them while it caught up. A repeated rollback skips this check, or two such tables would wait for each other.
+func (j *job) examineRolledBack(ctx context.Context, c catalog, s source, own []string) error {
+	if alone, err := eventlog.InUse(ctx, j.db, j.config.Schema); err != nil || !alone || !s.adopted() {
+		return err
+	}
+	for _, other := range c.messages {
+		last, _, err := j.lastImport(ctx, other)
+		if err != nil {
+			return err
+		}
+		topics := slices.DeleteFunc(last.Topics, func(topic string) bool { return slices.Contains(own, topic) })
+		if other.adopted() || len(topics) == 0 {
+			continue
+		}
+		var events int64
+		if err := postgres.QueryRow(ctx, j.db, j.sql(unsentSQL+unsentDueSQL), pq.Array(topics), "0").Scan(&events); err != nil {
+			return err
+		}
+		if events > 0 {
+			j.report.problemf("%d events wait in the outbox for table %s, which was rolled back, and the old code would never get them. "+
+				"Repeat that table's rollback first.", events, other.quoted)
+		}
+		if err := j.examineReaders(ctx, j.db, topics, topics); err != nil {
+			return err
+		}
 	}
 	return nil
 }

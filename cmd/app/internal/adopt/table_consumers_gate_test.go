@@ -66,6 +66,39 @@ func TestARollbackWithoutKafkaOnlyNamesDeadLetters(t *testing.T) {
 	require.Empty(testkit.Promise(t), s.unreadBy("billing"))
 }
 
+func TestARollbackWithoutKafkaStrandsNothingOfATableThatWentBackEarlier(t *testing.T) {
+	t.Parallel()
+	s := importedAlone(t)
+	back := func(topic string) []string {
+		return []string{"adopt", "rollback", "--table", "watermill_" + topic, "--yes"}
+	}
+	p, err := pipeline.New(s.db, pipeline.Config{Broker: pipeline.Postgres, ConsumeOnly: true}, watermill.NopLogger{})
+	require.NoError(t, err)
+	defer testkit.Run(t, p)()
+	publish := func(topic string) {
+		require.NoError(t, p.Publisher().Publish(topic, message.NewMessage(watermill.NewUUID(), []byte("{}"))))
+	}
+	for _, topic := range []string{"mail", "sms"} {
+		s.exec("create table watermill_" + topic + " (like " + table + " including all)")
+		s.exec("create table watermill_offsets_" + topic + " (like " + offsets + " including all)")
+		s.run(0, "adopt", "import", "--broker", "postgres", "--table", "watermill_"+topic, "--plain-topic", topic, "--allow-key-change", "--yes")
+		s.run(0, back(topic)...) // the unsent events of a table that is still imported are no obstacle
+	}
+	publish("mail")
+	publish("sms")
+
+	refused := s.run(3, rollingBack()...)
+	require.Len(t, refused.Problems, 2)
+	require.Contains(t, refused.text, "watermill_sms")
+	require.Equal(testkit.Promise(t), 1, s.run(0, back("mail")...).Changed)
+	require.Equal(testkit.Promise(t), 1, s.run(0, back("sms")...).Changed)
+	s.run(0, "adopt", "rollback", "--table", table, "--dry-run")
+
+	publish("mail")
+	s.consumeAlone(true, "count(*) = 3 from millrace.inbox", map[string]error{"billing": nil})
+	require.Contains(t, s.run(3, rollingBack()...).text, "No consumer has read 1 sent events of topic mail")
+}
+
 // importedAlone returns a table of plain messages that two groups have read. The events a, b and c have followed its import.
 func importedAlone(t *testing.T) *shop {
 	t.Helper()
