@@ -5,9 +5,12 @@ import (
 	"database/sql"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pgxtx"
 )
 
 // TxKey is the context key under which an application's repositories look for their transaction.
@@ -24,6 +27,18 @@ func InTransaction(ctx context.Context, p Millrace, db *sql.DB, level sql.Isolat
 	}
 	ctx = context.WithValue(ctx, poolKey{}, db) // for nested calls
 	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+		return fn(context.WithValue(ctx, TxKey{}, tx))
+	})
+}
+
+// InPGXTransaction is InTransaction for repositories that use pgx.
+func InPGXTransaction(ctx context.Context, p interface{ Pool() *pgxpool.Pool }, pool *pgxpool.Pool, level pgx.TxIsoLevel,
+	fn func(context.Context) error,
+) error {
+	if _, inHandler := event.TxFromContext(ctx); inHandler {
+		pool = p.Pool() // a handler's transaction belongs to the pipeline's pool
+	}
+	return pgxtx.TxConfig{Isolation: level}.Join(ctx, pool, func(ctx context.Context, tx pgx.Tx) error {
 		return fn(context.WithValue(ctx, TxKey{}, tx))
 	})
 }

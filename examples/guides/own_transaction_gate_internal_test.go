@@ -9,12 +9,12 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/jointest"
 	"github.com/millrace-go/millrace/millracetest"
-	"github.com/millrace-go/millrace/pgxtx"
 )
 
 func TestRepositoriesFindTheTransactionOfTheAttempt(t *testing.T) {
@@ -31,9 +31,14 @@ func TestRepositoriesFindTheTransactionOfTheAttempt(t *testing.T) {
 }
 
 func TestRepositoriesOnPGXKeepTheirIsolation(t *testing.T) {
-	jointest.KeepsOverlappingChanges(t, func(_ *testing.T, kit *millracetest.Kit) jointest.Change {
+	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
+		t.Helper()
+		own, err := pgxpool.NewWithConfig(t.Context(), kit.Pool().Config())
+		require.NoError(t, err)
+		t.Cleanup(own.Close)
 		return func(ctx context.Context, edit func(string) string) error {
-			return pgxtx.TxConfig{Isolation: pgx.RepeatableRead}.Join(ctx, kit.Pool(), func(ctx context.Context, tx pgx.Tx) error {
+			return InPGXTransaction(ctx, kit, own, pgx.RepeatableRead, func(ctx context.Context) error {
+				tx := ctx.Value(TxKey{}).(pgx.Tx)
 				var marks string
 				if err := tx.QueryRow(ctx, jointest.Read).Scan(&marks); err != nil {
 					return err
