@@ -38,3 +38,20 @@ func TestCommandsAreThoseThatAreDocumented(t *testing.T) {
 	}
 	require.ElementsMatch(t, commands, documented)
 }
+
+func TestHelpGroupsTheCommandsAsTheirPageDoes(t *testing.T) {
+	t.Parallel()
+	help, page := run(t, command(t, millrace, nil, "--help")).stdout, file(t, "docs/reference/commands.md")
+	groups := regexp.MustCompile(`(?m)^(.+):\n((?:  [a-z]+  .+\n)+)`).FindAllStringSubmatch(help, -1)
+	require.NotEmpty(t, groups, help)
+	for _, group := range groups {
+		_, section, found := strings.Cut(page, "\n## "+group[1]+"\n")
+		require.True(t, found, "the page has no section %q", group[1])
+		section, _, _ = strings.Cut(section, "\n## ")
+		for line := range strings.Lines(group[2]) {
+			if name := strings.Fields(line)[0]; name != "help" {
+				require.Regexp(t, "\n\\| `"+name+"[ `]", section)
+			}
+		}
+	}
+}

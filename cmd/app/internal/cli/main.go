@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"runtime"
+	"slices"
 
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/spf13/cobra"
@@ -71,7 +72,35 @@ PostgreSQL or Kafka unreachable, 130 interrupted.`,
 	root.AddCommand(adopt.New(a.App))
 	root.AddCommand(trials.New(a.App)...)
 	root.AddCommand(top.New(a.App), dev.New(a.App, a.serveConsole))
+	groupByTask(root)
 	return root
+}
+
+// tasks are the headings of the help, as in docs/reference/commands.md.
+var tasks = []struct {
+	title    string
+	commands []string
+}{
+	{"Install and run", []string{"run", "dev", "migrate", "doctor", "config", "version"}},
+	{"Watch and find", []string{"top", "relay", "lag", "event", "consume", "audit"}},
+	{"Outbox", []string{"publish", "outbox", "timers", "carrier", "broker"}},
+	{"Consumers", []string{"dlq", "consumer", "calls", "inbox", "jobs"}},
+	{"Reconcile, delete and erase", []string{"reconcile", "retention", "erase"}},
+	{"Move from Watermill", []string{"adopt"}},
+	{"Try and measure", []string{"demo", "lab", "bench"}},
+}
+
+func groupByTask(root *cobra.Command) {
+	for _, task := range tasks {
+		root.AddGroup(&cobra.Group{ID: task.title, Title: task.title + ":"})
+		for _, cmd := range root.Commands() {
+			if slices.Contains(task.commands, cmd.Name()) {
+				cmd.GroupID = task.title
+			}
+		}
+	}
+	root.SetHelpCommandGroupID(tasks[0].title)
+	root.SetCompletionCommandGroupID(tasks[0].title)
 }
 
 type versionReport struct {
