@@ -25,9 +25,7 @@ func newActivityMetrics() activityMetrics {
 }
 
 func (a activityMetrics) describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{a.usedUp, a.overdue, a.waiting, a.breaker, a.unrecorded} {
-		out <- d
-	}
+	describeAll(out, a.usedUp, a.overdue, a.waiting, a.breaker, a.unrecorded)
 }
 
 // collect sums over the monitors, because the routers of several tenants can have consumers with the same names.

@@ -24,9 +24,7 @@ func newGroupGauges() groupGauges {
 }
 
 func (g groupGauges) describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{g.measured, g.lag, g.members, g.committed, g.paused, g.missing} {
-		out <- d
-	}
+	describeAll(out, g.measured, g.lag, g.members, g.committed, g.paused, g.missing)
 }
 
 func (g groupGauges) collect(gauge gauge, consumers []groups.Consumer, complete bool) {

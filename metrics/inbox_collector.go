@@ -110,9 +110,7 @@ func NewInboxCollector(db *sql.DB, config InboxConfig) (*InboxCollector, error) 
 
 // Describe implements prometheus.Collector.
 func (c *InboxCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.measured, c.events, c.oldest, c.jobs, c.replayed, c.paused, c.skipped, c.calls, c.wait} {
-		out <- d
-	}
+	describeAll(out, c.measured, c.events, c.oldest, c.jobs, c.replayed, c.paused, c.skipped, c.calls, c.wait)
 }
 
 // Collect queries the database and sends the results as metrics.

@@ -38,12 +38,10 @@ func NewLedgerCollector(schedule func() ledger.ScheduleStats, watch func() ledge
 
 // Describe implements prometheus.Collector.
 func (c *LedgerCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{
+	describeAll(out,
 		c.balanced, c.watermark, c.seconds, c.operations, c.anomalies, c.runs, c.failures, c.repaired, c.repairSeconds,
 		c.ratio, c.target, c.late, c.level,
-	} {
-		out <- d
-	}
+	)
 }
 
 // Collect implements prometheus.Collector. Before the first reconciliation it sends only the counters, the level and a watermark of
@@ -53,10 +51,7 @@ func (c *LedgerCollector) Collect(out chan<- prometheus.Metric) {
 	if !ok {
 		return
 	}
-	gauge := gaugesTo(out)
-	counter := func(d *prometheus.Desc, v float64) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, v)
-	}
+	gauge, counter := gaugesTo(out), countersTo(out)
 	counter(c.runs, float64(s.Runs))
 	counter(c.failures, float64(s.Failures))
 	counter(c.repaired, float64(s.Repaired))

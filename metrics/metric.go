@@ -10,6 +10,12 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("millrace_"+name, help, labels, nil)
 }
 
+func describeAll(out chan<- *prometheus.Desc, all ...*prometheus.Desc) {
+	for _, d := range all {
+		out <- d
+	}
+}
+
 // longestWait describes the one metric that several collectors share. Each exports the place at which it can see events wait.
 func longestWait(place string) *prometheus.Desc {
 	return prometheus.NewDesc("millrace_consumer_longest_wait_seconds", "Age of the consumer's oldest unfinished event in this place.",
@@ -22,6 +28,12 @@ type gauge func(d *prometheus.Desc, value float64, labels ...string)
 func gaugesTo(out chan<- prometheus.Metric) gauge {
 	return func(d *prometheus.Desc, value float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+}
+
+func countersTo(out chan<- prometheus.Metric) func(d *prometheus.Desc, value float64, labels ...string) {
+	return func(d *prometheus.Desc, value float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, value, labels...)
 	}
 }
 

@@ -123,12 +123,10 @@ func NewOutboxCollector(db *sql.DB, config OutboxConfig) (*OutboxCollector, erro
 
 // Describe implements prometheus.Collector.
 func (c *OutboxCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{
+	describeAll(out,
 		c.up, c.pending, c.oldest, c.parkedEvents, c.oldestParked, c.live, c.shards, c.unowned, c.takeovers, c.paused, c.held, c.heldFor,
 		c.upkeepAt, c.balanced, c.timers, c.oldestTimer, c.series, c.overdueSeries,
-	} {
-		out <- d
-	}
+	)
 }
 
 // Collect queries the database and sends the results as metrics.

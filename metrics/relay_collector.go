@@ -75,10 +75,7 @@ func (c *RelayCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, n := range c.numbers {
 		out <- n.description
 	}
-	out <- c.parked
-	out <- c.batch
-	out <- c.latency
-	out <- c.wakeUp
+	describeAll(out, c.parked, c.batch, c.latency, c.wakeUp)
 }
 
 // Collect implements prometheus.Collector.

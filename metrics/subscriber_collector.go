@@ -150,9 +150,7 @@ func (c *SubscriberCollector) label(partition int32, partitions int) string {
 // Describe implements prometheus.Collector.
 func (c *SubscriberCollector) Describe(out chan<- *prometheus.Desc) {
 	c.lost.Describe(out)
-	for _, d := range []*prometheus.Desc{c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining, c.reread, c.foreign, c.wait} {
-		out <- d
-	}
+	describeAll(out, c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining, c.reread, c.foreign, c.wait)
 }
 
 // Collect reads the subscribers' statistics and sends them as metrics.

@@ -2,13 +2,11 @@ package cli
 
 import (
 	"context"
-	"database/sql"
 
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -32,18 +30,12 @@ Exit codes: 5 no cleaner has that name.`,
 		Args:    command.ExactArgs(1),
 		PreRunE: func(*cobra.Command, []string) error { return completeBy(&by, dryRun) },
 	}
-	cmd.RunE = a.Run(func(cmd *cobra.Command, args []string) error {
-		return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-			cleaner, err := retention.NewCleaner(db, retentionConfig(c), nil)
-			if err != nil {
-				return command.Usage(err)
-			}
-			if err := cleaner.ForgetCleaner(ctx, args[0], by, dryRun); err != nil {
-				return err
-			}
-			return a.Document(forgetCleanerReport{args[0], dryRun}, func(t table.Writer) {
-				t.AppendRow(table.Row{"cleaner " + wouldBe(dryRun, "forgotten"), args[0]})
-			})
+	cmd.RunE = a.withCleaner(func(ctx context.Context, cleaner *retention.Cleaner, args []string) error {
+		if err := cleaner.ForgetCleaner(ctx, args[0], by, dryRun); err != nil {
+			return err
+		}
+		return a.Document(forgetCleanerReport{args[0], dryRun}, func(t table.Writer) {
+			t.AppendRow(table.Row{"cleaner " + wouldBe(dryRun, "forgotten"), args[0]})
 		})
 	})
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only look the name up")
@@ -71,18 +63,12 @@ Exit codes: 5 no such archive is recorded, 6 DIR still has archived events.`,
 		Args:    command.ExactArgs(1),
 		PreRunE: func(*cobra.Command, []string) error { return completeBy(&by, dryRun) },
 	}
-	cmd.RunE = a.Run(func(cmd *cobra.Command, args []string) error {
-		return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-			cleaner, err := retention.NewCleaner(db, retentionConfig(c), nil)
-			if err != nil {
-				return command.Usage(err)
-			}
-			if err := cleaner.ForgetArchive(ctx, args[0], by, dryRun); err != nil {
-				return err
-			}
-			return a.Document(forgetArchiveReport{args[0], dryRun}, func(t table.Writer) {
-				t.AppendRow(table.Row{"archive " + wouldBe(dryRun, "forgotten"), args[0]})
-			})
+	cmd.RunE = a.withCleaner(func(ctx context.Context, cleaner *retention.Cleaner, args []string) error {
+		if err := cleaner.ForgetArchive(ctx, args[0], by, dryRun); err != nil {
+			return err
+		}
+		return a.Document(forgetArchiveReport{args[0], dryRun}, func(t table.Writer) {
+			t.AppendRow(table.Row{"archive " + wouldBe(dryRun, "forgotten"), args[0]})
 		})
 	})
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only check the directory")

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 
@@ -10,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/retention"
@@ -46,22 +44,16 @@ Exit codes: 5 no such topic is known, 6 events are unsent or unconsumed.`,
 			return completeBy(&by, options.DryRun)
 		},
 	}
-	cmd.RunE = a.Run(func(cmd *cobra.Command, args []string) error {
-		return a.WithDatabase(cmd, command.Need{Postgres: true, Tables: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-			cleaner, err := retention.NewCleaner(db, retentionConfig(c), nil)
-			if err != nil {
-				return command.Usage(err)
-			}
-			counted, err := cleaner.ForgetTopic(ctx, args[0], options, by)
-			if errors.Is(err, retention.ErrTopicInUse) {
-				return fmt.Errorf("%w\nLet the relay and the consumers finish, and reconcile if another service reads the topic. To give those events up, add --override", err)
-			}
-			if err != nil {
-				return err
-			}
-			report := forgetTopicReport{args[0], counted.Events, counted.Unsent, counted.Unconsumed, options.DryRun}
-			return a.Document(report, report.show)
-		})
+	cmd.RunE = a.withCleaner(func(ctx context.Context, cleaner *retention.Cleaner, args []string) error {
+		counted, err := cleaner.ForgetTopic(ctx, args[0], options, by)
+		if errors.Is(err, retention.ErrTopicInUse) {
+			return fmt.Errorf("%w\nLet the relay and the consumers finish, and reconcile if another service reads the topic. To give those events up, add --override", err)
+		}
+		if err != nil {
+			return err
+		}
+		report := forgetTopicReport{args[0], counted.Events, counted.Unsent, counted.Unconsumed, options.DryRun}
+		return a.Document(report, report.show)
 	})
 	cmd.Flags().BoolVar(&options.Override, "override", false, "retire the topic although events are unsent or unconsumed")
 	cmd.Flags().BoolVar(&options.DryRun, "dry-run", false, "only count the events")
