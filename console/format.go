@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/format/prose"
 )
 
@@ -21,7 +22,7 @@ var functions = template.FuncMap{
 	"link": link, "number": prose.Number, "rounded": prose.Rounded, "count": prose.Count, "span": prose.Span,
 	"tone": tone, "short": short, "visible": visible,
 	"ago":   func(t time.Time) string { return prose.Span(max(time.Since(t), time.Second)) + " ago" },
-	"words": words, "tick": tick, "isText": postgres.IsText,
+	"words": words, "tick": tick, "isText": postgres.IsText, "classes": delivery.Classes,
 	"list": func(values ...string) []string { return values },
 }
 

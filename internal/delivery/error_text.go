@@ -152,6 +152,14 @@ func escape(s string, limit int) string {
 	return b.String()
 }
 
+// Classes returns the error classes that a stored event can have.
+func Classes() []string {
+	return []string{
+		inbox.ClassTransient, inbox.ClassPermanent, inbox.ClassUndecodable, inbox.ClassPanic, inbox.ClassTimeout, inbox.ClassCrash,
+		inbox.ClassRetryAfter, ClassSetAside, inbox.ClassInfrastructure,
+	}
+}
+
 // classify names the class of a failure.
 func classify(err error) string {
 	switch {

@@ -128,14 +128,8 @@ func (d deadLetters) likeliest(ctx context.Context, consumers []string, eventID 
 // operator returns the default for --actor, the name that the audit records.
 func operator() string { return command.Actor() }
 
-// classes lists the error classes of dead letters. states lists the states of events that had no effect.
-var (
-	classes = []string{
-		inbox.ClassTransient, inbox.ClassPermanent, inbox.ClassUndecodable, inbox.ClassPanic, inbox.ClassTimeout, inbox.ClassCrash, inbox.ClassRetryAfter,
-		delivery.ClassSetAside, inbox.ClassInfrastructure,
-	}
-	states = []string{"dead", "parked", "blocked", "waiting"}
-)
+// states lists the states of events that had no effect.
+var states = []string{"dead", "parked", "blocked", "waiting"}
 
 // deadLetterFlags pick dead letters.
 type deadLetterFlags struct {
@@ -148,7 +142,7 @@ func (f *deadLetterFlags) define(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.filter.Consumer, "consumer", "", "only events of this consumer")
 	flags.StringVar(&f.filter.Topic, "topic", "", "only events of this topic")
-	flags.StringVar(&f.filter.ErrorClass, "class", "", "only transient, permanent, undecodable, panic, timeout, crash, retry_after, set_aside or infrastructure")
+	flags.StringVar(&f.filter.ErrorClass, "class", "", "only this class: "+strings.Join(delivery.Classes(), ", "))
 	flags.StringVar(&f.filter.Fingerprint, "group", "", `only this group, by its fingerprint from "dlq groups"`)
 	flags.StringVar(&f.since, "since", "", "only events that last failed since this time, such as 2026-12-24 or 2h")
 	flags.StringVar(&f.until, "until", "", "only events that last failed until this time")
@@ -184,8 +178,8 @@ func (f *deadLetterFlags) read(ctx context.Context, d deadLetters) (inbox.Filter
 	}
 	filter := f.filter
 	filter.Since, filter.Until = since, until
-	if filter.ErrorClass != "" && !slices.Contains(classes, filter.ErrorClass) {
-		return inbox.Filter{}, command.Usage(fmt.Errorf("--class %q is unknown: use one of %s", filter.ErrorClass, strings.Join(classes, ", ")))
+	if filter.ErrorClass != "" && !slices.Contains(delivery.Classes(), filter.ErrorClass) {
+		return inbox.Filter{}, command.Usage(fmt.Errorf("--class %q is unknown: use one of %s", filter.ErrorClass, strings.Join(delivery.Classes(), ", ")))
 	}
 	if filter.State != "" && !slices.Contains(states, filter.State) {
 		return inbox.Filter{}, command.Usage(fmt.Errorf("--state %q is unknown: use one of %s", filter.State, strings.Join(states, ", ")))
