@@ -9,7 +9,6 @@ import (
 	"database/sql"
 	_ "embed"
 	"errors"
-	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -72,7 +71,7 @@ func (s *parkedSubscription) storeDecoded(raw claimed, msg *message.Message) err
 	if event.ValidateID(e.ID) != nil {
 		e.ID = raw.id
 	}
-	onlyItself := s.noTransaction && (e.Headers[header.PoisonedTopicKey] != "" || strings.HasPrefix(e.ID, header.DerivedPrefix)) // as in package delivery
+	onlyItself := s.noTransaction && header.MayShareID(e.ID, e.Headers)
 	hash, payload := sha256.Sum256(msg.Payload), postgres.Nullable(msg.Payload)
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()

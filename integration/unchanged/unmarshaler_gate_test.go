@@ -105,3 +105,21 @@ func TestAReplayDecodesARecordAgainAndItsEventTakesEffectOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestAReplayThatDecodesRecognisesTheSameCopiesAsADelivery(t *testing.T) {
+	t.Parallel()
+	s := newService(t, "kafka")
+	schemas := s.withRegistry(errAway)
+	for range 2 {
+		testkit.Produce(t, record(s.topic, "1", "#poison", event.IDKey, "1", "topic_poisoned", "orders"),
+			record(s.topic, "2", "#dead letter", event.IDKey, "dlq:mail:2:1", event.OriginalIDKey, "2", "topic_poisoned", "orders", "consumer_poisoned", "mail"))
+	}
+	firstStage(s, quickPark(), nil)
+	s.awaitRows("dead", 4)
+	schemas.failure.Store(nil)
+	for _, id := range testkit.Column[string](t, s.db, "select event_id from millrace.inbox order by kafka_offset") {
+		require.NoError(t, s.store.Replay(t.Context(), s.name, id, operator))
+	}
+	s.awaitRows("done", 6) // two events have got rows of their own
+	require.ElementsMatch(testkit.Promise(t), []string{"poison", "poison", "dead letter"}, s.seen())
+}

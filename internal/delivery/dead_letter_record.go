@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"strconv"
-	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -23,7 +22,7 @@ const (
 	TopicKey      = header.PoisonedTopicKey
 	HandlerKey    = "handler_poisoned"
 	SubscriberKey = "subscriber_poisoned"
-	ConsumerKey   = "consumer_poisoned"
+	ConsumerKey   = header.PoisonedConsumerKey
 	ErrorClassKey = "error_class_poisoned"
 	FirstErrorKey = "first_error_poisoned"
 	StackKey      = "stack_poisoned"
@@ -97,7 +96,7 @@ func DeadLetterID(consumer, eventID string, deaths int) string {
 
 // DeadLetterPrefix returns the part of its event_id by which a dead-letter record is known, or "" for other metadata.
 func DeadLetterPrefix(m message.Metadata) string {
-	if !isReturned(m, m[TopicKey]) || inbox.ValidateConsumer(m[ConsumerKey]) != nil {
+	if !header.IsDeadLetterRecord(m) || inbox.ValidateConsumer(m[ConsumerKey]) != nil {
 		return ""
 	}
 	return "dlq:" + m[ConsumerKey] + ":"
@@ -141,9 +140,7 @@ func describeOriginal(to, original message.Metadata) {
 // isReturned reports whether metadata is that of a dead-letter record on the topic of its event. On any other topic, the record is an
 // event of its own.
 func isReturned(m message.Metadata, topic string) bool {
-	id := m[event.IDKey]
-	return m[event.OriginalIDKey] != "" && m[TopicKey] == topic &&
-		strings.HasPrefix(id, "dlq:"+m[ConsumerKey]+":") && event.ValidateID(id) == nil
+	return m[TopicKey] == topic && header.IsDeadLetterRecord(m)
 }
 
 // restoreOriginal reverses describeOriginal. It keeps the keys that every record has, such as the reason, because the next death

@@ -107,7 +107,7 @@ func (d *Delivery) IsForwarded() bool {
 // such a copy keeps the event_id, however often the event fails.
 func (d *Delivery) isPoison() bool {
 	from := d.event.Headers[TopicKey]
-	return from != "" && from != d.event.Delivery.Topic && !isReturned(d.event.Headers, from)
+	return from != "" && from != d.event.Delivery.Topic && !header.IsDeadLetterRecord(d.event.Headers)
 }
 
 // isRequeuer reports whether the handler has the name that Watermill's Requeuer gives itself.

@@ -8,7 +8,6 @@ import (
 	"database/sql"
 	_ "embed"
 	"errors"
-	"strings"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
@@ -30,17 +29,16 @@ var errDue = errors.New("the event is due")
 
 // chooseIdentity gives a record without a usable event_id the id of its row, and returns the id that its certain copies share.
 //
-// A record is a copy only of itself if no producer has chosen its id, because UUIDs repeat and metadata is copied. The same holds for a
-// message that Watermill's PoisonQueue has taken, which keeps its id on the poison topic and on its way back. In PostgreSQL's log, no two
-// events have the same id.
+// A record is a copy only of itself if it has no usable id, because UUIDs repeat, or if other events may share its id. In PostgreSQL's
+// log, no two events have the same id.
 func (d *Delivery) chooseIdentity() string {
 	e, n := &d.event, d.noTx
 	if d.mayHaveRow() {
 		return e.ID
 	}
 	_, delivered := event.DeliveryFromContext(d.ctx)
-	inLog, poisoned := delivered && !e.HasDelivery, e.Headers[TopicKey] != "" && !isReturned(e.Headers, e.Headers[TopicKey])
-	n.onlyItself = !inLog && (d.badID != nil || strings.HasPrefix(e.ID, header.DerivedPrefix) || poisoned)
+	inLog := delivered && !e.HasDelivery
+	n.onlyItself = !inLog && (d.badID != nil || header.MayShareID(e.ID, e.Headers))
 	if d.badID != nil {
 		d.useRowID(d.stored(nil).ID)
 	} else if d.derived && KnownByUUID(d.Message) {

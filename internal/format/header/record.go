@@ -16,6 +16,22 @@ func IsOwnID(id string, d event.Delivery, payload []byte) bool {
 	return id != "" && !derived
 }
 
+// PoisonedConsumerKey names the consumer that has written a dead-letter record.
+const PoisonedConsumerKey = "consumer_poisoned"
+
+// IsDeadLetterRecord reports whether the metadata is that of a dead-letter record.
+func IsDeadLetterRecord(metadata map[string]string) bool {
+	id := metadata[event.IDKey]
+	return metadata[event.OriginalIDKey] != "" && strings.HasPrefix(id, "dlq:"+metadata[PoisonedConsumerKey]+":") && event.ValidateID(id) == nil
+}
+
+// MayShareID reports whether another record with the same id and payload can be another event. That is so if no producer has chosen
+// the id, because metadata is copied. It also holds for a message that Watermill's PoisonQueue has taken, which keeps its id on the
+// poison topic and on its way back.
+func MayShareID(id string, metadata map[string]string) bool {
+	return strings.HasPrefix(id, DerivedPrefix) || metadata[PoisonedTopicKey] != "" && !IsDeadLetterRecord(metadata)
+}
+
 // CopiedAdvice ends the error about a repeated event_id if MayBeCopied is true.
 const CopiedAdvice = " (the message's UUID differs from its event_id: if its metadata was copied from another message, delete event_id from the copy)"
 
