@@ -364,7 +364,7 @@ func TestDeadLetterCommands(t *testing.T) {
 	require.Equal(t, "dead", state("billing", "e-1"))
 	released := dlq(0, "replay", "e-1", "--reason", "mended", "--actor", "ann").stdout
 	require.Contains(t, released, "released to its consumer", "nobody has handled it yet")
-	require.NotContains(t, released, "replayed")
+	require.NotRegexp(t, "replayed|failed again", released)
 	require.Equal(t, "parked", state("billing", "e-1"))
 	var actor, reason string
 	require.NoError(t, db.QueryRowContext(context.Background(), "select actor, reason from millrace.audit").Scan(&actor, &reason))

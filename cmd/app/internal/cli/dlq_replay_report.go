@@ -122,7 +122,11 @@ func (r dlqReplayReport) show(t table.Writer) {
 		what := cmp.Or(part.Refusal, replayed)
 		t.AppendRow(table.Row{part.Consumer + ", " + part.Topic, fmt.Sprintf("%d %s: %s", part.Count, part.State, what)})
 	}
-	t.AppendRows([]table.Row{{replayed, r.Replayed}, {"failed again", r.Failed}, {"skipped", r.Skipped}, {"quarantined", r.Quarantined}})
+	t.AppendRow(table.Row{replayed, r.Replayed})
+	if r.State != replayReleased { // only the note knows the result of a released event
+		t.AppendRow(table.Row{"failed again", r.Failed})
+	}
+	t.AppendRows([]table.Row{{"skipped", r.Skipped}, {"quarantined", r.Quarantined}})
 	t.SetCaption("%s", r.note)
 	if r.Remaining > 0 {
 		t.AppendRow(table.Row{"remaining", r.Remaining})

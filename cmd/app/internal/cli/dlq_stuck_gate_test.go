@@ -33,6 +33,7 @@ func TestCommandsShowTheOldestStuckEventsAndTheirJSONAll(t *testing.T) {
 		require.Len(t, report.Stuck, 101, args)
 		require.Subset(t, report.Stuck[0], map[string]any{"event_id": "s-1", "message_uuid": "u-1", "partition": 1.0, "offset": 7.0})
 	}
+	require.Contains(t, run(t, command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn}, "doctor")).stdout, "keeps nacking event s-1.")
 	require.Contains(t, do(0, "dlq", "list", "--limit", "101").stdout, "s-100")
 	require.NotContains(t, do(0, "dlq", "list", "--consumer", "mail").stdout, "billing")
 	require.Regexp(t, "stuck.*billing.*partition 3, offset 7, nacked: no price", do(0, "event", "trace", "s-3").stdout)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 	"github.com/millrace-go/millrace/internal/views/verdict"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -41,16 +42,17 @@ var (
 		look: func(ctx context.Context, e *examination) ([]Check, error) {
 			unread, gap := e.unread(ctx) // other checks report the broker, and the inbox is still worth a result
 			checks, err := e.judge(ctx, "consumer.waiting", verdict.Waiting, verdict.Facts{Unread: unread})
-			if err != nil || checks[0].Status != OK {
-				return checks, err
+			if err != nil {
+				return nil, err
 			}
-			if gap != nil {
+			passed := checks[0].Status == OK
+			if passed && gap != nil {
 				checks[0].Detail += "; the age of some unread events is unknown: see consumer.members"
 			}
-			if len(unread) > 0 {
+			if passed && len(unread) > 0 {
 				checks[0] = e.judgePace(ctx, checks[0])
 			}
-			return checks, nil
+			return e.nameStuck(ctx, checks[0])
 		},
 	}
 )
@@ -89,6 +91,22 @@ func (e *examination) judgePace(ctx context.Context, passed Check) Check {
 		passed.Detail += "; the consumers' pace is unknown: " + e.reason(ctx, err)
 	}
 	return passed
+}
+
+// nameStuck makes a check begin with the oldest stuck event, if there is one. That event is the likely cause of any wait.
+func (e *examination) nameStuck(ctx context.Context, c Check) ([]Check, error) {
+	events, err := stuck.Visible(ctx, e.DB, e.config.Schema, stuck.Filter{})
+	if err != nil {
+		return nil, err
+	}
+	if len(events) == 0 {
+		return []Check{c}, nil
+	}
+	named := warning(c.Name, "stuck events: %d. %s See: millrace dlq list", len(events), events[0].Sentence())
+	if c.Status == Warning {
+		named.Detail += "; " + c.Detail
+	}
+	return []Check{named}, nil
 }
 
 func (e *examination) source() (*verdict.Source, error) {

@@ -95,7 +95,11 @@ func TestAYoungBacklogIsAWarningIfItsConsumerStandsStill(t *testing.T) {
 		return string(found.Status) + ": " + found.Detail
 	}
 	require.Regexp(t, "^warning: Consumer billing makes no progress", checkAs(migrations.Operator))
+	testkit.Exec(t, db, `insert into millrace.inbox_stuck (consumer, event_id, subscription, message_uuid, topic, payload_hash, state, since, last_error, lease_until)
+		values ('billing', 'a', gen_random_uuid(), 'a', 'orders', '', 'nacked', now(), 'no price', 'infinity')`)
+	require.Regexp(t, "^warning: stuck events: 1. Consumer billing keeps nacking event a.*dlq list.*no progress", checkAs(migrations.Operator))
 	require.Regexp(t, "^ok: .*pace is unknown.*permission denied", checkAs(migrations.Relay))
+	testkit.Exec(t, db, "update millrace.inbox_stuck set lease_until = now() - interval '1 min'")
 	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, updated_at)
 		values ('billing', 'b', 'done', 'orders', '', now() + interval '1 h')`)
 	require.Regexp(t, "^ok: the longest wait is .*billing$", checkAs(migrations.Operator))
