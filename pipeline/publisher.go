@@ -36,7 +36,7 @@ import "github.com/ThreeDotsLabs/watermill/message"
 //
 // # Poison copies
 //
-// A message that PoisonQueue has taken names the failed event in the metadata millrace_poisoned_id, and its new id begins with "dead".
+// A message that PoisonQueue has taken names the failed event in the metadata millrace_poisoned_id.
 // The same holds if you publish that message again with its UUID or its payload, as Requeuer does, and choose no id. Traces and erasure
 // follow that link. If the failed event is erased, Publish leaves the message out.
 //

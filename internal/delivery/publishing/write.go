@@ -68,7 +68,7 @@ func (p *Publisher) write(topic string, copies []*message.Message) error {
 		}
 		p.identify(topic, d)
 		if err := p.linkDerived(d); err != nil {
-			return fmt.Errorf("look for an earlier copy of a poison message: %w", err)
+			return fmt.Errorf("link a poison message to its original: %w", err)
 		}
 		drafts = append(drafts, d)
 	}
