@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
 
@@ -27,6 +28,9 @@ import (
 )
 
 const patience = 10 * time.Minute
+
+// unread is a topic without consumers.
+const unread = "notices"
 
 var topics = []string{"orders", "payments"}
 
@@ -82,6 +86,7 @@ func (h *history) sendToKafka() {
 	for _, topic := range topics {
 		testkit.MakeTopic(h.t, h.brokers, topic, 3)
 	}
+	testkit.MakeTopic(h.t, h.brokers, unread, 1)
 	p := h.open(h.quiet)
 	stop := testkit.Run(h.t, p)
 	h.await(`select coalesce(sum(cardinality(positions)), 0) = $1 from millrace.outbox_receipt_batch`, h.events)
@@ -122,7 +127,7 @@ func (h *history) open(address string) *pipeline.Pipeline {
 	return p
 }
 
-// serve starts the service, lets it handle 100 events, and waits for a sweep and a scrape.
+// serve starts the service, lets it handle 100 events, waits for a sweep and a scrape, and closes it.
 func (h *history) serve(address string) {
 	t, p := h.t, h.open(address)
 	var routes []handlers.Route
@@ -137,6 +142,7 @@ func (h *history) serve(address string) {
 	endpoints, err := p.Endpoints(nil)
 	require.NoError(t, err)
 	defer testkit.Run(t, p)()
+	require.NoError(t, p.Publisher().Publish(unread, message.NewMessage("", nil))) // so Close looks for unsent events
 	for n := range 100 {
 		h.written++
 		require.NoError(t, p.JoinTx(t.Context(), func(ctx context.Context, _ *sql.Tx) error {
