@@ -147,9 +147,7 @@ func (c *ownCommit) explain(ctx context.Context, err error) error {
 
 // copyInto returns a copy of msg whose context has the end and the transaction of ctx.
 func copyInto(ctx context.Context, msg *message.Message) *message.Message {
-	c := msg.Copy()
-	c.SetContext(withValues{ctx, txcontext.With(detached(msg), txcontext.From(ctx))})
-	return c
+	return copyWith(withValues{ctx, txcontext.With(detached(msg), txcontext.From(ctx))}, msg)
 }
 
 func detached(msg *message.Message) context.Context {

@@ -8,6 +8,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -106,9 +107,17 @@ func (p *Publisher) join(topic string, messages []*message.Message) error {
 		if hasEnded(msg.Context()) {
 			return errEnded
 		}
-		copies[i] = msg.CopyWithContext()
+		copies[i] = copyWith(msg.Context(), msg)
 	}
 	return postgres.MarkLost(p.write(topic, copies))
+}
+
+// copyWith returns a copy of msg with that context. Unlike Watermill's Copy, it makes no channels, because nobody acks it.
+func copyWith(ctx context.Context, msg *message.Message) *message.Message {
+	c := &message.Message{UUID: msg.UUID, Payload: msg.Payload, Metadata: make(message.Metadata, len(msg.Metadata))}
+	maps.Copy(c.Metadata, msg.Metadata)
+	c.SetContext(ctx)
+	return c
 }
 
 // hasEnded reports whether Millrace has begun the context's transaction for a function that has returned. The driver cannot always

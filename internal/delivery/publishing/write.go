@@ -213,10 +213,9 @@ func (p *Publisher) resolve(topic string, d *draft, conflict outbox.Conflict) (i
 func sealed(drafts ...*draft) []*message.Message {
 	messages := make([]*message.Message, len(drafts))
 	for i, d := range drafts {
-		msg := d.Copy()
+		msg := copyWith(followup.WithMark(d.Context(), followup.Mark{EventID: d.id(), Lenient: true, Unindexed: d.unindexed}), d.Message)
 		header.NoteUUID(msg)
 		header.EncodeBinary(msg)
-		msg.SetContext(followup.WithMark(d.Context(), followup.Mark{EventID: d.id(), Lenient: true, Unindexed: d.unindexed}))
 		messages[i] = msg
 	}
 	return messages
