@@ -14,7 +14,7 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // Otherwise Publish commits all its messages by itself within 10 s, even if their context was cancelled. That needs a connection of
 // the pipeline's pool. Such a Publish is still a dual write: your rows can commit without the event, or the event without your rows.
 //
-// If that connection is lost before COMMIT, Publish tries another.
+// If that connection is lost, Publish tries another. After outbox.ErrOutcomeUnknown, the events may have committed, or may still commit.
 //
 // Publish logs each error that it returns. Like watermill-kafka, it refuses an invalid topic, a record that is too large, and the
 // metadata key _watermill_message_uuid.
@@ -54,7 +54,7 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // The key is the metadata partition_key, or else aggregate_id. If your marshaler has set keys, put outbox.WithKeys directly around
 // Publisher. Its function then decides for every event.
 //
-// Events without a key use all partitions, and cost one more statement in each call.
+// Events without a key use all partitions. With several shards or a derived id, they cost one more statement in each call.
 //
 // If the outbox has one shard, each partition gets its events in the order of their Publish calls. With several shards, that holds
 // only among the events of one key, and among those without a key whose id Publisher makes. Outbox makes no such ids, and it writes the
