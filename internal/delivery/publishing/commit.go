@@ -82,7 +82,7 @@ func (c *ownCommit) try(ctx context.Context) error {
 		return err
 	}
 	if c.drafts == nil || *c.needsBegin.Load() {
-		return outbox.InTx(ctx, c.db, c.inTransaction)
+		return outbox.TxConfig{Isolation: sql.LevelReadCommitted, MaxAttempts: 1}.IndependentTx(ctx, c.db, c.inTransaction)
 	}
 	return postgres.OnConn(ctx, c.db, func(ctx context.Context, conn *sql.Conn) error {
 		c.connected, c.session.Conn = true, conn
