@@ -361,7 +361,7 @@ func (r *refillRun) wait(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// pause gives the consumer a moment.
+// pause waits for refillPoll. It fails if the consumer keeps ignoring its inbox.
 func (r *refillRun) pause(ctx context.Context) error {
 	if err := r.checkUptake(ctx); err != nil {
 		return err

@@ -28,8 +28,11 @@ import (
 //
 // # Failures
 //
-// An event whose retries fail is parked, and gets further rounds for a day. Only its key waits meanwhile. It then becomes a dead letter,
-// and a replay gives it another day. Park.MaxRounds replaces the day, and an empty ConsumerConfig.Park turns parking off.
+// An event whose retries fail is parked, and gets further rounds for a day. It then becomes a dead letter, and a replay gives it
+// another day. Park.MaxRounds replaces the day, and an empty ConsumerConfig.Park turns parking off.
+//
+// Only the event's key waits between rounds. If your handler runs alone, as [Pipeline.Subscriber] describes, all keys wait during each
+// attempt.
 //
 // Middleware in front sees no error of these handlers, also not in an outage or a shutdown. The message is then nacked instead. It may
 // replace the payload, for example to decompress it: the inbox keeps the subscriber's payload, and your handler gets the replaced one.

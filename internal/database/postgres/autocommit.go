@@ -38,7 +38,8 @@ func IsAutocommit(tx txcontext.Tx) bool {
 // NeedsBegin reports whether a write with parameters may need a transaction on this connection.
 //
 // lib/pq, and pgx with describe_exec, prepare a statement in one round trip and run it in the next. Outside a transaction, a pooler can
-// change the session in between. A pooler shows by the process id that it has made up. lib/pq's BEGIN also overrides a read-only default.
+// change the session in between. Behind a pooler, the connection's process id differs from the server's. lib/pq's BEGIN also overrides a
+// read-only default.
 func NeedsBegin(ctx context.Context, conn *sql.Conn) (bool, error) {
 	raw := driverConn(conn)
 	if c := PGX(raw); c != nil {

@@ -38,7 +38,7 @@ func (p *Publisher) place(topic string, drafts ...*draft) error {
 	}
 	var ids pq.StringArray
 	for _, d := range keyless {
-		// One shard has every id. A derived id is changed all the same, because it must be the same in every release.
+		// With one shard, any id fits. A derived id is still changed, because every release must derive the same id.
 		if d.placed = shards == 1 && d.origin == random; !d.placed {
 			ids = append(ids, d.id())
 		}

@@ -147,7 +147,7 @@ func (p *Publisher) unwritten(drafts []*draft) ([]*draft, error) {
 }
 
 // insert writes the drafts in order, except for copies of stored events. No conflict aborts the transaction. Conflicts tend to come
-// together, so the statement after one has a single draft, and each further statement twice as many.
+// together, so the statement after a conflict has one draft, and each further statement twice as many.
 func (p *Publisher) insert(topic string, drafts []*draft) error {
 	if !slices.ContainsFunc(drafts, (*draft).mayConflict) {
 		return p.outbox.Publish(topic, sealed(drafts...)...)

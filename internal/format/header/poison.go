@@ -6,7 +6,7 @@ package header
 const (
 	// PoisonedIDKey has the event_id of a poison copy's original. Other messages can inherit it, so check it with OriginalOf.
 	PoisonedIDKey = "millrace_poisoned_id"
-	// CopyPrefixKey has the IDPrefix of the copy itself, which tells it from a message that has inherited its metadata.
+	// CopyPrefixKey has the IDPrefix of the copy itself, which distinguishes the copy from a message that has inherited its metadata.
 	CopyPrefixKey = "millrace_copy_prefix"
 	// PoisonedTopicKey is Watermill's key for the topic on which a message has failed.
 	PoisonedTopicKey = "topic_poisoned"
@@ -27,7 +27,7 @@ func CopyID(original, uuid string) string { return CopyPrefix(original) + uuid[l
 // IDPrefix returns a UUID without the last 12 digits, which a publisher may still replace.
 func IDPrefix(id string) string { return id[:min(len(id), uuidLength-12)] }
 
-// OriginalOf returns the event that the one with this id and metadata is a poison copy of, or "".
+// OriginalOf returns the event_id of a poison copy's original. It returns "" if id and metadata are not those of a poison copy.
 func OriginalOf(id string, metadata func(key string) string) string {
 	if id == "" || metadata(CopyPrefixKey) != IDPrefix(id) {
 		return ""

@@ -60,8 +60,8 @@ func (j *job) examineReaders(ctx context.Context, on postgres.Querier, topics, i
 	return nil
 }
 
-// examineRolledBack reports the events of tables that were rolled back before s, whose topics are own. A consumer of s can have
-// published them while it caught up. A repeated rollback skips this check, or two such tables would wait for each other.
+// examineRolledBack reports the events of tables that were rolled back before s. A consumer of s can have published those events
+// while it caught up. own lists the topics of s. A repeated rollback skips this check, or two such tables would wait for each other.
 func (j *job) examineRolledBack(ctx context.Context, c catalog, s source, own []string) error {
 	if alone, err := eventlog.InUse(ctx, j.db, j.config.Schema); err != nil || !alone || !s.adopted() {
 		return err

@@ -182,7 +182,7 @@ func (s *eventSearch) candidates(ctx context.Context, search inspection.Search) 
 	return append(ids, found...), err
 }
 
-// having reads the outbox from its end, in at most so many steps of inspection.Search.Having.
+// having returns the ids of events with these headers. It reads the outbox from its end, and steps limits the calls of search.Having.
 func having(ctx context.Context, search inspection.Search, h inspection.Headers, steps int) (ids []string, err error) {
 	for below := int64(math.MaxInt64); steps > 0 && below > 0 && len(ids) < maxCandidates && err == nil; steps-- {
 		var found []string

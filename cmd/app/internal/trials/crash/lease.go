@@ -94,7 +94,7 @@ func (lost lostLeases) faults() (faults []lab.Fault) {
 	return faults
 }
 
-// violations has a line for each relay that has lost too many leases.
+// violations returns a line for each relay that has lost too many leases.
 func (lost lostLeases) violations() (lines []string) {
 	losses := map[string]int{}
 	for _, l := range lost {

@@ -70,7 +70,7 @@ func Run(ctx context.Context, c Config, cases []Case) ([]Result, error) {
 }
 
 // bypassed reports whether other relays may have done the faulty relay's work, and nothing else went wrong. That happens if a stall
-// costs it its shards. Such a run has tested no crash.
+// costs that relay its shards. Such a run has tested no crash.
 func (c Case) bypassed(r Result) bool {
 	return c.role == relayRole && r.Relays > 1 && slices.Equal(r.Violations, []string{notReached})
 }
