@@ -97,10 +97,10 @@ func (s *stage) contenders(ctx context.Context) ([]contender, error) {
 	for _, name := range s.options.contenders {
 		var err error
 		switch name {
-		case nameMillrace:
+		case nameMillrace, nameOneShard:
 			binary := filepath.Join(s.dir, "millrace")
 			err = buildMillrace(ctx, binary)
-			all = append(all, millrace{binary})
+			all = append(all, millrace{binary, name})
 		case nameOneByOne:
 			all = append(all, stockPublisher{parallelism: 1})
 		case nameParallel:
@@ -127,7 +127,7 @@ func (s *stage) turns(ctx context.Context, contenders []contender, r *results) e
 	all := make([][]figures, len(contenders))
 	for run := 1; run <= s.options.runs; run++ {
 		warm, raw := fmt.Sprintf("warm.%d", run), fmt.Sprintf("raw.%d", run)
-		if err := createTopics(ctx, s.client, warm, raw); err != nil {
+		if err := createTopics(ctx, s.client, partitions, warm, raw); err != nil {
 			return err
 		}
 		perSecond, err := plainLimit(ctx, s.brokers, warm, raw, s.options.events, s.options.keys)

@@ -112,7 +112,7 @@ func (d debezium) prime(ctx context.Context, t *turn) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, primeTimeout)
 	defer cancel()
 	topic := t.topic + ".prime"
-	if err := createTopics(ctx, t.admin, topic); err != nil {
+	if err := createTopics(ctx, t.admin, partitions, topic); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, deleteTopics(context.WithoutCancel(ctx), t.admin, topic)) }()

@@ -22,4 +22,10 @@
 // pool. The backlog has one key, and the handler acts on every event, or on one in ten.
 //
 //	go run . ordered --events 300 --rtt 1ms --commit 3ms
+//
+// "publish" measures the calls of Pipeline.Publisher and of Watermill's publishers. "chain" measures the way through three handlers,
+// each of which publishes for the next.
+//
+//	go run . publish --rtt 1ms --commit 3ms
+//	go run . chain --rtt 1ms --commit 3ms
 package main

@@ -30,11 +30,13 @@ func main() {
 
 func run(args []string) int {
 	say := func(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
-	parsers := map[string]func([]string) (queueOptions, error){"queues": parseQueues, "ordered": parseOrdered}
-	if len(args) > 0 && parsers[args[0]] != nil {
-		o, err := parsers[args[0]](args[1:])
+	if len(args) > 0 && parsers()[args[0]] != nil {
+		o, err := parsers()[args[0]](args[1:])
 		if err != nil {
 			return refuse(err)
+		}
+		if o.trial != nil {
+			return present(o.options, func(ctx context.Context) (report, error) { return comparePubSubs(ctx, o, say) })
 		}
 		return present(o.options, func(ctx context.Context) (report, error) { return compareQueues(ctx, o, say) })
 	}
@@ -43,6 +45,16 @@ func run(args []string) int {
 		return refuse(err)
 	}
 	return present(o, func(ctx context.Context) (report, error) { return compare(ctx, o, say) })
+}
+
+// parsers has the comparisons that the first argument can name.
+func parsers() map[string]func([]string) (queueOptions, error) {
+	return map[string]func([]string) (queueOptions, error){
+		"queues":  parseQueues,
+		"ordered": parseOrdered,
+		"publish": parsePubSub("publish", timeCalls, nameOneShard, nameMillrace, nameSQL, nameKafka),
+		"chain":   parsePubSub("chain", timeChain, nameOneShard, nameMillrace, nameKafka),
+	}
 }
 
 // refuse returns the exit code for an error in the flags.
@@ -102,7 +114,7 @@ func parse(args []string) (options, error) {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.IntVar(&o.stockEvents, "stock-events", o.stockEvents, "at most so many for the relays that send one by one, which is slow")
 	flags.IntVar(&o.keys, "keys", o.keys, "aggregates that the events are spread across")
-	err := o.parse(flags, args, o.contenders)
+	err := o.parse(flags, args, append(o.contenders, nameOneShard))
 	return o, err
 }
 

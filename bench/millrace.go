@@ -15,14 +15,26 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
+// oneShard ends the name of a contender whose outbox has one shard. The others have the default of 64.
+const oneShard = "-one-shard"
+
 const (
 	nameMillrace = "millrace"
+	nameOneShard = nameMillrace + oneShard
 	nameOneByOne = "millrace-watermill-kafka"
 	nameParallel = "millrace-watermill-kafka-parallel"
 )
 
 // millrace is the product, as its users run it.
-type millrace struct{ binary string }
+type millrace struct{ binary, called string }
+
+// tablesOf returns the configuration of a contender's tables.
+func tablesOf(contender string) migrations.Config {
+	if strings.HasSuffix(contender, oneShard) {
+		return migrations.Config{Shards: 1}
+	}
+	return migrations.Config{}
+}
 
 // buildMillrace builds the binary from Millrace's main module.
 func buildMillrace(ctx context.Context, binary string) error {
@@ -38,13 +50,13 @@ func buildMillrace(ctx context.Context, binary string) error {
 	return nil
 }
 
-func (millrace) name() string     { return nameMillrace }
+func (m millrace) name() string   { return m.called }
 func (millrace) settings() string { return "run --roles relay, default settings" }
 
 func (millrace) events(o options) int { return o.events }
 
 func (millrace) fill(ctx context.Context, t *turn) error {
-	if err := migrations.Up(ctx, t.db, migrations.Config{}); err != nil {
+	if err := migrations.Up(ctx, t.db, tablesOf(t.contender)); err != nil {
 		return err
 	}
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{MaxRows: batch}, nil)

@@ -42,8 +42,8 @@ func orderedContenders() (all []queueContender) {
 		kafka      bool
 		open       openQueue
 	}{
-		{"postgres", "watermill-sql", false, openSQLOnPool},
-		{"kafka", "watermill-kafka", true, openKafkaOnPool},
+		{"postgres", nameSQL, false, openSQLOnPool},
+		{"kafka", nameKafka, true, openKafkaOnPool},
 	} {
 		for _, handler := range []struct {
 			suffix, text string
@@ -63,8 +63,12 @@ func orderedContenders() (all []queueContender) {
 			add(peer, "Watermill's defaults; the handler uses its own pool", handler.actsOn, broker.open)
 			add("no-transaction-"+broker.name+handler.suffix, "SubscriberWith and NoTransaction, without middleware; the handler uses its own pool",
 				handler.actsOn, movedService{kafka: broker.kafka, noTransaction: true}.open, peer)
+			withIDs := broker.peer + "-ids" + handler.suffix
+			if broker.kafka { // watermill-sql needs no such table, and "queues" measures its own transaction
+				add(withIDs, "Watermill's router; the handler's transaction also inserts the message's id", 1, openKafkaWithIDs)
+			}
 			add("transaction-"+broker.name+handler.suffix, "Subscriber and Middleware; the handler uses the event's transaction",
-				1, movedService{kafka: broker.kafka}.open, peer)
+				1, movedService{kafka: broker.kafka}.open, peer, withIDs)
 		}
 	}
 	return all
@@ -90,36 +94,41 @@ func (t *queueTurn) book(msg *message.Message, on executor) error {
 }
 
 // onPool returns a queue whose handler has a pool of its own. The caller adds the backlog.
-func (t *queueTurn) onPool(subscriber message.Subscriber, topic string) (queue, error) {
+func (t *queueTurn) onPool(subscriber message.Subscriber) (queue, error) {
 	pool, err := t.openDB(driverPGX)
 	if err != nil {
 		return queue{}, err
 	}
 	router := message.NewDefaultRouter(watermill.NewSlogLogger(t.errorLog()))
-	router.AddConsumerHandler(t.id, topic, subscriber, func(msg *message.Message) error { return t.book(msg, pool) })
+	router.AddConsumerHandler(t.id, t.topic, subscriber, func(msg *message.Message) error { return t.book(msg, pool) })
 	return queue{run: router.Run, close: pool.Close}, nil
 }
 
-func openSQLOnPool(_ context.Context, t *queueTurn) (queue, error) {
-	const topic = "orders"
+// stockSQL returns watermill-sql with its defaults, and creates the tables of the turn's topic.
+func (t *queueTurn) stockSQL() (*wsql.Publisher, *wsql.Subscriber, error) {
 	schema, logger := wsql.DefaultPostgreSQLSchema{}, watermill.NewSlogLogger(t.errorLog())
 	subscriber, subscriberErr := wsql.NewSubscriber(wsql.BeginnerFromPgx(t.pool), wsql.SubscriberConfig{
 		SchemaAdapter: schema, OffsetsAdapter: wsql.DefaultPostgreSQLOffsetsAdapter{},
 	}, logger)
 	publisher, publisherErr := wsql.NewPublisher(wsql.BeginnerFromPgx(t.pool), wsql.PublisherConfig{SchemaAdapter: schema}, logger)
 	if err := errors.Join(subscriberErr, publisherErr); err != nil {
+		return nil, nil, err
+	}
+	return publisher, subscriber, subscriber.SubscribeInitialize(t.topic)
+}
+
+func openSQLOnPool(_ context.Context, t *queueTurn) (queue, error) {
+	publisher, subscriber, err := t.stockSQL()
+	if err != nil {
 		return queue{}, err
 	}
-	if err := subscriber.SubscribeInitialize(topic); err != nil {
-		return queue{}, err
-	}
-	q, err := t.onPool(subscriber, topic)
+	q, err := t.onPool(subscriber)
 	q.write = func(_ context.Context, numbers []int) error {
 		messages, err := t.newMessages(numbers)
 		if err != nil {
 			return err
 		}
-		return publisher.Publish(topic, messages...)
+		return publisher.Publish(t.topic, messages...)
 	}
 	return q, err
 }
@@ -129,9 +138,25 @@ func openKafkaOnPool(_ context.Context, t *queueTurn) (queue, error) {
 	if err != nil {
 		return queue{}, err
 	}
-	q, err := t.onPool(subscriber, t.topic)
+	q, err := t.onPool(subscriber)
 	q.fill = t.produceBacklog
 	return q, err
+}
+
+func openKafkaWithIDs(ctx context.Context, t *queueTurn) (queue, error) {
+	if err := t.exec(ctx, handledTableSQL, handledIndexSQL); err != nil {
+		return queue{}, err
+	}
+	db, err := t.openDB(driverPGX)
+	if err != nil {
+		return queue{}, err
+	}
+	logger := watermill.NewSlogLogger(t.errorLog())
+	router := message.NewDefaultRouter(logger)
+	if err := (watermillKafka{}).addConsumer(t, router, db, logger); err != nil {
+		return queue{}, errors.Join(err, db.Close())
+	}
+	return queue{fill: t.produceBacklog, run: router.Run, close: db.Close}, nil
 }
 
 // movedService is the same service on Millrace. Its backlog is relayed first, so its rate is the consumer's alone.
@@ -172,7 +197,7 @@ func (m movedService) consume(t *queueTurn, p *pipeline.Pipeline, logger watermi
 	if err != nil {
 		return queue{}, err
 	}
-	own, err := t.onPool(subscriber, t.topic)
+	own, err := t.onPool(subscriber)
 	return queue{run: together(p.Run, own.run), close: func() error { return errors.Join(p.Close(), own.close()) }}, err
 }
 

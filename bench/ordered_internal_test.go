@@ -21,7 +21,7 @@ func TestBothStagesOfAMoveKeepATopicInOrder(t *testing.T) {
 	r, err := compareQueues(t.Context(), smallOrdered(t), t.Logf)
 	require.NoError(t, err)
 	require.False(t, r.trouble())
-	require.Len(t, r.Ratios, 8, "two stages, two brokers and two handlers")
+	require.Len(t, r.Ratios, 10, "two stages, two brokers and two handlers; the second stage on Kafka has two peers")
 	for _, one := range r.Ratios {
 		require.Positive(t, one.EventsPerSecond[0], one.Contender)
 	}

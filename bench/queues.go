@@ -37,14 +37,23 @@ func queueContenders() []queueContender {
 		{name: "millrace-loop", settings: "OnSlice instead, with one INSERT for each event", ordered: true, open: millraceQueue{loop: true}.open},
 		{name: "millrace-slices", settings: "OnSlice, with one INSERT for a slice", ordered: true, open: millraceQueue{slices: true}.open},
 		{name: "millrace-kafka", settings: "pipeline.Open on Kafka, no other setting", ordered: true, kafka: true, open: millraceQueue{kafka: true}.open},
-		{name: "watermill-sql", settings: "batches of 1,000, a poll every 10 ms, the insert in the subscriber's transaction", ordered: true, open: openWatermillSQL},
+		{name: nameSQL, settings: "batches of 1,000, a poll every 10 ms, the insert in the subscriber's transaction", ordered: true, open: openWatermillSQL},
 		{name: "river", settings: "100 workers, JobCompleteTx", open: riverQueue{workers: 100}.open},
 		{name: "river-tuned", settings: "2,000 workers, a FetchCooldown of 20 ms, JobCompleteTx", open: riverQueue{workers: 2000, cooldown: brisk}.open},
 		{name: "river-idempotent", settings: "the same with a unique key instead of JobCompleteTx", open: riverQueue{workers: 2000, cooldown: brisk, idempotent: true}.open},
 	}
 }
 
-func allQueueContenders() []queueContender { return append(queueContenders(), kafkaContenders()...) }
+func allQueueContenders() []queueContender {
+	all := append(queueContenders(), kafkaContenders()...)
+	for _, c := range queueContenders() {
+		if c.name == nameMillrace || c.kafka {
+			c.name, c.settings, c.peers = c.name+oneShard, c.settings+"; one shard", []string{c.name}
+			all = append(all, c)
+		}
+	}
+	return all
+}
 
 func namesOf(contenders []queueContender) (names []string) {
 	for _, c := range contenders {
@@ -63,6 +72,7 @@ type queueOptions struct {
 	backlogOnly bool
 	warmUp      bool // the rate leaves out the backlog's first fifth
 	rtt, commit time.Duration
+	trial       pubSubTrial // only for "publish" and "chain"
 }
 
 func parseQueues(args []string) (queueOptions, error) {
@@ -89,7 +99,7 @@ func parseQueues(args []string) (queueOptions, error) {
 }
 
 func (o *queueOptions) defineDistance(flags *flag.FlagSet) {
-	flags.DurationVar(&o.rtt, "rtt", 0, "added to each round trip to PostgreSQL, such as 1ms")
+	flags.DurationVar(&o.rtt, "rtt", 0, "added to each round trip to PostgreSQL, and in publish and chain to Kafka, such as 1ms")
 	flags.DurationVar(&o.commit, "commit", 0, "added to each commit, such as 3ms")
 }
 

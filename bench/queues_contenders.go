@@ -58,7 +58,7 @@ type millraceQueue struct {
 }
 
 func (m millraceQueue) open(ctx context.Context, t *queueTurn) (queue, error) {
-	if err := migrations.Up(ctx, t.db, migrations.Config{}); err != nil {
+	if err := migrations.Up(ctx, t.db, tablesOf(t.contender)); err != nil {
 		return queue{}, err
 	}
 	config := pipeline.Config{Broker: pipeline.Postgres}

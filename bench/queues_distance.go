@@ -21,10 +21,11 @@ func slowCommits(wait time.Duration) map[string]string {
 	return map[string]string{"commit_delay": strconv.FormatInt(wait.Microseconds(), 10), "commit_siblings": "0"}
 }
 
-// distance delays what clients send to PostgreSQL, and so each round trip.
+// distance delays what clients send to a server, and so each round trip.
 type distance struct {
-	rtt time.Duration
-	off atomic.Bool // while a backlog is written
+	rtt      time.Duration
+	off      atomic.Bool  // while a backlog is written
+	requests atomic.Int64 // a long one can count more than once
 }
 
 // open returns the DSN for distant clients. Without a delay, they get no proxy, because it costs CPU.
@@ -38,6 +39,22 @@ func (d *distance) open(ctx context.Context, dsn string) (through string, stop f
 			d.carry(client, server)
 		}
 	})
+}
+
+// dial connects a client of Kafka. A proxy would not do, because a broker names its own address.
+func (d *distance) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	server, err := new(net.Dialer).DialContext(ctx, network, address)
+	if err != nil || d.rtt == 0 {
+		return server, err
+	}
+	near, far := net.Pipe()
+	go d.carry(far, server) // until the client closes its end
+	return near, nil
+}
+
+// Dial is dial for sarama.
+func (d *distance) Dial(network, address string) (net.Conn, error) {
+	return d.dial(context.Background(), network, address)
 }
 
 // carry returns when either side has closed. It reads on while earlier bytes wait, so a long request is delayed only once.
@@ -68,6 +85,7 @@ func (d *distance) carry(client, server net.Conn) {
 		if err != nil {
 			return
 		}
+		d.requests.Add(1)
 		packets <- packet{time.Now().Add(d.rtt), bytes.Clone(buffer[:n])}
 	}
 }

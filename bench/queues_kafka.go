@@ -41,7 +41,7 @@ func kafkaContenders() (all []queueContender) {
 		{driverPGX, "", "pgx", "pipeline.Open"},
 		{driverPQ, "-pq", "lib/pq", "pipeline.New on lib/pq, without DirectURL"},
 	} {
-		stock := "watermill-kafka" + d.suffix
+		stock := nameKafka + d.suffix
 		all = append(all, queueContender{
 			name: stock, settings: "Watermill's tuned forwarder, its router, and a table of handled ids, on " + d.text,
 			ordered: true, kafka: true, open: watermillKafka{d.driver}.open,

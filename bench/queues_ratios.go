@@ -22,13 +22,8 @@ func (r *queueResults) relate(contenders []queueContender) {
 			if !slices.Contains(c.peers, peer.Contender) {
 				continue
 			}
-			paired := func(figure func(queueFigures) float64) (all []float64) {
-				for run, own := range r.Results[i].Runs {
-					if theirs := figure(peer.Runs[run]); theirs > 0 {
-						all = append(all, figure(own)/theirs)
-					}
-				}
-				return all
+			paired := func(figure func(queueFigures) float64) []float64 {
+				return pairedRatios(r.Results[i].Runs, peer.Runs, figure)
 			}
 			r.Ratios = append(r.Ratios, queueRatio{
 				c.name, peer.Contender, paired(queueFigures.rate), paired(queueFigures.addedCPU), paired(queueFigures.totalCPU),

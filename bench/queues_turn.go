@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -76,6 +77,7 @@ type queueTurn struct {
 	moved      chan struct{}
 
 	eventsPerEffect int
+	gaps            *rand.Rand // if it is nil, the events of a flow have equal gaps
 }
 
 // takeQueue measures a backlog, a steady flow and lone events, and then checks the effects of all three.
@@ -95,21 +97,23 @@ func (s *stage) takeQueue(ctx context.Context, o queueOptions, c queueContender,
 		if err := t.exec(ctx, "analyze", "checkpoint"); err != nil {
 			return err
 		}
-		running, stop := context.WithCancel(ctx)
-		defer stop()
-		group, running := errgroup.WithContext(running)
-		group.Go(func() error { return t.run(running) })
-		group.Go(func() error {
-			defer stop()
-			defer t.logLevel.Set(slog.LevelError + 1) // watermill-sql logs its own shutdown as an error
-			return t.measure(running, &f)
-		})
-		if err := group.Wait(); err != nil {
+		if err := t.whileRunning(ctx, func(ctx context.Context) error { return t.measure(ctx, &f) }); err != nil {
 			return err
 		}
 		return t.count(ctx, &f)
 	})
 	return f, err
+}
+
+// whileRunning runs the contender until work returns.
+func (t *queueTurn) whileRunning(ctx context.Context, work func(context.Context) error) error {
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	return together(t.run, func(ctx context.Context) error {
+		defer stop()
+		defer t.logLevel.Set(slog.LevelError + 1) // watermill-sql logs its own shutdown as an error
+		return work(ctx)
+	})(running)
 }
 
 func (t *queueTurn) writeBacklog(ctx context.Context) error {
@@ -206,11 +210,16 @@ func (t *queueTurn) cost(ctx context.Context, duration time.Duration) (microseco
 // flow writes events at a fixed rate, and waits until they are handled.
 func (t *queueTurn) flow(ctx context.Context, events int) error {
 	var writers errgroup.Group
-	began := time.Now()
-	for i := range events {
-		if err := backoff.Sleep(ctx, time.Until(began.Add(time.Duration(i)*t.options.flowInterval()))); err != nil {
+	next := time.Now()
+	for range events {
+		if err := backoff.Sleep(ctx, time.Until(next)); err != nil {
 			return errors.Join(err, writers.Wait())
 		}
+		gap := t.options.flowInterval()
+		if t.gaps != nil {
+			gap = time.Duration(t.gaps.ExpFloat64() * float64(gap))
+		}
+		next = next.Add(gap)
 		n := t.written
 		t.written++
 		writers.Go(func() error { return t.write(ctx, []int{n}) })

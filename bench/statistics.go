@@ -20,6 +20,16 @@ func ratio(a, b float64) float64 {
 	return a / b
 }
 
+// pairedRatios divides a figure by the peer's in each run in which the peer has that figure.
+func pairedRatios[T any](own, peer []T, figure func(T) float64) (all []float64) {
+	for run := range own {
+		if theirs := figure(peer[run]); theirs > 0 {
+			all = append(all, figure(own[run])/theirs)
+		}
+	}
+	return all
+}
+
 // each returns the result of f for every run.
 func each[T any](runs []T, f func(T) float64) []float64 {
 	var all []float64

@@ -13,7 +13,7 @@ import (
 )
 
 // createTopics makes topics whose records carry the broker's time.
-func createTopics(ctx context.Context, client *kgo.Client, topics ...string) error {
+func createTopics(ctx context.Context, client *kgo.Client, partitions int32, topics ...string) error {
 	byBroker := "LogAppendTime"
 	made, err := kadm.NewClient(client).CreateTopics(ctx, partitions, -1, map[string]*string{"message.timestamp.type": &byBroker}, topics...)
 	if err == nil {

@@ -37,15 +37,16 @@ type contender interface {
 
 // turn is one run of one contender, in a database, on a topic and in a directory of its own.
 type turn struct {
-	id       string
-	events   int
-	keys     int
-	database *url.URL
-	db       *sql.DB
-	admin    *kgo.Client
-	brokers  []string
-	topic    string
-	dir      string
+	contender string
+	id        string
+	events    int
+	keys      int
+	database  *url.URL
+	db        *sql.DB
+	admin     *kgo.Client
+	brokers   []string
+	topic     string
+	dir       string
 }
 
 // take runs one turn of a relay.
@@ -75,8 +76,8 @@ func (s *stage) take(ctx context.Context, c contender, run int) (f figures, err 
 
 // inTurn gives work a database and a topic, and then removes them.
 func (s *stage) inTurn(ctx context.Context, name string, run int, work func(*turn) error) (err error) {
-	t := &turn{id: fmt.Sprintf("%s_%d", name, run), topic: fmt.Sprintf("%s.%d", name, run), admin: s.client, brokers: s.brokers}
-	if err := createTopics(ctx, s.client, t.topic); err != nil {
+	t := &turn{contender: name, id: fmt.Sprintf("%s_%d", name, run), topic: fmt.Sprintf("%s.%d", name, run), admin: s.client, brokers: s.brokers}
+	if err := createTopics(ctx, s.client, partitions, t.topic); err != nil {
 		return err
 	}
 	address, err := url.Parse(s.database)
