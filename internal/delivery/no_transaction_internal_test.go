@@ -6,6 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
@@ -66,6 +68,17 @@ func TestAnAnswerCountsOnlyWhileNothingHasChanged(t *testing.T) {
 		known, _ := m.useAnswer(in(0, "x"), own)
 		require.Equal(t, c.known, known, name)
 	}
+}
+
+func TestAskingForALoneEventKeepsItsPlan(t *testing.T) {
+	t.Parallel()
+	db := testkit.Migrated(t)
+	db.SetMaxOpenConns(1)
+	testkit.Exec(t, db, "prepare ask as "+postgres.Statement(newEventsSQL, "millrace"))
+	for range 10 {
+		require.Equal(t, "{0}", testkit.Scan[string](t, db, `execute ask('billing', 'orders', '{a}', '{k}', '{""}', '{0}')`))
+	}
+	require.Positive(t, testkit.Scan[int](t, db, "select generic_plans from pg_prepared_statements where name = 'ask'"))
 }
 
 func TestStatisticsAreRenewedOnlyWhileTheFirstRowsDouble(t *testing.T) {

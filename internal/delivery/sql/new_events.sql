@@ -4,7 +4,9 @@
 -- One row: their places in the arrays, from 0. Indexes: inbox_pkey, inbox_key_pkey.
 select array(
   select e.n - 1
-    from unnest($3::text::text[], $4::text::bytea[], $5::text::text[], $6::text::bigint[]) with ordinality as e(id, key_hash, uuid, at, n)
+    -- The subqueries hide the arrays' length. Otherwise PostgreSQL plans each call with few events anew, which takes longer than running it.
+    from unnest((select $3::text::text[]), (select $4::text::bytea[]), (select $5::text::text[]), (select $6::text::bigint[]))
+         with ordinality as e(id, key_hash, uuid, at, n)
    -- Only inbox_pkey gives this order without a sort. With "=", a plan for an empty table can read all of a consumer's rows for each id.
    where (select true from {{schema}}.inbox i
            where i.consumer = (select $1::text) and i.event_id between e.id and e.id order by i.event_id limit 1) is null
