@@ -16,8 +16,12 @@ const (
 	// wakeUpMemory is how long a wake-up shows that wake-ups arrive. An open connection does not show it: the trigger may be off.
 	wakeUpMemory = time.Second
 
-	// gatherPause is the pause between reads under a steady flow. Half of it is added to the median delay.
-	gatherPause = 35 * time.Millisecond
+	// Under a steady flow, the relay pauses for the time in which gatherEvents arrive, but between shortGather and longGather.
+	// More events would save little, and each handler of a chain waits for the pause again. Below shortGather, consumers would share
+	// too few statements.
+	gatherEvents = 10
+	shortGather  = 20 * time.Millisecond
+	longGather   = 35 * time.Millisecond
 
 	// receiptPause is the pause between two statements that write receipts under a steady flow. It leaves the timer some room below
 	// the 250 ms that the manual promises.
@@ -59,6 +63,7 @@ func (p *pace) begin() { p.unread = false }
 func (p *pace) after(found int, now time.Time, longest time.Duration) time.Duration {
 	found, p.behind = found+p.behind, 0
 	p.rate = p.rateAt(now) + float64(min(found, flowEvents))/rateMemory.Seconds()
+	elapsed := now.Sub(p.last)
 	p.last = now
 	if p.gathering && found < 2 {
 		p.rate = 0 // the flow has ended, or each event waits for the one before it
@@ -70,7 +75,8 @@ func (p *pace) after(found int, now time.Time, longest time.Duration) time.Durat
 		}
 	}
 	if p.gathering = p.rate >= gatherRate; p.gathering {
-		return min(gatherPause, longest)
+		enough := elapsed * gatherEvents / time.Duration(max(found, 1))
+		return min(max(enough, shortGather), longGather, longest)
 	}
 	if p.unread { // the wake-up came during this read, which may not have seen its commit
 		return tightPoll

@@ -46,6 +46,14 @@ func TestASteadyFlowSharesReadsAndReceipts(t *testing.T) {
 	require.False(t, f.gathering)
 }
 
+func TestOnlyADenseFlowIsReadMoreOften(t *testing.T) {
+	for rate, pause := range map[int]int{100: 35, 200: 35, 400: 25, 600: 20, 10_000: 20} {
+		f, interval := newFlow(), time.Second/time.Duration(rate)
+		f.play(interval, 100*time.Second)
+		require.InDelta(t, pause, 100_000/float64(f.reads), 1, "milliseconds between reads, at %d events a second", rate)
+	}
+}
+
 func TestASlowFlowSharesOnlyReceipts(t *testing.T) {
 	f := newFlow()
 	f.play(50*time.Millisecond, 10*time.Second)
