@@ -32,7 +32,7 @@ type SubscriberConfig struct {
 	Lease time.Duration
 
 	// PollInterval is the longest pause between two reads of an idle outbox. A backlog is read without pauses, and a steady flow
-	// of events every 35 ms, or every PollInterval if that is shorter. Each read is one query for all shards. The default is 1 s.
+	// of events every 20 to 35 ms, or every PollInterval if that is shorter. Each read is one query for all shards. The default is 1 s.
 	PollInterval time.Duration
 
 	// DirectURL is an optional connection string, in the form that libpq and pgx accept, for two extra connections. The first
