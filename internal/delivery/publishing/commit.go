@@ -3,6 +3,7 @@ package publishing
 import (
 	"context"
 	"database/sql"
+	_ "embed"
 	"errors"
 	"fmt"
 
@@ -15,6 +16,9 @@ import (
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/outbox"
 )
+
+//go:embed sql/await_standby.sql
+var awaitStandbySQL string
 
 const (
 	// maxTries limits the tries of one Publish. Each try also skips the pool's broken connections.
@@ -46,6 +50,10 @@ func (p *Publisher) commit(topic string, messages []*message.Message) error {
 	c.drafts = c.forOneStatement(txcontext.With(ctx, txcontext.Tx{Native: &c.session}))
 	for tries := 1; ; tries++ {
 		err := c.try(ctx)
+		if err == nil && ctx.Err() != nil { // PostgreSQL also reports success if the wait for a synchronous standby was cancelled
+			c.doubtful = true
+			return c.explain(ctx, ctx.Err())
+		}
 		if err == nil {
 			return nil
 		}
@@ -86,7 +94,7 @@ func (c *ownCommit) try(ctx context.Context) error {
 	}
 	return postgres.OnConn(ctx, c.db, func(ctx context.Context, conn *sql.Conn) error {
 		c.connected, c.session.Conn = true, conn
-		return postgres.LostWhileIdle(ctx, conn, postgres.Repeat(ctx, postgres.DefaultAttempts, c.inOneStatement))
+		return postgres.LostWhileIdle(ctx, conn, postgres.Repeat(ctx, postgres.DefaultAttempts, func() error { return c.inOneStatement(ctx) }))
 	})
 }
 
@@ -115,12 +123,16 @@ func (c *ownCommit) inTransaction(ctx context.Context, _ *sql.Tx) error {
 
 // inOneStatement is safe to repeat, even while the server still runs an earlier try: the primary key makes the slower INSERT wait for
 // the other, and refuses it if that commits. The outbox's trigger makes the commit durable.
-func (c *ownCommit) inOneStatement() error {
+func (c *ownCommit) inOneStatement(ctx context.Context) error {
 	if err := c.place(c.topic, c.drafts...); err != nil {
 		return err
 	}
 	err := c.insert(c.topic, c.drafts)
-	if err == nil || c.doubtful && errors.Is(err, outbox.ErrConflict) { // nobody else has these random ids
+	if c.doubtful && (err == nil || errors.Is(err, outbox.ErrConflict)) { // nobody else has these random ids
+		// The earlier try may have committed on the primary alone: a cancel or a kill ends its wait for the standby.
+		_, err = c.session.Exec(ctx, postgres.Statement(awaitStandbySQL, c.schema))
+	}
+	if err == nil {
 		return nil
 	}
 	c.doubtful = c.doubtful || !event.IsPermanent(err) && !postgres.RolledBack(err)
