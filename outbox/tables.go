@@ -113,9 +113,6 @@ func Lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome, error) {
 // The answer is final, because Lookup waits for a transaction that is still open or committing. ctx limits the wait. After any
 // error the outcome is still unknown.
 //
-// The exception is an event that a pipeline's Publisher commits by itself: its INSERT can reach the server after Lookup. Publish that
-// event again with the same id instead.
-//
 // Lookup needs a primary and the right to insert into the outbox. It leaves no row behind.
 func (t Tables) Lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome, error) {
 	outcome, err := t.lookup(ctx, db, eventID)

@@ -14,7 +14,7 @@ import (
 )
 
 // ErrOutcomeUnknown means that the answer to a COMMIT was lost, so the transaction may or may not have committed. To find out,
-// call Lookup with an event of that transaction. A pipeline's Publisher also returns this error for an INSERT that may still commit.
+// call Lookup with an event of that transaction. A pipeline's Publisher also returns it for events with random ids that may still commit.
 var ErrOutcomeUnknown = sentinel.New(sentinel.OutcomeUnknown, "the answer to COMMIT was lost, the transaction may have committed")
 
 // ErrTxEnded means that the function given to JoinTx committed or rolled back the transaction itself. JoinTx cannot tell which.

@@ -66,7 +66,7 @@ func TestARefusalProvesNothingAboutAnEarlierTry(t *testing.T) {
 	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
 	s.cutFirst(1, "initially deferred")
 	testkit.Exec(t, s.db, "create sequence tries; alter table millrace.outbox add check (nextval('public.tries') = 1)")
-	require.ErrorIs(t, s.Publisher().Publish("orders", plain(t.Context(), "a", event.IDKey, "7")), outbox.ErrOutcomeUnknown)
+	require.ErrorIs(t, s.Publisher().Publish("orders", plain(t.Context(), "a")), outbox.ErrOutcomeUnknown)
 	err := s.Publisher().Publish("orders", plain(t.Context(), "b"))
 	require.Error(t, err)
 	require.NotErrorIs(t, err, outbox.ErrOutcomeUnknown)

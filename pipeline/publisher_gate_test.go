@@ -61,15 +61,16 @@ func TestPublisherStoresEachEventOnceWhereverItsConnectionIsCut(t *testing.T) {
 			t.Parallel()
 			_, dsn := testkit.MigratedDatabase(t)
 			s, w := newWiredSender(t, driver, dsn)
-			s.publish("orders", plain(t.Context(), "first", event.IDKey, "taken"))
+			versioned := func(name, id string) []*message.Message {
+				return message.Messages{plain(t.Context(), name, event.AggregateTypeKey, "order", event.AggregateIDKey, id, event.AggregateVersionKey, "1")}
+			}
+			s.publish("orders", versioned("first", "taken")...)
 			want := []string{"first"}
 			for kind, list := range map[string]func(name string) []*message.Message{
-				"random": func(name string) []*message.Message { return numbered(t.Context(), name, 1) },
-				"list":   func(name string) []*message.Message { return numbered(t.Context(), name, 3) },
-				"chosen": func(name string) []*message.Message { return numbered(t.Context(), name, 1, event.IDKey) },
-				"taken": func(name string) []*message.Message {
-					return message.Messages{plain(t.Context(), name, event.IDKey, "taken")}
-				},
+				"random":  func(name string) []*message.Message { return numbered(t.Context(), name, 1) },
+				"list":    func(name string) []*message.Message { return numbered(t.Context(), name, 3) },
+				"version": func(name string) []*message.Message { return versioned(name, name) },
+				"taken":   func(name string) []*message.Message { return versioned(name, "taken") },
 			} {
 				for _, w.late = range []bool{false, true} {
 					for request := int64(1); ; request++ {
@@ -85,7 +86,7 @@ func TestPublisherStoresEachEventOnceWhereverItsConnectionIsCut(t *testing.T) {
 				}
 			}
 			require.Equal(testkit.Promise(t), want, s.payloads())
-			require.Equal(t, 1, testkit.Scan[int](t, s.db, "select count(distinct shard) from millrace.outbox where length(event_id) = 36"))
+			require.Equal(t, 1, testkit.Scan[int](t, s.db, "select count(distinct shard) from millrace.outbox where encode(payload, 'escape') ~ '^(random|list)'"))
 		})
 	}
 }
@@ -143,7 +144,7 @@ func TestTheRoundTripsOfAPublishWithOneShard(t *testing.T) {
 		all := func(ctx context.Context) []int64 {
 			return []int64{trips(ctx, 1), trips(ctx, 1, event.IDKey), trips(ctx, 100), trips(ctx, 100, event.IDKey)}
 		}
-		assert.Equal(t, []int64{perInsert, perInsert, perInsert, perInsert + 2}, all(t.Context()), driver)
+		assert.Equal(t, []int64{perInsert, perInsert + 2, perInsert, perInsert + 2}, all(t.Context()), driver)
 		tx := testkit.Begin(t, s.DB())
 		assert.Equal(t, []int64{perInsert, perInsert, perInsert, perInsert}, all(event.ContextWithTx(t.Context(), tx)), driver)
 		require.NoError(t, tx.Commit())

@@ -31,14 +31,12 @@ func TestARepeatThatFindsItsEventWaitsForTheStandby(t *testing.T) {
 	var want []string
 	for _, driver := range []string{"pgx", "postgres"} {
 		s := newSenderOn(t, testkit.Open(t, driver, dsn+"&synchronous_commit=off"), pipeline.Config{Broker: pipeline.Postgres})
-		for _, key := range []string{event.PartitionKeyKey, event.IDKey} {
-			result := s.publishing(plain(t.Context(), driver+key, key, driver))
-			first := waiterAfter(0, result)
-			testkit.Exec(t, db, "select pg_terminate_backend($1)", first)
-			testkit.Exec(t, db, "select pg_cancel_backend($1)", waiterAfter(first, result)) // in place of the standby's answer
-			require.NoError(t, testkit.Receive(t, result))
-			want = append(want, driver+key)
-			require.Equal(testkit.Promise(t), want, s.payloads())
-		}
+		result := s.publishing(plain(t.Context(), driver, event.PartitionKeyKey, driver))
+		first := waiterAfter(0, result)
+		testkit.Exec(t, db, "select pg_terminate_backend($1)", first)
+		testkit.Exec(t, db, "select pg_cancel_backend($1)", waiterAfter(first, result)) // in place of the standby's answer
+		require.NoError(t, testkit.Receive(t, result))
+		want = append(want, driver)
+		require.Equal(testkit.Promise(t), want, s.payloads())
 	}
 }

@@ -23,6 +23,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -147,21 +148,39 @@ func TestARepeatWaitsForAFirstTryThatIsStillRunning(t *testing.T) {
 	var want []string
 	for _, settings := range []string{"&synchronous_commit=off", "&default_transaction_isolation=serializable"} {
 		s, w := newWiredSender(t, "pgx", dsn+settings)
-		for _, key := range []string{event.PartitionKeyKey, event.IDKey} {
-			list := numbered(t.Context(), settings+key, 2, key)
-			s.publish("orders", list[0])
-			holder := testkit.Begin(t, db)
-			testkit.Exec(t, holder, "select pg_advisory_xact_lock(7)")
-			w.cutAt.Store(w.requests.Load() + 1)
-			result := s.publishing(list[1])
-			testkit.AwaitLocks(t, db, 2)
-			require.NoError(t, holder.Commit())
-			require.NoError(t, testkit.Receive(t, result))
-			testkit.Receive(t, w.withheld)()
-			want = append(want, payloadsOf(list)...)
-			require.Equal(testkit.Promise(t), want, s.payloads())
-		}
+		list := numbered(t.Context(), settings, 2, event.PartitionKeyKey)
+		s.publish("orders", list[0])
+		holder := testkit.Begin(t, db)
+		testkit.Exec(t, holder, "select pg_advisory_xact_lock(7)")
+		w.cutAt.Store(w.requests.Load() + 1)
+		result := s.publishing(list[1])
+		testkit.AwaitLocks(t, db, 2)
+		require.NoError(t, holder.Commit())
+		require.NoError(t, testkit.Receive(t, result))
+		testkit.Receive(t, w.withheld)()
+		want = append(want, payloadsOf(list)...)
+		require.Equal(testkit.Promise(t), want, s.payloads())
 	}
+}
+
+func TestNoDelayedRequestCommitsAChosenIDAfterLookup(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	s, w := newWiredSender(t, "pgx", dsn)
+	list := numbered(t.Context(), "a", 2, event.IDKey)
+	s.publish("orders", list[0])
+	testkit.Exec(t, db, "alter table millrace.outbox add constraint refuses_repeat check (false) not valid")
+	w.late = true
+	w.cutAt.Store(w.requests.Load() + 1)
+	require.Error(t, s.Publisher().Publish("orders", list[1]))
+	testkit.Exec(t, db, "alter table millrace.outbox drop constraint refuses_repeat")
+	outcome, err := outbox.Lookup(t.Context(), db, "a-1")
+	require.NoError(t, err)
+	require.False(t, outcome.Committed)
+
+	testkit.Receive(t, w.withheld)()
+
+	require.Equal(testkit.Promise(t), []string{"a-0"}, s.payloads())
 }
 
 func TestAListKeepsItsOrderThroughConflicts(t *testing.T) {

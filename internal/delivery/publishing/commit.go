@@ -64,7 +64,8 @@ func (p *Publisher) commit(topic string, messages []*message.Message) error {
 }
 
 // forOneStatement returns the drafts, or nil unless one INSERT can write them all. A conflict would split a list, and a poison copy
-// holds a lock against erasure from an earlier statement.
+// holds a lock against erasure from an earlier statement. A caller can ask outbox.Lookup about a chosen id, and a delayed INSERT must
+// not overturn that answer.
 func (c *ownCommit) forOneStatement(ctx context.Context) (drafts []*draft) {
 	if len(c.messages) > outbox.DefaultMaxRows {
 		return nil
@@ -77,7 +78,7 @@ func (c *ownCommit) forOneStatement(ctx context.Context) (drafts []*draft) {
 			return nil
 		}
 		c.identify(c.topic, d)
-		if bytes += len(d.Payload); len(c.messages) > 1 && (d.mayConflict() || bytes > maxListBytes) {
+		if bytes += len(d.Payload); d.origin == chosen || len(c.messages) > 1 && (d.mayConflict() || bytes > maxListBytes) {
 			return nil
 		}
 		drafts = append(drafts, d)

@@ -143,7 +143,11 @@ func (p *Publisher) unwritten(drafts []*draft) ([]*draft, error) {
 	if err != nil || len(kept) == len(asked) {
 		return drafts, err
 	}
-	return slices.DeleteFunc(drafts, func(d *draft) bool { return d.origin != random && !slices.Contains(kept, d.Message) }), nil
+	isKept := make(map[*message.Message]bool, len(kept))
+	for _, msg := range kept {
+		isKept[msg] = true
+	}
+	return slices.DeleteFunc(drafts, func(d *draft) bool { return d.origin != random && !isKept[d.Message] }), nil
 }
 
 // insert writes the drafts in order, except for copies of stored events. No conflict aborts the transaction. Conflicts tend to come
