@@ -7,7 +7,11 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"net/url"
 	"os/exec"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +23,7 @@ import (
 	"github.com/millrace-go/millrace/console"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/ledger"
 )
 
 func TestALockedTableEndsThePageWithAnError(t *testing.T) {
@@ -161,4 +166,131 @@ func TestADeadMemberIsNotBlamedOnTheHandler(t *testing.T) {
 	says("makes no progress")
 	testkit.Client(t, kgo.WithContext(t.Context()), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic)) // its successor
 	says("waits for a dead member")
+}
+
+// counted returns the overview once all its bars are counted.
+func (s *site) counted(path string) string {
+	for {
+		console.Forget(s.handler)
+		if body := s.get(path); !strings.Contains(body, "still being counted") {
+			return body
+		}
+	}
+}
+
+func TestEveryRouteHasARule(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 20)
+	reads := append(strings.Fields("failures replay event search outbox consumers reconciliation retention jobs audit console.css console.js icon.svg"), "")
+	changes := strings.Fields(`dlq-set-aside dlq-replay dlq-retry dlq-resume dlq-correct dlq-discard dlq-assign outbox-pause outbox-resume outbox-confirm
+		outbox-retry outbox-skip outbox-discard reconcile-repair reconcile-explain job-stop job-cancel consumer-pause consumer-resume timers-cancel calls-record`)
+	require.ElementsMatch(t, slices.Concat(reads, changes), console.Routes(s.handler), "decide here who may use each route")
+	const form = "confirm=2&reason=why&to=bob&name=orders"
+	for _, name := range console.Routes(s.handler) {
+		for _, role := range []console.Role{"", "admin"} {
+			require.Equal(t, http.StatusForbidden, s.send(role, name, "").Code, name)
+		}
+	}
+	for _, name := range reads {
+		response := s.send(console.Viewer, name, "")
+		require.Contains(t, []int{http.StatusOK, http.StatusNotFound}, response.Code, "%s: %s", name, response.Body)
+		require.Regexp(t, `^default-src 'none'; script-src 'self';.*frame-ancestors 'none'$`, response.Header().Get("Content-Security-Policy"))
+		s.expect(http.StatusMethodNotAllowed, name, form)
+	}
+	for _, name := range changes {
+		for _, response := range []*httptest.ResponseRecorder{
+			s.send(console.Viewer, name, ""), s.send(console.Viewer, name, form),
+			s.send(console.Operator, name, form, "Sec-Fetch-Site", "same-site"), s.send(console.Operator, name, form, "Origin", "https://other.example"),
+		} {
+			require.Equal(t, http.StatusForbidden, response.Code, name)
+		}
+		require.Contains(t, []int{http.StatusOK, http.StatusConflict}, s.send(console.Operator, name+"?"+form, "").Code, name)
+	}
+	require.Equal(t, "0", s.value("select count(*) from millrace.audit"))
+
+	s.serve(s.db, console.Config{FrameAncestors: []string{"https://admin.example"}})
+	require.Contains(t, s.send(console.Viewer, "audit", "").Header().Get("Content-Security-Policy"), "frame-ancestors https://admin.example")
+}
+
+func TestChartsAgreeWithTheTables(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 500)
+	body := s.counted("?hours=24")
+	from := regexp.MustCompile(`(?s)<h2>Activity.*?class="axis"><small><time datetime="([^"]*)"`).FindStringSubmatch(body)[1]
+	for name, rows := range map[string]string{"written": "outbox where true", "handled": "inbox where state = 'done'", "failed": "inbox where state = 'dead'"} {
+		require.Contains(t, body, `aria-label="`+s.value("select count(*) from millrace."+rows+" and created_at >= '"+from+"'")+" "+name)
+	}
+}
+
+func TestAChangeNeedsAReasonAndThePreviewedCount(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 80)
+	require.Contains(t, s.get("failures?group=f10"), "<b>2</b>")
+	require.NotContains(t, s.get("failures?group=f10"), "f20")
+	require.Contains(t, s.get("dlq-discard"), "millrace dlq discard --since 1970-01-01 --confirm 8")
+	require.Contains(t, s.get("dlq-discard?group=f10"), "millrace dlq discard --group f10 --confirm 2 --reason REASON")
+	require.Contains(t, s.expect(http.StatusConflict, "dlq-discard?group=f10", "confirm=2&reason=+"), "Give a reason")
+	for _, action := range []string{"dlq-discard", "dlq-replay"} {
+		require.Contains(t, s.expect(http.StatusConflict, action+"?group=f10", "confirm=1&reason=why"), "differ from your preview")
+	}
+	require.Equal(t, "0", s.value("select count(*) from millrace.audit"))
+	require.Contains(t, s.get("failures"), "e00000080")
+	s.expect(http.StatusSeeOther, "dlq-discard?group=f10", "confirm=2&reason=why")
+	require.NotContains(t, s.get("failures"), "e00000080")
+	require.Equal(t, "6", s.value("select count(*) from millrace.inbox where state = 'dead'"))
+}
+
+func TestACorrectionIsCheckedAndPublishedOnce(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 20)
+	const path, confirmed = "dlq-correct?consumer=billing&event=e00000010", "confirm=1&reason=why&version=next&payload="
+	require.Contains(t, s.expect(http.StatusConflict, path, confirmed+"{%0D%0Aoops}"), "Fix line 2")
+	require.Contains(t, s.expect(http.StatusConflict, path, confirmed+`{+"note":+"`+strings.Repeat("x", 100)+`"}`), "replay it instead")
+	s.expect(http.StatusSeeOther, path, confirmed+`{"n":+12345678901234567890}`)
+	s.expect(http.StatusConflict, path, confirmed+`{"n":+12345678901234567890}`)
+	s.exec(`update millrace.inbox set payload = '\x00ff' where event_id = 'e00000020'`)
+	s.expect(http.StatusSeeOther, "dlq-correct?consumer=billing&event=e00000020", confirmed+"AA0K")
+	require.Equal(t, "{\"n\":12345678901234567890} \\000\r\n",
+		s.value("select string_agg(encode(payload, 'escape'), ' ' order by position) from millrace.outbox where position > 20"))
+}
+
+func TestMissingEventsAreExplainedOrSentAgain(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 3)
+	topic, connection := testkit.Topic(t, 1), kafka.Connection{Brokers: testkit.Kafka(t)}
+	s.exec("delete from millrace.inbox; update millrace.outbox set topic = '" + topic + "'")
+	l, err := ledger.New(s.db, ledger.Config{Connection: connection}, nil)
+	require.NoError(t, err)
+	report, err := l.Run(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, s.get(""), "3 open findings")
+	s.expect(http.StatusSeeOther, "reconcile-explain?kind=missing_in_topic&subject="+url.QueryEscape(report.Anomalies[0].Subject), "confirm=1&reason=why")
+	require.Contains(t, s.get("reconciliation"), "2 open findings")
+	require.Contains(t, s.get("reconcile-repair"), "has no publisher")
+	require.Contains(t, s.get("retention"), "can count only the outbox")
+
+	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection}, nil)
+	require.NoError(t, err)
+	defer publisher.Close()
+	s.serve(s.db, console.Config{Publisher: publisher})
+	s.expect(http.StatusSeeOther, "reconcile-repair", "confirm=2&reason=why")
+	require.Len(t, testkit.ReadTopic(t, topic), 2)
+
+	require.Contains(t, s.get("reconciliation"), `reconcile-explain?kind=missing_in_topic"`)
+	require.Contains(t, s.get("reconcile-explain?kind=missing_in_topic"), "--confirm 2")
+	s.expect(http.StatusConflict, "reconcile-explain?kind=missing_in_topic", "confirm=3&reason=why")
+	s.expect(http.StatusSeeOther, "reconcile-explain?kind=missing_in_topic", "confirm=2&reason=why")
+	require.NotContains(t, s.get("reconciliation"), "reconcile-explain")
+}
+
+func TestEventsThatWereNotReceivedNameTheirRefill(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	s.exec("delete from millrace.inbox; update millrace.outbox_receipt_batch set kafka_partitions = '{-1}', kafka_offsets = '{-1}', sent_at = now() - interval '2 hours'")
+	topic := s.value("select topic from millrace.outbox")
+	l, err := ledger.New(s.db, ledger.Config{OtherBroker: true, Consumers: []ledger.Consumer{{Name: "mail", Topics: []string{topic}}}}, nil)
+	require.NoError(t, err)
+	_, err = l.Run(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, s.get("reconciliation"), "refill --not-received --consumer mail --topic "+topic)
 }

@@ -264,3 +264,22 @@ func TestSweepAfterAClaimBeginsAtTheLowestPosition(t *testing.T) {
 	require.Equal(testkit.Promise(t), events, inOrder(t, &wire.recorder))
 	require.EqualValues(t, events, f.Stats().Swept)
 }
+
+func TestLimitedRunsEndInTheMiddleOfManyLateEvents(t *testing.T) {
+	t.Parallel()
+	db := testkit.Migrated(t)
+	wire := &sendQueues{}
+	f := newForwarder(t, db, wire, newConfig(quick()))
+	bulkLate(t, db, func() {
+		sent, err := f.RunOnce(t.Context(), 10_000)
+		require.NoError(t, err)
+		require.Equal(t, 300, sent)
+	})
+	for left := bulkTotal - 300; left > 0; left -= 700 {
+		sent, err := f.RunOnce(t.Context(), 700)
+		require.NoError(t, err)
+		require.Equal(t, min(700, left), sent)
+	}
+	require.Equal(testkit.Promise(t), bulkTotal, inOrder(t, &wire.recorder))
+	once(t, &wire.recorder)
+}

@@ -51,25 +51,6 @@ func TestLateEventsUnderARunningRelayComeBeforeNewOnes(t *testing.T) {
 	require.Zero(t, f.Stats().Swept)
 }
 
-func TestLimitedRunsEndInTheMiddleOfManyLateEvents(t *testing.T) {
-	t.Parallel()
-	db := testkit.Migrated(t)
-	wire := &sendQueues{}
-	f := newForwarder(t, db, wire, newConfig(quick()))
-	bulkLate(t, db, func() {
-		sent, err := f.RunOnce(t.Context(), 10_000)
-		require.NoError(t, err)
-		require.Equal(t, 300, sent)
-	})
-	for left := bulkTotal - 300; left > 0; left -= 700 {
-		sent, err := f.RunOnce(t.Context(), 700)
-		require.NoError(t, err)
-		require.Equal(t, min(700, left), sent)
-	}
-	require.Equal(testkit.Promise(t), bulkTotal, inOrder(t, &wire.recorder))
-	once(t, &wire.recorder)
-}
-
 // Late and new events of one read count against the same limit.
 func TestLateEventsCountAgainstTheLimitOfARun(t *testing.T) {
 	t.Parallel()

@@ -8,9 +8,11 @@ import (
 	"os"
 	"testing"
 	"time"
+	_ "time/tzdata"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/router"
@@ -93,4 +95,19 @@ func TestKilledReplicasPublishEachTickOnce(t *testing.T) {
 		testkit.Eventually(t, func() bool { return len(w.ticks()) >= tick }, patience, 5*time.Millisecond)
 	}
 	require.Equal(testkit.Promise(t), want, w.ticks())
+}
+
+func TestTheTenantIsPartOfATicksID(t *testing.T) {
+	t.Parallel()
+	id := func(tenant string) string {
+		w := newTower(t, "01 02:00")
+		// The second process has the ids of an earlier release. The series' row keeps it from ticking too.
+		w.at("01 03:00", w.start("0 3 * * *", event.Tenant(tenant)), w.start("0 3 * * *"))
+		require.Len(t, w.ticks(), 1)
+		return testkit.Scan[string](t, w.db, "select event_id from millrace.outbox")
+	}
+	require.Equal(t, "ce5b7aff-3e8b-5071-9640-b319175eaa0c", id(""))
+	acme := id("acme")
+	require.Equal(t, acme, id("acme"))
+	require.NotEqual(t, acme, id("globex"))
 }

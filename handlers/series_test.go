@@ -130,21 +130,6 @@ func TestATickThatIsRepeatedAfterARestoreHasTheSameID(t *testing.T) {
 	require.Equal(t, ids[0], ids[1])
 }
 
-func TestTheTenantIsPartOfATicksID(t *testing.T) {
-	t.Parallel()
-	id := func(tenant string) string {
-		w := newTower(t, "01 02:00")
-		// The second process has the ids of an earlier release. The series' row keeps it from ticking too.
-		w.at("01 03:00", w.start("0 3 * * *", event.Tenant(tenant)), w.start("0 3 * * *"))
-		require.Len(t, w.ticks(), 1)
-		return testkit.Scan[string](t, w.db, "select event_id from millrace.outbox")
-	}
-	require.Equal(t, "ce5b7aff-3e8b-5071-9640-b319175eaa0c", id(""))
-	acme := id("acme")
-	require.Equal(t, acme, id("acme"))
-	require.NotEqual(t, acme, id("globex"))
-}
-
 func TestAFailingSeriesKeepsItsTickAndStopsNoOther(t *testing.T) {
 	t.Parallel()
 	w := newTower(t, "01 12:30")

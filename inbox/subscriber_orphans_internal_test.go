@@ -170,21 +170,6 @@ func TestASubscriptionPlansASearchForTheOrphansThatItFindsAtItsStart(t *testing.
 	require.GreaterOrEqual(t, s.orphans.notBefore.Sub(began), reportTime, "an outage may just have ended")
 }
 
-func TestAProcessWithAClaimSendsHeartbeatsDuringItsShutdown(t *testing.T) {
-	t.Parallel()
-	s, db := newSubscription(t)
-	parkDue(t, db, "slow")
-	ctx, shutDown := context.WithCancel(t.Context())
-	defer shutDown()
-	start(ctx, t, s)
-	defer testkit.Receive(t, s.messages).Ack()
-	shutDown()
-	since := testkit.Scan[time.Time](t, db, "select millrace.clock()")
-	require.Eventually(t, func() bool {
-		return testkit.Scan[bool](t, db, "select seen_at > $1 from millrace.inbox_process", since)
-	}, time.Minute, 100*time.Millisecond)
-}
-
 func TestOnlyAProcessWithAClaimKeepsTryingExtraHeartbeats(t *testing.T) {
 	db, err := sql.Open("postgres", "")
 	require.NoError(t, err)

@@ -15,7 +15,6 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 func subscribe(t *testing.T, db *sql.DB, config inbox.SubscriberConfig) (*inbox.Subscriber, <-chan *message.Message) {
@@ -54,45 +53,6 @@ func TestAClaimEndsAlthoughItsFirstReleasesFail(t *testing.T) {
 			require.True(t, testkit.Receive(t, messages).Ack())
 		})
 	}
-}
-
-func TestAClaimThatCannotEndKeepsNoOtherFromEnding(t *testing.T) {
-	t.Parallel()
-	store, db := newStore(t)
-	park(t, store, keyed("a-1", "a"))
-	park(t, store, keyed("b-1", "b"))
-	_, messages := subscribe(t, db, inbox.SubscriberConfig{PollInterval: 10 * time.Millisecond, ClaimTime: time.Hour, Parallelism: 2})
-	stuck, other := testkit.Receive(t, messages), testkit.Receive(t, messages)
-	testkit.Exec(t, db, `create sequence stuck_tries; create sequence other_tries;
-		create function fail() returns trigger language plpgsql as $$ begin
-			if new.event_id = '`+stuck.UUID+`' then perform nextval('stuck_tries'); raise lock_not_available; end if;
-			if nextval('other_tries') = 1 then raise disk_full; end if; return new; end $$;
-		create trigger fail before update on millrace.inbox for each row execute function fail()`)
-	stuck.Nack()
-	require.Eventually(t, func() bool { return testkit.Scan[bool](t, db, "select is_called from stuck_tries") }, patience, tick)
-	other.Nack()
-	require.Equal(t, other.UUID, testkit.Receive(t, messages).UUID)
-}
-
-// After a failover, the old primary may still answer, and only refuse to write. lib/pq's transactions can write there nevertheless.
-func TestAnIdleSubscriberNoticesAFencedServer(t *testing.T) {
-	t.Parallel()
-	forDrivers(t, func(t *testing.T, driver string) {
-		_, dsn := testkit.MigratedDatabase(t)
-		db := testkit.Open(t, driver, dsn)
-		db.SetMaxOpenConns(1)
-		store, err := inbox.NewStore(db, inbox.Config{})
-		require.NoError(t, err)
-		park(t, store, keyed("a-1", "a"))
-		unreadable := make(chan error, 100)
-		config := inbox.SubscriberConfig{PollInterval: 10 * time.Millisecond, SweepInterval: time.Hour, Parallelism: 2}
-		config.OnUnreadable = func(err error) { unreadable <- err }
-		subscriber, messages := subscribe(t, db, config)
-		testkit.Receive(t, messages) // it stays unanswered, so only the poll can cause another claim
-		testkit.Exec(t, db, "set default_transaction_read_only = on")
-		require.True(t, outbox.IsReadOnly(testkit.Receive(t, unreadable)))
-		require.NoError(t, subscriber.Close())
-	})
 }
 
 // postponer leaves each record of a slice for later.

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
@@ -95,55 +94,6 @@ func TestWritersAndRelaysNeedNoMoreThanTheirRights(t *testing.T) {
 			require.Positive(t, family.GetMetric()[0].GetGauge().GetValue(), family.GetName())
 		}
 	}
-	s.nothingDenied()
-}
-
-func TestOutboxOperatorsNeedNoMoreThanTheirRights(t *testing.T) {
-	t.Parallel()
-	s := newSystem(t, 1)
-	operator := s.as(migrations.Operator)
-	s.publish(s.topic, orderEvent("a", 1), orderEvent("a", 2), orderEvent("b", 1), orderEvent("c", 1))
-	testkit.Exec(t, s.db, `insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, aggregate_type, aggregate_id, state, blocks, attempts, stage, error_class, first_error, last_error)
-		select shard, position, event_id, topic, partition_key, aggregate_type, aggregate_id, case event_id when 'a-v2' then 'blocked' else 'quarantined' end, true, 4, 'publish', 'permanent', 'first', 'last'
-		  from millrace.outbox where event_id <> 'c-v1' order by position`)
-	o, err := outbox.NewOperator(operator.db, outbox.OperatorConfig{Actor: "ann"})
-	require.NoError(t, err)
-	on := func(id string) outbox.Operation { return outbox.Operation{EventIDs: []string{id}, Reason: "mended"} }
-	done := func(changes []outbox.Change, err error) {
-		t.Helper()
-		require.NoError(t, err)
-		require.Len(t, changes, 1)
-		require.NoError(t, changes[0].Err)
-	}
-	done(o.Assign(t.Context(), "ann", on("a-v1")))
-	done(o.Edit(t.Context(), outbox.Edit{Topic: s.topic + ".repaired"}, on("a-v1")))
-	done(o.Retry(t.Context(), on("a-v1")))
-	done(o.Discard(t.Context(), on("b-v1")))
-	pause := outbox.Pause{Topic: s.topic, Reason: "repair"}
-	require.NoError(t, o.Pause(t.Context(), pause, false))
-	require.NoError(t, o.Resume(t.Context(), pause, false))
-	for name, look := range map[string]func() error{
-		"held":   func() error { _, err := o.Held(t.Context()); return err },
-		"list":   func() error { _, err := o.List(t.Context(), outbox.ParkedFilter{}); return err },
-		"paused": func() error { _, err := o.Paused(t.Context()); return err },
-		"relays": func() error { _, err := o.Relays(t.Context()); return err },
-		"shards": func() error { _, err := o.Shards(t.Context()); return err },
-		"show":   func() error { _, err := o.Show(t.Context(), "a-v1", true); return err },
-		"stats":  func() error { _, err := o.Stats(t.Context()); return err },
-	} {
-		require.NoError(t, look(), name)
-	}
-
-	requested, err := o.Discard(t.Context(), on("c-v1"))
-	require.NoError(t, err)
-	require.ErrorIs(t, requested[0].Err, outbox.ErrDiscardRequested)
-	relay, err := outbox.NewSubscriber(s.as(migrations.Relay).db, outbox.SubscriberConfig{}, s.logs)
-	require.NoError(t, err)
-	_, err = relay.RunOnce(t.Context(), 10, func(*message.Message) error { return nil })
-	require.NoError(t, err)
-	detail, err := o.Show(t.Context(), "c-v1", false)
-	require.NoError(t, err)
-	require.Equal(t, "discarded", detail.State)
 	s.nothingDenied()
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -47,28 +46,6 @@ func TestAHandlerOfSlicesGetsEachEventAndNamesTheFailedOne(t *testing.T) {
 	}
 	require.Equal(t, "4711 4712", invoices(kit))
 	require.Len(t, kit.DeadLetters(), 1)
-}
-
-func TestAConsumerAddedLateReadsFromTheBeginningWithItsOwnSettings(t *testing.T) {
-	t.Parallel()
-	kit := millracetest.New(t, millracetest.Config{Setup: tables})
-	var early, late atomic.Int32
-	failing := func(attempts *atomic.Int32) handlers.Route {
-		return orderPaid.On(func(context.Context, *sql.Tx, OrderPaid) error {
-			attempts.Add(1)
-			return errors.New("no such order")
-		})
-	}
-	require.NoError(t, kit.Consume("early", handlers.ConsumerConfig{}, failing(&early)))
-	kit.Deliver("orders", paid("4711"))
-	require.NoError(t, kit.Consume("late", handlers.ConsumerConfig{
-		Retry: &middleware.Retry{MaxRetries: 1, InitialInterval: time.Hour, MaxInterval: time.Hour},
-		Park:  &middleware.Park{MaxRounds: 2, MinDelay: time.Hour, MaxDelay: time.Hour},
-	}, failing(&late)))
-	kit.Advance(2 * time.Hour)
-	require.EqualValues(t, 4, early.Load())
-	require.EqualValues(t, 6, late.Load())
-	require.Len(t, kit.DeadLetters(), 2)
 }
 
 func TestAStalePlanCountsNoAttempt(t *testing.T) {

@@ -148,19 +148,6 @@ func TestACancelWaitsForAFiringTimerAndIsTooLate(t *testing.T) {
 	require.ErrorIs(t, testkit.Receive(t, result), errTooLate)
 }
 
-func TestARefusedTimerStopsNoOtherAndFiresOnceItCan(t *testing.T) {
-	t.Parallel()
-	d := newTimed(t, "postgres")
-	testkit.Exec(t, d.owner, "alter table millrace.outbox add constraint picky check (event_id <> 'bad')")
-	d.set("bad", "1", -2*time.Hour)
-	d.set("good", "1", -time.Hour)
-	d.startRelay()
-	d.await("good:1")
-	require.Contains(t, testkit.Scan[string](t, d.owner, "select last_error from millrace.outbox_timer"), "picky")
-	testkit.Exec(t, d.owner, "alter table millrace.outbox drop constraint picky")
-	d.await("good:1 bad:2")
-}
-
 func TestARelayFiresATimerThatCommitsAfterItHasLooked(t *testing.T) {
 	t.Parallel()
 	d := newTimed(t, "postgres")

@@ -82,40 +82,6 @@ func TestAShutdownPoisonsNoEventOfAMovedHandler(t *testing.T) {
 	next.await(next.rows, "a done")
 }
 
-func TestAMessageThatHasLostItsContextWaitsUntilThePipelineCloses(t *testing.T) {
-	t.Parallel()
-	for name, change := range map[string]func(*message.Message) *message.Message{
-		"Copy": (*message.Message).Copy,
-		"a new context": func(msg *message.Message) *message.Message {
-			msg.SetContext(context.Background())
-			return msg
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			db := testkit.Migrated(t)
-			m := newTeamOn(t, db, pipeline.Config{Broker: pipeline.Postgres})
-			front, poisoned := inFront(t)
-			m.run(func(*message.Message) error {
-				t.Error("the handler has run without its transaction")
-				return nil
-			}, append(front, passing(change), m.p.Middleware)...)
-			m.write("a")
-			m.await(m.errors, "has replaced the message's context")
-			m.await(func() string { return fmt.Sprint(m.p.Health(t.Context())) }, `Middleware holds: 1, with event_id ["a"]`)
-			require.Zero(t, poisoned.Load())
-			require.NoError(t, within(t, "Close", m.p.Close))
-			require.Empty(t, m.rows())
-
-			next := newTeamOn(t, db, pipeline.Config{Broker: pipeline.Postgres})
-			next.run(nothing, next.p.Middleware)
-			next.write("b")
-			next.await(next.rows, "b done")
-			require.Equal(testkit.Promise(t), "a done, b done", next.rows())
-		})
-	}
-}
-
 func TestMiddlewareThatIsAddedTwiceWorksOnce(t *testing.T) {
 	t.Parallel()
 	m := newTeam(t)

@@ -3,19 +3,26 @@
 package pipeline_test
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"net/http"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/pgxtx"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -105,4 +112,63 @@ func TestReadinessIgnoresTheBrokerOfASubscriber(t *testing.T) {
 	require.Equal(t, http.StatusOK, ready.Code, ready.Body.String())
 	testkit.RestartKafka(t, broker) // so that the consumer can leave its group
 	stop()
+}
+
+// countedConn counts round trips, because pgx writes once for each.
+type countedConn struct {
+	net.Conn
+	writes *atomic.Int64
+}
+
+func (c countedConn) Write(b []byte) (int, error) {
+	c.writes.Add(1)
+	return c.Conn.Write(b)
+}
+
+// Polls and heartbeats share the pool, so the test compares the median of the round trips between two events.
+func TestAnEventOfASubscriberTakesNoMoreRoundTripsThanUnderConsume(t *testing.T) {
+	t.Parallel()
+	const events = 100
+	direct, dsn := testkit.MigratedDatabase(t)
+	writer, ids := newTeamOn(t, direct, pipeline.Config{Broker: pipeline.Postgres}), make([]string, events)
+	for i := range ids {
+		ids[i] = fmt.Sprint(i)
+	}
+	writer.write(ids...)
+
+	poolConfig, err := pgxpool.ParseConfig(dsn)
+	require.NoError(t, err)
+	var trips atomic.Int64
+	poolConfig.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		return countedConn{conn, &trips}, err
+	}
+	pool, err := pgxpool.NewWithConfig(t.Context(), poolConfig)
+	require.NoError(t, err)
+	t.Cleanup(pool.Close)
+	db, counts := pgxtx.OpenDB(pool), make(chan int64, events)
+	t.Cleanup(func() { require.NoError(t, db.Close()) })
+	config := pipeline.Config{Broker: pipeline.Postgres, ConsumeOnly: true, OnApplied: func(string, *message.Message) { counts <- trips.Swap(0) }}
+	median := func(stop func()) int64 {
+		defer stop()
+		all := make([]int64, events)
+		for i := range all {
+			all[i] = testkit.Receive(t, counts)
+		}
+		slices.Sort(all)
+		return all[events/2]
+	}
+
+	p, err := pipeline.New(db, config, nil)
+	require.NoError(t, err)
+	require.NoError(t, p.Consume("shipping", handlers.ConsumerConfig{}, handlers.Route{Topic: writer.topic, Handler: nothing}))
+	consume := median(testkit.Run(t, p))
+	m := newTeamOn(t, db, config)
+	for name, chain := range map[string][]message.HandlerMiddleware{"chain": m.chain(), "Middleware": {m.p.Middleware}} {
+		m.name = name
+		subscriber := median(m.run(nothing, chain...))
+		t.Logf("round trips: %d under Consume, %d under %s", consume, subscriber, name)
+		require.Positive(t, subscriber)
+		require.LessOrEqual(t, subscriber, consume)
+	}
 }

@@ -153,3 +153,21 @@ func TestAHandlerThatRanAloneAlsoDoesWithParkedEvents(t *testing.T) {
 		m.requireAlone(l)
 	})
 }
+
+func (l *laterRounds) ranBeside() bool { return l.arrivals.Load() > 0 || len(l.entered) > 0 }
+
+func TestAReplicaLeavesParkedEventsToTheReaderOfTheirTopic(t *testing.T) {
+	t.Parallel()
+	reader, l := newTeam(t), newLaterRounds()
+	defer l.release()
+	reader.runParking(l.handle, 0)
+	reader.park("p1", "p2", "p3", "p4", "p5", "p6") // more than the reader claims at once
+	reader.makeDue()
+	testkit.Receive(t, l.entered)
+
+	replica := newTeamOn(t, reader.db, pipeline.Config{Broker: pipeline.Postgres, ReplayInterval: 20 * time.Millisecond})
+	replica.runParking(l.handle, 0)
+	testkit.Never(t, l.ranBeside, time.Second, 20*time.Millisecond)
+	l.release()
+	reader.await(reader.rows, "p1 done, p2 done, p3 done, p4 done, p5 done, p6 done")
+}

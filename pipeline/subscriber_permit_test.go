@@ -16,7 +16,6 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
-	"github.com/millrace-go/millrace/pipeline"
 )
 
 var (
@@ -50,8 +49,6 @@ func (l *laterRounds) handle(msg *message.Message) error {
 	}
 	return nil
 }
-
-func (l *laterRounds) ranBeside() bool { return l.arrivals.Load() > 0 || len(l.entered) > 0 }
 
 // runParking runs a handler whose failed events are parked at once, until makeDue.
 func (m *team) runParking(handler message.NoPublishHandlerFunc, parallelism int) *message.Router {
@@ -91,22 +88,6 @@ func TestParallelismLetsParkedEventsRunBesideOthers(t *testing.T) {
 	m, l := newTeam(t), newLaterRounds()
 	m.runParking(l.handle, 4)
 	m.requireBeside(l)
-}
-
-func TestAReplicaLeavesParkedEventsToTheReaderOfTheirTopic(t *testing.T) {
-	t.Parallel()
-	reader, l := newTeam(t), newLaterRounds()
-	defer l.release()
-	reader.runParking(l.handle, 0)
-	reader.park("p1", "p2", "p3", "p4", "p5", "p6") // more than the reader claims at once
-	reader.makeDue()
-	testkit.Receive(t, l.entered)
-
-	replica := newTeamOn(t, reader.db, pipeline.Config{Broker: pipeline.Postgres, ReplayInterval: 20 * time.Millisecond})
-	replica.runParking(l.handle, 0)
-	testkit.Never(t, l.ranBeside, time.Second, 20*time.Millisecond)
-	l.release()
-	reader.await(reader.rows, "p1 done, p2 done, p3 done, p4 done, p5 done, p6 done")
 }
 
 func TestParkedEventsAreNotStrandedByAReaderThatIgnoresThem(t *testing.T) {

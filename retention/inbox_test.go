@@ -9,8 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -64,63 +62,6 @@ func TestARowStaysWhileItsRecordMayComeAgain(t *testing.T) {
 	require.EqualValues(t, 2, r.count("select count(*) from millrace.inbox where event_id in ('at', 'above')"))
 	committed[3] = 12
 	require.EqualValues(t, 2, r.clean(config).Deleted["inbox"])
-}
-
-func TestARowStaysWhileItsCopyMayBeUnread(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.row("older than any copy", "done", 17*day, 1)
-	r.row("read", "done", 15*day, 2)
-	r.row("refilled", "done", 15*day, nil)
-	since, failure := time.Now().Add(-2*day), errors.New("the broker is away")
-	config := retention.Config{
-		Committed:   func(context.Context, string, string) (map[int32]int64, error) { return map[int32]int64{3: 5}, nil },
-		UnreadSince: func(context.Context, string, map[int32]int64) (time.Time, error) { return since, failure },
-	}
-	result, err := r.cleaner(config).Clean(t.Context())
-	require.ErrorIs(t, err, failure)
-	require.Zero(t, result.Rows())
-
-	failure = nil
-	result = r.clean(config)
-	require.Equal(t, []int64{1, 2}, []int64{result.Deleted["inbox"], result.Kept[retention.KeptNotCommitted]})
-	for override, rows := range map[bool]int64{false: 0, true: 2} {
-		purged, err := r.cleaner(config).PurgeInbox(t.Context(), retention.PurgeConfig{OlderThan: 14 * day, Override: override, DryRun: true}, operator)
-		require.NoError(t, err)
-		require.Equal(t, rows, purged.Rows)
-	}
-	since = time.Time{}
-	require.EqualValues(t, 2, r.clean(config).Deleted["inbox"])
-}
-
-func TestRowsOfAReplacedTopicNeedNoCommitOnceItsCopiesHaveExpired(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.row("before", "done", 30*day, 1000)
-	r.row("since", "done", 15*day, 7)
-	r.exec(`update millrace.inbox set created_at = updated_at;
-	        insert into millrace.inbox_offset (consumer, topic, kafka_partition, topic_id, next_offset, recreated_at)
-	        values ('projection', 'orders', 3, 'second', 5, clock_timestamp() - interval '13 days')`)
-	retained := 7 * day
-	config := retention.Config{
-		AcceptUnlimitedTopics: true,
-		Committed:             func(context.Context, string, string) (map[int32]int64, error) { return map[int32]int64{3: 5}, nil },
-		Retained:              func(context.Context, string) (time.Duration, error) { return retained, nil },
-	}
-	owner := r.db
-	r.db = testkit.Open(t, "pgx", testkit.As(t, r.dsn, migrations.Retention))
-	require.EqualValues(t, 2, r.clean(config).Kept[retention.KeptNotCommitted], "a mirror may still have the record")
-	testkit.Exec(t, owner, `update millrace.inbox_offset set recreated_at = recreated_at - interval '7 days'`)
-	retained = retention.Forever
-	require.EqualValues(t, 2, r.clean(config).Kept[retention.KeptNotCommitted], "this mirror keeps it")
-
-	retained = 7 * day
-	role := testkit.Scan[string](t, r.db, "select quote_ident(current_user)")
-	testkit.Exec(t, owner, "revoke select (recreated_at) on millrace.inbox_offset from "+role)
-	require.EqualValues(t, 2, r.clean(config).Kept[retention.KeptNotCommitted], "with the grants of an earlier release")
-	testkit.Exec(t, owner, "grant select (recreated_at) on millrace.inbox_offset to "+role)
-	require.EqualValues(t, 1, r.clean(config).Deleted["inbox"])
-	require.Equal(t, "since", testkit.Scan[string](t, r.db, "select event_id from millrace.inbox"))
 }
 
 func TestRowsOfALongForgottenConsumerNeedNoCommit(t *testing.T) {

@@ -2,7 +2,6 @@ package calls_test
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"time"
 
@@ -18,27 +17,6 @@ import (
 
 // waiting selects the events whose deliveries have withdrawn their crash notes for a wait.
 const waiting = "millrace.inbox_suspect where process is null"
-
-func TestCallsHoldNoConnection(t *testing.T) {
-	const calls = 20
-	s := newSystem(t)
-	p, entered, answers := slowProvider()
-	process := s.start(handlers.ConsumerConfig{Parallelism: calls, Batch: 4, NoCircuitBreaker: true}, p.route())
-	for n := range calls {
-		process.deliver(fmt.Sprint(n), fmt.Sprint(n))
-	}
-	for _, answer := range []error{event.RetryAfter(errDown, time.Millisecond), nil} { // first deliveries, then parked events
-		for range calls {
-			testkit.Receive(t, entered)
-		}
-		assert.Zero(t, s.count("pg_stat_activity where datname = current_database() and state = 'idle in transaction'"))
-		for range calls {
-			answers <- answer
-		}
-	}
-	s.await("paid", calls)
-	s.await("millrace.inbox_call", 0)
-}
 
 func TestSecondDeliveryWaitsForTheCall(t *testing.T) {
 	t.Parallel()

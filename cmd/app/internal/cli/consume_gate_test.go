@@ -5,9 +5,11 @@ package cli_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -35,4 +37,23 @@ func TestLagAndDoctorWarnOfOffsetsThatDoNotDescribeTheDatabase(t *testing.T) {
 		require.Equal(t, warning != "", strings.Contains(lag.stderr, "has committed offset"), lag.stderr)
 		require.Equal(t, warning != "", strings.Contains(doctor.stdout, "has committed offset"), doctor.stdout)
 	}
+}
+
+func TestConsumeSaysWhenItCouldNotReadAsManyAsAsked(t *testing.T) {
+	t.Parallel()
+	topic := testkit.Topic(t, 2)
+	testkit.Produce(t, &kgo.Record{Topic: topic, Value: []byte("1")})
+	var few result
+	for timeout := time.Second; few.stdout == "" && timeout < time.Minute; timeout *= 2 { // a busy broker may take long for the first record
+		few = run(t, command(t, millrace, kafkaEnvironment(t), "consume", "--topic", topic, "--max", "2", "--timeout", timeout.String()))
+		require.Equal(t, 4, few.code, few.stderr)
+	}
+	require.Equal(t, 1, strings.Count(few.stdout, "\n"))
+	all := run(t, command(t, millrace, kafkaEnvironment(t), "consume", "--topic", topic, "--timeout", "300ms"))
+	require.Zero(t, all.code, all.stderr)
+	none := run(t, command(t, millrace, kafkaEnvironment(t), "consume", "--topic", topic, "--from", "newest", "--timeout", "300ms"))
+	require.Zero(t, none.code, none.stderr)
+	require.Empty(t, none.stdout)
+	absent := run(t, command(t, millrace, kafkaEnvironment(t), "consume", "--topic", topic+"-absent"))
+	require.Equal(t, 5, absent.code, absent.stderr)
 }

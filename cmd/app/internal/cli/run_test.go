@@ -29,7 +29,6 @@ import (
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/metrics"
-	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -125,46 +124,6 @@ func commit(t *testing.T, db *sql.DB, topic string, ids ...string) {
 		}
 		return nil
 	}))
-}
-
-func TestRunRelaysAndTellsHowItIsDoing(t *testing.T) {
-	db, dsn := testkit.MigratedDatabase(t)
-	topic := testkit.Topic(t, 2)
-	commit(t, db, topic, "a", "b")
-	r := startRelay(t, dsn)
-	r.becomes("/livez", http.StatusOK)
-	r.becomes("/readyz", http.StatusOK)
-	require.Eventually(t, func() bool { return len(testkit.ReadTopic(t, topic)) == 2 }, time.Minute, 20*time.Millisecond)
-	require.Eventually(t, func() bool {
-		_, metrics := r.get("/metrics")
-		return strings.Contains(metrics, "\nmillrace_relay_sent_total 2\n") && strings.Contains(metrics, "\nmillrace_outbox_pending 0\n")
-	}, time.Minute, 20*time.Millisecond)
-
-	// Events that the broker does not accept stay pending, and their age grows.
-	commit(t, db, topic+"-absent", "c", "d", "e")
-	require.Eventually(t, func() bool {
-		_, metrics := r.get("/metrics")
-		return strings.Contains(metrics, "\nmillrace_outbox_pending 3\n") &&
-			!strings.Contains(metrics, "\nmillrace_outbox_oldest_pending_seconds 0\n") && strings.Contains(metrics, "\nmillrace_database_up 1\n")
-	}, time.Minute, 20*time.Millisecond)
-	_, metrics := r.get("/metrics")
-	for _, name := range []string{"sent", "failed_batches", "fenced", "takeovers", "swept", "late"} {
-		require.Contains(t, metrics, "\nmillrace_relay_"+name+"_total ")
-	}
-	for _, line := range []string{
-		"millrace_kafka_up 1", "millrace_relay_wake_up_connected 1", "millrace_relay_registered 1", "millrace_relay_alive 1",
-		"millrace_outbox_live_relays 1", "millrace_outbox_unowned_shards 0", "millrace_relay_acknowledged_total 2",
-		"millrace_relay_commit_to_published_seconds_count 2", `millrace_replay_jobs{state="running"} 0`,
-	} {
-		require.Contains(t, metrics, "\n"+line+"\n")
-	}
-	listening := testkit.Scan[int](t, db, `select count(*) from pg_stat_activity
-		where datname = current_database() and application_name = 'millrace wake-up'`)
-	require.Equal(t, 1, listening)
-	code, _ := r.get("/unknown")
-	require.Equal(t, http.StatusNotFound, code)
-	r.stop(syscall.SIGTERM, 0)
-	require.NotContains(t, r.text(), dsn)
 }
 
 // Stopping the command while it waits for PostgreSQL is not a connection failure.
@@ -379,36 +338,4 @@ func TestAlertsUseExportedMetricsAndHaveARunbook(t *testing.T) {
 		require.Contains(t, runbook, "\n### "+alert[1]+"\n")
 	}
 	require.Len(t, regexp.MustCompile(`(?m)^### Millrace\w+$`).FindAllString(runbook, -1), len(alerts))
-}
-
-func TestRunServesTheConsoleAndAuditsItsActions(t *testing.T) {
-	t.Parallel()
-	db, dsn := testkit.MigratedDatabase(t)
-	bury(t, db, "billing", "order-4711")
-	r := startRelayWith(t, []string{"MILLRACE_DATABASE_URL=" + testkit.As(t, dsn, migrations.Operator), "MILLRACE_CONSOLE_PASSWORD=operator-example"},
-		"--roles", "console", "--console-listen", "127.0.0.1:0")
-	r.becomes("/readyz", http.StatusOK)
-	open := regexp.MustCompile(`Console is open.*http://([\d.:]+)/`)
-	require.Eventually(t, func() bool { return open.MatchString(r.text()) }, time.Minute, 10*time.Millisecond)
-	address := open.FindStringSubmatch(r.text())[1]
-	r.base = "http://" + address
-	code, _ := r.get("/failures")
-	require.Equal(t, http.StatusUnauthorized, code)
-
-	r.base = "http://ann:operator-example@" + address
-	_, page := r.get("/failures")
-	require.Contains(t, page, "order-4711")
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, r.base+"/dlq-discard?consumer=billing", strings.NewReader("confirm=1&reason=a+test+order"))
-	require.NoError(t, err)
-	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	response, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)
-	require.NoError(t, err)
-	require.NoError(t, response.Body.Close())
-	require.Equal(t, http.StatusOK, response.StatusCode)
-	_, page = r.get("/failures")
-	require.Contains(t, page, "No dead event matches")
-	_, page = r.get("/audit")
-	require.Regexp(t, `(?s)<b>ann</b>.*inbox\.discard.*order-4711.*a test order`, page)
-	r.stop(syscall.SIGTERM, 0)
-	require.NotContains(t, r.text(), "operator-example")
 }

@@ -1,0 +1,136 @@
+//go:build gate
+
+package pgbroker_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/database/eventlog"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/outbox/pgbroker"
+)
+
+func TestCloseHandsOverAtTheFirstUnfinishedEvent(t *testing.T) {
+	s := newSystem(t)
+	config := pgbroker.SubscriberConfig{Consumer: "billing", Lease: time.Hour}
+	s.send("a1", "a2")
+	first := s.read(config)
+	first.gets("a1")
+	first.hold("a2")
+	config.Parallelism = 1
+	second := s.read(config)
+	s.send("b1")
+	first.gets("b1")
+	first.awaitHandled(1)
+	lags, err := eventlog.Lags(t.Context(), s.db, "millrace")
+	require.NoError(t, err)
+	require.EqualValues(t, 2, lags[0].Events)
+	require.Positive(t, lags[0].Age)
+	require.NotEmpty(t, lags[0].Reader)
+	require.Empty(t, second.Stats())
+	require.NoError(t, second.Health())
+
+	require.NoError(t, first.Close())
+	second.gets("a2", "b1")
+	_, err = first.Subscribe(t.Context(), "orders")
+	require.ErrorIs(t, err, pgbroker.ErrClosed)
+}
+
+func TestALostCursorIsTakenBackAfterItsLease(t *testing.T) {
+	for name, end := range map[string]string{"ended": "now()", "before the clock was set back": "now() + '1 day'"} {
+		t.Run(name, func(t *testing.T) {
+			s := newSystem(t)
+			s.send("a1")
+			r := s.read(pgbroker.SubscriberConfig{Consumer: "billing", Lease: time.Hour})
+			held := r.hold("a1")
+			testkit.Exec(t, s.db, `update millrace.inbox_cursor set owner = gen_random_uuid()`)
+			testkit.Await(t, held.Context().Done(), time.Minute, "the old reader goes on")
+			held.Ack()
+			testkit.Exec(t, s.db, `update millrace.inbox_cursor set lease_until = `+end)
+			r.gets("a1")
+		})
+	}
+}
+
+func TestTheCursorPassesErasedAndDeletedEvents(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1", "a2")
+	s.send("a3")
+	s.send("a4", "a5")
+	testkit.Exec(t, s.db, `delete from millrace.outbox where event_id in ('a1', 'a3'); delete from millrace.outbox_log where first = 2;
+		update millrace.outbox set payload = null, metadata = '{"millrace_erased": {}}' where event_id = 'a5'`)
+	r := s.read(billing)
+	r.gets("a2", "a4")
+	r.awaitHandled(5)
+}
+
+// The clock was set back, or an import took milliseconds for seconds.
+func TestAWrongTimeHidesNoEvent(t *testing.T) {
+	s := newSystem(t)
+	times := []string{"now() + '1 hour'", "'2400-01-01'", "to_timestamp(1.8e12)", "'infinity'", "'-infinity'", "now()"}
+	ids := numbered("a", len(times))
+	for i, id := range ids {
+		s.write(s.db, id)
+		testkit.Exec(t, s.db, `update millrace.outbox set created_at = `+times[i]+` where event_id = $1`, id)
+		s.send()
+	}
+	s.read(billing).gets(ids...)
+}
+
+func TestAnEmptiedLogContinuesAfterTheCursors(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1", "a2")
+	r := s.read(billing)
+	r.gets("a1", "a2")
+	r.awaitHandled(2)
+	testkit.Exec(t, s.db, `delete from millrace.outbox_log`)
+	s.send("a3")
+	r.gets("a3")
+}
+
+func TestAConsumerGetsAnOperatorsEdits(t *testing.T) {
+	s := newSystem(t)
+	testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic, metadata, deliver_at) values ('a1', 'odrers', '{"draft": "yes"}', now() + '1 day')`)
+	s.send()
+	operator, err := outbox.NewOperator(s.db, outbox.OperatorConfig{Actor: "ann"})
+	require.NoError(t, err)
+	for _, edit := range []outbox.Edit{
+		{Metadata: map[string]*string{"draft": nil, "region": new("north")}},
+		{Topic: "orders", Metadata: map[string]*string{"region": new("south")}, Retry: new(true)},
+	} {
+		_, err = operator.Edit(t.Context(), edit, outbox.Operation{EventIDs: []string{"a1"}, Reason: "a typo"})
+		require.NoError(t, err)
+	}
+	s.send()
+	msg := s.read(billing).hold("a1")
+	require.Equal(t, "south", msg.Metadata["region"])
+	require.NotContains(t, msg.Metadata, "draft")
+	require.Nil(t, msg.Payload)
+}
+
+func TestAListenerStartsWhenItWasMade(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1")
+	testkit.Exec(t, s.db, `update millrace.outbox_log set at = at - interval '1 minute'`)
+	listener := s.subscriber(pgbroker.SubscriberConfig{})
+	s.send("a2")
+	s.subscribe(listener).gets("a2")
+	require.Empty(t, testkit.Column[string](t, s.db, `select consumer from millrace.inbox_consumer`))
+}
+
+func TestASlowKeyFillsMaxInFlightAndNoMore(t *testing.T) {
+	s := newSystem(t)
+	s.send("a1", "a2")
+	s.send("b1")
+	r := s.read(pgbroker.SubscriberConfig{Consumer: "billing", MaxInFlight: 2, Parallelism: 1})
+	slow := r.hold("a1")
+	s.send("b2")
+	require.Eventually(t, func() bool { return r.Stats()[0].End == 4 }, time.Minute, often)
+	require.Equal(t, 2, r.Stats()[0].InFlight)
+	slow.Ack()
+	r.gets("a2", "b1", "b2")
+}
