@@ -64,7 +64,7 @@ func (millrace) fill(ctx context.Context, t *turn) error {
 		return err
 	}
 	return batches(t.events, func(numbers []int) error {
-		return outbox.InTx(ctx, t.db, func(ctx context.Context, _ *sql.Tx) error {
+		return outbox.IndependentTx(ctx, t.db, func(ctx context.Context, _ *sql.Tx) error {
 			var messages []*message.Message
 			for _, n := range numbers {
 				of := event.Aggregate("order", aggregate(n, t.keys), version(n, t.keys))

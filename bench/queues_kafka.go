@@ -205,7 +205,7 @@ func (w watermillKafka) open(ctx context.Context, t *queueTurn) (q queue, err er
 		if err != nil {
 			return err
 		}
-		return outbox.InTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
+		return outbox.IndependentTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 			if _, err := tx.ExecContext(ctx, orderSQL, numbers[0]); err != nil {
 				return err
 			}
