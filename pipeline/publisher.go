@@ -15,6 +15,5 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // Publish logs each error that it returns. Like watermill-kafka, it refuses an invalid topic, a record that is too large, and the
 // metadata key _watermill_message_uuid.
 //
-// Each Publish is a new event, unless you set event_id. docs/guides/write-events.md#what-ppublisher-does has the rules for ids, keys and
-// metadata.
+// Each Publish is a new event, unless you set event_id. docs/guides/write-events.md has the rules for ids, keys and metadata.
 func (p *Pipeline) Publisher() message.Publisher { return p.router.Publisher() }

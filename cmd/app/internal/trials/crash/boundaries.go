@@ -149,7 +149,7 @@ func (w sweep) step(ctx context.Context, s *stage, o order, done func(context.Co
 		return err
 	}
 	if o.Role == writerRole {
-		if err := await(ctx, patience, p.exited); err != nil {
+		if err := await(ctx, p.exited); err != nil {
 			return err
 		}
 		return s.write(ctx)

@@ -140,7 +140,7 @@ func (t *turn) refused(ctx context.Context, schema string) error {
 	if err != nil {
 		return err
 	}
-	if err := impatient(await(ctx, patience, consumer.foreign, consumer.exited)); err != nil {
+	if err := impatient(await(ctx, consumer.foreign, consumer.exited)); err != nil {
 		return err
 	}
 	if !consumer.sawForeign() {

@@ -37,7 +37,7 @@ func rollback(ctx context.Context, t *turn) error {
 	if err != nil {
 		return err
 	}
-	if err := await(ctx, patience, writer.exited); err != nil {
+	if err := await(ctx, writer.exited); err != nil {
 		return err
 	}
 	if err := t.handled(ctx); err != nil {
@@ -183,7 +183,7 @@ func staleClaim(ctx context.Context, t *turn) error {
 		return err
 	}
 	stale := t.named(faulty)
-	if err := await(ctx, patience, stale.fenced, stale.exited); err != nil {
+	if err := await(ctx, stale.fenced, stale.exited); err != nil {
 		t.result.add("the stale owner was not refused: " + err.Error())
 	}
 	if err := t.settle(ctx); err != nil {
@@ -222,7 +222,7 @@ func mixedBatch(ctx context.Context, t *turn) error {
 	if err != nil {
 		return err
 	}
-	if err := await(ctx, patience, relay.reached, relay.exited); err != nil {
+	if err := await(ctx, relay.reached, relay.exited); err != nil {
 		t.result.add(notReached)
 	}
 	if err := t.settled(ctx, t.is(1, "select count(*) from {{schema}}.outbox_status where state = 'retrying'")); err != nil {

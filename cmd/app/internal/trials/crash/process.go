@@ -161,7 +161,7 @@ func isClosed(event <-chan struct{}) bool {
 var errPatience = errors.New("nothing came of it")
 
 // await waits until one of the channels is closed. It returns errPatience on a timeout.
-func await(ctx context.Context, patience time.Duration, events ...<-chan struct{}) error {
+func await(ctx context.Context, events ...<-chan struct{}) error {
 	late := time.NewTimer(patience)
 	defer late.Stop()
 	happened := make(chan struct{})

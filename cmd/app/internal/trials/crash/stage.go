@@ -240,7 +240,7 @@ func (s *stage) write(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := await(ctx, patience, writer.exited); err != nil {
+		if err := await(ctx, writer.exited); err != nil {
 			return err
 		}
 	}

@@ -192,7 +192,7 @@ func (s *stage) working(ctx context.Context, o order) error {
 	if err != nil {
 		return err
 	}
-	return await(ctx, patience, p.running, p.exited)
+	return await(ctx, p.running, p.exited)
 }
 
 func (t *turn) crash(ctx context.Context, o order) error {
@@ -211,7 +211,7 @@ func (t *turn) crashWhile(ctx context.Context, o order, meanwhile func(*process)
 	if err := meanwhile(p); err != nil {
 		return err
 	}
-	err = await(ctx, patience, p.reached, p.exited)
+	err = await(ctx, p.reached, p.exited)
 	if err != nil && !errors.Is(err, errPatience) {
 		return err
 	}
@@ -221,7 +221,7 @@ func (t *turn) crashWhile(ctx context.Context, o order, meanwhile func(*process)
 	switch t.action {
 	case Kill:
 		t.kills++
-		if err := await(ctx, patience, p.exited); err != nil {
+		if err := await(ctx, p.exited); err != nil {
 			return err
 		}
 		if err := t.look(ctx); err != nil {
@@ -248,7 +248,7 @@ func (t *turn) succeed(ctx context.Context, p *process, successor order) error {
 	switch successor.Role {
 	case writerRole:
 		if !frozen {
-			if err := await(ctx, patience, p.exited); err != nil {
+			if err := await(ctx, p.exited); err != nil {
 				return err
 			}
 			return t.write(ctx)
@@ -283,16 +283,16 @@ func (t *turn) succeed(ctx context.Context, p *process, successor order) error {
 			return err
 		}
 		p.signal(syscall.SIGCONT)
-		return errors.Join(await(ctx, patience, other.exited), await(ctx, patience, p.exited))
+		return errors.Join(await(ctx, other.exited), await(ctx, patience, p.exited))
 	}
-	if err := await(ctx, patience, p.exited); err != nil {
+	if err := await(ctx, p.exited); err != nil {
 		return err
 	}
 	again, err := t.start(successor)
 	if err != nil {
 		return err
 	}
-	return await(ctx, patience, again.exited) // how it ended is judged
+	return await(ctx, again.exited) // how it ended is judged
 }
 
 // overtake lets another writer apply the open operations of a frozen writer, until it meets that writer's locks.
@@ -305,10 +305,10 @@ func (t *turn) overtake(ctx context.Context, p *process) error {
 		return err
 	}
 	p.signal(syscall.SIGCONT)
-	if err := await(ctx, patience, p.exited); err != nil {
+	if err := await(ctx, p.exited); err != nil {
 		return err
 	}
-	if err := await(ctx, patience, other.exited); err != nil {
+	if err := await(ctx, other.exited); err != nil {
 		return err
 	}
 	return t.write(ctx)
