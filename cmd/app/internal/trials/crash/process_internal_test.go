@@ -19,7 +19,7 @@ func TestAResultHasTheErrorOfAFailedWorker(t *testing.T) {
 	s := &stage{name: "lab", dsn: "host=127.0.0.1 malformed", log: io.Discard}
 	p, err := s.start(order{Role: purgeRole})
 	require.NoError(t, err)
-	require.NoError(t, await(t.Context(), patience, p.exited))
+	require.NoError(t, await(t.Context(), p.exited))
 	var result Result
 	s.reportWorkers(&result)
 	s.reportWorkers(&result)

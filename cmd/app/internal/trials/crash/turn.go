@@ -283,7 +283,7 @@ func (t *turn) succeed(ctx context.Context, p *process, successor order) error {
 			return err
 		}
 		p.signal(syscall.SIGCONT)
-		return errors.Join(await(ctx, other.exited), await(ctx, patience, p.exited))
+		return errors.Join(await(ctx, other.exited), await(ctx, p.exited))
 	}
 	if err := await(ctx, p.exited); err != nil {
 		return err
