@@ -131,10 +131,10 @@ func (h *hostileConsumer) judge(events []lab.Committed) {
 	dead := h.column("select event_id from millrace.inbox where consumer = $1 and state = 'dead'", h.name)
 	// The time limit and the patience are so short here that a busy machine can exceed them.
 	slow := h.column("select event_id from millrace.inbox where consumer = $1 and error_class in ($2, $3)", h.name, inbox.ClassTimeout, inbox.ClassInfrastructure)
-	warned := map[string]bool{} // an error says that a handler has ended the event's transaction
+	warned := map[string]bool{}
 	for _, e := range events {
 		id := e.EventID
-		warned[id] = h.logged(id, failure.ErrEndedByHandler.Error())
+		warned[id] = h.warned(id)
 		switch isDead := slices.Contains(dead, id); {
 		case warned[id]:
 			assert.True(h.t, h.ended[id] || h.batch && len(h.ended) > 0, "no handler has ended the transaction of %s", h.story(id))
@@ -149,6 +149,16 @@ func (h *hostileConsumer) judge(events []lab.Committed) {
 		}
 	}
 	h.t.Logf("%s: %d events, %d dead, %d ended their transaction", h.name, len(events), len(dead), len(h.ended))
+}
+
+// warned reports whether an error says that a handler has ended the event's transaction. If the database answers too late, the inbox
+// cannot tell the method Rollback from Commit, and logs its doubt. That line is right after a Rollback, but excuses no missing effect.
+func (h *hostileConsumer) warned(id string) bool {
+	onlyRolledBack := !h.ended[id] && strings.Contains(strings.Join(h.calls[id], "\n"), methodRollback.name)
+	return slices.ContainsFunc(h.linesOf(id), func(line string) bool {
+		doubt := onlyRolledBack && strings.Contains(line, "A handler ended its transaction, and may have committed")
+		return !doubt && strings.Contains(line, failure.ErrEndedByHandler.Error())
+	})
 }
 
 // history describes one part of the effects as a consumer of its own. An event with a warning may lack the part, or have it although
