@@ -51,7 +51,9 @@ func TestARollingDeployToMiddlewareAndBackKeepsEachEffectOnceAndInOrder(t *testi
 		waiting := func() int {
 			return testkit.Scan[int](t, b.db, "select count(*) from millrace.inbox where state in ('parked', 'blocked')")
 		}
-		b.until("no event waits", func() bool { return waiting() == 0 })
+		b.until("the mended events are done", func() bool { return b.state(throughout) == "done" && b.state(byMiddleware) == "done" })
+		// On PostgreSQL, new events go first. On a busy machine, they can get blocked faster than the blocked ones are handled.
+		b.withoutWrites(func() { b.until("no event waits", func() bool { return waiting() == 0 }) })
 		roll(chained)
 		stopWriters()
 

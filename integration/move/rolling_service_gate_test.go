@@ -171,6 +171,13 @@ func (b *bank) write(account string, failure error) (id string, err error) {
 	})
 }
 
+// withoutWrites makes each write wait until f has returned.
+func (b *bank) withoutWrites(f func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	f()
+}
+
 // next returns the id of an account's next event. It needs the mutex.
 func (b *bank) next(account string, failure error) (id string) {
 	b.written[account]++
