@@ -39,13 +39,9 @@ func (r *run) behind(ctx context.Context) ([]behindLog, error) {
 	if len(r.plan.Topics) == 0 || len(r.plan.Consumers) == 0 {
 		return list, nil
 	}
-	var committedThen []behindLog
-	if err := r.read(ctx, r.db, postgres.Uncompiled, &committedThen, committedSQL); err != nil {
-		return nil, fmt.Errorf("read the consumers' earlier offsets: %w", err)
-	}
-	then := map[behindLog]int64{}
-	for _, b := range committedThen {
-		then[behindLog{b.Consumer, b.Topic, b.Partition, 0}] = b.Next
+	then, err := r.earlierOffsets(ctx)
+	if err != nil {
+		return nil, err
 	}
 	known := map[behindLog]bool{}
 	for _, b := range list {
@@ -87,6 +83,26 @@ func (r *run) behind(ctx context.Context) ([]behindLog, error) {
 		}
 	}
 	return list, nil
+}
+
+// earlierOffsets returns where the check of each consumer and partition starts. Next is 0 in the keys.
+func (r *run) earlierOffsets(ctx context.Context) (map[behindLog]int64, error) {
+	var (
+		topics     []string
+		partitions []int32
+		list       []behindLog
+	)
+	for _, p := range r.plan.Topics {
+		topics, partitions = append(topics, p.Topic), append(partitions, p.Partition)
+	}
+	if err := r.read(ctx, r.db, postgres.Uncompiled, &list, committedSQL, pq.Array(topics), pq.Array(partitions)); err != nil {
+		return nil, fmt.Errorf("read the consumers' earlier offsets: %w", err)
+	}
+	offsets := map[behindLog]int64{}
+	for _, b := range list {
+		offsets[behindLog{b.Consumer, b.Topic, b.Partition, 0}] = b.Next
+	}
+	return offsets, nil
 }
 
 // groupOffsets returns the offsets of the group that has the consumer's name. A group that does not exist has none.

@@ -81,6 +81,44 @@ func TestRestoredEventsAreNoLosses(t *testing.T) {
 	require.EqualValues(t, 2, s.sweep(archiving).Deleted["outbox"])
 }
 
+func (s *shop) switchToKafka() {
+	s.t.Helper()
+	s.exec("update millrace.outbox_carrier set broker = 'outside', log_closed_at = millrace.clock()")
+}
+
+func TestAConsumerThatStaysStoppedAfterTheSwitchFallsBehindTheLog(t *testing.T) {
+	t.Parallel()
+	s := newLogShop(t)
+	stopped, running, retired := s.reader("stopped"), s.reader("running"), s.reader("retired")
+	s.deliver("a")
+	for _, name := range []string{stopped, running, retired} {
+		s.receive(name, "a")
+		s.moveCursor(name, 1)
+	}
+	s.switchToKafka()
+	s.retire(retired)
+	s.change("k", 1)
+	s.relay()
+	s.receive(running, "k")
+	s.expire()
+	s.declare(s.reader("newcomer"))
+
+	onKafka := ledger.Config{Connection: s.connection()}
+	lost := []string{"behind_log " + stopped + "/" + s.topic + "/0/0"}
+	require.Equal(t, lost, found(s.run(onKafka)))
+
+	s.change("later", 1)
+	s.relay()
+	s.consume(stopped)
+	s.has(stopped, 1)
+	require.Equal(t, lost, found(s.run(onKafka)), "it has passed the gap")
+
+	_, err := s.ledger(onKafka).Refill(t.Context(), ledger.RefillRequest{Consumer: stopped, Topic: s.topic, By: operator})
+	require.NoError(t, err)
+	s.has(stopped, 2)
+	require.Empty(t, found(s.run(onKafka)))
+}
+
 func TestTheSwitchHidesNoLossAndLeavesNoRow(t *testing.T) {
 	t.Parallel()
 	s := newLogShop(t)
@@ -91,7 +129,7 @@ func TestTheSwitchHidesNoLossAndLeavesNoRow(t *testing.T) {
 	s.deliver("unnoticed")
 	s.moveCursor("projector", 3)
 	s.exec("select millrace.append_log($1, '{unacknowledged}', 1, millrace.clock(), false, millrace.anchor())", s.topic)
-	s.exec("update millrace.outbox_carrier set broker = 'outside', log_closed_at = millrace.clock()")
+	s.switchToKafka()
 	_, err := s.ledger(onTheLog).Run(t.Context())
 	require.ErrorContains(t, err, "Connection", "a replica from before the switch")
 
