@@ -361,11 +361,12 @@ func (o *oracle) purged(home string) {
 }
 
 // backUp returns the function to call when the database is restored to this moment. Millrace then no longer knows what it has
-// learnt since, and its consumers need another shift.
+// learnt since, and its consumers need another shift. They need not log a loss again that they had logged before the backup.
 func (o *oracle) backUp(home string) (restored func()) {
-	readers, failed := maps.Clone(o.readers), map[*debt]bool{}
-	for _, d := range o.debts {
+	readers, failed, loggedLoss := maps.Clone(o.readers), map[*debt]bool{}, map[*debt]bool{}
+	for p, d := range o.debts {
 		failed[d] = d.failed
+		loggedLoss[d] = d.due && d.logged && o.effects[p] == 0 && !o.outbox[p.event] && !o.inTopic[p.event]
 	}
 	sent, restoreCalls := map[*fact]bool{}, o.provider.backUp()
 	for _, e := range o.events {
@@ -376,7 +377,7 @@ func (o *oracle) backUp(home string) (restored func()) {
 			restoreCalls()
 		}
 		for _, consumer := range consumersOf(home) {
-			o.owed(consumer, func(_ *fact, d *debt) { d.due, d.failed = false, failed[d] })
+			o.owed(consumer, func(_ *fact, d *debt) { d.due, d.logged, d.failed = loggedLoss[d], loggedLoss[d], failed[d] })
 			if then, ok := readers[consumer]; ok {
 				o.readers[consumer] = then
 				continue
