@@ -41,15 +41,9 @@ func (w *world) deploy(verb string, c *consumer, events int) {
 	w.work(s)
 }
 
-// deployFaulty adds the second route with a handler that makes dead letters. The peer has no relay for their records, so it is spared.
+// deployFaulty adds the second route with a handler that makes dead letters.
 func (w *world) deployFaulty(c *consumer, events int) {
-	if homeOf(c.name) == peer {
-		return
-	}
 	c.routes = true
-	if c.name != prices {
-		w.broker.create(c.topic + ".dlq")
-	}
 	w.work(shift{topic: c.topic, events: events, releases: map[string]release{c.name: {faulty: true}}})
 	w.oracle.failed(c.name, w.deadLetters(c))
 }

@@ -54,6 +54,7 @@ func (w *world) work(s shift) {
 	for _, name := range consumers {
 		if c := w.consumers[name]; c.deployed && !s.relayOnly && name != s.absent && (!needsKafka(name) || !w.onPostgres) {
 			w.broker.create(c.topic)
+			w.broker.create(c.topic + ".dlq")
 			running = append(running, c)
 		}
 	}
@@ -114,7 +115,7 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 			continue
 		}
 		config := pipeline.Config{
-			Brokers: w.broker.ListenAddrs(), ConsumeOnly: home == peer, ReplayInterval: 200 * time.Millisecond,
+			Brokers: w.broker.ListenAddrs(), ReplayInterval: 200 * time.Millisecond,
 			Upkeep:     pipeline.UpkeepConfig{Mode: pipeline.UpkeepOff},
 			Subscriber: kafka.SubscriberConfig{CommitInterval: 100 * time.Millisecond},
 		}
@@ -148,10 +149,7 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 		await(ctx, func() string { return p.behind(ctx, w, false) })
 	}
 	w.write(s.topic, s.events, s.format)
-	unsent := func() string {
-		return some("unsent", w.db[shop].column("select event_id from millrace.outbox_status where state not in ('sent', 'discarded')"))
-	}
-	await(ctx, unsent)
+	await(ctx, w.db[shop].unsent)
 	if id := s.releases[prices].stuck; id != "" {
 		w.setAside(ctx, id)
 	}
@@ -167,9 +165,13 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 				})
 			}
 		}
-		await(ctx, unsent) // the records of dead letters
+		await(ctx, p.db.unsent) // the records of dead letters
 		check(p.Close())
 	}
+}
+
+func (db *database) unsent() string {
+	return some("unsent", db.column("select event_id from millrace.outbox_status where state not in ('sent', 'discarded')"))
 }
 
 func start(ctx context.Context, name string, c testkit.Component) {
