@@ -47,7 +47,7 @@ func TestYearsThatNeedAMend(t *testing.T) {
 		{"an owed skip outlives the switch", "postgres; add mail orders; rollback mail; write orders 4; route mail; switch; days 16; upkeep; upkeep"},
 		{"the log waits for no later consumer", "postgres; write orders 4; switch; add mail orders; add books orders; write orders 2"},
 		{"a consumer of the log starts at Kafka's first record", "postgres; add mail orders; switch; send orders 4; days 16; upkeep; work; upkeep"},
-		{"a loss is logged once", "add mail orders; backup shop; write orders 4; days 9; restore shop; work; backup shop; restore shop; work; upkeep"},
+		{"a loss is logged once", "add mail orders; write orders 2; backup shop; write orders 4; days 9; restore shop; work; backup shop; restore shop; work; upkeep"},
 		{"two services share a topic of dead letters", "add mail orders; add books orders; faulty mail 2; refill-handled books; rollback books; upkeep"},
 		{"a subscriber declares itself and reads its inbox", "pause shipping; add shipping orders; send orders 4; days 16; upkeep; refill shipping; resume shipping; work"},
 		{"a chain pauses, and its poisoned events are named", "add loyalty orders; faulty loyalty 4; pause loyalty; write orders 4; upkeep"},
