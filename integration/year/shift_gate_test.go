@@ -170,8 +170,8 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 	}
 }
 
-func (db *database) unsent() string {
-	return some("unsent", db.column("select event_id from millrace.outbox_status where state not in ('sent', 'discarded')"))
+func (d *database) unsent() string {
+	return some("unsent", d.column("select event_id from millrace.outbox_status where state not in ('sent', 'discarded')"))
 }
 
 func start(ctx context.Context, name string, c testkit.Component) {
