@@ -140,7 +140,7 @@ func (t *sharedTx) commit(taken []*member) error {
 		return infrastructure("batch: commit", context.Canceled)
 	}
 	t.committing = true
-	err := t.tx.Commit()
+	err := postgres.Confirmed(t.ctx, t.tx.Commit())
 	if err == nil || t.unsafe && postgres.NoTransaction(err) {
 		return nil
 	}

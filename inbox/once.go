@@ -210,7 +210,7 @@ func (s *Store) disposed(ctx context.Context, tx *sql.Tx, e Event) (Outcome, err
 	case err != nil:
 		return 0, err
 	}
-	if err := tx.Commit(); err != nil {
+	if err := postgres.Confirmed(ctx, tx.Commit()); err != nil {
 		return 0, infrastructure("record duplicate", err)
 	}
 	if !same {

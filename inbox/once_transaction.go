@@ -129,7 +129,7 @@ func (t *soleTx) commit(run *effectRun) error {
 			return t.notReleased(err)
 		}
 	}
-	if err := t.tx.Commit(); err != nil {
+	if err := postgres.Confirmed(t.ctx, t.tx.Commit()); err != nil {
 		if failure.OutcomeUnknown(err) {
 			t.handOver(false)
 		}

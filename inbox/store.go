@@ -178,6 +178,9 @@ func (s *Store) trySettle(ctx context.Context, e Event, doing string, end ending
 	case err != nil:
 		return 0, infrastructure(doing, err)
 	}
+	if err := postgres.Confirmed(ctx, nil); err != nil {
+		return 0, infrastructure(doing, errors.Join(ErrOutcomeUnknown, err))
+	}
 	return outcome, nil
 }
 

@@ -110,8 +110,8 @@ func Lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome, error) {
 // Lookup reports whether the transaction that wrote an event has committed. Call it after ErrOutcomeUnknown, and call it soon: an
 // event that retention has deleted looks like an event that was never written.
 //
-// The answer is final, because Lookup waits for a transaction that is still open or committing. ctx limits the wait. After any
-// error the outcome is still unknown.
+// The answer is final, because Lookup waits for a transaction that is still open or committing. It also waits until a synchronous
+// standby has the event. ctx limits both waits. After any error the outcome is still unknown.
 //
 // Lookup needs a primary and the right to insert into the outbox. It leaves no row behind.
 func (t Tables) Lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome, error) {
@@ -131,10 +131,12 @@ func (t Tables) lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome
 		return Outcome{}, event.Permanent(err)
 	}
 	var o Outcome
-	err = postgres.Tx{Rollback: true}.Run(ctx, db, func(tx *sql.Tx) error {
+	err = postgres.Tx{}.Run(ctx, db, func(tx *sql.Tx) error {
 		find := func() error {
 			err := tx.QueryRowContext(ctx, query, eventID).Scan(&o.Position, &o.Shard, &o.Topic, &o.CreatedAt)
-			o.Committed = err == nil
+			if o.Committed = err == nil; o.Committed {
+				_, err = tx.ExecContext(ctx, postgres.AwaitStandby(t.schema()))
+			}
 			return err
 		}
 		if err := find(); !errors.Is(err, sql.ErrNoRows) {
@@ -142,11 +144,14 @@ func (t Tables) lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome
 		}
 		probed, err := postgres.Affected(tx.ExecContext(ctx, postgres.Statement(lookupProbeSQL, t.schema()), eventID))
 		if err != nil || probed > 0 {
-			return err
+			return cmp.Or(err, errProbed)
 		}
 		return find()
 	})
-	return o, err
+	if errors.Is(err, errProbed) {
+		return Outcome{}, nil
+	}
+	return o, postgres.Confirmed(ctx, err)
 }
 
 // Record is an event as a relay sends it.

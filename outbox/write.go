@@ -159,6 +159,9 @@ func (w *writer) publishNew(tx txcontext.Tx, topic string, messages []*message.M
 		}
 		found, err := w.conflicts(ctx, tx, topic, refused)
 		conflicts = append(conflicts, found...)
+		if err == nil && len(conflicts) == len(messages) { // nothing is written, and the stored events may exist on the primary alone
+			return postgres.AwaitStandbyIn(ctx, tx, w.config.Schema)
+		}
 		return err
 	})
 	return conflicts, err

@@ -13,8 +13,10 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// ErrOutcomeUnknown means that the answer to a COMMIT was lost, so the transaction may or may not have committed. To find out,
-// call Lookup with an event of that transaction. A pipeline's Publisher also returns it for events with random ids that may still commit.
+// ErrOutcomeUnknown means that the transaction may or may not have committed: the answer to COMMIT was lost, or the context ended during
+// COMMIT. To find out, call Lookup with an event of that transaction.
+//
+// A pipeline's Publisher also returns it for events with random ids that may still commit.
 var ErrOutcomeUnknown = sentinel.New(sentinel.OutcomeUnknown, "the answer to COMMIT was lost, the transaction may have committed")
 
 // ErrTxEnded means that the function given to JoinTx committed or rolled back the transaction itself. JoinTx cannot tell which.
@@ -64,7 +66,7 @@ func runAndCommit(ctx context.Context, db *sql.DB, tx txcontext.Tx, fn func(ctx 
 	if err := cmp.Or(ctx.Err(), scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
 		return fmt.Errorf("outbox: commit: %w", err)
 	}
-	err := tx.SQL.Commit()
+	err := postgres.Confirmed(ctx, tx.SQL.Commit())
 	switch {
 	case err == nil:
 		return nil

@@ -74,7 +74,7 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 	if err := cmp.Or(ctx.Err(), scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
 		return fmt.Errorf("pgxtx: commit: %w", err)
 	}
-	err = tx.Commit(ctx)
+	err = postgres.Confirmed(ctx, tx.Commit(ctx))
 	switch {
 	case err == nil:
 		return nil

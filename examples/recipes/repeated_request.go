@@ -79,7 +79,8 @@ func place(ctx context.Context, db *sql.DB, events *outbox.ContextPublisher, key
 
 // placedBefore returns the id of the order that has this key, unless that order differs from o.
 func placedBefore(ctx context.Context, tx *sql.Tx, key string, o order) (id string, err error) {
-	const find = "select id, cents from orders where customer = $1 and request_key = $2"
+	// The row lock counts as a write, so this COMMIT waits until a synchronous standby has the first order.
+	const find = "select id, cents from orders where customer = $1 and request_key = $2 for key share"
 	var cents int64
 	if err := tx.QueryRowContext(ctx, find, o.Customer, key).Scan(&id, &cents); err != nil {
 		return "", fmt.Errorf("find the first order: %w", err)

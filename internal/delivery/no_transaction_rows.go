@@ -175,7 +175,7 @@ func (t *NoTransaction) insert(ctx context.Context, rows []owedRow) (ids []strin
 	inserted, err := postgres.Affected(postgres.Exec(ctx, t.config.Effect.DB, t.statement(insertHandledSQL),
 		postgres.Milliseconds(postgres.SettleTimeout), postgres.Milliseconds(postgres.SettleTimeout/2), t.config.Name, rows[0].delivery.Topic,
 		arrays.IDs, arrays.Partitions, arrays.Offsets, arrays.Times, arrays.PayloadHashes, pq.Int64Array(attempts)))
-	switch {
+	switch err = postgres.Confirmed(ctx, err); {
 	case err == nil && inserted > 0:
 		t.noteGrowth(inserted)
 		return arrays.IDs, nil

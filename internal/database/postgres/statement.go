@@ -53,7 +53,7 @@ var byIndex = Tx{Planning: ByIndex}.Settings()
 // {{handling}} turns the setting millrace.handling on until the transaction ends.
 // {{by_index}} is one column. It makes the transaction's later statements read by index, whatever the statistics say.
 // inbox_terms.go explains {{took_effect}}, {{skipped}}, {{owed}} and {{replayed_at}}.
-// frontier_term.go explains {{frontier_holds}} and {{foreign_ids}}.
+// frontier_term.go explains {{frontier_holds}} and {{foreign_ids}}, and standby.go explains {{has_standby}}.
 func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{took_effect}}", tookEffect)
 	template = strings.ReplaceAll(template, "{{skipped}}", skipped)
@@ -61,6 +61,7 @@ func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{replayed_at}}", replayedAt)
 	template = strings.ReplaceAll(template, "{{frontier_holds}}", frontierHolds)
 	template = strings.ReplaceAll(template, "{{foreign_ids}}", foreignIDs)
+	template = strings.ReplaceAll(template, "{{has_standby}}", hasStandby)
 	template = strings.ReplaceAll(template, "{{limits}}", limits)
 	template = strings.ReplaceAll(template, "{{overrides}}", overrides)
 	template = strings.ReplaceAll(template, "{{lock_share}}", lockShare)

@@ -3,7 +3,6 @@ package publishing
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"errors"
 	"fmt"
 
@@ -16,9 +15,6 @@ import (
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/outbox"
 )
-
-//go:embed sql/await_standby.sql
-var awaitStandbySQL string
 
 const (
 	// maxTries limits the tries of one Publish. Each try also skips the pool's broken connections.
@@ -50,10 +46,6 @@ func (p *Publisher) commit(topic string, messages []*message.Message) error {
 	c.drafts = c.forOneStatement(txcontext.With(ctx, txcontext.Tx{Native: &c.session}))
 	for tries := 1; ; tries++ {
 		err := c.try(ctx)
-		if err == nil && ctx.Err() != nil { // PostgreSQL also reports success if the wait for a synchronous standby was cancelled
-			c.doubtful = true
-			return c.explain(ctx, ctx.Err())
-		}
 		if err == nil {
 			return nil
 		}
@@ -131,9 +123,9 @@ func (c *ownCommit) inOneStatement(ctx context.Context) error {
 	err := c.insert(c.topic, c.drafts)
 	if c.doubtful && (err == nil || errors.Is(err, outbox.ErrConflict)) { // nobody else has these random ids
 		// The earlier try may have committed on the primary alone: a cancel or a kill ends its wait for the standby.
-		_, err = c.session.Exec(ctx, postgres.Statement(awaitStandbySQL, c.schema))
+		_, err = c.session.Exec(ctx, postgres.AwaitStandby(c.schema))
 	}
-	if err == nil {
+	if err = postgres.Confirmed(ctx, err); err == nil {
 		return nil
 	}
 	c.doubtful = c.doubtful || !event.IsPermanent(err) && !postgres.RolledBack(err)

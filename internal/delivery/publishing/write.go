@@ -156,12 +156,14 @@ func (p *Publisher) insert(topic string, drafts []*draft) error {
 	if !slices.ContainsFunc(drafts, (*draft).mayConflict) {
 		return p.outbox.Publish(topic, sealed(drafts...)...)
 	}
+	ctx, written := drafts[0].Context(), 0
 	for limit := outbox.DefaultMaxRows; len(drafts) > 0; {
 		part := untilRepeatedID(drafts[:min(limit, len(drafts))])
 		left, err := p.outbox.PublishNew(topic, sealed(part...)...) // it stops at the first conflict
 		if err != nil {
 			return err
 		}
+		written += len(part) - len(left)
 		drafts, limit = drafts[len(part)-len(left):], min(2*limit, outbox.DefaultMaxRows)
 		if len(left) == 0 {
 			continue
@@ -172,6 +174,9 @@ func (p *Publisher) insert(topic string, drafts []*draft) error {
 		} else if isCopy {
 			drafts = drafts[1:]
 		}
+	}
+	if written == 0 { // the stored events may exist on the primary alone
+		return postgres.AwaitStandbyIn(ctx, txcontext.From(ctx), p.schema)
 	}
 	return nil
 }
