@@ -31,7 +31,7 @@ func TestPromotionEndsWhatWasBegunBefore(t *testing.T) {
 	require.Equal(t, []string{"order-1-1", "order-1-1"}, wire.ids(), "sent before the promotion, and again after it")
 	require.Equal(t, 2, testkit.Scan[int](t, db, `select claim_version from millrace.outbox_receipt`), "no receipt under the old anchor")
 	require.EqualValues(t, 1, f.Stats().Sent)
-	require.EqualValues(t, 1, f.Stats().Fenced)
+	require.Zero(t, f.Stats().Fenced, "no other relay has taken anything over")
 	publish(t, db, "orders", orderEvent(1, 2))
 	settled(t, db)
 	require.Equal(testkit.Promise(t), 2, inOrder(t, &wire.recorder))

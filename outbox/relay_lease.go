@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -104,6 +105,9 @@ func (k *keeper) tick(ctx context.Context) error {
 		return err
 	}
 	if !c.Renewed {
+		if k.register.Replaced(bounded) {
+			return fmt.Errorf("%w: %w", ErrLeaseLost, tables.ErrAnchor)
+		}
 		return ErrLeaseLost
 	}
 	k.extend(sent)

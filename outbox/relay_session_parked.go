@@ -60,6 +60,7 @@ func (s *session) parkWork(undo func(), f func(ctx context.Context) (func(), err
 func (s *session) park(rows []engine.ParkedAs) {
 	s.parkWork(func() { s.engine.Unpark(rows) }, func(ctx context.Context) (func(), error) {
 		mine, err := s.parker.Write(ctx, rows)
+		replaced := s.replaced(ctx, mine, err)
 		var first map[engine.Place]string
 		var firstErr error
 		if err == nil {
@@ -73,7 +74,7 @@ func (s *session) park(rows []engine.ParkedAs) {
 				}
 			}
 			if lost, owned := s.engine.ParkedRows(rows, mine, time.Now()); len(lost) > 0 {
-				s.fenced(lost, "Parking refused: another relay has taken the shards over", len(rows)-owned)
+				s.refused("Parking", replaced, lost, len(rows)-owned)
 			}
 		}, err
 	})
@@ -82,9 +83,10 @@ func (s *session) park(rows []engine.ParkedAs) {
 func (s *session) discard(plan []*engine.Discard) {
 	s.parkWork(func() {}, func(ctx context.Context) (func(), error) {
 		mine, err := s.parker.Discard(ctx, plan)
+		replaced := s.replaced(ctx, mine, err)
 		return func() {
 			if lost, owned := s.engine.Discarded(plan, mine); len(lost) > 0 {
-				s.fenced(lost, "Discarding refused: another relay has taken the shards over", len(plan)-owned)
+				s.refused("Discarding", replaced, lost, len(plan)-owned)
 			}
 		}, err
 	})

@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/outbox/internal/engine"
+	"github.com/millrace-go/millrace/outbox/internal/tables"
 	"github.com/millrace-go/millrace/outbox/internal/wakeup"
 )
 
@@ -152,6 +153,7 @@ func (s *session) startSettle() {
 	s.parking.running = s.parking.running || items[0].Parked != nil
 	s.async(func(ctx context.Context) func() {
 		mine, err := s.progress.Receipts(ctx, items)
+		replaced := s.replaced(ctx, mine, err)
 		return func() {
 			s.settling.running = false
 			if items[0].Parked != nil {
@@ -171,11 +173,26 @@ func (s *session) startSettle() {
 			s.sent += held
 			s.sub.stats.sent.Add(int64(held))
 			if lost := s.engine.Settled(items, mine); len(lost) > 0 {
-				s.fenced(lost, "Receipts refused: another relay has taken the shards over", len(items)-held)
+				s.refused("Receipts", replaced, lost, len(items)-held)
 			}
 			s.release()
 		}
 	})
+}
+
+// replaced takes the result of a fenced statement, and reports whether a change of the database has made it refuse all shards.
+func (s *session) replaced(ctx context.Context, mine map[int16]bool, err error) bool {
+	return err == nil && len(mine) == 0 && s.register.Replaced(ctx)
+}
+
+// refused logs a write that the fence has refused. That is normal after a restart or a failover, so it counts only after a takeover.
+func (s *session) refused(write string, replaced bool, lost []*engine.Shard, events int) {
+	if !replaced {
+		s.fenced(lost, write+" refused: another relay has taken the shards over", events)
+		return
+	}
+	s.sub.logger.Info(write+" refused: the database has changed, so the relay reads these events again", watermill.LogFields{"events": events})
+	s.stop(tables.ErrAnchor)
 }
 
 // fenced counts and logs events that this relay may not settle because it has lost their shards.
@@ -256,6 +273,12 @@ func (s *session) startSweep() {
 	s.sweeping.running, s.fullSweep = true, false
 	s.async(func(ctx context.Context) func() {
 		items, err := s.sweeper.Sweep(ctx, of, full, limit)
+		if len(items) > 0 {
+			s.sweeper.Again(items)
+			if err = s.reader.AwaitStandby(ctx); err != nil {
+				items = nil
+			}
+		}
 		return func() {
 			s.sweeping.running = false
 			found := s.engine.TakeSwept(items)
@@ -264,9 +287,6 @@ func (s *session) startSweep() {
 				return
 			}
 			s.sub.stats.sweeps.Add(1)
-			if len(items) > 0 {
-				s.sweeper.Again(items)
-			}
 			if len(found) > 0 {
 				s.sweeping.at = time.Now().Add(storePause)
 				s.sub.stats.swept.Add(int64(len(found)))

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	_ "embed"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -27,10 +26,6 @@ var (
 	recordsSQL string
 )
 
-// ErrAnchor means that the database was restarted, restored or failed over since the session began. The positions and transaction
-// ids that the session remembers are invalid then.
-var ErrAnchor = errors.New("the database is another incarnation than the one the shards were claimed on")
-
 // rangeLimit is how many rows a read searches for late events, in each transaction and in the range of transactions younger than
 // the frontier. Beyond it, late events are drained in pages. It keeps the estimated cost, and so the plan, independent of the
 // table's size.
@@ -39,7 +34,7 @@ const rangeLimit = 200
 // lateWindow is how many positions a page of late events examines.
 const lateWindow = 2 * engine.LateLimit
 
-// Reader reads the outbox for one session.
+// Reader reads the outbox for one session. It returns only events that the synchronous standby has, if there is one.
 type Reader struct {
 	db          *sql.DB
 	direct      *Direct // nil = none
@@ -48,13 +43,16 @@ type Reader struct {
 	recent      string
 	function    *recentFunction
 	anchor      string
+
+	awaitStandby string
 }
 
 // NewReader returns a Reader whose reads fail with ErrAnchor if the database has another anchor. own may be nil.
 func NewReader(db *sql.DB, own *Direct, schema, anchor string) Reader {
-	return Reader{db: db, direct: own, query: loadSQL(readSQL, schema), late: loadSQL(readLateSQL, schema),
-		large: loadSQL(readLargeSQL, schema), recent: loadSQL(readRecentSQL, schema),
-		function: &recentFunction{call: loadSQL(callRecentSQL, schema)}, anchor: anchor}
+	return Reader{db: db, direct: own, query: loadSQL(readSQL+standbyRow, schema), late: loadSQL(readLateSQL+standbyRow, schema),
+		large: loadSQL(readLargeSQL, schema), recent: loadSQL(readRecentSQL+standbyRow, schema),
+		function: &recentFunction{call: loadSQL(callRecentSQL+standbyRow, schema)}, anchor: anchor,
+		awaitStandby: requireAnchor(schema, anchor) + postgres.AwaitStandby(schema)}
 }
 
 // Plan returns a function that runs the read. It copies the lanes' state first, so the engine may change them while the read
@@ -90,17 +88,22 @@ func (r Reader) Plan(p engine.ReadPlan) func(ctx context.Context) (engine.ReadRe
 		if err != nil {
 			return engine.ReadResult{}, err
 		}
-		return r.complete(ctx, a.ReadResult, p.MaxBytes)
+		return r.complete(ctx, a, p.MaxBytes)
 	}
 }
 
-// complete drops the events that do not fit into memory, and fetches the large ones among the others.
-func (r Reader) complete(ctx context.Context, res engine.ReadResult, maxBytes int64) (engine.ReadResult, error) {
+// complete drops the events that do not fit into memory, fetches the large ones among the others, and waits for the standby.
+func (r Reader) complete(ctx context.Context, a answer, maxBytes int64) (engine.ReadResult, error) {
+	res := a.ReadResult
 	if len(res.Items) > 0 {
 		r.direct.foundEvents()
 	}
 	res.Fit(maxBytes)
-	return res, r.readLarge(ctx, res.Items)
+	err := r.readLarge(ctx, res.Items)
+	if err == nil && a.hasStandby && len(res.Items) > 0 {
+		err = r.AwaitStandby(ctx)
+	}
+	return res, err
 }
 
 // readLarge fetches the large events, for which the read returned only shard, position and size.
@@ -136,6 +139,8 @@ type answer struct {
 	engine.ReadResult
 	shards []int16 // to which the Claims belong; nil if they are in the order of the lanes
 	passed int     // rows without an event
+
+	hasStandby bool
 }
 
 func (r Reader) ask(ctx context.Context, query string, args []any, expected int) (answer, error) {
@@ -186,7 +191,9 @@ func (r Reader) scan(rows *postgres.Rows, expected int) (answer, error) {
 		if err := rows.Scan(&head, &raw); err != nil {
 			return answer{}, fmt.Errorf("read: %w", err)
 		}
-		if head.Valid {
+		if head.String == standbyMark {
+			res.hasStandby = true
+		} else if head.Valid {
 			if err := readHead(&res, head.String, r.anchor); err != nil {
 				return answer{}, err
 			}

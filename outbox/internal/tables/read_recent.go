@@ -73,7 +73,7 @@ func (r Reader) PlanRecent(p engine.ReadPlan) func(ctx context.Context) (engine.
 				a.Late++
 			}
 		}
-		return r.complete(ctx, a.ReadResult, p.MaxBytes)
+		return r.complete(ctx, a, p.MaxBytes)
 	}
 }
 
