@@ -30,13 +30,19 @@ func Reconnect(ctx context.Context, db *sql.DB) error {
 	reconnect(ctx, db)
 	ctx, cancel := context.WithTimeout(ctx, reconnectBound)
 	defer cancel()
-	err := postgres.OnConn(ctx, db, func(ctx context.Context, c *sql.Conn) error {
+	check := func(ctx context.Context, c *sql.Conn) error {
 		err := postgres.LostWhileIdle(ctx, c, writable(ctx, c))
-		if err != nil {
+		if errors.Is(err, errReadOnly) {
+			postgres.LeaveServer(db, c)
+		} else if err != nil {
 			postgres.Discard(c)
 		}
 		return err
-	})
+	}
+	err := postgres.OnConn(ctx, db, check)
+	if errors.Is(err, errReadOnly) { // that may have been an old connection, because reconnect sees none in a pgx pool
+		err = postgres.OnConn(ctx, db, check)
+	}
 	if err != nil {
 		return fmt.Errorf("outbox: reconnect: %w", err)
 	}

@@ -114,12 +114,11 @@ func (c TxConfig) IndependentTx(ctx context.Context, db *sql.DB, fn func(ctx con
 			return fmt.Errorf("outbox: begin: %w", err)
 		}
 		defer endTx()
-		defer held.Release()
 		own := txcontext.Tx{SQL: tx}
 		if held != nil { // for pgxtx.Join
 			own.Conn = held
 		}
-		return runAndCommit(ctx, db, own, fn)
+		return runAndCommit(ctx, db, own, held, fn)
 	})
 }
 

@@ -49,18 +49,20 @@ func InTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.
 
 // readCommitted is InTx outside a handler.
 func readCommitted(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
-	tx, endTx, err := postgres.Begin(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	tx, held, endTx, err := postgres.Hold(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return fmt.Errorf("outbox: begin: %w", err)
 	}
 	defer endTx()
-	return runAndCommit(ctx, db, txcontext.Tx{SQL: tx}, fn)
+	return runAndCommit(ctx, db, txcontext.Tx{SQL: tx}, held, fn)
 }
 
-func runAndCommit(ctx context.Context, db *sql.DB, tx txcontext.Tx, fn func(ctx context.Context, tx *sql.Tx) error) error {
+func runAndCommit(ctx context.Context, db *sql.DB, tx txcontext.Tx, held *postgres.Held, fn func(ctx context.Context, tx *sql.Tx) error) error {
+	defer held.Release()
 	scope := (&txcontext.Scope{Pool: db}).Begin(ctx, tx)
 	defer scope.End()
 	if err := fn(scope, tx.SQL); err != nil {
+		held.LeaveIfReadOnly(err)
 		return nesting.Explain(scope, err)
 	}
 	if err := cmp.Or(ctx.Err(), scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be

@@ -66,9 +66,14 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 		return fmt.Errorf("pgxtx: begin: %w", err)
 	}
 	defer tx.Rollback(ctx) //nolint:errcheck // if it fails, the transaction is over already or pgx closes its connection
+	pool, pooled := db.(*pgxpool.Pool)
+	readOnly := pooled && postgres.OnReadOnlyServer(tx.Conn().PgConn())
 	scope := (&txcontext.Scope{Pool: db}).Begin(ctx, carry(tx))
 	defer scope.End()
 	if err := fn(scope, tx); err != nil {
+		if readOnly && postgres.ReadOnly(err) { // later connections may reach the primary
+			pool.Reset()
+		}
 		return nesting.Explain(scope, err)
 	}
 	if err := cmp.Or(ctx.Err(), scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be

@@ -38,6 +38,7 @@ const (
 // Open logs that, and waits up to a minute for one. It differs from New in these defaults:
 //   - It opens a pgx pool with up to 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
 //     It closes idle connections within 15 s, unless the URL has pool_max_conn_idle_time or pool_min_conns.
+//     If a standby refuses a write, as after a switchover, the pool connects again.
 //     It logs an error if two such processes exceed the connection limit of the role, the database or the server.
 //   - A commit wakes the relay at once, because the URL is also its DirectURL.
 //   - Upkeep is on: the process reconciles, and deletes events and inbox rows after 14 days. See UpkeepConfig.
@@ -105,7 +106,7 @@ func openPool(ctx context.Context, databaseURL string, room *roomWait) (pool *pg
 	if err != nil {
 		return nil, false, err
 	}
-	if pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config.Copy()); err != nil {
+	if pool, err = postgres.NewServicePool(context.WithoutCancel(ctx), config); err != nil {
 		return nil, false, err
 	}
 	err = room.try(ctx, func(ctx context.Context) (err error) {
@@ -119,7 +120,7 @@ func openPool(ctx context.Context, databaseURL string, room *roomWait) (pool *pg
 	if pooled && config.ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
 		pool.Close()
 		config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // it encodes arguments in the same way
-		pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config)
+		pool, err = postgres.NewServicePool(context.WithoutCancel(ctx), config)
 	}
 	return pool, pooled, err
 }

@@ -81,6 +81,9 @@ func (l *loan) begin(ctx context.Context, start func(context.Context, *sql.Conn)
 	}
 	l.watch(ctx)
 	if err = start(ctx, l.conn); err != nil {
+		if ReadOnly(err) {
+			LeaveServer(l.db, l.conn)
+		}
 		l.giveBack()
 	}
 	return err

@@ -21,9 +21,6 @@ func Begin(ctx context.Context, db *sql.DB, options *sql.TxOptions) (tx *sql.Tx,
 func beginOnLoan(ctx context.Context, db *sql.DB, options *sql.TxOptions) (tx *sql.Tx, l *loan, err error) {
 	l, err = borrow(ctx, db, func(ctx context.Context, conn *sql.Conn) (err error) {
 		tx, err = conn.BeginTx(ctx, options)
-		if ReadOnly(err) { // the next connection may reach the primary
-			Discard(conn)
-		}
 		return LostWhileIdle(ctx, conn, err)
 	})
 	return tx, l, err

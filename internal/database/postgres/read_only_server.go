@@ -1,0 +1,63 @@
+package postgres
+
+// After a switchover, the database's name can lead to the standby for some seconds. Connections that open then are healthy, so a busy
+// pool would keep them for ever. A refused write therefore closes them. A pool that only reads from a standby keeps its connections.
+
+import (
+	"context"
+	"database/sql"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// OnReadOnlyServer tells a standby or a fenced primary from a transaction that has chosen to be read-only. It sends nothing, because
+// the server reports both settings by itself.
+func OnReadOnlyServer(conn *pgconn.PgConn) bool {
+	return conn.ParameterStatus("in_hot_standby") == "on" || conn.ParameterStatus("default_transaction_read_only") == "on"
+}
+
+// LeaveServer closes a connection whose server refuses writes. If db has a pgx pool behind it, the other connections of that pool close
+// as soon as they are idle.
+func LeaveServer(db *sql.DB, conn *sql.Conn) {
+	resetPool(db)
+	Discard(conn)
+}
+
+// LeaveIfReadOnly is LeaveServer for a transaction that has failed with err. h may be nil: on lib/pq, a standby refuses BEGIN itself.
+func (h *Held) LeaveIfReadOnly(err error) {
+	if h == nil || !ReadOnly(err) {
+		return
+	}
+	_ = h.Raw(func(raw any) error { // fails only if the transaction has lost its connection
+		if OnReadOnlyServer(PGX(raw).PgConn()) {
+			resetPool(h.db)
+			closePGX(raw)
+		}
+		return nil
+	})
+}
+
+func resetPool(db *sql.DB) {
+	if behind := StateOf(db).behind; behind != nil {
+		behind.Reset()
+	}
+}
+
+// NewServicePool opens a pool that leaves a read-only server after any refused write, also one in a transaction that Millrace never sees.
+func NewServicePool(ctx context.Context, config *pgxpool.Config) (*pgxpool.Pool, error) {
+	var opened atomic.Pointer[pgxpool.Pool] // the pool can connect before its constructor returns
+	config = config.Copy()
+	staysOpen := config.ConnConfig.OnPgError
+	config.ConnConfig.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {
+		if pool := opened.Load(); pool != nil && ReadOnly(err) && OnReadOnlyServer(conn) {
+			pool.Reset()
+			return false // a sql.DB would pass the connection to a waiting caller, without returning it to the pool
+		}
+		return staysOpen(conn, err)
+	}
+	pool, err := pgxpool.NewWithConfig(ctx, config)
+	opened.Store(pool)
+	return pool, err
+}
