@@ -37,6 +37,9 @@ func (c ConnectorConfig) Validate() error {
 // A statement returns at most 2 s after its context has ended, and a login takes at most 10 s for each host. A connection ends
 // when the server's host has acknowledged nothing for 30 s. Outside Linux, that holds only while no data is in flight.
 //
+// If URL has several hosts and no connect_timeout, a login skips a host that is silent for 2 s. It returns to that host only if no
+// other host fits.
+//
 // The driver is lib/pq, or pgx if URL has channel_binding=require, require_auth, sslcertmode, sslpassword or servicefile. Password
 // files and certificates are read for each connection.
 func NewConnector(config ConnectorConfig) (driver.Connector, error) {

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"cmp"
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -123,13 +124,17 @@ func splitHosts(address string) string {
 	return parsed.String()
 }
 
-// ParsePGX parses a connection string for pgx, with the time limits of Connector. It reads the files that the string names.
+// ParsePGX parses a connection string for one login with pgx, with the time limits of Connector. It reads the files that the string names.
 func ParsePGX(address string) (*pgx.ConnConfig, error) {
 	config, err := pgx.ParseConfig(address)
 	if err != nil {
 		return nil, errUnparsed
 	}
-	return config, adapt(config)
+	chosen := config.ConnectTimeout != 0
+	if err = adapt(config); !chosen {
+		skipSilentHosts(&config.Config)
+	}
+	return config, err
 }
 
 // ParsePool is ParsePGX for a pool, whose size and time limits the address may set.
@@ -137,6 +142,12 @@ func ParsePool(address string) (*pgxpool.Config, error) {
 	config, err := pgxpool.ParseConfig(address)
 	if err != nil {
 		return nil, errUnparsed
+	}
+	if config.ConnConfig.ConnectTimeout == 0 {
+		config.BeforeConnect = func(_ context.Context, login *pgx.ConnConfig) error {
+			skipSilentHosts(&login.Config)
+			return nil
+		}
 	}
 	return config, adapt(config.ConnConfig)
 }

@@ -69,6 +69,7 @@ func (c Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, err
 	}
 	maps.Copy(config.Runtime, c.Settings)
+	d.login = &rounds{dial: d.plain.DialContext, patient: len(config.Multi) == 0 || config.ConnectTimeout != 0}
 	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, connectTimeout)
 	if c.Bulk {
 		config.BinaryParameters, config.DisablePreparedBinaryResult = false, false
@@ -80,6 +81,9 @@ func (c Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	connector.Dialer(d)
 	stop := context.AfterFunc(ctx, d.cut)
 	conn, err := connector.Connect(ctx)
+	if err != nil && d.login.repeat() {
+		conn, err = connector.Connect(ctx)
+	}
 	if !stop() {
 		d.cut()
 		return nil, ctx.Err()
@@ -114,6 +118,7 @@ const bulkBuffer = 64 << 10
 // That dial therefore starts the Grace of the statement.
 type dialer struct {
 	plain     *net.Dialer
+	login     *rounds
 	bulk      bool
 	connected bool
 	session   atomic.Pointer[session]
@@ -133,7 +138,7 @@ func (d *dialer) DialContext(ctx context.Context, network, address string) (net.
 	if d.connected {
 		return d.dialToCancel(ctx, network, address)
 	}
-	conn, err := d.plain.DialContext(ctx, network, address)
+	conn, err := d.login.DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}

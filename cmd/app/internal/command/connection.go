@@ -67,16 +67,19 @@ func unopened(err error) error {
 
 // WithParameters adds two parameters unless the address sets them. With binary_parameters, the driver sends a statement together
 // with its arguments. Two separate steps take twice as long, and behind a transaction-mode pooler they may reach different servers.
-// connect_timeout limits the wait for a server that accepts the connection but never answers.
+// connect_timeout limits the wait for a server that accepts the connection but never answers. With several hosts it stays unset,
+// so that postgres.Connector skips a silent host sooner.
 func WithParameters(address string) string {
 	parsed, err := url.Parse(address)
 	if err != nil {
 		return address
 	}
 	query := parsed.Query()
-	for name, value := range map[string]string{
-		"binary_parameters": "yes", "connect_timeout": strconv.Itoa(int(DialTimeout.Seconds())),
-	} {
+	defaults := map[string]string{"binary_parameters": "yes"}
+	if config, err := postgres.ParsePQ(address); err != nil || len(config.Multi) == 0 {
+		defaults["connect_timeout"] = strconv.Itoa(int(DialTimeout.Seconds()))
+	}
+	for name, value := range defaults {
 		if !query.Has(name) {
 			query.Set(name, value)
 		}
