@@ -3,7 +3,6 @@ package doctor
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"fmt"
 	"strings"
 
@@ -69,26 +68,4 @@ func (e *examination) replicas(ctx context.Context, name, statement, what, remed
 		return []Check{warning(name, "dead rows stay because of %s: %s", strings.Join(bad[:min(len(bad), maxHolders)], ", "), remedy)}, nil
 	}
 	return []Check{ok(name, "%s that hold the horizon back: %d", what, holding)}, nil
-}
-
-//go:embed sql/failover.sql
-var failoverSQL string
-
-var failover = subject{
-	names: []string{"postgres.failover"},
-	needs: postgresService,
-	look: func(ctx context.Context, e *examination) ([]Check, error) {
-		const name = "postgres.failover"
-		var connected int
-		var awaited bool
-		switch err := e.DB.QueryRowContext(ctx, failoverSQL).Scan(&connected, &awaited); {
-		case err != nil:
-			return nil, err
-		case awaited:
-			return []Check{ok(name, "commits wait for a synchronous standby")}, nil
-		case connected > 0:
-			return []Check{warning(name, "commits wait for none of %d standbys, so promoting one can lose events and effects: if you fail over to them, set synchronous_standby_names and synchronous_commit=on", connected)}, nil
-		}
-		return []Check{ok(name, "no standby is connected")}, nil
-	},
 }
