@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -15,7 +14,7 @@ import (
 // enterRelay enters a relay into the register.
 func enterRelay(t *testing.T, db *sql.DB) *tables.Register {
 	t.Helper()
-	r := tables.NewRegister(db, DefaultSchema, uuid.NewString(), time.Minute)
+	r := tables.NewRegister(db, DefaultSchema, time.Minute)
 	require.NoError(t, r.Enter(t.Context(), "test"))
 	return r
 }

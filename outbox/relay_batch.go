@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -23,6 +24,8 @@ type Batch struct {
 	events *engine.Batch
 	ctx    context.Context //nolint:containedctx // it ends with the lease, not with a call
 	ended  chan struct{}
+
+	answered *atomic.Bool // of the session's turn
 }
 
 // Topic returns the topic that all events of the batch go to.
@@ -64,4 +67,9 @@ func (b *Batch) Leave() { b.events.Leave() }
 
 // Report records the broker's answer for the i-th event: a receipt, or err. Use partition -1 if the publisher does not know the
 // partition. Only the first report for an event counts. Report is safe for concurrent use.
-func (b *Batch) Report(i int, receipt event.Receipt, err error) { b.events.Report(i, receipt, err) }
+func (b *Batch) Report(i int, receipt event.Receipt, err error) {
+	if err == nil || engine.IsRefusal(err) {
+		b.answered.Store(true)
+	}
+	b.events.Report(i, receipt, err)
+}

@@ -40,7 +40,8 @@ type keeper struct {
 type update struct {
 	claims []engine.Claimed
 	lost   []engine.Token
-	share  int // how many shards this relay should have at most
+	share  int  // how many shards this relay should have at most
+	spare  bool // there are more relays than shards
 }
 
 // watchedRelay is a relay whose lease ends more than one lease length in the future.
@@ -120,7 +121,7 @@ func (k *keeper) tick(ctx context.Context) error {
 		k.checked = &c.Shards
 	}
 
-	u := update{share: k.share(c)}
+	u := update{share: k.share(c), spare: len(c.Live()) > c.Shards}
 	mine := make(map[engine.Token]bool, len(c.Mine))
 	for _, t := range c.Mine {
 		mine[t] = true

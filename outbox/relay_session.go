@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
@@ -51,6 +50,7 @@ type session struct {
 	alone bool // the crash guard has limited the last batch to one event
 	phase phase
 	began time.Time
+	turn  turn
 
 	now, next time.Time // when the last step began, and when the next one is due
 
@@ -71,7 +71,7 @@ type session struct {
 // runSession registers a relay and works until closing is closed, the lease is lost or the anchor changes. If limit is not
 // negative, it also ends when the pending events, at most limit, have been tried once.
 func (s *Subscriber) runSession(closing <-chan struct{}, l *listener, own *tables.Direct, limit int, emit func(*session, *Batch)) (sent int, err error) {
-	r := tables.NewRegister(s.db, s.config.Schema, uuid.NewString(), s.config.Lease)
+	r := tables.NewRegister(s.db, s.config.Schema, s.config.Lease)
 	r.ToLog = s.toLog
 	k := newKeeper(r, limit >= 0)
 	k.stats, k.checkRows = s.stats, s.checkRows
@@ -125,7 +125,7 @@ func (s *session) loop() {
 	for {
 		over := s.step()
 		s.show()
-		if over {
+		if over || errors.Is(s.err, errGaveWay) { // a send that hangs must not delay the next owner
 			return
 		}
 		timer.Reset(s.pause())
@@ -183,6 +183,7 @@ func (s *session) stop(reason error) {
 func (s *session) step() (over bool) {
 	s.now = time.Now()
 	s.next = s.now.Add(storePause)
+	s.noteAnswers()
 	if s.phase != stopping {
 		s.startAll()
 	}
@@ -239,7 +240,7 @@ func (s *session) take(u update) {
 	if s.phase == stopping {
 		return
 	}
-	s.phase = working
+	s.phase, s.turn.spare = working, u.spare
 	for _, t := range u.lost {
 		if shard := s.engine.Shards[t.Shard]; shard != nil && shard.Token == t {
 			s.engine.Lose(shard)
@@ -278,7 +279,7 @@ func (s *session) send(b *engine.Batch) {
 		}
 		began := time.Now()
 		if !b.Reported() {
-			s.emit(s, &Batch{events: b, ctx: s.contextOf(b)})
+			s.emit(s, &Batch{events: b, ctx: s.contextOf(b), answered: &s.turn.answered})
 		}
 		survived()
 		s.post(func() {

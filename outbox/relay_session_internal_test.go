@@ -31,7 +31,7 @@ func silentKeeper(t *testing.T, lease time.Duration) *keeper {
 	t.Helper()
 	db := sql.OpenDB(silent{})
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
-	return newKeeper(tables.NewRegister(db, DefaultSchema, "this", lease), false)
+	return newKeeper(tables.NewRegister(db, DefaultSchema, lease), false)
 }
 
 // Other relays can take over once the lease ends. A relay that cannot renew its lease must stop before then.

@@ -81,13 +81,14 @@ func (s *session) show() {
 	s.shown = now
 }
 
-// watchSends returns the longest silence of the publisher, which counts as an outage after maxSilence. The relay keeps waiting,
-// because a second call could overtake the first.
+// watchSends returns the longest silence of the publisher, which counts as an outage after maxSilence. The session never repeats such
+// a send, because a second call could overtake the first.
 func (s *session) watchSends() time.Duration {
 	topic, silence := s.engine.Unanswered(s.now)
 	if silence >= maxSilence {
-		s.sub.sendFailed(topic, s.now.Add(-silence), sendsHang,
-			fmt.Errorf("a send has been open for %s: check whether the broker is reachable, or blocks publishers", silence.Round(time.Second)))
+		err := fmt.Errorf("a send has been open for %s: check whether the broker is reachable, or blocks publishers", silence.Round(time.Second))
+		s.sub.sendFailed(topic, s.now.Add(-silence), sendsHang, err)
+		s.cannotSend(s.now.Add(-silence), err)
 	}
 	return silence
 }
@@ -101,8 +102,10 @@ func (s *session) report(b *engine.Batch, began time.Time, acknowledged bool, fa
 		}
 	case errors.Is(failure, event.ErrTopicUnavailable):
 		s.sub.topicUnavailable(b.Topic, failure)
+		s.cannotSend(began, failure)
 	case s.keeper.lease.Err() == nil: // a lost lease cancels sends, and the broker is not to blame
 		s.sub.sendFailed(b.Topic, began, sendsFail, failure)
+		s.cannotSend(began, failure)
 	}
 	if failure != nil {
 		s.sub.stats.failed.Add(1)

@@ -57,6 +57,7 @@ type Subscriber struct {
 	stillFor     time.Duration // a loop without a step for this long is stuck
 	outages      *outages
 	databaseDown atomic.Bool
+	failedTurns  atomic.Int32                          // how often the relay has given way since the broker's last answer
 	emptied      atomic.Pointer[postgres.EmptiedError] // nil unless rows are missing
 }
 
@@ -286,7 +287,7 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 			s.outages.refused.Failed(s.logger, wrongBroker, err, nil)
 		case errors.Is(err, ErrLeaseLost), errors.Is(err, tables.ErrAnchor):
 			s.logger.Info("Starting over", watermill.LogFields{"reason": err.Error()})
-		case err != nil:
+		case err != nil && !errors.Is(err, errGaveWay):
 			s.noteDatabase(err, true)
 		}
 		if time.Since(began) > s.config.Lease {

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/lib/pq"
@@ -42,6 +43,12 @@ const (
 	announceSQL = `select pg_notify($1::text, $2::text) where pg_notification_queue_usage() < 0.5`
 )
 
+// relayID is {{relay_id}}: a UUID of version 8 that sorts after the ids of earlier relays. Relays of all releases give a single shard to
+// the lowest id, so a starting relay never takes it from a working one. The id has ffff, to follow the random ids of older releases,
+// then the database's time in seconds and milliseconds, and then random bits.
+const relayID = `(select concat('ffff', lpad(to_hex(ms / 1000), 8, '0'), '8', lpad(to_hex(ms % 1000), 3, '0'), right(gen_random_uuid()::text, 17))::uuid
+  from (select (extract(epoch from {{schema}}.clock()) * 1000)::bigint as ms) now)`
+
 // ErrLeaseLost means that the shards of this relay may belong to another relay.
 var ErrLeaseLost = errors.New("outbox: lease lost")
 
@@ -65,6 +72,16 @@ type Census struct {
 	Clock   time.Time // the database's
 }
 
+// Live returns the relays that have a lease, in the order of their ids.
+func (c Census) Live() (live []RelayEntry) {
+	for _, r := range c.Relays {
+		if r.Live {
+			live = append(live, r)
+		}
+	}
+	return live
+}
+
 // RelayEntry is a relay in a Census.
 type RelayEntry struct {
 	ID    string `json:"id"`
@@ -74,18 +91,19 @@ type RelayEntry struct {
 	Until string `json:"until"`
 }
 
-// NewRegister returns the register as the relay with this id sees it. Call Enter first.
-func NewRegister(db *sql.DB, schema, relayID string, lease time.Duration) *Register {
-	return &Register{db: db, schema: schema, RelayID: relayID, Lease: lease}
+// NewRegister returns the register as one relay sees it. Call Enter first.
+func NewRegister(db *sql.DB, schema string, lease time.Duration) *Register {
+	return &Register{db: db, schema: schema, Lease: lease}
 }
 
-// Enter registers the relay under a lease and sets Anchor.
+// Enter registers the relay under a lease, and sets RelayID and Anchor.
 func (r *Register) Enter(ctx context.Context, name string) error {
 	statement := registerSQL
 	if r.ToLog {
 		statement = registerLogSQL
 	}
-	err := postgres.QueryRow(ctx, r.db, loadSQL(statement, r.schema), r.RelayID, name, r.Lease.Milliseconds()).Scan(&r.Anchor)
+	statement = strings.ReplaceAll(statement, "{{relay_id}}", relayID)
+	err := postgres.QueryRow(ctx, r.db, loadSQL(statement, r.schema), name, r.Lease.Milliseconds()).Scan(&r.RelayID, &r.Anchor)
 	if err != nil {
 		return fmt.Errorf("register relay: %w", err)
 	}

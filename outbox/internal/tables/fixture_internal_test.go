@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // enterRelay enters a relay into the register.
 func enterRelay(t *testing.T, db *sql.DB) *Register {
 	t.Helper()
-	r := NewRegister(db, postgres.DefaultSchema, uuid.NewString(), time.Minute)
+	r := NewRegister(db, postgres.DefaultSchema, time.Minute)
 	require.NoError(t, r.Enter(t.Context(), "test"))
 	return r
 }
