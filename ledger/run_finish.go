@@ -270,6 +270,10 @@ var kinds = []string{
 // merge takes over the findings that are still open, leaves one open finding for each fault, and applies the explanations and
 // first-found times of earlier runs.
 func (r *run) merge(ctx context.Context, tx *sql.Tx, next proof) error {
+	// The statistics know only earlier runs, so the planner expects this one to have a single finding, and would nest its loops.
+	if err := (postgres.Tx{Planning: postgres.NoNestedLoop}).Apply(ctx, tx); err != nil {
+		return err
+	}
 	if _, err := tx.ExecContext(ctx, r.query(mergeFailuresSQL), pq.Array(next.continued()), r.since); err != nil {
 		return err
 	}

@@ -3,11 +3,15 @@
 package plans_test
 
 import (
+	"context"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -37,4 +41,41 @@ func TestReconciliationDoesNotReadASmallInboxForEachEvent(t *testing.T) {
 	}
 	require.Eventually(t, func() bool { return counted("idx_scan + seq_scan") >= events }, time.Minute, 20*time.Millisecond)
 	require.Less(t, counted("idx_tup_fetch + seq_tup_read"), 20*handled)
+}
+
+// After a failover that has lost commits, each lost event is a finding, and the statistics know only the findings of the first run.
+func TestReconciliationAfterALossReadsEachFindingAFewTimes(t *testing.T) {
+	t.Parallel()
+	const lost = 500
+	db, dsn := testkit.MigratedDatabase(t)
+	topic := testkit.Topic(t, 1)
+	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('kept', $1)", topic)
+	var records []*kgo.Record
+	for n := range lost {
+		records = append(records, &kgo.Record{Topic: topic, Headers: []kgo.RecordHeader{{Key: event.IDKey, Value: fmt.Append(nil, n)}}})
+	}
+	testkit.Produce(t, records...)
+	own := testkit.Open(t, "postgres", dsn+"&application_name=ledger")
+	l, err := ledger.New(own, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
+	require.NoError(t, err)
+	run := func() {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		report, err := l.Run(ctx)
+		require.NoError(t, err)
+		require.EqualValues(t, lost, report.AnomaliesTotal)
+		testkit.Exec(t, db, "analyze")
+	}
+	run()
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, payload_hash)
+		select 'billing', n::text, 'done', $1, 0, n, '' from generate_series(0, $2::int - 1) n`, topic, lost)
+	run()
+	run()
+	require.NoError(t, own.Close()) // a session reports its counts when it ends
+
+	testkit.AwaitQuery(t, db, true, time.Minute, 20*time.Millisecond, `select n_tup_ins >= $1 and not exists (
+		select from pg_stat_activity where datname = current_database() and application_name = 'ledger')
+		from pg_stat_user_tables where relname = 'ledger_finding'`, 5*lost)
+	require.Empty(t, testkit.Column[string](t, db, `select relname || ' ' || read
+		from (select relname, idx_tup_fetch + seq_tup_read as read from pg_stat_user_tables) t where read > $1`, 300*lost))
 }
