@@ -139,6 +139,9 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 			return err
 		})
 	}
+	if broker, ok := publisher.(transport.Clustered); ok {
+		transport.SetCluster(subscriber, transport.ClusterOf(broker))
+	}
 	if log, ok := publisher.(appender); ok {
 		if err := config.validateForLog(log.LogSchema()); err != nil {
 			return nil, fmt.Errorf("forwarder: invalid Config: %w", err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/process/guard"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka/internal/producer"
 )
 
@@ -25,7 +26,12 @@ type Publisher struct {
 	inspecting chan struct{} // a token for each topic that CheckKeys is reading
 
 	partitionerGiven bool
+
+	clusterSlot //nolint:unused // package transport reaches it through a promoted method
 }
+
+// clusterSlot tells a relay which cluster the publisher sends to. Only package transport can read it.
+type clusterSlot = transport.Cluster //nolint:unused // as its field
 
 var _ message.Publisher = (*Publisher)(nil)
 
@@ -54,6 +60,7 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 	if err != nil {
 		return nil, fmt.Errorf("kafka: make client: %w", err)
 	}
+	transport.SetCluster(p, p.producer.ClusterID)
 	return p, nil
 }
 

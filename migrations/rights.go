@@ -176,6 +176,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_receipt_batch", "SELECT"),
 		on("outbox_receipt_batch", "INSERT", "shard bucket positions kafka_partitions kafka_offsets attempts topic claim_version"),
 		on("outbox_relay", "SELECT DELETE"), on("outbox_relay", "INSERT", "relay_id name lease_ms lease_until carrier broker"), on("outbox_relay", "UPDATE", "lease_until"),
+		on("outbox_relay", "UPDATE", "cluster_id"),
 		on("outbox_shard", "SELECT"),
 		on("outbox_shard", "UPDATE", "relay_id claim_id claim_version frontier_snapshot frontier_position anchor takeovers suspect suspect_tries"),
 		on("outbox_parked", "SELECT DELETE"),

@@ -117,6 +117,9 @@ func (s *session) loop() {
 	keeping, stopKeeping := context.WithCancel(context.Background())
 	defer stopKeeping()
 	s.work.Go(func() { s.keeper.run(keeping) })
+	if ask := transport.ClusterOf(s.sub); ask != nil {
+		s.work.Go(func() { s.compareClusters(keeping, ask) })
+	}
 
 	timer := time.NewTimer(0)
 	defer timer.Stop()

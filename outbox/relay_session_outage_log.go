@@ -57,6 +57,7 @@ type outages struct {
 	holds          map[string]*outage.Log
 	database       outage.Log
 	refused        outage.Log // because of its broker
+	clusters       outage.Log
 	writeFailed    time.Time
 	receiptsFailed time.Time
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/guard"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 	"github.com/millrace-go/millrace/outbox/internal/timers"
 )
@@ -59,7 +60,12 @@ type Subscriber struct {
 	databaseDown atomic.Bool
 	failedTurns  atomic.Int32                          // how often the relay has given way since the broker's last answer
 	emptied      atomic.Pointer[postgres.EmptiedError] // nil unless rows are missing
+
+	clusterSlot //nolint:unused // package transport reaches it through a promoted method
 }
+
+// clusterSlot tells the relay which cluster its publisher sends to. Only package transport can read it.
+type clusterSlot = transport.Cluster //nolint:unused // as its field
 
 // NewSubscriber returns a relay that works with any forwarder and publisher. It emits one envelope for each event, one at a time
 // in each shard. When the envelope is acknowledged, it writes a receipt without partition and offset. Nothing runs before

@@ -106,7 +106,7 @@ func (u Uses) needs(r migrations.Right) bool {
 func (u Uses) spares(purpose migrations.Purpose, r migrations.Right) bool {
 	switch {
 	case purpose == migrations.Relay:
-		return among(relaySpares, r) || among(relayReports, r)
+		return among(relaySpares, r) || among(relayReports, r) || slices.Equal(r.Columns, []string{"cluster_id"})
 	case r.Object == "inbox_call" && r.Privilege != "DELETE", r.Object == "external_effect" && r.Privilege == "SELECT":
 		return !u.Calls && !u.Days
 	case among(ofCalls, r):

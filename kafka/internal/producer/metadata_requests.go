@@ -128,6 +128,17 @@ func (l *lookups) send(ctx context.Context, topics map[string]*kmsg.MetadataResp
 	return nil
 }
 
+// ClusterID asks the brokers for their cluster's id.
+func (p *Producer) ClusterID(ctx context.Context) (string, error) {
+	request := kmsg.NewPtrMetadataRequest()
+	request.Topics = []kmsg.MetadataRequestTopic{} // nil would ask for all topics
+	response, err := ask.Metadata(ctx, p.client, request)
+	if err != nil || response.ClusterID == nil {
+		return "", err
+	}
+	return *response.ClusterID, nil
+}
+
 // address returns the broker's host:port from the last answer that listed it, or "".
 func (l *lookups) address(broker int32) string {
 	l.mu.Lock()

@@ -41,6 +41,8 @@ const (
 	abandonSQL = `update {{schema}}.outbox_shard set relay_id = null, claim_id = null, suspect = null, suspect_tries = 0 where relay_id = $1::text::uuid`
 	// announceSQL notifies the listening relays, unless the queue is half full: a full queue would fail the statement.
 	announceSQL = `select pg_notify($1::text, $2::text) where pg_notification_queue_usage() < 0.5`
+
+	clusterSQL = `update {{schema}}.outbox_relay set cluster_id = $2::text where relay_id = $1::text::uuid`
 )
 
 // relayID is {{relay_id}}: a UUID of version 8 that sorts after the ids of earlier relays. Relays of all releases give a single shard to
@@ -89,6 +91,9 @@ type RelayEntry struct {
 	Ahead bool   `json:"ahead"` // the lease ends later than a lease from now: some clock went backwards
 	Lease int64  `json:"lease_ms"`
 	Until string `json:"until"`
+
+	Name      string `json:"name"`
+	ClusterID string `json:"cluster_id"` // empty if unknown
 }
 
 // NewRegister returns the register as one relay sees it. Call Enter first.
@@ -136,6 +141,12 @@ func (r *Register) Renew(ctx context.Context, dead []string) (Census, error) {
 		c.Mine = append(c.Mine, engine.Token{Shard: o.Shard, ClaimID: o.ClaimID, ClaimVersion: o.ClaimVersion})
 	}
 	return c, nil
+}
+
+// StoreCluster tells the other relays which cluster this one sends to.
+func (r *Register) StoreCluster(ctx context.Context, id string) error {
+	_, err := postgres.Exec(ctx, r.db, loadSQL(clusterSQL, r.schema), r.RelayID, id)
+	return err
 }
 
 // Claim takes at most n free shards. Use a fresh claimID for each call.

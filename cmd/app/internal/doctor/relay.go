@@ -17,6 +17,9 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
+//go:embed sql/relay_clusters.sql
+var relayClustersSQL string
+
 var relays = subject{
 	names: []string{"outbox.relays", "outbox.leases"}, ofRelays: true,
 	needs: postgresService,
@@ -40,6 +43,14 @@ var relays = subject{
 		found := []Check{ok("outbox.relays", "live: %d, registered: %d", live, len(registered))}
 		if live == 0 {
 			found[0] = warning("outbox.relays", "no relay is running, so no event is sent. Start one with: millrace run")
+		}
+		clusters, err := postgres.Collect(ctx, e.DB, func(c *string) []any { return []any{c} }, e.sql(relayClustersSQL))
+		if err != nil {
+			return nil, err
+		}
+		if len(clusters) > 1 {
+			found[0] = failed("outbox.relays", "the relays send to different Kafka clusters, and each event reaches only one: %s. Unless you are moving "+
+				"to another cluster, correct the brokers' address, or give each cluster its own schema", strings.Join(clusters[:min(len(clusters), maxHolders)], ", "))
 		}
 		switch {
 		case len(lagging) > 0 && live == 0:

@@ -9,16 +9,16 @@ with renewed as (
    where relay_id = $1::text::uuid and lease_until > {{schema}}.clock() and (select {{schema}}.anchor()) = $3::text
   returning true
 ), relay as (
-  select relay_id, lease_until,
+  select relay_id, name, lease_until, to_json(r) ->> 'cluster_id' as cluster_id, -- a relay also works before migration 51 adds that column
          lease_until > {{schema}}.clock() and relay_id <> all($4::text[]::uuid[]) as live,
          lease_until > {{schema}}.clock() + lease_ms * interval '1 millisecond' as ahead, lease_ms
-    from {{schema}}.outbox_relay
+    from {{schema}}.outbox_relay r
 )
 select exists (select from renewed),
        (select count(*) from {{schema}}.outbox_shard s left join relay r using (relay_id) where r.live is not true),
        (select count(*) from {{schema}}.outbox_shard),
        (select coalesce(json_agg(json_build_object('id', relay_id, 'live', live, 'ahead', ahead, 'lease_ms', lease_ms,
-               'until', extract(epoch from lease_until)::text) order by relay_id), '[]') from relay),
+               'name', name, 'cluster_id', cluster_id, 'until', extract(epoch from lease_until)::text) order by relay_id), '[]') from relay),
        (select coalesce(json_agg(json_build_object('shard', shard, 'claim_id', claim_id, 'claim_version', claim_version)), '[]')
           from {{schema}}.outbox_shard where relay_id = $1::text::uuid),
        (extract(epoch from {{schema}}.clock()) * 1000000)::bigint
