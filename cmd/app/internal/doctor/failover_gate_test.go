@@ -1,0 +1,45 @@
+//go:build gate
+
+package doctor_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+func TestAStandbyThatConfirmsNothingIsNamed(t *testing.T) {
+	t.Parallel()
+	pair := testkit.StartPair(t)
+	require.NoError(t, migrations.Up(t.Context(), pair.DB, migrations.Config{}))
+	testkit.Exec(t, pair.DB, "revoke select on pg_stat_replication from public")
+	dsn := testkit.As(t, pair.DSN, migrations.Relay)
+	p := newPatientOn(t, testkit.Open(t, "postgres", dsn), dsn)
+	require.Equal(t, doctor.OK, p.examine()["postgres.failover"].Status)
+
+	defer pair.CutOff()()
+	check := p.examine()["postgres.failover"]
+	require.Equal(t, doctor.Failed, check.Status)
+	require.Contains(t, check.Detail, "the synchronous standby (spare)")
+}
+
+func TestLiveRelaysOfDifferentClustersFail(t *testing.T) {
+	t.Parallel()
+	p := newPatient(t)
+	const relay = `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until, cluster_id)
+		values (gen_random_uuid(), $1, 3600000, now() + $2::interval, $3)`
+	p.execute(relay, "a", "1 hour", "own")
+	p.execute(relay, "b", "1 hour", "own")
+	p.execute(relay, "older", "1 hour", nil)
+	p.execute(relay, "dead", "-1 hour", "former")
+	require.Equal(t, doctor.OK, p.examine()["outbox.relays"].Status)
+
+	p.execute(relay, "laptop", "1 hour", "local")
+	check := p.examine()["outbox.relays"]
+	require.Equal(t, doctor.Failed, check.Status)
+	require.Contains(t, check.Detail, "local (relay laptop), own (relay a)")
+}
