@@ -143,6 +143,7 @@ func (m *move) judge(events int) {
 }
 
 func TestSwitchToKafkaUnderLoad(t *testing.T) {
+	testkit.AsInReadme(t)
 	m := newMove(t)
 	stopFirst, stopSecond := m.startOld(), m.startOld()
 	m.book("parked", 1)

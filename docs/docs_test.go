@@ -132,3 +132,19 @@ func unindented(code string) string {
 	}
 	return lines.String()
 }
+
+func TestEachGuaranteeHasATestWithTheSetUpOfTheReadme(t *testing.T) {
+	marked := regexp.MustCompile(`func (Test\w+)\(t \*testing.T\) \{\n(?:\tt.Parallel\(\)\n)?\ttestkit.AsInReadme`)
+	var names []string
+	for _, text := range read(t, "_test.go") {
+		for _, test := range marked.FindAllStringSubmatch(text, -1) {
+			names = append(names, test[1])
+		}
+	}
+	rows := regexp.MustCompile(`(?m)^\| \*\*.*`).FindAllString(read(t, "guarantees.md")["docs/reference/guarantees.md"], -1)
+	require.NotEmpty(t, rows)
+	for _, row := range rows {
+		named := slices.ContainsFunc(names, func(name string) bool { return strings.Contains(row, "`"+name+"`") })
+		assert.True(t, named || strings.Contains(row, "TLS and logins"), "call testkit.AsInReadme in one of these tests: %s", row)
+	}
+}

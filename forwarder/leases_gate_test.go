@@ -143,6 +143,7 @@ func TestAClockThatGoesBackDoesNotProlongTheLeaseOfADeadRelay(t *testing.T) {
 // The publisher hangs until the lease expires, and another relay sends the events. The first relay settles nothing, waits
 // for its results and starts again.
 func TestRelayThatLostItsLeaseWithWorkInFlightSettlesNothing(t *testing.T) {
+	testkit.AsInReadme(t)
 	db := testkit.Migrated(t)
 	for version := 1; version <= 40; version++ {
 		publish(t, db, "orders", orderEvent(1, version), orderEvent(2, version))

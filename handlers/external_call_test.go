@@ -136,6 +136,7 @@ func crash(dsn string) {
 }
 
 func TestACrashAfterTheCallShowsAndTheKeyIsTheSame(t *testing.T) {
+	testkit.AsInReadme(t)
 	db, dsn := testkit.MigratedDatabase(t)
 	process := exec.Command(os.Args[0])
 	process.Env = append(os.Environ(), crashDSN+"="+dsn)

@@ -81,6 +81,7 @@ func TestGroupsOfFieldsAreConditionalByThemselves(t *testing.T) {
 
 func TestVersionsAtTheSameTimeEndAsTheNewest(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, createView)
 		for round := int64(0); round < 20; round++ {

@@ -82,6 +82,7 @@ func TestAConsumerThatStartsInTheMiddleHasNoGapThere(t *testing.T) {
 
 func TestWhatIsMissingIsFetched(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		ahead := int64(-1) // of the event's version
 		apply := inSequence(t, db, handlers.Sequence{

@@ -21,6 +21,7 @@ import (
 const replicaDSN = "MILLRACE_TEST_SERIES_REPLICA"
 
 func TestKilledReplicasPublishEachTickOnce(t *testing.T) {
+	testkit.AsInReadme(t)
 	if dsn := os.Getenv(replicaDSN); dsn != "" { // this is a replica, which runs until it is killed
 		r, err := router.New(testkit.Open(t, "pgx", dsn), router.Config{ConsumeOnly: true}, nil)
 		require.NoError(t, err)

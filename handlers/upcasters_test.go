@@ -184,6 +184,7 @@ func FuzzUpcasters(f *testing.F) {
 
 func TestADeadLetterKeepsItsOldBytesAndIsUpcastAtReplay(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	db := testkit.Migrated(t)
 	var u handlers.Upcasters
 	u.Add("order.paid", 1, func([]byte) ([]byte, error) { return []byte(`{"order":"upcast"}`), nil })

@@ -26,6 +26,7 @@ import (
 
 func TestTheSameEventThreeTimesActsOnce(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t, 1)
 	consumer := s.name("projection")
 	messages, ids := orderEvents(100)
@@ -84,6 +85,7 @@ func TestRecordsWithoutEventIDAreNotOneEvent(t *testing.T) {
 // A handled event_id with another payload is not a duplicate. The event becomes a dead letter and is counted.
 func TestAKnownIDWithAnotherBodyIsDeadAndCounted(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t, 1)
 	consumer := s.name("projection")
 	seen := metrics.NewConsumerCollector()

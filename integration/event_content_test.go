@@ -48,6 +48,7 @@ func payloads(t *testing.T) map[string][]byte {
 
 func TestBytesAreChangedNowhere(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t, 2)
 	consumer := s.name("projection")
 	var mutex sync.Mutex
@@ -350,6 +351,7 @@ func TestTopicsThatKafkaDoesNotKnowAreRefusedWhereverOneIsGiven(t *testing.T) {
 // Consumer names and other user input are sent as parameters, so any text comes back unchanged.
 func TestWhatLooksLikeAStatementComesBackAsItIs(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t, 1)
 	for _, consumer := range hostile {
 		e := inbox.Event{Consumer: consumer, ID: "e", Delivery: event.Delivery{Topic: "t"}, HasDelivery: true, Payload: []byte("{}"), Headers: map[string]string{"a": consumer}}

@@ -31,6 +31,7 @@ import (
 // follow it in order.
 func TestAnEventThatFailsForLongDelaysOnlyItsKey(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t, 1)
 	consumer := s.name("projection")
 	var broken atomic.Bool
@@ -145,6 +146,7 @@ func TestReplayRunsOnlyWhatFailedAndAsItWas(t *testing.T) {
 // Six replicas, and an event that always fails: all of them together attempt it once in each interval.
 func TestReplicasDoNotMultiplyRetries(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	const replicas, rounds, interval = 6, 10, 200 * time.Millisecond
 	s := newSystem(t, replicas)
 	consumer := s.name("projection")

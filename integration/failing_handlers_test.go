@@ -54,6 +54,7 @@ func TestFailedAttemptsLeaveNothing(t *testing.T) {
 // Middleware of the user's own, outside and inside ours, changes neither the number of attempts nor what becomes of the event.
 func TestAlwaysFailingHandlerIsTriedFourTimesThenDeadLetteredOnce(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	for name, own := range map[string]bool{"as it comes": false, "with middleware of the user's own": true} {
 		t.Run(name, func(t *testing.T) {
 			s := newSystem(t, 1)

@@ -96,6 +96,7 @@ func requireAscending(t *testing.T, ids []string) {
 // topic has exactly the committed events, once each.
 func TestRandomWritersAreReadExactlyOnce(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t, 3)
 	s.db.SetMaxOpenConns(80)
 	f := s.relay(s.producer(kafka.PublisherConfig{}), quick())
@@ -133,6 +134,7 @@ func TestRandomWritersAreReadExactlyOnce(t *testing.T) {
 // Later events of a key never overtake an event that the broker or the client has refused.
 func TestEventThatIsTooLargeKeepsItsPlace(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	for name, refuse := range map[string]func(s *system, config *kafka.PublisherConfig) (mend func() *kafka.Publisher){
 		"for the topic": func(s *system, config *kafka.PublisherConfig) func() *kafka.Publisher {
 			s.limitTopic("2000")

@@ -148,6 +148,7 @@ func TestEventThatIsTooLargeIsPassedWhereThePolicySaysSo(t *testing.T) {
 // The broker takes the connection, says who it is, and refuses to write: nothing may be marked as sent.
 func TestRefusedProduceStaysPending(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t, 1)
 	broker := newProxy(t, s.brokers, func(key kmsg.Key, n int) verdict {
 		if key == kmsg.Produce && n == 0 {

@@ -47,6 +47,7 @@ var mayHold = map[string][]string{
 // The test causes every kind of failure at the lowest log level. It then searches logs, metrics and tables for the canary.
 func TestWhatEventsSayIsNeitherLoggedNorCountedNorInAnErrorColumn(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	for _, driver := range []string{"postgres", "pgx"} {
 		t.Run(driver, func(t *testing.T) { everythingFails(t, driver) })
 	}

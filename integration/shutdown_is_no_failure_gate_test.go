@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -68,6 +69,7 @@ func TestShutdownIsNoFailure(t *testing.T) {
 // and in order.
 func TestShutdownUnderLoadIsNoFailure(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	const restarts = 4
 	n := 400 * scale(t)
 	s := newSystem(t, 2)

@@ -129,6 +129,7 @@ func TestOneGenerationIsNotSpreadOverTwoNumbersOfPartitions(t *testing.T) {
 
 func TestConsumerBornAfterTheEventsMissesNone(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t, 3)
 	consumer := s.name("projection")
 	messages, ids := orderEvents(100)

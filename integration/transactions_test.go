@@ -41,6 +41,7 @@ func TestCommitPublishes(t *testing.T) {
 // commit it.
 func TestRollbackPublishesNothing(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t, 1)
 	require.ErrorIs(t, s.pay("7", errFailed), errFailed)
 	require.Zero(t, s.relayOnce())
@@ -155,6 +156,7 @@ func TestTransactionsOfOthersHoldUpNothing(t *testing.T) {
 
 func TestOrderOfTransactionIDsIsNotTheOrderOfCommits(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t, 3)
 	s.relay(s.producer(kafka.PublisherConfig{}), quick())
 	update := func(tx *sql.Tx, version int) {

@@ -98,6 +98,7 @@ func TestRecordsThatWereCompactedAreNotMissingButLostOnesAre(t *testing.T) {
 
 func TestALogThatWasLostIsFoundEventByEvent(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newShop(t, 1)
 	s.changes("o", 5, 2)
 	s.settled()

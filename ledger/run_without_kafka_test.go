@@ -22,11 +22,12 @@ var (
 
 func TestALossBehindTheCursorIsFoundAndRefilled(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newLogShop(t)
 	s.deliver("a", "b", "c", "d")
 	s.receive("mail", "a", "b", "c", "d")
 	s.moveCursor("mail", 4)
-	limited := testkit.Open(t, "postgres", testkit.As(t, s.dsn, migrations.Reconcile))
+	limited := testkit.Open(t, testkit.Driver(t), testkit.As(t, s.dsn, migrations.Reconcile))
 	l, err := ledger.New(limited, onTheLog, nil)
 	require.NoError(t, err)
 	next := func() ledger.Report {

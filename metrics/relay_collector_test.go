@@ -45,6 +45,7 @@ func TestLatencyIsByTheDatabasesClock(t *testing.T) {
 
 func TestRefusedEventsAndThoseBehindThemAreCounted(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	r := newRig(t)
 	r.set(func(_, id string) error {
 		if id == "bad" {

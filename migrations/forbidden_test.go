@@ -2,15 +2,14 @@ package migrations_test
 
 import (
 	"database/sql"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -36,6 +35,7 @@ type attempt struct {
 // Together they can do no more than each.
 func TestNoRoleChangesAnEventOrTheAudit(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	db, dsn := testkit.MigratedDatabase(t)
 	role := login(t, db, testkit.As(t, dsn, migrations.Purposes...))
 	for _, statement := range []string{
@@ -186,7 +186,7 @@ func TestGrantsForRolesThatGrantsDoNotBindAreRefused(t *testing.T) {
 // login connects as a role that has a schema of its own, so that it can make tables that refer to others.
 func login(t *testing.T, db *sql.DB, dsn string) *sql.DB {
 	t.Helper()
-	role := testkit.Open(t, "postgres", dsn)
+	role := testkit.Open(t, testkit.Driver(t), dsn)
 	testkit.Exec(t, db, "create schema authorization "+testkit.Scan[string](t, role, "select current_user"))
 	role.SetMaxOpenConns(1)
 	testkit.Exec(t, role, "set lock_timeout = '10s'")
@@ -288,8 +288,5 @@ func catalog(t *testing.T, db *sql.DB) (objects []object) {
 }
 
 func sqlState(err error) string {
-	if server := new(pq.Error); errors.As(err, &server) {
-		return string(server.Code)
-	}
-	return ""
+	return postgres.State(err)
 }

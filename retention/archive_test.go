@@ -97,6 +97,7 @@ func (r *rig) settled() {
 
 func TestWhatIsRestoredIsWhatWasArchivedAndIsNotSentAgain(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	r := newRig(t)
 	k := &kafka{got: map[string]int{}}
 	end := r.relay(k, r.db)

@@ -42,6 +42,7 @@ func TestPurgesStopOneWindowBeforeTheCursor(t *testing.T) {
 
 func TestRetentionDoesNotOvertakeANewCursor(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	r := newLogRig(t)
 	r.logged("a", 20*day)
 	r.reconciled()

@@ -101,6 +101,7 @@ func tryEveryFeature(t *testing.T, db *sql.DB, p *pipeline.Pipeline) {
 
 func TestTwoReadersAndRepeatedAppendsChangeNothing(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	db, dsn := newDatabase(t)
 	// Each lease ends at once, so the replicas keep taking the cursors from each other.
 	testkit.Exec(t, db, `create sequence takes;

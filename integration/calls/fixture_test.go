@@ -131,7 +131,7 @@ type process struct {
 }
 
 func (s *system) start(config handlers.ConsumerConfig, routes ...handlers.Route) *process {
-	p := &process{db: testkit.Open(s.t, "postgres", s.dsn), messages: make(chan *message.Message), log: watermill.NewCaptureLogger()}
+	p := &process{db: testkit.Open(s.t, testkit.Driver(s.t), s.dsn), messages: make(chan *message.Message), log: watermill.NewCaptureLogger()}
 	p.db.SetMaxOpenConns(2)
 	r, err := router.New(p.db, router.Config{
 		ConsumeOnly: true, ReplayInterval: 20 * time.Millisecond, CloseTimeout: s.closeTimeout,

@@ -20,6 +20,7 @@ const waiting = "millrace.inbox_suspect where process is null"
 
 func TestSecondDeliveryWaitsForTheCall(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newSystem(t)
 	p, entered, answers := slowProvider()
 	first := s.start(handlers.ConsumerConfig{}, p.route()).deliver("a1", "ann")

@@ -37,7 +37,8 @@ func sendsNoPhantom(t *testing.T, pair *testkit.Pair, db *sql.DB, config outbox.
 // With synchronous_commit=off, no other write of the relay waits for the standby.
 func TestTheBrokerGetsNoEventThatTheNewPrimaryLacks(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	pair := newPair(t)
 	dsn := testkit.As(t, pair.DSN, migrations.Relay) + "&synchronous_commit=off"
-	sendsNoPhantom(t, pair, testkit.Open(t, "pgx", dsn), outbox.SubscriberConfig{DirectURL: dsn}, insertOrder)
+	sendsNoPhantom(t, pair, testkit.Open(t, testkit.Driver(t), dsn), outbox.SubscriberConfig{DirectURL: dsn}, insertOrder)
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
-	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -29,9 +28,8 @@ const gaveWay = "cannot send, so it leaves its shard"
 
 func oneShard(t *testing.T) *sql.DB {
 	t.Helper()
-	db := testkit.Open(t, "pgx", testkit.DSN(t))
-	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: 1}))
-	return db
+	testkit.AsInReadme(t)
+	return testkit.Migrated(t)
 }
 
 func kafkaAt(t testing.TB, brokers ...string) *kafka.Publisher {

@@ -15,6 +15,7 @@ import (
 
 func TestOnlyACertainCopyIsDropped(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	s := newService(t, "kafka")
 	withID := func(id, payload string, more ...string) *kgo.Record {
 		return record(s.topic, "uuid", payload, append(more, event.IDKey, id)...)

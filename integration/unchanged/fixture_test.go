@@ -96,7 +96,7 @@ type replica struct {
 // replica returns a pipeline on a pool of its own, and a router without handlers.
 func (s *service) replica() *replica {
 	s.t.Helper()
-	r := &replica{db: testkit.Open(s.t, "postgres", s.dsn+"&application_name=service"), router: message.NewDefaultRouter(watermill.NopLogger{})}
+	r := &replica{db: testkit.Open(s.t, testkit.Driver(s.t), s.dsn+"&application_name=service"), router: message.NewDefaultRouter(watermill.NopLogger{})}
 	r.db.SetMaxIdleConns(8)
 	var err error
 	r.Pipeline, err = pipeline.New(r.db, s.config, s.log)

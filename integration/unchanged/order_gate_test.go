@@ -28,6 +28,7 @@ import (
 
 func TestOneShardKeepsTheOrderOfEachPartitionOnKafka(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	broker := testkit.StartKafka(t)
 	s := newOneShard(t, broker.Brokers())
 	s.publish()

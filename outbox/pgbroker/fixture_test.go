@@ -35,7 +35,7 @@ func newSystem(t *testing.T) system {
 }
 
 func (s system) broker(dsn string) (*pgbroker.Broker, *sql.DB) {
-	db := testkit.Open(s, "postgres", dsn)
+	db := testkit.Open(s, testkit.Driver(s), dsn)
 	b, err := pgbroker.New(db, pgbroker.Config{DirectURL: dsn}, nil)
 	require.NoError(s, err)
 	return b, db

@@ -39,6 +39,7 @@ func TestAnAppendWakesAnotherProcess(t *testing.T) {
 }
 
 func TestAnOpenTransactionStopsNothing(t *testing.T) {
+	testkit.AsInReadme(t)
 	s := newSystem(t)
 	r, open := s.read(billing), testkit.Begin(t, s.db)
 	s.write(open, "a1")
@@ -50,6 +51,7 @@ func TestAnOpenTransactionStopsNothing(t *testing.T) {
 }
 
 func TestAFailoverThatReusesNumbersLosesNothing(t *testing.T) {
+	testkit.AsInReadme(t)
 	s := newSystem(t)
 	readers := []reader{s.read(billing), s.read(pgbroker.SubscriberConfig{})}
 	s.send("a1")

@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-// Migrated works like DB, but the database has Millrace's tables in the schema "millrace".
+// Migrated works like DB, but the database has Millrace's tables in the schema "millrace". AsInReadme chooses shards and driver.
 func Migrated(t testing.TB) *sql.DB {
 	t.Helper()
 	db, _ := MigratedDatabase(t)
@@ -27,31 +27,39 @@ func Migrated(t testing.TB) *sql.DB {
 // MigratedDatabase works like Migrated and also returns the DSN, for code that opens its own connections.
 func MigratedDatabase(t testing.TB) (*sql.DB, string) {
 	t.Helper()
-	template, err := migratedTemplate()
+	ensure := defaultTemplate
+	if isAsInReadme(t) {
+		ensure = oneShardTemplate
+	}
+	template, err := ensure()
 	require.NoError(t, err, "PostgreSQL for tests")
 	dsn := copyOf(t, template)
-	return Open(t, "postgres", dsn), dsn
+	return Open(t, Driver(t), dsn), dsn
 }
 
-// migratedTemplate returns the name of the template for migrated databases.
-var migratedTemplate = sync.OnceValues(func() (string, error) {
-	server, err := serverDSN()
-	if err != nil {
-		return "", err
-	}
-	return ensureTemplate(server)
-})
+var defaultTemplate, oneShardTemplate = templateWith(migrations.Config{}), templateWith(migrations.Config{Shards: 1})
+
+// templateWith returns a function that returns the name of a template for migrated databases.
+func templateWith(config migrations.Config) func() (string, error) {
+	return sync.OnceValues(func() (string, error) {
+		server, err := serverDSN()
+		if err != nil {
+			return "", err
+		}
+		return ensureTemplate(server, config)
+	})
+}
 
 // templateName contains a hash of the migrations, so a changed migration gets another template.
-func templateName() (string, error) {
-	statements, err := migrations.SQL(migrations.Config{})
+func templateName(config migrations.Config) (string, error) {
+	statements, err := migrations.SQL(config)
 	return fmt.Sprintf("millrace-migrated-%x", sha256.Sum256([]byte(statements)))[:40], err
 }
 
 // ensureTemplate creates the template unless the server has it, and returns its name. So the migrations run once for each server. If several
 // processes create the template at the same time, the first to finish wins.
-func ensureTemplate(server string) (string, error) {
-	name, err := templateName()
+func ensureTemplate(server string, config migrations.Config) (string, error) {
+	name, err := templateName(config)
 	if err != nil {
 		return "", err
 	}
@@ -63,7 +71,7 @@ func ensureTemplate(server string) (string, error) {
 	if err := execute(server, "create database "+pq.QuoteIdentifier(draft)); err != nil {
 		return "", err
 	}
-	if err := migrate(server, draft); err != nil {
+	if err := migrate(server, draft, config); err != nil {
 		return "", err
 	}
 	renameErr := execute(server, fmt.Sprintf("alter database %s rename to %s", pq.QuoteIdentifier(draft), pq.QuoteIdentifier(name)))
@@ -80,7 +88,7 @@ func databaseExists(server, name string) (bool, error) {
 	return holds(server, "exists (select from pg_database where datname = $1)", name)
 }
 
-func migrate(server, name string) error {
+func migrate(server, name string, config migrations.Config) error {
 	dsn, err := url.Parse(server)
 	if err != nil {
 		return err
@@ -92,5 +100,5 @@ func migrate(server, name string) error {
 	defer db.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), statementTimeout)
 	defer cancel()
-	return migrations.Up(ctx, db, migrations.Config{})
+	return migrations.Up(ctx, db, config)
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/migrations"
 )
 
 // Each package's tests start a server. They copy its data from a seed in the user's cache, which has the migrated template already.
@@ -24,7 +26,7 @@ func copySeed(dir string) error {
 	if err != nil {
 		cache = os.TempDir()
 	}
-	template, err := templateName()
+	template, err := templateName(migrations.Config{})
 	if err != nil {
 		return err
 	}
@@ -45,7 +47,7 @@ func initialize(dir string) error {
 	if err != nil {
 		return err
 	}
-	_, err = ensureTemplate(server.DSN())
+	_, err = ensureTemplate(server.DSN(), migrations.Config{})
 	if err := errors.Join(err, cheapenLogin(server.DSN()), server.Stop()); err != nil {
 		return err
 	}
