@@ -270,7 +270,8 @@ var kinds = []string{
 // merge takes over the findings that are still open, leaves one open finding for each fault, and applies the explanations and
 // first-found times of earlier runs.
 func (r *run) merge(ctx context.Context, tx *sql.Tx, next proof) error {
-	// The statistics know only earlier runs, so the planner expects this one to have a single finding, and would nest its loops.
+	// The statistics know only earlier runs, so the planner expects this one to have a single finding, and would read all its
+	// findings for each row. So the rest of this transaction joins them by hashing, and looks none up in a correlated subquery.
 	if err := (postgres.Tx{Planning: postgres.NoNestedLoop}).Apply(ctx, tx); err != nil {
 		return err
 	}

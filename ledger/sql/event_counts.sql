@@ -71,7 +71,7 @@ select json_build_object(
                        and position > coalesce(($29::jsonb ->> sent_topic)::bigint, -1)
                        -- Its record is there, but has another payload.
                        and not exists (select from {{schema}}.ledger_finding f
-                                        where f.run_id = $2::uuid and f.kind = 'payload_mismatch' and f.event_id = e.event_id
+                                        where f.run_id = (select $2::uuid) and f.kind = 'payload_mismatch' and f.event_id = e.event_id
                                           and f.subject = concat_ws('/', e.sent_topic, e.partition, e."offset") offset 0)),
          'not_received', (select json_agg(json_build_object(
              'kind', 'not_received', 'subject', consumer || '/' || event_id, 'consumer', consumer, 'event_id', event_id, 'topic', sent_topic,

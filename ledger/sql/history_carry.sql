@@ -35,7 +35,7 @@ with unfound as materialized (
             when c.kind in ('no_intent', 'duplicate_operation') then c.source <> all($3::text[]) and c.committed_at >= coalesce($5::timestamptz, '-infinity')
             when c.kind in ('projection_behind', 'projection_ahead') then left(c.subject, -1 - length(c.aggregate_id)) <> all($4::text[])
              and exists (select from {{schema}}.outbox o where (o.aggregate_type, o.aggregate_id) = (c.aggregate_type, c.aggregate_id) offset 0) end)
-     and not exists (select from {{schema}}.ledger_finding f where f.run_id = $1::uuid and f.kind = c.kind and f.subject = c.subject offset 0)
+     and not exists (select from {{schema}}.ledger_finding f where f.run_id = $1::uuid and f.kind = c.kind and f.subject = c.subject)
 ), cleared as (
   update {{schema}}.ledger_history set cleared_by = $1::uuid where end_run is null and id = any(array(select id from unfound where put_right))
 )

@@ -5,5 +5,5 @@ select id, kind, subject, coalesce(event_id, ''), coalesce(operation_id, ''), co
        coalesce(peer, '')
   from {{schema}}.ledger_current c
  where kind = any($1::text[])
-   and not exists (select from {{schema}}.ledger_finding f where f.run_id = $2::uuid and f.kind = c.kind and f.subject = c.subject)
+   and not exists (select from {{schema}}.ledger_finding f where f.run_id = (select $2::uuid) and f.kind = c.kind and f.subject = c.subject)
  order by id

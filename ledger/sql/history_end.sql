@@ -22,7 +22,7 @@ with run as (
                      select concat_ws('/', kind, consumer, topic, kafka_partition) from fresh where kind in ('skipped', 'behind_log')) then 'changed'
               else 'repaired' end as outcome, f.state as next_state
     from {{schema}}.ledger_current c
-    left join lateral (select f.state from {{schema}}.ledger_finding f where f.run_id = $1::uuid and f.id = c.id offset 0) f on true
+    left join {{schema}}.ledger_finding f on f.run_id = $1::uuid and f.id = c.id
 ), ended as (
   update {{schema}}.ledger_history h set end_run = (select number from run), ended_at = {{schema}}.clock(), outcome = j.outcome
     from judged j

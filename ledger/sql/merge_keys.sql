@@ -3,7 +3,7 @@
 -- are never grouped.
 -- $1 run_id, $2 kinds, the one that stays open first.
 with keys as (
-  select f.id, array_position($2::text[], f.kind) as rank, f.kind, k.key, f.event_id, f.operation_id, f.source, f.aggregate_type, f.aggregate_id,
+  select f.id, array_position($2::text[], f.kind) as rank, f.kind, f.subject, k.key, f.event_id, f.operation_id, f.source, f.aggregate_type, f.aggregate_id,
          f.aggregate_version, f.topic, f.kafka_partition, f.kafka_offset, f.shard, f.position
     from {{schema}}.ledger_finding f
    cross join lateral (values
