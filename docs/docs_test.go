@@ -148,3 +148,22 @@ func TestEachGuaranteeHasATestWithTheSetUpOfTheReadme(t *testing.T) {
 		assert.True(t, named || strings.Contains(row, "TLS and logins"), "call testkit.AsInReadme in one of these tests: %s", row)
 	}
 }
+
+func TestTheGateSkipsOnlyLongTestsThatNoGuaranteeNames(t *testing.T) {
+	list, err := fs.ReadFile(repository, ".ci/long-tests")
+	require.NoError(t, err)
+	guarantees, sources := read(t, "guarantees.md")["docs/reference/guarantees.md"], read(t, "_test.go")
+	lines := regexp.MustCompile(`(?m)^([^#\s]+) (\S+)`).FindAllStringSubmatch(string(list), -1)
+	require.NotEmpty(t, lines)
+	for _, line := range lines {
+		folder, test := line[1], line[2]
+		var found []string
+		for name, text := range sources {
+			if strings.HasPrefix(text, "//go:build gate") && strings.Contains(text, "func "+test+"(") {
+				found = append(found, path.Dir(name))
+			}
+		}
+		assert.Equal(t, []string{folder}, found, "the folders in which %s has the tag gate", test)
+		assert.NotContains(t, guarantees, "`"+test+"`", "%s checks a guarantee", test)
+	}
+}

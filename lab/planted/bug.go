@@ -12,7 +12,7 @@ import (
 type bug struct {
 	name      string
 	what      string // happens with it
-	sample    bool   // the gate plants it
+	sample    bool   // ".ci/run extended" plants it
 	edits     []edit
 	scenarios []scenario // each of which catches it, the cheapest first
 	outside   labRun     // in which it shows from outside; nil if there is none

@@ -2,7 +2,7 @@
 // each bug.
 //
 //	go run ./lab/planted                  # all of them
-//	go run ./lab/planted -only sample     # those that .ci/run plants for each change
+//	go run ./lab/planted -only sample     # those that .ci/run extended plants
 //	go run ./lab/planted -list            # what there is
 //	go run ./lab/planted -run inbox -v    # those whose name has "inbox" in it, with what the scenarios print
 //	go run ./lab/planted -control         # each scenario without its bug, too, where it must find nothing

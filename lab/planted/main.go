@@ -45,7 +45,7 @@ func (o options) selects(b bug) bool {
 
 func main() {
 	run := flag.String("run", "", "only the bugs whose name matches this regular expression")
-	only := flag.String("only", "", "sample: the bugs that the gate plants; rest: the others")
+	only := flag.String("only", "", "sample: the bugs that .ci/run extended plants; rest: the others")
 	list := flag.Bool("list", false, "list the bugs and what catches them")
 	every := flag.Bool("every", false, "run every scenario of a bug, and not only until one catches it")
 	control := flag.Bool("control", false, "run each scenario without the bug first, where it must find nothing")
