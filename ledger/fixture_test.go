@@ -339,3 +339,10 @@ func (s *shop) getsRoute(consumer string) {
 	s.exec(`insert into millrace.inbox_process (consumer, topic, process, name, types, others)
 		values ($1, $2, gen_random_uuid(), 'test', '{paid}', false)`, consumer, s.topic)
 }
+
+func (s *shop) incremental(config ledger.Config) ledger.Report {
+	s.t.Helper()
+	report, err := s.ledger(config).RunIncremental(s.t.Context())
+	require.NoError(s.t, err)
+	return report
+}

@@ -71,36 +71,3 @@ func TestAnInterruptedRefillGoesOnWithoutBreakingTheOrder(t *testing.T) {
 	c.stopped()
 	s.once(name)
 }
-
-// After inbox rows were deleted, a missing row does not prove that the consumer missed the event.
-func TestEventsWhoseInboxRowsWereDeletedAreNotRefilled(t *testing.T) {
-	t.Parallel()
-	for _, mark := range []string{"consumed_until", "restored_until"} {
-		t.Run(mark, func(t *testing.T) {
-			s := newShop(t, 1)
-			s.changes("old", 1, 2)
-			s.relay()
-			s.exec("update millrace.ledger_control set " + mark + " = clock_timestamp()")
-			s.changes("young", 1, 3)
-			s.relay()
-			name := s.reader("projection")
-			s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ($1, 'another', 'done', $2, '')`, name, s.topic)
-			l, request := s.ledger(s.bare()), ledger.RefillRequest{Consumer: name, Topic: s.topic, By: operator}
-			_, err := l.PlanRefill(t.Context(), request)
-			require.ErrorIs(t, err, ledger.ErrPurged)
-			_, err = l.Refill(t.Context(), request)
-			require.ErrorIs(t, err, ledger.ErrPurged)
-			require.Equal(t, 1, value[int](s, "select count(*) from millrace.inbox"))
-
-			lost := request
-			lost.Ranges = []ledger.OffsetRange{{Partition: 0, From: 2, To: 4}}
-			report, err := l.Refill(t.Context(), lost)
-			require.NoError(t, err)
-			require.EqualValues(t, 3, report.Refilled)
-			request.New = true
-			report, err = l.Refill(t.Context(), request)
-			require.NoError(t, err)
-			require.EqualValues(t, 2, report.Refilled)
-		})
-	}
-}

@@ -217,12 +217,6 @@ func TestAnExplainedGapIsNotFoundAgainFromTheConsumersStart(t *testing.T) {
 	require.Empty(t, found(s.run(all)))
 }
 
-// A finding stays until its fault is fixed, regardless of the rows that retention has deleted since.
-
-func kept() retention.Config {
-	return retention.Config{Outbox: retention.Forever, Findings: retention.Forever}
-}
-
 // forge writes an event and a receipt for it, without sending the event.
 func (s *shop) forge(order string) {
 	s.t.Helper()
@@ -336,19 +330,6 @@ func TestAnExplainedMismatchHidesNoLossOfTheSameEvent(t *testing.T) {
 	s.wipe(func(r *kgo.Record) bool { return string(r.Value) != "another body" }) // the log's end is lost
 	require.False(t, s.run(s.config()).Balanced)
 	require.EqualValues(t, 1, s.repair(s.config(), ledger.RepairRequest{}).Sent)
-}
-
-func TestARefillRepeatsNoEffectOfAnEventThatWasSentLate(t *testing.T) {
-	t.Parallel()
-	s := newShop(t, 1)
-	s.changes("o", 1, 1)
-	s.settled()
-	s.aged(20)
-	s.exec("update millrace.outbox_receipt_batch set sent_at = sent_at + interval '10 days'")
-	s.clean(kept())
-	report, err := s.ledger(s.bare()).Refill(t.Context(), ledger.RefillRequest{Consumer: "projector", Topic: s.topic, By: operator})
-	require.NoError(t, err)
-	require.Zero(t, report.Refilled)
 }
 
 // A topic was lost, and a script rewrote some events in another format. They occupy the offsets of other events, which are still missing.

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/retention"
 )
 
 // leave stops a consumer after 4 events and writes 4 more. A run then finds nothing, because the topic still has these
@@ -59,4 +60,23 @@ func TestWhatATopicDeletedBeforeAConsumerHadReadItIsNamedUntilItIsRefilled(t *te
 	report = s.run(config)
 	require.Empty(t, found(report))
 	require.True(t, report.Balanced)
+}
+
+// A finding stays until its fault is fixed, regardless of the rows that retention has deleted since.
+
+func kept() retention.Config {
+	return retention.Config{Outbox: retention.Forever, Findings: retention.Forever}
+}
+
+func TestARefillRepeatsNoEffectOfAnEventThatWasSentLate(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	s.changes("o", 1, 1)
+	s.settled()
+	s.aged(20)
+	s.exec("update millrace.outbox_receipt_batch set sent_at = sent_at + interval '10 days'")
+	s.clean(kept())
+	report, err := s.ledger(s.bare()).Refill(t.Context(), ledger.RefillRequest{Consumer: "projector", Topic: s.topic, By: operator})
+	require.NoError(t, err)
+	require.Zero(t, report.Refilled)
 }

@@ -381,13 +381,6 @@ func provenShop(t *testing.T, config func(*shop) ledger.Config) (*shop, ledger.C
 	return s, c
 }
 
-func (s *shop) incremental(config ledger.Config) ledger.Report {
-	s.t.Helper()
-	report, err := s.ledger(config).RunIncremental(s.t.Context())
-	require.NoError(s.t, err)
-	return report
-}
-
 // continued makes a run that must not read everything.
 func (s *shop) continued(config ledger.Config) ledger.Report {
 	s.t.Helper()

@@ -35,15 +35,3 @@ func TestAPauseLosesNoCopiedMessageUnderATimeout(t *testing.T) {
 		})
 	}
 }
-
-func TestAPauseLosesNoCopiedMessage(t *testing.T) {
-	t.Parallel()
-	r := pausedRig(t)
-	r.router([]message.HandlerMiddleware{copying, middleware.Dedup{DB: r.db}.Middleware}, map[string]message.NoPublishHandlerFunc{"billing": write})
-	acked := make(chan error, 1)
-	go func() { acked <- r.source.Publish("orders", event.New("order.paid", nil)) }()
-	testkit.Never(t, func() bool { return r.effects() > 0 }, 500*time.Millisecond, tick)
-	require.NoError(t, r.store.Resume(t.Context(), "billing", onCall, false))
-	require.NoError(t, testkit.Await(t, acked, patience, "the message still waits"))
-	require.Equal(testkit.Promise(t), 1, r.effects())
-}

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
@@ -394,4 +395,37 @@ func TestAHandlerGetsTheUUIDThatMiddlewareInFrontSetsWithThePayload(t *testing.T
 	}), m.p.Middleware)
 	m.write("a")
 	require.Equal(t, "inner", testkit.Receive(t, handled))
+}
+
+func TestMiddlewareInFrontSeesNoErrorOfAMovedHandler(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		between func(*message.Message) *message.Message
+		ack     bool
+	}{
+		"the original":          {between: func(msg *message.Message) *message.Message { return msg }},
+		"a copy":                {between: (*message.Message).CopyWithContext},
+		"the handler has acked": {between: func(msg *message.Message) *message.Message { return msg }, ack: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := newTeamOn(t, testkit.Migrated(t), pipeline.Config{Broker: pipeline.Postgres, Retry: middleware.Retry{MaxRetries: middleware.NoRetries}})
+			front, poisoned := inFront(t)
+			var attempts atomic.Int32
+			m.run(func(msg *message.Message) error {
+				if tt.ack {
+					msg.Ack()
+				}
+				if attempts.Add(1) <= 3 {
+					return inbox.ErrInfrastructure
+				}
+				return nil
+			}, append(front, passing(tt.between), m.p.Middleware)...)
+			m.write("a", "b")
+			m.await(m.rows, "b done")
+			require.Equal(testkit.Promise(t), "a done, b done", m.rows())
+			require.Zero(t, poisoned.Load())
+			require.Contains(t, m.errors(), inbox.ErrInfrastructure.Error())
+		})
+	}
 }

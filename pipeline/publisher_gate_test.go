@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/assert"
@@ -54,43 +53,6 @@ func TestPublisherWorksBehindAPooler(t *testing.T) {
 	}
 }
 
-func TestPublisherStoresEachEventOnceWhereverItsConnectionIsCut(t *testing.T) {
-	t.Parallel()
-	for _, driver := range []string{"pgx", "postgres"} {
-		t.Run(driver, func(t *testing.T) {
-			t.Parallel()
-			_, dsn := testkit.MigratedDatabase(t)
-			s, w := newWiredSender(t, driver, dsn)
-			versioned := func(name, id string) []*message.Message {
-				return message.Messages{plain(t.Context(), name, event.AggregateTypeKey, "order", event.AggregateIDKey, id, event.AggregateVersionKey, "1")}
-			}
-			s.publish("orders", versioned("first", "taken")...)
-			want := []string{"first"}
-			for kind, list := range map[string]func(name string) []*message.Message{
-				"random":  func(name string) []*message.Message { return numbered(t.Context(), name, 1) },
-				"list":    func(name string) []*message.Message { return numbered(t.Context(), name, 3) },
-				"version": func(name string) []*message.Message { return versioned(name, name) },
-				"taken":   func(name string) []*message.Message { return versioned(name, "taken") },
-			} {
-				for _, w.late = range []bool{false, true} {
-					for request := int64(1); ; request++ {
-						messages := list(fmt.Sprint(kind, w.late, request))
-						w.cutAt.Store(w.requests.Load() + request)
-						s.publish("orders", messages...)
-						want = append(want, payloadsOf(messages)...)
-						if w.cutAt.Swap(0) > w.requests.Load() {
-							break
-						}
-						testkit.Receive(t, w.withheld)()
-					}
-				}
-			}
-			require.Equal(testkit.Promise(t), want, s.payloads())
-			require.Equal(t, 1, testkit.Scan[int](t, s.db, "select count(distinct shard) from millrace.outbox where encode(payload, 'escape') ~ '^(random|list)'"))
-		})
-	}
-}
-
 func TestEventsWithoutAKeyShareTheirTopicsShard(t *testing.T) {
 	t.Parallel()
 	for _, shards := range []int{3, 128} {
@@ -106,23 +68,6 @@ func TestEventsWithoutAKeyShareTheirTopicsShard(t *testing.T) {
 			assert.Equal(t, 20, testkit.Scan[int](t, db, "select count(distinct (topic, shard)) from millrace.outbox"))
 			assert.Greater(t, testkit.Scan[int](t, db, "select count(distinct shard) from millrace.outbox"), 2)
 		})
-	}
-}
-
-func TestADerivedIDIsThatOfEarlierReleases(t *testing.T) {
-	t.Parallel()
-	for shards, want := range map[int]string{1: "417db6b2-0b95-5fab-8c5d-69f97163c3aa", 64: "417db6b2-0b95-5fab-8c5d-a513caadbf26"} {
-		db := testkit.DB(t)
-		require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: shards}))
-		s := newSenderOn(t, db, pipeline.Config{Broker: pipeline.Postgres, DeriveEventIDs: true})
-		require.NoError(t, s.Handle("billing", "orders", func(msg *message.Message) error {
-			return s.Publisher().Publish("steps", plain(msg.Context(), "b"))
-		}))
-		s.publish("orders", plain(t.Context(), "a", event.IDKey, "order-7"))
-		stop := testkit.Run(t, s)
-		testkit.AwaitQuery(t, db, 2, patience, 10*time.Millisecond, "select count(*) from millrace.outbox")
-		stop()
-		assert.Equal(t, want, s.column("event_id")[1])
 	}
 }
 

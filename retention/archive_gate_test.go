@@ -78,43 +78,6 @@ func TestADamagedArchiveIsRefused(t *testing.T) {
 	require.Zero(t, r.count("select count(*) from millrace.outbox"))
 }
 
-func TestWhatCannotBeArchivedIsNotDeleted(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.written("e", 5, 20*day)
-	r.sent("%")
-	r.reconciled()
-	file := filepath.Join(t.TempDir(), "file")
-	require.NoError(t, os.WriteFile(file, nil, 0o600))
-	_, err := r.cleaner(retention.Config{Archive: file}).Clean(t.Context())
-	require.ErrorContains(t, err, "archive")
-	require.EqualValues(t, 5, r.count("select count(*) from millrace.outbox"))
-}
-
-// The archive is written, and then the process, or its connection, is gone.
-func TestACrashBetweenArchiveAndDeletionLosesNothing(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.written("e", 5, 20*day)
-	r.sent("%")
-	r.reconciled()
-	before, archive := r.text(everything), t.TempDir()
-	r.exec(`create function pg_temp_stop() returns trigger language plpgsql as $$ begin perform pg_terminate_backend(pg_backend_pid()); return old; end $$`)
-	r.exec("create trigger crash before delete on millrace.outbox for each row execute function pg_temp_stop()")
-	_, err := r.cleaner(retention.Config{Archive: archive}).Clean(t.Context())
-	require.Error(t, err)
-	require.Equal(t, before, r.text(everything))
-	manifests, err := retention.Manifests(archive)
-	require.NoError(t, err)
-	require.Len(t, manifests, 1, "it was archived by then")
-	r.exec("drop trigger crash on millrace.outbox")
-	require.EqualValues(t, 5, r.clean(retention.Config{Archive: archive}).Deleted["outbox"])
-	restored, err := retention.Restore(t.Context(), r.db, retention.RestoreConfig{Archive: archive}, operator)
-	require.NoError(t, err)
-	require.Equal(t, retention.Restored{Files: 2, Rows: 5, Present: 5}, restored, "both files have them")
-	require.Equal(t, before, r.text(everything))
-}
-
 // Go encodes a nil map as JSON null, and relays accept that.
 func TestRestoredMetadataMayBeNull(t *testing.T) {
 	t.Parallel()

@@ -155,3 +155,30 @@ func TestPurgeDeletesOnlyWhatTookEffectLongAgo(t *testing.T) {
 		require.ErrorContains(t, err, field)
 	}
 }
+
+func TestARowStaysWhileItsCopyMayBeUnread(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.row("older than any copy", "done", 17*day, 1)
+	r.row("read", "done", 15*day, 2)
+	r.row("refilled", "done", 15*day, nil)
+	since, failure := time.Now().Add(-2*day), errors.New("the broker is away")
+	config := retention.Config{
+		Committed:   func(context.Context, string, string) (map[int32]int64, error) { return map[int32]int64{3: 5}, nil },
+		UnreadSince: func(context.Context, string, map[int32]int64) (time.Time, error) { return since, failure },
+	}
+	result, err := r.cleaner(config).Clean(t.Context())
+	require.ErrorIs(t, err, failure)
+	require.Zero(t, result.Rows())
+
+	failure = nil
+	result = r.clean(config)
+	require.Equal(t, []int64{1, 2}, []int64{result.Deleted["inbox"], result.Kept[retention.KeptNotCommitted]})
+	for override, rows := range map[bool]int64{false: 0, true: 2} {
+		purged, err := r.cleaner(config).PurgeInbox(t.Context(), retention.PurgeConfig{OlderThan: 14 * day, Override: override, DryRun: true}, operator)
+		require.NoError(t, err)
+		require.Equal(t, rows, purged.Rows)
+	}
+	since = time.Time{}
+	require.EqualValues(t, 2, r.clean(config).Deleted["inbox"])
+}

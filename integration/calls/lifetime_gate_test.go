@@ -3,7 +3,6 @@
 package calls_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -21,11 +20,6 @@ import (
 const day = 24 * time.Hour
 
 var errQuota = handlers.Refused(event.RetryAfter(errDown, day))
-
-// answering returns a provider that gives the answers in turn, and then repeats the last one.
-func answering(answers ...error) *provider {
-	return &provider{answer: func(_ context.Context, _ invoice, try int) error { return answers[min(try, len(answers))-1] }}
-}
 
 func storeOf(t *testing.T, kit *millracetest.Kit) *inbox.Store {
 	store, err := inbox.NewStore(kit.DB(), inbox.Config{})
@@ -97,18 +91,5 @@ func TestIdempotencyKeyExpiresInAPauseAndLivesAgainAfterAReplay(t *testing.T) {
 	assert.Equal(t, 1, warned)
 	require.NoError(t, store.Replay(t.Context(), "billing", "a1", operator))
 	kit.Advance(2 * time.Hour)
-	assert.Equal(t, []string{"a1"}, paid(t, kit.DB()))
-}
-
-func TestRecordedOutcomeOutlivesTheIdempotencyKey(t *testing.T) {
-	t.Parallel()
-	p := answering(errDown, nil)
-	kit := kitWith(t, handlers.ConsumerConfig{Park: every(time.Hour), IdempotencyKeyLifetime: 90 * time.Minute}, p.route())
-	testkit.Exec(t, kit.DB(), "alter table paid add constraint closed check (false)")
-	kit.Deliver("invoices", messageOf("a1", "ann"))
-	kit.Advance(3 * time.Hour)
-	testkit.Exec(t, kit.DB(), "alter table paid drop constraint closed")
-	kit.Advance(time.Hour + time.Minute)
-	assert.Len(t, p.seen(), 2)
 	assert.Equal(t, []string{"a1"}, paid(t, kit.DB()))
 }

@@ -1,9 +1,12 @@
 package unchanged_test
 
 import (
+	"errors"
 	"strings"
+	"sync"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	wmiddleware "github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -11,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
 )
 
 func TestOnlyACertainCopyIsDropped(t *testing.T) {
@@ -90,4 +94,37 @@ func TestACopyFromDebeziumIsDropped(t *testing.T) {
 	s.start(handlers.ConsumerConfig{DebeziumRouter: true}, nil)
 	s.eventually("the last record runs", func() bool { return s.runsOf("18") > 0 })
 	require.Equal(testkit.Promise(t), []string{"17", "18"}, s.seen())
+}
+
+// Both handlers have asked the inbox before either event has a row.
+func TestOneIDOnTwoTopicsAtTheSameTime(t *testing.T) {
+	t.Parallel()
+	for name, fails := range map[string]bool{"both succeed": false, "one is parked": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, sms := newService(t, "kafka"), testkit.Topic(t, 1)
+			own := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 3, MinDelay: tick}, Retry: &middleware.Retry{MaxRetries: middleware.NoRetries}}
+			holdMail, mailRuns, releaseMail := holdAt(t, "text")
+			holdSMS, smsRuns, releaseSMS := holdAt(t, "text")
+			var once sync.Once
+			r := s.replica()
+			s.handle(r, s.topic, own, holdMail)
+			s.handle(r, sms, own, func(msg *message.Message) error {
+				err := holdSMS(msg)
+				if fails {
+					once.Do(func() { err = errors.New("not yet") })
+				}
+				return err
+			})
+			s.run(r)
+			testkit.Produce(t, record(s.topic, "1", "text", event.IDKey, "1"), record(sms, "1", "text", event.IDKey, "1"))
+			await(t, mailRuns, "the mail's handler runs")
+			await(t, smsRuns, "the other handler runs")
+			releaseMail()
+			s.awaitRows("done", 1)
+			releaseSMS()
+			s.awaitRows("done", 2)
+			require.Len(testkit.Promise(t), s.seen(), map[bool]int{false: 2, true: 3}[fails])
+		})
+	}
 }

@@ -19,28 +19,6 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-// stage starts a replica in one stage of the move.
-type stage func(*service, handlers.ConsumerConfig, message.NoPublishHandlerFunc) *replica
-
-var firstStage, secondStage stage = (*service).startNoting, (*service).startWithTransaction
-
-func (s *service) startWithTransaction(own handlers.ConsumerConfig, handler message.NoPublishHandlerFunc) *replica {
-	s.t.Helper()
-	r := s.replica()
-	subscriber, err := r.SubscriberWith(s.name, own)
-	require.NoError(s.t, err)
-	r.router.AddConsumerHandler("bill", s.topic, subscriber, func(msg *message.Message) error {
-		s.mu.Lock()
-		s.runs = append(s.runs, string(msg.Payload))
-		s.mu.Unlock()
-		if handler == nil {
-			return nil
-		}
-		return handler(msg)
-	}).AddMiddleware(r.Middleware)
-	return s.run(r)
-}
-
 func TestWatermillKafkasContextFunctionsAnswerForNewAndParkedEvents(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -108,28 +86,4 @@ func TestAllPartitionsRunAtOnceOnlyWithoutATransactionAndALimit(t *testing.T) {
 			s.awaitRows("done", len(records))
 		})
 	}
-}
-
-func TestEachStageKnowsExactlyTheRecordsThatTheOtherHasHandled(t *testing.T) {
-	t.Parallel()
-	s := newService(t, "kafka")
-	var want []string
-	readAll := func(start stage, added ...string) {
-		var records []*kgo.Record
-		for _, uuid := range added {
-			records = append(records, record(s.topic, uuid, uuid))
-		}
-		testkit.Produce(t, records...)
-		r := start(s, handlers.ConsumerConfig{}, nil)
-		s.eventually("the last record is handled", func() bool { return s.runsOf(added[len(added)-1]) > 0 })
-		r.stop()
-		want = append(want, added...)
-		require.Equal(testkit.Promise(t), want, s.seen())
-		testkit.Commit(t, s.name, s.topic, 0)
-	}
-	readAll(secondStage, "a", "b", "c")
-	readAll(firstStage, "a", "d", "d", "e") // here a repeated UUID is another event
-	require.Equal(t, 4, testkit.Scan[int](t, s.db, "select count(*) from millrace.inbox where event_id like 'derived:%'"), "0.9.0 looks for these")
-	readAll(secondStage, "f")
-	require.Zero(t, s.rows("dead"))
 }

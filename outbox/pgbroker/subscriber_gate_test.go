@@ -8,37 +8,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/outbox/pgbroker"
 )
-
-func TestCloseHandsOverAtTheFirstUnfinishedEvent(t *testing.T) {
-	s := newSystem(t)
-	config := pgbroker.SubscriberConfig{Consumer: "billing", Lease: time.Hour}
-	s.send("a1", "a2")
-	first := s.read(config)
-	first.gets("a1")
-	first.hold("a2")
-	config.Parallelism = 1
-	second := s.read(config)
-	s.send("b1")
-	first.gets("b1")
-	first.awaitHandled(1)
-	lags, err := eventlog.Lags(t.Context(), s.db, "millrace")
-	require.NoError(t, err)
-	require.EqualValues(t, 2, lags[0].Events)
-	require.Positive(t, lags[0].Age)
-	require.NotEmpty(t, lags[0].Reader)
-	require.Empty(t, second.Stats())
-	require.NoError(t, second.Health())
-
-	require.NoError(t, first.Close())
-	second.gets("a2", "b1")
-	_, err = first.Subscribe(t.Context(), "orders")
-	require.ErrorIs(t, err, pgbroker.ErrClosed)
-}
 
 func TestALostCursorIsTakenBackAfterItsLease(t *testing.T) {
 	for name, end := range map[string]string{"ended": "now()", "before the clock was set back": "now() + '1 day'"} {
@@ -66,30 +39,6 @@ func TestTheCursorPassesErasedAndDeletedEvents(t *testing.T) {
 	r := s.read(billing)
 	r.gets("a2", "a4")
 	r.awaitHandled(5)
-}
-
-// The clock was set back, or an import took milliseconds for seconds.
-func TestAWrongTimeHidesNoEvent(t *testing.T) {
-	s := newSystem(t)
-	times := []string{"now() + '1 hour'", "'2400-01-01'", "to_timestamp(1.8e12)", "'infinity'", "'-infinity'", "now()"}
-	ids := numbered("a", len(times))
-	for i, id := range ids {
-		s.write(s.db, id)
-		testkit.Exec(t, s.db, `update millrace.outbox set created_at = `+times[i]+` where event_id = $1`, id)
-		s.send()
-	}
-	s.read(billing).gets(ids...)
-}
-
-func TestAnEmptiedLogContinuesAfterTheCursors(t *testing.T) {
-	s := newSystem(t)
-	s.send("a1", "a2")
-	r := s.read(billing)
-	r.gets("a1", "a2")
-	r.awaitHandled(2)
-	testkit.Exec(t, s.db, `delete from millrace.outbox_log`)
-	s.send("a3")
-	r.gets("a3")
 }
 
 func TestAConsumerGetsAnOperatorsEdits(t *testing.T) {

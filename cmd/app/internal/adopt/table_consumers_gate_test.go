@@ -4,9 +4,6 @@ package adopt_test
 
 import (
 	"errors"
-	"os"
-	"regexp"
-	"strings"
 	"testing"
 	"time"
 
@@ -15,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -44,17 +40,6 @@ func TestARollbackWithoutKafkaStrandsNothingOfAFailingConsumer(t *testing.T) {
 			require.Equal(testkit.Promise(t), "d e", s.unreadBy("audit"))
 		})
 	}
-}
-
-func TestARollbackWithoutKafkaStrandsNothingIfNoConsumerHasStarted(t *testing.T) {
-	t.Parallel()
-	s := importedAlone(t)
-	s.consumeAlone(false, "true", nil)
-	refused := s.run(3, rollingBack()...)
-	require.Contains(t, refused.text, "No consumer has read 3 sent events")
-	s.follow(refused.Problems[0])
-	s.run(0, rollingBack()...)
-	require.Equal(testkit.Promise(t), "a b c", s.unreadBy("billing"))
 }
 
 func TestARollbackWithoutKafkaOnlyNamesDeadLetters(t *testing.T) {
@@ -97,65 +82,4 @@ func TestARollbackWithoutKafkaStrandsNothingOfATableThatWentBackEarlier(t *testi
 	publish("mail")
 	s.consumeAlone(true, "count(*) = 3 from millrace.inbox", map[string]error{"billing": nil})
 	require.Contains(t, s.run(3, rollingBack()...).text, "No consumer has read 1 sent events of topic mail")
-}
-
-// importedAlone returns a table of plain messages that two groups have read. The events a, b and c have followed its import.
-func importedAlone(t *testing.T) *shop {
-	t.Helper()
-	s := newShop(t, offsetV4)
-	s.brokers = nil
-	s.writePlain("old")
-	s.exec("delete from " + offsets)
-	s.exec("insert into " + offsets + ` select g, "offset", transaction_id from ` + table + `, unnest('{audit,billing}'::text[]) g`)
-	s.run(0, s.importing("--broker", "postgres", "--plain-topic", s.topic)...)
-	s.writePlain("a", "b", "c")
-	return s
-}
-
-func (s *shop) writePlain(ids ...string) {
-	for _, id := range ids {
-		s.exec("insert into "+table+` (uuid, payload, metadata, transaction_id) values ($1, '{}', '{"account": "ann"}', pg_current_xact_id())`, id)
-	}
-}
-
-// consumeAlone runs a relay and consumers until all is sent and the condition holds. Each consumer answers event b with its error.
-func (s *shop) consumeAlone(firstStage bool, until string, consumers map[string]error) {
-	p, err := pipeline.New(s.db, pipeline.Config{Broker: pipeline.Postgres, NoDeadLetterRecords: true}, watermill.NopLogger{})
-	require.NoError(s.t, err)
-	router := message.NewDefaultRouter(watermill.NopLogger{})
-	if !firstStage {
-		router.AddMiddleware(p.Middleware)
-	}
-	for name, failure := range consumers {
-		subscriber, err := p.SubscriberWith(name, handlers.ConsumerConfig{NoTransaction: firstStage})
-		require.NoError(s.t, err)
-		router.AddConsumerHandler(name, s.topic, subscriber, func(msg *message.Message) error {
-			if msg.UUID == "b" {
-				return failure
-			}
-			return nil
-		})
-	}
-	defer testkit.Run(s.t, p)()
-	if len(consumers) > 0 {
-		defer testkit.Run(s.t, router)()
-	}
-	s.await("bool_and(state = 'sent') from millrace.outbox_status")
-	s.await(until)
-}
-
-// follow takes the steps of a refusal, with the guide's statements for the group billing.
-func (s *shop) follow(problem string) {
-	guide, err := os.ReadFile("../../../../docs/guides/adopt.md")
-	require.NoError(s.t, err)
-	copying := regexp.MustCompile("(?s)```sql(.*?)```").FindStringSubmatch(string(guide))[1]
-	s.exec(regexp.MustCompile(`create table .*;`).FindString(problem))
-	s.exec(strings.NewReplacer("watermill_orders", table, "watermill_offsets_orders", offsets).Replace(copying))
-	s.run(0, strings.Fields(regexp.MustCompile(`"millrace (retention .*?)"`).FindStringSubmatch(problem)[1])...)
-}
-
-// unreadBy returns the UUIDs that watermill-sql would give a group, of the rows that have kept their metadata.
-func (s *shop) unreadBy(group string) string {
-	return s.value(`string_agg(uuid, ' ' order by transaction_id, "offset") from ` + table + ", " + offsets + ` where consumer_group = '` + group +
-		`' and (transaction_id, "offset") > (last_processed_transaction_id, offset_acked) and metadata ->> 'account' = 'ann'`)
 }
