@@ -38,15 +38,18 @@ func (s *session) compareClusters(ctx context.Context, ask transport.AskCluster)
 			own, asked = s.renewCluster(ctx, ask, own), time.Now()
 		}
 		var err error
-		differs := func(r tables.RelayEntry) bool {
-			return r.ID != s.register.RelayID && r.ClusterID != "" && r.ClusterID != own
-		}
-		if n := slices.IndexFunc(live, differs); n >= 0 && own != "" {
+		differs := func(r tables.RelayEntry) bool { return r.ID != s.register.RelayID && otherCluster(own, r) }
+		if n := slices.IndexFunc(live, differs); n >= 0 {
 			err = fmt.Errorf("this relay has cluster %q, and relay %q has %q, but each event reaches only one: unless you are moving to another "+
 				"cluster, correct the brokers' address, or give each cluster its own Schema", own, live[n].Name, live[n].ClusterID)
 		}
 		s.sub.outages.clusters.Note(s.sub.logger, clustersDiffer, err)
 	}
+}
+
+// otherCluster reports whether both clusters are known, and differ.
+func otherCluster(own string, r tables.RelayEntry) bool {
+	return own != "" && r.ClusterID != "" && r.ClusterID != own
 }
 
 // renewCluster returns the id of this relay's cluster, and stores it unless it equals stored. After a failure, it returns stored.

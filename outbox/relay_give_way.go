@@ -1,10 +1,12 @@
 package outbox
 
 // A relay cannot tell its own broken network from an outage of the broker. So if it can send nothing while another relay has no shard,
-// it ends its session, and that relay gets the shard. Its next session ranks last. If the broker is down for all, the relays take turns.
+// it ends its session, and the idle relay gets the shard. The failing relay then registers again, and ranks last.
+// If the broker is down for all, the relays try one after the other. A relay's time to try is its turn.
 
 import (
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -12,21 +14,35 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
 
 // longestTurn limits how long a relay tries before it gives way. Its first turn lasts maxSilence. Each further turn without an answer
 // lasts twice as long, so that a long outage fills no log.
 const longestTurn = 2 * time.Minute
 
+// forgetTurns is the age of a session from which the turns of earlier sessions belong to another outage.
+const forgetTurns = 10 * time.Minute
+
 var errGaveWay = errors.New("the relay has given its shard to another")
 
 // turn tracks for how long a session has been unable to send.
 type turn struct {
 	answered atomic.Bool // since the last step, the broker has acknowledged or refused an event
-	spare    bool        // another relay has no shard
+	spare    bool        // see hasSpare
 
 	since  time.Time // the last answer, or the first of the failures in a row, whichever is later
 	failed time.Time // the last failure
+}
+
+// hasSpare reports whether an idle relay would get this relay's shard. It returns false if that relay has another Kafka cluster,
+// because an outage must not send the events elsewhere.
+func hasSpare(c tables.Census, relayID string) bool {
+	live := c.Live()
+	if len(live) <= c.Shards {
+		return false
+	}
+	return !slices.ContainsFunc(live, func(r tables.RelayEntry) bool { return r.ID == relayID && otherCluster(r.ClusterID, live[c.Shards]) })
 }
 
 // noteAnswers restarts the turn if the broker has answered. It does not wait for the end of a batch, which can take long.
@@ -47,6 +63,9 @@ func (s *session) cannotSend(began time.Time, err error) {
 	t := &s.turn
 	if began.Sub(t.failed) > s.sub.outages.memory && began.After(t.since) {
 		t.since = began
+	}
+	if t.since.Sub(s.began) > forgetTurns {
+		s.sub.failedTurns.Store(0)
 	}
 	t.failed = time.Now()
 	lasted := t.failed.Sub(t.since)

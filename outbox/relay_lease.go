@@ -3,7 +3,6 @@ package outbox
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -42,7 +41,7 @@ type update struct {
 	claims []engine.Claimed
 	lost   []engine.Token
 	share  int  // how many shards this relay should have at most
-	spare  bool // there are more relays than shards
+	spare  bool // see hasSpare
 }
 
 // watchedRelay is a relay whose lease ends more than one lease length in the future.
@@ -108,9 +107,6 @@ func (k *keeper) tick(ctx context.Context) error {
 		return err
 	}
 	if !c.Renewed {
-		if k.register.Replaced(bounded) {
-			return fmt.Errorf("%w: %w", ErrLeaseLost, tables.ErrAnchor)
-		}
 		return ErrLeaseLost
 	}
 	k.extend(sent)
@@ -127,7 +123,7 @@ func (k *keeper) tick(ctx context.Context) error {
 		k.checked = &c.Shards
 	}
 
-	u := update{share: k.share(c), spare: len(c.Live()) > c.Shards}
+	u := update{share: k.share(c), spare: hasSpare(c, k.register.RelayID)}
 	mine := make(map[engine.Token]bool, len(c.Mine))
 	for _, t := range c.Mine {
 		mine[t] = true

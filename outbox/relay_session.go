@@ -91,6 +91,9 @@ func (s *Subscriber) runSession(closing <-chan struct{}, l *listener, own *table
 		return 0, err
 	}
 	s.noteDatabase(nil, true)
+	if last := s.anchor.Swap(&r.Anchor); last != nil && *last != r.Anchor {
+		s.logger.Info("The database has changed, as after a restart or a failover; events without a receipt are sent again", nil)
+	}
 	s.stats.registered.Add(1)
 	defer s.stats.registered.Add(-1)
 	k.extend(entered)

@@ -58,6 +58,7 @@ type Subscriber struct {
 	stillFor     time.Duration // a loop without a step for this long is stuck
 	outages      *outages
 	databaseDown atomic.Bool
+	anchor       atomic.Pointer[string]                // of the last session
 	failedTurns  atomic.Int32                          // how often the relay has given way since the broker's last answer
 	emptied      atomic.Pointer[postgres.EmptiedError] // nil unless rows are missing
 

@@ -43,6 +43,11 @@ func TestTwentyFailoversWhileRequestsTimeOut(t *testing.T) {
 			pair := newPair(t)
 			testkit.Exec(t, pair.DB, "create table effect (seq bigserial, id text)")
 			s := &shop{t: t, topic: "orders", group: testkit.Group(t), answers: map[string]error{}, mailed: map[string]bool{}}
+			defer func() {
+				if t.Failed() {
+					t.Log(s.log.String())
+				}
+			}()
 			config := pipeline.Config{Broker: pipeline.Postgres}
 			if broker == "kafka" {
 				config, s.topic = pipeline.Config{Brokers: testkit.Kafka(t)}, testkit.Topic(t, 2)
@@ -112,7 +117,7 @@ func (s *shop) handle(msg *message.Message) error {
 	return nil
 }
 
-// write publishes orders with one key until ctx ends. Each request has half a second.
+// write publishes orders with one key until ctx ends. Each transaction has half a second.
 func (s *shop) write(ctx context.Context, p *pipeline.Pipeline, writer string, inTransaction bool) {
 	for n, next := 0, time.Tick(50*time.Millisecond); ctx.Err() == nil; n++ {
 		<-next

@@ -32,6 +32,7 @@ func sendsNoPhantom(t *testing.T, pair *testkit.Pair, db *sql.DB, config outbox.
 	awaitSent(t, pair.DB)
 	require.Equal(testkit.Promise(t), []string{"before", "after"}, wire.got())
 	require.Zero(t, r.Stats().Fenced)
+	require.Len(t, r.log.Texts("^The database has changed"), 1)
 }
 
 // With synchronous_commit=off, no other write of the relay waits for the standby.

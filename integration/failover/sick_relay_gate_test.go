@@ -68,8 +68,8 @@ func TestOnlyARelayThatCanSendNothingGivesWay(t *testing.T) {
 		if r.owner = startRelay(t, r.db, owners, outbox.SubscriberConfig{}); spares != nil {
 			r.spare = startRelay(t, r.db, spares, outbox.SubscriberConfig{})
 		}
-		for _, id := range orders {
-			testkit.Exec(t, r.db, insertOrder, id)
+		for _, id := range orders { // with one key, because in an outage a Watermill publisher can get another key first
+			testkit.Exec(t, r.db, "insert into millrace.outbox (event_id, topic, partition_key) values ($1, 'orders', 'key')", id)
 		}
 		return r
 	}
@@ -87,14 +87,21 @@ func TestOnlyARelayThatCanSendNothingGivesWay(t *testing.T) {
 		"events are refused": start(from("1", event.Permanent(errors.New("too large"))), &broker{}),
 		"it is alone":        start(from("1", down), nil),
 	}
+	elsewhere := start(from("1", down), &broker{})
+	testkit.Exec(t, elsewhere.db, "update millrace.outbox_relay set cluster_id = relay_id")
+	staying["the idle relay has another cluster"] = elsewhere
+
 	var back atomic.Bool
-	shared := &broker{refuse: func(string, *message.Message) error {
-		if back.Load() {
-			return nil
-		}
-		return down
-	}}
-	outage := start(shared, shared)
+	outages := map[*broker]replicas{}
+	for _, forAll := range []error{down, event.ErrTopicUnavailable} {
+		shared := &broker{refuse: func(string, *message.Message) error {
+			if back.Load() {
+				return nil
+			}
+			return forAll
+		}}
+		outages[shared] = start(shared, shared)
+	}
 	closed, err := url.Parse(testkit.Listen(t, testkit.DSN(t), func(client net.Conn, _ string) { assert.NoError(t, client.Close()) }))
 	require.NoError(t, err)
 	sick, healthy := map[string]replicas{}, map[string]*broker{}
@@ -118,11 +125,16 @@ func TestOnlyARelayThatCanSendNothingGivesWay(t *testing.T) {
 	for name, r := range staying {
 		require.Empty(t, r.owner.log.Texts(gaveWay), name)
 	}
-	testkit.Eventually(t, func() bool { return outage.spare.Stats().Failed > 0 }, patience, tick)
+	for _, r := range outages {
+		testkit.Eventually(t, func() bool { return r.spare.Stats().Failed > 0 }, patience, tick)
+	}
 	back.Store(true)
-	awaitSent(t, outage.db)
-	require.Equal(testkit.Promise(t), orders, shared.got())
-	require.Zero(t, outage.owner.Stats().Parked+outage.spare.Stats().Parked+outage.spare.Stats().Takeovers)
+	for shared, r := range outages {
+		awaitSent(t, r.db)
+		require.Equal(testkit.Promise(t), orders, shared.got())
+		require.Zero(t, r.owner.Stats().Parked+r.spare.Stats().Parked+r.spare.Stats().Takeovers)
+		require.Less(t, len(r.owner.log.Errors("")), 4, r.owner.log.String())
+	}
 }
 
 func TestRelaysOfDifferentClustersSaySoAndKeepSending(t *testing.T) {

@@ -234,6 +234,7 @@ func TestNothingWorksUnderAnotherIncarnation(t *testing.T) {
 
 	_, err := NewReader(db, nil, postgres.DefaultSchema, r.Anchor).read(t.Context(), plan(shards, 10))
 	require.ErrorIs(t, err, ErrAnchor)
+	require.ErrorIs(t, NewReader(db, nil, postgres.DefaultSchema, r.Anchor).AwaitStandby(t.Context()), ErrAnchor)
 	mine, err := progress.Receipts(t.Context(), acked)
 	require.NoError(t, err)
 	require.Empty(t, mine)
