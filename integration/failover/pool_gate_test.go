@@ -133,11 +133,12 @@ func TestALoginSkipsASilentHostAndWaitsForASlowOne(t *testing.T) {
 		limit    time.Duration
 		connects bool
 	}{
-		"silent":         {testkit.WithHostFirst(t, silent, dsn), 9 * time.Second, true},
-		"slow":           {testkit.WithHostFirst(t, slow, refusing), patience, true},
-		"slow and last":  {testkit.WithHostFirst(t, refusing, slow), patience, true},
-		"slow and alone": {slow, patience, true},
-		"own timeout":    {testkit.WithHostFirst(t, silent, dsn) + "&connect_timeout=30", 4 * time.Second, false},
+		"silent":              {testkit.WithHostFirst(t, silent, dsn), 9 * time.Second, true},
+		"slow":                {testkit.WithHostFirst(t, slow, refusing), patience, true},
+		"slow and last":       {testkit.WithHostFirst(t, refusing, slow), patience, true},
+		"slow with two names": {testkit.WithHostFirst(t, strings.Replace(slow, "127.0.0.1", "localhost", 1), slow), patience, true},
+		"slow and alone":      {slow, patience, true},
+		"own timeout":         {testkit.WithHostFirst(t, silent, dsn) + "&connect_timeout=30", 4 * time.Second, false},
 	} {
 		config, err := postgres.ParseServicePool(c.address)
 		require.NoError(t, err)

@@ -69,7 +69,7 @@ func (c Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, err
 	}
 	maps.Copy(config.Runtime, c.Settings)
-	d.login = &rounds{dial: d.plain.DialContext, patient: len(config.Multi) == 0 || config.ConnectTimeout != 0}
+	d.login = &rounds{dial: d.plain.DialContext, dials: 2, patient: len(config.Multi) == 0 || config.ConnectTimeout != 0}
 	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, connectTimeout)
 	if c.Bulk {
 		config.BinaryParameters, config.DisablePreparedBinaryResult = false, false

@@ -20,31 +20,38 @@ const firstAnswer = 2 * time.Second
 // skipSilentHosts prepares a configuration of pgx for one login in two rounds.
 func skipSilentHosts(config *pgconn.Config) {
 	first := &pgconn.FallbackConfig{Host: config.Host, Port: config.Port, TLSConfig: config.TLSConfig}
-	// With sslmode=prefer, a single host has a fallback too.
-	if slices.ContainsFunc(config.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != first.Host || f.Port != first.Port }) {
+	dials := 1 // with sslmode=prefer, each host also has a fallback without TLS
+	for _, f := range config.Fallbacks {
+		if f.Host == first.Host && f.Port == first.Port {
+			dials++
+		}
+	}
+	if len(config.Fallbacks) >= dials {
 		config.Fallbacks = slices.Concat(config.Fallbacks, []*pgconn.FallbackConfig{first}, config.Fallbacks)
-		config.DialFunc = (&rounds{dial: config.DialFunc}).DialContext
+		config.DialFunc = (&rounds{dial: config.DialFunc, dials: dials}).DialContext
 	}
 }
 
 // rounds dials for one login.
 type rounds struct {
-	dial func(ctx context.Context, network, address string) (net.Conn, error)
+	dial  func(ctx context.Context, network, address string) (net.Conn, error)
+	dials int // the most that the driver makes for one host in one round
 
 	mu      sync.Mutex
-	turns   []*turn // of the first round
-	patient bool    // each host gets the whole limit, as in the second round
+	visits  []*visit // of the first round
+	patient bool     // each host gets the whole limit, as in the second round
 }
 
-// turn is one host's time in the first round. It can have two dials, with and without TLS.
-type turn struct {
+// visit is one host's time in the first round.
+type visit struct {
 	address  string
 	deadline time.Time
+	dials    int
 	answered atomic.Bool
 }
 
 func (r *rounds) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	t := r.turnOf(address)
+	t := r.visitOf(address)
 	if t == nil || t.answered.Load() {
 		return r.dial(ctx, network, address)
 	}
@@ -57,18 +64,21 @@ func (r *rounds) DialContext(ctx context.Context, network, address string) (net.
 	return &awaitedConn{conn, t, time.AfterFunc(time.Until(t.deadline), func() { Cut(conn) })}, nil
 }
 
-// turnOf returns nil in the second round.
-func (r *rounds) turnOf(address string) *turn {
+// visitOf returns nil in the second round.
+func (r *rounds) visitOf(address string) *visit {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	at := slices.IndexFunc(r.turns, func(t *turn) bool { return t.address == address })
-	if r.patient = r.patient || at >= 0 && at < len(r.turns)-1; r.patient {
+	at := slices.IndexFunc(r.visits, func(t *visit) bool { return t.address == address })
+	// The second round can begin with the last host of the first, because pgx leaves out names that do not resolve.
+	if r.patient = r.patient || at >= 0 && (at < len(r.visits)-1 || r.visits[at].dials == r.dials); r.patient {
 		return nil
 	}
 	if at < 0 {
-		r.turns = append(r.turns, &turn{address: address, deadline: time.Now().Add(firstAnswer)})
+		r.visits = append(r.visits, &visit{address: address, deadline: time.Now().Add(firstAnswer)})
 	}
-	return r.turns[len(r.turns)-1]
+	t := r.visits[len(r.visits)-1]
+	t.dials++
+	return t
 }
 
 // repeat begins the second round, and reports whether the first may have skipped a host.
@@ -76,13 +86,13 @@ func (r *rounds) repeat() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.patient = true
-	return slices.ContainsFunc(r.turns, func(t *turn) bool { return !t.answered.Load() && !time.Now().Before(t.deadline) })
+	return slices.ContainsFunc(r.visits, func(t *visit) bool { return !t.answered.Load() && !time.Now().Before(t.deadline) })
 }
 
-// awaitedConn is closed at the end of its turn, unless the server has sent a byte.
+// awaitedConn is closed at the end of its visit, unless the server has sent a byte.
 type awaitedConn struct {
 	net.Conn
-	turn  *turn
+	visit *visit
 	timer *time.Timer
 }
 
@@ -91,10 +101,10 @@ func (c *awaitedConn) NetConn() net.Conn { return c.Conn }
 func (c *awaitedConn) Read(into []byte) (int, error) {
 	n, err := c.Conn.Read(into)
 	switch {
-	case c.turn.answered.Load():
+	case c.visit.answered.Load():
 	case n > 0 && c.timer.Stop():
-		c.turn.answered.Store(true)
-	case time.Now().After(c.turn.deadline):
+		c.visit.answered.Store(true)
+	case time.Now().After(c.visit.deadline):
 		return 0, ErrSilent
 	}
 	return n, err

@@ -45,9 +45,14 @@ var failover = subject{
 // tryStandby commits a transaction that changes no row. pg_stat_replication would not do: it hides a standby's state from most roles,
 // and still lists a standby that is frozen or cut off.
 func (e *examination) tryStandby(ctx context.Context, names string) ([]Check, error) {
+	conn, err := e.DB.Conn(ctx) // a slow login must not count against the standby
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
 	waiting, cancel := context.WithTimeout(ctx, standbyPatience)
 	defer cancel()
-	_, err := postgres.Exec(waiting, e.DB, postgres.AwaitStandby(e.config.Schema))
+	_, err = conn.ExecContext(waiting, postgres.AwaitStandby(e.config.Schema))
 	switch err = postgres.Confirmed(waiting, err); {
 	case err == nil:
 		return []Check{ok(failoverCheck, "commits wait for a synchronous standby")}, nil
