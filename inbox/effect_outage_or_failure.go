@@ -16,7 +16,7 @@ var (
 	// ErrInfrastructure marks an error that is not the event's fault. The database was unavailable or overloaded, or the transaction
 	// lost a conflict. Deliver the event again, and do not count an attempt.
 	ErrInfrastructure = failure.ErrInfrastructure
-	// ErrOutcomeUnknown means that the answer to COMMIT was lost. For a delivery, the error also wraps ErrInfrastructure, and the
+	// ErrOutcomeUnknown means that COMMIT was not confirmed. For a delivery, the error also wraps ErrInfrastructure, and the
 	// next delivery finds out whether the commit happened.
 	ErrOutcomeUnknown = failure.ErrOutcomeUnknown
 )

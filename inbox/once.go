@@ -57,7 +57,7 @@ const knownSQL = `select exists (select from {{schema}}.inbox where consumer = (
 // counts as an attempt only if the limit was already one effect.
 //
 // The error wraps:
-//   - ErrInfrastructure if the database failed, and also ErrOutcomeUnknown if the answer to COMMIT was lost.
+//   - ErrInfrastructure if the database failed, and also ErrOutcomeUnknown if COMMIT was not confirmed.
 //   - ErrInfrastructure if the effect timed out after waiting had left it less than half its time before the deadline of ctx.
 //     That does not count as an attempt.
 //   - ErrPayloadMismatch if the event_id is known with another payload.

@@ -26,7 +26,7 @@ var (
 //
 // ctx governs the whole transaction. During a shutdown, pass a context that is not cancelled but has a timeout.
 //
-// Database errors wrap ErrInfrastructure, and also ErrOutcomeUnknown if the answer to COMMIT was lost. Bury adds neither to an
+// Database errors wrap ErrInfrastructure, and also ErrOutcomeUnknown if COMMIT was not confirmed. Bury adds neither to an
 // error of record.
 func (s *Store) Bury(ctx context.Context, e Event, d Death, record func(ctx context.Context, tx *sql.Tx, deaths int) error) (Outcome, error) {
 	return s.settle(ctx, e, "bury", func(tx *sql.Tx, e Event) (Outcome, error) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/outbox"
@@ -57,7 +58,9 @@ func (s *Service) Apply(ctx context.Context, o Operation) (Changed, error) {
 		return err
 	})
 	if errors.Is(err, outbox.ErrOutcomeUnknown) {
-		outcome, lookupErr := s.tables.Lookup(ctx, s.db, o.ID)
+		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // the end of ctx may be the cause
+		defer cancel()
+		outcome, lookupErr := s.tables.Lookup(asking, s.db, o.ID)
 		if lookupErr == nil && outcome.Committed {
 			err = nil
 		}

@@ -63,6 +63,11 @@ func TestACommitThatTheStandbyLacksIsNotConfirmed(t *testing.T) {
 		})
 		require.ErrorIs(testkit.Promise(t), err, inbox.ErrInfrastructure, "the %s delivery would be acknowledged", delivery)
 	}
+	err = cancelled(t, pair, func(ctx context.Context) error {
+		_, err := store.Bury(ctx, inbox.Event{Consumer: "billing", ID: "dead"}, inbox.Death{Class: inbox.ClassPermanent, LastError: "broken"}, nil)
+		return err
+	})
+	require.ErrorIs(testkit.Promise(t), err, inbox.ErrOutcomeUnknown)
 
 	require.Equal(t, 5, testkit.Scan[int](t, pair.DB, "select count(*) from millrace.outbox"), "the primary has them all")
 	pair.FailOver()

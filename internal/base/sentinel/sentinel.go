@@ -11,7 +11,7 @@ const (
 	Closed          Meaning = iota // the component was closed
 	NoTx                           // the context carries no transaction
 	NotFound                       // the event, run or replay does not exist
-	OutcomeUnknown                 // the answer to COMMIT was lost
+	OutcomeUnknown                 // COMMIT was not confirmed
 	UnexpectedCount                // a bulk change would touch another number of events than was confirmed
 )
 

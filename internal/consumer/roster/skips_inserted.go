@@ -71,7 +71,7 @@ func (p *Process) InsertSkips(ctx context.Context, consumer, topic string, event
 			rows.IDs, types, rows.Partitions, rows.Offsets, rows.Times, rows.PayloadHashes, rows.KeyHashes).Scan(&ran, &inserted)
 		return ran, err
 	})
-	if err != nil {
+	if err = postgres.Confirmed(ctx, err); err != nil {
 		p.noticeDenial(err)
 		return nil, err
 	}

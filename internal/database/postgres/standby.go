@@ -3,7 +3,8 @@ package postgres
 // A COMMIT first commits on the primary, and then waits for the synchronous standby. If the driver cancels that wait, PostgreSQL makes
 // the transaction visible and reports success (SyncRepWaitForLSN). A failover can still lose the transaction. Two rules follow:
 //
-//   - Pass the result of a commit through Confirmed before you report success or acknowledge an event.
+//   - Pass the result of a commit through Confirmed before you confirm or acknowledge an event. A claim or a lease must not use it:
+//     its holder has to give back what it has got.
 //   - Commit AwaitStandby before you tell another system about an event that you have only read.
 
 import (

@@ -1,8 +1,8 @@
 -- Makes this transaction's commit wait until the synchronous standby has all earlier commits.
 --
 -- PostgreSQL waits only if the transaction has an id and has written WAL (RecordTransactionCommit). So this makes one write and rolls
--- it back, which also hides it from logical decoding. By default, every role may make the first write, even in a read-only transaction.
--- Where that right is revoked, a writer may make the second, and a relay the third.
+-- it back, which also hides it from logical decoding. It tries three writes in order, and stops at the first that the role may make.
+-- Every role may emit a message, even in a read-only transaction. Where that right is revoked, the others serve a writer and a relay.
 do $$
 declare
   write text;
@@ -21,7 +21,7 @@ begin
       raise no_data_found;
     exception
       when no_data_found then return;
-      when insufficient_privilege then continue;
+      when insufficient_privilege or read_only_sql_transaction then continue;
     end;
   end loop;
   raise insufficient_privilege using message = 'to wait for the standby, this role needs the right to execute pg_logical_emit_message';
