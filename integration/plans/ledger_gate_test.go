@@ -46,7 +46,7 @@ func TestReconciliationDoesNotReadASmallInboxForEachEvent(t *testing.T) {
 // After a failover that has lost commits, each lost event is a finding, and the statistics know only the findings of the first run.
 func TestReconciliationAfterALossReadsEachFindingAFewTimes(t *testing.T) {
 	t.Parallel()
-	const lost = 500
+	const lost = 1500
 	db, dsn := testkit.MigratedDatabase(t)
 	topic := testkit.Topic(t, 1)
 	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('kept', $1)", topic)

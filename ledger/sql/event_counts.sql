@@ -70,6 +70,7 @@ select json_build_object(
                      where position >= $27::bigint and position < $28::bigint and relay = 'published' and not seen_now and "offset" is not null
                        and position > coalesce(($29::jsonb ->> sent_topic)::bigint, -1)
                        -- Its record is there, but has another payload.
+                       -- The subquery hides the run's id. Statistics that lack it would make the planner choose any index.
                        and not exists (select from {{schema}}.ledger_finding f
                                         where f.run_id = (select $2::uuid) and f.kind = 'payload_mismatch' and f.event_id = e.event_id
                                           and f.subject = concat_ws('/', e.sent_topic, e.partition, e."offset") offset 0)),

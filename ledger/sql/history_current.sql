@@ -5,5 +5,6 @@ select id, kind, subject, coalesce(event_id, ''), coalesce(operation_id, ''), co
        coalesce(peer, '')
   from {{schema}}.ledger_current c
  where kind = any($1::text[])
+   -- The subquery hides the run's id. Statistics that lack it would make the planner choose any index.
    and not exists (select from {{schema}}.ledger_finding f where f.run_id = (select $2::uuid) and f.kind = c.kind and f.subject = c.subject)
  order by id

@@ -8,4 +8,5 @@ select json_build_object(
          'base_forgot', (select number is null from {{schema}}.ledger_run where id = $1::uuid) and exists (
              select from {{schema}}.ledger_current c
               where c.state = 'open' and c.kind not in ('extra_in_topic', 'peer_unreachable')
+                -- The subquery hides the run's id. Statistics that lack it would make the planner choose any index.
                 and not exists (select from {{schema}}.ledger_finding f where f.run_id = (select $1::uuid) and f.kind = c.kind and f.subject = c.subject offset 0)))::text
