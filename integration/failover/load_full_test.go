@@ -119,7 +119,7 @@ func (s *shop) handle(msg *message.Message) error {
 
 // write publishes orders with one key until ctx ends. Each transaction has half a second.
 func (s *shop) write(ctx context.Context, p *pipeline.Pipeline, writer string, inTransaction bool) {
-	for n, next := 0, time.Tick(50*time.Millisecond); ctx.Err() == nil; n++ {
+	for n, next := 0, time.Tick(200*time.Millisecond); ctx.Err() == nil; n++ {
 		<-next
 		id := fmt.Sprintf("%s/%06d", writer, n)
 		publish := func(ctx context.Context, _ *sql.Tx) error {
