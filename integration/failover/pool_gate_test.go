@@ -111,7 +111,8 @@ func TestAWriteInAReadOnlyTransactionClosesNoConnection(t *testing.T) {
 // A host's whole time limit is 10 s, so a login that waits for that meets its deadline.
 func TestALoginSkipsASilentHostAndWaitsForASlowOne(t *testing.T) {
 	t.Parallel()
-	dsn := strings.Replace(testkit.DSN(t), "sslmode=disable", "sslmode=prefer", 1)
+	pair := testkit.StartPair(t)
+	dsn := strings.Replace(pair.DSN, "sslmode=disable", "sslmode=prefer", 1)
 	lost, silent := testkit.NewProxy(t, dsn)
 	lost.Silence()
 	refusing := testkit.Listen(t, dsn, func(client net.Conn, _ string) { assert.NoError(t, client.Close()) })
@@ -133,12 +134,13 @@ func TestALoginSkipsASilentHostAndWaitsForASlowOne(t *testing.T) {
 		limit    time.Duration
 		connects bool
 	}{
-		"silent":              {testkit.WithHostFirst(t, silent, dsn), 9 * time.Second, true},
-		"slow":                {testkit.WithHostFirst(t, slow, refusing), patience, true},
-		"slow and last":       {testkit.WithHostFirst(t, refusing, slow), patience, true},
-		"slow with two names": {testkit.WithHostFirst(t, strings.Replace(slow, "127.0.0.1", "localhost", 1), slow), patience, true},
-		"slow and alone":      {slow, patience, true},
-		"own timeout":         {testkit.WithHostFirst(t, silent, dsn) + "&connect_timeout=30", 4 * time.Second, false},
+		"silent":                {testkit.WithHostFirst(t, silent, dsn), 9 * time.Second, true},
+		"slow":                  {testkit.WithHostFirst(t, slow, refusing), patience, true},
+		"slow before a standby": {testkit.WithHostFirst(t, slow, pair.Standby.DSN()), patience, true},
+		"slow and last":         {testkit.WithHostFirst(t, refusing, slow), patience, true},
+		"slow with two names":   {testkit.WithHostFirst(t, strings.Replace(slow, "127.0.0.1", "localhost", 1), slow), patience, true},
+		"slow and alone":        {slow, patience, true},
+		"own timeout":           {testkit.WithHostFirst(t, silent, dsn) + "&connect_timeout=30", 4 * time.Second, false},
 	} {
 		config, err := postgres.ParseServicePool(c.address)
 		require.NoError(t, err)
@@ -152,8 +154,9 @@ func TestALoginSkipsASilentHostAndWaitsForASlowOne(t *testing.T) {
 				defer db.Close()
 				ctx, cancel := context.WithTimeout(t.Context(), c.limit)
 				defer cancel()
-				err := db.PingContext(ctx)
-				assert.Equal(t, c.connects, err == nil, "%s on %s: %v", name, driver, err)
+				var primary bool
+				err := db.QueryRowContext(ctx, "select not pg_is_in_recovery()").Scan(&primary)
+				assert.Equal(t, c.connects, primary, "%s on %s: %v", name, driver, err)
 			})
 		}
 	}

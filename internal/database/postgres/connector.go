@@ -80,10 +80,7 @@ func (c Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 	connector.Dialer(d)
 	stop := context.AfterFunc(ctx, d.cut)
-	conn, err := connector.Connect(ctx)
-	if err != nil && d.login.repeat() {
-		conn, err = connector.Connect(ctx)
-	}
+	conn, err := d.login.connectPQ(ctx, connector, config.TargetSessionAttrs)
 	if !stop() {
 		d.cut()
 		return nil, ctx.Err()

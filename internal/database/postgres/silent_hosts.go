@@ -3,9 +3,11 @@ package postgres
 // Both drivers try the hosts of an address one after the other, so a lost first host would cost each login its whole time limit.
 // Unless the address has connect_timeout, a login therefore has two rounds. The first skips each host that stays silent for firstAnswer.
 // If that round finds no server, the second gives each host the whole limit, so a slow host still connects.
+// Without target_session_attrs, the first round accepts no standby after a skip, because the skipped host may be a slow primary.
 
 import (
 	"context"
+	"database/sql/driver"
 	"net"
 	"slices"
 	"sync"
@@ -13,6 +15,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/lib/pq"
 )
 
 const firstAnswer = 2 * time.Second
@@ -26,10 +29,43 @@ func skipSilentHosts(config *pgconn.Config) {
 			dials++
 		}
 	}
-	if len(config.Fallbacks) >= dials {
-		config.Fallbacks = slices.Concat(config.Fallbacks, []*pgconn.FallbackConfig{first}, config.Fallbacks)
-		config.DialFunc = (&rounds{dial: config.DialFunc, dials: dials}).DialContext
+	if len(config.Fallbacks) < dials { // a single host
+		return
 	}
+	r := &rounds{dial: config.DialFunc, dials: dials}
+	config.DialFunc, config.Fallbacks = r.DialContext, slices.Concat(config.Fallbacks, []*pgconn.FallbackConfig{first}, config.Fallbacks)
+	if config.ValidateConnect == nil {
+		config.ValidateConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+			if r.hasSkipped() {
+				return pgconn.ValidateConnectTargetSessionAttrsPrimary(ctx, conn)
+			}
+			return nil
+		}
+	}
+}
+
+// connectPQ runs both rounds with lib/pq, whose connector must dial through r.
+func (r *rounds) connectPQ(ctx context.Context, connector *pq.Connector, wanted pq.TargetSessionAttrs) (driver.Conn, error) {
+	conn, err := connector.Connect(ctx)
+	if !r.hasSkipped() {
+		return conn, err
+	}
+	if err == nil {
+		if wanted != "" && wanted != pq.TargetSessionAttrsAny || isPrimary(ctx, conn) {
+			return conn, nil
+		}
+		_ = conn.Close() // the second round opens another connection
+	}
+	r.mu.Lock()
+	r.patient = true
+	r.mu.Unlock()
+	return connector.Connect(ctx)
+}
+
+// isPrimary sends no cancel request, because the end of ctx closes the socket of a login.
+func isPrimary(ctx context.Context, conn driver.Conn) bool {
+	rows, err := Affected(conn.(driver.ExecerContext).ExecContext(context.WithoutCancel(ctx), "select 1 where not pg_is_in_recovery()", nil))
+	return err == nil && rows == 1
 }
 
 // rounds dials for one login.
@@ -81,12 +117,11 @@ func (r *rounds) visitOf(address string) *visit {
 	return t
 }
 
-// repeat begins the second round, and reports whether the first may have skipped a host.
-func (r *rounds) repeat() bool {
+// hasSkipped reports whether this is the first round, and a host has not answered in time.
+func (r *rounds) hasSkipped() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.patient = true
-	return slices.ContainsFunc(r.visits, func(t *visit) bool { return !t.answered.Load() && !time.Now().Before(t.deadline) })
+	return !r.patient && slices.ContainsFunc(r.visits, func(t *visit) bool { return !t.answered.Load() && !time.Now().Before(t.deadline) })
 }
 
 // awaitedConn is closed at the end of its visit, unless the server has sent a byte.
