@@ -131,12 +131,20 @@ func (t Tables) lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome
 		return Outcome{}, event.Permanent(err)
 	}
 	var o Outcome
-	err = postgres.Tx{}.Run(ctx, db, func(tx *sql.Tx) error {
+	var awaits bool // the event exists, and perhaps on the primary alone
+	end := func(ctx context.Context, tx *sql.Tx) error {
+		if !awaits {
+			return nil // Run rolls the probe back
+		}
+		if _, err := tx.ExecContext(ctx, postgres.AwaitStandby(t.schema())); err != nil {
+			return err
+		}
+		return postgres.Confirmed(ctx, tx.Commit())
+	}
+	err = postgres.Tx{Commit: end}.Run(ctx, db, func(tx *sql.Tx) error {
 		find := func() error {
-			err := tx.QueryRowContext(ctx, query, eventID).Scan(&o.Position, &o.Shard, &o.Topic, &o.CreatedAt)
-			if o.Committed = err == nil; o.Committed {
-				_, err = tx.ExecContext(ctx, postgres.AwaitStandby(t.schema()))
-			}
+			err := tx.QueryRowContext(ctx, query, eventID).Scan(&o.Position, &o.Shard, &o.Topic, &o.CreatedAt, &awaits)
+			o.Committed = err == nil
 			return err
 		}
 		if err := find(); !errors.Is(err, sql.ErrNoRows) {
@@ -144,14 +152,11 @@ func (t Tables) lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome
 		}
 		probed, err := postgres.Affected(tx.ExecContext(ctx, postgres.Statement(lookupProbeSQL, t.schema()), eventID))
 		if err != nil || probed > 0 {
-			return cmp.Or(err, errProbed)
+			return err
 		}
 		return find()
 	})
-	if errors.Is(err, errProbed) {
-		return Outcome{}, nil
-	}
-	return o, postgres.Confirmed(ctx, err)
+	return o, err
 }
 
 // Record is an event as a relay sends it.
