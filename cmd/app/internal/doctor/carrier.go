@@ -64,7 +64,10 @@ func (e *examination) carrierFailover(ctx context.Context, slot string) Check {
 	var connected int
 	var awaited, possible, failoverSlot bool
 	var standbySlots string
-	err := e.DB.QueryRowContext(ctx, failoverSQL).Scan(&connected, &awaited)
+	err := e.DB.QueryRowContext(ctx, e.sql(standbySQL)).Scan(&awaited, new(string))
+	if err == nil {
+		err = e.DB.QueryRowContext(ctx, failoverSQL).Scan(&connected)
+	}
 	if err == nil {
 		err = e.DB.QueryRowContext(ctx, carrierSlotSQL, slot).Scan(&possible, &failoverSlot, &standbySlots)
 	}

@@ -17,8 +17,8 @@ func TestAStandbyThatConfirmsNothingIsNamed(t *testing.T) {
 	pair := testkit.StartPair(t)
 	require.NoError(t, migrations.Up(t.Context(), pair.DB, migrations.Config{}))
 	testkit.Exec(t, pair.DB, "revoke select on pg_stat_replication from public")
-	dsn := testkit.As(t, pair.DSN, migrations.Relay)
-	p := newPatientOn(t, testkit.Open(t, "postgres", dsn), dsn)
+	p := newPatientOn(t, pair.DB, testkit.As(t, pair.DSN, migrations.Relay))
+	p.reopen(nil)
 	require.Equal(t, doctor.OK, p.examine()["postgres.failover"].Status)
 
 	defer pair.CutOff()()
