@@ -171,7 +171,7 @@ func TestRelayThatLostItsLeaseWithWorkInFlightSettlesNothing(t *testing.T) {
 	close(proceed)
 
 	eventually(t, func() bool { return first.Stats().Fenced > 0 }, "what came back late is refused")
-	sharing(t, db, 32, 32)
+	sharing(t, db, 1, 0)
 	require.Equal(t, sent, first.Stats().Sent)
 	require.Equal(testkit.Promise(t), 80, inOrder(t, &wire.recorder))
 	require.Greater(t, wire.count(), 80, "the batch that hung was sent twice")

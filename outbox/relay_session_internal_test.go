@@ -31,7 +31,9 @@ func silentKeeper(t *testing.T, lease time.Duration) *keeper {
 	t.Helper()
 	db := sql.OpenDB(silent{})
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
-	return newKeeper(tables.NewRegister(db, DefaultSchema, lease), false)
+	r := tables.NewRegister(db, DefaultSchema, lease)
+	r.RelayID = "this"
+	return newKeeper(r, false)
 }
 
 // Other relays can take over once the lease ends. A relay that cannot renew its lease must stop before then.

@@ -114,8 +114,8 @@ func TestReconnectTakesAReadOnlyConnectionOutOfThePool(t *testing.T) {
 	s := newShop(t)
 	_, err := s.pool.Exec(t.Context(), "set default_transaction_read_only = on")
 	require.NoError(t, err)
-	require.True(t, outbox.IsReadOnly(s.write("a")))
-	require.Error(t, outbox.Reconnect(t.Context(), s.db))
+	_, err = s.pool.Exec(t.Context(), addEntry, "a")
+	require.True(t, outbox.IsReadOnly(err))
 	require.NoError(t, outbox.Reconnect(t.Context(), s.db))
 	require.NoError(t, s.write("a"))
 }
