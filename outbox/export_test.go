@@ -11,7 +11,7 @@ import (
 
 // SplitAndJoin is an event's way through the columns, without a database.
 func SplitAndJoin(topic string, msg *message.Message) (*message.Message, error) {
-	in, err := newInsertion(topic, []*message.Message{msg}, DefaultMaxRecordBytes)
+	in, err := newInsertion(topic, []*message.Message{msg}, parseStrictly, DefaultMaxRecordBytes)
 	if err != nil {
 		return nil, err
 	}

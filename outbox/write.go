@@ -103,30 +103,35 @@ func (w *writer) publish(tx txcontext.Tx, topic string, messages []*message.Mess
 	if err != nil {
 		return fmt.Errorf("outbox: publish: %w", err)
 	}
-	return w.each(tx, topic, messages, func(ctx context.Context, part insertion) error {
+	return w.each(tx, topic, messages, parseStrictly, func(ctx context.Context, part insertion) error {
 		if inStatement {
 			part.rows[0].AggregateVersion = nextVersion
 		}
-		if tx.Native != nil {
-			return w.insertNative(ctx, tx.Native, part)
-		}
-		run := executor{Tx: tx.SQL, ctx: ctx}
-		if len(part.rows) == 1 {
-			run.prepared = w.config.Insert
-		}
-		publisher, err := wsql.NewPublisher(run, wsql.PublisherConfig{
-			SchemaAdapter: insertAdapter{SchemaAdapter{Schema: w.config.Schema}, part},
-		}, watermill.NopLogger{}) // it would log payloads
-		if err != nil {
-			return err
-		}
-		// The messages are in the adapter already.
-		if err := publisher.Publish(topic); err != nil {
-			return conflictError(err, part)
-		}
-		w.trace(part.rows)
-		return nil
+		return w.insert(ctx, tx, part)
 	})
+}
+
+// insert writes all rows in one statement.
+func (w *writer) insert(ctx context.Context, tx txcontext.Tx, part insertion) error {
+	if tx.Native != nil {
+		return w.insertNative(ctx, tx.Native, part)
+	}
+	run := executor{Tx: tx.SQL, ctx: ctx}
+	if len(part.rows) == 1 {
+		run.prepared = w.config.Insert
+	}
+	publisher, err := wsql.NewPublisher(run, wsql.PublisherConfig{
+		SchemaAdapter: insertAdapter{SchemaAdapter{Schema: w.config.Schema}, part},
+	}, watermill.NopLogger{}) // it would log payloads
+	if err != nil {
+		return err
+	}
+	// The messages are in the adapter already.
+	if err := publisher.Publish(part.rows[0].Topic); err != nil {
+		return conflictError(err, part)
+	}
+	w.trace(part.rows)
+	return nil
 }
 
 // insertNative runs the statement itself, because Watermill's SQL publisher needs the types of database/sql.
@@ -146,13 +151,10 @@ func (w *writer) publishNew(tx txcontext.Tx, topic string, messages []*message.M
 	}
 	messages, steps := w.startSteps(topic, followup.Complete(tx.SQL, topic, messages))
 	defer func() { endSteps(steps, conflicts, err) }()
-	if slices.ContainsFunc(messages, isLenient) { // a pipeline's Publisher calls Unwritten itself
-		return w.publishUntilConflict(tx, topic, messages)
-	}
 	if _, err := followup.Unwritten(tx, w.config.Schema, messages); err != nil { // it logs, and the caller still gets the conflicts
 		return nil, fmt.Errorf("outbox: publish: %w", err)
 	}
-	err = w.each(tx, topic, messages, func(ctx context.Context, part insertion) error {
+	err = w.each(tx, topic, messages, parseStrictly, func(ctx context.Context, part insertion) error {
 		refused, err := w.insertNew(ctx, tx, part)
 		if err != nil || len(refused) == 0 {
 			return err
@@ -168,14 +170,14 @@ func (w *writer) publishNew(tx txcontext.Tx, topic string, messages []*message.M
 }
 
 // each checks all messages, then calls insert for each part that fits into one statement.
-func (w *writer) each(tx txcontext.Tx, topic string, messages []*message.Message, insert func(context.Context, insertion) error) error {
+func (w *writer) each(tx txcontext.Tx, topic string, messages []*message.Message, parse parser, insert func(context.Context, insertion) error) error {
 	if w.closed.Load() {
 		return fmt.Errorf("outbox: publish: %w", wsql.ErrPublisherClosed)
 	}
 	if len(messages) == 0 {
 		return nil
 	}
-	rest, err := newInsertion(topic, messages, w.config.MaxRecordBytes)
+	rest, err := newInsertion(topic, messages, parse, w.config.MaxRecordBytes)
 	if err != nil {
 		return fmt.Errorf("outbox: publish: %w", err)
 	}

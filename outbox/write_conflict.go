@@ -31,8 +31,8 @@ var (
 var errPosition = errors.New("another event already has its position: has the sequence of outbox.position been reset?")
 
 // publishUntilConflict returns the first event that conflicts and all later ones, and writes the others. Only the first has a StoredID.
-func (w *writer) publishUntilConflict(tx txcontext.Tx, topic string, messages []*message.Message) (left []Conflict, err error) {
-	err = w.each(tx, topic, messages, func(ctx context.Context, part insertion) (err error) {
+func (w *writer) publishUntilConflict(tx txcontext.Tx, topic string, messages []*message.Message, parse parser) (left []Conflict, err error) {
+	err = w.each(tx, topic, messages, parse, func(ctx context.Context, part insertion) (err error) {
 		rest := part.rows
 		if len(left) == 0 {
 			if rest, err = w.insertUntilConflict(ctx, tx, part); err != nil || len(rest) == 0 {

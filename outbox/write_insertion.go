@@ -16,7 +16,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
@@ -66,7 +65,7 @@ func (c *PublisherConfig) open(topic string, messages []*message.Message) (strin
 
 // newInsertion checks the events first, because a failure in SQL would abort the caller's transaction. The error lists every
 // problem and is permanent.
-func newInsertion(topic string, messages []*message.Message, maxRecordBytes int) (insertion, error) {
+func newInsertion(topic string, messages []*message.Message, parse parser, maxRecordBytes int) (insertion, error) {
 	in := insertion{rows: make([]stored.Event, 0, len(messages)), sizes: make([]int, 0, len(messages))}
 	errs := []error{event.ValidateTopic(topic)}
 	first := make(map[string]int, len(messages))
@@ -75,7 +74,7 @@ func newInsertion(topic string, messages []*message.Message, maxRecordBytes int)
 			errs = append(errs, fmt.Errorf("%w: message %d is nil", event.ErrInvalid, i))
 			continue
 		}
-		row, size, err := check(topic, msg, maxRecordBytes)
+		row, size, err := check(topic, msg, parse, maxRecordBytes)
 		advice := idAdvice(msg)
 		if err != nil {
 			if row.EventID == "" {
@@ -95,8 +94,7 @@ func newInsertion(topic string, messages []*message.Message, maxRecordBytes int)
 	return in, event.Permanent(errors.Join(errs...))
 }
 
-func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event, int, error) {
-	mark, _ := followup.MarkOf(msg.Context(), msg.Metadata[event.IDKey])
+func check(topic string, msg *message.Message, parse parser, maxRecordBytes int) (stored.Event, int, error) {
 	if d, ok := txcontext.Delay(msg.Context()); ok && msg.Metadata[delay.DelayedForKey] == "" && msg.Metadata[delay.DelayedUntilKey] == "" {
 		msg = msg.Copy()
 		delay.Message(msg, d)
@@ -115,7 +113,7 @@ func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event
 		msg = msg.Copy()
 		delete(msg.Metadata, header.ReceivedKey)
 	}
-	e, err := parse(msg, mark)
+	e, err := parse(msg)
 	errs := []error{err}
 	invalid := func(format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%w: "+format, append([]any{event.ErrInvalid}, args...)...))
@@ -154,11 +152,11 @@ func check(topic string, msg *message.Message, maxRecordBytes int) (stored.Event
 	return row, size, errors.Join(errs...)
 }
 
-// parse returns the values of the row's columns.
-func parse(msg *message.Message, mark followup.Mark) (event.Event, error) {
-	if mark.Lenient {
-		return parseLeniently(msg, mark), nil
-	}
+// parser reads the values of the row's columns from a message's metadata.
+type parser func(*message.Message) (event.Event, error)
+
+// parseStrictly is the parser of all public calls. It refuses a value that does not fit its column.
+func parseStrictly(msg *message.Message) (event.Event, error) {
 	e, err := event.Parse(msg)
 	var badDelay error
 	if _, own := msg.Metadata[event.DeliverAtKey]; !own {
@@ -280,7 +278,7 @@ func (a SchemaAdapter) InsertQuery(topic string, messages message.Messages) (wsq
 	if err != nil {
 		return wsql.Query{}, err
 	}
-	in, err := newInsertion(topic, messages, config.MaxRecordBytes)
+	in, err := newInsertion(topic, messages, parseStrictly, config.MaxRecordBytes)
 	if err != nil {
 		return wsql.Query{}, fmt.Errorf("outbox: %w", err)
 	}

@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"strings"
 	"time"
@@ -9,21 +10,54 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
 
+// lenientWriter implements lenient.Writer.
+type lenientWriter struct{ of *ContextPublisher }
+
+func (l lenientWriter) Write(topic string, messages []*message.Message) error {
+	tx, err := l.of.txFor(topic, messages)
+	if err != nil {
+		return err
+	}
+	w := l.of.writer
+	messages, steps := w.startSteps(topic, messages)
+	err = w.each(tx, topic, messages, lenientParser(false), func(ctx context.Context, part insertion) error { return w.insert(ctx, tx, part) })
+	endSteps(steps, nil, err)
+	return err
+}
+
+func (l lenientWriter) WriteUntilConflict(topic string, messages []*message.Message, unindexed bool) (written int, storedID string, err error) {
+	tx, err := l.of.txFor(topic, messages)
+	if err != nil {
+		return 0, "", err
+	}
+	w := l.of.writer
+	messages, steps := w.startSteps(topic, messages)
+	left, err := w.publishUntilConflict(tx, topic, messages, lenientParser(unindexed))
+	endSteps(steps, left, err)
+	if len(left) > 0 {
+		storedID = left[0].StoredID
+	}
+	return len(messages) - len(left), storedID, err
+}
+
+func lenientParser(unindexed bool) parser {
+	return func(msg *message.Message) (event.Event, error) { return parseLeniently(msg, unindexed), nil }
+}
+
 // parseLeniently is event.Parse for a pipeline's Publisher. A key that does not fit its column gives the column no value, and is
 // stored like any other metadata. So the event is sent as it was published.
-func parseLeniently(msg *message.Message, mark followup.Mark) event.Event {
+func parseLeniently(msg *message.Message, unindexed bool) event.Event {
 	groups := [][]string{
 		{event.VersionKey}, {event.KindKey}, {event.TenantKey}, {event.DeliverAtKey},
 		{event.AggregateTypeKey, event.AggregateIDKey, event.AggregateVersionKey},
 	}
-	if mark.Unindexed {
+	if unindexed {
 		groups = groups[:len(groups)-1]
 	}
-	fitting := message.Metadata{event.IDKey: mark.EventID}
+	fitting := message.Metadata{event.IDKey: msg.Metadata[event.IDKey]}
 	for _, keys := range groups {
 		if group, ok := pick(msg.Metadata, keys); ok {
 			maps.Copy(fitting, group)
@@ -40,14 +74,6 @@ func parseLeniently(msg *message.Message, mark followup.Mark) event.Event {
 		e.DeliverAt = time.Time{}
 	}
 	return e
-}
-
-func isLenient(msg *message.Message) bool {
-	if msg == nil {
-		return false
-	}
-	mark, _ := followup.MarkOf(msg.Context(), msg.Metadata[event.IDKey])
-	return mark.Lenient
 }
 
 // pick returns the entries of these keys, and whether there are any and they fit their columns.

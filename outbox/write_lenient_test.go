@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/base/lenient"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
@@ -16,7 +16,9 @@ import (
 
 func TestALenientEventKeepsItsOrderAndItsDelay(t *testing.T) {
 	t.Parallel()
-	_, bound, last := openTx(t, testkit.Migrated(t), outbox.PublisherConfig{})
+	tx, _, last := openTx(t, testkit.Migrated(t), outbox.PublisherConfig{})
+	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
+	require.NoError(t, err)
 	aggregate := func(version string) message.Metadata {
 		return message.Metadata{event.AggregateTypeKey: "order", event.AggregateIDKey: "7", event.AggregateVersionKey: version}
 	}
@@ -34,8 +36,9 @@ func TestALenientEventKeepsItsOrderAndItsDelay(t *testing.T) {
 	} {
 		msg := withMetadata(id, c.metadata)
 		msg.Metadata[event.IDKey] = id
-		msg.SetContext(followup.WithMark(t.Context(), followup.Mark{EventID: id, Lenient: true, Unindexed: id == "unindexed"}))
-		require.NoError(t, bound.Publish("orders", msg), id)
+		written, _, err := lenient.WriterOf(publisher).WriteUntilConflict("orders", message.Messages{event.InTx(t.Context(), msg, tx)}, id == "unindexed")
+		require.NoError(t, err, id)
+		require.Equal(t, 1, written, id)
 		require.Equal(t, "true", last("("+c.holds+") is true"), id)
 	}
 }

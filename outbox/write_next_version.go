@@ -55,7 +55,7 @@ func (w *writer) number(tx txcontext.Tx, topic string, messages []*message.Messa
 			numbered[i].Metadata[event.AggregateVersionKey] = longestVersion
 		}
 	}
-	checked, err := newInsertion(topic, numbered, w.config.MaxRecordBytes)
+	checked, err := newInsertion(topic, numbered, parseStrictly, w.config.MaxRecordBytes)
 	if err != nil {
 		return nil, false, err
 	}

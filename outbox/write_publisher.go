@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/attachment"
+	"github.com/millrace-go/millrace/internal/base/lenient"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -84,6 +85,7 @@ var (
 // safe for concurrent use by different transactions.
 type ContextPublisher struct {
 	writer *writer
+	lenientSlot
 
 	seriesSlot //nolint:unused // package series reaches it through a promoted method
 	homeSlot   //nolint:unused // package nesting does the same
@@ -95,6 +97,9 @@ type homeSlot = nesting.Home //nolint:unused // as its field
 // seriesSlot holds the recurring events of the router that made the publisher. Only package series can read it.
 type seriesSlot = series.Slot //nolint:unused // as its field
 
+// lenientSlot holds the calls of a pipeline's Publisher. Only package lenient can read it.
+type lenientSlot = lenient.Slot
+
 var _ message.Publisher = (*ContextPublisher)(nil)
 
 // NewContextPublisher returns a publisher, or an error if the configuration is invalid. The logger may be nil.
@@ -103,7 +108,9 @@ func NewContextPublisher(config PublisherConfig, logger watermill.LoggerAdapter)
 	if err != nil {
 		return nil, err
 	}
-	return &ContextPublisher{writer: w}, nil
+	p := &ContextPublisher{writer: w}
+	p.lenientSlot = lenient.SlotOf(lenientWriter{p})
+	return p, nil
 }
 
 // Publish works like Publisher.Publish. All messages must carry the same transaction.

@@ -55,7 +55,7 @@ func (p *ContextPublisher) Schedule(topic, key string, at time.Time, msg *messag
 	}
 	messages, steps := p.writer.startSteps(topic, messages)
 	defer func() { endSteps(steps, nil, err) }()
-	checked, err := newInsertion(topic, messages, p.writer.config.MaxRecordBytes)
+	checked, err := newInsertion(topic, messages, parseStrictly, p.writer.config.MaxRecordBytes)
 	if err != nil {
 		return fmt.Errorf("outbox: schedule: %w", err)
 	}

@@ -9,11 +9,6 @@ type Mark struct {
 	EventID string
 	// Generated means that the decorator has made the id, so a handler may derive another.
 	Generated bool
-	// Lenient makes the outbox store a reserved key that does not fit its column like any other metadata. It also makes PublishNew stop
-	// at the first conflict, and return the later events too, without a StoredID. So the caller can resolve conflicts in order.
-	Lenient bool
-	// Unindexed extends Lenient to an aggregate that would fit.
-	Unindexed bool
 }
 
 type markKey struct{}

@@ -1,6 +1,6 @@
 // Package publishing is the publisher for code that was written for a broker. Publisher of package pipeline states its rules.
 //
-// It writes through the outbox's strict publisher, and removes each reason for a refusal first: it finds a transaction, gives each
+// It removes each reason why the outbox would refuse a message: it finds a transaction, gives each
 // event an id, and encodes the bytes that PostgreSQL cannot store.
 package publishing
 
@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/lenient"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
@@ -29,7 +30,7 @@ var errEnded = fmt.Errorf("the message's context is that of a function that has 
 // Publisher is safe for concurrent use.
 type Publisher struct {
 	db     *sql.DB
-	outbox *outbox.ContextPublisher
+	outbox lenient.Writer
 	schema string
 	logger watermill.LoggerAdapter
 
@@ -41,7 +42,7 @@ type Publisher struct {
 
 // New returns a publisher that writes to the outbox in that schema of db.
 func New(db *sql.DB, to *outbox.ContextPublisher, schema string, logger watermill.LoggerAdapter) *Publisher {
-	return &Publisher{db: db, outbox: to, schema: schema, logger: logger}
+	return &Publisher{db: db, outbox: lenient.WriterOf(to), schema: schema, logger: logger}
 }
 
 // Publish writes the messages in order, and does not change them.

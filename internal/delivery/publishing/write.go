@@ -154,22 +154,22 @@ func (p *Publisher) unwritten(drafts []*draft) ([]*draft, error) {
 // together, so the statement after a conflict has one draft, and each further statement twice as many.
 func (p *Publisher) insert(topic string, drafts []*draft) error {
 	if !slices.ContainsFunc(drafts, (*draft).mayConflict) {
-		return p.outbox.Publish(topic, sealed(drafts...)...)
+		return p.outbox.Write(topic, sealed(drafts...))
 	}
 	ctx, written := drafts[0].Context(), 0
 	for limit := outbox.DefaultMaxRows; len(drafts) > 0; {
 		part := untilRepeatedID(drafts[:min(limit, len(drafts))])
-		left, err := p.outbox.PublishNew(topic, sealed(part...)...) // it stops at the first conflict
+		n, storedID, err := p.outbox.WriteUntilConflict(topic, sealed(part...), part[0].unindexed) // an unindexed draft is alone
 		if err != nil {
 			return err
 		}
-		written += len(part) - len(left)
-		drafts, limit = drafts[len(part)-len(left):], min(2*limit, outbox.DefaultMaxRows)
-		if len(left) == 0 {
+		written += n
+		drafts, limit = drafts[n:], min(2*limit, outbox.DefaultMaxRows)
+		if n == len(part) {
 			continue
 		}
 		limit = 1
-		if isCopy, err := p.resolve(topic, drafts[0], left[0]); err != nil {
+		if isCopy, err := p.resolve(topic, drafts[0], storedID); err != nil {
 			return err
 		} else if isCopy {
 			drafts = drafts[1:]
@@ -194,8 +194,8 @@ func untilRepeatedID(drafts []*draft) []*draft {
 }
 
 // resolve changes the draft so that the conflict ends, unless the draft is a copy of the stored event.
-func (p *Publisher) resolve(topic string, d *draft, conflict outbox.Conflict) (isCopy bool, err error) {
-	if conflict.StoredID != d.id() {
+func (p *Publisher) resolve(topic string, d *draft, storedID string) (isCopy bool, err error) {
+	if storedID != d.id() {
 		d.unindexed = true
 		return false, nil
 	}
@@ -222,7 +222,7 @@ func (p *Publisher) resolve(topic string, d *draft, conflict outbox.Conflict) (i
 func sealed(drafts ...*draft) []*message.Message {
 	messages := make([]*message.Message, len(drafts))
 	for i, d := range drafts {
-		msg := copyWith(followup.WithMark(d.Context(), followup.Mark{EventID: d.id(), Lenient: true, Unindexed: d.unindexed}), d.Message)
+		msg := copyWith(d.Context(), d.Message)
 		header.NoteUUID(msg)
 		header.EncodeBinary(msg)
 		messages[i] = msg
