@@ -15,6 +15,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/views/inspection"
@@ -49,7 +50,7 @@ type foundEvent struct {
 }
 
 // DeadLetterRecord reports whether the event is the copy of a failed event for its dead-letter topic.
-func (e foundEvent) DeadLetterRecord() bool { return strings.HasPrefix(e.ID, "dlq:") }
+func (e foundEvent) DeadLetterRecord() bool { return strings.HasPrefix(e.ID, header.DeadLetterPrefix) }
 
 // search finds events by the text q. The value "by" narrows that to one kind of match. Without a text it lists events.
 func (c *console) search(ctx context.Context, p *page) error {

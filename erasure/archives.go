@@ -125,7 +125,7 @@ func (a *archives) search(path string) error {
 // originalOf returns the event that a line is a copy of, or "". It follows the rules of find.sql.
 func originalOf(l archive.Line) string {
 	switch {
-	case strings.HasPrefix(l.EventID, "dlq:"):
+	case strings.HasPrefix(l.EventID, header.DeadLetterPrefix):
 		return l.Text(event.OriginalIDKey)
 	case l.Text(archive.AdoptedRowKey) == l.EventID:
 		return l.Text(event.IDKey)
@@ -138,7 +138,7 @@ func (a *archives) selects(l archive.Line) bool {
 		return id != "" && id == a.request.AggregateID && aggregateType == a.request.AggregateType
 	}
 	return is(l.AggregateType, l.AggregateID) || is(l.Text(event.AggregateTypeKey), l.Text(event.AggregateIDKey)) ||
-		strings.HasPrefix(l.EventID, "dlq:") && is(l.Text(archive.OriginalTypeKey), l.Text(archive.OriginalIDKey))
+		strings.HasPrefix(l.EventID, header.DeadLetterPrefix) && is(l.Text(archive.OriginalTypeKey), l.Text(archive.OriginalIDKey))
 }
 
 func sightingOf(l archive.Line) (sighting, error) {

@@ -143,21 +143,21 @@ func encode(encoder sarama.Encoder) ([]byte, error) {
 }
 
 // decode returns the message for a record. A decoding error goes into Delivery.Undecodable.
-// With anyID, an event_id that no inbox row can have is no error. unsteady is told if the Unmarshaler does
+// With noTransaction, an event_id that no inbox row can have is no error. unsteady is told if the Unmarshaler does
 // not repeat its result.
-func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record, anyID bool, unsteady func(error)) (*message.Message, event.Delivery) {
+func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record, noTransaction bool, unsteady func(error)) (*message.Message, event.Delivery) {
 	d := event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Key: record.Key, Timestamp: record.Timestamp}
 	if record, d.Undecodable = debezium.Restore(record); d.Undecodable != nil {
 		return undecoded(consumerMessage(record)), d
 	}
 	if own, ok := unmarshaler.(Marshaler); ok {
-		if msg := own.message(record); identify(msg, d) == nil || anyID {
+		if msg := own.message(record); identify(msg, d) == nil || noTransaction {
 			return msg, d
 		}
 	}
 	msg, err := unmarshal(unmarshaler, record)
 	if err == nil {
-		if err = identify(msg, d); anyID {
+		if err = identify(msg, d); noTransaction {
 			err = nil
 		}
 	}

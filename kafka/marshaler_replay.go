@@ -14,7 +14,7 @@ import (
 )
 
 // decodeAgain is the subscriber's transport.Decoder. It reverses undecoded and otherHeaders, and decodes that record.
-func (s *Subscriber) decodeAgain(raw *message.Message, d event.Delivery, anyID bool) (*message.Message, error) {
+func (s *Subscriber) decodeAgain(raw *message.Message, d event.Delivery, noTransaction bool) (*message.Message, error) {
 	record := &kgo.Record{Topic: d.Topic, Partition: d.Partition, Offset: d.Offset, Key: d.Key, Timestamp: d.Timestamp, Value: raw.Payload}
 	var others []struct{ Name, Value headerBytes }
 	if encoded, ok := raw.Metadata[event.OtherHeadersKey]; ok {
@@ -30,7 +30,7 @@ func (s *Subscriber) decodeAgain(raw *message.Message, d event.Delivery, anyID b
 			record.Headers = append(record.Headers, kgo.RecordHeader{Key: name, Value: []byte(raw.Metadata[name])})
 		}
 	}
-	msg, d := decode(s.config.Unmarshaler, record, anyID, func(err error) {
+	msg, d := decode(s.config.Unmarshaler, record, noTransaction, func(err error) {
 		s.logger.Error(unsteadyLine, err, watermill.LogFields{"topic": record.Topic, "partition": record.Partition, "offset": record.Offset})
 	})
 	return msg, d.Undecodable

@@ -28,7 +28,7 @@ func (s *groupSubscription) newPartition(ctx context.Context, number int32) *key
 
 func (a assignment) Decode(ctx context.Context, content any) (*message.Message, event.Delivery) {
 	record := content.(*kgo.Record)
-	msg, d := decode(a.subscription.config.Unmarshaler, record, a.subscription.anyID, func(err error) {
+	msg, d := decode(a.subscription.config.Unmarshaler, record, a.subscription.noTransaction, func(err error) {
 		if _, logged := a.subscription.unsteady.LoadOrStore(err, true); !logged {
 			a.subscription.logger.Error(unsteadyLine, err,
 				watermill.LogFields{"topic": record.Topic, "partition": record.Partition, "offset": record.Offset})

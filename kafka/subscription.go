@@ -41,12 +41,12 @@ type groupSubscription struct {
 	logger watermill.LoggerAdapter
 	client *kgo.Client
 	// abandon cancels all requests of the client.
-	abandon  context.CancelFunc
-	output   chan *message.Message
-	workers  *keyqueue.Workers
-	permit   *transport.TopicPermit // see topic_permit.go
-	activity *activity.Consumer     // nil in a hand-built chain
-	anyID    bool                   // see transport.Consumer.NoTransaction
+	abandon       context.CancelFunc
+	output        chan *message.Message
+	workers       *keyqueue.Workers
+	permit        *transport.TopicPermit // see topic_permit.go
+	activity      *activity.Consumer     // nil in a hand-built chain
+	noTransaction bool                   // see transport.Consumer.NoTransaction
 
 	reads    failures // for Health
 	logged   failures
@@ -76,16 +76,16 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 		}
 	}
 	s := &groupSubscription{
-		config:      config,
-		topic:       topic,
-		permit:      consumer.TopicPermit,
-		activity:    consumer.Activity,
-		anyID:       consumer.NoTransaction,
-		logger:      of.logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
-		output:      make(chan *message.Message),
-		partitions:  map[int32]*keyqueue.Partition{},
-		stored:      newStoredOffsets(config),
-		readOffsets: map[int32]*readOffset{},
+		config:        config,
+		topic:         topic,
+		permit:        consumer.TopicPermit,
+		activity:      consumer.Activity,
+		noTransaction: consumer.NoTransaction,
+		logger:        of.logger.With(watermill.LogFields{"topic": topic, "consumer_group": config.ConsumerGroup}),
+		output:        make(chan *message.Message),
+		partitions:    map[int32]*keyqueue.Partition{},
+		stored:        newStoredOffsets(config),
+		readOffsets:   map[int32]*readOffset{},
 	}
 	s.symptoms = &contact.Logger{LoggerAdapter: s.logger}
 	s.workers = keyqueue.NewWorkers(keyqueue.Config{

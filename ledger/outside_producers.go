@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 )
 
 // Producer is another program that writes to topics of this outbox. Its records, and your consumers' inbox rows for them, are no
@@ -105,13 +106,10 @@ func hasHeader(k *kgo.Record, name, pattern string) bool {
 	return value == pattern
 }
 
-// deadLetterPrefix begins the id of a dead letter's copy. The consumer's name and a colon follow.
-const deadLetterPrefix = "dlq:"
-
 // deadElsewhere reports whether the id is that of a dead letter's copy which another database wrote. All consumers of a topic share
 // its dead-letter topic.
 func (r *run) deadElsewhere(id string) bool {
-	rest, isCopy := strings.CutPrefix(id, deadLetterPrefix)
+	rest, isCopy := strings.CutPrefix(id, header.DeadLetterPrefix)
 	return isCopy && !slices.ContainsFunc(r.plan.Consumers, func(c Consumer) bool { return strings.HasPrefix(rest, c.Name+":") })
 }
 

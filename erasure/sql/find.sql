@@ -22,14 +22,14 @@ union -- a stuck event of another producer has only its note
 select event_id from {{schema}}.inbox_stuck where aggregate_hash = $5::bytea or sent_id in (select id from known)
 union -- dead-letter records
 select event_id from {{schema}}.outbox
- where event_id >= 'dlq:' and event_id < 'dlq;'
+ where event_id like {{dead_letter_id}}
    and (metadata ->> 'original_event_id' in (select id from known)
         or metadata ->> 'original_aggregate_id' = nullif($2::text, '') and metadata ->> 'original_aggregate_type' = $1::text)
 union -- poison copies, as in package header. Without a version, the aggregate would find only the copy, and hide that its original stays.
 select event_id
   from (select 'dead' union all select id_prefix from {{schema}}.outbox_copy) p(prefix)
  cross join lateral (select event_id, metadata from {{schema}}.outbox where event_id > prefix and event_id < prefix || 'g' offset 0) o
- where metadata ->> 'millrace_copy_prefix' = left(event_id, 24)
+ where metadata ->> 'millrace_copy_prefix' = left(event_id, {{id_prefix_length}})
    and (metadata ->> 'millrace_poisoned_id' in (select id from known)
         or metadata ->> 'aggregate_id' = nullif($2::text, '') and metadata ->> 'aggregate_type' = $1::text
            and metadata ->> 'aggregate_version' ~ '^[1-9][0-9]*$')
@@ -38,8 +38,8 @@ select id from stored cross join lateral (values (event_id), (corrected_by)) v(i
  where id is not null
    and (event_id in (select id from known) or headers ->> 'event_id' in (select id from known) or headers ->> 'corrects_event_id' in (select id from known)
         or headers ->> 'aggregate_id' = nullif($2::text, '') and headers ->> 'aggregate_type' = $1::text
-        or headers ->> 'millrace_copy_prefix' = left(headers ->> 'event_id', 24) and headers ->> 'millrace_poisoned_id' in (select id from known)
-        or headers ->> 'event_id' like 'dlq:%'
+        or headers ->> 'millrace_copy_prefix' = left(headers ->> 'event_id', {{id_prefix_length}}) and headers ->> 'millrace_poisoned_id' in (select id from known)
+        or headers ->> 'event_id' like {{dead_letter_id}}
            and (headers ->> 'original_event_id' in (select id from known)
                 or headers ->> 'original_aggregate_id' = nullif($2::text, '') and headers ->> 'original_aggregate_type' = $1::text))
 union -- corrections whose original has left the inbox

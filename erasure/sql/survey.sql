@@ -12,8 +12,8 @@ select event_id, consumer, state, topic, kafka_partition, kafka_offset, hash, on
            case when coalesce(o.metadata ->> 'event_id', o.event_id) = o.event_id
                 then coalesce(o.metadata #>> '{millrace_erased,sha256}', encode(sha256(coalesce(o.payload, '')), 'hex')) end as hash,
            r.sent is true as on_broker,
-           case when o.event_id like 'dlq:%' then o.metadata ->> 'original_event_id'
-                when o.metadata ->> 'millrace_copy_prefix' = left(o.event_id, 24) then o.metadata ->> 'millrace_poisoned_id'
+           case when o.event_id like {{dead_letter_id}} then o.metadata ->> 'original_event_id'
+                when o.metadata ->> 'millrace_copy_prefix' = left(o.event_id, {{id_prefix_length}}) then o.metadata ->> 'millrace_poisoned_id'
                 else o.metadata ->> 'corrects_event_id' end as original
       from {{schema}}.outbox o
       left join lateral (

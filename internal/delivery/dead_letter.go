@@ -135,7 +135,7 @@ func (d *Delivery) attempts(cause error) int {
 // feedsItself reports whether the record of a dead letter would come back to the consumer, which would then write another.
 // Default topics only grow longer, so each circle has a consumer with a Topic of its own.
 func (s *Settler) feedsItself(e inbox.Event) bool {
-	return s.Topic != "" && (s.Topic == e.Delivery.Topic || strings.Contains(e.ID, "dlq:"+e.Consumer+":"))
+	return s.Topic != "" && (s.Topic == e.Delivery.Topic || strings.Contains(e.ID, header.DeadLetterPrefixOf(e.Consumer)))
 }
 
 // publish publishes the record after savepointSQL, under spareID if its own id is taken. A taken id always belongs to another death: a

@@ -87,9 +87,9 @@ func (s *Settler) record(d *Delivery, e inbox.Event, death inbox.Death, deaths i
 
 // DeadLetterID returns the id of a dead-letter record. Every attempt to write the same record gets the same id.
 func DeadLetterID(consumer, eventID string, deaths int) string {
-	id := fmt.Sprintf("dlq:%s:%s:%d", consumer, eventID, deaths)
+	id := fmt.Sprintf("%s%s:%d", header.DeadLetterPrefixOf(consumer), eventID, deaths)
 	if len(id) > event.MaxIDLength {
-		id = fmt.Sprintf("dlq:%s:%s:%d", consumer, header.Digest(eventID), deaths)
+		id = fmt.Sprintf("%s%s:%d", header.DeadLetterPrefixOf(consumer), header.Digest(eventID), deaths)
 	}
 	return id
 }
@@ -99,7 +99,7 @@ func DeadLetterPrefix(m message.Metadata) string {
 	if !header.IsDeadLetterRecord(m) || inbox.ValidateConsumer(m[ConsumerKey]) != nil {
 		return ""
 	}
-	return "dlq:" + m[ConsumerKey] + ":"
+	return header.DeadLetterPrefixOf(m[ConsumerKey])
 }
 
 func recordKey(original *message.Message, e inbox.Event) (string, bool) {

@@ -22,8 +22,8 @@ func DecodeLater(err error) (wait time.Duration, asked bool) {
 	return wait, asked && !event.IsPermanent(err)
 }
 
-// Decoder decodes a record again that the inbox has stored as undecodable. With anyID, an invalid event_id is no error.
-type Decoder func(raw *message.Message, d event.Delivery, anyID bool) (*message.Message, error)
+// Decoder decodes a record again that the inbox has stored as undecodable. With noTransaction, an invalid event_id is no error.
+type Decoder func(raw *message.Message, d event.Delivery, noTransaction bool) (*message.Message, error)
 
 // Decoding is embedded in a subscriber that has a Decoder.
 type Decoding struct{ decode Decoder }

@@ -15,7 +15,7 @@
 ), gone as materialized (
   select shard, position from deleted
 ), unlisted as (
-  delete from {{schema}}.outbox_copy where id_prefix = any(array(select left(event_id, 24) from deleted))
+  delete from {{schema}}.outbox_copy where id_prefix = any(array(select left(event_id, {{id_prefix_length}}) from deleted))
 ), unparked as (
   delete from {{schema}}.outbox_parked p
    using (select shard, position from parked where ((shard, position) in (table gone)) is true offset 0) g

@@ -23,7 +23,7 @@ with proof as materialized (
   -- Consumers know a copy that adopt wrote by the event_id in its metadata.
   select o.tid, o.shard, o.position, o.topic, o.xid, o.created_at, o.created_at >= $1::timestamptz as young,
          coalesce(octet_length(o.payload), 0) as bytes, coalesce(o.metadata ->> 'event_id', o.event_id) as known_as,
-         o.metadata ->> 'topic_poisoned' <> o.topic and o.event_id not like 'dlq:%' as poison -- the inbox has a dead letter itself
+         {{poison}} as poison
     from ({{page}}) o
 ), bucket as materialized (
   select shard, position >> 10 as bucket, min(position) as first, max(position) as last from page where not young group by 1, 2

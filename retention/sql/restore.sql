@@ -16,7 +16,7 @@ with record as materialized (
   returning shard, position, topic, event_id, metadata ->> 'millrace_copy_prefix' as id_prefix, metadata ->> 'millrace_poisoned_id' as original
 ), listed as ( -- a derived id is a UUID of version 5
   insert into {{schema}}.outbox_copy (id_prefix, original)
-  select id_prefix, original from added where id_prefix = left(event_id, 24) and substr(event_id, 15, 1) = '5' and original is not null
+  select id_prefix, original from added where id_prefix = left(event_id, {{id_prefix_length}}) and substr(event_id, 15, 1) = '5' and original is not null
       on conflict do nothing
 ), receipted as (
   insert into {{schema}}.outbox_receipt_batch

@@ -3,6 +3,7 @@ package postgres
 import (
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 )
 
@@ -53,6 +54,7 @@ var byIndex = Tx{Planning: ByIndex}.Settings()
 // {{handling}} turns the setting millrace.handling on until the transaction ends.
 // {{by_index}} is one column. It makes the transaction's later statements read by index, whatever the statistics say.
 // inbox_terms.go explains {{took_effect}}, {{skipped}}, {{owed}} and {{replayed_at}}.
+// copy_terms.go explains {{poison}}, {{dead_letter_id}} and {{id_prefix_length}}.
 // frontier_term.go explains {{frontier_holds}} and {{foreign_ids}}, and standby.go explains {{has_standby}}.
 func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{took_effect}}", tookEffect)
@@ -62,6 +64,9 @@ func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{frontier_holds}}", frontierHolds)
 	template = strings.ReplaceAll(template, "{{foreign_ids}}", foreignIDs)
 	template = strings.ReplaceAll(template, "{{has_standby}}", hasStandby)
+	template = strings.ReplaceAll(template, "{{poison}}", poison)
+	template = strings.ReplaceAll(template, "{{dead_letter_id}}", deadLetterID)
+	template = strings.ReplaceAll(template, "{{id_prefix_length}}", strconv.Itoa(IDPrefixLength))
 	template = strings.ReplaceAll(template, "{{limits}}", limits)
 	template = strings.ReplaceAll(template, "{{overrides}}", overrides)
 	template = strings.ReplaceAll(template, "{{lock_share}}", lockShare)

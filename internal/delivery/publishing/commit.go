@@ -65,8 +65,7 @@ func (c *ownCommit) forOneStatement(ctx context.Context) (drafts []*draft) {
 	bytes := 0
 	for _, msg := range c.messages {
 		d := newDraft(copyInto(ctx, msg))
-		_, poisoned := d.Metadata[header.PoisonedTopicKey]
-		if _, linked := d.Metadata[header.PoisonedIDKey]; poisoned || linked {
+		if _, linked := d.Metadata[header.PoisonedIDKey]; linked || header.WasPoisoned(d.Metadata) {
 			return nil
 		}
 		c.identify(c.topic, d)

@@ -50,7 +50,7 @@ func markedOriginal(d *draft) string {
 	if d.id() != "" { // a requeuer may delete it
 		original = header.OriginalOf(d.id(), d.Metadata.Get)
 	}
-	if _, poisoned := d.Metadata[header.PoisonedTopicKey]; poisoned {
+	if header.WasPoisoned(d.Metadata) {
 		original = cmp.Or(original, d.id())
 	}
 	if original == "" || event.ValidateID(original) != nil || !postgres.IsText(d.id()) || delivery.DeadLetterPrefix(d.Metadata) != "" {

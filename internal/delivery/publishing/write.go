@@ -200,7 +200,7 @@ func (p *Publisher) resolve(topic string, d *draft, storedID string) (isCopy boo
 		return false, nil
 	}
 	// PoisonQueue has taken its message from a subscriber, so nobody chose that id. One event can fail in several handlers, and again.
-	if d.Metadata[delivery.TopicKey] != "" {
+	if header.WasPoisoned(d.Metadata) {
 		d.renew()
 		return false, p.place(topic, d)
 	}

@@ -4,7 +4,14 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 )
+
+// DeadLetterPrefix begins the event_id of each dead-letter record.
+const DeadLetterPrefix = postgres.DeadLetterPrefix
+
+// DeadLetterPrefixOf returns how the event_ids of a consumer's dead-letter records begin.
+func DeadLetterPrefixOf(consumer string) string { return DeadLetterPrefix + consumer + ":" }
 
 // DeadLetterSuffix ends each result of [DeadLetterTopic].
 const DeadLetterSuffix = ".dlq"

@@ -1,5 +1,7 @@
 package header
 
+import "github.com/millrace-go/millrace/internal/database/postgres"
+
 // A poison copy is a message that Watermill's PoisonQueue has published, or that was published again from there, as by a Requeuer.
 // Its original is the event that failed first. All copies name that event, so retention can delete them in any order.
 
@@ -11,6 +13,18 @@ const (
 	// PoisonedTopicKey is Watermill's key for the topic on which a message has failed.
 	PoisonedTopicKey = "topic_poisoned"
 )
+
+// WasPoisoned reports whether the metadata has passed through Watermill's PoisonQueue. A dead-letter record has the same keys, but
+// does not count, because the inbox keeps its event.
+func WasPoisoned(metadata map[string]string) bool {
+	return metadata[PoisonedTopicKey] != "" && !IsDeadLetterRecord(metadata)
+}
+
+// IsPoison reports whether a message on this topic is a poison message: it has failed on another topic, and waits here for a person or
+// a Requeuer. In SQL, use {{poison}}.
+func IsPoison(metadata map[string]string, topic string) bool {
+	return WasPoisoned(metadata) && metadata[PoisonedTopicKey] != topic
+}
 
 // CopyPrefix begins the random id of each poison copy of an event. No index covers the outbox's metadata, so this lets its primary key
 // find the copies of one event, and under "dead" those of all events. The result must never change.
@@ -25,7 +39,7 @@ func CopyPrefix(original string) string {
 func CopyID(original, uuid string) string { return CopyPrefix(original) + uuid[len(uuid)-12:] }
 
 // IDPrefix returns a UUID without the last 12 digits, which a publisher may still replace.
-func IDPrefix(id string) string { return id[:min(len(id), uuidLength-12)] }
+func IDPrefix(id string) string { return id[:min(len(id), postgres.IDPrefixLength)] }
 
 // OriginalOf returns the event_id of a poison copy's original. It returns "" if id and metadata are not those of a poison copy.
 func OriginalOf(id string, metadata func(key string) string) string {

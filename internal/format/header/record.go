@@ -22,14 +22,14 @@ const PoisonedConsumerKey = "consumer_poisoned"
 // IsDeadLetterRecord reports whether the metadata is that of a dead-letter record.
 func IsDeadLetterRecord(metadata map[string]string) bool {
 	id := metadata[event.IDKey]
-	return metadata[event.OriginalIDKey] != "" && strings.HasPrefix(id, "dlq:"+metadata[PoisonedConsumerKey]+":") && event.ValidateID(id) == nil
+	return metadata[event.OriginalIDKey] != "" && strings.HasPrefix(id, DeadLetterPrefixOf(metadata[PoisonedConsumerKey])) && event.ValidateID(id) == nil
 }
 
 // MayShareID reports whether another record with the same id and payload can be another event. That is so if no producer has chosen
 // the id, because metadata is copied. It also holds for a message that Watermill's PoisonQueue has taken, which keeps its id on the
 // poison topic and on its way back.
 func MayShareID(id string, metadata map[string]string) bool {
-	return strings.HasPrefix(id, DerivedPrefix) || metadata[PoisonedTopicKey] != "" && !IsDeadLetterRecord(metadata)
+	return strings.HasPrefix(id, DerivedPrefix) || WasPoisoned(metadata)
 }
 
 // CopiedAdvice ends the error about a repeated event_id if MayBeCopied is true.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 )
 
@@ -103,7 +104,7 @@ func (s *Survey) find(ctx context.Context, level []Followed, onward bool) ([]map
 					return nil, err
 				}
 				// The copy of a dead letter has the headers of its original, and so names that one's cause.
-				f.next = slices.DeleteFunc(f.next, func(id string) bool { return strings.HasPrefix(id, "dlq:") })
+				f.next = slices.DeleteFunc(f.next, func(id string) bool { return strings.HasPrefix(id, header.DeadLetterPrefix) })
 				for _, row := range h.Rows {
 					if row.CorrectedBy != "" {
 						f.next = append(f.next, row.CorrectedBy)

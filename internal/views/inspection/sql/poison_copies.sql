@@ -1,7 +1,7 @@
 -- Lists the poison copies of an event. An erased copy has lost its handler and its error.
 -- $1 event_id, $2 the prefixes of its copies' ids, $3 most copies.
 -- Rows: event_id, time, topic, whether it has left the topic of its failure, handler, error; the newest first. Index: outbox_pkey.
-select event_id, created_at, topic, (metadata ->> 'topic_poisoned' <> topic) is true,
+select event_id, created_at, topic, {{poison}},
        coalesce(metadata ->> 'handler_poisoned', ''), coalesce(metadata ->> 'reason_poisoned', '')
   from unnest($2::text[]) prefix
  cross join lateral (
