@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -137,8 +138,7 @@ func check(topic string, msg *message.Message, parse parser, maxRecordBytes int)
 			"(in a pipeline's Config.Publisher or a router's Config), kafka.max_message_bytes for the command millrace, "+
 			"and MaxRecordBytes of any publisher or adapter from package outbox", size, maxRecordBytes)
 	}
-	row, err := stored.New(topic, msg, e)
-	errs = append(errs, err)
+	row := stored.New(topic, msg, e)
 	for _, column := range []struct{ name, value string }{
 		{event.TypeKey, row.EventType},
 		{event.AggregateTypeKey, row.AggregateType},
@@ -215,7 +215,7 @@ func (in insertion) query(schema string) wsql.Query {
 
 // between returns a statement that has the rows of a VALUES list between two texts.
 func (in insertion) between(before, after string) wsql.Query {
-	text := []byte(before)
+	text := slices.Grow([]byte(before), columnCount*len(in.rows)*len(", $1234"))
 	args := make([]any, 0, columnCount*len(in.rows))
 	for i := range in.rows {
 		s := &in.rows[i]

@@ -46,6 +46,27 @@ func Without(ctx context.Context) context.Context {
 	return context.WithValue(With(ctx, Tx{}), scopeKey{}, nil)
 }
 
+// WithValuesOf returns a context that has the end and the transaction of ctx, and no Scope. All other values, such as a message's
+// trace and delay, are those of values.
+func WithValuesOf(ctx, values context.Context) context.Context {
+	return mixed{ctx, context.WithoutCancel(values)}
+}
+
+type mixed struct {
+	context.Context                 //nolint:containedctx // it is a context
+	values          context.Context //nolint:containedctx // the same
+}
+
+func (c mixed) Value(name any) any {
+	switch name.(type) {
+	case key:
+		return c.Context.Value(name)
+	case scopeKey:
+		return nil
+	}
+	return c.values.Value(name)
+}
+
 type noTransactionKey struct{}
 
 // WithNoTransaction returns the context for a handler whose consumer has NoTransaction.

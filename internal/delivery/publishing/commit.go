@@ -40,7 +40,7 @@ type ownCommit struct {
 // commit writes all messages or none. Like a broker's publisher, it ignores that a request was cancelled, and outlasts a lost
 // connection. It gives up at once if the database is away, or if the answer to a COMMIT is lost.
 func (p *Publisher) commit(topic string, messages []*message.Message) error {
-	ctx, cancel := context.WithTimeout(detached(messages[0]), postgres.SettleTimeout)
+	ctx, cancel := context.WithTimeout(txcontext.Without(context.WithoutCancel(messages[0].Context())), postgres.SettleTimeout)
 	defer cancel()
 	c := &ownCommit{Publisher: p, topic: topic, messages: messages}
 	c.drafts = c.forOneStatement(txcontext.With(ctx, txcontext.Tx{Native: &c.session}))
@@ -151,17 +151,5 @@ func (c *ownCommit) explain(ctx context.Context, err error) error {
 
 // copyInto returns a copy of msg whose context has the end and the transaction of ctx.
 func copyInto(ctx context.Context, msg *message.Message) *message.Message {
-	return copyWith(withValues{ctx, txcontext.With(detached(msg), txcontext.From(ctx))}, msg)
+	return copyWith(txcontext.WithValuesOf(ctx, msg.Context()), msg)
 }
-
-func detached(msg *message.Message) context.Context {
-	return txcontext.Without(context.WithoutCancel(msg.Context()))
-}
-
-// withValues ends with one context, and has the values of another, such as a message's trace and delay.
-type withValues struct {
-	context.Context                 //nolint:containedctx // it is a context
-	values          context.Context //nolint:containedctx // the same
-}
-
-func (c withValues) Value(key any) any { return c.values.Value(key) }

@@ -98,9 +98,12 @@ func (p *Publisher) identify(topic string, d *draft) {
 			p.replaceID(topic, d, err)
 		}
 	}
-	before := d.id()
+	tx, before := txcontext.From(ctx).SQL, d.id()
+	if tx == nil { // so it is no handler's
+		return
+	}
 	msg.SetContext(followup.WithMark(ctx, followup.Mark{EventID: before, Generated: d.origin == random}))
-	d.Message = followup.Complete(txcontext.From(ctx).SQL, topic, []*message.Message{msg})[0]
+	d.Message = followup.Complete(tx, topic, []*message.Message{msg})[0]
 	d.SetContext(ctx)
 	if d.origin == random && d.id() != before {
 		d.origin = derived

@@ -47,8 +47,12 @@ func EncodeBinary(msg *message.Message) {
 // DecodeBinary reverses EncodeBinary. It keeps a value that was replaced on the way, and leaves a message with a malformed list
 // unchanged.
 func DecodeBinary(msg *message.Message) {
+	list, ok := msg.Metadata[BinaryKey]
+	if !ok {
+		return
+	}
 	var keys []string
-	if list, ok := msg.Metadata[BinaryKey]; !ok || json.Unmarshal([]byte(list), &keys) != nil {
+	if json.Unmarshal([]byte(list), &keys) != nil {
 		return
 	}
 	decoded := maps.Clone(msg.Metadata) // a subscriber may share the map between consumers

@@ -29,8 +29,7 @@ func TestDebeziumsRecordOfARowHasTheMetadataThatTheRelaySends(t *testing.T) {
 		}
 		parsed, err := event.Parse(msg)
 		require.NoError(t, err)
-		row, err := stored.New("orders", msg, parsed)
-		require.NoError(t, err)
+		row := stored.New("orders", msg, parsed)
 
 		restored, err := debezium.Restore(&kgo.Record{Headers: columnHeaders(row)})
 		require.NoError(t, err)

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -52,7 +53,7 @@ type Event struct {
 }
 
 // New splits an event into its columns. e is the parsed view of msg.
-func New(topic string, msg *message.Message, e event.Event) (Event, error) {
+func New(topic string, msg *message.Message, e event.Event) Event {
 	s := Event{
 		EventID:          e.ID,
 		Topic:            topic,
@@ -72,42 +73,47 @@ func New(topic string, msg *message.Message, e event.Event) (Event, error) {
 	}
 	spelt := make(message.Metadata, len(msg.Metadata))
 	s.spell(spelt)
-	if traceparent, ok := onlyTraceparent(msg.Metadata, spelt); ok {
-		s.Metadata = []byte(`{"` + event.TraceparentKey + `":"` + traceparent + `"}`)
-		return s, nil
-	}
-	changes := map[string]*string{}
+	changed := make([]string, 0, 8)
 	for key, value := range msg.Metadata {
 		if there, ok := spelt[key]; !ok || there != value {
-			changes[key] = new(value) // &value would allocate for every key
+			changed = append(changed, key)
 		}
 	}
 	for key := range spelt {
 		if _, ok := msg.Metadata[key]; !ok && key != event.IDKey {
-			changes[key] = nil
+			changed = append(changed, key)
 		}
 	}
-	if len(changes) == 0 {
-		return s, nil
-	}
-	var err error
-	s.Metadata, err = json.Marshal(changes)
-	return s, err
+	s.Metadata = encodeChanges(changed, msg.Metadata)
+	return s
 }
 
-// onlyTraceparent reports whether the metadata is spelt plus a traceparent that needs no escapes. With a Tracer, most events are
-// like that, and they need no JSON encoder.
-func onlyTraceparent(metadata, spelt message.Metadata) (traceparent string, ok bool) {
-	traceparent, ok = metadata[event.TraceparentKey]
-	if !ok || len(metadata) != len(spelt)+1 || strings.TrimLeft(traceparent, "0123456789abcdef-") != "" {
-		return "", false
+// encodeChanges returns the JSON object of these keys, with null for a key that the metadata lacks. Without keys, it returns nil.
+// json.Marshal of a map has the same result, but allocates twice for each key.
+func encodeChanges(keys []string, metadata message.Metadata) []byte {
+	if len(keys) == 0 {
+		return nil
 	}
-	for key, value := range spelt {
-		if there, ok := metadata[key]; !ok || there != value {
-			return "", false
+	slices.Sort(keys)
+	object := append(make([]byte, 0, 128), '{')
+	for _, key := range keys {
+		object = append(appendString(object, key), ':')
+		if value, ok := metadata[key]; ok {
+			object = append(appendString(object, value), ',')
+		} else {
+			object = append(object, "null,"...)
 		}
 	}
-	return traceparent, true
+	object[len(object)-1] = '}'
+	return object
+}
+
+func appendString(object []byte, text string) []byte {
+	if strings.ContainsAny(text, `"\<>&`) || strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
+		escaped, _ := json.Marshal(text) // a string always encodes
+		return append(object, escaped...)
+	}
+	return append(append(append(object, '"'), text...), '"')
 }
 
 // Message rebuilds the published message. Relays call it for every event, so it must be fast.
