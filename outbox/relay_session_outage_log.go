@@ -214,7 +214,7 @@ func (s *Subscriber) noteDatabase(err error, writes bool) {
 		return
 	}
 	lines := databaseAway
-	if postgres.State(err) == postgres.TooManyConnections {
+	if postgres.IsFull(err) {
 		lines = databaseFull
 	}
 	o.database.Note(s.logger, lines, err)

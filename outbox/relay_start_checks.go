@@ -39,7 +39,7 @@ func (s *Subscriber) awaitStart(ctx context.Context, stop <-chan struct{}, err e
 	var other outage.Log // a line about the full server must not hide a later reason
 	for failures := 0; err != nil; failures++ {
 		s.stats.databaseErrors.Add(1)
-		if postgres.State(err) == postgres.TooManyConnections {
+		if postgres.IsFull(err) {
 			s.noteDatabase(err, true)
 		} else if ctx.Err() == nil && s.closed.Err() == nil {
 			other.Failed(s.logger, cannotStart, err, nil)

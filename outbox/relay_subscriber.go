@@ -123,7 +123,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, _ string) (<-chan *message.M
 		return nil, err
 	}
 	refusal := s.checkStart(ctx, s.config.StandBy)
-	if refusal != nil && postgres.State(refusal) != postgres.TooManyConnections {
+	if refusal != nil && !postgres.IsFull(refusal) {
 		over()
 		return nil, refusal
 	}

@@ -37,7 +37,7 @@ const (
 // Open fails if the database does not answer, lacks a migration or has stored another broker. If the server allows no more connections,
 // Open logs that, and waits up to a minute for one. It differs from New in these defaults:
 //   - It opens a pgx pool with up to 24 connections, or with the URL's pool_max_conns. Use it too, through DB or Pool.
-//     It closes idle connections within 15 s, unless the URL has pool_max_conn_idle_time or pool_min_conns.
+//     It closes idle connections within 15 s, unless the URL has pool_max_conn_idle_time, pool_min_conns or pool_min_idle_conns.
 //     If a standby refuses a write, as after a switchover, the pool connects again.
 //     It logs an error if two such processes exceed the connection limit of the role, the database or the server.
 //   - A commit wakes the relay at once, because the URL is also its DirectURL.

@@ -24,7 +24,7 @@ type roomWait struct {
 func (w *roomWait) try(ctx context.Context, step func(context.Context) error) error {
 	return backoff.Retry(ctx, func() (again bool, err error) {
 		switch err = step(ctx); {
-		case postgres.State(err) != postgres.TooManyConnections:
+		case !postgres.IsFull(err):
 			return ctx.Err() != nil && !w.since.IsZero(), err // Retry then ends, and names the refusal
 		case w.since.IsZero():
 			w.since = time.Now()

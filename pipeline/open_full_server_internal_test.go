@@ -14,10 +14,15 @@ import (
 )
 
 func TestOpenWaitsOnlyForAFullServerAndNotForEver(t *testing.T) {
-	const wrongPassword = "28P01"
-	for state, wait := range map[string]time.Duration{postgres.TooManyConnections: roomTimeout, wrongPassword: 0} {
+	for refusal, wait := range map[*pgconn.PgError]time.Duration{
+		{Code: postgres.TooManyConnections}:                                                   roomTimeout,
+		{Code: "08P01", Message: "no more connections allowed (max_client_conn)"}:             roomTimeout,
+		{Code: "08P01", Message: "client connections exceeded (max_user_client_connections)"}: roomTimeout,
+		{Code: "08P01", Message: "password authentication failed"}:                            0,
+		{Code: "28P01", Message: "password authentication failed"}:                            0,
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			room, refusal, began := roomWait{logger: watermill.NopLogger{}}, &pgconn.PgError{Code: state}, time.Now()
+			room, began := roomWait{logger: watermill.NopLogger{}}, time.Now()
 			for range 2 { // the steps share the time
 				require.ErrorIs(t, room.try(t.Context(), func(context.Context) error { return refusal }), refusal)
 			}

@@ -146,7 +146,7 @@ func (o *Outage) report(err error) {
 		return
 	}
 	lines := databaseAway
-	if postgres.State(err) == postgres.TooManyConnections {
+	if postgres.IsFull(err) {
 		lines = connectionsRefused
 	}
 	o.log.Failed(o.logger, lines, err, nil)

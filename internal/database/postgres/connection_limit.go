@@ -4,6 +4,7 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
+	"regexp"
 	"strconv"
 	"time"
 
@@ -31,8 +32,11 @@ var connectionLimitSQL string
 // pgx closes idle connections only in its health check, which also reverses their order. If checks were more frequent than the idle
 // time, the connections would take turns, and twice as many would stay.
 func ParseServicePool(address string) (*pgxpool.Config, error) {
-	address = WithDefault(WithDefault(address, idleParameter, "5s"), "pool_health_check_period", "7s") // together within longestIdle
-	return ParsePool(WithDefault(address, "pool_max_conns", strconv.Itoa(servicePool)))
+	address = WithDefault(address, "pool_max_conns", strconv.Itoa(servicePool))
+	if config, err := ParsePool(address); err != nil || config.MinIdleConns > 0 { // each check would close those, and open them again
+		return config, err
+	}
+	return ParsePool(WithDefault(WithDefault(address, idleParameter, "5s"), "pool_health_check_period", "7s")) // together within longestIdle
 }
 
 // IdleTime returns how long a connection outside the pool may stay unused. The address can set that time.
@@ -78,9 +82,17 @@ func (l ConnectionLimit) Check(pool int, relay bool) error {
 	return fmt.Errorf("%s, but two processes with a pool of %d can open %d, as during a deploy: %s", l, pool, 2*(pool+besidePool), remedy)
 }
 
+// poolerLimit matches the refusals of PgBouncer, which gives all its errors the same SQLSTATE.
+var poolerLimit = regexp.MustCompile(`\(max_(client_conn|db_client_connections|user_client_connections)\)`)
+
+// IsFull reports whether the server or PgBouncer has refused a connection because of a limit. err may be nil.
+func IsFull(err error) bool {
+	return State(err) == TooManyConnections || Class(err) == ConnectionClass && poolerLimit.MatchString(err.Error())
+}
+
 // ExplainRefusal adds the remedy if the server has refused a connection because of a limit.
 func ExplainRefusal(err error) error {
-	if State(err) != TooManyConnections {
+	if !IsFull(err) {
 		return err
 	}
 	return fmt.Errorf("%w: lower pool_max_conns in the services' URLs (without a pgx pool, SetMaxOpenConns), or raise that limit", err)

@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -38,21 +39,30 @@ type ownCommit struct {
 }
 
 // commit writes all messages or none. Like a broker's publisher, it ignores that a request was cancelled, and outlasts a lost
-// connection. It gives up at once if the database is away, or if the answer to a COMMIT is lost.
+// connection and a full server. It gives up at once if the database is away, or if the answer to a COMMIT is lost.
 func (p *Publisher) commit(topic string, messages []*message.Message) error {
 	ctx, cancel := context.WithTimeout(txcontext.Without(context.WithoutCancel(messages[0].Context())), postgres.SettleTimeout)
 	defer cancel()
 	c := &ownCommit{Publisher: p, topic: topic, messages: messages}
 	c.drafts = c.forOneStatement(txcontext.With(ctx, txcontext.Tx{Native: &c.session}))
 	for tries := 1; ; tries++ {
-		err := c.try(ctx)
+		err := backoff.Retry(ctx, func() (again bool, err error) {
+			err = c.try(ctx)
+			return postgres.IsFull(err), err // another caller may soon return an open connection to the pool
+		})
 		if err == nil {
 			return nil
 		}
-		if tries == maxTries || !failure.IsInfrastructure(err) || errors.Is(err, outbox.ErrOutcomeUnknown) || outbox.Reconnect(ctx, p.db) != nil {
+		if tries == maxTries || !failure.IsInfrastructure(err) || errors.Is(err, outbox.ErrOutcomeUnknown) || p.isAway(ctx) {
 			return c.explain(ctx, err)
 		}
 	}
+}
+
+// isAway closes the pool's broken connections, and reports whether another try would be in vain.
+func (p *Publisher) isAway(ctx context.Context) bool {
+	err := outbox.Reconnect(ctx, p.db)
+	return err != nil && !postgres.IsFull(err)
 }
 
 // forOneStatement returns the drafts, or nil unless one INSERT can write them all. A conflict would split a list, and a poison copy
@@ -139,6 +149,8 @@ func (c *ownCommit) explain(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() == nil:
 		return err
+	case postgres.IsFull(err):
+		return fmt.Errorf("no connection within %s: %w", postgres.SettleTimeout, postgres.ExplainRefusal(err))
 	case !c.connected:
 		return fmt.Errorf("no connection within %s (if the caller's own transaction holds one, attach that with event.InTx): %w",
 			postgres.SettleTimeout, err)
