@@ -22,6 +22,11 @@ var (
 
 const leaveKeySQL = "update {{schema}}.inbox set key_hash = null where consumer = (select $1::text) and event_id = $2::text"
 
+// refilledRounds is how often a refilled event without a key is retried while it blocks the others.
+const refilledRounds = 3
+
+var errOvertaken = errors.New(`it has no key, so later events now overtake it; it is still retried, and "millrace dlq list" shows its error`)
+
 // Park stores a failed event, and a Subscriber emits it again after delay. With the policy Block, later events with the same
 // record key wait for it. If that key has a parked event already, this event waits behind it.
 //
@@ -100,16 +105,23 @@ func (s *Store) ParkAgain(ctx context.Context, e Event, d Death, delay time.Dura
 
 // ParkAgainWithPolicy works like ParkAgain. With Skip, it also frees the event's key, which a replay or a refill blocks under any
 // policy. Block leaves the key as it is. An event without a key that has only waited behind a refill always gets Skip.
+//
+// A refilled event without a key blocks all such events of its topic. So it gets Skip from its fourth round on, unless its
+// handler has asked to wait. The store then logs an error, because that event loses its order.
 func (s *Store) ParkAgainWithPolicy(ctx context.Context, e Event, d Death, delay time.Duration, policy Policy) (Outcome, error) {
-	return s.settle(ctx, e, "park again", func(tx *sql.Tx, e Event) (Outcome, error) {
+	var losesOrder bool
+	outcome, err := s.settle(ctx, e, "park again", func(tx *sql.Tx, e Event) (Outcome, error) {
 		args := append(append(settleArgs(e), d.counted(e)), d.columns(e.ascii)...)
 		key := recordKey{consumer: e.Consumer}
-		var keyless bool
-		err := tx.QueryRowContext(ctx, s.query(parkAgainSQL), append(args, e.Claim, delay.Milliseconds())...).Scan(&key.topic, &key.hash, &keyless)
+		var keyless, refilled bool
+		var rounds int
+		err := tx.QueryRowContext(ctx, s.query(parkAgainSQL), append(args, e.Claim, delay.Milliseconds())...).
+			Scan(&key.topic, &key.hash, &keyless, &refilled, &rounds)
 		if errors.Is(err, sql.ErrNoRows) {
 			return Duplicate, nil
 		}
-		if err == nil && (policy == Skip || keyless) && key.hash != nil {
+		losesOrder = keyless && refilled && key.hash != nil && rounds >= refilledRounds && d.Class != ClassRetryAfter
+		if err == nil && (policy == Skip || keyless && !refilled || losesOrder) && key.hash != nil {
 			if _, err = tx.ExecContext(ctx, s.query(leaveKeySQL), e.Consumer, e.ID); err == nil {
 				err = s.release(ctx, tx, key)
 			}
@@ -119,6 +131,10 @@ func (s *Store) ParkAgainWithPolicy(ctx context.Context, e Event, d Death, delay
 		}
 		return Parked, nil
 	})
+	if losesOrder && outcome == Parked {
+		s.logger.Error("A refilled event keeps failing, and loses its order", errOvertaken, e.logFields())
+	}
+	return outcome, err
 }
 
 // insertWaiting runs park.sql. It repeats the statement if another transaction has just deleted the key's row.

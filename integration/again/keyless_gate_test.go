@@ -4,6 +4,8 @@ package again_test
 
 import (
 	"context"
+	"errors"
+	"math"
 	"strconv"
 	"testing"
 	"time"
@@ -12,10 +14,12 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/middleware"
 )
 
 func TestNewEventsWithoutKeysFollowARefillAndThenLeaveTheInbox(t *testing.T) {
@@ -112,6 +116,45 @@ func TestARebuildWithoutKeysPausesAtMaxWaitingAndKeepsTheOrder(t *testing.T) {
 			f.awaitDone(len(want))
 			require.NoError(t, testkit.Receive(t, ended))
 			require.Equal(testkit.Promise(t), want, testkit.Column[int](t, f.db, "select n from effect order by seq"))
+		})
+	}
+}
+
+func TestARefilledEventWithoutAKeyLetsOthersPassOnlyIfItKeepsFailing(t *testing.T) {
+	t.Parallel()
+	refused := errors.New("refused")
+	for name, c := range map[string]struct {
+		failure  error
+		rounds   int
+		order    []int
+		logLines int
+	}{
+		"keeps failing": {refused, math.MaxInt32, []int{1, 2, 2}, 1},
+		"fails thrice":  {refused, 3, []int{1, 2, 1, 2}, 0},
+		"asks to wait":  {event.RetryAfter(refused, time.Millisecond), 8, []int{1, 2, 1, 2}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f, log := newFixture(t, 0), watermill.NewCaptureLogger()
+			p := f.pipeline(log)
+			config := handlers.ConsumerConfig{
+				Park:  &middleware.Park{MaxRounds: math.MaxInt32, MinDelay: time.Millisecond, MaxDelay: 50 * time.Millisecond},
+				Retry: &middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond},
+			}
+			f.onRouter(p, config, func(msg *message.Message) error {
+				if row, again := inbox.ReplayedFromContext(msg.Context()); again && len(msg.Payload) == 1 && row.Rounds+1 < c.rounds {
+					return c.failure
+				}
+				return note(msg.Context(), f.db, len(msg.Payload))
+			})
+			require.NoError(t, p.Publisher().Publish(f.Topic, message.NewMessage("", []byte("i")), message.NewMessage("", []byte("ii"))))
+			f.awaitDone(2)
+			_, err := f.refill(t.Context(), time.Time{}, f.now(), nil)
+			require.NoError(t, err)
+			f.await("count(*) = 2 from effect where n = 2")
+			require.NoError(t, p.Close())
+			require.Equal(testkit.Promise(t), c.order, testkit.Column[int](t, f.db, "select n from effect order by seq"))
+			require.Len(t, errorsWith(log, "loses its order"), c.logLines)
 		})
 	}
 }

@@ -57,7 +57,7 @@ func NewSettler(config SettlerConfig) (_ *Settler, err error) {
 		s.crashes.notes = newCrashNotes(config)
 	}
 	s.pauses = pause.Of(s.DB, s.Schema)
-	s.store, err = inbox.NewStore(s.DB, inbox.Config{Schema: s.Schema})
+	s.store, err = inbox.NewStore(s.DB, inbox.Config{Schema: s.Schema, Logger: s.Logger})
 	return s, err
 }
 
